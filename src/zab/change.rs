@@ -5,13 +5,13 @@
 //!
 //! The leader separately checks that a quorum of the new members is in sync.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::sync::Arc;
 
 use ids::Sid;
 
-use crate::config::{EnsembleConfig, MemberSpec};
+use crate::config::EnsembleConfig;
 
 /// The maximum length of a host in bytes, as in DNS.
 const HOST_LEN_MAX: usize = 255;
@@ -58,6 +58,7 @@ pub enum ChangeError {
     },
 }
 
+/// Returns the end of the message about too few voters.
 fn voters_advice(found: usize) -> &'static str {
     if found == 1 {
         " unless the servers have standaloneEnabled=false"
@@ -94,27 +95,19 @@ impl MembershipChange<'_> {
         if current.is_hierarchical() {
             return Err(ChangeError::Hierarchical);
         }
+
         let mut members = current.members().clone();
-        for id in parts(self.leaving) {
-            let sid = id.parse().ok().filter(|sid| i64::try_from(*sid).is_ok());
-            members.remove(&Sid::new(sid.ok_or(ChangeError::Text("comma-separated server ids"))?));
+        for id in list_items(self.leaving) {
+            members.remove(&parse_leaving(id)?);
         }
-        for line in parts(self.joining) {
-            let (id, spec) = line.split_once('=').ok_or(JOINING)?;
-            let id = id.rsplit('.').next().unwrap_or(id).trim();
-            let joining = parse(&format!("server.{id}={spec}"))?;
-            let joins = |spec: &MemberSpec| spec.client.is_some();
-            if joining.members().len() != 1 || joining.is_hierarchical() || !joining.members().values().all(joins) {
-                return Err(JOINING);
-            }
+        for line in list_items(self.joining) {
+            let joining = parse_joining(line)?;
             members.extend(joining.members().clone());
         }
-        Ok(EnsembleConfig::new(
-            version,
-            members,
-            Default::default(),
-            Default::default(),
-        ))
+
+        let groups = BTreeMap::new();
+        let weights = BTreeMap::new();
+        Ok(EnsembleConfig::new(version, members, groups, weights))
     }
 }
 
@@ -134,18 +127,19 @@ pub fn check_loadable(config: &EnsembleConfig, voters_min: usize) -> Result<(), 
     if config.to_text().len() > TEXT_LEN_MAX {
         return Err(ChangeError::Text("a member list of at most 256 KiB"));
     }
+
     let grouped: BTreeSet<Sid> = config.grouped().collect();
     for (sid, spec) in config.members() {
+        let lacks_group = config.is_hierarchical() && !spec.is_observer && !grouped.contains(sid);
         let problem = match spec.addresses.as_slice() {
             [address] if address.host.len() > HOST_LEN_MAX => "has a host name of more than 255 bytes",
-            [_] if config.is_hierarchical() && !spec.is_observer && !grouped.contains(sid) => {
-                "is not in a group: with group.N or weight.N lines, every participant must be in one"
-            }
+            [_] if lacks_group => "is not in a group: with group.N or weight.N lines, every participant must be in one",
             [_] => continue,
             _ => "has several addresses, which is not supported: give it one",
         };
         return Err(ChangeError::Member(*sid, problem));
     }
+
     if let Some((sid, _)) = config.weights().iter().find(|(_, weight)| **weight > WEIGHT_MAX) {
         return Err(ChangeError::Member(*sid, "has a weight above 2^40"));
     }
@@ -157,11 +151,32 @@ pub fn check_loadable(config: &EnsembleConfig, voters_min: usize) -> Result<(), 
     Ok(())
 }
 
-fn parts(list: Option<&str>) -> impl Iterator<Item = &str> {
-    list.unwrap_or_default()
-        .split(',')
-        .map(str::trim)
-        .filter(|part| !part.is_empty())
+/// Splits a comma-separated list, and skips its empty items.
+fn list_items(list: Option<&str>) -> impl Iterator<Item = &str> {
+    let items = list.unwrap_or_default().split(',');
+    items.map(str::trim).filter(|item| !item.is_empty())
+}
+
+/// Parses an item of `leaving`: a server id that fits in a Java long.
+fn parse_leaving(id: &str) -> Result<Sid, ChangeError> {
+    match id.parse::<u64>() {
+        Ok(id) if i64::try_from(id).is_ok() => Ok(Sid::new(id)),
+        _ => Err(ChangeError::Text("comma-separated server ids")),
+    }
+}
+
+/// Parses an item of `joining`, as a configuration with exactly that member.
+fn parse_joining(line: &str) -> Result<EnsembleConfig, ChangeError> {
+    let (key, spec) = line.split_once('=').ok_or(JOINING)?;
+    let id = key.rsplit('.').next().unwrap_or(key).trim();
+    let joining = parse(&format!("server.{id}={spec}"))?;
+
+    let is_one_member = joining.members().len() == 1 && !joining.is_hierarchical();
+    let has_client_port = joining.members().values().all(|member| member.client.is_some());
+    if !is_one_member || !has_client_port {
+        return Err(JOINING);
+    }
+    Ok(joining)
 }
 
 fn parse(text: &str) -> Result<EnsembleConfig, ChangeError> {
@@ -176,17 +191,19 @@ fn check_addresses(config: &EnsembleConfig) -> Result<(), ChangeError> {
     let mut taken: BTreeSet<(&str, u16)> = BTreeSet::new();
     for (sid, spec) in config.members() {
         for address in &spec.addresses {
-            let host = &*address.host;
-            if !taken.insert((host, address.quorum_port)) || !taken.insert((host, address.election_port)) {
-                return Err(ChangeError::Address(*sid));
+            for port in [address.quorum_port, address.election_port] {
+                let is_free = taken.insert((&address.host, port));
+                if !is_free {
+                    return Err(ChangeError::Address(*sid));
+                }
             }
         }
     }
+
     for (sid, spec) in config.members() {
-        if let Some((host, port)) = &spec.client
-            && !matches!(&**host, "0.0.0.0" | "::")
-            && taken.contains(&(&**host, *port))
-        {
+        let Some((host, port)) = &spec.client else { continue };
+        let is_wildcard = matches!(host.as_ref(), "0.0.0.0" | "::");
+        if !is_wildcard && taken.contains(&(host.as_ref(), *port)) {
             return Err(ChangeError::Address(*sid));
         }
     }
@@ -214,15 +231,30 @@ mod tests {
         change.apply(&three(), 0x1_0000_0007, 2).map(|config| config.to_text())
     }
 
+    fn join(joining: &str) -> Result<String, ChangeError> {
+        apply(MembershipChange {
+            joining: Some(joining),
+            ..MembershipChange::default()
+        })
+    }
+
+    fn leave(leaving: &str) -> Result<String, ChangeError> {
+        apply(MembershipChange {
+            leaving: Some(leaving),
+            ..MembershipChange::default()
+        })
+    }
+
     #[test]
     fn members_are_added_removed_and_replaced() {
-        let joining = Some("4=d:1:2;3,server.1=a:1:2:observer;9");
-        let text = apply(MembershipChange {
-            joining,
+        let change = MembershipChange {
+            joining: Some("4=d:1:2;3,server.1=a:1:2:observer;9"),
             leaving: Some("2, 9"),
             members: None,
-        })
-        .unwrap();
+        };
+
+        let text = apply(change).unwrap();
+
         let expected = "server.1=a:1:2:observer;0.0.0.0:9\nserver.3=c:1:2:participant;0.0.0.0:3\n\
                         server.4=d:1:2:participant;0.0.0.0:3\nversion=100000007";
         assert_eq!(text, expected);
@@ -230,13 +262,14 @@ mod tests {
 
     #[test]
     fn a_complete_list_replaces_the_current_one() {
-        let members = Some("server.7=x:1:2,server.8=y:1:2\nserver.9=z:1:2\nversion=99");
-        let text = apply(MembershipChange {
-            members,
-            leaving: Some("7"),
+        let change = MembershipChange {
             joining: None,
-        })
-        .unwrap();
+            leaving: Some("7"),
+            members: Some("server.7=x:1:2,server.8=y:1:2\nserver.9=z:1:2\nversion=99"),
+        };
+
+        let text = apply(change).unwrap();
+
         assert!(
             text.starts_with("server.7=") && text.ends_with("version=100000007"),
             "{text}"
@@ -245,13 +278,6 @@ mod tests {
 
     #[test]
     fn invalid_changes_are_rejected() {
-        let joining = |joining| {
-            apply(MembershipChange {
-                joining: Some(joining),
-                ..MembershipChange::default()
-            })
-            .unwrap_err()
-        };
         for wrong in [
             "server.4=d:1:2",
             "server.4=d:1;3",
@@ -259,30 +285,17 @@ mod tests {
             "group.1=1",
             "server.4=d:1:2;3 server.5=e:1:2;3",
         ] {
-            assert!(matches!(joining(wrong), ChangeError::Text(_)), "{wrong}");
+            assert!(matches!(join(wrong), Err(ChangeError::Text(_))), "{wrong}");
         }
-        assert_eq!(joining("server.4=a:1:9;3"), ChangeError::Address(Sid::new(4)));
-        let leaving = |leaving| {
-            apply(MembershipChange {
-                leaving: Some(leaving),
-                ..MembershipChange::default()
-            })
-            .unwrap_err()
-        };
-        assert_eq!(leaving("2,3"), ChangeError::Voters { found: 1, needed: 2 });
-        assert!(matches!(leaving("two"), ChangeError::Text(_)));
+        assert_eq!(join("server.4=a:1:9;3"), Err(ChangeError::Address(Sid::new(4))));
+
+        assert_eq!(leave("2,3"), Err(ChangeError::Voters { found: 1, needed: 2 }));
+        assert!(matches!(leave("two"), Err(ChangeError::Text(_))));
     }
 
     #[test]
     fn a_client_address_conflicts_only_with_a_quorum_or_election_address() {
-        let with_client = |client| {
-            let joining = format!("server.4=d:1:2;{client},server.5=e:1:2;{client}");
-            apply(MembershipChange {
-                joining: Some(&joining),
-                ..MembershipChange::default()
-            })
-            .map(drop)
-        };
+        let with_client = |client| join(&format!("server.4=d:1:2;{client},server.5=e:1:2;{client}")).map(drop);
         for shared in [
             "127.0.0.1:12181",
             "localhost:3",

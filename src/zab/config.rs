@@ -18,6 +18,11 @@ use ids::Sid;
 
 use crate::quorum::QuorumVerifier;
 
+/// The characters that a Java properties file treats as whitespace.
+const SPACES: [char; 3] = [' ', '\t', '\u{c}'];
+/// The characters that may separate a key from its value, besides whitespace.
+const SEPARATORS: [char; 2] = ['=', ':'];
+
 /// An address at which a member listens for other members.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct MemberAddress {
@@ -78,6 +83,7 @@ impl EnsembleConfig {
         }
         // An empty group has no text form and no weight.
         groups.retain(|_, members| !members.is_empty());
+
         let voters: BTreeSet<Sid> = members
             .iter()
             .filter(|(_, member)| !member.is_observer)
@@ -105,21 +111,21 @@ impl EnsembleConfig {
     /// # Errors
     /// On the first invalid line.
     pub fn parse(text: &str) -> Result<EnsembleConfig, ConfigTextError> {
-        let mut lines = ConfigParser::default();
+        let mut parser = ConfigParser::default();
         for (line, number) in text.split(['\n', '\r']).zip(1..) {
-            let line = line.trim_matches([' ', '\t', '\u{c}']);
+            let line = line.trim_matches(SPACES);
             if line.is_empty() || line.starts_with(['#', '!']) {
                 continue;
             }
-            lines
+            parser
                 .parse_line(line)
                 .map_err(|expected| ConfigTextError { line: number, expected })?;
         }
         Ok(EnsembleConfig::new(
-            lines.version,
-            lines.members,
-            lines.groups,
-            lines.weights,
+            parser.version,
+            parser.members,
+            parser.groups,
+            parser.weights,
         ))
     }
 
@@ -134,8 +140,8 @@ impl EnsembleConfig {
     fn write(&self, out: &mut String) -> fmt::Result {
         for (sid, member) in &self.members {
             write!(out, "server.{}=", sid.to_u64())?;
-            for (at, address) in member.addresses.iter().enumerate() {
-                let separator = if at == 0 { "" } else { "|" };
+            for (index, address) in member.addresses.iter().enumerate() {
+                let separator = if index == 0 { "" } else { "|" };
                 let MemberAddress {
                     host,
                     quorum_port,
@@ -143,20 +149,19 @@ impl EnsembleConfig {
                 } = address;
                 write!(out, "{separator}{}:{quorum_port}:{election_port}", Host(host))?;
             }
-            out.push_str(if member.is_observer {
-                ":observer"
-            } else {
-                ":participant"
-            });
+            let role = if member.is_observer { "observer" } else { "participant" };
+            write!(out, ":{role}")?;
             if let Some((host, port)) = &member.client {
                 write!(out, ";{}:{port}", Host(host))?;
             }
             out.push('\n');
         }
+
         for (group, members) in &self.groups {
             write!(out, "group.{group}=")?;
-            for (at, sid) in members.iter().enumerate() {
-                write!(out, "{}{}", if at == 0 { "" } else { ":" }, sid.to_u64())?;
+            for (index, sid) in members.iter().enumerate() {
+                let separator = if index == 0 { "" } else { ":" };
+                write!(out, "{separator}{}", sid.to_u64())?;
             }
             out.push('\n');
         }
@@ -248,37 +253,37 @@ struct ConfigParser {
     members: BTreeMap<Sid, MemberSpec>,
     groups: BTreeMap<u64, BTreeSet<Sid>>,
     weights: BTreeMap<Sid, u64>,
+    /// The servers that any group has listed.
     grouped: BTreeSet<Sid>,
 }
 
 impl ConfigParser {
+    /// Parses a line that is neither empty nor a comment. An error describes the expected syntax.
     fn parse_line(&mut self, line: &str) -> Result<(), &'static str> {
-        let (key, value) = split(line).ok_or("key=value without a backslash")?;
+        let (key, value) = split_property(line).ok_or("key=value without a backslash")?;
         if let Some(id) = key.strip_prefix("server.") {
-            let sid = sid(id).ok_or("a server id after \"server.\"")?;
-            self.members
-                .insert(sid, member(value).ok_or("host:port:port[:role][;[host:]port]")?);
+            let sid = parse_sid(id).ok_or("a server id after \"server.\"")?;
+            let member = parse_member(value).ok_or("host:port:port[:role][;[host:]port]")?;
+            self.members.insert(sid, member);
         } else if let Some(id) = key.strip_prefix("group.") {
-            self.group(number(id).ok_or("a number after \"group.\"")?, value)?;
+            let group = parse_number(id).ok_or("a number after \"group.\"")?;
+            self.parse_group(group, value)?;
         } else if let Some(id) = key.strip_prefix("weight.") {
-            let sid = sid(id).ok_or("a server id after \"weight.\"")?;
-            self.weights
-                .insert(sid, number(value).ok_or("a non-negative integer weight")?);
+            let sid = parse_sid(id).ok_or("a server id after \"weight.\"")?;
+            let weight = parse_number(value).ok_or("a non-negative integer weight")?;
+            self.weights.insert(sid, weight);
         } else if key == "version" {
-            let parsed = u64::from_str_radix(value, 16).ok();
-            self.version = parsed
-                .filter(|version| i64::try_from(*version).is_ok())
-                .ok_or("a version in hex")?;
+            self.version = parse_version(value).ok_or("a version in hex")?;
         } else {
             return Err("server.N, group.N, weight.N or version");
         }
         Ok(())
     }
 
-    fn group(&mut self, group: u64, value: &str) -> Result<(), &'static str> {
+    fn parse_group(&mut self, group: u64, value: &str) -> Result<(), &'static str> {
         let mut members = BTreeSet::new();
         for id in value.split(':') {
-            let sid = sid(id.trim()).ok_or("colon-separated server ids")?;
+            let sid = parse_sid(id.trim()).ok_or("colon-separated server ids")?;
             if !self.grouped.insert(sid) {
                 return Err("each server to be in only one group");
             }
@@ -291,41 +296,42 @@ impl ConfigParser {
 }
 
 /// Splits a line into key and value, as Java properties do.
-fn split(line: &str) -> Option<(&str, &str)> {
+fn split_property(line: &str) -> Option<(&str, &str)> {
     if line.contains('\\') {
         return None;
     }
-    let is_space = [' ', '\t', '\u{c}'];
-    let (key, rest) = line.split_at(line.find(['=', ':', ' ', '\t', '\u{c}'])?);
-    let rest = rest.trim_start_matches(is_space);
-    Some((
-        key,
-        rest.strip_prefix(['=', ':'])
-            .unwrap_or(rest)
-            .trim_start_matches(is_space),
-    ))
+    let key_len = line.find(|c| SEPARATORS.contains(&c) || SPACES.contains(&c))?;
+    let (key, rest) = line.split_at(key_len);
+    let rest = rest.trim_start_matches(SPACES);
+    let value = rest.strip_prefix(SEPARATORS).unwrap_or(rest);
+    Some((key, value.trim_start_matches(SPACES)))
 }
 
 /// Parses a number without a sign that fits in a Java long.
-fn number(text: &str) -> Option<u64> {
+fn parse_number(text: &str) -> Option<u64> {
     if !text.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
     }
     text.parse().ok().filter(|number| i64::try_from(*number).is_ok())
 }
 
-fn sid(text: &str) -> Option<Sid> {
-    number(text).map(Sid::new)
+/// Parses a hexadecimal number that fits in a Java long.
+fn parse_version(text: &str) -> Option<u64> {
+    let version = u64::from_str_radix(text, 16).ok()?;
+    i64::try_from(version).is_ok().then_some(version)
 }
 
-fn port(text: &str) -> Option<u16> {
-    number(text.trim())
-        .and_then(|port| u16::try_from(port).ok())
-        .filter(|port| *port > 0)
+fn parse_sid(text: &str) -> Option<Sid> {
+    parse_number(text).map(Sid::new)
+}
+
+fn parse_port(text: &str) -> Option<u16> {
+    let number = parse_number(text.trim())?;
+    u16::try_from(number).ok().filter(|port| *port > 0)
 }
 
 /// Parses the value after `server.N=`.
-fn member(text: &str) -> Option<MemberSpec> {
+fn parse_member(text: &str) -> Option<MemberSpec> {
     let mut parts = text.split(';');
     let mut member = MemberSpec {
         addresses: Vec::new(),
@@ -333,44 +339,46 @@ fn member(text: &str) -> Option<MemberSpec> {
         client: None,
     };
     for text in parts.next()?.split('|') {
-        let (address, is_observer) = address(text.trim())?;
+        let (address, is_observer) = parse_address(text.trim())?;
         member.is_observer |= is_observer;
         member.addresses.push(address);
     }
     if let Some(text) = parts.next().map(str::trim).filter(|text| !text.is_empty()) {
-        member.client = Some(client(text)?);
+        member.client = Some(parse_client(text)?);
     }
     Some(member)
 }
 
 /// Parses one address, and returns whether its role is observer.
-fn address(text: &str) -> Option<(MemberAddress, bool)> {
+fn parse_address(text: &str) -> Option<(MemberAddress, bool)> {
     let (host, rest) = split_host(text)?;
     let mut parts = rest.split(':');
-    let quorum_port = port(parts.next()?)?;
-    let election_port = port(parts.next()?)?;
+    let quorum_port = parse_port(parts.next()?)?;
+    let election_port = parse_port(parts.next()?)?;
+
     let role = parts.next().map_or("participant", str::trim);
     let is_observer = role.eq_ignore_ascii_case("observer");
-    let is_known = is_observer || role.eq_ignore_ascii_case("participant");
-    let is_whole = is_known && parts.next().is_none() && quorum_port != election_port;
-    is_whole.then(|| {
-        (
-            MemberAddress {
-                host: host.into(),
-                quorum_port,
-                election_port,
-            },
-            is_observer,
-        )
-    })
+    let is_known_role = is_observer || role.eq_ignore_ascii_case("participant");
+    let has_more_parts = parts.next().is_some();
+    if !is_known_role || has_more_parts || quorum_port == election_port {
+        return None;
+    }
+
+    let address = MemberAddress {
+        host: host.into(),
+        quorum_port,
+        election_port,
+    };
+    Some((address, is_observer))
 }
 
-fn client(text: &str) -> Option<(Box<str>, u16)> {
-    if let Some(port) = port(text) {
+/// Parses a client address. Without a host, it is the wildcard address.
+fn parse_client(text: &str) -> Option<(Box<str>, u16)> {
+    if let Some(port) = parse_port(text) {
         return Some(("0.0.0.0".into(), port));
     }
     let (host, rest) = split_host(text)?;
-    Some((host.into(), port(rest)?))
+    Some((host.into(), parse_port(rest)?))
 }
 
 /// Splits the text into the host (without brackets) and the part after its colon.
@@ -379,8 +387,11 @@ fn split_host(text: &str) -> Option<(&str, &str)> {
         Some(inner) => inner.split_once("]:")?,
         None => text.split_once(':')?,
     };
-    let is_odd = |c: char| c.is_whitespace() || c.is_control() || matches!(c, '[' | ']');
-    (!host.is_empty() && !host.contains(is_odd)).then_some((host, rest))
+    let is_forbidden = |c: char| c.is_whitespace() || c.is_control() || matches!(c, '[' | ']');
+    if host.is_empty() || host.contains(is_forbidden) {
+        return None;
+    }
+    Some((host, rest))
 }
 
 /// Fuzz target: parses `bytes` as a peer's configuration.
@@ -446,11 +457,9 @@ mod tests {
     fn groups_enable_hierarchical_quorums_with_default_weights() {
         let text = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2:observer\ngroup.7=2:1\nweight.2=3\nversion=0";
         let config = EnsembleConfig::parse(text).unwrap();
-        assert!(
-            config
-                .to_text()
-                .ends_with("observer\ngroup.7=1:2\nweight.1=1\nweight.2=3\nversion=0")
-        );
+
+        let expected_end = "observer\ngroup.7=1:2\nweight.1=1\nweight.2=3\nversion=0";
+        assert!(config.to_text().ends_with(expected_end));
         assert!(config.verifier().contains_quorum([Sid::new(2)]));
         assert!(!config.verifier().contains_quorum([Sid::new(1)]));
         assert_eq!(EnsembleConfig::parse(&config.to_text()).unwrap(), config);

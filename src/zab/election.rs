@@ -45,18 +45,18 @@ use crate::origin::HeldData;
 use crate::outbox::Epochs;
 use crate::vote::{ABSTAINING, CountedVote, NOTIFICATION_VERSION, Notification, PeerState, Vote, sid_to_wire};
 
+mod answering;
 mod counting;
 mod joining;
 mod survivors;
 
-/// The maximum number of replies to non-voters per second. Without it, two servers that each consider the other a
-/// non-voter would reply to each other forever. It is enough for a few hundred observers that lose their leader at
-/// once, and they retry anyway.
-const NON_VOTER_REPLIES_MAX: u32 = 1024;
-/// The window over which those replies are counted.
-const NON_VOTER_WINDOW_MS: i64 = 1000;
+use answering::ReplyLimit;
+
 /// The maximum number of non-voting servers that are sent the election's result without asking again.
 const RESULT_WAITERS_MAX: usize = 256;
+
+/// The round of a vote that has won no election: the initial one, or that for a designated leader.
+const NO_ROUND: i64 = -1;
 
 /// After this many decisions for a winner that did not lead, a server no longer skips the final wait.
 const PREMATURE_DECISIONS_MAX: u32 = 3;
@@ -147,8 +147,10 @@ struct RunningElection {
     established: BTreeMap<Sid, CountedVote>,
     /// When our proposal wins unless a better vote arrives. Set while a quorum agrees with it.
     decide_at: Option<Millis>,
+    /// When our proposal is sent again.
     resend_at: Millis,
     resend_interval_ms: i64,
+    /// Whether the first resend interval has passed.
     has_resent: bool,
 }
 
@@ -193,8 +195,7 @@ pub struct Election {
     survivors: BTreeMap<Sid, HeldData>,
     /// The version up to which configurations have been reported to the caller, or are too old for that.
     reported_config_version: u64,
-    non_voter_replies: u32,
-    non_voter_window_end: Millis,
+    non_voter_replies: ReplyLimit,
     /// Ringkeeper non-voters that asked during this election. Java observers have to ask again, up to a minute later.
     result_waiters: BTreeSet<Sid>,
 }
@@ -212,6 +213,7 @@ impl Election {
             settings.settle_ms >= 0 && settings.resend_min_ms > 0,
             "settings are validated when they are loaded"
         );
+
         let config_text = committed.to_text().into();
         let electorate = Electorate::new(committed, last_seen);
         let mut election = Election {
@@ -223,7 +225,7 @@ impl Election {
             round: 0,
             proposal: Vote::NONE,
             current: Vote::NONE,
-            current_round: -1,
+            current_round: NO_ROUND,
             outcome: None,
             running: None,
             awaits_voters: false,
@@ -236,10 +238,10 @@ impl Election {
             foreign: BTreeSet::new(),
             survivors: BTreeMap::new(),
             reported_config_version: settings.config_version_min.saturating_sub(1),
-            non_voter_replies: 0,
-            non_voter_window_end: Millis::default(),
+            non_voter_replies: ReplyLimit::default(),
             result_waiters: BTreeSet::new(),
         };
+
         election.current = Vote {
             leader: sid_to_wire(me),
             ..election.history_vote(candidacy)
@@ -266,6 +268,7 @@ impl Election {
             resend_interval_ms: self.settings.resend_min_ms,
             has_resent: false,
         });
+
         self.propose(out);
         self.decide_if_ready(now, out);
         for (from, notification) in core::mem::take(&mut self.early) {
@@ -274,63 +277,11 @@ impl Election {
         self.check();
     }
 
-    /// Handles a notification. It may come from any server, in any state.
-    pub fn on_notification(
-        &mut self,
-        from: Sid,
-        notification: &Notification,
-        now: Millis,
-        out: &mut Vec<ElectionAction>,
-    ) {
-        if from == self.me {
-            return; // Our own votes are counted when cast, so this is another server using our id.
+    /// Starts a new round with the same candidacy, if an election is running.
+    fn restart_if_running(&mut self, now: Millis, out: &mut Vec<ElectionAction>) {
+        if let Some(running) = &self.running {
+            self.start(running.candidacy, now, out);
         }
-        self.unreachable.remove(&from);
-        self.foreign.remove(&from);
-        let is_unrelated = self.epochs.is_unrelated_to(notification);
-        let is_foreign = is_unrelated || self.holds.is_foreign_to(notification.holds);
-        if is_foreign && self.electorate.is_voter(from) {
-            self.foreign.insert(from);
-        }
-        self.note_survivor(from, notification.holds, now, out);
-        // Never adopt another ensemble's member list. A member that is restored late does need the list of those
-        // restored earlier.
-        let shares_members = if self.epochs.seed().is_some() {
-            !is_unrelated
-        } else {
-            !is_foreign
-        };
-        if shares_members && self.report_newer_config(notification, out) {
-            return;
-        }
-        let is_looking = notification.state == PeerState::Looking;
-        if !self.electorate.is_voter(from) {
-            self.answer_non_voter(from, notification.is_ringkeeper, now, out);
-        } else if self.state != PeerState::Looking {
-            if is_looking {
-                self.send(from, self.current, self.current_round, out);
-            }
-        } else {
-            // A non-voter must not reply: it would get the reply for non-voters, and the exchange would never end.
-            let is_voter = self.electorate.is_voter(self.me);
-            if is_looking && is_voter && notification.round < self.round {
-                self.send(from, self.proposal, self.round, out);
-            }
-            self.count(from, notification, now, out);
-            // A Ringkeeper member that started looking just after us dropped our vote, because it still had a leader.
-            // Resend it now, where Java waits for the resend timer. This cannot loop, because only the side with the
-            // better vote replies.
-            let is_behind = self.state == PeerState::Looking
-                && notification.is_ringkeeper
-                && is_looking
-                && is_voter
-                && notification.round == self.round
-                && notification.vote < self.proposal;
-            if is_behind {
-                self.send(from, self.proposal, self.round, out);
-            }
-        }
-        self.check();
     }
 
     /// Handles timers. Call this at `next_deadline`; extra calls are harmless.
@@ -338,10 +289,8 @@ impl Election {
         self.decide_if_ready(now, out);
         let Some(running) = &mut self.running else { return };
         if now >= running.resend_at {
-            running.resend_interval_ms = running
-                .resend_interval_ms
-                .saturating_mul(2)
-                .min(self.settings.resend_max_ms);
+            let doubled_ms = running.resend_interval_ms.saturating_mul(2);
+            running.resend_interval_ms = doubled_ms.min(self.settings.resend_max_ms);
             running.resend_at = now.plus(running.resend_interval_ms);
             running.has_resent = true;
             // Java either reconnects or resends. Doing both is harmless, as a queued vote is replaced by the same vote.
@@ -354,12 +303,10 @@ impl Election {
     /// Returns when `on_tick` must next be called, if nothing else happens.
     pub fn next_deadline(&self) -> Option<Millis> {
         let running = self.running.as_ref()?;
-        Some(
-            running
-                .decide_at
-                .filter(|_| !self.awaits_voters)
-                .map_or(running.resend_at, |at| at.min(running.resend_at)),
-        )
+        match running.decide_at {
+            Some(decide_at) if !self.awaits_voters => Some(decide_at.min(running.resend_at)),
+            _ => Some(running.resend_at),
+        }
     }
 
     /// Records whether `sid` is reachable: it has a connection, or no connection attempt has failed yet.
@@ -388,25 +335,22 @@ impl Election {
         out: &mut Vec<ElectionAction>,
     ) {
         let next = Electorate::new(committed, last_seen);
-        let is_other = !next.committed().is_same_membership(self.electorate.committed());
-        if is_other {
+        let has_new_members = !next.committed().is_same_membership(self.electorate.committed());
+        let has_new_proposal = next.proposed() != self.electorate.proposed();
+        if has_new_members {
             self.round = 0;
         }
-        let changes = is_other || next.proposed() != self.electorate.proposed();
         self.config_text = next.committed().to_text().into();
         self.electorate = next;
+
         let electorate = &self.electorate;
         self.early.retain(|sid, _| electorate.is_voter(*sid));
         self.unreachable.retain(|sid| electorate.is_voter(*sid));
         self.foreign.retain(|sid| electorate.is_voter(*sid));
         self.survivors.retain(|sid, _| electorate.is_voter(*sid));
-        if let Some(candidacy) = self
-            .running
-            .as_ref()
-            .filter(|_| changes)
-            .map(|running| running.candidacy)
-        {
-            self.start(candidacy, now, out);
+
+        if has_new_members || has_new_proposal {
+            self.restart_if_running(now, out);
         }
         self.check();
     }
@@ -486,11 +430,12 @@ impl Election {
     /// Accepts `leader` without an election, because a reconfiguration designated it.
     pub fn designate(&mut self, leader: Sid, last: Zxid) {
         self.current = Vote {
+            // A successor has no epoch until it is active.
             epoch: -1,
             zxid: last.to_wire(),
             leader: sid_to_wire(leader),
         };
-        self.current_round = -1;
+        self.current_round = NO_ROUND;
         self.outcome = None;
         self.running = None;
         self.state = self.state_under(leader);
@@ -539,6 +484,7 @@ impl Election {
             .is_none_or(|member| !member.is_observer)
     }
 
+    /// Returns a vote with the history of `candidacy`, which names no leader.
     fn history_vote(&self, candidacy: Candidacy) -> Vote {
         let zxid = candidacy.last.map_or(ABSTAINING, Zxid::to_wire);
         Vote {
@@ -548,68 +494,33 @@ impl Election {
         }
     }
 
+    /// Returns the vote with which this server starts an election. Only a voter of the committed list names itself.
     fn initial_vote(&self, candidacy: Candidacy) -> Vote {
-        let own_vote = if self.is_participant() {
+        let mut vote = if self.is_participant() {
             self.history_vote(candidacy)
         } else {
             Vote::NONE
         };
-        let is_voter = self.electorate.committed().verifier().is_voter(self.me);
-        Vote {
-            leader: if is_voter {
-                sid_to_wire(self.me)
-            } else {
-                Vote::NONE.leader
-            },
-            ..own_vote
+        if self.electorate.committed().verifier().is_voter(self.me) {
+            vote.leader = sid_to_wire(self.me);
         }
+        vote
     }
 
     fn state_under(&self, leader: Sid) -> PeerState {
-        match self.is_participant() {
-            _ if leader == self.me => PeerState::Leading,
-            true => PeerState::Following,
-            false => PeerState::Observing,
+        if leader == self.me {
+            PeerState::Leading
+        } else if self.is_participant() {
+            PeerState::Following
+        } else {
+            PeerState::Observing
         }
     }
 
-    /// Reports a newer configuration to the caller, once per version. Returns true if its members differ. The election
-    /// then continues under that configuration or, if the caller rejects it, with the next notification.
-    fn report_newer_config(&mut self, notification: &Notification, out: &mut Vec<ElectionAction>) -> bool {
-        let takes_config = self.state == PeerState::Looking && self.settings.takes_newer_config;
-        let Some(text) = notification
-            .config
-            .as_ref()
-            .filter(|text| takes_config && **text != self.config_text)
-        else {
-            return false;
-        };
-        // Ignore an unparsable configuration, but still process the rest of the notification.
-        let Ok(config) = EnsembleConfig::parse(text) else {
-            return false;
-        };
-        if config.version() <= self.reported_config_version.max(self.electorate.committed().version()) {
-            return false;
-        }
-        self.reported_config_version = config.version();
-        let is_other = !config.is_same_membership(self.electorate.committed());
-        out.push(ElectionAction::NewerConfig(Arc::new(config)));
-        is_other
-    }
-
-    /// Replies to a non-voter with the current leader or, during an election, with the previous leader and the current
-    /// round. Ringkeeper non-voters are notified again when the election ends.
-    fn answer_non_voter(&mut self, to: Sid, is_ringkeeper: bool, now: Millis, out: &mut Vec<ElectionAction>) {
-        if now >= self.non_voter_window_end {
-            self.non_voter_window_end = now.plus(NON_VOTER_WINDOW_MS);
-            self.non_voter_replies = 0;
-        }
-        if self.non_voter_replies < NON_VOTER_REPLIES_MAX {
-            self.non_voter_replies += 1;
-            self.send(to, self.current, self.round, out);
-            if is_ringkeeper && self.running.is_some() && self.result_waiters.len() < RESULT_WAITERS_MAX {
-                self.result_waiters.insert(to);
-            }
+    /// Records that `sid` is to be sent the result of this election, unless too many servers wait for it.
+    fn add_result_waiter(&mut self, sid: Sid) {
+        if self.result_waiters.len() < RESULT_WAITERS_MAX {
+            self.result_waiters.insert(sid);
         }
     }
 
@@ -640,6 +551,7 @@ impl Election {
             self.unreachable.len() <= self.electorate.voters().len(),
             "only voters are tracked as unreachable"
         );
+
         if let Some(running) = &self.running {
             let is_voter = |sid: &Sid| self.electorate.is_voter(*sid);
             assert!(

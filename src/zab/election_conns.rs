@@ -29,7 +29,7 @@ use crate::vote::Notification;
 
 mod peer;
 
-use peer::RemoteServer;
+use peer::{DialCause, RemoteServer};
 
 /// The maximum number of unknown peers (servers in no configuration) that are connected or being dialled back.
 const UNKNOWN_PEERS_MAX: usize = 256;
@@ -50,6 +50,9 @@ const SETTLED_AGE_MS: i64 = 1000;
 /// A server is considered down after this many consecutive connections were closed without a notification. One such
 /// connection may just have been replaced.
 const HANGUPS_MAX: u32 = 2;
+
+/// The bound on the doublings of a timeout, which keeps the factor from overflowing.
+const DOUBLINGS_MAX: u32 = 16;
 
 /// Identifies a dialled or accepted TCP connection on the election port. The caller assigns ids and never reuses them.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -83,9 +86,7 @@ pub struct DialTiming {
 impl DialTiming {
     /// Returns the delay after a failure that follows `earlier` others, in ms.
     pub fn delay_ms(&self, earlier: u32) -> i64 {
-        self.retry_min_ms
-            .saturating_mul(1 << earlier.min(16))
-            .min(self.retry_max_ms)
+        doubled(self.retry_min_ms, earlier).min(self.retry_max_ms)
     }
 
     /// Returns the delay after `hangups` consecutive connections were accepted and closed without a reply, in ms.
@@ -174,34 +175,14 @@ impl ElectionConnManager {
         now: Millis,
         out: &mut Vec<ElectionConnAction>,
     ) {
-        let mut configured = BTreeMap::<Sid, Vec<DialAddress>>::new();
-        for (sid, member) in committed
-            .members()
-            .iter()
-            .chain(last_seen.iter().flat_map(|config| config.members()))
-        {
-            let addresses = configured.entry(*sid).or_default();
-            for address in &member.addresses {
-                let address = DialAddress {
-                    host: address.host.clone(),
-                    port: address.election_port,
-                };
-                if !addresses.contains(&address) {
-                    addresses.push(address);
-                }
-            }
-        }
+        let mut configured = election_addresses(committed, last_seen);
         configured.remove(&self.me);
-        self.peers.retain(|sid, peer| {
-            let stays = peer.is_unknown() || configured.contains_key(sid);
-            out.extend(
-                peer.link
-                    .iter()
-                    .filter(|_| !stays)
-                    .map(|link| ElectionConnAction::Close { conn: link.conn }),
-            );
-            stays
-        });
+
+        let has_left = |sid: &Sid, peer: &mut RemoteServer| !peer.is_unknown() && !configured.contains_key(sid);
+        for (_, mut peer) in self.peers.extract_if(.., has_left) {
+            peer.disconnect(out);
+        }
+
         for (sid, addresses) in configured {
             let is_only_proposed = committed.member(sid).is_none();
             let peer = self.peers.entry(sid).or_default();
@@ -224,7 +205,9 @@ impl ElectionConnManager {
                 link.silent_since = None;
             }
             peer.failures = 0;
-            peer.retries &= is_looking;
+            if !is_looking {
+                peer.retries = false;
+            }
         }
         if is_looking {
             self.connect_all(now, out);
@@ -247,12 +230,7 @@ impl ElectionConnManager {
 
     /// Dials every server of the configuration that has no connection.
     pub fn connect_all(&mut self, now: Millis, out: &mut Vec<ElectionConnAction>) {
-        let missing = self
-            .peers
-            .iter()
-            .filter(|(_, peer)| peer.link.is_none() && !peer.is_unknown());
-        let missing: Vec<Sid> = missing.map(|(sid, _)| *sid).collect();
-        for sid in missing {
+        for sid in self.sids_where(|peer| peer.link.is_none() && !peer.is_unknown()) {
             self.ensure_connected(sid, now, out);
         }
         self.check();
@@ -269,7 +247,7 @@ impl ElectionConnManager {
         if sid < self.me {
             self.ensure_connected(sid, now, out);
         }
-        Some(self.peers.get(&sid)?.link.as_ref()?.conn)
+        self.peers.get(&sid)?.conn()
     }
 
     /// Returns whether `sid` keeps accepting connections and closing them without a notification.
@@ -286,9 +264,10 @@ impl ElectionConnManager {
         peer.is_dialling = false;
         peer.has_knocked = false;
         peer.failures = 0;
+
         if sid < self.me {
             if peer.hangups < HANGUPS_MAX {
-                peer.report_reachable(sid, true, out);
+                peer.report_reachable(sid, out);
             }
             out.push(ElectionConnAction::Introduce { conn });
             peer.attach(conn, now, out);
@@ -311,14 +290,15 @@ impl ElectionConnManager {
             return;
         };
         peer.is_dialling = false;
-        if core::mem::take(&mut peer.has_knocked) {
-            self.dial(sid, true, out);
+        if peer.has_knocked {
+            peer.has_knocked = false;
+            self.dial(sid, DialCause::Knock, out);
         } else {
             peer.not_before = now.plus(self.timing.delay_ms(peer.failures));
             peer.failures = peer.failures.saturating_add(1);
             peer.retries = self.is_looking;
             if peer.link.is_none() {
-                peer.report_reachable(sid, false, out);
+                peer.report_unreachable(sid, out);
                 self.remove_idle_unknown(sid);
             }
         }
@@ -334,31 +314,30 @@ impl ElectionConnManager {
         now: Millis,
         out: &mut Vec<ElectionConnAction>,
     ) {
-        let strangers = self.peers.values().filter(|peer| peer.is_unknown()).count();
-        if sid == self.me || (strangers >= UNKNOWN_PEERS_MAX && !self.peers.contains_key(&sid)) {
+        let unknown_count = self.peers.values().filter(|peer| peer.is_unknown()).count();
+        let has_room = unknown_count < UNKNOWN_PEERS_MAX || self.peers.contains_key(&sid);
+        if sid == self.me || !has_room {
             out.push(ElectionConnAction::Close { conn });
             return;
         }
-        let me = self.me;
+
         let peer = self.peers.entry(sid).or_default();
         advertised.retain(|address| !address.is_wildcard());
         peer.advertised = advertised;
         peer.failures = 0;
         peer.hangups = 0;
-        peer.report_reachable(sid, true, out);
-        if sid > me {
+        peer.report_reachable(sid, out);
+
+        if sid > self.me {
             peer.attach(conn, now, out);
         } else {
-            out.extend(
-                peer.link
-                    .take()
-                    .map(|link| ElectionConnAction::Close { conn: link.conn }),
-            );
+            // This is a knock, so the peer has no connection.
+            peer.disconnect(out);
             out.push(ElectionConnAction::Close { conn });
             if peer.is_dialling {
                 peer.has_knocked = true;
             } else {
-                self.dial(sid, true, out);
+                self.dial(sid, DialCause::Knock, out);
             }
         }
         self.remove_idle_unknown(sid);
@@ -383,20 +362,23 @@ impl ElectionConnManager {
         if !peer.is_unknown() {
             // A process that is being killed still accepts connections for a while. Treat the server as unreachable
             // until it is heard from or has a lasting connection.
-            peer.report_reachable(sid, false, out);
+            peer.report_unreachable(sid, out);
         }
+
         let is_settled = now >= link.since.plus(SETTLED_AGE_MS);
         peer.hangups = if link.is_heard || is_settled {
             0
         } else {
             peer.hangups.saturating_add(1)
         };
-        peer.not_before = peer.not_before.max(now.plus(self.timing.hangup_delay_ms(peer.hangups)));
+        let delay_ms = self.timing.hangup_delay_ms(peer.hangups);
+        peer.postpone_dial(now.plus(delay_ms));
+
         if self.is_looking && !peer.is_unknown() {
             // The peer may have replaced a young connection with one that we are about to accept. A knock would destroy
             // that one.
             if !is_settled && sid > self.me {
-                peer.not_before = peer.not_before.max(now.plus(self.timing.retry_min_ms));
+                peer.postpone_dial(now.plus(self.timing.retry_min_ms));
             }
             self.ensure_connected(sid, now, out);
         }
@@ -423,20 +405,18 @@ impl ElectionConnManager {
     fn replace_silent(&mut self, now: Millis, out: &mut Vec<ElectionConnAction>) {
         let mut given_up = Vec::new();
         for (sid, peer) in self.peers.iter_mut().filter(|(_, peer)| !peer.is_unknown()) {
-            let patience_ms = SILENCE_MIN_MS
-                .saturating_mul(1 << peer.silences.min(16))
-                .min(SILENCE_MAX_MS);
+            let patience_ms = doubled(SILENCE_MIN_MS, peer.silences).min(SILENCE_MAX_MS);
             let Some(link) = peer.link.as_mut().filter(|link| link.is_unanswered) else {
                 continue;
             };
             let since = *link.silent_since.get_or_insert(now);
             if now.to_i64() - since.to_i64() >= patience_ms {
-                out.push(ElectionConnAction::Close { conn: link.conn });
-                peer.link = None;
+                peer.disconnect(out);
                 peer.silences = peer.silences.saturating_add(1);
                 given_up.push(*sid);
             }
         }
+
         for sid in given_up {
             self.ensure_connected(sid, now, out);
         }
@@ -445,20 +425,13 @@ impl ElectionConnManager {
     /// Returns the server on `conn`. Returns `None` if the connection was replaced, in which case its notifications are
     /// ignored.
     pub fn sid_of(&self, conn: ElectionConnId) -> Option<Sid> {
-        let carries = |peer: &RemoteServer| peer.link.as_ref().is_some_and(|link| link.conn == conn);
-        self.peers.iter().find(|(_, peer)| carries(peer)).map(|(sid, _)| *sid)
+        let (sid, _) = self.peers.iter().find(|(_, peer)| peer.conn() == Some(conn))?;
+        Some(*sid)
     }
 
     /// Handles timers. Call this at `next_deadline`; extra calls are harmless.
     pub fn on_tick(&mut self, now: Millis, out: &mut Vec<ElectionConnAction>) {
-        let is_due = |peer: &RemoteServer| peer.retries && peer.not_before <= now;
-        let due: Vec<Sid> = self
-            .peers
-            .iter()
-            .filter(|(_, peer)| is_due(peer))
-            .map(|(sid, _)| *sid)
-            .collect();
-        for sid in due {
+        for sid in self.sids_where(|peer| peer.retries && peer.not_before <= now) {
             self.ensure_connected(sid, now, out);
         }
         if self.is_looking {
@@ -476,6 +449,12 @@ impl ElectionConnManager {
             .min()
     }
 
+    /// Returns the peers that `is_selected` accepts, for a loop that changes this manager.
+    fn sids_where(&self, is_selected: impl Fn(&RemoteServer) -> bool) -> Vec<Sid> {
+        let selected = self.peers.iter().filter(|(_, peer)| is_selected(peer));
+        selected.map(|(sid, _)| *sid).collect()
+    }
+
     /// Dials `sid` unless it is connected, either now or when its backoff ends.
     fn ensure_connected(&mut self, sid: Sid, now: Millis, out: &mut Vec<ElectionConnAction>) {
         let Some(peer) = self.peers.get_mut(&sid) else { return };
@@ -486,15 +465,15 @@ impl ElectionConnManager {
         if now < peer.not_before {
             peer.retries = true;
         } else {
-            self.dial(sid, false, out);
+            self.dial(sid, DialCause::NoConnection, out);
         }
     }
 
-    fn dial(&mut self, sid: Sid, is_dial_back: bool, out: &mut Vec<ElectionConnAction>) {
+    fn dial(&mut self, sid: Sid, cause: DialCause, out: &mut Vec<ElectionConnAction>) {
         let Some(peer) = self.peers.get_mut(&sid) else { return };
         assert!(!peer.is_dialling, "one dial at a time");
         peer.retries = false;
-        if let Some(address) = peer.address(is_dial_back) {
+        if let Some(address) = peer.next_dial_address(cause) {
             peer.is_dialling = true;
             out.push(ElectionConnAction::Dial { sid, address });
         }
@@ -521,6 +500,33 @@ impl ElectionConnManager {
             "an idle connection has no queued notification"
         );
     }
+}
+
+/// Returns the distinct election addresses of each member of either configuration, committed ones first.
+fn election_addresses(
+    committed: &EnsembleConfig,
+    proposed: Option<&EnsembleConfig>,
+) -> BTreeMap<Sid, Vec<DialAddress>> {
+    let proposed_members = proposed.into_iter().flat_map(EnsembleConfig::members);
+    let mut by_sid = BTreeMap::<Sid, Vec<DialAddress>>::new();
+    for (sid, member) in committed.members().iter().chain(proposed_members) {
+        let addresses = by_sid.entry(*sid).or_default();
+        for address in &member.addresses {
+            let address = DialAddress {
+                host: address.host.clone(),
+                port: address.election_port,
+            };
+            if !addresses.contains(&address) {
+                addresses.push(address);
+            }
+        }
+    }
+    by_sid
+}
+
+/// Returns `first_ms` after it has doubled so many `times`.
+fn doubled(first_ms: i64, times: u32) -> i64 {
+    first_ms.saturating_mul(1 << times.min(DOUBLINGS_MAX))
 }
 
 #[cfg(test)]

@@ -59,7 +59,8 @@ impl Electorate {
     /// Inspects a logged entry. If it contains a configuration, that becomes the proposed one, and an earlier proposed
     /// one becomes the committed one.
     pub fn note(&mut self, entry: &[u8]) {
-        if let Some(config) = self.reader.and_then(|reader| reader(entry)) {
+        let Some(reader) = self.reader else { return };
+        if let Some(config) = reader(entry) {
             if let Some(earlier) = self.proposed.take_if(|earlier| earlier.version() < config.version()) {
                 self.committed = earlier;
             }
@@ -71,13 +72,10 @@ impl Electorate {
     /// member's log is kept, because the leader did not truncate it and it is part of that history. The older
     /// configuration is then committed. This member may have received it only inside a snapshot.
     pub fn on_new_leader(&mut self, config: Arc<EnsembleConfig>) {
-        if self
-            .proposed
-            .as_ref()
-            .is_some_and(|proposed| config.version() < proposed.version())
-        {
+        let proposed_version = self.proposed.as_ref().map(|proposed| proposed.version());
+        if proposed_version.is_some_and(|proposed| config.version() < proposed) {
             self.adopt(config);
-        } else if self.reader.is_some() && self.versions().1 != Some(config.version()) {
+        } else if self.is_dynamic() && proposed_version != Some(config.version()) {
             self.propose(Some(config));
         }
     }
@@ -91,10 +89,11 @@ impl Electorate {
     /// Proposes the first version of an unversioned configuration. Called by the first leader of an ensemble with
     /// reconfiguration enabled.
     pub fn begin_versions(&mut self, epoch: Epoch) {
-        if self.reader.is_some() && self.committed.version() == 0 && self.proposed.is_none() {
-            self.propose(Some(Arc::new(
-                self.committed.with_version(Zxid::new(epoch, 0).to_u64()),
-            )));
+        let is_unversioned = self.committed.version() == 0 && self.proposed.is_none();
+        if self.is_dynamic() && is_unversioned {
+            let version = Zxid::new(epoch, 0).to_u64();
+            let config = self.committed.with_version(version);
+            self.propose(Some(Arc::new(config)));
         }
     }
 
@@ -130,10 +129,8 @@ impl Electorate {
 
     /// Returns the versions of the committed and proposed configurations, which together identify the electorate.
     pub fn versions(&self) -> (u64, Option<u64>) {
-        (
-            self.committed.version(),
-            self.proposed.as_ref().map(|proposed| proposed.version()),
-        )
+        let proposed = self.proposed.as_ref().map(|proposed| proposed.version());
+        (self.committed.version(), proposed)
     }
 
     /// Returns whether reconfiguration is enabled.
@@ -171,20 +168,14 @@ impl Electorate {
     /// Returns whether the servers selected by `contains` are a quorum in either configuration. That is enough to join
     /// an established leader, which already needed a quorum of both.
     pub fn may_be_quorum(&self, contains: impl Fn(Sid) -> bool) -> bool {
-        self.committed.verifier().is_quorum(&contains)
-            || self
-                .proposed
-                .as_ref()
-                .is_some_and(|proposed| proposed.verifier().is_quorum(&contains))
+        let is_quorum_of = |config: &EnsembleConfig| config.verifier().is_quorum(&contains);
+        is_quorum_of(&self.committed) || self.proposed.as_deref().is_some_and(is_quorum_of)
     }
 
     /// Returns whether the servers selected by `contains` are a quorum in both configurations.
     pub fn is_quorum(&self, contains: impl Fn(Sid) -> bool) -> bool {
-        self.committed.verifier().is_quorum(&contains)
-            && self
-                .proposed
-                .as_ref()
-                .is_none_or(|proposed| proposed.verifier().is_quorum(&contains))
+        let is_quorum_of = |config: &EnsembleConfig| config.verifier().is_quorum(&contains);
+        is_quorum_of(&self.committed) && self.proposed.as_deref().is_none_or(is_quorum_of)
     }
 }
 
@@ -238,15 +229,15 @@ mod tests {
 
     #[test]
     fn only_dynamic_lists_get_a_version() {
-        let still = config("server.1=a:1:2");
-        let mut electorate = Electorate::new(Arc::clone(&still), None);
+        let unversioned = config("server.1=a:1:2");
+        let mut electorate = Electorate::new(Arc::clone(&unversioned), None);
         electorate.begin_versions(Epoch::new(3));
         electorate.note(b"server.2=b:1:2\nversion=9");
         electorate.on_new_leader(config("server.2=b:1:2\nversion=9"));
         assert_eq!(electorate.versions(), (0, None));
-        let mut electorate = Electorate::new(still, None).with_reader(Some(reader));
+        let mut electorate = Electorate::new(unversioned, None).with_reader(Some(reader));
         electorate.begin_versions(Epoch::new(3));
-        assert_eq!(electorate.versions(), (0, Some(3 << 32)));
+        assert_eq!(electorate.versions(), (0, Some(Zxid::new(Epoch::new(3), 0).to_u64())));
     }
 
     #[test]
@@ -257,10 +248,11 @@ mod tests {
         let quorum = |electorate: &Electorate, raw: &[u64]| electorate.is_quorum(|sid| raw.contains(&sid.to_u64()));
         assert!(!quorum(&both, &[1, 2]) && !quorum(&both, &[4, 5]) && quorum(&both, &[1, 3, 4]));
         assert!(both.is_voter(Sid::new(1)) && both.is_voter(Sid::new(5)));
-        let older = config("server.9=z:1:2\nversion=5");
-        let one = Electorate::new(committed, Some(older));
+
+        let same_version = config("server.9=z:1:2\nversion=5");
+        let committed_only = Electorate::new(committed, Some(same_version));
         assert!(
-            quorum(&one, &[1, 2]) && !one.is_voter(Sid::new(9)),
+            quorum(&committed_only, &[1, 2]) && !committed_only.is_voter(Sid::new(9)),
             "a proposal with the same version is ignored"
         );
     }

@@ -21,6 +21,7 @@ pub const KEPT_ENTRIES_MAX: usize = 50_000;
 #[derive(Debug)]
 pub struct History {
     entries: VecDeque<(Zxid, Bytes)>,
+    /// The total length of the cached entries.
     bytes: usize,
     /// The maximum bytes of cached entries, with the same exceptions as [`KEPT_ENTRIES_MAX`].
     bytes_max: usize,
@@ -58,7 +59,7 @@ impl History {
 
     /// Returns the last appended proposal.
     pub fn last(&self) -> Zxid {
-        self.entries.back().map_or(self.before, |entry| entry.0)
+        self.entries.back().map_or(self.before, |(zxid, _)| *zxid)
     }
 
     /// Returns the zxid after which the cache begins.
@@ -116,13 +117,10 @@ impl History {
 
     /// Discards the proposals after `last`, which the leader does not have.
     pub fn truncate(&mut self, last: Zxid) {
-        while self.entries.back().is_some_and(|entry| entry.0 > last) {
-            let (_, entry) = self.entries.pop_back().expect("the last entry was just checked");
+        while let Some((_, entry)) = self.entries.pop_back_if(|(zxid, _)| *zxid > last) {
             self.bytes -= entry.len();
         }
-        if self.before > last {
-            self.before = last;
-        }
+        self.before = self.before.min(last);
         self.durable = self.durable.min(last);
         self.committed = self.committed.min(last);
     }
@@ -136,33 +134,39 @@ impl History {
     /// far.
     pub fn after(&self, after: Zxid) -> impl Iterator<Item = &(Zxid, Bytes)> {
         // Zxids are consecutive within an epoch, which usually saves a search through cold memory.
-        let distance = usize::try_from(self.last().to_u64().saturating_sub(after.to_u64())).unwrap_or(usize::MAX);
+        let distance = self.last().to_u64().saturating_sub(after.to_u64());
+        let distance = usize::try_from(distance).unwrap_or(usize::MAX);
         let guess = self.entries.len().saturating_sub(distance);
         let is_right = guess > 0 && self.entries[guess - 1].0 == after;
         let start = if is_right {
             guess
         } else {
-            self.entries.partition_point(|entry| entry.0 <= after)
+            self.entries.partition_point(|(zxid, _)| *zxid <= after)
         };
         self.entries.range(start..)
     }
 
     /// Returns the last proposal at or before `zxid`, and the first cached one after it.
     pub fn around(&self, zxid: Zxid) -> (Zxid, Option<Zxid>) {
-        let next = self.entries.partition_point(|entry| entry.0 <= zxid);
+        let next = self.entries.partition_point(|(cached, _)| *cached <= zxid);
         let floor = next.checked_sub(1).map_or(self.before, |at| self.entries[at].0);
-        (floor, self.entries.get(next).map(|entry| entry.0))
+        (floor, self.entries.get(next).map(|(zxid, _)| *zxid))
     }
 
+    /// Drops the oldest entries while the cache is too large, as far as they are committed and durable.
     fn evict(&mut self) {
-        while (self.bytes > self.bytes_max || self.entries.len() > KEPT_ENTRIES_MAX)
-            && self.entries.len() > 1
-            && self.entries[0].0 <= self.committed.min(self.durable)
-        {
-            let (zxid, entry) = self.entries.pop_front().expect("the first entry was just checked");
+        let evictable = self.committed.min(self.durable);
+        while self.is_over_limit() && self.entries.len() > 1 {
+            let Some((zxid, entry)) = self.entries.pop_front_if(|(zxid, _)| *zxid <= evictable) else {
+                return;
+            };
             self.bytes -= entry.len();
             self.before = zxid;
         }
+    }
+
+    fn is_over_limit(&self) -> bool {
+        self.bytes > self.bytes_max || self.entries.len() > KEPT_ENTRIES_MAX
     }
 }
 
@@ -189,7 +193,7 @@ mod tests {
         let after = |counter| {
             history
                 .after(zxid(counter))
-                .map(|entry| entry.0)
+                .map(|(zxid, _)| *zxid)
                 .collect::<alloc::vec::Vec<_>>()
         };
         assert_eq!(after(3), [zxid(4), zxid(5)]);

@@ -17,9 +17,10 @@
 mod origin;
 mod reconfig;
 mod stage;
+mod sync;
 
+use bytes::Bytes;
 use ids::{Epoch, Millis, Sid, Zxid};
-use probe::Probe;
 
 pub use reconfig::is_observer;
 
@@ -27,9 +28,8 @@ use crate::electorate::Electorate;
 use crate::history::History;
 use crate::message::{Hello, LinkId, Packet};
 use crate::origin::DataOrigin;
-use crate::outbox::{Action, CloseReason, Epochs, Outbox, ServingState, ZabEvent};
+use crate::outbox::{Action, CloseReason, Epochs, Outbox};
 use crate::settings::ZabLimits;
-use crate::vote::ABSTAINING;
 use stage::LearnerStage;
 
 /// The first retry delay when connecting. The leader may finish its election slightly later than its learners.
@@ -55,6 +55,18 @@ pub struct LearnerExit {
     pub successor: Option<Sid>,
 }
 
+impl LearnerExit {
+    /// Returns an exit that has no effect on the next election or term.
+    fn new(reason: &'static str) -> LearnerExit {
+        LearnerExit {
+            reason,
+            is_suspect: false,
+            wants_all: false,
+            successor: None,
+        }
+    }
+}
+
 /// A follower's or observer's state for one term.
 #[derive(Debug)]
 pub struct Learner {
@@ -66,8 +78,10 @@ pub struct Learner {
     electorate: Electorate,
     /// Whether to request a snapshot, regardless of the local log.
     wants_all: bool,
+    /// The counter value at which epochs start.
     first_counter: u32,
     stage: LearnerStage,
+    /// The epoch from LEADERINFO, and 0 before that.
     epoch: Epoch,
     leader_is_ringkeeper: bool,
     /// This member has no data and is not a founder. It abstains if its leader has data.
@@ -86,8 +100,11 @@ pub struct Learner {
     is_paused: bool,
     /// No proposal has arrived since DIFF, TRUNC or SNAP, so the next one may have any zxid.
     is_first: bool,
+    /// The last proposal that this member has acknowledged.
     acked: Zxid,
+    /// When the leader was last heard, or this member last kept it waiting.
     heard: Millis,
+    /// The deadline for connecting to the leader.
     give_up_at: Millis,
     failure: Option<LearnerExit>,
 }
@@ -117,7 +134,7 @@ pub struct LearnerInit {
 
 impl Learner {
     /// Starts a term and begins connecting to the leader.
-    pub fn new(parts: LearnerInit, limits: ZabLimits, now: Millis, out: &mut Outbox) -> Learner {
+    pub fn new(init: LearnerInit, limits: ZabLimits, now: Millis, out: &mut Outbox) -> Learner {
         let LearnerInit {
             me,
             electorate,
@@ -128,11 +145,13 @@ impl Learner {
             is_new,
             abstains,
             rest_ms,
-        } = parts;
+        } = init;
+
         let retry_at = (rest_ms > 0).then(|| now.plus(rest_ms));
         if retry_at.is_none() {
             out.push(Action::Connect { to: leader, link });
         }
+
         Learner {
             me,
             limits,
@@ -240,6 +259,7 @@ impl Learner {
     pub fn on_connected(&mut self, epochs: Epochs, now: Millis, out: &mut Outbox) {
         self.stage = LearnerStage::Greeting;
         self.heard = now;
+
         let hello = Hello {
             sid: self.me,
             is_observer: self.is_observer,
@@ -258,21 +278,23 @@ impl Learner {
 
     /// Called when connecting fails or the connection closes.
     pub fn on_closed(&mut self, now: Millis) {
-        match &mut self.stage {
-            LearnerStage::Connecting { tries, .. } if *tries + 1 >= TRIES_MAX => {
-                self.fail("the leader cannot be reached")
-            }
-            LearnerStage::Connecting {
-                retry_at,
-                pause_ms,
-                tries,
-            } => {
-                *tries += 1;
-                *retry_at = Some(now.plus(*pause_ms));
-                *pause_ms = (*pause_ms * 2).min(self.limits.connect_retry_ms);
-            }
-            _ => self.fail("the connection to the leader was closed"),
+        let LearnerStage::Connecting {
+            retry_at,
+            pause_ms,
+            tries,
+        } = &mut self.stage
+        else {
+            self.fail("the connection to the leader was closed");
+            return;
+        };
+        if *tries + 1 >= TRIES_MAX {
+            self.fail("the leader cannot be reached");
+            return;
         }
+
+        *tries += 1;
+        *retry_at = Some(now.plus(*pause_ms));
+        *pause_ms = (*pause_ms * 2).min(self.limits.connect_retry_ms);
     }
 
     /// Handles a packet from the leader.
@@ -282,12 +304,10 @@ impl Learner {
     pub fn on_packet(&mut self, history: &mut History, epochs: Epochs, packet: Packet, now: Millis, out: &mut Outbox) {
         assert!(self.takes_packets(), "the caller checks takes_packets first");
         self.heard = now;
+
         match (self.stage, packet) {
-            (_, Packet::Ping { last }) => {
-                if self.stage == LearnerStage::Serving {
-                    self.send(Packet::Pong { last }, out);
-                }
-            }
+            (LearnerStage::Serving, Packet::Ping { last }) => self.send(Packet::Pong { last }, out),
+            (_, Packet::Ping { .. }) => {}
             (LearnerStage::Greeting, Packet::LeaderInfo { epoch, is_ringkeeper }) => {
                 self.leader_is_ringkeeper = is_ringkeeper;
                 self.on_epoch(history, epochs, epoch, out);
@@ -296,48 +316,8 @@ impl Learner {
                 self.on_ensemble(origin, epochs, out);
             }
             (LearnerStage::Promised, packet) => self.on_plan(history, packet, out),
-            // Observers accept these too: a Java leader synchronises them with PROPOSAL and COMMIT before it uses
-            // INFORM.
-            (
-                LearnerStage::Streaming | LearnerStage::Acked | LearnerStage::Serving,
-                Packet::Proposal { zxid, entry },
-            ) => {
-                self.on_proposal(history, zxid, entry, out);
-            }
-            (LearnerStage::Streaming | LearnerStage::Acked | LearnerStage::Serving, Packet::Commit { zxid }) => {
-                self.on_commit(history, zxid, out);
-            }
-            (LearnerStage::Streaming | LearnerStage::Acked | LearnerStage::Serving, Packet::Inform { zxid, entry }) => {
-                if self.on_proposal(history, zxid, entry, out) {
-                    self.on_commit(history, zxid, out);
-                }
-            }
-            (
-                LearnerStage::Streaming | LearnerStage::Acked | LearnerStage::Serving,
-                Packet::CommitAndActivate { zxid, designated },
-            ) => {
-                if !self.is_observer {
-                    self.on_activated(history, zxid, designated, out);
-                }
-            }
-            (
-                LearnerStage::Streaming | LearnerStage::Acked | LearnerStage::Serving,
-                Packet::InformAndActivate {
-                    zxid,
-                    designated,
-                    entry,
-                },
-            ) => {
-                if self.on_proposal(history, zxid, entry, out) {
-                    self.on_activated(history, zxid, designated, out);
-                }
-            }
             (LearnerStage::Streaming, Packet::NewLeader { epoch, config }) if epoch == self.epoch => {
-                if !self.learn_config(config.as_deref()) {
-                    return self.abort(CloseReason::NoConfig, "the leader sent an invalid member list", out);
-                }
-                self.stage = LearnerStage::Syncing;
-                self.take_epoch(history, epochs, out);
+                self.on_new_leader(history, epochs, config.as_deref(), out);
             }
             (LearnerStage::Acked, Packet::UpToDate) => self.serve(history, now, out),
             (LearnerStage::Serving, Packet::Pause) => {
@@ -346,158 +326,54 @@ impl Learner {
                 self.send(Packet::Paused, out);
             }
             (LearnerStage::Serving, Packet::HandOver { successor }) if self.is_paused => {
-                self.fail("the leader handed over to a successor");
-                self.failure.as_mut().expect("just set").successor = Some(successor);
+                let exit = self.fail("the leader handed over to a successor");
+                exit.successor = Some(successor);
             }
-            (stage, packet) => {
-                let reason = CloseReason::OutOfTurn {
-                    packet: packet.name(),
-                    stage: stage.name(),
-                };
-                self.abort(reason, "the leader sent an unexpected packet", out);
+            (LearnerStage::Streaming | LearnerStage::Acked | LearnerStage::Serving, packet) => {
+                self.on_history_packet(history, packet, out);
             }
+            (_, packet) => self.reject(&packet, out),
         }
     }
 
-    fn on_epoch(&mut self, history: &History, epochs: Epochs, epoch: Epoch, out: &mut Outbox) {
-        self.epoch = epoch;
-        self.is_just_restored = epochs.seed().is_some();
-        if self.refuses_across_restore(epochs, out) {
-            return;
-        }
-        if epoch < epochs.accepted {
-            return self.abort(
-                CloseReason::OldEpoch,
-                "the leader's epoch is older than the accepted one",
-                out,
-            );
-        }
-        if epoch == epochs.accepted {
-            return self.promise(history, None, out);
-        }
-        self.stage = LearnerStage::Promising;
-        out.push(Action::SaveEpochs {
-            epochs: Epochs {
-                accepted: epoch,
-                ..epochs
-            },
-            adopt: false,
-        });
-    }
-
-    /// Sends ACKEPOCH. The promised epoch must already be on disk.
-    fn promise(&mut self, history: &History, current_epoch: Option<Epoch>, out: &mut Outbox) {
-        self.stage = LearnerStage::Promised;
-        let (last, current_epoch) = match history.last() {
-            // An intact member's promise may be needed for the quorum. Overstating its history is safe, and the start of a
-            // later epoch can be neither truncated nor continued.
-            _ if self.wants_all && !self.abstains && self.leader_is_ringkeeper && current_epoch.is_some() => (
-                Zxid::new(Epoch::new(self.epoch.to_u32().saturating_add(1)), 0),
-                current_epoch,
-            ),
-            _ if self.wants_all => (Zxid::ZERO, None),
-            // Sending 0 here would request a snapshot.
-            Zxid::ZERO if self.abstains => (Zxid::from_wire(ABSTAINING), current_epoch),
-            last => (last, current_epoch.filter(|_| !self.abstains)),
-        };
-        self.send(Packet::AckEpoch { last, current_epoch }, out);
-    }
-
-    fn on_plan(&mut self, history: &mut History, packet: Packet, out: &mut Outbox) {
-        self.is_first = true;
-        if self.is_just_restored
-            && matches!(packet, Packet::Diff { last } | Packet::Snap { last } if last > history.last())
-        {
-            out.push(Action::Tell(ZabEvent::AdvancesRestoredState { leader: self.leader }));
-        }
-        // Clients kept across a handover may see only committed data. That holds if the leader has nothing new, or has
-        // transactions of its own epoch, which shows that it already has a quorum.
-        let is_committed = |last: Zxid| last == history.last() || last.epoch() == self.epoch;
-        if !matches!(packet, Packet::Diff { last } if is_committed(last)) {
-            out.push(Action::Stand(ServingState::Idle));
-        }
+    /// Handles a packet that extends or commits the history. Any other packet is out of turn.
+    ///
+    /// Observers accept PROPOSAL and COMMIT too: a Java leader synchronises them with those before it uses INFORM.
+    fn on_history_packet(&mut self, history: &mut History, packet: Packet, out: &mut Outbox) {
         match packet {
-            Packet::Diff { .. } if !self.wants_all => self.keep_upto(history, history.last(), out),
-            Packet::Trunc { last } if !self.wants_all => {
-                self.stage = LearnerStage::Truncating { last };
-                out.push(Action::Truncate { last });
+            Packet::Proposal { zxid, entry } => {
+                self.on_proposal(history, zxid, entry, out);
             }
-            Packet::Snap { last } => {
-                self.stage = LearnerStage::Loading;
-                out.push(Action::ReceiveSnapshot { link: self.link, last });
+            Packet::Commit { zxid } => self.on_commit(history, zxid, out),
+            Packet::Inform { zxid, entry } => {
+                let is_logged = self.on_proposal(history, zxid, entry, out);
+                if is_logged {
+                    self.on_commit(history, zxid, out);
+                }
             }
-            packet => {
-                let reason = CloseReason::OutOfTurn {
-                    packet: packet.name(),
-                    stage: self.stage.name(),
-                };
-                self.abort(reason, "the leader sent an unexpected packet", out);
+            Packet::CommitAndActivate { .. } if self.is_observer => {}
+            Packet::CommitAndActivate { zxid, designated } => self.on_activated(history, zxid, designated, out),
+            Packet::InformAndActivate {
+                zxid,
+                designated,
+                entry,
+            } => {
+                let is_logged = self.on_proposal(history, zxid, entry, out);
+                if is_logged {
+                    self.on_activated(history, zxid, designated, out);
+                }
             }
-        }
-    }
-
-    /// Keeps and delivers the log up to `last`, which the leader also has.
-    fn keep_upto(&mut self, history: &mut History, last: Zxid, out: &mut Outbox) {
-        self.stage = LearnerStage::Streaming;
-        if last > history.committed() {
-            history.commit(last);
-            out.push(Action::Deliver { upto: last });
-        }
-    }
-
-    /// Called when truncation has finished. `kept` is the log's new end, or `None` if truncation failed.
-    pub fn on_truncated(&mut self, history: &mut History, kept: Option<Zxid>, now: Millis, out: &mut Outbox) {
-        let LearnerStage::Truncating { last } = self.stage else {
-            unreachable!("no truncation is pending")
-        };
-        self.heard = now;
-        self.electorate.truncate(kept.unwrap_or(history.last()));
-        match kept {
-            Some(kept) if kept == last => {
-                history.truncate(last);
-                self.keep_upto(history, last, out);
-            }
-            // The log lacks the leader's common zxid: the histories diverged earlier than the leader knows
-            // (ZOOKEEPER-3701).
-            kept => {
-                history.truncate(kept.unwrap_or(history.last()));
-                Probe::TruncationFails.reach();
-                self.abort(
-                    CloseReason::SyncFailed,
-                    "the log could not be truncated to match the leader's",
-                    out,
-                );
-                self.failure.as_mut().expect("just set").wants_all = true;
-            }
-        }
-    }
-
-    /// Called when a snapshot has been loaded up to `last`, or with `None` if loading failed.
-    pub fn on_snapshot(&mut self, history: &mut History, last: Option<Zxid>, now: Millis, out: &mut Outbox) {
-        assert_eq!(self.stage, LearnerStage::Loading, "no snapshot is being loaded");
-        self.heard = now;
-        self.is_adopting = true;
-        match last {
-            Some(last) => {
-                history.replace(last);
-                // The local log's proposed configuration no longer applies. NEWLEADER supplies the snapshot's.
-                self.electorate.propose(None);
-                self.stage = LearnerStage::Streaming;
-            }
-            None => self.abort(
-                CloseReason::SyncFailed,
-                "the leader's snapshot could not be loaded",
-                out,
-            ),
+            packet => self.reject(&packet, out),
         }
     }
 
     /// Appends a proposal. Returns whether it is now in the log.
-    fn on_proposal(&mut self, history: &mut History, zxid: Zxid, entry: bytes::Bytes, out: &mut Outbox) -> bool {
+    fn on_proposal(&mut self, history: &mut History, zxid: Zxid, entry: Bytes, out: &mut Outbox) -> bool {
         let last = history.last();
         if zxid <= last {
             return true; // The preceding snapshot already contained it.
         }
+
         let begins_epoch = zxid.epoch() > last.epoch() && zxid.counter() == self.first_counter + 1;
         let follows = last.next() == Some(zxid) || begins_epoch;
         if !follows && !self.is_first {
@@ -508,6 +384,7 @@ impl Learner {
             self.abort(reason, "the leader's proposals have a gap", out);
             return false;
         }
+
         self.is_first = false;
         self.electorate.note(&entry);
         history.append(zxid, entry.clone());
@@ -518,71 +395,13 @@ impl Learner {
     fn on_commit(&mut self, history: &mut History, zxid: Zxid, out: &mut Outbox) {
         if zxid > history.last() {
             let reason = CloseReason::UnknownCommit { zxid };
-            return self.abort(reason, "the leader committed an unknown zxid", out);
+            self.abort(reason, "the leader committed an unknown zxid", out);
+            return;
         }
         if zxid > history.committed() {
             history.commit(zxid);
             out.push(Action::Deliver { upto: zxid });
         }
-    }
-
-    /// Saves the epoch once the log is durable. In the opposite order, a crash in between would leave a member that
-    /// claims this epoch's history without having it.
-    fn take_epoch(&mut self, history: &History, epochs: Epochs, out: &mut Outbox) {
-        if self.stage == LearnerStage::Syncing && history.durable() == history.last() {
-            self.stage = LearnerStage::SavingEpoch;
-            let epochs = Epochs {
-                current: self.epoch,
-                origin: self.origin_to_save(epochs.origin),
-                ..epochs
-            };
-            out.push(Action::SaveEpochs {
-                epochs,
-                adopt: self.is_adopting,
-            });
-        }
-    }
-
-    /// Called when the epochs are on disk.
-    pub fn on_saved(&mut self, history: &History, before: Epochs, now: Millis, out: &mut Outbox) {
-        self.heard = now;
-        match self.stage {
-            LearnerStage::Promising => self.promise(history, Some(before.current), out),
-            LearnerStage::SavingEpoch => {
-                self.is_adopting = false;
-                self.stage = LearnerStage::Acked;
-                self.send(
-                    Packet::Ack {
-                        zxid: Zxid::new(self.epoch, 0),
-                    },
-                    out,
-                );
-            }
-            // This save recorded that the ensemble id is decided.
-            LearnerStage::Serving => {}
-            stage => unreachable!("epochs are not saved {}", stage.name()),
-        }
-    }
-
-    fn serve(&mut self, history: &History, now: Millis, out: &mut Outbox) {
-        self.stage = LearnerStage::Serving;
-        self.heard = now;
-        // A quorum has the history that this member was sent, including any configuration in it.
-        self.electorate
-            .activate(history.committed().max(Zxid::new(self.epoch, 0)));
-        self.send(
-            Packet::Ack {
-                zxid: Zxid::new(self.epoch, 0),
-            },
-            out,
-        );
-        out.push(Action::Stand(ServingState::Learning {
-            leader: self.leader,
-            link: self.link,
-        }));
-        out.push(Action::Tell(ZabEvent::Synced { learner: self.me }));
-        self.acked = history.committed().min(history.durable());
-        self.acknowledge(history, out);
     }
 
     /// Called when more of the local log is durable.
@@ -600,88 +419,77 @@ impl Learner {
         if self.is_observer || durable <= self.acked {
             return;
         }
+
         if self.leader_is_ringkeeper {
             self.send(Packet::Ack { zxid: durable }, out);
         } else {
-            for (zxid, _) in history.after(self.acked).take_while(|entry| entry.0 <= durable) {
+            for (zxid, _) in history.after(self.acked).take_while(|(zxid, _)| *zxid <= durable) {
                 self.send(Packet::Ack { zxid: *zxid }, out);
             }
         }
         self.acked = durable;
     }
 
-    /// Handles timers.
+    /// Handles timers: the next connection attempt, and the timeouts for connecting and for a silent leader.
     pub fn on_tick(&mut self, now: Millis, out: &mut Outbox) {
-        match self.stage {
-            LearnerStage::Connecting { .. } if now >= self.give_up_at => {
-                self.fail("connecting to the leader timed out")
+        if let LearnerStage::Connecting { retry_at, .. } = &mut self.stage {
+            if now >= self.give_up_at {
+                self.fail("connecting to the leader timed out");
+            } else if retry_at.is_some_and(|at| now >= at) {
+                *retry_at = None;
+                out.push(Action::Connect {
+                    to: self.leader,
+                    link: self.link,
+                });
             }
-            LearnerStage::Connecting {
-                retry_at,
-                pause_ms,
-                tries,
-            } => {
-                if retry_at.is_some_and(|at| now >= at) {
-                    self.stage = LearnerStage::Connecting {
-                        retry_at: None,
-                        pause_ms,
-                        tries,
-                    };
-                    out.push(Action::Connect {
-                        to: self.leader,
-                        link: self.link,
-                    });
-                }
-            }
-            _ if !self.takes_packets() => self.heard = now,
-            _ => {
-                let for_ms = now.to_i64() - self.heard.to_i64();
-                if for_ms > self.silence_limit_ms() {
-                    out.push(Action::Close {
-                        link: self.link,
-                        reason: CloseReason::Silent { for_ms },
-                    });
-                    self.fail("the leader stopped responding");
-                    self.failure.as_mut().expect("just set").is_suspect = true;
-                }
-            }
+        } else if self.takes_packets() {
+            self.check_silence(now, out);
+        } else {
+            // The leader's packets wait for the local disk.
+            self.heard = now;
+        }
+    }
+
+    fn check_silence(&mut self, now: Millis, out: &mut Outbox) {
+        let for_ms = now.to_i64() - self.heard.to_i64();
+        if for_ms > self.silence_limit_ms() {
+            let exit = self.abort(CloseReason::Silent { for_ms }, "the leader stopped responding", out);
+            exit.is_suspect = true;
         }
     }
 
     fn silence_limit_ms(&self) -> i64 {
+        let limits = &self.limits;
         match (self.is_serving(), self.leader_is_ringkeeper) {
-            (true, true) => self.limits.suspect_ms,
-            (true, false) => self.limits.sync_ms,
-            (false, true) => self
-                .limits
-                .init_ms
-                .min(self.limits.suspect_ms.saturating_mul(SYNC_TIMEOUT_FACTOR)),
-            (false, false) => self.limits.init_ms,
+            (true, true) => limits.suspect_ms,
+            (true, false) => limits.sync_ms,
+            (false, true) => limits.suspect_timeouts_ms(SYNC_TIMEOUT_FACTOR).min(limits.init_ms),
+            (false, false) => limits.init_ms,
         }
     }
 
     fn send(&self, packet: Packet, out: &mut Outbox) {
-        out.push(Action::Send {
-            link: self.link,
-            packet,
-        });
+        out.push(Action::send(self.link, packet));
     }
 
-    fn abort(&mut self, reason: CloseReason, why: &'static str, out: &mut Outbox) {
-        out.push(Action::Close {
-            link: self.link,
-            reason,
-        });
-        self.fail(why);
+    /// Ends the term because `packet` is not allowed at this stage.
+    fn reject(&mut self, packet: &Packet, out: &mut Outbox) {
+        let reason = CloseReason::OutOfTurn {
+            packet: packet.name(),
+            stage: self.stage.name(),
+        };
+        self.abort(reason, "the leader sent an unexpected packet", out);
     }
 
-    fn fail(&mut self, reason: &'static str) {
-        self.failure.get_or_insert(LearnerExit {
-            reason,
-            is_suspect: false,
-            wants_all: false,
-            successor: None,
-        });
+    /// Closes the link and ends the term, as `fail` does.
+    fn abort(&mut self, close: CloseReason, reason: &'static str, out: &mut Outbox) -> &mut LearnerExit {
+        out.push(Action::close(self.link, close));
+        self.fail(reason)
+    }
+
+    /// Ends the term. Only the first reason is kept. Returns the exit, so that the caller can add to it.
+    fn fail(&mut self, reason: &'static str) -> &mut LearnerExit {
+        self.failure.get_or_insert(LearnerExit::new(reason))
     }
 }
 

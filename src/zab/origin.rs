@@ -78,7 +78,7 @@ impl DataOrigin {
 
     /// Returns whether both ids are decided and differ.
     pub fn is_foreign_to(self, other: DataOrigin) -> bool {
-        matches!((self, other), (DataOrigin::Decided(one), DataOrigin::Decided(two)) if one != two)
+        matches!((self, other), (DataOrigin::Decided(ours), DataOrigin::Decided(theirs)) if ours != theirs)
     }
 }
 
@@ -97,7 +97,7 @@ pub enum HeldData {
 impl HeldData {
     /// Returns whether both have data of known, different ensembles.
     pub fn is_foreign_to(self, other: HeldData) -> bool {
-        matches!((self, other), (HeldData::DataOf(one), HeldData::DataOf(two)) if one != two)
+        matches!((self, other), (HeldData::DataOf(ours), HeldData::DataOf(theirs)) if ours != theirs)
     }
 }
 

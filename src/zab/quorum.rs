@@ -29,11 +29,22 @@ enum Rule {
     },
 }
 
+/// A group of a hierarchical quorum.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Group {
+    /// Each member with its weight.
     members: Box<[(Sid, u64)]>,
     /// The total weight of all members, including non-voters. It is a `u128` so that the sum cannot overflow.
     weight: u128,
+}
+
+impl Group {
+    /// Returns whether the members selected by `votes` have more than half of the group's weight.
+    fn is_won(&self, votes: impl Fn(Sid) -> bool) -> bool {
+        let selected = self.members.iter().filter(|(sid, _)| votes(*sid));
+        let weight: u128 = selected.map(|(_, weight)| u128::from(*weight)).sum();
+        weight > self.weight / 2
+    }
 }
 
 impl QuorumVerifier {
@@ -58,6 +69,7 @@ impl QuorumVerifier {
             let weight = members.iter().map(|(_, weight)| u128::from(*weight)).sum();
             Group { members, weight }
         };
+
         let groups: Vec<Group> = groups.values().map(group).filter(|group| group.weight > 0).collect();
         let weights = voters.iter().map(weigh).collect();
         QuorumVerifier {
@@ -79,16 +91,14 @@ impl QuorumVerifier {
     /// once per voter.
     pub fn is_quorum(&self, contains: impl Fn(Sid) -> bool) -> bool {
         match &self.rule {
-            Rule::Majority => self.voters.iter().filter(|sid| contains(**sid)).count() > self.voters.len() / 2,
+            Rule::Majority => {
+                let selected = self.voters.iter().filter(|sid| contains(**sid)).count();
+                selected > self.voters.len() / 2
+            }
             Rule::Hierarchical { groups, .. } => {
-                let won = groups.iter().filter(|group| {
-                    let ours = group
-                        .members
-                        .iter()
-                        .filter(|(sid, _)| self.voters.contains(sid) && contains(*sid));
-                    ours.map(|(_, weight)| u128::from(*weight)).sum::<u128>() > group.weight / 2
-                });
-                won.count() > groups.len() / 2
+                let votes = |sid: Sid| self.voters.contains(&sid) && contains(sid);
+                let won = groups.iter().filter(|group| group.is_won(votes)).count();
+                won > groups.len() / 2
             }
         }
     }
@@ -197,14 +207,12 @@ mod tests {
     fn verifiers() -> impl Strategy<Value = QuorumVerifier> {
         let majority = btree_set(0u64..8, 0..8).prop_map(|voters| QuorumVerifier::majority(sids(voters)));
         // Each sid is in at most one group. Few groups and weights make ties frequent.
-        let hierarchical = (
-            btree_map(0u64..8, 0u64..3, 0..8),
-            btree_map(0u64..8, 0u64..4, 0..8),
-            btree_set(0u64..8, 0..9),
-        );
-        let hierarchical = hierarchical.prop_map(|(homes, weights, voters)| {
+        let group_of = btree_map(0u64..8, 0u64..3, 0..8);
+        let weights = btree_map(0u64..8, 0u64..4, 0..8);
+        let voters = btree_set(0u64..8, 0..9);
+        let hierarchical = (group_of, weights, voters).prop_map(|(group_of, weights, voters)| {
             let mut groups = BTreeMap::<u64, BTreeSet<Sid>>::new();
-            for (sid, group) in homes {
+            for (sid, group) in group_of {
                 groups.entry(group).or_default().insert(Sid::new(sid));
             }
             let weights = weights
@@ -226,7 +234,9 @@ mod tests {
         fn two_quorums_share_a_voter(verifier in verifiers()) {
             // All subsets: two disjoint quorums exist iff some set and the rest are both quorums.
             for bits in 0..=u8::MAX {
-                prop_assert!(!(contains(&verifier, subset(bits)) && contains(&verifier, subset(!bits))), "{bits:b}");
+                let is_quorum = contains(&verifier, subset(bits));
+                let is_rest_quorum = contains(&verifier, subset(!bits));
+                prop_assert!(!(is_quorum && is_rest_quorum), "{bits:b}");
             }
         }
 

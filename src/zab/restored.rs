@@ -42,15 +42,22 @@ pub const RECOVERY_EPOCH_GAP: u32 = EPOCH_GAP / 8;
 /// recognised without an id, unless the lost members held more than [`RECOVERY_EPOCH_GAP`] further elections.
 const SURVIVOR_EPOCH_GAP: u32 = EPOCH_GAP / 2 + RECOVERY_EPOCH_GAP;
 
+/// The top bits of the id of a restored ensemble.
 const MARK: u64 = 0x5eed;
+/// The top bits of the id of a recovered ensemble.
 const RECOVERY_MARK: u64 = 0x5afe;
 const MARK_SHIFT: u32 = 48;
+const BELOW_MARK_MASK: u64 = (1 << MARK_SHIFT) - 1;
+/// The number of low bits that are zero in a seed.
 const RANDOM_BITS: u32 = 20;
 const RANDOM_MASK: u64 = (1 << RANDOM_BITS) - 1;
 
+/// The zxid with which a member votes that was just restored.
+const CANDIDACY_ZXID: Zxid = Zxid::from_u64(1);
+
 /// The vote of a member that was just restored. It beats only empty members, so members with old data never elect it.
 pub(crate) const CANDIDACY: Candidacy = Candidacy {
-    last: Some(Zxid::from_u64(1)),
+    last: Some(CANDIDACY_ZXID),
     current_epoch: Epoch::new(0),
 };
 
@@ -82,12 +89,15 @@ impl EnsembleId {
     }
 
     fn new_seed(mark: u64, hash: u32) -> EnsembleId {
-        EnsembleId::new(mark << MARK_SHIFT | u64::from(hash) << RANDOM_BITS & ((1 << MARK_SHIFT) - 1))
+        let hash_bits = (u64::from(hash) << RANDOM_BITS) & BELOW_MARK_MASK;
+        EnsembleId::new((mark << MARK_SHIFT) | hash_bits)
     }
 
     /// Makes the id of one particular restore from its seed.
     pub(crate) fn with_random_bits(self, random: EnsembleId) -> EnsembleId {
-        EnsembleId::new(self.to_u64() | (random.to_u64() & RANDOM_MASK).max(1))
+        // With no bit set, the id would still be a seed.
+        let random_bits = (random.to_u64() & RANDOM_MASK).max(1);
+        EnsembleId::new(self.to_u64() | random_bits)
     }
 }
 
@@ -96,7 +106,7 @@ impl Epochs {
     /// begins above `used`, the latest epoch that the original is known to have used.
     pub fn restored(last: Zxid, state_hash: u32, used: Epoch) -> Epochs {
         let origin = DataOrigin::Decided(EnsembleId::new_seed(MARK, state_hash));
-        let accepted = Epoch::new(last.epoch().to_u32().saturating_add(EPOCH_GAP)).max(used);
+        let accepted = skip_epochs(last.epoch(), EPOCH_GAP).max(used);
         Epochs {
             accepted,
             current: last.epoch(),
@@ -108,7 +118,7 @@ impl Epochs {
     /// ensemble is known to have used. `random` keeps two recovered survivors apart, even if they have the same state.
     #[must_use]
     pub fn recovered(self, used: Epoch, random: u32) -> Epochs {
-        let accepted = Epoch::new(self.accepted.max(used).to_u32().saturating_add(SURVIVOR_EPOCH_GAP));
+        let accepted = skip_epochs(self.accepted.max(used), SURVIVOR_EPOCH_GAP);
         Epochs {
             accepted,
             origin: DataOrigin::Decided(EnsembleId::new_seed(RECOVERY_MARK, random)),
@@ -129,9 +139,12 @@ impl Epochs {
         if let HeldData::DataOf(id) = notification.holds {
             return id.seed() != Some(seed);
         }
+
         let vote = notification.vote;
         let is_old = u32::try_from(vote.epoch).is_ok_and(|epoch| predates_restore(Epoch::new(epoch), self.accepted));
-        is_old && (vote.epoch, vote.zxid) > (0, 1)
+        // Empty members and other restored members vote with no more than our own candidacy.
+        let has_history = vote.epoch > 0 || vote.zxid > CANDIDACY_ZXID.to_wire();
+        is_old && has_history
     }
 }
 
@@ -149,6 +162,11 @@ pub(crate) fn has_old_data(learner_accepted: Epoch, leader: DataOrigin, leader_e
         && predates_restore(learner_accepted, leader_epoch)
 }
 
+fn skip_epochs(epoch: Epoch, gap: u32) -> Epoch {
+    Epoch::new(epoch.to_u32().saturating_add(gap))
+}
+
+/// Returns whether `epoch` is so far below `restored` that a restore must lie between them.
 fn predates_restore(epoch: Epoch, restored: Epoch) -> bool {
     restored.to_u32().saturating_sub(epoch.to_u32()) > EPOCH_GAP / 2
 }

@@ -72,8 +72,8 @@ pub fn decide(learner: Zxid, base: Zxid, history: &History, is_ringkeeper: bool)
     if learner > base {
         // Counter 0 is a former leader's epoch marker, and does not show where its log ends. A log also cannot be
         // truncated before its first record, because Java would keep that record.
-        let is_cut = learner.counter() != 0 && base != Zxid::ZERO;
-        return if is_cut {
+        let can_truncate = learner.counter() != 0 && base != Zxid::ZERO;
+        return if can_truncate {
             SyncPlan::Trunc { last: base }
         } else {
             SyncPlan::Snap
@@ -128,8 +128,8 @@ mod tests {
     /// Returns a history that caches 1:3, 1:5, 2:1 and 2:2. The last uncached entry is 1:2.
     fn history() -> History {
         let mut history = History::new(zxid(1, 2));
-        for place in [zxid(1, 3), zxid(1, 5), zxid(2, 1), zxid(2, 2)] {
-            history.append(place, Bytes::new());
+        for cached in [zxid(1, 3), zxid(1, 5), zxid(2, 1), zxid(2, 2)] {
+            history.append(cached, Bytes::new());
         }
         history
     }

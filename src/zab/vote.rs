@@ -135,20 +135,22 @@ pub(crate) struct CountedVote {
 }
 
 impl CountedVote {
-    pub fn new(notification: &Notification, version: i32) -> CountedVote {
-        let Notification {
-            state,
-            vote,
-            round,
-            is_ringkeeper,
-            ..
-        } = *notification;
+    /// Returns the vote of `notification`.
+    pub fn new(notification: &Notification) -> CountedVote {
         CountedVote {
-            vote,
-            round,
-            state,
-            version,
-            is_ringkeeper,
+            vote: notification.vote,
+            round: notification.round,
+            state: notification.state,
+            version: notification.version,
+            is_ringkeeper: notification.is_ringkeeper,
+        }
+    }
+
+    /// Returns the vote of `notification` as if an old server had sent it, for the tally of the current round.
+    pub fn without_version(notification: &Notification) -> CountedVote {
+        CountedVote {
+            version: 0,
+            ..CountedVote::new(notification)
         }
     }
 

@@ -8,21 +8,22 @@
 //! Java drops votes that are not better during its final wait; here they are counted. The wait starts when the quorum
 //! forms, and incoming votes do not extend it, so it always ends.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use ids::{Millis, Sid};
 
-use super::{Election, ElectionAction, Outcome, PREMATURE_DECISIONS_MAX, RESULT_WAITERS_MAX, RunningElection};
+use super::{Election, ElectionAction, Outcome, PREMATURE_DECISIONS_MAX, RunningElection};
 use crate::origin::HeldData;
-use crate::vote::{ABSTAINING, CountedVote, Notification, PeerState, Vote};
+use crate::vote::{CountedVote, Notification, PeerState, Vote};
 
 impl Election {
     /// Returns whether `new` is better than `old`. A vote for a server that may not lead is never adopted.
     ///
     /// A joiner starts with a vote for no server. It gives that up even for an older history, because it cannot lead itself.
     fn beats(&self, new: &Vote, old: &Vote) -> bool {
-        new.leader().is_some_and(|leader| self.electorate.may_lead(leader)) && (new > old || old.leader().is_none())
+        let may_lead = new.leader().is_some_and(|leader| self.electorate.may_lead(leader));
+        may_lead && (new > old || old.leader().is_none())
     }
 
     /// Returns whether this server yields, and `vote` is for another server that lacks none of its history.
@@ -39,18 +40,19 @@ impl Election {
             self.early.insert(from, notification.clone());
             return;
         }
-        // A joining member that does not yet know that it is a voter votes for no server. Still adopt its round,
-        // because it would ignore votes from an older one.
-        let is_newcomer = notification.vote.leader().is_none() && notification.state == PeerState::Looking;
-        if !is_newcomer
-            && !notification
-                .vote
-                .leader()
-                .is_some_and(|leader| self.electorate.is_voter(leader))
-        {
+
+        let is_countable = match notification.vote.leader() {
+            Some(leader) => self.electorate.is_voter(leader),
+            // A joining member that does not yet know that it is a voter votes for no server. Still adopt its round,
+            // because it would ignore votes from an older one.
+            None => notification.state == PeerState::Looking,
+        };
+        if !is_countable {
             return;
         }
+
         match notification.state {
+            PeerState::Looking if notification.vote.is_abstention() => self.count_abstention(from, notification, out),
             PeerState::Looking => self.count_looking(from, notification, out),
             PeerState::Following | PeerState::Leading => self.count_established(from, notification, out),
             PeerState::Observing => return,
@@ -58,67 +60,83 @@ impl Election {
         self.decide_if_ready(now, out);
     }
 
-    fn count_looking(&mut self, from: Sid, notification: &Notification, out: &mut Vec<ElectionAction>) {
-        let wins_abstainer = self.is_for_survivor(&notification.vote) || self.yields_to(&notification.vote);
+    /// Withdraws the vote of a looking server that abstains.
+    fn count_abstention(&mut self, from: Sid, notification: &Notification, out: &mut Vec<ElectionAction>) {
         let Some(running) = &mut self.running else { return };
         let initial = running.initial;
-        if notification.vote.zxid == ABSTAINING {
-            // It may have voted before it learned that another member has data.
-            running.received.remove(&from);
-            if notification.is_ringkeeper {
-                self.unreachable.insert(from);
-                if self.result_waiters.len() < RESULT_WAITERS_MAX {
-                    self.result_waiters.insert(from);
-                }
-            }
-            // An empty member will vote for a recovered survivor, and one that yields for any equal. Both ignore votes from
-            // an older round.
-            let may_yield = notification.holds != HeldData::Nothing && !self.foreign.contains(&from);
-            if (self.holds.is_recovery_seed() || may_yield) && notification.round > self.round {
-                self.round = notification.round;
-                running.received.clear();
-                self.adopt(initial, out);
-            }
-            return;
+        // It may have voted before it learned that another member has data.
+        running.received.remove(&from);
+        if notification.is_ringkeeper {
+            self.unreachable.insert(from);
+            self.add_result_waiter(from);
         }
-        let is_for_foreigner = self.foreign.iter().any(|sid| notification.vote.is_for(*sid));
+
+        // An empty member will vote for a recovered survivor, and one that yields for any equal. Both ignore votes from
+        // an older round.
+        let may_yield = notification.holds != HeldData::Nothing && !self.foreign.contains(&from);
+        let may_vote_for_us = self.holds.is_recovery_seed() || may_yield;
+        if may_vote_for_us && notification.round > self.round {
+            self.join_round(notification.round, initial, out);
+        }
+    }
+
+    /// Counts the vote of a looking server, and adopts it if it is better than ours.
+    fn count_looking(&mut self, from: Sid, notification: &Notification, out: &mut Vec<ElectionAction>) {
+        let vote = notification.vote;
+        let Some(running) = &mut self.running else { return };
+        let initial = running.initial;
+
+        let is_for_foreigner = self.foreign.iter().any(|sid| vote.is_for(*sid));
         if is_for_foreigner || self.foreign.contains(&from) {
             running.received.remove(&from);
             return;
         }
-        if (initial.zxid == ABSTAINING && !wins_abstainer) || notification.round < self.round {
+        let may_adopt = !initial.is_abstention() || self.is_for_survivor(&vote) || self.yields_to(&vote);
+        if !may_adopt || notification.round < self.round {
             return;
         }
+
         if notification.round > self.round {
-            self.round = notification.round;
-            running.received.clear();
-            let is_better = self.beats(&notification.vote, &initial);
-            self.adopt(if is_better { notification.vote } else { initial }, out);
-        } else if self.beats(&notification.vote, &self.proposal) {
-            self.adopt(notification.vote, out);
+            let proposal = if self.beats(&vote, &initial) { vote } else { initial };
+            self.join_round(notification.round, proposal, out);
+        } else if self.beats(&vote, &self.proposal) {
+            self.adopt(vote, out);
         }
         if let Some(running) = &mut self.running {
-            running.received.insert(from, CountedVote::new(notification, 0));
+            running
+                .received
+                .insert(from, CountedVote::without_version(notification));
         }
+    }
+
+    /// Moves to a later round, in which no vote has been received yet, and sends `proposal`.
+    fn join_round(&mut self, round: i64, proposal: Vote, out: &mut Vec<ElectionAction>) {
+        self.round = round;
+        if let Some(running) = &mut self.running {
+            running.received.clear();
+        }
+        self.adopt(proposal, out);
     }
 
     /// Counts the vote of a server that has a leader. Joins that leader if a quorum follows it and it reports that it
     /// leads.
     fn count_established(&mut self, from: Sid, notification: &Notification, out: &mut Vec<ElectionAction>) {
         let Some(running) = &mut self.running else { return };
-        let theirs = CountedVote::new(notification, notification.version);
+        let theirs = CountedVote::new(notification);
         let is_our_round = notification.round == self.round;
         if is_our_round {
             // Drop the version, as Java does. Within a round only the leader is compared, so it does not matter which
             // members have already adopted the new epoch.
-            running.received.insert(from, CountedVote::new(notification, 0));
+            running
+                .received
+                .insert(from, CountedVote::without_version(notification));
         }
         running.established.insert(from, theirs);
-        let joins =
-            (is_our_round && !self.awaits_voters && self.has_established_quorum(&theirs, |running| &running.received))
-                || self.has_established_quorum(&theirs, |running| &running.established)
-                || self.completes_quorum_of(from, notification);
-        if joins {
+
+        let counts_round = is_our_round && !self.awaits_voters;
+        let has_won_our_round = counts_round && self.has_established_quorum(&theirs, |running| &running.received);
+        let has_followers = self.has_established_quorum(&theirs, |running| &running.established);
+        if has_won_our_round || has_followers || self.completes_quorum_of(from, notification) {
             self.round = notification.round;
             self.decide(notification.vote, out);
         }
@@ -139,19 +157,15 @@ impl Election {
         } else {
             votes.get(&leader).is_some_and(|vote| vote.state == PeerState::Leading)
         };
-        leads
-            && self
-                .electorate
-                .may_be_quorum(|sid| votes.get(&sid).is_some_and(|vote| vote.agrees(theirs)))
+        let agrees = |sid: Sid| votes.get(&sid).is_some_and(|vote| vote.agrees(theirs));
+        leads && self.electorate.may_be_quorum(agrees)
     }
 
     /// Returns our proposal as a counted vote.
     pub(super) fn own_vote(&self) -> CountedVote {
-        let vote = self.proposal;
-        let round = self.round;
         CountedVote {
-            vote,
-            round,
+            vote: self.proposal,
+            round: self.round,
             state: PeerState::Looking,
             version: 0,
             is_ringkeeper: true,
@@ -172,11 +186,12 @@ impl Election {
         for to in self.electorate.voters().iter().filter(|to| **to != self.me) {
             self.send(*to, self.proposal, self.round, out);
         }
+
         let mine = self.own_vote();
-        let counts = self.electorate.is_voter(self.me) && self.proposal.leader().is_some();
+        let is_real_vote = self.proposal.leader().is_some() && !self.proposal.is_abstention();
         if let Some(running) = &mut self.running
-            && counts
-            && self.proposal.zxid != ABSTAINING
+            && is_real_vote
+            && self.electorate.is_voter(self.me)
         {
             running.received.insert(self.me, mine);
         }
@@ -187,20 +202,19 @@ impl Election {
     /// Only voters decide this way. Looking servers send non-voters only their previous leader, so an observer would
     /// elect the leader that has just died.
     pub(super) fn decide_if_ready(&mut self, now: Millis, out: &mut Vec<ElectionAction>) {
-        let mine = self.own_vote();
-        let skips_wait = self.premature_decisions < PREMATURE_DECISIONS_MAX && self.is_unanimous();
-        let settle_ms = self.settings.settle_ms;
-        let Some(running) = self.running.as_mut().filter(|_| self.electorate.is_voter(self.me)) else {
+        if !self.electorate.is_voter(self.me) {
             return;
-        };
-        if !self
-            .electorate
-            .is_quorum(|sid| running.received.get(&sid).is_some_and(|vote| vote.agrees(&mine)))
-        {
+        }
+        let mine = self.own_vote();
+        let Some(running) = &mut self.running else { return };
+        let agrees = |sid: Sid| running.received.get(&sid).is_some_and(|vote| vote.agrees(&mine));
+        if !self.electorate.is_quorum(agrees) {
             running.decide_at = None;
             return;
         }
-        let decide_at = *running.decide_at.get_or_insert(now.plus(settle_ms));
+
+        let decide_at = *running.decide_at.get_or_insert(now.plus(self.settings.settle_ms));
+        let skips_wait = self.premature_decisions < PREMATURE_DECISIONS_MAX && self.is_unanimous();
         if !self.awaits_voters && (skips_wait || now >= decide_at) {
             self.decide(self.proposal, out);
         }
@@ -212,30 +226,30 @@ impl Election {
         let Some(running) = &self.running else { return false };
         let mine = self.own_vote();
         let supports = |vote: &CountedVote| {
-            let has_it = vote.state != PeerState::Looking && vote.round == mine.round;
-            vote.agrees(&mine) || (has_it && vote.vote.leader == mine.vote.leader)
+            let has_decided = vote.state != PeerState::Looking && vote.round == mine.round;
+            vote.agrees(&mine) || (has_decided && vote.vote.leader == mine.vote.leader)
         };
-        self.electorate
-            .voters()
-            .iter()
-            .all(|sid| match running.received.get(sid) {
-                Some(vote) if supports(vote) => vote.is_ringkeeper,
-                _ => self.unreachable.contains(sid),
-            })
-            && !self.unreachable.iter().any(|sid| mine.vote.is_for(*sid))
+        let needs_no_wait = |sid: &Sid| match running.received.get(sid) {
+            Some(vote) if supports(vote) => vote.is_ringkeeper,
+            _ => self.unreachable.contains(sid),
+        };
+
+        let is_leader_reachable = !self.unreachable.iter().any(|sid| mine.vote.is_for(*sid));
+        is_leader_reachable && self.electorate.voters().iter().all(needs_no_wait)
     }
 
     /// Sends the result to the voters that may have seen no quorum, because they hear only the winner.
     fn notify_dependent_voters(&mut self) {
         let Some(running) = &self.running else { return };
-        let is_dependent = |sid: Sid| sid != self.me && !self.electorate.is_quorum(|it| it == self.me || it == sid);
-        let voters = running
-            .received
-            .iter()
-            .filter(|(sid, vote)| vote.is_ringkeeper && is_dependent(**sid));
-        self.result_waiters.extend(voters.map(|(sid, _)| *sid));
+        for (&voter, vote) in &running.received {
+            let is_quorum_with_winner = self.electorate.is_quorum(|sid| sid == self.me || sid == voter);
+            if voter != self.me && vote.is_ringkeeper && !is_quorum_with_winner {
+                self.result_waiters.insert(voter);
+            }
+        }
     }
 
+    /// Ends the election with `vote` as the winner.
     fn decide(&mut self, vote: Vote, out: &mut Vec<ElectionAction>) {
         let leader = vote.leader().expect("only votes for voters are counted");
         self.current = vote;
@@ -244,27 +258,36 @@ impl Election {
         if leader == self.me {
             self.notify_dependent_voters();
         }
-        self.outcome = self.running.take().map(|running| {
-            let votes = || running.established.iter().chain(&running.received);
-            let supporters = votes()
-                .filter(|(_, counted)| counted.vote.is_for(leader))
-                .map(|(sid, _)| *sid)
-                .collect();
-            let own = || votes().filter(|(sid, _)| **sid == leader).map(|(_, counted)| counted);
-            let is_ringkeeper = own().any(|counted| counted.is_ringkeeper);
-            Outcome {
-                supporters,
-                is_ringkeeper,
-                is_zookeeper: own().any(|counted| !counted.is_ringkeeper),
-            }
-        });
+        self.outcome = self.running.take().map(|running| running.outcome(leader));
+
         out.push(ElectionAction::Elected {
             leader,
             vote,
             round: self.round,
         });
-        for asker in core::mem::take(&mut self.result_waiters) {
-            self.send(asker, self.current, self.round, out);
+        for waiter in core::mem::take(&mut self.result_waiters) {
+            self.send(waiter, self.current, self.round, out);
         }
+    }
+}
+
+impl RunningElection {
+    /// Returns what the counted votes show about the winner, `leader`.
+    fn outcome(&self, leader: Sid) -> Outcome {
+        let mut outcome = Outcome {
+            supporters: BTreeSet::new(),
+            is_ringkeeper: false,
+            is_zookeeper: false,
+        };
+        for (&voter, counted) in self.established.iter().chain(&self.received) {
+            if counted.vote.is_for(leader) {
+                outcome.supporters.insert(voter);
+            }
+            if voter == leader {
+                outcome.is_ringkeeper |= counted.is_ringkeeper;
+                outcome.is_zookeeper |= !counted.is_ringkeeper;
+            }
+        }
+        outcome
     }
 }

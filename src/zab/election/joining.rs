@@ -13,7 +13,7 @@ use probe::Probe;
 
 use super::Election;
 use crate::origin::HeldData;
-use crate::vote::{ABSTAINING, CountedVote, Notification, PeerState, Vote};
+use crate::vote::{CountedVote, Notification, PeerState, Vote};
 
 impl Election {
     /// Returns whether `from` reports that it leads, and this server should complete its quorum.
@@ -24,18 +24,22 @@ impl Election {
         if !leads || self.awaits_voters || !self.shares_data_with(from, notification) {
             return false;
         }
-        let may_follow = match running.initial.zxid {
-            ABSTAINING => self.yields_to(vote) || self.yields_under(vote),
-            _ => !would_depose(&running.initial, vote),
+
+        let may_follow = if running.initial.is_abstention() {
+            self.yields_to(vote) || self.yields_under(vote)
+        } else {
+            !would_depose(&running.initial, vote)
         };
         // The other voters may be about to replace that leader. They have until our vote is first resent.
         let finds_no_other = running.has_resent && running.decide_at.is_none();
-        let theirs = CountedVote::new(notification, notification.version);
+
+        let theirs = CountedVote::new(notification);
         let follows = |sid: Sid| running.established.get(&sid).is_some_and(|other| other.agrees(&theirs));
         // This server may be unable to hear the other followers. An active leader resigns when it loses its quorum, and one that
         // has won the round in which this server voted for it has just counted one.
         let is_trusted = is_active(vote) || (notification.round == self.round && self.proposal == *vote);
         let has_quorum = is_trusted || self.electorate.may_be_quorum(|sid| sid == self.me || follows(sid));
+
         Probe::MemberCompletesLeadersQuorum.reach_if(may_follow && finds_no_other && has_quorum);
         may_follow && (is_new_successor(vote) || finds_no_other) && has_quorum
     }
@@ -57,7 +61,7 @@ impl Election {
     }
 }
 
-/// A successor's vote has no epoch until it is active.
+/// Returns whether `leader` is the vote of a successor that is not active yet. Such a vote has no epoch.
 fn is_new_successor(leader: &Vote) -> bool {
     leader.epoch < 0
 }

@@ -15,10 +15,8 @@ impl Election {
     /// Returns two voters that were recovered separately, if this member is empty and has heard both.
     pub(crate) fn rival_survivors(&self) -> Option<(Sid, Sid)> {
         let (first, seed) = self.survivors.first_key_value()?;
-        self.survivors
-            .iter()
-            .find(|(_, other)| *other != seed)
-            .map(|(second, _)| (*first, *second))
+        let (second, _) = self.survivors.iter().find(|(_, other_seed)| *other_seed != seed)?;
+        Some((*first, *second))
     }
 
     /// Returns whether this member may adopt `vote` although it abstains.
@@ -34,14 +32,9 @@ impl Election {
         if holds.is_recovery_seed() && self.epochs.are_blank() && self.electorate.is_voter(from) {
             self.survivors.insert(from, holds);
         }
-        let has_changed = had_rivals != self.rival_survivors().is_some();
-        if let Some(candidacy) = self
-            .running
-            .as_ref()
-            .filter(|_| has_changed)
-            .map(|running| running.candidacy)
-        {
-            self.start(candidacy, now, out);
+        let has_rivals = self.rival_survivors().is_some();
+        if has_rivals != had_rivals {
+            self.restart_if_running(now, out);
         }
     }
 }

@@ -10,10 +10,20 @@ use ids::{Millis, Sid};
 use super::{DialAddress, ElectionConnAction, ElectionConnId};
 use crate::vote::Notification;
 
+/// Why a server is dialled.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum DialCause {
+    /// This server needs a connection to it.
+    NoConnection,
+    /// It has knocked, and waits for the dial-back.
+    Knock,
+}
+
 /// A connection that carries notifications.
 #[derive(Debug)]
 pub(super) struct ElectionConn {
     pub(super) conn: ElectionConnId,
+    /// When it was established.
     pub(super) since: Millis,
     /// A notification has been received.
     pub(super) is_heard: bool,
@@ -25,6 +35,7 @@ pub(super) struct ElectionConn {
     pub(super) silent_since: Option<Millis>,
 }
 
+/// Another server, which may be in no configuration.
 #[derive(Debug, Default)]
 pub(super) struct RemoteServer {
     /// The configured addresses, committed ones first. Empty for unknown peers.
@@ -41,6 +52,7 @@ pub(super) struct RemoteServer {
     pub(super) not_before: Millis,
     /// Whether a dial is scheduled for `not_before`.
     pub(super) retries: bool,
+    /// The number of consecutive dials that failed.
     pub(super) failures: u32,
     /// The number of consecutive connections that were closed early, before any notification arrived.
     pub(super) hangups: u32,
@@ -55,30 +67,44 @@ pub(super) struct RemoteServer {
 }
 
 impl RemoteServer {
+    /// Returns whether the server is in neither configuration.
     pub(super) fn is_unknown(&self) -> bool {
         self.configured.is_empty()
     }
 
+    /// Returns the id of the server's connection, if it has one.
+    pub(super) fn conn(&self) -> Option<ElectionConnId> {
+        self.link.as_ref().map(|link| link.conn)
+    }
+
+    /// Closes the server's connection, if it has one.
+    pub(super) fn disconnect(&mut self, out: &mut Vec<ElectionConnAction>) {
+        if let Some(link) = self.link.take() {
+            out.push(ElectionConnAction::Close { conn: link.conn });
+        }
+    }
+
+    /// Makes the next dial wait at least until `not_before`.
+    pub(super) fn postpone_dial(&mut self, not_before: Millis) {
+        self.not_before = self.not_before.max(not_before);
+    }
+
     /// Returns the next address to dial. A dial-back starts with the advertised addresses, and other dials with the
     /// configured ones.
-    pub(super) fn address(&mut self, is_dial_back: bool) -> Option<DialAddress> {
-        if is_dial_back {
+    pub(super) fn next_dial_address(&mut self, cause: DialCause) -> Option<DialAddress> {
+        if cause == DialCause::Knock {
             self.next_address = self.configured.len();
         }
-        let all = self.configured.len() + self.advertised.len();
-        let at = self.next_address.checked_rem(all)?;
-        self.next_address = at + 1;
-        self.configured.iter().chain(&self.advertised).nth(at).cloned()
+        let count = self.configured.len() + self.advertised.len();
+        let index = self.next_address.checked_rem(count)?;
+        self.next_address = index + 1;
+        self.configured.iter().chain(&self.advertised).nth(index).cloned()
     }
 
     /// Makes `conn` the peer's connection, closing any older one. It sends the queued notification, or else resends the
     /// last one in case it was lost.
     pub(super) fn attach(&mut self, conn: ElectionConnId, now: Millis, out: &mut Vec<ElectionConnAction>) {
-        out.extend(
-            self.link
-                .take()
-                .map(|link| ElectionConnAction::Close { conn: link.conn }),
-        );
+        self.disconnect(out);
         self.link = Some(ElectionConn {
             conn,
             since: now,
@@ -89,12 +115,14 @@ impl RemoteServer {
         });
         self.retries = false;
         self.not_before = now;
+
         if self.queued.is_none() {
             self.queued = self.last_sent.take();
         }
         self.write_next(out);
     }
 
+    /// Writes the queued notification, if the connection is idle.
     pub(super) fn write_next(&mut self, out: &mut Vec<ElectionConnAction>) {
         let Some(link) = self.link.as_mut().filter(|link| !link.is_writing) else {
             return;
@@ -110,10 +138,25 @@ impl RemoteServer {
         }
     }
 
-    pub(super) fn report_reachable(&mut self, sid: Sid, is_reachable: bool, out: &mut Vec<ElectionConnAction>) {
-        if self.is_unreachable == is_reachable {
-            self.is_unreachable = !is_reachable;
-            out.push(ElectionConnAction::Reachability { sid, is_reachable });
+    /// Reports to the election that the server is reachable, unless it knows that.
+    pub(super) fn report_reachable(&mut self, sid: Sid, out: &mut Vec<ElectionConnAction>) {
+        if self.is_unreachable {
+            self.is_unreachable = false;
+            out.push(ElectionConnAction::Reachability {
+                sid,
+                is_reachable: true,
+            });
+        }
+    }
+
+    /// Reports to the election that the server is unreachable, unless it knows that.
+    pub(super) fn report_unreachable(&mut self, sid: Sid, out: &mut Vec<ElectionConnAction>) {
+        if !self.is_unreachable {
+            self.is_unreachable = true;
+            out.push(ElectionConnAction::Reachability {
+                sid,
+                is_reachable: false,
+            });
         }
     }
 }

@@ -46,6 +46,19 @@ pub enum HandlerStage {
     Streaming,
 }
 
+impl HandlerStage {
+    /// Describes the stage for the message about an unexpected packet.
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            HandlerStage::Greeted => "before LEADERINFO",
+            HandlerStage::Promising => "instead of ACKEPOCH",
+            HandlerStage::Promised | HandlerStage::Locating => "before DIFF, TRUNC or SNAP",
+            HandlerStage::Snapshot => "during a snapshot transfer",
+            HandlerStage::Streaming => "while receiving the history",
+        }
+    }
+}
+
 /// The leader's state for one learner.
 #[derive(Debug)]
 pub struct LearnerHandler {
@@ -69,8 +82,9 @@ pub struct LearnerHandler {
     pub acked: Zxid,
     /// When `acked` last advanced, or there was nothing to acknowledge.
     pub progress_at: Millis,
-    /// Its lag behind the last proposal, and behind the last commit.
+    /// Its lag behind the last proposal.
     proposal_lag: Lag,
+    /// Its lag behind the last commit.
     commit_lag: Lag,
     /// How it is synchronised, once that is decided.
     pub sync_kind: Option<SyncKind>,
@@ -106,6 +120,7 @@ pub struct LearnerHandler {
     pub(super) round_waiting_since: Option<Millis>,
     /// The end of the range being read from disk for it. `sent` advances as each part is sent.
     reading_upto: Option<Zxid>,
+    /// The bytes that were queued for it since its link last drained.
     in_window: usize,
     /// The window is full.
     is_window_full: bool,
@@ -161,6 +176,13 @@ impl LearnerHandler {
         self.unanswered_since = None;
     }
 
+    /// Restarts the timer for its next ACK, if it has nothing to acknowledge.
+    pub(super) fn note_if_idle(&mut self, now: Millis) {
+        if self.acked >= self.sent {
+            self.progress_at = now;
+        }
+    }
+
     /// Starts streaming the history after `after`.
     pub fn stream_from(&mut self, after: Zxid) {
         self.stage = HandlerStage::Streaming;
@@ -179,9 +201,12 @@ impl LearnerHandler {
             "sent up to {upto}, outside the range after {} up to {end}",
             self.sent
         );
+
         self.sent = upto;
         self.sent_commit = upto;
-        self.reading_upto = Some(end).filter(|end| upto < *end);
+        if upto == end {
+            self.reading_upto = None;
+        }
     }
 
     /// Holds a SYNC until `round` is confirmed. Returns false if too many are unanswered.
@@ -217,10 +242,7 @@ impl LearnerHandler {
     pub(super) fn answer_syncs(&mut self, link: LinkId, out: &mut Outbox) {
         while self.syncs.front().is_some_and(|last| *last <= self.sent_commit) {
             self.syncs.pop_front();
-            out.push(Action::Send {
-                link,
-                packet: Packet::Sync,
-            });
+            out.push(Action::send(link, Packet::Sync));
         }
     }
 
@@ -280,12 +302,14 @@ impl LearnerHandler {
             return false;
         }
         self.answer_syncs(link, out);
+
         if self.sent < history.before() {
             if !self.is_window_full() {
                 self.read_from_disk(link, history, base, out);
             }
             return false;
         }
+
         let has_all = if self.is_observer {
             self.inform(link, history, base, out)
         } else {
@@ -296,6 +320,7 @@ impl LearnerHandler {
         has_all && !self.is_window_full()
     }
 
+    /// Asks the caller to send the next committed entries from the log on disk.
     fn read_from_disk(&mut self, link: LinkId, history: &History, base: Zxid, out: &mut Outbox) {
         Probe::LeaderSendsLogFromDisk.reach();
         let upto = self.sync_bound(base.min(history.durable()));
@@ -309,6 +334,7 @@ impl LearnerHandler {
         });
     }
 
+    /// Sends cached proposals while the window has room. Returns whether all were sent.
     fn send_proposals(&mut self, link: LinkId, history: &History, out: &mut Outbox) -> bool {
         if self.sent >= history.last() {
             return true;
@@ -319,13 +345,11 @@ impl LearnerHandler {
             }
             self.fill_window(history, entry.len());
             self.sent = *zxid;
-            out.push(Action::Send {
-                link,
-                packet: Packet::Proposal {
-                    zxid: *zxid,
-                    entry: entry.clone(),
-                },
-            });
+            let packet = Packet::Proposal {
+                zxid: *zxid,
+                entry: entry.clone(),
+            };
+            out.push(Action::send(link, packet));
         }
         true
     }
@@ -346,41 +370,34 @@ impl LearnerHandler {
             "syncs up to the last commit sent were already answered"
         );
         if self.is_ringkeeper {
-            out.push(Action::Send {
-                link,
-                packet: Packet::Commit { zxid: upto },
-            });
+            out.push(Action::send(link, Packet::Commit { zxid: upto }));
         } else {
             assert!(
                 self.sent_commit >= history.before(),
                 "commits are sent before entries are evicted"
             );
-            for (zxid, _) in history.after(self.sent_commit).take_while(|entry| entry.0 <= upto) {
+            for (zxid, _) in history.after(self.sent_commit).take_while(|(zxid, _)| *zxid <= upto) {
                 self.fill_window(history, 0);
-                out.push(Action::Send {
-                    link,
-                    packet: Packet::Commit { zxid: *zxid },
-                });
+                out.push(Action::send(link, Packet::Commit { zxid: *zxid }));
             }
         }
         self.sent_commit = upto;
     }
 
+    /// Sends an observer the committed entries while the window has room. Returns whether all were sent.
     fn inform(&mut self, link: LinkId, history: &History, base: Zxid, out: &mut Outbox) -> bool {
-        for (zxid, entry) in history.after(self.sent).take_while(|entry| entry.0 <= base) {
+        for (zxid, entry) in history.after(self.sent).take_while(|(zxid, _)| *zxid <= base) {
             if self.is_window_full {
                 return false;
             }
             self.fill_window(history, entry.len());
             self.sent = *zxid;
             self.sent_commit = *zxid;
-            out.push(Action::Send {
-                link,
-                packet: Packet::Inform {
-                    zxid: *zxid,
-                    entry: entry.clone(),
-                },
-            });
+            let packet = Packet::Inform {
+                zxid: *zxid,
+                entry: entry.clone(),
+            };
+            out.push(Action::send(link, packet));
             self.answer_syncs(link, out);
         }
         true

@@ -57,19 +57,18 @@ impl Leader {
             self.resigned = Some("a handover was requested before a quorum had joined");
             return;
         }
+
         self.handing_over = Some(HandOver {
             leaves,
             until: now.plus(self.limits.suspect_ms),
             preferred: None,
         });
+
         out.push(Action::Pause);
-        for (link, handler) in self.handlers.iter_mut().filter(|(_, handler)| handler.is_serving) {
-            if handler.is_ringkeeper {
+        for (link, handler) in &mut self.handlers {
+            if handler.supports_handover() {
                 handler.requests = RequestFlow::Pausing;
-                out.push(Action::Send {
-                    link: *link,
-                    packet: Packet::Pause,
-                });
+                out.push(Action::send(*link, Packet::Pause));
             }
         }
     }
@@ -77,33 +76,39 @@ impl Leader {
     /// Starts a handover to the first of the `candidates` with the highest priority that can lead. If none can, or if the
     /// Ringkeeper members are not a quorum, the term continues. Returns whether the handover has started.
     pub fn hand_over_to(&mut self, candidates: &[Sid], now: Millis, out: &mut Outbox) -> bool {
-        let verifier = self.electorate.committed().verifier();
+        if !self.is_active() || self.handing_over.is_some() || !self.has_handover_quorum() {
+            return false;
+        }
+        let Some(preferred) = self.best_candidate(candidates) else {
+            return false;
+        };
+
+        let leaves = false;
+        self.hand_over(leaves, now, out);
+        if let Some(handover) = &mut self.handing_over {
+            handover.preferred = Some(preferred);
+        }
+        true
+    }
+
+    /// Returns whether this member and the followers that support a handover are a quorum.
+    fn has_handover_quorum(&self) -> bool {
         let can_follow = |sid: Sid| {
-            let is_able =
-                |handler: &LearnerHandler| handler.is_serving && handler.is_ringkeeper && !handler.is_observer;
-            verifier.is_voter(sid)
-                && self
-                    .handlers
-                    .values()
-                    .any(|handler| handler.sid == sid && is_able(handler))
+            self.handler_of(sid)
+                .is_some_and(|handler| handler.supports_handover() && !handler.is_observer)
         };
-        let able = |sid: &Sid| {
-            self.handlers
-                .values()
-                .find(|handler| handler.sid == *sid && self.can_succeed(handler))
-        };
+        let verifier = self.electorate.committed().verifier();
+        verifier.is_quorum(|sid| sid == self.me || can_follow(sid))
+    }
+
+    /// Returns the first of the `candidates` with the highest priority that can take over.
+    fn best_candidate(&self, candidates: &[Sid]) -> Option<Sid> {
         let best = candidates
             .iter()
-            .filter_map(able)
-            .min_by_key(|handler| Reverse(handler.priority));
-        let preferred = best.map(|handler| handler.sid);
-        let has_quorum = verifier.is_quorum(|sid| sid == self.me || can_follow(sid));
-        let starts = preferred.is_some() && has_quorum && self.is_active() && self.handing_over.is_none();
-        if starts {
-            self.hand_over(false, now, out);
-            self.handing_over = self.handing_over.map(|started| HandOver { preferred, ..started });
-        }
-        starts
+            .filter_map(|sid| self.handler_of(*sid))
+            .filter(|handler| self.can_succeed(handler))
+            .min_by_key(|handler| Reverse(handler.priority))?;
+        Some(best.sid)
     }
 
     /// Records the result of probing the quorum port of the learner on `link`.
@@ -117,38 +122,40 @@ impl Leader {
     pub(super) fn can_succeed(&self, handler: &LearnerHandler) -> bool {
         let verifier = self.electorate.committed().verifier();
         let votes = !handler.is_observer && verifier.is_voter(handler.sid) && verifier.weight(handler.sid) > 0;
-        votes && handler.is_serving && handler.is_ringkeeper && handler.unreached_by.is_none()
+        votes && handler.supports_handover() && handler.unreached_by.is_none()
     }
 
     /// Returns the successor once it is known. Call this after every input.
     pub fn successor(&mut self, history: &History, now: Millis, out: &mut Outbox) -> Option<Sid> {
-        let HandOver {
-            leaves,
-            until,
-            preferred,
-        } = self.handing_over?;
-        let is_late = now >= until;
-        let is_paused = self
-            .handlers
-            .values()
-            .all(|handler| handler.requests != RequestFlow::Pausing);
-        // On a slow link, syncs may not be confirmed in time. This member then repeats its own under the successor.
-        let is_quiet = is_paused && !self.rounds.is_waiting();
-        let awaits_preferred = self.is_best_behind(self.named.or(preferred));
-        if self.committed < history.last() || !(is_quiet && !awaits_preferred || is_late) {
+        let handover = self.handing_over?;
+        let is_late = now >= handover.until;
+        if self.committed < history.last() {
             if is_late {
                 Probe::HandoverTimesOut.reach();
                 self.resigned = Some("the leadership handover timed out");
             }
             return None;
         }
+        // On a slow link, syncs may not be confirmed in time. This member then repeats its own under the successor.
+        if !is_late && self.is_worth_waiting(handover) {
+            return None;
+        }
+
         self.flush(history, out);
-        let successor = self.choose_successor(leaves, preferred);
+        let successor = self.choose_successor(handover);
         if successor.is_none() {
             Probe::HandoverFindsNoSuccessor.reach();
             self.resigned = Some("too few Ringkeeper members are in sync for a handover");
         }
         successor
+    }
+
+    /// Returns whether a learner has yet to pause, a sync is unconfirmed, or the best successor is still behind.
+    fn is_worth_waiting(&self, handover: HandOver) -> bool {
+        let is_pausing = |handler: &LearnerHandler| handler.requests == RequestFlow::Pausing;
+        self.handlers.values().any(is_pausing)
+            || self.rounds.is_waiting()
+            || self.is_best_behind(self.named.or(handover.preferred))
     }
 
     /// Returns whether waiting for acknowledgements would lead to a better successor.
@@ -160,64 +167,66 @@ impl Leader {
 
     /// Chooses a member that has everything on disk, provided that the members ready to follow it form a quorum. Those
     /// that all voters reach come first, then the preferred one, then the highest priority, and then the highest sid.
-    fn choose_successor(&self, leaves: bool, preferred: Option<Sid>) -> Option<Sid> {
+    fn choose_successor(&self, handover: HandOver) -> Option<Sid> {
         let verifier = self.electorate.committed().verifier();
-        let votes = |handler: &&LearnerHandler| !handler.is_observer && verifier.is_voter(handler.sid);
-        let ready = || {
-            self.handlers
-                .values()
-                .filter(|handler| handler.is_ready_for_handover(self.committed))
-                .filter(votes)
-        };
-        let mut voters: BTreeSet<Sid> = ready().map(|handler| handler.sid).collect();
-        if !leaves {
+        let ready_voters = self.handlers.values().filter(|handler| {
+            let votes = !handler.is_observer && verifier.is_voter(handler.sid);
+            votes && handler.is_ready_for_handover(self.committed)
+        });
+        let can_lead = |handler: &&LearnerHandler| handler.acked >= self.committed && verifier.weight(handler.sid) > 0;
+        let mut candidates = ready_voters.clone().filter(can_lead);
+
+        // Java members were already sent the designated leader, and follow it.
+        if let Some(designated) = self.named {
+            let is_candidate = candidates.any(|handler| handler.sid == designated);
+            return is_candidate.then_some(designated);
+        }
+
+        let mut voters: BTreeSet<Sid> = ready_voters.map(|handler| handler.sid).collect();
+        if !handover.leaves {
             voters.insert(self.me);
         }
-        let leads = |handler: &&LearnerHandler| handler.acked >= self.committed && verifier.weight(handler.sid) > 0;
-        let able = || ready().filter(leads);
-        // Java members were already sent the designated leader, and follow it.
-        if let Some(named) = self.named {
-            return able().any(|handler| handler.sid == named).then_some(named);
+        if !verifier.contains_quorum(voters) {
+            return None;
         }
-        let best = able().max_by_key(|handler| {
+
+        let best = candidates.max_by_key(|handler| {
             let is_reached = handler.unreached_by.is_none();
-            (
-                is_reached,
-                Some(handler.sid) == preferred,
-                handler.priority,
-                handler.sid,
-            )
-        });
-        best.map(|handler| handler.sid)
-            .filter(|_| verifier.contains_quorum(voters))
+            let is_preferred = Some(handler.sid) == handover.preferred;
+            (is_reached, is_preferred, handler.priority, handler.sid)
+        })?;
+        Some(best.sid)
     }
 
     /// Ends the term. Closes all learner links, and sends HANDOVER to the learners that are ready for it.
     pub fn close_learners(&self, successor: Option<Sid>, out: &mut Outbox) {
-        out.extend(self.excluded.values().map(|link| Action::Close {
-            link: *link,
-            reason: CloseReason::TermEnded,
-        }));
-        for (link, handler) in &self.handlers {
-            // Close gracefully, so that Java members receive the reconfiguration's commit.
-            let mut reason = if self.named.is_some() {
+        for link in self.excluded.values() {
+            out.push(Action::close(*link, CloseReason::TermEnded));
+        }
+
+        for (link, handler) in self.handlers() {
+            let reason = if let Some(successor) = successor
+                && handler.is_ready_for_handover(self.committed)
+            {
+                out.push(Action::send(link, Packet::HandOver { successor }));
+                CloseReason::HandedOver
+            } else if self.named.is_some() {
+                // Close gracefully, so that Java members receive the reconfiguration's commit.
                 CloseReason::HandedOver
             } else {
                 CloseReason::TermEnded
             };
-            if let Some(successor) = successor.filter(|_| handler.is_ready_for_handover(self.committed)) {
-                out.push(Action::Send {
-                    link: *link,
-                    packet: Packet::HandOver { successor },
-                });
-                reason = CloseReason::HandedOver;
-            }
-            out.push(Action::Close { link: *link, reason });
+            out.push(Action::close(link, reason));
         }
     }
 }
 
 impl LearnerHandler {
+    /// Returns whether the learner can take part in a handover.
+    fn supports_handover(&self) -> bool {
+        self.is_serving && self.is_ringkeeper
+    }
+
     /// Returns whether the learner has paused, and was sent all answers, and all proposals and commits up to `last`.
     fn is_ready_for_handover(&self, last: Zxid) -> bool {
         self.requests == RequestFlow::Paused && self.sent.min(self.sent_commit) >= last && !self.holds_syncs()

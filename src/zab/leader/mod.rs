@@ -10,6 +10,7 @@
 //!
 //! Requests, sessions and encoding are handled by the caller. There are no retries: a learner that fails reconnects.
 
+mod catch_up;
 mod epoch_wait;
 mod handler;
 mod handover;
@@ -40,7 +41,6 @@ use crate::message::{Hello, LinkId, Packet};
 use crate::origin::{DataOrigin, EnsembleId};
 use crate::outbox::{Action, CloseReason, Epochs, Outbox, ServingState, ZabEvent};
 use crate::settings::ZabLimits;
-use crate::sync::{self, LogLookup, SyncPlan};
 
 /// The maximum number of learner links, including voters and observers.
 pub const LEARNERS_MAX: usize = 512;
@@ -69,13 +69,17 @@ pub struct Leader {
     limits: ZabLimits,
     electorate: Electorate,
     phase: Phase,
+    /// The epoch of this term. It may still rise while the leader waits for hellos.
     epoch: Epoch,
     /// This member's epoch and last zxid when it was elected. No member of the quorum may be ahead of this.
     start: (Epoch, Zxid),
+    /// The voters whose hellos have determined the epoch. Like `promised` and `synced`, it includes this leader.
     hellos: BTreeSet<Sid>,
+    /// The voters whose promises count.
     promised: BTreeSet<Sid>,
     /// Those in `promised` whose history is newer than `start`.
     joiners_ahead: BTreeSet<Sid>,
+    /// The voters that have the epoch and its initial history on disk.
     synced: BTreeSet<Sid>,
     handlers: BTreeMap<LinkId, LearnerHandler>,
     /// The data origin of each member that stores an ensemble id, from its hello. Includes this leader.
@@ -95,6 +99,7 @@ pub struct Leader {
     elected_at: Millis,
     /// Voters that reported looking for a leader and have not connected since.
     looking_voters: BTreeSet<Sid>,
+    /// When the active leader next checks that a quorum is in sync.
     check_at: Millis,
     /// When this leader became active.
     active_since: Millis,
@@ -104,6 +109,7 @@ pub struct Leader {
     handing_over: Option<handover::HandOver>,
     /// The next leader, if a reconfiguration designated one.
     named: Option<Sid>,
+    /// Why this leader has resigned, if it has.
     resigned: Option<&'static str>,
     /// The highest epoch above ours that a voter has promised to another leader.
     later: Epoch,
@@ -125,6 +131,7 @@ impl Leader {
             history.last(),
             "a member is elected only with its whole log on disk"
         );
+
         let mut leader = Leader {
             me,
             limits,
@@ -155,6 +162,7 @@ impl Leader {
             resigned: None,
             later: Epoch::default(),
         };
+
         if leader.is_just_restored {
             leader.epoch = leader.epoch.max(limits.restored_epoch_min);
         }
@@ -209,31 +217,22 @@ impl Leader {
         let Some(handler) = self.handlers.get_mut(&link) else {
             return match packet {
                 Packet::Hello(hello) => self.on_hello(link, &hello, now, out),
-                _ => out.push(close_unexpected(link, &packet, "before FOLLOWERINFO or OBSERVERINFO")),
+                _ => self.reject(link, &packet, "before FOLLOWERINFO or OBSERVERINFO", out),
             };
         };
         handler.hear(now);
+
         match (packet, handler.stage) {
             (Packet::AckEpoch { last, current_epoch }, HandlerStage::Promising) => {
-                // A last zxid of -1 means that the learner cannot read its history, or has none and may not start
-                // empty.
-                let counts = last.to_wire() >= 0;
-                handler.last = last;
-                handler.current_epoch = current_epoch;
-                if !counts && handler.is_ringkeeper {
-                    handler.last = Zxid::ZERO;
-                    handler.current_epoch = Some(Epoch::default());
-                }
-                handler.stage = HandlerStage::Promised;
-                self.on_promise(history, link, counts, now, out);
+                self.on_promise(history, link, last, current_epoch, out);
+            }
+            (Packet::Ack { zxid }, HandlerStage::Streaming) if zxid.counter() == 0 => {
+                self.on_new_leader_ack(history, link, zxid.epoch(), now, out);
             }
             (Packet::Ack { zxid }, HandlerStage::Streaming) => self.on_ack(history, link, zxid, now, out),
             (Packet::Pong { last }, HandlerStage::Streaming) if handler.has_taken => self.on_pong(link, last, out),
             (Packet::Paused, _) if handler.requests == RequestFlow::Pausing => handler.requests = RequestFlow::Paused,
-            (packet, stage) => {
-                self.handlers.remove(&link);
-                out.push(close_unexpected(link, &packet, stage.name()));
-            }
+            (packet, stage) => self.reject(link, &packet, stage.name(), out),
         }
     }
 
@@ -252,7 +251,24 @@ impl Leader {
 
     fn close(&mut self, link: LinkId, reason: CloseReason, out: &mut Outbox) {
         self.handlers.remove(&link);
-        out.push(Action::Close { link, reason });
+        out.push(Action::close(link, reason));
+    }
+
+    /// Closes `link`, because `packet` is not allowed at the `stage` that the text describes.
+    fn reject(&mut self, link: LinkId, packet: &Packet, stage: &'static str, out: &mut Outbox) {
+        let packet = packet.name();
+        self.close(link, CloseReason::OutOfTurn { packet, stage }, out);
+    }
+
+    /// Returns the handler of the learner `sid`. There is at most one, because a new link replaces an older one.
+    fn handler_of(&self, sid: Sid) -> Option<&LearnerHandler> {
+        self.handlers.values().find(|handler| handler.sid == sid)
+    }
+
+    /// Returns the links of the learners that `is_selected` accepts, for a loop that changes this leader.
+    fn links_where(&self, is_selected: impl Fn(&LearnerHandler) -> bool) -> Vec<LinkId> {
+        let selected = self.handlers.iter().filter(|(_, handler)| is_selected(handler));
+        selected.map(|(link, _)| *link).collect()
     }
 
     fn on_hello(&mut self, link: LinkId, hello: &Hello, now: Millis, out: &mut Outbox) {
@@ -260,61 +276,58 @@ impl Leader {
             return;
         }
         if hello.config_version > self.electorate.committed().version() {
-            return out.push(Action::Close {
-                link,
-                reason: CloseReason::NewerConfig,
-            });
+            return out.push(Action::close(link, CloseReason::NewerConfig));
         }
-        let same = self
-            .handlers
-            .iter()
-            .find(|(_, handler)| handler.sid == hello.sid)
-            .map(|(link, _)| *link);
-        if let Some(old) = same {
-            self.close(old, CloseReason::Superseded, out);
+        let earlier = self.handlers().find(|(_, handler)| handler.sid == hello.sid);
+        if let Some((old_link, _)) = earlier {
+            self.close(old_link, CloseReason::Superseded, out);
         }
         if self.handlers.len() >= LEARNERS_MAX {
-            return out.push(Action::Close {
-                link,
-                reason: CloseReason::TooMany,
-            });
+            return out.push(Action::close(link, CloseReason::TooMany));
         }
+
         self.handlers.insert(link, LearnerHandler::new(hello, now));
         self.note_origin(hello);
         self.looking_voters.remove(&hello.sid);
-        let is_voter = !hello.is_observer && self.electorate.is_voter(hello.sid);
-        if self.phase == Phase::AwaitingHellos {
-            // Only voters affect the epoch. An observer with a very high epoch must not exhaust the range.
-            if is_voter {
-                self.epoch = self.epoch.max(next_epoch(hello.accepted_epoch));
-                self.hellos.insert(hello.sid);
-                self.choose_epoch(out);
-            }
-            return;
-        }
-        if is_voter && hello.accepted_epoch > self.epoch {
-            // This voter can never follow our epoch: it promised a later one to a leader that failed.
-            Probe::VoterPromisedLaterEpoch.reach();
-            self.resigned = Some("a voter has promised a later epoch");
-            self.later = self.later.max(hello.accepted_epoch);
+
+        // Only voters affect the epoch. An observer with a very high epoch must not exhaust the range.
+        if !hello.is_observer && self.electorate.is_voter(hello.sid) {
+            self.on_voter_hello(hello, out);
         }
         if self.phase > Phase::SavingAccepted {
             self.send_leader_info(link, out);
         }
     }
 
+    /// Raises the epoch above the one that a voter has promised, or resigns if it is too late for that.
+    fn on_voter_hello(&mut self, hello: &Hello, out: &mut Outbox) {
+        if self.phase == Phase::AwaitingHellos {
+            self.epoch = self.epoch.max(next_epoch(hello.accepted_epoch));
+            self.hellos.insert(hello.sid);
+            self.choose_epoch(out);
+        } else if hello.accepted_epoch > self.epoch {
+            // This voter can never follow our epoch: it promised a later one to a leader that failed.
+            Probe::VoterPromisedLaterEpoch.reach();
+            self.resigned = Some("a voter has promised a later epoch");
+            self.later = self.later.max(hello.accepted_epoch);
+        }
+    }
+
+    /// Saves the epoch as accepted, once a quorum has sent its hellos.
     fn choose_epoch(&mut self, out: &mut Outbox) {
         if self.phase == Phase::AwaitingHellos && self.is_quorum(&self.hellos) {
             self.phase = Phase::SavingAccepted;
+            let (current, _) = self.start;
             let epochs = Epochs {
                 accepted: self.epoch,
-                current: self.start.0,
+                current,
                 origin: self.origin,
             };
             out.push(Action::SaveEpochs { epochs, adopt: false });
         }
     }
 
+    /// Returns whether `set` is a quorum that includes this leader.
     fn is_quorum(&self, set: &BTreeSet<Sid>) -> bool {
         set.contains(&self.me) && self.electorate.is_quorum(|sid| set.contains(&sid))
     }
@@ -324,12 +337,13 @@ impl Leader {
         handler.stage = HandlerStage::Promising;
         let sid = handler.sid;
         let is_ringkeeper = handler.is_ringkeeper;
+
         self.send_ensemble_id(link, sid, out);
         let packet = Packet::LeaderInfo {
             epoch: self.epoch,
             is_ringkeeper,
         };
-        out.push(Action::Send { link, packet });
+        out.push(Action::send(link, packet));
     }
 
     /// Called when the epochs are on disk.
@@ -343,7 +357,7 @@ impl Leader {
                 for link in links {
                     self.send_leader_info(link, out);
                 }
-                self.take_epoch(history, now, out);
+                self.take_epoch(history, out);
             }
             Phase::SavingCurrent => {
                 self.phase = Phase::Syncing;
@@ -368,217 +382,69 @@ impl Leader {
         }
     }
 
-    fn begin_sync(&mut self, history: &mut History, link: LinkId, out: &mut Outbox) {
-        let handler = &self.handlers[&link];
-        if self.is_foreign(handler.sid) {
-            // It connected before the id was known. It gets the id when it reconnects.
-            return self.close(link, CloseReason::OtherEnsemble, out);
-        }
-        // A learner requests a snapshot by sending zxid 0 and no epoch.
-        let wants_all = handler.current_epoch.is_none() && handler.last == Zxid::ZERO;
-        let plan = if wants_all || handler.last.to_wire() < 0 {
-            SyncPlan::Snap
-        } else {
-            sync::decide(handler.last, self.base(history), history, handler.is_ringkeeper)
-        };
-        self.start_sync(history, link, plan, out);
-    }
-
-    /// Handles the result of looking up a learner's last zxid in the log on disk.
-    pub fn on_located(&mut self, history: &mut History, link: LinkId, located: LogLookup, out: &mut Outbox) {
-        let Some(handler) = self
-            .handlers
-            .get(&link)
-            .filter(|handler| handler.stage == HandlerStage::Locating)
-        else {
-            return;
-        };
-        let plan = sync::decide_from_log(handler.last, located, handler.is_ringkeeper);
-        self.start_sync(history, link, plan, out);
-    }
-
-    fn start_sync(&mut self, history: &mut History, link: LinkId, plan: SyncPlan, out: &mut Outbox) {
-        if let Some(reason) = self.check_sync_limit(link, plan) {
-            Probe::SyncLimitRejectsObserver.reach();
-            return self.close(link, reason, out);
-        }
+    /// Handles an ACK with the counter 0, which shows that the learner has the epoch and its history on disk.
+    fn on_new_leader_ack(&mut self, history: &mut History, link: LinkId, epoch: Epoch, now: Millis, out: &mut Outbox) {
         let base = self.base(history);
         let handler = self.handlers.get_mut(&link).expect("the link has a handler");
-        handler.sync_kind = plan.kind();
-        let by = match plan {
-            SyncPlan::Diff { after } => {
-                Probe::LeaderSendsDiff.reach_if(after < base);
-                handler.stream_from(after);
-                out.push(Action::Send {
-                    link,
-                    packet: Packet::Diff { last: base },
-                });
-                "DIFF"
-            }
-            SyncPlan::Trunc { last } => {
-                Probe::LeaderTruncatesLearner.reach();
-                handler.stream_from(last);
-                out.push(Action::Send {
-                    link,
-                    packet: Packet::Trunc { last },
-                });
-                "TRUNC"
-            }
-            SyncPlan::Snap => {
-                Probe::LeaderSendsSnapshot.reach();
-                handler.stage = HandlerStage::Snapshot;
-                out.push(Action::SendSnapshot { link });
-                "SNAP"
-            }
-            SyncPlan::LookUp => {
-                handler.stage = HandlerStage::Locating;
-                out.push(Action::LookUp {
-                    link,
-                    zxid: handler.last,
-                });
-                return;
-            }
-        };
-        out.push(Action::Tell(ZabEvent::Syncing {
-            learner: handler.sid,
-            from: handler.last,
-            by,
-        }));
-        self.pump(history, link, out);
-    }
+        let is_awaited = epoch == self.epoch && handler.has_sent_new_leader && !handler.has_taken;
+        if !is_awaited {
+            return; // Ignore it, as with the second ACK that learners send after UPTODATE.
+        }
 
-    /// Called when a snapshot of the state at `zxid` has been sent.
-    pub fn on_snapshot_sent(&mut self, history: &mut History, link: LinkId, zxid: Zxid, out: &mut Outbox) {
-        if let Some(handler) = self
-            .handlers
-            .get_mut(&link)
-            .filter(|handler| handler.stage == HandlerStage::Snapshot)
-        {
-            handler.stream_from(zxid);
-            self.pump(history, link, out);
+        handler.has_taken = true;
+        handler.progress_at = now;
+        // This ACK also covers everything that the learner received while synchronising.
+        handler.acked = handler.acked.max(handler.sent.min(base));
+        if !handler.is_observer && self.electorate.is_voter(handler.sid) {
+            self.synced.insert(handler.sid);
         }
-    }
 
-    /// Called when the log on disk has been sent up to `upto`.
-    pub fn on_history_sent(&mut self, history: &mut History, link: LinkId, upto: Zxid, out: &mut Outbox) {
-        if let Some(handler) = self.handlers.get_mut(&link).filter(|handler| handler.is_reading()) {
-            handler.on_history_sent(upto);
-            self.pump(history, link, out);
-        }
-    }
-
-    /// Called when a link's send queue has drained.
-    pub fn on_drained(&mut self, history: &mut History, link: LinkId, out: &mut Outbox) {
-        if let Some(handler) = self.handlers.get_mut(&link) {
-            handler.on_drained();
-            self.pump(history, link, out);
-        }
-    }
-
-    fn pump(&mut self, history: &History, link: LinkId, out: &mut Outbox) {
-        let base = self.base(history);
-        let handler = self.handlers.get_mut(&link).expect("the link has a handler");
-        let has_all = handler.pump(link, history, base, out);
-        if handler.is_serving && handler.is_reading() && !handler.is_lagging {
-            handler.is_lagging = true;
-            out.push(Action::Tell(ZabEvent::Lagging {
-                learner: handler.sid,
-                at: handler.sent,
-            }));
-        }
-        if has_all && !handler.has_sent_new_leader {
-            handler.has_sent_new_leader = true;
-            let sid = handler.sid;
-            self.send_ensemble_id(link, sid, out);
-            let config = Some(self.new_leader_config().to_text().into_boxed_str());
-            out.push(Action::Send {
-                link,
-                packet: Packet::NewLeader {
-                    epoch: self.epoch,
-                    config,
-                },
-            });
-        }
-    }
-
-    /// Sends each learner its pending proposals, commits and confirmation round. Call this at the end of a turn.
-    pub fn flush(&mut self, history: &History, out: &mut Outbox) {
-        let base = self.base(history);
-        let needs = |handler: &LearnerHandler| {
-            handler.sent < history.last() || handler.sent_commit < base || !handler.has_sent_new_leader
-        };
-        let links: Vec<LinkId> = self
-            .handlers
-            .iter()
-            .filter(|(_, handler)| needs(handler))
-            .map(|(link, _)| *link)
-            .collect();
-        for link in links {
-            self.pump(history, link, out);
-        }
-        self.send_round(out);
-    }
-
-    fn on_ack(&mut self, history: &mut History, link: LinkId, zxid: Zxid, now: Millis, out: &mut Outbox) {
-        let base = self.base(history);
-        let handler = self.handlers.get_mut(&link).expect("the link has a handler");
-        if zxid.counter() == 0 {
-            if zxid.epoch() != self.epoch || !handler.has_sent_new_leader || handler.has_taken {
-                return; // Ignore it, as with the second ACK that learners send after UPTODATE.
-            }
-            handler.has_taken = true;
-            handler.progress_at = now;
-            // This ACK also covers everything that the learner received while synchronising.
-            handler.acked = handler.acked.max(handler.sent.min(base));
-            if !handler.is_observer && self.electorate.is_voter(handler.sid) {
-                self.synced.insert(handler.sid);
-            }
-            if self.is_active() {
-                self.send_up_to_date(link, out);
-                self.check_id_decided(out);
-                self.commit(history, now, out);
-            } else {
-                self.activate(history, now, out);
-            }
-            return;
-        }
-        if zxid > handler.sent {
-            self.handlers.remove(&link);
-            return out.push(close_unexpected(
-                link,
-                &Packet::Ack { zxid },
-                "for a proposal that it was not sent",
-            ));
-        }
-        if zxid > handler.acked {
-            handler.acked = zxid;
-            handler.progress_at = now;
-            handler.is_lagging &= zxid < history.last();
+        if self.is_active() {
+            self.send_up_to_date(link, out);
+            self.check_id_decided(out);
             self.commit(history, now, out);
+        } else {
+            self.activate(history, now, out);
         }
     }
 
+    /// Handles the ACK of the proposals up to `zxid`.
+    fn on_ack(&mut self, history: &mut History, link: LinkId, zxid: Zxid, now: Millis, out: &mut Outbox) {
+        let handler = self.handlers.get_mut(&link).expect("the link has a handler");
+        if zxid > handler.sent {
+            return self.reject(link, &Packet::Ack { zxid }, "for a proposal that it was not sent", out);
+        }
+        if zxid <= handler.acked {
+            return;
+        }
+
+        handler.acked = zxid;
+        handler.progress_at = now;
+        if zxid >= history.last() {
+            handler.is_lagging = false;
+        }
+        self.commit(history, now, out);
+    }
+
+    /// Commits the initial history and starts to serve, once a quorum has acknowledged NEWLEADER.
     fn activate(&mut self, history: &mut History, now: Millis, out: &mut Outbox) {
         if self.phase != Phase::Syncing || !self.is_quorum(&self.synced) {
             return;
         }
+
         self.phase = Phase::Active;
         self.committed = history.last();
         self.electorate.activate(Zxid::new(self.epoch, 0));
         self.check_at = now.plus(self.limits.tick_ms);
         self.active_since = now;
         self.disk_progress_at = now;
+
         history.commit(self.committed);
         out.push(Action::Deliver { upto: self.committed });
         out.push(Action::Stand(ServingState::Leading { epoch: self.epoch }));
+
         self.check_id_decided(out);
-        let ready: Vec<LinkId> = self
-            .handlers
-            .iter()
-            .filter(|(_, handler)| handler.has_taken)
-            .map(|(link, _)| *link)
-            .collect();
-        for link in ready {
+        for link in self.links_where(|handler| handler.has_taken) {
             self.send_up_to_date(link, out);
         }
     }
@@ -587,10 +453,8 @@ impl Leader {
         let handler = self.handlers.get_mut(&link).expect("the link has a handler");
         handler.is_serving = true;
         let sid = handler.sid;
-        out.push(Action::Send {
-            link,
-            packet: Packet::UpToDate,
-        });
+
+        out.push(Action::send(link, Packet::UpToDate));
         if self.origin.decided().is_some() {
             self.send_ensemble_id(link, sid, out);
         }
@@ -604,16 +468,15 @@ impl Leader {
     pub fn propose(&mut self, history: &mut History, zxid: Zxid, entry: Bytes, now: Millis, out: &mut Outbox) {
         assert!(self.is_active(), "only an active leader proposes");
         assert_eq!(zxid.epoch(), self.epoch, "a leader proposes in its epoch");
+
+        // An idle disk or learner gets the whole timeout for this proposal.
         if history.durable() == history.last() {
             self.disk_progress_at = now;
         }
-        for handler in self
-            .handlers
-            .values_mut()
-            .filter(|handler| handler.acked >= handler.sent)
-        {
-            handler.progress_at = now;
+        for handler in self.handlers.values_mut() {
+            handler.note_if_idle(now);
         }
+
         self.electorate.note(&entry);
         history.append(zxid, entry.clone());
         out.push(Action::Append { zxid, entry });
@@ -625,11 +488,13 @@ impl Leader {
         self.commit(history, now, out);
     }
 
+    /// Commits and delivers the proposals up to `upto`.
     fn advance(&mut self, history: &mut History, upto: Zxid, out: &mut Outbox) {
         assert!(upto <= history.last(), "only proposed zxids are acknowledged");
         if upto <= self.committed {
             return;
         }
+
         self.committed = upto;
         self.confirm_before(upto, out);
         // Flush before entries are evicted, because Java learners need a COMMIT for each.
@@ -639,29 +504,8 @@ impl Leader {
     }
 }
 
-impl HandlerStage {
-    const fn name(self) -> &'static str {
-        match self {
-            HandlerStage::Greeted => "before LEADERINFO",
-            HandlerStage::Promising => "instead of ACKEPOCH",
-            HandlerStage::Promised | HandlerStage::Locating => "before DIFF, TRUNC or SNAP",
-            HandlerStage::Snapshot => "during a snapshot transfer",
-            HandlerStage::Streaming => "while receiving the history",
-        }
-    }
-}
-
-fn close_unexpected(link: LinkId, packet: &Packet, stage: &'static str) -> Action {
-    Action::Close {
-        link,
-        reason: CloseReason::OutOfTurn {
-            packet: packet.name(),
-            stage,
-        },
-    }
-}
-
-/// Saturates, because a voter could claim the maximum epoch even though real elections never reach it.
+/// Returns the epoch after `accepted`. It saturates, because a voter could claim the maximum epoch even though real
+/// elections never reach it.
 fn next_epoch(accepted: Epoch) -> Epoch {
     Epoch::new(accepted.to_u32().saturating_add(1))
 }

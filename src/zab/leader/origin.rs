@@ -17,6 +17,9 @@ use crate::origin::{DataOrigin, EnsembleId};
 use crate::outbox::{Action, CloseReason, Epochs, Outbox, ZabEvent};
 use crate::restored::has_old_data;
 
+/// Beyond this many recorded origins, those of learners that have disconnected are forgotten.
+const ORIGINS_MAX: usize = 2 * LEARNERS_MAX;
+
 impl Leader {
     /// Returns whether a learner may join. One with another ensemble's data is rejected before it can affect the epoch
     /// or replace the connection of a member with the same id.
@@ -28,44 +31,34 @@ impl Leader {
             }
             return !is_old;
         };
+
         // The id of a restored ensemble takes effect before it is decided: the old members must not end its first term.
         let is_binding = self.origin.decided().is_some() || self.origin.id().is_some_and(EnsembleId::is_restored);
         if !is_binding || !self.is_other_ensemble(origin) {
             return true;
         }
-        out.push(Action::Send {
-            link,
-            packet: Packet::Ensemble { origin: self.origin },
-        });
-        out.push(Action::Close {
-            link,
-            reason: CloseReason::Foreign,
-        });
+        out.push(Action::send(link, Packet::Ensemble { origin: self.origin }));
+        out.push(Action::close(link, CloseReason::Foreign));
         false
     }
 
+    /// Leaves the hello of a member with data from before a restore unanswered. Other servers are disconnected.
     fn exclude(&mut self, link: LinkId, member: Sid, out: &mut Outbox) {
         if self.electorate.committed().member(member).is_none() {
-            return out.push(Action::Close {
-                link,
-                reason: CloseReason::Foreign,
-            });
+            return out.push(Action::close(link, CloseReason::Foreign));
         }
-        if let Some(link) = self.excluded.insert(member, link) {
-            out.push(Action::Close {
-                link,
-                reason: CloseReason::Superseded,
-            });
+        if let Some(old_link) = self.excluded.insert(member, link) {
+            out.push(Action::close(old_link, CloseReason::Superseded));
         }
         out.push(Action::Tell(ZabEvent::Excluded { member }));
     }
 
     /// Returns whether data of this origin belongs to another ensemble. Data with this ensemble's seed id does not.
     fn is_other_ensemble(&self, origin: DataOrigin) -> bool {
-        origin
-            .decided()
-            .zip(self.origin.id())
-            .is_some_and(|(theirs, ours)| theirs != ours && Some(theirs) != ours.seed())
+        match (origin.decided(), self.origin.id()) {
+            (Some(theirs), Some(ours)) => theirs != ours && Some(theirs) != ours.seed(),
+            _ => false,
+        }
     }
 
     /// Records where a learner's data comes from.
@@ -74,11 +67,10 @@ impl Leader {
             Some(origin) => self.origins.insert(hello.sid, origin),
             None => self.origins.remove(&hello.sid),
         };
-        if self.origins.len() > 2 * LEARNERS_MAX {
-            let me = self.me;
-            let handlers = &self.handlers;
-            self.origins
-                .retain(|sid, _| *sid == me || handlers.values().any(|handler| handler.sid == *sid));
+
+        if self.origins.len() > ORIGINS_MAX {
+            let is_connected = |sid: Sid| self.handlers.values().any(|handler| handler.sid == sid);
+            self.origins.retain(|sid, _| *sid == self.me || is_connected(*sid));
         }
     }
 
@@ -97,13 +89,11 @@ impl Leader {
             } else {
                 self.origin
             };
-            out.push(Action::Send {
-                link,
-                packet: Packet::Ensemble { origin },
-            });
+            out.push(Action::send(link, Packet::Ensemble { origin }));
         }
     }
 
+    /// Returns whether the members of `set` that store ensemble ids are a quorum.
     fn is_quorum_with_ids(&self, set: &BTreeSet<Sid>) -> bool {
         self.electorate
             .is_quorum(|sid| set.contains(&sid) && self.origins.contains_key(&sid))
@@ -112,32 +102,32 @@ impl Leader {
     /// Picks the ensemble id after a quorum has promised. In order of preference: an id decided by any member of the
     /// quorum, this leader's id (its epoch is the latest), any other member's id, or a new one.
     pub(super) fn settle_origin(&mut self) {
-        if let Some(seed) = self.origin.id().filter(|_| self.is_just_restored) {
+        if let Some(seed) = self.origin.id()
+            && self.is_just_restored
+        {
             self.origin = DataOrigin::Tentative(seed.with_random_bits(self.new_id));
             return;
         }
-        let known = |sid: &Sid| {
-            self.origins
-                .get(sid)
-                .copied()
-                .filter(|origin| !origin.id().is_some_and(EnsembleId::is_seed))
+
+        let decided_id = self.known_origins().find_map(DataOrigin::decided);
+        let any_id = self.known_origins().find_map(DataOrigin::id);
+        let quorum_stores_ids = self.is_quorum_with_ids(&self.promised);
+        self.origin = match (decided_id, any_id) {
+            (Some(id), _) if quorum_stores_ids => DataOrigin::Decided(id),
+            (Some(id), _) | (None, Some(id)) => DataOrigin::Tentative(id),
+            (None, None) if quorum_stores_ids => DataOrigin::Tentative(self.new_id),
+            (None, None) => self.origin,
         };
-        let decided = self
-            .origin
-            .decided()
-            .or(self.promised.iter().filter_map(known).find_map(DataOrigin::decided));
-        let any = || {
-            self.origin
-                .id()
-                .or(self.promised.iter().filter_map(known).find_map(DataOrigin::id))
-        };
-        let is_kept = self.is_quorum_with_ids(&self.promised);
-        self.origin = match (decided, decided.or_else(any)) {
-            (Some(id), _) if is_kept => DataOrigin::Decided(id),
-            (_, Some(id)) => DataOrigin::Tentative(id),
-            (_, None) if is_kept => DataOrigin::Tentative(self.new_id),
-            (_, None) => self.origin,
-        };
+    }
+
+    /// Returns this leader's origin, and then those of the voters that have promised, unless they have only a seed.
+    fn known_origins(&self) -> impl Iterator<Item = DataOrigin> {
+        let of_voters = self
+            .promised
+            .iter()
+            .filter_map(|sid| self.origins.get(sid).copied())
+            .filter(|origin| !origin.id().is_some_and(EnsembleId::is_seed));
+        core::iter::once(self.origin).chain(of_voters)
     }
 
     /// Returns the action that saves the epoch as current, together with the ensemble id.
@@ -156,6 +146,7 @@ impl Leader {
         if !self.is_active() || !self.is_quorum_with_ids(&self.synced) {
             return;
         }
+
         self.origin = DataOrigin::Decided(id);
         out.push(self.save_current_epoch());
         let serving = self.handlers.iter().filter(|(_, handler)| handler.is_serving);

@@ -31,6 +31,7 @@ impl Priority {
 }
 
 impl Leader {
+    /// Records the priority that the learner on `link` has reported.
     pub(crate) fn on_priority(&mut self, link: LinkId, priority: Priority) {
         if let Some(handler) = self.handlers.get_mut(&link) {
             handler.priority = priority;
@@ -41,24 +42,23 @@ impl Leader {
     /// change, and while a handover would disconnect the clients of a ZooKeeper member, or abort a snapshot transfer.
     pub(crate) fn better_leader(&self, own: Priority, wait_ms: impl Fn(Sid) -> i64, now: Millis) -> Option<Sid> {
         let is_harmed = |handler: &LearnerHandler| {
-            !handler.is_ringkeeper || (handler.sync_kind == Some(SyncKind::Snap) && !handler.has_taken)
+            let receives_snapshot = handler.sync_kind == Some(SyncKind::Snap) && !handler.has_taken;
+            !handler.is_ringkeeper || receives_snapshot
         };
         if self.electorate.proposed().is_some() || self.handlers.values().any(is_harmed) {
             return None;
         }
-        let is_due = |handler: &&LearnerHandler| {
-            handler
-                .steady_since
-                .is_some_and(|since| now >= since.plus(wait_ms(handler.sid)))
+
+        let has_kept_up = |handler: &LearnerHandler| match handler.steady_since {
+            Some(since) => now >= since.plus(wait_ms(handler.sid)),
+            None => false,
         };
-        let better = self
+        let best = self
             .handlers
             .values()
-            .filter(|handler| handler.priority > own && self.can_succeed(handler));
-        better
-            .filter(is_due)
-            .max_by_key(|handler| (handler.priority, handler.sid))
-            .map(|handler| handler.sid)
+            .filter(|handler| handler.priority > own && self.can_succeed(handler) && has_kept_up(handler))
+            .max_by_key(|handler| (handler.priority, handler.sid))?;
+        Some(best.sid)
     }
 
     /// Records which learners keep up. Without writes a frozen learner has no lag, so silence is checked too.
@@ -68,8 +68,11 @@ impl Leader {
                 .unanswered_since
                 .is_some_and(|since| now > since.plus(LAGGING_AFTER_MS));
             let keeps_up = handler.answers_pings && !is_silent && handler.behind_ms(now) <= LAGGING_AFTER_MS;
-            let is_steady = keeps_up && handler.priority != Priority::DRAINING;
-            handler.steady_since = is_steady.then(|| handler.steady_since.unwrap_or(now));
+            if keeps_up && handler.priority != Priority::DRAINING {
+                handler.steady_since.get_or_insert(now);
+            } else {
+                handler.steady_since = None;
+            }
         }
     }
 }

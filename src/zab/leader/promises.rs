@@ -7,9 +7,7 @@
 //! Invariant: the leader adopts its epoch only if every quorum of either configuration includes a member that has promised and is
 //! not ahead. No transaction that the leader lacks was therefore committed.
 
-use alloc::vec::Vec;
-
-use ids::Millis;
+use ids::{Epoch, Zxid};
 use probe::Probe;
 
 use super::{HandlerStage, Leader, Phase};
@@ -18,58 +16,77 @@ use crate::message::LinkId;
 use crate::outbox::{Action, CloseReason, Outbox, ZabEvent};
 
 impl Leader {
-    /// Handles a learner's ACKEPOCH.
+    /// Handles a learner's ACKEPOCH, which reports its `last` zxid and, unless the promise is repeated, its epoch.
     pub(super) fn on_promise(
         &mut self,
         history: &mut History,
         link: LinkId,
-        counts: bool,
-        now: Millis,
+        last: Zxid,
+        current_epoch: Option<Epoch>,
         out: &mut Outbox,
     ) {
-        let handler = &self.handlers[&link];
-        if self.phase != Phase::AwaitingPromises {
-            return self.begin_sync(history, link, out);
+        // A last zxid of -1 means that the learner cannot read its history, or has none and may not start empty.
+        let abstains = last.to_wire() < 0;
+        let handler = self.handlers.get_mut(&link).expect("the link has a handler");
+        handler.stage = HandlerStage::Promised;
+        if abstains && handler.is_ringkeeper {
+            // It is empty, and is synchronised like any other empty learner.
+            handler.last = Zxid::ZERO;
+            handler.current_epoch = Some(Epoch::default());
+        } else {
+            handler.last = last;
+            handler.current_epoch = current_epoch;
         }
-        if let Some(current) = handler.current_epoch.filter(|_| counts) {
-            let is_voter = !handler.is_observer && self.electorate.is_voter(handler.sid);
-            if (current, handler.last) > self.start {
-                if !is_voter || self.electorate.committed().verifier().is_voter(handler.sid) {
-                    Probe::LearnerAheadOfLeader.reach();
-                    return self.close(link, CloseReason::Ahead, out);
-                }
-                Probe::JoinerAheadOfLeader.reach();
-                self.joiners_ahead.insert(handler.sid);
+
+        if self.phase != Phase::AwaitingPromises {
+            self.begin_sync(history, link, out);
+        } else if let Some(current_epoch) = current_epoch
+            && !abstains
+        {
+            self.count_promise(history, link, current_epoch, out);
+        }
+    }
+
+    /// Counts a voter's promise. A learner that is ahead of this leader is disconnected, unless it is a joiner.
+    fn count_promise(&mut self, history: &mut History, link: LinkId, current_epoch: Epoch, out: &mut Outbox) {
+        let handler = &self.handlers[&link];
+        let sid = handler.sid;
+        let is_voter = !handler.is_observer && self.electorate.is_voter(sid);
+
+        let is_ahead = (current_epoch, handler.last) > self.start;
+        if is_ahead {
+            let is_joiner = is_voter && !self.electorate.committed().verifier().is_voter(sid);
+            if !is_joiner {
+                Probe::LearnerAheadOfLeader.reach();
+                return self.close(link, CloseReason::Ahead, out);
             }
-            if is_voter {
-                self.promised.insert(handler.sid);
-                self.take_epoch(history, now, out);
-            }
+            Probe::JoinerAheadOfLeader.reach();
+            self.joiners_ahead.insert(sid);
+        }
+
+        if is_voter {
+            self.promised.insert(sid);
+            self.take_epoch(history, out);
         }
     }
 
     /// Adopts the new epoch, if enough members have promised it.
-    pub(super) fn take_epoch(&mut self, history: &mut History, _now: Millis, out: &mut Outbox) {
+    pub(super) fn take_epoch(&mut self, history: &mut History, out: &mut Outbox) {
         if self.phase != Phase::AwaitingPromises || !self.is_quorum(&self.promised) {
             return;
         }
-        if self
-            .electorate
-            .may_be_quorum(|sid| !self.promised.contains(&sid) || self.joiners_ahead.contains(&sid))
-        {
+        let may_be_ahead = |sid| !self.promised.contains(&sid) || self.joiners_ahead.contains(&sid);
+        if self.electorate.may_be_quorum(may_be_ahead) {
             return;
         }
+
         self.phase = Phase::SavingCurrent;
         self.electorate.begin_versions(self.epoch);
         self.settle_origin();
         out.push(Action::Tell(ZabEvent::EpochBegins { epoch: self.epoch }));
         out.push(self.save_current_epoch());
-        let waiting = self
-            .handlers
-            .iter()
-            .filter(|(_, handler)| handler.stage == HandlerStage::Promised);
-        let waiting: Vec<LinkId> = waiting.map(|(link, _)| *link).collect();
-        for link in waiting {
+
+        for link in self.links_where(|handler| handler.stage == HandlerStage::Promised) {
             self.begin_sync(history, link, out);
         }
     }

@@ -11,6 +11,7 @@
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::cmp::Reverse;
 
 use ids::{Millis, Sid, Zxid};
 use probe::Probe;
@@ -24,6 +25,13 @@ use crate::message::{LinkId, Packet};
 use crate::outbox::{Action, CloseReason, Outbox};
 use crate::quorum::QuorumVerifier;
 
+/// The last proposal that a member has on disk.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct DurableMark {
+    zxid: Zxid,
+    sid: Sid,
+}
+
 impl Leader {
     /// Returns the voting configurations.
     pub fn electorate(&self) -> &Electorate {
@@ -33,9 +41,8 @@ impl Leader {
     /// Returns whether the serving followers, plus this leader if it votes there, are a quorum of `config`.
     pub fn has_quorum_of(&self, config: &EnsembleConfig) -> bool {
         let follows = |sid| {
-            self.handlers
-                .values()
-                .any(|handler| handler.sid == sid && handler.is_serving && !handler.is_observer)
+            self.handler_of(sid)
+                .is_some_and(|handler| handler.is_serving && !handler.is_observer)
         };
         // Skip a member that connected as a voter but is now an observer. If it is partitioned, it will reconnect as an
         // observer, and a change that needs its vote would wait forever.
@@ -46,8 +53,10 @@ impl Leader {
     /// Returns the configuration to send in NEWLEADER: the one in effect, or the one that takes effect with this
     /// leader's history.
     pub(super) fn new_leader_config(&self) -> &Arc<EnsembleConfig> {
-        let proposed = self.electorate.proposed().filter(|_| !self.is_active());
-        proposed.unwrap_or(self.electorate.committed())
+        match self.electorate.proposed() {
+            Some(proposed) if !self.is_active() => proposed,
+            _ => self.electorate.committed(),
+        }
     }
 
     /// Commits the proposals that a quorum has on disk.
@@ -55,47 +64,61 @@ impl Leader {
         if !self.is_active() {
             return;
         }
-        let follows = |handler: &&LearnerHandler| handler.has_taken && !handler.is_observer;
-        let mut marks: Vec<(Zxid, Sid)> = self
-            .handlers
-            .values()
-            .filter(follows)
-            .map(|handler| (handler.acked, handler.sid))
-            .collect();
-        marks.push((history.durable(), self.me));
-        marks.sort_unstable_by(|one, other| other.cmp(one));
+
+        let marks = self.durable_marks(history);
         loop {
             let held = held_by_quorum(&marks, self.electorate.committed().verifier());
-            let change = self
-                .electorate
-                .proposed()
-                .filter(|config| config.version() <= held.to_u64());
-            let Some(config) = change else {
-                return self.advance(history, held, out);
+            let proposed = match self.electorate.proposed() {
+                Some(proposed) if proposed.version() <= held.to_u64() => proposed,
+                _ => return self.advance(history, held, out),
             };
-            let at = Zxid::from_u64(config.version());
-            let is_held = held_by_quorum(&marks, config.verifier()) >= at;
-            if at.counter() > 1 {
-                self.advance(history, Zxid::from_u64(at.to_u64() - 1), out);
+
+            // The old members have a change. The entries before it need no more than that.
+            let change = Zxid::from_u64(proposed.version());
+            let has_new_quorum = held_by_quorum(&marks, proposed.verifier()) >= change;
+            if change.counter() > 1 {
+                let before_change = Zxid::from_u64(change.to_u64() - 1);
+                self.advance(history, before_change, out);
             }
-            if !is_held {
+            if !has_new_quorum {
                 Probe::ReconfigWaitsForNewQuorum.reach();
                 return;
             }
-            self.activate_change(history, at, now, out);
+            self.activate_change(history, change, now, out);
         }
+    }
+
+    /// Returns the marks of this leader and of the followers that have acknowledged NEWLEADER, in descending order.
+    fn durable_marks(&self, history: &History) -> Vec<DurableMark> {
+        let mut marks: Vec<DurableMark> = self
+            .handlers
+            .values()
+            .filter(|handler| handler.has_taken && !handler.is_observer)
+            .map(|handler| DurableMark {
+                zxid: handler.acked,
+                sid: handler.sid,
+            })
+            .collect();
+        marks.push(DurableMark {
+            zxid: history.durable(),
+            sid: self.me,
+        });
+        marks.sort_unstable_by_key(|mark| Reverse(*mark));
+        marks
     }
 
     /// Commits and activates the configuration at `at`, and notifies all learners.
     fn activate_change(&mut self, history: &mut History, at: Zxid, now: Millis, out: &mut Outbox) {
         self.confirm_before(at, out);
         self.flush(history, out);
+
         let designated = self.designated(at);
         let mut missed = Vec::new();
         for (link, handler) in &mut self.handlers {
             // Ringkeeper learners keep this leader until the handover that follows, so that they keep their clients.
             let designated = if handler.is_ringkeeper { self.me } else { designated };
-            if !handler.activate(*link, at, designated, history, out) {
+            let is_informed = handler.activate(*link, at, designated, history, out);
+            if !is_informed {
                 missed.push(*link);
             }
         }
@@ -103,16 +126,19 @@ impl Leader {
             Probe::LearnerMissesReconfig.reach();
             self.close(link, CloseReason::MissedChange, out);
         }
+
         self.electorate.activate(at);
         self.committed = at;
         history.commit(at);
         out.push(Action::Deliver { upto: at });
         // From now on, answers from a quorum of the new members are enough.
         self.confirm_answered(out);
+
         if designated != self.me {
             Probe::ReconfigReplacesLeader.reach();
             self.named = Some(designated);
-            self.hand_over(true, now, out);
+            let leaves = true;
+            self.hand_over(leaves, now, out);
         }
     }
 
@@ -124,27 +150,27 @@ impl Leader {
         if proposed.voters().contains(&self.me) && address(proposed) == address(self.electorate.committed()) {
             return self.me;
         }
+
         let can_lead = |handler: &&LearnerHandler| {
-            !handler.is_observer && handler.acked >= at && proposed.verifier().weight(handler.sid) > 0
+            let votes = !handler.is_observer && proposed.voters().contains(&handler.sid);
+            votes && handler.acked >= at && proposed.verifier().weight(handler.sid) > 0
         };
-        let voters = self
-            .handlers
-            .values()
-            .filter(|handler| proposed.voters().contains(&handler.sid));
         let rank = |handler: &&LearnerHandler| (handler.is_ringkeeper, handler.priority, handler.acked, handler.sid);
-        voters
-            .filter(can_lead)
-            .max_by_key(rank)
-            .map_or(self.me, |handler| handler.sid)
+        let best = self.handlers.values().filter(can_lead).max_by_key(rank);
+        best.map_or(self.me, |handler| handler.sid)
     }
 }
 
-/// Returns the last zxid that a quorum has. `marks` holds each member's last durable zxid, in descending order.
-fn held_by_quorum(marks: &[(Zxid, Sid)], verifier: &QuorumVerifier) -> Zxid {
-    let is_held = |count: &usize| verifier.is_quorum(|sid| marks[..*count].iter().any(|mark| mark.1 == sid));
-    (1..=marks.len())
-        .find(is_held)
-        .map_or(Zxid::ZERO, |count| marks[count - 1].0)
+/// Returns the last zxid that a quorum has. `marks` is in descending order.
+fn held_by_quorum(marks: &[DurableMark], verifier: &QuorumVerifier) -> Zxid {
+    for (index, mark) in marks.iter().enumerate() {
+        let holders = &marks[..=index];
+        let is_holder = |sid| holders.iter().any(|holder| holder.sid == sid);
+        if verifier.is_quorum(is_holder) {
+            return mark.zxid;
+        }
+    }
+    Zxid::ZERO
 }
 
 impl LearnerHandler {
@@ -154,12 +180,15 @@ impl LearnerHandler {
         if self.stage != HandlerStage::Streaming || !self.has_sent_new_leader {
             return true; // It will receive the configuration in NEWLEADER.
         }
-        let next = history.after(self.sent_commit).next();
-        if self.is_reading() || self.sent_commit < history.before() || next.is_none_or(|next| next.0 != at) {
+        if self.is_reading() || self.sent_commit < history.before() {
             return false;
         }
+        let entry = match history.after(self.sent_commit).next() {
+            Some((next, entry)) if *next == at => entry,
+            _ => return false,
+        };
+
         let packet = if self.is_observer {
-            let (_, entry) = next.expect("the next entry was just checked");
             Packet::InformAndActivate {
                 zxid: at,
                 designated,
@@ -170,7 +199,8 @@ impl LearnerHandler {
         } else {
             return false;
         };
-        out.push(Action::Send { link, packet });
+
+        out.push(Action::send(link, packet));
         self.sent = self.sent.max(at);
         self.sent_commit = at;
         self.answer_syncs(link, out);

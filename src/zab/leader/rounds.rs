@@ -49,13 +49,27 @@ impl Rounds {
 
     /// Returns the round for a sync that arrives when `last` is the last proposal.
     fn join(&mut self, last: Zxid) -> u64 {
-        if self.is_sent || self.unconfirmed.back().is_none_or(|(_, before)| *before != last) {
+        let has_same_last = self.unconfirmed.back().is_some_and(|(_, before)| *before == last);
+        if self.is_sent || !has_same_last {
             self.newest += 1;
             self.is_sent = false;
             self.unconfirmed.push_back((self.newest, last));
         }
         self.newest
     }
+
+    /// Removes the rounds up to `confirmed`.
+    fn remove_upto(&mut self, confirmed: u64) {
+        while self.unconfirmed.front().is_some_and(|(round, _)| *round <= confirmed) {
+            self.unconfirmed.pop_front();
+        }
+    }
+}
+
+/// The newest round that a member has answered.
+struct Answer {
+    sid: Sid,
+    round: u64,
 }
 
 impl Leader {
@@ -66,7 +80,10 @@ impl Leader {
         let Some(handler) = self.handlers.get_mut(&link).filter(|handler| handler.is_serving) else {
             return;
         };
-        if !handler.hold_sync(self.rounds.join(last), last) {
+
+        let round = self.rounds.join(last);
+        let is_within_limit = handler.hold_sync(round, last);
+        if !is_within_limit {
             self.close(link, CloseReason::TooMany, out);
         }
         self.confirm_if_alone(out);
@@ -84,21 +101,15 @@ impl Leader {
         let Some(&(round, _)) = self.rounds.unconfirmed.back() else {
             return;
         };
-        // A learner ignores pings until it has received UPTODATE.
-        let followers = self
-            .handlers
-            .iter_mut()
-            .filter(|(_, handler)| handler.is_serving && !handler.is_observer);
-        for (link, handler) in followers {
-            if handler.round_answered == handler.round_sent && handler.round_sent < round {
+        for (link, handler) in &mut self.handlers {
+            // A learner ignores pings until it has received UPTODATE.
+            let can_confirm = handler.is_serving && !handler.is_observer;
+            let has_answered = handler.round_answered == handler.round_sent;
+            if can_confirm && has_answered && handler.round_sent < round {
                 handler.round_sent = round;
                 self.rounds.is_sent = true;
-                out.push(Action::Send {
-                    link: *link,
-                    packet: Packet::Ping {
-                        last: round_on_wire(round),
-                    },
-                });
+                let last = round_on_wire(round);
+                out.push(Action::send(*link, Packet::Ping { last }));
             }
         }
     }
@@ -119,17 +130,25 @@ impl Leader {
         let Some(&(oldest, _)) = self.rounds.unconfirmed.front() else {
             return;
         };
-        let answer = |handler: &LearnerHandler| (handler.round_answered, handler.sid);
-        let mut answers: Vec<(u64, Sid)> = self
+
+        let mut answers: Vec<Answer> = self
             .handlers
             .values()
-            .map(answer)
-            .filter(|(round, _)| *round >= oldest)
+            .filter(|handler| handler.round_answered >= oldest)
+            .map(|handler| Answer {
+                sid: handler.sid,
+                round: handler.round_answered,
+            })
             .collect();
-        answers.push((self.rounds.newest, self.me));
-        let has_answered = |sid, round| answers.iter().any(|answer| answer.1 == sid && answer.0 >= round);
+        answers.push(Answer {
+            sid: self.me,
+            round: self.rounds.newest,
+        });
+
+        let has_answered = |sid, round| answers.iter().any(|answer| answer.sid == sid && answer.round >= round);
         let has_quorum = |round: &u64| self.electorate.is_quorum(|sid| has_answered(sid, *round));
-        if let Some(round) = answers.iter().map(|(round, _)| *round).filter(has_quorum).max() {
+        let confirmed = answers.iter().map(|answer| answer.round).filter(has_quorum).max();
+        if let Some(round) = confirmed {
             self.confirm(round, out);
         }
     }
@@ -148,8 +167,9 @@ impl Leader {
         }
     }
 
+    /// Releases the syncs of `round` and of all earlier rounds.
     fn confirm(&mut self, round: u64, out: &mut Outbox) {
-        while self.rounds.unconfirmed.pop_front_if(|(id, _)| *id <= round).is_some() {}
+        self.rounds.remove_upto(round);
         for (link, handler) in &mut self.handlers {
             handler.round_waiting_since = None;
             handler.release_syncs(*link, round, out);

@@ -16,67 +16,85 @@ use crate::settings::ZabLimits;
 /// could replace it if its disk has stalled.
 const SUCCESSOR_DISK_FACTOR: i64 = 8;
 
+/// For how many suspect timeouts a Ringkeeper follower may be silent and still count as in sync.
+const IN_SYNC_SILENCE_FACTOR: i64 = 2;
+
+/// A learner that has lacked a committed transaction for too long.
+struct Laggard {
+    link: LinkId,
+    sid: Sid,
+    for_ms: i64,
+}
+
 impl Leader {
     /// Returns how long the next tick can wait, in ms. It is 0 while a learner is joining, so that it is not delayed.
     pub fn pause_ms(&self, now: Millis) -> i64 {
-        let is_calm = self.phase == Phase::Active
-            && self.handing_over.is_none()
-            && self.handlers.values().all(|handler| handler.is_serving);
+        let all_serve = self.handlers.values().all(|handler| handler.is_serving);
+        if !self.is_active() || self.handing_over.is_some() || !all_serve {
+            return 0;
+        }
+
         let pings = self.handlers.values().map(|handler| handler.ping_at);
         let losses = self
             .handlers
             .values()
             .filter_map(|handler| handler.lost_at(&self.limits))
             .filter(|at| *at > now);
-        if is_calm {
-            pings.chain(losses).min().map_or(i64::MAX, |at| since(now, at))
-        } else {
-            0
-        }
+        let next_timer = pings.chain(losses).min();
+        next_timer.map_or(i64::MAX, |at| since(now, at))
     }
 
-    /// Handles timers.
+    /// Handles timers: the deadline of a phase, pings, and the checks of the learners, the disk and the quorum.
     pub fn on_tick(&mut self, history: &History, now: Millis, out: &mut Outbox) {
-        if self.phase != Phase::Active && now >= self.phase_deadline() {
-            self.resigned = Some(match self.phase {
-                Phase::AwaitingHellos if self.has_short_deadline() => {
-                    "no quorum connected within twice ringkeeper.suspectAfterMs after the handover"
-                }
-                Phase::SavingAccepted if self.has_short_deadline() => {
-                    "the local disk did not store the new epoch within eight times ringkeeper.suspectAfterMs after the handover"
-                }
-                Phase::AwaitingHellos => "no quorum connected within initLimit",
-                Phase::AwaitingPromises if self.is_quorum(&self.promised) => {
-                    "voters that an interrupted reconfig adds have a longer log, and may have committed it. Start all \
-                     members of the old and the new list. If they are running, stop them, and run `ringkeeper recover` on \
-                     the member with the highest zxid"
-                }
-                Phase::SavingAccepted => "the local disk did not store the new epoch within initLimit",
-                Phase::AwaitingPromises => "no quorum acknowledged the new epoch within initLimit",
-                Phase::SavingCurrent | Phase::Syncing | Phase::Active => {
-                    "no quorum finished synchronising within initLimit"
-                }
-            });
+        if !self.is_active() && now >= self.phase_deadline() {
+            self.resigned = Some(self.phase_timeout_reason());
             return;
         }
         if self.is_epoch_wait_over(now) {
             self.resigned = Some("no quorum connected, and a voter started a new election");
             return;
         }
+
         self.drop_silent(now, out);
         self.drop_laggards(history, now, out);
         self.sample_steadiness(now);
         self.ping(history, now, out);
-        if self.phase == Phase::Active {
-            self.check_disk(history, now);
-            self.check_lost_followers(now);
-            if now >= self.check_at {
-                self.check_at = now.plus(self.limits.tick_ms);
-                self.check_quorum(now);
-                if !self.electorate.committed().voters().contains(&self.me) {
-                    // The history that this leader adopted removes it from the voters.
-                    self.hand_over(true, now, out);
-                }
+        if !self.is_active() {
+            return;
+        }
+
+        self.check_disk(history, now);
+        self.check_lost_followers(now);
+        if now >= self.check_at {
+            self.check_at = now.plus(self.limits.tick_ms);
+            self.check_quorum(now);
+            // The history that this leader adopted may remove it from the voters.
+            let leaves = !self.electorate.committed().voters().contains(&self.me);
+            if leaves {
+                self.hand_over(leaves, now, out);
+            }
+        }
+    }
+
+    /// Returns why the leader resigns when the deadline of its phase has passed.
+    fn phase_timeout_reason(&self) -> &'static str {
+        match self.phase {
+            Phase::AwaitingHellos if self.has_short_deadline() => {
+                "no quorum connected within twice ringkeeper.suspectAfterMs after the handover"
+            }
+            Phase::SavingAccepted if self.has_short_deadline() => {
+                "the local disk did not store the new epoch within eight times ringkeeper.suspectAfterMs after the handover"
+            }
+            Phase::AwaitingHellos => "no quorum connected within initLimit",
+            Phase::AwaitingPromises if self.is_quorum(&self.promised) => {
+                "voters that an interrupted reconfig adds have a longer log, and may have committed it. Start all \
+                     members of the old and the new list. If they are running, stop them, and run `ringkeeper recover` on \
+                     the member with the highest zxid"
+            }
+            Phase::SavingAccepted => "the local disk did not store the new epoch within initLimit",
+            Phase::AwaitingPromises => "no quorum acknowledged the new epoch within initLimit",
+            Phase::SavingCurrent | Phase::Syncing | Phase::Active => {
+                "no quorum finished synchronising within initLimit"
             }
         }
     }
@@ -88,86 +106,44 @@ impl Leader {
 
     fn phase_deadline(&self) -> Millis {
         if self.phase == Phase::SavingAccepted && self.has_short_deadline() {
-            return self
-                .elected_at
-                .plus(self.limits.suspect_ms.saturating_mul(SUCCESSOR_DISK_FACTOR));
+            let timeout_ms = self.limits.suspect_timeouts_ms(SUCCESSOR_DISK_FACTOR);
+            return self.elected_at.plus(timeout_ms);
         }
         self.deadline
     }
 
+    /// Sends the pings that are due.
     fn ping(&mut self, history: &History, now: Millis, out: &mut Outbox) {
         let last = history.last();
-        // Java does not expect a ping before NEWLEADER. Ringkeeper learners are pinged earlier, except while raw
-        // snapshot bytes are being sent on the link.
-        let hears = |handler: &LearnerHandler| {
-            handler.has_sent_new_leader || (handler.is_ringkeeper && handler.stage != HandlerStage::Snapshot)
-        };
-        for (link, handler) in self.handlers.iter_mut().filter(|(_, handler)| hears(handler)) {
-            if now >= handler.ping_at && !handler.owes_reply(&self.limits, now) {
-                handler.ping_at = now.plus(handler.ping_interval_ms(&self.limits));
-                if handler.answers_pings {
-                    handler.unanswered_since.get_or_insert(now);
-                }
-                out.push(Action::Send {
-                    link: *link,
-                    packet: Packet::Ping { last },
-                });
+        for (link, handler) in &mut self.handlers {
+            let is_due = now >= handler.ping_at && handler.takes_pings() && !handler.owes_reply(&self.limits, now);
+            if !is_due {
+                continue;
             }
+
+            handler.ping_at = now.plus(handler.ping_interval_ms(&self.limits));
+            if handler.answers_pings {
+                handler.unanswered_since.get_or_insert(now);
+            }
+            out.push(Action::send(*link, Packet::Ping { last }));
         }
     }
 
+    /// Disconnects the learners that are silent, or that do not acknowledge proposals or answer rounds.
     fn drop_silent(&mut self, now: Millis, out: &mut Outbox) {
-        let limits = self.limits;
-        // A learner that was waiting for the disk or its link had nothing to acknowledge.
-        for handler in self
-            .handlers
-            .values_mut()
-            .filter(|handler| handler.acked >= handler.sent)
-        {
-            handler.progress_at = now;
-        }
-        let is_awaited = |handler: &&mut LearnerHandler| handler.round_answered < handler.round_sent;
-        for handler in self
-            .handlers
-            .values_mut()
-            .filter(is_awaited)
-            .filter(|_| self.rounds.is_waiting())
-        {
-            handler.round_waiting_since.get_or_insert(now);
-        }
-        let fault = |handler: &LearnerHandler| {
-            // A learner is expected to be silent while it waits for the leader.
-            let is_working = matches!(
-                handler.stage,
-                HandlerStage::Greeted | HandlerStage::Promised | HandlerStage::Locating
-            ) || handler.stage == HandlerStage::Snapshot
-                || handler.is_reading();
-            let limit = if handler.has_taken {
-                limits.sync_ms
-            } else {
-                limits.init_ms
-            };
-            let silence = since(handler.heard, now);
-            let standstill = since(handler.progress_at, now);
-            if silence > limit && !is_working {
-                Some(CloseReason::Silent { for_ms: silence })
-            } else if handler.is_serving
-                && !handler.is_observer
-                && handler.acked < handler.sent
-                && standstill > limits.sync_ms
-            {
-                Some(CloseReason::Stuck { for_ms: standstill })
-            } else {
-                let for_ms = since(handler.round_waiting_since?, now);
-                (for_ms > limits.sync_ms).then_some(CloseReason::Stuck { for_ms })
+        let mut faulty = Vec::new();
+        for (link, handler) in &mut self.handlers {
+            // A learner that was waiting for the disk or its link had nothing to acknowledge.
+            handler.note_if_idle(now);
+            if self.rounds.is_waiting() && handler.round_answered < handler.round_sent {
+                handler.round_waiting_since.get_or_insert(now);
             }
-        };
-        let bad: Vec<(LinkId, CloseReason)> = self
-            .handlers
-            .iter()
-            .filter_map(|(link, handler)| Some((*link, fault(handler)?)))
-            .collect();
-        for (link, reason) in bad {
+            if let Some(reason) = handler.fault(&self.limits, now) {
+                faulty.push((*link, reason));
+            }
+        }
+
+        for (link, reason) in faulty {
             self.close(link, reason, out);
         }
     }
@@ -178,29 +154,25 @@ impl Leader {
     /// If all are slow, as on one shared busy disk, the commits are as slow, and they keep serving. No learner is
     /// disconnected unless the remaining members are a quorum.
     fn drop_laggards(&mut self, history: &History, now: Millis, out: &mut Outbox) {
-        let mut late: Vec<(LinkId, i64)> = Vec::new();
+        let mut late = Vec::new();
         for (link, handler) in self.handlers.iter_mut().filter(|(_, handler)| handler.is_serving) {
             handler.measure_lag(history.last(), now);
             let for_ms = handler.measure_staleness(self.committed, now);
             if for_ms > self.limits.sync_ms {
-                late.push((*link, for_ms));
+                late.push(Laggard {
+                    link: *link,
+                    sid: handler.sid,
+                    for_ms,
+                });
             }
         }
         if late.is_empty() {
             return;
         }
-        let in_step = |(link, handler): &(&LinkId, &LearnerHandler)| {
-            handler.is_serving && !handler.is_observer && late.iter().all(|(other, _)| other != *link)
-        };
-        let mut rest: BTreeSet<Sid> = self
-            .handlers
-            .iter()
-            .filter(in_step)
-            .map(|(_, handler)| handler.sid)
-            .collect();
-        rest.insert(self.me);
-        if self.electorate.is_quorum(|sid| rest.contains(&sid)) {
-            for (link, for_ms) in late {
+
+        let is_late = |sid: Sid| late.iter().any(|laggard| laggard.sid == sid);
+        if self.has_quorum(|handler| handler.is_serving && !is_late(handler.sid)) {
+            for Laggard { link, for_ms, .. } in late {
                 self.close(link, CloseReason::Behind { for_ms }, out);
             }
         }
@@ -219,11 +191,11 @@ impl Leader {
     /// Resigns if too few followers are in sync. This covers followers that do not finish joining, and therefore runs
     /// only once per tick.
     fn check_quorum(&mut self, now: Millis) {
-        let limit = self.limits.sync_ms;
-        let in_step = |handler: &LearnerHandler| {
-            handler.has_taken && since(handler.heard, now) <= limit.min(self.silence_limit_ms(handler))
+        let is_in_sync = |handler: &LearnerHandler| {
+            let limit_ms = self.silence_limit_ms(handler).min(self.limits.sync_ms);
+            handler.has_taken && since(handler.heard, now) <= limit_ms
         };
-        if !self.has_quorum(in_step) {
+        if !self.has_quorum(is_in_sync) {
             self.resigned = Some("too few followers are in sync for a quorum");
         }
     }
@@ -255,12 +227,13 @@ impl Leader {
     /// UPTODATE, so this is longer than the timeout for heartbeats.
     fn silence_limit_ms(&self, handler: &LearnerHandler) -> i64 {
         if handler.is_ringkeeper {
-            self.limits.suspect_ms.saturating_mul(2)
+            self.limits.suspect_timeouts_ms(IN_SYNC_SILENCE_FACTOR)
         } else {
             self.limits.sync_ms
         }
     }
 
+    /// Resigns if the local disk has had entries to sync for `syncLimit`, without completing a sync.
     fn check_disk(&mut self, history: &History, now: Millis) {
         if history.durable() < history.last() && since(self.disk_progress_at, now) > self.limits.sync_ms {
             Probe::LeaderDiskStalls.reach();
@@ -270,12 +243,48 @@ impl Leader {
 }
 
 impl LearnerHandler {
+    /// Returns why the learner must be disconnected, if one of its timeouts has expired.
+    fn fault(&self, limits: &ZabLimits, now: Millis) -> Option<CloseReason> {
+        let silence_ms = since(self.heard, now);
+        let silence_limit_ms = if self.has_taken { limits.sync_ms } else { limits.init_ms };
+        if silence_ms > silence_limit_ms && !self.waits_for_leader() {
+            return Some(CloseReason::Silent { for_ms: silence_ms });
+        }
+
+        let owes_ack = self.is_serving && !self.is_observer && self.acked < self.sent;
+        let standstill_ms = since(self.progress_at, now);
+        if owes_ack && standstill_ms > limits.sync_ms {
+            return Some(CloseReason::Stuck { for_ms: standstill_ms });
+        }
+
+        let round_wait_ms = since(self.round_waiting_since?, now);
+        if round_wait_ms > limits.sync_ms {
+            return Some(CloseReason::Stuck { for_ms: round_wait_ms });
+        }
+        None
+    }
+
+    /// Returns whether the learner is expected to be silent, because the next step is the leader's.
+    fn waits_for_leader(&self) -> bool {
+        match self.stage {
+            HandlerStage::Greeted | HandlerStage::Promised | HandlerStage::Locating | HandlerStage::Snapshot => true,
+            HandlerStage::Promising | HandlerStage::Streaming => self.is_reading(),
+        }
+    }
+
+    /// Returns whether the learner may be pinged. Java does not expect a ping before NEWLEADER. Ringkeeper learners are
+    /// pinged earlier, except while raw snapshot bytes are being sent on the link.
+    fn takes_pings(&self) -> bool {
+        self.has_sent_new_leader || (self.is_ringkeeper && self.stage != HandlerStage::Snapshot)
+    }
+
     /// Returns whether a Ringkeeper learner is late with its reply to LEADERINFO or NEWLEADER. It then gets no pings.
     /// While it waits for its disk, it needs none. Once it has replied, they would keep it with a leader that can send
     /// but not receive.
     fn owes_reply(&self, limits: &ZabLimits, now: Millis) -> bool {
-        let is_asked = self.stage == HandlerStage::Promising || (self.has_sent_new_leader && !self.has_taken);
-        self.is_ringkeeper && is_asked && since(self.heard, now) > limits.suspect_ms
+        let owes_promise = self.stage == HandlerStage::Promising;
+        let owes_ack = self.has_sent_new_leader && !self.has_taken;
+        self.is_ringkeeper && (owes_promise || owes_ack) && since(self.heard, now) > limits.suspect_ms
     }
 
     fn ping_interval_ms(&self, limits: &ZabLimits) -> i64 {
@@ -292,16 +301,20 @@ impl LearnerHandler {
     /// The time is derived from a heartbeat that was sent, so a leader that is late with its heartbeats does not blame
     /// the follower for the silence.
     fn lost_at(&self, limits: &ZabLimits) -> Option<Millis> {
+        if self.is_observer {
+            return None;
+        }
         let timeout_ms = if self.is_ringkeeper {
             limits.suspect_ms
         } else {
             limits.sync_ms
         };
-        let sent_at = self.unanswered_since.filter(|_| !self.is_observer)?;
+        let sent_at = self.unanswered_since?;
         Some(sent_at.plus(timeout_ms - self.ping_interval_ms(limits)))
     }
 }
 
+/// Returns the time from `then` to `now`, in ms.
 fn since(then: Millis, now: Millis) -> i64 {
     now.to_i64() - then.to_i64()
 }

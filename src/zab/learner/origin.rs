@@ -22,17 +22,21 @@ impl Learner {
         if self.stage != LearnerStage::Serving {
             self.named = Some(origin);
         }
-        if let Some(id) = origin.decided().filter(|_| self.is_new) {
+        if let Some(id) = origin.decided()
+            && self.is_new
+        {
             // An operator has accepted that a recovered survivor lacks what this member may once have acknowledged.
             self.abstains = !id.is_recovery_seed();
         }
+
         if let Some(seed) = epochs.seed() {
             // The ensemble has run without this member, or the member has lost its record of taking part.
             self.abstains |= origin.decided().is_some_and(|id| id != seed);
             self.refuses_across_restore(epochs, out);
             return;
         }
-        let Some((ours, theirs)) = epochs.origin.decided().zip(origin.id()) else {
+
+        let (Some(ours), Some(theirs)) = (epochs.origin.decided(), origin.id()) else {
             return self.save_decided_id(origin, epochs, out);
         };
         if ours == theirs {
@@ -47,11 +51,7 @@ impl Learner {
         }
         // If the leader's id is not decided yet, it may have been elected by mistake, and the next election corrects
         // that.
-        self.abort(
-            CloseReason::OtherEnsemble,
-            "the leader belongs to another ensemble",
-            out,
-        );
+        self.leave_other_ensemble(out);
     }
 
     /// Ends the process, and returns true, if only one of this member and its leader has restored data.
@@ -59,20 +59,21 @@ impl Learner {
         let leader = self.leader;
         let named = self.named.unwrap_or_default();
         let their_seed = named.id().and_then(EnsembleId::seed);
+        let predates_restore = epochs.origin.id() != named.id() && has_old_data(epochs.accepted, named, self.epoch);
+
         let refusal = match epochs.seed() {
             Some(seed) if their_seed != Some(seed) => Action::KeepRestoredData { leader },
-            None if epochs.origin.id() != named.id() && has_old_data(epochs.accepted, named, self.epoch) => {
-                Action::KeepOldData { leader }
-            }
+            None if predates_restore => Action::KeepOldData { leader },
             _ => return false,
         };
         out.push(refusal);
-        self.abort(
-            CloseReason::OtherEnsemble,
-            "the leader belongs to another ensemble",
-            out,
-        );
+        self.leave_other_ensemble(out);
         true
+    }
+
+    fn leave_other_ensemble(&mut self, out: &mut Outbox) {
+        let reason = "the leader belongs to another ensemble";
+        self.abort(CloseReason::OtherEnsemble, reason, out);
     }
 
     /// Saves the id as decided once a quorum has it. This happens at most once per term.
@@ -80,17 +81,17 @@ impl Learner {
         let is_ours = origin.decided().is_some() && epochs.origin.id() == origin.id();
         if self.stage == LearnerStage::Serving && is_ours && !self.is_deciding {
             self.is_deciding = true;
-            out.push(Action::SaveEpochs {
-                epochs: Epochs { origin, ..epochs },
-                adopt: false,
-            });
+            let epochs = Epochs { origin, ..epochs };
+            out.push(Action::SaveEpochs { epochs, adopt: false });
         }
     }
 
     /// Returns the origin to save with the leader's epoch. If the leader sent no id, ours becomes tentative, because
     /// its quorum may not store ids and could lose ours.
     pub(super) fn origin_to_save(&self, ours: DataOrigin) -> DataOrigin {
-        let named = self.named.filter(|origin| origin.id().is_some());
-        named.unwrap_or(ours.to_tentative())
+        match self.named {
+            Some(origin) if origin.id().is_some() => origin,
+            _ => ours.to_tentative(),
+        }
     }
 }

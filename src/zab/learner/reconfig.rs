@@ -9,7 +9,7 @@ use ids::{Sid, Zxid};
 use probe::Probe;
 
 use super::Learner;
-use crate::config::EnsembleConfig;
+use crate::config::{ConfigTextError, EnsembleConfig};
 use crate::electorate::Electorate;
 use crate::history::History;
 use crate::outbox::Outbox;
@@ -20,24 +20,31 @@ impl Learner {
         &self.electorate
     }
 
-    /// Takes the configuration from NEWLEADER. Returns false if it cannot be parsed.
-    pub(super) fn learn_config(&mut self, text: Option<&str>) -> bool {
-        let Some(text) = text.filter(|_| self.electorate.is_dynamic()) else {
-            return true;
-        };
-        let config = EnsembleConfig::parse(text).map(Arc::new);
-        config.map(|config| self.electorate.on_new_leader(config)).is_ok()
+    /// Takes the configuration from NEWLEADER, if there is one and reconfiguration is enabled.
+    pub(super) fn learn_config(&mut self, text: Option<&str>) -> Result<(), ConfigTextError> {
+        if let Some(text) = text
+            && self.electorate.is_dynamic()
+        {
+            let config = EnsembleConfig::parse(text)?;
+            self.electorate.on_new_leader(Arc::new(config));
+        }
+        Ok(())
     }
 
     /// Handles the activation of the configuration at `zxid`, under which `designated` leads.
     pub(super) fn on_activated(&mut self, history: &mut History, zxid: Zxid, designated: Sid, out: &mut Outbox) {
         self.on_commit(history, zxid, out);
-        if self.failure.is_some() || !self.electorate.activate(zxid) {
+        if self.failure.is_some() {
             return;
         }
+        let is_activated = self.electorate.activate(zxid);
+        if !is_activated {
+            return;
+        }
+
         if designated != self.leader {
-            self.fail("the new configuration has a different leader");
-            self.failure.as_mut().expect("just set").successor = Some(designated);
+            let exit = self.fail("the new configuration has a different leader");
+            exit.successor = Some(designated);
         } else if is_observer(&self.electorate, self.me) != self.is_observer {
             Probe::ReconfigChangesLearnerRole.reach();
             self.fail("the new configuration changes this member's role");

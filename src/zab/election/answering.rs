@@ -1,0 +1,145 @@
+//! Handles a notification: records what it shows about its sender, and replies if the sender needs our vote.
+//!
+//! Invariant: no exchange of replies goes on forever. A voter replies only to a looking voter that lacks its leader,
+//! its round or its better vote, and replies to non-voters are rate limited.
+
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use ids::{Millis, Sid};
+
+use super::{Election, ElectionAction};
+use crate::config::EnsembleConfig;
+use crate::vote::{Notification, PeerState};
+
+/// The maximum number of replies to non-voters per second. Without it, two servers that each consider the other a
+/// non-voter would reply to each other forever. It is enough for a few hundred observers that lose their leader at
+/// once, and they retry anyway.
+pub(super) const NON_VOTER_REPLIES_MAX: u32 = 1024;
+/// The window over which those replies are counted.
+pub(super) const NON_VOTER_WINDOW_MS: i64 = 1000;
+
+/// Limits the rate of replies to non-voters.
+#[derive(Debug, Default)]
+pub(super) struct ReplyLimit {
+    /// The replies in the current window.
+    replies: u32,
+    window_end: Millis,
+}
+
+impl ReplyLimit {
+    /// Counts a reply. Returns false if the current window has no room for it.
+    fn try_acquire(&mut self, now: Millis) -> bool {
+        if now >= self.window_end {
+            self.window_end = now.plus(NON_VOTER_WINDOW_MS);
+            self.replies = 0;
+        }
+        if self.replies >= NON_VOTER_REPLIES_MAX {
+            return false;
+        }
+        self.replies += 1;
+        true
+    }
+}
+
+impl Election {
+    /// Handles a notification. It may come from any server, in any state.
+    pub fn on_notification(
+        &mut self,
+        from: Sid,
+        notification: &Notification,
+        now: Millis,
+        out: &mut Vec<ElectionAction>,
+    ) {
+        if from == self.me {
+            return; // Our own votes are counted when cast, so this is another server using our id.
+        }
+
+        self.unreachable.remove(&from);
+        self.foreign.remove(&from);
+        if self.is_foreign(notification) && self.electorate.is_voter(from) {
+            self.foreign.insert(from);
+        }
+        self.note_survivor(from, notification.holds, now, out);
+
+        if let Some(config) = self.newer_config(notification) {
+            self.reported_config_version = config.version();
+            let has_same_members = config.is_same_membership(self.electorate.committed());
+            out.push(ElectionAction::NewerConfig(Arc::new(config)));
+            if !has_same_members {
+                // The election continues under that configuration or, if the caller rejects it, with the next
+                // notification.
+                return;
+            }
+        }
+
+        if !self.electorate.is_voter(from) {
+            self.answer_non_voter(from, notification, now, out);
+        } else if self.state == PeerState::Looking {
+            self.on_vote(from, notification, now, out);
+        } else if notification.state == PeerState::Looking {
+            self.send(from, self.current, self.current_round, out);
+        }
+        self.check();
+    }
+
+    /// Returns whether the sender has another ensemble's data, or other data than this server was just restored to.
+    fn is_foreign(&self, notification: &Notification) -> bool {
+        self.epochs.is_unrelated_to(notification) || self.holds.is_foreign_to(notification.holds)
+    }
+
+    /// Returns the sender's configuration, if this server may adopt it and has not reported its version yet.
+    fn newer_config(&self, notification: &Notification) -> Option<EnsembleConfig> {
+        if self.state != PeerState::Looking || !self.settings.takes_newer_config {
+            return None;
+        }
+        // Never adopt another ensemble's member list. A member that is restored late does need the list of those
+        // restored earlier.
+        let is_other_ensemble = if self.epochs.seed().is_some() {
+            self.epochs.is_unrelated_to(notification)
+        } else {
+            self.is_foreign(notification)
+        };
+        let text = notification.config.as_ref()?;
+        if is_other_ensemble || *text == self.config_text {
+            return None;
+        }
+
+        // Ignore an unparsable configuration, but still process the rest of the notification.
+        let config = EnsembleConfig::parse(text).ok()?;
+        let known_version = self.reported_config_version.max(self.electorate.committed().version());
+        (config.version() > known_version).then_some(config)
+    }
+
+    /// Counts a voter's notification while this server is looking, and replies if that voter is behind.
+    fn on_vote(&mut self, from: Sid, notification: &Notification, now: Millis, out: &mut Vec<ElectionAction>) {
+        // A non-voter must not reply: it would get the reply for non-voters, and the exchange would never end.
+        let may_reply = notification.state == PeerState::Looking && self.electorate.is_voter(self.me);
+        if may_reply && notification.round < self.round {
+            self.send(from, self.proposal, self.round, out);
+        }
+
+        self.count(from, notification, now, out);
+
+        // A Ringkeeper member that started looking just after us dropped our vote, because it still had a leader.
+        // Resend it now, where Java waits for the resend timer. This cannot loop, because only the side with the better
+        // vote replies.
+        let is_still_looking = self.state == PeerState::Looking;
+        let lacks_our_vote = notification.round == self.round && notification.vote < self.proposal;
+        if may_reply && is_still_looking && notification.is_ringkeeper && lacks_our_vote {
+            self.send(from, self.proposal, self.round, out);
+        }
+    }
+
+    /// Replies to a non-voter with the current leader or, during an election, with the previous leader and the current
+    /// round. Ringkeeper non-voters are notified again when the election ends.
+    fn answer_non_voter(&mut self, to: Sid, query: &Notification, now: Millis, out: &mut Vec<ElectionAction>) {
+        if !self.non_voter_replies.try_acquire(now) {
+            return;
+        }
+        self.send(to, self.current, self.round, out);
+        if query.is_ringkeeper && self.running.is_some() {
+            self.add_result_waiter(to);
+        }
+    }
+}

@@ -1,0 +1,212 @@
+//! A learner's steps from LEADERINFO to UPTODATE: it promises the epoch, and adopts the leader's history.
+//!
+//! Each step that writes to the disk has a stage in which the learner takes no packets.
+
+use ids::{Epoch, Millis, Zxid};
+use probe::Probe;
+
+use super::{Learner, LearnerStage};
+use crate::history::History;
+use crate::message::Packet;
+use crate::outbox::{Action, CloseReason, Epochs, Outbox, ServingState, ZabEvent};
+use crate::vote::ABSTAINING;
+
+impl Learner {
+    /// Handles LEADERINFO: promises `epoch`, unless this member has promised a later one.
+    pub(super) fn on_epoch(&mut self, history: &History, epochs: Epochs, epoch: Epoch, out: &mut Outbox) {
+        self.epoch = epoch;
+        self.is_just_restored = epochs.seed().is_some();
+        if self.refuses_across_restore(epochs, out) {
+            return;
+        }
+        if epoch < epochs.accepted {
+            let reason = "the leader's epoch is older than the accepted one";
+            self.abort(CloseReason::OldEpoch, reason, out);
+            return;
+        }
+        if epoch == epochs.accepted {
+            return self.promise(history, None, out);
+        }
+
+        self.stage = LearnerStage::Promising;
+        let epochs = Epochs {
+            accepted: epoch,
+            ..epochs
+        };
+        out.push(Action::SaveEpochs { epochs, adopt: false });
+    }
+
+    /// Sends ACKEPOCH. The promised epoch must already be on disk. `current_epoch` is `None` for a repeated promise.
+    fn promise(&mut self, history: &History, current_epoch: Option<Epoch>, out: &mut Outbox) {
+        self.stage = LearnerStage::Promised;
+
+        let can_count = !self.abstains && current_epoch.is_some();
+        let (last, current_epoch) = if self.wants_all && can_count && self.leader_is_ringkeeper {
+            // An intact member's promise may be needed for the quorum. Overstating its history is safe, and the start
+            // of a later epoch can be neither truncated nor continued.
+            let next_epoch = Epoch::new(self.epoch.to_u32().saturating_add(1));
+            (Zxid::new(next_epoch, 0), current_epoch)
+        } else if self.wants_all {
+            (Zxid::ZERO, None)
+        } else if self.abstains && history.last() == Zxid::ZERO {
+            // Sending 0 here would request a snapshot.
+            (Zxid::from_wire(ABSTAINING), current_epoch)
+        } else if self.abstains {
+            (history.last(), None)
+        } else {
+            (history.last(), current_epoch)
+        };
+        self.send(Packet::AckEpoch { last, current_epoch }, out);
+    }
+
+    /// Handles the packet after ACKEPOCH, which must be DIFF, TRUNC or SNAP.
+    pub(super) fn on_plan(&mut self, history: &mut History, packet: Packet, out: &mut Outbox) {
+        self.is_first = true;
+
+        let advances = matches!(packet, Packet::Diff { last } | Packet::Snap { last } if last > history.last());
+        if self.is_just_restored && advances {
+            out.push(Action::Tell(ZabEvent::AdvancesRestoredState { leader: self.leader }));
+        }
+
+        // Clients kept across a handover may see only committed data. That holds if the leader has nothing new, or has
+        // transactions of its own epoch, which shows that it already has a quorum.
+        let keeps_clients = match packet {
+            Packet::Diff { last } => last == history.last() || last.epoch() == self.epoch,
+            _ => false,
+        };
+        if !keeps_clients {
+            out.push(Action::Stand(ServingState::Idle));
+        }
+
+        match packet {
+            Packet::Diff { .. } if !self.wants_all => self.keep_upto(history, history.last(), out),
+            Packet::Trunc { last } if !self.wants_all => {
+                self.stage = LearnerStage::Truncating { last };
+                out.push(Action::Truncate { last });
+            }
+            Packet::Snap { last } => {
+                self.stage = LearnerStage::Loading;
+                out.push(Action::ReceiveSnapshot { link: self.link, last });
+            }
+            packet => self.reject(&packet, out),
+        }
+    }
+
+    /// Keeps and delivers the log up to `last`, which the leader also has.
+    fn keep_upto(&mut self, history: &mut History, last: Zxid, out: &mut Outbox) {
+        self.stage = LearnerStage::Streaming;
+        if last > history.committed() {
+            history.commit(last);
+            out.push(Action::Deliver { upto: last });
+        }
+    }
+
+    /// Called when truncation has finished. `kept` is the log's new end, or `None` if truncation failed.
+    pub fn on_truncated(&mut self, history: &mut History, kept: Option<Zxid>, now: Millis, out: &mut Outbox) {
+        let LearnerStage::Truncating { last } = self.stage else {
+            unreachable!("no truncation is pending")
+        };
+        self.heard = now;
+
+        let log_end = kept.unwrap_or(history.last());
+        self.electorate.truncate(log_end);
+        history.truncate(log_end);
+        if kept == Some(last) {
+            return self.keep_upto(history, last, out);
+        }
+
+        // The log lacks the leader's common zxid: the histories diverged earlier than the leader knows
+        // (ZOOKEEPER-3701).
+        Probe::TruncationFails.reach();
+        let reason = "the log could not be truncated to match the leader's";
+        let exit = self.abort(CloseReason::SyncFailed, reason, out);
+        exit.wants_all = true;
+    }
+
+    /// Called when a snapshot has been loaded up to `last`, or with `None` if loading failed.
+    pub fn on_snapshot(&mut self, history: &mut History, last: Option<Zxid>, now: Millis, out: &mut Outbox) {
+        assert_eq!(self.stage, LearnerStage::Loading, "no snapshot is being loaded");
+        self.heard = now;
+        self.is_adopting = true;
+
+        let Some(last) = last else {
+            let reason = "the leader's snapshot could not be loaded";
+            self.abort(CloseReason::SyncFailed, reason, out);
+            return;
+        };
+        history.replace(last);
+        // The local log's proposed configuration no longer applies. NEWLEADER supplies the snapshot's.
+        self.electorate.propose(None);
+        self.stage = LearnerStage::Streaming;
+    }
+
+    /// Handles NEWLEADER: takes the leader's configuration, and starts to make its history durable.
+    pub(super) fn on_new_leader(&mut self, history: &History, epochs: Epochs, config: Option<&str>, out: &mut Outbox) {
+        if self.learn_config(config).is_err() {
+            self.abort(CloseReason::NoConfig, "the leader sent an invalid member list", out);
+            return;
+        }
+        self.stage = LearnerStage::Syncing;
+        self.take_epoch(history, epochs, out);
+    }
+
+    /// Saves the epoch once the log is durable. In the opposite order, a crash in between would leave a member that
+    /// claims this epoch's history without having it.
+    pub(super) fn take_epoch(&mut self, history: &History, epochs: Epochs, out: &mut Outbox) {
+        if self.stage != LearnerStage::Syncing || history.durable() != history.last() {
+            return;
+        }
+
+        self.stage = LearnerStage::SavingEpoch;
+        let epochs = Epochs {
+            current: self.epoch,
+            origin: self.origin_to_save(epochs.origin),
+            ..epochs
+        };
+        let adopt = self.is_adopting;
+        out.push(Action::SaveEpochs { epochs, adopt });
+    }
+
+    /// Called when the epochs are on disk. `before` are the epochs that they have replaced.
+    pub fn on_saved(&mut self, history: &History, before: Epochs, now: Millis, out: &mut Outbox) {
+        self.heard = now;
+        match self.stage {
+            LearnerStage::Promising => self.promise(history, Some(before.current), out),
+            LearnerStage::SavingEpoch => {
+                self.is_adopting = false;
+                self.stage = LearnerStage::Acked;
+                self.acknowledge_epoch(out);
+            }
+            // This save recorded that the ensemble id is decided.
+            LearnerStage::Serving => {}
+            stage => unreachable!("epochs are not saved {}", stage.name()),
+        }
+    }
+
+    /// Handles UPTODATE: starts to serve clients, and acknowledges the proposals that have arrived since NEWLEADER.
+    pub(super) fn serve(&mut self, history: &History, now: Millis, out: &mut Outbox) {
+        self.stage = LearnerStage::Serving;
+        self.heard = now;
+
+        // A quorum has the history that this member was sent, including any configuration in it.
+        let epoch_start = Zxid::new(self.epoch, 0);
+        self.electorate.activate(history.committed().max(epoch_start));
+        self.acknowledge_epoch(out);
+
+        let serving = ServingState::Learning {
+            leader: self.leader,
+            link: self.link,
+        };
+        out.push(Action::Stand(serving));
+        out.push(Action::Tell(ZabEvent::Synced { learner: self.me }));
+
+        self.acked = history.committed().min(history.durable());
+        self.acknowledge(history, out);
+    }
+
+    /// Sends the ACK that answers NEWLEADER and UPTODATE. Its zxid has the counter 0.
+    fn acknowledge_epoch(&self, out: &mut Outbox) {
+        let zxid = Zxid::new(self.epoch, 0);
+        self.send(Packet::Ack { zxid }, out);
+    }
+}
