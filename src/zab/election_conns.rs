@@ -206,7 +206,7 @@ impl ElectionConnManager {
             }
             peer.failures = 0;
             if !is_looking {
-                peer.retries = false;
+                peer.is_retry_scheduled = false;
             }
         }
         if is_looking {
@@ -277,7 +277,7 @@ impl ElectionConnManager {
             if peer.link.is_none() {
                 out.push(ElectionConnAction::Introduce { conn });
                 peer.not_before = now.plus(DIAL_BACK_TIMEOUT_MS);
-                peer.retries = self.is_looking;
+                peer.is_retry_scheduled = self.is_looking;
             }
             out.push(ElectionConnAction::Close { conn });
         }
@@ -296,7 +296,7 @@ impl ElectionConnManager {
         } else {
             peer.not_before = now.plus(self.timing.delay_ms(peer.failures));
             peer.failures = peer.failures.saturating_add(1);
-            peer.retries = self.is_looking;
+            peer.is_retry_scheduled = self.is_looking;
             if peer.link.is_none() {
                 peer.report_unreachable(sid, out);
                 self.remove_idle_unknown(sid);
@@ -431,7 +431,7 @@ impl ElectionConnManager {
 
     /// Handles timers. Call this at `next_deadline`; extra calls are harmless.
     pub fn on_tick(&mut self, now: Millis, out: &mut Vec<ElectionConnAction>) {
-        for sid in self.sids_where(|peer| peer.retries && peer.not_before <= now) {
+        for sid in self.sids_where(|peer| peer.is_retry_scheduled && peer.not_before <= now) {
             self.ensure_connected(sid, now, out);
         }
         if self.is_looking {
@@ -444,7 +444,7 @@ impl ElectionConnManager {
     pub fn next_deadline(&self) -> Option<Millis> {
         self.peers
             .values()
-            .filter(|peer| peer.retries)
+            .filter(|peer| peer.is_retry_scheduled)
             .map(|peer| peer.not_before)
             .min()
     }
@@ -458,12 +458,12 @@ impl ElectionConnManager {
     /// Dials `sid` unless it is connected, either now or when its backoff ends.
     fn ensure_connected(&mut self, sid: Sid, now: Millis, out: &mut Vec<ElectionConnAction>) {
         let Some(peer) = self.peers.get_mut(&sid) else { return };
-        peer.retries = false;
+        peer.is_retry_scheduled = false;
         if peer.link.is_some() || peer.is_dialling {
             return;
         }
         if now < peer.not_before {
-            peer.retries = true;
+            peer.is_retry_scheduled = true;
         } else {
             self.dial(sid, DialCause::NoConnection, out);
         }
@@ -472,7 +472,7 @@ impl ElectionConnManager {
     fn dial(&mut self, sid: Sid, cause: DialCause, out: &mut Vec<ElectionConnAction>) {
         let Some(peer) = self.peers.get_mut(&sid) else { return };
         assert!(!peer.is_dialling, "one dial at a time");
-        peer.retries = false;
+        peer.is_retry_scheduled = false;
         if let Some(address) = peer.next_dial_address(cause) {
             peer.is_dialling = true;
             out.push(ElectionConnAction::Dial { sid, address });
@@ -490,7 +490,9 @@ impl ElectionConnManager {
     fn check(&self) {
         assert!(!self.peers.contains_key(&self.me), "a server is never its own peer");
         assert!(
-            self.peers.values().all(|peer| !(peer.retries && peer.is_dialling)),
+            self.peers
+                .values()
+                .all(|peer| !(peer.is_retry_scheduled && peer.is_dialling)),
             "one dial at a time"
         );
         let unsent =

@@ -50,7 +50,7 @@ pub struct LearnerExit {
     /// The leader was silent, so the next election must not wait for it.
     pub is_suspect: bool,
     /// The local log cannot be reconciled with the leader's, so the next term must request a snapshot.
-    pub wants_all: bool,
+    pub wants_snapshot: bool,
     /// The successor that the leader named, if any.
     pub successor: Option<Sid>,
 }
@@ -61,7 +61,7 @@ impl LearnerExit {
         LearnerExit {
             reason,
             is_suspect: false,
-            wants_all: false,
+            wants_snapshot: false,
             successor: None,
         }
     }
@@ -77,7 +77,7 @@ pub struct Learner {
     is_observer: bool,
     electorate: Electorate,
     /// Whether to request a snapshot, regardless of the local log.
-    wants_all: bool,
+    wants_snapshot: bool,
     /// The counter value at which epochs start.
     first_counter: u32,
     stage: LearnerStage,
@@ -91,7 +91,7 @@ pub struct Learner {
     /// It was restored, and has not synchronised with a leader since.
     is_just_restored: bool,
     /// The ensemble id that the leader sent. `None` if the leader does not store ids.
-    named: Option<DataOrigin>,
+    leader_origin: Option<DataOrigin>,
     /// Whether the decided ensemble id has been saved or is being saved.
     is_deciding: bool,
     /// A snapshot is loaded and not yet adopted.
@@ -99,7 +99,7 @@ pub struct Learner {
     /// The leader has announced a handover.
     is_paused: bool,
     /// No proposal has arrived since DIFF, TRUNC or SNAP, so the next one may have any zxid.
-    is_first: bool,
+    awaits_first_proposal: bool,
     /// The last proposal that this member has acknowledged.
     acked: Zxid,
     /// When the leader was last heard, or this member last kept it waiting.
@@ -121,7 +121,7 @@ pub struct LearnerInit {
     /// The link to use for the leader.
     pub link: LinkId,
     /// Whether to request a snapshot, regardless of the local log.
-    pub wants_all: bool,
+    pub wants_snapshot: bool,
     /// The counter value at which epochs start.
     pub first_counter: u32,
     /// Whether this member has no data and is not a founder.
@@ -129,7 +129,7 @@ pub struct LearnerInit {
     /// Whether its promise must not count, because other members have data.
     pub abstains: bool,
     /// The delay before the first connection attempt.
-    pub rest_ms: i64,
+    pub connect_delay_ms: i64,
 }
 
 impl Learner {
@@ -140,14 +140,14 @@ impl Learner {
             electorate,
             leader,
             link,
-            wants_all,
+            wants_snapshot,
             first_counter,
             is_new,
             abstains,
-            rest_ms,
+            connect_delay_ms,
         } = init;
 
-        let retry_at = (rest_ms > 0).then(|| now.plus(rest_ms));
+        let retry_at = (connect_delay_ms > 0).then(|| now.plus(connect_delay_ms));
         if retry_at.is_none() {
             out.push(Action::Connect { to: leader, link });
         }
@@ -159,7 +159,7 @@ impl Learner {
             link,
             is_observer: is_observer(&electorate, me),
             electorate,
-            wants_all,
+            wants_snapshot,
             first_counter,
             stage: LearnerStage::Connecting {
                 retry_at,
@@ -171,14 +171,14 @@ impl Learner {
             is_new,
             abstains,
             is_just_restored: false,
-            named: None,
+            leader_origin: None,
             is_deciding: false,
             is_adopting: false,
             is_paused: false,
-            is_first: true,
+            awaits_first_proposal: true,
             acked: Zxid::ZERO,
             heard: now,
-            give_up_at: now.plus(rest_ms).plus(limits.connect_ms),
+            give_up_at: now.plus(connect_delay_ms).plus(limits.connect_ms),
             failure: None,
         }
     }
@@ -376,7 +376,7 @@ impl Learner {
 
         let begins_epoch = zxid.epoch() > last.epoch() && zxid.counter() == self.first_counter + 1;
         let follows = last.next() == Some(zxid) || begins_epoch;
-        if !follows && !self.is_first {
+        if !follows && !self.awaits_first_proposal {
             let reason = CloseReason::Gap {
                 after: last,
                 found: zxid,
@@ -385,7 +385,7 @@ impl Learner {
             return false;
         }
 
-        self.is_first = false;
+        self.awaits_first_proposal = false;
         self.electorate.note(&entry);
         history.append(zxid, entry.clone());
         out.push(Action::Append { zxid, entry });

@@ -51,7 +51,7 @@ pub(super) struct RemoteServer {
     /// The earliest time for the next dial.
     pub(super) not_before: Millis,
     /// Whether a dial is scheduled for `not_before`.
-    pub(super) retries: bool,
+    pub(super) is_retry_scheduled: bool,
     /// The number of consecutive dials that failed.
     pub(super) failures: u32,
     /// The number of consecutive connections that were closed early, before any notification arrived.
@@ -113,7 +113,7 @@ impl RemoteServer {
             is_unanswered: false,
             silent_since: None,
         });
-        self.retries = false;
+        self.is_retry_scheduled = false;
         self.not_before = now;
 
         if self.queued.is_none() {

@@ -71,9 +71,9 @@ impl Leader {
         }
 
         // A learner requests a snapshot by sending zxid 0 and no epoch.
-        let wants_all = handler.current_epoch.is_none() && handler.last == Zxid::ZERO;
+        let wants_snapshot = handler.current_epoch.is_none() && handler.last == Zxid::ZERO;
         let has_no_history = handler.last.to_wire() < 0;
-        let plan = if wants_all || has_no_history {
+        let plan = if wants_snapshot || has_no_history {
             SyncPlan::Snap
         } else {
             sync::decide(handler.last, self.base(history), history, handler.is_ringkeeper)

@@ -91,7 +91,7 @@ pub struct LearnerHandler {
     /// NEWLEADER was sent.
     pub has_sent_new_leader: bool,
     /// NEWLEADER was acknowledged, so the epoch's initial history is on its disk.
-    pub has_taken: bool,
+    pub has_acked_new_leader: bool,
     /// UPTODATE was sent.
     pub is_serving: bool,
     /// While serving, it fell behind the cache and has not caught up since.
@@ -148,7 +148,7 @@ impl LearnerHandler {
             commit_lag: Lag::default(),
             sync_kind: None,
             has_sent_new_leader: false,
-            has_taken: false,
+            has_acked_new_leader: false,
             is_serving: false,
             is_lagging: false,
             requests: RequestFlow::Open,

@@ -155,7 +155,7 @@ impl Leader {
         let is_pausing = |handler: &LearnerHandler| handler.requests == RequestFlow::Pausing;
         self.handlers.values().any(is_pausing)
             || self.rounds.is_waiting()
-            || self.is_best_behind(self.named.or(handover.preferred))
+            || self.is_best_behind(self.designated.or(handover.preferred))
     }
 
     /// Returns whether waiting for acknowledgements would lead to a better successor.
@@ -177,7 +177,7 @@ impl Leader {
         let mut candidates = ready_voters.clone().filter(can_lead);
 
         // Java members were already sent the designated leader, and follow it.
-        if let Some(designated) = self.named {
+        if let Some(designated) = self.designated {
             let is_candidate = candidates.any(|handler| handler.sid == designated);
             return is_candidate.then_some(designated);
         }
@@ -210,7 +210,7 @@ impl Leader {
             {
                 out.push(Action::send(link, Packet::HandOver { successor }));
                 CloseReason::HandedOver
-            } else if self.named.is_some() {
+            } else if self.designated.is_some() {
                 // Close gracefully, so that Java members receive the reconfiguration's commit.
                 CloseReason::HandedOver
             } else {

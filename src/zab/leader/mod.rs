@@ -72,12 +72,12 @@ pub struct Leader {
     /// The epoch of this term. It may still rise while the leader waits for hellos.
     epoch: Epoch,
     /// This member's epoch and last zxid when it was elected. No member of the quorum may be ahead of this.
-    start: (Epoch, Zxid),
+    elected_with: (Epoch, Zxid),
     /// The voters whose hellos have determined the epoch. Like `promised` and `synced`, it includes this leader.
     hellos: BTreeSet<Sid>,
     /// The voters whose promises count.
     promised: BTreeSet<Sid>,
-    /// Those in `promised` whose history is newer than `start`.
+    /// Those in `promised` whose history is newer than `elected_with`.
     joiners_ahead: BTreeSet<Sid>,
     /// The voters that have the epoch and its initial history on disk.
     synced: BTreeSet<Sid>,
@@ -108,11 +108,11 @@ pub struct Leader {
     rounds: rounds::Rounds,
     handing_over: Option<handover::HandOver>,
     /// The next leader, if a reconfiguration designated one.
-    named: Option<Sid>,
+    designated: Option<Sid>,
     /// Why this leader has resigned, if it has.
     resigned: Option<&'static str>,
     /// The highest epoch above ours that a voter has promised to another leader.
-    later: Epoch,
+    later_promise: Epoch,
 }
 
 impl Leader {
@@ -138,7 +138,7 @@ impl Leader {
             electorate,
             phase: Phase::AwaitingHellos,
             epoch: next_epoch(epochs.accepted),
-            start: (epochs.current, history.last()),
+            elected_with: (epochs.current, history.last()),
             hellos: BTreeSet::from([me]),
             promised: BTreeSet::new(),
             joiners_ahead: BTreeSet::new(),
@@ -158,9 +158,9 @@ impl Leader {
             disk_progress_at: now,
             rounds: rounds::Rounds::default(),
             handing_over: None,
-            named: None,
+            designated: None,
             resigned: None,
-            later: Epoch::default(),
+            later_promise: Epoch::default(),
         };
 
         if leader.is_just_restored {
@@ -177,7 +177,7 @@ impl Leader {
 
     /// Returns the epoch that the next term must exceed, or 0 if none is known.
     pub fn later_promise(&self) -> Epoch {
-        self.later
+        self.later_promise
     }
 
     /// Sets the id to give the ensemble if it has none. Call this before any learner promises.
@@ -230,7 +230,9 @@ impl Leader {
                 self.on_new_leader_ack(history, link, zxid.epoch(), now, out);
             }
             (Packet::Ack { zxid }, HandlerStage::Streaming) => self.on_ack(history, link, zxid, now, out),
-            (Packet::Pong { last }, HandlerStage::Streaming) if handler.has_taken => self.on_pong(link, last, out),
+            (Packet::Pong { last }, HandlerStage::Streaming) if handler.has_acked_new_leader => {
+                self.on_pong(link, last, out)
+            }
             (Packet::Paused, _) if handler.requests == RequestFlow::Pausing => handler.requests = RequestFlow::Paused,
             (packet, stage) => self.reject(link, &packet, stage.name(), out),
         }
@@ -309,7 +311,7 @@ impl Leader {
             // This voter can never follow our epoch: it promised a later one to a leader that failed.
             Probe::VoterPromisedLaterEpoch.reach();
             self.resigned = Some("a voter has promised a later epoch");
-            self.later = self.later.max(hello.accepted_epoch);
+            self.later_promise = self.later_promise.max(hello.accepted_epoch);
         }
     }
 
@@ -317,7 +319,7 @@ impl Leader {
     fn choose_epoch(&mut self, out: &mut Outbox) {
         if self.phase == Phase::AwaitingHellos && self.is_quorum(&self.hellos) {
             self.phase = Phase::SavingAccepted;
-            let (current, _) = self.start;
+            let (current, _) = self.elected_with;
             let epochs = Epochs {
                 accepted: self.epoch,
                 current,
@@ -386,12 +388,12 @@ impl Leader {
     fn on_new_leader_ack(&mut self, history: &mut History, link: LinkId, epoch: Epoch, now: Millis, out: &mut Outbox) {
         let base = self.base(history);
         let handler = self.handlers.get_mut(&link).expect("the link has a handler");
-        let is_awaited = epoch == self.epoch && handler.has_sent_new_leader && !handler.has_taken;
+        let is_awaited = epoch == self.epoch && handler.has_sent_new_leader && !handler.has_acked_new_leader;
         if !is_awaited {
             return; // Ignore it, as with the second ACK that learners send after UPTODATE.
         }
 
-        handler.has_taken = true;
+        handler.has_acked_new_leader = true;
         handler.progress_at = now;
         // This ACK also covers everything that the learner received while synchronising.
         handler.acked = handler.acked.max(handler.sent.min(base));
@@ -444,7 +446,7 @@ impl Leader {
         out.push(Action::Stand(ServingState::Leading { epoch: self.epoch }));
 
         self.check_id_decided(out);
-        for link in self.links_where(|handler| handler.has_taken) {
+        for link in self.links_where(|handler| handler.has_acked_new_leader) {
             self.send_up_to_date(link, out);
         }
     }

@@ -53,7 +53,7 @@ impl Leader {
         let sid = handler.sid;
         let is_voter = !handler.is_observer && self.electorate.is_voter(sid);
 
-        let is_ahead = (current_epoch, handler.last) > self.start;
+        let is_ahead = (current_epoch, handler.last) > self.elected_with;
         if is_ahead {
             let is_joiner = is_voter && !self.electorate.committed().verifier().is_voter(sid);
             if !is_joiner {

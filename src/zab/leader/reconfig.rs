@@ -93,7 +93,7 @@ impl Leader {
         let mut marks: Vec<DurableMark> = self
             .handlers
             .values()
-            .filter(|handler| handler.has_taken && !handler.is_observer)
+            .filter(|handler| handler.has_acked_new_leader && !handler.is_observer)
             .map(|handler| DurableMark {
                 zxid: handler.acked,
                 sid: handler.sid,
@@ -112,7 +112,7 @@ impl Leader {
         self.confirm_before(at, out);
         self.flush(history, out);
 
-        let designated = self.designated(at);
+        let designated = self.designate(at);
         let mut missed = Vec::new();
         for (link, handler) in &mut self.handlers {
             // Ringkeeper learners keep this leader until the handover that follows, so that they keep their clients.
@@ -136,7 +136,7 @@ impl Leader {
 
         if designated != self.me {
             Probe::ReconfigReplacesLeader.reach();
-            self.named = Some(designated);
+            self.designated = Some(designated);
             let leaves = true;
             self.hand_over(leaves, now, out);
         }
@@ -144,7 +144,7 @@ impl Leader {
 
     /// Chooses the leader under the proposed configuration: this leader if possible, then a Ringkeeper member (which
     /// supports handover), then the highest priority, then the member that has acknowledged the most.
-    fn designated(&self, at: Zxid) -> Sid {
+    fn designate(&self, at: Zxid) -> Sid {
         let proposed = self.electorate.proposed().expect("a configuration is proposed");
         let address = |config: &EnsembleConfig| config.member(self.me).map(|member| member.addresses.clone());
         if proposed.voters().contains(&self.me) && address(proposed) == address(self.electorate.committed()) {

@@ -28,7 +28,7 @@ impl Leader {
     fn syncs_under_way(&self, kind: SyncKind) -> usize {
         self.handlers
             .values()
-            .filter(|handler| handler.sync_kind == Some(kind) && !handler.has_taken)
+            .filter(|handler| handler.sync_kind == Some(kind) && !handler.has_acked_new_leader)
             .count()
     }
 }

@@ -193,7 +193,7 @@ impl Leader {
     fn check_quorum(&mut self, now: Millis) {
         let is_in_sync = |handler: &LearnerHandler| {
             let limit_ms = self.silence_limit_ms(handler).min(self.limits.sync_ms);
-            handler.has_taken && since(handler.heard, now) <= limit_ms
+            handler.has_acked_new_leader && since(handler.heard, now) <= limit_ms
         };
         if !self.has_quorum(is_in_sync) {
             self.resigned = Some("too few followers are in sync for a quorum");
@@ -246,7 +246,11 @@ impl LearnerHandler {
     /// Returns why the learner must be disconnected, if one of its timeouts has expired.
     fn fault(&self, limits: &ZabLimits, now: Millis) -> Option<CloseReason> {
         let silence_ms = since(self.heard, now);
-        let silence_limit_ms = if self.has_taken { limits.sync_ms } else { limits.init_ms };
+        let silence_limit_ms = if self.has_acked_new_leader {
+            limits.sync_ms
+        } else {
+            limits.init_ms
+        };
         if silence_ms > silence_limit_ms && !self.waits_for_leader() {
             return Some(CloseReason::Silent { for_ms: silence_ms });
         }
@@ -283,7 +287,7 @@ impl LearnerHandler {
     /// but not receive.
     fn owes_reply(&self, limits: &ZabLimits, now: Millis) -> bool {
         let owes_promise = self.stage == HandlerStage::Promising;
-        let owes_ack = self.has_sent_new_leader && !self.has_taken;
+        let owes_ack = self.has_sent_new_leader && !self.has_acked_new_leader;
         self.is_ringkeeper && (owes_promise || owes_ack) && since(self.heard, now) > limits.suspect_ms
     }
 

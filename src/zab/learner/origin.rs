@@ -20,7 +20,7 @@ impl Learner {
     /// Handles the leader's ENSEMBLE packet.
     pub(super) fn on_ensemble(&mut self, origin: DataOrigin, epochs: Epochs, out: &mut Outbox) {
         if self.stage != LearnerStage::Serving {
-            self.named = Some(origin);
+            self.leader_origin = Some(origin);
         }
         if let Some(id) = origin.decided()
             && self.is_new
@@ -57,9 +57,10 @@ impl Learner {
     /// Ends the process, and returns true, if only one of this member and its leader has restored data.
     pub(super) fn refuses_across_restore(&mut self, epochs: Epochs, out: &mut Outbox) -> bool {
         let leader = self.leader;
-        let named = self.named.unwrap_or_default();
-        let their_seed = named.id().and_then(EnsembleId::seed);
-        let predates_restore = epochs.origin.id() != named.id() && has_old_data(epochs.accepted, named, self.epoch);
+        let leader_origin = self.leader_origin.unwrap_or_default();
+        let their_seed = leader_origin.id().and_then(EnsembleId::seed);
+        let predates_restore =
+            epochs.origin.id() != leader_origin.id() && has_old_data(epochs.accepted, leader_origin, self.epoch);
 
         let refusal = match epochs.seed() {
             Some(seed) if their_seed != Some(seed) => Action::KeepRestoredData { leader },
@@ -89,7 +90,7 @@ impl Learner {
     /// Returns the origin to save with the leader's epoch. If the leader sent no id, ours becomes tentative, because
     /// its quorum may not store ids and could lose ours.
     pub(super) fn origin_to_save(&self, ours: DataOrigin) -> DataOrigin {
-        match self.named {
+        match self.leader_origin {
             Some(origin) if origin.id().is_some() => origin,
             _ => ours.to_tentative(),
         }

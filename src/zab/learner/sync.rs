@@ -41,12 +41,12 @@ impl Learner {
         self.stage = LearnerStage::Promised;
 
         let can_count = !self.abstains && current_epoch.is_some();
-        let (last, current_epoch) = if self.wants_all && can_count && self.leader_is_ringkeeper {
+        let (last, current_epoch) = if self.wants_snapshot && can_count && self.leader_is_ringkeeper {
             // An intact member's promise may be needed for the quorum. Overstating its history is safe, and the start
             // of a later epoch can be neither truncated nor continued.
             let next_epoch = Epoch::new(self.epoch.to_u32().saturating_add(1));
             (Zxid::new(next_epoch, 0), current_epoch)
-        } else if self.wants_all {
+        } else if self.wants_snapshot {
             (Zxid::ZERO, None)
         } else if self.abstains && history.last() == Zxid::ZERO {
             // Sending 0 here would request a snapshot.
@@ -61,7 +61,7 @@ impl Learner {
 
     /// Handles the packet after ACKEPOCH, which must be DIFF, TRUNC or SNAP.
     pub(super) fn on_plan(&mut self, history: &mut History, packet: Packet, out: &mut Outbox) {
-        self.is_first = true;
+        self.awaits_first_proposal = true;
 
         let advances = matches!(packet, Packet::Diff { last } | Packet::Snap { last } if last > history.last());
         if self.is_just_restored && advances {
@@ -79,8 +79,8 @@ impl Learner {
         }
 
         match packet {
-            Packet::Diff { .. } if !self.wants_all => self.keep_upto(history, history.last(), out),
-            Packet::Trunc { last } if !self.wants_all => {
+            Packet::Diff { .. } if !self.wants_snapshot => self.keep_upto(history, history.last(), out),
+            Packet::Trunc { last } if !self.wants_snapshot => {
                 self.stage = LearnerStage::Truncating { last };
                 out.push(Action::Truncate { last });
             }
@@ -120,7 +120,7 @@ impl Learner {
         Probe::TruncationFails.reach();
         let reason = "the log could not be truncated to match the leader's";
         let exit = self.abort(CloseReason::SyncFailed, reason, out);
-        exit.wants_all = true;
+        exit.wants_snapshot = true;
     }
 
     /// Called when a snapshot has been loaded up to `last`, or with `None` if loading failed.

@@ -164,7 +164,7 @@ impl Peer {
         };
         let leader = learner.leader();
         if self.local.must_reload() {
-            if learner.failure().is_some_and(|exit| exit.wants_all) {
+            if learner.failure().is_some_and(|exit| exit.wants_snapshot) {
                 self.local.set_wants_snapshot(true);
             }
             let reason = MUST_RELOAD;
@@ -172,7 +172,7 @@ impl Peer {
         }
 
         let exit = learner.failure()?;
-        self.local.set_wants_snapshot(exit.wants_all);
+        self.local.set_wants_snapshot(exit.wants_snapshot);
         if learner.is_adopting() {
             self.fetch_backoff.on_failure(leader, now);
         }
@@ -428,28 +428,28 @@ impl Peer {
         if pause_ms > 0 {
             out.push(Action::Tell(ZabEvent::DelaysFetch { pause_ms }));
         }
-        let rest_ms = delay_ms.max(pause_ms);
+        let connect_delay_ms = delay_ms.max(pause_ms);
 
         let limits = *self.member.limits();
         let contact_by = if self.election.has_elected_zookeeper() {
             None
         } else {
             let timeout_ms = self.first_contact.timeout_ms(&limits, leader);
-            Some(now.plus(rest_ms).plus(timeout_ms))
+            Some(now.plus(connect_delay_ms).plus(timeout_ms))
         };
 
         let link = self.new_link();
-        let wants_all = self.local.take_snapshot_request();
+        let wants_snapshot = self.local.take_snapshot_request();
         let init = LearnerInit {
             me: self.me(),
             electorate: self.electorate().clone(),
             leader,
             link,
-            wants_all,
+            wants_snapshot,
             first_counter: self.first_counter,
             is_new: self.local.is_new(),
             abstains: self.candidate.abstains(&self.local),
-            rest_ms,
+            connect_delay_ms,
         };
         let mut learner = Learner::new(init, limits, now, out);
         if self.election.has_elected_ringkeeper() {

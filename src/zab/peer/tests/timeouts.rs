@@ -13,18 +13,18 @@ pub(super) fn parts(config: Arc<EnsembleConfig>, leader: u64) -> LearnerInit {
         electorate: Electorate::new(config, None),
         leader: Sid::new(leader),
         link: LinkId(1),
-        wants_all: false,
+        wants_snapshot: false,
         first_counter: 0,
         is_new: false,
         abstains: false,
-        rest_ms: 0,
+        connect_delay_ms: 0,
     }
 }
 
 /// Returns the times at which a learner tries to connect to an unreachable leader, and the time at which it gives up.
-fn tries(limits: ZabLimits, rest_ms: i64) -> (Vec<i64>, i64) {
+fn tries(limits: ZabLimits, connect_delay_ms: i64) -> (Vec<i64>, i64) {
     let parts = LearnerInit {
-        rest_ms,
+        connect_delay_ms,
         ..parts(config(3), 2)
     };
     let mut out = Outbox::new();
