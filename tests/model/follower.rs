@@ -51,8 +51,15 @@ struct State {
     term: Option<Term>,
     /// The highest epoch for which ACKEPOCH was sent. Only the properties read it.
     promised: u8,
-    /// The epoch and the log length of the last ACK. Only the properties read them.
-    acked: (u8, usize),
+    /// The last ACK. Only the properties read it.
+    acked: Acked,
+}
+
+/// What an ACK covers: an epoch, and so many entries of its leader's log.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+struct Acked {
+    epoch: u8,
+    len: usize,
 }
 
 /// What survives a crash. A received snapshot does not, until the register names its generation.
@@ -121,7 +128,7 @@ impl Model for Follower {
             disk: Disk::default(),
             term: None,
             promised: 0,
-            acked: (0, 0),
+            acked: Acked::default(),
         };
         Leaders::all().into_iter().map(new).collect()
     }
@@ -134,12 +141,16 @@ impl Model for Follower {
             }
             return;
         };
+
         steps.extend([Step::Crash, Step::SyncLog]);
         match term.stage {
             Stage::Promising => steps.extend([Step::SavePromise, Step::AckEpoch]),
-            Stage::Promised => steps.extend((0..=term.base).map(|len| Step::Snap { len }).chain([Step::DiffOrTrunc])),
+            Stage::Promised => {
+                steps.extend((0..=term.base).map(|len| Step::Snap { len }));
+                steps.push(Step::DiffOrTrunc);
+            }
             Stage::Streaming => steps.extend([Step::Proposal, Step::NewLeader]),
-            Stage::Syncing if self.bug == Some(Bug::AckBeforeEpoch) => steps.extend([Step::SaveEpoch, Step::Ack]),
+            Stage::Syncing if self.has(Bug::AckBeforeEpoch) => steps.extend([Step::SaveEpoch, Step::Ack]),
             Stage::Syncing => steps.push(Step::SaveEpoch),
             Stage::EpochSaved => steps.push(Step::Ack),
             Stage::Acked => steps.extend([Step::Proposal, Step::Ack]),
@@ -149,21 +160,7 @@ impl Model for Follower {
     fn next_state(&self, state: &State, step: Step) -> Option<State> {
         let mut next = state.clone();
         match step {
-            Step::LeaderInfo { epoch, base } => {
-                (epoch >= state.disk.accepted_epoch || self.bug == Some(Bug::FollowsOlderEpoch)).then_some(())?;
-                let log = state.disk.log.clone();
-                next.term = Some(Term {
-                    epoch,
-                    base,
-                    stage: Stage::Promising,
-                    log,
-                    next_generation: None,
-                });
-                // A leader discards the ACKs of an earlier connection. Only what it has committed must stay.
-                if state.acked.0 == epoch {
-                    next.acked.1 = state.acked.1.min(base);
-                }
-            }
+            Step::LeaderInfo { epoch, base } => self.begin_term(&mut next, epoch, base)?,
             Step::Crash => next.term = None,
             _ => self.continue_term(&mut next, step)?,
         }
@@ -172,73 +169,72 @@ impl Model for Follower {
 
     fn properties(&self) -> Vec<Property<Follower>> {
         vec![
-            Property::always(VOTE_HAS_HISTORY, |_, state: &State| {
-                let epoch = state.disk.current_epoch;
-                state.term.is_some() || state.has_kept(epoch, state.leaders.history(epoch).len())
-            }),
-            Property::always(ACK_IS_DURABLE, |_, state: &State| {
-                state.disk.current_epoch >= state.acked.0 && state.has_kept(state.acked.0, state.acked.1)
-            }),
-            Property::always(PROMISE_IS_KEPT, |_, state: &State| {
-                state.term.as_ref().is_none_or(|term| term.epoch >= state.promised)
-            }),
-            Property::always(LOG_IS_PREFIX, |_, state: &State| {
-                (1..=EPOCH_MAX).any(|epoch| state.leaders.log(epoch).starts_with(&state.disk.log))
-            }),
+            Property::always(VOTE_HAS_HISTORY, |_, state: &State| state.vote_has_history()),
+            Property::always(ACK_IS_DURABLE, |_, state: &State| state.ack_is_durable()),
+            Property::always(PROMISE_IS_KEPT, |_, state: &State| state.promise_is_kept()),
+            Property::always(LOG_IS_PREFIX, |_, state: &State| state.log_is_prefix()),
             Property::sometimes("a member votes with entries of a later epoch", |_, state: &State| {
-                let is_later = |zxid: &Zxid| zxid.epoch().to_u32() > state.disk.current_epoch.into();
-                state.term.is_none() && state.disk.log.iter().any(is_later)
+                state.votes_with_later_entries()
             }),
             Property::sometimes(
                 "a later leader has truncated the history of the current epoch",
-                |_, state: &State| {
-                    state.term.is_none()
-                        && !state
-                            .disk
-                            .log
-                            .starts_with(state.leaders.history(state.disk.current_epoch))
-                },
+                |_, state: &State| state.votes_with_truncated_history(),
             ),
             Property::sometimes(
                 "a snapshot lacks entries that the old generation has",
-                |_, state: &State| {
-                    state
-                        .term
-                        .as_ref()
-                        .and_then(|term| term.next_generation)
-                        .is_some_and(|len| len < state.disk.log.len())
-                },
+                |_, state: &State| state.has_shorter_snapshot(),
             ),
             Property::sometimes("the last leader's whole log is acknowledged", |_, state: &State| {
-                state.acked == (EPOCH_MAX, state.leaders.log(EPOCH_MAX).len())
+                state.has_acked_everything()
             }),
         ]
     }
 }
 
 impl Follower {
+    fn has(&self, bug: Bug) -> bool {
+        self.bug == Some(bug)
+    }
+
+    /// Handles LEADERINFO. Returns `None` if the member rejects that leader.
+    fn begin_term(&self, state: &mut State, epoch: u8, base: usize) -> Option<()> {
+        if epoch < state.disk.accepted_epoch && !self.has(Bug::FollowsOlderEpoch) {
+            return None;
+        }
+        state.term = Some(Term {
+            epoch,
+            base,
+            stage: Stage::Promising,
+            log: state.disk.log.clone(),
+            next_generation: None,
+        });
+        // A leader discards the ACKs of an earlier connection. Only what it has committed must stay.
+        if state.acked.epoch == epoch {
+            state.acked.len = state.acked.len.min(base);
+        }
+        Some(())
+    }
+
+    /// Takes a step within a term. Returns `None` if it is not possible.
     fn continue_term(&self, state: &mut State, step: Step) -> Option<()> {
-        let State {
-            leaders,
-            disk,
-            term,
-            promised,
-            acked,
-        } = state;
-        let term = term.as_mut()?;
+        let State { leaders, disk, .. } = state;
+        let term = state.term.as_mut()?;
         let durable_len = term.next_generation.unwrap_or(disk.log.len());
         match step {
             Step::SavePromise => disk.accepted_epoch = disk.accepted_epoch.max(term.epoch),
             Step::AckEpoch => {
-                (disk.accepted_epoch >= term.epoch || self.bug == Some(Bug::AckEpochBeforePromise)).then_some(())?;
-                (term.stage, *promised) = (Stage::Promised, term.epoch.max(*promised));
+                if disk.accepted_epoch < term.epoch && !self.has(Bug::AckEpochBeforePromise) {
+                    return None;
+                }
+                term.stage = Stage::Promised;
+                state.promised = state.promised.max(term.epoch);
             }
             Step::DiffOrTrunc => self.diff_or_truncate(leaders, disk, term)?,
             Step::Snap { len } => {
                 term.log = leaders.log(term.epoch)[..len].to_vec();
                 term.stage = Stage::Streaming;
                 term.next_generation = Some(len);
-                if self.bug == Some(Bug::SnapshotBeforeNewLeader) {
+                if self.has(Bug::SnapshotBeforeNewLeader) {
                     term.adopt(disk);
                 }
             }
@@ -251,14 +247,19 @@ impl Follower {
                 }
             }
             Step::NewLeader => {
-                let is_sent = |zxid| leaders.log(term.epoch)[..term.base].contains(&zxid);
-                (!term.next_proposal(leaders).is_some_and(is_sent)).then(|| term.stage = Stage::Syncing)?;
+                let precedes_new_leader = |zxid| leaders.log(term.epoch)[..term.base].contains(&zxid);
+                if term.next_proposal(leaders).is_some_and(precedes_new_leader) {
+                    return None;
+                }
+                term.stage = Stage::Syncing;
             }
             Step::SaveEpoch => {
-                (durable_len == term.log.len() || self.bug == Some(Bug::EpochBeforeLog)).then_some(())?;
+                if durable_len != term.log.len() && !self.has(Bug::EpochBeforeLog) {
+                    return None;
+                }
                 disk.current_epoch = term.epoch;
                 term.stage = Stage::EpochSaved;
-                if self.bug != Some(Bug::EpochBeforeSnapshot) {
+                if !self.has(Bug::EpochBeforeSnapshot) {
                     term.adopt(disk);
                 }
             }
@@ -269,16 +270,18 @@ impl Follower {
                 } else {
                     term.base
                 };
-                (term.stage, *acked) = (Stage::Acked, (term.epoch, len));
+                term.stage = Stage::Acked;
+                state.acked = Acked { epoch: term.epoch, len };
             }
             Step::LeaderInfo { .. } | Step::Crash => unreachable!("these steps start or end a term"),
         }
         Some(())
     }
 
+    /// Handles the DIFF or TRUNC that the leader chooses. Returns `None` if it chooses neither.
     fn diff_or_truncate(&self, leaders: &Leaders, disk: &mut Disk, term: &mut Term) -> Option<()> {
         match leaders.plan(term.epoch, term.base, term.last()) {
-            SyncPlan::Trunc { .. } if self.bug == Some(Bug::NoTruncation) => {}
+            SyncPlan::Trunc { .. } if self.has(Bug::NoTruncation) => {}
             SyncPlan::Trunc { last } => {
                 term.log.retain(|zxid| *zxid <= last);
                 disk.log.clone_from(&term.log);
@@ -294,7 +297,45 @@ impl Follower {
     }
 }
 
+/// The properties.
 impl State {
+    fn vote_has_history(&self) -> bool {
+        let epoch = self.disk.current_epoch;
+        self.term.is_some() || self.has_kept(epoch, self.leaders.history(epoch).len())
+    }
+
+    fn ack_is_durable(&self) -> bool {
+        let Acked { epoch, len } = self.acked;
+        self.disk.current_epoch >= epoch && self.has_kept(epoch, len)
+    }
+
+    fn promise_is_kept(&self) -> bool {
+        self.term.as_ref().is_none_or(|term| term.epoch >= self.promised)
+    }
+
+    fn log_is_prefix(&self) -> bool {
+        (1..=EPOCH_MAX).any(|epoch| self.leaders.log(epoch).starts_with(&self.disk.log))
+    }
+
+    fn votes_with_later_entries(&self) -> bool {
+        let is_later = |zxid: &Zxid| zxid.epoch().to_u32() > self.disk.current_epoch.into();
+        self.term.is_none() && self.disk.log.iter().any(is_later)
+    }
+
+    fn votes_with_truncated_history(&self) -> bool {
+        let history = self.leaders.history(self.disk.current_epoch);
+        self.term.is_none() && !self.disk.log.starts_with(history)
+    }
+
+    fn has_shorter_snapshot(&self) -> bool {
+        let Some(term) = &self.term else { return false };
+        term.next_generation.is_some_and(|len| len < self.disk.log.len())
+    }
+
+    fn has_acked_everything(&self) -> bool {
+        self.acked.epoch == EPOCH_MAX && self.acked.len == self.leaders.log(EPOCH_MAX).len()
+    }
+
     /// Returns whether the disk has the first `len` entries of the leader of `epoch`.
     ///
     /// An entry is exempt if a later leader that the member has accepted lacks it, because it was never committed.

@@ -7,12 +7,13 @@
 
 mod lists;
 mod log;
+mod properties;
 mod state;
 mod tests;
 
 use stateright::{Model, Property};
 
-use lists::{Change, List, Lists, MEMBERS, MemberSet, Position};
+use lists::{Change, List, Lists, MEMBERS, MemberSet, ORDINARY_WRITE, Position, members_of};
 use log::{Entry, Log};
 use state::{Data, Ensemble, Member, Origin, Role};
 
@@ -27,10 +28,11 @@ const EPOCH_GAP: u8 = 16;
 struct Members {
     /// The configured list.
     first_list: MemberSet,
-    /// The lists that a leader may propose. The empty set is an ordinary write.
+    /// The lists that a leader may propose. `ORDINARY_WRITE` changes no list.
     proposals: &'static [MemberSet],
     epoch_max: u8,
     log_len_max: u8,
+    /// Whether members may be damaged or wiped.
     loses_data: bool,
     /// Whether an operator may run `recover`, once and on any member.
     recovers: bool,
@@ -130,41 +132,8 @@ impl Model for Members {
 
     fn actions(&self, state: &Ensemble, steps: &mut Vec<Step>) {
         for id in 0..MEMBERS {
-            if state.member(id).accepted_epoch % EPOCH_GAP < self.epoch_max {
-                let sets = (0..1 << MEMBERS).filter(|voters| voters >> id & 1 == 1);
-                steps.extend(sets.map(|voters| Step::Elect { leader: id, voters }));
-            }
-            for other in (0..MEMBERS).filter(|other| *other != id) {
-                steps.push(Step::LearnList { id, from: other });
-                if state.member(other).leads() {
-                    steps.extend([false, true].map(|by_snapshot| Step::Join {
-                        id,
-                        leader: other,
-                        by_snapshot,
-                    }));
-                }
-            }
-            if state.member(id).leads() {
-                steps.push(Step::Commit { leader: id });
-                steps.extend(self.proposals.iter().map(|voters| Step::Propose {
-                    leader: id,
-                    voters: *voters,
-                }));
-            }
-            steps.extend([Step::Copy { id }, Step::AckNewLeader { id }]);
-            steps.push(Step::Restart {
-                id,
-                finds: Finds::CurrentList,
-            });
-            if state.member(id).lists != Lists::only(self.configured()) {
-                steps.extend([Finds::Log, Finds::Snapshot].map(|finds| Step::Restart { id, finds }));
-            }
-            if self.loses_data {
-                steps.extend([Step::Damage { id }, Step::Wipe { id }]);
-            }
-            if self.recovers && !state.has_recovered && state.member(id).data == Data::Intact {
-                steps.push(Step::Recover { id });
-            }
+            self.protocol_steps(state, id, steps);
+            self.fault_steps(state, id, steps);
         }
     }
 
@@ -177,40 +146,18 @@ impl Model for Members {
                 leader,
                 by_snapshot,
             } => join(&mut next, id, leader, by_snapshot)?,
-            Step::Copy { id } => {
-                let leader = state.member(state.member(id).leader()?);
-                next.member_mut(id)
-                    .append(*leader.log.entries().get(usize::from(state.member(id).log.len()))?);
-            }
+            Step::Copy { id } => copy_entry(&mut next, id)?,
             Step::AckNewLeader { id } => ack_new_leader(&mut next, id)?,
             Step::Commit { leader } => self.commit(&mut next, leader)?,
             Step::Propose { leader, voters } => self.propose(next.member_mut(leader), leader, voters)?,
             Step::LearnList { id, from } => learn_list(next.member_mut(id), from, state.member(from))?,
             Step::Restart { id, finds } => self.restart(next.end_term(id), finds),
-            Step::Damage { id } => {
-                let member = next.end_term(id);
-                (member.data == Data::Intact).then_some(())?;
-                member.log = Log::default();
-                member.data = Data::Damaged;
-                member.load_lists(member.stored);
-            }
-            Step::Wipe { id } => {
-                // A wiped member forgets its promise, which is safe only if no other member still has an older epoch.
-                let promised = state.member(id).accepted_epoch;
-                state
-                    .members
-                    .iter()
-                    .all(|member| member.accepted_epoch >= promised)
-                    .then_some(())?;
-                *next.end_term(id) = Member {
-                    data: Data::Wiped,
-                    ..Member::new(self.configured())
-                };
-            }
+            Step::Damage { id } => damage(next.end_term(id))?,
+            Step::Wipe { id } => self.wipe(&mut next, id)?,
             Step::Recover { id } => {
                 let survivor = next.end_term(id);
                 survivor.origin = Origin::Seed;
-                survivor.accepted_epoch = survivor.accepted_epoch + EPOCH_GAP;
+                survivor.accepted_epoch += EPOCH_GAP;
                 next.has_recovered = true;
             }
         }
@@ -218,69 +165,62 @@ impl Model for Members {
     }
 
     fn properties(&self) -> Vec<Property<Members>> {
-        let mut properties = vec![
-            Property::always(ONE_HISTORY, |_, state: &Ensemble| {
-                active_leaders(state).all(|(_, leader)| state.history_of(leader).starts_with(&leader.base()))
-            }),
-            Property::always(CURRENT_SYNC, |model: &Members, state: &Ensemble| {
-                let answers = |(id, leader): &(u8, &Member)| {
-                    model.bug == Some(Bug::UnconfirmedSync) || model.is_quorum(leader.lists, state.holders(*id, 0))
-                };
-                active_leaders(state)
-                    .filter(answers)
-                    .all(|(_, leader)| leader.log.starts_with(state.history_of(leader)))
-            }),
-            Property::sometimes("a deposed leader lacks a committed write", |_, state: &Ensemble| {
-                active_leaders(state).any(|(_, leader)| !leader.log.starts_with(state.history_of(leader)))
-            }),
-            Property::sometimes("a log is copied in part", |_, state: &Ensemble| {
-                state
-                    .members
-                    .iter()
-                    .any(|member| member.log.last().epoch > member.current_epoch)
-            }),
-        ];
-        if self.proposals.iter().any(|voters| *voters != 0) {
-            properties.push(Property::sometimes("two lists are committed", |_, state: &Ensemble| {
-                state.histories[0].lists().count() > 1
-            }));
-            properties.push(Property::sometimes(
-                "a leader inherits a proposed list",
-                |_, state: &Ensemble| {
-                    state
-                        .members
-                        .iter()
-                        .any(|member| member.role == Role::Elected && member.lists.proposed.is_some())
-                },
-            ));
-        }
-        if self.loses_data {
-            properties.push(Property::sometimes(
-                "only one member has a committed write",
-                |_, state: &Ensemble| {
-                    state
-                        .members
-                        .iter()
-                        .filter(|member| member.log.starts_with(&state.histories[0]))
-                        .count()
-                        == 1
-                },
-            ));
-        }
-        if self.recovers {
-            properties.push(Property::sometimes(
-                "two ensembles have committed different writes",
-                |_, state: &Ensemble| {
-                    let [original, recovered] = state.histories;
-                    !original.starts_with(&recovered) && !recovered.starts_with(&original)
-                },
-            ));
-        }
-        properties
+        properties::of(self)
     }
 }
 
 impl Members {
+    /// Adds the steps that the member `id` may take in elections, replication and changes of the list.
+    fn protocol_steps(&self, state: &Ensemble, id: u8, steps: &mut Vec<Step>) {
+        let member = state.member(id);
+        if member.accepted_epoch % EPOCH_GAP < self.epoch_max {
+            let sets = (0..1 << MEMBERS).filter(|set| lists::contains(*set, id));
+            steps.extend(sets.map(|voters| Step::Elect { leader: id, voters }));
+        }
+
+        for other in (0..MEMBERS).filter(|other| *other != id) {
+            steps.push(Step::LearnList { id, from: other });
+            if state.member(other).leads() {
+                for by_snapshot in [false, true] {
+                    steps.push(Step::Join {
+                        id,
+                        leader: other,
+                        by_snapshot,
+                    });
+                }
+            }
+        }
+
+        if member.leads() {
+            steps.push(Step::Commit { leader: id });
+            for &voters in self.proposals {
+                steps.push(Step::Propose { leader: id, voters });
+            }
+        }
+        steps.extend([Step::Copy { id }, Step::AckNewLeader { id }]);
+    }
+
+    /// Adds the restarts, losses and recoveries that may happen to the member `id`.
+    fn fault_steps(&self, state: &Ensemble, id: u8, steps: &mut Vec<Step>) {
+        let member = state.member(id);
+        let restart = |finds| Step::Restart { id, finds };
+        steps.push(restart(Finds::CurrentList));
+        if member.lists != Lists::only(self.configured()) {
+            steps.extend([restart(Finds::Log), restart(Finds::Snapshot)]);
+        }
+
+        if self.loses_data {
+            steps.extend([Step::Damage { id }, Step::Wipe { id }]);
+        }
+        if self.recovers && !state.has_recovered && member.data == Data::Intact {
+            steps.push(Step::Recover { id });
+        }
+    }
+
+    fn has(&self, bug: Bug) -> bool {
+        self.bug == Some(bug)
+    }
+
     fn configured(&self) -> List {
         List {
             version: Position::default(),
@@ -289,7 +229,7 @@ impl Members {
     }
 
     fn is_quorum(&self, lists: Lists, members: MemberSet) -> bool {
-        let lists = if self.bug == Some(Bug::NoJointQuorum) {
+        let lists = if self.has(Bug::NoJointQuorum) {
             Lists::only(lists.committed)
         } else {
             lists
@@ -300,23 +240,26 @@ impl Members {
     /// Follows `Leader::on_hello` and `Leader::on_promise`.
     fn elect(&self, state: &mut Ensemble, id: u8, voters: MemberSet) -> Option<()> {
         let leader = *state.member(id);
-        let ids = (0..MEMBERS).filter(|voter| voters >> voter & 1 == 1);
         let may_lead = leader.data == Data::Intact && leader.lists.committed.contains(id);
-        (may_lead
-            && ids
-                .clone()
-                .all(|voter| self.promise_counts(state.member(voter), &leader)))
-        .then_some(())?;
-        let epoch = ids.clone().map(|voter| state.member(voter).accepted_epoch).max()? + 1;
-        (epoch % EPOCH_GAP <= self.epoch_max && self.is_quorum(leader.lists, voters)).then_some(())?;
-        for voter in ids {
+        if !may_lead || !members_of(voters).all(|voter| self.promise_counts(state.member(voter), &leader)) {
+            return None;
+        }
+        let last_promise = members_of(voters)
+            .map(|voter| state.member(voter).accepted_epoch)
+            .max()?;
+        let epoch = last_promise + 1;
+        if epoch % EPOCH_GAP > self.epoch_max || !self.is_quorum(leader.lists, voters) {
+            return None;
+        }
+
+        for voter in members_of(voters) {
             state.end_term(voter).accepted_epoch = epoch;
         }
         let leader = state.member_mut(id);
         leader.role = Role::Elected;
         leader.current_epoch = epoch;
         if leader.origin == Origin::Seed {
-            leader.origin = if self.bug == Some(Bug::RecoveryKeepsId) {
+            leader.origin = if self.has(Bug::RecoveryKeepsId) {
                 Origin::Original
             } else {
                 Origin::Recovered
@@ -326,12 +269,12 @@ impl Members {
     }
 
     fn promise_counts(&self, voter: &Member, leader: &Member) -> bool {
-        let is_survivor = leader.origin == Origin::Seed
-            || (leader.origin == Origin::Recovered && self.bug == Some(Bug::SeedNeverEnds));
+        let is_survivor =
+            leader.origin == Origin::Seed || (leader.origin == Origin::Recovered && self.has(Bug::SeedNeverEnds));
         let counts = match voter.data {
             Data::Intact => voter.vote() <= leader.vote(),
             Data::Wiped if is_survivor => true,
-            data => self.bug == Some(Bug::PromiseCounts(data)),
+            data => self.has(Bug::PromiseCounts(data)),
         };
         counts && voter.shares_ensemble_with(leader) && voter.lists.committed.version <= leader.lists.committed.version
     }
@@ -347,27 +290,36 @@ impl Members {
             Role::Active { committed } => (committed + 1, leader.lists),
             _ => (leader.log.len(), leader.lists),
         };
-        self.is_quorum(lists, state.holders(id, len))
-            .then(|| state.commit(id, len))
+        if !self.is_quorum(lists, state.holders(id, len)) {
+            return None;
+        }
+        state.commit(id, len);
+        Some(())
     }
 
     fn propose(&self, leader: &mut Member, id: u8, voters: MemberSet) -> Option<()> {
         let has_room = matches!(leader.role, Role::Active { .. }) && leader.log.len() < self.log_len_max;
-        let is_allowed = voters == 0 || (leader.lists.proposed.is_none() && voters != leader.lists.committed.voters);
-        (has_room && is_allowed).then(|| {
-            leader.append(Entry {
-                epoch: leader.current_epoch,
-                leader: id,
-                voters,
-            })
-        })
+        let may_change = leader.lists.proposed.is_none() && voters != leader.lists.committed.voters;
+        let is_allowed = voters == ORDINARY_WRITE || may_change;
+        if !has_room || !is_allowed {
+            return None;
+        }
+        leader.append(Entry {
+            epoch: leader.current_epoch,
+            leader: id,
+            voters,
+        });
+        Some(())
     }
 
     fn restart(&self, member: &mut Member, finds: Finds) {
         if finds == Finds::CurrentList {
             member.stored = member.lists.committed;
         }
-        let replayed = member.log.followed_list().filter(|_| finds != Finds::Snapshot);
+        let replayed = match finds {
+            Finds::CurrentList | Finds::Log => member.log.followed_list(),
+            Finds::Snapshot => None,
+        };
         let committed = match self.bug {
             Some(Bug::TrustsConfiguration) => None,
             Some(Bug::ListNotStored) => replayed,
@@ -376,12 +328,37 @@ impl Members {
         member.load_lists(committed.unwrap_or(self.configured()));
         member.stored = member.lists.committed;
     }
+
+    fn wipe(&self, state: &mut Ensemble, id: u8) -> Option<()> {
+        // A wiped member forgets its promise, which is safe only if no other member still has an older epoch.
+        let promised = state.member(id).accepted_epoch;
+        if state.members.iter().any(|member| member.accepted_epoch < promised) {
+            return None;
+        }
+        *state.end_term(id) = Member {
+            data: Data::Wiped,
+            ..Member::new(self.configured())
+        };
+        Some(())
+    }
 }
 
-fn active_leaders(state: &Ensemble) -> impl Iterator<Item = (u8, &Member)> {
-    (0..MEMBERS)
-        .zip(&state.members)
-        .filter(|(_, member)| matches!(member.role, Role::Active { .. }))
+fn damage(member: &mut Member) -> Option<()> {
+    if member.data != Data::Intact {
+        return None;
+    }
+    member.log = Log::default();
+    member.data = Data::Damaged;
+    member.load_lists(member.stored);
+    Some(())
+}
+
+fn copy_entry(state: &mut Ensemble, id: u8) -> Option<()> {
+    let learner = state.member(id);
+    let leader = state.member(learner.leader()?);
+    let entry = *leader.log.entries().get(usize::from(learner.log.len()))?;
+    state.member_mut(id).append(entry);
+    Some(())
 }
 
 fn join(state: &mut Ensemble, id: u8, leader_id: u8, by_snapshot: bool) -> Option<()> {
@@ -390,7 +367,11 @@ fn join(state: &mut Ensemble, id: u8, leader_id: u8, by_snapshot: bool) -> Optio
     let is_admitted = member.shares_ensemble_with(&leader)
         && member.accepted_epoch <= leader.current_epoch
         && member.lists.committed.version <= leader.lists.committed.version;
-    (is_admitted && (by_snapshot || member.data == Data::Intact)).then_some(())?;
+    let needs_snapshot = member.data != Data::Intact;
+    if !is_admitted || (needs_snapshot && !by_snapshot) {
+        return None;
+    }
+
     // The notifications that name a leader also carry the committed list.
     member.lists.apply(Change::Adopt(leader.lists.committed));
     member.accepted_epoch = leader.current_epoch;
@@ -410,14 +391,18 @@ fn ack_new_leader(state: &mut Ensemble, id: u8) -> Option<()> {
     };
     let leader = *state.member(leader_id);
     let member = state.member_mut(id);
-    member.log.starts_with(&leader.base()).then(|| {
-        member.take_epoch(&leader);
-        member.role = Role::Following { leader: leader_id };
-    })
+    if !member.log.starts_with(&leader.base()) {
+        return None;
+    }
+    member.take_epoch(&leader);
+    member.role = Role::Following { leader: leader_id };
+    Some(())
 }
 
 fn learn_list(member: &mut Member, from: u8, source: &Member) -> Option<()> {
-    (source.lists.committed > member.lists.committed).then_some(())?;
+    if source.lists.committed <= member.lists.committed {
+        return None;
+    }
     match (member.role, source.role) {
         (Role::Looking, _) => member.lists.apply(Change::Adopt(source.lists.committed)),
         (Role::Following { leader }, Role::Active { .. }) if leader == from => member.activate_list(source),

@@ -5,7 +5,7 @@
 use std::fmt::Debug;
 use std::hash::Hash;
 
-use stateright::{Checker, Expectation, HasDiscoveries, Model};
+use stateright::{Checker, Expectation, HasDiscoveries, Model, Property};
 
 /// Asserts that every invariant holds in all states, and that each `sometimes` property holds in one.
 ///
@@ -20,23 +20,21 @@ where
         .finish_when(HasDiscoveries::AnyFailures)
         .spawn_bfs()
         .join();
+
     let (invariants, examples): (Vec<_>, Vec<_>) = checker
         .model()
         .properties()
         .into_iter()
         .partition(|property| property.expectation == Expectation::Always);
-    for invariant in invariants {
-        if let Some(path) = checker.discovery(invariant.name) {
-            panic!("\"{}\" is violated after {:?}", invariant.name, path.into_actions());
+    for Property { name, .. } in invariants {
+        if let Some(path) = checker.discovery(name) {
+            panic!("\"{name}\" is violated after {:?}", path.into_actions());
         }
     }
-    for example in examples {
-        assert!(
-            checker.discovery(example.name).is_some(),
-            "\"{}\" is never reached",
-            example.name
-        );
+    for Property { name, .. } in examples {
+        assert!(checker.discovery(name).is_some(), "\"{name}\" is never reached");
     }
+
     assert_eq!(
         checker.unique_state_count(),
         states,

@@ -8,12 +8,13 @@
 
 mod following;
 mod leading;
+mod properties;
 mod state;
 mod tests;
 
 use stateright::{Model, Property};
 
-use state::{Conn, FOLLOWERS, Leader, Request, Stage, State, Txn, Write};
+use state::{Conn, FOLLOWERS, Leader, Stage, State};
 
 const AT_MOST_ONCE: &str = "a write takes effect at most once";
 const IN_ORDER: &str = "writes take effect in order, and a connection skips none";
@@ -112,55 +113,41 @@ impl Model for Sessions {
             moved_after: None,
             stage: Stage::Open { next: 0 },
         };
-        let leader = |is_zookeeper| Leader {
-            is_zookeeper,
-            owner: Some(0),
-            ..Leader::default()
-        };
-        self.leader_kinds()
-            .map(|kind| State {
-                leader: leader(kind),
+        let initial = |&is_zookeeper: &bool| {
+            let leader = Leader {
+                is_zookeeper,
+                owner: Some(0),
+                ..Leader::default()
+            };
+            State {
+                leader,
                 conns: vec![conn],
                 ..State::default()
-            })
-            .collect()
+            }
+        };
+        self.leader_kinds().iter().map(initial).collect()
     }
 
     fn actions(&self, state: &State, steps: &mut Vec<Step>) {
-        let moves = state.conns.iter().filter(|conn| conn.moved_after.is_some()).count();
-        for (member, follower) in (0..FOLLOWERS).zip(&state.followers) {
-            if !state.serves(member) {
+        for member in 0..FOLLOWERS {
+            if state.serves(member) {
+                self.serving_steps(state, member, steps);
+            } else {
                 steps.push(Step::Join { member });
-                continue;
             }
-            if usize::from(state.reconnects()) + 1 < self.writes.len() {
-                steps.push(Step::Reconnect { member });
-            }
-            if moves < self.moves_max {
-                steps.push(Step::Move { member });
-            }
-            let revalidation = follower
-                .requests
-                .iter()
-                .position(|next| matches!(next, Request::Revalidate { after_sync: false, .. }));
-            let overtaking = revalidation.filter(|index| *index > 0 && state.leader.is_zookeeper);
-            let first = (!follower.requests.is_empty()).then_some(0);
-            steps.extend(
-                first
-                    .into_iter()
-                    .chain(overtaking)
-                    .map(|index| Step::Handle { member, index }),
-            );
-            steps.extend((!follower.replies.is_empty()).then_some(Step::Receive { member }));
         }
-        steps.extend((0..state.conns.len() as u8).map(|conn| Step::Read { conn }));
-        steps.extend((state.committed().len() < state.leader.log.len()).then_some(Step::Commit));
+        for conn in 0..state.conns.len() as u8 {
+            steps.push(Step::Read { conn });
+        }
+        if state.has_uncommitted() {
+            steps.push(Step::Commit);
+        }
+
         if state.leader.epoch < self.elections_max {
             for kept in state.committed().len()..=state.leader.log.len() {
-                steps.extend(
-                    self.leader_kinds()
-                        .map(|is_zookeeper| Step::Elect { kept, is_zookeeper }),
-                );
+                for &is_zookeeper in self.leader_kinds() {
+                    steps.push(Step::Elect { kept, is_zookeeper });
+                }
             }
         }
     }
@@ -189,85 +176,18 @@ impl Model for Sessions {
             Step::Handle { member, index } => self.on_request(&mut next, member, index),
             Step::Commit => self.commit(&mut next),
             Step::Receive { member } => self.receive(&mut next, member),
-            Step::Elect { kept, is_zookeeper } => {
-                for member in 0..FOLLOWERS {
-                    self.suspend(&mut next, member);
-                }
-                let epoch = state.leader.epoch + 1;
-                let log = state.leader.log[..kept].to_vec();
-                next.leader = Leader {
-                    epoch,
-                    is_zookeeper,
-                    log,
-                    committed: kept as u8,
-                    ..Leader::default()
-                };
-            }
+            Step::Elect { kept, is_zookeeper } => self.elect(&mut next, kept, is_zookeeper),
             Step::Join { member } => self.join(&mut next, member),
         }
         // Only a later move reads this. Forgetting it merges states that behave alike.
-        if next.conns.iter().filter(|conn| conn.moved_after.is_some()).count() == self.moves_max {
+        if next.moves() == self.moves_max {
             next.proxy_seen = 0;
         }
         Some(next)
     }
 
     fn properties(&self) -> Vec<Property<Sessions>> {
-        let mut properties = vec![
-            Property::always(AT_MOST_ONCE, |_, state: &State| {
-                state
-                    .writes()
-                    .enumerate()
-                    .all(|(index, write)| !state.writes().take(index).any(|other| other == write))
-            }),
-            Property::always(IN_ORDER, |_, state: &State| {
-                let follows = |write: Write| Write {
-                    number: write.number + 1,
-                    ..write
-                };
-                let is_next = |(last, write): (Write, Write)| {
-                    write == follows(last) || (write.reconnects > last.reconnects && write.number == 0)
-                };
-                state.writes().next().is_none_or(|first| first.number == 0)
-                    && state.writes().zip(state.writes().skip(1)).all(is_next)
-            }),
-            Property::always(NOT_AFTER_RESUME, |_, state: &State| {
-                !state
-                    .committed()
-                    .iter()
-                    .any(|txn| matches!(txn, Txn::Write { is_late: true, .. }))
-            }),
-            Property::sometimes("every write takes effect", |model: &Sessions, state: &State| {
-                state.writes().count() == usize::from(model.writes.iter().sum::<u8>())
-            }),
-            Property::sometimes("a write of an abandoned connection is refused", |_, state: &State| {
-                state.committed().iter().any(|txn| matches!(txn, Txn::Refused { .. }))
-            }),
-            Property::sometimes("a member repeats a write after an election", |_, state: &State| {
-                matches!(
-                    state.followers[0].requests[..],
-                    [Request::Touch, Request::Write { .. }, ..]
-                )
-            }),
-        ];
-        if self.moves_max > 0 {
-            properties.push(Property::sometimes(
-                "a write takes effect after a move",
-                |_, state: &State| {
-                    let is_moved = |conn: u8| state.conns[usize::from(conn)].moved_after.is_some();
-                    state
-                        .committed()
-                        .iter()
-                        .any(|txn| matches!(txn, Txn::Write { conn, .. } if is_moved(*conn)))
-                },
-            ));
-        } else {
-            // Only clients reuse their xids. The proxy assigns its own.
-            properties.push(Property::always(OWN_REPLY, |_, state: &State| {
-                !state.may_confuse_replies()
-            }));
-        }
-        properties
+        properties::of(self)
     }
 }
 
@@ -277,7 +197,46 @@ impl Sessions {
     }
 
     /// Returns the possible values of `is_zookeeper`.
-    fn leader_kinds(&self) -> impl Iterator<Item = bool> {
-        [false].into_iter().chain(self.has_zookeeper.then_some(true))
+    fn leader_kinds(&self) -> &'static [bool] {
+        if self.has_zookeeper { &[false, true] } else { &[false] }
+    }
+
+    /// Adds the steps of a `member` that serves under the current leader, and of its link.
+    fn serving_steps(&self, state: &State, member: u8, steps: &mut Vec<Step>) {
+        if usize::from(state.reconnects()) + 1 < self.writes.len() {
+            steps.push(Step::Reconnect { member });
+        }
+        if state.moves() < self.moves_max {
+            steps.push(Step::Move { member });
+        }
+
+        let follower = &state.followers[usize::from(member)];
+        if !follower.requests.is_empty() {
+            steps.push(Step::Handle { member, index: 0 });
+        }
+        // A ZooKeeper leader may handle a revalidation before the requests that precede it.
+        if let Some(index) = follower.first_unsynced_revalidation()
+            && index > 0
+            && state.leader.is_zookeeper
+        {
+            steps.push(Step::Handle { member, index });
+        }
+        if !follower.replies.is_empty() {
+            steps.push(Step::Receive { member });
+        }
+    }
+
+    /// Replaces the leader with one that has committed the first `kept` transactions.
+    fn elect(&self, state: &mut State, kept: usize, is_zookeeper: bool) {
+        for member in 0..FOLLOWERS {
+            self.suspend(state, member);
+        }
+        state.leader = Leader {
+            epoch: state.leader.epoch + 1,
+            is_zookeeper,
+            log: state.leader.log[..kept].to_vec(),
+            committed: kept as u8,
+            ..Leader::default()
+        };
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! A leader starts with any prefix of an earlier leader's log, and adds proposals of its own.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ids::{Epoch, Zxid};
@@ -22,12 +23,14 @@ pub struct Leaders {
 impl Leaders {
     /// Returns every possible succession of leaders.
     pub fn all() -> Vec<Leaders> {
-        let first = vec![Leaders {
+        let before_first = Leaders {
             logs: Arc::new(vec![Vec::new()]),
-        }];
-        (1..=EPOCH_MAX).fold(first, |all, epoch| {
-            all.iter().flat_map(|leaders| leaders.successors(epoch)).collect()
-        })
+        };
+        let mut all = vec![before_first];
+        for epoch in 1..=EPOCH_MAX {
+            all = all.iter().flat_map(|leaders| leaders.successors(epoch)).collect();
+        }
+        all
     }
 
     /// Returns the leader's log, including its own proposals.
@@ -45,27 +48,35 @@ impl Leaders {
     pub fn plan(&self, epoch: u8, base: usize, last: Zxid) -> SyncPlan {
         let log = self.log(epoch);
         let mut history = History::new(Zxid::ZERO);
-        for zxid in log.iter() {
+        for zxid in log {
             history.append(*zxid, Vec::new().into());
         }
-        sync::decide(last, log[..base].last().copied().unwrap_or(Zxid::ZERO), &history, true)
+
+        let committed = log[..base].last().copied().unwrap_or(Zxid::ZERO);
+        let is_ringkeeper = true;
+        sync::decide(last, committed, &history, is_ringkeeper)
     }
 
+    /// Returns these leaders followed by each possible leader of `epoch`.
     fn successors(&self, epoch: u8) -> Vec<Leaders> {
-        let mut histories: Vec<&[Zxid]> = self
-            .logs
-            .iter()
-            .flat_map(|log| (0..=log.len()).map(|len| &log[..len]))
-            .collect();
-        histories.sort_unstable();
-        histories.dedup();
-        let extend = |history: &[Zxid]| {
-            let proposals = (1..=PROPOSALS).map(|counter| Zxid::new(Epoch::new(epoch.into()), counter));
-            let log = history.iter().copied().chain(proposals).collect();
-            Leaders {
-                logs: Arc::new(self.logs.iter().cloned().chain([log]).collect()),
-            }
-        };
-        histories.into_iter().map(extend).collect()
+        let mut histories = BTreeSet::new();
+        for log in self.logs.iter() {
+            histories.extend((0..=log.len()).map(|len| &log[..len]));
+        }
+        histories
+            .into_iter()
+            .map(|history| self.followed_by(epoch, history))
+            .collect()
+    }
+
+    /// Returns these leaders followed by one that is elected for `epoch` with `history`.
+    fn followed_by(&self, epoch: u8, history: &[Zxid]) -> Leaders {
+        let epoch = Epoch::new(epoch.into());
+        let mut log = history.to_vec();
+        log.extend((1..=PROPOSALS).map(|counter| Zxid::new(epoch, counter)));
+
+        let mut logs = self.logs.to_vec();
+        logs.push(log);
+        Leaders { logs: Arc::new(logs) }
     }
 }

@@ -9,13 +9,32 @@ use std::sync::Arc;
 
 use ids::{Epoch, Sid, Zxid};
 use zab::config::EnsembleConfig;
-use zab::electorate::Electorate;
+use zab::electorate::{ConfigReader, Electorate};
 
 /// The number of members, including those that are not in a list.
 pub const MEMBERS: u8 = 3;
 
 /// A set of members, with one bit for each.
 pub type MemberSet = u8;
+
+/// The voters of a transaction that changes no list.
+pub const ORDINARY_WRITE: MemberSet = 0;
+
+/// Returns whether `member` is in `set`.
+pub fn contains(set: MemberSet, member: u8) -> bool {
+    set & (1 << member) != 0
+}
+
+/// Returns the members of `set` in ascending order.
+pub fn members_of(set: MemberSet) -> impl Iterator<Item = u8> {
+    (0..MEMBERS).filter(move |member| contains(set, *member))
+}
+
+/// Returns the set of the members that `is_included` accepts.
+pub fn set_of(is_included: impl Fn(u8) -> bool) -> MemberSet {
+    let members = (0..MEMBERS).filter(|member| is_included(*member));
+    members.map(|member| 1 << member).sum()
+}
 
 /// A zxid. Its counter is the position in the log, starting at 1.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
@@ -63,16 +82,24 @@ impl Lists {
         }
     }
 
+    /// Changes these lists as the real electorate would.
     pub fn apply(&mut self, change: Change) {
-        *self = CHANGES.with_borrow_mut(|known| *known.entry((*self, change)).or_insert_with(|| self.after(change)));
+        let before = *self;
+        *self = CHANGES.with_borrow_mut(|cache| *cache.entry((before, change)).or_insert_with(|| before.after(change)));
     }
 
+    /// Returns whether `members` are a quorum of both lists.
     pub fn is_quorum(self, members: MemberSet) -> bool {
-        let count = || {
-            let electorate = self.to_electorate();
-            std::array::from_fn(|set| electorate.is_quorum(|sid| set >> sid.to_u64() & 1 == 1))
-        };
-        QUORUMS.with_borrow_mut(|known| known.entry(self).or_insert_with(count)[usize::from(members)])
+        QUORUMS.with_borrow_mut(|cache| {
+            let quorums = cache.entry(self).or_insert_with(|| self.quorums());
+            quorums[usize::from(members)]
+        })
+    }
+
+    /// Returns for each set of members whether it is a quorum.
+    fn quorums(self) -> [bool; 1 << MEMBERS] {
+        let electorate = self.to_electorate();
+        std::array::from_fn(|set| electorate.is_quorum(|sid| contains(set as MemberSet, sid.to_u64() as u8)))
     }
 
     fn after(self, change: Change) -> Lists {
@@ -93,19 +120,23 @@ impl Lists {
     }
 
     fn to_electorate(self) -> Electorate {
-        Electorate::new(self.committed.to_config(), self.proposed.map(List::to_config))
-            .with_reader(Some(|entry| EnsembleConfig::parse(str::from_utf8(entry).ok()?).ok()))
+        let read_config: ConfigReader = |entry| {
+            let text = str::from_utf8(entry).ok()?;
+            EnsembleConfig::parse(text).ok()
+        };
+        let proposed = self.proposed.map(List::to_config);
+        Electorate::new(self.committed.to_config(), proposed).with_reader(Some(read_config))
     }
 }
 
 impl List {
+    /// Returns whether `member` is a voter of this list.
     pub fn contains(self, member: u8) -> bool {
-        self.voters >> member & 1 == 1
+        contains(self.voters, member)
     }
 
     fn to_config(self) -> Arc<EnsembleConfig> {
-        let voters = (0..MEMBERS).filter(|member| self.contains(*member));
-        let text: String = voters
+        let text: String = members_of(self.voters)
             .map(|member| format!("server.{member}=host{member}:1:2\n"))
             .collect();
         let config = EnsembleConfig::parse(&text).expect("the list is valid");
@@ -114,13 +145,13 @@ impl List {
 
     fn from_config(config: &EnsembleConfig) -> List {
         let zxid = Zxid::from_u64(config.version());
-        let voters = (0..MEMBERS).filter(|member| config.voters().contains(&Sid::new((*member).into())));
+        let voters = set_of(|member| config.voters().contains(&Sid::new(member.into())));
         List {
             version: Position {
                 epoch: zxid.epoch().to_u32() as u8,
                 counter: zxid.counter() as u8,
             },
-            voters: voters.map(|member| 1 << member).sum(),
+            voters,
         }
     }
 }

@@ -1,6 +1,6 @@
 //! A member's history: a short log of writes and member lists.
 
-use super::lists::{List, MemberSet, Position};
+use super::lists::{List, MemberSet, ORDINARY_WRITE, Position};
 
 /// The capacity of a log.
 const ENTRIES_MAX: usize = 3;
@@ -11,7 +11,7 @@ pub struct Entry {
     pub epoch: u8,
     /// Distinguishes the entries of two leaders that have chosen the same epoch.
     pub leader: u8,
-    /// The new member list, or the empty set for an ordinary write.
+    /// The new member list, or [`ORDINARY_WRITE`].
     pub voters: MemberSet,
 }
 
@@ -23,14 +23,17 @@ pub struct Log {
 }
 
 impl Log {
+    /// Returns the number of entries.
     pub fn len(&self) -> u8 {
         self.len
     }
 
+    /// Returns the entries, oldest first.
     pub fn entries(&self) -> &[Entry] {
         &self.slots[..self.len.into()]
     }
 
+    /// Appends an entry. The log must not be full.
     pub fn push(&mut self, entry: Entry) {
         self.slots[usize::from(self.len)] = entry;
         self.len += 1;
@@ -43,6 +46,7 @@ impl Log {
         self
     }
 
+    /// Returns whether `other` is a prefix of this log.
     pub fn starts_with(&self, other: &Log) -> bool {
         self.entries().starts_with(other.entries())
     }
@@ -56,6 +60,7 @@ impl Log {
             .count() as u8
     }
 
+    /// Returns the position of the last entry, or the default for an empty log.
     pub fn last(&self) -> Position {
         Position {
             epoch: self.entries().last().map_or(0, |entry| entry.epoch),
@@ -66,13 +71,14 @@ impl Log {
     /// Returns the member list that the entry at `index` proposes, if any.
     pub fn list_at(&self, index: u8) -> Option<List> {
         let Entry { epoch, voters, .. } = self.entries()[usize::from(index)];
-        (voters != 0).then_some(List {
-            version: Position {
-                epoch,
-                counter: index + 1,
-            },
-            voters,
-        })
+        if voters == ORDINARY_WRITE {
+            return None;
+        }
+        let version = Position {
+            epoch,
+            counter: index + 1,
+        };
+        Some(List { version, voters })
     }
 
     /// Returns the member lists, newest first.
@@ -83,9 +89,11 @@ impl Log {
     /// Returns the newest list that another list or a later epoch follows. Recovery knows that it is committed.
     pub fn followed_list(&self) -> Option<List> {
         let mut lists = self.lists();
-        lists
-            .next()
-            .filter(|last| last.version.epoch < self.last().epoch)
-            .or_else(|| lists.next())
+        let newest = lists.next()?;
+        if newest.version.epoch < self.last().epoch {
+            Some(newest)
+        } else {
+            lists.next()
+        }
     }
 }

@@ -3,7 +3,7 @@
 //! A step reads the other members' states instead of receiving messages. A member takes part in a step or not, which
 //! covers lost messages and partitions.
 
-use super::lists::{Change, List, Lists, MEMBERS, MemberSet, Position};
+use super::lists::{Change, List, Lists, MEMBERS, MemberSet, Position, set_of};
 use super::log::{Entry, Log};
 
 /// What a member does.
@@ -43,6 +43,16 @@ pub enum Origin {
     Recovered,
 }
 
+impl Origin {
+    /// Returns the index of this ensemble in [`Ensemble::histories`].
+    fn history_index(self) -> usize {
+        match self {
+            Origin::Original => 0,
+            Origin::Seed | Origin::Recovered => 1,
+        }
+    }
+}
+
 /// One member. Only `role` and `lists` are lost in a restart.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Member {
@@ -69,6 +79,7 @@ pub struct Ensemble {
 }
 
 impl Member {
+    /// Returns a member that starts for the first time, with the list of its configuration file.
     pub fn new(configured: List) -> Member {
         Member {
             role: Role::Looking,
@@ -92,10 +103,12 @@ impl Member {
         self.data == Data::Wiped || self.origin == leader.origin
     }
 
+    /// Returns whether this member is a leader, elected or active.
     pub fn leads(&self) -> bool {
         matches!(self.role, Role::Elected | Role::Active { .. })
     }
 
+    /// Returns the leader of this member, if it is a learner.
     pub fn leader(&self) -> Option<u8> {
         if let Role::Copying { leader } | Role::Following { leader } = self.role {
             Some(leader)
@@ -139,9 +152,11 @@ impl Member {
 
     /// Handles NEWLEADER.
     pub fn take_epoch(&mut self, leader: &Member) {
-        let proposed = leader.lists.proposed.filter(|_| leader.role == Role::Elected);
-        self.lists
-            .apply(Change::OnNewLeader(proposed.unwrap_or(leader.lists.committed)));
+        let list = match leader.lists.proposed {
+            Some(proposed) if leader.role == Role::Elected => proposed,
+            _ => leader.lists.committed,
+        };
+        self.lists.apply(Change::OnNewLeader(list));
         self.current_epoch = leader.current_epoch;
         self.origin = leader.origin;
     }
@@ -152,8 +167,8 @@ impl Member {
             epoch: leader.current_epoch,
             counter: 0,
         };
-        self.lists
-            .apply(Change::Activate(leader.base().last().max(epoch_start)));
+        let committed = leader.base().last().max(epoch_start);
+        self.lists.apply(Change::Activate(committed));
     }
 
     /// Rebuilds the lists at startup, from the one that is known to be committed and the last one in the data.
@@ -164,26 +179,25 @@ impl Member {
 }
 
 impl Ensemble {
+    /// Returns the member with this `id`.
     pub fn member(&self, id: u8) -> &Member {
         &self.members[usize::from(id)]
     }
 
+    /// Returns the member with this `id`, for a step that changes it.
     pub fn member_mut(&mut self, id: u8) -> &mut Member {
         &mut self.members[usize::from(id)]
     }
 
     /// Returns what the ensemble of `member` has committed.
     pub fn history_of(&self, member: &Member) -> &Log {
-        &self.histories[usize::from(member.origin != Origin::Original)]
+        &self.histories[member.origin.history_index()]
     }
 
     /// Returns `leader` and those of its followers that have at least `len` entries.
     pub fn holders(&self, leader: u8, len: u8) -> MemberSet {
         let holds = |member: &Member| member.role == Role::Following { leader } && member.log.len() >= len;
-        (0..MEMBERS)
-            .filter(|id| *id == leader || holds(self.member(*id)))
-            .map(|id| 1 << id)
-            .sum()
+        set_of(|id| id == leader || holds(self.member(id)))
     }
 
     /// Ends the term of a member, and those of its learners.
@@ -203,7 +217,7 @@ impl Ensemble {
         let leader = *member;
         member.activate_list(&leader);
         if leader.base().starts_with(self.history_of(&leader)) {
-            self.histories[usize::from(leader.origin != Origin::Original)] = leader.base();
+            self.histories[leader.origin.history_index()] = leader.base();
         }
     }
 }

@@ -3,11 +3,21 @@
 use super::state::{Reply, Request, Stage, State, Txn, Write};
 use super::{Bug, Sessions};
 
+/// The state of a member's clients while it applies transactions.
+#[derive(Clone, Copy, PartialEq)]
+enum Clients {
+    Active,
+    /// They have waited through an election.
+    Suspended,
+}
+
 impl Sessions {
     /// Reads the next handshake or write from a connection.
     pub(super) fn read(&self, state: &mut State, conn: u8) -> Option<()> {
         let member = state.conn(conn).member;
-        state.serves(member).then_some(())?;
+        if !state.serves(member) {
+            return None;
+        }
         match state.conn(conn).stage {
             Stage::Connecting => self.on_handshake(state, member, conn),
             Stage::Open { next } => {
@@ -15,7 +25,10 @@ impl Sessions {
                     reconnects: state.conn(conn).reconnects,
                     number: next,
                 };
-                (next < self.writes[usize::from(write.reconnects)]).then_some(())?;
+                let issued = self.writes[usize::from(write.reconnects)];
+                if next >= issued {
+                    return None;
+                }
                 state.conn(conn).stage = Stage::Open { next: next + 1 };
                 forward(state, member, conn, write);
             }
@@ -33,33 +46,33 @@ impl Sessions {
         if !self.has(Bug::OldConnectionStaysOpen) {
             evict(state, member);
         }
+
+        let is_move = state.conn(conn).is_move();
         let is_overtaking = state.leader.is_zookeeper && !state.follower(member).forwarded.is_empty();
-        if is_overtaking && state.conn(conn).moved_after.is_some() && !self.has(Bug::MoveOvertakes) {
+        if is_overtaking && is_move && !self.has(Bug::MoveOvertakes) {
             return;
         }
-        state.conn(conn).stage = Stage::Revalidating;
-        let is_move = state.conn(conn).moved_after.is_some();
+
         let maybe_queued = if self.has(Bug::ForgetsDiscards) {
             is_overtaking
         } else {
             state.follower(member).maybe_queued
         };
-        let after_sync = maybe_queued
-            && !self.has(if is_move {
-                Bug::MoveOvertakes
-            } else {
-                Bug::ResumeOvertakes
-            });
-        state
-            .follower(member)
-            .requests
-            .push(Request::Revalidate { conn, after_sync });
+        let skips_sync = if is_move {
+            self.has(Bug::MoveOvertakes)
+        } else {
+            self.has(Bug::ResumeOvertakes)
+        };
+        let after_sync = maybe_queued && !skips_sync;
+        state.conn(conn).stage = Stage::Revalidating;
+        let request = Request::Revalidate { conn, after_sync };
+        state.follower(member).requests.push(request);
     }
 
     /// Handles the next packet from the leader.
     pub(super) fn receive(&self, state: &mut State, member: u8) {
         match state.follower(member).replies.remove(0) {
-            Reply::Commit { len } => apply(state, member, len, false),
+            Reply::Commit { len } => apply(state, member, len, Clients::Active),
             Reply::Dismiss => evict(state, member),
             Reply::Revalidated { conn, is_valid: false } => state.conn(conn).stage = Stage::Closed,
             Reply::Revalidated { conn, is_valid: true } => self.on_revalidated(state, member, conn),
@@ -74,17 +87,19 @@ impl Sessions {
             .iter()
             .filter(|conn| conn.member == member && conn.stage == Stage::Revalidating);
         if waiting.count() > 1 && !self.has(Bug::AttachesEarly) {
-            return state.conn(conn).stage = Stage::Closed;
+            state.conn(conn).stage = Stage::Closed;
+            return;
         }
+
         evict(state, member);
         let reconnects = state.conn(conn).reconnects;
-        if state.conn(conn).moved_after.is_none() {
+        if !state.conn(conn).is_move() {
             // The client sends nothing on a connection that it has abandoned during the handshake.
             if reconnects == state.reconnects() {
                 state.resumed[usize::from(member)] = reconnects;
                 state.conn(conn).stage = Stage::Open { next: 0 };
             } else {
-                state.conn(conn).stage = Stage::Open { next: u8::MAX };
+                state.conn(conn).stage = Stage::ABANDONED;
             }
         } else if self.has(Bug::MoveWithoutSync) {
             resend(state, member, conn);
@@ -98,13 +113,12 @@ impl Sessions {
     pub(super) fn suspend(&self, state: &mut State, member: u8) {
         state.follower(member).requests.clear();
         state.follower(member).replies.clear();
-        for conn in state
-            .conns
-            .iter_mut()
-            .filter(|conn| conn.member == member && conn.stage == Stage::Revalidating)
-        {
-            conn.stage = Stage::Closed;
+        for conn in &mut state.conns {
+            if conn.member == member && conn.stage == Stage::Revalidating {
+                conn.stage = Stage::Closed;
+            }
         }
+
         if state.serves(member) && state.leader.is_zookeeper && !self.has(Bug::OutlivesZooKeeperLeader) {
             abandon(state, member);
         }
@@ -113,21 +127,23 @@ impl Sessions {
 
     /// Applies the new leader's history, and forwards the unanswered requests again.
     pub(super) fn join(&self, state: &mut State, member: u8) {
-        let served_epoch = std::mem::replace(
-            &mut state.followers[usize::from(member)].served_epoch,
-            state.leader.epoch,
-        );
-        if served_epoch + 1 != state.leader.epoch && !self.has(Bug::SkipsEpoch) {
+        let epoch = state.leader.epoch;
+        let has_missed_leader = state.follower(member).served_epoch + 1 != epoch;
+        state.follower(member).served_epoch = epoch;
+        if has_missed_leader && !self.has(Bug::SkipsEpoch) {
             abandon(state, member);
         }
+
         let before = state.follower(member).forwarded.clone();
-        apply(state, member, state.leader.committed, true);
+        apply(state, member, state.leader.committed, Clients::Suspended);
         let after = std::mem::take(&mut state.follower(member).forwarded);
+
         let Some(owner) = state.owner_on(member) else { return };
         state.follower(member).requests.push(Request::Touch);
         if state.conn(owner).stage == Stage::Syncing {
             state.follower(member).requests.push(Request::Sync { conn: owner });
         }
+
         let unanswered = if self.has(Bug::RepeatsAnsweredWrites) {
             before
         } else {
@@ -149,20 +165,20 @@ fn forward(state: &mut State, member: u8, conn: u8, write: Write) {
 
 /// Ends a move: the proxy sends the writes for which the member has no result.
 fn resend(state: &mut State, member: u8, conn: u8) {
-    let mut next = u8::MAX;
-    if state.is_read_by_proxy(conn) {
-        state.proxy_seen = state.follower(member).applied;
-        let applied = &state.leader.log[..state.proxy_seen.into()];
-        next = applied
-            .iter()
-            .filter(|txn| matches!(txn, Txn::Write { write, .. } if write.reconnects == 0))
-            .count() as u8;
+    if !state.is_read_by_proxy(conn) {
+        state.conn(conn).stage = Stage::ABANDONED;
+        return;
     }
+
+    state.proxy_seen = state.follower(member).applied;
+    let applied = &state.leader.log[..state.proxy_seen.into()];
+    let is_by_proxy = |txn: &&Txn| matches!(txn, Txn::Write { write, .. } if write.reconnects == 0);
+    let next = applied.iter().filter(is_by_proxy).count() as u8;
     state.conn(conn).stage = Stage::Open { next };
 }
 
 /// Applies the first `len` transactions, and matches them with the forwarded writes.
-fn apply(state: &mut State, member: u8, len: u8, is_suspended: bool) {
+fn apply(state: &mut State, member: u8, len: u8, clients: Clients) {
     for index in state.follower(member).applied..len {
         let oldest = state.follower(member).forwarded.first().copied();
         match state.leader.log[usize::from(index)] {
@@ -170,7 +186,7 @@ fn apply(state: &mut State, member: u8, len: u8, is_suspended: bool) {
                 state.follower(member).forwarded.remove(0);
             }
             Txn::Refused { conn, write } if oldest == Some((conn, write)) => abandon(state, member),
-            Txn::Write { .. } | Txn::Refused { .. } if is_suspended => abandon(state, member),
+            Txn::Write { .. } | Txn::Refused { .. } if clients == Clients::Suspended => abandon(state, member),
             Txn::Fence { member: named, .. } if named != member => abandon(state, member),
             _ => {}
         }

@@ -11,50 +11,80 @@ impl Sessions {
     pub(super) fn on_request(&self, state: &mut State, member: u8, index: usize) {
         match state.follower(member).requests.remove(index) {
             Request::Write { conn, write } => {
-                let is_owner = *state.leader.owner.get_or_insert(member) == member;
-                let is_late = state.resumed[usize::from(1 - member)] > write.reconnects;
-                state.leader.log.push(match is_owner || self.has(Bug::NoOwnerCheck) {
-                    true => Txn::Write { conn, write, is_late },
-                    false => Txn::Refused { conn, write },
-                });
+                let is_owner = claim(state, member);
+                let other_member = 1 - member;
+                let is_late = state.resumed[usize::from(other_member)] > write.reconnects;
+                let txn = if is_owner || self.has(Bug::NoOwnerCheck) {
+                    Txn::Write { conn, write, is_late }
+                } else {
+                    Txn::Refused { conn, write }
+                };
+                state.leader.log.push(txn);
             }
             Request::Revalidate { conn, after_sync } => {
-                state.follower(member).maybe_queued &= !after_sync;
+                if after_sync {
+                    state.follower(member).maybe_queued = false;
+                }
                 self.on_revalidate(state, member, conn);
             }
-            Request::Sync { conn } => {
-                let is_waiting = state.committed().len() < state.leader.log.len();
-                self.reply(state, member, Reply::Synced { conn }, is_waiting);
+            Request::Sync { conn } if state.has_uncommitted() => {
+                state.leader.waiting.push((member, Reply::Synced { conn }));
             }
-            Request::Touch if *state.leader.owner.get_or_insert(member) != member => dismiss(state, member),
-            Request::Touch => {}
+            Request::Sync { conn } => self.reply(state, member, Reply::Synced { conn }),
+            Request::Touch => {
+                let is_owner = claim(state, member);
+                if !is_owner {
+                    dismiss(state, member);
+                }
+            }
         }
     }
 
     fn on_revalidate(&self, state: &mut State, member: u8, conn: u8) {
-        let is_ringkeeper = !state.leader.is_zookeeper;
-        let is_valid = !(is_ringkeeper && self.refuses_move(state, conn, state.leader.log.len()));
-        if is_valid {
-            let is_by_client = state.conn(conn).moved_after.is_none();
-            let previous = state.leader.owner.replace(member);
-            if let Some(previous) = previous.filter(|previous| *previous != member) {
-                dismiss(state, previous);
-            }
-            if is_ringkeeper && (is_by_client || previous != Some(member)) && !self.has(Bug::NoFence) {
-                state.leader.log.push(Txn::Fence { member, is_by_client });
-            }
+        let is_refused = !state.leader.is_zookeeper && self.refuses_move(state, conn, state.leader.log.len());
+        if !is_refused {
+            self.change_owner(state, member, conn);
         }
-        let has_fence = state.leader.log[state.committed().len()..]
-            .iter()
-            .any(|txn| matches!(txn, Txn::Fence { .. }));
-        let is_waiting = match is_ringkeeper {
-            true => has_fence && !self.has(Bug::ReplyBeforeFence),
-            // The member syncs before it acts on the reply.
-            false => state.committed().len() < state.leader.log.len() && !self.has(Bug::OpensWithoutSync),
+
+        let reply = Reply::Revalidated {
+            conn,
+            is_valid: !is_refused,
         };
-        self.reply(state, member, Reply::Revalidated { conn, is_valid }, is_waiting);
+        if self.delays_revalidation(state) {
+            state.leader.waiting.push((member, reply));
+        } else {
+            self.reply(state, member, reply);
+        }
     }
 
+    /// Gives the session to `member`, dismisses its previous owner, and logs a fence if one is needed.
+    fn change_owner(&self, state: &mut State, member: u8, conn: u8) {
+        let previous = state.leader.owner.replace(member);
+        if let Some(previous) = previous
+            && previous != member
+        {
+            dismiss(state, previous);
+        }
+
+        let is_by_client = !state.conn(conn).is_move();
+        let needs_fence = is_by_client || previous != Some(member);
+        if needs_fence && !state.leader.is_zookeeper && !self.has(Bug::NoFence) {
+            state.leader.log.push(Txn::Fence { member, is_by_client });
+        }
+    }
+
+    /// Returns whether the reply to a revalidation takes effect only after the next commit.
+    fn delays_revalidation(&self, state: &State) -> bool {
+        if state.leader.is_zookeeper {
+            // The member syncs before it acts on the reply.
+            return state.has_uncommitted() && !self.has(Bug::OpensWithoutSync);
+        }
+        let uncommitted = &state.leader.log[state.committed().len()..];
+        let has_fence = uncommitted.iter().any(|txn| matches!(txn, Txn::Fence { .. }));
+        has_fence && !self.has(Bug::ReplyBeforeFence)
+    }
+
+    /// Returns whether the first `len` transactions show that `conn` is a move that must be refused.
     pub(super) fn refuses_move(&self, state: &State, conn: u8, len: usize) -> bool {
         state.is_superseded(conn, len) && !self.has(Bug::MoveNotRefused)
     }
@@ -71,31 +101,34 @@ impl Sessions {
             }
         }
         for (member, packet) in std::mem::take(&mut state.leader.waiting) {
-            self.reply(state, member, packet, false);
+            self.reply(state, member, packet);
         }
     }
 
-    fn reply(&self, state: &mut State, member: u8, packet: Reply, is_waiting: bool) {
-        if is_waiting {
-            return state.leader.waiting.push((member, packet));
-        }
-        let packet = match packet {
-            Reply::Revalidated { conn, .. }
-                if state.leader.owner != Some(member)
-                    && self.refuses_move(state, conn, state.leader.log.len())
-                    && !self.has(Bug::AcceptsLateMove) =>
-            {
-                Reply::Revalidated { conn, is_valid: false }
+    /// Sends a reply now. If it has waited, the session may have got another owner in the meantime.
+    fn reply(&self, state: &mut State, member: u8, mut packet: Reply) {
+        let is_owner = state.leader.owner == Some(member);
+        if let Reply::Revalidated { conn, is_valid } = &mut packet {
+            let is_late_move = !is_owner && self.refuses_move(state, *conn, state.leader.log.len());
+            if is_late_move && !self.has(Bug::AcceptsLateMove) {
+                *is_valid = false;
             }
-            packet => packet,
-        };
+        }
+
         state.follower(member).replies.push(packet);
-        if matches!(packet, Reply::Revalidated { is_valid: true, .. }) && state.leader.owner != Some(member) {
+        if matches!(packet, Reply::Revalidated { is_valid: true, .. }) && !is_owner {
             dismiss(state, member);
         }
     }
 }
 
+/// Makes `member` the owner of the session if it has none. Returns whether `member` owns it.
+fn claim(state: &mut State, member: u8) -> bool {
+    let owner = state.leader.owner.get_or_insert(member);
+    *owner == member
+}
+
+/// Makes `member` close its connection for the session. A ZooKeeper leader cannot do that.
 fn dismiss(state: &mut State, member: u8) {
     if !state.leader.is_zookeeper {
         state.follower(member).replies.push(Reply::Dismiss);

@@ -74,6 +74,11 @@ pub enum Stage {
     Closed,
 }
 
+impl Stage {
+    /// An open connection that its client or proxy has abandoned, so that nothing more can be read from it.
+    pub const ABANDONED: Stage = Stage::Open { next: u8::MAX };
+}
+
 /// A connection of the client or the proxy. A member does not notice that it was abandoned.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Conn {
@@ -82,6 +87,13 @@ pub struct Conn {
     /// For a proxy's move, the number of transactions that the proxy had seen.
     pub moved_after: Option<u8>,
     pub stage: Stage,
+}
+
+impl Conn {
+    /// Returns whether the proxy has opened this connection, to move the session.
+    pub fn is_move(&self) -> bool {
+        self.moved_after.is_some()
+    }
 }
 
 /// A follower, and both directions of its link.
@@ -96,6 +108,14 @@ pub struct Follower {
     pub maybe_queued: bool,
     pub requests: Vec<Request>,
     pub replies: Vec<Reply>,
+}
+
+impl Follower {
+    /// Returns the index of the first revalidation on the link that does not wait for the earlier requests.
+    pub fn first_unsynced_revalidation(&self) -> Option<usize> {
+        let is_unsynced = |request: &Request| matches!(request, Request::Revalidate { after_sync: false, .. });
+        self.requests.iter().position(is_unsynced)
+    }
 }
 
 /// The current leader. It has no clients of its own.
@@ -123,14 +143,17 @@ pub struct State {
 }
 
 impl State {
+    /// Returns the follower `member`, for a step that changes it.
     pub fn follower(&mut self, member: u8) -> &mut Follower {
         &mut self.followers[usize::from(member)]
     }
 
+    /// Returns the connection with the index `conn`, for a step that changes it.
     pub fn conn(&mut self, conn: u8) -> &mut Conn {
         &mut self.conns[usize::from(conn)]
     }
 
+    /// Returns whether `member` has joined the current leader.
     pub fn serves(&self, member: u8) -> bool {
         self.followers[usize::from(member)].served_epoch == self.leader.epoch
     }
@@ -162,30 +185,26 @@ impl State {
             .any(|txn| matches!(txn, Txn::Fence { is_by_client: true, .. }))
     }
 
-    /// Returns whether a member waits for a write, but has yet to apply one that an earlier connection sent elsewhere.
-    pub fn may_confuse_replies(&self) -> bool {
-        self.followers.iter().any(|Follower { applied, forwarded, .. }| {
-            self.leader.log[usize::from(*applied)..].iter().any(|txn| {
-                let &Txn::Write { conn, write, .. } = txn else {
-                    return false;
-                };
-                !forwarded.contains(&(conn, write)) && forwarded.iter().any(|(_, it)| it.reconnects > write.reconnects)
-            })
-        })
-    }
-
+    /// Returns the committed part of the leader's log.
     pub fn committed(&self) -> &[Txn] {
         &self.leader.log[..self.leader.committed.into()]
     }
 
+    /// Returns whether the leader has a proposal that is not committed.
+    pub fn has_uncommitted(&self) -> bool {
+        self.committed().len() < self.leader.log.len()
+    }
+
+    /// Returns how often the proxy has moved the session.
+    pub fn moves(&self) -> usize {
+        self.conns.iter().filter(|conn| conn.is_move()).count()
+    }
+
     /// Returns the writes that have taken effect, in their order.
     pub fn writes(&self) -> impl Iterator<Item = Write> + Clone {
-        self.committed().iter().filter_map(|txn| {
-            if let Txn::Write { write, .. } = txn {
-                Some(*write)
-            } else {
-                None
-            }
+        self.committed().iter().filter_map(|txn| match txn {
+            Txn::Write { write, .. } => Some(*write),
+            _ => None,
         })
     }
 }

@@ -75,179 +75,147 @@ fn two_moves_are_safe_under_any_leaders() {
 /// The exception in docs/reference/proxy.md.
 #[test]
 fn a_zookeeper_leader_lets_a_proxy_take_a_session_back() {
-    assert_violates(
-        Sessions {
-            has_zookeeper: true,
-            elections_max: 0,
-            ..RACE
-        },
-        NOT_AFTER_RESUME,
-    );
+    let model = Sessions {
+        has_zookeeper: true,
+        elections_max: 0,
+        ..RACE
+    };
+    assert_violates(model, NOT_AFTER_RESUME);
 }
 
 #[test]
 fn a_move_that_overtakes_a_discarded_write_is_found() {
-    assert_violates(
-        Sessions {
-            bug: Some(Bug::ForgetsDiscards),
-            ..MIXED_MOVES
-        },
-        IN_ORDER,
-    );
+    let model = Sessions {
+        bug: Some(Bug::ForgetsDiscards),
+        ..MIXED_MOVES
+    };
+    assert_violates(model, IN_ORDER);
 }
 
 #[test]
 fn a_reconnect_that_overtakes_a_write_is_found() {
-    assert_violates(
-        Sessions {
-            bug: Some(Bug::ResumeOvertakes),
-            ..ZOOKEEPER_RECONNECTS
-        },
-        IN_ORDER,
-    );
+    let model = Sessions {
+        bug: Some(Bug::ResumeOvertakes),
+        ..ZOOKEEPER_RECONNECTS
+    };
+    assert_violates(model, IN_ORDER);
 }
 
 #[test]
 fn a_move_that_is_accepted_too_late_is_found() {
-    assert_violates(
-        Sessions {
-            bug: Some(Bug::AcceptsLateMove),
-            ..RACE
-        },
-        NOT_AFTER_RESUME,
-    );
+    let model = Sessions {
+        bug: Some(Bug::AcceptsLateMove),
+        ..RACE
+    };
+    assert_violates(model, NOT_AFTER_RESUME);
 }
 
 #[test]
 fn a_write_from_a_former_owner_is_found() {
-    assert_violates(
-        Sessions {
-            bug: Some(Bug::NoOwnerCheck),
-            ..RACE
-        },
-        NOT_AFTER_RESUME,
-    );
+    let model = Sessions {
+        bug: Some(Bug::NoOwnerCheck),
+        ..RACE
+    };
+    assert_violates(model, NOT_AFTER_RESUME);
 }
 
 #[test]
 fn a_missing_fence_is_found() {
-    assert_violates(
-        Sessions {
-            bug: Some(Bug::NoFence),
-            ..RECONNECTS
-        },
-        NOT_AFTER_RESUME,
-    );
+    let model = Sessions {
+        bug: Some(Bug::NoFence),
+        ..RECONNECTS
+    };
+    assert_violates(model, NOT_AFTER_RESUME);
 }
 
 #[test]
 fn a_reply_before_its_fence_is_found() {
-    assert_violates(
-        Sessions {
-            bug: Some(Bug::ReplyBeforeFence),
-            ..RECONNECTS
-        },
-        NOT_AFTER_RESUME,
-    );
+    let model = Sessions {
+        bug: Some(Bug::ReplyBeforeFence),
+        ..RECONNECTS
+    };
+    assert_violates(model, NOT_AFTER_RESUME);
 }
 
 #[test]
 fn a_move_after_a_reconnect_is_found() {
-    assert_violates(
-        Sessions {
-            bug: Some(Bug::MoveNotRefused),
-            ..RACE
-        },
-        NOT_AFTER_RESUME,
-    );
+    let model = Sessions {
+        bug: Some(Bug::MoveNotRefused),
+        ..RACE
+    };
+    assert_violates(model, NOT_AFTER_RESUME);
 }
 
 #[test]
 fn a_move_without_a_sync_is_found() {
-    assert_violates(
-        Sessions {
-            bug: Some(Bug::MoveWithoutSync),
-            ..RACE
-        },
-        AT_MOST_ONCE,
-    );
+    let model = Sessions {
+        bug: Some(Bug::MoveWithoutSync),
+        ..RACE
+    };
+    assert_violates(model, AT_MOST_ONCE);
 }
 
 #[test]
 fn a_move_that_overtakes_a_write_is_found() {
-    assert_violates(
-        Sessions {
-            bug: Some(Bug::MoveOvertakes),
-            writes: &[1],
-            ..MIXED_MOVES
-        },
-        AT_MOST_ONCE,
-    );
+    let model = Sessions {
+        bug: Some(Bug::MoveOvertakes),
+        writes: &[1],
+        ..MIXED_MOVES
+    };
+    assert_violates(model, AT_MOST_ONCE);
 }
 
 #[test]
 fn reading_a_replaced_connection_is_found() {
-    assert_violates(
-        Sessions {
-            bug: Some(Bug::OldConnectionStaysOpen),
-            ..RECONNECTS
-        },
-        IN_ORDER,
-    );
+    let model = Sessions {
+        bug: Some(Bug::OldConnectionStaysOpen),
+        ..RECONNECTS
+    };
+    assert_violates(model, IN_ORDER);
 }
 
 #[test]
 fn repeating_an_answered_write_is_found() {
-    assert_violates(
-        Sessions {
-            bug: Some(Bug::RepeatsAnsweredWrites),
-            ..RACE
-        },
-        AT_MOST_ONCE,
-    );
+    let model = Sessions {
+        bug: Some(Bug::RepeatsAnsweredWrites),
+        ..RACE
+    };
+    assert_violates(model, AT_MOST_ONCE);
 }
 
 #[test]
 fn a_connection_that_outlives_a_zookeeper_leader_is_found() {
-    assert_violates(
-        Sessions {
-            bug: Some(Bug::OutlivesZooKeeperLeader),
-            ..MIXED_RECONNECT
-        },
-        NOT_AFTER_RESUME,
-    );
+    let model = Sessions {
+        bug: Some(Bug::OutlivesZooKeeperLeader),
+        ..MIXED_RECONNECT
+    };
+    assert_violates(model, NOT_AFTER_RESUME);
 }
 
 #[test]
 fn a_connection_that_skips_an_epoch_is_found() {
-    assert_violates(
-        Sessions {
-            bug: Some(Bug::SkipsEpoch),
-            ..MIXED_RECONNECT
-        },
-        NOT_AFTER_RESUME,
-    );
+    let model = Sessions {
+        bug: Some(Bug::SkipsEpoch),
+        ..MIXED_RECONNECT
+    };
+    assert_violates(model, NOT_AFTER_RESUME);
 }
 
 #[test]
 fn a_connection_that_opens_before_the_last_revalidation_is_found() {
-    assert_violates(
-        Sessions {
-            bug: Some(Bug::AttachesEarly),
-            elections_max: 0,
-            ..HANDSHAKES
-        },
-        NOT_AFTER_RESUME,
-    );
+    let model = Sessions {
+        bug: Some(Bug::AttachesEarly),
+        elections_max: 0,
+        ..HANDSHAKES
+    };
+    assert_violates(model, NOT_AFTER_RESUME);
 }
 
 #[test]
 fn a_connection_that_opens_before_earlier_writes_commit_is_found() {
-    assert_violates(
-        Sessions {
-            bug: Some(Bug::OpensWithoutSync),
-            ..MIXED_RECONNECT
-        },
-        OWN_REPLY,
-    );
+    let model = Sessions {
+        bug: Some(Bug::OpensWithoutSync),
+        ..MIXED_RECONNECT
+    };
+    assert_violates(model, OWN_REPLY);
 }
