@@ -270,10 +270,8 @@ mod tests {
 
         let text = apply(change).unwrap();
 
-        assert!(
-            text.starts_with("server.7=") && text.ends_with("version=100000007"),
-            "{text}"
-        );
+        assert!(text.starts_with("server.7="), "{text}");
+        assert!(text.ends_with("version=100000007"), "{text}");
     }
 
     #[test]
@@ -320,6 +318,7 @@ mod tests {
             ..MembershipChange::default()
         };
         assert_eq!(step.apply(&current, 1, 1), Err(ChangeError::Hierarchical));
+
         let whole = MembershipChange {
             members: Some(grouped),
             ..MembershipChange::default()

@@ -448,7 +448,8 @@ mod tests {
     fn an_empty_configuration_is_valid() {
         for text in ["", "version=0", "\n\n"] {
             let config = EnsembleConfig::parse(text).unwrap();
-            assert_eq!((config.version(), config.members().len()), (0, 0));
+            assert_eq!(config.version(), 0);
+            assert_eq!(config.members().len(), 0);
             assert_eq!(config.to_text(), "version=0");
         }
     }

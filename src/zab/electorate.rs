@@ -120,11 +120,11 @@ impl Electorate {
 
     /// Drops the proposed configuration if its entry comes after `last`.
     pub fn truncate(&mut self, last: Zxid) {
-        self.propose(
-            self.proposed
-                .clone()
-                .filter(|proposed| proposed.version() <= last.to_u64()),
-        );
+        let kept = self
+            .proposed
+            .take()
+            .filter(|proposed| proposed.version() <= last.to_u64());
+        self.propose(kept);
     }
 
     /// Returns the versions of the committed and proposed configurations, which together identify the electorate.
@@ -197,13 +197,17 @@ mod tests {
     fn a_logged_configuration_is_proposed_until_committed_or_truncated() {
         let mut electorate = Electorate::new(config("server.1=a:1:2\nversion=5"), None).with_reader(Some(reader));
         electorate.note(b"server.2=b:1:2\nversion=9");
-        assert!(electorate.is_voter(Sid::new(1)) && electorate.is_voter(Sid::new(2)));
+        assert!(electorate.is_voter(Sid::new(1)));
+        assert!(electorate.is_voter(Sid::new(2)));
         assert!(!electorate.activate(Zxid::from_u64(8)));
+
         electorate.truncate(Zxid::from_u64(8));
         assert_eq!(electorate.versions(), (5, None));
+
         electorate.note(b"server.2=b:1:2\nversion=9");
         assert!(electorate.activate(Zxid::from_u64(9)));
-        assert!(!electorate.is_voter(Sid::new(1)) && electorate.is_voter(Sid::new(2)));
+        assert!(!electorate.is_voter(Sid::new(1)));
+        assert!(electorate.is_voter(Sid::new(2)));
         assert!(
             !electorate.adopt(config("server.1=a:1:2\nversion=7")),
             "an older configuration is ignored"
@@ -217,6 +221,7 @@ mod tests {
         logged.note(b"server.2=b:1:2\nversion=7");
         logged.note(b"server.3=c:1:2\nversion=9");
         assert_eq!(logged.versions(), (7, Some(9)));
+
         logged.truncate(Zxid::from_u64(8));
         assert_eq!(logged.versions(), (7, None));
 
@@ -235,6 +240,7 @@ mod tests {
         electorate.note(b"server.2=b:1:2\nversion=9");
         electorate.on_new_leader(config("server.2=b:1:2\nversion=9"));
         assert_eq!(electorate.versions(), (0, None));
+
         let mut electorate = Electorate::new(unversioned, None).with_reader(Some(reader));
         electorate.begin_versions(Epoch::new(3));
         assert_eq!(electorate.versions(), (0, Some(Zxid::new(Epoch::new(3), 0).to_u64())));
@@ -246,13 +252,20 @@ mod tests {
         let proposed = config("server.3=c:1:2\nserver.4=d:1:2\nserver.5=e:1:2\nversion=6");
         let both = Electorate::new(committed.clone(), Some(proposed));
         let quorum = |electorate: &Electorate, raw: &[u64]| electorate.is_quorum(|sid| raw.contains(&sid.to_u64()));
-        assert!(!quorum(&both, &[1, 2]) && !quorum(&both, &[4, 5]) && quorum(&both, &[1, 3, 4]));
-        assert!(both.is_voter(Sid::new(1)) && both.is_voter(Sid::new(5)));
+        assert!(!quorum(&both, &[1, 2]));
+        assert!(!quorum(&both, &[4, 5]));
+        assert!(quorum(&both, &[1, 3, 4]));
+        assert!(both.is_voter(Sid::new(1)));
+        assert!(both.is_voter(Sid::new(5)));
 
         let same_version = config("server.9=z:1:2\nversion=5");
         let committed_only = Electorate::new(committed, Some(same_version));
         assert!(
-            quorum(&committed_only, &[1, 2]) && !committed_only.is_voter(Sid::new(9)),
+            quorum(&committed_only, &[1, 2]),
+            "a proposal with the same version is ignored"
+        );
+        assert!(
+            !committed_only.is_voter(Sid::new(9)),
             "a proposal with the same version is ignored"
         );
     }

@@ -209,10 +209,10 @@ mod tests {
         history.on_durable(zxid(5));
         history.commit(zxid(2));
         history.truncate(zxid(3));
-        assert_eq!(
-            (history.last(), history.durable(), history.committed()),
-            (zxid(3), zxid(3), zxid(2))
-        );
+        assert_eq!(history.last(), zxid(3));
+        assert_eq!(history.durable(), zxid(3));
+        assert_eq!(history.committed(), zxid(2));
+
         history.append(Zxid::new(Epoch::new(2), 1), Bytes::new());
         assert_eq!(history.after(zxid(3)).count(), 1);
     }
@@ -225,9 +225,11 @@ mod tests {
             history.append(zxid(counter), big.clone());
         }
         assert_eq!(history.before(), Zxid::ZERO);
+
         history.on_durable(zxid(8));
         history.commit(zxid(2));
         assert_eq!(history.before(), zxid(2));
+
         history.commit(zxid(8));
         assert_eq!(history.before(), zxid(4));
     }

@@ -120,12 +120,11 @@ mod tests {
             DataOrigin::Tentative(two),
             DataOrigin::Decided(one),
         ] {
-            assert!(!DataOrigin::Decided(one).is_foreign_to(other) && !other.is_foreign_to(DataOrigin::Decided(one)));
+            assert!(!DataOrigin::Decided(one).is_foreign_to(other));
+            assert!(!other.is_foreign_to(DataOrigin::Decided(one)));
         }
         assert_eq!(DataOrigin::Decided(one).to_tentative(), DataOrigin::Tentative(one));
-        assert!(
-            HeldData::DataOf(one).is_foreign_to(HeldData::DataOf(two))
-                && !HeldData::Data.is_foreign_to(HeldData::DataOf(two))
-        );
+        assert!(HeldData::DataOf(one).is_foreign_to(HeldData::DataOf(two)));
+        assert!(!HeldData::Data.is_foreign_to(HeldData::DataOf(two)));
     }
 }

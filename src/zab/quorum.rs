@@ -185,7 +185,8 @@ mod tests {
         let light = grouped(&[&[1, 2, 3], &[4, 5]], &[(4, 0), (5, 0)]);
         assert!(contains(&light, [1, 2]));
         assert!(!contains(&light, [4, 5]));
-        assert_eq!((light.weight(Sid::new(4)), light.weight(Sid::new(1))), (0, 1));
+        assert_eq!(light.weight(Sid::new(4)), 0);
+        assert_eq!(light.weight(Sid::new(1)), 1);
     }
 
     #[test]
@@ -193,8 +194,10 @@ mod tests {
         let heavy = grouped(&[&[1, 2, 3]], &[(1, u64::MAX), (2, u64::MAX), (3, u64::MAX - 1)]);
         assert!(contains(&heavy, [1, 2]));
         assert!(!contains(&heavy, [1]));
+
         let one = grouped(&[&[1, 2, 3]], &[(1, 3)]);
-        assert!(contains(&one, [1]) && !contains(&one, [2, 3]));
+        assert!(contains(&one, [1]));
+        assert!(!contains(&one, [2, 3]));
     }
 
     #[test]

@@ -173,6 +173,7 @@ mod tests {
             decide(zxid(1, 6), zxid(2, 2), &history(), true),
             SyncPlan::Trunc { last: zxid(1, 5) }
         );
+
         let unknown = zxid(0, 9);
         let located = LogLookup {
             floor: Some(zxid(0, 0)),
@@ -194,11 +195,13 @@ mod tests {
             decide_from_log(zxid(1, 1), found, false),
             SyncPlan::Diff { after: zxid(1, 1) }
         );
+
         let between = located(Some(zxid(1, 1)), Some(zxid(1, 3)));
         assert_eq!(
             decide_from_log(zxid(1, 2), between, false),
             SyncPlan::Trunc { last: zxid(1, 1) }
         );
+
         let across = located(Some(zxid(1, 1)), Some(zxid(2, 1)));
         assert_eq!(decide_from_log(zxid(1, 2), across, false), SyncPlan::Snap);
         assert_eq!(decide_from_log(zxid(1, 1), located(None, None), false), SyncPlan::Snap);

@@ -199,8 +199,10 @@ mod tests {
             zxid: ABSTAINING,
             ..vote(0, 0, 9)
         };
-        assert!(vote(0, 0, 0) > abstaining && abstaining > Vote::NONE);
-        assert_eq!((Vote::NONE.leader(), abstaining.leader()), (None, Some(Sid::new(9))));
+        assert!(vote(0, 0, 0) > abstaining);
+        assert!(abstaining > Vote::NONE);
+        assert_eq!(Vote::NONE.leader(), None);
+        assert_eq!(abstaining.leader(), Some(Sid::new(9)));
     }
 
     #[test]
@@ -208,7 +210,8 @@ mod tests {
         for raw in 0..4 {
             assert_eq!(PeerState::from_wire(raw).unwrap().to_wire(), raw);
         }
-        assert_eq!((PeerState::from_wire(4), PeerState::from_wire(-1)), (None, None));
+        assert_eq!(PeerState::from_wire(4), None);
+        assert_eq!(PeerState::from_wire(-1), None);
     }
 
     #[test]

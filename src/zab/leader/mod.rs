@@ -231,7 +231,7 @@ impl Leader {
             }
             (Packet::Ack { zxid }, HandlerStage::Streaming) => self.on_ack(history, link, zxid, now, out),
             (Packet::Pong { last }, HandlerStage::Streaming) if handler.has_acked_new_leader => {
-                self.on_pong(link, last, out)
+                self.on_pong(link, last, out);
             }
             (Packet::Paused, _) if handler.requests == RequestFlow::Pausing => handler.requests = RequestFlow::Paused,
             (packet, stage) => self.reject(link, &packet, stage.name(), out),

@@ -20,7 +20,7 @@ use alloc::vec::Vec;
 
 use ids::{Sid, Zxid};
 
-use super::{Leader, LearnerHandler};
+use super::Leader;
 use crate::history::History;
 use crate::message::{LinkId, Packet};
 use crate::outbox::{Action, CloseReason, Outbox};

@@ -33,16 +33,38 @@ impl Rng {
     }
 }
 
+/// What a server runs.
+#[derive(Clone, Copy, PartialEq)]
+enum Software {
+    Ringkeeper,
+    Java,
+}
+
+fn java_if(condition: bool) -> Software {
+    if condition {
+        Software::Java
+    } else {
+        Software::Ringkeeper
+    }
+}
+
 struct Node {
     election: Election,
     candidacy: Candidacy,
     is_java: bool,
     start_at: Option<Millis>,
+    /// The leader that it has elected, and when.
     elected: Option<(Sid, Millis)>,
     /// Whether it leads and a quorum follows it.
     is_established: bool,
     /// When it next checks that its leader leads, or that a quorum follows it.
     discovery_at: Option<Millis>,
+}
+
+impl Node {
+    fn leader(&self) -> Option<Sid> {
+        self.elected.map(|(leader, _)| leader)
+    }
 }
 
 struct NetworkConditions {
@@ -69,12 +91,12 @@ const LOSSY: NetworkConditions = NetworkConditions {
 
 struct Network {
     config: Arc<EnsembleConfig>,
-    chance: Rng,
-    weather: NetworkConditions,
+    rng: Rng,
+    conditions: NetworkConditions,
     now: Millis,
     nodes: BTreeMap<Sid, Node>,
     /// Messages in flight, by arrival time and sequence number.
-    flying: BTreeMap<(Millis, u64), (Sid, Sid, Notification)>,
+    in_flight: BTreeMap<(Millis, u64), (Sid, Sid, Notification)>,
     sent: u64,
     /// The arrival time of the last message for each sender and recipient.
     last_arrival: BTreeMap<(Sid, Sid), Millis>,
@@ -82,39 +104,30 @@ struct Network {
 }
 
 impl Network {
-    fn new(seed: u64, config: Arc<EnsembleConfig>, weather: NetworkConditions) -> Network {
-        let chance = Rng(seed);
-        let now = Millis::new(0);
-        let nodes = BTreeMap::new();
-        let flying = BTreeMap::new();
-        let last_arrival = BTreeMap::new();
+    fn new(seed: u64, config: Arc<EnsembleConfig>, conditions: NetworkConditions) -> Network {
         Network {
             config,
-            chance,
-            weather,
-            now,
-            nodes,
-            flying,
+            rng: Rng(seed),
+            conditions,
+            now: Millis::new(0),
+            nodes: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
             sent: 0,
-            last_arrival,
+            last_arrival: BTreeMap::new(),
             cut_off: BTreeSet::new(),
         }
     }
 
     /// Adds a node that starts within `spread_ms`.
-    fn add(&mut self, raw: u64, candidacy: Candidacy, is_java: bool, spread_ms: u64) {
-        let election = Election::new(
-            sid(raw),
-            self.config.clone(),
-            None,
-            candidacy,
-            ElectionSettings::default(),
-        );
-        let start_at = Some(self.now.plus(self.chance.below(spread_ms + 1) as i64));
+    fn add(&mut self, raw: u64, candidacy: Candidacy, software: Software, spread_ms: u64) {
+        let settings = ElectionSettings::default();
+        let election = Election::new(sid(raw), self.config.clone(), None, candidacy, settings);
+        let delay_ms = self.rng.below(spread_ms + 1) as i64;
+        let start_at = Some(self.now.plus(delay_ms));
         let node = Node {
             election,
             candidacy,
-            is_java,
+            is_java: software == Software::Java,
             start_at,
             elected: None,
             is_established: false,
@@ -144,14 +157,12 @@ impl Network {
         for action in out {
             match action {
                 ElectionAction::Send { to, notification } => {
-                    self.send(
-                        me,
-                        to,
-                        Notification {
-                            is_ringkeeper: !is_java,
-                            ..notification
-                        },
-                    );
+                    let is_ringkeeper = !is_java;
+                    let notification = Notification {
+                        is_ringkeeper,
+                        ..notification
+                    };
+                    self.send(me, to, notification);
                 }
                 ElectionAction::Elected { leader, .. } => {
                     let node = self.nodes.get_mut(&me).unwrap();
@@ -168,37 +179,40 @@ impl Network {
         if self.cut_off.contains(&from) || self.cut_off.contains(&to) || !self.nodes.contains_key(&to) {
             return;
         }
-        let copies = 1 + u64::from(self.chance.percent(self.weather.repeated_percent));
+
+        let is_repeated = self.rng.percent(self.conditions.repeated_percent);
+        let copies = if is_repeated { 2 } else { 1 };
         for _ in 0..copies {
-            if !self.chance.percent(self.weather.lost_percent) {
-                let mut at = self.now.plus(1 + self.chance.below(self.weather.delay_max_ms) as i64);
-                let last = self.last_arrival.entry((from, to)).or_default();
-                if !self.weather.overtakes {
-                    at = at.max(*last);
-                }
-                *last = at;
-                self.sent += 1;
-                self.flying.insert((at, self.sent), (from, to, notification.clone()));
+            let is_lost = self.rng.percent(self.conditions.lost_percent);
+            if is_lost {
+                continue;
             }
+            let delay_ms = 1 + self.rng.below(self.conditions.delay_max_ms) as i64;
+            let mut at = self.now.plus(delay_ms);
+            let last = self.last_arrival.entry((from, to)).or_default();
+            if !self.conditions.overtakes {
+                at = at.max(*last);
+            }
+            *last = at;
+
+            self.sent += 1;
+            self.in_flight.insert((at, self.sent), (from, to, notification.clone()));
         }
     }
 
     /// Runs until `end`, or until no events remain.
     fn run_until(&mut self, end: Millis) {
         loop {
-            let wakes = self.nodes.values().flat_map(|node| {
-                [node.start_at, node.discovery_at, node.election.next_deadline()]
-                    .into_iter()
-                    .flatten()
-            });
-            let arrival = self.flying.keys().next().map(|(at, _)| *at);
+            let timers = |node: &Node| [node.start_at, node.discovery_at, node.election.next_deadline()];
+            let wakes = self.nodes.values().flat_map(timers).flatten();
+            let arrival = self.in_flight.keys().next().map(|(at, _)| *at);
             let Some(next) = wakes.chain(arrival).min().filter(|next| *next <= end) else {
                 break;
             };
             assert!(next >= self.now, "time does not go backwards");
             self.now = next;
             if arrival == Some(next) {
-                let (_, (from, to, notification)) = self.flying.pop_first().unwrap();
+                let (_, (from, to, notification)) = self.in_flight.pop_first().unwrap();
                 self.deliver(from, to, notification);
             } else {
                 self.wake();
@@ -215,7 +229,7 @@ impl Network {
             ..notification
         };
         self.act(to, |node, now, out| {
-            node.election.on_notification(from, &heard, now, out)
+            node.election.on_notification(from, &heard, now, out);
         });
     }
 
@@ -226,24 +240,33 @@ impl Network {
             let starts = is_due(node.start_at);
             let checks = is_due(node.discovery_at);
             let ticks = is_due(node.election.next_deadline());
+
             if ticks {
                 self.act(me, |node, now, out| node.election.on_tick(now, out));
             }
             if checks {
-                self.nodes.get_mut(&me).unwrap().discovery_at = None;
-                if !self.discovery_succeeds(me) {
-                    self.restart(me);
-                } else {
-                    let node = self.nodes.get_mut(&me).unwrap();
-                    node.is_established = node.election.state() == PeerState::Leading;
-                    node.discovery_at = Some(self.now.plus(DISCOVERY_MS));
-                    node.election.refresh_epoch(Epoch::new(100));
-                }
+                self.check_discovery(me);
             }
             if starts {
                 self.restart(me);
             }
         }
+    }
+
+    /// Restarts the election of a node whose term has failed, and otherwise lets its term go on.
+    fn check_discovery(&mut self, me: Sid) {
+        if !self.discovery_succeeds(me) {
+            return self.restart(me);
+        }
+        let node = self.nodes.get_mut(&me).unwrap();
+        node.is_established = node.election.state() == PeerState::Leading;
+        node.discovery_at = Some(self.now.plus(DISCOVERY_MS));
+        node.election.refresh_epoch(Epoch::new(100));
+    }
+
+    /// Returns the nodes that are not cut off.
+    fn connected(&self) -> impl Iterator<Item = (&Sid, &Node)> {
+        self.nodes.iter().filter(|(sid, _)| !self.cut_off.contains(sid))
     }
 
     fn restart(&mut self, me: Sid) {
@@ -257,35 +280,32 @@ impl Network {
     }
 
     fn discovery_succeeds(&self, me: Sid) -> bool {
-        let Some((leader, _)) = self.nodes[&me].elected else {
+        let Some(leader) = self.nodes[&me].leader() else {
             return false;
         };
-        let Some(leading) = self.nodes.get(&leader).filter(|_| !self.cut_off.contains(&leader)) else {
+        let Some((_, leading)) = self.connected().find(|(sid, _)| **sid == leader) else {
             return false;
         };
-        let follows = |sid: Sid| {
-            self.nodes
-                .get(&sid)
-                .is_some_and(|node| node.elected.is_some_and(|(its, _)| its == leader))
-                && !self.cut_off.contains(&sid)
+
+        let follows = |voter: Sid| {
+            self.connected()
+                .any(|(sid, node)| *sid == voter && node.leader() == Some(leader))
         };
         // Members that join an established leader adopt its history, regardless of their own.
-        let is_behind = |sid: &Sid| follows(*sid) && history(&self.nodes[sid]) > history(leading);
-        let can_lead = leading.is_established || !self.config.voters().iter().any(is_behind);
+        let is_ahead = |sid: &Sid| follows(*sid) && history(&self.nodes[sid]) > history(leading);
+        let can_lead = leading.is_established || !self.config.voters().iter().any(is_ahead);
         leading.election.state() == PeerState::Leading && can_lead && self.config.verifier().is_quorum(follows)
     }
 
     /// Returns the leader on which all reachable servers agree, if any.
     fn leader(&self) -> Option<Sid> {
-        let mut leaders = self
-            .nodes
-            .iter()
-            .filter(|(sid, _)| !self.cut_off.contains(sid))
-            .map(|(_, node)| node.elected);
-        let (leader, _) = leaders.next()??;
-        leaders
-            .all(|elected| elected.is_some_and(|(its, _)| its == leader))
-            .then_some(leader)
+        let mut leaders = self.connected().map(|(_, node)| node.leader());
+        let first = leaders.next()?;
+        if leaders.all(|leader| leader == first) {
+            first
+        } else {
+            None
+        }
     }
 
     /// Returns the time at which the last server finished its election.
@@ -299,41 +319,37 @@ impl Network {
     }
 }
 
-/// Epoch and end of a node's history.
+/// Returns the epoch and the end of a node's history.
 fn history(node: &Node) -> (Epoch, Option<Zxid>) {
     (node.candidacy.current_epoch, node.candidacy.last)
 }
 
 /// Returns a random history, from few enough values that sids often break ties.
-fn some_candidacy(chance: &mut Rng) -> Candidacy {
-    candidacy(1 + chance.below(2) as u32, chance.below(3) as u32)
+fn some_candidacy(rng: &mut Rng) -> Candidacy {
+    candidacy(1 + rng.below(2) as u32, rng.below(3) as u32)
 }
 
 /// Returns the best candidate among the reachable voters.
 fn best(network: &Network) -> Sid {
     let voters = network
-        .nodes
-        .iter()
+        .connected()
         .filter(|(sid, _)| network.config.verifier().is_voter(**sid));
-    let reached = voters.filter(|(sid, _)| !network.cut_off.contains(sid));
-    reached
-        .max_by_key(|(sid, node)| (history(node), **sid))
-        .map(|(sid, _)| *sid)
-        .unwrap()
+    let (best, _) = voters.max_by_key(|(sid, node)| (history(node), **sid)).unwrap();
+    *best
 }
 
-/// A network of voters, some of which are cut off from the start, and an observer.
-fn ensemble(seed: u64, weather: NetworkConditions, java_percent: u64) -> Network {
-    let mut chance = Rng(!seed);
-    let voters = [3, 4, 5, 7][chance.below(4) as usize];
-    let mut network = Network::new(seed, config(voters, 1, 0), weather);
+/// Returns a network of voters, some of which are cut off from the start, and an observer.
+fn ensemble(seed: u64, conditions: NetworkConditions, java_percent: u64) -> Network {
+    let mut rng = Rng(!seed);
+    let voters = [3, 4, 5, 7][rng.below(4) as usize];
+    let mut network = Network::new(seed, config(voters, 1, 0), conditions);
     for raw in 1..=voters + 1 {
-        let candidacy = some_candidacy(&mut chance);
-        let is_java = chance.percent(java_percent);
-        network.add(raw, candidacy, is_java, 100);
+        let candidacy = some_candidacy(&mut rng);
+        let is_java = rng.percent(java_percent);
+        network.add(raw, candidacy, java_if(is_java), 100);
     }
-    for _ in 0..chance.below(voters.div_ceil(2)) {
-        network.cut_off(1 + chance.below(voters));
+    for _ in 0..rng.below(voters.div_ceil(2)) {
+        network.cut_off(1 + rng.below(voters));
     }
     network
 }
@@ -341,20 +357,25 @@ fn ensemble(seed: u64, weather: NetworkConditions, java_percent: u64) -> Network
 #[test]
 fn a_connected_quorum_elects_its_best_candidate() {
     for seed in 0..400 {
-        let mut network = ensemble(seed, RELIABLE, [0, 0, 50, 100][seed as usize % 4]);
+        let java_percent = [0, 0, 50, 100][seed as usize % 4];
+        let mut network = ensemble(seed, RELIABLE, java_percent);
         if seed % 3 == 0 {
             network.report_unreachable();
         }
         let best = best(&network);
         network.run_until(Millis::new(1400));
         assert_eq!(network.leader(), Some(best), "seed {seed}");
+
         network.run_until(Millis::new(20_000));
         assert_eq!(network.leader(), Some(best), "seed {seed}: the leader does not change");
-        for (sid, node) in network.nodes.iter().filter(|(sid, _)| !network.cut_off.contains(sid)) {
-            let expected = match () {
-                () if *sid == best => PeerState::Leading,
-                () if network.config.verifier().is_voter(*sid) => PeerState::Following,
-                () => PeerState::Observing,
+
+        for (sid, node) in network.connected() {
+            let expected = if *sid == best {
+                PeerState::Leading
+            } else if network.config.verifier().is_voter(*sid) {
+                PeerState::Following
+            } else {
+                PeerState::Observing
             };
             assert_eq!(node.election.state(), expected, "seed {seed}, server {sid:?}");
         }
@@ -366,7 +387,7 @@ fn without_a_quorum_no_leader_is_elected() {
     for seed in 0..50 {
         let mut network = Network::new(seed, config(4, 1, 0), RELIABLE);
         for raw in 1..=5 {
-            network.add(raw, candidacy(1, raw as u32), false, 100);
+            network.add(raw, candidacy(1, raw as u32), Software::Ringkeeper, 100);
         }
         network.cut_off(3);
         network.cut_off(4);
@@ -379,13 +400,15 @@ fn without_a_quorum_no_leader_is_elected() {
 #[test]
 fn loss_duplication_and_reordering_only_delay_the_election() {
     for seed in 0..200 {
-        let mut network = ensemble(seed, LOSSY, [0, 50, 100][seed as usize % 3]);
+        let java_percent = [0, 50, 100][seed as usize % 3];
+        let mut network = ensemble(seed, LOSSY, java_percent);
         network.run_until(Millis::new(600_000));
         let leader = network
             .leader()
             .unwrap_or_else(|| panic!("seed {seed}: no leader after ten minutes"));
         let leading = &network.nodes[&leader];
         assert_eq!(leading.election.state(), PeerState::Leading, "seed {seed}");
+
         let is_not_ahead = |sid: Sid| {
             network
                 .nodes
@@ -404,13 +427,14 @@ fn late_servers_join_the_established_leader() {
     for seed in 0..100 {
         let mut network = Network::new(seed, config(5, 2, 0), RELIABLE);
         for raw in 1..=3 {
-            network.add(raw, candidacy(2, raw as u32), seed % 2 == 0, 50);
+            network.add(raw, candidacy(2, raw as u32), java_if(seed % 2 == 0), 50);
         }
         network.run_until(Millis::new(5000));
         assert_eq!(network.leader(), Some(sid(3)), "seed {seed}");
+
         // Add a voter with a longer history than the leader's, one with a shorter history, and an observer.
         for (raw, epoch) in [(5, 9), (4, 1), (6, 1)] {
-            network.add(raw, candidacy(epoch, 0), seed % 3 == 0, 50);
+            network.add(raw, candidacy(epoch, 0), java_if(seed % 3 == 0), 50);
         }
         network.run_until(Millis::new(6000));
         assert_eq!(network.leader(), Some(sid(3)), "seed {seed}");
@@ -423,10 +447,11 @@ fn a_lost_leader_is_replaced() {
     for seed in 0..100 {
         let mut network = Network::new(seed, config(3, 1, 0), RELIABLE);
         for raw in 1..=4 {
-            network.add(raw, candidacy(2, 5), false, 50);
+            network.add(raw, candidacy(2, 5), Software::Ringkeeper, 50);
         }
         network.run_until(Millis::new(5000));
         assert_eq!(network.leader(), Some(sid(3)));
+
         network.cut_off(3);
         network.report_unreachable();
         let began = network.now;
@@ -435,10 +460,11 @@ fn a_lost_leader_is_replaced() {
         }
         network.run_until(began.plus(1000));
         assert_eq!(network.leader(), Some(sid(2)), "seed {seed}");
+
         let voters_at = [1, 2].map(|raw| network.nodes[&sid(raw)].elected.unwrap().1);
         let longest = *voters_at.iter().max().unwrap();
         assert!(
-            longest <= began.plus(2 * 40),
+            longest <= began.plus(2 * RELIABLE.delay_max_ms as i64),
             "seed {seed}: {longest:?} exceeds two message delays"
         );
     }
@@ -448,22 +474,23 @@ fn a_lost_leader_is_replaced() {
 fn only_with_a_java_voter_there_is_a_wait() {
     for seed in 0..100 {
         for javas in [0, 1, 3] {
-            let weather = NetworkConditions {
+            let conditions = NetworkConditions {
                 delay_max_ms: 5,
                 ..RELIABLE
             };
-            let mut network = Network::new(seed, config(3, 0, 0), weather);
+            let mut network = Network::new(seed, config(3, 0, 0), conditions);
             for raw in 1..=3 {
-                network.add(raw, candidacy(1, 5), raw <= javas, 0);
+                network.add(raw, candidacy(1, 5), java_if(raw <= javas), 0);
             }
             network.run_until(Millis::new(1000));
             assert_eq!(network.leader(), Some(sid(3)));
             let at = network.elected_at();
-            let fast = Millis::new(3 * 5);
+            let three_delays = Millis::new(3 * 5);
             if javas == 0 {
-                assert!(at <= fast, "seed {seed}: {at:?}");
+                assert!(at <= three_delays, "seed {seed}: {at:?}");
             } else {
-                assert!(at >= Millis::new(200) && at <= fast.plus(200), "seed {seed}: {at:?}");
+                assert!(at >= Millis::new(200), "seed {seed}: {at:?}");
+                assert!(at <= three_delays.plus(200), "seed {seed}: {at:?}");
             }
         }
     }
@@ -473,12 +500,12 @@ fn only_with_a_java_voter_there_is_a_wait() {
 fn stale_messages_do_not_change_the_leader() {
     for seed in 0..50 {
         let mut network = Network::new(seed, config(3, 1, 0), RELIABLE);
-        let mut chance = Rng(seed);
+        let mut rng = Rng(seed);
         for raw in 1..=4 {
-            network.add(raw, some_candidacy(&mut chance), false, 50);
+            network.add(raw, some_candidacy(&mut rng), Software::Ringkeeper, 50);
         }
         network.run_until(Millis::new(100));
-        let old: Vec<_> = network.flying.values().cloned().collect();
+        let old: Vec<_> = network.in_flight.values().cloned().collect();
         network.run_until(Millis::new(5000));
         let leader = network.leader().unwrap();
         for (from, to, notification) in old {

@@ -29,9 +29,10 @@ enum Event {
 struct Wires {
     seed: u64,
     now: Millis,
-    boards: BTreeMap<Sid, ElectionConnManager>,
+    managers: BTreeMap<Sid, ElectionConnManager>,
     down: Option<Sid>,
     events: BTreeMap<(Millis, u64), Event>,
+    /// The last number given to an event or a connection.
     count: u64,
     /// The data in flight to each connection end.
     under_way: BTreeMap<ElectionConnId, VecDeque<Sent>>,
@@ -44,43 +45,48 @@ struct Wires {
 
 impl Wires {
     fn new(seed: u64, count: u64) -> Wires {
-        let boards = (1..=count)
+        let managers = (1..=count)
             .map(|raw| (sid(raw), ElectionConnManager::new(sid(raw), DialTiming::default())))
             .collect();
-        let now = Millis::new(0);
-        let down = None;
-        let events = BTreeMap::new();
-        let under_way = BTreeMap::new();
-        let owners = BTreeMap::new();
-        let heard = BTreeMap::new();
         let mut wires = Wires {
             seed,
-            now,
-            boards,
-            down,
-            events,
+            now: Millis::new(0),
+            managers,
+            down: None,
+            events: BTreeMap::new(),
             count: 0,
-            under_way,
-            owners,
-            heard,
+            under_way: BTreeMap::new(),
+            owners: BTreeMap::new(),
+            heard: BTreeMap::new(),
             dials: 0,
         };
-        for me in wires.everybody() {
-            wires.does(me, |board, now, out| board.on_config(&config(count), None, now, out));
+        for me in wires.all_sids() {
+            wires.act(me, |manager, now, out| {
+                manager.on_config(&config(count), None, now, out);
+            });
         }
         wires
     }
 
-    fn everybody(&self) -> Vec<Sid> {
-        self.boards.keys().copied().collect()
+    fn all_sids(&self) -> Vec<Sid> {
+        self.managers.keys().copied().collect()
     }
 
+    /// Returns the servers that are not down.
+    fn running(&self) -> Vec<Sid> {
+        let mut sids = self.all_sids();
+        sids.retain(|sid| self.down != Some(*sid));
+        sids
+    }
+
+    /// Schedules `event` after a random delay of 1 to 20 ms. The generator is linear congruential.
     fn schedule(&mut self, event: Event) {
         self.seed = self
             .seed
             .wrapping_mul(0x5851_f42d_4c95_7f2d)
             .wrapping_add(0x1405_7b7e_f767_814f);
-        let at = self.now.plus(1 + ((self.seed >> 33) % 20) as i64);
+        let delay_ms = 1 + (self.seed >> 33) % 20;
+        let at = self.now.plus(delay_ms as i64);
         self.count += 1;
         self.events.insert((at, self.count), event);
     }
@@ -91,9 +97,9 @@ impl Wires {
         self.schedule(Event::Arrival { conn: to });
     }
 
-    fn does(&mut self, me: Sid, input: impl FnOnce(&mut ElectionConnManager, Millis, &mut Vec<ElectionConnAction>)) {
+    fn act(&mut self, me: Sid, input: impl FnOnce(&mut ElectionConnManager, Millis, &mut Vec<ElectionConnAction>)) {
         let mut out = Vec::new();
-        input(self.boards.get_mut(&me).unwrap(), self.now, &mut out);
+        input(self.managers.get_mut(&me).unwrap(), self.now, &mut out);
         for action in out {
             match action {
                 ElectionConnAction::Dial { sid, .. } => {
@@ -114,91 +120,91 @@ impl Wires {
         }
     }
 
+    /// Returns the earliest deadline of a running server, and that server.
+    fn next_deadline(&self) -> Option<(Millis, Sid)> {
+        let deadline_of = |sid: Sid| self.managers[&sid].next_deadline().map(|at| (at, sid));
+        self.running().into_iter().filter_map(deadline_of).min()
+    }
+
     fn run_for(&mut self, ms: i64) {
         let end = self.now.plus(ms);
         loop {
-            let event = self.events.keys().next().map(|(at, _)| *at);
-            let deadlines = self.boards.iter().filter(|(sid, _)| self.down != Some(**sid));
-            let deadline = deadlines
-                .filter_map(|(sid, board)| Some((board.next_deadline()?, *sid)))
-                .min();
-            let next = event.into_iter().chain(deadline.map(|(at, _)| at)).min();
-            let Some(next) = next.filter(|next| *next <= end) else {
-                break;
+            let event_at = self.events.keys().next().map(|(at, _)| *at);
+            let deadline = self.next_deadline();
+            let deadline_at = deadline.map(|(at, _)| at);
+            let next = match [event_at, deadline_at].into_iter().flatten().min() {
+                Some(next) if next <= end => next,
+                _ => break,
             };
+
             self.now = self.now.max(next);
-            if event == Some(next) {
+            if event_at == Some(next) {
                 let (_, event) = self.events.pop_first().unwrap();
-                self.happens(event);
+                self.handle(event);
             } else if let Some((_, me)) = deadline {
-                self.does(me, |board, now, out| board.on_tick(now, out));
+                self.act(me, |manager, now, out| manager.on_tick(now, out));
             }
         }
         self.now = end;
     }
 
-    fn happens(&mut self, event: Event) {
+    fn handle(&mut self, event: Event) {
         match event {
             Event::Dial { from, .. } if self.down == Some(from) => {}
             Event::Dial { from, to } if self.down == Some(to) => {
-                self.does(from, |board, now, out| board.on_dial_failed(to, now, out));
+                self.act(from, |manager, now, out| manager.on_dial_failed(to, now, out));
             }
             Event::Dial { from, to } => {
                 self.count += 1;
                 let conn = ElectionConnId(2 * self.count);
                 self.owners.extend([(conn, from), (other_end(conn), to)]);
-                self.does(from, |board, now, out| board.on_dialled(to, conn, now, out));
+                self.act(from, |manager, now, out| manager.on_dialled(to, conn, now, out));
             }
             Event::Written { conn } => {
                 if let Some(me) = self.owners.get(&conn).copied() {
-                    self.does(me, |board, _, out| board.on_written(conn, out));
+                    self.act(me, |manager, _, out| manager.on_written(conn, out));
                 }
             }
             Event::Arrival { conn } => {
                 let sent = self.under_way.get_mut(&conn).and_then(VecDeque::pop_front).unwrap();
                 if let Some(me) = self.owners.get(&conn).copied() {
-                    self.arrives(me, conn, sent);
+                    self.receive(me, conn, sent);
                 }
             }
         }
     }
 
-    fn arrives(&mut self, me: Sid, conn: ElectionConnId, sent: Sent) {
+    fn receive(&mut self, me: Sid, conn: ElectionConnId, sent: Sent) {
         match sent {
             Sent::Introduction(from) => {
-                self.does(me, |board, now, out| {
-                    board.on_accepted(conn, from, Vec::new(), now, out)
+                self.act(me, |manager, now, out| {
+                    manager.on_accepted(conn, from, Vec::new(), now, out);
                 });
             }
             Sent::Notification(round) => {
-                if let Some(from) = self.boards[&me].sid_of(conn) {
+                if let Some(from) = self.managers[&me].sid_of(conn) {
                     self.heard.insert((from, me), round);
-                    self.does(me, |board, _, _| board.on_heard(conn));
+                    self.act(me, |manager, _, _| manager.on_heard(conn));
                 }
             }
             Sent::End => {
                 self.owners.remove(&conn);
-                self.does(me, |board, now, out| board.on_closed(conn, now, out));
+                self.act(me, |manager, now, out| manager.on_closed(conn, now, out));
             }
         }
     }
 
     fn all_send(&mut self, round: i64) {
-        for me in self
-            .everybody()
-            .into_iter()
-            .filter(|me| self.down != Some(*me))
-            .collect::<Vec<_>>()
-        {
-            for to in self.everybody().into_iter().filter(|to| *to != me) {
-                self.does(me, |board, now, out| board.on_send(to, message(round), now, out));
+        for me in self.running() {
+            for to in self.all_sids().into_iter().filter(|to| *to != me) {
+                self.act(me, |manager, now, out| manager.on_send(to, message(round), now, out));
             }
         }
     }
 
     fn all_look(&mut self) {
-        for me in self.everybody() {
-            self.does(me, |board, now, out| board.on_looking(true, now, out));
+        for me in self.all_sids() {
+            self.act(me, |manager, now, out| manager.on_looking(true, now, out));
         }
     }
 
@@ -218,22 +224,20 @@ impl Wires {
     }
 
     fn revive(&mut self) {
-        let back = self.down.take().unwrap();
-        let count = self.boards.len() as u64;
-        self.boards
-            .insert(back, ElectionConnManager::new(back, DialTiming::default()));
-        self.does(back, |board, now, out| board.on_config(&config(count), None, now, out));
-        self.does(back, |board, now, out| board.on_looking(true, now, out));
+        let revived = self.down.take().unwrap();
+        let count = self.managers.len() as u64;
+        self.managers
+            .insert(revived, ElectionConnManager::new(revived, DialTiming::default()));
+        self.act(revived, |manager, now, out| {
+            manager.on_config(&config(count), None, now, out);
+        });
+        self.act(revived, |manager, now, out| manager.on_looking(true, now, out));
     }
 
     /// Asserts that each pair has one connection, dialled by the larger sid, and that both sides received `round`.
     fn assert_connected(&self, seed: u64, round: i64) {
-        let up: Vec<Sid> = self
-            .everybody()
-            .into_iter()
-            .filter(|sid| self.down != Some(*sid))
-            .collect();
-        let link = |me: &Sid, of: &Sid| self.boards[me].peers[of].link.as_ref().map(|link| link.conn);
+        let up = self.running();
+        let link = |me: &Sid, of: &Sid| self.managers[me].peers[of].conn();
         for larger in &up {
             for smaller in up.iter().filter(|smaller| *smaller < larger) {
                 let ours = link(larger, smaller);
@@ -276,16 +280,20 @@ fn a_restarted_server_is_reconnected_within_1500_ms() {
         wires.all_look();
         wires.all_send(1);
         wires.run_for(2000 + seed as i64);
+
         let gone = sid(1 + seed % 3);
         wires.kill(gone);
         wires.run_for(10_000);
         let dials = wires.dials;
         wires.run_for(10_000);
+        let dials_to_dead_max = 2 * 11;
         // The two survivors also redial each other once or twice, because their idle connection looks dead.
+        let redials_max = 4;
         assert!(
-            wires.dials - dials <= 2 * 11 + 4,
+            wires.dials - dials <= dials_to_dead_max + redials_max,
             "seed {seed}: each survivor dials once per second"
         );
+
         wires.all_send(2);
         wires.revive();
         wires.all_send(3);

@@ -1,6 +1,10 @@
 //! Tests of an elected leader that is waiting for a quorum.
 
+use alloc::format;
+use alloc::string::String;
 use alloc::sync::Arc;
+
+use ids::{Epoch, Zxid};
 
 use super::*;
 use crate::config::EnsembleConfig;
@@ -9,12 +13,12 @@ use crate::history::History;
 use crate::message::{Hello, LinkId, Packet};
 use crate::outbox::{Epochs, Outbox};
 use crate::settings::ZabLimits;
-use ids::{Epoch, Zxid};
 
 /// Returns the leader of five voters, elected at time 0, with an `epoch_ms` of 500.
 fn elected() -> (Leader, History) {
-    let list: alloc::string::String = (1..=5).map(|sid| alloc::format!("server.{sid}=h{sid}:1:2\n")).collect();
-    let config = Arc::new(EnsembleConfig::parse(&(list + "server.6=h6:1:2:observer\nversion=0")).unwrap());
+    let voters: String = (1..=5).map(|sid| format!("server.{sid}=h{sid}:1:2\n")).collect();
+    let members = voters + "server.6=h6:1:2:observer\nversion=0";
+    let config = Arc::new(EnsembleConfig::parse(&members).unwrap());
     let history = History::new(Zxid::ZERO);
     let limits = ZabLimits {
         epoch_ms: 500,
@@ -51,9 +55,12 @@ fn a_leader_whose_voter_looks_for_another_gives_up_soon() {
 #[test]
 fn without_a_looking_voter_the_leader_waits_for_init_limit() {
     let (mut leader, mut history) = elected();
-    leader.on_looking(Sid::new(6));
-    leader.on_looking(Sid::new(77));
+    let observer = Sid::new(6);
+    let stranger = Sid::new(77);
+    leader.on_looking(observer);
+    leader.on_looking(stranger);
     assert!(waits(&mut leader, &history, 500), "only voters matter");
+
     leader.on_looking(Sid::new(1));
     let hello = Hello {
         sid: Sid::new(1),

@@ -16,37 +16,41 @@ use crate::settings::ZabLimits;
 const SLOW: LinkId = LinkId(1);
 const QUICK: LinkId = LinkId(2);
 
+/// A leader, whose disk and followers the test plays.
 struct Term {
     leader: Leader,
     history: History,
     now: Millis,
+    /// The counter of the last proposal.
     last: u32,
 }
 
 impl Term {
     /// Creates an active leader with both followers in sync.
     fn new() -> Term {
-        let config = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nversion=0";
-        let electorate = Electorate::new(Arc::new(EnsembleConfig::parse(config).unwrap()), None);
-        let mut history = History::new(Zxid::ZERO);
+        let members = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nversion=0";
+        let config = Arc::new(EnsembleConfig::parse(members).unwrap());
+        let electorate = Electorate::new(config, None);
+        let history = History::new(Zxid::ZERO);
         let now = Millis::new(0);
         let mut out = Outbox::new();
-        let epochs = Epochs::default();
+        let limits = ZabLimits::default();
         let leader = Leader::new(
             Sid::new(3),
-            ZabLimits::default(),
+            limits,
             electorate,
-            epochs,
+            Epochs::default(),
             &history,
             now,
             &mut out,
         );
         let mut term = Term {
             leader,
-            history: History::new(Zxid::ZERO),
+            history,
             now,
             last: 0,
         };
+
         for (link, sid) in [(SLOW, 1), (QUICK, 2)] {
             let hello = Hello {
                 sid: Sid::new(sid),
@@ -58,17 +62,17 @@ impl Term {
             };
             term.hear(link, Packet::Hello(hello));
         }
-        term.leader.on_saved(&mut history, now, &mut out);
+        term.leader.on_saved(&mut term.history, now, &mut out);
+
         for link in [SLOW, QUICK] {
-            term.hear(
-                link,
-                Packet::AckEpoch {
-                    last: Zxid::ZERO,
-                    current_epoch: Some(Epoch::default()),
-                },
-            );
+            let promise = Packet::AckEpoch {
+                last: Zxid::ZERO,
+                current_epoch: Some(Epoch::default()),
+            };
+            term.hear(link, promise);
         }
-        term.leader.on_saved(&mut history, now, &mut out);
+        term.leader.on_saved(&mut term.history, now, &mut out);
+
         for link in [SLOW, QUICK] {
             term.hear(link, Packet::Ack { zxid: term.zxid(0) });
         }
@@ -93,14 +97,10 @@ impl Term {
             let mut out = Outbox::new();
             self.last += 1;
             let zxid = self.zxid(self.last);
-            self.leader.propose(
-                &mut self.history,
-                zxid,
-                Bytes::from(alloc::vec![0; 1 << 20]),
-                self.now,
-                &mut out,
-            );
+            let entry = Bytes::from(alloc::vec![0; 1 << 20]);
+            self.leader.propose(&mut self.history, zxid, entry, self.now, &mut out);
             self.leader.flush(&self.history, &mut out);
+
             self.history.on_durable(zxid);
             self.leader.on_durable(&mut self.history, self.now, &mut out);
             self.leader.on_drained(&mut self.history, QUICK, &mut out);
@@ -164,13 +164,16 @@ fn each_part_from_the_disk_may_be_acknowledged_when_it_is_sent() {
     let mut term = Term::new();
     term.write(40);
     assert_eq!(term.drain(), Some((4, 40)));
+
     for part in [8, 12, 39] {
         assert_eq!(term.sent(part), None, "the disk read continues without a new request");
+
         let out = term.hear(SLOW, Packet::Ack { zxid: term.zxid(part) });
         assert_eq!(closed(&out), []);
     }
     term.write(20);
     assert_eq!(term.sent(40), Some((40, 60)), "the cache has moved on in the meantime");
+
     let out = term.hear(SLOW, Packet::Ack { zxid: term.zxid(41) });
     assert!(
         matches!(closed(&out)[..], [CloseReason::OutOfTurn { .. }]),
@@ -185,12 +188,15 @@ fn a_learner_waiting_for_the_leaders_disk_is_not_stuck() {
     let mut term = Term::new();
     term.write(40);
     assert_eq!(term.drain(), Some((4, 40)));
+
     term.leader.on_closed(QUICK, term.now);
     term.sent(8);
     term.hear(SLOW, Packet::Ack { zxid: term.zxid(8) });
     assert_eq!(term.pass(11_000), []);
+
     term.sent(12);
     assert_eq!(term.pass(9_000), []);
+
     let reasons = term.pass(2_000);
     assert!(
         matches!(reasons[..], [CloseReason::Stuck { .. }]),

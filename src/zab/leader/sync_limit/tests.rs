@@ -1,7 +1,6 @@
 //! Tests of the limits on concurrent syncs.
 
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 use ids::{Epoch, Millis, Sid, Zxid};
 
@@ -14,6 +13,13 @@ use crate::outbox::{Action, Epochs, Outbox};
 use crate::settings::ZabLimits;
 
 const NOW: Millis = Millis::new(0);
+
+/// What a learner connects as.
+#[derive(Clone, Copy, PartialEq)]
+enum Role {
+    Follower,
+    Observer,
+}
 
 /// An active leader that is the only voter.
 struct Term {
@@ -35,6 +41,8 @@ impl Term {
         };
         let electorate = Electorate::new(config, None);
         let mut leader = Leader::new(Sid::new(9), limits, electorate, epochs, &history, NOW, &mut out);
+
+        // It saves the epoch as accepted, and then as current.
         leader.on_saved(&mut history, NOW, &mut out);
         leader.on_saved(&mut history, NOW, &mut out);
         assert!(leader.is_active());
@@ -48,22 +56,29 @@ impl Term {
         out
     }
 
-    /// Connects an up-to-date or empty learner on a new link. Returns the close reason if it is rejected.
-    fn connect(&mut self, link: u64, is_observer: bool, has_all: bool) -> Option<CloseReason> {
-        let sid = Sid::new(100 + link);
-        let accepted_epoch = Epoch::new(1);
+    /// Connects a learner that needs a sync of this `kind`. Returns the close reason if it is rejected.
+    fn connect(&mut self, link: u64, role: Role, kind: SyncKind) -> Option<CloseReason> {
         let hello = Hello {
-            sid,
-            is_observer,
-            accepted_epoch,
+            sid: Sid::new(100 + link),
+            is_observer: role == Role::Observer,
+            accepted_epoch: Epoch::new(1),
             config_version: 0,
             is_ringkeeper: false,
             origin: None,
         };
         self.hear(link, Packet::Hello(hello));
-        let last = if has_all { self.history.last() } else { Zxid::ZERO };
-        let current_epoch = has_all.then_some(Epoch::new(1));
-        let out = self.hear(link, Packet::AckEpoch { last, current_epoch });
+
+        let promise = match kind {
+            SyncKind::Diff => Packet::AckEpoch {
+                last: self.history.last(),
+                current_epoch: Some(Epoch::new(1)),
+            },
+            SyncKind::Snap => Packet::AckEpoch {
+                last: Zxid::ZERO,
+                current_epoch: None,
+            },
+        };
+        let out = self.hear(link, promise);
         out.into_iter().find_map(|action| match action {
             Action::Close { reason, .. } => Some(reason),
             _ => None,
@@ -77,19 +92,14 @@ impl Term {
             .on_snapshot_sent(&mut self.history, LinkId(link), zxid, &mut Outbox::new());
         let zxid = Zxid::new(self.leader.epoch(), 0);
         let out = self.hear(link, Packet::Ack { zxid });
-        assert!(
-            out.contains(&Action::Send {
-                link: LinkId(link),
-                packet: Packet::UpToDate
-            }),
-            "{out:?}"
-        );
+        let up_to_date = Action::send(LinkId(link), Packet::UpToDate);
+        assert!(out.contains(&up_to_date), "{out:?}");
     }
 }
 
 #[test]
 fn observers_over_the_limit_must_retry() {
-    for (has_all, kind) in [(false, SyncKind::Snap), (true, SyncKind::Diff)] {
+    for (kind, other_kind) in [(SyncKind::Snap, SyncKind::Diff), (SyncKind::Diff, SyncKind::Snap)] {
         let limits = match kind {
             SyncKind::Snap => ZabLimits {
                 snap_syncs_max: 2,
@@ -101,20 +111,28 @@ fn observers_over_the_limit_must_retry() {
             },
         };
         let mut term = Term::new(limits);
-        assert_eq!([1, 2].map(|link| term.connect(link, true, has_all)), [None, None]);
+        assert_eq!(term.connect(1, Role::Observer, kind), None);
+        assert_eq!(term.connect(2, Role::Observer, kind), None);
+
         let crowded = CloseReason::Crowded { kind, under_way: 2 };
-        assert_eq!(term.connect(3, true, has_all), Some(crowded.clone()));
+        assert_eq!(term.connect(3, Role::Observer, kind), Some(crowded.clone()));
         assert_eq!(
-            term.connect(4, true, !has_all),
+            term.connect(4, Role::Observer, other_kind),
             None,
             "the other kind of sync has its own limit"
         );
+
         term.finish_sync(1);
-        assert_eq!(term.connect(3, true, has_all), None, "a completed sync frees its slot");
-        assert_eq!(term.connect(5, true, has_all), Some(crowded.clone()));
+        assert_eq!(
+            term.connect(3, Role::Observer, kind),
+            None,
+            "a completed sync frees its slot"
+        );
+        assert_eq!(term.connect(5, Role::Observer, kind), Some(crowded.clone()));
+
         term.leader.on_closed(LinkId(2), NOW);
         assert_eq!(
-            term.connect(5, true, has_all),
+            term.connect(5, Role::Observer, kind),
             None,
             "a disconnected learner frees its slot"
         );
@@ -127,11 +145,13 @@ fn followers_are_never_rejected_but_count_toward_the_limit() {
         snap_syncs_max: 2,
         ..ZabLimits::default()
     });
-    let refusals: Vec<_> = (1..=4).filter_map(|link| term.connect(link, false, false)).collect();
-    assert_eq!(refusals, []);
+    for link in 1..=4 {
+        assert_eq!(term.connect(link, Role::Follower, SyncKind::Snap), None);
+    }
+
     let crowded = CloseReason::Crowded {
         kind: SyncKind::Snap,
         under_way: 4,
     };
-    assert_eq!(term.connect(5, true, false), Some(crowded));
+    assert_eq!(term.connect(5, Role::Observer, SyncKind::Snap), Some(crowded));
 }

@@ -8,15 +8,11 @@ fn restart_damaged(world: &mut World, sid: u64) {
     world.kill(sid);
     world.down.remove(&sid);
     world.add(sid, config(3), None, epochs, Vec::new());
-    world.nodes.get_mut(&sid).unwrap().peer.start_damaged();
+    world.node(sid).peer.start_damaged();
 }
 
 fn snapshots_sent(world: &World, leader: u64) -> usize {
-    world.nodes[&leader]
-        .events
-        .iter()
-        .filter(|event| matches!(event, ZabEvent::Syncing { by: "SNAP", .. }))
-        .count()
+    world.count_events(leader, |event| matches!(event, ZabEvent::Syncing { by: "SNAP", .. }))
 }
 
 /// The damaged member and the one that lags are a quorum, and neither has the write.
@@ -37,6 +33,7 @@ fn a_damaged_member_waits_for_a_quorum_without_it() {
     world.run(5000);
     assert!((1..=3).all(|sid| world.nodes[&sid].log.last() == Some(&acknowledged)));
     assert!(world.nodes[&2].events.contains(&ZabEvent::Healed));
+
     world.kill(3);
     world.run(3000);
     assert_eq!(world.leader(), 2, "it votes again");
@@ -51,9 +48,11 @@ fn a_healed_follower_counts_in_the_next_election() {
     restart_damaged(&mut world, 1);
     world.run(3000);
     assert!(world.nodes[&1].events.contains(&ZabEvent::Healed));
+
     world.kill(3);
     world.run(3000);
-    assert_eq!((world.leader(), snapshots_sent(&world, 2)), (2, 0));
+    assert_eq!(world.leader(), 2);
+    assert_eq!(snapshots_sent(&world, 2), 0);
 }
 
 #[test]
@@ -77,12 +76,14 @@ fn a_member_that_pauses_between_fetches_joins_an_election() {
     world.settle();
     world.kill(1);
     world.restart(1);
-    let backoff = &mut world.nodes.get_mut(&1).unwrap().peer.fetch_backoff;
+    let now = Millis::new(world.now);
+    let backoff = &mut world.node(1).peer.fetch_backoff;
     for _ in 0..8 {
-        backoff.on_failure(Sid::new(3), Millis::new(world.now));
+        backoff.on_failure(Sid::new(3), now);
     }
     world.run(1000);
     assert_eq!(world.nodes[&1].serving, ServingState::Idle);
+
     world.kill(3);
     world.run(2000);
     assert_eq!(world.leader(), 2);
@@ -98,8 +99,10 @@ fn a_member_that_reloads_its_state_keeps_its_vote() {
         world.kill(1);
         world.act(reloaded, |peer, _, _| peer.request_reload());
         world.run(3000);
-        assert_eq!((world.leader(), world.nodes[&reloaded].idled), (3, 1));
-        world.all_have(last);
+        assert_eq!(world.leader(), 3);
+        assert_eq!(world.nodes[&reloaded].idled, 1);
+
+        world.assert_all_have(last);
     }
 }
 
@@ -107,20 +110,19 @@ fn a_member_that_reloads_its_state_keeps_its_vote() {
 #[test]
 fn a_term_that_ends_with_the_input_that_activates_it_is_not_announced() {
     let mut world = World::new(1);
-    world.nodes.get_mut(&1).unwrap().is_disk_running = false;
+    world.stall_disk(1);
     world.run(1000);
     assert!(
         world.step_disk(1),
         "it saves the accepted epoch, and then waits for the current one"
     );
+
     world.act(1, |peer, _, _| peer.request_reload());
     assert!(world.step_disk(1));
-    assert_eq!(
-        (world.nodes[&1].serving, world.nodes[&1].idled),
-        (ServingState::Idle, 0)
-    );
+    assert_eq!(world.nodes[&1].serving, ServingState::Idle);
+    assert_eq!(world.nodes[&1].idled, 0);
 
-    world.nodes.get_mut(&1).unwrap().is_disk_running = true;
+    world.resume_disk(1);
     world.run(1000);
     assert_eq!(world.nodes[&1].serving, ServingState::Leading { epoch: Epoch::new(2) });
 }
@@ -135,7 +137,8 @@ fn a_follower_or_leader_that_finds_damage_fetches_the_state_of_the_others() {
         world.act(damaged, Peer::on_damage);
         world.run(3000);
         let node = &world.nodes[&damaged];
-        assert_eq!((world.leader(), node.peer.is_damaged()), (leader, false));
+        assert_eq!(world.leader(), leader);
+        assert!(!node.peer.is_damaged());
         assert_eq!(node.log, [last], "a snapshot has replaced its log");
     }
 }

@@ -1,44 +1,24 @@
 //! Regression tests for ZooKeeper's known agreement bugs. `DEFECTS.md` has the full list, including tests in other
 //! files.
 
-use super::timeouts::parts;
+use super::lone_learner::LoneLearner;
 use super::*;
-use crate::learner::Learner;
-
-fn zxid(epoch: u32, counter: u32) -> Zxid {
-    Zxid::new(Epoch::new(epoch), counter)
-}
 
 impl World {
-    fn stall_disk(&mut self, sid: u64) {
-        self.nodes.get_mut(&sid).unwrap().is_disk_running = false;
-    }
-
     fn propose_all(&mut self, counters: core::ops::RangeInclusive<u32>) {
         for counter in counters {
             self.propose(counter);
         }
     }
 
-    /// The leader's end of its connection with a learner.
-    pub(super) fn link_to(&self, learner: u64) -> LinkId {
-        let peer = &self.nodes[&self.leader()].peer;
-        peer.handlers()
-            .find(|(_, handler)| handler.sid == Sid::new(learner))
-            .unwrap()
-            .0
-    }
-
     /// Returns the last zxid with which a member entered its most recent election.
     fn looked_with(&self, sid: u64) -> Zxid {
-        let looking = |news: &ZabEvent| {
-            if let ZabEvent::Looking { last, .. } = news {
-                Some(*last)
-            } else {
-                None
-            }
-        };
-        self.nodes[&sid].events.iter().rev().find_map(looking).unwrap()
+        let mut newest_first = self.nodes[&sid].events.iter().rev();
+        let last = newest_first.find_map(|event| match event {
+            ZabEvent::Looking { last, .. } => Some(*last),
+            _ => None,
+        });
+        last.unwrap()
     }
 
     /// Returns a world in which member 3 leads epoch 2 with an empty cache. Member 1 is down and lacks the end of epoch
@@ -90,7 +70,7 @@ fn a_commit_between_newleader_and_uptodate_finds_its_proposal() {
     }
     world.settle();
     assert_eq!(world.nodes[&1].delivered, last);
-    assert!(matches!(world.nodes[&1].serving, ServingState::Learning { .. }));
+    assert!(world.is_learning(1));
 }
 
 /// ZOOKEEPER-4685: followers of 3.8.0 to 3.8.4 acknowledge a proposal before NEWLEADER.
@@ -101,17 +81,15 @@ fn a_proposal_ack_before_the_newleader_ack_is_counted_later() {
     let last = world.propose(6);
     let link = world.link_to(1);
     world.settle();
-    world.act(3, |peer, now, out| {
-        peer.on_packet(link, Packet::Ack { zxid: last }, now, out)
-    });
+
+    world.receive(3, link, Packet::Ack { zxid: last });
     assert_eq!(
         world.nodes[&3].delivered,
         zxid(1, 5),
         "the follower may still be truncated"
     );
-    world.act(3, |peer, now, out| {
-        peer.on_packet(link, Packet::Ack { zxid: zxid(1, 0) }, now, out)
-    });
+
+    world.receive(3, link, Packet::Ack { zxid: zxid(1, 0) });
     assert_eq!(world.nodes[&3].delivered, last);
 }
 
@@ -131,11 +109,12 @@ fn history_received_during_sync_is_passed_on_without_a_gap() {
     world.kill(5);
     world.run(1000);
     assert_eq!(world.leader(), 4);
+
     world.restart(1);
     world.run(600);
     let last = world.propose(1);
     world.settle();
-    world.all_have(last);
+    world.assert_all_have(last);
     let history = [zxid(1, 1), zxid(1, 2), zxid(1, 3), zxid(1, 4), zxid(2, 1)];
     assert_eq!(world.nodes[&1].log, history);
 }
@@ -147,13 +126,14 @@ fn proposals_with_a_gap_are_refused_and_fetched() {
     world.propose(1);
     world.settle();
     world.propose(2);
-    world.packets.retain(|(to, _)| to.0 != 1);
+    world.packets.retain(|(to, _)| to.sid != 1);
     let last = world.propose(3);
     world.settle();
-    let left = |news: &ZabEvent| matches!(news, ZabEvent::LeftLeader { reason, .. } if reason.contains("gap"));
+    let left = |event: &ZabEvent| matches!(event, ZabEvent::LeftLeader { reason, .. } if reason.contains("gap"));
     assert!(world.nodes[&1].events.iter().any(left));
+
     world.run(600);
-    world.all_have(last);
+    world.assert_all_have(last);
     assert_eq!(world.nodes[&1].log, [zxid(1, 1), zxid(1, 2), last]);
 }
 
@@ -171,9 +151,11 @@ fn a_member_does_not_vote_before_its_log_is_durable() {
         ServingState::Idle,
         "only one of three has voted"
     );
+
     world.step_disk(1);
     assert_eq!(world.looked_with(1), last);
-    world.nodes.get_mut(&1).unwrap().is_disk_running = true;
+
+    world.resume_disk(1);
     world.run(1000);
     assert_eq!(world.leader(), 2);
 }
@@ -182,32 +164,37 @@ fn a_member_does_not_vote_before_its_log_is_durable() {
 #[test]
 fn a_snapshot_that_was_not_adopted_is_forgotten() {
     let mut world = World::leader_with_empty_cache();
-    world.stall_disk(1);
     world.restart(1);
     world.stall_disk(1);
     world.run(600);
     assert!(world.step_disk(1), "the promise of epoch 2");
+
     world.settle();
     assert!(matches!(
         world.nodes[&1].disk_queue.front(),
         Some(Action::ReceiveSnapshot { .. })
     ));
+
     world.step_disk(1);
     assert_eq!(world.nodes[&1].delivered, zxid(1, 3));
+
     world.kill(3);
     assert_eq!(world.nodes[&1].disk_queue.front(), Some(&Action::Reload));
+
     world.step_disk(1);
     assert_eq!(
         world.looked_with(1),
         zxid(1, 1),
         "it votes with the history on its disk"
     );
-    world.nodes.get_mut(&1).unwrap().is_disk_running = true;
+
+    world.resume_disk(1);
     world.run(1000);
     assert_eq!(world.leader(), 2);
+
     let last = world.propose(1);
     world.settle();
-    world.all_have(last);
+    world.assert_all_have(last);
 }
 
 /// ZOOKEEPER-5094: the same bug with a truncated log.
@@ -218,11 +205,13 @@ fn a_truncation_finishes_before_the_next_election() {
     world.stall_disk(3);
     world.run(600);
     assert!(world.step_disk(3), "the promise of epoch 2");
+
     world.settle();
     assert_eq!(
         world.nodes[&3].disk_queue.front(),
         Some(&Action::Truncate { last: zxid(1, 1) })
     );
+
     world.kill(2);
     world.run(600);
     assert_eq!(
@@ -230,6 +219,7 @@ fn a_truncation_finishes_before_the_next_election() {
         zxid(1, 2),
         "no new election starts before the truncation finishes"
     );
+
     world.step_disk(3);
     assert_eq!(world.looked_with(3), zxid(1, 1));
 }
@@ -247,14 +237,11 @@ fn newleader_follows_proposals_made_during_a_snapshot() {
         world.nodes[&3].disk_queue.front(),
         Some(Action::SendSnapshot { .. })
     ));
+
     world.step_disk(3);
-    let to_first = world
-        .packets
-        .iter()
-        .filter(|(to, _)| to.0 == 1)
-        .map(|(_, packet)| packet.name());
-    let said: Vec<&str> = to_first.filter(|name| !["PING", "ENSEMBLE"].contains(name)).collect();
-    assert_eq!(said, ["SNAP", "PROPOSAL", "PROPOSAL", "NEWLEADER"]);
+    let mut sent: Vec<&str> = world.queued_for(1).iter().map(Packet::name).collect();
+    sent.retain(|name| !["PING", "ENSEMBLE"].contains(name));
+    assert_eq!(sent, ["SNAP", "PROPOSAL", "PROPOSAL", "NEWLEADER"]);
 }
 
 /// ZOOKEEPER-3701: a failed truncation went unnoticed.
@@ -264,10 +251,10 @@ fn a_failed_truncation_falls_back_to_a_snapshot() {
     let last = world.propose(1);
     world.settle();
     world.restart(3);
-    world.nodes.get_mut(&3).unwrap().can_truncate = false;
+    world.node(3).can_truncate = false;
     world.run(1000);
-    world.all_have(last);
-    let is_snap = |news: &ZabEvent| matches!(news, ZabEvent::Syncing { by: "SNAP", .. });
+    world.assert_all_have(last);
+    let is_snap = |event: &ZabEvent| matches!(event, ZabEvent::Syncing { by: "SNAP", .. });
     assert!(world.nodes[&2].events.iter().any(is_snap));
 }
 
@@ -279,10 +266,11 @@ fn a_member_that_cannot_truncate_completes_a_bare_quorum() {
     world.settle();
     world.kill(1);
     world.restart(3);
-    world.nodes.get_mut(&3).unwrap().can_truncate = false;
+    world.node(3).can_truncate = false;
     world.run(5000);
     assert_eq!(world.leader(), 2);
-    world.all_have(last);
+
+    world.assert_all_have(last);
 }
 
 /// ZOOKEEPER-4409: the disk sync completed after the connection had closed.
@@ -293,10 +281,11 @@ fn no_ack_is_sent_after_the_connection_closes() {
     let last = world.propose(1);
     world.settle();
     let link = world.link_to(1);
-    world.close((3, link));
-    let follower = world.nodes.get_mut(&1).unwrap();
+    world.close(End { sid: 3, link });
+    let now = Millis::new(world.now);
+    let follower = world.node(1);
     let mut out = Outbox::new();
-    follower.peer.on_durable(last, Millis::new(world.now), &mut out);
+    follower.peer.on_durable(last, now, &mut out);
     assert!(
         !out.iter().any(|action| matches!(action, Action::Send { .. })),
         "{out:?}"
@@ -320,32 +309,18 @@ fn all_members_report_the_current_epoch() {
 /// A leader of an earlier epoch truncated the log of a follower that was ahead of it.
 #[test]
 fn a_leader_of_an_earlier_epoch_is_rejected() {
-    let now = Millis::new(0);
     let promised = Epochs {
         accepted: Epoch::new(7),
         current: Epoch::new(1),
         ..Epochs::default()
     };
-    let mut learner = learner(config(3), now);
-    let mut history = History::new(zxid(1, 1));
-    let mut out = Outbox::new();
-    learner.on_connected(promised, now, &mut out);
-    let packet = Packet::LeaderInfo {
-        epoch: Epoch::new(6),
-        is_ringkeeper: false,
-    };
-    learner.on_packet(&mut history, promised, packet, now, &mut out);
-    assert!(
-        matches!(
-            out.last(),
-            Some(Action::Close {
-                reason: CloseReason::OldEpoch,
-                ..
-            })
-        ),
-        "{out:?}"
-    );
-    assert!(learner.failure().is_some());
+    let mut follower = LoneLearner::connected(config(3), 3, promised, zxid(1, 1));
+
+    follower.receive(java_leader_info(6));
+
+    let close = Action::close(follower.learner.link(), CloseReason::OldEpoch);
+    assert_eq!(follower.out.last(), Some(&close));
+    assert!(follower.learner.failure().is_some());
 
     // A member with a higher promise can still join. The ensemble jumps past that epoch, instead of trying each one in
     // turn.
@@ -364,88 +339,67 @@ fn a_leader_of_an_earlier_epoch_is_rejected() {
             node.events
         );
     }
-    let resigns = |news: &&ZabEvent| matches!(news, ZabEvent::Resigns { .. });
-    assert_eq!(world.nodes[&3].events.iter().filter(resigns).count(), 1);
+    assert_eq!(world.resignations(3), 1);
 }
 
 /// After a snapshot, a Java leader may resend transactions that the snapshot contains.
 #[test]
 fn proposals_already_in_the_snapshot_are_ignored() {
-    let now = Millis::new(0);
     let promised = Epochs {
         accepted: Epoch::new(1),
-        current: Epoch::new(0),
         ..Epochs::default()
     };
-    let mut learner = learner(config(3), now);
-    let mut history = History::new(Zxid::ZERO);
-    let mut out = Outbox::new();
-    learner.on_connected(promised, now, &mut out);
-    let proposal = |counter| Packet::Proposal {
-        zxid: zxid(1, counter),
+    let mut follower = LoneLearner::connected(config(3), 3, promised, Zxid::ZERO);
+    follower.receive(java_leader_info(1));
+    follower.receive(Packet::Snap { last: zxid(1, 5) });
+    follower.load_snapshot(zxid(1, 5));
+    follower.out.clear();
+
+    for packet in [proposal(4), commit(4), proposal(5), commit(5), proposal(6)] {
+        follower.receive(packet);
+    }
+
+    let append = Action::Append {
+        zxid: zxid(1, 6),
         entry: Bytes::new(),
     };
-    let commit = |counter| Packet::Commit { zxid: zxid(1, counter) };
-    for packet in [
-        Packet::LeaderInfo {
-            epoch: Epoch::new(1),
-            is_ringkeeper: false,
-        },
-        Packet::Snap { last: zxid(1, 5) },
-    ] {
-        learner.on_packet(&mut history, promised, packet, now, &mut out);
-    }
-    learner.on_snapshot(&mut history, Some(zxid(1, 5)), now, &mut out);
-    out.clear();
-    for packet in [proposal(4), commit(4), proposal(5), commit(5), proposal(6)] {
-        learner.on_packet(&mut history, promised, packet, now, &mut out);
-    }
-    assert_eq!(
-        out,
-        [Action::Append {
-            zxid: zxid(1, 6),
-            entry: Bytes::new()
-        }]
-    );
+    assert_eq!(follower.out, [append]);
 }
 
 /// Regression: a Java leader synchronises observers like followers, and only then uses INFORM. Ringkeeper observers
 /// accepted only INFORM, missed the earlier transactions and diverged.
 #[test]
 fn an_observer_takes_the_history_as_proposals_and_their_commits() {
-    let now = Millis::new(0);
-    let promised = Epochs {
-        accepted: Epoch::new(1),
-        current: Epoch::new(1),
-        ..Epochs::default()
-    };
-    let observed = "server.1=h1:2888:3888:observer\nserver.3=h3:2888:3888:participant\nversion=0";
-    let observed = Arc::new(EnsembleConfig::parse(observed).unwrap());
-    let mut learner = learner(observed, now);
-    let mut history = History::new(zxid(1, 5));
-    let mut out = Outbox::new();
-    learner.on_connected(promised, now, &mut out);
-    let proposal = |counter| Packet::Proposal {
-        zxid: zxid(1, counter),
-        entry: Bytes::new(),
-    };
-    let commit = |counter| Packet::Commit { zxid: zxid(1, counter) };
-    let begin = [
-        Packet::LeaderInfo {
-            epoch: Epoch::new(1),
-            is_ringkeeper: false,
-        },
-        Packet::Diff { last: zxid(1, 7) },
-    ];
-    for packet in begin
-        .into_iter()
-        .chain([proposal(6), commit(6), proposal(7), commit(7)])
-    {
-        learner.on_packet(&mut history, promised, packet, now, &mut out);
+    let members = "server.1=h1:2888:3888:observer\nserver.3=h3:2888:3888:participant\nversion=0";
+    let config = Arc::new(EnsembleConfig::parse(members).unwrap());
+    let mut observer = LoneLearner::connected(config, 3, epochs_without_id(1), zxid(1, 5));
+    observer.receive(java_leader_info(1));
+
+    observer.receive(Packet::Diff { last: zxid(1, 7) });
+    for packet in [proposal(6), commit(6), proposal(7), commit(7)] {
+        observer.receive(packet);
     }
-    assert_eq!((history.last(), history.committed()), (zxid(1, 7), zxid(1, 7)));
+
+    assert_eq!(observer.history.last(), zxid(1, 7));
+    assert_eq!(observer.history.committed(), zxid(1, 7));
 }
 
-fn learner(config: Arc<EnsembleConfig>, now: Millis) -> Learner {
-    Learner::new(parts(config, 3), ZabLimits::default(), now, &mut Outbox::new())
+fn java_leader_info(epoch: u32) -> Packet {
+    Packet::LeaderInfo {
+        epoch: Epoch::new(epoch),
+        is_ringkeeper: false,
+    }
+}
+
+/// Returns an empty proposal of epoch 1.
+fn proposal(counter: u32) -> Packet {
+    Packet::Proposal {
+        zxid: zxid(1, counter),
+        entry: Bytes::new(),
+    }
+}
+
+/// Returns a commit of epoch 1.
+fn commit(counter: u32) -> Packet {
+    Packet::Commit { zxid: zxid(1, counter) }
 }

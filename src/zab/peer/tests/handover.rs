@@ -1,14 +1,20 @@
 //! Tests that a handover is immediate and loses nothing, and that an election follows if it fails.
 
-use super::timeouts::parts;
+use super::lone_learner::LoneLearner;
 use super::*;
-use crate::learner::Learner;
 
 fn hand_over(world: &mut World, leaves: bool) {
     let leader = world.leader();
     world.act(leader, |peer, now, out| peer.hand_over(leaves, now, out));
 }
 
+/// Starts the handover of a leader that is about to stop.
+fn stop_leader(world: &mut World) {
+    let leaves = true;
+    hand_over(world, leaves);
+}
+
+/// Returns how often any member has stopped serving its clients.
 fn idled(world: &World) -> u32 {
     world.nodes.values().map(|node| node.idled).sum()
 }
@@ -22,17 +28,19 @@ fn another_leads_at_once_and_no_client_is_lost() {
         // No time passes, so the handover cannot depend on a timer.
         world.settle();
         let leader = world.leader();
-        assert!(leader != 3 && idled(&world) == 0);
+        assert_ne!(leader, 3);
+        assert_eq!(idled(&world), 0);
+
         for sid in [1, 2, 3].into_iter().filter(|sid| *sid != leader) {
-            let standing = world.nodes[&sid].serving;
+            let serving = world.nodes[&sid].serving;
             assert!(
-                matches!(standing, ServingState::Learning { leader: to, .. } if to == Sid::new(leader)),
-                "{standing:?}"
+                matches!(serving, ServingState::Learning { leader: to, .. } if to == Sid::new(leader)),
+                "{serving:?}"
             );
         }
         let zxid = world.propose(1);
         world.settle();
-        world.all_have(zxid);
+        world.assert_all_have(zxid);
         assert_eq!(zxid.epoch(), Epoch::new(2));
     }
 }
@@ -40,15 +48,15 @@ fn another_leads_at_once_and_no_client_is_lost() {
 #[test]
 fn a_leader_waits_for_the_preferred_successor() {
     let mut world = started(3);
-    world.nodes.get_mut(&1).unwrap().is_disk_running = false;
+    world.stall_disk(1);
     world.propose(1);
-    world.act(3, |peer, now, out| {
-        peer.hand_over_to(&[Sid::new(9), Sid::new(1)], now, out)
-    });
+    let candidates = [Sid::new(9), Sid::new(1)];
+    world.act(3, |peer, now, out| peer.hand_over_to(&candidates, now, out));
     world.settle();
-    world.nodes.get_mut(&1).unwrap().is_disk_running = true;
+    world.resume_disk(1);
     world.settle();
-    assert_eq!((world.leader(), idled(&world)), (1, 0));
+    assert_eq!(world.leader(), 1);
+    assert_eq!(idled(&world), 0);
 }
 
 #[test]
@@ -58,7 +66,8 @@ fn a_leader_stays_if_no_candidate_can_lead() {
     world.settle();
     world.act(3, |peer, now, out| peer.hand_over_to(&[Sid::new(1)], now, out));
     world.settle();
-    assert_eq!((world.leader(), world.propose(1).epoch()), (3, Epoch::new(1)));
+    assert_eq!(world.leader(), 3);
+    assert_eq!(world.propose(1).epoch(), Epoch::new(1));
 }
 
 /// Regression: the restarted member was resent an old notification that named it as leader. It then waited initLimit
@@ -67,38 +76,36 @@ fn a_leader_stays_if_no_candidate_can_lead() {
 fn a_former_leader_follows_after_a_restart() {
     let mut world = started(3);
     world.propose(1);
-    hand_over(&mut world, true);
+    stop_leader(&mut world);
     world.settle();
     let leader = world.leader();
     world.kill(3);
     world.restart(3);
     world.run(1000);
     assert_eq!(world.leader(), leader);
-    assert!(
-        matches!(world.nodes[&3].serving, ServingState::Learning { .. }),
-        "{:?}",
-        world.nodes[&3].events
-    );
+    assert!(world.is_learning(3), "{:?}", world.nodes[&3].events);
 }
 
 #[test]
 fn a_leader_hands_over_only_what_a_quorum_has() {
     let mut world = started(3);
     for sid in [1, 2] {
-        world.nodes.get_mut(&sid).unwrap().is_disk_running = false;
+        world.stall_disk(sid);
     }
     let zxid = world.propose(1);
-    hand_over(&mut world, true);
+    stop_leader(&mut world);
     world.settle();
     assert_eq!(world.leader(), 3);
+
     // Member 1 has everything on disk and member 2 does not, so member 1 is chosen despite its lower sid.
-    world.nodes.get_mut(&1).unwrap().is_disk_running = true;
+    world.resume_disk(1);
     world.settle();
     assert_eq!(world.nodes[&2].serving, ServingState::HandingOver);
     assert_eq!(world.leader(), 1);
-    world.nodes.get_mut(&2).unwrap().is_disk_running = true;
+
+    world.resume_disk(2);
     world.settle();
-    world.all_have(zxid);
+    world.assert_all_have(zxid);
     assert_eq!(idled(&world), 0);
 }
 
@@ -108,14 +115,15 @@ fn without_a_quorum_to_follow_the_successor_all_elect() {
     let zxid = world.propose(1);
     world.settle();
     world.kill(1);
-    hand_over(&mut world, true);
+    stop_leader(&mut world);
     world.settle();
     assert_eq!(
         world.nodes[&2].idled, 1,
         "without the leader, one member is not a quorum"
     );
+
     world.run(1000);
-    world.all_have(zxid);
+    world.assert_all_have(zxid);
 }
 
 #[test]
@@ -124,17 +132,15 @@ fn a_successor_that_missed_the_handover_times_out() {
     world.misses_handover = Some(4);
     let zxid = world.propose(1);
     world.settle();
-    hand_over(&mut world, false);
+    let leaves = false;
+    hand_over(&mut world, leaves);
     world.settle();
-    assert!(
-        world
-            .nodes
-            .values()
-            .all(|node| !matches!(node.serving, ServingState::Leading { .. }))
-    );
+    assert_eq!(world.leaders(), []);
+
     world.run(4000);
-    world.leader();
-    world.all_have(zxid);
+    assert_eq!(world.leaders().len(), 1);
+
+    world.assert_all_have(zxid);
 }
 
 #[test]
@@ -142,15 +148,19 @@ fn a_learner_that_does_not_pause_times_out() {
     let mut world = started(5);
     let zxid = world.propose(1);
     world.settle();
-    hand_over(&mut world, true);
-    world.packets.retain(|(to, _)| to.0 != 1);
+    stop_leader(&mut world);
+    world.packets.retain(|(to, _)| to.sid != 1);
     world.settle();
     assert_eq!(world.leader(), 5);
+
     world.run(600);
     assert_eq!(world.leader(), 4);
+
     world.run(1000);
-    assert_eq!((idled(&world), world.nodes[&1].idled), (1, 1));
-    world.all_have(zxid);
+    assert_eq!(idled(&world), 1);
+    assert_eq!(world.nodes[&1].idled, 1);
+
+    world.assert_all_have(zxid);
 }
 
 /// A leader without a quorum sends its history with commits, although that history may still be lost.
@@ -159,25 +169,16 @@ fn clients_kept_across_a_handover_see_only_committed_data() {
     let own = Zxid::new(Epoch::new(1), 5);
     let more = Zxid::new(Epoch::new(1), 6);
     let closes_clients = |last: Zxid| {
-        let epochs = Epochs {
-            accepted: Epoch::new(1),
-            current: Epoch::new(1),
-            ..Epochs::default()
-        };
-        let mut history = History::new(own);
-        let mut out = Outbox::new();
-        let now = Millis::new(0);
-        let mut learner = Learner::new(parts(config(3), 2), ZabLimits::default(), now, &mut out);
-        learner.on_connected(epochs, now, &mut out);
-        let info = Packet::LeaderInfo {
+        let mut follower = LoneLearner::connected(config(3), 2, epochs_without_id(1), own);
+        follower.receive(Packet::LeaderInfo {
             epoch: Epoch::new(2),
             is_ringkeeper: true,
-        };
-        learner.on_packet(&mut history, epochs, info, now, &mut out);
-        learner.on_saved(&history, epochs, now, &mut out);
-        learner.on_packet(&mut history, epochs, Packet::Diff { last }, now, &mut out);
-        out.contains(&Action::Stand(ServingState::Idle))
+        });
+        follower.save_promise();
+        follower.receive(Packet::Diff { last });
+        follower.out.contains(&Action::Stand(ServingState::Idle))
     };
+
     assert!(closes_clients(more));
     assert!(!closes_clients(own));
     assert!(

@@ -5,14 +5,14 @@ use super::*;
 /// Proposes every 10 ms, while the disks of `slow` complete only one append per ten proposals.
 fn fall_behind(world: &mut World, slow: &[u64], for_ms: u32) -> Zxid {
     for sid in slow {
-        world.nodes.get_mut(sid).unwrap().is_disk_running = false;
+        world.stall_disk(*sid);
     }
     let mut last = Zxid::ZERO;
     for step in 1..=for_ms / 10 {
         last = world.propose(step);
         world.run(10);
         if step % 10 == 0 {
-            for sid in slow.iter() {
+            for sid in slow {
                 world.step_disk(*sid);
             }
         }
@@ -26,29 +26,31 @@ fn a_lagging_follower_is_disconnected_and_rejoins() {
     let mut world = started(3);
     fall_behind(&mut world, &[1], 9_000);
     assert_eq!(world.nodes[&1].idled, 0);
+
     let mut world = started(3);
     let last = fall_behind(&mut world, &[1], 25_000);
-    assert_eq!(
-        (world.leader(), world.nodes[&1].idled, world.nodes[&2].idled),
-        (3, 1, 0)
-    );
+    assert_eq!(world.leader(), 3);
+    assert_eq!(world.nodes[&1].idled, 1);
+    assert_eq!(world.nodes[&2].idled, 0);
     assert_eq!(
         world.nodes[&1].serving,
         ServingState::Idle,
         "its clients were disconnected"
     );
-    world.nodes.get_mut(&1).unwrap().is_disk_running = true;
+
+    world.resume_disk(1);
     world.settle();
     world.run(2000);
-    assert!(matches!(world.nodes[&1].serving, ServingState::Learning { .. }));
-    world.all_have(last);
+    assert!(world.is_learning(1));
+
+    world.assert_all_have(last);
 }
 
 #[test]
 fn slow_followers_are_kept_if_the_quorum_needs_them() {
     let mut world = started(3);
     fall_behind(&mut world, &[1, 2], 25_000);
-    assert_eq!([1, 2, 3].map(|sid| world.nodes[&sid].idled), [0; 3]);
+    assert!(world.nodes.values().all(|node| node.idled == 0));
 }
 
 /// Regression: the lag was measured against the proposals. One of two slow followers was disconnected although it had all
@@ -57,18 +59,18 @@ fn slow_followers_are_kept_if_the_quorum_needs_them() {
 fn a_follower_that_has_every_committed_transaction_is_kept() {
     let mut world = started(3);
     for (sid, counters) in [(2, 1..=10), (1, 11..=20)] {
-        world.nodes.get_mut(&sid).unwrap().is_disk_running = false;
+        world.stall_disk(sid);
         for counter in counters {
-            _ = world.propose(counter);
+            world.propose(counter);
         }
         world.run(100);
     }
     world.run(3000);
     // Both then have eleven proposals. Member 1 has lacked the last one since it was sampled, and member 2 is sampled again.
     for _ in 0..11 {
-        _ = world.step_disk(2);
+        world.step_disk(2);
     }
     world.step_disk(1);
     world.run(8000);
-    assert_eq!([1, 2, 3].map(|sid| world.nodes[&sid].idled), [0; 3]);
+    assert!(world.nodes.values().all(|node| node.idled == 0));
 }

@@ -1,12 +1,18 @@
 //! Tests of wiped members, and of members with another ensemble's data.
 
 use super::*;
-use crate::origin::EnsembleId;
 
-fn zxid(epoch: u32, counter: u32) -> Zxid {
-    Zxid::new(Epoch::new(epoch), counter)
-}
+/// The epochs that a leader skips when it needs a founder's vote.
+const SKIPPED_EPOCHS: u32 = 8192;
 
+/// The epochs of an empty member that an operator has allowed to vote.
+const FOUNDER: Epochs = Epochs {
+    accepted: Epoch::new(0),
+    current: Epoch::new(0),
+    origin: DataOrigin::Founder,
+};
+
+/// Returns the epochs of a member that has adopted `epoch` in the ensemble `id`.
 fn epochs_of(id: u64, epoch: u32) -> Epochs {
     let epoch = Epoch::new(epoch);
     Epochs {
@@ -40,28 +46,23 @@ fn empty_members_abstain_if_another_has_data() {
     let mut world = with_two_wiped();
     world.run(20_000);
     assert!((1..=3).all(|sid| !is_serving(&world, sid)));
+
     for sid in [2, 3] {
-        let complaints = world.nodes[&sid]
-            .events
-            .iter()
-            .filter(|news| matches!(news, ZabEvent::Abstains { .. }));
+        let warnings = world.count_events(sid, |event| matches!(event, ZabEvent::Abstains { .. }));
         assert_eq!(
-            complaints.count(),
-            1,
+            warnings, 1,
             "the warning is rate limited: {:?}",
             world.nodes[&sid].events
         );
     }
-    let founder = Epochs {
-        origin: DataOrigin::Founder,
-        ..Epochs::default()
-    };
-    restarted_as(&mut world, 2, founder, Vec::new());
+
+    restarted_as(&mut world, 2, FOUNDER, Vec::new());
     world.run(3000);
     assert_eq!(world.leader(), 1);
+
     for sid in 1..=3 {
         assert_eq!(world.nodes[&sid].log.last(), Some(&zxid(4, 2)), "member {sid}");
-        assert_eq!(world.nodes[&sid].peer.epochs(), epochs_of(7, 4 + 8192 + 1));
+        assert_eq!(world.nodes[&sid].peer.epochs(), epochs_of(7, 4 + SKIPPED_EPOCHS + 1));
     }
 }
 
@@ -88,12 +89,10 @@ fn one_wiped_member_of_three_comes_back_by_itself() {
     restarted_as(&mut world, 1, Epochs::default(), Vec::new());
     world.run(2000);
     assert_eq!(world.nodes[&1].log, world.nodes[&3].log);
-    assert!(
-        is_serving(&world, 1)
-            && world.nodes[&1]
-                .events
-                .iter()
-                .all(|news| !matches!(news, ZabEvent::Abstains { .. }))
+    assert!(is_serving(&world, 1));
+    assert_eq!(
+        world.count_events(1, |event| matches!(event, ZabEvent::Abstains { .. })),
+        0
     );
 }
 
@@ -104,16 +103,14 @@ fn a_member_with_data_refuses_another_ensemble() {
     world.down.insert(1);
     world.run(4000);
     assert_eq!(world.leader(), 3);
+
     let log = vec![zxid(4, 1), zxid(4, 2)];
     world.down.remove(&1);
     world.add(1, config(3), None, epochs_of(7, 4), log.clone());
     world.run(3000);
     assert_eq!(world.refused, [1].into());
-    assert_eq!(
-        (&world.nodes[&1].log, world.nodes[&1].peer.epochs()),
-        (&log, epochs_of(7, 4)),
-        "nothing was changed"
-    );
+    assert_eq!(world.nodes[&1].log, log, "nothing was changed");
+    assert_eq!(world.nodes[&1].peer.epochs(), epochs_of(7, 4), "nothing was changed");
     assert_eq!(world.leader(), 3, "the others go on");
     assert_eq!(world.nodes[&3].idled, 0, "without a pause");
 }
@@ -128,24 +125,22 @@ fn a_foreign_member_is_not_elected_despite_a_newer_history() {
     }
     world.add(1, config(3), None, epochs_of(7, 40), [zxid(40, 1)].into());
     world.run(3000);
-    assert_eq!((world.leader(), &world.refused), (3, &[1].into()));
+    assert_eq!(world.leader(), 3);
+    assert_eq!(world.refused, [1].into());
 }
 
 /// Members upgraded from a version without ids agree on one and keep it.
 #[test]
 fn members_without_an_id_agree_on_one() {
     let mut world = World::new(3);
-    let old = Epochs {
-        accepted: Epoch::new(2),
-        current: Epoch::new(2),
-        origin: DataOrigin::Unknown,
-    };
+    let old = epochs_without_id(2);
     for sid in 1..=3 {
         world.add(sid, config(3), None, old, [zxid(2, 1)].into());
     }
     world.run(1000);
     let origin = world.nodes[&3].peer.epochs().origin;
     assert_eq!(origin, DataOrigin::Decided(EnsembleId::new(3)));
+
     world.kill(3);
     world.run(3000);
     assert_eq!(world.leader(), 2);
@@ -164,10 +159,8 @@ fn empty_members_wait_for_a_voter_that_answers_late_or_refuses_connections() {
         world.run(2500);
         world.down.clear();
         world.run(10_000);
-        assert!(
-            world.refused.is_empty() && (1..=3).all(|sid| !is_serving(&world, sid)),
-            "refuses: {refuses}"
-        );
+        assert!(world.refused.is_empty(), "refuses: {refuses}");
+        assert!((1..=3).all(|sid| !is_serving(&world, sid)), "refuses: {refuses}");
     }
 }
 
@@ -181,11 +174,10 @@ fn a_new_ensemble_starts_at_once_with_all_voters_and_after_the_grace_period_with
     world.kill(3);
     world.run(2900);
     assert!(!is_serving(&world, 2));
+
     world.run(200);
-    assert_eq!(
-        (world.leader(), world.nodes[&2].peer.epochs().current),
-        (2, Epoch::new(1))
-    );
+    assert_eq!(world.leader(), 2);
+    assert_eq!(world.nodes[&2].peer.epochs().current, Epoch::new(1));
 }
 
 #[test]
@@ -203,36 +195,29 @@ fn a_quorum_of_empty_members_that_start_far_apart_forms_an_ensemble() {
 #[test]
 fn founders_do_not_wait_for_absent_voters() {
     let mut world = World::new(3);
-    let founder = Epochs {
-        origin: DataOrigin::Founder,
-        ..Epochs::default()
-    };
+
     for sid in 1..=2 {
-        world.add(sid, config(3), None, founder, Vec::new());
+        world.add(sid, config(3), None, FOUNDER, Vec::new());
     }
     world.kill(3);
     world.run(10);
-    assert_eq!(
-        (world.leader(), world.nodes[&2].peer.epochs().current),
-        (2, Epoch::new(1))
-    );
+    assert_eq!(world.leader(), 2);
+    assert_eq!(world.nodes[&2].peer.epochs().current, Epoch::new(1));
 }
 
 /// Regression: the survivor continued in the epoch after its own, which the lost members had already used.
 #[test]
 fn each_recovery_with_a_founder_skips_epochs() {
     let mut world = with_two_wiped();
-    let founder = Epochs {
-        origin: DataOrigin::Founder,
-        ..Epochs::default()
-    };
+
     world.kill(3);
     for recoveries in 1..=2 {
-        restarted_as(&mut world, 2, founder, Vec::new());
+        restarted_as(&mut world, 2, FOUNDER, Vec::new());
         world.run(5000);
+        assert_eq!(world.leader(), 1);
         assert_eq!(
-            (world.leader(), world.nodes[&1].peer.epochs().current),
-            (1, Epoch::new(4 + recoveries * 8193))
+            world.nodes[&1].peer.epochs().current,
+            Epoch::new(4 + recoveries * (SKIPPED_EPOCHS + 1))
         );
     }
 }
@@ -240,15 +225,7 @@ fn each_recovery_with_a_founder_skips_epochs() {
 #[test]
 fn a_founder_that_joins_a_running_ensemble_does_not_change_its_epoch() {
     let mut world = started(3);
-    restarted_as(
-        &mut world,
-        1,
-        Epochs {
-            origin: DataOrigin::Founder,
-            ..Epochs::default()
-        },
-        Vec::new(),
-    );
+    restarted_as(&mut world, 1, FOUNDER, Vec::new());
     world.run(2000);
     assert!(is_serving(&world, 1));
     assert_eq!(world.nodes[&1].peer.epochs().current, Epoch::new(1));
@@ -261,35 +238,29 @@ fn the_grace_period_starts_only_when_a_quorum_has_answered() {
     for (alone, other) in [(2, 3), (3, 2)] {
         world.down = [1, other].into();
         world.run(5000);
-        let events = &world.nodes[&alone].events;
-        assert!(
-            !events
-                .iter()
-                .any(|event| matches!(event, ZabEvent::StartsWithout { .. })),
-            "{events:?}"
-        );
+        let ends_grace = |event: &ZabEvent| matches!(event, ZabEvent::StartsWithout { .. });
+        assert_eq!(world.count_events(alone, ends_grace), 0, "member {alone}");
     }
     world.down = [1].into();
     world.run(2500);
     world.down.clear();
     world.run(10_000);
-    assert!(world.refused.is_empty() && (1..=3).all(|sid| !is_serving(&world, sid)));
+    assert!(world.refused.is_empty());
+    assert!((1..=3).all(|sid| !is_serving(&world, sid)));
 }
 
 /// Regression: the only member with data abstained for a while, and the founders elected one of themselves.
 #[test]
 fn a_leader_with_data_does_not_yield_to_empty_voters() {
     let mut world = with_two_wiped();
-    let founder = Epochs {
-        origin: DataOrigin::Founder,
-        ..Epochs::default()
-    };
+
     for sid in 2..=3 {
-        world.add(sid, config(3), None, founder, Vec::new());
+        world.add(sid, config(3), None, FOUNDER, Vec::new());
     }
     world.blocked.insert(1);
     world.run(5000);
     assert!((1..=3).all(|sid| !is_serving(&world, sid)));
+
     world.blocked.clear();
     world.run(3000);
     assert_eq!(world.leader(), 1);
@@ -299,16 +270,7 @@ fn a_leader_with_data_does_not_yield_to_empty_voters() {
 #[test]
 fn a_leader_that_members_with_data_elected_skips_no_epochs() {
     let mut world = World::new(3);
-    world.add(
-        1,
-        config(3),
-        None,
-        Epochs {
-            origin: DataOrigin::Founder,
-            ..Epochs::default()
-        },
-        Vec::new(),
-    );
+    world.add(1, config(3), None, FOUNDER, Vec::new());
     for sid in 2..=3 {
         world.add(sid, config(3), None, epochs_of(7, 4), [zxid(4, 1)].into());
     }
@@ -317,10 +279,8 @@ fn a_leader_that_members_with_data_elected_skips_no_epochs() {
     // The founder's hello arrives first.
     world.blocked.clear();
     world.run(1000);
-    assert_eq!(
-        (world.leader(), world.nodes[&3].peer.epochs().current),
-        (3, Epoch::new(5))
-    );
+    assert_eq!(world.leader(), 3);
+    assert_eq!(world.nodes[&3].peer.epochs().current, Epoch::new(5));
 }
 
 /// Regression: a founder that had promised an epoch to another empty member caused no skip.
@@ -330,13 +290,13 @@ fn a_recovery_skips_epochs_even_if_the_founder_has_promised_one() {
     world.kill(3);
     let founder = Epochs {
         accepted: Epoch::new(1),
-        origin: DataOrigin::Founder,
-        ..Epochs::default()
+        ..FOUNDER
     };
     restarted_as(&mut world, 2, founder, Vec::new());
     world.run(5000);
+    assert_eq!(world.leader(), 1);
     assert_eq!(
-        (world.leader(), world.nodes[&1].peer.epochs().current),
-        (1, Epoch::new(4 + 8193))
+        world.nodes[&1].peer.epochs().current,
+        Epoch::new(4 + SKIPPED_EPOCHS + 1)
     );
 }

@@ -5,15 +5,11 @@ use crate::leader::Priority;
 use crate::message::Hello;
 
 impl World {
+    /// Passes the leader the priority of the learner `sid`.
     pub(super) fn report_priority(&mut self, sid: u64, priority: i32) {
+        let link = self.link_to(sid);
         let leader = self.leader();
-        let peer = &mut self.nodes.get_mut(&leader).unwrap().peer;
-        let link = peer
-            .handlers()
-            .find(|(_, handler)| handler.sid == Sid::new(sid))
-            .unwrap()
-            .0;
-        peer.on_priority(link, Priority::new(priority));
+        self.node(leader).peer.on_priority(link, Priority::new(priority));
     }
 
     /// Lets time pass, and returns the member to which a leader with the default priority then starts a handover.
@@ -21,13 +17,9 @@ impl World {
         self.run(ms);
         let mut successor = None;
         self.act(self.leader(), |peer, now, out| {
-            successor = peer.hand_over_by_priority(Priority::DEFAULT, now, out)
+            successor = peer.hand_over_by_priority(Priority::DEFAULT, now, out);
         });
         successor.map(Sid::to_u64)
-    }
-
-    fn set_disk_running(&mut self, sid: u64, is_running: bool) {
-        self.nodes.get_mut(&sid).unwrap().is_disk_running = is_running;
     }
 }
 
@@ -36,14 +28,17 @@ fn a_stop_or_a_drain_waits_briefly_for_the_highest_priority() {
     for (drains, lag_ms, successor) in [(false, 100, 1), (true, 100, 1), (false, 600, 2), (true, 600, 2)] {
         let mut world = started(3);
         world.report_priority(2, 0);
-        world.set_disk_running(1, false);
+        world.stall_disk(1);
         world.propose(1);
-        world.act(3, |peer, now, out| match drains {
-            true => peer.hand_over_to(&[Sid::new(2), Sid::new(1)], now, out),
-            false => peer.hand_over(true, now, out),
-        });
+
+        if drains {
+            let candidates = [Sid::new(2), Sid::new(1)];
+            world.act(3, |peer, now, out| peer.hand_over_to(&candidates, now, out));
+        } else {
+            world.begin_stop(3);
+        }
         world.run(lag_ms);
-        world.set_disk_running(1, true);
+        world.resume_disk(1);
         world.settle();
         assert_eq!(world.leader(), successor);
     }
@@ -53,37 +48,41 @@ fn a_stop_or_a_drain_waits_briefly_for_the_highest_priority() {
 fn only_a_higher_priority_moves_leadership_and_the_highest_gets_it() {
     let mut world = started(3);
     assert_eq!(world.outranked_after(11_000), None);
+
     world.report_priority(1, 3);
     world.report_priority(2, 2);
-    assert_eq!([world.outranked_after(0), world.outranked_after(0)], [Some(1), None]);
+    assert_eq!(world.outranked_after(0), Some(1));
+    assert_eq!(world.outranked_after(0), None, "the handover is in progress");
+
     world.settle();
     assert_eq!(world.leader(), 1);
 }
 
 #[test]
 fn draining_lagging_or_silence_restarts_the_wait() {
-    let faults: [fn(&mut World); 3] = [
-        |world| world.report_priority(1, -1),
-        |world| {
-            world.set_disk_running(1, false);
-            world.propose(1);
-        },
-        |world| _ = world.down.insert(1),
-    ];
-    for fault in faults {
+    let drain: fn(&mut World) = |world| world.report_priority(1, Priority::DRAINING.to_i32());
+    let lag: fn(&mut World) = |world| {
+        world.stall_disk(1);
+        world.propose(1);
+    };
+    let silence: fn(&mut World) = |world| {
+        world.down.insert(1);
+    };
+
+    for fault in [drain, lag, silence] {
         let mut world = started(3);
         world.report_priority(1, 2);
         assert_eq!(world.outranked_after(9_000), None);
+
         fault(&mut world);
         assert_eq!(world.outranked_after(1_000), None);
+
         world.down.clear();
-        world.set_disk_running(1, true);
+        world.resume_disk(1);
         world.report_priority(1, 2);
         world.settle();
-        assert_eq!(
-            [world.outranked_after(9_900), world.outranked_after(200)],
-            [None, Some(1)]
-        );
+        assert_eq!(world.outranked_after(9_900), None);
+        assert_eq!(world.outranked_after(200), Some(1));
     }
 }
 
@@ -92,18 +91,18 @@ fn leadership_stays_while_a_zookeeper_member_is_connected() {
     let mut world = started(3);
     world.report_priority(1, 2);
     let link = LinkId(99);
-    let sid = Sid::new(4);
-    let accepted_epoch = Epoch::new(0);
     let hello = Hello {
-        sid,
+        sid: Sid::new(4),
         is_observer: true,
-        accepted_epoch,
+        accepted_epoch: Epoch::new(0),
         config_version: 0,
         is_ringkeeper: false,
         origin: None,
     };
-    world.act(3, |peer, now, out| peer.on_packet(link, Packet::Hello(hello), now, out));
+
+    world.receive(3, link, Packet::Hello(hello));
     assert_eq!(world.outranked_after(11_000), None);
+
     world.act(3, |peer, now, out| peer.on_closed(link, now, out));
     assert_eq!(world.outranked_after(0), Some(1));
 }

@@ -3,16 +3,21 @@
 use super::*;
 use crate::change::MembershipChange;
 
-fn read(entry: &[u8]) -> Option<EnsembleConfig> {
-    str::from_utf8(entry)
-        .ok()
-        .filter(|text| text.starts_with("server."))
-        .map(|text| EnsembleConfig::parse(text).unwrap())
+/// The version that the first leader gives the configuration.
+const FIRST_VERSION: u64 = Zxid::new(Epoch::new(1), 0).to_u64();
+
+/// Returns the configuration in a log entry, which in these tests is its text.
+fn read_config(entry: &[u8]) -> Option<EnsembleConfig> {
+    let text = str::from_utf8(entry).ok()?;
+    if !text.starts_with("server.") {
+        return None;
+    }
+    Some(EnsembleConfig::parse(text).unwrap())
 }
 
 /// Returns three members with reconfiguration enabled and a versioned configuration.
 fn dynamic() -> World {
-    let mut world = World::reading(3, Some(read));
+    let mut world = World::with_reader(3, Some(read_config));
     world.run(500);
     world
 }
@@ -24,12 +29,10 @@ impl World {
         self.run(1000);
     }
 
+    /// Makes the leader propose a reconfiguration, and returns its zxid.
     fn change(&mut self, counter: u32, joining: &str, leaving: &str) -> Zxid {
         let leader = self.leader();
-        let ServingState::Leading { epoch } = self.nodes[&leader].serving else {
-            unreachable!()
-        };
-        let zxid = Zxid::new(epoch, counter);
+        let zxid = self.leaders_zxid(counter);
         let change = MembershipChange {
             joining: Some(joining),
             leaving: Some(leaving),
@@ -37,8 +40,10 @@ impl World {
         };
         let peer = &self.nodes[&leader].peer;
         assert!(peer.electorate().proposed().is_none());
+
         let next = change.apply(peer.config(), zxid.to_u64(), 1).unwrap();
         assert!(peer.has_quorum_of(&next));
+
         self.act(leader, |peer, now, out| {
             peer.propose(zxid, Bytes::from(next.to_text()), now, out);
             peer.flush(out);
@@ -51,9 +56,7 @@ impl World {
     }
 
     fn is_led(&self) -> bool {
-        self.nodes
-            .iter()
-            .any(|(sid, node)| !self.down.contains(sid) && matches!(node.serving, ServingState::Leading { .. }))
+        !self.leaders().is_empty()
     }
 }
 
@@ -70,6 +73,7 @@ fn a_round_needs_old_and_new_members_until_the_change_is_committed() {
         let round = world.sync(3);
         world.settle_without(&then);
         assert_eq!(world.nodes[&3].confirmed, 0, "only {first:?} have answered");
+
         world.settle();
         assert_eq!(world.nodes[&3].confirmed, round);
     }
@@ -89,7 +93,7 @@ fn the_commit_of_a_change_confirms_earlier_syncs() {
 fn the_first_leader_gives_the_list_its_version() {
     let world = dynamic();
     for sid in 1..=3 {
-        assert_eq!(world.versions(sid), (1 << 32, None), "member {sid}");
+        assert_eq!(world.versions(sid), (FIRST_VERSION, None), "member {sid}");
     }
 }
 
@@ -98,19 +102,16 @@ fn a_joiner_follows_first_and_votes_when_it_is_a_member() {
     let mut world = dynamic();
     world.propose(1);
     world.join(4);
-    assert!(
-        matches!(world.nodes[&4].serving, ServingState::Learning { .. }),
-        "{:?}",
-        world.nodes[&4].events
-    );
+    assert!(world.is_learning(4), "{:?}", world.nodes[&4].events);
     assert_eq!(
         world.versions(4),
-        (1 << 32, None),
+        (FIRST_VERSION, None),
         "the joiner has received the configuration"
     );
+
     let zxid = world.change(2, "server.4=h4:2888:3888:participant;2181", "");
     world.settle();
-    world.all_have(zxid);
+    world.assert_all_have(zxid);
     for sid in 1..=4 {
         assert_eq!(world.versions(sid), (zxid.to_u64(), None), "member {sid}");
     }
@@ -118,7 +119,7 @@ fn a_joiner_follows_first_and_votes_when_it_is_a_member() {
     world.kill(1);
     let zxid = world.propose(3);
     world.settle();
-    world.all_have(zxid);
+    world.assert_all_have(zxid);
     world.kill(2);
     world.run(5000);
     assert!(!world.is_led());
@@ -131,14 +132,14 @@ fn a_change_and_what_follows_it_wait_for_old_and_new_members() {
     world.join(5);
     let joining = "server.4=h4:2888:3888;2181,server.5=h5:2888:3888;2181";
     for sid in [1, 2, 4, 5] {
-        world.nodes.get_mut(&sid).unwrap().is_disk_running = false;
+        world.stall_disk(sid);
     }
     // The new voters are 3, 4 and 5. The current voters are 1, 2 and 3.
     let before = world.propose(1);
     let change = world.change(2, joining, "1,2");
-    let behind = world.propose(3);
+    let after = world.propose(3);
     for sid in [4, 5] {
-        world.nodes.get_mut(&sid).unwrap().is_disk_running = true;
+        world.resume_disk(sid);
     }
     world.settle();
     assert_eq!(
@@ -146,14 +147,16 @@ fn a_change_and_what_follows_it_wait_for_old_and_new_members() {
         Zxid::ZERO,
         "of the old members, only the leader has the proposal"
     );
+
     world.step_disk(1);
     world.settle();
     assert_eq!(world.nodes[&3].delivered, before);
-    assert_eq!(world.versions(3), (1 << 32, Some(change.to_u64())));
+    assert_eq!(world.versions(3), (FIRST_VERSION, Some(change.to_u64())));
+
     world.step_disk(1);
     world.settle();
     assert_eq!(
-        world.nodes[&3].delivered, behind,
+        world.nodes[&3].delivered, after,
         "the new members have all of it, and are enough from here on"
     );
     assert_eq!(world.versions(5), (change.to_u64(), None));
@@ -165,17 +168,18 @@ fn a_leader_that_is_removed_hands_over_and_follows() {
     world.propose(1);
     let zxid = world.change(2, "", "3");
     world.settle();
-    world.all_have(zxid);
+    world.assert_all_have(zxid);
     assert!(world.leader() < 3);
-    assert!(matches!(world.nodes[&3].serving, ServingState::Learning { .. }));
+    assert!(world.is_learning(3));
     assert!(
         world.nodes.values().all(|node| node.idled == 0),
         "no member disconnected its clients"
     );
+
     world.kill(3);
     let zxid = world.propose(1);
     world.settle();
-    world.all_have(zxid);
+    world.assert_all_have(zxid);
 }
 
 #[test]
@@ -186,16 +190,22 @@ fn a_change_that_only_the_dead_leader_had_is_discarded() {
     let change = world.change(2, "", "1");
     world.packets.clear();
     world.settle();
-    assert_eq!(world.versions(3), (1 << 32, Some(change.to_u64())));
+    assert_eq!(world.versions(3), (FIRST_VERSION, Some(change.to_u64())));
+
     world.kill(3);
     world.run(1000);
     let zxid = world.propose(1);
     world.settle();
     world.restart(3);
-    assert_eq!(world.versions(3), (1 << 32, Some(change.to_u64())), "its log has it");
+    assert_eq!(
+        world.versions(3),
+        (FIRST_VERSION, Some(change.to_u64())),
+        "its log has it"
+    );
+
     world.run(1000);
-    world.all_have(zxid);
-    assert_eq!(world.versions(3), (1 << 32, None));
+    world.assert_all_have(zxid);
+    assert_eq!(world.versions(3), (FIRST_VERSION, None));
 }
 
 /// If a change took effect as soon as it was logged, some of the old members could decide without the others.
@@ -204,8 +214,8 @@ fn members_that_were_only_proposed_do_not_decide_alone() {
     let mut world = dynamic();
     world.join(4);
     world.join(5);
-    world.nodes.get_mut(&1).unwrap().is_disk_running = false;
-    world.nodes.get_mut(&2).unwrap().is_disk_running = false;
+    world.stall_disk(1);
+    world.stall_disk(2);
     let change = world.change(1, "server.4=h4:2888:3888;2181,server.5=h5:2888:3888;2181", "1,2");
     world.settle();
     for sid in 1..=5 {
@@ -216,8 +226,9 @@ fn members_that_were_only_proposed_do_not_decide_alone() {
     }
     world.run(10_000);
     assert!(!world.is_led(), "three of the new members, but one of the old");
+
     // A second old member has the change on disk, although it never acknowledged it.
-    world.nodes.get_mut(&1).unwrap().log.push(change);
+    world.node(1).log.push(change);
     world.restart(1);
     world.run(10_000);
     assert!(world.is_led());
@@ -230,19 +241,21 @@ fn a_promoted_observer_reconnects_as_a_voter() {
     world.change(1, "server.4=h4:2888:3888:observer;2181", "");
     world.settle();
     world.run(2000);
-    let role = |world: &World| {
+    let is_observer = |world: &World| {
         let leader = &world.nodes[&world.leader()].peer;
         leader
             .handlers()
             .find(|(_, handler)| handler.sid == Sid::new(4))
             .map(|(_, handler)| handler.is_observer)
     };
-    assert_eq!(role(&world), Some(true));
+    assert_eq!(is_observer(&world), Some(true));
+
     let zxid = world.change(2, "server.4=h4:2888:3888:participant;2181", "");
     world.settle();
     world.run(2000);
-    assert_eq!(role(&world), Some(false));
-    world.all_have(zxid);
+    assert_eq!(is_observer(&world), Some(false));
+
+    world.assert_all_have(zxid);
 }
 
 #[test]
@@ -251,8 +264,9 @@ fn a_voter_that_missed_its_demotion_is_not_counted() {
     world.join(4);
     let pair = EnsembleConfig::parse("server.3=h3:2888:3888;2181\nserver.4=h4:2888:3888;2181").unwrap();
     assert!(world.nodes[&3].peer.has_quorum_of(&pair));
+
     // Partition member 4 without either side noticing.
-    world.links.retain(|(one, other)| one.0 != 4 && other.0 != 4);
+    world.links.retain(|ends| ends.iter().all(|end| end.sid != 4));
     world.change(1, "server.4=h4:2888:3888:observer;2181", "");
     world.settle();
     assert!(!world.nodes[&3].peer.has_quorum_of(&pair));
@@ -273,7 +287,9 @@ fn priority_moves_leadership_neither_to_a_joiner_nor_during_a_change() {
     world.join(4);
     world.report_priority(4, 3);
     assert_eq!(world.outranked_after(11_000), None);
+
     world.report_priority(1, 2);
     world.change(1, "server.4=h4:2888:3888:participant;2181", "");
-    assert_eq!([world.outranked_after(0), world.outranked_after(10)], [None, Some(4)]);
+    assert_eq!(world.outranked_after(0), None, "the change is not committed yet");
+    assert_eq!(world.outranked_after(10), Some(4));
 }

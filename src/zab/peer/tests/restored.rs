@@ -1,6 +1,7 @@
 //! Tests that mix members restored from a backup with members that were not.
 
 use super::*;
+use crate::message::Hello;
 
 /// The last zxid of the backup.
 const BACKUP: Zxid = Zxid::new(Epoch::new(2), 5);
@@ -8,13 +9,8 @@ const BACKUP: Zxid = Zxid::new(Epoch::new(2), 5);
 const LATER: Zxid = Zxid::new(Epoch::new(9), 1);
 
 fn restore(world: &mut World, sid: u64, state_hash: u32) {
-    world.add(
-        sid,
-        config(3),
-        None,
-        Epochs::restored(BACKUP, state_hash, Epoch::default()),
-        vec![BACKUP],
-    );
+    let epochs = Epochs::restored(BACKUP, state_hash, Epoch::default());
+    world.add(sid, config(3), None, epochs, vec![BACKUP]);
 }
 
 /// Gives a member the original's data, and returns its epochs.
@@ -45,12 +41,11 @@ fn an_old_member_stops_next_to_a_restored_majority() {
         }
         let before = keep_old(&mut world, 3, origin);
         world.run(3000);
-        assert_eq!((world.leader(), &world.refused), (2, &[3].into()), "{origin:?}");
+        assert_eq!(world.leader(), 2, "{origin:?}");
+        assert_eq!(world.refused, [3].into(), "{origin:?}");
         assert_eq!(world.nodes[&1].log, [BACKUP]);
-        assert_eq!(
-            (world.nodes[&3].log.last(), world.nodes[&3].peer.epochs()),
-            (Some(&LATER), before)
-        );
+        assert_eq!(world.nodes[&3].log.last(), Some(&LATER));
+        assert_eq!(world.nodes[&3].peer.epochs(), before);
     }
 }
 
@@ -62,7 +57,8 @@ fn a_restored_member_stops_next_to_an_old_majority_and_leaves_its_epochs_alone()
         keep_old(&mut world, 2, origin);
         restore(&mut world, 3, 1);
         world.run(3000);
-        assert_eq!((world.leader(), &world.refused), (2, &[3].into()), "{origin:?}");
+        assert_eq!(world.leader(), 2, "{origin:?}");
+        assert_eq!(world.refused, [3].into(), "{origin:?}");
         assert_eq!(world.nodes[&3].log, [BACKUP]);
         assert_eq!(world.nodes[&2].peer.epochs().current, Epoch::new(10));
     }
@@ -77,7 +73,11 @@ fn members_restored_to_three_different_states_elect_no_leader() {
     world.run(5000);
     for node in world.nodes.values() {
         assert_eq!(node.serving, ServingState::Idle);
-        assert!(node.events.iter().any(|news| matches!(news, ZabEvent::Foreign { .. })));
+        assert!(
+            node.events
+                .iter()
+                .any(|event| matches!(event, ZabEvent::Foreign { .. }))
+        );
     }
 }
 
@@ -95,16 +95,11 @@ fn a_member_that_is_restored_late_joins_without_an_election() {
     restore(&mut world, 3, 1);
     world.run(3000);
     let epochs = world.nodes[&2].peer.epochs();
-    assert!(
-        epochs
-            .origin
-            .decided()
-            .is_some_and(|id| id.is_restored() && !id.is_seed())
-    );
-    assert_eq!(
-        (&world.nodes[&3].log, world.nodes[&3].peer.epochs()),
-        (&world.nodes[&2].log, epochs)
-    );
+    let id = epochs.origin.decided().unwrap();
+    assert!(id.is_restored());
+    assert!(!id.is_seed());
+    assert_eq!(world.nodes[&3].log, world.nodes[&2].log);
+    assert_eq!(world.nodes[&3].peer.epochs(), epochs);
     assert_eq!(world.nodes[&2].idled, 0);
 }
 
@@ -116,13 +111,8 @@ fn only_the_first_leader_skips_to_the_epoch_of_its_restore() {
         let restore_at = |world: &mut World, sid, epoch| {
             world.limits.restored_epoch_min = Epoch::new(epoch);
             world.down.remove(&sid);
-            world.add(
-                sid,
-                config(count),
-                None,
-                Epochs::restored(BACKUP, 1, Epoch::default()),
-                vec![BACKUP],
-            );
+            let epochs = Epochs::restored(BACKUP, 1, Epoch::default());
+            world.add(sid, config(count), None, epochs, vec![BACKUP]);
         };
         world.down.extend(1..=count);
         let quorum = count / 2 + 1;
@@ -135,7 +125,8 @@ fn only_the_first_leader_skips_to_the_epoch_of_its_restore() {
         }
         world.run(3000);
         for node in world.nodes.values() {
-            assert_eq!((node.peer.epochs().current, node.idled), (Epoch::new(1_000_000), 0));
+            assert_eq!(node.peer.epochs().current, Epoch::new(1_000_000));
+            assert_eq!(node.idled, 0);
         }
     }
 }
@@ -156,10 +147,8 @@ fn a_first_term_that_failed_is_continued() {
     restore(&mut world, 2, 1);
     world.down.insert(3);
     world.run(3000);
-    assert_eq!(
-        (world.leader(), world.nodes[&2].peer.epochs().origin),
-        (1, DataOrigin::Decided(id))
-    );
+    assert_eq!(world.leader(), 1);
+    assert_eq!(world.nodes[&2].peer.epochs().origin, DataOrigin::Decided(id));
 }
 
 /// Regression: a server of another ensemble that used a follower's id replaced that follower's connection to the
@@ -168,21 +157,17 @@ fn a_first_term_that_failed_is_continued() {
 fn a_foreign_server_does_not_replace_the_follower_with_its_number() {
     let mut world = started(3);
     let leader = world.leader();
-    let sid = Sid::new(1);
-    let origin = Some(DataOrigin::Decided(EnsembleId::new(99)));
-    let accepted_epoch = Epoch::new(50);
-    let hello = crate::message::Hello {
-        sid,
+    let hello = Hello {
+        sid: Sid::new(1),
         is_observer: false,
-        accepted_epoch,
+        accepted_epoch: Epoch::new(50),
         config_version: 0,
         is_ringkeeper: true,
-        origin,
+        origin: Some(DataOrigin::Decided(EnsembleId::new(99))),
     };
-    let link = world.nodes.get_mut(&leader).unwrap().peer.new_link();
-    world.act(leader, |peer, now, out| {
-        peer.on_packet(link, Packet::Hello(hello), now, out)
-    });
+
+    let link = world.node(leader).peer.new_link();
+    world.receive(leader, link, Packet::Hello(hello));
     world.run(1000);
     assert!(world.nodes.values().all(|node| node.idled == 0));
 }
@@ -201,31 +186,23 @@ fn with_survivor(count: u64) -> World {
 
 #[test]
 fn empty_members_elect_a_recovered_survivor_and_an_old_member_stops() {
-    for (count, origin) in [3, 5]
-        .into_iter()
-        .flat_map(|count| old_origins().map(|origin| (count, origin)))
-    {
-        let mut world = with_survivor(count);
-        let before = keep_old(&mut world, count, origin);
-        world.add(count, config(count), None, before, vec![BACKUP, LATER]);
-        world.run(3000);
-        assert_eq!(
-            (world.leader(), &world.refused),
-            (1, &[count].into()),
-            "{count} {origin:?}"
-        );
-        let epochs = world.nodes[&2].peer.epochs();
-        assert!(
-            epochs
-                .origin
-                .decided()
-                .is_some_and(|id| id.is_recovered() && !id.is_seed())
-        );
-        assert!(epochs.current > LATER.epoch());
-        assert_eq!(
-            (world.nodes[&2].log.last(), world.nodes[&count].peer.epochs()),
-            (Some(&BACKUP), before)
-        );
+    for count in [3, 5] {
+        for origin in old_origins() {
+            let mut world = with_survivor(count);
+            let before = keep_old(&mut world, count, origin);
+            world.add(count, config(count), None, before, vec![BACKUP, LATER]);
+            world.run(3000);
+            assert_eq!(world.leader(), 1, "{count} {origin:?}");
+            assert_eq!(world.refused, [count].into(), "{count} {origin:?}");
+
+            let epochs = world.nodes[&2].peer.epochs();
+            let id = epochs.origin.decided().unwrap();
+            assert!(id.is_recovered());
+            assert!(!id.is_seed());
+            assert!(epochs.current > LATER.epoch());
+            assert_eq!(world.nodes[&2].log.last(), Some(&BACKUP));
+            assert_eq!(world.nodes[&count].peer.epochs(), before);
+        }
     }
 }
 
@@ -235,8 +212,8 @@ fn empty_members_that_have_heard_a_recovered_survivor_elect_no_other_member() {
     world.down.extend([3, 4, 5]);
     world.run(1000);
     world.kill(1);
-    for sid in [3, 4].iter() {
-        assert!(world.down.remove(sid));
+    for sid in [3, 4] {
+        assert!(world.down.remove(&sid));
     }
     world.run(20_000);
     assert!((2..=4).all(|sid| world.nodes[&sid].serving == ServingState::Idle));

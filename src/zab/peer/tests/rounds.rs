@@ -22,14 +22,6 @@ impl World {
     fn flush(&mut self, sid: u64) {
         self.act(sid, |peer, _, out| peer.flush(out));
     }
-
-    fn queued_for(&self, sid: u64) -> Vec<Packet> {
-        self.packets
-            .iter()
-            .filter(|(to, _)| to.0 == sid)
-            .map(|(_, packet)| packet.clone())
-            .collect()
-    }
 }
 
 fn ping(round: u64) -> Packet {
@@ -57,6 +49,7 @@ fn a_quorum_confirms_a_round_without_a_tick_or_a_disk() {
     let round = world.sync(5);
     world.settle_without(&[1, 2, 3]);
     assert_eq!(world.nodes[&5].confirmed, 0);
+
     world.settle_without(&[1, 2]);
     assert_eq!(world.nodes[&5].confirmed, round);
 }
@@ -64,24 +57,29 @@ fn a_quorum_confirms_a_round_without_a_tick_or_a_disk() {
 #[test]
 fn syncs_that_arrive_during_a_round_share_the_next_one() {
     let mut world = started(3);
-    let [first, second, third] = [(); 3].map(|()| world.sync(3));
-    assert!(first < second && second == third);
+    let first = world.sync(3);
+    let second = world.sync(3);
+    let third = world.sync(3);
+    assert!(first < second);
+    assert_eq!(second, third);
     assert_eq!(world.queued_for(1), [ping(first)]);
+
     world.settle_without(&[2]);
     assert_eq!(
         world.nodes[&3].confirmed, first,
         "the answer may be older than the other syncs"
     );
+
     world.flush(3);
-    assert_eq!(
-        (world.queued_for(1), world.queued_for(2)),
-        (vec![ping(second)], vec![ping(first)])
-    );
+    assert_eq!(world.queued_for(1), [ping(second)]);
+    assert_eq!(world.queued_for(2), [ping(first)]);
+
     world.settle_without(&[1]);
     assert_eq!(
         world.nodes[&3].confirmed, first,
         "a late answer to an old round confirms nothing"
     );
+
     world.settle();
     assert_eq!(world.nodes[&3].confirmed, second);
 }
@@ -99,9 +97,7 @@ fn only_the_echo_of_a_round_is_a_confirmation() {
         Zxid::from_u64(ROUND_MARK),
         Zxid::from_u64(ROUND_MARK | (round + 1)),
     ] {
-        world.act(3, |peer, now, out| {
-            peer.on_packet(link, Packet::Pong { last }, now, out)
-        });
+        world.receive(3, link, Packet::Pong { last });
     }
     assert_eq!(world.nodes[&3].confirmed, 0);
 }
@@ -114,6 +110,7 @@ fn a_learners_sync_waits_for_the_confirmation() {
     world.flush(5);
     world.settle_without(&[1, 2, 3]);
     assert_eq!(world.queued_for(1), [ping(1)]);
+
     world.settle_without(&[1, 2]);
     assert_eq!(world.queued_for(1), [ping(1), Packet::Sync]);
 }
@@ -122,10 +119,15 @@ fn a_learners_sync_waits_for_the_confirmation() {
 fn a_learner_with_too_many_unconfirmed_syncs_is_disconnected() {
     let mut world = started(3);
     let link = world.link_to(1);
-    for (syncs, learners) in [(1 << 16, 2), (1, 1)] {
-        world.act(3, |peer, _, out| (0..syncs).for_each(|_| peer.on_sync(link, out)));
-        assert_eq!(world.nodes[&3].peer.handlers().count(), learners);
+    let syncs_max = 1 << 16;
+
+    for _ in 0..syncs_max {
+        world.act(3, |peer, _, out| peer.on_sync(link, out));
     }
+    assert_eq!(world.nodes[&3].peer.handlers().count(), 2);
+
+    world.act(3, |peer, _, out| peer.on_sync(link, out));
+    assert_eq!(world.nodes[&3].peer.handlers().count(), 1);
 }
 
 #[test]
@@ -139,8 +141,9 @@ fn only_the_commit_of_a_later_proposal_confirms_a_sync() {
         .packets
         .retain(|(_, packet)| !matches!(packet, Packet::Ping { .. }));
     world.settle();
-    world.all_have(zxid);
-    assert!(world.nodes[&3].confirmed == before && before < after);
+    world.assert_all_have(zxid);
+    assert_eq!(world.nodes[&3].confirmed, before);
+    assert!(before < after);
 }
 
 #[test]
@@ -150,11 +153,8 @@ fn a_leader_that_is_a_quorum_by_itself_confirms_at_once() {
     for members in [with_observer, with_weights] {
         let mut world = started_with(members);
         let round = world.sync(2);
-        assert_eq!(
-            (world.nodes[&2].confirmed, world.queued_for(1)),
-            (round, vec![]),
-            "{members}"
-        );
+        assert_eq!(world.nodes[&2].confirmed, round, "{members}");
+        assert_eq!(world.queued_for(1), [], "{members}");
     }
 }
 
@@ -166,6 +166,7 @@ fn observers_and_voters_without_weight_confirm_nothing() {
         let round = world.sync(3);
         world.settle_without(&[2]);
         assert_eq!(world.nodes[&3].confirmed, 0, "{first}");
+
         world.settle();
         assert_eq!(world.nodes[&3].confirmed, round, "{first}");
     }
@@ -176,7 +177,7 @@ fn a_follower_that_joins_is_sent_the_round_when_it_serves() {
     let mut world = catching_up();
     let round = world.sync(3);
     world.settle_without(&[2]);
-    world.nodes.get_mut(&1).unwrap().is_disk_running = true;
+    world.resume_disk(1);
     world.settle_without(&[2]);
     world.flush(3);
     world.settle_without(&[2]);
@@ -188,18 +189,20 @@ fn a_handover_waits_for_unconfirmed_syncs() {
     let mut world = started(3);
     world.sync(3);
     let round = world.sync(3);
-    world.act(3, |peer, now, out| peer.hand_over(true, now, out));
+    world.begin_stop(3);
     world.settle();
     assert_eq!(
         world.leader(),
         3,
         "all learners have paused, but the second round is not sent yet"
     );
+
     world.flush(3);
     // One answer is enough. Unlike real links, these would deliver the other one after the term has ended.
-    world.packets.retain(|(to, _)| to.0 != 1);
+    world.packets.retain(|(to, _)| to.sid != 1);
     world.settle();
-    assert_eq!((world.nodes[&3].confirmed, world.leader()), (round, 2));
+    assert_eq!(world.nodes[&3].confirmed, round);
+    assert_eq!(world.leader(), 2);
     assert!(world.nodes.values().all(|node| node.idled == 0));
 }
 
@@ -212,12 +215,8 @@ fn a_leader_that_is_cut_off_resigns_no_later_than_its_followers_leave() {
         let cut_at = world.now;
         world.links.clear();
         while world.nodes[&3].idled == 0 {
-            assert_eq!(
-                (world.nodes[&1].idled, world.nodes[&2].idled),
-                (0, 0),
-                "at {} ms",
-                world.now - cut_at
-            );
+            assert_eq!(world.nodes[&1].idled, 0, "at {} ms", world.now - cut_at);
+            assert_eq!(world.nodes[&2].idled, 0, "at {} ms", world.now - cut_at);
             world.run(10);
         }
         assert!(world.now - cut_at >= world.limits.suspect_ms - world.limits.heartbeat_ms);
@@ -245,7 +244,7 @@ fn a_follower_that_is_joining_is_not_silent() {
     let mut world = catching_up();
     world.down.insert(2);
     world.run(600);
-    world.nodes.get_mut(&1).unwrap().is_disk_running = true;
+    world.resume_disk(1);
     world.run(3000);
     assert_eq!(world.nodes[&3].idled, 0);
 }
@@ -265,11 +264,13 @@ fn a_follower_that_answers_no_round_is_disconnected_only_if_a_sync_waits_for_it(
         let mut world = started(3);
         let link = world.link_to(1);
         world.sync(3);
-        world.packets.retain(|(to, _)| !deaf.contains(&to.0));
+        world.packets.retain(|(to, _)| !deaf.contains(&to.sid));
         world.run(ZabLimits::default().sync_ms - 100);
         assert_eq!(world.link_to(1), link);
+
         world.run(5000);
-        assert_eq!((world.leader(), world.link_to(1)) != (3, link), is_closed, "{deaf:?}");
+        let keeps_link = world.leader() == 3 && world.link_to(1) == link;
+        assert_eq!(keeps_link, !is_closed, "{deaf:?}");
     }
 }
 
@@ -278,12 +279,8 @@ fn a_handover_does_not_fail_because_the_leaders_own_sync_is_unconfirmed() {
     let mut world = started(3);
     world.sync(3);
     world.packets.clear();
-    world.act(3, |peer, now, out| peer.hand_over(true, now, out));
+    world.begin_stop(3);
     world.run(ZabLimits::default().suspect_ms + 100);
-    assert!(
-        world.nodes[&3]
-            .events
-            .iter()
-            .any(|news| matches!(news, ZabEvent::HandsOver { .. }))
-    );
+    let handovers = world.count_events(3, |event| matches!(event, ZabEvent::HandsOver { .. }));
+    assert!(handovers > 0);
 }

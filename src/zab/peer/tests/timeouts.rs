@@ -1,103 +1,105 @@
 //! Tests of retries, timeouts and delays before a member follows a leader.
 
+use super::lone_learner::learner_init;
 use super::*;
 use crate::learner::{Learner, LearnerInit};
 
 mod abandoned;
 mod unanswered;
 
-/// Returns the parameters for member 1 following `leader`.
-pub(super) fn parts(config: Arc<EnsembleConfig>, leader: u64) -> LearnerInit {
-    LearnerInit {
-        me: Sid::new(1),
-        electorate: Electorate::new(config, None),
-        leader: Sid::new(leader),
-        link: LinkId(1),
-        wants_snapshot: false,
-        first_counter: 0,
-        is_new: false,
-        abstains: false,
-        connect_delay_ms: 0,
-    }
+/// When a learner tried to connect to an unreachable leader, and when it gave up. The times are in ms.
+struct Attempts {
+    at: Vec<i64>,
+    gave_up_at: i64,
 }
 
-/// Returns the times at which a learner tries to connect to an unreachable leader, and the time at which it gives up.
-fn tries(limits: ZabLimits, connect_delay_ms: i64) -> (Vec<i64>, i64) {
-    let parts = LearnerInit {
+fn attempts(limits: ZabLimits, connect_delay_ms: i64) -> Attempts {
+    let init = LearnerInit {
         connect_delay_ms,
-        ..parts(config(3), 2)
+        ..learner_init(config(3), 2)
     };
     let mut out = Outbox::new();
-    let mut learner = Learner::new(parts, limits, Millis::new(0), &mut out);
-    let mut tries = Vec::new();
+    let mut learner = Learner::new(init, limits, Millis::new(0), &mut out);
+
+    let mut at = Vec::new();
     let mut now = 0;
     while learner.failure().is_none() {
-        if out.drain(..).any(|action| matches!(action, Action::Connect { .. })) {
-            tries.push(now);
+        if out.iter().any(|action| matches!(action, Action::Connect { .. })) {
+            at.push(now);
             learner.on_closed(Millis::new(now));
         }
-        now += 10;
+        out.clear();
+        now += TICK_MS;
         learner.on_tick(Millis::new(now), &mut out);
     }
-    (tries, now)
+    Attempts { at, gave_up_at: now }
 }
 
 #[test]
 fn a_learner_retries_with_backoff_until_its_deadline() {
-    let (at, end) = tries(ZabLimits::default(), 0);
-    assert_eq!((&at[..], end), (&[0, 10, 30, 70, 150, 250, 350, 450][..], 460));
-    let (at, end) = tries(
-        ZabLimits {
-            connect_ms: 200,
-            ..ZabLimits::default()
-        },
-        0,
-    );
-    assert_eq!((&at[..], end), (&[0, 10, 30, 70, 150][..], 200));
-    let (at, end) = tries(
-        ZabLimits {
-            connect_retry_ms: 20,
-            ..ZabLimits::default()
-        },
-        0,
-    );
-    assert_eq!((&at[..], end), (&[0, 10, 30, 50, 70, 90, 110, 130][..], 140));
-    let (at, end) = tries(
-        ZabLimits {
-            connect_retry_ms: 0,
-            ..ZabLimits::default()
-        },
-        0,
-    );
-    assert_eq!(
-        (&at[..], end),
-        (&[0, 10, 20, 30, 40, 50, 60, 70][..], 80),
-        "one attempt per tick"
-    );
+    let defaults = ZabLimits::default();
+    let no_delay_ms = 0;
+
+    let by_default = attempts(defaults, no_delay_ms);
+    assert_eq!(by_default.at, [0, 10, 30, 70, 150, 250, 350, 450]);
+    assert_eq!(by_default.gave_up_at, 460);
+
+    let limits = ZabLimits {
+        connect_ms: 200,
+        ..defaults
+    };
+    let short_deadline = attempts(limits, no_delay_ms);
+    assert_eq!(short_deadline.at, [0, 10, 30, 70, 150]);
+    assert_eq!(short_deadline.gave_up_at, 200);
+
+    let limits = ZabLimits {
+        connect_retry_ms: 20,
+        ..defaults
+    };
+    let short_backoff = attempts(limits, no_delay_ms);
+    assert_eq!(short_backoff.at, [0, 10, 30, 50, 70, 90, 110, 130]);
+    assert_eq!(short_backoff.gave_up_at, 140);
+
+    let limits = ZabLimits {
+        connect_retry_ms: 0,
+        ..defaults
+    };
+    let no_backoff = attempts(limits, no_delay_ms);
+    assert_eq!(no_backoff.at, [0, 10, 20, 30, 40, 50, 60, 70], "one attempt per tick");
+    assert_eq!(no_backoff.gave_up_at, 80);
 }
 
 #[test]
 fn the_initial_delay_does_not_shorten_the_connect_timeout() {
-    let (at, end) = tries(
-        ZabLimits {
-            connect_ms: 100,
-            ..ZabLimits::default()
-        },
-        300,
-    );
-    assert_eq!((&at[..], end), (&[300, 310, 330, 370][..], 400));
+    let limits = ZabLimits {
+        connect_ms: 100,
+        ..ZabLimits::default()
+    };
+    let delay_ms = 300;
+
+    let delayed = attempts(limits, delay_ms);
+
+    assert_eq!(delayed.at, [300, 310, 330, 370]);
+    assert_eq!(delayed.gave_up_at, 400);
 }
+
+/// The observers in the worlds of `observed`.
+const OBSERVERS: [u64; 3] = [4, 5, 6];
 
 /// Returns three voters, and three observers with these maximum delays.
 fn observed(election_ms: i64, reconnect_ms: i64) -> World {
-    let lines = |sid| {
-        format!(
-            "server.{sid}=h{sid}:2888:3888:{}",
-            if sid > 3 { "observer" } else { "participant" }
-        )
-    };
-    let list = (1..=6).map(lines).collect::<Vec<_>>().join("\n") + "\nversion=0";
+    let mut list = String::new();
+    for sid in 1..=6 {
+        let role = if OBSERVERS.contains(&sid) {
+            "observer"
+        } else {
+            "participant"
+        };
+        list += &format!("server.{sid}=h{sid}:2888:3888:{role}\n");
+    }
+    list += "version=0";
     let config = Arc::new(EnsembleConfig::parse(&list).unwrap());
+
     let mut world = World::new(0);
     world.limits.observer_election_ms = election_ms;
     world.limits.observer_reconnect_ms = reconnect_ms;
@@ -110,29 +112,33 @@ fn observed(election_ms: i64, reconnect_ms: i64) -> World {
 /// Kills the leader and returns how long each observer takes to serve again, in ms.
 fn absences(world: &mut World) -> Vec<i64> {
     world.run(10_000);
-    let serves = |world: &World, sid| matches!(world.nodes[&sid].serving, ServingState::Learning { .. });
-    assert!((4..=6).all(|sid| serves(world, sid)));
-    let begin = world.now;
+    assert!(OBSERVERS.iter().all(|sid| world.is_learning(*sid)));
+
+    let killed_at = world.now;
     world.kill(world.leader());
-    let mut back = [0; 3];
-    while back.contains(&0) {
-        world.run(10);
-        for (sid, at) in (4..).zip(&mut back).filter(|(_, at)| **at == 0) {
-            *at = if serves(world, sid) { world.now - begin } else { 0 };
+    let mut absence_ms = BTreeMap::new();
+    while absence_ms.len() < OBSERVERS.len() {
+        world.run(TICK_MS);
+        for sid in OBSERVERS {
+            if world.is_learning(sid) {
+                absence_ms.entry(sid).or_insert(world.now - killed_at);
+            }
         }
     }
-    back.into()
+    absence_ms.into_values().collect()
 }
 
 #[test]
 fn observers_that_lose_their_leader_come_back_one_by_one() {
     let at_once = absences(&mut observed(0, 0));
     assert!(at_once.iter().all(|ms| *ms < 1000), "{at_once:?}");
+
     for (election_ms, reconnect_ms) in [(5000, 0), (0, 5000)] {
         let spread = absences(&mut observed(election_ms, reconnect_ms));
         assert!(spread.iter().all(|ms| *ms < 6000), "{spread:?}");
         assert!(spread.iter().max() > Some(&1000), "{spread:?}");
-        assert!(spread[0] != spread[1] && spread[1] != spread[2], "{spread:?}");
+        assert_ne!(spread[0], spread[1], "{spread:?}");
+        assert_ne!(spread[1], spread[2], "{spread:?}");
     }
 }
 
@@ -156,11 +162,7 @@ fn a_leader_resigns_when_its_voters_start_a_new_election() {
         }
         world.blocked.insert(3);
         world.run(1500);
-        let news = &world.nodes[&3].events;
-        assert!(
-            news.iter().any(|news| matches!(news, ZabEvent::Resigns { .. })),
-            "{epoch_ms} ms: {news:?}"
-        );
+        assert!(world.resignations(3) > 0, "{epoch_ms} ms: {:?}", world.nodes[&3].events);
     }
 }
 
@@ -178,17 +180,14 @@ fn a_leader_waits_only_for_the_epoch_limit_while_a_voter_is_looking() {
         world.down.extend([1, 2]);
         let vote = Notification {
             state: PeerState::Looking,
-            ..world.said[&(1, 3)].clone()
+            ..world.last_notifications[&(1, 3)].clone()
         };
         world.act(3, |peer, now, out| peer.on_notification(Sid::new(1), &vote, now, out));
-        let has_resigned = |world: &World| {
-            world.nodes[&3]
-                .events
-                .iter()
-                .any(|event| matches!(event, ZabEvent::Resigns { .. }))
-        };
+        let has_resigned = |world: &World| world.resignations(3) > 0;
+
         world.run(500);
         assert!(!has_resigned(&world), "{epoch_ms} ms");
+
         world.run(1000);
         assert_eq!(has_resigned(&world), gives_up, "{epoch_ms} ms");
     }

@@ -11,7 +11,7 @@ fn failing_over(count: u64, slow: u64) -> World {
     let mut world = started(count);
     world.propose(1);
     world.settle();
-    world.nodes.get_mut(&slow).unwrap().is_disk_running = false;
+    world.stall_disk(slow);
     world.kill(count);
     world
 }
@@ -19,19 +19,11 @@ fn failing_over(count: u64, slow: u64) -> World {
 /// Restarts a member. Notifications that it missed are not sent again.
 fn restart_quietly(world: &mut World, sid: u64) {
     world.kill(sid);
-    world.said.clear();
+    world.last_notifications.clear();
     world.restart(sid);
     for dead in world.down.clone() {
-        world.act(sid, |peer, now, out| peer.on_reachable(Sid::new(dead), false, now, out));
+        world.report_unreachable(sid, dead);
     }
-}
-
-fn count_events(world: &World, sid: u64, is_counted: fn(&ZabEvent) -> bool) -> usize {
-    world.nodes[&sid]
-        .events
-        .iter()
-        .filter(|event| is_counted(event))
-        .count()
 }
 
 /// Returns members 1 and 2 after they have elected 2, whose quorum port member 1 has not reached yet.
@@ -67,7 +59,7 @@ fn a_leader_resigns_if_its_only_voter_dies_and_another_one_starts() {
 fn a_leader_resigns_if_its_only_voter_is_silent_and_another_one_keeps_looking() {
     let mut world = elected_without_hellos();
     world.down.insert(1);
-    world.said.clear();
+    world.last_notifications.clear();
     world.restart(3);
     world.run(5000);
     assert_eq!(world.leader(), 3);
@@ -77,23 +69,21 @@ fn a_leader_resigns_if_its_only_voter_is_silent_and_another_one_keeps_looking() 
 #[test]
 fn a_leader_joins_the_better_leader_that_its_voter_changed_to() {
     let mut world = World::new(0);
-    let epochs = Epochs {
-        accepted: Epoch::new(1),
-        current: Epoch::new(1),
-        origin: DataOrigin::Unknown,
-    };
+    let epochs = epochs_without_id(1);
     for sid in 1..=3 {
         world.add(sid, config(3), None, epochs, Vec::new());
     }
     world.down.insert(3);
-    world.act(2, |peer, now, out| peer.on_reachable(Sid::new(3), false, now, out));
+    world.report_unreachable(2, 3);
     world.run(10);
     let state = |sid: u64| world.nodes[&sid].peer.election().state();
-    assert_eq!((state(1), state(2)), (PeerState::Looking, PeerState::Leading));
+    assert_eq!(state(1), PeerState::Looking);
+    assert_eq!(state(2), PeerState::Leading);
+
     world.down.clear();
     world.run(AT_ONCE_MS);
     assert_eq!(world.leader(), 3);
-    assert!(matches!(world.nodes[&2].serving, ServingState::Learning { .. }));
+    assert!(world.is_learning(2));
 }
 
 /// A leader that entered the next election at once would win it again.
@@ -104,10 +94,7 @@ fn a_leader_that_its_voters_cannot_reach_lets_them_elect_another() {
         world.blocked.insert(count);
         world.run(1000);
         assert_eq!(world.leader(), count - 1);
-        assert!(
-            matches!(world.nodes[&count].serving, ServingState::Learning { .. }),
-            "{count} members"
-        );
+        assert!(world.is_learning(count), "{count} members");
     }
 }
 
@@ -116,16 +103,11 @@ fn a_leader_keeps_its_term_if_a_voter_that_it_does_not_need_restarts() {
     let mut world = failing_over(5, 4);
     restart_quietly(&mut world, 1);
     world.run(500);
-    world.nodes.get_mut(&4).unwrap().is_disk_running = true;
+    world.resume_disk(4);
     world.settle();
-    assert_eq!(
-        (world.leader(), world.nodes[&4].peer.epochs().current),
-        (4, Epoch::new(2))
-    );
-    assert_eq!(
-        count_events(&world, 4, |event| matches!(event, ZabEvent::Resigns { .. })),
-        0
-    );
+    assert_eq!(world.leader(), 4);
+    assert_eq!(world.nodes[&4].peer.epochs().current, Epoch::new(2));
+    assert_eq!(world.resignations(4), 0);
 }
 
 #[test]
@@ -136,13 +118,12 @@ fn a_failover_takes_one_election_and_one_epoch_and_no_timer() {
             node.events.clear();
         }
         world.kill(count);
-        assert_eq!(
-            (world.leader(), world.nodes[&1].peer.epochs().current),
-            (count - 1, Epoch::new(2))
-        );
+        assert_eq!(world.leader(), count - 1);
+        assert_eq!(world.nodes[&1].peer.epochs().current, Epoch::new(2));
+
         for sid in 1..count {
             assert_eq!(
-                count_events(&world, sid, |event| matches!(event, ZabEvent::Looking { .. })),
+                world.count_events(sid, |event| matches!(event, ZabEvent::Looking { .. })),
                 1
             );
         }
@@ -155,7 +136,7 @@ fn a_learner_leaves_an_elected_leader_that_looks_again() {
     world.act(2, |peer, now, out| peer.resign(now, out));
     world.settle();
     let left = |event: &ZabEvent| matches!(event, ZabEvent::LeftLeader { leader, .. } if *leader == Sid::new(2));
-    assert_eq!(count_events(&world, 1, left), 1);
+    assert_eq!(world.count_events(1, left), 1);
 }
 
 /// Regression: until the first packet, the learners applied initLimit, as they must for a ZooKeeper leader.
@@ -181,15 +162,13 @@ fn a_connected_voter_counts_despite_a_stale_notification() {
     let stale = Notification {
         state: PeerState::Looking,
         round: 0,
-        ..world.said[&(1, 2)].clone()
+        ..world.last_notifications[&(1, 2)].clone()
     };
-    world.notes.push_back((1, 2, stale));
+    world.notifications.push_back((1, 2, stale));
     world.settle();
-    assert_eq!(
-        count_events(&world, 2, |event| matches!(event, ZabEvent::Resigns { .. })),
-        0
-    );
-    world.nodes.get_mut(&1).unwrap().is_disk_running = true;
+    assert_eq!(world.resignations(2), 0);
+
+    world.resume_disk(1);
     world.settle();
     assert_eq!(world.leader(), 2);
 }
@@ -198,7 +177,7 @@ fn a_connected_voter_counts_despite_a_stale_notification() {
 #[test]
 fn a_leader_that_yields_completes_the_quorum_of_another() {
     let mut world = elected_without_hellos();
-    world.said.clear();
+    world.last_notifications.clear();
     world.restart(3);
     world.run(10);
     world.kill(3);
@@ -211,16 +190,12 @@ fn a_leader_that_yields_completes_the_quorum_of_another() {
 #[test]
 fn a_leader_that_resigns_with_a_stalled_disk_is_replaced() {
     let mut world = started(3);
-    world.nodes.get_mut(&3).unwrap().is_disk_running = false;
+    world.stall_disk(3);
     world.propose(1);
     world.settle();
     let mut actions = Outbox::new();
-    world
-        .nodes
-        .get_mut(&3)
-        .unwrap()
-        .peer
-        .resign(Millis::new(world.now), &mut actions);
+    let now = Millis::new(world.now);
+    world.node(3).peer.resign(now, &mut actions);
     // The followers lose their connections one after the other.
     for action in actions {
         world.carry_out(3, action);
@@ -232,17 +207,14 @@ fn a_leader_that_resigns_with_a_stalled_disk_is_replaced() {
 
 #[test]
 fn a_successor_may_take_four_seconds_to_store_its_epoch() {
-    for (stall_ms, leader) in [(3000, 2), (5000, 3)] {
+    for (stall_ms, leader, resignations) in [(3000, 2, 0), (5000, 3, 1)] {
         let mut world = started(3);
-        world.nodes.get_mut(&2).unwrap().is_disk_running = false;
+        world.stall_disk(2);
         world.act(3, |peer, now, out| peer.hand_over_to(&[Sid::new(2)], now, out));
         world.run(stall_ms);
-        world.nodes.get_mut(&2).unwrap().is_disk_running = true;
+        world.resume_disk(2);
         world.run(AT_ONCE_MS);
         assert_eq!(world.leader(), leader);
-        assert_eq!(
-            count_events(&world, 2, |event| matches!(event, ZabEvent::Resigns { .. })),
-            usize::from(leader != 2)
-        );
+        assert_eq!(world.resignations(2), resignations);
     }
 }
