@@ -1,7 +1,7 @@
 //! Code probes: named counters on the rare branches on which correctness depends.
 //!
-//! The simulator enables the feature `count`, so that it can report a branch that no seed reaches. Without that feature a
-//! probe compiles to nothing. Each probe has one call site, which random simulation must be able to reach.
+//! The simulator enables the feature `count`, so that it can report a branch that no seed reaches. Without that feature
+//! a probe compiles to nothing. Each probe has one call site, which random simulation must be able to reach.
 #![no_std]
 #![forbid(unsafe_code)]
 

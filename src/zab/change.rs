@@ -1,7 +1,8 @@
 //! Computes the new configuration for a reconfig request.
 //!
 //! [`MembershipChange::apply`] applies the request's three text fields to the current configuration. The result is
-//! always usable: no quorum or election address is shared, there are enough voters, and a member can start with it ([`check_loadable`]).
+//! always usable: no quorum or election address is shared, there are enough voters, and a member can start with it
+//! ([`check_loadable`]).
 //!
 //! The leader separately checks that a quorum of the new members is in sync.
 
@@ -185,8 +186,8 @@ fn parse(text: &str) -> Result<EnsembleConfig, ChangeError> {
 
 /// Checks that no quorum or election address is also used for something else.
 ///
-/// Members may share a client address, as they may at startup. Strimzi gives every member the same loopback address, and a
-/// name can have a different meaning on each host.
+/// Members may share a client address, as they may at startup. Strimzi gives every member the same loopback address,
+/// and a name can have a different meaning on each host.
 fn check_addresses(config: &EnsembleConfig) -> Result<(), ChangeError> {
     let mut taken: BTreeSet<(&str, u16)> = BTreeSet::new();
     for (sid, spec) in config.members() {
@@ -328,8 +329,16 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_is_applied_or_rejected(joining in "\\PC*", leaving in "\\PC*", members in prop::option::of("\\PC*")) {
-            let change = MembershipChange { joining: Some(&joining), leaving: Some(&leaving), members: members.as_deref() };
+        fn any_text_is_applied_or_rejected(
+            joining in "\\PC*",
+            leaving in "\\PC*",
+            members in prop::option::of("\\PC*"),
+        ) {
+            let change = MembershipChange {
+                joining: Some(&joining),
+                leaving: Some(&leaving),
+                members: members.as_deref(),
+            };
             if let Ok(next) = change.apply(&three(), 9, 1) {
                 prop_assert_eq!(EnsembleConfig::parse(&next.to_text()).unwrap(), EnsembleConfig::clone(&next));
             }

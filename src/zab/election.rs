@@ -2,8 +2,8 @@
 //!
 //! `start` sends this server's vote to all voters. On receiving a better vote, the server adopts it and sends it to
 //! all. Once a quorum agrees, it waits briefly for a better vote and then emits `Elected`. It also emits `Elected` if a
-//! quorum already follows a server that reports itself as leading, or would do so with this server (`joining`). A server that has a leader answers looking servers
-//! with that leader.
+//! quorum already follows a server that reports itself as leading, or would do so with this server (`joining`). A
+//! server that has a leader answers looking servers with that leader.
 //!
 //! Invariant: only votes by voters for voters are counted or stored, so unknown peers cannot consume memory. Within a
 //! round, this server's vote only improves. While it is looking, its proposal is the vote that it last sent.
@@ -381,7 +381,8 @@ impl Election {
         self.epochs = epochs;
     }
 
-    /// Sets whether this server waits for more voters. While it does, it elects no leader, and only joins an existing one.
+    /// Sets whether this server waits for more voters. While it does, it elects no leader, and only joins an existing
+    /// one.
     pub(crate) fn set_awaits_voters(&mut self, awaits_voters: bool) {
         self.awaits_voters = awaits_voters;
     }

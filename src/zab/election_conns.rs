@@ -236,8 +236,8 @@ impl ElectionConnManager {
         self.check();
     }
 
-    /// Returns the connection to `sid`. If there is none and it is this server's turn to dial, it dials. Knocking is left
-    /// out, because it could destroy the connection that `sid` is establishing for the same reason.
+    /// Returns the connection to `sid`. If there is none and it is this server's turn to dial, it dials. Knocking is
+    /// left out, because it could destroy the connection that `sid` is establishing for the same reason.
     pub fn keep_connected(
         &mut self,
         sid: Sid,

@@ -258,7 +258,8 @@ pub enum Action {
         /// The leader.
         leader: Sid,
     },
-    /// End the process: the ensemble was restored, and this member has data from before that. Nothing was changed on disk.
+    /// End the process: the ensemble was restored, and this member has data from before that. Nothing was changed on
+    /// disk.
     KeepOldData {
         /// The leader.
         leader: Sid,
@@ -307,7 +308,8 @@ pub enum ZabEvent {
     WaitsToHeal,
     /// This member has replaced its damaged state with the leader's.
     Healed,
-    /// This member waits before it connects to its leader, because it has repeatedly fetched that leader's state in vain.
+    /// This member waits before it connects to its leader, because it has repeatedly fetched that leader's state in
+    /// vain.
     DelaysFetch {
         /// How long it waits.
         pause_ms: i64,
@@ -327,13 +329,14 @@ pub enum ZabEvent {
         /// The member.
         member: Sid,
     },
-    /// There has been no leader for a while, and one of two members was restored after the other had joined the restored
-    /// ensemble. They do not elect a leader together. Repeated from time to time.
+    /// There has been no leader for a while, and one of two members was restored after the other had joined the
+    /// restored ensemble. They do not elect a leader together. Repeated from time to time.
     WaitsForEarlierMembers {
         /// The one that was restored late: this member or the other.
         late: Sid,
     },
-    /// This member was just restored, and receives the transactions that its ensemble has committed since the restored state.
+    /// This member was just restored, and receives the transactions that its ensemble has committed since the restored
+    /// state.
     AdvancesRestoredState {
         /// The leader.
         leader: Sid,

@@ -11,8 +11,8 @@
 //! Two restores of the same state therefore use different zxids.
 //!
 //! `ringkeeper recover` restores one survivor of a lost majority to its own state. Its seed is a *recovery seed*, which
-//! has a different mark. Empty members vote for the holder of such a seed and for no other member, and their promises to
-//! it count. That permission ends with the seed, when the survivor has begun its first term.
+//! has a different mark. Empty members vote for the holder of such a seed and for no other member, and their promises
+//! to it count. That permission ends with the seed, when the survivor has begun its first term.
 //!
 //! A seed needs no wire or disk format of its own. It is an ordinary id with this bit pattern:
 //!
@@ -27,15 +27,16 @@ use crate::origin::{DataOrigin, EnsembleId, HeldData};
 use crate::outbox::Epochs;
 use crate::vote::Notification;
 
-/// Epochs that a restore skips. The original ensemble must have held fewer than half as many elections since the backup.
+/// Epochs that a restore skips. The original ensemble must have held fewer than half as many elections since the
+/// backup.
 pub const EPOCH_GAP: u32 = 1 << 16;
 
-/// Epochs that a leader skips when empty members replace a lost majority. The lost members must have held fewer elections
-/// than this without that leader.
+/// Epochs that a leader skips when empty members replace a lost majority. The lost members must have held fewer
+/// elections than this without that leader.
 ///
-/// It is far below [`EPOCH_GAP`], so that the skip is not mistaken for a restore. That holds for three skips. Four add up to
-/// half of [`EPOCH_GAP`]: data without a decided id that is older than all four can then be mistaken for data from before
-/// a restore.
+/// It is far below [`EPOCH_GAP`], so that the skip is not mistaken for a restore. That holds for three skips. Four add
+/// up to half of [`EPOCH_GAP`]: data without a decided id that is older than all four can then be mistaken for data
+/// from before a restore.
 pub const RECOVERY_EPOCH_GAP: u32 = EPOCH_GAP / 8;
 
 /// Epochs that `ringkeeper recover` skips. It exceeds half of [`EPOCH_GAP`], so that data from before the recovery is
@@ -102,8 +103,8 @@ impl EnsembleId {
 }
 
 impl Epochs {
-    /// Returns the epochs of a member restored to the state at `last`, whose content hashes to `state_hash`. Its first leader
-    /// begins above `used`, the latest epoch that the original is known to have used.
+    /// Returns the epochs of a member restored to the state at `last`, whose content hashes to `state_hash`. Its first
+    /// leader begins above `used`, the latest epoch that the original is known to have used.
     pub fn restored(last: Zxid, state_hash: u32, used: Epoch) -> Epochs {
         let origin = DataOrigin::Decided(EnsembleId::new_seed(MARK, state_hash));
         let accepted = skip_epochs(last.epoch(), EPOCH_GAP).max(used);
@@ -133,7 +134,8 @@ impl Epochs {
             .filter(|id| id.is_seed() && predates_restore(self.current, self.accepted))
     }
 
-    /// Returns whether this member was just restored, and the sender has or votes for data that does not come from that state.
+    /// Returns whether this member was just restored, and the sender has or votes for data that does not come from that
+    /// state.
     pub(crate) fn is_unrelated_to(&self, notification: &Notification) -> bool {
         let Some(seed) = self.seed() else { return false };
         if let HeldData::DataOf(id) = notification.holds {
@@ -155,7 +157,8 @@ impl HeldData {
     }
 }
 
-/// Returns whether a learner without a decided id has data from before the restore that the leader's ensemble began with.
+/// Returns whether a learner without a decided id has data from before the restore that the leader's ensemble began
+/// with.
 pub(crate) fn has_old_data(learner_accepted: Epoch, leader: DataOrigin, leader_epoch: Epoch) -> bool {
     leader.id().is_some_and(EnsembleId::is_restored)
         && learner_accepted > Epoch::default()

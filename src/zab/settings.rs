@@ -38,7 +38,8 @@ pub struct ZabLimits {
     pub kept_bytes: usize,
     /// How long a voter with a higher priority must have kept up before a leader's first handover to it.
     pub priority_wait_ms: i64,
-    /// The lowest epoch for the first term after a restore or a recovery. Earlier restores may have used those below it.
+    /// The lowest epoch for the first term after a restore or a recovery. Earlier restores may have used those below
+    /// it.
     pub restored_epoch_min: Epoch,
 }
 

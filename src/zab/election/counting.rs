@@ -20,7 +20,8 @@ use crate::vote::{CountedVote, Notification, PeerState, Vote};
 impl Election {
     /// Returns whether `new` is better than `old`. A vote for a server that may not lead is never adopted.
     ///
-    /// A joiner starts with a vote for no server. It gives that up even for an older history, because it cannot lead itself.
+    /// A joiner starts with a vote for no server. It gives that up even for an older history, because it cannot lead
+    /// itself.
     fn beats(&self, new: &Vote, old: &Vote) -> bool {
         let may_lead = new.leader().is_some_and(|leader| self.electorate.may_lead(leader));
         may_lead && (new > old || old.leader().is_none())

@@ -1,12 +1,13 @@
 //! Decides whether a looking server may count itself when it checks that a leader has a quorum.
 //!
-//! In ZooKeeper it never does. A server that reaches only the leader then never joins, and neither does one that has missed
-//! a handover, if the successor needs it. Counting itself is safe, because the leader still needs the promises of a quorum.
+//! In ZooKeeper it never does. A server that reaches only the leader then never joins, and neither does one that has
+//! missed a handover, if the successor needs it. Counting itself is safe, because the leader still needs the promises
+//! of a quorum.
 //!
 //! For the same reason, it may join a leader whose other followers it cannot hear.
 //!
-//! Invariant: only a report of the leader itself has this effect, and only on a server that votes and is known to belong to the
-//! same ensemble. The rules for empty, damaged and foreign servers rely on a quorum of others.
+//! Invariant: only a report of the leader itself has this effect, and only on a server that votes and is known to
+//! belong to the same ensemble. The rules for empty, damaged and foreign servers rely on a quorum of others.
 
 use ids::{Sid, Zxid};
 use probe::Probe;
@@ -35,8 +36,8 @@ impl Election {
 
         let theirs = CountedVote::new(notification);
         let follows = |sid: Sid| running.established.get(&sid).is_some_and(|other| other.agrees(&theirs));
-        // This server may be unable to hear the other followers. An active leader resigns when it loses its quorum, and one that
-        // has won the round in which this server voted for it has just counted one.
+        // This server may be unable to hear the other followers. An active leader resigns when it loses its quorum, and
+        // one that has won the round in which this server voted for it has just counted one.
         let is_trusted = is_active(vote) || (notification.round == self.round && self.proposal == *vote);
         let has_quorum = is_trusted || self.electorate.may_be_quorum(|sid| sid == self.me || follows(sid));
 
@@ -44,7 +45,8 @@ impl Election {
         may_follow && (is_new_successor(vote) || finds_no_other) && has_quorum
     }
 
-    /// Returns whether this server yields, and can follow an active `leader`. That leader's vote lacks the writes of its own epoch.
+    /// Returns whether this server yields, and can follow an active `leader`. That leader's vote lacks the writes of
+    /// its own epoch.
     fn yields_under(&self, leader: &Vote) -> bool {
         let own = self.yields_with.map(|history| self.history_vote(history));
         is_active(leader) && own.is_some_and(|own| !would_depose(&own, leader))
@@ -66,13 +68,15 @@ fn is_new_successor(leader: &Vote) -> bool {
     leader.epoch < 0
 }
 
-/// Returns whether a leader may be active. It then reports its new epoch, with the zxid that it had at its election. After an
-/// epoch without transactions, a leader that is only elected looks the same. Joining that one costs at most a failed term.
+/// Returns whether a leader may be active. It then reports its new epoch, with the zxid that it had at its election.
+/// After an epoch without transactions, a leader that is only elected looks the same. Joining that one costs at most a
+/// failed term.
 fn is_active(leader: &Vote) -> bool {
     leader.epoch > i64::from(Zxid::from_wire(leader.zxid).epoch().to_u32())
 }
 
-/// Returns whether a server with the history `own` is ahead of a leader that is not active yet, and so cannot give it a promise.
+/// Returns whether a server with the history `own` is ahead of a leader that is not active yet, and so cannot give it a
+/// promise.
 fn would_depose(own: &Vote, leader: &Vote) -> bool {
     if is_new_successor(leader) {
         own.zxid > leader.zxid

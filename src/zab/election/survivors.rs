@@ -1,7 +1,7 @@
 //! Tracks the recovered survivors that an empty member has heard of (`restored`).
 //!
-//! Invariant: an empty member votes for a survivor only while it knows of no survivor with a different seed. Their votes
-//! do not show which is further ahead, so an operator has to choose.
+//! Invariant: an empty member votes for a survivor only while it knows of no survivor with a different seed. Their
+//! votes do not show which is further ahead, so an operator has to choose.
 
 use alloc::vec::Vec;
 

@@ -283,6 +283,7 @@ fn an_abstaining_vote_and_its_round_are_ignored() {
         ..vote(3, 9, 0)
     };
     server.receive(3, &looking(abstaining, 8));
+
     assert_eq!(server.sent(), []);
     assert_eq!(server.election.round(), 1);
     assert_eq!(server.election.proposal(), vote(2, 1, 5));
@@ -296,6 +297,7 @@ fn an_abstaining_member_does_not_elect_but_joins_a_leader() {
     };
     let mut server = Server::of(1, config(3, 0, 0), lost);
     server.election.start(lost, START, &mut server.out);
+
     assert_eq!(server.sent()[0].vote.zxid, ABSTAINING);
 
     server.receive(2, &looking(vote(3, 1, 5), 1));
@@ -314,6 +316,7 @@ fn an_established_leader_must_report_that_it_leads() {
     server.start();
     for from in [2, 3, 5] {
         server.receive(from, &following(vote(4, 2, 0), 6));
+
         assert_eq!(server.elected(), None);
     }
     server.receive(4, &leading(vote(4, 2, 0), 6));
@@ -371,6 +374,7 @@ fn observers_and_votes_for_non_voters_are_not_counted() {
     server.receive(2, &looking(vote(99, 9, 9), 1));
     server.receive(2, &looking(Vote::NONE, 1));
     server.receive(2, &notification_of(PeerState::Observing, vote(3, 9, 9), 1));
+
     assert_eq!(server.election.proposal(), before);
     assert_eq!(server.sent(), []);
 }
@@ -382,6 +386,7 @@ fn non_voters_are_always_answered() {
         let query = looking(Vote::NONE, 9);
         server.receive(1, &looking(vote(2, 1, 5), 3));
         server.receive(from, &query);
+
         assert_eq!(server.sent(), [sent_to(from, &looking(vote(2, 1, 5), 3))]);
         assert_eq!(server.election.round(), 3, "a non-voter's round is not adopted");
 
@@ -392,6 +397,7 @@ fn non_voters_are_always_answered() {
             ..vote(2, 1, 5)
         };
         server.receive(from, &query);
+
         assert_eq!(server.sent(), [sent_to(from, &leading(mine, 3))]);
 
         server.receive(from, &following(vote(2, 2, 0), 1));
@@ -406,6 +412,7 @@ fn ringkeeper_observers_get_the_result_without_asking_again() {
     server.receive(77, &looking(Vote::NONE, 1));
     server.receive(1, &looking(vote(3, 1, 5), 1));
     server.after(200);
+
     assert_eq!(server.sent(), [sent_to(4, &leading(vote(3, 1, 5), 1))]);
 
     server.start();
@@ -455,6 +462,7 @@ fn after_the_election_only_looking_voters_are_answered() {
         ..vote(3, 1, 5)
     };
     server.receive(1, &looking(vote(1, 9, 9), 8));
+
     assert_eq!(server.sent(), [sent_to(1, &leading(mine, 1))]);
 
     server.receive(1, &following(vote(1, 9, 9), 8));
@@ -472,6 +480,7 @@ fn the_vote_is_resent_with_backoff() {
         let wait_ms = at.to_i64() - server.now.to_i64();
         waits.push(wait_ms);
         server.after(wait_ms);
+
         assert_eq!(server.sent().len(), 2);
         assert_eq!(server.out[0], ElectionAction::ConnectAll);
     }

@@ -10,6 +10,18 @@ use super::*;
 use crate::origin::HeldData;
 use crate::vote::{PeerState, Vote};
 
+/// The member that the server under test dials.
+const SMALLER: u64 = 1;
+/// The member that dials the server under test, which may only knock.
+const LARGER: u64 = 3;
+
+// Connection ids.
+const CONN_A: u64 = 7;
+const CONN_B: u64 = 8;
+const CONN_C: u64 = 9;
+const CONN_D: u64 = 10;
+const CONN_E: u64 = 11;
+
 fn sid(raw: u64) -> Sid {
     Sid::new(raw)
 }
@@ -137,35 +149,42 @@ fn close(conn: u64) -> ElectionConnAction {
     }
 }
 
-fn reachability(of: u64, is_reachable: bool) -> ElectionConnAction {
+fn reachable(server: u64) -> ElectionConnAction {
     ElectionConnAction::Reachability {
-        sid: sid(of),
-        is_reachable,
+        sid: sid(server),
+        is_reachable: true,
+    }
+}
+
+fn unreachable(server: u64) -> ElectionConnAction {
+    ElectionConnAction::Reachability {
+        sid: sid(server),
+        is_reachable: false,
     }
 }
 
 #[test]
 fn a_message_for_a_smaller_sid_dials_it_and_stays_on() {
     let mut server = Server::new();
-    assert_eq!(server.send(1, 1), [dial(1)]);
-    assert_eq!(server.send(1, 2), [], "one dial at a time");
+    assert_eq!(server.send(SMALLER, 1), [dial(SMALLER)]);
+    assert_eq!(server.send(SMALLER, 2), [], "one dial at a time");
     assert_eq!(
-        server.dialled(1, 7),
-        [introduce(7), write(7, 2)],
+        server.dialled(SMALLER, CONN_A),
+        [introduce(CONN_A), write(CONN_A, 2)],
         "of two unsent messages only the newest is sent"
     );
-    assert_eq!(server.manager.sid_of(ElectionConnId(7)), Some(sid(1)));
-    assert_eq!(server.write_done(7), []);
-    assert_eq!(server.send(1, 3), [write(7, 3)]);
+    assert_eq!(server.manager.sid_of(ElectionConnId(CONN_A)), Some(sid(SMALLER)));
+    assert_eq!(server.write_done(CONN_A), []);
+    assert_eq!(server.send(SMALLER, 3), [write(CONN_A, 3)]);
 }
 
 #[test]
 fn a_larger_sid_is_knocked_at_and_dials_back() {
     let mut server = Server::new();
-    assert_eq!(server.send(3, 1), [dial(3)]);
-    assert_eq!(server.dialled(3, 7), [introduce(7), close(7)]);
-    assert_eq!(server.manager.sid_of(ElectionConnId(7)), None);
-    assert_eq!(server.accept(3, 8, &[]), [write(8, 1)]);
+    assert_eq!(server.send(LARGER, 1), [dial(LARGER)]);
+    assert_eq!(server.dialled(LARGER, CONN_A), [introduce(CONN_A), close(CONN_A)]);
+    assert_eq!(server.manager.sid_of(ElectionConnId(CONN_A)), None);
+    assert_eq!(server.accept(LARGER, CONN_B, &[]), [write(CONN_B, 1)]);
 }
 
 #[test]
@@ -173,17 +192,17 @@ fn a_knock_is_closed_and_dialled_back_at_the_advertised_address() {
     let mut server = Server::new();
     let wildcard = address("0.0.0.0", 9);
     let moved = ElectionConnAction::Dial {
-        sid: sid(1),
+        sid: sid(SMALLER),
         address: address("new", 9),
     };
     assert_eq!(
-        server.accept(1, 7, &[wildcard.clone(), address("new", 9)]),
-        [close(7), moved]
+        server.accept(SMALLER, CONN_A, &[wildcard.clone(), address("new", 9)]),
+        [close(CONN_A), moved]
     );
-    assert_eq!(server.dialled(1, 8), [introduce(8)]);
+    assert_eq!(server.dialled(SMALLER, CONN_B), [introduce(CONN_B)]);
     assert_eq!(
-        server.accept(1, 9, &[wildcard]),
-        [close(8), close(9), dial(1)],
+        server.accept(SMALLER, CONN_C, &[wildcard]),
+        [close(CONN_B), close(CONN_C), dial(SMALLER)],
         "a knock means that the peer has no connection"
     );
 }
@@ -191,40 +210,44 @@ fn a_knock_is_closed_and_dialled_back_at_the_advertised_address() {
 #[test]
 fn a_knock_while_dialling_is_remembered() {
     let mut server = Server::new();
-    server.send(1, 1);
-    assert_eq!(server.accept(1, 7, &[address("new", 9)]), [close(7)]);
+    server.send(SMALLER, 1);
+    assert_eq!(server.accept(SMALLER, CONN_A, &[address("new", 9)]), [close(CONN_A)]);
 
     let moved = ElectionConnAction::Dial {
-        sid: sid(1),
+        sid: sid(SMALLER),
         address: address("new", 9),
     };
-    assert_eq!(server.dial_fails(1), [moved], "the failed dial went to the old address");
-    assert_eq!(server.dialled(1, 8), [introduce(8), write(8, 1)]);
+    assert_eq!(
+        server.dial_fails(SMALLER),
+        [moved],
+        "the failed dial went to the old address"
+    );
+    assert_eq!(server.dialled(SMALLER, CONN_B), [introduce(CONN_B), write(CONN_B, 1)]);
 }
 
 #[test]
 fn a_new_connection_replaces_the_old_one() {
     let mut server = Server::new();
-    assert_eq!(server.accept(3, 7, &[]), []);
-    assert_eq!(server.accept(3, 8, &[]), [close(7)]);
-    assert_eq!(server.manager.sid_of(ElectionConnId(7)), None);
-    assert_eq!(server.manager.sid_of(ElectionConnId(8)), Some(sid(3)));
+    assert_eq!(server.accept(LARGER, CONN_A, &[]), []);
+    assert_eq!(server.accept(LARGER, CONN_B, &[]), [close(CONN_A)]);
+    assert_eq!(server.manager.sid_of(ElectionConnId(CONN_A)), None);
+    assert_eq!(server.manager.sid_of(ElectionConnId(CONN_B)), Some(sid(LARGER)));
     assert_eq!(
-        server.lose(7),
+        server.lose(CONN_A),
         [],
         "closing the old connection does not affect the new one"
     );
-    assert_eq!(server.send(3, 1), [write(8, 1)]);
+    assert_eq!(server.send(LARGER, 1), [write(CONN_B, 1)]);
 }
 
 #[test]
 fn no_knock_is_sent_if_the_peer_connected_meanwhile() {
     let mut server = Server::new();
-    server.send(3, 1);
-    assert_eq!(server.accept(3, 8, &[]), [write(8, 1)]);
+    server.send(LARGER, 1);
+    assert_eq!(server.accept(LARGER, CONN_B, &[]), [write(CONN_B, 1)]);
     assert_eq!(
-        server.dialled(3, 7),
-        [close(7)],
+        server.dialled(LARGER, CONN_A),
+        [close(CONN_A)],
         "a knock would make the peer drop the existing connection"
     );
 }
@@ -232,27 +255,30 @@ fn no_knock_is_sent_if_the_peer_connected_meanwhile() {
 #[test]
 fn the_newest_unsent_message_waits_for_the_one_under_way() {
     let mut server = Server::new();
-    server.accept(3, 7, &[]);
-    assert_eq!(server.send(3, 1), [write(7, 1)]);
-    assert_eq!(server.send(3, 2), []);
-    assert_eq!(server.send(3, 3), []);
-    assert_eq!(server.write_done(7), [write(7, 3)]);
-    assert_eq!(server.write_done(7), []);
+    server.accept(LARGER, CONN_A, &[]);
+    assert_eq!(server.send(LARGER, 1), [write(CONN_A, 1)]);
+    assert_eq!(server.send(LARGER, 2), []);
+    assert_eq!(server.send(LARGER, 3), []);
+    assert_eq!(server.write_done(CONN_A), [write(CONN_A, 3)]);
+    assert_eq!(server.write_done(CONN_A), []);
 }
 
 #[test]
 fn a_new_connection_resends_the_last_notification() {
     let mut server = Server::new();
-    server.accept(3, 7, &[]);
-    server.send(3, 1);
-    server.write_done(7);
-    assert_eq!(server.lose(7), [reachability(3, false)]);
-    assert_eq!(server.accept(3, 8, &[]), [reachability(3, true), write(8, 1)]);
-
-    server.send(3, 2);
+    server.accept(LARGER, CONN_A, &[]);
+    server.send(LARGER, 1);
+    server.write_done(CONN_A);
+    assert_eq!(server.lose(CONN_A), [unreachable(LARGER)]);
     assert_eq!(
-        server.accept(3, 9, &[]),
-        [close(8), write(9, 2)],
+        server.accept(LARGER, CONN_B, &[]),
+        [reachable(LARGER), write(CONN_B, 1)]
+    );
+
+    server.send(LARGER, 2);
+    assert_eq!(
+        server.accept(LARGER, CONN_C, &[]),
+        [close(CONN_B), write(CONN_C, 2)],
         "a queued notification takes precedence"
     );
 }
@@ -260,16 +286,20 @@ fn a_new_connection_resends_the_last_notification() {
 #[test]
 fn failed_dials_are_retried_with_backoff_during_an_election() {
     let mut server = Server::new();
-    assert_eq!(server.set_looking(true), [dial(1), dial(3)]);
-    assert_eq!(server.dial_fails(1), [reachability(1, false)]);
+    assert_eq!(server.set_looking(true), [dial(SMALLER), dial(LARGER)]);
+    assert_eq!(server.dial_fails(SMALLER), [unreachable(SMALLER)]);
 
     let mut waits = vec![];
     for _ in 0..7 {
         let wait = server.next_wait_ms().unwrap();
-        assert_eq!(server.send(1, 9), [], "a new notification does not shorten the backoff");
+        assert_eq!(
+            server.send(SMALLER, 9),
+            [],
+            "a new notification does not shorten the backoff"
+        );
         assert_eq!(server.after(wait - 1), []);
-        assert_eq!(server.after(1), [dial(1)]);
-        assert_eq!(server.dial_fails(1), [], "it is known to be unreachable");
+        assert_eq!(server.after(1), [dial(SMALLER)]);
+        assert_eq!(server.dial_fails(SMALLER), [], "it is known to be unreachable");
 
         waits.push(wait);
     }
@@ -278,11 +308,11 @@ fn failed_dials_are_retried_with_backoff_during_an_election() {
     assert_eq!(server.next_wait_ms(), None, "there are no retries outside an election");
     assert_eq!(server.after(5000), []);
     assert_eq!(
-        server.send(1, 10),
-        [dial(1)],
+        server.send(SMALLER, 10),
+        [dial(SMALLER)],
         "a new notification still triggers a dial"
     );
-    assert_eq!(server.dial_fails(1), []);
+    assert_eq!(server.dial_fails(SMALLER), []);
     assert_eq!(server.next_wait_ms(), None);
 }
 
@@ -291,25 +321,25 @@ fn failed_dials_are_retried_with_backoff_during_an_election() {
 fn connections_that_are_accepted_and_closed_are_retried_with_backoff() {
     let mut server = Server::new();
     server.set_looking(true);
-    server.dialled(1, 7);
-    assert_eq!(server.lose(7), [reachability(1, false), dial(1)]);
+    server.dialled(SMALLER, CONN_A);
+    assert_eq!(server.lose(CONN_A), [unreachable(SMALLER), dial(SMALLER)]);
 
-    server.dialled(1, 8);
-    assert_eq!(server.lose(8), [reachability(1, false)]);
+    server.dialled(SMALLER, CONN_B);
+    assert_eq!(server.lose(CONN_B), [unreachable(SMALLER)]);
 
     for (conn, wait) in (9..).zip([50, 100, 200, 400, 800, 1000, 1000]) {
         assert_eq!(server.after(wait - 1), []);
-        assert_eq!(server.after(1), [dial(1)]);
+        assert_eq!(server.after(1), [dial(SMALLER)]);
         assert_eq!(
-            server.dialled(1, conn),
+            server.dialled(SMALLER, conn),
             [introduce(conn)],
             "the election does not wait for a proxy"
         );
         assert_eq!(server.lose(conn), []);
     }
     assert_eq!(
-        server.accept(1, 20, &[]),
-        [reachability(1, true), close(20), dial(1)],
+        server.accept(SMALLER, 20, &[]),
+        [reachable(SMALLER), close(20), dial(SMALLER)],
         "a knock ends the backoff"
     );
 }
@@ -317,52 +347,58 @@ fn connections_that_are_accepted_and_closed_are_retried_with_backoff() {
 #[test]
 fn only_the_larger_sid_restores_a_connection_outside_an_election() {
     let mut server = Server::new();
-    let mut keep = |to| server.act(|manager, now, out| assert_eq!(manager.keep_connected(sid(to), now, out), None));
-    assert_eq!(keep(1), [dial(1)]);
-    assert_eq!(keep(1), []);
-    assert_eq!(keep(3), []);
+    let mut keep = |to| {
+        server.act(|manager, now, out| {
+            let conn = manager.keep_connected(sid(to), now, out);
+            assert_eq!(conn, None);
+        })
+    };
+
+    assert_eq!(keep(SMALLER), [dial(SMALLER)]);
+    assert_eq!(keep(SMALLER), []);
+    assert_eq!(keep(LARGER), []);
 }
 
 #[test]
 fn reachability_is_reported_when_it_changes() {
     let mut server = Server::new();
     server.set_looking(true);
-    assert_eq!(server.dial_fails(1), [reachability(1, false)]);
-    assert_eq!(server.dial_fails(3), [reachability(3, false)]);
-    assert_eq!(server.accept(3, 7, &[]), [reachability(3, true)]);
+    assert_eq!(server.dial_fails(SMALLER), [unreachable(SMALLER)]);
+    assert_eq!(server.dial_fails(LARGER), [unreachable(LARGER)]);
+    assert_eq!(server.accept(LARGER, CONN_A, &[]), [reachable(LARGER)]);
 
     server.after(50);
-    assert_eq!(server.dialled(1, 8), [reachability(1, true), introduce(8)]);
+    assert_eq!(server.dialled(SMALLER, CONN_B), [reachable(SMALLER), introduce(CONN_B)]);
     assert_eq!(
-        server.lose(8),
-        [reachability(1, false), dial(1)],
+        server.lose(CONN_B),
+        [unreachable(SMALLER), dial(SMALLER)],
         "a dying process may still accept the next dial"
     );
-    assert_eq!(server.dial_fails(1), []);
+    assert_eq!(server.dial_fails(SMALLER), []);
 }
 
 #[test]
 fn a_lost_connection_is_redialled_only_during_an_election() {
     let mut server = Server::new();
-    server.accept(3, 7, &[]);
-    assert_eq!(server.lose(7), [reachability(3, false)]);
+    server.accept(LARGER, CONN_A, &[]);
+    assert_eq!(server.lose(CONN_A), [unreachable(LARGER)]);
     assert_eq!(server.next_wait_ms(), None);
 
-    server.accept(3, 8, &[]);
-    assert_eq!(server.set_looking(true), [dial(1)]);
+    server.accept(LARGER, CONN_B, &[]);
+    assert_eq!(server.set_looking(true), [dial(SMALLER)]);
 
     server.after(SETTLED_AGE_MS);
     assert_eq!(
-        server.lose(8),
-        [reachability(3, false), dial(3)],
+        server.lose(CONN_B),
+        [unreachable(LARGER), dial(LARGER)],
         "an old connection is redialled immediately"
     );
 
-    server.dialled(3, 9);
-    server.accept(3, 10, &[]);
+    server.dialled(LARGER, CONN_C);
+    server.accept(LARGER, CONN_D, &[]);
     assert_eq!(
-        server.lose(10),
-        [reachability(3, false)],
+        server.lose(CONN_D),
+        [unreachable(LARGER)],
         "a young connection is redialled after a delay"
     );
     assert_eq!(
@@ -370,18 +406,18 @@ fn a_lost_connection_is_redialled_only_during_an_election() {
         Some(50),
         "a young connection is redialled after a delay"
     );
-    assert_eq!(server.after(50), [dial(3)]);
+    assert_eq!(server.after(50), [dial(LARGER)]);
 }
 
 #[test]
 fn a_knocked_peer_has_one_second_to_dial_back() {
     let mut server = Server::new();
     server.set_looking(true);
-    server.dialled(3, 7);
-    assert_eq!(server.send(3, 1), []);
+    server.dialled(LARGER, CONN_A);
+    assert_eq!(server.send(LARGER, 1), []);
     assert_eq!(server.next_wait_ms(), Some(1000));
     assert_eq!(server.after(999), []);
-    assert_eq!(server.after(1), [dial(3)]);
+    assert_eq!(server.after(1), [dial(LARGER)]);
 }
 
 #[test]
@@ -390,17 +426,17 @@ fn all_addresses_are_tried_in_turn() {
     let moved = EnsembleConfig::parse("server.1=h1:2:3999\nserver.2=h2:2:3002\nversion=1").unwrap();
     server.act(|manager, now, out| manager.on_config(&config(3), Some(&moved), now, out));
     let second = ElectionConnAction::Dial {
-        sid: sid(1),
+        sid: sid(SMALLER),
         address: address("h1", 3999),
     };
     for round in 0..2 {
-        assert_eq!(server.send(1, round), [dial(1)]);
+        assert_eq!(server.send(SMALLER, round), [dial(SMALLER)]);
 
-        server.dial_fails(1);
+        server.dial_fails(SMALLER);
         server.now = server.now.plus(1000);
-        assert_eq!(server.send(1, round), core::slice::from_ref(&second));
+        assert_eq!(server.send(SMALLER, round), core::slice::from_ref(&second));
 
-        server.dial_fails(1);
+        server.dial_fails(SMALLER);
         server.now = server.now.plus(1000);
     }
 }
@@ -408,7 +444,7 @@ fn all_addresses_are_tried_in_turn() {
 #[test]
 fn proposed_members_are_dialled_and_removed_members_disconnected() {
     let mut server = Server::new();
-    server.accept(3, 7, &[]);
+    server.accept(LARGER, CONN_A, &[]);
     assert_eq!(
         server.act(|manager, now, out| manager.on_config(&config(3), Some(&config(4)), now, out)),
         [dial(4)]
@@ -417,10 +453,14 @@ fn proposed_members_are_dialled_and_removed_members_disconnected() {
     let two = config(2);
     assert_eq!(
         server.act(|manager, now, out| manager.on_config(&two, None, now, out)),
-        [close(7)]
+        [close(CONN_A)]
     );
-    assert_eq!(server.dialled(4, 8), [close(8)], "it is not a member any more");
-    assert_eq!(server.send(3, 1), [], "server 3 is no longer a member either");
+    assert_eq!(
+        server.dialled(4, CONN_B),
+        [close(CONN_B)],
+        "it is not a member any more"
+    );
+    assert_eq!(server.send(LARGER, 1), [], "server 3 is no longer a member either");
 }
 
 #[test]
@@ -431,19 +471,23 @@ fn unknown_peers_are_served_and_then_forgotten() {
         sid: sid(0),
         address: advertised.clone(),
     };
-    assert_eq!(server.accept(0, 7, &[advertised]), [close(7), dial]);
-    assert_eq!(server.dialled(0, 8), [introduce(8)]);
-    assert_eq!(server.send(0, 1), [write(8, 1)]);
-    assert_eq!(server.lose(8), []);
+    assert_eq!(server.accept(0, CONN_A, &[advertised]), [close(CONN_A), dial]);
+    assert_eq!(server.dialled(0, CONN_B), [introduce(CONN_B)]);
+    assert_eq!(server.send(0, 1), [write(CONN_B, 1)]);
+    assert_eq!(server.lose(CONN_B), []);
     assert_eq!(server.send(0, 2), []);
-    assert_eq!(server.accept(9, 10, &[]), []);
-    assert_eq!(server.send(9, 1), [write(10, 1)], "a larger sid keeps its connection");
+    assert_eq!(server.accept(9, CONN_D, &[]), []);
+    assert_eq!(
+        server.send(9, 1),
+        [write(CONN_D, 1)],
+        "a larger sid keeps its connection"
+    );
 
-    server.lose(10);
+    server.lose(CONN_D);
     assert_eq!(server.manager.peers.len(), 2, "only the members are left");
     assert_eq!(
-        server.accept(0, 11, &[]),
-        [close(11)],
+        server.accept(0, CONN_E, &[]),
+        [close(CONN_E)],
         "a peer without a known address cannot be dialled back"
     );
     assert_eq!(server.manager.peers.len(), 2);
@@ -456,7 +500,7 @@ fn unknown_peers_are_bounded() {
         assert_eq!(server.accept(100 + raw, raw, &[]), []);
     }
     assert_eq!(server.accept(5000, 5000, &[]), [close(5000)]);
-    assert_eq!(server.accept(3, 5001, &[]), [], "members are always accepted");
+    assert_eq!(server.accept(LARGER, 5001, &[]), [], "members are always accepted");
     assert_eq!(
         server.accept(100, 5002, &[]),
         [close(0)],
@@ -466,14 +510,14 @@ fn unknown_peers_are_bounded() {
 
 #[test]
 fn a_peer_with_our_own_id_is_disconnected() {
-    assert_eq!(Server::new().accept(2, 7, &[address("h", 1)]), [close(7)]);
+    assert_eq!(Server::new().accept(2, CONN_A, &[address("h", 1)]), [close(CONN_A)]);
 }
 
 #[test]
 fn unexpected_dial_results_are_dropped() {
     let mut server = Server::new();
-    assert_eq!(server.dialled(1, 7), [close(7)]);
-    assert_eq!(server.dial_fails(1), []);
+    assert_eq!(server.dialled(SMALLER, CONN_A), [close(CONN_A)]);
+    assert_eq!(server.dial_fails(SMALLER), []);
     assert_eq!(server.lose(99), []);
     assert_eq!(server.write_done(99), []);
 }
@@ -484,21 +528,21 @@ fn unexpected_dial_results_are_dropped() {
 fn a_silent_connection_is_replaced() {
     let mut server = Server::new();
     server.set_looking(true);
-    server.dialled(1, 10);
-    server.send(1, 1);
+    server.dialled(SMALLER, CONN_D);
+    server.send(SMALLER, 1);
     assert_eq!(server.after(1), []);
     assert_eq!(server.after(SILENCE_MIN_MS - 1), []);
-    assert_eq!(server.after(1), [close(10), dial(1)]);
-    assert_eq!(server.dialled(1, 11), [introduce(11), write(11, 1)]);
+    assert_eq!(server.after(1), [close(CONN_D), dial(SMALLER)]);
+    assert_eq!(server.dialled(SMALLER, CONN_E), [introduce(CONN_E), write(CONN_E, 1)]);
 
     server.after(1);
     assert_eq!(server.after(SILENCE_MIN_MS), [], "the timeout doubles the second time");
 
-    server.act(|manager, _, _| manager.on_heard(ElectionConnId(11)));
+    server.act(|manager, _, _| manager.on_heard(ElectionConnId(CONN_E)));
     assert_eq!(server.after(SILENCE_MAX_MS), [], "it was answered");
 
-    server.write_done(11);
-    server.send(1, 2);
+    server.write_done(CONN_E);
+    server.send(SMALLER, 2);
     server.set_looking(false);
     server.after(1);
     assert_eq!(

@@ -1,5 +1,5 @@
-//! Leadership handover: a leader names its successor to avoid an election. It does so when it stops, is drained, runs out
-//! of zxids, or has a follower with a higher priority.
+//! Leadership handover: a leader names its successor to avoid an election. It does so when it stops, is drained, runs
+//! out of zxids, or has a follower with a higher priority.
 //!
 //! 1. `hand_over` sends PAUSE to all Ringkeeper learners.
 //! 2. Each replies PAUSED after its last forwarded request.
@@ -73,8 +73,8 @@ impl Leader {
         }
     }
 
-    /// Starts a handover to the first of the `candidates` with the highest priority that can lead. If none can, or if the
-    /// Ringkeeper members are not a quorum, the term continues. Returns whether the handover has started.
+    /// Starts a handover to the first of the `candidates` with the highest priority that can lead. If none can, or if
+    /// the Ringkeeper members are not a quorum, the term continues. Returns whether the handover has started.
     pub fn hand_over_to(&mut self, candidates: &[Sid], now: Millis, out: &mut Outbox) -> bool {
         if !self.is_active() || self.handing_over.is_some() || !self.has_handover_quorum() {
             return false;

@@ -88,7 +88,8 @@ pub struct Leader {
     origin: DataOrigin,
     /// Whether this member was just restored when it was elected.
     is_just_restored: bool,
-    /// Links of members with data from before a restore. They get no answer, so that they retry only after their timeout.
+    /// Links of members with data from before a restore. They get no answer, so that they retry only after their
+    /// timeout.
     excluded: BTreeMap<Sid, LinkId>,
     /// The id to give the ensemble if it has none.
     new_id: EnsembleId,
@@ -274,7 +275,8 @@ impl Leader {
     }
 
     fn on_hello(&mut self, link: LinkId, hello: &Hello, now: Millis, out: &mut Outbox) {
-        if !self.admit(link, hello, out) {
+        let is_admitted = self.admit(link, hello, out);
+        if !is_admitted {
             return;
         }
         if hello.config_version > self.electorate.committed().version() {

@@ -38,8 +38,9 @@ impl Leader {
         }
     }
 
-    /// Returns the best voter above the priority `own` that has kept up for its `wait_ms`. Returns `None` during a member
-    /// change, and while a handover would disconnect the clients of a ZooKeeper member, or abort a snapshot transfer.
+    /// Returns the best voter above the priority `own` that has kept up for its `wait_ms`. Returns `None` during a
+    /// member change, and while a handover would disconnect the clients of a ZooKeeper member, or abort a snapshot
+    /// transfer.
     pub(crate) fn better_leader(&self, own: Priority, wait_ms: impl Fn(Sid) -> i64, now: Millis) -> Option<Sid> {
         let is_harmed = |handler: &LearnerHandler| {
             let receives_snapshot = handler.sync_kind == Some(SyncKind::Snap) && !handler.has_acked_new_leader;

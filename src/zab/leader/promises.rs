@@ -1,11 +1,11 @@
 //! The leader's collection of promises, which show that its history has every committed transaction.
 //!
-//! A voter with a newer history is disconnected, so that it can win the next election. A *joiner* votes only in the proposed
-//! configuration, and cannot be elected. Refusing its promise could leave the ensemble without a leader for good, so it counts,
-//! and the joiner's log is truncated.
+//! A voter with a newer history is disconnected, so that it can win the next election. A *joiner* votes only in the
+//! proposed configuration, and cannot be elected. Refusing its promise could leave the ensemble without a leader for
+//! good, so it counts, and the joiner's log is truncated.
 //!
-//! Invariant: the leader adopts its epoch only if every quorum of either configuration includes a member that has promised and is
-//! not ahead. No transaction that the leader lacks was therefore committed.
+//! Invariant: the leader adopts its epoch only if every quorum of either configuration includes a member that has
+//! promised and is not ahead. No transaction that the leader lacks was therefore committed.
 
 use ids::{Epoch, Zxid};
 use probe::Probe;

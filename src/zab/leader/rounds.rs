@@ -36,8 +36,8 @@ pub(super) struct Rounds {
     newest: u64,
     /// The newest round was sent to a follower, so no further sync may join it.
     is_sent: bool,
-    /// The unconfirmed rounds, oldest first, each with the last proposal at the time when its syncs arrived. There is at
-    /// most one for each uncommitted proposal and each PING sent since the last confirmation, plus one.
+    /// The unconfirmed rounds, oldest first, each with the last proposal at the time when its syncs arrived. There is
+    /// at most one for each uncommitted proposal and each PING sent since the last confirmation, plus one.
     unconfirmed: VecDeque<(u64, Zxid)>,
 }
 

@@ -12,8 +12,8 @@ use crate::message::{LinkId, Packet};
 use crate::outbox::{Action, CloseReason, Outbox};
 use crate::settings::ZabLimits;
 
-/// Within how many suspect timeouts a successor must have stored its epoch. That takes several syncs, but the other members
-/// could replace it if its disk has stalled.
+/// Within how many suspect timeouts a successor must have stored its epoch. That takes several syncs, but the other
+/// members could replace it if its disk has stalled.
 const SUCCESSOR_DISK_FACTOR: i64 = 8;
 
 /// For how many suspect timeouts a Ringkeeper follower may be silent and still count as in sync.
@@ -148,8 +148,8 @@ impl Leader {
         }
     }
 
-    /// Disconnects learners that have lacked a committed transaction for syncLimit, because they serve stale data. Their
-    /// clients move to other members, and they rejoin after catching up.
+    /// Disconnects learners that have lacked a committed transaction for syncLimit, because they serve stale data.
+    /// Their clients move to other members, and they rejoin after catching up.
     ///
     /// If all are slow, as on one shared busy disk, the commits are as slow, and they keep serving. No learner is
     /// disconnected unless the remaining members are a quorum.
@@ -299,8 +299,8 @@ impl LearnerHandler {
         }
     }
 
-    /// Returns the earliest time at which this follower abandons the leader, if it has missed the unanswered heartbeats.
-    /// Its timeout then runs from the heartbeat before them.
+    /// Returns the earliest time at which this follower abandons the leader, if it has missed the unanswered
+    /// heartbeats. Its timeout then runs from the heartbeat before them.
     ///
     /// The time is derived from a heartbeat that was sent, so a leader that is late with its heartbeats does not blame
     /// the follower for the silence.

@@ -1,8 +1,9 @@
 //! Limits how long a learner waits for its leader's first packet. Connection attempts get no answer if DNS has a stale
 //! address, or if the leader can send its votes but receives nothing.
 //!
-//! The timeout doubles whenever a leader is tried again, so that a slow handshake, or a host's second address, still succeeds.
-//! Another leader does not double it, because several unreachable winners must be tried before the first ends its yield.
+//! The timeout doubles whenever a leader is tried again, so that a slow handshake, or a host's second address, still
+//! succeeds. Another leader does not double it, because several unreachable winners must be tried before the first ends
+//! its yield.
 //!
 //! It does not apply to a leader that is known to run ZooKeeper. That leader is silent until it has a quorum, and would
 //! wait for `initLimit` after its voters had left.

@@ -8,7 +8,8 @@
 //! # Damage
 //!
 //! A member's state is damaged if it is unreadable, or differs from a quorum's. The member keeps its epochs, abstains
-//! from elections, and asks the leader for a snapshot. It is an ordinary member again once it has adopted that snapshot.
+//! from elections, and asks the leader for a snapshot. It is an ordinary member again once it has adopted that
+//! snapshot.
 //!
 //! Invariant: neither the vote nor the promise of a damaged member is counted. Its leader therefore has the promises of
 //! a quorum without it, and so has every transaction that was committed, also those that this member has lost.

@@ -1,7 +1,8 @@
 //! Makes a looking member [yield](super::yielding) while it hears other voters, but no quorum.
 //!
-//! A voter that it reaches passes its vote on. The others adopt that vote, and keep it although the member can never lead. It is
-//! not even elected, so no term fails and starts a yield. An open connection is not enough, because a paused process keeps its connections.
+//! A voter that it reaches passes its vote on. The others adopt that vote, and keep it although the member can never
+//! lead. It is not even elected, so no term fails and starts a yield. An open connection is not enough, because a
+//! paused process keeps its connections.
 //!
 //! Invariant: a member that hears no other voter stays a candidate, because it has no sign that its vote spreads. If
 //! any two voters are a quorum, this rule therefore never applies.
@@ -13,8 +14,8 @@ use ids::{Millis, Sid};
 use super::member::Member;
 use crate::settings::ZabLimits;
 
-/// For how many suspect timeouts a voter must be silent. Late in a long election, votes are repeated less often than that.
-/// A member may then yield briefly, until the voters have answered its new round.
+/// For how many suspect timeouts a voter must be silent. Late in a long election, votes are repeated less often than
+/// that. A member may then yield briefly, until the voters have answered its new round.
 const SILENCE_FACTOR: i64 = 4;
 
 /// Which voters a member hears while it has no leader.

@@ -1,7 +1,7 @@
 //! Automatic handovers to a voter with a higher leader priority.
 //!
-//! Invariant: the wait before such a handover outlasts the term and doubles each time for that voter, so a preferred member
-//! that keeps failing cannot cause constant elections.
+//! Invariant: the wait before such a handover outlasts the term and doubles each time for that voter, so a preferred
+//! member that keeps failing cannot cause constant elections.
 
 use alloc::collections::BTreeMap;
 

@@ -1,12 +1,13 @@
 //! Makes a member stand back after it was elected and could not begin its term, because it would win again.
 //!
-//! A member that *yields* is no candidate. It votes for any other member whose history is at least its own, whatever their
-//! ids, and otherwise abstains. If the voters cannot reach several winners, these yield one after the other, until one wins
-//! that they can reach. If no other member can win, yielding is the backoff between elections.
+//! A member that *yields* is no candidate. It votes for any other member whose history is at least its own, whatever
+//! their ids, and otherwise abstains. If the voters cannot reach several winners, these yield one after the other,
+//! until one wins that they can reach. If no other member can win, yielding is the backoff between elections.
 //!
 //! A member also yields to a successor that has missed its handover, and while it is in a [minority](super::minority).
 //!
-//! Invariant: a yield after a failed term always ends. No yield helps a shorter history to win, or empty members that this member hears.
+//! Invariant: a yield after a failed term always ends. No yield helps a shorter history to win, or empty members that
+//! this member hears.
 
 use alloc::collections::btree_map::{BTreeMap, Entry};
 
@@ -93,7 +94,8 @@ impl Yielding {
         is_due
     }
 
-    /// Records that the successor has missed its handover. It is still the best leader, although it may have a lower id.
+    /// Records that the successor has missed its handover. It is still the best leader, although it may have a lower
+    /// id.
     pub fn on_missed_handover(&mut self) {
         self.state = State::Due;
     }
@@ -111,8 +113,8 @@ impl Yielding {
         self.on_other_winner();
     }
 
-    /// Ends the yield if a winner has used up its attempts. A short one does not count: the first voter to leave a winner
-    /// elects it again from the replies of the others, until they leave too.
+    /// Ends the yield if a winner has used up its attempts. A short one does not count: the first voter to leave a
+    /// winner elects it again from the replies of the others, until they leave too.
     fn end_attempt(&mut self, limits: &ZabLimits, now: Millis) {
         let Some((winner, since)) = self.attempt.take() else {
             return;

@@ -90,6 +90,7 @@ fn configurations_that_are_old_broken_or_come_late_are_ignored() {
         ..looking(vote(2, 1, 6), 1)
     };
     server.receive(2, &broken);
+
     assert_eq!(server.election.proposal(), vote(2, 1, 6), "the vote is still counted");
 
     server.receive(3, &with_config(looking(vote(3, 1, 7), 1), &config(9, 0, 0)));
@@ -130,6 +131,7 @@ fn the_round_of_a_joiner_with_an_empty_vote_is_adopted() {
         ..vote(2, 1, 4)
     };
     server.receive(2, &looking(empty_vote, 4));
+
     assert_eq!(server.sent(), [sent_to(2, &looking(vote(1, 1, 5), 4))]);
 
     server.receive(2, &looking(vote(1, 1, 5), 4));

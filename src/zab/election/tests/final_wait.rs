@@ -34,6 +34,7 @@ fn a_follower_of_the_proposed_leader_counts_as_a_vote() {
     };
     let follows = from_ringkeeper(following(in_new_epoch, 1));
     server.receive(1, &follows);
+
     assert_eq!(server.elected(), Some(won(3, 1)));
 }
 

@@ -364,6 +364,7 @@ fn a_connected_quorum_elects_its_best_candidate() {
         }
         let best = best(&network);
         network.run_until(Millis::new(1400));
+
         assert_eq!(network.leader(), Some(best), "seed {seed}");
 
         network.run_until(Millis::new(20_000));
@@ -393,6 +394,7 @@ fn without_a_quorum_no_leader_is_elected() {
         network.cut_off(4);
         network.report_unreachable();
         network.run_until(Millis::new(100_000));
+
         assert!(network.nodes.values().all(|node| node.elected.is_none()), "seed {seed}");
     }
 }
@@ -430,6 +432,7 @@ fn late_servers_join_the_established_leader() {
             network.add(raw, candidacy(2, raw as u32), java_if(seed % 2 == 0), 50);
         }
         network.run_until(Millis::new(5000));
+
         assert_eq!(network.leader(), Some(sid(3)), "seed {seed}");
 
         // Add a voter with a longer history than the leader's, one with a shorter history, and an observer.
@@ -450,6 +453,7 @@ fn a_lost_leader_is_replaced() {
             network.add(raw, candidacy(2, 5), Software::Ringkeeper, 50);
         }
         network.run_until(Millis::new(5000));
+
         assert_eq!(network.leader(), Some(sid(3)));
 
         network.cut_off(3);
@@ -459,6 +463,7 @@ fn a_lost_leader_is_replaced() {
             network.restart(sid(raw));
         }
         network.run_until(began.plus(1000));
+
         assert_eq!(network.leader(), Some(sid(2)), "seed {seed}");
 
         let voters_at = [1, 2].map(|raw| network.nodes[&sid(raw)].elected.unwrap().1);
@@ -512,6 +517,7 @@ fn stale_messages_do_not_change_the_leader() {
             network.deliver(from, to, notification);
         }
         network.run_until(Millis::new(10_000));
+
         assert_eq!(network.leader(), Some(leader), "seed {seed}");
     }
 }

@@ -269,6 +269,7 @@ fn each_pair_converges_on_one_connection_and_the_latest_notification() {
         wires.all_send(2);
         wires.run_for(3000);
         wires.assert_connected(seed, 2);
+
         assert!(wires.dials < 60, "seed {seed}: {} dials", wires.dials);
     }
 }

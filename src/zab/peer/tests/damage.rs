@@ -22,6 +22,7 @@ fn a_damaged_member_waits_for_a_quorum_without_it() {
     world.kill(1);
     let acknowledged = world.propose(1);
     world.settle();
+
     world.kill(3);
     restart_damaged(&mut world, 2);
     world.restart(1);
@@ -45,6 +46,7 @@ fn a_healed_follower_counts_in_the_next_election() {
     let mut world = started(3);
     world.propose(1);
     world.settle();
+
     restart_damaged(&mut world, 1);
     world.run(3000);
     assert!(world.nodes[&1].events.contains(&ZabEvent::Healed));
@@ -74,6 +76,7 @@ fn a_member_that_pauses_between_fetches_joins_an_election() {
     let mut world = started(3);
     world.propose(1);
     world.settle();
+
     world.kill(1);
     world.restart(1);
     let now = Millis::new(world.now);
@@ -82,6 +85,7 @@ fn a_member_that_pauses_between_fetches_joins_an_election() {
         backoff.on_failure(Sid::new(3), now);
     }
     world.run(1000);
+
     assert_eq!(world.nodes[&1].serving, ServingState::Idle);
 
     world.kill(3);
@@ -96,6 +100,7 @@ fn a_member_that_reloads_its_state_keeps_its_vote() {
         let mut world = started(3);
         let last = world.propose(1);
         world.settle();
+
         world.kill(1);
         world.act(reloaded, |peer, _, _| peer.request_reload());
         world.run(3000);
@@ -134,6 +139,7 @@ fn a_follower_or_leader_that_finds_damage_fetches_the_state_of_the_others() {
         world.propose(1);
         let last = world.propose(2);
         world.settle();
+
         world.act(damaged, Peer::on_damage);
         world.run(3000);
         let node = &world.nodes[&damaged];

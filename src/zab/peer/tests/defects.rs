@@ -64,6 +64,7 @@ fn a_commit_between_newleader_and_uptodate_finds_its_proposal() {
     let mut world = catching_up();
     let last = world.propose(6);
     world.settle();
+
     // Once log and epoch are on disk, the ACK is sent. The queued packets arrive before UPTODATE.
     for _ in 0..5 {
         assert!(world.step_disk(1));
@@ -100,10 +101,12 @@ fn history_received_during_sync_is_passed_on_without_a_gap() {
     let mut world = started(5);
     world.propose(1);
     world.settle();
+
     world.kill(1);
     world.kill(4);
     world.propose_all(2..=4);
     world.settle();
+
     world.restart(4);
     world.run(600);
     world.kill(5);
@@ -114,6 +117,7 @@ fn history_received_during_sync_is_passed_on_without_a_gap() {
     world.run(600);
     let last = world.propose(1);
     world.settle();
+
     world.assert_all_have(last);
     let history = [zxid(1, 1), zxid(1, 2), zxid(1, 3), zxid(1, 4), zxid(2, 1)];
     assert_eq!(world.nodes[&1].log, history);
@@ -125,10 +129,12 @@ fn proposals_with_a_gap_are_refused_and_fetched() {
     let mut world = started(3);
     world.propose(1);
     world.settle();
+
     world.propose(2);
     world.packets.retain(|(to, _)| to.sid != 1);
     let last = world.propose(3);
     world.settle();
+
     let left = |event: &ZabEvent| matches!(event, ZabEvent::LeftLeader { reason, .. } if reason.contains("gap"));
     assert!(world.nodes[&1].events.iter().any(left));
 
@@ -144,6 +150,7 @@ fn a_member_does_not_vote_before_its_log_is_durable() {
     world.stall_disk(1);
     let last = world.propose(1);
     world.settle();
+
     world.kill(3);
     world.run(1000);
     assert_eq!(
@@ -231,6 +238,7 @@ fn newleader_follows_proposals_made_during_a_snapshot() {
     world.stall_disk(3);
     world.restart(1);
     world.run(600);
+
     world.propose_all(1..=2);
     world.settle();
     assert!(matches!(
@@ -250,6 +258,7 @@ fn a_failed_truncation_falls_back_to_a_snapshot() {
     let mut world = World::deposed_leader();
     let last = world.propose(1);
     world.settle();
+
     world.restart(3);
     world.node(3).can_truncate = false;
     world.run(1000);
@@ -264,6 +273,7 @@ fn a_member_that_cannot_truncate_completes_a_bare_quorum() {
     let mut world = World::deposed_leader();
     let last = world.propose(1);
     world.settle();
+
     world.kill(1);
     world.restart(3);
     world.node(3).can_truncate = false;
@@ -280,6 +290,7 @@ fn no_ack_is_sent_after_the_connection_closes() {
     world.stall_disk(1);
     let last = world.propose(1);
     world.settle();
+
     let link = world.link_to(1);
     world.close(End { sid: 3, link });
     let now = Millis::new(world.now);
@@ -299,6 +310,7 @@ fn all_members_report_the_current_epoch() {
     let mut world = started(3);
     world.kill(3);
     world.run(1000);
+
     world.restart(3);
     world.run(1000);
     for (sid, node) in &world.nodes {
@@ -327,10 +339,12 @@ fn a_leader_of_an_earlier_epoch_is_rejected() {
     let mut world = started(3);
     world.propose(1);
     world.settle();
+
     world.kill(1);
     world.down.clear();
     world.add(1, config(3), None, promised, [zxid(1, 1)].into());
     world.run(3000);
+
     for (sid, node) in &world.nodes {
         assert_eq!(
             node.peer.epochs().current,

@@ -27,6 +27,7 @@ fn another_leads_at_once_and_no_client_is_lost() {
         hand_over(&mut world, leaves);
         // No time passes, so the handover cannot depend on a timer.
         world.settle();
+
         let leader = world.leader();
         assert_ne!(leader, 3);
         assert_eq!(idled(&world), 0);
@@ -40,6 +41,7 @@ fn another_leads_at_once_and_no_client_is_lost() {
         }
         let zxid = world.propose(1);
         world.settle();
+
         world.assert_all_have(zxid);
         assert_eq!(zxid.epoch(), Epoch::new(2));
     }
@@ -53,6 +55,7 @@ fn a_leader_waits_for_the_preferred_successor() {
     let candidates = [Sid::new(9), Sid::new(1)];
     world.act(3, |peer, now, out| peer.hand_over_to(&candidates, now, out));
     world.settle();
+
     world.resume_disk(1);
     world.settle();
     assert_eq!(world.leader(), 1);
@@ -78,6 +81,7 @@ fn a_former_leader_follows_after_a_restart() {
     world.propose(1);
     stop_leader(&mut world);
     world.settle();
+
     let leader = world.leader();
     world.kill(3);
     world.restart(3);
@@ -95,6 +99,7 @@ fn a_leader_hands_over_only_what_a_quorum_has() {
     let zxid = world.propose(1);
     stop_leader(&mut world);
     world.settle();
+
     assert_eq!(world.leader(), 3);
 
     // Member 1 has everything on disk and member 2 does not, so member 1 is chosen despite its lower sid.
@@ -114,6 +119,7 @@ fn without_a_quorum_to_follow_the_successor_all_elect() {
     let mut world = started(3);
     let zxid = world.propose(1);
     world.settle();
+
     world.kill(1);
     stop_leader(&mut world);
     world.settle();
@@ -132,6 +138,7 @@ fn a_successor_that_missed_the_handover_times_out() {
     world.misses_handover = Some(4);
     let zxid = world.propose(1);
     world.settle();
+
     let leaves = false;
     hand_over(&mut world, leaves);
     world.settle();
@@ -148,6 +155,7 @@ fn a_learner_that_does_not_pause_times_out() {
     let mut world = started(5);
     let zxid = world.propose(1);
     world.settle();
+
     stop_leader(&mut world);
     world.packets.retain(|(to, _)| to.sid != 1);
     world.settle();

@@ -53,8 +53,8 @@ fn slow_followers_are_kept_if_the_quorum_needs_them() {
     assert!(world.nodes.values().all(|node| node.idled == 0));
 }
 
-/// Regression: the lag was measured against the proposals. One of two slow followers was disconnected although it had all
-/// that was committed, because its sample was older than the other's.
+/// Regression: the lag was measured against the proposals. One of two slow followers was disconnected although it had
+/// all that was committed, because its sample was older than the other's.
 #[test]
 fn a_follower_that_has_every_committed_transaction_is_kept() {
     let mut world = started(3);
@@ -66,7 +66,9 @@ fn a_follower_that_has_every_committed_transaction_is_kept() {
         world.run(100);
     }
     world.run(3000);
-    // Both then have eleven proposals. Member 1 has lacked the last one since it was sampled, and member 2 is sampled again.
+
+    // Both then have eleven proposals. Member 1 has lacked the last one since it was sampled, and member 2 is sampled
+    // again.
     for _ in 0..11 {
         world.step_disk(2);
     }

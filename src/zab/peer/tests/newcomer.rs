@@ -66,8 +66,8 @@ fn empty_members_abstain_if_another_has_data() {
     }
 }
 
-/// Regression: the first leader chose the ensemble id and died before any write. A follower that had adopted its epoch was
-/// treated as wiped and abstained.
+/// Regression: the first leader chose the ensemble id and died before any write. A follower that had adopted its epoch
+/// was treated as wiped and abstained.
 #[test]
 fn a_member_with_an_epoch_votes_even_with_an_empty_log() {
     let mut world = World::new(3);
@@ -78,6 +78,7 @@ fn a_member_with_an_epoch_votes_even_with_an_empty_log() {
     world.add(3, config(3), None, epochs_of(7, 1), Vec::new());
     world.add(2, config(3), None, tentative, Vec::new());
     world.run(3000);
+
     assert!((1..=3).all(|sid| is_serving(&world, sid)));
 }
 
@@ -86,6 +87,7 @@ fn one_wiped_member_of_three_comes_back_by_itself() {
     let mut world = started(3);
     world.propose(1);
     world.settle();
+
     restarted_as(&mut world, 1, Epochs::default(), Vec::new());
     world.run(2000);
     assert_eq!(world.nodes[&1].log, world.nodes[&3].log);
@@ -125,6 +127,7 @@ fn a_foreign_member_is_not_elected_despite_a_newer_history() {
     }
     world.add(1, config(3), None, epochs_of(7, 40), [zxid(40, 1)].into());
     world.run(3000);
+
     assert_eq!(world.leader(), 3);
     assert_eq!(world.refused, [1].into());
 }
@@ -138,6 +141,7 @@ fn members_without_an_id_agree_on_one() {
         world.add(sid, config(3), None, old, [zxid(2, 1)].into());
     }
     world.run(1000);
+
     let origin = world.nodes[&3].peer.epochs().origin;
     assert_eq!(origin, DataOrigin::Decided(EnsembleId::new(3)));
 
@@ -157,6 +161,7 @@ fn empty_members_wait_for_a_voter_that_answers_late_or_refuses_connections() {
         }
         world.down.insert(1);
         world.run(2500);
+
         world.down.clear();
         world.run(10_000);
         assert!(world.refused.is_empty(), "refuses: {refuses}");
@@ -186,6 +191,7 @@ fn a_quorum_of_empty_members_that_start_far_apart_forms_an_ensemble() {
         let mut world = World::new(3);
         world.down.extend([second, 3]);
         world.run(60_000);
+
         world.restart(second);
         world.run(3300);
         assert_eq!(world.leader(), 2, "member {first} started first");
@@ -231,18 +237,21 @@ fn a_founder_that_joins_a_running_ensemble_does_not_change_its_epoch() {
     assert_eq!(world.nodes[&1].peer.epochs().current, Epoch::new(1));
 }
 
-/// Regression: the grace period ran out while each empty member was alone, so they elected a leader as soon as they met.
+/// Regression: the grace period ran out while each empty member was alone, so they elected a leader as soon as they
+/// met.
 #[test]
 fn the_grace_period_starts_only_when_a_quorum_has_answered() {
     let mut world = with_two_wiped();
     for (alone, other) in [(2, 3), (3, 2)] {
         world.down = [1, other].into();
         world.run(5000);
+
         let ends_grace = |event: &ZabEvent| matches!(event, ZabEvent::StartsWithout { .. });
         assert_eq!(world.count_events(alone, ends_grace), 0, "member {alone}");
     }
     world.down = [1].into();
     world.run(2500);
+
     world.down.clear();
     world.run(10_000);
     assert!(world.refused.is_empty());
@@ -276,6 +285,7 @@ fn a_leader_that_members_with_data_elected_skips_no_epochs() {
     }
     world.blocked.insert(3);
     world.run(10);
+
     // The founder's hello arrives first.
     world.blocked.clear();
     world.run(1000);
@@ -294,6 +304,7 @@ fn a_recovery_skips_epochs_even_if_the_founder_has_promised_one() {
     };
     restarted_as(&mut world, 2, founder, Vec::new());
     world.run(5000);
+
     assert_eq!(world.leader(), 1);
     assert_eq!(
         world.nodes[&1].peer.epochs().current,

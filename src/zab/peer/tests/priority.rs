@@ -38,6 +38,7 @@ fn a_stop_or_a_drain_waits_briefly_for_the_highest_priority() {
             world.begin_stop(3);
         }
         world.run(lag_ms);
+
         world.resume_disk(1);
         world.settle();
         assert_eq!(world.leader(), successor);

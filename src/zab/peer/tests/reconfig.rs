@@ -72,6 +72,7 @@ fn a_round_needs_old_and_new_members_until_the_change_is_committed() {
         world.change(1, "server.4=h4:2888:3888;2181,server.5=h5:2888:3888;2181", "1,2");
         let round = world.sync(3);
         world.settle_without(&then);
+
         assert_eq!(world.nodes[&3].confirmed, 0, "only {first:?} have answered");
 
         world.settle();
@@ -119,6 +120,7 @@ fn a_joiner_follows_first_and_votes_when_it_is_a_member() {
     world.kill(1);
     let zxid = world.propose(3);
     world.settle();
+
     world.assert_all_have(zxid);
     world.kill(2);
     world.run(5000);
@@ -142,6 +144,7 @@ fn a_change_and_what_follows_it_wait_for_old_and_new_members() {
         world.resume_disk(sid);
     }
     world.settle();
+
     assert_eq!(
         world.nodes[&3].delivered,
         Zxid::ZERO,
@@ -168,6 +171,7 @@ fn a_leader_that_is_removed_hands_over_and_follows() {
     world.propose(1);
     let zxid = world.change(2, "", "3");
     world.settle();
+
     world.assert_all_have(zxid);
     assert!(world.leader() < 3);
     assert!(world.is_learning(3));
@@ -187,6 +191,7 @@ fn a_change_that_only_the_dead_leader_had_is_discarded() {
     let mut world = dynamic();
     world.propose(1);
     world.settle();
+
     let change = world.change(2, "", "1");
     world.packets.clear();
     world.settle();
@@ -196,6 +201,7 @@ fn a_change_that_only_the_dead_leader_had_is_discarded() {
     world.run(1000);
     let zxid = world.propose(1);
     world.settle();
+
     world.restart(3);
     assert_eq!(
         world.versions(3),
@@ -218,6 +224,7 @@ fn members_that_were_only_proposed_do_not_decide_alone() {
     world.stall_disk(2);
     let change = world.change(1, "server.4=h4:2888:3888;2181,server.5=h5:2888:3888;2181", "1,2");
     world.settle();
+
     for sid in 1..=5 {
         world.kill(sid);
     }
@@ -225,6 +232,7 @@ fn members_that_were_only_proposed_do_not_decide_alone() {
         world.restart(sid);
     }
     world.run(10_000);
+
     assert!(!world.is_led(), "three of the new members, but one of the old");
 
     // A second old member has the change on disk, although it never acknowledged it.
@@ -241,6 +249,7 @@ fn a_promoted_observer_reconnects_as_a_voter() {
     world.change(1, "server.4=h4:2888:3888:observer;2181", "");
     world.settle();
     world.run(2000);
+
     let is_observer = |world: &World| {
         let leader = &world.nodes[&world.leader()].peer;
         leader

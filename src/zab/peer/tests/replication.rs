@@ -39,6 +39,7 @@ fn nothing_is_committed_that_only_a_minority_has_on_disk() {
     }
     let zxid = world.propose(1);
     world.settle();
+
     assert_eq!(world.nodes[&3].delivered, Zxid::ZERO);
 
     world.step_disk(1);
@@ -67,6 +68,7 @@ fn a_dead_leader_is_replaced_and_comes_back_as_a_follower() {
     let mut world = started(3);
     world.propose(1);
     world.settle();
+
     world.kill(3);
     world.run(1000);
     assert_eq!(world.leader(), 2);
@@ -86,6 +88,7 @@ fn a_returning_leader_truncates_its_uncommitted_proposals() {
     let mut world = started(3);
     world.propose(1);
     world.settle();
+
     // Only the leader logs this proposal, because the followers do not receive it.
     for sid in [1, 2] {
         world.down.insert(sid);
@@ -93,6 +96,7 @@ fn a_returning_leader_truncates_its_uncommitted_proposals() {
     world.propose(2);
     world.packets.clear();
     world.settle();
+
     world.down.clear();
     world.kill(3);
     world.run(1000);
@@ -113,6 +117,7 @@ fn a_proposal_logged_by_a_quorum_survives_without_a_commit() {
     let mut world = started(3);
     world.propose(1);
     world.settle();
+
     // The leader dies before the acknowledgements reach it.
     world.stall_disk(3);
     for sid in [1, 2] {
@@ -120,12 +125,14 @@ fn a_proposal_logged_by_a_quorum_survives_without_a_commit() {
     }
     let zxid = world.propose(2);
     world.settle();
+
     world.kill(3);
     for sid in [1, 2] {
         world.resume_disk(sid);
     }
     world.settle();
     world.run(1000);
+
     world.assert_all_have(zxid);
 }
 
@@ -238,6 +245,7 @@ fn a_synced_follower_owes_no_acknowledgements() {
     let mut world = started(3);
     let zxid = world.propose(1);
     world.settle();
+
     world.kill(3);
     world.run(60_000);
     assert_eq!(world.leader(), 2);

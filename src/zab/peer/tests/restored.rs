@@ -5,6 +5,8 @@ use crate::message::Hello;
 
 /// The last zxid of the backup.
 const BACKUP: Zxid = Zxid::new(Epoch::new(2), 5);
+/// The hash of the state in the backup.
+const STATE_HASH: u32 = 1;
 /// The last zxid of the original ensemble.
 const LATER: Zxid = Zxid::new(Epoch::new(9), 1);
 
@@ -37,10 +39,11 @@ fn an_old_member_stops_next_to_a_restored_majority() {
     for origin in old_origins() {
         let mut world = World::new(3);
         for sid in [1, 2] {
-            restore(&mut world, sid, 1);
+            restore(&mut world, sid, STATE_HASH);
         }
         let before = keep_old(&mut world, 3, origin);
         world.run(3000);
+
         assert_eq!(world.leader(), 2, "{origin:?}");
         assert_eq!(world.refused, [3].into(), "{origin:?}");
         assert_eq!(world.nodes[&1].log, [BACKUP]);
@@ -55,8 +58,9 @@ fn a_restored_member_stops_next_to_an_old_majority_and_leaves_its_epochs_alone()
         let mut world = World::new(3);
         keep_old(&mut world, 1, origin);
         keep_old(&mut world, 2, origin);
-        restore(&mut world, 3, 1);
+        restore(&mut world, 3, STATE_HASH);
         world.run(3000);
+
         assert_eq!(world.leader(), 2, "{origin:?}");
         assert_eq!(world.refused, [3].into(), "{origin:?}");
         assert_eq!(world.nodes[&3].log, [BACKUP]);
@@ -71,13 +75,11 @@ fn members_restored_to_three_different_states_elect_no_leader() {
         restore(&mut world, sid, sid as u32);
     }
     world.run(5000);
-    for node in world.nodes.values() {
-        assert_eq!(node.serving, ServingState::Idle);
-        assert!(
-            node.events
-                .iter()
-                .any(|event| matches!(event, ZabEvent::Foreign { .. }))
-        );
+
+    for sid in 1..=3 {
+        let warnings = world.count_events(sid, |event| matches!(event, ZabEvent::Foreign { .. }));
+        assert_eq!(world.nodes[&sid].serving, ServingState::Idle);
+        assert!(warnings > 0);
     }
 }
 
@@ -86,14 +88,16 @@ fn a_member_that_is_restored_late_joins_without_an_election() {
     let mut world = World::new(3);
     world.down.insert(3);
     for sid in [1, 2] {
-        restore(&mut world, sid, 1);
+        restore(&mut world, sid, STATE_HASH);
     }
     world.run(3000);
+
     world.propose(1);
     world.settle();
     world.down.remove(&3);
-    restore(&mut world, 3, 1);
+    restore(&mut world, 3, STATE_HASH);
     world.run(3000);
+
     let epochs = world.nodes[&2].peer.epochs();
     let id = epochs.origin.decided().unwrap();
     assert!(id.is_restored());
@@ -111,7 +115,7 @@ fn only_the_first_leader_skips_to_the_epoch_of_its_restore() {
         let restore_at = |world: &mut World, sid, epoch| {
             world.limits.restored_epoch_min = Epoch::new(epoch);
             world.down.remove(&sid);
-            let epochs = Epochs::restored(BACKUP, 1, Epoch::default());
+            let epochs = Epochs::restored(BACKUP, STATE_HASH, Epoch::default());
             world.add(sid, config(count), None, epochs, vec![BACKUP]);
         };
         world.down.extend(1..=count);
@@ -120,10 +124,12 @@ fn only_the_first_leader_skips_to_the_epoch_of_its_restore() {
             restore_at(&mut world, sid, 1_000_000);
         }
         world.run(3000);
+
         for sid in quorum + 1..=count {
             restore_at(&mut world, sid, 2_000_000);
         }
         world.run(3000);
+
         for node in world.nodes.values() {
             assert_eq!(node.peer.epochs().current, Epoch::new(1_000_000));
             assert_eq!(node.idled, 0);
@@ -135,7 +141,7 @@ fn only_the_first_leader_skips_to_the_epoch_of_its_restore() {
 #[test]
 fn a_first_term_that_failed_is_continued() {
     let mut world = World::new(3);
-    let seed = Epochs::restored(BACKUP, 1, Epoch::default());
+    let seed = Epochs::restored(BACKUP, STATE_HASH, Epoch::default());
     let id = seed.seed().unwrap().with_random_bits(EnsembleId::new(9));
     let epoch = Epoch::new(seed.accepted.to_u32() + 1);
     let taken = Epochs {
@@ -144,9 +150,10 @@ fn a_first_term_that_failed_is_continued() {
         origin: DataOrigin::Tentative(id),
     };
     world.add(1, config(3), None, taken, vec![BACKUP]);
-    restore(&mut world, 2, 1);
+    restore(&mut world, 2, STATE_HASH);
     world.down.insert(3);
     world.run(3000);
+
     assert_eq!(world.leader(), 1);
     assert_eq!(world.nodes[&2].peer.epochs().origin, DataOrigin::Decided(id));
 }
@@ -211,6 +218,7 @@ fn empty_members_that_have_heard_a_recovered_survivor_elect_no_other_member() {
     let mut world = with_survivor(5);
     world.down.extend([3, 4, 5]);
     world.run(1000);
+
     world.kill(1);
     for sid in [3, 4] {
         assert!(world.down.remove(&sid));

@@ -48,6 +48,7 @@ fn a_quorum_confirms_a_round_without_a_tick_or_a_disk() {
     }
     let round = world.sync(5);
     world.settle_without(&[1, 2, 3]);
+
     assert_eq!(world.nodes[&5].confirmed, 0);
 
     world.settle_without(&[1, 2]);
@@ -89,6 +90,7 @@ fn only_the_echo_of_a_round_is_a_confirmation() {
     let mut world = started(3);
     let last = world.propose(1);
     world.settle();
+
     let round = world.sync(3);
     let link = world.link_to(1);
     for last in [
@@ -109,6 +111,7 @@ fn a_learners_sync_waits_for_the_confirmation() {
     world.act(5, |peer, _, out| peer.on_sync(link, out));
     world.flush(5);
     world.settle_without(&[1, 2, 3]);
+
     assert_eq!(world.queued_for(1), [ping(1)]);
 
     world.settle_without(&[1, 2]);
@@ -141,6 +144,7 @@ fn only_the_commit_of_a_later_proposal_confirms_a_sync() {
         .packets
         .retain(|(_, packet)| !matches!(packet, Packet::Ping { .. }));
     world.settle();
+
     world.assert_all_have(zxid);
     assert_eq!(world.nodes[&3].confirmed, before);
     assert!(before < after);
@@ -165,6 +169,7 @@ fn observers_and_voters_without_weight_confirm_nothing() {
         let mut world = started_with(&format!("{voters}\n{first}"));
         let round = world.sync(3);
         world.settle_without(&[2]);
+
         assert_eq!(world.nodes[&3].confirmed, 0, "{first}");
 
         world.settle();
@@ -177,6 +182,7 @@ fn a_follower_that_joins_is_sent_the_round_when_it_serves() {
     let mut world = catching_up();
     let round = world.sync(3);
     world.settle_without(&[2]);
+
     world.resume_disk(1);
     world.settle_without(&[2]);
     world.flush(3);
@@ -191,6 +197,7 @@ fn a_handover_waits_for_unconfirmed_syncs() {
     let round = world.sync(3);
     world.begin_stop(3);
     world.settle();
+
     assert_eq!(
         world.leader(),
         3,
@@ -212,6 +219,7 @@ fn a_leader_that_is_cut_off_resigns_no_later_than_its_followers_leave() {
     for phase_ms in (0..2000).step_by(130) {
         let mut world = started(3);
         world.run(phase_ms);
+
         let cut_at = world.now;
         world.links.clear();
         while world.nodes[&3].idled == 0 {
@@ -230,6 +238,7 @@ fn followers_that_are_not_read_from_are_not_silent() {
     world.down.extend([1, 2]);
     for _ in 0..30 {
         world.run(100);
+
         world.act(3, |peer, now, _| {
             for link in links {
                 peer.on_read_paused(link, now);
@@ -266,6 +275,7 @@ fn a_follower_that_answers_no_round_is_disconnected_only_if_a_sync_waits_for_it(
         world.sync(3);
         world.packets.retain(|(to, _)| !deaf.contains(&to.sid));
         world.run(ZabLimits::default().sync_ms - 100);
+
         assert_eq!(world.link_to(1), link);
 
         world.run(5000);

@@ -162,6 +162,7 @@ fn a_leader_resigns_when_its_voters_start_a_new_election() {
         }
         world.blocked.insert(3);
         world.run(1500);
+
         assert!(world.resignations(3) > 0, "{epoch_ms} ms: {:?}", world.nodes[&3].events);
     }
 }
@@ -177,6 +178,7 @@ fn a_leader_waits_only_for_the_epoch_limit_while_a_voter_is_looking() {
         }
         world.blocked.insert(3);
         world.run(10);
+
         world.down.extend([1, 2]);
         let vote = Notification {
             state: PeerState::Looking,

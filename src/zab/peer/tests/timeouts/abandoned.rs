@@ -5,8 +5,8 @@ use super::*;
 /// Less than any timeout of a leader or a learner.
 const AT_ONCE_MS: i64 = 50;
 
-/// Returns members that have committed a transaction in epoch 1, and whose leader has just been killed. The disk of `slow`
-/// is stalled, so a term that needs it does not become active.
+/// Returns members that have committed a transaction in epoch 1, and whose leader has just been killed. The disk of
+/// `slow` is stalled, so a term that needs it does not become active.
 fn failing_over(count: u64, slow: u64) -> World {
     let mut world = started(count);
     world.propose(1);
@@ -76,6 +76,7 @@ fn a_leader_joins_the_better_leader_that_its_voter_changed_to() {
     world.down.insert(3);
     world.report_unreachable(2, 3);
     world.run(10);
+
     let state = |sid: u64| world.nodes[&sid].peer.election().state();
     assert_eq!(state(1), PeerState::Looking);
     assert_eq!(state(2), PeerState::Leading);
@@ -103,6 +104,7 @@ fn a_leader_keeps_its_term_if_a_voter_that_it_does_not_need_restarts() {
     let mut world = failing_over(5, 4);
     restart_quietly(&mut world, 1);
     world.run(500);
+
     world.resume_disk(4);
     world.settle();
     assert_eq!(world.leader(), 4);
@@ -118,14 +120,13 @@ fn a_failover_takes_one_election_and_one_epoch_and_no_timer() {
             node.events.clear();
         }
         world.kill(count);
+
         assert_eq!(world.leader(), count - 1);
         assert_eq!(world.nodes[&1].peer.epochs().current, Epoch::new(2));
 
         for sid in 1..count {
-            assert_eq!(
-                world.count_events(sid, |event| matches!(event, ZabEvent::Looking { .. })),
-                1
-            );
+            let elections = world.count_events(sid, |event| matches!(event, ZabEvent::Looking { .. }));
+            assert_eq!(elections, 1);
         }
     }
 }
@@ -145,6 +146,7 @@ fn learners_leave_a_leader_that_freezes_when_it_is_elected() {
     let mut world = World::new(3);
     world.blocked.insert(3);
     world.run(10);
+
     world.blocked.clear();
     // The kernel of a frozen process still accepts connections.
     for sid in [1, 2] {
@@ -152,6 +154,7 @@ fn learners_leave_a_leader_that_freezes_when_it_is_elected() {
     }
     world.down.insert(3);
     world.run(3000);
+
     assert_eq!(world.leader(), 2);
 }
 
@@ -166,6 +169,7 @@ fn a_connected_voter_counts_despite_a_stale_notification() {
     };
     world.notifications.push_back((1, 2, stale));
     world.settle();
+
     assert_eq!(world.resignations(2), 0);
 
     world.resume_disk(1);
@@ -185,14 +189,15 @@ fn a_leader_that_yields_completes_the_quorum_of_another() {
     assert_eq!(world.leader(), 1);
 }
 
-/// Regression: while it waited for its disk, it still reported that it led. Each follower in turn then saw a quorum, made
-/// of that report and of the other follower, and they never held an election.
+/// Regression: while it waited for its disk, it still reported that it led. Each follower in turn then saw a quorum,
+/// made of that report and of the other follower, and they never held an election.
 #[test]
 fn a_leader_that_resigns_with_a_stalled_disk_is_replaced() {
     let mut world = started(3);
     world.stall_disk(3);
     world.propose(1);
     world.settle();
+
     let mut actions = Outbox::new();
     let now = Millis::new(world.now);
     world.node(3).peer.resign(now, &mut actions);
@@ -202,6 +207,7 @@ fn a_leader_that_resigns_with_a_stalled_disk_is_replaced() {
         world.run(AT_ONCE_MS);
     }
     world.run(5_000);
+
     assert_eq!(world.leader(), 2);
 }
 
@@ -212,6 +218,7 @@ fn a_successor_may_take_four_seconds_to_store_its_epoch() {
         world.stall_disk(2);
         world.act(3, |peer, now, out| peer.hand_over_to(&[Sid::new(2)], now, out));
         world.run(stall_ms);
+
         world.resume_disk(2);
         world.run(AT_ONCE_MS);
         assert_eq!(world.leader(), leader);
