@@ -78,7 +78,7 @@ impl DataOrigin {
 
     /// Returns whether both ids are decided and differ.
     pub fn is_foreign_to(self, other: DataOrigin) -> bool {
-        matches!((self, other), (DataOrigin::Decided(one), DataOrigin::Decided(two)) if one != two)
+        matches!((self, other), (DataOrigin::Decided(ours), DataOrigin::Decided(theirs)) if ours != theirs)
     }
 }
 
@@ -97,7 +97,7 @@ pub enum HeldData {
 impl HeldData {
     /// Returns whether both have data of known, different ensembles.
     pub fn is_foreign_to(self, other: HeldData) -> bool {
-        matches!((self, other), (HeldData::DataOf(one), HeldData::DataOf(two)) if one != two)
+        matches!((self, other), (HeldData::DataOf(ours), HeldData::DataOf(theirs)) if ours != theirs)
     }
 }
 
@@ -120,12 +120,11 @@ mod tests {
             DataOrigin::Tentative(two),
             DataOrigin::Decided(one),
         ] {
-            assert!(!DataOrigin::Decided(one).is_foreign_to(other) && !other.is_foreign_to(DataOrigin::Decided(one)));
+            assert!(!DataOrigin::Decided(one).is_foreign_to(other));
+            assert!(!other.is_foreign_to(DataOrigin::Decided(one)));
         }
         assert_eq!(DataOrigin::Decided(one).to_tentative(), DataOrigin::Tentative(one));
-        assert!(
-            HeldData::DataOf(one).is_foreign_to(HeldData::DataOf(two))
-                && !HeldData::Data.is_foreign_to(HeldData::DataOf(two))
-        );
+        assert!(HeldData::DataOf(one).is_foreign_to(HeldData::DataOf(two)));
+        assert!(!HeldData::Data.is_foreign_to(HeldData::DataOf(two)));
     }
 }

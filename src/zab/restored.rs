@@ -11,8 +11,8 @@
 //! Two restores of the same state therefore use different zxids.
 //!
 //! `ringkeeper recover` restores one survivor of a lost majority to its own state. Its seed is a *recovery seed*, which
-//! has a different mark. Empty members vote for the holder of such a seed and for no other member, and their promises to
-//! it count. That permission ends with the seed, when the survivor has begun its first term.
+//! has a different mark. Empty members vote for the holder of such a seed and for no other member, and their promises
+//! to it count. That permission ends with the seed, when the survivor has begun its first term.
 //!
 //! A seed needs no wire or disk format of its own. It is an ordinary id with this bit pattern:
 //!
@@ -27,30 +27,38 @@ use crate::origin::{DataOrigin, EnsembleId, HeldData};
 use crate::outbox::Epochs;
 use crate::vote::Notification;
 
-/// Epochs that a restore skips. The original ensemble must have held fewer than half as many elections since the backup.
+/// Epochs that a restore skips. The original ensemble must have held fewer than half as many elections since the
+/// backup.
 pub const EPOCH_GAP: u32 = 1 << 16;
 
-/// Epochs that a leader skips when empty members replace a lost majority. The lost members must have held fewer elections
-/// than this without that leader.
+/// Epochs that a leader skips when empty members replace a lost majority. The lost members must have held fewer
+/// elections than this without that leader.
 ///
-/// It is far below [`EPOCH_GAP`], so that the skip is not mistaken for a restore. That holds for three skips. Four add up to
-/// half of [`EPOCH_GAP`]: data without a decided id that is older than all four can then be mistaken for data from before
-/// a restore.
+/// It is far below [`EPOCH_GAP`], so that the skip is not mistaken for a restore. That holds for three skips. Four add
+/// up to half of [`EPOCH_GAP`]: data without a decided id that is older than all four can then be mistaken for data
+/// from before a restore.
 pub const RECOVERY_EPOCH_GAP: u32 = EPOCH_GAP / 8;
 
 /// Epochs that `ringkeeper recover` skips. It exceeds half of [`EPOCH_GAP`], so that data from before the recovery is
 /// recognised without an id, unless the lost members held more than [`RECOVERY_EPOCH_GAP`] further elections.
 const SURVIVOR_EPOCH_GAP: u32 = EPOCH_GAP / 2 + RECOVERY_EPOCH_GAP;
 
+/// The top bits of the id of a restored ensemble.
 const MARK: u64 = 0x5eed;
+/// The top bits of the id of a recovered ensemble.
 const RECOVERY_MARK: u64 = 0x5afe;
 const MARK_SHIFT: u32 = 48;
+const BELOW_MARK_MASK: u64 = (1 << MARK_SHIFT) - 1;
+/// The number of low bits that are zero in a seed.
 const RANDOM_BITS: u32 = 20;
 const RANDOM_MASK: u64 = (1 << RANDOM_BITS) - 1;
 
+/// The zxid with which a member votes that was just restored.
+const CANDIDACY_ZXID: Zxid = Zxid::from_u64(1);
+
 /// The vote of a member that was just restored. It beats only empty members, so members with old data never elect it.
 pub(crate) const CANDIDACY: Candidacy = Candidacy {
-    last: Some(Zxid::from_u64(1)),
+    last: Some(CANDIDACY_ZXID),
     current_epoch: Epoch::new(0),
 };
 
@@ -82,21 +90,24 @@ impl EnsembleId {
     }
 
     fn new_seed(mark: u64, hash: u32) -> EnsembleId {
-        EnsembleId::new(mark << MARK_SHIFT | u64::from(hash) << RANDOM_BITS & ((1 << MARK_SHIFT) - 1))
+        let hash_bits = (u64::from(hash) << RANDOM_BITS) & BELOW_MARK_MASK;
+        EnsembleId::new((mark << MARK_SHIFT) | hash_bits)
     }
 
     /// Makes the id of one particular restore from its seed.
     pub(crate) fn with_random_bits(self, random: EnsembleId) -> EnsembleId {
-        EnsembleId::new(self.to_u64() | (random.to_u64() & RANDOM_MASK).max(1))
+        // With no bit set, the id would still be a seed.
+        let random_bits = (random.to_u64() & RANDOM_MASK).max(1);
+        EnsembleId::new(self.to_u64() | random_bits)
     }
 }
 
 impl Epochs {
-    /// Returns the epochs of a member restored to the state at `last`, whose content hashes to `state_hash`. Its first leader
-    /// begins above `used`, the latest epoch that the original is known to have used.
+    /// Returns the epochs of a member restored to the state at `last`, whose content hashes to `state_hash`. Its first
+    /// leader begins above `used`, the latest epoch that the original is known to have used.
     pub fn restored(last: Zxid, state_hash: u32, used: Epoch) -> Epochs {
         let origin = DataOrigin::Decided(EnsembleId::new_seed(MARK, state_hash));
-        let accepted = Epoch::new(last.epoch().to_u32().saturating_add(EPOCH_GAP)).max(used);
+        let accepted = skip_epochs(last.epoch(), EPOCH_GAP).max(used);
         Epochs {
             accepted,
             current: last.epoch(),
@@ -108,7 +119,7 @@ impl Epochs {
     /// ensemble is known to have used. `random` keeps two recovered survivors apart, even if they have the same state.
     #[must_use]
     pub fn recovered(self, used: Epoch, random: u32) -> Epochs {
-        let accepted = Epoch::new(self.accepted.max(used).to_u32().saturating_add(SURVIVOR_EPOCH_GAP));
+        let accepted = skip_epochs(self.accepted.max(used), SURVIVOR_EPOCH_GAP);
         Epochs {
             accepted,
             origin: DataOrigin::Decided(EnsembleId::new_seed(RECOVERY_MARK, random)),
@@ -123,15 +134,19 @@ impl Epochs {
             .filter(|id| id.is_seed() && predates_restore(self.current, self.accepted))
     }
 
-    /// Returns whether this member was just restored, and the sender has or votes for data that does not come from that state.
+    /// Returns whether this member was just restored, and the sender has or votes for data that does not come from that
+    /// state.
     pub(crate) fn is_unrelated_to(&self, notification: &Notification) -> bool {
         let Some(seed) = self.seed() else { return false };
         if let HeldData::DataOf(id) = notification.holds {
             return id.seed() != Some(seed);
         }
+
         let vote = notification.vote;
         let is_old = u32::try_from(vote.epoch).is_ok_and(|epoch| predates_restore(Epoch::new(epoch), self.accepted));
-        is_old && (vote.epoch, vote.zxid) > (0, 1)
+        // Empty members and other restored members vote with no more than our own candidacy.
+        let has_history = vote.epoch > 0 || vote.zxid > CANDIDACY_ZXID.to_wire();
+        is_old && has_history
     }
 }
 
@@ -142,13 +157,19 @@ impl HeldData {
     }
 }
 
-/// Returns whether a learner without a decided id has data from before the restore that the leader's ensemble began with.
+/// Returns whether a learner without a decided id has data from before the restore that the leader's ensemble began
+/// with.
 pub(crate) fn has_old_data(learner_accepted: Epoch, leader: DataOrigin, leader_epoch: Epoch) -> bool {
     leader.id().is_some_and(EnsembleId::is_restored)
         && learner_accepted > Epoch::default()
         && predates_restore(learner_accepted, leader_epoch)
 }
 
+fn skip_epochs(epoch: Epoch, gap: u32) -> Epoch {
+    Epoch::new(epoch.to_u32().saturating_add(gap))
+}
+
+/// Returns whether `epoch` is so far below `restored` that a restore must lie between them.
 fn predates_restore(epoch: Epoch, restored: Epoch) -> bool {
     restored.to_u32().saturating_sub(epoch.to_u32()) > EPOCH_GAP / 2
 }

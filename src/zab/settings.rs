@@ -38,8 +38,16 @@ pub struct ZabLimits {
     pub kept_bytes: usize,
     /// How long a voter with a higher priority must have kept up before a leader's first handover to it.
     pub priority_wait_ms: i64,
-    /// The lowest epoch for the first term after a restore or a recovery. Earlier restores may have used those below it.
+    /// The lowest epoch for the first term after a restore or a recovery. Earlier restores may have used those below
+    /// it.
     pub restored_epoch_min: Epoch,
+}
+
+impl ZabLimits {
+    /// Returns the duration of `count` suspect timeouts, in ms. It saturates.
+    pub(crate) fn suspect_timeouts_ms(&self, count: i64) -> i64 {
+        self.suspect_ms.saturating_mul(count)
+    }
 }
 
 impl Default for ZabLimits {

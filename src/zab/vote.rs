@@ -51,6 +51,11 @@ impl Vote {
     pub fn is_for(&self, sid: Sid) -> bool {
         self.leader() == Some(sid)
     }
+
+    /// Returns whether the sender abstains, instead of voting for a history.
+    pub(crate) fn is_abstention(&self) -> bool {
+        self.zxid == ABSTAINING
+    }
 }
 
 /// Converts a sid to its form in a vote.
@@ -130,20 +135,22 @@ pub(crate) struct CountedVote {
 }
 
 impl CountedVote {
-    pub fn new(notification: &Notification, version: i32) -> CountedVote {
-        let Notification {
-            state,
-            vote,
-            round,
-            is_ringkeeper,
-            ..
-        } = *notification;
+    /// Returns the vote of `notification`.
+    pub fn new(notification: &Notification) -> CountedVote {
         CountedVote {
-            vote,
-            round,
-            state,
-            version,
-            is_ringkeeper,
+            vote: notification.vote,
+            round: notification.round,
+            state: notification.state,
+            version: notification.version,
+            is_ringkeeper: notification.is_ringkeeper,
+        }
+    }
+
+    /// Returns the vote of `notification` as if an old server had sent it, for the tally of the current round.
+    pub fn without_version(notification: &Notification) -> CountedVote {
+        CountedVote {
+            version: 0,
+            ..CountedVote::new(notification)
         }
     }
 
@@ -192,8 +199,10 @@ mod tests {
             zxid: ABSTAINING,
             ..vote(0, 0, 9)
         };
-        assert!(vote(0, 0, 0) > abstaining && abstaining > Vote::NONE);
-        assert_eq!((Vote::NONE.leader(), abstaining.leader()), (None, Some(Sid::new(9))));
+        assert!(vote(0, 0, 0) > abstaining);
+        assert!(abstaining > Vote::NONE);
+        assert_eq!(Vote::NONE.leader(), None);
+        assert_eq!(abstaining.leader(), Some(Sid::new(9)));
     }
 
     #[test]
@@ -201,7 +210,8 @@ mod tests {
         for raw in 0..4 {
             assert_eq!(PeerState::from_wire(raw).unwrap().to_wire(), raw);
         }
-        assert_eq!((PeerState::from_wire(4), PeerState::from_wire(-1)), (None, None));
+        assert_eq!(PeerState::from_wire(4), None);
+        assert_eq!(PeerState::from_wire(-1), None);
     }
 
     #[test]
