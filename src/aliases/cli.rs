@@ -1,9 +1,11 @@
 //! Re-exports items under the paths that they had in `ringkeeper::cli` in earlier releases.
 
+pub mod command;
+
 pub use ::cli::*;
 pub mod commands {
-    pub use ::cli::commands::CommandSpec as Command;
-    pub use ::cli::commands::*;
+    pub use ::cli::operations::CommandSpec as Command;
+    pub use ::cli::operations::*;
 }
 pub mod options {
     pub use ::cli::options::OptionSpec as Known;
@@ -24,6 +26,9 @@ pub mod show {
     pub use ::cli::show::format_for_terminal as on_screen;
     pub use ::cli::show::hex_dump as dump;
     pub use ::cli::show::*;
+}
+pub mod top {
+    pub use ::cli::table::table;
 }
 pub mod walk {
     pub use ::cli::walk::WalkDetail as Want;

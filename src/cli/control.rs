@@ -12,13 +12,13 @@ use tree::code::Code;
 /// How long a command waits for a reply, in ms. A member gives up on another member sooner.
 const REPLY_TIMEOUT_MS: i64 = 10_000;
 /// How long a command waits for an accepted change to take effect, in ms.
-pub(crate) const EFFECT_TIMEOUT_MS: i64 = 30_000;
+pub const EFFECT_TIMEOUT_MS: i64 = 30_000;
 /// The pause between two checks for that effect, in ms.
 const POLL_INTERVAL_MS: i64 = 20;
 
 /// Why a control request failed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ControlError {
+pub enum ControlError {
     #[error("the server runs ZooKeeper or an older version of Ringkeeper, which does not support this request")]
     Unsupported,
     #[error("no permission to {0} /zookeeper/config: the credentials are missing, wrong or insufficient; check --auth")]
@@ -34,7 +34,7 @@ pub(crate) enum ControlError {
 }
 
 /// The state that a member reports.
-pub(crate) struct MemberStatus {
+pub struct MemberStatus {
     /// [`NO_MEMBER`] for a standalone server.
     pub id: i64,
     /// [`NO_MEMBER`] if it has none.
@@ -52,7 +52,7 @@ pub(crate) struct MemberStatus {
 }
 
 /// Sends a request. A refusal is returned as an error.
-pub(crate) async fn send(client: &Client, request: &ControlRequest) -> Result<ControlReply, ControlError> {
+pub async fn send(client: &Client, request: &ControlRequest) -> Result<ControlReply, ControlError> {
     match with_timeout(client, client.control(request)).await {
         Ok(ControlReply::Refused { reason } | ControlReply::Unknown { reason }) => Err(ControlError::Refused(reason)),
         Err(ControlError::Client(error)) if error.is(Code::Unimplemented) => Err(ControlError::Unsupported),
@@ -68,7 +68,7 @@ pub(crate) async fn send(client: &Client, request: &ControlRequest) -> Result<Co
 }
 
 /// Asks a member for its status, with the connection of `session`, or with its busiest connections if that is 0.
-pub(crate) async fn status(client: &Client, member: i64, session: i64) -> Result<MemberStatus, ControlError> {
+pub async fn status(client: &Client, member: i64, session: i64) -> Result<MemberStatus, ControlError> {
     let ControlReply::Status {
         member: id,
         leader,
@@ -97,7 +97,7 @@ pub(crate) async fn status(client: &Client, member: i64, session: i64) -> Result
 }
 
 /// Polls the client's member until its status satisfies `is_done`. Returns `None` after [`EFFECT_TIMEOUT_MS`].
-pub(crate) async fn wait_for_status(
+pub async fn wait_for_status(
     client: &Client,
     session: i64,
     is_done: impl Fn(&MemberStatus) -> bool,
@@ -115,7 +115,7 @@ pub(crate) async fn wait_for_status(
 }
 
 /// Waits for the result of a request for at most [`REPLY_TIMEOUT_MS`].
-pub(crate) async fn with_timeout<T>(
+pub async fn with_timeout<T>(
     client: &Client,
     request: impl Future<Output = Result<T, ClientError>>,
 ) -> Result<T, ControlError> {

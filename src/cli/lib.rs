@@ -1,36 +1,24 @@
-//! The commands of `ringkeeper cli`: those of ZooKeeper's zkCli, plus commands for whole subtrees and for monitoring.
+//! The shell of `ringkeeper cli` and its operations: those of ZooKeeper's zkCli, plus some for whole subtrees and for
+//! monitoring. The subcommands of the binary are in `ringkeeper::command`.
 //!
-//! `shell` reads lines, `words` splits them, `options` parses the arguments, and `commands` dispatches them. Commands
-//! share the state in `session`, format their output with `show`, report errors with `failure`, and traverse subtrees
-//! with `walk`. `reading` reads their files.
+//! `shell` reads lines, `words` splits them, `options` parses the arguments, and `operations` runs them. Operations
+//! share the state in `session`, format their output with `show` and `table`, report errors with `failure`, and
+//! traverse subtrees with `walk`. `reading` reads their files.
 //!
-//! zkCli's commands are in `nodes`, `access`, `quota`, `watches` and `ensemble`. The additional ones are in `listing`,
-//! `copying`, `moving`, `deleting`, `transfer`, `difference` and `top`. These use `records` to carry znodes between
-//! trees, `copier` to write them (with `sequence` and `staged_acl`), and `overlap` to detect that a source and a target
-//! are the same znodes.
+//! `cp`, `mv`, `export` and `import` use `records` to carry znodes between trees, `copier` to write them (with
+//! `sequence` and `staged_acl`), and `overlap` to detect that a source and a target are the same znodes.
 //!
-//! `top` and `close_session` reach every member through `member_survey`, which sends the requests in `control`.
+//! `top` and `close-session` reach every member through `member_survey`, which sends the requests in `control`.
 
-mod access;
 mod aliases;
-mod close_session;
-pub mod command;
-pub mod commands;
-mod control;
+pub mod control;
 mod copier;
-mod copying;
-mod deleting;
-mod difference;
-mod ensemble;
 pub mod failure;
-mod listing;
-mod member_list;
-mod member_survey;
-mod moving;
-mod nodes;
+pub mod member_list;
+pub mod member_survey;
+pub mod operations;
 pub mod options;
 mod overlap;
-mod quota;
 mod reading;
 pub mod records;
 mod sequence;
@@ -38,8 +26,10 @@ pub mod session;
 pub mod shell;
 pub mod show;
 mod staged_acl;
-pub mod top;
-mod transfer;
+pub mod table;
 pub mod walk;
-mod watches;
 pub mod words;
+
+// The name of the module in earlier releases.
+#[doc(hidden)]
+pub use operations as commands;

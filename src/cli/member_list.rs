@@ -12,7 +12,7 @@ use zab::config::EnsembleConfig;
 use crate::control;
 
 /// Converts a file in Java's properties format, as zkCli reads it, to the member list of a reconfig request.
-pub(crate) fn from_file(bytes: &[u8]) -> Result<String, String> {
+pub fn from_file(bytes: &[u8]) -> Result<String, String> {
     let properties = properties::parse(bytes).map_err(|error| format!("line {}: {error}", error.line))?;
     let mut values = BTreeMap::new();
     for Property { key, value, line } in &properties {
@@ -24,7 +24,7 @@ pub(crate) fn from_file(bytes: &[u8]) -> Result<String, String> {
 }
 
 /// Fails if one of `wanted` is not in `members`.
-pub(crate) fn check_ids(mut wanted: impl Iterator<Item = u64>, members: &[u64]) -> Result<(), String> {
+pub fn check_ids(mut wanted: impl Iterator<Item = u64>, members: &[u64]) -> Result<(), String> {
     let Some(id) = wanted.find(|id| !members.contains(id)) else {
         return Ok(());
     };
@@ -41,7 +41,7 @@ pub(crate) fn check_ids(mut wanted: impl Iterator<Item = u64>, members: &[u64]) 
 }
 
 /// Fails if `change` removes a member that does not exist, which a leader accepts. All other errors are left to the leader.
-pub(crate) async fn check_removals(client: &Client, change: &MembershipChange<'_>) -> Result<(), String> {
+pub async fn check_removals(client: &Client, change: &MembershipChange<'_>) -> Result<(), String> {
     let Some(leaving) = change.leaving else { return Ok(()) };
     let read = async {
         // The client's member may not have applied the last change yet.

@@ -20,7 +20,7 @@ use crate::control::{self, ControlError, MemberStatus};
 use crate::session::Cli;
 
 /// The mode of a server that follows the leader, but is not in the member list.
-pub(crate) const NON_MEMBER: &str = "non-member";
+pub const NON_MEMBER: &str = "non-member";
 
 /// What is known about one server.
 #[derive(Default)]

@@ -4,12 +4,13 @@ use std::fmt::Display;
 use std::io::{self, IsTerminal};
 
 use client::connect_string::ConnectString;
-use client::core::{SessionConfig, State};
+use client::core::{Reply, SessionConfig, State};
 use client::error::ClientError;
 use client::handle::Client;
 use client::sockets::{self, Sessions};
 use futures_lite::future;
 use output::{errln, outln};
+use proto::record::Request;
 use serde_json::{Value, json};
 use tree::code::Code;
 
@@ -123,6 +124,32 @@ impl Cli {
             as_json,
             is_terminal,
         }
+    }
+
+    /// Sends a request once. Errors name `shown`, the path as the user typed it.
+    pub(super) async fn request(&self, request: &Request<'_>, shown: &str) -> Result<Reply, CliError> {
+        self.client
+            .request(request)
+            .await
+            .map_err(|failure| CliError::failed(failure, shown))
+    }
+
+    /// Like [`request`](Cli::request), for a write of `bytes` bytes.
+    pub(super) async fn write(&self, request: &Request<'_>, shown: &str, bytes: usize) -> Result<Reply, CliError> {
+        self.client
+            .request(request)
+            .await
+            .map_err(|failure| CliError::failed_write(failure, shown, bytes))
+    }
+
+    /// Sends a read request, and retries it until there is a response.
+    pub(super) async fn read(&self, request: &Request<'_>, shown: &str) -> Result<Reply, CliError> {
+        let reply = self
+            .client
+            .read(request, shown)
+            .await
+            .map_err(|error| self.map_error(error))?;
+        reply.ok_or_else(|| CliError::refused(Code::NoNode.to_i32(), shown))
     }
 
     /// Prints a result: as one line of JSON with `--json`, and as `text` otherwise.

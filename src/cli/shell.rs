@@ -23,11 +23,11 @@ use output::errln;
 use serde_json::json;
 use signal_hook::consts::SIGINT;
 
-use crate::commands::dispatch;
 use crate::failure::{CliError, INTERRUPTED};
+use crate::operations::dispatch;
+use crate::operations::watches::{event_json, event_text};
 use crate::session::{Cli, RESPONSE_TIMEOUT_MS};
 use crate::staged_acl::StagedAcls;
-use crate::watches::{event_json, event_text};
 use crate::words::words;
 use editor::{Editor, EditorEvent};
 use history::History;

@@ -40,7 +40,7 @@ const NAME_WIDTH: usize = 17;
 const ABOUT_WIDTH: usize = 61;
 
 /// Replaces the list of commands in the help of `root`.
-pub(super) fn group_commands(root: Command) -> Command {
+pub fn group_commands(root: Command) -> Command {
     let header = root.get_styles().get_header();
     let literal = root.get_styles().get_literal();
     let mut template = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();

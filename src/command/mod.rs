@@ -1,60 +1,51 @@
-//! The `ringkeeper` command line. Each subcommand is implemented by the module of the same name.
+//! The `ringkeeper` command line: parses it, and runs the subcommand.
 //!
-//! - Running a server: `server`, `dev` (a temporary ensemble), `check_config`, `tune` (checks the host) and `doctor`
-//!   (writes a diagnostic report).
-//! - Managing data: `backup`, `verify`, `restore`, `repair` (truncates a damaged log), `detach` (makes a file copy
-//!   independent), `recover` (after a lost majority), and `import` and `export` (exchange data with ZooKeeper).
-//! - Working with an ensemble: `status`, `cli`, `reconfig` (changes the members), `transfer_leader` and
-//!   `bench` (generates load).
-//! - Moving clients between members: `proxy`, and `drain` and `rebalance`, which both use `admin_port`.
-//! - Packaging: `completions` and `package_files` generate shell completions, man pages and service files.
-//! - The remaining subcommands are recipes built on znodes, such as locks and queues.
+//! Each subcommand is a module of the same name, with its `Arguments` and a `run` function. The modules are grouped by
+//! subject, as in `ringkeeper --help`:
 //!
-//! Client commands share the options in `client_arguments`. Those that run another program do so as a `job`.
-//! `tls_options` decides which commands have the TLS options, and `targets` selects the servers of those that use admin
-//! ports. `help` groups the commands.
+//! - `servers`: `server`, `dev`, `proxy` and `check-config`.
+//! - `ensemble`: `status`, `reconfig`, `transfer-leader`, `drain` and `rebalance`.
+//! - `data`: `backup`, `verify`, `restore`, `repair`, `recover`, `detach`, `import` and `export`.
+//! - `znodes`: `cli`, and the recipes, such as `lock` and `queue`.
+//! - `diagnostics`: `bench`, `tune` and `doctor`.
+//! - `packaging`: `completions` and `package-files`.
+//!
+//! What can be typed in `ringkeeper cli`, such as `ls` or `cp`, is not a subcommand, but an operation of the `cli` crate.
+//!
+//! The other modules are shared. `options` has the common options, `job` runs another program, and `preflight` checks
+//! whether a server could start.
 //!
 //! Results go to stdout. Logs and error messages go to stderr.
 
-mod admin_port;
-mod backup;
-mod bench;
-mod check_config;
-mod cli;
-mod completions;
-mod defines;
-mod detach;
-mod doctor;
-mod drain;
-mod export;
+mod data;
+mod diagnostics;
+pub(crate) mod ensemble;
+pub mod exit;
 mod help;
-mod import;
-mod manual;
-mod offline;
-mod package_files;
+pub mod job;
+pub(crate) mod options;
+mod packaging;
 mod preflight;
-mod proxy;
-mod rebalance;
-mod recover;
-mod repair;
-mod restore;
-mod server;
-mod targets;
-mod tls_options;
-mod tune;
-mod verify;
+pub(crate) mod servers;
+pub mod signals;
+pub(crate) mod znodes;
 
 use std::process::ExitCode;
 
-use ::cli::command::tls_arguments::TlsArguments;
-use ::cli::command::{
-    barrier, config, counter, dev, discover, elect, exit, group, job, lock, queue, reconfig, semaphore, status, topic,
-    transfer_leader,
-};
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use output::logging::{self, Format};
 use output::stdout::is_output_lost;
 use output::{errln, outln};
+
+use data::{backup, detach, export, import, recover, repair, restore, verify};
+use diagnostics::{bench, doctor, tune};
+use ensemble::{drain, rebalance, reconfig, status, transfer_leader};
+use options::tls::TlsArguments;
+use options::tls_scope;
+use packaging::{completions, package_files};
+use servers::{check_config, dev, proxy, server};
+pub use znodes::config::fuzz_template;
+use znodes::{barrier, cli, config, counter, discover, elect, group, lock, queue, semaphore, topic};
 
 /// Environment variables that configure logging if the corresponding option is not given.
 const LEVEL_VARIABLE: &str = "RINGKEEPER_LOG";
@@ -181,12 +172,12 @@ impl LogArguments {
 
 /// Returns the definition of the command line, from which the command reference is generated.
 pub fn definition() -> clap::Command {
-    help::group_commands(tls_options::accept_everywhere(documented()))
+    help::group_commands(tls_scope::accept_everywhere(documented()))
 }
 
 /// Returns the definition without the hidden TLS options, which completion scripts would offer.
 fn documented() -> clap::Command {
-    tls_options::add_to_clients(CommandLine::command())
+    tls_scope::add_to_clients(CommandLine::command())
 }
 
 /// Parses the command line, and sets up logging and TLS. On a usage error, this exits with 2, as ZooKeeper does. For
@@ -201,7 +192,7 @@ fn prepare() -> Result<Command, String> {
         .and_then(|line| TlsArguments::from_arg_matches(&matches).map(|tls| (line, tls)));
     let (line, tls) = parsed.unwrap_or_else(|error| error.format(&mut definition).exit());
     line.log.init()?;
-    if tls_options::is_client(&matches) {
+    if tls_scope::is_client(&matches) {
         tls.apply()?;
     } else if matches!(line.command, Command::Server(_)) && tls.is_on_command_line() {
         return Err(

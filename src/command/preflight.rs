@@ -6,7 +6,6 @@
 
 use std::io;
 
-use cli::command::exit::Exit;
 use config::Config;
 use data_dir::recovery;
 use data_dir::recovery::data_paths::DataPaths;
@@ -16,8 +15,10 @@ use rustix::io::Errno;
 use tuning::Plan;
 use tuning::host::{self, Finding, FindingSubject, HostRequirements, Severity};
 
+use crate::command::exit::Exit;
+
 /// Returns what a server with this configuration and plan requires from the host.
-pub(super) fn host_requirements(config: &Config, plan: &Plan) -> HostRequirements {
+pub fn host_requirements(config: &Config, plan: &Plan) -> HostRequirements {
     let local = &config.local;
     let paths = DataPaths::new(config);
     let directory = |configured: &std::path::PathBuf, own| host::Directory {
@@ -40,14 +41,14 @@ pub(super) fn host_requirements(config: &Config, plan: &Plan) -> HostRequirement
 }
 
 /// Returns the requirements that the host does not meet.
-pub(super) fn unmet_requirements(config: &Config, plan: &Plan) -> Vec<Finding> {
+pub fn unmet_requirements(config: &Config, plan: &Plan) -> Vec<Finding> {
     let mut findings = host::check(&host_requirements(config, plan));
     findings.dedup();
     findings
 }
 
 /// Returns the exit code if any of the findings prevents the server from starting.
-pub(super) fn exit_for(findings: &[Finding]) -> Option<Exit> {
+pub fn exit_for(findings: &[Finding]) -> Option<Exit> {
     let mut stopping = findings
         .iter()
         .filter(|finding| finding.severity == Severity::Stops)
@@ -66,7 +67,7 @@ pub(super) fn exit_for(findings: &[Finding]) -> Option<Exit> {
 ///
 /// # Errors
 /// The same errors as when the server starts.
-pub(super) fn inspect(config: &Config) -> Result<(), RunError> {
+pub fn inspect(config: &Config) -> Result<(), RunError> {
     runtime::run_with_files(recovery::inspect(config))
         .map_err(RunError::from)
         .flatten()
@@ -76,7 +77,7 @@ pub(super) fn inspect(config: &Config) -> Result<(), RunError> {
 ///
 /// # Errors
 /// The same error as when the server starts.
-pub(super) fn check_audit_file(config: &Config) -> Result<(), RunError> {
+pub fn check_audit_file(config: &Config) -> Result<(), RunError> {
     let Some(file) = config.local.audit.as_ref().and_then(|audit| audit.file.as_ref()) else {
         return Ok(());
     };
@@ -92,7 +93,7 @@ pub(super) fn check_audit_file(config: &Config) -> Result<(), RunError> {
 }
 
 /// Returns the exit status for a server that failed to start, or stopped with an error.
-pub(super) fn exit_for_error(error: &RunError) -> Exit {
+pub fn exit_for_error(error: &RunError) -> Exit {
     match error {
         RunError::DataDirectory(_) => Exit::DataDirectory,
         _ => Exit::Unexpected,

@@ -25,7 +25,7 @@ use rustyline::history::DefaultHistory;
 use rustyline::validate::Validator;
 use rustyline::{Context, ExternalPrinter, Helper};
 
-use crate::commands::COMMANDS;
+use crate::operations::COMMANDS;
 use crate::words::{is_blank, quoted};
 
 /// Timeout for fetching the names for a completion, in ms.

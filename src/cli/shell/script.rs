@@ -7,7 +7,7 @@ use std::{iter, thread};
 use futures_channel::mpsc;
 use futures_lite::future;
 
-use crate::commands::expects_value;
+use crate::operations::expects_value;
 use crate::reading::{TextLines, script_stdin};
 use crate::words::words;
 

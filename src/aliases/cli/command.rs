@@ -1,0 +1,42 @@
+//! Re-exports the subcommands under the paths that they had in `ringkeeper::cli::command` in earlier releases.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+pub use crate::command::ensemble::{reconfig, status, transfer_leader};
+pub use crate::command::options::{credentials, recipe as recipe_arguments, tls as tls_arguments};
+pub use crate::command::servers::dev;
+pub use crate::command::znodes::discover::health;
+pub use crate::command::znodes::{
+    barrier, config, counter, discover, elect, group, input, lock, queue, semaphore, topic,
+};
+pub use crate::command::{exit, job, signals};
+use client_arguments::{ClientArguments, CommandError};
+use job::Job;
+
+pub mod client_arguments {
+    pub use crate::command::options::client::*;
+}
+
+#[doc(hidden)]
+impl ClientArguments {
+    /// The client applies the chroot, so this returns `path` unchanged.
+    pub fn path(&self, path: &str) -> String {
+        path.to_owned()
+    }
+}
+
+#[doc(hidden)]
+impl Job<'_> {
+    pub fn run(
+        arguments: &ClientArguments,
+        timeout_s: Option<u32>,
+        work: impl AsyncFnOnce(&mut Job<'_>) -> Result<u8, CommandError>,
+    ) -> ExitCode {
+        Self::execute(
+            arguments,
+            timeout_s.map(|seconds| Duration::from_secs(seconds.into())),
+            work,
+        )
+    }
+}

@@ -1,0 +1,124 @@
+//! `diff`: compares two subtrees, on the same ensemble or on different ones.
+
+use std::cmp::Ordering;
+
+use serde_json::json;
+
+use super::transfer::order;
+use crate::failure::CliError;
+use crate::options::ParsedArgs;
+use crate::session::{Cli, ZnodeLocation};
+use crate::show::acl_text;
+use crate::walk::{Visit, Walk, WalkDetail};
+
+/// The traversal of one of the two subtrees.
+struct DiffSide<'p> {
+    walk: Walk,
+    place: &'p ZnodeLocation,
+    next: Option<Visit>,
+}
+
+impl<'p> DiffSide<'p> {
+    async fn new(place: &'p ZnodeLocation) -> Result<DiffSide<'p>, CliError> {
+        let mut side = DiffSide {
+            walk: place.walk(WalkDetail::All).await?,
+            place,
+            next: None,
+        };
+        side.step().await?;
+        Ok(side)
+    }
+
+    async fn step(&mut self) -> Result<(), CliError> {
+        self.next = self
+            .walk
+            .next_node()
+            .await
+            .map_err(|error| self.place.map_error(error))?;
+        Ok(())
+    }
+}
+
+/// Prints one line per difference: `-` for a subtree that is only in the first tree, `+` for one that is only in the
+/// second, and `~` for a znode that differs, followed by what differs.
+pub(super) async fn diff(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
+    let one = cli.locate(&given.words[0]).await?;
+    let other = cli.locate(&given.words[1]).await?;
+    one.while_responsive(other.while_responsive(Box::pin(print_differences(cli, &one, &other))))
+        .await
+}
+
+async fn print_differences(cli: &Cli, one: &ZnodeLocation, other: &ZnodeLocation) -> Result<(), CliError> {
+    let mut one = DiffSide::new(one).await?;
+    let mut other = DiffSide::new(other).await?;
+    let missing = [&one, &other]
+        .into_iter()
+        .find(|side| side.next.is_none())
+        .map(|side| side.place.missing());
+    let mut count = 0u64;
+    loop {
+        let way = match (&one.next, &other.next) {
+            (None, None) => break,
+            (Some(_), None) => Ordering::Less,
+            (None, Some(_)) => Ordering::Greater,
+            (Some(a), Some(b)) => order(&a.path, &b.path),
+        };
+        let differs = match way {
+            Ordering::Less => print_one_sided(cli, "-", &mut one).await.map(|()| true)?,
+            Ordering::Greater => print_one_sided(cli, "+", &mut other).await.map(|()| true)?,
+            Ordering::Equal => {
+                let both = one.next.take().zip(other.next.take());
+                one.step().await?;
+                other.step().await?;
+                both.is_some_and(|(a, b)| print_if_different(cli, &a, &b))
+            }
+        };
+        count += u64::from(differs);
+    }
+    missing
+        .or_else(|| (count > 0).then(|| format!("{count} differences").into()))
+        .map_or(Ok(()), Err)
+}
+
+async fn print_one_sided(cli: &Cli, sign: &str, side: &mut DiffSide<'_>) -> Result<(), CliError> {
+    let visit = side.next.take().expect("the caller checked that this side has a znode");
+    let path = display_path(&visit.path);
+    let below = if visit.children.is_empty() { "" } else { "/…" };
+    let below = if path == "/" {
+        below.trim_start_matches('/')
+    } else {
+        below
+    };
+    cli.print(
+        format_args!("{sign} {path}{below}"),
+        || json!({ "change": sign, "path": path }),
+    );
+    side.walk.skip();
+    side.step().await
+}
+
+fn display_path(path: &str) -> &str {
+    if path.is_empty() { "/" } else { path }
+}
+
+/// Returns whether the znodes differ.
+fn print_if_different(cli: &Cli, a: &Visit, b: &Visit) -> bool {
+    let differs = [
+        (
+            "data",
+            a.data.as_deref().unwrap_or_default() != b.data.as_deref().unwrap_or_default(),
+        ),
+        ("acl", !a.acl.iter().map(acl_text).eq(b.acl.iter().map(acl_text))),
+        ("owner", a.stat.ephemeral_owner != b.stat.ephemeral_owner),
+    ];
+    let what: Vec<&str> = differs
+        .into_iter()
+        .filter_map(|(what, differs)| differs.then_some(what))
+        .collect();
+    if !what.is_empty() {
+        let path = display_path(&a.path);
+        let json = || json!({ "change": "~", "path": path, "differs": what });
+        cli.print(format_args!("~ {path}  {}", what.join(", ")), json);
+    }
+    !what.is_empty()
+}

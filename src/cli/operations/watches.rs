@@ -1,0 +1,140 @@
+//! zkCli's `addWatch` and `removewatches` commands, and `watch`, which streams the changes in a subtree.
+
+use client::core::{Event, State};
+use client::watches::Change;
+use futures_lite::future;
+use output::dates::java_date;
+use output::errln;
+use output::stdout::is_pipe_closed;
+use proto::record::{AddWatchRequest, RemoveWatchesRequest, Request};
+use serde_json::{Value, json};
+
+use crate::failure::CliError;
+use crate::options::ParsedArgs;
+use crate::session::{Cli, RESPONSE_TIMEOUT_MS};
+
+/// The modes of `addWatch`, with their protocol values.
+const MODES: [(&str, i32); 2] = [("PERSISTENT", 0), ("PERSISTENT_RECURSIVE", 1)];
+/// The options of `removewatches`, with the protocol values of their watcher types.
+const KINDS: [(&str, i32); 5] = [("c", 1), ("d", 2), ("p", 4), ("r", 5), ("a", 3)];
+
+/// Returns ZooKeeper's name for an event type.
+fn name(change: Change) -> &'static str {
+    match change {
+        Change::Created => "NodeCreated",
+        Change::Deleted => "NodeDeleted",
+        Change::Data => "NodeDataChanged",
+        Change::Children => "NodeChildrenChanged",
+    }
+}
+
+/// Formats a watch event as zkCli prints it between commands.
+pub(crate) fn event_text(cli: &Cli, event: &Event) -> String {
+    let kind = name(event.change);
+    let path = cli.strip_chroot(&event.path);
+    format!(
+        "\nWATCHER::\n\nWatchedEvent state:SyncConnected type:{kind} path:{path} zxid: {}",
+        event.zxid
+    )
+}
+
+/// Formats a watch event for `--json`.
+pub(crate) fn event_json(cli: &Cli, event: &Event) -> Value {
+    let path = cli.strip_chroot(&event.path);
+    json!({ "time_ms": now_ms(), "event": name(event.change), "path": path, "zxid": event.zxid })
+}
+
+pub(super) async fn add(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
+    let mode = given.value("m").unwrap_or(MODES[1].0);
+    let known = MODES
+        .iter()
+        .find(|(name, _)| name.eq_ignore_ascii_case(mode))
+        .map(|(_, number)| *number);
+    let mode = known.ok_or_else(|| format!("unknown mode {mode}: expected {} or {}", MODES[0].0, MODES[1].0))?;
+    let shown = &given.words[0];
+    let request = AddWatchRequest {
+        path: Some(cli.path(shown)?.into()),
+        mode,
+    };
+    cli.request(&Request::AddWatch(request), shown).await.map(drop)
+}
+
+pub(super) async fn remove(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
+    let shown = &given.words[0];
+    let has_kind = KINDS.iter().any(|(name, _)| given.has(name));
+    for (_, kind) in KINDS
+        .iter()
+        .filter(|(name, _)| if has_kind { given.has(name) } else { *name == "a" })
+    {
+        let request = RemoveWatchesRequest {
+            path: Some(cli.path(shown)?.into()),
+            watcher_type: *kind,
+        };
+        cli.request(&Request::RemoveWatches(request), shown).await?;
+    }
+    Ok(())
+}
+
+/// Prints a line for every change in a subtree, until the command is interrupted or stdout is closed.
+pub(super) async fn follow(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
+    let shown = given.words.first().map_or("/", String::as_str);
+    let root = cli.path(shown)?;
+    let events = cli.client.events();
+    let mut session = None;
+    let base = root.trim_end_matches('/');
+    let warn = async {
+        cli.client.disconnected_for(RESPONSE_TIMEOUT_MS).await;
+        errln!("{}; still trying", cli.client.describe_outage(&cli.target));
+        future::pending().await
+    };
+    // An ACL can forbid this read and still allow events from the descendants, so its errors are ignored.
+    if let Ok(None) = future::or(cli.client.exists(&root, false), warn).await {
+        errln!("{shown} does not exist yet; waiting for it to be created");
+    }
+    while !is_pipe_closed() {
+        if session.is_some() && !matches!(cli.client.state(), State::Connected { .. }) {
+            errln!("connection lost: changes made before it is restored may not be shown");
+        }
+        let connected = cli.client.connected().await.map_err(|error| cli.map_error(error))?;
+        // Watches end with their session, so a new session needs a new watch.
+        if session.replace(connected) != Some(connected) {
+            let request = AddWatchRequest {
+                path: Some(root.clone().into()),
+                mode: MODES[1].1,
+            };
+            cli.request(&Request::AddWatch(request), shown).await?;
+        }
+        let happened = cli.client.change_count();
+        while let Some(event) = events.take() {
+            // The session may also have watches on other paths.
+            if event
+                .path
+                .strip_prefix(base)
+                .is_some_and(|below| below.is_empty() || below.starts_with('/'))
+            {
+                show_change(cli, &event);
+            }
+        }
+        cli.client.wait_for_change(happened).await;
+    }
+    Ok(())
+}
+
+fn show_change(cli: &Cli, event: &Event) {
+    let what = match event.change {
+        Change::Created => "created",
+        Change::Deleted => "deleted",
+        Change::Data => "set    ",
+        Change::Children => "children",
+    };
+    let date = java_date(now_ms());
+    let path = cli.strip_chroot(&event.path);
+    cli.print(format_args!("{date}  {what}  {path}"), || event_json(cli, event));
+}
+
+fn now_ms() -> i64 {
+    let now = std::time::SystemTime::now()
+        .duration_since(std::time::UNIX_EPOCH)
+        .unwrap_or_default();
+    i64::try_from(now.as_millis()).unwrap_or_default()
+}

@@ -1,0 +1,272 @@
+//! `backup`: backs up a running server's snapshots and transaction log.
+
+use std::fmt::Display;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use backup::admin_client::AdminClient;
+use backup::point_in_time::time_ago;
+use backup::runner::{BackupRound, BackupRoundError, BackupRunner};
+use backup::source::{SourceError, SourceServer};
+use backup::store::{BackupStore, is_timeline};
+use clap::Args;
+use jiff::Span;
+use output::{errln, outln};
+use storage::LockError;
+use tokio::time::sleep;
+
+use crate::command::exit::Exit;
+use crate::command::options::credentials::{AuthFileParser, AuthParser};
+use crate::command::options::targets::Targets;
+
+/// Pause between two rounds.
+const PAUSE: Duration = Duration::from_secs(1);
+/// Pause after a failure that needs an operator, such as a full disk.
+const RETRY: Duration = Duration::from_secs(10);
+
+/// Back up a running server to a directory.
+///
+/// The first run takes a snapshot. Later runs fetch the transaction log since the previous run, so that any state in
+/// between can be restored. The data is fetched through the server's admin port (admin.serverPort). If several
+/// members are selected, and one fails or has no leader, the next is used.
+///
+/// ZooKeeper 3.9 can be backed up too. It does not provide its log, so each run takes a new snapshot.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Exits with 1 if no server is in contact with a leader, or if damage was found in the backup.
+
+Examples:
+  ringkeeper backup /backup/zookeeper
+      Back up the server on this host once
+  ringkeeper backup --follow --keep 30d --auth-file /etc/ringkeeper/backup.auth --server one.example:2181,two.example:2181 /backup/zookeeper
+      Back up continuously from any available member, and keep every state of the last 30 days
+  ringkeeper verify /backup/zookeeper
+      Check that the backup can be restored
+  ringkeeper restore --at 2026-12-21T14:00Z /backup/zookeeper /etc/ringkeeper/zoo.cfg
+      Restore the state at a point in time"
+)]
+pub struct Arguments {
+    /// Backup directory. It is created if it does not exist.
+    #[arg(value_name = "DIR")]
+    dir: PathBuf,
+    #[command(flatten)]
+    targets: Targets,
+    /// Credentials with all permissions on the root znode, as in digest:super:password or sasl:user:password. By
+    /// default, the client is identified by its IP address, which a server that requires authentication rejects.
+    #[arg(long, value_name = "SCHEME:CREDENTIALS", value_parser = AuthParser, env = "RINGKEEPER_BACKUP_AUTH", hide_env_values = true)]
+    auth: Option<(String, String)>,
+    /// File that contains SCHEME:CREDENTIALS, which keeps the password out of the process list. Takes precedence over
+    /// --auth.
+    #[arg(long, value_name = "FILE", value_parser = AuthFileParser)]
+    auth_file: Option<(String, String)>,
+    /// Keep running, and fetch new transactions every second.
+    #[arg(long)]
+    follow: bool,
+    /// Retention period, as in 30d or 12h. Files that are only needed for older states are removed. By default, nothing
+    /// is removed.
+    #[arg(long, value_name = "DURATION", value_parser = age)]
+    keep: Option<Span>,
+    /// Interval between snapshots. A restore replays the log from the preceding snapshot.
+    #[arg(long, value_name = "DURATION", value_parser = age, default_value = "1d")]
+    snapshot_every: Span,
+    /// Back up a server even if its last zxid is lower than the backup's. By default this is an error, because the
+    /// server may have lost its data.
+    #[arg(long)]
+    allow_older: bool,
+    /// Instead of taking a backup, discard a damaged or missing timeline, or a file and the older states that depend on
+    /// it. They are moved to DIR/damaged and removed from the manifest.
+    #[arg(long, value_name = "TIMELINE|FILE", conflicts_with_all = ["follow", "keep"])]
+    set_aside: Option<PathBuf>,
+}
+
+/// Parses a period of the calendar, which may have months and years. A plain number is rejected, because `--keep 30` in
+/// the wrong unit would delete backups.
+fn age(text: &str) -> Result<Span, String> {
+    let span = text.parse().ok().filter(|span| time_ago(*span).is_some());
+    span.ok_or_else(|| "expected a duration, such as 30d, 12h or 90m".to_owned())
+}
+
+pub fn run(arguments: &Arguments) -> ExitCode {
+    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+        Ok(runtime) => runtime,
+        Err(error) => {
+            errln!("error: {error}");
+            return Exit::Unexpected.into();
+        }
+    };
+    runtime.block_on(run_backup(arguments))
+}
+
+async fn run_backup(arguments: &Arguments) -> ExitCode {
+    let fail = |error: &dyn Display, exit: Exit| {
+        errln!("error: {error}");
+        ExitCode::from(exit)
+    };
+    if let Err(text) = check_dir(arguments) {
+        return fail(&text, Exit::DataDirectory);
+    }
+    let clients = if arguments.set_aside.is_some() {
+        Ok(Vec::new())
+    } else {
+        arguments.targets.clients()
+    };
+    let clients = match clients {
+        Ok(clients) => clients,
+        Err(error) => return fail(&error, Exit::Unexpected),
+    };
+    let store = match BackupStore::open(&arguments.dir) {
+        Ok(store) => store,
+        Err(LockError::Held { pid, .. }) => {
+            let dir = arguments.dir.display();
+            let process = pid.map(|pid| format!(" (process {pid})")).unwrap_or_default();
+            let text = format!("another backup{process} is writing to {dir}: stop it first, or use another directory");
+            return fail(&text, Exit::DataDirectory);
+        }
+        Err(error) => return fail(&error, Exit::DataDirectory),
+    };
+    if let Some(path) = &arguments.set_aside {
+        return set_aside(&store, path).map_or_else(|error| fail(&error, Exit::Unexpected), |()| Exit::Success.into());
+    }
+    let mut taker = match build_runner(arguments, clients, store) {
+        Ok(taker) => taker,
+        Err(error) => return fail(&error, Exit::Configuration),
+    };
+    if arguments.follow {
+        follow(&mut taker).await;
+    }
+    let round = taker.round().await;
+    let damage = taker.take_damage();
+    for broken in damage.iter() {
+        errln!("error: {broken}");
+    }
+    match round {
+        Ok(round) => print_summary(&round),
+        Err(error) => return fail(&error, Exit::Unexpected),
+    }
+    if damage.is_empty() {
+        Exit::Success.into()
+    } else {
+        fail(&AFTER_DAMAGE, Exit::Unexpected)
+    }
+}
+
+/// Validates the backup directory. This runs before the directory is opened, because opening creates it and its lock
+/// file.
+fn check_dir(arguments: &Arguments) -> Result<(), String> {
+    let dir = arguments.dir.display();
+    match arguments.dir.canonicalize() {
+        Ok(path) if is_timeline(&path) => Err(format!(
+            "{dir} is a timeline of a backup: pass the directory that contains it"
+        )),
+        Err(error) if arguments.set_aside.is_some() => {
+            Err(format!("cannot open {dir}: {error}. Pass the backup directory"))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn set_aside(store: &BackupStore, path: &Path) -> io::Result<()> {
+    let before = store.end()?;
+    store
+        .set_aside(path)?
+        .iter()
+        .for_each(|moved| outln!("moved      {}", moved.display()));
+    let after = store.end()?;
+    outln!(
+        "newest     {}",
+        after.map_or("none".to_owned(), |zxid| format!("zxid {zxid}"))
+    );
+    if after != before {
+        errln!("warning: the newest state was discarded: run `ringkeeper backup` now");
+    }
+    Ok(())
+}
+
+fn build_runner(
+    arguments: &Arguments,
+    clients: Vec<AdminClient>,
+    store: BackupStore,
+) -> Result<BackupRunner, SourceError> {
+    let credentials = arguments.auth_file.as_ref().or(arguments.auth.as_ref());
+    let proof = credentials.map_or("ip".to_owned(), |(scheme, proof)| format!("{scheme} {proof}"));
+    let mut sources = clients
+        .into_iter()
+        .map(|client| SourceServer::with_client(client, &proof));
+    let first = sources.next().expect("at least one server is selected")?;
+    let mut taker = BackupRunner::new(first, store, arguments.snapshot_every, arguments.keep);
+    sources.try_for_each(|source| source.map(|source| taker.add_source(source)))?;
+    if arguments.allow_older {
+        taker.allow_older();
+    }
+    Ok(taker)
+}
+
+/// Runs rounds until the process is killed, which loses nothing that was fetched. A repeated error is logged once, and
+/// so is the recovery from it.
+async fn follow(taker: &mut BackupRunner) -> ! {
+    let mut complaint = None;
+    loop {
+        let round = taker.round().await;
+        for broken in taker.take_damage().iter() {
+            tracing::error!("{broken}");
+        }
+        let pause = match round {
+            Ok(round) => {
+                if complaint.take().is_some() {
+                    tracing::info!(last = %round.last, "the backup is up to date again");
+                }
+                log(&round);
+                PAUSE
+            }
+            Err(error) => {
+                let text = error.to_string();
+                if complaint.as_ref() != Some(&text) {
+                    tracing::error!("{text}; retrying");
+                    complaint = Some(text);
+                }
+                if matches!(
+                    error,
+                    BackupRoundError::Io(_) | BackupRoundError::Source(SourceError::Older { .. })
+                ) {
+                    RETRY
+                } else {
+                    PAUSE
+                }
+            }
+        };
+        sleep(pause).await;
+    }
+}
+
+fn log(round: &BackupRound) {
+    if let Some(zxid) = round.snapshot {
+        tracing::info!(%zxid, "snapshot copied");
+        if round.has_no_log {
+            tracing::warn!("the server does not provide its log: later writes are backed up only by the next snapshot");
+        }
+    }
+    if round.is_new_timeline && !round.has_no_log {
+        tracing::warn!("{NEW_TIMELINE}");
+    }
+    if round.pruned > 0 {
+        tracing::info!(files = round.pruned, "pruned old files");
+    }
+}
+
+const NEW_TIMELINE: &str = "no server's log continues where the backup ended, so a new timeline begins. That is expected after a restore; otherwise the states in between are missing";
+const AFTER_DAMAGE: &str = "the backup was damaged. It now has the newest state again: check its disk, and run `ringkeeper verify` for the older states";
+
+fn print_summary(round: &BackupRound) {
+    if round.is_new_timeline && !round.has_no_log {
+        errln!("warning: {NEW_TIMELINE}");
+    }
+    if let Some(zxid) = round.snapshot {
+        outln!("snapshot   zxid {zxid}");
+    }
+    if !round.has_no_log {
+        outln!("log        {} transactions", round.txns);
+    }
+    outln!("reached    zxid {}", round.last);
+}

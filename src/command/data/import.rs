@@ -1,0 +1,142 @@
+//! `import`: creates a server's data from ZooKeeper's files.
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::{fs, io};
+
+use clap::Args;
+use codec::java_dir::{self, ImportedState, LOG, LogDir, UnreadableData, VERSION_DIR, version_dir};
+use config::Config;
+use data_dir::offline::export::read_unchanged_export;
+use data_dir::offline::import;
+use data_dir::offline::owner::as_caller;
+use data_dir::recovery::data_paths::is_same_dir;
+use output::outln;
+use tuning::shell::quoted;
+
+use super::offline;
+use crate::command::options::defines::Defines;
+
+/// Import the data of a stopped ZooKeeper 3.4 to 3.9 server.
+///
+/// Both ZooKeeper and Ringkeeper must be stopped. ZooKeeper's files are not modified. In an ensemble, import each
+/// member's files separately.
+///
+/// The import fails if the transaction log is missing, incomplete, or does not belong to the snapshots.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  ringkeeper import /var/lib/zookeeper /etc/zookeeper/zoo.cfg
+      Import using ZooKeeper's own configuration; both programs can keep their files in the same directories
+  ringkeeper import /var/lib/zookeeper --log /var/log/zookeeper /etc/ringkeeper/zoo.cfg
+      Import from a ZooKeeper whose dataLogDir differs from the one in this configuration")]
+pub struct Arguments {
+    /// ZooKeeper's dataDir.
+    #[arg(value_name = "DIR")]
+    data_dir: PathBuf,
+    /// ZooKeeper's dataLogDir. By default, both DIR and the dataLogDir of zoo.cfg are searched for the log.
+    #[arg(long, value_name = "DIR")]
+    log: Option<PathBuf>,
+    /// Import what can be read, even if acknowledged writes may be missing.
+    #[arg(long)]
+    allow_incomplete: bool,
+    /// Configuration file of the server that will serve the data.
+    #[arg(value_name = "zoo.cfg")]
+    path: Option<PathBuf>,
+    #[command(flatten)]
+    defines: Defines,
+}
+
+pub fn run(arguments: &Arguments) -> ExitCode {
+    let Arguments {
+        data_dir,
+        log,
+        allow_incomplete,
+        ..
+    } = arguments;
+    let import = async |config: &Config| {
+        let configured = Some(&*config.local.data_log_dir).filter(|_| is_same_dir(data_dir, &config.local.data_dir));
+        let expected = log.as_deref().or(configured);
+        // Check this before the import creates its lock file there.
+        let is_empty = |dir: &Path| fs::read_dir(dir.join(VERSION_DIR)).is_ok_and(|mut files| files.next().is_none());
+        let is_unused = as_caller(|| expected.is_some_and(is_empty));
+        let read = |options| {
+            if !log.as_deref().is_some_and(has_log)
+                && let Some(found) = read_unchanged_export(data_dir, options)
+            {
+                return Ok(found);
+            }
+            let path = log.as_deref().map_or_else(|| find_log(data_dir, config), Ok)?;
+            let searched = log.is_none().then_some(&*config.local.data_log_dir);
+            let also_searched = searched.filter(|dir| !is_same_dir(dir, path) && !has_log(dir));
+            tracing::info!("reading the transaction log in {}", path.display());
+            java_dir::read_stopped(
+                data_dir,
+                LogDir {
+                    path,
+                    also_searched,
+                    is_unused,
+                },
+                options,
+                *allow_incomplete,
+            )
+        };
+        import::import(config, |options| as_caller(|| read(options))).await
+    };
+    offline::run(&arguments.defines, arguments.path.as_deref(), import, |found| {
+        print_summary(&found)
+    })
+}
+
+fn has_log(dir: &Path) -> bool {
+    java_dir::files(&version_dir(dir), LOG).is_ok_and(|files| !files.is_empty())
+}
+
+/// Returns the directory with the log that belongs to `data_dir`, or `data_dir` itself if there is none.
+fn find_log<'p>(data_dir: &'p Path, config: &'p Config) -> Result<&'p Path, UnreadableData> {
+    let is_data_dir = |dir: &Path| is_same_dir(&version_dir(dir), &version_dir(data_dir));
+    let own_data = &config.local.data_dir;
+    let own_log = &config.local.data_log_dir;
+    // If the configured dataDir holds another ZooKeeper's files, the configured dataLogDir belongs to those.
+    let is_candidate = is_data_dir(own_data) || !java_dir::has_files(own_data);
+    if !is_candidate || is_data_dir(own_log) || !has_log(own_log) {
+        return Ok(data_dir);
+    }
+    if !has_log(data_dir) {
+        return Ok(own_log);
+    }
+    let text = format!(
+        "both this directory and the dataLogDir have a transaction log. Name the one that ZooKeeper wrote last, with --log {} or \
+         --log {}",
+        quoted(own_log),
+        quoted(data_dir)
+    );
+    Err(UnreadableData {
+        path: data_dir.to_owned(),
+        problem: io::Error::other(text).into(),
+    })
+}
+
+pub fn print_summary(found: &ImportedState) {
+    for warning in found.warnings.iter() {
+        tracing::warn!("{warning}");
+    }
+    let tree = &found.tree;
+    let snapshot = if found.snapshot.as_os_str().is_empty() {
+        Path::new("none")
+    } else {
+        &found.snapshot
+    };
+    outln!("snapshot   {}", snapshot.display());
+    outln!("log        {} transactions", found.txns);
+    outln!("nodes      {}", tree.node_count());
+    outln!("sessions   {}", tree.sessions().len());
+    outln!("reached    zxid {}", tree.last_zxid());
+    outln!(
+        "digest     {}",
+        match found.is_digest_right {
+            Some(true) => "matches the recorded digest",
+            Some(false) => "differs from the recorded digest: compare the trees before you rely on this one",
+            None => "none was recorded",
+        }
+    );
+}

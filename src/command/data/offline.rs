@@ -1,0 +1,72 @@
+//! Shared setup for commands that work on the data of a stopped server.
+
+use std::path::Path;
+use std::process::ExitCode;
+
+use config::{Config, LoadError};
+use data_dir::offline::{owner, restored};
+use output::cause::with_cause;
+use process::error::RunError;
+use runtime::Driver;
+
+use crate::command::exit::Exit;
+use crate::command::options::defines::Defines;
+
+/// Loads the configuration, checks the host, runs `work` on the server's data directories, and passes its result to
+/// `tell`.
+///
+/// If root has started the command, `work` runs as the owner of the data. It must use [`owner::as_caller`] for other files.
+pub fn run<T>(
+    defines: &Defines,
+    path: Option<&Path>,
+    work: impl AsyncFnOnce(&Config) -> Result<T, RunError>,
+    tell: impl FnOnce(T),
+) -> ExitCode {
+    for warning in defines.warnings() {
+        tracing::warn!("{warning}");
+    }
+    let loaded = config::load(path, &defines.properties());
+    let (plan, mut config) =
+        match loaded.and_then(|loaded| Ok((crate::command::servers::server::plan(&loaded)?, loaded.config))) {
+            Ok(both) => both,
+            Err(LoadError { problems, .. }) => {
+                for problem in problems.iter() {
+                    tracing::error!("{problem}");
+                }
+                return Exit::Configuration.into();
+            }
+        };
+    // `run_with_files` uses epoll, so what the server's driver needs is irrelevant here.
+    config.local.driver = Some(Driver::Epoll);
+    if let Err(error) = owner::switch(&config) {
+        return fail(&config, &error);
+    }
+    if let Err(exit) = crate::command::servers::server::check_host(&config, &plan) {
+        advise(&config);
+        return exit.into();
+    }
+    let warning = owner::foreign_directory_warning(&config).or_else(|| owner::new_data_warning(&config));
+    // Finish any interrupted restore or `detach` first: it has already superseded the data that is still in the
+    // directories.
+    let done = restored::finish(&config).and_then(|()| runtime::run_with_files(work(&config))?);
+    match done {
+        Ok(done) => {
+            tell(done);
+            warning.inspect(|warning| tracing::warn!("{warning}"));
+            Exit::Success.into()
+        }
+        Err(error) => fail(&config, &error),
+    }
+}
+
+fn fail(config: &Config, error: &RunError) -> ExitCode {
+    tracing::error!("{}", with_cause(error));
+    advise(config);
+    crate::command::preflight::exit_for_error(error).into()
+}
+
+fn advise(config: &Config) {
+    for advice in owner::advice(config).iter() {
+        tracing::warn!("{advice}");
+    }
+}

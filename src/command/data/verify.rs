@@ -1,0 +1,85 @@
+//! `verify`: checks that a backup can be restored.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use backup::point_in_time::format_time;
+use backup::verify::{VerifiedRange, verify};
+use clap::Args;
+use output::{errln, outln};
+use serde_json::json;
+use tree::owner::OwnerRules;
+use tree::tree::TreeOptions;
+
+use crate::command::exit::Exit;
+
+/// Check that every state of a backup can be restored.
+///
+/// Compares the files with the manifest, replays every transaction as a restore would, and compares the tree with the
+/// digests that the server recorded. Nothing is changed.
+#[derive(Debug, Args)]
+#[command(after_help = "Exits with 1 if a file is missing or damaged.
+
+Example:
+  ringkeeper verify /backup/zookeeper")]
+pub struct Arguments {
+    /// Backup directory, or one of its timelines.
+    #[arg(value_name = "DIR")]
+    dir: PathBuf,
+    /// Print one line of JSON per range of states.
+    #[arg(long)]
+    json: bool,
+}
+
+pub fn run(arguments: &Arguments) -> ExitCode {
+    // Always enable TTL znodes: this has no effect if the backup contains none.
+    let options = TreeOptions {
+        owners: OwnerRules {
+            extended_types: true,
+            ..OwnerRules::default()
+        },
+        digest: true,
+    };
+    let print = if arguments.json { print_json } else { print_range };
+    match verify(&arguments.dir, options, |proven| print(&proven)) {
+        Ok(()) => Exit::Success.into(),
+        Err(broken) => {
+            errln!("error: {broken}");
+            Exit::Unexpected.into()
+        }
+    }
+}
+
+fn print_json(proven: &VerifiedRange) {
+    let VerifiedRange {
+        dir,
+        first,
+        last,
+        last_time,
+        snapshots,
+        txns,
+        nodes,
+        compared,
+    } = proven;
+    let range = json!({
+        "timeline": dir.to_string_lossy(), "first_zxid": first.to_string(), "last_zxid": last.to_string(),
+        "until_ms": last_time, "snapshots": snapshots, "transactions": txns, "nodes": nodes, "digests": compared,
+    });
+    outln!("{range}");
+}
+
+fn print_range(proven: &VerifiedRange) {
+    outln!("timeline   {}", proven.dir.display());
+    outln!("states     zxid {} to {}", proven.first, proven.last);
+    if let Some(time) = proven.last_time {
+        outln!("until      {}", format_time(time));
+    }
+    outln!("snapshots  {}", proven.snapshots);
+    outln!("log        {} transactions", proven.txns);
+    outln!("nodes      {}", proven.nodes);
+    outln!(
+        "compared   {} digests{}",
+        proven.compared,
+        if proven.compared > 0 { ", all match" } else { "" }
+    );
+}

@@ -1,0 +1,335 @@
+//! `bench`: generates load and reports latency and throughput, or compares the results of earlier runs.
+
+mod options;
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::{env, mem};
+
+use clap::builder::PossibleValuesParser;
+use clap::{Args, Subcommand};
+use client::connect_string::Address;
+use client::transport;
+use client::wrong_port::{Diagnosis, Port, diagnose};
+use indicatif::{ProgressBar, ProgressStyle};
+use load::generator::Progress;
+use load::hdr::HdrLog;
+use load::host::Host;
+use load::page::page;
+use load::plan::{Access, Load, LoadError};
+use load::report::{Comparison, Measurement, Report};
+use output::cause::with_cause;
+use output::stdout::print;
+use output::{errln, logging};
+use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::flag;
+
+use crate::command::exit::Exit;
+use crate::command::options::credentials::Credentials;
+use options::{Options, PRESETS};
+
+/// The file name that means stdout.
+const STDOUT: &str = "-";
+/// The maximum size of a result file, in bytes. It holds the timeline of a run of several weeks.
+const RESULT_LEN_MAX: u64 = 256 << 20;
+/// The text that replaces the value of `--auth` in a report.
+const REDACTED: &str = "REDACTED";
+
+const AUTH_HELP: &str = "Credentials for every session, as in digest:user:password or sasl:user:password. Kerberos is not \
+    supported. Other users can see this option in the process list, so prefer --auth-file. [environment: RINGKEEPER_AUTH]";
+
+/// Measure the latency and throughput of ZooKeeper-compatible servers.
+///
+/// By default, operations start at a fixed rate regardless of how fast the server responds (open loop), and latency is
+/// measured from each operation's scheduled start. With --outstanding, a session starts its next operation when an
+/// earlier one completes (closed loop). That finds the maximum throughput, but hides queueing delay.
+///
+/// The benchmark works below its own znode, which it deletes at the end. Ctrl-C stops it early and reports the results
+/// so far.
+#[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true)]
+#[command(mut_arg("auth", |option| option.global(false).help(AUTH_HELP)), mut_arg("auth_file", |option| option.global(false)))]
+#[command(after_help = "Examples:
+  ringkeeper bench --rate 4000 --mix set
+      Send 4,000 sets per second for 10 s to the server on this host
+  ringkeeper bench --server one.example:2181,two.example:2181 --sessions 64 --outstanding 16 --mix get=3,set=1
+      Measure the maximum throughput of gets and sets on two members
+  ringkeeper bench --find-max 5ms --time 3s --mix set
+      Find the highest rate of sets with a p99 latency of at most 5 ms
+  ringkeeper bench --preset paper --json one.json
+      Run the experiment from the ZooKeeper paper, and save the result
+  ringkeeper bench --time 30s --session-timeout 6s --fault '10s=kill -9 1234' --html failover.html
+      Kill a member after 10 s, and chart the effect on clients
+  ringkeeper bench report one.json other.json --html both.html
+      Compare two saved results")]
+pub struct Arguments {
+    #[command(subcommand)]
+    report: Option<BenchSubcommand>,
+    #[command(flatten)]
+    options: Options,
+    #[command(flatten)]
+    credentials: Credentials,
+    /// Read options from a TOML file whose keys are the long names of the options from --server to --fault, as in mix = "set". Options on the command
+    /// line take precedence.
+    #[arg(long, value_name = "FILE")]
+    file: Option<PathBuf>,
+    /// Use a predefined workload. The command line and --file override its options.
+    #[arg(long, value_name = "NAME", value_parser = PossibleValuesParser::new(PRESETS.map(|(name, _)| name)))]
+    preset: Option<String>,
+    /// Directory in which to measure fsync latency for the report. If the server runs on this host, use its data
+    /// directory. [default: .]
+    #[arg(long, value_name = "DIRECTORY")]
+    disk: Option<PathBuf>,
+    /// Write the result as JSON, with latencies in ns. Without FILE, print it to standard output instead of the table.
+    #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = STDOUT)]
+    json: Option<PathBuf>,
+    /// Write an HTML report with the metrics, percentile curves and timelines.
+    #[arg(long, value_name = "FILE")]
+    html: Option<PathBuf>,
+    /// Write an HdrHistogram log, with one histogram per operation and second.
+    #[arg(long, value_name = "FILE")]
+    hdr: Option<PathBuf>,
+}
+
+#[derive(Debug, Subcommand)]
+enum BenchSubcommand {
+    /// Compare the results of earlier runs side by side.
+    Report {
+        /// Result files written by --json.
+        #[arg(required = true, value_name = "RESULT")]
+        results: Vec<PathBuf>,
+        /// Write an HTML report with the metrics, percentile curves and timelines.
+        #[arg(long, value_name = "FILE")]
+        html: Option<PathBuf>,
+    },
+}
+
+/// Runs the benchmark or the comparison, and exits with 0 if there is a result. The result goes to stdout, and progress
+/// and warnings go to stderr.
+pub fn run(arguments: Arguments) -> ExitCode {
+    let done = match arguments.report {
+        Some(BenchSubcommand::Report { results, html }) => compare(&results, html.as_deref()),
+        None => measure(arguments),
+    };
+    done.map_or_else(
+        |(exit, problem)| {
+            errln!("error: {problem}");
+            exit.into()
+        },
+        |()| Exit::Success.into(),
+    )
+}
+
+/// An exit code and an error message.
+type BenchFailure = (Exit, String);
+
+fn file_error(path: &Path) -> impl Fn(io::Error) -> BenchFailure + '_ {
+    |error| (Exit::Configuration, format!("{}: {error}", path.display()))
+}
+
+fn compare(results: &[PathBuf], html: Option<&Path>) -> Result<(), BenchFailure> {
+    let read = |path: &PathBuf| {
+        let report = read_report(path).map_err(file_error(path))?;
+        let name = path
+            .file_stem()
+            .unwrap_or(path.as_os_str())
+            .to_string_lossy()
+            .into_owned();
+        Ok((name, report))
+    };
+    let reports = results.iter().map(read).collect::<Result<Vec<_>, BenchFailure>>()?;
+    let named: Vec<_> = reports.iter().map(|(name, report)| (name.as_str(), report)).collect();
+    print(format!("{}\n", Comparison(&named))).map_err(|problem| (Exit::Unexpected, problem))?;
+    html.map_or(Ok(()), |path| fs::write(path, page(&named)).map_err(file_error(path)))
+}
+
+fn read_report(path: &Path) -> io::Result<Report> {
+    Ok(serde_json::from_str(user_file::text(&user_file::read(
+        path,
+        RESULT_LEN_MAX,
+    )?)?)?)
+}
+
+fn measure(arguments: Arguments) -> Result<(), BenchFailure> {
+    let wrong = |problem| (Exit::Configuration, problem);
+    let file = arguments
+        .file
+        .as_deref()
+        .map_or(Ok(Options::default()), Options::read)
+        .map_err(wrong)?;
+    let preset = arguments
+        .preset
+        .as_deref()
+        .map_or_else(Options::default, Options::preset);
+    let options = arguments.options.or(file).or(preset).or_environment();
+    let access = access(&options, arguments.credentials).map_err(wrong)?;
+    let mut load = options.load().map_err(wrong)?;
+    // Create the output files first, so that an invalid path does not waste a whole run.
+    let hdr = arguments.hdr.map(|path| {
+        HdrLog::create(&path)
+            .map_err(file_error(&path))
+            .map(|log| (Arc::new(log), path))
+    });
+    let hdr = hdr.transpose()?;
+    load.log = hdr.as_ref().map(|(log, _)| Arc::clone(log));
+    let create = |path: PathBuf| File::create(&path).map_err(file_error(&path)).map(|file| (file, path));
+    let html = arguments.html.map(create).transpose()?;
+    let is_told_as_json = arguments.json.as_deref() == Some(Path::new(STDOUT));
+    let json = arguments.json.filter(|_| !is_told_as_json).map(create).transpose()?;
+    let rest = load.pace.mean_interval();
+    let host = match &arguments.disk {
+        Some(directory) => Host::read(Some(directory), rest).map_err(file_error(directory)),
+        None => {
+            let here = Host::read(Some(Path::new(".")), rest);
+            here.or_else(|_| Host::read(None, rest))
+                .map_err(file_error(Path::new("/proc")))
+        }
+    };
+    let host = host?;
+    stop_on_signals(&load);
+    let outcomes = load.run_with(&access, &ProgressLine::new().listener());
+    load.log = None;
+    // An error here is reported last, so that the other outputs are still written.
+    let logged = hdr.map_or(Ok(()), |(log, path)| {
+        Arc::into_inner(log)
+            .map_or(Ok(()), HdrLog::finish)
+            .map_err(file_error(&path))
+    });
+    let outcomes = outcomes.map_err(|error| (Exit::Unexpected, describe(&error, &load, &access)))?;
+    if outcomes.is_empty() {
+        return Err((
+            Exit::Unexpected,
+            "no result: no rate met the p99 target, or the benchmark was interrupted".to_owned(),
+        ));
+    }
+    let measurements = outcomes.iter().map(Measurement::from).collect();
+    let report = Report {
+        command: command_line(),
+        host,
+        measurements,
+    };
+    let as_json = || serde_json::to_string(&report).expect("a report has only string keys");
+    let told = if is_told_as_json { as_json() } else { report.to_string() };
+    let printed = print(format!("{told}\n")).map_err(|problem| (Exit::Unexpected, problem));
+    for doubt in report
+        .measurements
+        .iter()
+        .filter_map(|one| one.generator.doubt.as_ref())
+    {
+        errln!("WARNING: {doubt}");
+    }
+    if let Some((mut file, path)) = json {
+        file.write_all(as_json().as_bytes()).map_err(file_error(&path))?;
+    }
+    if let Some((mut file, path)) = html {
+        file.write_all(page(&[("", &report)]).as_bytes())
+            .map_err(file_error(&path))?;
+    }
+    printed.and(logged)
+}
+
+fn access(options: &Options, Credentials(credentials): Credentials) -> Result<Access, String> {
+    let identities = match credentials {
+        // Fetching a ticket blocks, which would delay all other sessions and distort their latencies.
+        Some((scheme, _)) if scheme == "kerberos" => {
+            return Err("bench does not support Kerberos; pass digest or sasl credentials, or a --tls-key".to_owned());
+        }
+        Some((scheme, proof)) => vec![(scheme.into(), proof.as_bytes().into())],
+        None => Vec::new(),
+    };
+    Ok(Access {
+        identities,
+        chroot: options.connect_string()?.chroot,
+    })
+}
+
+fn describe(error: &LoadError, load: &Load, Access { chroot, .. }: &Access) -> String {
+    match error {
+        LoadError::NoChroot => format!("{chroot}: {error}"),
+        LoadError::Session { server, .. } if let Some(diagnosis) = diagnose_port(*server) => {
+            format!("{server}: {diagnosis}")
+        }
+        _ => {
+            let parent = load.parent();
+            format!(
+                "{}; the benchmark's znodes in {chroot}{parent} may not have been deleted",
+                with_cause(error)
+            )
+        }
+    }
+}
+
+fn diagnose_port(server: SocketAddr) -> Option<Diagnosis> {
+    let server = Address {
+        host: server.ip().to_string().into(),
+        port: server.port(),
+    };
+    diagnose(&server, Port::Client, transport::process_wide())
+}
+
+/// Installs signal handlers. The first signal stops the benchmark, which still deletes its znodes. The second exits
+/// immediately.
+fn stop_on_signals(load: &Load) {
+    for signal in [SIGINT, SIGTERM] {
+        // If registration fails, a signal kills the process at once and the znodes remain.
+        let _ = flag::register_conditional_shutdown(signal, 1, Arc::clone(&load.stop));
+        let _ = flag::register(signal, Arc::clone(&load.stop));
+    }
+}
+
+/// Returns this process's command line, quoted for a shell and without the credentials.
+fn command_line() -> String {
+    let quoted = |word: String| {
+        let is_plain = word
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "-_=,.:/%+@".contains(c));
+        if is_plain && !word.is_empty() {
+            word
+        } else {
+            format!("'{}'", word.replace('\'', r"'\''"))
+        }
+    };
+    let mut follows_auth = false;
+    let redacted = env::args_os().map(|word| match word.to_string_lossy() {
+        word if mem::replace(&mut follows_auth, word == "--auth") => REDACTED.to_owned(),
+        word if word.starts_with("--auth=") => format!("--auth={REDACTED}"),
+        word => word.into_owned(),
+    });
+    redacted.map(quoted).collect::<Vec<_>>().join(" ")
+}
+
+/// Shows progress: a status line that is updated in place on a terminal, and one line per phase otherwise.
+struct ProgressLine(ProgressBar);
+
+impl ProgressLine {
+    fn new() -> ProgressLine {
+        let style = ProgressStyle::with_template("{elapsed:>4} {wide_msg}").expect("a constant template");
+        ProgressLine(ProgressBar::new_spinner().with_style(style))
+    }
+
+    fn listener(&self) -> impl Fn(Progress<'_>) + '_ {
+        |progress| match progress {
+            Progress::Phase(phase) if self.0.is_hidden() => errln!("{phase}"),
+            Progress::Phase(phase) => self.0.set_message(phase.to_string()),
+            Progress::Second(second) => self.0.set_message(format!("measuring: {second}")),
+            Progress::Tried(rate, p99) => {
+                let text = format!("{rate:.0}/s: p99 {:.3} ms", p99.as_secs_f64() * 1e3);
+                self.0.suspend(|| {
+                    errln!("{text}");
+                    // Flush before the status line is redrawn.
+                    logging::flush();
+                });
+            }
+        }
+    }
+}
+
+impl Drop for ProgressLine {
+    fn drop(&mut self) {
+        self.0.finish_and_clear();
+    }
+}

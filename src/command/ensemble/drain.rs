@@ -1,0 +1,145 @@
+//! `drain`: moves all clients and the leadership away from a member, and waits until that is done.
+//!
+//! The member does the work (`admin::balance`), and continues if this command ends first.
+
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use admin::balance::messages::{DrainRequest, DrainStatus, Rate};
+use backup::admin_client::AdminClient;
+use clap::Args;
+use output::{duration, outln};
+use tokio::time::sleep;
+
+use super::admin_port::{self, AdminPort};
+use crate::command::options::credentials::Credentials;
+use crate::command::options::targets::{self, Servers};
+
+/// The pause between two status queries.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The least time between two progress lines.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Move all clients and the leadership away from a member.
+///
+/// The member hands over leadership, fails /ready, refuses new sessions, and closes its connections gradually. It remains
+/// a member of the ensemble. The drain lasts until it is undone or the server restarts.
+///
+/// The credentials need all permissions on the root znode. By default, the caller is identified by its IP address.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Exits with 0 once the member has no clients and is not the leader, and with 1 otherwise.
+
+Examples:
+  ringkeeper drain 2 --server one.example:2181
+      Empty member 2 before it is stopped
+  ringkeeper drain --undo 2
+      Let it accept clients again, with the ensemble in RINGKEEPER_CONNECT
+  ringkeeper drain http://two.example:8080/
+      Select a member by its admin port"
+)]
+pub struct Arguments {
+    /// The member's server id, or its admin address (admin.serverPort) as HOST:PORT or as a URL.
+    #[arg(value_name = "MEMBER", required_unless_present = "member", conflicts_with = "member")]
+    target: Option<String>,
+    /// The member's server id, instead of MEMBER.
+    #[arg(long, value_name = "ID")]
+    member: Option<u64>,
+    /// Connect string of the ensemble in which the server id is looked up. [environment: RINGKEEPER_CONNECT] [default:
+    /// 127.0.0.1:2181]
+    #[arg(long, value_name = "HOST:PORT[,HOST:PORT…]")]
+    server: Vec<Servers>,
+    /// End the drain. Clients that have left stay where they are.
+    #[arg(long, conflicts_with_all = ["rate", "timeout", "force"])]
+    undo: bool,
+    /// The most connections to close per second.
+    #[arg(long, value_name = "N", default_value = "100")]
+    rate: Rate,
+    /// Maximum time to wait, as in 90s or 10m; a plain number is in seconds. The member continues to drain after that.
+    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = duration::seconds)]
+    timeout: Duration,
+    /// Drain a standalone server, or the last member that accepts clients.
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    credentials: Credentials,
+}
+
+pub fn run(arguments: &Arguments) -> ExitCode {
+    admin_port::run(async {
+        let client = select(arguments)?;
+        let member = client.address().to_owned();
+        let mut port = AdminPort::new(client, &arguments.credentials)?;
+        if arguments.undo {
+            port.post::<DrainStatus>("undrain", ()).await?;
+            outln!("{member} is not draining");
+            return Ok(());
+        }
+        drain(&mut port, &member, arguments).await
+    })
+}
+
+fn select(arguments: &Arguments) -> Result<AdminClient, String> {
+    let target = arguments.target.as_deref().unwrap_or_default().trim();
+    match arguments.member.or(target.parse().ok()) {
+        Some(id) => Ok(targets::member(targets::ensemble(&arguments.server)?, id)),
+        None if arguments.server.is_empty() => targets::admin_address(target),
+        None => Err(format!("{target:?} is not a server id; pass an id, or omit --server")),
+    }
+}
+
+async fn drain(port: &mut AdminPort, member: &str, arguments: &Arguments) -> Result<(), String> {
+    let Arguments {
+        rate, timeout, force, ..
+    } = arguments;
+    let deadline = Instant::now() + *timeout;
+    let mut status: DrainStatus = port
+        .post(
+            "drain",
+            DrainRequest {
+                rate: *rate,
+                force: *force,
+            },
+        )
+        .await?;
+    let mut printed: Option<(DrainStatus, Instant)> = None;
+    loop {
+        if !status.is_draining {
+            return Err(format!(
+                "{member} has stopped draining: no other member accepts clients, the drain was undone, or the server has \
+                 restarted"
+            ));
+        }
+        if status.connections == 0 && !status.may_lead {
+            outln!("{member} is drained");
+            return Ok(());
+        }
+        if Instant::now() >= deadline {
+            let advice = if status.may_lead { LEADER_ADVICE } else { "" };
+            return Err(format!(
+                "{member} is not drained after {} s: {}.{advice} The drain continues: run the command again to \
+                 wait longer, or with --undo",
+                timeout.as_secs_f64(),
+                progress(status)
+            ));
+        }
+        if printed.is_none_or(|(last, at)| last != status && at.elapsed() >= PROGRESS_INTERVAL) {
+            outln!("draining: {}", progress(status));
+            printed = Some((status, Instant::now()));
+        }
+        sleep(POLL_INTERVAL).await;
+        status = port.get("drain_status").await?;
+    }
+}
+
+const LEADER_ADVICE: &str = " A handover needs a quorum of Ringkeeper voters, and one of them must be in step and not \
+                             draining. The other voters must reach its quorum port; the leader logs it if they do not.";
+
+fn progress(status: DrainStatus) -> String {
+    let leadership = if status.may_lead {
+        ", leadership not handed over"
+    } else {
+        ""
+    };
+    format!("{} connections left{leadership}", status.connections)
+}

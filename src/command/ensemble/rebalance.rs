@@ -1,0 +1,286 @@
+//! `rebalance`: spreads the client connections evenly over the members, once.
+//!
+//! The command asks each member for one round at a time (`admin::balance`), and decides when to stop. The members
+//! decide what to close.
+
+use std::collections::BTreeSet;
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use admin::balance::messages::{Availability, MemberLoad, Rate, RebalanceRequest, RebalanceRound, Unlisted, describe};
+use admin::balance::plan::{self, Spread};
+use clap::Args;
+use output::{duration, errln, outln};
+
+use super::admin_port::{self, AdminError, AdminPort};
+use crate::command::options::credentials::Credentials;
+use crate::command::options::targets::Targets;
+
+/// The command gives up after this many consecutive rounds in which the members were uneven and closed nothing.
+const FUTILE_ROUNDS_MAX: u32 = 3;
+/// The time for disconnected clients to reconnect, before the shares count as final. A Java client may wait 2 s.
+const RECONNECT_WAIT: Duration = Duration::from_secs(2);
+
+/// Spread the client connections evenly over the members.
+///
+/// Members that have more than their share close connections gradually, and their clients reconnect to other members.
+/// Sessions that own ephemerals, local sessions, ClickHouse and clients of `ringkeeper proxy` are spared. Nothing is closed
+/// while a member lags behind the leader. A member that receives none of the disconnected clients is left out.
+///
+/// Only the selected members close connections. All other members are still destinations.
+///
+/// The credentials need all permissions on the root znode. By default, the caller is identified by its IP address.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Exits with 0 if the members end within 10 % or 4 connections of each other, and with 1 otherwise.
+Observers that are left out do not count.
+
+Examples:
+  ringkeeper rebalance --server one.example:2181 --all
+      Even out the members after a rolling restart
+  ringkeeper rebalance --dry-run
+      Show how many connections each member has, and how many it would close"
+)]
+pub struct Arguments {
+    #[command(flatten)]
+    targets: Targets,
+    /// The most connections that each member closes per second.
+    #[arg(long, value_name = "N", default_value = "50")]
+    rate: Rate,
+    /// Start no further round after this time, as in 90s or 10m; a plain number is in seconds.
+    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = duration::seconds)]
+    timeout: Duration,
+    /// Close nothing, and show what would be closed.
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    credentials: Credentials,
+}
+
+pub fn run(arguments: &Arguments) -> ExitCode {
+    admin_port::run(rebalance(arguments))
+}
+
+async fn rebalance(arguments: &Arguments) -> Result<(), String> {
+    let deadline = Instant::now() + arguments.timeout;
+    let ports = arguments
+        .targets
+        .clients()?
+        .into_iter()
+        .map(|client| AdminPort::new(client, &arguments.credentials));
+    let mut ports = ports.collect::<Result<Vec<_>, _>>()?;
+    let request = RebalanceRequest {
+        rate: arguments.rate,
+        dry_run: arguments.dry_run,
+    };
+    let mut futile_rounds = 0;
+    let mut printed = String::new();
+    let mut settled_at = Instant::now();
+    loop {
+        let mut rounds = run_round(&mut ports, request).await?;
+        let unlisted = remove_unlisted(&mut rounds);
+        // The members see slightly different numbers. The result is even only if it is for all of them.
+        let view = rounds
+            .iter()
+            .find(|round| plan::spread(&round.members) != Spread::Even)
+            .unwrap_or(&rounds[0]);
+        let members = &view.members;
+        let closed = rounds.iter().map(|round| round.closed).sum::<usize>();
+        let progress = format!("connections: {}; closed {closed}", describe(members));
+        if progress != printed {
+            outln!("{progress}");
+            printed = progress;
+        }
+        let spread = plan::spread(members);
+        futile_rounds = if spread == Spread::Uneven && closed == 0 {
+            futile_rounds + 1
+        } else {
+            0
+        };
+        if closed > 0 {
+            settled_at = Instant::now() + RECONNECT_WAIT;
+        }
+        let is_late = Instant::now() >= deadline;
+        match spread {
+            Spread::Even if Instant::now() >= settled_at => {
+                report_unlisted(&unlisted)?;
+                break check_complete(&rounds)?;
+            }
+            Spread::Blocked(member) if is_late || arguments.dry_run => {
+                return Err(format!(
+                    "no client is moved while {member}. Check it with `ringkeeper status`"
+                ));
+            }
+            Spread::Uneven if arguments.dry_run => return Err(print_plan(members)),
+            Spread::Uneven if futile_rounds == FUTILE_ROUNDS_MAX => return Err(why_stuck(members, &rounds)),
+            Spread::Uneven if is_late => {
+                let seconds = arguments.timeout.as_secs_f64();
+                return Err(format!(
+                    "the members are uneven after {seconds} s: raise --timeout or --rate"
+                ));
+            }
+            _ => {}
+        }
+    }
+    outln!("the members are even");
+    Ok(())
+}
+
+/// Runs a round on all members at once, and returns at least one result. Servers that cannot take part are removed.
+async fn run_round(ports: &mut Vec<AdminPort>, request: RebalanceRequest) -> Result<Vec<RebalanceRound>, String> {
+    let ask = |mut port: AdminPort| tokio::spawn(async move { (port.post("rebalance", request).await, port) });
+    let mut rounds = Vec::new();
+    let mut failures = Vec::new();
+    for task in ports.drain(..).map(ask).collect::<Vec<_>>() {
+        match task.await.map_err(|error| error.to_string())? {
+            (Ok(round), port) => {
+                rounds.push(round);
+                ports.push(port);
+            }
+            (Err(AdminError::Unavailable(reason)), _) => failures.push(reason),
+            (Err(AdminError::Rejected(reason)), _) => return Err(reason),
+        }
+    }
+    if rounds.is_empty() {
+        return Err(failures.join("; "));
+    }
+    for reason in failures.iter() {
+        errln!("warning: {reason}. That server closes no connections");
+    }
+    Ok(rounds)
+}
+
+/// Removes the members that any round reports as unlisted from all rounds, and returns them. A member that closes no
+/// connections cannot find them itself.
+fn remove_unlisted(rounds: &mut [RebalanceRound]) -> BTreeSet<Unlisted> {
+    let unlisted: BTreeSet<Unlisted> = rounds.iter().flat_map(|round| &round.unlisted).copied().collect();
+    for round in rounds {
+        round
+            .members
+            .retain(|member| member.state != Availability::Accepting || unlisted.iter().all(|it| it.id != member.id));
+    }
+    unlisted
+}
+
+/// Names the unlisted members, and fails if one is a voter: a rolling restart must not continue while clients cannot reach it.
+fn report_unlisted(unlisted: &BTreeSet<Unlisted>) -> Result<(), String> {
+    for Unlisted { id, .. } in unlisted {
+        errln!("warning: member {id} is left out, because the disconnected clients do not list it, or cannot reach it");
+    }
+    unlisted
+        .iter()
+        .find(|member| !member.is_observer)
+        .map_or(Ok(()), |Unlisted { id, .. }| {
+            Err(format!(
+                "the members stay uneven: check that clients list and reach member {id}, and retry in a minute"
+            ))
+        })
+}
+
+/// Fails if the members only seem even because one cannot query the others, and so takes them to be down.
+fn check_complete(rounds: &[RebalanceRound]) -> Result<(), String> {
+    let is_down = |round: &RebalanceRound, id| {
+        round
+            .members
+            .iter()
+            .any(|it| it.id == id && it.state == Availability::Down)
+    };
+    for round in rounds {
+        let others: Vec<u64> = round
+            .members
+            .iter()
+            .map(|member| member.id)
+            .filter(|id| *id != round.id)
+            .collect();
+        let is_alone = !others.is_empty() && others.iter().all(|id| is_down(round, *id));
+        if is_alone
+            || rounds
+                .iter()
+                .any(|other| is_down(round, other.id) && !is_down(other, other.id))
+        {
+            return Err(format!(
+                "member {} cannot connect to the client port of a running member: check the ports in the member list",
+                round.id
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Prints what each member would close, and returns the command's error.
+fn print_plan(members: &[MemberLoad]) -> String {
+    for (id, excess) in crowded(members) {
+        outln!("member {id} has {excess} more than the mean");
+    }
+    "the members are uneven: run the command without --dry-run to close the excess connections".to_owned()
+}
+
+fn why_stuck(members: &[MemberLoad], rounds: &[RebalanceRound]) -> String {
+    let reason = |(id, excess)| {
+        let cause = if rounds.iter().any(|round| round.id == id) {
+            "its clients are spared, or have been disconnected before"
+        } else {
+            "it runs ZooKeeper, its admin port is unreachable, or it is not in --server (see --all)"
+        };
+        format!("member {id} has {excess} more than the mean, but {cause}")
+    };
+    format!(
+        "the members stay uneven: {}",
+        crowded(members).map(reason).collect::<Vec<_>>().join("; ")
+    )
+}
+
+/// Returns the id and the excess of each member that has too many connections.
+fn crowded(members: &[MemberLoad]) -> impl Iterator<Item = (u64, usize)> {
+    members
+        .iter()
+        .map(|member| (member.id, plan::excess(members, member.id)))
+        .filter(|(_, excess)| *excess > 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use Availability::{Accepting, Down};
+
+    fn round(id: u64, states: [Availability; 3]) -> RebalanceRound {
+        let members = (1..)
+            .zip(states)
+            .map(|(id, state)| MemberLoad {
+                id,
+                state,
+                connections: 0,
+            })
+            .collect();
+        RebalanceRound {
+            id,
+            members,
+            closed: 0,
+            unlisted: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn only_an_observer_may_stay_empty() {
+        for is_observer in [true, false] {
+            let unlisted = vec![Unlisted { id: 3, is_observer }];
+            let mut rounds = [
+                round(2, [Accepting; 3]),
+                RebalanceRound {
+                    unlisted,
+                    ..round(1, [Accepting; 3])
+                },
+            ];
+            assert_eq!(report_unlisted(&remove_unlisted(&mut rounds)).is_ok(), is_observer);
+            assert_eq!(rounds[0].members.len(), 2);
+        }
+    }
+
+    /// Regression: members that could not query each other each saw only themselves, and so counted as even.
+    #[test]
+    fn members_that_cannot_query_each_other_are_not_even() {
+        assert!(check_complete(&[round(1, [Accepting, Accepting, Down])]).is_ok());
+        assert!(check_complete(&[round(1, [Accepting, Down, Down])]).is_err());
+        assert!(check_complete(&[round(1, [Accepting, Accepting, Down]), round(3, [Accepting; 3])]).is_err());
+    }
+}

@@ -1,0 +1,115 @@
+//! `reconfig`: changes the members of a running ensemble, or previews the change.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::Args;
+use cli::member_list;
+use client::error::ClientError;
+use client::handle::Client;
+use client::members::{self, ReconfigPrediction, ReconfigPreview};
+use output::{errln, outln};
+use tree::code::Code;
+use zab::change::MembershipChange;
+
+use crate::command::exit::Exit;
+use crate::command::options::client::{ClientArguments, CommandError};
+
+/// Add, remove or change members of a running ensemble.
+///
+/// Requires reconfigEnabled=true on the servers, and write permission on /zookeeper/config.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  ringkeeper reconfig --server one.example:2181 --add 'server.4=four.example:2888:3888;2181' --dry-run
+      Preview adding server 4, and check whether it has caught up enough to vote
+  ringkeeper reconfig --server one.example:2181 --remove 2 --auth digest:super:secret
+      Remove server 2; if it is the leader, it hands over leadership first")]
+pub struct Arguments {
+    #[command(flatten)]
+    client: ClientArguments,
+    /// Add a member, or change an existing one: `server.N=host:port:port[:role];[host:]port`. May be repeated.
+    #[arg(long, value_name = "MEMBER")]
+    add: Vec<String>,
+    /// Remove the member with this server id, which must exist. May be repeated.
+    #[arg(long, value_name = "N")]
+    remove: Vec<String>,
+    /// Replace the whole member list with the server.N lines in this file.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["add", "remove"])]
+    members: Option<PathBuf>,
+    /// Apply the change only if the current configuration has this version (in hex, as shown in /zookeeper/config).
+    #[arg(long, value_name = "HEX", value_parser = |text: &str| u64::from_str_radix(text, 16))]
+    if_version: Option<u64>,
+    /// Show what would happen, without changing anything.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// Exits with 0 if the change was applied or is predicted to succeed, with 1 if it was or would be rejected, and with 2
+/// if the arguments specify no change.
+pub fn run(arguments: &Arguments) -> ExitCode {
+    let read = |path| {
+        member_list::from_file(&user_file::read(path, user_file::TEXT_LEN_MAX).map_err(|error| error.to_string())?)
+    };
+    let listed = match arguments.members.as_deref().map(read).transpose() {
+        Ok(listed) => listed,
+        Err(error) => {
+            errln!("error: --members: {error}");
+            return Exit::Configuration.into();
+        }
+    };
+    if listed.is_none() && arguments.add.is_empty() && arguments.remove.is_empty() {
+        errln!("error: nothing to change; specify --add, --remove or --members");
+        return Exit::Configuration.into();
+    }
+    let add = arguments.add.join(",");
+    let remove = arguments.remove.join(",");
+    let given = |text: &'_ str| !text.is_empty();
+    let change = MembershipChange {
+        joining: Some(&*add).filter(|text| given(text)),
+        leaving: Some(&*remove).filter(|text| given(text)),
+        members: listed.as_deref(),
+    };
+    arguments
+        .client
+        .run(async |client| apply_or_preview(arguments, client, &change).await)
+}
+
+async fn apply_or_preview(
+    arguments: &Arguments,
+    client: &Client,
+    change: &MembershipChange<'_>,
+) -> Result<ExitCode, CommandError> {
+    member_list::check_removals(client, change).await?;
+    if arguments.dry_run {
+        let now = members::current(client).await?;
+        let objections = members::preflight(client, change, &now, arguments.if_version).await?;
+        let leader_report = members::query_leader(&arguments.client.server.servers, &now);
+        let voters_min = members::voters_min(client, change, &now).await?;
+        let outlook = ReconfigPreview::new(now, change, voters_min, leader_report, objections);
+        outln!("{outlook}");
+        let is_refused = matches!(outlook.predict(), ReconfigPrediction::Refused(_));
+        return Ok(if is_refused { Exit::Unexpected } else { Exit::Success }.into());
+    }
+    let changed = match members::change(client, change, arguments.if_version).await {
+        Err(ClientError::Refused { code, .. }) => {
+            return Err(format!("refused: {}", explain(client, change, code).await).into());
+        }
+        result => result?,
+    };
+    outln!("{}", changed.to_text());
+    Ok(Exit::Success.into())
+}
+
+/// Describes why the leader rejected `change`. The current member list often shows more than the error code does.
+async fn explain(client: &Client, change: &MembershipChange<'_>, code: i32) -> String {
+    let Ok(now) = members::current(client).await else {
+        return members::explain(code);
+    };
+    if now.members().is_empty() {
+        return members::explain(Code::Unimplemented.to_i32());
+    }
+    match change.apply(&now, now.version(), now.voters().len().min(2)) {
+        Err(invalid) if code == Code::BadArguments.to_i32() => invalid.to_string(),
+        _ => members::explain(code),
+    }
+}

@@ -1,0 +1,265 @@
+//! `status`: reports the role, lag and size of each server.
+
+use std::process::ExitCode;
+use std::{io, iter};
+
+use clap::Args;
+use cli::member_list;
+use cli::member_survey::NON_MEMBER;
+use cli::table::table;
+use client::connect_string::Address;
+use client::members;
+use client::roster::Roster;
+use client::survey::{ServerStats, server_stats, survey};
+use futures_lite::future;
+use output::{errln, outln};
+use serde_json::json;
+
+use crate::command::exit::Exit;
+use crate::command::options::client::ClientArguments;
+
+/// Show each server's role, replication lag and size.
+///
+/// The session count, leader priority and disk usage are shown only if the server's 4lw.commands.whitelist includes mntr
+/// and dirs. If a server refuses writes, a warning names the cause and the next step. At a limit, the exit code is still 0,
+/// because the server serves reads.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Exits with 0 if every queried server is serving clients and is not draining, and with 1 otherwise. With a single server, it can be used as a health probe.
+
+Examples:
+  ringkeeper status
+      Query the server on this host
+  ringkeeper status --server one.example:2181 --all
+      Get the member list from one server, and query every member"
+)]
+pub struct Arguments {
+    #[command(flatten)]
+    client: ClientArguments,
+    /// Query all members of the ensemble, not only those in --server.
+    #[arg(long)]
+    all: bool,
+    /// Query only the members with these server ids.
+    #[arg(long, value_name = "ID[,ID…]", value_delimiter = ',', conflicts_with = "all")]
+    member: Vec<u64>,
+    /// Print one line of JSON per server.
+    #[arg(long)]
+    json: bool,
+}
+
+/// Runs `ringkeeper status`, and returns its exit code.
+pub fn run(arguments: &Arguments) -> ExitCode {
+    let named = &arguments.client.server.servers;
+    let mut roster = Roster::default();
+    let answers = future::block_on(survey(named, server_stats));
+    let responding: Vec<Address> = named
+        .iter()
+        .zip(&answers)
+        .filter(|(_, answer)| answer.is_ok())
+        .map(|(server, _)| server.clone())
+        .collect();
+    future::block_on(roster.ask(&responding));
+    if !arguments.all && arguments.member.is_empty() {
+        return print_status(arguments, named, answers, &roster);
+    }
+    if roster.list.is_some() {
+        return future::block_on(print_members(arguments, roster));
+    }
+    if answers.iter().flatten().all(|server| server.mode.is_empty()) {
+        // The row of a server that does not respond has its own cause and advice.
+        if !responding.is_empty() {
+            errln!("error: no server in --server provides the member list; list all members there");
+        }
+        return print_status(arguments, named, answers, &roster);
+    }
+    // ZooKeeper provides the list only to a session, and so does Ringkeeper if reading it needs credentials.
+    arguments.client.run(async |client| {
+        roster.list = Some(members::current(client).await?);
+        Ok(print_members(arguments, roster).await)
+    })
+}
+
+async fn print_members(arguments: &Arguments, mut roster: Roster) -> ExitCode {
+    let named = &arguments.client.server.servers;
+    let mut servers = Vec::new();
+    let mut located = roster.locate(named).await;
+    let ids: Vec<u64> = located.iter().map(|(id, _)| id.to_u64()).collect();
+    if let Err(problem) = member_list::check_ids(arguments.member.iter().copied(), &ids) {
+        errln!("error: {problem}");
+        return Exit::Unexpected.into();
+    }
+    located.retain(|(id, _)| arguments.all || arguments.member.contains(&id.to_u64()));
+    let is_complete = located.iter().all(|(_, address)| address.is_some());
+    for (id, address) in located {
+        match address {
+            Some(address) => servers.push(address),
+            None => errln!(
+                "error: member {} is left out: the member list has no usable client address for some members; list \
+                 them in --server",
+                id.to_u64()
+            ),
+        }
+    }
+    for server in named.iter().filter(|server| roster.is_outsider(server)) {
+        errln!("warning: {server} is not a member: it was removed, or has not been added yet");
+    }
+    // A standalone server has no member list.
+    let servers = if ids.is_empty() { named } else { &servers };
+    let exit = print_status(arguments, servers, survey(servers, server_stats).await, &roster);
+    if is_complete { exit } else { Exit::Unexpected.into() }
+}
+
+fn print_status(
+    arguments: &Arguments,
+    servers: &[Address],
+    mut answers: Vec<io::Result<ServerStats>>,
+    roster: &Roster,
+) -> ExitCode {
+    for (server, answer) in servers.iter().zip(&mut answers) {
+        if let Ok(told) = answer
+            && !told.mode.is_empty()
+            && roster.is_outsider(server)
+        {
+            NON_MEMBER.clone_into(&mut told.mode);
+        }
+    }
+    let last = answers
+        .iter()
+        .flatten()
+        .map(|server| server.zxid)
+        .max()
+        .unwrap_or_default();
+    let serves = |server: &ServerStats| !server.mode.is_empty() && !server.is_draining();
+    let does_serve = answers.iter().all(|answer| answer.as_ref().is_ok_and(serves));
+    let mut head = vec![
+        "server",
+        "mode",
+        "behind",
+        "connections",
+        "sessions",
+        "nodes",
+        "on disk",
+        "version",
+    ];
+    let shows_priority = arguments.all && answers.iter().flatten().any(|server| priority(server).is_some());
+    head.extend(shows_priority.then_some("priority"));
+    let mut rows = Vec::new();
+    for (server, answer) in servers.iter().zip(&answers) {
+        match answer {
+            Ok(told) if arguments.json => outln!("{}", as_json(server, told, last)),
+            Ok(told) if told.mode.is_empty() => rows.push(vec![server.to_string(), mode(told)]),
+            Ok(told) => rows.push(row(server, told, last)[..head.len()].to_vec()),
+            Err(error) if arguments.json => {
+                outln!(
+                    "{}",
+                    json!({ "server": server.to_string(), "mode": null, "problem": error.to_string() })
+                );
+            }
+            Err(_) => rows.push(vec![server.to_string(), "not responding".to_owned()]),
+        }
+    }
+    if !arguments.json {
+        let table = table(&head, rows);
+        // An error follows its row. In a cell, it would widen the column.
+        let errors = answers
+            .iter()
+            .map(|answer| answer.as_ref().err().map(|error| format!(": {error}")));
+        let errors = [None].into_iter().chain(errors).chain(iter::repeat(None));
+        for (line, error) in table.lines().zip(errors) {
+            outln!("{line}{}", error.unwrap_or_default());
+        }
+    }
+    for id in answers.iter().flatten().flat_map(unreachable_members) {
+        errln!(
+            "warning: member {id} could not take over as leader, because another voter cannot connect to its quorum port; \
+             check its address in DNS, and any firewall"
+        );
+    }
+    for (server, answer) in servers.iter().zip(&answers) {
+        if let Some(reason) = answer.as_ref().ok().and_then(write_refusal) {
+            errln!("warning: {server} refuses writes: {reason}");
+        }
+    }
+    if does_serve { Exit::Success } else { Exit::Unexpected }.into()
+}
+
+/// Returns why a server refuses writes, and the next step.
+fn write_refusal(server: &ServerStats) -> Option<&str> {
+    let no_leader = "it has no leader; check that a majority of the members run and reach each other";
+    server
+        .write_refusal()
+        .or(matches!(&*server.mode, "" | "read-only").then_some(no_leader))
+}
+
+/// Returns the ids of the members that a leader reports as unreachable.
+fn unreachable_members(server: &ServerStats) -> impl Iterator<Item = &str> {
+    let zeros = server
+        .monitored
+        .iter()
+        .filter(|(_, value)| value.trim_end_matches(".0") == "0");
+    zeros.filter_map(|(key, _)| key.strip_prefix("member_")?.strip_suffix("_reachable"))
+}
+
+fn mode(server: &ServerStats) -> String {
+    match &*server.mode {
+        "" => "not serving".to_owned(),
+        mode if server.is_draining() => format!("{mode} (draining)"),
+        mode => mode.to_owned(),
+    }
+}
+
+/// Returns how many transactions `server` lags behind the newest zxid `last`, or `None` if their epochs differ.
+fn behind(server: &ServerStats, last: u64) -> Option<u64> {
+    (server.zxid >> 32 == last >> 32).then_some(last - server.zxid)
+}
+
+/// Returns a member's leader priority. With the Prometheus provider, `mntr` has decimals.
+fn priority(server: &ServerStats) -> Option<u8> {
+    server
+        .monitored
+        .get("leader_priority")?
+        .trim_end_matches(".0")
+        .parse()
+        .ok()
+}
+
+fn row(address: &Address, server: &ServerStats, last: u64) -> Vec<String> {
+    let sessions = server
+        .monitored
+        .get("global_sessions")
+        .cloned()
+        .unwrap_or_else(|| "-".to_owned());
+    let disk = server
+        .disk_bytes
+        .map_or_else(|| "-".to_owned(), |bytes| format!("{} MiB", bytes >> 20));
+    vec![
+        address.to_string(),
+        mode(server),
+        behind(server, last).map_or_else(|| "older epoch".to_owned(), |count| count.to_string()),
+        server.connections.to_string(),
+        sessions,
+        server.nodes.to_string(),
+        disk,
+        server.version.clone(),
+        priority(server).map_or_else(|| "-".to_owned(), |priority| priority.to_string()),
+    ]
+}
+
+fn as_json(address: &Address, server: &ServerStats, last: u64) -> serde_json::Value {
+    json!({
+        "server": address.to_string(),
+        "mode": Some(&server.mode).filter(|mode| !mode.is_empty()),
+        "draining": server.is_draining(),
+        "writes_refused": write_refusal(server),
+        "leader_priority": priority(server),
+        "zxid": format!("{:#x}", server.zxid),
+        "behind": behind(server, last),
+        "connections": server.connections,
+        "sessions": server.monitored.get("global_sessions").and_then(|count| count.parse::<u64>().ok()),
+        "nodes": server.nodes,
+        "disk_bytes": server.disk_bytes,
+        "latency_avg_ms": server.latency_ms.0,
+        "latency_max_ms": server.latency_ms.1,
+        "version": server.version,
+    })
+}

@@ -1,0 +1,479 @@
+//! Runs a command while a session holds a resource: a lock, a semaphore lease or a queue item.
+//!
+//! Within [`Job::execute`], a subcommand acquires the resource with `wait`, runs the command with `command_while`, releases
+//! the resource, and returns the command's exit code.
+//!
+//! The job is the command and all its descendants. This process is the holder. A `supervisor` process between the two
+//! is the job's parent.
+//!
+//! Invariant: the whole job has ended before `command_while` returns. If the lease is not renewed, the job gets SIGTERM
+//! while the lease is still valid, and SIGKILL when it expires. The exit code is then never 0.
+
+mod check;
+mod direct;
+mod message;
+mod processes;
+mod running;
+mod signals;
+mod supervisor;
+pub(crate) mod sys;
+
+use std::io;
+use std::pin::pin;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use client::core::State;
+use client::error::ClientError;
+use client::handle::Client;
+use client::members::follow;
+use futures_channel::{mpsc, oneshot};
+use futures_lite::{StreamExt, future};
+use ids::Millis;
+use output::{duration, errln, logging};
+use recipe::ephemerals::Ephemerals;
+use signal_hook::consts::{SIGINT, SIGQUIT, SIGTERM};
+use signal_hook::low_level::emulate_default_handler;
+
+use crate::command::options::client::{ClientArguments, CommandError, RESPONSE_TIMEOUT_MS, report_exit};
+use crate::command::signals::{SIGNALLED, exit_if_output_blocks};
+pub(crate) use check::run_check;
+use direct::DirectChild;
+use message::{JobReport, SupervisorOrder};
+use running::RunningJob;
+use signals::ReceivedSignal;
+pub use supervisor::supervise_if_asked;
+
+/// Exit codes for failures other than the command's own. They match those of timeout(1) and env(1).
+const TIMED_OUT: u8 = 124;
+const FAILED: u8 = 125;
+const NOT_STARTED: u8 = 126;
+const NOT_FOUND: u8 = 127;
+/// The environment variable that holds the fencing token.
+const FENCE: &str = "RINGKEEPER_FENCE";
+/// The grace period between SIGTERM and SIGKILL is the session timeout divided by this.
+const GRACE_PERIOD_DIVISOR: i64 = 4;
+/// How many times per session timeout the lease's expiry time is sent to the supervisor.
+const DEADLINES_PER_TIMEOUT: i64 = 32;
+/// When a command that could have a time limit, but has none, is reported as still running.
+const SLOW_COMMAND: Duration = Duration::from_secs(60);
+
+/// The input that is passed to a command.
+#[derive(Debug, Default)]
+pub struct CommandInput {
+    /// Data for the command's stdin. With `None`, it inherits this process's stdin.
+    pub input: Option<Vec<u8>>,
+    /// Additional environment variables.
+    pub variables: Vec<(&'static str, String)>,
+}
+
+/// A session that acquires a resource and runs commands while holding it.
+pub struct Job<'a> {
+    /// The job's session.
+    pub client: &'a Client,
+    arguments: &'a ClientArguments,
+    signals: mpsc::UnboundedReceiver<ReceivedSignal>,
+    /// The timeout of each wait.
+    timeout: Option<Duration>,
+    is_signalled: bool,
+    last_signal: Option<ReceivedSignal>,
+    has_lost: bool,
+}
+
+/// How a wait ended.
+enum WaitOutcome<T> {
+    Finished(Result<Option<T>, ClientError>),
+    Unreachable,
+    Signal(i32),
+}
+
+impl Job<'_> {
+    /// Runs `work` with a new session, and returns its exit code. `timeout` limits each [`wait`](Job::wait).
+    pub fn execute(
+        arguments: &ClientArguments,
+        timeout: Option<Duration>,
+        work: impl AsyncFnOnce(&mut Job<'_>) -> Result<u8, CommandError>,
+    ) -> ExitCode {
+        let client = arguments.client();
+        let (sender, signals) = mpsc::unbounded();
+        let deliver = move |signal: ReceivedSignal| {
+            exit_if_output_blocks(signal.number);
+            sender.unbounded_send(signal).is_ok()
+        };
+        if let Err(error) = signals::listen(&[], deliver) {
+            return report_exit(Err(CommandError::new(
+                FAILED,
+                format!("cannot set up signal handling: {error}"),
+            )));
+        }
+        let mut job = Job {
+            client: &client,
+            arguments,
+            signals,
+            timeout,
+            is_signalled: false,
+            last_signal: None,
+            has_lost: false,
+        };
+        let followed = async { match follow(&client, &arguments.server.servers).await {} };
+        let ended = arguments.drive(&client, future::or(work(&mut job), followed));
+        let exit = report_exit(ended.map(ExitCode::from).map_err(|problem| CommandError {
+            code: problem.code.or(Some(FAILED)),
+            ..problem
+        }));
+        let is_ctrl_c = job.signals.try_recv().ok().or(job.last_signal)
+            == Some(ReceivedSignal {
+                number: SIGINT,
+                is_typed: true,
+            });
+        // A shell aborts its loop or script on Ctrl-C only if this process dies from the signal. Process 1 cannot do
+        // that.
+        if is_ctrl_c && exit == code(SIGNALLED + SIGINT).into() && std::process::id() != 1 {
+            logging::flush();
+            let _ = emulate_default_handler(SIGINT);
+        }
+        exit
+    }
+
+    /// Returns the deadline for a wait that starts now.
+    pub fn deadline(&self) -> Option<Millis> {
+        self.timeout
+            .map(|timeout| self.client.now().plus(duration::to_millis(timeout)))
+    }
+
+    /// Returns whether a signal has asked this process to exit, in which case no further command may start.
+    pub fn is_signalled(&self) -> bool {
+        self.is_signalled
+    }
+
+    /// Returns whether the resource of the last command was lost, or could not be renewed in time.
+    pub fn has_lost(&self) -> bool {
+        self.has_lost
+    }
+
+    /// Waits for `wanted`, which returns `None` on timeout. `taken` then provides the error message.
+    pub async fn wait<T>(
+        &mut self,
+        wanted: impl Future<Output = Result<Option<T>, ClientError>>,
+        taken: impl FnOnce() -> String,
+    ) -> Result<T, CommandError> {
+        let client = self.client;
+        // Each async function that a future is passed to reserves room for another copy of it.
+        let wanted = Box::pin(wanted);
+        self.wait_unless_unreachable(wanted, taken, |limit_ms| {
+            client.sleep_until(client.now().plus(limit_ms))
+        })
+        .await
+    }
+
+    /// Waits for `wanted`, which may take any time. Only an outage counts towards the timeout.
+    pub async fn wait_while_reachable(
+        &mut self,
+        wanted: impl Future<Output = Result<(), ClientError>>,
+    ) -> Result<(), CommandError> {
+        let client = self.client;
+        let wanted = async { wanted.await.map(Some) };
+        self.wait_unless_unreachable(wanted, String::new, |limit_ms| client.disconnected_for(limit_ms))
+            .await
+    }
+
+    /// Waits for `wanted`. If there is a timeout, `unreachable` gets the limit in ms, and ends once no server has responded
+    /// within it.
+    async fn wait_unless_unreachable<T, F: Future<Output = ()>>(
+        &mut self,
+        wanted: impl Future<Output = Result<Option<T>, ClientError>>,
+        taken: impl FnOnce() -> String,
+        unreachable: impl FnOnce(i64) -> F,
+    ) -> Result<T, CommandError> {
+        let client = self.client;
+        let arguments = self.arguments;
+        let timeout_ms = self.timeout.map(duration::to_millis);
+        let wanted = async { WaitOutcome::Finished(wanted.await) };
+        let warned = async {
+            if timeout_ms.is_none_or(|timeout_ms| timeout_ms > RESPONSE_TIMEOUT_MS) {
+                arguments.warn_if_unreachable(client).await;
+            }
+            future::pending().await
+        };
+        let answered = async {
+            let Some(timeout_ms) = timeout_ms else {
+                return future::pending().await;
+            };
+            future::or(
+                client.until_misdirected(),
+                unreachable(timeout_ms + RESPONSE_TIMEOUT_MS),
+            )
+            .await;
+            WaitOutcome::Unreachable
+        };
+        let signalled = async { WaitOutcome::Signal(self.next_signal().await) };
+        match future::or(
+            pin!(wanted),
+            future::or(future::or(pin!(answered), pin!(warned)), pin!(signalled)),
+        )
+        .await
+        {
+            WaitOutcome::Finished(Ok(Some(held))) => Ok(held),
+            WaitOutcome::Finished(Ok(None)) => Err(CommandError::new(TIMED_OUT, taken())),
+            WaitOutcome::Finished(Err(error)) => Err(error.into()),
+            WaitOutcome::Unreachable => Err(CommandError {
+                code: Some(TIMED_OUT),
+                ..arguments.unreachable_error(client)
+            }),
+            WaitOutcome::Signal(signal) => Err(CommandError::new(
+                code(SIGNALLED + signal),
+                "interrupted by a signal while waiting",
+            )),
+        }
+    }
+
+    /// Runs a command while this session holds `held`, and waits until the whole job has ended. `what` names `held` in
+    /// messages.
+    pub async fn command_while(
+        &mut self,
+        command: &[String],
+        held: &Ephemerals,
+        what: &str,
+        mut told: CommandInput,
+    ) -> Result<u8, CommandError> {
+        let client = self.client;
+        // This is usually a no-op. But a subscriber or a barrier participant may have waited without renewing the
+        // lease.
+        let is_held = match self.until_signalled(held.confirm()).await {
+            Ok(is_held) => is_held?,
+            Err(code) => return Ok(code),
+        };
+        let notice_ms = client.timeout_ms().unwrap_or_default() / GRACE_PERIOD_DIVISOR;
+        self.has_lost = !is_held || client.now() >= held.held_until().plus(-notice_ms);
+        if self.has_lost {
+            let advice = "check the ensemble, or raise --session-timeout";
+            return Err(CommandError::new(
+                FAILED,
+                format!("cannot renew {what}, so the command was not started; {advice}"),
+            ));
+        }
+        told.variables.push((FENCE, held.token().to_string()));
+        let mut is_interrupted = false;
+        let guard = async |running: &RunningJob| {
+            until_at_risk(held, notice_ms).await;
+            is_interrupted = true;
+            running.order(SupervisorOrder::Forward(ReceivedSignal {
+                number: SIGTERM,
+                is_typed: false,
+            }));
+            errln!("{what} was lost or cannot be renewed: sending SIGTERM to the command");
+            until_at_risk(held, 0).await;
+        };
+        let report = self.supervise(command, told, held, guard).await?;
+        let exit = exit_code(report, command)?;
+        self.has_lost = is_interrupted || client.now() >= held.held_until();
+        if exit == 0 && !self.has_lost {
+            self.has_lost = matches!(report, JobReport::Killed(_)) || was_deleted(client, held).await;
+        }
+        if self.has_lost && (exit == 0 || matches!(report, JobReport::Interrupted(_))) {
+            let text = format!("{what} was lost, or not renewed in time, while the command ran");
+            return Err(CommandError::new(
+                FAILED,
+                format!("{text}; check whether its work is complete"),
+            ));
+        }
+        Ok(exit)
+    }
+
+    /// Runs a command that holds no resource, and waits for it to exit. Processes that it leaves running are not waited
+    /// for.
+    pub async fn command(&mut self, command: &[String], told: CommandInput) -> Result<u8, CommandError> {
+        let (direct, report) = DirectChild::start(command, told).map_err(|error| not_started(command, &error))?;
+        exit_code(
+            self.forward_until(report, |signal| direct.forward(signal)).await,
+            command,
+        )
+    }
+
+    /// Like [`command`](Job::command), but kills the command and fails after `limit`, which the user sets with `option`.
+    /// `what` names the command in messages.
+    pub async fn command_within(
+        &mut self,
+        command: &[String],
+        input: CommandInput,
+        what: &str,
+        (option, limit): (&str, Option<Duration>),
+    ) -> Result<u8, CommandError> {
+        let client = self.client;
+        let (direct, report) = DirectChild::start(command, input).map_err(|error| not_started(command, &error))?;
+        let ended = async {
+            exit_code(
+                self.forward_until(report, |signal| direct.forward(signal)).await,
+                command,
+            )
+        };
+        let expired = async {
+            client.sleep_until(client.deadline(limit.unwrap_or(SLOW_COMMAND))).await;
+            let Some(limit) = limit else {
+                errln!("warning: {what} is still running after {SLOW_COMMAND:?}; {option} sets a limit");
+                return future::pending().await;
+            };
+            direct.kill();
+            Err(CommandError::new(
+                TIMED_OUT,
+                format!("{what} was killed after the {option} of {limit:?}"),
+            ))
+        };
+        future::or(pin!(ended), pin!(expired)).await
+    }
+
+    /// Runs a command concurrently with `kept`, a future that maintains a znode.
+    ///
+    /// The command starts once the znode at `awaited` exists. If no server responds, it starts anyway after a timeout,
+    /// because it does not depend on the znode.
+    pub async fn command_beside(
+        &mut self,
+        command: &[String],
+        awaited: Option<&str>,
+        kept: impl Future<Output = Result<u8, CommandError>>,
+    ) -> Result<u8, CommandError> {
+        let client = self.client;
+        let there = async {
+            let Some(path) = awaited else { return };
+            loop {
+                let happened = client.change_count();
+                if !matches!(client.exists(path, true).await, Ok(None)) {
+                    return;
+                }
+                client.wait_for_change(happened).await;
+            }
+        };
+        let in_time = future::or(there, client.sleep_until(client.now().plus(RESPONSE_TIMEOUT_MS)));
+        let ended = async {
+            match self.until_signalled(in_time).await {
+                Ok(()) => self.command(command, CommandInput::default()).await,
+                Err(code) => Ok(code),
+            }
+        };
+        future::or(pin!(ended), pin!(kept)).await
+    }
+
+    /// Runs a job and forwards signals to it. The job is killed when `guard` returns, or when the lease of `held` ends.
+    async fn supervise(
+        &mut self,
+        command: &[String],
+        told: CommandInput,
+        held: &Ephemerals,
+        guard: impl AsyncFnOnce(&RunningJob),
+    ) -> Result<JobReport, CommandError> {
+        let client = self.client;
+        let started = RunningJob::start(command, told, held.held_until());
+        let (running, report) =
+            started.map_err(|error| CommandError::new(FAILED, format!("cannot start {}: {error}", command[0])))?;
+        let extending = async {
+            while let Some(timeout_ms) = client.timeout_ms() {
+                client
+                    .sleep_until(client.now().plus(timeout_ms / DEADLINES_PER_TIMEOUT + 1))
+                    .await;
+                running.order(SupervisorOrder::Deadline(held.held_until()));
+            }
+            future::pending().await
+        };
+        let guarding = async {
+            future::or(guard(&running), extending).await;
+            running.order(SupervisorOrder::Deadline(Millis::default()));
+            future::pending().await
+        };
+        let ended = self.forward_until(report, |signal| running.order(SupervisorOrder::Forward(signal)));
+        Ok(future::or(pin!(ended), pin!(guarding)).await)
+    }
+
+    async fn forward_until(
+        &mut self,
+        report: oneshot::Receiver<JobReport>,
+        forward: impl Fn(ReceivedSignal),
+    ) -> JobReport {
+        let forwarding = async {
+            while let Some(signal) = self.signals.next().await {
+                self.is_signalled |= [SIGINT, SIGTERM, SIGQUIT].contains(&signal.number);
+                self.last_signal = Some(signal);
+                forward(signal);
+            }
+            future::pending().await
+        };
+        let report = future::or(pin!(forwarding), report)
+            .await
+            .expect("the waiting thread always sends a report");
+        // Other signals may only request a reload, so they stop this process only if they killed the command.
+        self.is_signalled |= self
+            .last_signal
+            .is_some_and(|signal| report == JobReport::Ended(SIGNALLED + signal.number));
+        report
+    }
+
+    async fn next_signal(&mut self) -> i32 {
+        self.last_signal = self.signals.next().await;
+        self.is_signalled = true;
+        self.last_signal.map_or(SIGTERM, |signal| signal.number)
+    }
+
+    /// Runs `work`. If a signal arrives first, returns the corresponding exit code as the error.
+    pub async fn until_signalled<T>(&mut self, work: impl Future<Output = T>) -> Result<T, u8> {
+        let signalled = async { Err(code(SIGNALLED + self.next_signal().await)) };
+        future::or(pin!(async { Ok(work.await) }), pin!(signalled)).await
+    }
+
+    /// Runs a final cleanup request with a timeout. If no server is reachable, the session's expiry cleans up instead.
+    pub async fn clean_up(&self, told: impl Future<Output = ()>) {
+        future::or(
+            told,
+            self.client.sleep_until(self.client.now().plus(RESPONSE_TIMEOUT_MS)),
+        )
+        .await;
+    }
+}
+
+/// Waits until the lease on `held` is at risk. Znodes that cannot be checked are treated as lost.
+async fn until_at_risk(held: &Ephemerals, notice_ms: i64) {
+    if let Err(error) = held.until_at_risk(notice_ms).await {
+        errln!("error: {error}");
+    }
+}
+
+/// Returns whether the znodes were deleted so recently that the notification has not arrived yet. Returns false if no
+/// server responds, because the lease was valid until the job ended.
+async fn was_deleted(client: &Client, held: &Ephemerals) -> bool {
+    let deleted = async { future::zip(client.sync(&held.paths()[0]), held.exist(false)).await.1 == Ok(false) };
+    let unanswered = async {
+        client
+            .sleep_until(held.held_until().min(client.now().plus(RESPONSE_TIMEOUT_MS)))
+            .await;
+        false
+    };
+    matches!(client.state(), State::Connected { .. }) && future::or(unanswered, deleted).await
+}
+
+fn exit_code(report: JobReport, command: &[String]) -> Result<u8, CommandError> {
+    match report {
+        JobReport::Ended(exit) | JobReport::Killed(exit) => Ok(code(exit)),
+        JobReport::Interrupted(signal) => Ok(code(SIGNALLED + signal)),
+        JobReport::NotStarted(number) => Err(not_started(command, &io::Error::from_raw_os_error(number))),
+    }
+}
+
+fn not_started(command: &[String], error: &io::Error) -> CommandError {
+    let code = if error.kind() == io::ErrorKind::NotFound {
+        NOT_FOUND
+    } else {
+        NOT_STARTED
+    };
+    CommandError::new(code, format!("{}: {error}", command[0]))
+}
+
+fn code(code: i32) -> u8 {
+    u8::try_from(code).unwrap_or(FAILED)
+}
+
+/// Returns the host name and process id, which identify the owner in a recipe's znodes.
+pub fn owner() -> String {
+    format!(
+        "{} {}",
+        rustix::system::uname().nodename().to_string_lossy(),
+        std::process::id()
+    )
+}

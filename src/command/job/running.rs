@@ -1,0 +1,142 @@
+//! The holder's side of a running job: starts the supervisor, sends it orders, and waits for its report.
+//!
+//! Invariant: if the supervisor is killed, the holder adopts the job and kills it before reporting that it has ended.
+
+use std::ffi::OsString;
+use std::io::{self, Write};
+use std::os::fd::AsRawFd;
+use std::os::unix::ffi::OsStringExt;
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::process::{Child, Command};
+use std::{env, fs, thread};
+
+use futures_channel::oneshot;
+use ids::Millis;
+use rustix::process::Pid;
+
+use super::message::{JobReport, SupervisorOrder};
+use super::processes::{self, descendants};
+use super::supervisor::{self, KILL_PAUSE};
+use super::{CommandInput, FAILED, SIGNALLED, sys};
+use crate::command::options::credentials::without_credentials;
+
+/// A job that has been started.
+pub struct RunningJob {
+    socket: UnixStream,
+}
+
+impl RunningJob {
+    /// Starts `command` under a supervisor. The report arrives when the job has ended.
+    pub fn start(
+        command: &[String],
+        told: CommandInput,
+        deadline: Millis,
+    ) -> io::Result<(RunningJob, oneshot::Receiver<JobReport>)> {
+        processes::check_proc()?;
+        let unrelated = prepare_adoption()?;
+        let (supervisor, socket) = supervisor_command(command, deadline)?;
+        let reports = socket.try_clone()?;
+        let (_, report) = spawn(supervisor, told, move |child| wait(child, &reports, &unrelated))?;
+        Ok((RunningJob { socket }, report))
+    }
+
+    pub fn order(&self, order: SupervisorOrder) {
+        order.send(&self.socket);
+    }
+}
+
+/// Returns the command that runs `command` under a supervisor, and the socket for its orders and its report.
+pub fn supervisor_command(command: &[String], deadline: Millis) -> io::Result<(Command, UnixStream)> {
+    let (socket, theirs) = UnixStream::pair()?;
+    SupervisorOrder::Deadline(deadline).send(&socket);
+    // This path still works after an upgrade has replaced the binary.
+    let mut supervisor = Command::new("/proc/self/exe");
+    supervisor.arg0("job-supervisor").args(loader_arguments()?);
+    supervisor
+        .arg(supervisor::ARGUMENT)
+        .arg(theirs.as_raw_fd().to_string())
+        .args(command);
+    sys::pass_descriptor(&mut supervisor, theirs.into());
+    Ok((supervisor, socket))
+}
+
+/// Starts `command` with its input and variables, and calls `wait` on another thread.
+pub fn spawn(
+    mut command: Command,
+    told: CommandInput,
+    wait: impl FnOnce(Child) -> JobReport + Send + 'static,
+) -> io::Result<(Pid, oneshot::Receiver<JobReport>)> {
+    without_credentials(&mut command).envs(told.variables);
+    // Start the threads first. A failure after the command has started could make the holder release a lock while the
+    // job runs.
+    let (started, child) = std::sync::mpsc::channel();
+    let (sender, report) = oneshot::channel();
+    thread::Builder::new()
+        .name("job".to_owned())
+        .spawn(move || child.recv().map(|child| sender.send(wait(child))))?;
+    if let Some(input) = told.input {
+        let (reader, mut writer) = io::pipe()?;
+        command.stdin(reader);
+        // The command does not have to read all of it.
+        thread::Builder::new()
+            .name("input".to_owned())
+            .spawn(move || drop(writer.write_all(&input)))?;
+    }
+    let child = command.spawn()?;
+    let pid = Pid::from_child(&child);
+    started.send(child).expect("the thread is waiting for the child");
+    Ok((pid, report))
+}
+
+/// Returns the dynamic loader's arguments if the program was started as `ld.so [OPTIONS] ringkeeper`. In that case
+/// /proc/self/exe is the loader, which needs them again.
+fn loader_arguments() -> io::Result<Vec<OsString>> {
+    let line = fs::read("/proc/self/cmdline")?;
+    let words: Vec<&[u8]> = line
+        .strip_suffix(b"\0")
+        .unwrap_or(&line)
+        .split(|byte| *byte == 0)
+        .collect();
+    let consumed = words.len().saturating_sub(env::args_os().len());
+    Ok(words
+        .iter()
+        .skip(1)
+        .take(consumed)
+        .map(|word| OsString::from_vec(word.to_vec()))
+        .collect())
+}
+
+/// Makes this process a subreaper. Returns its existing descendants, such as a shell's `>(tee log)`, which are not part
+/// of the job.
+fn prepare_adoption() -> io::Result<Vec<Pid>> {
+    processes::adopt_orphans()?;
+    let has_children = processes::reap(|_, _| {});
+    Ok(if has_children {
+        descendants(&[]).iter().map(|process| process.pid).collect()
+    } else {
+        Vec::new()
+    })
+}
+
+fn wait(mut supervisor: Child, socket: &UnixStream, unrelated: &[Pid]) -> JobReport {
+    let report = JobReport::receive(socket);
+    let signal = supervisor.wait().ok().and_then(|status| status.signal());
+    report.unwrap_or_else(|| {
+        kill_adopted(unrelated);
+        JobReport::Killed(signal.map_or(FAILED.into(), |signal| SIGNALLED + signal))
+    })
+}
+
+fn kill_adopted(unrelated: &[Pid]) {
+    while processes::reap(|_, _| {}) {
+        let job = descendants(unrelated);
+        if job.is_empty() && !unrelated.is_empty() {
+            return;
+        }
+        for process in job {
+            process.kill();
+        }
+        thread::sleep(KILL_PAUSE);
+    }
+}

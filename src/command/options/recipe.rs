@@ -1,0 +1,68 @@
+//! The options of commands that create znodes for a recipe: the common client options, plus `--acl`.
+
+use std::ops::Deref;
+
+use clap::{ArgMatches, Args, Command, FromArgMatches};
+use cli::show::parse_acl;
+use cli::walk::owned_acl;
+use proto::record::Acl;
+
+use super::client::ClientArguments;
+
+/// [`ClientArguments`] whose `acl` comes from the command line.
+#[derive(Debug)]
+pub(crate) struct RecipeArguments(ClientArguments);
+
+/// An alias that makes clap treat the list as a single value.
+type AclList = Vec<Acl<'static>>;
+
+#[derive(Args)]
+struct RecipeOptions {
+    #[command(flatten)]
+    client: ClientArguments,
+    /// ACL for every znode that the command creates, including parents. auth::cdrwa allows only the identity given with
+    /// --auth. [default: world:anyone:cdrwa]
+    #[arg(long, global = true, value_name = "SCHEME:ID:PERMISSIONS[,…]", value_parser = acl_list)]
+    acl: Option<AclList>,
+}
+
+fn acl_list(text: &str) -> Result<AclList, String> {
+    Ok(parse_acl(text)?.into_iter().map(owned_acl).collect())
+}
+
+/// Parses a name that becomes the last component of a path.
+pub(crate) fn node_name(text: &str) -> Result<String, &'static str> {
+    let is_name = !text.is_empty() && !text.contains('/') && tree::path::validate(&format!("/{text}")).is_ok();
+    is_name
+        .then(|| text.to_owned())
+        .ok_or("expected a znode name, without a slash or control characters")
+}
+
+impl Args for RecipeArguments {
+    fn augment_args(command: Command) -> Command {
+        RecipeOptions::augment_args(command)
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        RecipeOptions::augment_args_for_update(command)
+    }
+}
+
+impl FromArgMatches for RecipeArguments {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<RecipeArguments, clap::Error> {
+        let RecipeOptions { client, acl } = RecipeOptions::from_arg_matches(matches)?;
+        Ok(RecipeArguments(ClientArguments { acl, ..client }))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        RecipeArguments::from_arg_matches(matches).map(|new| *self = new)
+    }
+}
+
+impl Deref for RecipeArguments {
+    type Target = ClientArguments;
+
+    fn deref(&self) -> &ClientArguments {
+        &self.0
+    }
+}

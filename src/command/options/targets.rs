@@ -1,0 +1,169 @@
+//! The options that select the servers of `drain`, `rebalance` and `backup`, which work through admin ports.
+//!
+//! Invariant: `RINGKEEPER_CONNECT` is read only to look up members. It never redirects a command that names an address,
+//! or that defaults to the server on this host.
+
+mod locate;
+
+use std::env;
+use std::str::FromStr;
+use std::sync::Arc;
+
+use backup::admin_client::AdminClient;
+use clap::Args;
+use client::connect_string::{Address, ConnectString};
+use client::transport;
+use hyper::Uri;
+use output::errln;
+
+const VARIABLE: &str = "RINGKEEPER_CONNECT";
+const LOCAL_CLIENT_PORT: &str = "127.0.0.1:2181";
+const LOCAL_ADMIN_PORT: &str = "127.0.0.1:8080";
+
+#[derive(Debug, Args)]
+pub struct Targets {
+    /// The servers to use: a connect string, or admin addresses or URLs. The default is the server on this host
+    /// (127.0.0.1:8080). With --all or --member, it is RINGKEEPER_CONNECT, or else 127.0.0.1:2181.
+    #[arg(long, value_name = "HOST:PORT[,HOST:PORT…]")]
+    server: Vec<Servers>,
+    /// Use all members of the ensemble, not only those in --server.
+    #[arg(long, conflicts_with = "member")]
+    all: bool,
+    /// Use only the members with these server ids.
+    #[arg(long, value_name = "ID[,ID…]", value_delimiter = ',')]
+    member: Vec<u64>,
+}
+
+impl Targets {
+    /// Returns a client for each selected server, and at least one.
+    pub fn clients(&self) -> Result<Vec<AdminClient>, String> {
+        if self.all || !self.member.is_empty() {
+            let servers = ensemble(&self.server)?;
+            let ids = if self.all {
+                locate::member_ids(&servers)?
+            } else {
+                locate::check_ids(&servers, &self.member)?;
+                self.member.clone()
+            };
+            return Ok(ids.into_iter().map(|id| member(servers.clone(), id)).collect());
+        }
+        if self.server.is_empty() {
+            if variable().is_some() {
+                errln!("warning: using the server at {LOCAL_ADMIN_PORT}; to use {VARIABLE}, pass --all or --member");
+            }
+            return Ok(vec![AdminClient::new(LOCAL_ADMIN_PORT)]);
+        }
+        let client = |server: Address| AdminClient::new(&server.to_string()).with_locator(locate::any_port(server));
+        Ok(addresses(&self.server)?.into_iter().map(client).collect())
+    }
+}
+
+/// A connect string, or a list of addresses and URLs. A chroot and the paths of URLs are ignored.
+#[derive(Clone, Debug)]
+pub struct Servers {
+    addresses: Vec<Address>,
+    needs_tls: bool,
+}
+
+impl FromStr for Servers {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Servers, String> {
+        if !text.contains("://") && !text.is_empty() {
+            let addresses = ConnectString::from_str(text)
+                .map_err(|error| error.to_string())?
+                .servers;
+            return Ok(Servers {
+                addresses,
+                needs_tls: false,
+            });
+        }
+        let mut servers = Servers {
+            addresses: Vec::new(),
+            needs_tls: false,
+        };
+        for url in text.split(',').map(str::trim).filter(|url| !url.is_empty()) {
+            let (address, is_https) =
+                parse_url(url).ok_or("expected a URL with a port, as in http://one.example:8080/")?;
+            servers.addresses.push(address);
+            servers.needs_tls |= is_https;
+        }
+        Ok(servers)
+    }
+}
+
+/// Returns the servers at which members are looked up.
+pub fn ensemble(option: &[Servers]) -> Result<Vec<Address>, String> {
+    if !option.is_empty() {
+        return addresses(option);
+    }
+    let servers = variable().as_deref().unwrap_or(LOCAL_CLIENT_PORT).parse();
+    addresses(&[servers.map_err(|error| format!("{VARIABLE}: {error}"))?])
+}
+
+/// Returns a client for the member `id` of the ensemble at `servers`.
+pub fn member(servers: Vec<Address>, id: u64) -> AdminClient {
+    AdminClient::new(&format!("member {id}")).with_locator(Arc::new(move || locate::member(&servers, id).map(Some)))
+}
+
+/// Returns a client for one admin address or URL. A client address is rejected, because it may belong to a proxy.
+pub fn admin_address(text: &str) -> Result<AdminClient, String> {
+    let servers = <[Address; 1]>::try_from(addresses(&[text.parse()?])?);
+    let [server] =
+        servers.map_err(|_| format!("{text} names several servers; pass a server id, and the list in --server"))?;
+    Ok(AdminClient::new(&server.to_string())
+        .with_locator(Arc::new(move || locate::reject_client_port(&server).map(|()| None))))
+}
+
+fn addresses(lists: &[Servers]) -> Result<Vec<Address>, String> {
+    if lists.iter().any(|list| list.needs_tls) && transport::process_wide().is_none() {
+        return Err("an https URL requires TLS; pass --tls with the server's CA certificate".to_owned());
+    }
+    if lists.iter().all(|list| list.addresses.is_empty()) {
+        return Err("the address is empty; pass HOST:PORT".to_owned());
+    }
+    Ok(lists.iter().flat_map(|list| list.addresses.clone()).collect())
+}
+
+fn variable() -> Option<String> {
+    env::var_os(VARIABLE)
+        .filter(|value| !value.is_empty())
+        .map(|value| value.to_string_lossy().into_owned())
+}
+
+/// Returns the address of a URL, and whether its scheme is `https`.
+fn parse_url(text: &str) -> Option<(Address, bool)> {
+    let url = Uri::from_str(text).ok()?;
+    let scheme = url.scheme_str().unwrap_or("http");
+    let address = Address {
+        host: url.host()?.trim_matches(['[', ']']).into(),
+        port: url.port_u16()?,
+    };
+    matches!(scheme, "http" | "https").then_some((address, scheme == "https"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn names(server: &[&str]) -> Result<Vec<String>, String> {
+        let server = server.iter().map(|text| text.parse()).collect::<Result<_, _>>()?;
+        let clients = Targets {
+            server,
+            all: false,
+            member: Vec::new(),
+        }
+        .clients()?;
+        Ok(clients.iter().map(|client| client.address().to_owned()).collect())
+    }
+
+    #[test]
+    fn connect_strings_and_urls_are_accepted() {
+        assert_eq!(names(&[]).unwrap(), [LOCAL_ADMIN_PORT]);
+        assert_eq!(names(&["a:1, b/x,y", "", "c:3"]).unwrap(), ["a:1", "b:2181", "c:3"]);
+        assert_eq!(names(&["http://[::1]:1/#tree,b:2"]).unwrap(), ["[::1]:1", "b:2"]);
+        for text in ["", "://", "ftp://a:1", "http://a:99999", "HTTPS://a:1"] {
+            assert!(names(&[text]).is_err(), "{text}");
+        }
+    }
+}

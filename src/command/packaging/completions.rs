@@ -1,0 +1,65 @@
+//! `completions`: generates shell completion scripts.
+
+use std::process::ExitCode;
+
+use clap::{Args, Command};
+use clap_complete::Shell;
+use output::errln;
+use output::stdout::print;
+
+use crate::command::exit::Exit;
+
+/// Print a shell completion script.
+///
+/// The Ringkeeper packages already install completions for bash, zsh and fish.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  ringkeeper completions bash > ~/.local/share/bash-completion/completions/ringkeeper
+  ringkeeper completions fish > ~/.config/fish/completions/ringkeeper.fish
+  ringkeeper completions zsh > ~/.zfunc/_ringkeeper
+      For zsh, also add `fpath+=~/.zfunc` before `compinit` in ~/.zshrc")]
+pub struct Arguments {
+    /// Shell to generate the script for.
+    #[arg(value_name = "SHELL")]
+    shell: Shell,
+}
+
+/// Prints the completion script to stdout.
+pub fn run(arguments: &Arguments, line: Command) -> ExitCode {
+    match print(script(arguments.shell, line)) {
+        Ok(()) => Exit::Success.into(),
+        Err(complaint) => {
+            errln!("error: {complaint}");
+            Exit::Unexpected.into()
+        }
+    }
+}
+
+/// Returns the completion script for `shell`. Hidden subcommands are removed first, because the script would offer them
+/// too.
+pub fn script(shell: Shell, line: Command) -> String {
+    let subcommands = line.get_subcommands().filter(|command| !command.is_hide_set()).cloned();
+    let mut shown = Command::new("ringkeeper")
+        .args(line.get_arguments().cloned())
+        .subcommands(subcommands);
+    let mut text = Vec::new();
+    clap_complete::generate(shell, &mut shown, "ringkeeper", &mut text);
+    String::from_utf8(text).expect("names and help texts are UTF-8")
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    use super::*;
+    use crate::command::CommandLine;
+
+    #[test]
+    fn completions_include_commands_and_options_but_not_hidden_commands() {
+        for shell in [Shell::Bash, Shell::Fish, Shell::Zsh] {
+            let text = script(shell, CommandLine::command());
+            assert!(text.contains("check-config") && text.contains("log-format"), "{shell}");
+            assert!(!text.contains("package-files"), "{shell}");
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! `package-files`: generates the files that a package installs along with the binary. Used by `tuning/package/build`.
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::{fs, io};
+
+use clap::{Args, Command};
+use clap_complete::Shell;
+use output::errln;
+use server::executor::connections::accept_queue;
+use tuning::profile;
+
+use super::completions;
+use super::manual;
+use crate::command::exit::Exit;
+
+/// Write the support files for a package: man pages, shell completions, a systemd unit and sysctl settings.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:
+  ringkeeper package-files root
+      Write root/usr/share/man/man1/ringkeeper.1 and the other files")]
+pub struct Arguments {
+    /// Staging directory that represents the root of the target system.
+    #[arg(value_name = "DIRECTORY")]
+    root: PathBuf,
+}
+
+/// Writes each file at its installed path below `root`.
+pub fn run(arguments: &Arguments, line: Command) -> ExitCode {
+    match write(&arguments.root, line) {
+        Ok(()) => Exit::Success.into(),
+        Err(error) => {
+            errln!("error: {}: {error}", arguments.root.display());
+            Exit::Unexpected.into()
+        }
+    }
+}
+
+fn write(root: &Path, line: Command) -> io::Result<()> {
+    let put = |folder: &str, name: &str, text: &str| {
+        let folder = root.join(folder.trim_start_matches('/'));
+        fs::create_dir_all(&folder)?;
+        fs::write(folder.join(name), text)
+    };
+    let defaults = config::load(None, &[])
+        .expect("the default configuration is valid")
+        .config;
+    for file in profile::packaged(accept_queue(&defaults.local)) {
+        put(file.folder, file.name, &file.text)?;
+    }
+    let completion = |shell| completions::script(shell, line.clone());
+    put(
+        "usr/share/bash-completion/completions",
+        "ringkeeper",
+        &completion(Shell::Bash),
+    )?;
+    put("usr/share/zsh/site-functions", "_ringkeeper", &completion(Shell::Zsh))?;
+    put(
+        "usr/share/fish/vendor_completions.d",
+        "ringkeeper.fish",
+        &completion(Shell::Fish),
+    )?;
+    for (name, text) in manual::pages(line.clone())? {
+        put("usr/share/man/man1", &name, &text)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,184 @@
+//! `check-config`: prints the effective settings with their origins, and reports problems with the configuration, the
+//! host or the data directories.
+
+use std::io::{self, Write};
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::{Args, value_parser};
+use config::auto_limits::{Copies, Limits, Resources};
+use config::{AddedSettings, Config, EffectiveSetting, LoadError, LoadedConfig};
+use output::cause::with_cause;
+use output::errln;
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::json;
+use tuning::Plan;
+use tuning::host::{Finding, Severity};
+
+use crate::command::exit::Exit;
+use crate::command::options::defines::Defines;
+use crate::command::preflight;
+
+/// Validate a configuration, and show every setting with its origin.
+///
+/// Also checks whether a server with these settings could start on this host. Nothing is changed, so it is safe to use
+/// while the server is running. For a limit that is auto, it also prints the number that this stands for on this host.
+///
+/// Exits with 0 if the server could start, 1 if the host does not meet a requirement, 2 if a setting is invalid, and 3
+/// if a data directory cannot be used.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:
+  ringkeeper check-config -Djute.maxbuffer=4194304 /etc/zookeeper/zoo.cfg
+      Print one setting per line, as in: tickTime=2000  (/etc/zookeeper/zoo.cfg:1)")]
+pub struct Arguments {
+    #[command(flatten)]
+    defines: Defines,
+    /// Make the server with this process id reload the file, and print only the errors. The checks and exit codes are the same,
+    /// so the command fails if the server could not start again with this file.
+    #[arg(long, value_name = "PID", value_parser = value_parser!(i32).range(1..))]
+    reload: Option<i32>,
+    /// Print one line of JSON per setting.
+    #[arg(long, conflicts_with = "reload")]
+    json: bool,
+    /// Configuration file to check.
+    #[arg(value_name = "zoo.cfg")]
+    path: PathBuf,
+}
+
+/// Prints settings to standard output, warnings and errors to standard error.
+pub fn run(arguments: &Arguments) -> ExitCode {
+    for warning in arguments.defines.warnings() {
+        errln!("warning: {warning}");
+    }
+    let loaded = config::load(Some(&arguments.path), &arguments.defines.properties());
+    let planned = loaded.and_then(|loaded| Ok((crate::command::servers::server::plan(&loaded)?, loaded)));
+    if let Some(pid) = arguments.reload.and_then(Pid::from_raw) {
+        return reload(pid, planned).err().unwrap_or(Exit::Success).into();
+    }
+    match planned {
+        Ok((
+            plan,
+            LoadedConfig {
+                config,
+                warnings,
+                effective,
+            },
+        )) => {
+            for warning in warnings.iter() {
+                errln!("warning: {warning}");
+            }
+            if let Some(host) = host_missing_from_certificate(&config) {
+                errln!(
+                    "warning: the certificate in ssl.quorum.keyStore.location does not name {host}, so other members \
+                     refuse this one unless it names this member's address, or a name that reverse DNS returns; \
+                     add the host to its subjectAltName, or set ssl.quorum.hostnameVerification=false on all members"
+                );
+            }
+            let added = AddedSettings::new(&effective);
+            let limits = Limits::new(&config, &added, Copies::of(&plan), Resources::read(&config.local));
+            let shown = show(&effective, &limits, arguments.json);
+            let would_start = check_startup(&config, &preflight::unmet_requirements(&config, &plan));
+            // A failed check takes precedence over a failure to print the settings.
+            would_start
+                .and(shown)
+                .map_or_else(ExitCode::from, |()| Exit::Success.into())
+        }
+        Err(LoadError { problems, warnings }) => {
+            for warning in warnings.iter() {
+                errln!("warning: {warning}");
+            }
+            for problem in problems.iter() {
+                errln!("error: {problem}");
+            }
+            Exit::Configuration.into()
+        }
+    }
+}
+
+/// Returns this member's host, if members verify host names and none of its certificates has that one.
+fn host_missing_from_certificate(config: &Config) -> Option<&str> {
+    let membership = config.membership.as_ref()?;
+    let member_tls = membership.tls.as_ref().filter(|member_tls| member_tls.checks_servers)?;
+    let host = &membership.member(membership.my_id)?.host;
+    // Other members know this one by another name.
+    if host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified()) {
+        return None;
+    }
+    let mut certificates = member_tls
+        .stores
+        .contents
+        .identities
+        .iter()
+        .filter_map(|identity| identity.chain.first());
+    let is_named = certificates.any(|certificate| tls::name::is_for(certificate, host));
+    (!is_named).then_some(host)
+}
+
+/// Sends SIGHUP to a server, and reports what is wrong with its file. The signal is sent in either case, because it also reopens
+/// the audit log.
+fn reload(pid: Pid, planned: Result<(Plan, LoadedConfig), LoadError>) -> Result<(), Exit> {
+    if let Err(error) = kill_process(pid, Signal::HUP) {
+        errln!("error: cannot send SIGHUP to process {pid}: {error}; check that the server runs, and as which user");
+        return Err(Exit::Unexpected);
+    }
+    let (plan, LoadedConfig { config, .. }) = planned.map_err(|LoadError { problems, .. }| {
+        for problem in problems.iter() {
+            errln!("error: {problem}");
+        }
+        Exit::Configuration
+    })?;
+    let mut findings = preflight::unmet_requirements(&config, &plan);
+    findings.retain(|finding| finding.severity == Severity::Stops);
+    check_startup(&config, &findings)
+}
+
+/// Prints the findings about the host, and checks whether a server would start.
+fn check_startup(config: &Config, findings: &[Finding]) -> Result<(), Exit> {
+    for finding in findings {
+        match finding.severity {
+            Severity::Stops => errln!("error: {finding}"),
+            Severity::Warns => errln!("warning: {finding}"),
+            Severity::Slows => errln!("note: {finding}"),
+        }
+    }
+    if let Some(exit) = preflight::exit_for(findings) {
+        return Err(exit);
+    }
+    preflight::check_audit_file(config)
+        .and_then(|()| preflight::inspect(config))
+        .map_err(|error| {
+            errln!("error: {}", with_cause(&error));
+            preflight::exit_for_error(&error)
+        })
+}
+
+fn show(effective: &[EffectiveSetting], limits: &Limits, as_json: bool) -> Result<(), Exit> {
+    match print(effective, limits, as_json) {
+        // A closed pipe, as with `head`, is not an error: the configuration is still valid.
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
+            errln!("error: cannot write the settings: {error}");
+            Err(Exit::Unexpected)
+        }
+        _ => Ok(()),
+    }
+}
+
+fn print(effective: &[EffectiveSetting], limits: &Limits, as_json: bool) -> io::Result<()> {
+    let mut out = io::stdout().lock();
+    for setting in effective {
+        let EffectiveSetting { key, value, origin } = setting;
+        let auto_value = limits.auto_value(key).filter(|_| value == "auto");
+        if as_json {
+            let mut line = json!({ "key": key, "value": value, "origin": origin.to_string() });
+            if let Some(number) = auto_value {
+                line["auto_value"] = json!(number);
+            }
+            writeln!(out, "{line}")?;
+        } else {
+            let note = auto_value.map(|number| format!("  auto is {number} here"));
+            writeln!(out, "{setting}{}", note.unwrap_or_default())?;
+        }
+    }
+    out.flush()
+}

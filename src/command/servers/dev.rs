@@ -1,0 +1,185 @@
+//! `dev`: runs a temporary ensemble on this host, until a signal ends it.
+//!
+//! Invariant: no member outlives this process. The directory is removed on every exit except a crash or SIGKILL.
+
+mod member;
+mod setup;
+
+use std::fmt::Write as _;
+use std::process::ExitCode;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use clap::{Args, value_parser};
+use output::{errln, outln};
+use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1};
+use signal_hook::iterator::Signals;
+
+use crate::command::options::client::report_exit;
+use crate::command::signals::unless_ignored;
+use member::Member;
+use setup::Setup;
+
+/// The largest ensemble. Each member is a process with its own log.
+const MEMBERS_MAX: i64 = 9;
+/// How long the members may take until they all serve.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// How often the ensemble is started, if another program takes a port before a member listens on it.
+const ATTEMPTS_MAX: u32 = 3;
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+const STOP_SIGNALS: [i32; 4] = [SIGINT, SIGTERM, SIGHUP, SIGQUIT];
+
+/// Run a temporary ensemble on this host, for trying things out.
+///
+/// The members listen on 127.0.0.1 and keep their data in a temporary directory. Every client may use all four-letter
+/// commands and change the ensemble. Ctrl-C, SIGTERM or SIGHUP stops the members and removes the directory. Under
+/// nohup, SIGHUP is ignored. A member that exits stays down until SIGUSR1 restarts it.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  ringkeeper dev
+      Start three members, on the client ports 2181 to 2183 if they are free
+  ringkeeper dev --members 5 --port 0
+      Start five members on any free ports")]
+pub struct Arguments {
+    /// Number of members.
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = value_parser!(u8).range(1..=MEMBERS_MAX))]
+    members: u8,
+    /// Client port of the first member, or 0 for any free ports. The other members use the following ports. By default,
+    /// ZooKeeper's usual ports are used. A port that is taken is replaced by a free one.
+    #[arg(long, value_name = "PORT")]
+    port: Option<u16>,
+    /// Set a property on every member, as in -DtickTime=500. May be repeated. The members' addresses, their data
+    /// directories and the super user cannot be changed.
+    #[arg(short = 'D', value_name = "NAME=VALUE")]
+    define: Vec<String>,
+}
+
+/// The members are dropped, and thereby killed, before the directory is removed.
+struct Ensemble {
+    members: Vec<Member>,
+    setup: Setup,
+}
+
+/// Runs `ringkeeper dev`. Exits with 0 after a signal, and with 1 if the ensemble cannot start or be removed.
+pub fn run(arguments: &Arguments) -> ExitCode {
+    report_exit(serve(arguments).map(|()| ExitCode::SUCCESS).map_err(Into::into))
+}
+
+fn serve(arguments: &Arguments) -> Result<(), String> {
+    let signals = Signals::new(unless_ignored(&STOP_SIGNALS).into_iter().chain([SIGCHLD, SIGUSR1]));
+    let mut signals = signals.map_err(|error| format!("cannot handle signals: {error}"))?;
+    let Some(mut ensemble) = start(arguments, &mut signals)? else {
+        return Ok(());
+    };
+    for warning in ensemble.members[0].define_warnings().iter() {
+        errln!("warning: {warning}");
+    }
+    outln!("{}", ensemble.summary());
+    loop {
+        ensemble.report_exits();
+        match signals.forever().next() {
+            Some(SIGCHLD) => {}
+            Some(SIGUSR1) => ensemble.restart_exited(),
+            _ => break,
+        }
+    }
+    drop(ensemble.members);
+    ensemble.setup.remove()
+}
+
+/// Starts an ensemble, and waits until it serves. Returns `None` if a signal interrupts that.
+fn start(arguments: &Arguments, signals: &mut Signals) -> Result<Option<Ensemble>, String> {
+    let (settings, defines) = setup::apply_defines(&arguments.define);
+    let mut attempt = 1;
+    loop {
+        let setup = Setup::create(arguments.members, arguments.port, &settings)?;
+        let members = setup
+            .members()
+            .map(|(id, ports, dir)| Member::start(id, ports, dir, &defines));
+        let mut ensemble = Ensemble {
+            members: members.collect::<Result<_, _>>()?,
+            setup,
+        };
+        match ensemble.wait_until_serving(signals) {
+            Ok(true) => return ensemble.setup.allow_changes().map(|()| Some(ensemble)),
+            Ok(false) => return Ok(None),
+            Err(problem) if problem.contains("Address already in use") && attempt < ATTEMPTS_MAX => attempt += 1,
+            Err(problem) => return Err(problem),
+        }
+    }
+}
+
+impl Ensemble {
+    /// Returns false if a signal ends the wait.
+    fn wait_until_serving(&mut self, signals: &mut Signals) -> Result<bool, String> {
+        let deadline = Instant::now() + START_TIMEOUT;
+        while !signals.pending().any(|signal| STOP_SIGNALS.contains(&signal)) {
+            for member in &mut self.members {
+                if let Some(status) = member.take_exit() {
+                    return Err(format!(
+                        "member {} did not start ({status}). {}",
+                        member.id,
+                        member.log_tail()
+                    ));
+                }
+            }
+            let Some(late) = self.members.iter().find(|member| !member.is_serving()) else {
+                return Ok(true);
+            };
+            if Instant::now() >= deadline {
+                let seconds = START_TIMEOUT.as_secs();
+                return Err(format!(
+                    "member {} does not serve after {seconds} s. {}",
+                    late.id,
+                    late.log_tail()
+                ));
+            }
+            thread::sleep(POLL_INTERVAL);
+        }
+        Ok(false)
+    }
+
+    fn summary(&self) -> String {
+        let mut text = format!("{:<8}{:<17}{:<9}web page\n", "member", "clients", "pid");
+        for member in &self.members {
+            let id = member.id;
+            let clients = member.ports.client_address();
+            let admin = member.ports.admin;
+            // Writing into a String cannot fail.
+            let _ = writeln!(
+                text,
+                "{id:<8}{:<17}{:<9}http://127.0.0.1:{admin}/",
+                clients.to_string(),
+                member.pid()
+            );
+        }
+        format!(
+            "{text}\nSettings, data and logs are in {}. Ctrl-C stops the members and removes it.\n\
+             The ensemble is ready. In another terminal, run:\n  export RINGKEEPER_CONNECT={}",
+            self.setup.directory().display(),
+            self.setup.connect_string()
+        )
+    }
+
+    fn report_exits(&mut self) {
+        for member in &mut self.members {
+            if let Some(status) = member.take_exit() {
+                outln!(
+                    "member {} has exited ({status}); to restart it, run: kill -USR1 {}",
+                    member.id,
+                    std::process::id()
+                );
+            }
+        }
+    }
+
+    fn restart_exited(&mut self) {
+        self.report_exits();
+        for member in self.members.iter_mut().filter(|member| !member.is_running()) {
+            match member.spawn() {
+                Ok(()) => outln!("member {} is restarted, with pid {}", member.id, member.pid()),
+                Err(problem) => errln!("error: {problem}"),
+            }
+        }
+    }
+}

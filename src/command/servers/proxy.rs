@@ -1,0 +1,74 @@
+//! `proxy`: runs the reverse proxy in the foreground, and handles its signals.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use proxy::config::Config;
+use proxy::options::Flags;
+use proxy::service::Proxy;
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use signal_hook::iterator::Signals;
+
+use crate::command::exit::Exit;
+
+/// How often a stopping proxy checks for a second signal.
+const SIGNAL_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Run a reverse proxy that spreads sessions over the members, and moves them when a member fails.
+///
+/// Clients stay connected while their sessions move. The proxy logs to standard error, reloads its configuration file
+/// and certificates on SIGHUP, and stops on SIGTERM or SIGINT.
+///
+/// Give the members a PROXY protocol port, or raise their maxClientCnxns. Build Curator clients with
+/// ensembleTracker(false), or they may bypass the proxy.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  ringkeeper proxy --listen 0.0.0.0:2181 --server one.example:2181,two.example:2181,three.example:2181
+      Serve clients on port 2181, in front of three members
+  ringkeeper proxy --config /etc/ringkeeper/proxy.toml
+      Read the settings from a file")]
+pub struct Arguments {
+    /// TOML file whose keys are the names of the other options. Options on the command line take precedence.
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    #[command(flatten)]
+    flags: Flags,
+}
+
+/// Runs the proxy. The reason for any failure is logged.
+pub fn run(arguments: Arguments) -> ExitCode {
+    let outcome = Config::load(arguments.flags, arguments.config)
+        .map_err(|problem| (Exit::Configuration, problem))
+        .and_then(|config| serve(config).map_err(|problem| (Exit::Unexpected, problem)));
+    let Err((exit, problem)) = outcome else {
+        return Exit::Success.into();
+    };
+    tracing::error!("{problem}");
+    exit.into()
+}
+
+fn serve(config: Config) -> Result<(), String> {
+    let mut signals =
+        Signals::new([SIGHUP, SIGINT, SIGTERM]).map_err(|error| format!("cannot handle signals: {error}"))?;
+    tracing::info!("ringkeeper {} starts as a proxy", env!("CARGO_PKG_VERSION"));
+    let handle = signals.handle();
+    let mut proxy = Proxy::start(config, move || handle.close())?;
+    process::systemd::notify_ready();
+    loop {
+        match signals.forever().next() {
+            Some(SIGHUP) => proxy.reload(),
+            Some(_) => break,
+            None => return Err("a thread of the proxy has failed".to_owned()),
+        }
+    }
+    let stop_at = Instant::now() + proxy.announce_stop();
+    tracing::info!("the proxy is stopping");
+    while Instant::now() < stop_at && signals.pending().all(|signal| signal == SIGHUP) {
+        thread::sleep(SIGNAL_POLL_INTERVAL);
+    }
+    proxy.stop();
+    Ok(())
+}

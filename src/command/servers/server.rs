@@ -1,0 +1,301 @@
+//! `server`: loads the configuration, plans the layout and claims its cores, checks the host, and runs the server in the
+//! foreground.
+//!
+//! Invariant: no executor starts until the configuration is valid and the host has passed its checks.
+
+use std::env;
+use std::io::{self, IsTerminal};
+use std::net::{IpAddr, SocketAddr};
+use std::os::unix::process::CommandExt as _;
+use std::path::PathBuf;
+use std::process::{Command, ExitCode};
+
+use clap::{Args, value_parser};
+use config::{Config, ConfigDiagnostic, EffectiveSetting, LoadError, LoadedConfig, LocalSettings};
+use data_dir::offline::owner;
+use output::cause::with_cause;
+use output::logging;
+use process::error::RunError;
+use process::reload::Reloader;
+use server::start::{self, Ended};
+use tuning::claim::{self, Claims};
+use tuning::host::Severity;
+use tuning::{Machine, Plan, PlanError, PlanOptions};
+
+use crate::command::exit::Exit;
+use crate::command::options::defines::Defines;
+use crate::command::preflight;
+
+/// Run a server in the foreground.
+///
+/// The server logs to standard error, and stops on SIGTERM or SIGINT.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  ringkeeper server
+      Start a standalone server on port 2181, with its data in ./ringkeeper-data
+  ringkeeper server -Djute.maxbuffer=4194304 /etc/zookeeper/zoo.cfg
+      Start a server with an existing ZooKeeper configuration")]
+pub struct Arguments {
+    #[command(flatten)]
+    defines: Defines,
+    /// Exit code to use instead of 1 after an error that a restart cannot fix, such as a damaged log. A service manager can
+    /// then stop restarting the server.
+    #[arg(long, value_name = "CODE", env = "RINGKEEPER_PERMANENT_ERROR_CODE", value_parser = value_parser!(u8).range(1..))]
+    permanent_error_code: Option<u8>,
+    /// Configuration file, in ZooKeeper's format. By default, a standalone server runs with default settings.
+    #[arg(value_name = "zoo.cfg")]
+    path: Option<PathBuf>,
+}
+
+/// Runs the server. The reason for any failure is logged.
+pub fn run(arguments: &Arguments) -> ExitCode {
+    for warning in arguments.defines.warnings() {
+        tracing::warn!("{warning}");
+    }
+    let loaded = config::load(arguments.path.as_deref(), &arguments.defines.properties());
+    let planned = loaded.and_then(|loaded| Ok((plan_with(&loaded, claim::plan_and_claim)?, loaded)));
+    // The claims are held until the server has stopped.
+    let ((plan, claims), loaded) = match planned {
+        Ok(planned) => planned,
+        Err(LoadError { problems, warnings }) => {
+            for warning in warnings.iter() {
+                tracing::warn!("{warning}");
+            }
+            for problem in problems.iter() {
+                tracing::error!("{problem}");
+            }
+            return Exit::Configuration.into();
+        }
+    };
+    for warning in loaded.warnings.iter() {
+        tracing::warn!("{warning}");
+    }
+    warn_of_contested_cpus(&claims);
+    owner::foreign_directory_warning(&loaded.config).inspect(|warning| tracing::warn!("{warning}"));
+    if let Err(exit) = check_host(&loaded.config, &plan) {
+        return exit.into();
+    }
+    let path = arguments.path.clone();
+    let defines = arguments.defines.properties();
+    // SIGHUP reloads the configuration only for a service. On a terminal, it means that the terminal was closed, and
+    // stops the server.
+    let is_service = !io::stdin().is_terminal() && !io::stderr().is_terminal();
+    let reloader = path.filter(|_| is_service).map(|path| {
+        // Use an absolute path, in case the working directory changes.
+        let path = std::path::absolute(&path).unwrap_or(path);
+        Reloader::new(&loaded, move || config::load(Some(&path), &defines))
+    });
+    serve(loaded.config, loaded.effective, &plan, reloader).unwrap_or_else(|error| {
+        tracing::error!("{}", with_cause(&error));
+        match (preflight::exit_for_error(&error), arguments.permanent_error_code) {
+            (Exit::Unexpected, Some(code)) if error.is_permanent() => code.into(),
+            (exit, _) => exit.into(),
+        }
+    })
+}
+
+/// Plans the executor layout for this machine, as if no other server ran on it. Nothing is claimed. An impossible layout
+/// is reported like any other invalid setting.
+pub fn plan(loaded: &LoadedConfig) -> Result<Plan, LoadError> {
+    plan_with(loaded, tuning::plan)
+}
+
+/// Calls `planner` with this machine and the configured options.
+fn plan_with<T>(
+    loaded: &LoadedConfig,
+    planner: impl FnOnce(&Machine, &PlanOptions) -> Result<T, PlanError>,
+) -> Result<T, LoadError> {
+    let local = &loaded.config.local;
+    let machine = Machine::read();
+    let options = PlanOptions {
+        has_peers: loaded.config.membership.is_some(),
+        layout: local.layout.clone(),
+        spin_us: local.spin_us,
+        serving_cores: local.serving_cores,
+        neighbors: claim::neighbors(&machine),
+    };
+    planner(&machine, &options).map_err(|error| {
+        let key = match error {
+            PlanError::ServingCoresOutOfRange { .. } | PlanError::ServingCoresConflict { .. } => {
+                "ringkeeper.servingCores"
+            }
+            _ => "ringkeeper.layout",
+        };
+        let setting = loaded.effective.iter().find(|setting| setting.key == key);
+        let setting = setting.expect("a setting that causes an error is set or has a default");
+        let problem = ConfigDiagnostic::new(&setting.origin, &setting.key, error.to_string());
+        LoadError {
+            problems: vec![problem],
+            warnings: loaded.warnings.clone(),
+        }
+    })
+}
+
+fn warn_of_contested_cpus(claims: &Claims) {
+    let cpus: Vec<String> = claims.contested_cpus().iter().map(usize::to_string).collect();
+    if !cpus.is_empty() {
+        tracing::warn!(
+            "ringkeeper.layout pins this server to CPUs that another server has claimed ({}), which slows down both; \
+             assign other CPUs, or use auto",
+            cpus.join(",")
+        );
+    }
+}
+
+/// Logs the requirements that the host does not meet. Returns the exit code if any of them prevents a start.
+pub fn check_host(config: &Config, plan: &Plan) -> Result<(), Exit> {
+    let findings = preflight::unmet_requirements(config, plan);
+    for finding in &findings {
+        match finding.severity {
+            Severity::Stops => tracing::error!("{finding}"),
+            Severity::Warns => tracing::warn!("{finding}"),
+            Severity::Slows => tracing::info!("{finding}"),
+        }
+    }
+    preflight::exit_for(&findings).map_or(Ok(()), Err)
+}
+
+fn serve(
+    config: Config,
+    settings: Vec<EffectiveSetting>,
+    plan: &Plan,
+    reloader: Option<Reloader>,
+) -> Result<ExitCode, RunError> {
+    log_startup(&config.local);
+    for line in plan.to_string().lines() {
+        tracing::info!("layout: {}", line.trim_start());
+    }
+    let greeting = config.local.file.is_none().then(|| greeting(&config, plan));
+    Ok(match start::run(config, settings, plan, greeting, reloader)? {
+        Ended::Stopped => Exit::Success.into(),
+        Ended::Restored => restart(),
+    })
+}
+
+/// Restarts the server with `exec`, so that a service manager sees no exit.
+fn restart() -> ExitCode {
+    let mut words = env::args_os();
+    let name = words.next().unwrap_or_else(|| "ringkeeper".into());
+    // If an upgrade has replaced the binary, run the old one again. Starting the new version is the operator's
+    // decision.
+    let program = env::current_exe()
+        .ok()
+        .filter(|path| path.exists())
+        .unwrap_or_else(|| "/proc/self/exe".into());
+    logging::flush();
+    let error = Command::new(program).arg0(name).args(words).exec();
+    tracing::error!("cannot restart the server: {error}");
+    Exit::Unexpected.into()
+}
+
+/// Logs the version, configuration file, client addresses and data directories at startup.
+fn log_startup(local: &LocalSettings) {
+    let configuration = local.file.as_ref().map_or("none".into(), |path| path.to_string_lossy());
+    let data_dir = local.data_dir.display();
+    let log_dir = local.data_log_dir.display();
+    let version = env!("CARGO_PKG_VERSION");
+    let clients = listen_addresses(local);
+    tracing::info!(%configuration, clients, %data_dir, %log_dir, "ringkeeper {version} starts");
+}
+
+/// Formats the addresses on which the server accepts clients.
+fn listen_addresses(local: &LocalSettings) -> String {
+    let at = |addresses: &[IpAddr], port: u16| {
+        let sockets: Vec<_> = addresses
+            .iter()
+            .map(|address| SocketAddr::new(*address, port).to_string())
+            .collect();
+        if sockets.is_empty() {
+            format!("port {port}, every address")
+        } else {
+            sockets.join(", ")
+        }
+    };
+    let secure = local.tls.as_ref().and_then(|tls| tls.port.as_ref());
+    let secure = secure.map(|(addresses, port)| format!("{} (TLS)", at(addresses, *port)));
+    let plain = (local.client_port != 0 || secure.is_none()).then(|| at(&local.client_addresses, local.client_port));
+    let proxied = local
+        .proxy_protocol_port()
+        .map(|(addresses, port)| format!("{} (PROXY protocol)", at(addresses, port)));
+    plain
+        .into_iter()
+        .chain(secure)
+        .chain(proxied)
+        .collect::<Vec<_>>()
+        .join("; ")
+}
+
+/// Returns the startup banner, which is printed when the server runs without a configuration file.
+fn greeting(config: &Config, plan: &Plan) -> String {
+    let local = &config.local;
+    let port = local.client_port;
+    let host = match local.client_addresses.first() {
+        None => "127.0.0.1".to_owned(),
+        Some(address) if address.is_ipv6() => format!("[{address}]"),
+        Some(address) => address.to_string(),
+    };
+    format!(
+        "ringkeeper {version}, standalone\n  \
+         listens   {listens}\n  \
+         data      {data}\n  \
+         layout    {layout}\n  \
+         try next  zkCli.sh -server {host}:{port}    or    echo srvr | nc {bare} {port}",
+        version = env!("CARGO_PKG_VERSION"),
+        listens = listen_addresses(local),
+        data = local.data_dir.display(),
+        layout = plan.to_string().replace('\n', "\n          "),
+        bare = host.trim_matches(['[', ']']),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_banner_fits_one_screen_and_suggests_a_next_command() {
+        let loaded = config::load(None, &[]).unwrap();
+        let plan = tuning::plan(&Machine::uniform(64), &PlanOptions::default()).unwrap();
+        let text = greeting(&loaded.config, &plan);
+        assert!(text.lines().count() <= 12, "{text}");
+        for part in [
+            "port 2181",
+            "ringkeeper-data",
+            "64 CPUs",
+            "echo srvr | nc 127.0.0.1 2181",
+        ] {
+            assert!(text.contains(part), "{part} is missing in\n{text}");
+        }
+        let mut config = loaded.config;
+        config.local.client_addresses = vec![[127, 0, 0, 1].into(), std::net::Ipv6Addr::LOCALHOST.into()];
+        let text = greeting(&config, &plan);
+        assert!(
+            text.contains("listens   127.0.0.1:2181, [::1]:2181\n") && text.contains("nc 127.0.0.1 2181"),
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn an_impossible_layout_is_an_invalid_setting() {
+        let define = config::Define::parse("-Dringkeeper.layout=replica+link+log+serve=1023".trim_start_matches("-D"));
+        let error = plan(&config::load(None, &[define]).unwrap()).unwrap_err();
+        assert!(
+            error
+                .to_string()
+                .starts_with("-Dringkeeper.layout: CPU 1023 does not exist"),
+            "{error}"
+        );
+    }
+
+    #[test]
+    fn too_many_serving_cores_are_an_invalid_setting() {
+        let define = config::Define::parse("ringkeeper.servingCores=1024");
+        let error = plan(&config::load(None, &[define]).unwrap()).unwrap_err();
+        assert!(
+            error
+                .to_string()
+                .starts_with("-Dringkeeper.servingCores: found 1024; allowed: "),
+            "{error}"
+        );
+    }
+}

@@ -1,0 +1,70 @@
+//! Termination signals as an async stream.
+
+use std::sync::mpsc::channel;
+use std::thread;
+use std::time::Duration;
+use std::{fs, io};
+
+use futures_channel::mpsc;
+use signal_hook::consts::{SIGCHLD, SIGINT, SIGTERM};
+use signal_hook::iterator::Signals;
+
+/// A process that is terminated by a signal exits with this value plus the signal number.
+pub const SIGNALLED: i32 = 128;
+/// After a signal, a command has this long to finish its output, and then the same time for a write that is under way.
+const OUTPUT_GRACE: Duration = Duration::from_secs(2);
+/// Signals that are caught even if they were inherited as ignored.
+const NEVER_IGNORED: [i32; 3] = [SIGINT, SIGTERM, SIGCHLD];
+
+/// Catches SIGTERM and SIGINT, and returns a stream of them. SIGHUP is not caught, so that nohup(1) keeps working for
+/// this process and its children.
+pub fn signals() -> io::Result<mpsc::UnboundedReceiver<i32>> {
+    let mut signals = Signals::new([SIGTERM, SIGINT])?;
+    let (sender, receiver) = mpsc::unbounded();
+    let pass_on = move || {
+        signals.forever().all(|signal| {
+            exit_if_output_blocks(signal);
+            sender.unbounded_send(signal).is_ok()
+        })
+    };
+    thread::Builder::new()
+        .name("signals".to_owned())
+        .spawn(pass_on)
+        .map(|_| receiver)
+}
+
+/// Returns the signals to catch. One that nohup(1) or a shell has set to be ignored stays ignored, also for child
+/// processes. Without /proc, all signals are taken as ignored, which leaves their handling unchanged.
+pub(crate) fn unless_ignored<'s>(signals: impl IntoIterator<Item = &'s i32>) -> Vec<i32> {
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    let ignored = mask
+        .and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok())
+        .unwrap_or(u64::MAX);
+    signals
+        .into_iter()
+        .copied()
+        .filter(|signal| NEVER_IGNORED.contains(signal) || ignored >> (signal - 1) & 1 == 0)
+        .collect()
+}
+
+/// After SIGTERM or SIGINT, ends the process if it is blocked in a write to stdout, where it cannot notice the signal.
+/// Its session then expires, as after a crash.
+pub(crate) fn exit_if_output_blocks(signal: i32) {
+    let watch = move || {
+        thread::sleep(OUTPUT_GRACE);
+        // A write holds the lock of stdout.
+        let (unlocked, result) = channel();
+        let probe = thread::Builder::new().spawn(move || {
+            drop(io::stdout().lock());
+            unlocked.send(())
+        });
+        if probe.is_ok() && result.recv_timeout(OUTPUT_GRACE).is_err() {
+            signal_hook::low_level::exit(SIGNALLED + signal);
+        }
+    };
+    if [SIGTERM, SIGINT].contains(&signal) {
+        // Without the thread, the signal takes effect when the write ends.
+        let _ = thread::Builder::new().name("signals".to_owned()).spawn(watch);
+    }
+}

@@ -1,0 +1,123 @@
+//! `barrier`: makes processes wait for one another.
+
+use std::pin::pin;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use output::duration;
+use recipe::barrier::{self, DoubleBarrier};
+
+use crate::command::job::{CommandInput, Job, owner};
+use crate::command::options::client::node_path;
+use crate::command::options::recipe::RecipeArguments;
+
+/// Make processes wait until a barrier is opened, or until all participants have arrived.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Barriers are compatible with Curator (DistributedBarrier, DistributedDoubleBarrier) and kazoo (Barrier, DoubleBarrier). The wait and pass subcommands use the same exit codes as ringkeeper lock.
+
+Examples:
+  ringkeeper barrier close /migration
+      Close the barrier
+  ringkeeper barrier wait /migration && ./start.sh
+      Run a script once the barrier is open
+  ringkeeper barrier open /migration
+      Release all waiting processes
+  ringkeeper barrier pass /load-test --members 8 -- ./load.sh
+      Start a script on eight hosts together, and exit when all of them have finished"
+)]
+pub struct Arguments {
+    #[command(subcommand)]
+    action: Action,
+    #[command(flatten)]
+    client: RecipeArguments,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// Close a barrier, so that `barrier wait` blocks.
+    Close(BarrierPath),
+    /// Open a barrier, and release all waiting processes.
+    Open(BarrierPath),
+    /// Wait until a barrier is open.
+    Wait {
+        #[command(flatten)]
+        place: BarrierPath,
+        /// Maximum time to wait, as in 30s or 500ms; a plain number is in seconds. By default, wait indefinitely.
+        #[arg(long, value_name = "DURATION", value_parser = duration::seconds)]
+        timeout: Option<Duration>,
+    },
+    /// Wait for all participants, run a command, then wait until all participants have finished.
+    Pass {
+        #[command(flatten)]
+        place: BarrierPath,
+        /// Number of participants.
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+        members: u32,
+        /// Maximum time to wait for the other participants to arrive, as in 30s or 500ms; a plain number is in seconds. After the command, it limits only an outage. By default, wait indefinitely.
+        #[arg(long, value_name = "DURATION", value_parser = duration::seconds)]
+        timeout: Option<Duration>,
+        /// Command to run, with its arguments.
+        #[arg(required = true, last = true, value_name = "COMMAND")]
+        command: Vec<String>,
+    },
+}
+
+#[derive(Debug, Args)]
+struct BarrierPath {
+    /// Path of the barrier's znode.
+    #[arg(value_name = "PATH", value_parser = node_path)]
+    path: String,
+}
+
+/// Runs `ringkeeper barrier`, and returns its exit code.
+pub fn run(arguments: &Arguments) -> ExitCode {
+    let client = &arguments.client;
+    match &arguments.action {
+        Action::Close(BarrierPath { path }) => client.run(async |session| {
+            barrier::close(session, path).await?;
+            Ok(ExitCode::SUCCESS)
+        }),
+        Action::Open(BarrierPath { path }) => client.run(async |session| {
+            barrier::open(session, path).await?;
+            Ok(ExitCode::SUCCESS)
+        }),
+        Action::Wait {
+            place: BarrierPath { path },
+            timeout,
+        } => Job::execute(client, *timeout, async |job| {
+            let session = job.client;
+            let give_up = job.deadline();
+            job.wait(barrier::wait(session, path, give_up), || {
+                format!("timed out: the barrier {path} is still closed")
+            })
+            .await?;
+            Ok(0)
+        }),
+        Action::Pass {
+            place: BarrierPath { path },
+            members,
+            timeout,
+            command,
+        } => Job::execute(client, *timeout, async |job| {
+            let barrier = DoubleBarrier::new(job.client, path, *members, &owner());
+            let give_up = job.deadline();
+            let place = job
+                .wait(barrier.enter(give_up), || {
+                    format!("timed out: not all participants have arrived at {path}")
+                })
+                .await?;
+            let ended = job
+                .command_while(
+                    command,
+                    &place,
+                    &format!("the membership in the barrier {path}"),
+                    CommandInput::default(),
+                )
+                .await;
+            job.wait_while_reachable(pin!(barrier.leave(&place))).await?;
+            ended
+        }),
+    }
+}

@@ -1,0 +1,134 @@
+//! `cli`: reads and changes znodes, like zkCli.
+
+mod backup_states;
+pub mod late_options;
+
+use std::io::{self, IsTerminal};
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use backup::browse::{BackupBrowser, SCHEME};
+use clap::Args;
+use cli::session::Cli;
+use cli::shell::{Shell, final_signal};
+use output::duration::{millis, to_millis};
+
+use crate::command::options::client::{ClientArguments, CommandError, report_exit};
+use crate::command::signals::signals;
+
+/// Read and change znodes, with the commands of ZooKeeper's zkCli and more.
+///
+/// Without a command, starts an interactive shell. If standard input is not a terminal, runs one command per line. Run
+/// `ringkeeper cli help` to list the commands.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "As with zkCli, the exit code is 1 if the command fails, and 127 if the command is unknown.
+
+Examples:
+  ringkeeper cli --server one.example:2181
+      Start an interactive shell
+  ringkeeper cli get -s /config/shop
+      Print a znode's data and stat
+  ringkeeper cli set /config/shop -f shop.json
+      Store a file's contents; with -f -, store standard input
+  ringkeeper cli ls /services --json
+      List a znode's children as JSON
+  ringkeeper cli cp -r /config/shop two.example:2181/config/shop
+      Copy a subtree to another ensemble
+  ringkeeper cli --backup /backup/zookeeper get /config/shop @2026-12-21T14:00
+      Print a znode as it was at that time; a zxid or an age such as @90m also works
+  ringkeeper cli --backup /backup/zookeeper diff /config @2h @newest
+      Show what has changed in the last two hours"
+)]
+pub struct Arguments {
+    #[command(flatten)]
+    client: ClientArguments,
+    /// Print the command's output as JSON.
+    #[arg(long)]
+    json: bool,
+    /// End a script at the first command that fails, with its exit code and its line number.
+    #[arg(long)]
+    stop_on_error: bool,
+    /// Allow connecting to a read-only server that has lost its quorum.
+    #[arg(long, short = 'r')]
+    read_only: bool,
+    /// Read from a backup instead of a server. Uses the newest state, unless the command ends with @ZXID, @TIME or
+    /// @AGE.
+    #[arg(long, value_name = "DIR")]
+    backup: Option<PathBuf>,
+    /// Command to run, with its arguments. Options such as --server may come before or after it. Put -- before a
+    /// value that starts with a dash.
+    #[arg(value_name = "COMMAND", trailing_var_arg = true, allow_hyphen_values = true)]
+    words: Vec<String>,
+}
+
+/// Parses zkCli's own options, such as `-server`, which existing scripts put before the command.
+fn parse_zkcli_options(arguments: &Arguments) -> Result<(ClientArguments, bool, &[String]), String> {
+    let mut client = arguments.client.clone();
+    let mut read_only = arguments.read_only;
+    let mut words = &arguments.words[..];
+    while let [option, rest @ ..] = words
+        && option.starts_with('-')
+    {
+        let value = || rest.first().ok_or_else(|| format!("{option} needs a value"));
+        let used = match option.as_str() {
+            "-server" => {
+                client.server = value()?.parse().map_err(|error| format!("-server: {error}"))?;
+                1
+            }
+            "-timeout" => {
+                let timeout = millis(value()?).map_err(|error| format!("-timeout: {error}"))?;
+                client.session_timeout = u32::try_from(to_millis(timeout)).unwrap_or(u32::MAX);
+                1
+            }
+            "-r" => {
+                read_only = true;
+                0
+            }
+            // Commands always wait for the connection.
+            "-waitforconnection" => 0,
+            other => return Err(format!("unknown option: {other}")),
+        };
+        words = &rest[used..];
+    }
+    Ok((client, read_only, words))
+}
+
+pub fn run(arguments: &Arguments) -> ExitCode {
+    report_exit(start(arguments).map_err(CommandError::from))
+}
+
+fn start(arguments: &Arguments) -> Result<ExitCode, String> {
+    let (mut client, is_read_enough, words) = parse_zkcli_options(arguments)?;
+    let mut words = words.to_vec();
+    if let Some(backups) = &arguments.backup {
+        let past = BackupBrowser::new().map_err(|error| error.to_string())?;
+        client.auth = Some((SCHEME.to_owned(), past.secret().to_owned()));
+        (client.server, words) = backup_states::resolve(&words, |moment| {
+            past.open(backups, moment).map_err(|error| error.to_string())
+        })?;
+    }
+    let wishes = client::core::SessionConfig {
+        is_read_enough,
+        ..client.session_config()
+    };
+    let cli = Cli::new(client.server.clone(), wishes, arguments.json);
+    let sessions = cli.sessions.clone();
+    let is_interactive = words.is_empty() && io::stdin().is_terminal();
+    let signals = if is_interactive { signals() } else { final_signal() };
+    let signals = signals.map_err(|error| format!("cannot set up signal handling: {error}"))?;
+    let mut shell = Shell::new(cli, signals).stop_on_error(arguments.stop_on_error);
+    let ended = sessions.run(async {
+        if !words.is_empty() {
+            return Ok(shell.one(&words).await);
+        }
+        if is_interactive {
+            return shell.interactive().await;
+        }
+        shell.script_from_stdin().await
+    });
+    match ended {
+        Ok(Ok(code)) => Ok(code.into()),
+        Ok(Err(error)) | Err(error) => Err(error.to_string()),
+    }
+}

@@ -1,0 +1,63 @@
+//! Accepts the options of `ringkeeper cli` after its command, as in `ringkeeper cli ls / --json`.
+//!
+//! clap cannot do this itself, because it passes on all words after the command's name unparsed. The options are
+//! therefore moved before clap sees them. A word after `--`, or the value of one of the command's options, never moves.
+
+use std::ffi::OsString;
+
+use clap::{Arg, Command};
+use cli::operations::{COMMANDS, expects_value};
+
+/// Returns the program's arguments with the options of `cli` directly after that word. Arguments of other subcommands
+/// are returned unchanged.
+pub fn move_forward(definition: &Command, mut arguments: Vec<OsString>) -> Vec<OsString> {
+    let Some(cli) = definition.find_subcommand("cli") else {
+        return arguments;
+    };
+    let options: Vec<&Arg> = cli.get_arguments().chain(definition.get_arguments()).collect();
+    let mut at = 1;
+    while let Some(len) = arguments.get(at).and_then(|word| option_len(&options, word)) {
+        at += len;
+    }
+    if arguments.get(at).is_none_or(|word| word != "cli") {
+        return arguments;
+    }
+    let mut words = arguments.split_off(at + 1).into_iter();
+    let mut kept: Vec<OsString> = Vec::new();
+    while let Some(word) = words.next() {
+        let len = if word == "--help" && command(&kept).is_empty() {
+            Some(1)
+        } else {
+            option_len(&options, &word)
+        };
+        match len.filter(|_| !expects_value(&command(&kept))) {
+            // Without the command, clap reports the missing value instead of using the command's name for it.
+            Some(len) if words.len() < len - 1 => return [arguments, vec![word]].concat(),
+            Some(len) => arguments.extend([word].into_iter().chain(words.by_ref().take(len - 1))),
+            None if word == "--" => kept.extend([word].into_iter().chain(words.by_ref())),
+            None => kept.push(word),
+        }
+    }
+    [arguments, kept].concat()
+}
+
+/// Returns the number of words in the option that starts with `word`, or `None` if it is not one of `options`.
+fn option_len(options: &[&Arg], word: &OsString) -> Option<usize> {
+    let word = word.to_string_lossy();
+    let (name, has_value) = word.split_once('=').map_or((&*word, false), |(name, _)| (name, true));
+    let name = name.strip_prefix("--")?;
+    let option = options.iter().find(|option| option.get_long() == Some(name))?;
+    Some(if has_value || !option.get_action().takes_values() {
+        1
+    } else {
+        2
+    })
+}
+
+/// Returns the words from the command's name on. zkCli's own options, such as `-server`, may come before it.
+fn command(words: &[OsString]) -> Vec<String> {
+    let words = words.iter().map(|word| word.to_string_lossy().into_owned());
+    words
+        .skip_while(|word| COMMANDS.iter().all(|command| command.name != word))
+        .collect()
+}

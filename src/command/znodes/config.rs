@@ -1,0 +1,281 @@
+//! `config`: application settings that many processes share, and files rendered from them.
+
+mod checks;
+mod reload;
+mod render;
+mod sources;
+mod target;
+mod template;
+mod variables;
+
+use std::io::{self, Read};
+use std::mem;
+use std::path::Path;
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use client::error::ClientError;
+use client::handle::Client;
+use output::stdout::is_pipe_closed;
+use output::{errln, outln};
+use recipe::config::{RawSettings, decode, text, write};
+use serde_json::json;
+
+use crate::command::job::Job;
+use crate::command::options::client::{CommandError, node_path, report_exit};
+use crate::command::options::recipe::RecipeArguments;
+use sources::Sources;
+pub use template::fuzz_template;
+
+/// The longest file that is read as a value. Servers have their own limit, which is lower by default.
+const VALUE_LEN_MAX: u64 = 16 << 20;
+/// The file name that stands for standard input.
+const STDIN: &str = "-";
+
+/// Read, change and watch shared application settings, and render files from them.
+///
+/// Each setting is a znode: the key db.url is stored in PATH/db/url. Settings that are changed in one command become
+/// visible together.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "The layout is compatible with Spring Cloud Zookeeper Config and Archaius.
+
+Examples:
+  ringkeeper config set /config/shop db.url=postgres://one/shop db.pool=20
+      Change two settings atomically
+  ringkeeper config set /config/shop --file db.password=- < password.txt
+      Read a value from standard input, which keeps it out of the process list
+  ringkeeper config get /config/shop db.url
+      Print one setting
+  ringkeeper config get /config/shop --defaults /config/application
+      Print all settings, with fallback values from another path
+  ringkeeper config render /config/shop app.conf.template --to app.conf --watch -- systemctl reload shop
+      Keep a file up to date, and reload a service whenever the file changes"
+)]
+pub struct Arguments {
+    #[command(subcommand)]
+    action: Action,
+    #[command(flatten)]
+    client: RecipeArguments,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// Print all settings, or the value of one.
+    Get {
+        #[command(flatten)]
+        place: SettingsPaths,
+        /// Key of the setting to print. By default, all settings are printed.
+        #[arg(value_name = "KEY")]
+        key: Option<String>,
+        /// Print the settings as a JSON object.
+        #[arg(long, conflicts_with = "key")]
+        json: bool,
+    },
+    Set(Set),
+    /// Print all settings, then each change: + added, ~ changed, - removed.
+    Watch {
+        #[command(flatten)]
+        place: SettingsPaths,
+        /// Print each change as one line of JSON, with the fields change (added, changed or removed), key and value.
+        #[arg(long)]
+        json: bool,
+    },
+    Render(render::Render),
+}
+
+/// Change settings atomically.
+#[derive(Debug, Args)]
+struct Set {
+    /// Root znode of the settings. It is created if it does not exist.
+    #[arg(value_name = "PATH", value_parser = node_path)]
+    path: String,
+    /// Settings to add or change.
+    #[arg(value_name = "KEY=VALUE", value_parser = key_and_value, required_unless_present_any = ["unset", "file"])]
+    settings: Vec<(String, String)>,
+    /// Read a setting's value from a text file, or from standard input if FILE is -. One final line ending is removed.
+    /// May be repeated.
+    #[arg(long, value_name = "KEY=FILE", value_parser = key_and_value)]
+    file: Vec<(String, String)>,
+    /// Remove a setting, but not the settings below it. May be repeated.
+    #[arg(long, value_name = "KEY", value_parser = key)]
+    unset: Vec<String>,
+}
+
+/// The znodes that settings are read from.
+#[derive(Debug, Args)]
+struct SettingsPaths {
+    /// Root znode of the settings.
+    #[arg(value_name = "PATH", value_parser = node_path)]
+    path: String,
+    /// Root znode of default values, which apply to keys that PATH does not set. May be repeated: later ones override
+    /// earlier ones.
+    #[arg(long, value_name = "PATH", value_parser = node_path)]
+    defaults: Vec<String>,
+}
+
+fn key(text: &str) -> Result<String, &'static str> {
+    let path = format!("/{}", text.replace('.', "/"));
+    let is_key = !text.contains('/') && text != "." && tree::path::validate(&path).is_ok() && path != "/";
+    is_key.then(|| text.to_owned()).ok_or("expected a key, as in db.url")
+}
+
+fn key_and_value(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
+    Ok((key(name)?, value.to_owned()))
+}
+
+impl SettingsPaths {
+    /// Returns the roots. Later ones override earlier ones.
+    fn roots(&self) -> impl Iterator<Item = &String> {
+        self.defaults.iter().chain([&self.path])
+    }
+
+    /// Reads the settings once. At least one root must exist.
+    async fn read(&self, client: &Client) -> Result<RawSettings, CommandError> {
+        let (settings, missing) = Sources::open(client, self.roots()).await?.settings().await?;
+        if missing.len() == self.roots().count() {
+            return Err(missing_root(&self.path).into());
+        }
+        for root in missing.iter().filter(|root| **root != self.path) {
+            errln!("warning: {root} does not exist");
+        }
+        Ok(settings)
+    }
+}
+
+fn missing_root(path: &str) -> String {
+    format!("{path} does not exist; check the path, or create it with config set")
+}
+
+impl Set {
+    /// Returns the settings to write, including those from files.
+    fn wanted(&self) -> Result<Vec<(String, String)>, String> {
+        if let Some((key, _)) = self
+            .settings
+            .iter()
+            .chain(&self.file)
+            .find(|(key, _)| self.unset.contains(key))
+        {
+            return Err(format!("{key} is both set and unset; give only one of the two"));
+        }
+        if self.file.iter().filter(|(_, file)| file == STDIN).count() > 1 {
+            return Err("standard input can provide only one value; put the others in files".to_owned());
+        }
+        let from_files = self.file.iter().map(|(key, file)| Ok((key.clone(), read_value(file)?)));
+        self.settings.iter().cloned().map(Ok).chain(from_files).collect()
+    }
+}
+
+fn read_value(file: &str) -> Result<String, String> {
+    let (name, bytes) = match file {
+        STDIN => ("standard input", read_stdin()),
+        _ => (file, user_file::read(Path::new(file), VALUE_LEN_MAX)),
+    };
+    let bytes = bytes.map_err(|error| format!("{name}: {error}"))?;
+    let value = user_file::text(&bytes).map_err(|error| format!("{name}: {error}"))?;
+    Ok(value
+        .strip_suffix("\r\n")
+        .or(value.strip_suffix('\n'))
+        .unwrap_or(value)
+        .to_owned())
+}
+
+fn read_stdin() -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    if io::stdin().take(VALUE_LEN_MAX + 1).read_to_end(&mut bytes)? as u64 > VALUE_LEN_MAX {
+        return Err(io::Error::other(format!("longer than {VALUE_LEN_MAX} bytes")));
+    }
+    Ok(bytes)
+}
+
+/// Runs `ringkeeper config`, and returns its exit code.
+pub fn run(arguments: &Arguments) -> ExitCode {
+    let client = &arguments.client;
+    match &arguments.action {
+        Action::Get { place, key, json } => client.run(async |session| {
+            let settings = place.read(session).await?;
+            match key {
+                Some(key) => {
+                    let missing = || format!("{} has no setting {key}; omit the key to list all settings", place.path);
+                    outln!("{}", text(key, settings.get(key).ok_or_else(missing)?)?);
+                }
+                None if *json => {
+                    outln!(
+                        "{}",
+                        serde_json::to_string(&decode(&settings)?).expect("a map of strings is valid JSON")
+                    )
+                }
+                None => decode(&settings)?
+                    .iter()
+                    .for_each(|(key, value)| outln!("{key}={value}")),
+            }
+            Ok(ExitCode::SUCCESS)
+        }),
+        // Input may be slow, so it is read before there is a session to keep alive.
+        Action::Set(set) => match set.wanted() {
+            Ok(wanted) => client.run(async |session| {
+                write(session, &set.path, &wanted, &set.unset).await?;
+                Ok(ExitCode::SUCCESS)
+            }),
+            Err(text) => report_exit(Err(text.into())),
+        },
+        Action::Watch { place, json } => client.run_until_signalled(async |session| watch(session, place, *json).await),
+        Action::Render(render) => Job::execute(client, None, async |job| render::run(job, render).await),
+    }
+}
+
+async fn watch(client: &Client, place: &SettingsPaths, as_json: bool) -> Result<ExitCode, CommandError> {
+    let mut sources = Sources::open(client, place.roots()).await?;
+    let mut before = RawSettings::new();
+    loop {
+        match sources.settings().await {
+            Ok((now, _)) => show_changes(&mem::replace(&mut before, now), &before, as_json),
+            Err(error) if is_unstable(&error) => errln!("warning: {error}"),
+            Err(error) => return Err(error.into()),
+        }
+        if is_pipe_closed() {
+            return Ok(ExitCode::SUCCESS);
+        }
+        sources.changed().await?;
+    }
+}
+
+/// Returns whether a read failed because the settings kept changing. The cache reports a change when they have settled.
+fn is_unstable(error: &ClientError) -> bool {
+    matches!(error, ClientError::Nonsense { .. })
+}
+
+fn show_changes(before: &RawSettings, now: &RawSettings, as_json: bool) {
+    for (key, value) in now.iter().filter(|(key, value)| before.get(*key) != Some(value)) {
+        let (sign, change) = if before.contains_key(key) {
+            ('~', "changed")
+        } else {
+            ('+', "added")
+        };
+        match text(key, value) {
+            Ok(value) if as_json => outln!("{}", json!({ "change": change, "key": key, "value": value })),
+            Ok(value) => outln!("{sign} {key}={value}"),
+            Err(problem) => errln!("warning: {problem}"),
+        }
+    }
+    for key in before.keys().filter(|key| !now.contains_key(*key)) {
+        match as_json {
+            true => outln!("{}", json!({ "change": "removed", "key": key, "value": null })),
+            false => outln!("- {key}"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_are_paths_with_dots() {
+        assert_eq!(key_and_value("db.url=a=b"), Ok(("db.url".to_owned(), "a=b".to_owned())));
+        for wrong in ["db.url", "=x", "a..b=x", "a/b=x", ".a=x", ".=x"] {
+            assert!(key_and_value(wrong).is_err(), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! Runs the command that follows a change of the rendered file, and repeats it after a failure.
+//!
+//! Invariant: a marker file exists from before the file is replaced until the command has succeeded. A later run finds
+//! the file up to date, and only the marker tells it that the command is still needed.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use ids::Millis;
+use output::{duration, errln};
+
+use crate::command::job::{CommandInput, Job};
+use crate::command::options::client::CommandError;
+
+/// How often the command runs for one version of the file.
+const ATTEMPTS_MAX: u32 = 12;
+/// The delay doubles after each failure, up to this multiple of the first delay.
+const DELAY_FACTOR_MAX: u32 = 64;
+
+/// The command, and when it has to run.
+pub struct Reload<'a> {
+    command: &'a [String],
+    marker: PathBuf,
+    first_delay: Duration,
+    timeout: Option<Duration>,
+    failures: u32,
+    due: Option<Millis>,
+}
+
+impl<'a> Reload<'a> {
+    /// Creates the reload for `file`. It is due if an earlier run did not complete it. `command` may be empty.
+    pub fn new(command: &'a [String], file: &Path, first_delay: Duration, timeout: Option<Duration>) -> Reload<'a> {
+        let name = file.file_name().unwrap_or_default().display();
+        let marker = file.with_file_name(format!(".{name}.reload-pending"));
+        let due = (!command.is_empty() && marker.exists()).then(Millis::default);
+        Reload {
+            command,
+            marker,
+            first_delay,
+            timeout,
+            failures: 0,
+            due,
+        }
+    }
+
+    /// Returns when the command has to run next.
+    pub fn due(&self) -> Option<Millis> {
+        self.due
+    }
+
+    /// Calls `change`, which changes the file, and makes the command due if it succeeds.
+    pub fn after<E>(&mut self, change: impl FnOnce() -> Result<(), E>) -> Result<(), E> {
+        if self.command.is_empty() {
+            return change();
+        }
+        // The directory may be read-only. A failure of the command then reports that there is no marker.
+        let is_marked_here = File::create_new(&self.marker).is_ok();
+        let changed = change();
+        if changed.is_ok() {
+            self.failures = 0;
+            self.due = Some(Millis::default());
+        } else if is_marked_here {
+            self.unmark();
+        }
+        changed
+    }
+
+    /// Runs the command once if it is due. A failure is an error with the command's exit code.
+    pub async fn run_once(&mut self, job: &mut Job<'_>) -> Result<(), CommandError> {
+        self.attempt(job).await.map_err(|CommandError { code, text }| {
+            let next = if self.marker.exists() {
+                "the next run repeats it"
+            } else {
+                "run it again yourself"
+            };
+            CommandError {
+                code,
+                text: format!("{text}; {next}"),
+            }
+        })
+    }
+
+    /// Runs the command if it is due. A failure is reported and schedules a retry, unless a signal has arrived.
+    pub async fn run_with_retry(&mut self, job: &mut Job<'_>) -> Result<(), CommandError> {
+        let problem = match self.attempt(job).await {
+            Err(problem) if !job.is_signalled() => problem.text,
+            ended => return ended,
+        };
+        let delay = self.first_delay * (1 << self.failures).min(DELAY_FACTOR_MAX);
+        self.failures += 1;
+        if self.failures < ATTEMPTS_MAX {
+            errln!("warning: {problem}; will run it again in {delay:?}");
+            self.due = Some(job.client.now().plus(duration::to_millis(delay)));
+        } else {
+            errln!("error: {problem}; giving up after {ATTEMPTS_MAX} attempts, until the file changes again");
+        }
+        Ok(())
+    }
+
+    async fn attempt(&mut self, job: &mut Job<'_>) -> Result<(), CommandError> {
+        if self.due.take_if(|due| *due <= job.client.now()).is_none() {
+            return Ok(());
+        }
+        let name = format!("{:?}", self.command[0]);
+        let limit = ("--reload-timeout", self.timeout);
+        let code = job
+            .command_within(self.command, CommandInput::default(), &name, limit)
+            .await?;
+        if code != 0 {
+            return Err(CommandError::new(code, format!("{name} exited with code {code}")));
+        }
+        self.unmark();
+        Ok(())
+    }
+
+    fn unmark(&self) {
+        // A marker that remains only causes one more reload.
+        let _ = fs::remove_file(&self.marker);
+    }
+}

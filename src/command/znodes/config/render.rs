@@ -1,0 +1,248 @@
+//! `config render`: renders a file from a template, and keeps it up to date.
+//!
+//! Each round reads the settings, evaluates the template, stages the result if it differs from the file, runs the check,
+//! installs the result, and runs the command. A failure before the installation leaves the file unchanged.
+
+use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{fs, io, thread};
+
+use clap::Args;
+use client::error::ClientError;
+use futures_channel::{mpsc, oneshot};
+use futures_lite::{StreamExt, future};
+use minijinja::Value;
+use output::{duration, errln, outln};
+
+use super::reload::Reload;
+use super::sources::Sources;
+use super::target::{NewFile, Target};
+use super::variables::UsedKeys;
+use super::{SettingsPaths, is_unstable, missing_root, template, variables};
+use crate::command::job::{CommandInput, Job};
+use crate::command::options::client::{CommandError, node_path};
+
+/// The environment variable that gives the check the path of the new content.
+const STAGED_FILE: &str = "RINGKEEPER_FILE";
+/// How many different services one template may discover.
+const SERVICES_MAX: usize = 1_000;
+
+/// Render a template with the settings, and optionally run a command when the output file changes.
+///
+/// Templates use Jinja syntax. {{ db.url }} inserts the setting db.url, and {% for name, value in db|items %} loops
+/// over the settings below db. Every value is text. A missing setting is an error, unless the template gives a default,
+/// as in {{ db.pool|default(10) }}. {{ settings["max-age"] }} inserts a setting with any key, and {% for instance in
+/// discover("/services/web") %} loops over the instances of a service.
+#[derive(Debug, Args)]
+pub(super) struct Render {
+    #[command(flatten)]
+    place: SettingsPaths,
+    /// Template file.
+    #[arg(value_name = "TEMPLATE")]
+    template: PathBuf,
+    /// File to write. An existing file keeps its owner, group and permissions. By default, the result is printed.
+    #[arg(long, value_name = "FILE")]
+    to: Option<PathBuf>,
+    #[command(flatten)]
+    new_file: NewFile,
+    /// Shell command that checks the new content, which is in the file $RINGKEEPER_FILE. The output file is replaced
+    /// only if it exits with 0.
+    #[arg(long, value_name = "COMMAND", requires = "to")]
+    check: Option<String>,
+    /// Time limit of the check, as in 500ms or 30s. A check that takes longer is killed, and has failed. By default, there
+    /// is no limit.
+    #[arg(long, value_name = "DURATION", value_parser = time_limit, requires = "check")]
+    check_timeout: Option<Duration>,
+    /// Time limit of COMMAND, as in 500ms or 30s. A command that takes longer is killed, and has failed. By default, there
+    /// is no limit.
+    #[arg(long, value_name = "DURATION", value_parser = time_limit, requires = "command")]
+    reload_timeout: Option<Duration>,
+    /// Keep running, and render again whenever the settings or the discovered services change.
+    #[arg(long, requires = "to")]
+    watch: bool,
+    /// With --watch, how long to wait before a failed COMMAND runs again, as in 500ms or 5s. The delay doubles after each
+    /// failure, up to 64 times this value.
+    #[arg(long, value_name = "DURATION", value_parser = duration::seconds, default_value = "1s", requires = "watch")]
+    retry_delay: Duration,
+    /// Command to run after the file has changed, with its arguments. If it fails, it is repeated: after a delay with
+    /// --watch, and otherwise by the next run.
+    #[arg(last = true, value_name = "COMMAND", requires = "to")]
+    command: Vec<String>,
+}
+
+fn time_limit(text: &str) -> Result<Duration, String> {
+    let limit = Some(duration::seconds(text)?).filter(|limit| !limit.is_zero());
+    limit.ok_or_else(|| "expected more than 0; omit the option for no limit".to_owned())
+}
+
+/// The rendered text, or why the current settings cannot be rendered.
+type Rendered = Result<String, String>;
+
+pub async fn run(job: &mut Job<'_>, render: &Render) -> Result<u8, CommandError> {
+    let client = job.client;
+    let mut sources = job
+        .wait(
+            async { Sources::open(client, render.place.roots()).await.map(Some) },
+            String::new,
+        )
+        .await?;
+    let evaluate = async |sources: &mut Sources| render.evaluate(sources).await.map(Some);
+    let Some(to) = &render.to else {
+        let text = job.wait(evaluate(&mut sources), String::new).await??;
+        outln!("{}", text.strip_suffix('\n').unwrap_or(&text));
+        return Ok(0);
+    };
+    if let Ok(old) = fs::metadata(to) {
+        if fs::metadata(&render.template).is_ok_and(|file| (file.dev(), file.ino()) == (old.dev(), old.ino())) {
+            return Err(format!("{} is the template; name another file with --to", to.display()).into());
+        }
+        render.new_file.warn_if_ignored(to, &old);
+    }
+    let mut reload = Reload::new(&render.command, to, render.retry_delay, render.reload_timeout);
+    loop {
+        let updated = match job.wait(evaluate(&mut sources), String::new).await? {
+            Ok(text) => render.update(job, to, &text, &mut reload).await,
+            Err(problem) => Err(problem.into()),
+        };
+        match updated {
+            Ok(()) if render.watch => {}
+            Ok(()) => return reload.run_once(job).await.map(|()| 0),
+            Err(problem) if !render.watch || job.is_signalled() => return Err(problem),
+            Err(problem) => errln!("error: {}; will try again after the next change", problem.text),
+        }
+        loop {
+            reload.run_with_retry(job).await?;
+            if job.is_signalled() {
+                return Ok(0);
+            }
+            let changed = async { Some(sources.changed().await) };
+            let is_due = async {
+                match reload.due() {
+                    Some(due) => client.sleep_until(due).await,
+                    None => future::pending().await,
+                }
+                None
+            };
+            match job.until_signalled(future::or(changed, is_due)).await {
+                Ok(Some(changed)) => break changed?,
+                Ok(None) => {}
+                Err(code) => return Ok(code),
+            }
+        }
+    }
+}
+
+impl Render {
+    /// Evaluates the template. With `--watch`, it does so again if a cache has missed a change to a setting that was used.
+    async fn evaluate(&self, sources: &mut Sources) -> Result<Rendered, ClientError> {
+        let used = UsedKeys::default();
+        let rendered = self.evaluate_once(sources, used.clone()).await?;
+        if self.watch && sources.replace_outdated(&used.take()).await? {
+            return self.evaluate_once(sources, used).await;
+        }
+        Ok(rendered)
+    }
+
+    /// Reads the settings and evaluates the template. That runs on its own thread, so that signals and the session are
+    /// served meanwhile, and it asks this task for each service that it discovers.
+    async fn evaluate_once(&self, sources: &mut Sources, used: UsedKeys) -> Result<Rendered, ClientError> {
+        let (settings, missing) = match sources.settings().await {
+            Err(error) if is_unstable(&error) => return Ok(Err(error.to_string())),
+            read => read?,
+        };
+        // A host needs no overrides, but a file without the defaults would be wrong.
+        let defaults = &self.place.defaults;
+        if let Some(root) = missing
+            .iter()
+            .find(|root| defaults.is_empty() || defaults.contains(root))
+        {
+            return Ok(Err(missing_root(root)));
+        }
+        let (lookup_sender, mut lookups) = mpsc::unbounded();
+        let discover = move |path: &str| {
+            let (answer, answered) = oneshot::channel();
+            // If this task has ended, the answer is dropped.
+            let _ = lookup_sender.unbounded_send((path.to_owned(), answer));
+            future::block_on(answered).unwrap_or_else(|canceled| Err(canceled.to_string()))
+        };
+        let path = self.template.clone();
+        let (finish, finished) = oneshot::channel();
+        let thread = thread::Builder::new()
+            .name("template".to_owned())
+            .stack_size(template::STACK_LEN);
+        if let Err(error) = thread.spawn(move || finish.send(template::render(&path, &settings, &used, discover))) {
+            return Ok(Err(format!("cannot start a thread for the template: {error}")));
+        }
+        // Each service is read once, so that the whole file sees the same instances.
+        let mut services: BTreeMap<String, Result<Value, String>> = BTreeMap::new();
+        while let Some((path, answer)) = lookups.next().await {
+            let instances = match services.get(&path) {
+                Some(known) => known.clone(),
+                None if services.len() < SERVICES_MAX => Render::discover(sources, &path).await,
+                None => Err(format!(
+                    "exceeds the limit of {SERVICES_MAX} services; split the template"
+                )),
+            };
+            let _ = answer.send(instances.clone());
+            services.insert(path, instances);
+        }
+        sources.retain_services(|path| services.contains_key(path));
+        Ok(finished
+            .await
+            .unwrap_or_else(|_| Err(format!("{}: the template engine failed", self.template.display()))))
+    }
+
+    async fn discover(sources: &mut Sources, path: &str) -> Result<Value, String> {
+        let service = node_path(path).map_err(|problem| format!("discover({path:?}): {problem}"))?;
+        let listing = sources.service(&service).await.map_err(|error| error.to_string())?;
+        for (name, problem) in &listing.unreadable {
+            errln!("warning: {path}/{name} is not a valid instance: {problem}");
+        }
+        Ok(variables::instances(&listing))
+    }
+
+    /// Replaces the file at `to`, unless it already contains `text` or the check rejects it.
+    async fn update(
+        &self,
+        job: &mut Job<'_>,
+        to: &Path,
+        text: &str,
+        reload: &mut Reload<'_>,
+    ) -> Result<(), CommandError> {
+        let about = |error: io::Error| format!("{}: {error}", to.display());
+        let target = Target::find(to).map_err(about)?;
+        if target.contains(text) {
+            return Ok(());
+        }
+        let staged = target.stage(text, &self.new_file).map_err(about)?;
+        if let Some(check) = &self.check {
+            let variables = vec![(STAGED_FILE, staged.path().display().to_string())];
+            let shell = ["sh", "-c", check].map(str::to_owned);
+            let unchanged = format!("so {} was not changed", to.display());
+            let input = CommandInput {
+                input: Some(Vec::new()),
+                variables,
+            };
+            let ended = job
+                .command_within(&shell, input, "the check", ("--check-timeout", self.check_timeout))
+                .await;
+            let code = ended.map_err(|error| CommandError {
+                text: format!("{}, {unchanged}", error.text),
+                ..error
+            })?;
+            if job.is_signalled() {
+                let text = format!("a signal interrupted the check, {unchanged}");
+                return Err(CommandError {
+                    code: Some(code).filter(|code| *code != 0),
+                    text,
+                });
+            }
+            if code != 0 {
+                return Err(format!("the check exited with code {code}, {unchanged}").into());
+            }
+        }
+        Ok(reload.after(|| staged.install()).map_err(about)?)
+    }
+}

@@ -1,0 +1,154 @@
+//! `discover`: service registration and discovery.
+
+pub mod health;
+mod pick;
+mod register;
+
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use comfy_table::Table;
+use comfy_table::presets::NOTHING;
+use output::stdout::is_pipe_closed;
+use output::{errln, outln};
+use recipe::Cache;
+use recipe::instance::Instance;
+use recipe::services::{ServiceListing, list};
+use recipe::view::Depth;
+use serde_json::json;
+
+use crate::command::options::client::node_path;
+use crate::command::options::recipe::RecipeArguments;
+
+/// Register and discover the instances of a service.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Instances are stored in the format of Curator's x-discovery, which Spring Cloud also uses. Serverset and nerve entries can be read too.
+
+Examples:
+  ringkeeper discover register /services/web --port 8080 --check 'curl -fs localhost:8080/health' -- ./web
+      Run a service, and keep it registered while its health check passes
+  ringkeeper discover list /services/web
+      List the registered instances
+  ringkeeper discover pick /services/web --by crc32 --key user42
+      Print one instance's address; a key maps to the same instance while that is registered"
+)]
+pub struct Arguments {
+    #[command(subcommand)]
+    action: Action,
+    #[command(flatten)]
+    client: RecipeArguments,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    Register(register::Register),
+    /// List the instances of a service, or the services below a znode. A path that does not exist has none, and causes a warning.
+    List {
+        #[command(flatten)]
+        place: ServicePath,
+        /// Print each instance as one line of JSON, with all its fields.
+        #[arg(long)]
+        json: bool,
+    },
+    /// List the instances of a service, then print each change: + added, ~ changed, - removed.
+    Watch {
+        #[command(flatten)]
+        place: ServicePath,
+        /// Print each change as one line of JSON, with the fields change (added, changed or removed) and instance.
+        #[arg(long)]
+        json: bool,
+    },
+    Pick(pick::Pick),
+}
+
+#[derive(Debug, Args)]
+struct ServicePath {
+    /// Path of the service's znode. The last component is the service name.
+    #[arg(value_name = "PATH", value_parser = node_path)]
+    path: String,
+}
+
+/// Runs `ringkeeper discover`, and returns its exit code.
+pub fn run(arguments: &Arguments) -> ExitCode {
+    let client = &arguments.client;
+    match &arguments.action {
+        Action::Register(wish) => register::run(client, wish),
+        Action::List { place, json } => client.run(async |session| {
+            // The server deletes the znode of a service without instances, so this is no error.
+            if session.exists(&place.path, false).await?.is_none() {
+                errln!(
+                    "warning: {} does not exist: no instance is registered, or the path is wrong",
+                    place.path
+                );
+            }
+            show(&list(session, &place.path, false).await?, *json);
+            Ok(ExitCode::SUCCESS)
+        }),
+        Action::Watch { place, json } => client.run_until_signalled(async |session| {
+            let cache = Cache::start(session, &place.path, Depth::One).await?;
+            let mut before = ServiceListing::default();
+            loop {
+                let now = ServiceListing::from_snapshot(&cache.snapshot())?;
+                show_changes(&before, &now, *json);
+                before = now;
+                if is_pipe_closed() {
+                    return Ok(ExitCode::SUCCESS);
+                }
+                cache.changed().await?;
+            }
+        }),
+        Action::Pick(wish) => pick::run(client, wish),
+    }
+}
+
+fn show(known: &ServiceListing, as_json: bool) {
+    for (name, problem) in &known.unreadable {
+        errln!("warning: {name} is not a valid instance: {problem}");
+    }
+    if as_json {
+        for instance in known.instances.values() {
+            outln!("{}", String::from_utf8_lossy(&instance.to_json()));
+        }
+        return;
+    }
+    for service in known.services.iter() {
+        outln!("{service}");
+    }
+    let mut table = Table::new();
+    table.load_style(NOTHING);
+    table.add_rows(known.instances.iter().map(|(name, instance)| row(name, instance)));
+    if !table.is_empty() {
+        outln!("{}", table.trim_fmt());
+    }
+}
+
+fn row(name: &str, instance: &Instance) -> [String; 3] {
+    let state = if instance.enabled { "" } else { "disabled" };
+    [
+        name.to_owned(),
+        instance.address().unwrap_or_default(),
+        state.to_owned(),
+    ]
+}
+
+fn show_changes(before: &ServiceListing, now: &ServiceListing, as_json: bool) {
+    let line = |sign, change, name: &str, instance: &Instance| match as_json {
+        true => outln!("{}", json!({ "change": change, "instance": instance })),
+        false => outln!("{}", format!("{sign} {}", row(name, instance).join(" ")).trim_end()),
+    };
+    for (name, instance) in &now.instances {
+        match before.instances.get(name) {
+            None => line("+", "added", name, instance),
+            Some(old) if old != instance => line("~", "changed", name, instance),
+            Some(_) => {}
+        }
+    }
+    let gone = before
+        .instances
+        .iter()
+        .filter(|(name, _)| !now.instances.contains_key(*name));
+    for (name, instance) in gone {
+        line("-", "removed", name, instance);
+    }
+}

@@ -1,0 +1,156 @@
+//! `discover pick`: chooses an instance of a service with a load-balancing policy.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::process::ExitCode;
+
+use clap::Args;
+use client::balance::{Balancer, Policy};
+use client::handle::Client;
+use futures_lite::future;
+use output::stdout::{is_output_lost, is_pipe_closed};
+use output::{errln, outln};
+use rand::SeedableRng;
+use rand::rngs::SmallRng;
+use recipe::Cache;
+use recipe::services::{ServiceListing, list, next_turn};
+use recipe::view::Depth;
+
+use crate::command::exit::Exit;
+use crate::command::options::client::{ClientArguments, CommandError, node_path};
+use crate::command::znodes::line_stream::LineStream;
+
+/// The most keys that `--each` handles before it looks for changes to the service.
+const BATCH_LEN_MAX: usize = 100;
+
+/// Choose an instance of a service, and print its address.
+#[derive(Debug, Args)]
+pub(super) struct Pick {
+    /// Path of the service's znode.
+    #[arg(value_name = "PATH", value_parser = node_path)]
+    path: String,
+    /// Load-balancing policy: round-robin, random, least-connections, two-choices, crc32 (consistent hashing, as in
+    /// nginx), md5 (as in memcached clients), or bounded (like crc32, but no instance gets much more than the average
+    /// load). The load of an instance is how often this command has picked it, not its real number of connections, so
+    /// the policies that use it need --each.
+    #[arg(long, value_name = "POLICY", default_value = "random")]
+    by: Policy,
+    /// Key to hash. With crc32, md5 and bounded, the same key maps to the same instance.
+    #[arg(long, value_name = "KEY", default_value = "", conflicts_with = "each")]
+    key: String,
+    /// Read one key per line from standard input, and print an instance for each. Changes to the service are picked up
+    /// while running.
+    #[arg(long)]
+    each: bool,
+    /// Print the instance's URI instead of host:port.
+    #[arg(long)]
+    uri: bool,
+}
+
+pub fn run(client: &ClientArguments, wish: &Pick) -> ExitCode {
+    let path = &wish.path;
+    if wish.each {
+        return client.run_until_signalled(async |session| pick_each(session, path, wish).await);
+    }
+    client.run(async |session| {
+        let mut choice = InstancePicker::new(session, wish);
+        choice.follow(list(session, path, false).await?);
+        choice.join_rotation(session, path).await;
+        let picked = choice
+            .pick(session, wish.key.as_bytes())
+            .ok_or_else(|| no_instance(wish))?;
+        outln!("{picked}");
+        Ok(Exit::Success.into())
+    })
+}
+
+fn no_instance(wish: &Pick) -> CommandError {
+    CommandError::from(format!("{} has no available instance", wish.path))
+}
+
+struct InstancePicker<'w> {
+    options: &'w Pick,
+    balancer: Balancer,
+    random: SmallRng,
+    known: ServiceListing,
+}
+
+impl InstancePicker<'_> {
+    fn new<'w>(session: &Client, wish: &'w Pick) -> InstancePicker<'w> {
+        let random = SmallRng::seed_from_u64(session.random());
+        InstancePicker {
+            options: wish,
+            balancer: Balancer::new(wish.by),
+            random,
+            known: ServiceListing::default(),
+        }
+    }
+
+    fn follow(&mut self, known: ServiceListing) {
+        let backends = known.backends();
+        self.balancer.replace(
+            &backends
+                .iter()
+                .map(|(name, weight)| (name.as_str(), *weight))
+                .collect::<Vec<_>>(),
+        );
+        self.known = known;
+    }
+
+    /// For round robin, continues where the previous command stopped.
+    async fn join_rotation(&mut self, session: &Client, path: &str) {
+        // Like the balancer, count an address once, with its lowest weight.
+        let mut weights = BTreeMap::new();
+        for (address, weight) in self.known.backends() {
+            weights
+                .entry(address)
+                .and_modify(|known| *known = weight.min(*known))
+                .or_insert(weight);
+        }
+        let period: u64 = weights.into_values().map(u64::from).sum();
+        if self.options.by != Policy::RoundRobin || period == 0 {
+            return;
+        }
+        let turn = next_turn(session, path).await.map(u64::from).unwrap_or_else(|error| {
+            errln!("warning: cannot advance the rotation, so it starts at a random instance: {error}");
+            session.random()
+        });
+        for _ in 0..turn % period {
+            self.balancer.pick(&[], session.now(), &mut self.random);
+        }
+    }
+
+    fn pick(&mut self, session: &Client, key: &[u8]) -> Option<String> {
+        let picked = self.balancer.pick(key, session.now(), &mut self.random)?.to_owned();
+        if !self.options.uri {
+            return Some(picked);
+        }
+        let is_it = |address: Option<String>| address.as_ref() == Some(&picked);
+        self.known
+            .instances
+            .values()
+            .find(|instance| is_it(instance.address()))?
+            .uri()
+    }
+}
+
+async fn pick_each(session: &Client, path: &str, wish: &Pick) -> Result<ExitCode, CommandError> {
+    let failed = |error| CommandError::from(format!("cannot read standard input: {error}"));
+    let mut keys = LineStream::start(io::stdin(), BATCH_LEN_MAX).map_err(failed)?;
+    let mut choice = InstancePicker::new(session, wish);
+    let cache = Cache::start(session, path, Depth::One).await?;
+    choice.follow(ServiceListing::from_snapshot(&cache.snapshot())?);
+    choice.join_rotation(session, path).await;
+    while !is_pipe_closed() && !is_output_lost() {
+        let change = async { cache.changed().await.map(|_| None) };
+        let Some(batch) = future::or(change, async { Ok(Some(keys.next().await)) }).await? else {
+            choice.follow(ServiceListing::from_snapshot(&cache.snapshot())?);
+            continue;
+        };
+        let Some(batch) = batch.map_err(failed)? else { break };
+        for key in batch {
+            outln!("{}", choice.pick(session, &key).ok_or_else(|| no_instance(wish))?);
+        }
+    }
+    Ok(Exit::Success.into())
+}

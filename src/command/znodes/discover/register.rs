@@ -1,0 +1,188 @@
+//! `discover register`: keeps an instance registered while it is healthy.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs, UdpSocket};
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::{Duration, SystemTime};
+
+use clap::Args;
+use client::connect_string::Address;
+use client::handle::Client;
+use futures_lite::{StreamExt, future};
+use output::duration;
+use recipe::ephemerals::uuid;
+use recipe::group::keep_registered;
+use recipe::instance::{Instance, UriSpec, WEIGHT_MAX};
+use serde_json::Value;
+
+use super::health::checks;
+use crate::command::job::Job;
+use crate::command::options::client::{ClientArguments, CommandError, node_path, report_exit};
+use crate::command::options::recipe::node_name;
+use crate::command::znodes::input::read_value;
+use crate::command::znodes::line_stream::BYTE_ORDER_MARK;
+
+/// The shortest interval between health checks. Starting a check can take a good part of it.
+const INTERVAL_MIN: Duration = Duration::from_millis(100);
+
+/// Register an instance of a service until this process is stopped or COMMAND exits.
+#[derive(Debug, Args)]
+pub(super) struct Register {
+    /// Path of the service's znode. The last component is the service name. It is created if it does not exist.
+    #[arg(value_name = "PATH", value_parser = node_path)]
+    path: String,
+    /// Port of the instance.
+    #[arg(long, value_name = "PORT")]
+    port: Option<u16>,
+    /// TLS port of the instance.
+    #[arg(long, value_name = "PORT")]
+    ssl_port: Option<u16>,
+    /// Host name or IP address at which clients reach the instance. [default: the local address used to reach the
+    /// ensemble]
+    #[arg(long, value_name = "HOST")]
+    address: Option<String>,
+    /// Instance id, unique within the service. [default: a random UUID]
+    #[arg(long, value_name = "NAME", value_parser = node_name)]
+    id: Option<String>,
+    /// Load-balancing weight, relative to the other instances.
+    #[arg(long, value_name = "N", conflicts_with = "payload", value_parser = clap::value_parser!(u32).range(1..=i64::from(WEIGHT_MAX)))]
+    weight: Option<u32>,
+    /// Arbitrary JSON to store with the instance.
+    #[arg(long, value_name = "JSON", value_parser = |text: &str| serde_json::from_str::<Value>(text))]
+    payload: Option<Value>,
+    /// Read the payload from this file, or from standard input if FILE is -.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["payload", "weight"])]
+    payload_file: Option<PathBuf>,
+    /// URI template, as in {scheme}://{address}:{port}/api.
+    #[arg(long, value_name = "TEMPLATE")]
+    uri: Option<String>,
+    /// Health check, run with sh. The instance is registered only while the check exits with 0.
+    #[arg(long, value_name = "COMMAND")]
+    check: Option<String>,
+    /// Interval between health checks, as in 30s or 500ms; a plain number is in seconds. A check that takes longer
+    /// than this fails, and its processes are killed.
+    #[arg(long, value_name = "DURATION", default_value = "5s", requires = "check", value_parser = interval)]
+    every: Duration,
+    /// Command that runs the service, with its arguments.
+    #[arg(last = true, value_name = "COMMAND")]
+    command: Vec<String>,
+}
+
+fn interval(text: &str) -> Result<Duration, String> {
+    Some(duration::seconds(text)?)
+        .filter(|every| *every >= INTERVAL_MIN)
+        .ok_or(format!("expected at least {INTERVAL_MIN:?}"))
+}
+
+pub fn run(client: &ClientArguments, wish: &Register) -> ExitCode {
+    // The input may be slow, so it is read before the session starts.
+    match payload(wish) {
+        Ok(payload) => Job::execute(client, None, async |job| register(job, client, wish, payload).await),
+        Err(error) => report_exit(Err(error)),
+    }
+}
+
+fn payload(wish: &Register) -> Result<Value, CommandError> {
+    let Some(file) = &wish.payload_file else {
+        return Ok(wish.payload.clone().unwrap_or_default());
+    };
+    let text = read_value(file)?;
+    serde_json::from_slice(text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&text))
+        .map_err(|error| format!("the payload in {} is not JSON in UTF-8: {error}", file.display()).into())
+}
+
+async fn register(
+    job: &mut Job<'_>,
+    client: &ClientArguments,
+    wish: &Register,
+    payload: Value,
+) -> Result<u8, CommandError> {
+    let name = wish.path.rsplit_once('/').map_or("", |(_, name)| name);
+    let session = job.client;
+    let id = wish
+        .id
+        .clone()
+        .unwrap_or_else(|| uuid([session.random(), session.random()]));
+    let now = SystemTime::now()
+        .duration_since(SystemTime::UNIX_EPOCH)
+        .unwrap_or_default();
+    let instance = Instance {
+        address: Some(
+            wish.address
+                .clone()
+                .unwrap_or_else(|| own_address(&client.server.servers)),
+        ),
+        port: wish.port,
+        ssl_port: wish.ssl_port,
+        payload,
+        registration_time: i64::try_from(now.as_millis()).unwrap_or_default(),
+        uri_spec: wish.uri.as_deref().map(UriSpec::parse),
+        ..Instance::new(name, &id)
+    };
+    let path = format!("{}/{id}", wish.path);
+    let registered = async {
+        let Err(problem) = maintain_registration(session, &path, &instance, wish).await else {
+            return future::pending().await;
+        };
+        Err(problem)
+    };
+    if wish.command.is_empty() {
+        return job.until_signalled(registered).await.unwrap_or_else(Ok);
+    }
+    // With a health check, the command must start before the registration, because the check tests it.
+    let awaited = wish.check.is_none().then_some(&*path);
+    job.command_beside(&wish.command, awaited, registered).await
+}
+
+/// Keeps the instance registered while it is healthy.
+async fn maintain_registration(
+    session: &Client,
+    path: &str,
+    instance: &Instance,
+    wish: &Register,
+) -> Result<(), CommandError> {
+    let data = wish
+        .weight
+        .map_or_else(|| instance.to_json(), |weight| instance.to_weighted_json(weight));
+    let address = instance.address().unwrap_or_default();
+    let kept = async || {
+        let kept = keep_registered(session, path, &data, |_| {
+            tracing::info!("registered {address} at {path}")
+        })
+        .await;
+        kept.map(|never| match never {}).map_err(CommandError::from)
+    };
+    let Some(check) = &wish.check else { return kept().await };
+    let started = checks(check.clone(), wish.every);
+    let mut answers =
+        started.map_err(|error| CommandError::from(format!("cannot start a thread for --check: {error}")))?;
+    while answers.any(|is_healthy| is_healthy).await {
+        let failed = async {
+            answers.all(|is_healthy| is_healthy).await;
+            Ok(())
+        };
+        future::or(failed, kept()).await?;
+        session.remove(path).await?;
+        tracing::info!("deregistered {address} at {path}");
+    }
+    Err("the thread that runs --check has ended".to_owned().into())
+}
+
+/// Returns the local address from which this host reaches a server. No packet is sent.
+fn own_address(servers: &[Address]) -> String {
+    let reach = |server: &Address| {
+        let to = (&*server.host, server.port).to_socket_addrs().ok()?.next()?;
+        let any: IpAddr = if to.is_ipv4() {
+            Ipv4Addr::UNSPECIFIED.into()
+        } else {
+            Ipv6Addr::UNSPECIFIED.into()
+        };
+        let socket = UdpSocket::bind((any, 0)).ok()?;
+        socket.connect(to).ok()?;
+        Some(socket.local_addr().ok()?.ip().to_string())
+    };
+    servers
+        .iter()
+        .find_map(reach)
+        .unwrap_or_else(|| Ipv4Addr::LOCALHOST.to_string())
+}

@@ -1,0 +1,99 @@
+//! `elect`: runs a command while this process is the elected leader.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Args;
+use output::duration;
+use output::outln;
+use recipe::election::candidates;
+use recipe::lock::{Lock, Mode};
+use serde_json::json;
+
+use crate::command::job::{CommandInput, Job, owner};
+use crate::command::options::client::node_path;
+use crate::command::options::recipe::RecipeArguments;
+
+/// Join a leader election, and run a command while this process is the leader.
+///
+/// Candidates are children of the election's znode, and the oldest one is the leader. Elections are compatible with
+/// Curator (LeaderLatch, LeaderSelector) and kazoo (Election).
+#[derive(Debug, Args)]
+#[command(
+    after_help = "A leader that cannot reach the ensemble steps down: its command gets SIGTERM, then SIGKILL, before another candidate can take over.
+
+Exits with the command's exit code. Other exit codes are the same as for ringkeeper lock.
+
+Examples:
+  ringkeeper elect /services/billing/leader -- ./billing --active
+      Run a service on one host at a time, and fail over to another host
+  ringkeeper elect /services/billing/leader --show
+      List the leader and the waiting candidates"
+)]
+pub struct Arguments {
+    /// Path of the election's znode. It is created if it does not exist.
+    #[arg(value_name = "PATH", value_parser = node_path)]
+    path: String,
+    /// Name of this candidate, as shown to others. [default: host name and process id]
+    #[arg(long, value_name = "NAME")]
+    id: Option<String>,
+    /// Rejoin the election after the command exits with 0 or leadership is lost.
+    #[arg(long)]
+    again: bool,
+    /// Maximum time to wait for leadership, as in 30s or 500ms; a plain number is in seconds. By default, wait indefinitely.
+    #[arg(long, value_name = "DURATION", value_parser = duration::seconds)]
+    timeout: Option<Duration>,
+    /// Instead of joining, list the candidates in order, starting with the leader.
+    #[arg(long, conflicts_with_all = ["id", "again", "timeout", "command"])]
+    show: bool,
+    /// With --show, print one JSON object per line.
+    #[arg(long, requires = "show", conflicts_with = "command")]
+    json: bool,
+    #[command(flatten)]
+    client: RecipeArguments,
+    /// Command to run, with its arguments.
+    #[arg(required_unless_present = "show", last = true, value_name = "COMMAND")]
+    command: Vec<String>,
+}
+
+/// Runs `ringkeeper elect`, and returns its exit code.
+pub fn run(arguments: &Arguments) -> ExitCode {
+    let path = &arguments.path;
+    if arguments.show {
+        return arguments.client.run(async |client| {
+            for (position, id) in candidates(client, path).await?.iter().enumerate() {
+                if arguments.json {
+                    outln!("{}", json!({ "id": id, "leads": position == 0 }));
+                } else {
+                    outln!("{id}");
+                }
+            }
+            Ok(ExitCode::SUCCESS)
+        });
+    }
+    Job::execute(&arguments.client, arguments.timeout, async |job| {
+        let id = arguments.id.clone().unwrap_or_else(owner);
+        loop {
+            let election = Lock::new(job.client, path, Mode::Leader, &id);
+            let give_up = job.deadline();
+            let led = job
+                .wait(election.acquire(give_up), || {
+                    format!("timed out: another candidate is the leader of {}", arguments.path)
+                })
+                .await?;
+            let what = format!("the leadership of {}", arguments.path);
+            let ended = job
+                .command_while(&arguments.command, &led, &what, CommandInput::default())
+                .await;
+            let was_lost = job.has_lost() || job.client.session() != Some(led.session());
+            if !arguments.again || job.is_signalled() || !was_lost && !matches!(ended, Ok(0)) {
+                job.clean_up(led.remove()).await;
+                return ended;
+            }
+            // No timeout here: the next candidacy would wait for any znodes that remain.
+            if let Err(code) = job.until_signalled(led.remove()).await {
+                return Ok(code);
+            }
+        }
+    })
+}

@@ -1,0 +1,206 @@
+//! Reads the items and values that a command sends, from its arguments, a file or stdin.
+//!
+//! Invariant: a command that sends lines reports how many it has sent if it ends before its input does.
+
+use std::fs::File;
+use std::future::poll_fn;
+use std::io::{self, Read};
+use std::os::fd::AsFd;
+use std::path::{Path, PathBuf};
+use std::pin::pin;
+use std::process::ExitCode;
+use std::thread;
+
+use clap::Args;
+use client::error::ClientError;
+use client::handle::Client;
+use futures_channel::mpsc;
+use futures_lite::future;
+
+use super::line_stream::{Batches, INPUT_LEN_MAX, LineStream};
+use crate::command::job::Job;
+use crate::command::options::client::{ClientArguments, CommandError, RESPONSE_TIMEOUT_MS, report_exit};
+
+/// The file name that stands for stdin.
+const STDIN: &str = "-";
+/// Maximum number of lines that are read ahead of the consumer.
+const LINES_MAX: usize = 100;
+
+#[derive(Debug, Args)]
+#[expect(missing_docs, reason = "clap would show a doc comment as help text")]
+pub struct Input {
+    /// Data to send, one item per argument. By default, all of standard input is sent as one item.
+    #[arg(value_name = "TEXT", conflicts_with_all = ["lines", "file"])]
+    text: Vec<String>,
+    /// Read this file instead of standard input.
+    #[arg(long, value_name = "FILE")]
+    file: Option<PathBuf>,
+    /// Send each line of the input as a separate item, as soon as it arrives.
+    #[arg(long)]
+    lines: bool,
+}
+
+impl Input {
+    /// Passes the items to `send`, together with the state that `open` creates, and returns the exit code. With
+    /// `--lines`, each call gets up to `batch_len_max` items. Otherwise, one call gets all of them. `send` adds
+    /// the items that it has stored to its last argument, even if it fails afterwards.
+    pub(crate) fn send<S>(
+        &self,
+        arguments: &ClientArguments,
+        batch_len_max: usize,
+        open: impl FnOnce(&Client) -> S,
+        send: impl AsyncFn(&mut S, &[Vec<u8>], &mut usize) -> Result<(), ClientError>,
+    ) -> ExitCode {
+        if !self.lines {
+            // The input may be slow, so it is read before the session starts.
+            return match read_input(self) {
+                Ok(items) => arguments.run(async |client| {
+                    send(&mut open(client), &items, &mut 0).await?;
+                    Ok(ExitCode::SUCCESS)
+                }),
+                Err(error) => report_exit(Err(error)),
+            };
+        }
+        Job::execute(arguments, None, async |job| {
+            let client = job.client;
+            let mut state = open(job.client);
+            let mut sent = 0;
+            let mut is_pending = false;
+            let ended = self.each_batch(job, batch_len_max, async |batch| {
+                let sending = async {
+                    client.connected().await?;
+                    is_pending = true;
+                    let outcome = send(&mut state, batch, &mut sent).await;
+                    is_pending = false;
+                    Ok(outcome?)
+                };
+                let unreachable = async {
+                    client.disconnected_for(RESPONSE_TIMEOUT_MS).await;
+                    Err(arguments.unreachable_error(client))
+                };
+                future::or(sending, unreachable).await
+            });
+            ended.await.map(|()| 0).map_err(|CommandError { code, text }| {
+                let doubt = if is_pending {
+                    "; the outcome of the last request is unknown"
+                } else {
+                    ""
+                };
+                CommandError::new(
+                    code.unwrap_or(1),
+                    format!("{text}{doubt}; lines sent before that: {sent}"),
+                )
+            })
+        })
+    }
+
+    /// Calls `send` for each batch of lines. After a signal, a pending call has [`RESPONSE_TIMEOUT_MS`] to finish.
+    async fn each_batch(
+        &self,
+        job: &mut Job<'_>,
+        batch_len_max: usize,
+        mut send: impl AsyncFnMut(&[Vec<u8>]) -> Result<(), CommandError>,
+    ) -> Result<(), CommandError> {
+        let failed = |error| read_error(self.path(), &error);
+        let mut lines = LineStream::start(open(self.path()).map_err(failed)?, batch_len_max).map_err(failed)?;
+        let interrupted = |code| CommandError::new(code, "interrupted by a signal");
+        while let Some(batch) = job
+            .until_signalled(lines.next())
+            .await
+            .map_err(interrupted)?
+            .map_err(failed)?
+        {
+            let mut sending = pin!(send(&batch));
+            match job.until_signalled(&mut sending).await {
+                Ok(outcome) => outcome?,
+                Err(code) => {
+                    let mut outcome = Ok(());
+                    job.clean_up(async { outcome = sending.await }).await;
+                    return Err(
+                        outcome.map_or_else(|error| CommandError::new(code, error.text), |()| interrupted(code))
+                    );
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Opens the input if `--lines` is given and it is a regular file. Standard input shares the result's position.
+    pub(crate) fn regular_file_of_lines(&self) -> Option<File> {
+        let file = match self.path() {
+            _ if !self.lines => return None,
+            path if path == Path::new(STDIN) => File::from(io::stdin().as_fd().try_clone_to_owned().ok()?),
+            // Opening a named pipe would wait for its writer, and closing it would end that writer.
+            path if path.is_file() => File::open(path).ok()?,
+            _ => return None,
+        };
+        file.metadata().ok()?.is_file().then_some(file)
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        self.file.as_deref().unwrap_or(Path::new(STDIN))
+    }
+}
+
+/// Reads all items.
+pub fn read_input(input: &Input) -> Result<Vec<Vec<u8>>, CommandError> {
+    if !input.text.is_empty() {
+        return Ok(input.text.iter().map(|text| text.clone().into_bytes()).collect());
+    }
+    let data = read_value(input.path())?;
+    if !input.lines {
+        return Ok(vec![data]);
+    }
+    let batches = Batches::new(&data[..], 1).collect::<io::Result<Vec<_>>>();
+    Ok(batches.map_err(|error| read_error(input.path(), &error))?.concat())
+}
+
+/// Reads a whole file, or stdin if `path` is `-`.
+pub(crate) fn read_value(path: &Path) -> Result<Vec<u8>, CommandError> {
+    let mut data = Vec::new();
+    let read = open(path).and_then(|file| file.take(INPUT_LEN_MAX as u64 + 1).read_to_end(&mut data));
+    if read.map_err(|error| read_error(path, &error))? > INPUT_LEN_MAX {
+        let problem = format!(
+            "it is longer than the limit of {} MiB for one value",
+            INPUT_LEN_MAX >> 20
+        );
+        return Err(read_error(path, &io::Error::other(problem)));
+    }
+    Ok(data)
+}
+
+fn open(path: &Path) -> io::Result<Box<dyn Read + Send>> {
+    Ok(if path == Path::new(STDIN) {
+        Box::new(io::stdin())
+    } else {
+        Box::new(File::open(path)?)
+    })
+}
+
+pub(crate) fn read_error(path: &Path, error: &io::Error) -> CommandError {
+    let name = if path == Path::new(STDIN) {
+        "standard input".into()
+    } else {
+        path.to_string_lossy()
+    };
+    format!("cannot read {name}: {error}").into()
+}
+
+/// Returns the lines of stdin as an async stream, up to the first that is not UTF-8. No command uses it, but its path
+/// must keep compiling.
+#[doc(hidden)]
+pub fn lines() -> io::Result<mpsc::Receiver<String>> {
+    let (mut sender, receiver) = mpsc::channel(LINES_MAX);
+    let read = move || {
+        for line in io::stdin().lines().map_while(Result::ok) {
+            let has_room = future::block_on(poll_fn(|context| sender.poll_ready(context))).is_ok();
+            if !has_room || sender.start_send(line).is_err() {
+                return;
+            }
+        }
+    };
+    thread::Builder::new()
+        .name("lines".to_owned())
+        .spawn(read)
+        .map(|_| receiver)
+}

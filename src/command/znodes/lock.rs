@@ -1,0 +1,185 @@
+//! `lock`: runs a command while holding a distributed lock.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Args;
+use cli::table::table;
+use client::{Client, ClientError};
+use output::dates::log_date;
+use output::{duration, errln, outln};
+use recipe::election::{Participant, participants};
+use recipe::lock::{Lock, Mode};
+use recipe::stripes::{STRIPES_MAX, stripe};
+use serde_json::{Value, json};
+
+use crate::command::job::{CommandInput, Job, owner};
+use crate::command::options::client::{CommandError, node_path};
+use crate::command::options::recipe::RecipeArguments;
+
+/// Run a command while holding a distributed lock.
+///
+/// The lock is a znode whose children are the holders and waiters. It is compatible with Curator (InterProcessMutex,
+/// InterProcessReadWriteLock), kazoo (Lock, ReadLock, WriteLock) and ZooKeeper's lock recipe.
+///
+/// The lock is released when the command and every process that it started have exited. If the lock cannot be renewed,
+/// they get SIGTERM, then SIGKILL, before another client can acquire it.
+///
+/// A paused host can still act after it has lost the lock. To guard against that, the command gets a fencing token in
+/// RINGKEEPER_FENCE. The resource that it writes to should reject any token lower than the highest it has seen.
+/// Compare tokens as 64-bit integers, because they can exceed 2^53.
+#[derive(Debug, Args)]
+#[command(after_help = "Exits with the command's exit code, or with:
+  124  if --timeout expires
+  125  if the lock was lost although the command exited with 0, or on any other error
+  126  if the command cannot be run
+  127  if the command is not found
+
+Examples:
+  ringkeeper lock /jobs/nightly -- ./nightly.sh
+      Wait for the lock, then run the script
+  ringkeeper lock /jobs/nightly --timeout 0 -- ./nightly.sh
+      Run the script only if the lock is free now
+  ringkeeper lock /data --shared -- ./report.sh
+      Run alongside other shared holders, but never alongside an exclusive one
+  ringkeeper lock /customers --stripes 64 --key 4711 -- ./bill.sh 4711
+      Run one job at a time per customer, with all customers spread over 64 locks
+  ringkeeper lock /jobs/nightly --show
+      List who holds the lock and who waits for it")]
+pub struct Arguments {
+    /// Path of the lock's znode. It is created if it does not exist.
+    #[arg(value_name = "PATH", value_parser = node_path)]
+    path: String,
+    /// Take a shared (read) lock instead of an exclusive one.
+    #[arg(long)]
+    shared: bool,
+    /// Let kazoo's ReadLock enter while this shared lock is held. kazoo's Lock then enters too, so its writers must use
+    /// WriteLock.
+    #[arg(long, requires = "shared")]
+    kazoo_readers: bool,
+    /// Use N locks below PATH and choose one by --key, so that jobs with different keys rarely block each other.
+    #[arg(long, value_name = "N", requires = "key", value_parser = clap::value_parser!(u32).range(1..=STRIPES_MAX))]
+    stripes: Option<u32>,
+    /// Key that selects one of the --stripes locks. The same key always selects the same lock.
+    #[arg(long, value_name = "KEY", requires = "stripes")]
+    key: Option<String>,
+    /// Maximum time to wait for the lock, as in 30s or 500ms; a plain number is in seconds. By default, wait indefinitely.
+    #[arg(long, value_name = "DURATION", value_parser = duration::seconds)]
+    timeout: Option<Duration>,
+    /// Instead of taking the lock, list its holders and waiters in order.
+    #[arg(long, conflicts_with_all = ["shared", "timeout", "command"])]
+    show: bool,
+    /// With --show, print one JSON object per line.
+    #[arg(long, requires = "show")]
+    json: bool,
+    #[command(flatten)]
+    client: RecipeArguments,
+    /// Command to run, with its arguments.
+    #[arg(required_unless_present = "show", last = true, value_name = "COMMAND")]
+    command: Vec<String>,
+}
+
+/// Runs `ringkeeper lock`, and returns its exit code.
+pub fn run(arguments: &Arguments) -> ExitCode {
+    if arguments.show {
+        return arguments.client.run(async |client| show(arguments, client).await);
+    }
+    Job::execute(&arguments.client, arguments.timeout, async |job| {
+        let mode = if arguments.shared {
+            Mode::Shared
+        } else {
+            Mode::Exclusive
+        };
+        let client = job.client;
+        let deadline = job.deadline();
+        let acquired = async {
+            let lock = Lock::new(client, &lock_path(arguments, client).await?, mode, &owner());
+            let lock = if arguments.kazoo_readers {
+                lock.admit_kazoo_readers()
+            } else {
+                lock
+            };
+            lock.acquire(deadline).await
+        };
+        let held = job
+            .wait(acquired, || {
+                format!("timed out: another client holds the lock {}", arguments.path)
+            })
+            .await?;
+        let ended = job
+            .command_while(&arguments.command, &held, &arguments.path, CommandInput::default())
+            .await;
+        job.clean_up(held.remove()).await;
+        ended
+    })
+}
+
+async fn lock_path(arguments: &Arguments, client: &Client) -> Result<String, ClientError> {
+    match arguments.stripes.zip(arguments.key.as_deref()) {
+        Some((count, key)) => stripe(client, &arguments.path, count, key).await,
+        None => Ok(arguments.path.clone()),
+    }
+}
+
+async fn show(arguments: &Arguments, client: &Client) -> Result<ExitCode, CommandError> {
+    client.sync(&arguments.path).await?;
+    // Curator's locks have no znode while they are free, so this is not an error.
+    let Some(root) = client.get(&arguments.path, false).await? else {
+        errln!(
+            "warning: {} does not exist, so no client holds the lock",
+            arguments.path
+        );
+        return Ok(ExitCode::SUCCESS);
+    };
+    let participants = participants(client, &lock_path(arguments, client).await?).await?;
+    let stripes = str::from_utf8(&root.data)
+        .ok()
+        .and_then(|text| text.parse::<u32>().ok());
+    if let Some(count) = stripes.filter(|_| arguments.stripes.is_none() && participants.is_empty()) {
+        errln!(
+            "warning: {} may have {count} stripes; select one with --stripes {count} --key KEY",
+            arguments.path
+        );
+    }
+    if arguments.json {
+        for participant in participants.iter() {
+            outln!("{}", as_json(participant));
+        }
+    } else if !participants.is_empty() {
+        outln!(
+            "{}",
+            table(
+                &["state", "mode", "owner", "session", "token", "joined"],
+                participants.iter().map(row).collect()
+            )
+        );
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn row(participant: &Participant) -> Vec<String> {
+    vec![
+        if participant.is_holder { "holds" } else { "waits" }.to_owned(),
+        if participant.is_shared { "shared" } else { "exclusive" }.to_owned(),
+        participant.owner.clone(),
+        format!("{:#x}", participant.session),
+        participant.token.to_string(),
+        log_date(participant.joined_ms),
+    ]
+}
+
+fn as_json(participant: &Participant) -> Value {
+    let Participant {
+        owner,
+        is_holder,
+        is_shared,
+        session,
+        token,
+        joined_ms,
+        ..
+    } = participant;
+    json!({
+        "holds": is_holder, "shared": is_shared, "owner": owner, "session": format!("{session:#x}"), "token": token,
+        "joined_ms": joined_ms,
+    })
+}

@@ -1,0 +1,209 @@
+//! `queue`: a distributed work queue with priorities.
+
+mod file;
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use output::duration;
+use output::stdout::{is_output_lost, is_pipe_closed, print_item};
+use output::{errln, outln};
+use recipe::queue::{Entry, Item, PRIORITY, PRIORITY_MAX, Queue};
+use serde_json::json;
+
+use super::input::Input;
+use crate::command::job::{CommandInput, Job, owner};
+use crate::command::options::client::{node_path, report_exit};
+use crate::command::options::recipe::RecipeArguments;
+
+/// The most lines that `push --lines` sends in one transaction, unless it sends a whole file.
+const BATCH_LEN_MAX: usize = 250;
+const CLAIM_LOST: &str = "the claim on the item was lost before the item was removed; it may be delivered again";
+
+/// Add items to a distributed priority queue, and consume them.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Each item is given to one consumer at a time. If that consumer dies, the item returns to the queue, so an item may be processed more than once.
+
+Queues are compatible with kazoo's LockingQueue. The pop and take subcommands use the same exit codes as ringkeeper lock.
+
+Examples:
+  ringkeeper queue push /mails 'to: amy'
+      Add an item
+  ringkeeper queue take /mails --each -- ./send.sh
+      Run the script for each item in turn, with the item on its standard input
+  ringkeeper queue pop /mails --timeout 0
+      Remove and print an item, if one is available now"
+)]
+pub struct Arguments {
+    #[command(subcommand)]
+    action: Action,
+    #[command(flatten)]
+    client: RecipeArguments,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// Add items to the queue: all of them or none.
+    ///
+    /// With --lines, input from a pipe or a terminal is sent as it arrives. A file that is too large for one request is
+    /// sent in parts, with a warning.
+    Push {
+        #[command(flatten)]
+        place: QueuePath,
+        #[command(flatten)]
+        input: Input,
+        /// Priority of the items. Lower values are taken first.
+        #[arg(long, value_name = "0..999", default_value_t = PRIORITY, value_parser = clap::value_parser!(u16).range(..=i64::from(PRIORITY_MAX)))]
+        priority: u16,
+    },
+    /// Remove the next item and print it.
+    Pop {
+        #[command(flatten)]
+        place: QueuePath,
+        /// Maximum time to wait for an item, as in 30s or 500ms; a plain number is in seconds. By default, wait indefinitely.
+        #[arg(long, value_name = "DURATION", value_parser = duration::seconds)]
+        timeout: Option<Duration>,
+    },
+    /// Run a command with the next item on its standard input. If the command fails, the item returns to the queue.
+    Take {
+        #[command(flatten)]
+        place: QueuePath,
+        /// Maximum time to wait for an item, as in 30s or 500ms; a plain number is in seconds. By default, wait indefinitely.
+        #[arg(long, value_name = "DURATION", value_parser = duration::seconds)]
+        timeout: Option<Duration>,
+        /// Keep taking items until the command fails.
+        #[arg(long)]
+        each: bool,
+        /// Command to run, with its arguments.
+        #[arg(required = true, last = true, value_name = "COMMAND")]
+        command: Vec<String>,
+    },
+    /// List the items in delivery order, with their priority, sequence number and state (waits or taken).
+    List {
+        #[command(flatten)]
+        place: QueuePath,
+        /// Print one JSON object per line.
+        #[arg(long)]
+        json: bool,
+    },
+}
+
+#[derive(Debug, Args)]
+struct QueuePath {
+    /// Path of the queue's znode. Every subcommand except list creates it if it does not exist.
+    #[arg(value_name = "PATH", value_parser = node_path)]
+    path: String,
+}
+
+/// Runs `ringkeeper queue`, and returns its exit code.
+pub fn run(arguments: &Arguments) -> ExitCode {
+    let client = &arguments.client;
+    match &arguments.action {
+        Action::Push { place, input, priority } => {
+            match file::push(client, input, &place.path, *priority) {
+                Ok(file::Outcome::Pushed) => return ExitCode::SUCCESS,
+                Ok(file::Outcome::MustStream) => {}
+                Err(error) => return report_exit(Err(error)),
+            }
+            let open = |session: &_| Queue::new(session, &place.path, &owner());
+            input.send(client, BATCH_LEN_MAX, open, async |queue, items, sent| {
+                queue
+                    .push(&items.iter().map(Vec::as_slice).collect::<Vec<_>>(), *priority)
+                    .await?;
+                *sent += items.len();
+                Ok(())
+            })
+        }
+        Action::List { place, json } => client.run(async |session| {
+            let path = &place.path;
+            if session.exists(&format!("{path}/entries"), false).await?.is_none() {
+                errln!("warning: there is no queue at {path}: nothing has been pushed yet, or the path is wrong");
+            }
+            let queue = Queue::new(session, path, &owner());
+            queue.list(false).await?.iter().for_each(|entry| show(entry, *json));
+            Ok(ExitCode::SUCCESS)
+        }),
+        Action::Pop { place, timeout } => Job::execute(client, *timeout, async |job| {
+            let mut queue = Queue::new(job.client, &place.path, &owner());
+            let item = next(job, &mut queue, &place.path).await?;
+            print_item(&item.data);
+            if is_output_lost() || is_pipe_closed() {
+                item.put_back().await;
+                return Ok(1);
+            }
+            if item.done().await? {
+                Ok(0)
+            } else {
+                Err(CLAIM_LOST.to_owned().into())
+            }
+        }),
+        Action::Take {
+            place,
+            timeout,
+            each,
+            command,
+        } => Job::execute(client, *timeout, async |job| {
+            let mut queue = Queue::new(job.client, &place.path, &owner());
+            loop {
+                let item = next(job, &mut queue, &place.path).await?;
+                let told = CommandInput {
+                    input: Some(item.data.clone()),
+                    ..CommandInput::default()
+                };
+                let ended = job.command_while(command, &item.taken, "the item", told).await;
+                if let Err(problem) = &ended
+                    && *each
+                    && job.has_lost()
+                    && !job.is_signalled()
+                {
+                    errln!("warning: {}; returning the item to the queue", problem.text);
+                    match job.until_signalled(item.put_back()).await {
+                        Ok(()) => continue,
+                        Err(code) => return Ok(code),
+                    }
+                }
+                if !matches!(ended, Ok(0)) {
+                    job.clean_up(item.put_back()).await;
+                    return ended;
+                }
+                let is_last = !each || job.is_signalled();
+                match item.done().await? {
+                    true if is_last => return ended,
+                    false if is_last => return Err(CLAIM_LOST.to_owned().into()),
+                    true => {}
+                    false => errln!("warning: {CLAIM_LOST}"),
+                }
+            }
+        }),
+    }
+}
+
+async fn next(
+    job: &mut Job<'_>,
+    queue: &mut Queue,
+    path: &str,
+) -> Result<Item, crate::command::options::client::CommandError> {
+    let give_up = job.deadline();
+    job.wait(queue.take(give_up), || {
+        format!("timed out: no item is available in {path}")
+    })
+    .await
+}
+
+fn show(entry: &Entry, as_json: bool) {
+    if as_json {
+        outln!(
+            "{}",
+            json!({ "priority": entry.priority, "number": entry.number, "taken": entry.is_taken })
+        );
+    } else {
+        outln!(
+            "{:3} {:010} {}",
+            entry.priority,
+            entry.number,
+            if entry.is_taken { "taken" } else { "waits" }
+        );
+    }
+}

@@ -1,0 +1,138 @@
+//! `queue push --lines` from a regular file, which adds all lines in one transaction.
+//!
+//! A file that is too large for one request is left to be sent in batches, like a pipe.
+//!
+//! Invariant: no line is added if any line is unreadable or too large, or if the queue has no room for all of them.
+
+use std::fs::File;
+use std::io::{self, Seek, SeekFrom};
+
+use client::{Client, ClientError, CreateMode, REQUEST_TOO_LARGE};
+use futures_lite::future;
+use output::errln;
+use recipe::queue::{ITEMS_MAX, Queue};
+
+use super::BATCH_LEN_MAX;
+use crate::command::job::owner;
+use crate::command::options::client::{ClientArguments, CommandError, RESPONSE_TIMEOUT_MS};
+use crate::command::znodes::input::{Input, read_error};
+use crate::command::znodes::line_stream::{Batch, Batches, INPUT_LEN_MAX};
+
+/// The bytes that an item with the default ACL adds to a request, without its data and the queue's path.
+const ITEM_OVERHEAD: usize = 67;
+
+/// What remains to be done with the input.
+pub(super) enum Outcome {
+    /// All lines are in the queue.
+    Pushed,
+    /// Nothing was added, and the input is at its original position.
+    MustStream,
+}
+
+/// Pushes the input if it consists of the lines of a regular file.
+pub(super) fn push(
+    arguments: &ClientArguments,
+    input: &Input,
+    path: &str,
+    priority: u16,
+) -> Result<Outcome, CommandError> {
+    let Some(mut file) = input.regular_file_of_lines() else {
+        return Ok(Outcome::MustStream);
+    };
+    let failed = |error| read_error(input.path(), &error);
+    let start = file.stream_position().map_err(failed)?;
+    let lines = Lines::read(&file, path).map_err(failed)?;
+    let client = arguments.client();
+    let unreachable = async {
+        client.disconnected_for(RESPONSE_TIMEOUT_MS).await;
+        Err(arguments.unreachable_error(&client))
+    };
+    let outcome = arguments.drive(&client, future::or(lines.push(&client, path, priority), unreachable))?;
+    if matches!(outcome, Outcome::MustStream) {
+        errln!("warning: the file is too large for one transaction, so its lines are sent in parts");
+        file.seek(SeekFrom::Start(start)).map_err(failed)?;
+    }
+    Ok(outcome)
+}
+
+struct Lines {
+    count: usize,
+    /// Every line, unless together they exceed [`INPUT_LEN_MAX`].
+    all: Option<Batch>,
+    /// The batch that makes the largest request.
+    largest: Batch,
+}
+
+impl Lines {
+    fn read(file: &File, path: &str) -> io::Result<Lines> {
+        let request_len = |batch: &Batch| {
+            batch
+                .iter()
+                .map(|line| line.len() + path.len() + ITEM_OVERHEAD)
+                .sum::<usize>()
+        };
+        let mut lines = Lines {
+            count: 0,
+            all: Some(Vec::new()),
+            largest: Vec::new(),
+        };
+        let mut len = 0;
+        for batch in Batches::new(file, BATCH_LEN_MAX) {
+            let batch = batch?;
+            lines.count += batch.len();
+            if lines.count > ITEMS_MAX as usize {
+                return Err(io::Error::other(format!(
+                    "a queue holds at most {ITEMS_MAX} lines; split the file"
+                )));
+            }
+            if request_len(&batch) > request_len(&lines.largest) {
+                lines.largest.clone_from(&batch);
+            }
+            len += request_len(&batch);
+            match &mut lines.all {
+                Some(all) if len <= INPUT_LEN_MAX => all.extend(batch),
+                _ => lines.all = None,
+            }
+        }
+        Ok(lines)
+    }
+
+    async fn push(&self, client: &Client, path: &str, priority: u16) -> Result<Outcome, CommandError> {
+        if let Some(all) = &self.all {
+            let items: Vec<&[u8]> = all.iter().map(Vec::as_slice).collect();
+            match Queue::new(client, path, &owner()).push(&items, priority).await {
+                Ok(()) => return Ok(Outcome::Pushed),
+                Err(error) if error.code() == REQUEST_TOO_LARGE && self.largest.len() < self.count => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        let waiting = client
+            .exists(&format!("{path}/entries"), false)
+            .await?
+            .unwrap_or_default()
+            .num_children;
+        if self.count > ITEMS_MAX.saturating_sub(waiting).max(0) as usize {
+            return Err(
+                format!("{path}: the queue is full: it has {waiting} items, and the limit is {ITEMS_MAX}").into(),
+            );
+        }
+        check_size(client, path, &self.largest).await?;
+        Ok(Outcome::MustStream)
+    }
+}
+
+/// Checks that the server reads a request with this batch. A client cannot ask for the limit, so this sends a
+/// transaction of that size whose conditions contradict each other.
+async fn check_size(client: &Client, path: &str, batch: &Batch) -> Result<(), ClientError> {
+    let entry = format!("{path}/entries/entry-000-");
+    let mut transaction = client.transaction().check(path, Some(0)).check(path, Some(1));
+    // The empty items stand for the markers that a push creates and deletes.
+    for item in batch.iter().map(Vec::as_slice).chain([&[][..]; 2]) {
+        transaction = transaction.create(&entry, item, CreateMode::PersistentSequential);
+    }
+    match transaction.commit().await {
+        Err(ClientError::ConnectionLoss) => Err(ClientError::refused(REQUEST_TOO_LARGE, path)),
+        Ok(_) | Err(ClientError::Refused { .. }) => Ok(()),
+        Err(error) => Err(error),
+    }
+}

@@ -1,0 +1,294 @@
+//! `topic`: publish and subscribe.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use client::error::ClientError;
+use output::duration;
+use output::stdout::{is_output_lost, is_pipe_closed, print_item};
+use output::{errln, outln};
+use recipe::topic::{Message, RETAINED_DEFAULT, Retention, Subscription, Topic};
+use serde_json::json;
+
+use super::input::Input;
+use crate::command::job::{CommandInput, Job};
+use crate::command::options::client::{CommandError, node_path};
+use crate::command::options::recipe::{RecipeArguments, node_name};
+
+/// How many messages a named subscriber prints before it saves its offset. With a command, the offset is saved after
+/// every message.
+const CONFIRM_BATCH_LEN: i64 = 100;
+
+/// Publish messages to a topic, and subscribe to them.
+///
+/// Every subscriber receives all messages in the same order. A named subscriber resumes where it stopped. If it was
+/// killed, it may receive its last messages again.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  ringkeeper topic publish /news 'version 7 is out'
+      Publish a message
+  ringkeeper topic subscribe /news
+      Print new messages as they arrive
+  ringkeeper topic subscribe /news --as mailer -- ./mail.sh
+      Run the script with each message on its standard input, and resume from the saved offset next time")]
+pub struct Arguments {
+    #[command(subcommand)]
+    action: Action,
+    #[command(flatten)]
+    client: RecipeArguments,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// Publish messages, and print the offset of each.
+    Publish {
+        #[command(flatten)]
+        place: TopicPath,
+        #[command(flatten)]
+        input: Input,
+        /// Number of messages to retain. Older ones are deleted periodically, so more may exist for a while.
+        #[arg(long, value_name = "N", default_value_t = RETAINED_DEFAULT, value_parser = clap::value_parser!(u32).range(1..))]
+        keep: u32,
+        /// Also delete messages older than this, as in 12h or 7d; a plain number is in seconds. By default, only --keep limits retention.
+        #[arg(long, value_name = "DURATION", value_parser = duration::seconds)]
+        keep_for: Option<Duration>,
+    },
+    /// Read messages in order, and wait for new ones.
+    Subscribe(Subscribe),
+}
+
+#[derive(Debug, Args)]
+struct Subscribe {
+    #[command(flatten)]
+    place: TopicPath,
+    /// Subscriber name. Its offset is saved, so the next run resumes after the last processed message. Only one process
+    /// can use a name at a time.
+    #[arg(long = "as", value_name = "NAME", value_parser = node_name)]
+    name: Option<String>,
+    /// Where to start: first (the oldest retained message), next (the next new message), or an offset. [default: the
+    /// saved offset of --as, or next]
+    #[arg(long, value_name = "POSITION", value_parser = start_position)]
+    from: Option<StartPosition>,
+    /// Exit after this many messages.
+    #[arg(long, value_name = "N")]
+    count: Option<u64>,
+    /// Exit if no message arrives for this long, as in 30s or 500ms; a plain number is in seconds.
+    #[arg(long, value_name = "DURATION", value_parser = duration::seconds)]
+    timeout: Option<Duration>,
+    /// Print each message as JSON, with its offset and time.
+    #[arg(long, conflicts_with = "command")]
+    json: bool,
+    /// Command to run for each message, with the message on its standard input and the offset in RINGKEEPER_OFFSET. If
+    /// the command fails, the subscriber exits without advancing its offset.
+    #[arg(last = true, value_name = "COMMAND")]
+    command: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+struct TopicPath {
+    /// Path of the topic's znode. It is created if it does not exist.
+    #[arg(value_name = "PATH", value_parser = node_path)]
+    path: String,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum StartPosition {
+    First,
+    Next,
+    At(i64),
+}
+
+fn start_position(text: &str) -> Result<StartPosition, &'static str> {
+    match text {
+        "first" => Ok(StartPosition::First),
+        "next" => Ok(StartPosition::Next),
+        number => number
+            .parse()
+            .ok()
+            .filter(|at| *at >= 0)
+            .map(StartPosition::At)
+            .ok_or("expected first, next, or an offset"),
+    }
+}
+
+/// Runs `ringkeeper topic`, and returns its exit code.
+pub fn run(arguments: &Arguments) -> ExitCode {
+    match &arguments.action {
+        Action::Publish {
+            place,
+            input,
+            keep,
+            keep_for,
+        } => {
+            let retention = Retention {
+                count: *keep,
+                age_ms: keep_for.map(duration::to_millis),
+            };
+            let open = |client: &_| Topic::new(client, &place.path, retention);
+            // Each message is a transaction of its own, so a signal can take effect after each one.
+            input.send(&arguments.client, 1, open, publish)
+        }
+        Action::Subscribe(wish) => Job::execute(&arguments.client, wish.timeout, async |job| {
+            Box::pin(subscribe(job, wish)).await
+        }),
+    }
+}
+
+async fn publish(topic: &mut Topic, messages: &[Vec<u8>], sent: &mut usize) -> Result<(), ClientError> {
+    for message in messages {
+        let report = |offset| {
+            *sent += 1;
+            match offset {
+                Some(offset) => outln!("{offset}"),
+                None => errln!("the message was published, but its offset is unknown because the connection was lost"),
+            }
+        };
+        topic.publish_and_report(message, report).await?;
+    }
+    Ok(())
+}
+
+async fn subscribe(job: &mut Job<'_>, wish: &Subscribe) -> Result<u8, CommandError> {
+    let topic = Topic::new(job.client, &wish.place.path, Retention::default());
+    let mut place = match &wish.name {
+        Some(name) => {
+            let taken = || format!("timed out: another subscriber is using the name {name}");
+            let give_up = job.deadline();
+            Some(job.wait(topic.subscribe(name, give_up), taken).await?)
+        }
+        None => None,
+    };
+    let range = wait_for_reply(job, topic.range()).await??;
+    let mut next = match (wish.from, place.as_ref().and_then(|place| place.next)) {
+        (Some(StartPosition::First), _) => range.0,
+        (Some(StartPosition::At(at)), _) if place.is_some() && at > range.1 => {
+            let problem = format!(
+                "cannot save offset {at}, because the next message of the topic will be {}",
+                range.1
+            );
+            return Err(format!("{problem}; choose an earlier start with --from").into());
+        }
+        (Some(StartPosition::At(at)), _) => at,
+        (None, Some(next)) if next > range.1 => {
+            let problem = format!(
+                "the saved offset is {next}, but the next message of the topic will be {}",
+                range.1
+            );
+            return Err(
+                format!("{problem}; its messages may have been replaced, so choose a start with --from").into(),
+            );
+        }
+        (None, Some(next)) => next,
+        (Some(StartPosition::Next) | None, _) => range.1,
+    };
+    if let Some(place) = &mut place {
+        // Save the starting offset now, so that a later subscriber with this name receives every message from here on.
+        confirm(job, place, next).await?;
+    }
+    let ended = read(job, &topic, wish, &mut next, &mut place).await;
+    if let Some(mut place) = place {
+        confirm(job, &mut place, next).await?;
+        job.clean_up(place.held.remove()).await;
+    }
+    ended
+}
+
+/// Reads messages until the count, the timeout, a failure or a signal ends it. `next` is the offset after the last
+/// processed message.
+async fn read(
+    job: &mut Job<'_>,
+    topic: &Topic,
+    wish: &Subscribe,
+    next: &mut i64,
+    place: &mut Option<Subscription>,
+) -> Result<u8, CommandError> {
+    let mut count = 0;
+    while wish.count.is_none_or(|max| count < max) {
+        let give_up = job.deadline();
+        let message = match wait_for_reply(job, topic.read(*next, give_up)).await {
+            Err(CommandError { code: Some(code), .. }) if job.is_signalled() => return Ok(code),
+            message => message??,
+        };
+        let Some(message) = message else { return Ok(0) };
+        if message.offset > *next {
+            warn_of_gap(*next, message.offset - 1);
+        }
+        if wish.command.is_empty() {
+            show(&message, wish.json);
+            if is_output_lost() || is_pipe_closed() {
+                // The offset is not advanced, so the message is delivered again.
+                return Ok(u8::from(is_output_lost()));
+            }
+        } else {
+            let variables = vec![("RINGKEEPER_OFFSET", message.offset.to_string())];
+            let told = CommandInput {
+                input: Some(message.data),
+                variables,
+            };
+            let ended = match &place {
+                Some(place) => {
+                    job.command_while(&wish.command, &place.held, "the subscription", told)
+                        .await
+                }
+                None => job.command(&wish.command, told).await,
+            };
+            if !matches!(ended, Ok(0)) {
+                return ended;
+            }
+        }
+        *next = message.offset + 1;
+        count += 1;
+        if let Some(place) = place {
+            let is_enough = *next - place.next.unwrap_or_default() >= CONFIRM_BATCH_LEN;
+            if !wish.command.is_empty() || is_enough || !wait_for_reply(job, topic.has_reached(*next)).await?? {
+                confirm(job, place, *next).await?;
+            }
+        }
+        if job.is_signalled() {
+            return Ok(0);
+        }
+    }
+    Ok(0)
+}
+
+async fn confirm(job: &mut Job<'_>, place: &mut Subscription, next: i64) -> Result<(), CommandError> {
+    if place.next == Some(next) {
+        return Ok(());
+    }
+    match wait_for_reply(job, place.confirm(next)).await {
+        Ok(Err(ClientError::SessionExpired)) => Err(CommandError::from(
+            "the subscription was lost: another subscriber may be using this name now".to_owned(),
+        )),
+        Ok(confirmed) => Ok(confirmed?),
+        Err(CommandError { code, text }) => Err(CommandError {
+            code,
+            text: format!("{text}; the offset may not be saved, so the last messages may be delivered again"),
+        }),
+    }
+}
+
+/// Waits for `request`. Fails on a signal, or if no server responds in time.
+async fn wait_for_reply<T>(job: &mut Job<'_>, request: impl Future<Output = T>) -> Result<T, CommandError> {
+    job.wait(async { Ok(Some(request.await)) }, String::new).await
+}
+
+fn warn_of_gap(first: i64, last: i64) {
+    let offsets = if first == last {
+        format!("offset {first}")
+    } else {
+        format!("offsets {first} to {last}")
+    };
+    errln!("warning: skipped deleted messages at {offsets}; publishers can retain more with --keep and --keep-for");
+}
+
+fn show(message: &Message, as_json: bool) {
+    if !as_json {
+        return print_item(&message.data);
+    }
+    let text = String::from_utf8_lossy(&message.data);
+    outln!(
+        "{}",
+        json!({ "offset": message.offset, "time_ms": message.time_ms, "data": text })
+    );
+}
