@@ -16,12 +16,12 @@ use crate::session::{Cli, ZnodeLocation};
 use crate::staged_acl::StagedAcls;
 
 /// Number of znodes that are written in one batch.
-const BATCH: usize = 100;
+const BATCH_LEN: usize = 100;
 
 /// Creates a progress counter, which is visible only on a terminal.
-pub(super) fn progress(what: &'static str) -> ProgressBar {
+pub(super) fn progress(label: &'static str) -> ProgressBar {
     let bar = ProgressBar::new_spinner();
-    bar.set_message(what);
+    bar.set_message(label);
     bar.set_style(indicatif::ProgressStyle::with_template("{msg} {pos}").expect("the template is valid"));
     bar
 }
@@ -103,7 +103,7 @@ impl<'p> Copier<'p> {
                 .filter(|(_, gap)| *gap > 0 && record.kind == ZnodeKind::Persistent);
         }
         self.batch.push(record);
-        if self.batch.len() == BATCH {
+        if self.batch.len() == BATCH_LEN {
             self.flush().await
         } else {
             Ok(())

@@ -65,7 +65,7 @@ impl MemberReport {
     }
 
     /// Returns the problem as a sentence that names the server.
-    pub fn complaint(&self) -> Option<String> {
+    pub fn warning(&self) -> Option<String> {
         let server = self
             .id
             .map_or_else(|| self.name.clone(), |id| format!("member {id} ({})", self.name));
@@ -104,7 +104,7 @@ impl MemberSurvey {
         let seed = |address: &Address| {
             let mut client = cli.client.clone();
             if owns_sessions {
-                client = sockets::client(vec![address.clone()], cli.wishes.clone());
+                client = sockets::client(vec![address.clone()], cli.session_config.clone());
                 cli.sessions.add(&client);
             }
             Seed {

@@ -34,7 +34,7 @@ pub struct CommandSpec {
     pub about: &'static str,
     options: &'static [OptionSpec],
     /// The number of positional arguments. zkCli ignores extra ones, so that `set /a two words` stores one word.
-    args: RangeInclusive<usize>,
+    arg_count: RangeInclusive<usize>,
 }
 
 const fn command(
@@ -42,14 +42,14 @@ const fn command(
     usage: &'static str,
     about: &'static str,
     options: &'static [OptionSpec],
-    args: RangeInclusive<usize>,
+    arg_count: RangeInclusive<usize>,
 ) -> CommandSpec {
     CommandSpec {
         name,
         usage,
         about,
         options,
-        args,
+        arg_count,
     }
 }
 
@@ -361,24 +361,24 @@ pub(super) async fn dispatch(cli: &mut Cli, words: &[String], acls: &mut StagedA
         return Ok(());
     };
     let command = find(name)?;
-    let mut given = command.parse(rest)?;
+    let mut args = command.parse(rest)?;
     // Not for `set`, where a final number may be part of an unquoted value.
-    if matches!(command.name, "delete" | "setAcl") && given.words.len() > *command.args.end() {
-        given.take_trailing_version();
+    if matches!(command.name, "delete" | "setAcl") && args.words.len() > *command.arg_count.end() {
+        args.take_trailing_version();
     }
-    if given.has("help") {
+    if args.has("help") {
         return help(cli, Some(name));
     }
-    if given.words.len() > *command.args.end() {
+    if args.words.len() > *command.arg_count.end() {
         let usage = format!("{} {}", command.name, command.usage);
         return Err(format!("too many arguments; quote a value that contains spaces. Usage: {usage}").into());
     }
-    if given.words.len() < *command.args.start() {
+    if args.words.len() < *command.arg_count.start() {
         return Err(format!("{} {}", command.name, command.usage).into());
     }
     match command.name {
         "addauth" => {
-            access::add_auth(cli, &given);
+            access::add_auth(cli, &args);
             Ok(())
         }
         "close" => {
@@ -386,17 +386,17 @@ pub(super) async fn dispatch(cli: &mut Cli, words: &[String], acls: &mut StagedA
             Ok(())
         }
         "connect" => {
-            let target = given.words.first().map_or(Ok(cli.target.clone()), |text| text.parse());
+            let target = args.words.first().map_or(Ok(cli.target.clone()), |text| text.parse());
             cli.connect(target.map_err(|error| error.to_string())?).await;
             Ok(())
         }
-        "printwatches" => print_watches(cli, given.words.first()),
+        "printwatches" => print_watches(cli, args.words.first()),
         "version" => {
             ensemble::version(cli);
             Ok(())
         }
-        "help" => help(cli, given.words.first()),
-        _ => Box::pin(execute_remote(cli, command.name, &given, acls)).await,
+        "help" => help(cli, args.words.first()),
+        _ => Box::pin(execute_remote(cli, command.name, &args, acls)).await,
     }
 }
 
@@ -420,41 +420,41 @@ impl CommandSpec {
 }
 
 /// Runs a command that sends requests to the ensemble.
-async fn execute_remote(cli: &Cli, name: &str, given: &ParsedArgs, acls: &mut StagedAcls) -> Result<(), CliError> {
+async fn execute_remote(cli: &Cli, name: &str, args: &ParsedArgs, acls: &mut StagedAcls) -> Result<(), CliError> {
     match name {
-        "create" => nodes::create(cli, given).await,
-        "get" => nodes::get(cli, given).await,
-        "set" => nodes::set(cli, given).await,
-        "delete" => nodes::delete(cli, &given.words[0], given).await,
-        "stat" => nodes::stat(cli, given).await,
-        "ls" => nodes::ls(cli, given).await,
-        "getAllChildrenNumber" => nodes::all_children_number(cli, given).await,
-        "getEphemerals" => nodes::ephemerals(cli, given).await,
-        "sync" => nodes::sync(cli, given).await,
-        "getAcl" => access::get_acl(cli, given).await,
-        "setAcl" => access::set_acl(cli, given).await,
+        "create" => nodes::create(cli, args).await,
+        "get" => nodes::get(cli, args).await,
+        "set" => nodes::set(cli, args).await,
+        "delete" => nodes::delete(cli, &args.words[0], args).await,
+        "stat" => nodes::stat(cli, args).await,
+        "ls" => nodes::ls(cli, args).await,
+        "getAllChildrenNumber" => nodes::all_children_number(cli, args).await,
+        "getEphemerals" => nodes::ephemerals(cli, args).await,
+        "sync" => nodes::sync(cli, args).await,
+        "getAcl" => access::get_acl(cli, args).await,
+        "setAcl" => access::set_acl(cli, args).await,
         "whoami" => access::who_am_i(cli).await,
-        "setquota" => quota::set(cli, given).await,
-        "listquota" => quota::list(cli, given).await,
-        "delquota" => quota::delete(cli, given).await,
-        "addWatch" => watches::add(cli, given).await,
-        "removewatches" => watches::remove(cli, given).await,
-        "watch" => watches::follow(cli, given).await,
-        "config" => ensemble::config(cli, given).await,
-        "reconfig" => ensemble::reconfig(cli, given).await,
-        "tree" => listing::tree(cli, given).await,
-        "du" => listing::du(cli, given).await,
-        "find" => listing::find(cli, given).await,
-        "grep" => listing::grep(cli, given).await,
-        "cp" => copying::cp(cli, given, acls).await,
-        "mv" => moving::mv(cli, given, acls).await,
-        "rm" => deleting::rm(cli, given).await,
-        "deleteall" => deleting::deleteall(cli, given).await,
-        "export" => transfer::export(cli, given).await,
-        "import" => transfer::import(cli, given, acls).await,
-        "diff" => difference::diff(cli, given).await,
-        "top" => top::top(cli, given).await,
-        "close-session" => close_session::close_session(cli, given).await,
+        "setquota" => quota::set(cli, args).await,
+        "listquota" => quota::list(cli, args).await,
+        "delquota" => quota::delete(cli, args).await,
+        "addWatch" => watches::add(cli, args).await,
+        "removewatches" => watches::remove(cli, args).await,
+        "watch" => watches::follow(cli, args).await,
+        "config" => ensemble::config(cli, args).await,
+        "reconfig" => ensemble::reconfig(cli, args).await,
+        "tree" => listing::tree(cli, args).await,
+        "du" => listing::du(cli, args).await,
+        "find" => listing::find(cli, args).await,
+        "grep" => listing::grep(cli, args).await,
+        "cp" => copying::cp(cli, args, acls).await,
+        "mv" => moving::mv(cli, args, acls).await,
+        "rm" => deleting::rm(cli, args).await,
+        "deleteall" => deleting::deleteall(cli, args).await,
+        "export" => transfer::export(cli, args).await,
+        "import" => transfer::import(cli, args, acls).await,
+        "diff" => difference::diff(cli, args).await,
+        "top" => top::top(cli, args).await,
+        "close-session" => close_session::close_session(cli, args).await,
         "sessions" => top::sessions(cli).await,
         // `history`, `redo` and `quit` have no meaning as a single command.
         other => Err(format!("{other} is only available in the shell").into()),
@@ -517,8 +517,8 @@ mod tests {
             );
             for (option, _) in command.options {
                 let is_alias = matches!((command.name, *option), ("mv", "r") | ("create" | "set", "file"));
-                let is_told = command.usage.contains(&format!("-{option}")) || is_alias;
-                assert!(is_told, "{} -{option}", command.name);
+                let is_listed = command.usage.contains(&format!("-{option}")) || is_alias;
+                assert!(is_listed, "{} -{option}", command.name);
             }
         }
     }

@@ -21,15 +21,15 @@ impl ParsedArgs {
     /// # Errors
     /// An option is unknown, or its value is missing.
     pub fn parse(words: &[String], known: &[OptionSpec]) -> Result<ParsedArgs, String> {
-        let mut given = ParsedArgs::default();
+        let mut args = ParsedArgs::default();
         let mut words = words.iter();
         while let Some(word) = words.next() {
             if word == "--" {
-                given.words.extend(words.cloned());
+                args.words.extend(words.cloned());
                 break;
             }
             let Some(mut name) = word.strip_prefix('-').filter(|name| !name.is_empty()) else {
-                given.words.push(word.clone());
+                args.words.push(word.clone());
                 continue;
             };
             name = name.strip_prefix('-').unwrap_or(name);
@@ -50,10 +50,10 @@ impl ParsedArgs {
                     (true, _) if option == "f" => return Err(format!("Unrecognized option: {word}")),
                     (true, value) => std::mem::take(&mut name).strip_prefix('=').unwrap_or(value).to_owned(),
                 };
-                given.options.push((option, value));
+                args.options.push((option, value));
             }
         }
-        Ok(given)
+        Ok(args)
     }
 
     /// Returns whether an option was given.
@@ -129,10 +129,10 @@ mod tests {
 
     #[test]
     fn options_may_appear_in_any_position() {
-        let given = read("/a -sw x -v 3").unwrap();
-        assert_eq!(given.words, ["/a", "x"]);
-        assert!(given.has("s") && given.has("w") && !given.has("file"));
-        assert_eq!(given.number::<i32>("v"), Ok(Some(3)));
+        let args = read("/a -sw x -v 3").unwrap();
+        assert_eq!(args.words, ["/a", "x"]);
+        assert!(args.has("s") && args.has("w") && !args.has("file"));
+        assert_eq!(args.number::<i32>("v"), Ok(Some(3)));
         assert_eq!(read("-v7 -file f").unwrap().value("file"), Some("f"));
         assert_eq!(read("-- -s").unwrap().words, ["-s"]);
         assert_eq!(read("-v -1").unwrap().number::<i32>("v"), Ok(Some(-1)));

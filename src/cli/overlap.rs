@@ -57,14 +57,14 @@ async fn is_same_ensemble(from: &ZnodeLocation, to: &ZnodeLocation) -> Result<bo
     Ok(before < first && second <= newest_zxid(from, path).await?)
 }
 
-/// Returns the zxid and the time at which a node was created, as the ensemble of `place` reports them.
-async fn creation(place: &ZnodeLocation, path: &str) -> Result<Option<(i64, i64)>, CliError> {
-    place
+/// Returns the zxid and the time at which a node was created, as the ensemble of `location` reports them.
+async fn creation(location: &ZnodeLocation, path: &str) -> Result<Option<(i64, i64)>, CliError> {
+    location
         .client
         .sync(path)
         .await
         .map_err(|error| CliError::about(error, path))?;
-    let stat = place
+    let stat = location
         .client
         .exists(path, false)
         .await
@@ -74,11 +74,11 @@ async fn creation(place: &ZnodeLocation, path: &str) -> Result<Option<(i64, i64)
 
 /// Returns the ensemble's newest zxid. A transaction confirms it with a quorum. If the source is read-only, a `sync` is
 /// used instead.
-async fn newest_zxid(place: &ZnodeLocation, path: &str) -> Result<i64, CliError> {
-    if let Some(zxid) = next_zxid(place, path).await {
+async fn newest_zxid(location: &ZnodeLocation, path: &str) -> Result<i64, CliError> {
+    if let Some(zxid) = next_zxid(location, path).await {
         return Ok(zxid);
     }
-    let reply = place
+    let reply = location
         .client
         .read(
             &Request::Sync(SyncRequest {
@@ -88,16 +88,16 @@ async fn newest_zxid(place: &ZnodeLocation, path: &str) -> Result<i64, CliError>
         )
         .await;
     Ok(reply
-        .map_err(|error| place.map_error(error))?
-        .ok_or_else(|| place.missing())?
+        .map_err(|error| location.map_error(error))?
+        .ok_or_else(|| location.missing())?
         .zxid)
 }
 
 /// Commits a transaction that changes nothing, and returns its zxid.
-async fn next_zxid(place: &ZnodeLocation, path: &str) -> Option<i64> {
+async fn next_zxid(location: &ZnodeLocation, path: &str) -> Option<i64> {
     let check = MultiOp::Check(CheckVersionRequest {
         path: Some(path.into()),
         version: -1,
     });
-    place.client.multi(vec![check]).await.ok().map(|(_, zxid)| zxid)
+    location.client.multi(vec![check]).await.ok().map(|(_, zxid)| zxid)
 }

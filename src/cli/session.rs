@@ -29,7 +29,7 @@ pub struct Cli {
     /// The servers of that session, and the chroot that paths are relative to.
     pub target: ConnectString,
     /// The configuration for new sessions.
-    pub wishes: SessionConfig,
+    pub session_config: SessionConfig,
     /// Whether watch events are printed.
     pub prints_watches: bool,
     /// Whether output is printed as JSON.
@@ -73,8 +73,8 @@ impl ZnodeLocation {
     }
 
     /// Starts a walk of the subtree. It is empty if the node does not exist.
-    pub(super) async fn walk(&self, want: WalkDetail) -> Result<Walk, CliError> {
-        Walk::new(&self.client, &self.path, want)
+    pub(super) async fn walk(&self, detail: WalkDetail) -> Result<Walk, CliError> {
+        Walk::new(&self.client, &self.path, detail)
             .await
             .map_err(|error| self.map_error(error))
     }
@@ -110,46 +110,46 @@ impl ZnodeLocation {
 
 impl Cli {
     /// Creates a client that is not yet connected.
-    pub fn new(target: ConnectString, wishes: SessionConfig, as_json: bool) -> Cli {
+    pub fn new(target: ConnectString, session_config: SessionConfig, as_json: bool) -> Cli {
         let sessions = Sessions::default();
-        let client = sockets::client(target.servers.clone(), wishes.clone());
+        let client = sockets::client(target.servers.clone(), session_config.clone());
         sessions.add(&client);
         let is_terminal = io::stdout().is_terminal() && !as_json;
         Cli {
             sessions,
             client,
             target,
-            wishes,
+            session_config,
             prints_watches: true,
             as_json,
             is_terminal,
         }
     }
 
-    /// Sends a request once. Errors name `shown`, the path as the user typed it.
-    pub(super) async fn request(&self, request: &Request<'_>, shown: &str) -> Result<Reply, CliError> {
+    /// Sends a request once. Errors name `typed_path`, the path as the user typed it.
+    pub(super) async fn request(&self, request: &Request<'_>, typed_path: &str) -> Result<Reply, CliError> {
         self.client
             .request(request)
             .await
-            .map_err(|failure| CliError::failed(failure, shown))
+            .map_err(|failure| CliError::failed(failure, typed_path))
     }
 
     /// Like [`request`](Cli::request), for a write of `bytes` bytes.
-    pub(super) async fn write(&self, request: &Request<'_>, shown: &str, bytes: usize) -> Result<Reply, CliError> {
+    pub(super) async fn write(&self, request: &Request<'_>, typed_path: &str, bytes: usize) -> Result<Reply, CliError> {
         self.client
             .request(request)
             .await
-            .map_err(|failure| CliError::failed_write(failure, shown, bytes))
+            .map_err(|failure| CliError::failed_write(failure, typed_path, bytes))
     }
 
     /// Sends a read request, and retries it until there is a response.
-    pub(super) async fn read(&self, request: &Request<'_>, shown: &str) -> Result<Reply, CliError> {
+    pub(super) async fn read(&self, request: &Request<'_>, typed_path: &str) -> Result<Reply, CliError> {
         let reply = self
             .client
-            .read(request, shown)
+            .read(request, typed_path)
             .await
             .map_err(|error| self.map_error(error))?;
-        reply.ok_or_else(|| CliError::refused(Code::NoNode.to_i32(), shown))
+        reply.ok_or_else(|| CliError::refused(Code::NoNode.to_i32(), typed_path))
     }
 
     /// Prints a result: as one line of JSON with `--json`, and as `text` otherwise.
@@ -172,11 +172,11 @@ impl Cli {
 
     /// Returns the location of a path that the user typed. Fails if the znode does not exist.
     pub(super) async fn existing(&self, text: &str) -> Result<ZnodeLocation, CliError> {
-        let place = self.local_location(&self.path(text)?, text);
-        if place.exists("").await? {
-            Ok(place)
+        let location = self.local_location(&self.path(text)?, text);
+        if location.exists("").await? {
+            Ok(location)
         } else {
-            Err(place.missing())
+            Err(location.missing())
         }
     }
 
@@ -226,17 +226,23 @@ impl Cli {
         let target: ConnectString = text
             .parse()
             .map_err(|error| format!("{error}; a path such as /a/b is also accepted"))?;
-        let client = sockets::client(target.servers, self.wishes.clone());
+        let client = sockets::client(target.servers, self.session_config.clone());
         self.sessions.add(&client);
-        let place = ZnodeLocation {
+        let location = ZnodeLocation {
             client,
             path: target.chroot.into(),
             text: text.to_owned(),
         };
-        place
-            .while_responsive(async { place.client.connected().await.map_err(|error| place.map_error(error)) })
+        location
+            .while_responsive(async {
+                location
+                    .client
+                    .connected()
+                    .await
+                    .map_err(|error| location.map_error(error))
+            })
             .await?;
-        Ok(place)
+        Ok(location)
     }
 
     /// Returns the location of an absolute path on the current ensemble. `text` is how the user typed it.
@@ -252,7 +258,7 @@ impl Cli {
     /// Closes the session, and opens one with another ensemble.
     pub async fn connect(&mut self, target: ConnectString) {
         self.client.close().await;
-        self.client = sockets::client(target.servers.clone(), self.wishes.clone());
+        self.client = sockets::client(target.servers.clone(), self.session_config.clone());
         self.sessions.add(&self.client);
         self.target = target;
     }

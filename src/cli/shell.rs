@@ -166,7 +166,7 @@ impl Shell {
                 None
             };
             match future::or(async { Some(editor.next_event().await) }, event).await {
-                Some(EditorEvent::Asks { parent, answer }) => {
+                Some(EditorEvent::ListChildren { parent, answer }) => {
                     let path = self.cli.path(&parent).unwrap_or_default();
                     let names = async { self.cli.client.children(&path, false).await.ok().flatten() };
                     let late = async {
@@ -179,7 +179,7 @@ impl Shell {
                     // The editor may have timed out and dropped the receiver.
                     let _ = answer.send(future::or(names, late).await.unwrap_or_default());
                 }
-                Some(typed) => return typed,
+                Some(event) => return event,
                 None => {}
             }
         }

@@ -39,19 +39,19 @@ pub fn format_for_terminal(data: &[u8]) -> String {
             .chars()
             .any(|one| one.is_control() && !matches!(one, '\n' | '\t' | '\r'))
     };
-    let mut shown = text
+    let mut formatted = text
         .ok()
         .filter(is_plain)
         .map_or_else(|| hex_dump(begin), str::to_owned);
     if begin.len() < data.len() {
         write!(
-            shown,
+            formatted,
             "\n… {} bytes in total; pipe the output to a pager or a file to see the rest",
             data.len()
         )
         .expect("writing to a String cannot fail");
     }
-    shown
+    formatted
 }
 
 /// Formats `data` as a hex dump with an ASCII column.

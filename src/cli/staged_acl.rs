@@ -22,7 +22,7 @@ use crate::show::base64;
 use crate::walk::owned_acl;
 
 /// Number of ACLs that are set in one batch.
-const BATCH: usize = 100;
+const BATCH_LEN: usize = 100;
 /// How long ACLs are restored after a signal. The process must end within three seconds.
 const AFTER_SIGNAL_MS: i64 = 1_500;
 
@@ -52,7 +52,11 @@ impl StagedAcls {
             .iter()
             .any(|entry| entry.id.scheme.as_deref() == Some("auth"))
         {
-            if cli.wishes.identities.iter().all(|(scheme, _)| &**scheme == "ip")
+            if cli
+                .session_config
+                .identities
+                .iter()
+                .all(|(scheme, _)| &**scheme == "ip")
                 && is_anonymous(to).await.map_err(|error| to.map_error(error))?
             {
                 return Err(CliError::refused(Code::InvalidAcl.to_i32(), &to.name(&record.path)));
@@ -73,7 +77,7 @@ impl StagedAcls {
     pub async fn restore(&mut self) -> Result<bool, CliError> {
         let Some(to) = &self.target else { return Ok(false) };
         let mut was_staged = false;
-        for batch in self.paths.chunks(BATCH) {
+        for batch in self.paths.chunks(BATCH_LEN) {
             was_staged |= to.while_responsive(restore_batch(to, batch)).await?;
         }
         self.close().await;
@@ -108,7 +112,7 @@ impl StagedAcls {
     /// because the user's own permissions may be sufficient.
     async fn connect(&mut self, cli: &Cli, to: &ZnodeLocation, password: &str) -> Vec<Acl<'static>> {
         let secret = format!("{STAGING_USER}:{password}");
-        let mut config = cli.wishes.clone();
+        let mut config = cli.session_config.clone();
         config.identities.push(("digest".into(), secret.as_bytes().into()));
         // A location on another ensemble is a connect string.
         let ensemble = to.text.parse().ok().filter(|_| !to.client.is_same(&cli.client));

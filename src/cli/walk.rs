@@ -99,7 +99,7 @@ pub struct Walk {
     client: Client,
     /// The absolute path of the walk's root. Empty for the whole tree.
     root: String,
-    want: WalkDetail,
+    detail: WalkDetail,
     levels: Vec<Level>,
     watches: bool,
     children_max: usize,
@@ -110,11 +110,11 @@ impl Walk {
     ///
     /// # Errors
     /// The server rejects a request.
-    pub async fn new(client: &Client, root: &str, want: WalkDetail) -> Result<Walk, ClientError> {
+    pub async fn new(client: &Client, root: &str, detail: WalkDetail) -> Result<Walk, ClientError> {
         let mut walk = Walk {
             client: client.clone(),
             root: root.trim_end_matches('/').to_owned(),
-            want,
+            detail,
             levels: Vec::new(),
             watches: false,
             children_max: usize::MAX,
@@ -162,7 +162,7 @@ impl Walk {
                 level.next_after = page.next_after;
             }
             let below = |name| format!("{}/{name}", level.parent);
-            let next: Vec<String> = level.names.by_ref().take(self.want.batch_len()).map(below).collect();
+            let next: Vec<String> = level.names.by_ref().take(self.detail.batch_len()).map(below).collect();
             if next.is_empty() {
                 let left = self.levels.pop().expect("the level was checked above");
                 if self.levels.is_empty() {
@@ -230,7 +230,7 @@ impl Walk {
             ..Visit::default()
         };
         let mut visits: Vec<Visit> = paths.into_iter().map(visit).collect();
-        match self.want {
+        match self.detail {
             WalkDetail::Names => {}
             WalkDetail::Stat => {
                 let request = |path| Request::Exists(ExistsRequest { path, watch: false });
@@ -251,7 +251,7 @@ impl Walk {
                 .await?;
             }
         }
-        if self.want == WalkDetail::All {
+        if self.detail == WalkDetail::All {
             self.request_each(
                 &mut visits,
                 |path| Request::GetAcl(GetAclRequest { path }),
@@ -266,7 +266,7 @@ impl Walk {
             )
             .await?;
         }
-        let may_have_children = |visit: &Visit| self.want == WalkDetail::Names || visit.stat.num_children > 0;
+        let may_have_children = |visit: &Visit| self.detail == WalkDetail::Names || visit.stat.num_children > 0;
         let (parents, mut all): (Vec<Visit>, Vec<Visit>) = visits.into_iter().partition(may_have_children);
         let paths: Vec<String> = parents.iter().map(|visit| absolute(&self.root, &visit.path)).collect();
         for (mut visit, page) in parents

@@ -116,8 +116,8 @@ impl Job<'_> {
             has_lost: false,
         };
         let followed = async { match follow(&client, &arguments.server.servers).await {} };
-        let ended = arguments.drive(&client, future::or(work(&mut job), followed));
-        let exit = report_exit(ended.map(ExitCode::from).map_err(|problem| CommandError {
+        let outcome = arguments.drive(&client, future::or(work(&mut job), followed));
+        let exit = report_exit(outcome.map(ExitCode::from).map_err(|problem| CommandError {
             code: problem.code.or(Some(FAILED)),
             ..problem
         }));
@@ -151,44 +151,44 @@ impl Job<'_> {
         self.has_lost
     }
 
-    /// Waits for `wanted`, which returns `None` on timeout. `taken` then provides the error message.
+    /// Waits for `acquisition`, which returns `None` on timeout. `timeout_message` then provides the error message.
     pub async fn wait<T>(
         &mut self,
-        wanted: impl Future<Output = Result<Option<T>, ClientError>>,
-        taken: impl FnOnce() -> String,
+        acquisition: impl Future<Output = Result<Option<T>, ClientError>>,
+        timeout_message: impl FnOnce() -> String,
     ) -> Result<T, CommandError> {
         let client = self.client;
         // Each async function that a future is passed to reserves room for another copy of it.
-        let wanted = Box::pin(wanted);
-        self.wait_unless_unreachable(wanted, taken, |limit_ms| {
+        let acquisition = Box::pin(acquisition);
+        self.wait_unless_unreachable(acquisition, timeout_message, |limit_ms| {
             client.sleep_until(client.now().plus(limit_ms))
         })
         .await
     }
 
-    /// Waits for `wanted`, which may take any time. Only an outage counts towards the timeout.
+    /// Waits for `acquisition`, which may take any time. Only an outage counts towards the timeout.
     pub async fn wait_while_reachable(
         &mut self,
-        wanted: impl Future<Output = Result<(), ClientError>>,
+        acquisition: impl Future<Output = Result<(), ClientError>>,
     ) -> Result<(), CommandError> {
         let client = self.client;
-        let wanted = async { wanted.await.map(Some) };
-        self.wait_unless_unreachable(wanted, String::new, |limit_ms| client.disconnected_for(limit_ms))
+        let acquisition = async { acquisition.await.map(Some) };
+        self.wait_unless_unreachable(acquisition, String::new, |limit_ms| client.disconnected_for(limit_ms))
             .await
     }
 
-    /// Waits for `wanted`. If there is a timeout, `unreachable` gets the limit in ms, and ends once no server has responded
+    /// Waits for `acquisition`. If there is a timeout, `unreachable` gets the limit in ms, and ends once no server has responded
     /// within it.
     async fn wait_unless_unreachable<T, F: Future<Output = ()>>(
         &mut self,
-        wanted: impl Future<Output = Result<Option<T>, ClientError>>,
-        taken: impl FnOnce() -> String,
+        acquisition: impl Future<Output = Result<Option<T>, ClientError>>,
+        timeout_message: impl FnOnce() -> String,
         unreachable: impl FnOnce(i64) -> F,
     ) -> Result<T, CommandError> {
         let client = self.client;
         let arguments = self.arguments;
         let timeout_ms = self.timeout.map(duration::to_millis);
-        let wanted = async { WaitOutcome::Finished(wanted.await) };
+        let acquisition = async { WaitOutcome::Finished(acquisition.await) };
         let warned = async {
             if timeout_ms.is_none_or(|timeout_ms| timeout_ms > RESPONSE_TIMEOUT_MS) {
                 arguments.warn_if_unreachable(client).await;
@@ -208,13 +208,13 @@ impl Job<'_> {
         };
         let signalled = async { WaitOutcome::Signal(self.next_signal().await) };
         match future::or(
-            pin!(wanted),
+            pin!(acquisition),
             future::or(future::or(pin!(answered), pin!(warned)), pin!(signalled)),
         )
         .await
         {
             WaitOutcome::Finished(Ok(Some(held))) => Ok(held),
-            WaitOutcome::Finished(Ok(None)) => Err(CommandError::new(TIMED_OUT, taken())),
+            WaitOutcome::Finished(Ok(None)) => Err(CommandError::new(TIMED_OUT, timeout_message())),
             WaitOutcome::Finished(Err(error)) => Err(error.into()),
             WaitOutcome::Unreachable => Err(CommandError {
                 code: Some(TIMED_OUT),
@@ -227,14 +227,14 @@ impl Job<'_> {
         }
     }
 
-    /// Runs a command while this session holds `held`, and waits until the whole job has ended. `what` names `held` in
+    /// Runs a command while this session holds `held`, and waits until the whole job has ended. `description` names `held` in
     /// messages.
     pub async fn command_while(
         &mut self,
         command: &[String],
         held: &Ephemerals,
-        what: &str,
-        mut told: CommandInput,
+        description: &str,
+        mut input: CommandInput,
     ) -> Result<u8, CommandError> {
         let client = self.client;
         // This is usually a no-op. But a subscriber or a barrier participant may have waited without renewing the
@@ -249,10 +249,10 @@ impl Job<'_> {
             let advice = "check the ensemble, or raise --session-timeout";
             return Err(CommandError::new(
                 FAILED,
-                format!("cannot renew {what}, so the command was not started; {advice}"),
+                format!("cannot renew {description}, so the command was not started; {advice}"),
             ));
         }
-        told.variables.push((FENCE, held.token().to_string()));
+        input.variables.push((FENCE, held.token().to_string()));
         let mut is_interrupted = false;
         let guard = async |running: &RunningJob| {
             until_at_risk(held, notice_ms).await;
@@ -261,17 +261,17 @@ impl Job<'_> {
                 number: SIGTERM,
                 is_typed: false,
             }));
-            errln!("{what} was lost or cannot be renewed: sending SIGTERM to the command");
+            errln!("{description} was lost or cannot be renewed: sending SIGTERM to the command");
             until_at_risk(held, 0).await;
         };
-        let report = self.supervise(command, told, held, guard).await?;
+        let report = self.supervise(command, input, held, guard).await?;
         let exit = exit_code(report, command)?;
         self.has_lost = is_interrupted || client.now() >= held.held_until();
         if exit == 0 && !self.has_lost {
             self.has_lost = matches!(report, JobReport::Killed(_)) || was_deleted(client, held).await;
         }
         if self.has_lost && (exit == 0 || matches!(report, JobReport::Interrupted(_))) {
-            let text = format!("{what} was lost, or not renewed in time, while the command ran");
+            let text = format!("{description} was lost, or not renewed in time, while the command ran");
             return Err(CommandError::new(
                 FAILED,
                 format!("{text}; check whether its work is complete"),
@@ -282,8 +282,8 @@ impl Job<'_> {
 
     /// Runs a command that holds no resource, and waits for it to exit. Processes that it leaves running are not waited
     /// for.
-    pub async fn command(&mut self, command: &[String], told: CommandInput) -> Result<u8, CommandError> {
-        let (direct, report) = DirectChild::start(command, told).map_err(|error| not_started(command, &error))?;
+    pub async fn command(&mut self, command: &[String], input: CommandInput) -> Result<u8, CommandError> {
+        let (direct, report) = DirectChild::start(command, input).map_err(|error| not_started(command, &error))?;
         exit_code(
             self.forward_until(report, |signal| direct.forward(signal)).await,
             command,
@@ -291,17 +291,17 @@ impl Job<'_> {
     }
 
     /// Like [`command`](Job::command), but kills the command and fails after `limit`, which the user sets with `option`.
-    /// `what` names the command in messages.
+    /// `description` names the command in messages.
     pub async fn command_within(
         &mut self,
         command: &[String],
         input: CommandInput,
-        what: &str,
+        description: &str,
         (option, limit): (&str, Option<Duration>),
     ) -> Result<u8, CommandError> {
         let client = self.client;
         let (direct, report) = DirectChild::start(command, input).map_err(|error| not_started(command, &error))?;
-        let ended = async {
+        let outcome = async {
             exit_code(
                 self.forward_until(report, |signal| direct.forward(signal)).await,
                 command,
@@ -310,19 +310,19 @@ impl Job<'_> {
         let expired = async {
             client.sleep_until(client.deadline(limit.unwrap_or(SLOW_COMMAND))).await;
             let Some(limit) = limit else {
-                errln!("warning: {what} is still running after {SLOW_COMMAND:?}; {option} sets a limit");
+                errln!("warning: {description} is still running after {SLOW_COMMAND:?}; {option} sets a limit");
                 return future::pending().await;
             };
             direct.kill();
             Err(CommandError::new(
                 TIMED_OUT,
-                format!("{what} was killed after the {option} of {limit:?}"),
+                format!("{description} was killed after the {option} of {limit:?}"),
             ))
         };
-        future::or(pin!(ended), pin!(expired)).await
+        future::or(pin!(outcome), pin!(expired)).await
     }
 
-    /// Runs a command concurrently with `kept`, a future that maintains a znode.
+    /// Runs a command concurrently with `registration`, a future that maintains a znode.
     ///
     /// The command starts once the znode at `awaited` exists. If no server responds, it starts anyway after a timeout,
     /// because it does not depend on the znode.
@@ -330,39 +330,39 @@ impl Job<'_> {
         &mut self,
         command: &[String],
         awaited: Option<&str>,
-        kept: impl Future<Output = Result<u8, CommandError>>,
+        registration: impl Future<Output = Result<u8, CommandError>>,
     ) -> Result<u8, CommandError> {
         let client = self.client;
         let there = async {
             let Some(path) = awaited else { return };
             loop {
-                let happened = client.change_count();
+                let change_count = client.change_count();
                 if !matches!(client.exists(path, true).await, Ok(None)) {
                     return;
                 }
-                client.wait_for_change(happened).await;
+                client.wait_for_change(change_count).await;
             }
         };
         let in_time = future::or(there, client.sleep_until(client.now().plus(RESPONSE_TIMEOUT_MS)));
-        let ended = async {
+        let outcome = async {
             match self.until_signalled(in_time).await {
                 Ok(()) => self.command(command, CommandInput::default()).await,
                 Err(code) => Ok(code),
             }
         };
-        future::or(pin!(ended), pin!(kept)).await
+        future::or(pin!(outcome), pin!(registration)).await
     }
 
     /// Runs a job and forwards signals to it. The job is killed when `guard` returns, or when the lease of `held` ends.
     async fn supervise(
         &mut self,
         command: &[String],
-        told: CommandInput,
+        input: CommandInput,
         held: &Ephemerals,
         guard: impl AsyncFnOnce(&RunningJob),
     ) -> Result<JobReport, CommandError> {
         let client = self.client;
-        let started = RunningJob::start(command, told, held.held_until());
+        let started = RunningJob::start(command, input, held.held_until());
         let (running, report) =
             started.map_err(|error| CommandError::new(FAILED, format!("cannot start {}: {error}", command[0])))?;
         let extending = async {
@@ -379,8 +379,8 @@ impl Job<'_> {
             running.order(SupervisorOrder::Deadline(Millis::default()));
             future::pending().await
         };
-        let ended = self.forward_until(report, |signal| running.order(SupervisorOrder::Forward(signal)));
-        Ok(future::or(pin!(ended), pin!(guarding)).await)
+        let outcome = self.forward_until(report, |signal| running.order(SupervisorOrder::Forward(signal)));
+        Ok(future::or(pin!(outcome), pin!(guarding)).await)
     }
 
     async fn forward_until(
@@ -419,9 +419,9 @@ impl Job<'_> {
     }
 
     /// Runs a final cleanup request with a timeout. If no server is reachable, the session's expiry cleans up instead.
-    pub async fn clean_up(&self, told: impl Future<Output = ()>) {
+    pub async fn clean_up(&self, request: impl Future<Output = ()>) {
         future::or(
-            told,
+            request,
             self.client.sleep_until(self.client.now().plus(RESPONSE_TIMEOUT_MS)),
         )
         .await;

@@ -210,8 +210,8 @@ pub fn run() -> ExitCode {
     }
     let command = match prepare() {
         Ok(command) => command,
-        Err(complaint) => {
-            errln!("error: {complaint}");
+        Err(error) => {
+            errln!("error: {error}");
             logging::flush();
             return exit::Exit::Configuration.into();
         }

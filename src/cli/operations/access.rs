@@ -13,17 +13,17 @@ use crate::session::Cli;
 use crate::show::{acl_text, parse_acl, stat_json, stat_text};
 use crate::walk::WalkDetail;
 
-pub(super) async fn get_acl(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
-    let shown = &given.words[0];
+pub(super) async fn get_acl(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
+    let typed_path = &args.words[0];
     let reply = cli
         .read(
             &Request::GetAcl(GetAclRequest {
-                path: cli.path(shown)?.into(),
+                path: cli.path(typed_path)?.into(),
             }),
-            shown,
+            typed_path,
         )
         .await?;
-    let response: GetAclResponse<'_> = decoded(&reply.record, shown).map_err(|error| cli.map_error(error))?;
+    let response: GetAclResponse<'_> = decoded(&reply.record, typed_path).map_err(|error| cli.map_error(error))?;
     if cli.as_json {
         let list: Vec<String> = response.acl.iter().map(acl_text).collect();
         outln!("{}", json!({ "acl": list, "stat": stat_json(&response.stat) }));
@@ -34,16 +34,16 @@ pub(super) async fn get_acl(cli: &Cli, given: &ParsedArgs) -> Result<(), CliErro
         let id = acl.id.id.as_deref().unwrap_or_default();
         outln!("'{scheme},'{id}\n: {}", letters(acl.perms));
     }
-    if given.has("s") {
+    if args.has("s") {
         outln!("{}", stat_text(&response.stat));
     }
     Ok(())
 }
 
-pub(super) async fn set_acl(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
-    let shown = &given.words[0];
-    let acl = parse_acl(&given.words[1])?;
-    let version = given.number("v")?.unwrap_or(-1);
+pub(super) async fn set_acl(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
+    let typed_path = &args.words[0];
+    let acl = parse_acl(&args.words[1])?;
+    let version = args.number("v")?.unwrap_or(-1);
     let request = |path: &str| {
         Request::SetAcl(SetAclRequest {
             path: Some(path.to_owned().into()),
@@ -51,22 +51,22 @@ pub(super) async fn set_acl(cli: &Cli, given: &ParsedArgs) -> Result<(), CliErro
             version,
         })
     };
-    let place = cli.local_location(&cli.path(shown)?, shown);
+    let location = cli.local_location(&cli.path(typed_path)?, typed_path);
     let set = async |relative: &str| -> Result<(), CliError> {
         let reply = cli
-            .request(&request(&place.absolute(relative)), &place.name(relative))
+            .request(&request(&location.absolute(relative)), &location.name(relative))
             .await?;
-        if relative.is_empty() && given.has("s") {
-            let response: SetAclResponse = decoded(&reply.record, shown).map_err(|error| cli.map_error(error))?;
+        if relative.is_empty() && args.has("s") {
+            let response: SetAclResponse = decoded(&reply.record, typed_path).map_err(|error| cli.map_error(error))?;
             show_stat(cli, &response.stat);
         }
         Ok(())
     };
-    if !given.has("R") {
+    if !args.has("R") {
         return set("").await;
     }
-    let mut walk = place.walk(WalkDetail::Names).await?;
-    let mut result = Err(place.missing());
+    let mut walk = location.walk(WalkDetail::Names).await?;
+    let mut result = Err(location.missing());
     while let Some(visit) = walk.next_node().await.map_err(|error| cli.map_error(error))? {
         match set(&visit.path).await {
             Ok(()) if visit.path.is_empty() => result = Ok(()),
@@ -81,13 +81,13 @@ pub(super) async fn set_acl(cli: &Cli, given: &ParsedArgs) -> Result<(), CliErro
     result
 }
 
-pub(super) fn add_auth(cli: &mut Cli, given: &ParsedArgs) {
-    let proof = given.words.get(1).map_or(&[][..], |proof| proof.as_bytes());
+pub(super) fn add_auth(cli: &mut Cli, args: &ParsedArgs) {
+    let proof = args.words.get(1).map_or(&[][..], |proof| proof.as_bytes());
     // Sessions that are opened later, with other ensembles, use the same credentials.
-    cli.wishes
+    cli.session_config
         .identities
-        .push((given.words[0].as_str().into(), proof.into()));
-    cli.client.authenticate(&given.words[0], proof);
+        .push((args.words[0].as_str().into(), proof.into()));
+    cli.client.authenticate(&args.words[0], proof);
 }
 
 pub(super) async fn who_am_i(cli: &Cli) -> Result<(), CliError> {

@@ -11,9 +11,9 @@ use crate::member_survey::{MemberReport, MemberSurvey};
 use crate::options::ParsedArgs;
 use crate::session::Cli;
 
-pub(super) async fn close_session(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
-    let session = session_id(&given.words[0])?;
-    let is_dry_run = given.has("dry-run");
+pub(super) async fn close_session(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
+    let session = session_id(&args.words[0])?;
+    let is_dry_run = args.has("dry-run");
     let name = format!("{session:#x}");
     let failed = |error: ControlError| format!("cannot close session {name}: {error}");
     let (count, mut paths) = request(&cli.client, session, is_dry_run).await.map_err(failed)?;
@@ -93,8 +93,8 @@ async fn find_connection(cli: &Cli, session: i64) -> Option<(String, Option<i64>
         Some((client.address.clone(), report.id))
     });
     if found.is_none() {
-        for complaint in reports.iter().filter_map(MemberReport::complaint) {
-            errln!("warning: {complaint}");
+        for warning in reports.iter().filter_map(MemberReport::warning) {
+            errln!("warning: {warning}");
         }
     }
     found

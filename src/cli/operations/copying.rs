@@ -11,14 +11,14 @@ use crate::session::{Cli, ZnodeLocation};
 use crate::staged_acl::StagedAcls;
 use crate::walk::WalkDetail;
 
-pub(super) async fn cp(cli: &Cli, given: &ParsedArgs, acls: &mut StagedAcls) -> Result<(), CliError> {
-    let from = cli.locate(&given.words[0]).await?;
-    let to = cli.locate(&given.words[1]).await?;
+pub(super) async fn cp(cli: &Cli, args: &ParsedArgs, acls: &mut StagedAcls) -> Result<(), CliError> {
+    let from = cli.locate(&args.words[0]).await?;
+    let to = cli.locate(&args.words[1]).await?;
     let copied = Box::pin(copy(
         &from,
         &to,
-        given.has("r"),
-        Copier::new(cli, &to, given.has("f"), acls),
+        args.has("r"),
+        Copier::new(cli, &to, args.has("f"), acls),
     ));
     let written = from.while_responsive(to.while_responsive(copied)).await?;
     cli.report(written, || written.to_json());

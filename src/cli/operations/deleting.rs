@@ -13,25 +13,25 @@ use crate::session::{Cli, ZnodeLocation};
 use crate::walk::WalkDetail;
 
 /// The default number of znodes that are deleted in one transaction.
-const BATCH: usize = 100;
+const BATCH_LEN_DEFAULT: usize = 100;
 /// The largest batch, which must fit `jute.maxbuffer`. It is zkCli's default.
-const BATCH_MAX: usize = 1_000;
+const BATCH_LEN_MAX: usize = 1_000;
 
 /// Deletes each path. Like rm(1), it continues after a path that it cannot delete.
-pub(super) async fn rm(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
-    if given.has("v") && (given.has("r") || given.words.len() > 1) {
+pub(super) async fn rm(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
+    if args.has("v") && (args.has("r") || args.words.len() > 1) {
         return Err("-v checks the version of a single node, and cannot be combined with -r or several paths".into());
     }
-    let paths = given
+    let paths = args
         .words
         .iter()
-        .map(|shown| cli.path(shown))
+        .map(|typed_path| cli.path(typed_path))
         .collect::<Result<Vec<_>, _>>()?;
     let mut failed: Option<CliError> = None;
-    for (path, shown) in paths.iter().zip(&given.words) {
-        let place = cli.local_location(path, shown);
-        match remove(cli, given, &place).await {
-            Err(error) if given.has("f") && error == place.missing() => {}
+    for (path, typed_path) in paths.iter().zip(&args.words) {
+        let location = cli.local_location(path, typed_path);
+        match remove(cli, args, &location).await {
+            Err(error) if args.has("f") && error == location.missing() => {}
             Err(error) => {
                 for earlier in failed.replace(error) {
                     errln!("{}", earlier.text);
@@ -43,58 +43,62 @@ pub(super) async fn rm(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
     failed.map_or(Ok(()), Err)
 }
 
-async fn remove(cli: &Cli, given: &ParsedArgs, place: &ZnodeLocation) -> Result<(), CliError> {
-    if given.has("n") {
+async fn remove(cli: &Cli, args: &ParsedArgs, location: &ZnodeLocation) -> Result<(), CliError> {
+    if args.has("n") {
         let print = |name: &str| cli.print(name, || json!({ "path": name }));
-        let count = check_deletable(place, given.has("r"), print).await?;
+        let count = check_deletable(location, args.has("r"), print).await?;
         errln!("{count} nodes would be deleted");
-    } else if given.has("r") {
-        let count = delete_all(place, BATCH).await?;
+    } else if args.has("r") {
+        let count = delete_all(location, BATCH_LEN_DEFAULT).await?;
         cli.report(
             format_args!("{count} nodes deleted"),
-            || json!({ "path": place.name(""), "deleted": count }),
+            || json!({ "path": location.name(""), "deleted": count }),
         );
     } else {
-        super::nodes::delete(cli, &place.name(""), given).await?;
+        super::nodes::delete(cli, &location.name(""), args).await?;
     }
     Ok(())
 }
 
-pub(super) async fn deleteall(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
-    let shown = &given.words[0];
-    let batch_len = given.number("b")?.unwrap_or(BATCH).clamp(1, BATCH_MAX);
-    delete_all(&cli.local_location(&cli.path(shown)?, shown), batch_len)
+pub(super) async fn deleteall(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
+    let typed_path = &args.words[0];
+    let batch_len = args.number("b")?.unwrap_or(BATCH_LEN_DEFAULT).clamp(1, BATCH_LEN_MAX);
+    delete_all(&cli.local_location(&cli.path(typed_path)?, typed_path), batch_len)
         .await
         .map(drop)
 }
 
-/// Checks that the whole subtree can be listed, passes each path to `each`, and returns the number of znodes.
-async fn check_deletable(place: &ZnodeLocation, is_recursive: bool, each: impl Fn(&str)) -> Result<u64, CliError> {
-    if is_reserved(&place.absolute("")) {
-        let name = place.name("");
+/// Checks that the whole subtree can be listed, passes each path to `on_path`, and returns the number of znodes.
+async fn check_deletable(
+    location: &ZnodeLocation,
+    is_recursive: bool,
+    on_path: impl Fn(&str),
+) -> Result<u64, CliError> {
+    if is_reserved(&location.absolute("")) {
+        let name = location.name("");
         return Err(
             format!("cannot delete {name}: the servers need it. Nothing was deleted; name its children").into(),
         );
     }
-    let mut walk = place.walk(WalkDetail::Names).await?;
+    let mut walk = location.walk(WalkDetail::Names).await?;
     let mut count = 0;
-    while let Some(visit) = walk.next_node().await.map_err(|error| place.map_error(error))? {
+    while let Some(visit) = walk.next_node().await.map_err(|error| location.map_error(error))? {
         if !is_recursive && !visit.children.is_empty() {
-            return Err(CliError::refused(Code::NotEmpty.to_i32(), &place.name("")));
+            return Err(CliError::refused(Code::NotEmpty.to_i32(), &location.name("")));
         }
-        each(&place.name(&visit.path));
+        on_path(&location.name(&visit.path));
         count += 1;
     }
-    if count == 0 { Err(place.missing()) } else { Ok(count) }
+    if count == 0 { Err(location.missing()) } else { Ok(count) }
 }
 
 /// Deletes a subtree, children first, and returns the number of deleted znodes.
-async fn delete_all(place: &ZnodeLocation, batch_len: usize) -> Result<u64, CliError> {
-    check_deletable(place, true, |_| {}).await?;
+async fn delete_all(location: &ZnodeLocation, batch_len: usize) -> Result<u64, CliError> {
+    check_deletable(location, true, |_| {}).await?;
     let bar = progress("deleted");
-    let deleted = place
+    let deleted = location
         .client
-        .delete_in_batches(&place.path, batch_len, |count| bar.set_position(count))
+        .delete_in_batches(&location.path, batch_len, |count| bar.set_position(count))
         .await;
     bar.finish_and_clear();
     deleted.map_err(|error| match error {
@@ -105,6 +109,6 @@ async fn delete_all(place: &ZnodeLocation, batch_len: usize) -> Result<u64, CliE
                 .."Failed to delete some node(s) in the subtree!".into()
             }
         }
-        error => place.map_error(error),
+        error => location.map_error(error),
     })
 }

@@ -14,15 +14,15 @@ use crate::walk::{Visit, Walk, WalkDetail};
 /// The traversal of one of the two subtrees.
 struct DiffSide<'p> {
     walk: Walk,
-    place: &'p ZnodeLocation,
+    location: &'p ZnodeLocation,
     next: Option<Visit>,
 }
 
 impl<'p> DiffSide<'p> {
-    async fn new(place: &'p ZnodeLocation) -> Result<DiffSide<'p>, CliError> {
+    async fn new(location: &'p ZnodeLocation) -> Result<DiffSide<'p>, CliError> {
         let mut side = DiffSide {
-            walk: place.walk(WalkDetail::All).await?,
-            place,
+            walk: location.walk(WalkDetail::All).await?,
+            location,
             next: None,
         };
         side.step().await?;
@@ -34,42 +34,43 @@ impl<'p> DiffSide<'p> {
             .walk
             .next_node()
             .await
-            .map_err(|error| self.place.map_error(error))?;
+            .map_err(|error| self.location.map_error(error))?;
         Ok(())
     }
 }
 
 /// Prints one line per difference: `-` for a subtree that is only in the first tree, `+` for one that is only in the
 /// second, and `~` for a znode that differs, followed by what differs.
-pub(super) async fn diff(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
-    let one = cli.locate(&given.words[0]).await?;
-    let other = cli.locate(&given.words[1]).await?;
-    one.while_responsive(other.while_responsive(Box::pin(print_differences(cli, &one, &other))))
+pub(super) async fn diff(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
+    let first = cli.locate(&args.words[0]).await?;
+    let second = cli.locate(&args.words[1]).await?;
+    first
+        .while_responsive(second.while_responsive(Box::pin(print_differences(cli, &first, &second))))
         .await
 }
 
-async fn print_differences(cli: &Cli, one: &ZnodeLocation, other: &ZnodeLocation) -> Result<(), CliError> {
-    let mut one = DiffSide::new(one).await?;
-    let mut other = DiffSide::new(other).await?;
-    let missing = [&one, &other]
+async fn print_differences(cli: &Cli, first: &ZnodeLocation, second: &ZnodeLocation) -> Result<(), CliError> {
+    let mut first = DiffSide::new(first).await?;
+    let mut second = DiffSide::new(second).await?;
+    let missing = [&first, &second]
         .into_iter()
         .find(|side| side.next.is_none())
-        .map(|side| side.place.missing());
+        .map(|side| side.location.missing());
     let mut count = 0u64;
     loop {
-        let way = match (&one.next, &other.next) {
+        let ordering = match (&first.next, &second.next) {
             (None, None) => break,
             (Some(_), None) => Ordering::Less,
             (None, Some(_)) => Ordering::Greater,
             (Some(a), Some(b)) => order(&a.path, &b.path),
         };
-        let differs = match way {
-            Ordering::Less => print_one_sided(cli, "-", &mut one).await.map(|()| true)?,
-            Ordering::Greater => print_one_sided(cli, "+", &mut other).await.map(|()| true)?,
+        let differs = match ordering {
+            Ordering::Less => print_one_sided(cli, "-", &mut first).await.map(|()| true)?,
+            Ordering::Greater => print_one_sided(cli, "+", &mut second).await.map(|()| true)?,
             Ordering::Equal => {
-                let both = one.next.take().zip(other.next.take());
-                one.step().await?;
-                other.step().await?;
+                let both = first.next.take().zip(second.next.take());
+                first.step().await?;
+                second.step().await?;
                 both.is_some_and(|(a, b)| print_if_different(cli, &a, &b))
             }
         };

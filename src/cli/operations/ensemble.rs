@@ -16,21 +16,21 @@ use crate::options::ParsedArgs;
 use crate::reading::read_file;
 use crate::session::Cli;
 
-pub(super) async fn config(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
+pub(super) async fn config(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
     let request = Request::GetData(GetDataRequest {
         path: CONFIG.into(),
-        watch: given.has("w"),
+        watch: args.has("w"),
     });
     let reply = cli.read(&request, CONFIG).await?;
     let response: GetDataResponse<'_> = decoded(&reply.record, CONFIG).map_err(|error| cli.map_error(error))?;
     let text = String::from_utf8_lossy(response.data.unwrap_or_default());
-    let text = if given.has("c") {
+    let text = if args.has("c") {
         connect_string(&text)
     } else {
         text.into_owned()
     };
     cli.print(&text, || json!({ "config": text }));
-    if given.has("s") {
+    if args.has("s") {
         show_stat(cli, &response.stat);
     }
     Ok(())
@@ -47,17 +47,17 @@ fn connect_string(text: &str) -> String {
     format!("{:x} {}", config.version(), addresses.join(","))
 }
 
-pub(super) async fn reconfig(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
+pub(super) async fn reconfig(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
     // Members are separated by newlines in a file and by commas otherwise. Servers accept both.
-    let members = match (given.value("file"), given.joined("members")) {
+    let members = match (args.value("file"), args.joined("members")) {
         (Some(_), Some(_)) => return Err("-file and -members cannot be combined".into()),
         (Some(name), None) => {
             Some(member_list::from_file(&read_file(name).await?).map_err(|problem| format!("{name}, {problem}"))?)
         }
         (None, members) => members,
     };
-    let joining = given.joined("add");
-    let leaving = given.joined("remove");
+    let joining = args.joined("add");
+    let leaving = args.joined("remove");
     if members.is_some() == (joining.is_some() || leaving.is_some()) {
         return Err(
             "use either -file or -members with the full member list, or -add and -remove with the changes".into(),
@@ -72,7 +72,7 @@ pub(super) async fn reconfig(cli: &Cli, given: &ParsedArgs) -> Result<(), CliErr
     if let Err(problem) = member_list::check_removals(&cli.client, &change).await {
         errln!("warning: {problem}");
     }
-    let version = given.value("v").map(|text| i64::from_str_radix(text, 16)).transpose();
+    let version = args.value("v").map(|text| i64::from_str_radix(text, 16)).transpose();
     let request = ReconfigRequest {
         joining_servers: joining.map(Into::into),
         leaving_servers: leaving.map(Into::into),
@@ -88,7 +88,7 @@ pub(super) async fn reconfig(cli: &Cli, given: &ParsedArgs) -> Result<(), CliErr
         format_args!("Committed new configuration:\n{text}"),
         || json!({ "config": text }),
     );
-    if given.has("s") {
+    if args.has("s") {
         show_stat(cli, &response.stat);
     }
     Ok(())

@@ -44,23 +44,23 @@ fn name(path: &str) -> &str {
     path.rsplit_once('/').map_or(path, |(_, name)| name)
 }
 
-pub(super) async fn tree(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
-    let shown = given.words.first().map_or("/", String::as_str);
-    let max: usize = given.number("d")?.unwrap_or(usize::MAX);
-    let most = if cli.is_terminal && !given.has("a") {
+pub(super) async fn tree(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
+    let typed_path = args.words.first().map_or("/", String::as_str);
+    let max: usize = args.number("d")?.unwrap_or(usize::MAX);
+    let most = if cli.is_terminal && !args.has("a") {
         SCREEN_CHILDREN
     } else {
         usize::MAX
     };
-    let place = cli.existing(shown).await?;
-    let mut walk = place.walk(WalkDetail::Stat).await?.at_most(most);
+    let location = cli.existing(typed_path).await?;
+    let mut walk = location.walk(WalkDetail::Stat).await?.at_most(most);
     let mut left_out = Vec::new();
     while let Some(step) = walk.next().await.map_err(|error| cli.map_error(error))? {
         match step {
             WalkStep::Enter(visit) => {
                 let depth = depth(&visit.path);
                 let stat = &visit.stat;
-                let name = if depth == 0 { shown } else { name(&visit.path) };
+                let name = if depth == 0 { typed_path } else { name(&visit.path) };
                 let data = if stat.data_length > 0 {
                     format!("  {} B", stat.data_length)
                 } else {
@@ -70,7 +70,7 @@ pub(super) async fn tree(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> 
                     "persistent" => String::new(),
                     kind => format!("  {kind}"),
                 };
-                let json = || visit_json(&place.name(&visit.path), &visit);
+                let json = || visit_json(&location.name(&visit.path), &visit);
                 cli.print(format_args!("{}{name}{data}{label}", "  ".repeat(depth)), json);
                 if depth == max {
                     left_out.push(visit.child_count());
@@ -90,11 +90,11 @@ pub(super) async fn tree(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> 
     Ok(())
 }
 
-pub(super) async fn du(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
-    let shown = given.words.first().map_or("/", String::as_str);
-    let max: usize = given.number("d")?.unwrap_or(1);
-    let place = cli.existing(shown).await?;
-    let mut walk = place.walk(WalkDetail::Stat).await?;
+pub(super) async fn du(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
+    let typed_path = args.words.first().map_or("/", String::as_str);
+    let max: usize = args.number("d")?.unwrap_or(1);
+    let location = cli.existing(typed_path).await?;
+    let mut walk = location.walk(WalkDetail::Stat).await?;
     // The byte and znode totals of each ancestor of the current znode.
     let mut sums: Vec<(u64, u64)> = Vec::new();
     if !cli.as_json {
@@ -106,7 +106,7 @@ pub(super) async fn du(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
             WalkStep::Leave(path) => {
                 let (bytes, nodes) = sums.pop().expect("every Leave follows an Enter");
                 if depth(&path) <= max {
-                    let path = place.name(&path);
+                    let path = location.name(&path);
                     let json = || json!({ "path": path, "bytes": bytes, "nodes": nodes });
                     cli.print(format_args!("{bytes:>14} {nodes:>10}  {path}"), json);
                 }
@@ -148,19 +148,19 @@ fn size(text: &str) -> Result<impl Fn(i64) -> bool, String> {
     })
 }
 
-pub(super) async fn find(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
-    let shown = given.words.first().map_or("/", String::as_str);
-    let size = given.value("size").map(size).transpose()?;
-    let pattern = given.value("name").map(glob).transpose()?;
-    let place = cli.existing(shown).await?;
-    let mut walk = place.walk(WalkDetail::Stat).await?;
+pub(super) async fn find(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
+    let typed_path = args.words.first().map_or("/", String::as_str);
+    let size = args.value("size").map(size).transpose()?;
+    let pattern = args.value("name").map(glob).transpose()?;
+    let location = cli.existing(typed_path).await?;
+    let mut walk = location.walk(WalkDetail::Stat).await?;
     while let Some(visit) = walk.next_node().await.map_err(|error| cli.map_error(error))? {
         let stat = &visit.stat;
-        let full = place.name(&visit.path);
+        let full = location.name(&visit.path);
         let is_wanted = pattern.as_ref().is_none_or(|pattern| pattern.is_match(name(&full)))
             && size.as_ref().is_none_or(|size| size(i64::from(stat.data_length)))
-            && (!given.has("e") || kind(&visit) == "ephemeral")
-            && (!given.has("empty") || stat.data_length == 0 && stat.num_children == 0);
+            && (!args.has("e") || kind(&visit) == "ephemeral")
+            && (!args.has("empty") || stat.data_length == 0 && stat.num_children == 0);
         if is_wanted {
             cli.print(&full, || visit_json(&full, &visit));
         }
@@ -168,14 +168,14 @@ pub(super) async fn find(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> 
     Ok(())
 }
 
-pub(super) async fn grep(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
-    let shown = given.words.get(1).map_or("/", String::as_str);
-    let pattern = RegexBuilder::new(&given.words[0])
-        .case_insensitive(given.has("i"))
+pub(super) async fn grep(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
+    let typed_path = args.words.get(1).map_or("/", String::as_str);
+    let pattern = RegexBuilder::new(&args.words[0])
+        .case_insensitive(args.has("i"))
         .build();
     let pattern = pattern.map_err(|error| error.to_string())?;
-    let place = cli.existing(shown).await?;
-    let mut walk = place.walk(WalkDetail::Data).await?;
+    let location = cli.existing(typed_path).await?;
+    let mut walk = location.walk(WalkDetail::Data).await?;
     let mut has_found = false;
     while let Some(visit) = walk.next_node().await.map_err(|error| cli.map_error(error))? {
         let data = visit.data.as_deref().unwrap_or_default();
@@ -183,9 +183,9 @@ pub(super) async fn grep(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> 
             continue;
         }
         has_found = true;
-        let full = place.name(&visit.path);
+        let full = location.name(&visit.path);
         match std::str::from_utf8(data) {
-            _ if given.has("l") => cli.print(&full, || json!({ "path": full })),
+            _ if args.has("l") => cli.print(&full, || json!({ "path": full })),
             Err(_) => cli.print(
                 format_args!("{full}: binary data matches"),
                 || json!({ "path": full, "binary": true }),

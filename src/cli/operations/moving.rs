@@ -26,7 +26,7 @@ use crate::staged_acl::StagedAcls;
 use crate::walk::{Walk, WalkDetail};
 
 /// Number of znodes that are checked or deleted in one batch.
-const BATCH: usize = 100;
+const BATCH_LEN: usize = 100;
 /// Limits of a move in one transaction, which must fit the servers' `jute.maxbuffer`.
 const ATOMIC_NODES_MAX: usize = 500;
 const ATOMIC_BYTES_MAX: usize = 512 << 10;
@@ -42,15 +42,15 @@ struct Original {
 
 /// Reads the source, parents first, and remembers the version of each node.
 struct MoveSource<'p> {
-    place: &'p ZnodeLocation,
+    location: &'p ZnodeLocation,
     walk: Walk,
     originals: Vec<Original>,
 }
 
-pub(super) async fn mv(cli: &Cli, given: &ParsedArgs, acls: &mut StagedAcls) -> Result<(), CliError> {
-    let from = cli.locate(&given.words[0]).await?;
-    let to = cli.locate(&given.words[1]).await?;
-    let copier = Copier::new(cli, &to, given.has("f"), acls);
+pub(super) async fn mv(cli: &Cli, args: &ParsedArgs, acls: &mut StagedAcls) -> Result<(), CliError> {
+    let from = cli.locate(&args.words[0]).await?;
+    let to = cli.locate(&args.words[1]).await?;
+    let copier = Copier::new(cli, &to, args.has("f"), acls);
     from.while_responsive(to.while_responsive(Box::pin(move_subtree(&from, &to, copier))))
         .await
 }
@@ -103,11 +103,11 @@ async fn check_movable(from: &ZnodeLocation, to: &ZnodeLocation) -> Result<(), C
 }
 
 impl<'p> MoveSource<'p> {
-    async fn open(place: &'p ZnodeLocation) -> Result<MoveSource<'p>, CliError> {
-        place.sync().await?;
-        let walk = place.walk(WalkDetail::All).await?;
+    async fn open(location: &'p ZnodeLocation) -> Result<MoveSource<'p>, CliError> {
+        location.sync().await?;
+        let walk = location.walk(WalkDetail::All).await?;
         Ok(MoveSource {
-            place,
+            location,
             walk,
             originals: Vec::new(),
         })
@@ -118,14 +118,14 @@ impl<'p> MoveSource<'p> {
             .walk
             .next_node()
             .await
-            .map_err(|error| self.place.map_error(error))?;
+            .map_err(|error| self.location.map_error(error))?;
         let Some(visit) = visit else { return Ok(None) };
         let original = Original {
             path: visit.path.clone(),
             stat: visit.stat,
         };
-        let Some(record) = CopiedZnode::from_visit(self.place, visit)? else {
-            let name = self.place.name(&original.path);
+        let Some(record) = CopiedZnode::from_visit(self.location, visit)? else {
+            let name = self.location.name(&original.path);
             return Err(format!("{name} is ephemeral and cannot be moved: stop the client that owns it first").into());
         };
         self.originals.push(original);
@@ -138,7 +138,7 @@ impl<'p> MoveSource<'p> {
         let mut bytes = 0;
         while let Some(znode) = self.next().await? {
             let record = &znode.record;
-            bytes += self.place.path.len() + to.path.len() + 2 * record.path.len();
+            bytes += self.location.path.len() + to.path.len() + 2 * record.path.len();
             bytes += record.data.as_ref().map_or(0, Vec::len);
             bytes += record.acl.iter().map(|acl| acl_text(acl).len()).sum::<usize>();
             let children = self.originals[records.len()].stat.num_children.unsigned_abs();
@@ -246,7 +246,7 @@ async fn missing_ancestors(to: &ZnodeLocation) -> Result<Vec<&str>, CliError> {
 
 /// Fails if any node, or its list of children, has changed since it was read.
 async fn check_unchanged(from: &ZnodeLocation, originals: &[Original]) -> Result<(), CliError> {
-    for batch in originals.chunks(BATCH) {
+    for batch in originals.chunks(BATCH_LEN) {
         for (original, now) in batch.iter().zip(current_stats(from, batch).await?) {
             if now != Some(original.stat) {
                 return Err(original.changed(from));
@@ -258,7 +258,7 @@ async fn check_unchanged(from: &ZnodeLocation, originals: &[Original]) -> Result
 
 async fn delete_copied(from: &ZnodeLocation, originals: &[Original]) -> Result<(), CliError> {
     let bar = progress("deleted");
-    for batch in originals.rchunks(BATCH) {
+    for batch in originals.rchunks(BATCH_LEN) {
         delete_batch(from, batch).await?;
         bar.inc(batch.len() as u64);
     }

@@ -32,31 +32,31 @@ pub(super) fn show_stat(cli: &Cli, stat: &Stat) {
 
 /// Returns the data for `create` or `set`, from the file of `-f` or else from the word after the path. Also returns the
 /// remaining words.
-async fn data_argument(given: &ParsedArgs) -> Result<(Option<Vec<u8>>, &[String]), CliError> {
-    Ok(match (given.value("f").or(given.value("file")), &given.words[1..]) {
+async fn data_argument(args: &ParsedArgs) -> Result<(Option<Vec<u8>>, &[String]), CliError> {
+    Ok(match (args.value("f").or(args.value("file")), &args.words[1..]) {
         (Some(name), rest) => (Some(read_file(name).await?), rest),
         (None, [data, rest @ ..]) => (Some(data.clone().into_bytes()), rest),
         (None, []) => (None, &[]),
     })
 }
 
-pub(super) async fn create(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
-    let shown = &given.words[0];
-    let ephemeral = given.has("e");
-    let sequential = given.has("s");
-    let container = given.has("c");
-    let ttl_ms = given.duration_ms("t", millis)?;
+pub(super) async fn create(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
+    let typed_path = &args.words[0];
+    let ephemeral = args.has("e");
+    let sequential = args.has("s");
+    let container = args.has("c");
+    let ttl_ms = args.duration_ms("t", millis)?;
     if container && (ephemeral || sequential) || ttl_ms.is_some() && (ephemeral || container) {
         return Err("-c cannot be combined with -s, -e or -t, and -t cannot be combined with -e".into());
     }
-    let path = cli.path(shown)?;
-    let (data, rest) = data_argument(given).await?;
+    let path = cli.path(typed_path)?;
+    let (data, rest) = data_argument(args).await?;
     let acl = Some(match rest {
         [] => vec![Acl::open()],
         [acl] => parse_acl(acl)?,
         _ => return Err(DATA_TWICE.into()),
     });
-    if given.has("p") {
+    if args.has("p") {
         create_ancestors(&cli.client, &path).await?;
     }
     let path = Some(path.into());
@@ -82,10 +82,10 @@ pub(super) async fn create(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError
         None => Request::Create(CreateRequest { path, data, acl, flags }),
     };
     let has_stat = !matches!(request, Request::Create(_));
-    let reply = cli.write(&request, shown, data.map_or(0, <[u8]>::len)).await?;
+    let reply = cli.write(&request, typed_path, data.map_or(0, <[u8]>::len)).await?;
     let made = match has_stat {
-        true => decoded::<Create2Response<'_>>(&reply.record, shown).map(|response| response.path),
-        false => decoded::<CreateResponse<'_>>(&reply.record, shown).map(|response| response.path),
+        true => decoded::<Create2Response<'_>>(&reply.record, typed_path).map(|response| response.path),
+        false => decoded::<CreateResponse<'_>>(&reply.record, typed_path).map(|response| response.path),
     };
     let made = made.map_err(|error| cli.map_error(error))?;
     let made = cli.strip_chroot(&made);
@@ -94,62 +94,62 @@ pub(super) async fn create(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError
 }
 
 /// Also accepts zkCli's deprecated form, as in `get /a true`. There, even `false` sets a watch.
-fn wants_watch(given: &ParsedArgs) -> Result<bool, CliError> {
-    match given.words.get(1).map(String::as_str) {
-        None => Ok(given.has("w")),
+fn wants_watch(args: &ParsedArgs) -> Result<bool, CliError> {
+    match args.words.get(1).map(String::as_str) {
+        None => Ok(args.has("w")),
         Some("true" | "false" | "watch" | "1" | "0") => Ok(true),
         Some(word) => Err(format!("too many arguments: {word:?} follows the path; -w sets a watch").into()),
     }
 }
 
-pub(super) async fn get(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
-    let shown = &given.words[0];
-    let watch = wants_watch(given)?;
-    if given.has("n") && given.has("s") {
+pub(super) async fn get(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
+    let typed_path = &args.words[0];
+    let watch = wants_watch(args)?;
+    if args.has("n") && args.has("s") {
         return Err("-n prints only the data, and cannot be combined with -s".into());
     }
     let request = Request::GetData(GetDataRequest {
-        path: cli.path(shown)?.into(),
+        path: cli.path(typed_path)?.into(),
         watch,
     });
-    let reply = cli.read(&request, shown).await?;
-    let response: GetDataResponse<'_> = decoded(&reply.record, shown).map_err(|error| cli.map_error(error))?;
+    let reply = cli.read(&request, typed_path).await?;
+    let response: GetDataResponse<'_> = decoded(&reply.record, typed_path).map_err(|error| cli.map_error(error))?;
     if cli.as_json {
         let (key, data) = data_json(response.data);
         outln!(
             "{}",
-            json!({ "path": shown, key: data, "stat": stat_json(&response.stat) })
+            json!({ "path": typed_path, key: data, "stat": stat_json(&response.stat) })
         );
         return Ok(());
     }
     // Like zkCli, print `null` for a znode without data.
-    let data = response.data.unwrap_or(if given.has("n") { b"" } else { b"null" });
-    let text = match (given.has("x"), given.has("b")) {
+    let data = response.data.unwrap_or(if args.has("n") { b"" } else { b"null" });
+    let text = match (args.has("x"), args.has("b")) {
         (true, _) => Some(hex_dump(data)),
         (_, true) => Some(base64(data)),
         _ => cli.is_terminal.then(|| escape(format_for_terminal(data).as_bytes())),
     };
     match text {
-        text if given.has("n") => stdout::print(text.as_ref().map_or(data, String::as_bytes))?,
+        text if args.has("n") => stdout::print(text.as_ref().map_or(data, String::as_bytes))?,
         Some(text) => outln!("{text}"),
         None => print_item(data),
     }
-    if given.has("s") {
+    if args.has("s") {
         outln!("{}", stat_text(&response.stat));
     }
     Ok(())
 }
 
-pub(super) async fn set(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
-    let shown = &given.words[0];
-    let version = given.number("v")?.unwrap_or(-1);
-    let path = Some(cli.path(shown)?.into());
-    let mut data = match data_argument(given).await? {
+pub(super) async fn set(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
+    let typed_path = &args.words[0];
+    let version = args.number("v")?.unwrap_or(-1);
+    let path = Some(cli.path(typed_path)?.into());
+    let mut data = match data_argument(args).await? {
         (Some(data), []) => data,
         (Some(_), _) => return Err(DATA_TWICE.into()),
         (None, _) => return Err("set needs data: give it after the path, or name a file with -f".into()),
     };
-    if given.has("b") {
+    if args.has("b") {
         // base64(1) wraps its output.
         data.retain(|byte| !byte.is_ascii_whitespace());
         data = str::from_utf8(&data)
@@ -162,11 +162,11 @@ pub(super) async fn set(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
         data: Some(&data),
         version,
     });
-    let reply = cli.write(&request, shown, data.len()).await?;
-    if given.has("s") || cli.as_json {
+    let reply = cli.write(&request, typed_path, data.len()).await?;
+    if args.has("s") || cli.as_json {
         show_stat(
             cli,
-            &decoded::<SetDataResponse>(&reply.record, shown)
+            &decoded::<SetDataResponse>(&reply.record, typed_path)
                 .map_err(|error| cli.map_error(error))?
                 .stat,
         );
@@ -174,46 +174,46 @@ pub(super) async fn set(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
     Ok(())
 }
 
-pub(super) async fn delete(cli: &Cli, shown: &str, given: &ParsedArgs) -> Result<(), CliError> {
-    let version = given.number("v")?.unwrap_or(-1);
+pub(super) async fn delete(cli: &Cli, typed_path: &str, args: &ParsedArgs) -> Result<(), CliError> {
+    let version = args.number("v")?.unwrap_or(-1);
     cli.request(
         &Request::Delete(DeleteRequest {
-            path: Some(cli.path(shown)?.into()),
+            path: Some(cli.path(typed_path)?.into()),
             version,
         }),
-        shown,
+        typed_path,
     )
     .await
     .map(drop)
 }
 
-pub(super) async fn stat(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
-    let shown = &given.words[0];
+pub(super) async fn stat(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
+    let typed_path = &args.words[0];
     let stat = cli
         .client
-        .exists(&cli.path(shown)?, wants_watch(given)?)
+        .exists(&cli.path(typed_path)?, wants_watch(args)?)
         .await
         .map_err(|error| cli.map_error(error))?;
     show_stat(
         cli,
-        &stat.ok_or_else(|| CliError::refused(Code::NoNode.to_i32(), shown))?,
+        &stat.ok_or_else(|| CliError::refused(Code::NoNode.to_i32(), typed_path))?,
     );
     Ok(())
 }
 
-pub(super) async fn ls(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
-    let shown = &given.words[0];
-    let watch = wants_watch(given)?;
-    let path = cli.path(shown)?;
+pub(super) async fn ls(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
+    let typed_path = &args.words[0];
+    let watch = wants_watch(args)?;
+    let path = cli.path(typed_path)?;
     let found = cli
         .client
         .page_after(&path, "", watch)
         .await
         .map_err(|error| cli.map_error(error))?;
-    let (page, stat) = found.ok_or_else(|| CliError::refused(Code::NoNode.to_i32(), shown))?;
-    if given.has("R") {
+    let (page, stat) = found.ok_or_else(|| CliError::refused(Code::NoNode.to_i32(), typed_path))?;
+    if args.has("R") {
         drop(page);
-        ls_all(cli, shown, watch).await?;
+        ls_all(cli, typed_path, watch).await?;
     } else if page.next_after.is_some() && (cli.as_json || !cli.is_terminal) {
         show_pages(cli, &path, page).await?;
     } else {
@@ -223,7 +223,7 @@ pub(super) async fn ls(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
             page.names.len().max(stat.num_children.unsigned_abs() as usize),
         );
     }
-    if given.has("s") {
+    if args.has("s") {
         show_stat(cli, &stat);
     }
     Ok(())
@@ -264,14 +264,14 @@ async fn show_pages(cli: &Cli, path: &str, mut page: Page) -> Result<(), CliErro
 }
 
 /// Prints a znode and its descendants. `watch` applies to the descendants.
-async fn ls_all(cli: &Cli, shown: &str, watch: bool) -> Result<(), CliError> {
-    let place = cli.local_location(&cli.path(shown)?, shown);
-    let mut walk = place.walk(WalkDetail::Names).await?;
+async fn ls_all(cli: &Cli, typed_path: &str, watch: bool) -> Result<(), CliError> {
+    let location = cli.local_location(&cli.path(typed_path)?, typed_path);
+    let mut walk = location.walk(WalkDetail::Names).await?;
     if watch {
         walk = walk.watching();
     }
     let print = |path: &str| cli.print(path, || json!({ "path": path }));
-    print(shown);
+    print(typed_path);
     while let Some(visit) = walk.next_node().await.map_err(|error| cli.map_error(error))? {
         let mut page = Page {
             next_after: visit.next_after(),
@@ -280,12 +280,12 @@ async fn ls_all(cli: &Cli, shown: &str, watch: bool) -> Result<(), CliError> {
         let parent = visit.path;
         loop {
             for name in page.names {
-                print(&place.name(&format!("{parent}/{name}")));
+                print(&location.name(&format!("{parent}/{name}")));
             }
             let Some(after) = page.next_after else { break };
             page = cli
                 .client
-                .next_page(&place.absolute(&parent), &after)
+                .next_page(&location.absolute(&parent), &after)
                 .await
                 .map_err(|error| cli.map_error(error))?;
         }
@@ -293,24 +293,26 @@ async fn ls_all(cli: &Cli, shown: &str, watch: bool) -> Result<(), CliError> {
     Ok(())
 }
 
-pub(super) async fn all_children_number(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
-    let shown = &given.words[0];
+pub(super) async fn all_children_number(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
+    let typed_path = &args.words[0];
     let request = Request::GetAllChildrenNumber(GetAllChildrenNumberRequest {
-        path: cli.path(shown)?.into(),
+        path: cli.path(typed_path)?.into(),
     });
-    let reply = cli.read(&request, shown).await?;
-    let response: GetAllChildrenNumberResponse = decoded(&reply.record, shown).map_err(|error| cli.map_error(error))?;
+    let reply = cli.read(&request, typed_path).await?;
+    let response: GetAllChildrenNumberResponse =
+        decoded(&reply.record, typed_path).map_err(|error| cli.map_error(error))?;
     outln!("{}", response.total_number);
     Ok(())
 }
 
-pub(super) async fn ephemerals(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
-    let shown = given.words.first().map_or("/", String::as_str);
+pub(super) async fn ephemerals(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
+    let typed_path = args.words.first().map_or("/", String::as_str);
     let request = Request::GetEphemerals(GetEphemeralsRequest {
-        prefix_path: Some(cli.path(shown)?.into()),
+        prefix_path: Some(cli.path(typed_path)?.into()),
     });
-    let reply = cli.read(&request, shown).await?;
-    let response: GetEphemeralsResponse<'_> = decoded(&reply.record, shown).map_err(|error| cli.map_error(error))?;
+    let reply = cli.read(&request, typed_path).await?;
+    let response: GetEphemeralsResponse<'_> =
+        decoded(&reply.record, typed_path).map_err(|error| cli.map_error(error))?;
     let mut names: Vec<String> = response
         .ephemerals
         .iter()
@@ -321,12 +323,12 @@ pub(super) async fn ephemerals(cli: &Cli, given: &ParsedArgs) -> Result<(), CliE
     Ok(())
 }
 
-pub(super) async fn sync(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
-    let shown = &given.words[0];
+pub(super) async fn sync(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
+    let typed_path = &args.words[0];
     cli.client
-        .sync(&cli.path(shown)?)
+        .sync(&cli.path(typed_path)?)
         .await
         .map_err(|error| cli.map_error(error))?;
-    cli.print("Sync is OK", || json!({ "synced": shown }));
+    cli.print("Sync is OK", || json!({ "synced": typed_path }));
     Ok(())
 }

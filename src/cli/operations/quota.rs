@@ -31,14 +31,14 @@ fn text([count, bytes, count_hard, bytes_hard]: [i64; 4]) -> String {
     format!("count={count},bytes={bytes}=;byteHardLimit={bytes_hard};countHardLimit={count_hard}")
 }
 
-pub(super) async fn set(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
-    let shown = &given.words[0];
-    let path = cli.path(shown)?;
+pub(super) async fn set(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
+    let typed_path = &args.words[0];
+    let path = cli.path(typed_path)?;
     let mut wanted = [-1; 4];
     for (kind, limit) in KINDS.iter().zip(&mut wanted) {
-        *limit = given.number(kind)?.unwrap_or(-1);
+        *limit = args.number(kind)?.unwrap_or(-1);
     }
-    if !KINDS.iter().any(|kind| given.has(kind)) {
+    if !KINDS.iter().any(|kind| args.has(kind)) {
         return Err("specify a limit with -n, -b, -N or -B".into());
     }
     if path.starts_with(ROOT) {
@@ -51,9 +51,9 @@ pub(super) async fn set(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
         .map_err(|error| cli.map_error(error))?
         .is_none()
     {
-        return Err(format!("{shown} does not exist.").into());
+        return Err(format!("{typed_path} does not exist.").into());
     }
-    check_not_nested(cli, &path, shown).await?;
+    check_not_nested(cli, &path, typed_path).await?;
     let node = format!("{ROOT}{path}");
     let limit_path = format!("{node}/{LIMITS}");
     let stat_path = format!("{node}/{STATS}");
@@ -100,7 +100,7 @@ async fn create_if_missing(cli: &Cli, path: &str, text: Option<&str>) -> Result<
 }
 
 /// Fails if an ancestor or a descendant has a quota, because quotas cannot be nested.
-async fn check_not_nested(cli: &Cli, path: &str, shown: &str) -> Result<(), CliError> {
+async fn check_not_nested(cli: &Cli, path: &str, typed_path: &str) -> Result<(), CliError> {
     let mut above = parent(path);
     while !above.is_empty() {
         if cli
@@ -110,7 +110,11 @@ async fn check_not_nested(cli: &Cli, path: &str, shown: &str) -> Result<(), CliE
             .map_err(|error| cli.map_error(error))?
             .is_some()
         {
-            return Err(format!("{shown} has a parent {} which has a quota", cli.strip_chroot(above)).into());
+            return Err(format!(
+                "{typed_path} has a parent {} which has a quota",
+                cli.strip_chroot(above)
+            )
+            .into());
         }
         above = parent(above);
     }
@@ -120,15 +124,19 @@ async fn check_not_nested(cli: &Cli, path: &str, shown: &str) -> Result<(), CliE
     while let Some(visit) = walk.next_node().await.map_err(|error| cli.map_error(error))? {
         if !visit.path.is_empty() && visit.children.iter().any(|name| name == LIMITS) {
             let child = format!("{path}{}", visit.path);
-            return Err(format!("{shown} has a child {} which has a quota", cli.strip_chroot(&child)).into());
+            return Err(format!(
+                "{typed_path} has a child {} which has a quota",
+                cli.strip_chroot(&child)
+            )
+            .into());
         }
     }
     Ok(())
 }
 
-pub(super) async fn list(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
-    let shown = &given.words[0];
-    let node = format!("{ROOT}{}", cli.path(shown)?);
+pub(super) async fn list(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
+    let typed_path = &args.words[0];
+    let node = format!("{ROOT}{}", cli.path(typed_path)?);
     errln!("absolute path is {node}/{LIMITS}");
     for (name, what) in [(LIMITS, "quota"), (STATS, "stat")] {
         let Some(found) = cli
@@ -137,24 +145,24 @@ pub(super) async fn list(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> 
             .await
             .map_err(|error| cli.map_error(error))?
         else {
-            cli.existing(shown).await?;
-            errln!("quota for {shown} does not exist.");
+            cli.existing(typed_path).await?;
+            errln!("quota for {typed_path} does not exist.");
             return Ok(());
         };
         let text = QuotaText::parse(&found.data).unwrap_or_default().to_text();
         let [count, bytes, count_hard, bytes_hard] = limits(&found.data);
         let json = || {
-            json!({ "path": shown, "kind": what, "count": count, "bytes": bytes,
+            json!({ "path": typed_path, "kind": what, "count": count, "bytes": bytes,
                 "countHardLimit": count_hard, "byteHardLimit": bytes_hard })
         };
-        cli.print(format_args!("Output {what} for {shown} {text}"), json);
+        cli.print(format_args!("Output {what} for {typed_path} {text}"), json);
     }
     Ok(())
 }
 
-pub(super) async fn delete(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
-    let shown = &given.words[0];
-    let node = format!("{ROOT}{}", cli.path(shown)?.trim_end_matches('/'));
+pub(super) async fn delete(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
+    let typed_path = &args.words[0];
+    let node = format!("{ROOT}{}", cli.path(typed_path)?.trim_end_matches('/'));
     let limit_path = format!("{node}/{LIMITS}");
     let Some(found) = cli
         .client
@@ -162,20 +170,20 @@ pub(super) async fn delete(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError
         .await
         .map_err(|error| cli.map_error(error))?
     else {
-        cli.existing(shown).await?;
+        cli.existing(typed_path).await?;
         cli.print(
-            format_args!("Quota does not exist for {shown}"),
-            || json!({ "path": shown, "quota": null }),
+            format_args!("Quota does not exist for {typed_path}"),
+            || json!({ "path": typed_path, "quota": null }),
         );
         return Ok(());
     };
-    if KINDS.iter().any(|kind| given.has(kind)) {
+    if KINDS.iter().any(|kind| args.has(kind)) {
         let kept = limits(&found.data);
         return put(
             cli,
             &limit_path,
             &text(std::array::from_fn(
-                |at| if given.has(KINDS[at]) { -1 } else { kept[at] },
+                |at| if args.has(KINDS[at]) { -1 } else { kept[at] },
             )),
         )
         .await;

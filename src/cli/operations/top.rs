@@ -19,11 +19,11 @@ use crate::session::Cli;
 use crate::table::table;
 
 /// The default refresh interval.
-const PAUSE_MS: i64 = 2_000;
+const INTERVAL_DEFAULT_MS: i64 = 2_000;
 /// The shortest refresh interval. Each round opens several connections to every server.
-const PAUSE_MIN_MS: i64 = 100;
+const INTERVAL_MIN_MS: i64 = 100;
 /// Number of rows in the client and path tables.
-const LINES: usize = 10;
+const ROWS_MAX: usize = 10;
 /// The escape sequence that clears the screen and moves the cursor to the top left.
 const CLEAR: &str = "\x1b[2J\x1b[H";
 /// The `addWatch` mode of a persistent recursive watch.
@@ -48,11 +48,14 @@ struct ClientLoad<'r> {
     rate: Option<u64>,
 }
 
-pub(super) async fn top(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
-    let rounds: u64 = given.number("n")?.unwrap_or(if cli.is_terminal { u64::MAX } else { 1 });
-    let pause_ms = given.duration_ms("d", seconds)?.unwrap_or(PAUSE_MS).max(PAUSE_MIN_MS);
+pub(super) async fn top(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
+    let rounds: u64 = args.number("n")?.unwrap_or(if cli.is_terminal { u64::MAX } else { 1 });
+    let interval_ms = args
+        .duration_ms("d", seconds)?
+        .unwrap_or(INTERVAL_DEFAULT_MS)
+        .max(INTERVAL_MIN_MS);
     let events = cli.client.events();
-    if given.has("p") {
+    if args.has("p") {
         let request = AddWatchRequest {
             path: Some("/".into()),
             mode: RECURSIVE,
@@ -65,7 +68,7 @@ pub(super) async fn top(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
     let mut reports = Vec::new();
     for round in (0..rounds).take_while(|_| !is_pipe_closed()) {
         if round > 0 {
-            cli.client.sleep_until(cli.client.now().plus(pause_ms)).await;
+            cli.client.sleep_until(cli.client.now().plus(interval_ms)).await;
         }
         reports = members.ask(0).await;
         while let Some(event) = events.take() {
@@ -78,14 +81,14 @@ pub(super) async fn top(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
         }
         let mut changed: Vec<(&String, &u64)> = paths.iter().collect();
         changed.sort_unstable_by_key(|(_, count)| Reverse(**count));
-        changed.truncate(LINES);
+        changed.truncate(ROWS_MAX);
         if cli.is_terminal {
             stdout::print(CLEAR)?;
         }
         rates.begin_round(cli.client.now());
-        print_round(cli, &reports, &mut rates, given.has("p").then_some(&changed));
-        for complaint in reports.iter().filter_map(MemberReport::complaint) {
-            errln!("warning: {complaint}");
+        print_round(cli, &reports, &mut rates, args.has("p").then_some(&changed));
+        for warning in reports.iter().filter_map(MemberReport::warning) {
+            errln!("warning: {warning}");
         }
     }
     members.close().await;
@@ -132,16 +135,16 @@ fn busiest_clients<'r>(reports: &'r [MemberReport], rates: &mut Rates) -> Vec<Cl
     all.sort_unstable_by_key(|load| Reverse((load.rate.unwrap_or(0), load.client.received)));
     if is_first_round {
         let by_total = |load: &ClientLoad<'_>| Reverse(load.client.received);
-        all.get_mut(LINES / 2..)
+        all.get_mut(ROWS_MAX / 2..)
             .unwrap_or_default()
             .sort_unstable_by_key(by_total);
-        all.truncate(LINES);
+        all.truncate(ROWS_MAX);
         all.sort_unstable_by_key(by_total);
         for load in all.iter_mut() {
             load.rate = None;
         }
     }
-    all.truncate(LINES);
+    all.truncate(ROWS_MAX);
     all
 }
 
@@ -315,8 +318,8 @@ pub(super) async fn sessions(cli: &Cli) -> Result<(), CliError> {
         .iter()
         .zip(survey(&cli.target.servers, clients).await)
     {
-        let told = answer.map_err(|error| format!("{server}: {error}"))?;
-        all.extend(told.into_iter().filter(|client| client.session != 0));
+        let listed = answer.map_err(|error| format!("{server}: {error}"))?;
+        all.extend(listed.into_iter().filter(|client| client.session != 0));
     }
     all.sort_unstable_by_key(|client| client.session);
     if cli.as_json {

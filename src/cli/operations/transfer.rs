@@ -28,26 +28,26 @@ use crate::walk::WalkDetail;
 const LINE_START: &[u8] = br#"{"acl":["#;
 
 /// Compares two paths by the order in which a [`Walk`] visits them.
-pub(super) fn order(one: &str, other: &str) -> Ordering {
-    one.split('/').cmp(other.split('/'))
+pub(super) fn order(left: &str, right: &str) -> Ordering {
+    left.split('/').cmp(right.split('/'))
 }
 
-pub(super) async fn export(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
-    let shown = &given.words[0];
-    if given.has("c") && given.words.len() == 1 {
+pub(super) async fn export(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
+    let typed_path = &args.words[0];
+    if args.has("c") && args.words.len() == 1 {
         return Err("-c resumes an export to a file: name the file".into());
     }
-    let place = cli.local_location(&cli.path(shown)?, shown);
-    let mut walk = place.walk(WalkDetail::All).await?;
+    let location = cli.local_location(&cli.path(typed_path)?, typed_path);
+    let mut walk = location.walk(WalkDetail::All).await?;
     let mut root = Some(
         walk.next_node()
             .await
             .map_err(|error| cli.map_error(error))?
-            .ok_or_else(|| place.missing())?,
+            .ok_or_else(|| location.missing())?,
     );
-    let mut file = match given.words.get(1) {
+    let mut file = match args.words.get(1) {
         None => None,
-        Some(name) => Some(open(name, given.has("c")).map_err(|problem| format!("{name}: {problem}"))?),
+        Some(name) => Some(open(name, args.has("c")).map_err(|problem| format!("{name}: {problem}"))?),
     };
     // When resuming, the file already contains every znode up to this path.
     let last = file.as_mut().and_then(|(_, last)| last.take());
@@ -66,7 +66,7 @@ pub(super) async fn export(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError
             }
             continue;
         }
-        let Some(record) = CopiedZnode::from_visit(&place, visit)? else {
+        let Some(record) = CopiedZnode::from_visit(&location, visit)? else {
             ephemerals += 1;
             continue;
         };
@@ -88,9 +88,9 @@ pub(super) async fn export(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError
 }
 
 /// Opens the export file. When resuming, also returns the path in its last complete line.
-fn open(name: &str, goes_on: bool) -> Result<(File, Option<String>), String> {
+fn open(name: &str, resume: bool) -> Result<(File, Option<String>), String> {
     let say = |error: std::io::Error| error.to_string();
-    if !goes_on {
+    if !resume {
         let made = OpenOptions::new().write(true).create_new(true).open(name);
         return made.map(|file| (file, None)).map_err(|error| match error.kind() {
             std::io::ErrorKind::AlreadyExists => {
@@ -180,10 +180,10 @@ struct Parents {
     required: BTreeSet<String>,
 }
 
-pub(super) async fn import(cli: &Cli, given: &ParsedArgs, acls: &mut StagedAcls) -> Result<(), CliError> {
-    let name = &given.words[0];
-    let shown = &given.words[1];
-    let to = cli.local_location(&cli.path(shown)?, shown);
+pub(super) async fn import(cli: &Cli, args: &ParsedArgs, acls: &mut StagedAcls) -> Result<(), CliError> {
+    let name = &args.words[0];
+    let typed_path = &args.words[1];
+    let to = cli.local_location(&cli.path(typed_path)?, typed_path);
     let (file, parents) = check(name, &to)
         .await
         .map_err(|error| error.followed_by("Nothing was imported"))?;
@@ -192,7 +192,7 @@ pub(super) async fn import(cli: &Cli, given: &ParsedArgs, acls: &mut StagedAcls)
         Records::new(name, file),
         &parents,
         &to,
-        Copier::new(cli, &to, given.has("f"), acls),
+        Copier::new(cli, &to, args.has("f"), acls),
     )
     .await;
     let written = written.map_err(|error| error.followed_by(outcome))?;

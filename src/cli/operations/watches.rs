@@ -44,41 +44,41 @@ pub(crate) fn event_json(cli: &Cli, event: &Event) -> Value {
     json!({ "time_ms": now_ms(), "event": name(event.change), "path": path, "zxid": event.zxid })
 }
 
-pub(super) async fn add(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
-    let mode = given.value("m").unwrap_or(MODES[1].0);
+pub(super) async fn add(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
+    let mode = args.value("m").unwrap_or(MODES[1].0);
     let known = MODES
         .iter()
         .find(|(name, _)| name.eq_ignore_ascii_case(mode))
         .map(|(_, number)| *number);
     let mode = known.ok_or_else(|| format!("unknown mode {mode}: expected {} or {}", MODES[0].0, MODES[1].0))?;
-    let shown = &given.words[0];
+    let typed_path = &args.words[0];
     let request = AddWatchRequest {
-        path: Some(cli.path(shown)?.into()),
+        path: Some(cli.path(typed_path)?.into()),
         mode,
     };
-    cli.request(&Request::AddWatch(request), shown).await.map(drop)
+    cli.request(&Request::AddWatch(request), typed_path).await.map(drop)
 }
 
-pub(super) async fn remove(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
-    let shown = &given.words[0];
-    let has_kind = KINDS.iter().any(|(name, _)| given.has(name));
+pub(super) async fn remove(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
+    let typed_path = &args.words[0];
+    let has_kind = KINDS.iter().any(|(name, _)| args.has(name));
     for (_, kind) in KINDS
         .iter()
-        .filter(|(name, _)| if has_kind { given.has(name) } else { *name == "a" })
+        .filter(|(name, _)| if has_kind { args.has(name) } else { *name == "a" })
     {
         let request = RemoveWatchesRequest {
-            path: Some(cli.path(shown)?.into()),
+            path: Some(cli.path(typed_path)?.into()),
             watcher_type: *kind,
         };
-        cli.request(&Request::RemoveWatches(request), shown).await?;
+        cli.request(&Request::RemoveWatches(request), typed_path).await?;
     }
     Ok(())
 }
 
 /// Prints a line for every change in a subtree, until the command is interrupted or stdout is closed.
-pub(super) async fn follow(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError> {
-    let shown = given.words.first().map_or("/", String::as_str);
-    let root = cli.path(shown)?;
+pub(super) async fn follow(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
+    let typed_path = args.words.first().map_or("/", String::as_str);
+    let root = cli.path(typed_path)?;
     let events = cli.client.events();
     let mut session = None;
     let base = root.trim_end_matches('/');
@@ -89,7 +89,7 @@ pub(super) async fn follow(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError
     };
     // An ACL can forbid this read and still allow events from the descendants, so its errors are ignored.
     if let Ok(None) = future::or(cli.client.exists(&root, false), warn).await {
-        errln!("{shown} does not exist yet; waiting for it to be created");
+        errln!("{typed_path} does not exist yet; waiting for it to be created");
     }
     while !is_pipe_closed() {
         if session.is_some() && !matches!(cli.client.state(), State::Connected { .. }) {
@@ -102,9 +102,9 @@ pub(super) async fn follow(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError
                 path: Some(root.clone().into()),
                 mode: MODES[1].1,
             };
-            cli.request(&Request::AddWatch(request), shown).await?;
+            cli.request(&Request::AddWatch(request), typed_path).await?;
         }
-        let happened = cli.client.change_count();
+        let change_count = cli.client.change_count();
         while let Some(event) = events.take() {
             // The session may also have watches on other paths.
             if event
@@ -115,7 +115,7 @@ pub(super) async fn follow(cli: &Cli, given: &ParsedArgs) -> Result<(), CliError
                 show_change(cli, &event);
             }
         }
-        cli.client.wait_for_change(happened).await;
+        cli.client.wait_for_change(change_count).await;
     }
     Ok(())
 }

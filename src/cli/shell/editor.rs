@@ -44,7 +44,7 @@ pub enum EditorEvent {
     /// The input has ended.
     End,
     /// The editor needs the children of a znode to complete a path.
-    Asks {
+    ListChildren {
         /// The znode's path.
         parent: String,
         /// The channel for the children's names.
@@ -55,7 +55,7 @@ pub enum EditorEvent {
 /// The shell's handle to the editor thread.
 pub struct Editor {
     prompts: threads::Sender<String>,
-    typed: RefCell<mpsc::UnboundedReceiver<EditorEvent>>,
+    events: RefCell<mpsc::UnboundedReceiver<EditorEvent>>,
     /// Prints above the line being edited. `None` if the terminal does not support that.
     printer: RefCell<Option<Box<dyn ExternalPrinter + Send>>>,
 }
@@ -66,12 +66,12 @@ impl Editor {
     /// # Errors
     /// The thread cannot be spawned.
     pub fn start() -> io::Result<Editor> {
-        let (prompts, wanted) = threads::channel();
-        let (give, printer) = threads::channel();
-        let (sender, typed) = mpsc::unbounded();
+        let (prompts, prompt_receiver) = threads::channel();
+        let (printer_sender, printer) = threads::channel();
+        let (sender, events) = mpsc::unbounded();
         thread::Builder::new().name("editor".to_owned()).spawn(move || {
             let end = sender.clone();
-            if let Err(problem) = edit(&wanted, sender, give) {
+            if let Err(problem) = edit(&prompt_receiver, sender, printer_sender) {
                 errln!("error: the terminal cannot be used: {problem}");
             }
             // If the send fails, the shell has already exited.
@@ -79,7 +79,7 @@ impl Editor {
         })?;
         Ok(Editor {
             prompts,
-            typed: RefCell::new(typed),
+            events: RefCell::new(events),
             printer: RefCell::new(printer.recv().ok()),
         })
     }
@@ -93,7 +93,7 @@ impl Editor {
     /// Waits for the next event from the editor.
     #[expect(clippy::await_holding_refcell_ref, reason = "only one task waits for events")]
     pub async fn next_event(&self) -> EditorEvent {
-        self.typed.borrow_mut().next().await.unwrap_or(EditorEvent::End)
+        self.events.borrow_mut().next().await.unwrap_or(EditorEvent::End)
     }
 
     /// Prints `text` above the line being edited.
@@ -108,8 +108,8 @@ impl Editor {
 
 fn edit(
     prompts: &threads::Receiver<String>,
-    typed: mpsc::UnboundedSender<EditorEvent>,
-    give: threads::Sender<Box<dyn ExternalPrinter + Send>>,
+    events: mpsc::UnboundedSender<EditorEvent>,
+    printer_sender: threads::Sender<Box<dyn ExternalPrinter + Send>>,
 ) -> Result<(), ReadlineError> {
     let settings = rustyline::Config::builder()
         .max_history_size(HISTORY_MAX)?
@@ -117,25 +117,25 @@ fn edit(
         .build();
     let mut editor: rustyline::Editor<ShellHelper, DefaultHistory> = rustyline::Editor::with_config(settings)?;
     if let Ok(printer) = editor.create_external_printer() {
-        let _ = give.send(Box::new(printer));
+        let _ = printer_sender.send(Box::new(printer));
     }
     // Unblock `Editor::start` if there is no printer.
-    drop(give);
+    drop(printer_sender);
     let has_colours = AutoStream::choice(&io::stdout()) != anstream::ColorChoice::Never;
     editor.set_helper(Some(ShellHelper {
-        typed: typed.clone(),
+        events: events.clone(),
         has_colours,
     }));
-    let kept = history_file();
-    if let Some(kept) = &kept {
+    let history_path = history_file();
+    if let Some(history_path) = &history_path {
         // The file does not exist on first use.
-        let _ = editor.load_history(kept);
+        let _ = editor.load_history(history_path);
     }
     while let Ok(prompt) = prompts.recv() {
         let line = match editor.readline(&prompt) {
             Ok(line) => line,
             Err(ReadlineError::Interrupted) => {
-                let _ = typed.unbounded_send(EditorEvent::Interrupted);
+                let _ = events.unbounded_send(EditorEvent::Interrupted);
                 continue;
             }
             Err(ReadlineError::Eof) => break,
@@ -143,12 +143,12 @@ fn edit(
         };
         if !line.trim().is_empty() && !line.trim_start().starts_with("addauth") {
             editor.add_history_entry(&line)?;
-            if let Some(kept) = &kept {
+            if let Some(history_path) = &history_path {
                 // Ignore errors, such as a read-only home directory.
-                let _ = editor.append_history(kept);
+                let _ = editor.append_history(history_path);
             }
         }
-        if typed.unbounded_send(EditorEvent::Line(line)).is_err() {
+        if events.unbounded_send(EditorEvent::Line(line)).is_err() {
             break;
         }
     }
@@ -169,7 +169,7 @@ fn history_file() -> Option<PathBuf> {
 
 /// Completes commands, and paths from the live tree.
 struct ShellHelper {
-    typed: mpsc::UnboundedSender<EditorEvent>,
+    events: mpsc::UnboundedSender<EditorEvent>,
     has_colours: bool,
 }
 
@@ -179,8 +179,8 @@ impl Completer for ShellHelper {
     fn complete(&self, line: &str, at: usize, _: &Context<'_>) -> rustyline::Result<(usize, Vec<Pair>)> {
         let begin = line[..at].rfind(is_blank).map_or(0, |blank| blank + 1);
         let word = &line[begin..at];
-        let pair = |shown: &str, full: String| Pair {
-            display: shown.to_owned(),
+        let pair = |display: &str, full: String| Pair {
+            display: display.to_owned(),
             replacement: full,
         };
         if line[..begin].trim().is_empty() {
@@ -198,7 +198,11 @@ impl Completer for ShellHelper {
         let (answer, names) = threads::channel();
         let parent = if parent.is_empty() { "/" } else { parent }.to_owned();
         let base = parent.trim_end_matches('/').to_owned();
-        if self.typed.unbounded_send(EditorEvent::Asks { parent, answer }).is_err() {
+        if self
+            .events
+            .unbounded_send(EditorEvent::ListChildren { parent, answer })
+            .is_err()
+        {
             return Ok((begin, Vec::new()));
         }
         let limit = Duration::from_millis(2 * COMPLETION_MS.unsigned_abs());

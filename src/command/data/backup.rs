@@ -22,9 +22,9 @@ use crate::command::options::credentials::{AuthFileParser, AuthParser};
 use crate::command::options::targets::Targets;
 
 /// Pause between two rounds.
-const PAUSE: Duration = Duration::from_secs(1);
+const ROUND_PAUSE: Duration = Duration::from_secs(1);
 /// Pause after a failure that needs an operator, such as a full disk.
-const RETRY: Duration = Duration::from_secs(10);
+const RETRY_PAUSE: Duration = Duration::from_secs(10);
 
 /// Back up a running server to a directory.
 ///
@@ -129,17 +129,17 @@ async fn run_backup(arguments: &Arguments) -> ExitCode {
     if let Some(path) = &arguments.set_aside {
         return set_aside(&store, path).map_or_else(|error| fail(&error, Exit::Unexpected), |()| Exit::Success.into());
     }
-    let mut taker = match build_runner(arguments, clients, store) {
-        Ok(taker) => taker,
+    let mut runner = match build_runner(arguments, clients, store) {
+        Ok(runner) => runner,
         Err(error) => return fail(&error, Exit::Configuration),
     };
     if arguments.follow {
-        follow(&mut taker).await;
+        follow(&mut runner).await;
     }
-    let round = taker.round().await;
-    let damage = taker.take_damage();
-    for broken in damage.iter() {
-        errln!("error: {broken}");
+    let round = runner.round().await;
+    let damage = runner.take_damage();
+    for damaged in damage.iter() {
+        errln!("error: {damaged}");
     }
     match round {
         Ok(round) => print_summary(&round),
@@ -195,44 +195,44 @@ fn build_runner(
         .into_iter()
         .map(|client| SourceServer::with_client(client, &proof));
     let first = sources.next().expect("at least one server is selected")?;
-    let mut taker = BackupRunner::new(first, store, arguments.snapshot_every, arguments.keep);
-    sources.try_for_each(|source| source.map(|source| taker.add_source(source)))?;
+    let mut runner = BackupRunner::new(first, store, arguments.snapshot_every, arguments.keep);
+    sources.try_for_each(|source| source.map(|source| runner.add_source(source)))?;
     if arguments.allow_older {
-        taker.allow_older();
+        runner.allow_older();
     }
-    Ok(taker)
+    Ok(runner)
 }
 
 /// Runs rounds until the process is killed, which loses nothing that was fetched. A repeated error is logged once, and
 /// so is the recovery from it.
-async fn follow(taker: &mut BackupRunner) -> ! {
-    let mut complaint = None;
+async fn follow(runner: &mut BackupRunner) -> ! {
+    let mut logged_error = None;
     loop {
-        let round = taker.round().await;
-        for broken in taker.take_damage().iter() {
-            tracing::error!("{broken}");
+        let round = runner.round().await;
+        for damaged in runner.take_damage().iter() {
+            tracing::error!("{damaged}");
         }
         let pause = match round {
             Ok(round) => {
-                if complaint.take().is_some() {
+                if logged_error.take().is_some() {
                     tracing::info!(last = %round.last, "the backup is up to date again");
                 }
                 log(&round);
-                PAUSE
+                ROUND_PAUSE
             }
             Err(error) => {
                 let text = error.to_string();
-                if complaint.as_ref() != Some(&text) {
+                if logged_error.as_ref() != Some(&text) {
                     tracing::error!("{text}; retrying");
-                    complaint = Some(text);
+                    logged_error = Some(text);
                 }
                 if matches!(
                     error,
                     BackupRoundError::Io(_) | BackupRoundError::Source(SourceError::Older { .. })
                 ) {
-                    RETRY
+                    RETRY_PAUSE
                 } else {
-                    PAUSE
+                    ROUND_PAUSE
                 }
             }
         };

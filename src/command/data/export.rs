@@ -30,11 +30,11 @@ pub struct Arguments {
 }
 
 pub fn run(arguments: &Arguments) -> ExitCode {
-    let tell = |Exported { snapshot, last, nodes }| {
+    let print_summary = |Exported { snapshot, last, nodes }| {
         outln!("snapshot   {}", snapshot.display());
         outln!("nodes      {nodes}");
         outln!("reached    zxid {last}");
     };
     let export = async |config: &Config| export(config, &arguments.dir).await;
-    offline::run(&arguments.defines, Some(&arguments.path), export, tell)
+    offline::run(&arguments.defines, Some(&arguments.path), export, print_summary)
 }

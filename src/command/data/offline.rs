@@ -13,14 +13,14 @@ use crate::command::exit::Exit;
 use crate::command::options::defines::Defines;
 
 /// Loads the configuration, checks the host, runs `work` on the server's data directories, and passes its result to
-/// `tell`.
+/// `print_result`.
 ///
 /// If root has started the command, `work` runs as the owner of the data. It must use [`owner::as_caller`] for other files.
 pub fn run<T>(
     defines: &Defines,
     path: Option<&Path>,
     work: impl AsyncFnOnce(&Config) -> Result<T, RunError>,
-    tell: impl FnOnce(T),
+    print_result: impl FnOnce(T),
 ) -> ExitCode {
     for warning in defines.warnings() {
         tracing::warn!("{warning}");
@@ -48,10 +48,10 @@ pub fn run<T>(
     let warning = owner::foreign_directory_warning(&config).or_else(|| owner::new_data_warning(&config));
     // Finish any interrupted restore or `detach` first: it has already superseded the data that is still in the
     // directories.
-    let done = restored::finish(&config).and_then(|()| runtime::run_with_files(work(&config))?);
-    match done {
-        Ok(done) => {
-            tell(done);
+    let result = restored::finish(&config).and_then(|()| runtime::run_with_files(work(&config))?);
+    match result {
+        Ok(result) => {
+            print_result(result);
             warning.inspect(|warning| tracing::warn!("{warning}"));
             Exit::Success.into()
         }

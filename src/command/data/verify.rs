@@ -41,16 +41,16 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         digest: true,
     };
     let print = if arguments.json { print_json } else { print_range };
-    match verify(&arguments.dir, options, |proven| print(&proven)) {
+    match verify(&arguments.dir, options, |range| print(&range)) {
         Ok(()) => Exit::Success.into(),
-        Err(broken) => {
-            errln!("error: {broken}");
+        Err(error) => {
+            errln!("error: {error}");
             Exit::Unexpected.into()
         }
     }
 }
 
-fn print_json(proven: &VerifiedRange) {
+fn print_json(range: &VerifiedRange) {
     let VerifiedRange {
         dir,
         first,
@@ -60,26 +60,26 @@ fn print_json(proven: &VerifiedRange) {
         txns,
         nodes,
         compared,
-    } = proven;
-    let range = json!({
+    } = range;
+    let line = json!({
         "timeline": dir.to_string_lossy(), "first_zxid": first.to_string(), "last_zxid": last.to_string(),
         "until_ms": last_time, "snapshots": snapshots, "transactions": txns, "nodes": nodes, "digests": compared,
     });
-    outln!("{range}");
+    outln!("{line}");
 }
 
-fn print_range(proven: &VerifiedRange) {
-    outln!("timeline   {}", proven.dir.display());
-    outln!("states     zxid {} to {}", proven.first, proven.last);
-    if let Some(time) = proven.last_time {
+fn print_range(range: &VerifiedRange) {
+    outln!("timeline   {}", range.dir.display());
+    outln!("states     zxid {} to {}", range.first, range.last);
+    if let Some(time) = range.last_time {
         outln!("until      {}", format_time(time));
     }
-    outln!("snapshots  {}", proven.snapshots);
-    outln!("log        {} transactions", proven.txns);
-    outln!("nodes      {}", proven.nodes);
+    outln!("snapshots  {}", range.snapshots);
+    outln!("log        {} transactions", range.txns);
+    outln!("nodes      {}", range.nodes);
     outln!(
         "compared   {} digests{}",
-        proven.compared,
-        if proven.compared > 0 { ", all match" } else { "" }
+        range.compared,
+        if range.compared > 0 { ", all match" } else { "" }
     );
 }

@@ -123,10 +123,10 @@ fn gather(arguments: &Arguments) -> String {
         None => part("server metrics", "not available, because admin.enableServer=false"),
     }
     part("members (srvr output)", &members(config));
-    let lacks = preflight::unmet_requirements(config, &plan);
+    let unmet = preflight::unmet_requirements(config, &plan);
     part(
         "host check (ringkeeper tune)",
-        &tune::host_report(config, &plan, lacks).1,
+        &tune::host_report(config, &plan, unmet).1,
     );
     text
 }

@@ -76,21 +76,23 @@ pub fn run(arguments: &Arguments) -> ExitCode {
             return Exit::Configuration.into();
         }
     };
-    let lacks = preflight::unmet_requirements(&config, &plan);
-    let stops = preflight::exit_for(&lacks);
+    let unmet = preflight::unmet_requirements(&config, &plan);
+    let stops = preflight::exit_for(&unmet);
     // After a fatal host finding, the directories may be unusable. The report below includes that finding.
     if let Some(error) = stops.is_none().then(|| preflight::inspect(&config).err()).flatten() {
         errln!("error: {}", with_cause(&error));
         return preflight::exit_for_error(&error).into();
     }
     let outcome = match &arguments.write {
-        None => Ok(host_report(&config, &plan, lacks)),
-        Some(directory) => write(directory, arguments, &config, &plan).map(|said| (Exit::Success, said)),
+        None => Ok(host_report(&config, &plan, unmet)),
+        Some(directory) => {
+            write(directory, arguments, &config, &plan).map(|instructions| (Exit::Success, instructions))
+        }
     };
-    match outcome.and_then(|(exit, said)| print(&said).map(|()| exit)) {
+    match outcome.and_then(|(exit, instructions)| print(&instructions).map(|()| exit)) {
         Ok(exit) => exit.into(),
-        Err(complaint) => {
-            errln!("error: {complaint}");
+        Err(error) => {
+            errln!("error: {error}");
             Exit::Unexpected.into()
         }
     }
@@ -119,14 +121,14 @@ fn writable_for(file: &Path) -> PathBuf {
 }
 
 /// Checks the host, and returns the exit code and the report.
-pub fn host_report(config: &Config, plan: &Plan, lacks: Vec<Finding>) -> (Exit, String) {
+pub fn host_report(config: &Config, plan: &Plan, unmet: Vec<Finding>) -> (Exit, String) {
     let setup = Setup::read(&directories(config));
-    let stops = preflight::exit_for(&lacks);
+    let stops = preflight::exit_for(&unmet);
     let report = TuneReport {
         plan: plan.to_string(),
         copies: config::auto_limits::Copies::of(plan),
-        figures: HostMeasurements::measure(&setup.volumes[0].directory),
-        lacks,
+        measurements: HostMeasurements::measure(&setup.volumes[0].directory),
+        unmet,
         knobs: knobs::evaluate(&setup, &Machine::read(), plan, accept_queue(&config.local)),
     };
     let exit = if report.problem_count() == 0 {
@@ -152,12 +154,12 @@ fn write(directory: &Path, arguments: &Arguments, config: &Config, plan: &Plan) 
         ));
     }
     fs::create_dir_all(directory).map_err(|error| format!("{}: {error}", directory.display()))?;
-    let mut said = String::from("files written; to install them, run:\n  sudo useradd --system ringkeeper\n");
-    for place in preflight::host_requirements(config, plan).directories {
-        said += &format!("  {}\n", place.give_to("ringkeeper"));
+    let mut instructions = String::from("files written; to install them, run:\n  sudo useradd --system ringkeeper\n");
+    for data_directory in preflight::host_requirements(config, plan).directories {
+        instructions += &format!("  {}\n", data_directory.give_to("ringkeeper"));
     }
     if let Some(file) = audit_file(config) {
-        said += &match file.parent().filter(|folder| !folder.exists()) {
+        instructions += &match file.parent().filter(|folder| !folder.exists()) {
             Some(folder) => format!("  sudo install -d -o ringkeeper {}\n", quoted(folder)),
             None => format!("  sudo touch {0} && sudo chown ringkeeper {0}\n", quoted(file)),
         };
@@ -171,9 +173,9 @@ fn write(directory: &Path, arguments: &Arguments, config: &Config, plan: &Plan) 
     {
         let path = directory.join(name);
         fs::write(&path, text).map_err(|error| format!("{}: {error}", path.display()))?;
-        said += &format!("  sudo cp {} {folder}/ && sudo {activation}\n", quoted(&path));
+        instructions += &format!("  sudo cp {} {folder}/ && sudo {activation}\n", quoted(&path));
     }
-    Ok(said)
+    Ok(instructions)
 }
 
 /// Describes a service that runs this binary with the same configuration and properties.

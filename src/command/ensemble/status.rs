@@ -51,26 +51,26 @@ pub struct Arguments {
 pub fn run(arguments: &Arguments) -> ExitCode {
     let named = &arguments.client.server.servers;
     let mut roster = Roster::default();
-    let answers = future::block_on(survey(named, server_stats));
+    let responses = future::block_on(survey(named, server_stats));
     let responding: Vec<Address> = named
         .iter()
-        .zip(&answers)
-        .filter(|(_, answer)| answer.is_ok())
+        .zip(&responses)
+        .filter(|(_, response)| response.is_ok())
         .map(|(server, _)| server.clone())
         .collect();
     future::block_on(roster.ask(&responding));
     if !arguments.all && arguments.member.is_empty() {
-        return print_status(arguments, named, answers, &roster);
+        return print_status(arguments, named, responses, &roster);
     }
     if roster.list.is_some() {
         return future::block_on(print_members(arguments, roster));
     }
-    if answers.iter().flatten().all(|server| server.mode.is_empty()) {
+    if responses.iter().flatten().all(|server| server.mode.is_empty()) {
         // The row of a server that does not respond has its own cause and advice.
         if !responding.is_empty() {
             errln!("error: no server in --server provides the member list; list all members there");
         }
-        return print_status(arguments, named, answers, &roster);
+        return print_status(arguments, named, responses, &roster);
     }
     // ZooKeeper provides the list only to a session, and so does Ringkeeper if reading it needs credentials.
     arguments.client.run(async |client| {
@@ -112,25 +112,25 @@ async fn print_members(arguments: &Arguments, mut roster: Roster) -> ExitCode {
 fn print_status(
     arguments: &Arguments,
     servers: &[Address],
-    mut answers: Vec<io::Result<ServerStats>>,
+    mut responses: Vec<io::Result<ServerStats>>,
     roster: &Roster,
 ) -> ExitCode {
-    for (server, answer) in servers.iter().zip(&mut answers) {
-        if let Ok(told) = answer
-            && !told.mode.is_empty()
+    for (server, response) in servers.iter().zip(&mut responses) {
+        if let Ok(stats) = response
+            && !stats.mode.is_empty()
             && roster.is_outsider(server)
         {
-            NON_MEMBER.clone_into(&mut told.mode);
+            NON_MEMBER.clone_into(&mut stats.mode);
         }
     }
-    let last = answers
+    let newest_zxid = responses
         .iter()
         .flatten()
         .map(|server| server.zxid)
         .max()
         .unwrap_or_default();
     let serves = |server: &ServerStats| !server.mode.is_empty() && !server.is_draining();
-    let does_serve = answers.iter().all(|answer| answer.as_ref().is_ok_and(serves));
+    let does_serve = responses.iter().all(|response| response.as_ref().is_ok_and(serves));
     let mut head = vec![
         "server",
         "mode",
@@ -141,14 +141,14 @@ fn print_status(
         "on disk",
         "version",
     ];
-    let shows_priority = arguments.all && answers.iter().flatten().any(|server| priority(server).is_some());
+    let shows_priority = arguments.all && responses.iter().flatten().any(|server| priority(server).is_some());
     head.extend(shows_priority.then_some("priority"));
     let mut rows = Vec::new();
-    for (server, answer) in servers.iter().zip(&answers) {
-        match answer {
-            Ok(told) if arguments.json => outln!("{}", as_json(server, told, last)),
-            Ok(told) if told.mode.is_empty() => rows.push(vec![server.to_string(), mode(told)]),
-            Ok(told) => rows.push(row(server, told, last)[..head.len()].to_vec()),
+    for (server, response) in servers.iter().zip(&responses) {
+        match response {
+            Ok(stats) if arguments.json => outln!("{}", as_json(server, stats, newest_zxid)),
+            Ok(stats) if stats.mode.is_empty() => rows.push(vec![server.to_string(), mode(stats)]),
+            Ok(stats) => rows.push(row(server, stats, newest_zxid)[..head.len()].to_vec()),
             Err(error) if arguments.json => {
                 outln!(
                     "{}",
@@ -161,22 +161,22 @@ fn print_status(
     if !arguments.json {
         let table = table(&head, rows);
         // An error follows its row. In a cell, it would widen the column.
-        let errors = answers
+        let errors = responses
             .iter()
-            .map(|answer| answer.as_ref().err().map(|error| format!(": {error}")));
+            .map(|response| response.as_ref().err().map(|error| format!(": {error}")));
         let errors = [None].into_iter().chain(errors).chain(iter::repeat(None));
         for (line, error) in table.lines().zip(errors) {
             outln!("{line}{}", error.unwrap_or_default());
         }
     }
-    for id in answers.iter().flatten().flat_map(unreachable_members) {
+    for id in responses.iter().flatten().flat_map(unreachable_members) {
         errln!(
             "warning: member {id} could not take over as leader, because another voter cannot connect to its quorum port; \
              check its address in DNS, and any firewall"
         );
     }
-    for (server, answer) in servers.iter().zip(&answers) {
-        if let Some(reason) = answer.as_ref().ok().and_then(write_refusal) {
+    for (server, response) in servers.iter().zip(&responses) {
+        if let Some(reason) = response.as_ref().ok().and_then(write_refusal) {
             errln!("warning: {server} refuses writes: {reason}");
         }
     }
@@ -208,9 +208,9 @@ fn mode(server: &ServerStats) -> String {
     }
 }
 
-/// Returns how many transactions `server` lags behind the newest zxid `last`, or `None` if their epochs differ.
-fn behind(server: &ServerStats, last: u64) -> Option<u64> {
-    (server.zxid >> 32 == last >> 32).then_some(last - server.zxid)
+/// Returns how many transactions `server` lags behind the newest zxid `newest_zxid`, or `None` if their epochs differ.
+fn behind(server: &ServerStats, newest_zxid: u64) -> Option<u64> {
+    (server.zxid >> 32 == newest_zxid >> 32).then_some(newest_zxid - server.zxid)
 }
 
 /// Returns a member's leader priority. With the Prometheus provider, `mntr` has decimals.
@@ -223,7 +223,7 @@ fn priority(server: &ServerStats) -> Option<u8> {
         .ok()
 }
 
-fn row(address: &Address, server: &ServerStats, last: u64) -> Vec<String> {
+fn row(address: &Address, server: &ServerStats, newest_zxid: u64) -> Vec<String> {
     let sessions = server
         .monitored
         .get("global_sessions")
@@ -235,7 +235,7 @@ fn row(address: &Address, server: &ServerStats, last: u64) -> Vec<String> {
     vec![
         address.to_string(),
         mode(server),
-        behind(server, last).map_or_else(|| "older epoch".to_owned(), |count| count.to_string()),
+        behind(server, newest_zxid).map_or_else(|| "older epoch".to_owned(), |count| count.to_string()),
         server.connections.to_string(),
         sessions,
         server.nodes.to_string(),
@@ -245,7 +245,7 @@ fn row(address: &Address, server: &ServerStats, last: u64) -> Vec<String> {
     ]
 }
 
-fn as_json(address: &Address, server: &ServerStats, last: u64) -> serde_json::Value {
+fn as_json(address: &Address, server: &ServerStats, newest_zxid: u64) -> serde_json::Value {
     json!({
         "server": address.to_string(),
         "mode": Some(&server.mode).filter(|mode| !mode.is_empty()),
@@ -253,7 +253,7 @@ fn as_json(address: &Address, server: &ServerStats, last: u64) -> serde_json::Va
         "writes_refused": write_refusal(server),
         "leader_priority": priority(server),
         "zxid": format!("{:#x}", server.zxid),
-        "behind": behind(server, last),
+        "behind": behind(server, newest_zxid),
         "connections": server.connections,
         "sessions": server.monitored.get("global_sessions").and_then(|count| count.parse::<u64>().ok()),
         "nodes": server.nodes,

@@ -23,7 +23,7 @@ pub struct DirectChild {
 
 impl DirectChild {
     /// Starts the command `words`. The report arrives when that process has exited.
-    pub fn start(words: &[String], told: CommandInput) -> io::Result<(DirectChild, oneshot::Receiver<JobReport>)> {
+    pub fn start(words: &[String], input: CommandInput) -> io::Result<(DirectChild, oneshot::Receiver<JobReport>)> {
         let has_group = File::open("/dev/tty").is_err();
         let mut command = Command::new(&words[0]);
         command.args(&words[1..]);
@@ -31,7 +31,7 @@ impl DirectChild {
             command.process_group(0);
         }
         sys::kill_on_parent_exit(&mut command);
-        let (pid, report) = spawn(command, told, wait)?;
+        let (pid, report) = spawn(command, input, wait)?;
         Ok((DirectChild { pid, has_group }, report))
     }
 

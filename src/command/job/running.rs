@@ -30,14 +30,14 @@ impl RunningJob {
     /// Starts `command` under a supervisor. The report arrives when the job has ended.
     pub fn start(
         command: &[String],
-        told: CommandInput,
+        input: CommandInput,
         deadline: Millis,
     ) -> io::Result<(RunningJob, oneshot::Receiver<JobReport>)> {
         processes::check_proc()?;
         let unrelated = prepare_adoption()?;
         let (supervisor, socket) = supervisor_command(command, deadline)?;
         let reports = socket.try_clone()?;
-        let (_, report) = spawn(supervisor, told, move |child| wait(child, &reports, &unrelated))?;
+        let (_, report) = spawn(supervisor, input, move |child| wait(child, &reports, &unrelated))?;
         Ok((RunningJob { socket }, report))
     }
 
@@ -64,10 +64,10 @@ pub fn supervisor_command(command: &[String], deadline: Millis) -> io::Result<(C
 /// Starts `command` with its input and variables, and calls `wait` on another thread.
 pub fn spawn(
     mut command: Command,
-    told: CommandInput,
+    input: CommandInput,
     wait: impl FnOnce(Child) -> JobReport + Send + 'static,
 ) -> io::Result<(Pid, oneshot::Receiver<JobReport>)> {
-    without_credentials(&mut command).envs(told.variables);
+    without_credentials(&mut command).envs(input.variables);
     // Start the threads first. A failure after the command has started could make the holder release a lock while the
     // job runs.
     let (started, child) = std::sync::mpsc::channel();
@@ -75,13 +75,13 @@ pub fn spawn(
     thread::Builder::new()
         .name("job".to_owned())
         .spawn(move || child.recv().map(|child| sender.send(wait(child))))?;
-    if let Some(input) = told.input {
+    if let Some(data) = input.input {
         let (reader, mut writer) = io::pipe()?;
         command.stdin(reader);
         // The command does not have to read all of it.
         thread::Builder::new()
             .name("input".to_owned())
-            .spawn(move || drop(writer.write_all(&input)))?;
+            .spawn(move || drop(writer.write_all(&data)))?;
     }
     let child = command.spawn()?;
     let pid = Pid::from_child(&child);

@@ -182,7 +182,7 @@ impl Supervisor {
     }
 
     fn report_wait(&mut self) {
-        if !self.has_reported_wait && self.exit.is_some_and(|(_, ended)| now() >= ended.plus(QUIET_MS)) {
+        if !self.has_reported_wait && self.exit.is_some_and(|(_, outcome)| now() >= outcome.plus(QUIET_MS)) {
             self.has_reported_wait = true;
             if let Some(process) = descendants(&[]).first() {
                 errln!(

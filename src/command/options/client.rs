@@ -140,7 +140,7 @@ impl ClientArguments {
         client: &Client,
         work: impl Future<Output = Result<T, CommandError>>,
     ) -> Result<T, CommandError> {
-        let ended = sockets::run(client, async {
+        let outcome = sockets::run(client, async {
             let mut warning = pin!(warn_if_unprotected(
                 self.acl.as_deref(),
                 self.credentials.0.is_some(),
@@ -152,14 +152,14 @@ impl ClientArguments {
                 is_checked = true;
                 future::pending().await
             };
-            let ended = future::or(work, checking).await;
+            let outcome = future::or(work, checking).await;
             if client.has_created() && !is_checked {
                 future::or(warning, client.sleep_until(client.now().plus(RESPONSE_TIMEOUT_MS))).await;
             }
             client.close().await;
-            ended
+            outcome
         });
-        ended.unwrap_or_else(|error| Err(CommandError::from(error.to_string())))
+        outcome.unwrap_or_else(|error| Err(CommandError::from(error.to_string())))
     }
 
     /// Returns the session configuration for these options.
@@ -214,9 +214,9 @@ impl ClientArguments {
     pub fn follow(&self, mut show: impl AsyncFnMut(&Client) -> Result<(), CommandError>) -> ExitCode {
         self.run_until_signalled(async |client| {
             while !is_pipe_closed() {
-                let happened = client.change_count();
+                let change_count = client.change_count();
                 show(client).await?;
-                client.wait_for_change(happened).await;
+                client.wait_for_change(change_count).await;
             }
             Ok(ExitCode::SUCCESS)
         })
@@ -240,8 +240,8 @@ async fn signalled(signals: &mut mpsc::UnboundedReceiver<i32>) -> Result<ExitCod
 }
 
 /// Prints the error, if there is one, and returns the exit code.
-pub fn report_exit(ended: Result<ExitCode, CommandError>) -> ExitCode {
-    ended.unwrap_or_else(|CommandError { code, text }| {
+pub fn report_exit(outcome: Result<ExitCode, CommandError>) -> ExitCode {
+    outcome.unwrap_or_else(|CommandError { code, text }| {
         errln!("error: {text}");
         code.map_or(Exit::Unexpected.into(), ExitCode::from)
     })

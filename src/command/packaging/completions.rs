@@ -25,11 +25,11 @@ pub struct Arguments {
 }
 
 /// Prints the completion script to stdout.
-pub fn run(arguments: &Arguments, line: Command) -> ExitCode {
-    match print(script(arguments.shell, line)) {
+pub fn run(arguments: &Arguments, definition: Command) -> ExitCode {
+    match print(script(arguments.shell, definition)) {
         Ok(()) => Exit::Success.into(),
-        Err(complaint) => {
-            errln!("error: {complaint}");
+        Err(error) => {
+            errln!("error: {error}");
             Exit::Unexpected.into()
         }
     }
@@ -37,13 +37,16 @@ pub fn run(arguments: &Arguments, line: Command) -> ExitCode {
 
 /// Returns the completion script for `shell`. Hidden subcommands are removed first, because the script would offer them
 /// too.
-pub fn script(shell: Shell, line: Command) -> String {
-    let subcommands = line.get_subcommands().filter(|command| !command.is_hide_set()).cloned();
-    let mut shown = Command::new("ringkeeper")
-        .args(line.get_arguments().cloned())
+pub fn script(shell: Shell, definition: Command) -> String {
+    let subcommands = definition
+        .get_subcommands()
+        .filter(|command| !command.is_hide_set())
+        .cloned();
+    let mut visible = Command::new("ringkeeper")
+        .args(definition.get_arguments().cloned())
         .subcommands(subcommands);
     let mut text = Vec::new();
-    clap_complete::generate(shell, &mut shown, "ringkeeper", &mut text);
+    clap_complete::generate(shell, &mut visible, "ringkeeper", &mut text);
     String::from_utf8(text).expect("names and help texts are UTF-8")
 }
 

@@ -26,8 +26,8 @@ pub struct Arguments {
 }
 
 /// Writes each file at its installed path below `root`.
-pub fn run(arguments: &Arguments, line: Command) -> ExitCode {
-    match write(&arguments.root, line) {
+pub fn run(arguments: &Arguments, definition: Command) -> ExitCode {
+    match write(&arguments.root, definition) {
         Ok(()) => Exit::Success.into(),
         Err(error) => {
             errln!("error: {}: {error}", arguments.root.display());
@@ -36,8 +36,8 @@ pub fn run(arguments: &Arguments, line: Command) -> ExitCode {
     }
 }
 
-fn write(root: &Path, line: Command) -> io::Result<()> {
-    let put = |folder: &str, name: &str, text: &str| {
+fn write(root: &Path, definition: Command) -> io::Result<()> {
+    let write_file = |folder: &str, name: &str, text: &str| {
         let folder = root.join(folder.trim_start_matches('/'));
         fs::create_dir_all(&folder)?;
         fs::write(folder.join(name), text)
@@ -46,22 +46,22 @@ fn write(root: &Path, line: Command) -> io::Result<()> {
         .expect("the default configuration is valid")
         .config;
     for file in profile::packaged(accept_queue(&defaults.local)) {
-        put(file.folder, file.name, &file.text)?;
+        write_file(file.folder, file.name, &file.text)?;
     }
-    let completion = |shell| completions::script(shell, line.clone());
-    put(
+    let completion = |shell| completions::script(shell, definition.clone());
+    write_file(
         "usr/share/bash-completion/completions",
         "ringkeeper",
         &completion(Shell::Bash),
     )?;
-    put("usr/share/zsh/site-functions", "_ringkeeper", &completion(Shell::Zsh))?;
-    put(
+    write_file("usr/share/zsh/site-functions", "_ringkeeper", &completion(Shell::Zsh))?;
+    write_file(
         "usr/share/fish/vendor_completions.d",
         "ringkeeper.fish",
         &completion(Shell::Fish),
     )?;
-    for (name, text) in manual::pages(line.clone())? {
-        put("usr/share/man/man1", &name, &text)?;
+    for (name, text) in manual::pages(definition.clone())? {
+        write_file("usr/share/man/man1", &name, &text)?;
     }
     Ok(())
 }

@@ -43,7 +43,7 @@ enum Action {
     /// Wait until a barrier is open.
     Wait {
         #[command(flatten)]
-        place: BarrierPath,
+        znode: BarrierPath,
         /// Maximum time to wait, as in 30s or 500ms; a plain number is in seconds. By default, wait indefinitely.
         #[arg(long, value_name = "DURATION", value_parser = duration::seconds)]
         timeout: Option<Duration>,
@@ -51,7 +51,7 @@ enum Action {
     /// Wait for all participants, run a command, then wait until all participants have finished.
     Pass {
         #[command(flatten)]
-        place: BarrierPath,
+        znode: BarrierPath,
         /// Number of participants.
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
         members: u32,
@@ -84,40 +84,40 @@ pub fn run(arguments: &Arguments) -> ExitCode {
             Ok(ExitCode::SUCCESS)
         }),
         Action::Wait {
-            place: BarrierPath { path },
+            znode: BarrierPath { path },
             timeout,
         } => Job::execute(client, *timeout, async |job| {
             let session = job.client;
-            let give_up = job.deadline();
-            job.wait(barrier::wait(session, path, give_up), || {
+            let deadline = job.deadline();
+            job.wait(barrier::wait(session, path, deadline), || {
                 format!("timed out: the barrier {path} is still closed")
             })
             .await?;
             Ok(0)
         }),
         Action::Pass {
-            place: BarrierPath { path },
+            znode: BarrierPath { path },
             members,
             timeout,
             command,
         } => Job::execute(client, *timeout, async |job| {
             let barrier = DoubleBarrier::new(job.client, path, *members, &owner());
-            let give_up = job.deadline();
-            let place = job
-                .wait(barrier.enter(give_up), || {
+            let deadline = job.deadline();
+            let membership = job
+                .wait(barrier.enter(deadline), || {
                     format!("timed out: not all participants have arrived at {path}")
                 })
                 .await?;
-            let ended = job
+            let outcome = job
                 .command_while(
                     command,
-                    &place,
+                    &membership,
                     &format!("the membership in the barrier {path}"),
                     CommandInput::default(),
                 )
                 .await;
-            job.wait_while_reachable(pin!(barrier.leave(&place))).await?;
-            ended
+            job.wait_while_reachable(pin!(barrier.leave(&membership))).await?;
+            outcome
         }),
     }
 }

@@ -108,17 +108,17 @@ fn start(arguments: &Arguments) -> Result<ExitCode, String> {
             past.open(backups, moment).map_err(|error| error.to_string())
         })?;
     }
-    let wishes = client::core::SessionConfig {
+    let session_config = client::core::SessionConfig {
         is_read_enough,
         ..client.session_config()
     };
-    let cli = Cli::new(client.server.clone(), wishes, arguments.json);
+    let cli = Cli::new(client.server.clone(), session_config, arguments.json);
     let sessions = cli.sessions.clone();
     let is_interactive = words.is_empty() && io::stdin().is_terminal();
     let signals = if is_interactive { signals() } else { final_signal() };
     let signals = signals.map_err(|error| format!("cannot set up signal handling: {error}"))?;
     let mut shell = Shell::new(cli, signals).stop_on_error(arguments.stop_on_error);
-    let ended = sessions.run(async {
+    let outcome = sessions.run(async {
         if !words.is_empty() {
             return Ok(shell.one(&words).await);
         }
@@ -127,7 +127,7 @@ fn start(arguments: &Arguments) -> Result<ExitCode, String> {
         }
         shell.script_from_stdin().await
     });
-    match ended {
+    match outcome {
         Ok(Ok(code)) => Ok(code.into()),
         Ok(Err(error)) | Err(error) => Err(error.to_string()),
     }

@@ -64,7 +64,7 @@ enum Action {
     /// Print all settings, or the value of one.
     Get {
         #[command(flatten)]
-        place: SettingsPaths,
+        paths: SettingsPaths,
         /// Key of the setting to print. By default, all settings are printed.
         #[arg(value_name = "KEY")]
         key: Option<String>,
@@ -76,7 +76,7 @@ enum Action {
     /// Print all settings, then each change: + added, ~ changed, - removed.
     Watch {
         #[command(flatten)]
-        place: SettingsPaths,
+        paths: SettingsPaths,
         /// Print each change as one line of JSON, with the fields change (added, changed or removed), key and value.
         #[arg(long)]
         json: bool,
@@ -193,11 +193,11 @@ fn read_stdin() -> io::Result<Vec<u8>> {
 pub fn run(arguments: &Arguments) -> ExitCode {
     let client = &arguments.client;
     match &arguments.action {
-        Action::Get { place, key, json } => client.run(async |session| {
-            let settings = place.read(session).await?;
+        Action::Get { paths, key, json } => client.run(async |session| {
+            let settings = paths.read(session).await?;
             match key {
                 Some(key) => {
-                    let missing = || format!("{} has no setting {key}; omit the key to list all settings", place.path);
+                    let missing = || format!("{} has no setting {key}; omit the key to list all settings", paths.path);
                     outln!("{}", text(key, settings.get(key).ok_or_else(missing)?)?);
                 }
                 None if *json => {
@@ -220,13 +220,13 @@ pub fn run(arguments: &Arguments) -> ExitCode {
             }),
             Err(text) => report_exit(Err(text.into())),
         },
-        Action::Watch { place, json } => client.run_until_signalled(async |session| watch(session, place, *json).await),
+        Action::Watch { paths, json } => client.run_until_signalled(async |session| watch(session, paths, *json).await),
         Action::Render(render) => Job::execute(client, None, async |job| render::run(job, render).await),
     }
 }
 
-async fn watch(client: &Client, place: &SettingsPaths, as_json: bool) -> Result<ExitCode, CommandError> {
-    let mut sources = Sources::open(client, place.roots()).await?;
+async fn watch(client: &Client, paths: &SettingsPaths, as_json: bool) -> Result<ExitCode, CommandError> {
+    let mut sources = Sources::open(client, paths.roots()).await?;
     let mut before = RawSettings::new();
     loop {
         match sources.settings().await {

@@ -46,7 +46,7 @@ enum Action {
     /// List the instances of a service, or the services below a znode. A path that does not exist has none, and causes a warning.
     List {
         #[command(flatten)]
-        place: ServicePath,
+        service: ServicePath,
         /// Print each instance as one line of JSON, with all its fields.
         #[arg(long)]
         json: bool,
@@ -54,7 +54,7 @@ enum Action {
     /// List the instances of a service, then print each change: + added, ~ changed, - removed.
     Watch {
         #[command(flatten)]
-        place: ServicePath,
+        service: ServicePath,
         /// Print each change as one line of JSON, with the fields change (added, changed or removed) and instance.
         #[arg(long)]
         json: bool,
@@ -73,20 +73,20 @@ struct ServicePath {
 pub fn run(arguments: &Arguments) -> ExitCode {
     let client = &arguments.client;
     match &arguments.action {
-        Action::Register(wish) => register::run(client, wish),
-        Action::List { place, json } => client.run(async |session| {
+        Action::Register(options) => register::run(client, options),
+        Action::List { service, json } => client.run(async |session| {
             // The server deletes the znode of a service without instances, so this is no error.
-            if session.exists(&place.path, false).await?.is_none() {
+            if session.exists(&service.path, false).await?.is_none() {
                 errln!(
                     "warning: {} does not exist: no instance is registered, or the path is wrong",
-                    place.path
+                    service.path
                 );
             }
-            show(&list(session, &place.path, false).await?, *json);
+            show(&list(session, &service.path, false).await?, *json);
             Ok(ExitCode::SUCCESS)
         }),
-        Action::Watch { place, json } => client.run_until_signalled(async |session| {
-            let cache = Cache::start(session, &place.path, Depth::One).await?;
+        Action::Watch { service, json } => client.run_until_signalled(async |session| {
+            let cache = Cache::start(session, &service.path, Depth::One).await?;
             let mut before = ServiceListing::default();
             loop {
                 let now = ServiceListing::from_snapshot(&cache.snapshot())?;
@@ -98,26 +98,26 @@ pub fn run(arguments: &Arguments) -> ExitCode {
                 cache.changed().await?;
             }
         }),
-        Action::Pick(wish) => pick::run(client, wish),
+        Action::Pick(options) => pick::run(client, options),
     }
 }
 
-fn show(known: &ServiceListing, as_json: bool) {
-    for (name, problem) in &known.unreadable {
+fn show(listing: &ServiceListing, as_json: bool) {
+    for (name, problem) in &listing.unreadable {
         errln!("warning: {name} is not a valid instance: {problem}");
     }
     if as_json {
-        for instance in known.instances.values() {
+        for instance in listing.instances.values() {
             outln!("{}", String::from_utf8_lossy(&instance.to_json()));
         }
         return;
     }
-    for service in known.services.iter() {
+    for service in listing.services.iter() {
         outln!("{service}");
     }
     let mut table = Table::new();
     table.load_style(NOTHING);
-    table.add_rows(known.instances.iter().map(|(name, instance)| row(name, instance)));
+    table.add_rows(listing.instances.iter().map(|(name, instance)| row(name, instance)));
     if !table.is_empty() {
         outln!("{}", table.trim_fmt());
     }

@@ -75,20 +75,20 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         let id = arguments.id.clone().unwrap_or_else(owner);
         loop {
             let election = Lock::new(job.client, path, Mode::Leader, &id);
-            let give_up = job.deadline();
+            let deadline = job.deadline();
             let led = job
-                .wait(election.acquire(give_up), || {
+                .wait(election.acquire(deadline), || {
                     format!("timed out: another candidate is the leader of {}", arguments.path)
                 })
                 .await?;
             let what = format!("the leadership of {}", arguments.path);
-            let ended = job
+            let outcome = job
                 .command_while(&arguments.command, &led, &what, CommandInput::default())
                 .await;
             let was_lost = job.has_lost() || job.client.session() != Some(led.session());
-            if !arguments.again || job.is_signalled() || !was_lost && !matches!(ended, Ok(0)) {
+            if !arguments.again || job.is_signalled() || !was_lost && !matches!(outcome, Ok(0)) {
                 job.clean_up(led.remove()).await;
-                return ended;
+                return outcome;
             }
             // No timeout here: the next candidacy would wait for any znodes that remain.
             if let Err(code) = job.until_signalled(led.remove()).await {

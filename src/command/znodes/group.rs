@@ -39,7 +39,7 @@ enum Action {
     /// Join a group until this process is stopped or COMMAND exits.
     Join {
         #[command(flatten)]
-        place: GroupPath,
+        znode: GroupPath,
         /// Name of this member. [default: host name and process id]
         #[arg(long = "as", value_name = "NAME")]
         name: Option<String>,
@@ -72,7 +72,7 @@ struct GroupPath {
 #[derive(Debug, Args)]
 struct Listing {
     #[command(flatten)]
-    place: GroupPath,
+    znode: GroupPath,
     /// Print one JSON object per line, with the fields name and data. watch adds change (added, changed or removed).
     #[arg(long)]
     json: bool,
@@ -83,7 +83,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     let client = &arguments.client;
     match &arguments.action {
         Action::Join {
-            place: GroupPath { path },
+            znode: GroupPath { path },
             name,
             data,
             data_file,
@@ -107,7 +107,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
             })
         }
         Action::List(Listing {
-            place: GroupPath { path },
+            znode: GroupPath { path },
             json,
         }) => client.run(async |session| {
             // The server deletes the znode of an empty group, so this is no error.
@@ -120,7 +120,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
             Ok(ExitCode::SUCCESS)
         }),
         Action::Watch(Listing {
-            place: GroupPath { path },
+            znode: GroupPath { path },
             json,
         }) => {
             let mut before = View::default();

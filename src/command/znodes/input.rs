@@ -66,7 +66,7 @@ impl Input {
             let mut state = open(job.client);
             let mut sent = 0;
             let mut is_pending = false;
-            let ended = self.each_batch(job, batch_len_max, async |batch| {
+            let outcome = self.each_batch(job, batch_len_max, async |batch| {
                 let sending = async {
                     client.connected().await?;
                     is_pending = true;
@@ -80,7 +80,7 @@ impl Input {
                 };
                 future::or(sending, unreachable).await
             });
-            ended.await.map(|()| 0).map_err(|CommandError { code, text }| {
+            outcome.await.map(|()| 0).map_err(|CommandError { code, text }| {
                 let doubt = if is_pending {
                     "; the outcome of the last request is unknown"
                 } else {

@@ -106,11 +106,11 @@ pub fn run(arguments: &Arguments) -> ExitCode {
                 format!("timed out: another client holds the lock {}", arguments.path)
             })
             .await?;
-        let ended = job
+        let outcome = job
             .command_while(&arguments.command, &held, &arguments.path, CommandInput::default())
             .await;
         job.clean_up(held.remove()).await;
-        ended
+        outcome
     })
 }
 

@@ -51,7 +51,7 @@ enum Action {
     /// sent in parts, with a warning.
     Push {
         #[command(flatten)]
-        place: QueuePath,
+        znode: QueuePath,
         #[command(flatten)]
         input: Input,
         /// Priority of the items. Lower values are taken first.
@@ -61,7 +61,7 @@ enum Action {
     /// Remove the next item and print it.
     Pop {
         #[command(flatten)]
-        place: QueuePath,
+        znode: QueuePath,
         /// Maximum time to wait for an item, as in 30s or 500ms; a plain number is in seconds. By default, wait indefinitely.
         #[arg(long, value_name = "DURATION", value_parser = duration::seconds)]
         timeout: Option<Duration>,
@@ -69,7 +69,7 @@ enum Action {
     /// Run a command with the next item on its standard input. If the command fails, the item returns to the queue.
     Take {
         #[command(flatten)]
-        place: QueuePath,
+        znode: QueuePath,
         /// Maximum time to wait for an item, as in 30s or 500ms; a plain number is in seconds. By default, wait indefinitely.
         #[arg(long, value_name = "DURATION", value_parser = duration::seconds)]
         timeout: Option<Duration>,
@@ -83,7 +83,7 @@ enum Action {
     /// List the items in delivery order, with their priority, sequence number and state (waits or taken).
     List {
         #[command(flatten)]
-        place: QueuePath,
+        znode: QueuePath,
         /// Print one JSON object per line.
         #[arg(long)]
         json: bool,
@@ -101,13 +101,13 @@ struct QueuePath {
 pub fn run(arguments: &Arguments) -> ExitCode {
     let client = &arguments.client;
     match &arguments.action {
-        Action::Push { place, input, priority } => {
-            match file::push(client, input, &place.path, *priority) {
+        Action::Push { znode, input, priority } => {
+            match file::push(client, input, &znode.path, *priority) {
                 Ok(file::Outcome::Pushed) => return ExitCode::SUCCESS,
                 Ok(file::Outcome::MustStream) => {}
                 Err(error) => return report_exit(Err(error)),
             }
-            let open = |session: &_| Queue::new(session, &place.path, &owner());
+            let open = |session: &_| Queue::new(session, &znode.path, &owner());
             input.send(client, BATCH_LEN_MAX, open, async |queue, items, sent| {
                 queue
                     .push(&items.iter().map(Vec::as_slice).collect::<Vec<_>>(), *priority)
@@ -116,8 +116,8 @@ pub fn run(arguments: &Arguments) -> ExitCode {
                 Ok(())
             })
         }
-        Action::List { place, json } => client.run(async |session| {
-            let path = &place.path;
+        Action::List { znode, json } => client.run(async |session| {
+            let path = &znode.path;
             if session.exists(&format!("{path}/entries"), false).await?.is_none() {
                 errln!("warning: there is no queue at {path}: nothing has been pushed yet, or the path is wrong");
             }
@@ -125,9 +125,9 @@ pub fn run(arguments: &Arguments) -> ExitCode {
             queue.list(false).await?.iter().for_each(|entry| show(entry, *json));
             Ok(ExitCode::SUCCESS)
         }),
-        Action::Pop { place, timeout } => Job::execute(client, *timeout, async |job| {
-            let mut queue = Queue::new(job.client, &place.path, &owner());
-            let item = next(job, &mut queue, &place.path).await?;
+        Action::Pop { znode, timeout } => Job::execute(client, *timeout, async |job| {
+            let mut queue = Queue::new(job.client, &znode.path, &owner());
+            let item = next(job, &mut queue, &znode.path).await?;
             print_item(&item.data);
             if is_output_lost() || is_pipe_closed() {
                 item.put_back().await;
@@ -140,20 +140,20 @@ pub fn run(arguments: &Arguments) -> ExitCode {
             }
         }),
         Action::Take {
-            place,
+            znode,
             timeout,
             each,
             command,
         } => Job::execute(client, *timeout, async |job| {
-            let mut queue = Queue::new(job.client, &place.path, &owner());
+            let mut queue = Queue::new(job.client, &znode.path, &owner());
             loop {
-                let item = next(job, &mut queue, &place.path).await?;
-                let told = CommandInput {
+                let item = next(job, &mut queue, &znode.path).await?;
+                let input = CommandInput {
                     input: Some(item.data.clone()),
                     ..CommandInput::default()
                 };
-                let ended = job.command_while(command, &item.taken, "the item", told).await;
-                if let Err(problem) = &ended
+                let outcome = job.command_while(command, &item.taken, "the item", input).await;
+                if let Err(problem) = &outcome
                     && *each
                     && job.has_lost()
                     && !job.is_signalled()
@@ -164,13 +164,13 @@ pub fn run(arguments: &Arguments) -> ExitCode {
                         Err(code) => return Ok(code),
                     }
                 }
-                if !matches!(ended, Ok(0)) {
+                if !matches!(outcome, Ok(0)) {
                     job.clean_up(item.put_back()).await;
-                    return ended;
+                    return outcome;
                 }
                 let is_last = !each || job.is_signalled();
                 match item.done().await? {
-                    true if is_last => return ended,
+                    true if is_last => return outcome,
                     false if is_last => return Err(CLAIM_LOST.to_owned().into()),
                     true => {}
                     false => errln!("warning: {CLAIM_LOST}"),
@@ -185,8 +185,8 @@ async fn next(
     queue: &mut Queue,
     path: &str,
 ) -> Result<Item, crate::command::options::client::CommandError> {
-    let give_up = job.deadline();
-    job.wait(queue.take(give_up), || {
+    let deadline = job.deadline();
+    job.wait(queue.take(deadline), || {
         format!("timed out: no item is available in {path}")
     })
     .await

@@ -52,17 +52,17 @@ pub fn run(arguments: &Arguments) -> ExitCode {
             Layout::Curator
         };
         let semaphore = Semaphore::new(job.client, &arguments.path, arguments.leases, layout, &owner());
-        let give_up = job.deadline();
+        let deadline = job.deadline();
         let lease = job
-            .wait(semaphore.acquire(give_up), || {
+            .wait(semaphore.acquire(deadline), || {
                 format!("timed out: all leases of {} are taken", arguments.path)
             })
             .await?;
         let what = format!("the lease of {}", arguments.path);
-        let ended = job
+        let outcome = job
             .command_while(&arguments.command, &lease, &what, CommandInput::default())
             .await;
         job.clean_up(lease.remove()).await;
-        ended
+        outcome
     })
 }

@@ -44,7 +44,7 @@ enum Action {
     /// Publish messages, and print the offset of each.
     Publish {
         #[command(flatten)]
-        place: TopicPath,
+        znode: TopicPath,
         #[command(flatten)]
         input: Input,
         /// Number of messages to retain. Older ones are deleted periodically, so more may exist for a while.
@@ -61,7 +61,7 @@ enum Action {
 #[derive(Debug, Args)]
 struct Subscribe {
     #[command(flatten)]
-    place: TopicPath,
+    znode: TopicPath,
     /// Subscriber name. Its offset is saved, so the next run resumes after the last processed message. Only one process
     /// can use a name at a time.
     #[arg(long = "as", value_name = "NAME", value_parser = node_name)]
@@ -116,7 +116,7 @@ fn start_position(text: &str) -> Result<StartPosition, &'static str> {
 pub fn run(arguments: &Arguments) -> ExitCode {
     match &arguments.action {
         Action::Publish {
-            place,
+            znode,
             input,
             keep,
             keep_for,
@@ -125,12 +125,12 @@ pub fn run(arguments: &Arguments) -> ExitCode {
                 count: *keep,
                 age_ms: keep_for.map(duration::to_millis),
             };
-            let open = |client: &_| Topic::new(client, &place.path, retention);
+            let open = |client: &_| Topic::new(client, &znode.path, retention);
             // Each message is a transaction of its own, so a signal can take effect after each one.
             input.send(&arguments.client, 1, open, publish)
         }
-        Action::Subscribe(wish) => Job::execute(&arguments.client, wish.timeout, async |job| {
-            Box::pin(subscribe(job, wish)).await
+        Action::Subscribe(options) => Job::execute(&arguments.client, options.timeout, async |job| {
+            Box::pin(subscribe(job, options)).await
         }),
     }
 }
@@ -149,20 +149,23 @@ async fn publish(topic: &mut Topic, messages: &[Vec<u8>], sent: &mut usize) -> R
     Ok(())
 }
 
-async fn subscribe(job: &mut Job<'_>, wish: &Subscribe) -> Result<u8, CommandError> {
-    let topic = Topic::new(job.client, &wish.place.path, Retention::default());
-    let mut place = match &wish.name {
+async fn subscribe(job: &mut Job<'_>, options: &Subscribe) -> Result<u8, CommandError> {
+    let topic = Topic::new(job.client, &options.znode.path, Retention::default());
+    let mut subscription = match &options.name {
         Some(name) => {
             let taken = || format!("timed out: another subscriber is using the name {name}");
-            let give_up = job.deadline();
-            Some(job.wait(topic.subscribe(name, give_up), taken).await?)
+            let deadline = job.deadline();
+            Some(job.wait(topic.subscribe(name, deadline), taken).await?)
         }
         None => None,
     };
     let range = wait_for_reply(job, topic.range()).await??;
-    let mut next = match (wish.from, place.as_ref().and_then(|place| place.next)) {
+    let mut next = match (
+        options.from,
+        subscription.as_ref().and_then(|subscription| subscription.next),
+    ) {
         (Some(StartPosition::First), _) => range.0,
-        (Some(StartPosition::At(at)), _) if place.is_some() && at > range.1 => {
+        (Some(StartPosition::At(at)), _) if subscription.is_some() && at > range.1 => {
             let problem = format!(
                 "cannot save offset {at}, because the next message of the topic will be {}",
                 range.1
@@ -182,16 +185,16 @@ async fn subscribe(job: &mut Job<'_>, wish: &Subscribe) -> Result<u8, CommandErr
         (None, Some(next)) => next,
         (Some(StartPosition::Next) | None, _) => range.1,
     };
-    if let Some(place) = &mut place {
+    if let Some(subscription) = &mut subscription {
         // Save the starting offset now, so that a later subscriber with this name receives every message from here on.
-        confirm(job, place, next).await?;
+        confirm(job, subscription, next).await?;
     }
-    let ended = read(job, &topic, wish, &mut next, &mut place).await;
-    if let Some(mut place) = place {
-        confirm(job, &mut place, next).await?;
-        job.clean_up(place.held.remove()).await;
+    let outcome = read(job, &topic, options, &mut next, &mut subscription).await;
+    if let Some(mut subscription) = subscription {
+        confirm(job, &mut subscription, next).await?;
+        job.clean_up(subscription.held.remove()).await;
     }
-    ended
+    outcome
 }
 
 /// Reads messages until the count, the timeout, a failure or a signal ends it. `next` is the offset after the last
@@ -199,14 +202,14 @@ async fn subscribe(job: &mut Job<'_>, wish: &Subscribe) -> Result<u8, CommandErr
 async fn read(
     job: &mut Job<'_>,
     topic: &Topic,
-    wish: &Subscribe,
+    options: &Subscribe,
     next: &mut i64,
-    place: &mut Option<Subscription>,
+    subscription: &mut Option<Subscription>,
 ) -> Result<u8, CommandError> {
     let mut count = 0;
-    while wish.count.is_none_or(|max| count < max) {
-        let give_up = job.deadline();
-        let message = match wait_for_reply(job, topic.read(*next, give_up)).await {
+    while options.count.is_none_or(|max| count < max) {
+        let deadline = job.deadline();
+        let message = match wait_for_reply(job, topic.read(*next, deadline)).await {
             Err(CommandError { code: Some(code), .. }) if job.is_signalled() => return Ok(code),
             message => message??,
         };
@@ -214,35 +217,35 @@ async fn read(
         if message.offset > *next {
             warn_of_gap(*next, message.offset - 1);
         }
-        if wish.command.is_empty() {
-            show(&message, wish.json);
+        if options.command.is_empty() {
+            show(&message, options.json);
             if is_output_lost() || is_pipe_closed() {
                 // The offset is not advanced, so the message is delivered again.
                 return Ok(u8::from(is_output_lost()));
             }
         } else {
             let variables = vec![("RINGKEEPER_OFFSET", message.offset.to_string())];
-            let told = CommandInput {
+            let input = CommandInput {
                 input: Some(message.data),
                 variables,
             };
-            let ended = match &place {
-                Some(place) => {
-                    job.command_while(&wish.command, &place.held, "the subscription", told)
+            let outcome = match &subscription {
+                Some(subscription) => {
+                    job.command_while(&options.command, &subscription.held, "the subscription", input)
                         .await
                 }
-                None => job.command(&wish.command, told).await,
+                None => job.command(&options.command, input).await,
             };
-            if !matches!(ended, Ok(0)) {
-                return ended;
+            if !matches!(outcome, Ok(0)) {
+                return outcome;
             }
         }
         *next = message.offset + 1;
         count += 1;
-        if let Some(place) = place {
-            let is_enough = *next - place.next.unwrap_or_default() >= CONFIRM_BATCH_LEN;
-            if !wish.command.is_empty() || is_enough || !wait_for_reply(job, topic.has_reached(*next)).await?? {
-                confirm(job, place, *next).await?;
+        if let Some(subscription) = subscription {
+            let is_enough = *next - subscription.next.unwrap_or_default() >= CONFIRM_BATCH_LEN;
+            if !options.command.is_empty() || is_enough || !wait_for_reply(job, topic.has_reached(*next)).await?? {
+                confirm(job, subscription, *next).await?;
             }
         }
         if job.is_signalled() {
@@ -252,11 +255,11 @@ async fn read(
     Ok(0)
 }
 
-async fn confirm(job: &mut Job<'_>, place: &mut Subscription, next: i64) -> Result<(), CommandError> {
-    if place.next == Some(next) {
+async fn confirm(job: &mut Job<'_>, subscription: &mut Subscription, next: i64) -> Result<(), CommandError> {
+    if subscription.next == Some(next) {
         return Ok(());
     }
-    match wait_for_reply(job, place.confirm(next)).await {
+    match wait_for_reply(job, subscription.confirm(next)).await {
         Ok(Err(ClientError::SessionExpired)) => Err(CommandError::from(
             "the subscription was lost: another subscriber may be using this name now".to_owned(),
         )),

@@ -22,9 +22,9 @@ pub(super) struct TuneReport {
     /// The executor layout, as the server logs it at startup.
     pub plan: String,
     pub copies: Copies,
-    pub figures: HostMeasurements,
+    pub measurements: HostMeasurements,
     /// Unmet requirements that prevent the server from starting, or limit its connections.
-    pub lacks: Vec<Finding>,
+    pub unmet: Vec<Finding>,
     pub knobs: Vec<Knob>,
 }
 
@@ -51,14 +51,14 @@ impl HostMeasurements {
     }
 
     /// Formats one measurement with its label.
-    fn tell(&self, figure: ProbeMetric) -> String {
+    fn describe(&self, metric: ProbeMetric) -> String {
         let WakeUps { sleep_late, thread } = &self.wake_ups;
-        match figure {
+        match metric {
             ProbeMetric::Sync => {
                 format!(
                     "write of {SYNC_BYTES} bytes and fsync in {}: {}",
                     self.directory.display(),
-                    tell(&self.sync)
+                    format_measurement(&self.sync)
                 )
             }
             ProbeMetric::SleepLate => format!("timer wake-up delay: {}", format_percentiles(sleep_late)),
@@ -68,7 +68,7 @@ impl HostMeasurements {
     }
 }
 
-fn tell(times: &io::Result<Percentiles>) -> String {
+fn format_measurement(times: &io::Result<Percentiles>) -> String {
     times
         .as_ref()
         .map_or_else(|error| format!("not measured ({error})"), format_percentiles)
@@ -81,8 +81,9 @@ fn format_percentiles(times: &Percentiles) -> String {
 impl TuneReport {
     /// Returns the number of problems found. A kernel that is only too old for the preferred driver is not one.
     pub fn problem_count(&self) -> usize {
-        let is_problem = |lack: &&Finding| (lack.subject, lack.severity) != (FindingSubject::Kernel, Severity::Slows);
-        self.lacks.iter().filter(is_problem).count() + self.faults().count()
+        let is_problem =
+            |finding: &&Finding| (finding.subject, finding.severity) != (FindingSubject::Kernel, Severity::Slows);
+        self.unmet.iter().filter(is_problem).count() + self.faults().count()
     }
 
     fn faults(&self) -> impl Iterator<Item = (&Knob, &KnobProblem)> {
@@ -114,8 +115,8 @@ impl TuneReport {
         )
     }
 
-    fn write_lacks(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.lacks.iter().try_for_each(
+    fn write_unmet(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.unmet.iter().try_for_each(
             |Finding {
                  severity, wrong, mend, ..
              }| {
@@ -133,7 +134,9 @@ impl TuneReport {
         for (Knob { name, found, .. }, fault) in self.faults().filter(|(_, fault)| fault.risk == risk) {
             let cost = match (fault.risk, fault.shows_in) {
                 (Risk::Data, _) => "ACKNOWLEDGED WRITES CAN BE LOST".to_owned(),
-                (Risk::Latency, Some(figure)) => format!("included in this measurement: {}", self.figures.tell(figure)),
+                (Risk::Latency, Some(metric)) => {
+                    format!("included in this measurement: {}", self.measurements.describe(metric))
+                }
                 (Risk::Latency, None) => "occasional delays, which this check cannot measure".to_owned(),
             };
             writeln!(
@@ -156,17 +159,21 @@ impl fmt::Display for TuneReport {
         writeln!(f, "layout\n  {}", self.plan.replace('\n', "\n  "))?;
         self.write_memory(f)?;
         writeln!(f, "\nmeasured on this host")?;
-        for figure in [
+        for metric in [
             ProbeMetric::Sync,
             ProbeMetric::SleepLate,
             ProbeMetric::WakeUp,
             ProbeMetric::Clock,
         ] {
-            writeln!(f, "  {}", self.figures.tell(figure))?;
+            writeln!(f, "  {}", self.measurements.describe(metric))?;
         }
-        writeln!(f, "  loopback round trip: {}", tell(&self.figures.round_trip))?;
+        writeln!(
+            f,
+            "  loopback round trip: {}",
+            format_measurement(&self.measurements.round_trip)
+        )?;
         writeln!(f, "\nproblems: {}", self.problem_count())?;
-        self.write_lacks(f)?;
+        self.write_unmet(f)?;
         self.write_faults(f, Risk::Data)?;
         self.write_faults(f, Risk::Latency)?;
         if self.knobs.iter().any(|knob| knob.verdict == KnobStatus::Unknown) {
@@ -174,7 +181,7 @@ impl fmt::Display for TuneReport {
             self.write_knobs(f, &KnobStatus::Unknown)?;
         }
         writeln!(f, "\npassed")?;
-        let enough = |subject: &FindingSubject| self.lacks.iter().all(|lack| lack.subject != *subject);
+        let enough = |subject: &FindingSubject| self.unmet.iter().all(|finding| finding.subject != *subject);
         // These matter only for some drivers, so the lack of a finding does not mean that they were checked.
         let optional = [
             FindingSubject::Kernel,
@@ -199,7 +206,7 @@ mod tests {
             p50: Duration::from_micros(100),
             p99: Duration::from_micros(250),
         };
-        let figures = HostMeasurements {
+        let measurements = HostMeasurements {
             directory: PathBuf::from("/data"),
             sync: Ok(times),
             round_trip: Err(io::ErrorKind::PermissionDenied.into()),
@@ -213,8 +220,8 @@ mod tests {
         TuneReport {
             plan: "1 executor".to_owned(),
             copies,
-            figures,
-            lacks: Vec::new(),
+            measurements,
+            unmet: Vec::new(),
             knobs,
         }
     }
@@ -258,14 +265,14 @@ mod tests {
     #[test]
     fn a_kernel_that_only_lacks_the_preferred_driver_is_not_a_problem() {
         let count = |subject, severity| {
-            let lacks = vec![Finding {
+            let unmet = vec![Finding {
                 severity,
                 subject,
                 wrong: String::new(),
                 mend: String::new(),
             }];
             TuneReport {
-                lacks,
+                unmet,
                 ..report(Vec::new())
             }
             .problem_count()

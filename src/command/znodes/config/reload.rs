@@ -85,7 +85,7 @@ impl<'a> Reload<'a> {
     pub async fn run_with_retry(&mut self, job: &mut Job<'_>) -> Result<(), CommandError> {
         let problem = match self.attempt(job).await {
             Err(problem) if !job.is_signalled() => problem.text,
-            ended => return ended,
+            outcome => return outcome,
         };
         let delay = self.first_delay * (1 << self.failures).min(DELAY_FACTOR_MAX);
         self.failures += 1;

@@ -38,7 +38,7 @@ const SERVICES_MAX: usize = 1_000;
 #[derive(Debug, Args)]
 pub(super) struct Render {
     #[command(flatten)]
-    place: SettingsPaths,
+    paths: SettingsPaths,
     /// Template file.
     #[arg(value_name = "TEMPLATE")]
     template: PathBuf,
@@ -84,7 +84,7 @@ pub async fn run(job: &mut Job<'_>, render: &Render) -> Result<u8, CommandError>
     let client = job.client;
     let mut sources = job
         .wait(
-            async { Sources::open(client, render.place.roots()).await.map(Some) },
+            async { Sources::open(client, render.paths.roots()).await.map(Some) },
             String::new,
         )
         .await?;
@@ -153,7 +153,7 @@ impl Render {
             read => read?,
         };
         // A host needs no overrides, but a file without the defaults would be wrong.
-        let defaults = &self.place.defaults;
+        let defaults = &self.paths.defaults;
         if let Some(root) = missing
             .iter()
             .find(|root| defaults.is_empty() || defaults.contains(root))
@@ -225,10 +225,10 @@ impl Render {
                 input: Some(Vec::new()),
                 variables,
             };
-            let ended = job
+            let outcome = job
                 .command_within(&shell, input, "the check", ("--check-timeout", self.check_timeout))
                 .await;
-            let code = ended.map_err(|error| CommandError {
+            let code = outcome.map_err(|error| CommandError {
                 text: format!("{}, {unchanged}", error.text),
                 ..error
             })?;

@@ -47,64 +47,64 @@ pub(super) struct Pick {
     uri: bool,
 }
 
-pub fn run(client: &ClientArguments, wish: &Pick) -> ExitCode {
-    let path = &wish.path;
-    if wish.each {
-        return client.run_until_signalled(async |session| pick_each(session, path, wish).await);
+pub fn run(client: &ClientArguments, options: &Pick) -> ExitCode {
+    let path = &options.path;
+    if options.each {
+        return client.run_until_signalled(async |session| pick_each(session, path, options).await);
     }
     client.run(async |session| {
-        let mut choice = InstancePicker::new(session, wish);
-        choice.follow(list(session, path, false).await?);
-        choice.join_rotation(session, path).await;
-        let picked = choice
-            .pick(session, wish.key.as_bytes())
-            .ok_or_else(|| no_instance(wish))?;
+        let mut picker = InstancePicker::new(session, options);
+        picker.follow(list(session, path, false).await?);
+        picker.join_rotation(session, path).await;
+        let picked = picker
+            .pick(session, options.key.as_bytes())
+            .ok_or_else(|| no_instance(options))?;
         outln!("{picked}");
         Ok(Exit::Success.into())
     })
 }
 
-fn no_instance(wish: &Pick) -> CommandError {
-    CommandError::from(format!("{} has no available instance", wish.path))
+fn no_instance(options: &Pick) -> CommandError {
+    CommandError::from(format!("{} has no available instance", options.path))
 }
 
 struct InstancePicker<'w> {
     options: &'w Pick,
     balancer: Balancer,
     random: SmallRng,
-    known: ServiceListing,
+    listing: ServiceListing,
 }
 
 impl InstancePicker<'_> {
-    fn new<'w>(session: &Client, wish: &'w Pick) -> InstancePicker<'w> {
+    fn new<'w>(session: &Client, options: &'w Pick) -> InstancePicker<'w> {
         let random = SmallRng::seed_from_u64(session.random());
         InstancePicker {
-            options: wish,
-            balancer: Balancer::new(wish.by),
+            options: options,
+            balancer: Balancer::new(options.by),
             random,
-            known: ServiceListing::default(),
+            listing: ServiceListing::default(),
         }
     }
 
-    fn follow(&mut self, known: ServiceListing) {
-        let backends = known.backends();
+    fn follow(&mut self, listing: ServiceListing) {
+        let backends = listing.backends();
         self.balancer.replace(
             &backends
                 .iter()
                 .map(|(name, weight)| (name.as_str(), *weight))
                 .collect::<Vec<_>>(),
         );
-        self.known = known;
+        self.listing = listing;
     }
 
     /// For round robin, continues where the previous command stopped.
     async fn join_rotation(&mut self, session: &Client, path: &str) {
         // Like the balancer, count an address once, with its lowest weight.
         let mut weights = BTreeMap::new();
-        for (address, weight) in self.known.backends() {
+        for (address, weight) in self.listing.backends() {
             weights
                 .entry(address)
-                .and_modify(|known| *known = weight.min(*known))
+                .and_modify(|listing| *listing = weight.min(*listing))
                 .or_insert(weight);
         }
         let period: u64 = weights.into_values().map(u64::from).sum();
@@ -126,7 +126,7 @@ impl InstancePicker<'_> {
             return Some(picked);
         }
         let is_it = |address: Option<String>| address.as_ref() == Some(&picked);
-        self.known
+        self.listing
             .instances
             .values()
             .find(|instance| is_it(instance.address()))?
@@ -134,22 +134,22 @@ impl InstancePicker<'_> {
     }
 }
 
-async fn pick_each(session: &Client, path: &str, wish: &Pick) -> Result<ExitCode, CommandError> {
+async fn pick_each(session: &Client, path: &str, options: &Pick) -> Result<ExitCode, CommandError> {
     let failed = |error| CommandError::from(format!("cannot read standard input: {error}"));
     let mut keys = LineStream::start(io::stdin(), BATCH_LEN_MAX).map_err(failed)?;
-    let mut choice = InstancePicker::new(session, wish);
+    let mut picker = InstancePicker::new(session, options);
     let cache = Cache::start(session, path, Depth::One).await?;
-    choice.follow(ServiceListing::from_snapshot(&cache.snapshot())?);
-    choice.join_rotation(session, path).await;
+    picker.follow(ServiceListing::from_snapshot(&cache.snapshot())?);
+    picker.join_rotation(session, path).await;
     while !is_pipe_closed() && !is_output_lost() {
         let change = async { cache.changed().await.map(|_| None) };
         let Some(batch) = future::or(change, async { Ok(Some(keys.next().await)) }).await? else {
-            choice.follow(ServiceListing::from_snapshot(&cache.snapshot())?);
+            picker.follow(ServiceListing::from_snapshot(&cache.snapshot())?);
             continue;
         };
         let Some(batch) = batch.map_err(failed)? else { break };
         for key in batch {
-            outln!("{}", choice.pick(session, &key).ok_or_else(|| no_instance(wish))?);
+            outln!("{}", picker.pick(session, &key).ok_or_else(|| no_instance(options))?);
         }
     }
     Ok(Exit::Success.into())

@@ -74,17 +74,17 @@ fn interval(text: &str) -> Result<Duration, String> {
         .ok_or(format!("expected at least {INTERVAL_MIN:?}"))
 }
 
-pub fn run(client: &ClientArguments, wish: &Register) -> ExitCode {
+pub fn run(client: &ClientArguments, options: &Register) -> ExitCode {
     // The input may be slow, so it is read before the session starts.
-    match payload(wish) {
-        Ok(payload) => Job::execute(client, None, async |job| register(job, client, wish, payload).await),
+    match payload(options) {
+        Ok(payload) => Job::execute(client, None, async |job| register(job, client, options, payload).await),
         Err(error) => report_exit(Err(error)),
     }
 }
 
-fn payload(wish: &Register) -> Result<Value, CommandError> {
-    let Some(file) = &wish.payload_file else {
-        return Ok(wish.payload.clone().unwrap_or_default());
+fn payload(options: &Register) -> Result<Value, CommandError> {
+    let Some(file) = &options.payload_file else {
+        return Ok(options.payload.clone().unwrap_or_default());
     };
     let text = read_value(file)?;
     serde_json::from_slice(text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&text))
@@ -94,12 +94,12 @@ fn payload(wish: &Register) -> Result<Value, CommandError> {
 async fn register(
     job: &mut Job<'_>,
     client: &ClientArguments,
-    wish: &Register,
+    options: &Register,
     payload: Value,
 ) -> Result<u8, CommandError> {
-    let name = wish.path.rsplit_once('/').map_or("", |(_, name)| name);
+    let name = options.path.rsplit_once('/').map_or("", |(_, name)| name);
     let session = job.client;
-    let id = wish
+    let id = options
         .id
         .clone()
         .unwrap_or_else(|| uuid([session.random(), session.random()]));
@@ -108,30 +108,31 @@ async fn register(
         .unwrap_or_default();
     let instance = Instance {
         address: Some(
-            wish.address
+            options
+                .address
                 .clone()
                 .unwrap_or_else(|| own_address(&client.server.servers)),
         ),
-        port: wish.port,
-        ssl_port: wish.ssl_port,
+        port: options.port,
+        ssl_port: options.ssl_port,
         payload,
         registration_time: i64::try_from(now.as_millis()).unwrap_or_default(),
-        uri_spec: wish.uri.as_deref().map(UriSpec::parse),
+        uri_spec: options.uri.as_deref().map(UriSpec::parse),
         ..Instance::new(name, &id)
     };
-    let path = format!("{}/{id}", wish.path);
+    let path = format!("{}/{id}", options.path);
     let registered = async {
-        let Err(problem) = maintain_registration(session, &path, &instance, wish).await else {
+        let Err(problem) = maintain_registration(session, &path, &instance, options).await else {
             return future::pending().await;
         };
         Err(problem)
     };
-    if wish.command.is_empty() {
+    if options.command.is_empty() {
         return job.until_signalled(registered).await.unwrap_or_else(Ok);
     }
     // With a health check, the command must start before the registration, because the check tests it.
-    let awaited = wish.check.is_none().then_some(&*path);
-    job.command_beside(&wish.command, awaited, registered).await
+    let awaited = options.check.is_none().then_some(&*path);
+    job.command_beside(&options.command, awaited, registered).await
 }
 
 /// Keeps the instance registered while it is healthy.
@@ -139,9 +140,9 @@ async fn maintain_registration(
     session: &Client,
     path: &str,
     instance: &Instance,
-    wish: &Register,
+    options: &Register,
 ) -> Result<(), CommandError> {
-    let data = wish
+    let data = options
         .weight
         .map_or_else(|| instance.to_json(), |weight| instance.to_weighted_json(weight));
     let address = instance.address().unwrap_or_default();
@@ -152,8 +153,10 @@ async fn maintain_registration(
         .await;
         kept.map(|never| match never {}).map_err(CommandError::from)
     };
-    let Some(check) = &wish.check else { return kept().await };
-    let started = checks(check.clone(), wish.every);
+    let Some(check) = &options.check else {
+        return kept().await;
+    };
+    let started = checks(check.clone(), options.every);
     let mut answers =
         started.map_err(|error| CommandError::from(format!("cannot start a thread for --check: {error}")))?;
     while answers.any(|is_healthy| is_healthy).await {
