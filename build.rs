@@ -31,8 +31,8 @@ fn commit() -> Option<String> {
 
 fn rev_parse(arguments: &[&str]) -> Option<String> {
     let output = Command::new("git").arg("rev-parse").args(arguments).output().ok()?;
-    output
-        .status
-        .success()
-        .then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
+    if !output.status.success() {
+        return None;
+    }
+    Some(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }

@@ -1,6 +1,7 @@
 //! Paths from earlier releases, which must keep compiling. New code uses the current names.
 //!
-//! Each module re-exports the crate that replaced it, and adds the old name of every item that has moved or been renamed.
+//! Each module re-exports the crate that replaced it, and adds the old name of every item that has moved or been
+//! renamed.
 
 #![allow(
     missing_docs,
@@ -33,12 +34,16 @@ pub use ::output::dates;
 pub use ::random;
 pub use ::runtime;
 
+/// Enables TLS for this process's client connections. `settings` is called for each connection.
 pub fn speak(settings: impl Fn() -> Arc<ClientConfig> + Send + Sync + 'static) {
     transport::enable(settings, ::tls::verify::explain_to_client);
 }
 
+/// Returns the connector and the server name for a TLS connection to `host`, or `None` if TLS is not enabled.
 pub fn connector(host: &str) -> io::Result<Option<(TlsConnector, ServerName<'static>)>> {
-    transport::settings()
-        .map(|settings| Ok((TlsConnector::from(settings), transport::server_name(host)?)))
-        .transpose()
+    let Some(settings) = transport::settings() else {
+        return Ok(None);
+    };
+    let server_name = transport::server_name(host)?;
+    Ok(Some((TlsConnector::from(settings), server_name)))
 }

@@ -16,19 +16,28 @@ pub const EFFECT_TIMEOUT_MS: i64 = 30_000;
 /// The pause between two checks for that effect, in ms.
 const POLL_INTERVAL_MS: i64 = 20;
 
+/// The session id with which a status request selects no session, but the busiest connections.
+pub const NO_SESSION: i64 = 0;
+
 /// Why a control request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ControlError {
+    /// The server does not know control requests.
     #[error("the server runs ZooKeeper or an older version of Ringkeeper, which does not support this request")]
     Unsupported,
+    /// The session lacks this permission, `read` or `write`.
     #[error("no permission to {0} /zookeeper/config: the credentials are missing, wrong or insufficient; check --auth")]
     NoPermission(&'static str),
+    /// The request was refused for this reason.
     #[error("{0}")]
     Refused(String),
+    /// No reply arrived in time.
     #[error("the server did not reply within {} s", REPLY_TIMEOUT_MS / 1000)]
     TimedOut,
+    /// The reply belongs to another kind of request.
     #[error("the server sent a reply of the wrong type")]
     WrongReply,
+    /// The connection or the session has failed.
     #[error(transparent)]
     Client(#[from] ClientError),
 }
@@ -39,9 +48,11 @@ pub struct MemberStatus {
     pub id: i64,
     /// [`NO_MEMBER`] if it has none.
     pub leader: i64,
+    /// The epoch of that leader.
     pub epoch: i64,
     /// Whether the requested session exists, and is global.
     pub has_session: bool,
+    /// The statistics that `srvr` reports.
     pub stats: ServerStats,
     /// The session ids are 0 if the member withholds them.
     pub clients: Vec<ClientConnectionStats>,
@@ -56,19 +67,18 @@ pub async fn send(client: &Client, request: &ControlRequest) -> Result<ControlRe
     match with_timeout(client, client.control(request)).await {
         Ok(ControlReply::Refused { reason } | ControlReply::Unknown { reason }) => Err(ControlError::Refused(reason)),
         Err(ControlError::Client(error)) if error.is(Code::Unimplemented) => Err(ControlError::Unsupported),
-        Err(ControlError::Client(error)) if error.is(Code::NoAuth) => Err(ControlError::NoPermission(
-            if matches!(request, ControlRequest::Status { .. }) {
-                "read"
-            } else {
-                "write"
-            },
-        )),
+        Err(ControlError::Client(error)) if error.is(Code::NoAuth) => {
+            let is_read = matches!(request, ControlRequest::Status { .. });
+            let permission = if is_read { "read" } else { "write" };
+            Err(ControlError::NoPermission(permission))
+        }
         result => result,
     }
 }
 
-/// Asks a member for its status, with the connection of `session`, or with its busiest connections if that is 0.
+/// Asks a member for its status, with the connection of `session`, or with its busiest connections for [`NO_SESSION`].
 pub async fn status(client: &Client, member: i64, session: i64) -> Result<MemberStatus, ControlError> {
+    let reply = send(client, &ControlRequest::Status { member, session }).await?;
     let ControlReply::Status {
         member: id,
         leader,
@@ -78,10 +88,11 @@ pub async fn status(client: &Client, member: i64, session: i64) -> Result<Member
         connections,
         average_rates,
         unlisted_count,
-    } = send(client, &ControlRequest::Status { member, session }).await?
+    } = reply
     else {
         return Err(ControlError::WrongReply);
     };
+
     let stats = ServerStats::read(&summary, "", "");
     let clients = ClientConnectionStats::read_all(&connections);
     Ok(MemberStatus {
@@ -105,7 +116,9 @@ pub async fn wait_for_status(
     let polling = async {
         loop {
             // The connection may be lost while the leader changes.
-            if let Some(status) = status(client, NO_MEMBER, session).await.ok().filter(&is_done) {
+            if let Ok(status) = status(client, NO_MEMBER, session).await
+                && is_done(&status)
+            {
                 return status;
             }
             client.sleep_until(client.now().plus(POLL_INTERVAL_MS)).await;
@@ -119,16 +132,18 @@ pub async fn with_timeout<T>(
     client: &Client,
     request: impl Future<Output = Result<T, ClientError>>,
 ) -> Result<T, ControlError> {
-    Ok(within(client, REPLY_TIMEOUT_MS, request)
-        .await
-        .ok_or(ControlError::TimedOut)??)
+    match within(client, REPLY_TIMEOUT_MS, request).await {
+        Some(result) => Ok(result?),
+        None => Err(ControlError::TimedOut),
+    }
 }
 
+/// Runs `work`, and returns `None` if it takes longer than `limit_ms`.
 async fn within<T>(client: &Client, limit_ms: i64, work: impl Future<Output = T>) -> Option<T> {
     let deadline = client.now().plus(limit_ms);
-    let late = async {
+    let timeout = async {
         client.sleep_until(deadline).await;
         None
     };
-    future::or(async { Some(work.await) }, late).await
+    future::or(async { Some(work.await) }, timeout).await
 }

@@ -37,6 +37,13 @@ pub(super) async fn create_ancestors(client: &Client, path: &str) -> Result<(), 
     }
 }
 
+/// The sequence numbers that the copied children of a parent will not use.
+struct SequenceGap {
+    /// The parent's relative path.
+    path: String,
+    len: i64,
+}
+
 /// One copy in progress.
 pub(super) struct Copier<'p> {
     cli: &'p Cli,
@@ -46,8 +53,8 @@ pub(super) struct Copier<'p> {
     batch: Vec<ZnodeRecord>,
     /// The relative path and the next sequence number of each parent that has one.
     counters: Vec<(String, u32)>,
-    /// The path of the previous znode and the numbers that its children will not use, if there are any.
-    gap: Option<(String, i64)>,
+    /// The gap of the previous znode, if it has one.
+    gap: Option<SequenceGap>,
     acls: &'p mut StagedAcls,
     written: WriteCounts,
     bar: ProgressBar,
@@ -83,31 +90,36 @@ impl<'p> Copier<'p> {
             next_sequence,
             children,
         } = znode;
+
         // Advancing a counter needs room for one znode, which a quota may leave only before the first child.
-        if let Some((path, gap)) = self.gap.take().filter(|(path, _)| path == parent(&record.path)) {
-            self.flush().await?;
-            let to = self.target();
-            // `restore_counters` tries again, and reports a failure.
-            let advanced = async { Ok(recipe::sequence::advance(&to.client, &to.absolute(&path), gap).await) };
-            drop(to.while_responsive(advanced).await?);
+        if let Some(gap) = self.gap.take()
+            && gap.path == parent(&record.path)
+        {
+            self.skip_numbers(gap).await?;
         }
+
         let is_parent = children > 0 || next_sequence.is_some();
+        let may_forbid_children = is_parent && !record.grants_anyone(perms::CREATE | perms::DELETE);
         // Secret data overwrites a znode only under an ACL that hides it, which may forbid the write.
-        let needs_access = is_parent && !record.grants_anyone(perms::CREATE | perms::DELETE)
-            || self.force && !record.grants_anyone(perms::READ);
+        let may_forbid_overwrite = self.force && !record.grants_anyone(perms::READ);
+        let needs_access = may_forbid_children || may_forbid_overwrite;
         self.acls.stage(self.cli, self.to, &mut record, needs_access).await?;
+
         if let Some(next) = next_sequence {
             self.counters.push((record.path.clone(), next));
-            self.gap = Some((record.path.clone(), i64::from(next) - children as i64))
-                // A server deletes a container that has had a child and is empty.
-                .filter(|(_, gap)| *gap > 0 && record.kind == ZnodeKind::Persistent);
+            let len = i64::from(next) - children as i64;
+            // A server deletes a container that has had a child and is empty.
+            if len > 0 && record.kind == ZnodeKind::Persistent {
+                let path = record.path.clone();
+                self.gap = Some(SequenceGap { path, len });
+            }
         }
+
         self.batch.push(record);
         if self.batch.len() == BATCH_LEN {
-            self.flush().await
-        } else {
-            Ok(())
+            self.flush().await?;
         }
+        Ok(())
     }
 
     /// Completes the copy, and returns the totals.
@@ -129,11 +141,22 @@ impl<'p> Copier<'p> {
         self.acls.target.as_ref().unwrap_or(self.to)
     }
 
+    /// Writes the pending znodes, and advances the counter of the last one past its gap.
+    async fn skip_numbers(&mut self, gap: SequenceGap) -> Result<(), CliError> {
+        self.flush().await?;
+        let to = self.target();
+        let advanced = async {
+            // `restore_counters` tries again, and reports a failure.
+            let _ = recipe::sequence::advance(&to.client, &to.absolute(&gap.path), gap.len).await;
+            Ok(())
+        };
+        to.while_responsive(advanced).await
+    }
+
     async fn flush(&mut self) -> Result<(), CliError> {
         let to = self.target();
-        let written = to
-            .while_responsive(write(&to.client, &to.path, &self.batch, self.force))
-            .await?;
+        let writing = write(&to.client, &to.path, &self.batch, self.force);
+        let written = to.while_responsive(writing).await?;
         self.written.add(written);
         self.bar.inc(self.batch.len() as u64);
         self.batch.clear();

@@ -1,5 +1,7 @@
 //! Errors of `cli` commands. Server errors use zkCli's wording, which existing scripts depend on.
 
+use std::fmt::Display;
+
 use client::core::Failure;
 use client::error::{ClientError, describe_code};
 use tree::code::Code;
@@ -13,11 +15,15 @@ pub struct CliError {
     pub text: String,
     /// Advice on what to do next. It is printed only on a terminal.
     pub hint: Option<&'static str>,
+    /// Whether the message reports only that the session has ended. The shell may know the cause.
+    pub(crate) is_session_loss: bool,
 }
 
 /// How many times a write is attempted. A server closes the connection on an oversized request, so retries must be
 /// bounded.
 pub(super) const ATTEMPTS_MAX: usize = 5;
+/// The exit code of a command that has failed.
+const FAILED: u8 = 1;
 /// The exit code of a command that a signal interrupted.
 pub(super) const INTERRUPTED: u8 = 130;
 /// zkCli's exit code for an unknown command.
@@ -28,9 +34,10 @@ const LARGE_VALUE_BYTES: usize = 4 << 10;
 impl From<String> for CliError {
     fn from(text: String) -> CliError {
         CliError {
-            code: 1,
+            code: FAILED,
             text,
             hint: None,
+            is_session_loss: false,
         }
     }
 }
@@ -72,6 +79,7 @@ const JAVA_ERROR_NAMES: [(Code, &str); 10] = [
     ),
 ];
 
+/// What the user can do about each error code.
 const HINTS: [(Code, &str); 9] = [
     (
         Code::SystemError,
@@ -109,19 +117,52 @@ fn lookup(code: i32, list: &[(Code, &'static str)]) -> Option<&'static str> {
 }
 
 impl CliError {
+    /// Creates an error with the usual exit code, and without a hint.
+    pub(super) fn new(message: impl Display) -> CliError {
+        CliError::from(message.to_string())
+    }
+
+    /// Creates the error for a client error that needs no path.
+    pub(super) fn client(error: ClientError) -> CliError {
+        CliError {
+            is_session_loss: error == ClientError::SessionExpired,
+            ..CliError::new(error)
+        }
+    }
+
+    /// Creates the error for a znode that does not exist. `path` is the path as the user typed it.
+    pub(super) fn no_node(path: &str) -> CliError {
+        CliError::refused(Code::NoNode.to_i32(), path)
+    }
+
+    /// Creates the error for a command that a signal has interrupted.
+    pub(super) fn interrupted() -> CliError {
+        CliError {
+            code: INTERRUPTED,
+            ..CliError::new("interrupted")
+        }
+    }
+
+    /// Adds advice on what to do next.
+    pub(super) fn with_hint(self, hint: &'static str) -> CliError {
+        CliError {
+            hint: Some(hint),
+            ..self
+        }
+    }
+
     /// Creates the error for a server's error code. `path` is the path as the user typed it.
     pub fn refused(code: i32, path: &str) -> CliError {
         let text = match (lookup(code, &ZKCLI_MESSAGES), lookup(code, &JAVA_ERROR_NAMES)) {
-            (Some(saying), _) => format!("{saying}{path}"),
+            (Some(message), _) => format!("{message}{path}"),
             (None, Some(name)) if path.is_empty() => format!("KeeperErrorCode = {name}"),
             (None, Some(name)) => format!("KeeperErrorCode = {name} for {path}"),
             (None, None) if path.is_empty() => describe_code(code),
             (None, None) => format!("{path}: {}", describe_code(code)),
         };
         CliError {
-            code: 1,
-            text,
             hint: lookup(code, &HINTS),
+            ..CliError::from(text)
         }
     }
 
@@ -129,8 +170,8 @@ impl CliError {
     pub fn failed(failure: Failure, path: &str) -> CliError {
         match failure {
             Failure::Code(code) => CliError::refused(code, path),
-            Failure::ConnectionLoss => ClientError::ConnectionLoss.to_string().into(),
-            Failure::SessionLost => ClientError::SessionExpired.to_string().into(),
+            Failure::ConnectionLoss => CliError::client(ClientError::ConnectionLoss),
+            Failure::SessionLost => CliError::client(ClientError::SessionExpired),
         }
     }
 
@@ -150,7 +191,7 @@ impl CliError {
     pub fn about(error: ClientError, path: &str) -> CliError {
         match error {
             ClientError::Refused { code, .. } => CliError::refused(code, path),
-            error => error.to_string().into(),
+            error => CliError::client(error),
         }
     }
 
@@ -158,6 +199,7 @@ impl CliError {
     pub(super) fn followed_by(self, outcome: &str) -> CliError {
         CliError {
             text: format!("{}\n{outcome}", self.text),
+            is_session_loss: false,
             ..self
         }
     }
@@ -169,6 +211,7 @@ impl CliError {
             code: NOT_FOUND,
             text,
             hint: Some("run help to list the commands"),
+            is_session_loss: false,
         }
     }
 }

@@ -22,6 +22,11 @@ use crate::session::Cli;
 /// The mode of a server that follows the leader, but is not in the member list.
 pub const NON_MEMBER: &str = "non-member";
 
+/// Returns whether a server has no leader, in which case it serves no clients, or only read-only ones.
+pub fn is_leaderless(stats: &ServerStats) -> bool {
+    stats.mode.is_empty() || stats.mode == "read-only"
+}
+
 /// What is known about one server.
 #[derive(Default)]
 pub(crate) struct MemberReport {
@@ -66,16 +71,16 @@ impl MemberReport {
 
     /// Returns the problem as a sentence that names the server.
     pub fn warning(&self) -> Option<String> {
-        let server = self
-            .id
-            .map_or_else(|| self.name.clone(), |id| format!("member {id} ({})", self.name));
-        self.problem
-            .as_ref()
-            .map(|problem| format!("cannot ask {server}: {problem}"))
+        let problem = self.problem.as_ref()?;
+        let server = match self.id {
+            Some(id) => format!("member {id} ({})", self.name),
+            None => self.name.clone(),
+        };
+        Some(format!("cannot ask {server}: {problem}"))
     }
 
     fn fill(&mut self, status: MemberStatus) {
-        self.id = Some(status.id).filter(|id| *id != NO_MEMBER);
+        self.id = if status.id == NO_MEMBER { None } else { Some(status.id) };
         self.stats = Some(status.stats);
         self.clients = status.clients;
         self.problem = None;
@@ -85,12 +90,25 @@ impl MemberReport {
 
     /// Whether both reports describe one server. A standalone server has no id, and is recognized by its clients.
     fn is_same_server(&self, other: &MemberReport) -> bool {
-        let is_shared = |client: &ClientConnectionStats| other.clients.iter().any(|its| its.address == client.address);
+        let is_shared =
+            |client: &ClientConnectionStats| other.clients.iter().any(|listed| listed.address == client.address);
         self.id == other.id && (self.id.is_some() || self.clients.iter().any(is_shared))
     }
 
+    /// Asks the server with `srvr` and `cons`, because a relayed request has failed with `cause`.
+    async fn ask_directly(&mut self, address: &Address, cause: ControlError) {
+        let mut responses = survey(slice::from_ref(address), server_stats).await;
+        self.stats = responses.remove(0).ok();
+        let is_serving = self.stats.as_ref().is_some_and(|stats| !stats.mode.is_empty());
+        if is_serving {
+            self.fall_back(address, cause).await;
+        } else {
+            self.problem = Some(cause.to_string());
+        }
+    }
+
     /// Lists the clients with `cons`, because a control request has failed with `cause`.
-    async fn fall_back(&mut self, address: &Address, cause: String) {
+    async fn fall_back(&mut self, address: &Address, cause: ControlError) {
         match survey(slice::from_ref(address), clients).await.remove(0) {
             Ok(clients) => self.clients = clients.into_iter().filter(|client| client.session != 0).collect(),
             Err(error) => self.problem = Some(format!("{cause}; {error}")),
@@ -99,41 +117,47 @@ impl MemberReport {
 }
 
 impl MemberSurvey {
+    /// Prepares a survey. If the connect string has several servers, it opens a session with each.
     pub fn new(cli: &Cli) -> MemberSurvey {
         let owns_sessions = cli.target.servers.len() > 1;
         let seed = |address: &Address| {
-            let mut client = cli.client.clone();
-            if owns_sessions {
-                client = sockets::client(vec![address.clone()], cli.session_config.clone());
+            let client = if owns_sessions {
+                let client = sockets::client(vec![address.clone()], cli.session_config.clone());
                 cli.sessions.add(&client);
-            }
+                client
+            } else {
+                cli.client.clone()
+            };
             Seed {
                 address: address.clone(),
                 client,
                 is_unsupported: false,
             }
         };
+
         MemberSurvey {
             seeds: cli.target.servers.iter().map(seed).collect(),
             owns_sessions,
         }
     }
 
-    /// Asks every member for its busiest clients, or for the client of `session` unless that is 0. A report may list
-    /// other clients too.
+    /// Asks every member for the client of `session`, or for its busiest clients with [`control::NO_SESSION`]. A report
+    /// may list other clients too.
     pub async fn ask(&mut self, session: i64) -> Vec<MemberReport> {
         let addresses: Vec<Address> = self.seeds.iter().map(|seed| seed.address.clone()).collect();
         let mut reports = Vec::<MemberReport>::new();
         let mut config = None;
         let mut relay = None;
-        for (seed, stats) in self.seeds.iter_mut().zip(survey(&addresses, server_stats).await) {
+
+        let responses = survey(&addresses, server_stats).await;
+        for (seed, stats) in self.seeds.iter_mut().zip(responses) {
             let mut report = MemberReport {
                 name: seed.address.to_string(),
                 ..MemberReport::default()
             };
             match stats {
                 Err(error) => report.problem = Some(error.to_string()),
-                Ok(stats) if matches!(&*stats.mode, "" | "read-only") => {
+                Ok(stats) if is_leaderless(&stats) => {
                     let problem = "it has no leader; check that a majority of the members is running";
                     report.stats = Some(stats);
                     report.problem = Some(problem.to_owned());
@@ -151,34 +175,26 @@ impl MemberSurvey {
                 reports.push(report);
             }
         }
+
         match config {
             Some(config) => {
                 mark_non_members(&config, &mut reports);
                 ask_others(&config, relay.as_ref(), &addresses[0], session, &mut reports).await;
             }
-            None => {
-                let is_member = |stats: &ServerStats| stats.mode != "standalone";
-                for report in reports
-                    .iter_mut()
-                    .filter(|report| report.stats.as_ref().is_some_and(is_member))
-                {
-                    report
-                        .problem
-                        .get_or_insert_with(|| "its member list cannot be read".to_owned());
-                }
-            }
+            None => mark_missing_member_list(&mut reports),
         }
         reports
     }
 
     /// Closes the survey's own sessions.
     pub async fn close(self) {
-        for seed in self
-            .seeds
-            .iter()
-            .filter(|seed| self.owns_sessions && seed.client.session().is_some())
-        {
-            seed.client.close().await;
+        if !self.owns_sessions {
+            return;
+        }
+        for seed in &self.seeds {
+            if seed.client.session().is_some() {
+                seed.client.close().await;
+            }
         }
     }
 }
@@ -186,8 +202,10 @@ impl MemberSurvey {
 impl Drop for MemberSurvey {
     /// Leaves the survey's own sessions to expire if the command is interrupted.
     fn drop(&mut self) {
-        for seed in self.seeds.iter().filter(|_| self.owns_sessions) {
-            seed.client.end();
+        if self.owns_sessions {
+            for seed in &self.seeds {
+                seed.client.end();
+            }
         }
     }
 }
@@ -199,34 +217,47 @@ impl Seed {
         session: i64,
         report: &mut MemberReport,
         config: &mut Option<EnsembleConfig>,
-    ) -> Result<(), String> {
-        if let Some(refusal) = report.stats.as_ref().and_then(|stats| stats.refusal.as_ref()) {
-            return Err(format!(
-                "it accepts no sessions ({refusal}), so pass another member with --server"
-            ));
+    ) -> Result<(), ControlError> {
+        if let Some(stats) = &report.stats
+            && let Some(refusal) = &stats.refusal
+        {
+            let reason = format!("it accepts no sessions ({refusal}), so pass another member with --server");
+            return Err(ControlError::Refused(reason));
         }
         if config.as_ref().is_none_or(|config| config.members().is_empty()) {
-            let read = control::with_timeout(&self.client, members::current(&self.client)).await;
-            *config = Some(read.map_err(|error| error.to_string())?);
+            let current = control::with_timeout(&self.client, members::current(&self.client)).await?;
+            *config = Some(current);
         }
+
         if !self.is_unsupported {
             match control::status(&self.client, NO_MEMBER, session).await {
-                Err(ControlError::Unsupported) => self.is_unsupported = true,
-                result => {
-                    return result
-                        .map(|status| report.fill(status))
-                        .map_err(|error| error.to_string());
+                Ok(status) => {
+                    report.fill(status);
+                    return Ok(());
                 }
+                Err(ControlError::Unsupported) => self.is_unsupported = true,
+                Err(error) => return Err(error),
             }
         }
-        // The top byte of a session id is the id of the member that created it.
-        let creator = self.client.session().map(|own| own.to_be_bytes()[0]);
-        let mut ids = config
-            .iter()
-            .flat_map(|config| config.members().keys())
-            .map(|sid| sid.to_u64());
-        report.id = ids.find(|id| Some(*id as u8) == creator).map(u64::cast_signed);
-        Err(ControlError::Unsupported.to_string())
+        report.id = config.as_ref().and_then(|config| self.id_from_session(config));
+        Err(ControlError::Unsupported)
+    }
+
+    /// Returns the server's id. The top byte of a session id is the id of the member that created it.
+    fn id_from_session(&self, config: &EnsembleConfig) -> Option<i64> {
+        let creator = self.client.session()?.to_be_bytes()[0];
+        let mut ids = config.members().keys().map(|sid| sid.to_u64());
+        ids.find(|id| *id as u8 == creator).map(u64::cast_signed)
+    }
+}
+
+/// Notes in the report of each member that the other members are unknown.
+fn mark_missing_member_list(reports: &mut [MemberReport]) {
+    for report in reports {
+        let is_member = report.stats.as_ref().is_some_and(|stats| stats.mode != "standalone");
+        if is_member && report.problem.is_none() {
+            report.problem = Some("its member list cannot be read".to_owned());
+        }
     }
 }
 
@@ -253,12 +284,11 @@ async fn ask_others(
             continue;
         }
         let address = client_address(config, spec, known);
-        let host = || {
-            spec.addresses
-                .first()
-                .map_or_else(String::new, |address| address.host.to_string())
+        let name = match (&address, spec.addresses.first()) {
+            (Some(address), _) => address.to_string(),
+            (None, Some(quorum_address)) => quorum_address.host.to_string(),
+            (None, None) => String::new(),
         };
-        let name = address.as_ref().map_or_else(host, Address::to_string);
         let listed = reports
             .iter()
             .position(|report| report.id.is_none() && report.name == name);
@@ -277,19 +307,14 @@ async fn ask_others(
         match (relayed, address) {
             (Ok(status), _) => report.fill(status),
             (Err(cause), None) => report.problem = Some(cause.to_string()),
-            (Err(cause), Some(address)) => {
-                report.stats = survey(slice::from_ref(&address), server_stats).await.remove(0).ok();
-                match report.stats.as_ref().filter(|stats| !stats.mode.is_empty()) {
-                    Some(_) => report.fall_back(&address, cause.to_string()).await,
-                    None => report.problem = Some(cause.to_string()),
-                }
-            }
+            (Err(cause), Some(address)) => report.ask_directly(&address, cause).await,
         }
         match listed {
-            Some(at) => reports[at] = report,
+            Some(index) => reports[index] = report,
             None => reports.push(report),
         }
     }
+
     // A draining server that was given under another name has just been asked as a member.
     let is_draining = |report: &MemberReport| report.stats.as_ref().is_some_and(ServerStats::is_draining);
     reports.retain(|report| report.id.is_some() || !is_draining(report) || config.members().is_empty());
@@ -303,11 +328,16 @@ fn client_address(config: &EnsembleConfig, spec: &MemberSpec, known: &Address) -
     if spec.client.is_some() && transport::settings().is_none() {
         return Some(address);
     }
+
     let on_host = config
         .members()
         .values()
         .filter(|other| members::client_address(other, known).host == address.host);
-    (on_host.count() == 1).then_some(Address {
+    if on_host.count() != 1 {
+        return None;
+    }
+
+    Some(Address {
         port: known.port,
         ..address
     })

@@ -1,11 +1,63 @@
 //! Parses a command's options as zkCli does: `-s`, combined flags as in `-sw`, and values as in `-v 3` or `-v3`.
 
+use std::slice::Iter;
+use std::str::FromStr;
 use std::time::Duration;
 
 use output::duration::to_millis;
 
+use crate::failure::CliError;
+
 /// An option's name, and whether it takes a value.
 pub type OptionSpec = (&'static str, bool);
+
+/// The version with which a request applies to any version of a znode.
+pub(crate) const ANY_VERSION: i32 = -1;
+
+/// Describes an option without a value.
+pub(crate) const fn flag(name: &'static str) -> OptionSpec {
+    (name, false)
+}
+
+/// Describes an option that takes a value.
+pub(crate) const fn with_value(name: &'static str) -> OptionSpec {
+    (name, true)
+}
+
+/// Why a command's options are invalid.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum OptionError {
+    /// This word is not an option of the command.
+    #[error("Unrecognized option: {0}")]
+    Unrecognized(String),
+    /// The line ends before the value of this option.
+    #[error("Missing argument for option: {0}")]
+    MissingValue(&'static str),
+    /// The value of an option cannot be parsed as a number.
+    #[error("-{option}: expected a number, found {value:?}")]
+    Number {
+        /// The option's name.
+        option: String,
+        /// The value as the user typed it.
+        value: String,
+    },
+    /// The value of an option cannot be parsed as a duration.
+    #[error("-{option}: {reason}; found {value:?}")]
+    Duration {
+        /// The option's name.
+        option: String,
+        /// The value as the user typed it.
+        value: String,
+        /// The message of the duration parser.
+        reason: String,
+    },
+}
+
+impl From<OptionError> for CliError {
+    fn from(error: OptionError) -> CliError {
+        CliError::new(error)
+    }
+}
 
 /// The parsed options and arguments of a command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -20,7 +72,7 @@ impl ParsedArgs {
     ///
     /// # Errors
     /// An option is unknown, or its value is missing.
-    pub fn parse(words: &[String], known: &[OptionSpec]) -> Result<ParsedArgs, String> {
+    pub fn parse(words: &[String], known: &[OptionSpec]) -> Result<ParsedArgs, OptionError> {
         let mut args = ParsedArgs::default();
         let mut words = words.iter();
         while let Some(word) = words.next() {
@@ -28,32 +80,44 @@ impl ParsedArgs {
                 args.words.extend(words.cloned());
                 break;
             }
-            let Some(mut name) = word.strip_prefix('-').filter(|name| !name.is_empty()) else {
+            if word.starts_with('-') && word != "-" {
+                args.add_options(word, &mut words, known)?;
+            } else {
                 args.words.push(word.clone());
-                continue;
-            };
-            name = name.strip_prefix('-').unwrap_or(name);
-            while !name.is_empty() {
-                let whole = known.iter().find(|(one, _)| *one == name);
-                let first = || known.iter().find(|(one, _)| one.len() == 1 && name.starts_with(one));
-                let (option, takes_value) = *whole
-                    .or_else(first)
-                    .ok_or_else(|| format!("Unrecognized option: {word}"))?;
-                name = &name[option.len()..];
-                let value = match (takes_value, name) {
-                    (false, _) => String::new(),
-                    (true, "") => words
-                        .next()
-                        .cloned()
-                        .ok_or_else(|| format!("Missing argument for option: {option}"))?,
-                    // Otherwise a value such as `-fast` would name a file.
-                    (true, _) if option == "f" => return Err(format!("Unrecognized option: {word}")),
-                    (true, value) => std::mem::take(&mut name).strip_prefix('=').unwrap_or(value).to_owned(),
-                };
-                args.options.push((option, value));
             }
         }
         Ok(args)
+    }
+
+    /// Adds the options in `word`, which starts with a dash. The last one may take its value from `following`.
+    fn add_options(
+        &mut self,
+        word: &str,
+        following: &mut Iter<'_, String>,
+        known: &[OptionSpec],
+    ) -> Result<(), OptionError> {
+        let unrecognized = || OptionError::Unrecognized(word.to_owned());
+        let mut rest = word.strip_prefix("--").unwrap_or(&word[1..]);
+        while !rest.is_empty() {
+            let (option, takes_value) = first_option(rest, known).ok_or_else(unrecognized)?;
+            rest = &rest[option.len()..];
+            if !takes_value {
+                self.options.push((option, String::new()));
+                continue;
+            }
+
+            let value = if rest.is_empty() {
+                following.next().ok_or(OptionError::MissingValue(option))?
+            } else if option == "f" {
+                // Otherwise a value such as `-fast` would name a file.
+                return Err(unrecognized());
+            } else {
+                rest.strip_prefix('=').unwrap_or(rest)
+            };
+            self.options.push((option, value.to_owned()));
+            break;
+        }
+        Ok(())
     }
 
     /// Returns whether an option was given.
@@ -81,12 +145,23 @@ impl ParsedArgs {
 
     /// Returns all values of a repeated option, separated by commas.
     pub(super) fn joined(&self, name: &str) -> Option<String> {
-        let values = self
-            .options
-            .iter()
-            .filter(|(option, _)| *option == name)
-            .map(|(_, value)| value.clone());
-        values.reduce(|all, next| format!("{all},{next}"))
+        let occurrences = self.options.iter().filter(|(option, _)| *option == name);
+        let values: Vec<&str> = occurrences.map(|(_, value)| value.as_str()).collect();
+        if values.is_empty() {
+            None
+        } else {
+            Some(values.join(","))
+        }
+    }
+
+    /// Returns the version that `-v` requires, or [`ANY_VERSION`] without that option.
+    pub(super) fn version(&self) -> Result<i32, OptionError> {
+        Ok(self.number("v")?.unwrap_or(ANY_VERSION))
+    }
+
+    /// Returns the positional argument at `index`, or the root if that optional path was omitted.
+    pub(super) fn path_or_root(&self, index: usize) -> &str {
+        self.words.get(index).map_or("/", String::as_str)
     }
 
     /// Returns an option's value as a duration in ms. `parse` determines the unit of a plain number.
@@ -94,45 +169,65 @@ impl ParsedArgs {
         &self,
         name: &str,
         parse: fn(&str) -> Result<Duration, String>,
-    ) -> Result<Option<i64>, String> {
-        let parse = |value| {
-            parse(value)
-                .map(to_millis)
-                .map_err(|error| format!("-{name}: {error}; found {value:?}"))
+    ) -> Result<Option<i64>, OptionError> {
+        let Some(value) = self.value(name) else {
+            return Ok(None);
         };
-        self.value(name).map(parse).transpose()
+        match parse(value) {
+            Ok(duration) => Ok(Some(to_millis(duration))),
+            Err(reason) => Err(OptionError::Duration {
+                option: name.to_owned(),
+                value: value.to_owned(),
+                reason,
+            }),
+        }
     }
 
     /// Returns an option's value as a number.
     ///
     /// # Errors
     /// The value is not a valid number.
-    pub fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, String> {
-        let parse = |value: &str| {
-            value
-                .parse()
-                .map_err(|_| format!("-{name}: expected a number, found {value:?}"))
+    pub fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>, OptionError> {
+        let Some(value) = self.value(name) else {
+            return Ok(None);
         };
-        self.value(name).map(parse).transpose()
+        match value.parse() {
+            Ok(number) => Ok(Some(number)),
+            Err(_) => Err(OptionError::Number {
+                option: name.to_owned(),
+                value: value.to_owned(),
+            }),
+        }
     }
+}
+
+/// Returns the option that `text` names, or else the one-letter option that it starts with.
+fn first_option(text: &str, known: &[OptionSpec]) -> Option<OptionSpec> {
+    let whole = known.iter().find(|(name, _)| *name == text);
+    let letter = || known.iter().find(|(name, _)| name.len() == 1 && text.starts_with(name));
+    whole.or_else(letter).copied()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const KNOWN: &[OptionSpec] = &[("s", false), ("w", false), ("v", true), ("file", true)];
+    const KNOWN: &[OptionSpec] = &[flag("s"), flag("w"), with_value("v"), with_value("file")];
 
-    fn read(line: &str) -> Result<ParsedArgs, String> {
-        ParsedArgs::parse(&line.split(' ').map(str::to_owned).collect::<Vec<_>>(), KNOWN)
+    fn read(line: &str) -> Result<ParsedArgs, OptionError> {
+        let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
+        ParsedArgs::parse(&words, KNOWN)
     }
 
     #[test]
     fn options_may_appear_in_any_position() {
         let args = read("/a -sw x -v 3").unwrap();
         assert_eq!(args.words, ["/a", "x"]);
-        assert!(args.has("s") && args.has("w") && !args.has("file"));
+        assert!(args.has("s"));
+        assert!(args.has("w"));
+        assert!(!args.has("file"));
         assert_eq!(args.number::<i32>("v"), Ok(Some(3)));
+
         assert_eq!(read("-v7 -file f").unwrap().value("file"), Some("f"));
         assert_eq!(read("-- -s").unwrap().words, ["-s"]);
         assert_eq!(read("-v -1").unwrap().number::<i32>("v"), Ok(Some(-1)));
@@ -140,8 +235,8 @@ mod tests {
 
     #[test]
     fn errors_name_the_invalid_option() {
-        assert_eq!(read("-z"), Err("Unrecognized option: -z".to_owned()));
-        assert_eq!(read("-v"), Err("Missing argument for option: v".to_owned()));
+        assert_eq!(read("-z").unwrap_err().to_string(), "Unrecognized option: -z");
+        assert_eq!(read("-v").unwrap_err().to_string(), "Missing argument for option: v");
         assert!(read("-v x").unwrap().number::<i32>("v").is_err());
     }
 }

@@ -1,12 +1,13 @@
 //! Detects that the source and the target of `cp` or `mv` are the same nodes.
 //!
-//! Addresses cannot answer this: an ensemble has many members, and each can have several names. Node metadata alone cannot either,
-//! because a restored backup has the same metadata as its original. Two sessions are on one ensemble if they also share a sequence of
-//! zxids. The check creates and changes no node.
+//! Addresses cannot answer this: an ensemble has many members, and each can have several names. Node metadata alone
+//! cannot either, because a restored backup has the same metadata as its original. Two sessions are on one ensemble if
+//! they also share a sequence of zxids. The check creates and changes no node.
 
 use proto::record::{CheckVersionRequest, MultiOp, Request, SyncRequest};
 
 use crate::failure::CliError;
+use crate::options::ANY_VERSION;
 use crate::session::ZnodeLocation;
 
 /// How a target relates to a source on the same ensemble.
@@ -25,7 +26,11 @@ pub(super) async fn overlap<'p>(from: &'p ZnodeLocation, to: &ZnodeLocation) -> 
         (None, Some(path)) => Overlap::SourceInTarget(path),
         (None, None) => return Ok(None),
     };
-    Ok(is_same_ensemble(from, to).await?.then_some(overlap))
+    if is_same_ensemble(from, to).await? {
+        Ok(Some(overlap))
+    } else {
+        Ok(None)
+    }
 }
 
 /// Returns `path` relative to `root`, if it is `root` or one of its descendants.
@@ -48,28 +53,39 @@ async fn is_same_ensemble(from: &ZnodeLocation, to: &ZnodeLocation) -> Result<bo
         // The source may have been replaced between the two reads.
         return Ok(creation(from, path).await? != Some(created));
     }
+
     // On a single ensemble, these zxids increase. With two transactions in the middle, an idle copy cannot match by
     // being one ahead.
     let before = newest_zxid(from, path).await?;
-    let (Some(first), Some(second)) = (next_zxid(to, path).await, next_zxid(to, path).await) else {
+    let first = next_zxid(to, path).await;
+    let second = next_zxid(to, path).await;
+    let (Some(first), Some(second)) = (first, second) else {
         return Ok(true);
     };
-    Ok(before < first && second <= newest_zxid(from, path).await?)
+
+    if first <= before {
+        return Ok(false);
+    }
+    let after = newest_zxid(from, path).await?;
+    Ok(second <= after)
 }
 
-/// Returns the zxid and the time at which a node was created, as the ensemble of `location` reports them.
-async fn creation(location: &ZnodeLocation, path: &str) -> Result<Option<(i64, i64)>, CliError> {
-    location
-        .client
-        .sync(path)
-        .await
-        .map_err(|error| CliError::about(error, path))?;
-    let stat = location
-        .client
-        .exists(path, false)
-        .await
-        .map_err(|error| CliError::about(error, path))?;
-    Ok(stat.map(|stat| (stat.czxid, stat.ctime)))
+/// When a znode was created. Two znodes with different values are not the same.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Creation {
+    zxid: i64,
+    time_ms: i64,
+}
+
+/// Returns when the znode at `path` was created, as the ensemble of `location` reports it.
+async fn creation(location: &ZnodeLocation, path: &str) -> Result<Option<Creation>, CliError> {
+    let map_error = |error| CliError::about(error, path);
+    location.client.sync(path).await.map_err(map_error)?;
+    let stat = location.client.exists(path, false).await.map_err(map_error)?;
+    Ok(stat.map(|stat| Creation {
+        zxid: stat.czxid,
+        time_ms: stat.ctime,
+    }))
 }
 
 /// Returns the ensemble's newest zxid. A transaction confirms it with a quorum. If the source is read-only, a `sync` is
@@ -78,26 +94,22 @@ async fn newest_zxid(location: &ZnodeLocation, path: &str) -> Result<i64, CliErr
     if let Some(zxid) = next_zxid(location, path).await {
         return Ok(zxid);
     }
-    let reply = location
-        .client
-        .read(
-            &Request::Sync(SyncRequest {
-                path: Some(path.into()),
-            }),
-            path,
-        )
-        .await;
-    Ok(reply
-        .map_err(|error| location.map_error(error))?
-        .ok_or_else(|| location.missing())?
-        .zxid)
+    let sync = Request::Sync(SyncRequest {
+        path: Some(path.into()),
+    });
+    match location.client.read(&sync, path).await {
+        Ok(Some(reply)) => Ok(reply.zxid),
+        Ok(None) => Err(location.missing()),
+        Err(error) => Err(location.map_error(error)),
+    }
 }
 
 /// Commits a transaction that changes nothing, and returns its zxid.
 async fn next_zxid(location: &ZnodeLocation, path: &str) -> Option<i64> {
     let check = MultiOp::Check(CheckVersionRequest {
         path: Some(path.into()),
-        version: -1,
+        version: ANY_VERSION,
     });
-    location.client.multi(vec![check]).await.ok().map(|(_, zxid)| zxid)
+    let (_, zxid) = location.client.multi(vec![check]).await.ok()?;
+    Some(zxid)
 }

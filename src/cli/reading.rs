@@ -9,11 +9,37 @@ use std::thread;
 
 use futures_channel::oneshot;
 
+use crate::failure::CliError;
+
 /// The longest line or value: enough for a base64 value at the largest `jute.maxbuffer` in practical use.
 const INPUT_LEN_MAX: u64 = 96 << 20;
 
+/// The byte order mark that some editors put at the start of a UTF-8 file.
+const BYTE_ORDER_MARK: &str = "\u{feff}";
+
 /// Set while a script is read from standard input. Commands cannot read it too.
 static IS_STDIN_SCRIPT: AtomicBool = AtomicBool::new(false);
+
+/// Why an input cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum InputError {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error("longer than the limit of {} MiB", INPUT_LEN_MAX >> 20)]
+    TooLong,
+    #[error("the text is UTF-16; save the file as UTF-8")]
+    Utf16,
+    #[error("byte {position} ({byte:#04x}) is not valid UTF-8; save the file as UTF-8")]
+    NotUtf8 { position: usize, byte: u8 },
+}
+
+/// A line that cannot be read.
+#[derive(Debug, thiserror::Error)]
+#[error("line {number}: {source}")]
+pub(super) struct LineError {
+    number: u64,
+    source: InputError,
+}
 
 /// Reads UTF-8 text line by line, and skips byte order marks.
 pub(super) struct TextLines<R> {
@@ -23,6 +49,7 @@ pub(super) struct TextLines<R> {
 }
 
 impl<R: Read> TextLines<R> {
+    /// Creates a reader that starts at line 1.
     pub fn new(from: R) -> TextLines<R> {
         TextLines {
             reader: BufReader::new(from),
@@ -30,44 +57,50 @@ impl<R: Read> TextLines<R> {
         }
     }
 
-    /// Returns the next line with its line ending. An error starts with the line's number.
-    pub fn next(&mut self) -> Result<Option<String>, String> {
+    /// Returns the next line with its line ending, or `None` at the end of the input.
+    pub fn next(&mut self) -> Result<Option<String>, LineError> {
         self.number += 1;
-        self.read()
-            .map_err(|problem| format!("line {}: {problem}", self.number))
+        self.read().map_err(|source| LineError {
+            number: self.number,
+            source,
+        })
     }
 
-    fn read(&mut self) -> Result<Option<String>, String> {
+    fn read(&mut self) -> Result<Option<String>, InputError> {
         let mut line = Vec::new();
-        let read = self
-            .reader
-            .by_ref()
-            .take(INPUT_LEN_MAX + 1)
-            .read_until(b'\n', &mut line);
-        read.map_err(|error| error.to_string())?;
+        let mut limited = self.reader.by_ref().take(INPUT_LEN_MAX + 1);
+        limited.read_until(b'\n', &mut line)?;
         check_len(&line)?;
+        if line.is_empty() {
+            return Ok(None);
+        }
         if self.number == 1 && user_file::utf16_unit(&line).is_some() {
-            return Err("the text is UTF-16; save the file as UTF-8".to_owned());
+            return Err(InputError::Utf16);
         }
-        // A comment may have any encoding. In a script, a carriage return ends it.
-        let start = if line.starts_with("\u{feff}".as_bytes()) { 3 } else { 0 };
-        for part in line[start..]
-            .split_mut(|byte| *byte == b'\r')
-            .filter(|part| part.trim_ascii().starts_with(b"#"))
-        {
-            for byte in part.iter_mut().filter(|byte| !byte.is_ascii()) {
-                *byte = b'?';
-            }
+
+        make_comments_ascii(&mut line);
+        match str::from_utf8(&line) {
+            Ok(text) => Ok(Some(text.trim_start_matches(BYTE_ORDER_MARK).to_owned())),
+            Err(error) => Err(InputError::NotUtf8 {
+                position: error.valid_up_to() + 1,
+                byte: line[error.valid_up_to()],
+            }),
         }
-        let line = String::from_utf8(line).map_err(|error| {
-            let at = error.utf8_error().valid_up_to();
-            format!(
-                "byte {} ({:#04x}) is not valid UTF-8; save the file as UTF-8",
-                at + 1,
-                error.as_bytes()[at]
-            )
-        })?;
-        Ok((!line.is_empty()).then(|| line.trim_start_matches('\u{feff}').to_owned()))
+    }
+}
+
+/// Replaces the non-ASCII bytes in comments, which may have any encoding. In a script, a carriage return ends a
+/// comment.
+fn make_comments_ascii(line: &mut [u8]) {
+    let has_mark = line.starts_with(BYTE_ORDER_MARK.as_bytes());
+    let start = if has_mark { BYTE_ORDER_MARK.len() } else { 0 };
+    for part in line[start..].split_mut(|byte| *byte == b'\r') {
+        if !part.trim_ascii().starts_with(b"#") {
+            continue;
+        }
+        for byte in part.iter_mut().filter(|byte| !byte.is_ascii()) {
+            *byte = b'?';
+        }
     }
 }
 
@@ -78,22 +111,23 @@ pub(super) fn script_stdin() -> io::Stdin {
 }
 
 /// Returns standard input for a command to read.
-pub(super) fn command_stdin() -> Result<io::Stdin, String> {
+pub(super) fn command_stdin() -> Result<io::Stdin, CliError> {
     if IS_STDIN_SCRIPT.load(Ordering::Relaxed) {
-        return Err("standard input is the script itself: name a file instead of -".to_owned());
+        return Err("standard input is the script itself: name a file instead of -".into());
     }
     Ok(io::stdin())
 }
 
 /// Reads all bytes of a file.
-pub(super) async fn read_file(name: &str) -> Result<Vec<u8>, String> {
+pub(super) async fn read_file(name: &str) -> Result<Vec<u8>, CliError> {
     let name = name.to_owned();
     in_background(move || {
-        let bytes = match name.as_str() {
-            "-" => read_all(command_stdin()?),
-            _ => File::open(&name).map_err(|error| error.to_string()).and_then(read_all),
+        let bytes = if name == "-" {
+            read_all(command_stdin()?)
+        } else {
+            read_path(&name)
         };
-        bytes.map_err(|problem| format!("{name}: {problem}"))
+        bytes.map_err(|error| format!("{name}: {error}").into())
     })
     .await
 }
@@ -101,8 +135,8 @@ pub(super) async fn read_file(name: &str) -> Result<Vec<u8>, String> {
 /// Runs `work` on another thread. A pipe can be slow, and meanwhile the session must stay alive and a signal must be
 /// able to interrupt the command.
 pub(super) async fn in_background<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, String> + Send + 'static,
-) -> Result<T, String> {
+    work: impl FnOnce() -> Result<T, CliError> + Send + 'static,
+) -> Result<T, CliError> {
     let (sender, result) = oneshot::channel();
     // The receiver is gone if the command was interrupted.
     let started = thread::Builder::new()
@@ -112,17 +146,20 @@ pub(super) async fn in_background<T: Send + 'static>(
     result.await.expect("the thread sends its result")
 }
 
-fn read_all(from: impl Read) -> Result<Vec<u8>, String> {
-    let mut bytes = Vec::new();
-    from.take(INPUT_LEN_MAX + 1)
-        .read_to_end(&mut bytes)
-        .map_err(|error| error.to_string())?;
-    check_len(&bytes).map(|()| bytes)
+fn read_path(path: &str) -> Result<Vec<u8>, InputError> {
+    read_all(File::open(path)?)
 }
 
-fn check_len(bytes: &[u8]) -> Result<(), String> {
+fn read_all(input: impl Read) -> Result<Vec<u8>, InputError> {
+    let mut bytes = Vec::new();
+    input.take(INPUT_LEN_MAX + 1).read_to_end(&mut bytes)?;
+    check_len(&bytes)?;
+    Ok(bytes)
+}
+
+fn check_len(bytes: &[u8]) -> Result<(), InputError> {
     if bytes.len() as u64 > INPUT_LEN_MAX {
-        return Err(format!("longer than the limit of {} MiB", INPUT_LEN_MAX >> 20));
+        return Err(InputError::TooLong);
     }
     Ok(())
 }

@@ -1,8 +1,8 @@
 //! Carries a parent's sequence counter to its copy.
 //!
 //! A server numbers a sequential znode by counting all children that its parent ever had. A copy has only had the
-//! children that still exist, so it would use numbers again, and the order of a queue or the offsets of a topic would be
-//! wrong.
+//! children that still exist, so it would use numbers again, and the order of a queue or the offsets of a topic would
+//! be wrong.
 
 use recipe::ephemerals::sequence_number;
 use recipe::sequence::{self, next_number};
@@ -22,9 +22,8 @@ pub(super) fn next_sequence(from: &ZnodeLocation, visit: &Visit) -> Option<u32> 
         Some(last) => u32::try_from(counter.max(last + 1)).ok(),
         // A later page may have sequential children.
         None if visit.next_after().is_some() => u32::try_from(counter).ok(),
-        None => u32::try_from(counter)
-            .ok()
-            .filter(|counter| *counter > 0 && is_topic_log(&from.absolute(&visit.path))),
+        None if counter > 0 && is_topic_log(&from.absolute(&visit.path)) => u32::try_from(counter).ok(),
+        None => None,
     }
 }
 
@@ -36,15 +35,18 @@ pub(super) async fn advance(to: &ZnodeLocation, relative: &str, next: u32) -> Re
         .exists(&path, false)
         .await
         .map_err(|error| to.map_error(error))?;
+
     // If no child was copied, they were ephemeral, as in a lock. No number can then be used twice.
     if stat.is_some_and(|stat| stat.num_children == 0) && !is_topic_log(&path) {
         return Ok(());
     }
+
     let problem = match sequence::advance(&to.client, &path, next.into()).await {
         Ok(true) => return Ok(()),
         Ok(false) => format!("the limit is {} steps", sequence::GAP_MAX),
         Err(error) => to.map_error(error).text,
     };
+
     let name = to.name(relative);
     Err(format!(
         "the sequence counter of {name} cannot be advanced to {next} ({problem}). New sequential children would repeat \
@@ -53,7 +55,8 @@ pub(super) async fn advance(to: &ZnodeLocation, relative: &str, next: u32) -> Re
     .into())
 }
 
-/// Named subscribers store offsets, so a topic's counter matters even if no message is left.
+/// Returns whether `path` holds a topic's messages. Named subscribers store offsets, so its counter matters even if no
+/// message is left.
 fn is_topic_log(path: &str) -> bool {
     path.ends_with("/messages")
 }

@@ -8,14 +8,16 @@ use client::core::{Reply, SessionConfig, State};
 use client::error::ClientError;
 use client::handle::Client;
 use client::sockets::{self, Sessions};
+use client::znodes::Znode;
 use futures_lite::future;
 use output::{errln, outln};
 use proto::record::Request;
+use proto::record::Stat;
 use serde_json::{Value, json};
-use tree::code::Code;
 
 use crate::failure::CliError;
-use crate::walk::{Walk, WalkDetail};
+use crate::show::base64;
+use crate::walk::{Visit, Walk, WalkDetail};
 
 /// How long a command waits for an ensemble that does not respond.
 pub(super) const RESPONSE_TIMEOUT_MS: i64 = 5_000;
@@ -56,7 +58,7 @@ impl ZnodeLocation {
                 let below = path.strip_prefix(&*self.path).unwrap_or(&path);
                 CliError::refused(code, &self.name(below.trim_end_matches('/')))
             }
-            error => error.to_string().into(),
+            error => CliError::client(error),
         }
     }
 
@@ -79,9 +81,14 @@ impl ZnodeLocation {
             .map_err(|error| self.map_error(error))
     }
 
+    /// Returns the next znode of a walk of this subtree, or `None` at its end.
+    pub(super) async fn next_node(&self, walk: &mut Walk) -> Result<Option<Visit>, CliError> {
+        walk.next_node().await.map_err(|error| self.map_error(error))
+    }
+
     /// Returns the error for a node that does not exist.
     pub(super) fn missing(&self) -> CliError {
-        CliError::refused(Code::NoNode.to_i32(), &self.name(""))
+        CliError::no_node(&self.name(""))
     }
 
     /// Returns whether a node exists at this relative path.
@@ -100,11 +107,11 @@ impl ZnodeLocation {
         &self,
         work: impl Future<Output = Result<T, CliError>>,
     ) -> Result<T, CliError> {
-        let silence = async {
+        let outage = async {
             self.client.disconnected_for(RESPONSE_TIMEOUT_MS).await;
             Err(self.client.describe_outage(self.name("")).into())
         };
-        future::or(work, silence).await
+        future::or(work, outage).await
     }
 }
 
@@ -149,30 +156,53 @@ impl Cli {
             .read(request, typed_path)
             .await
             .map_err(|error| self.map_error(error))?;
-        reply.ok_or_else(|| CliError::refused(Code::NoNode.to_i32(), typed_path))
+        reply.ok_or_else(|| CliError::no_node(typed_path))
     }
 
     /// Prints a result: as one line of JSON with `--json`, and as `text` otherwise.
     pub(super) fn print(&self, text: impl Display, json: impl FnOnce() -> Value) {
         if self.as_json {
-            outln!("{}", json())
+            outln!("{}", json());
         } else {
-            outln!("{text}")
+            outln!("{text}");
         }
     }
 
     /// Like [`print`](Cli::print), for a command that changes znodes. Its text goes to stderr, as in zkCli.
     pub(super) fn report(&self, text: impl Display, json: impl FnOnce() -> Value) {
         if self.as_json {
-            outln!("{}", json())
+            outln!("{}", json());
         } else {
-            errln!("{text}")
+            errln!("{text}");
         }
+    }
+
+    /// Returns the location of a path that the user typed, on the current ensemble.
+    pub(super) fn resolve(&self, text: &str) -> Result<ZnodeLocation, CliError> {
+        let path = self.path(text)?;
+        Ok(self.local_location(&path, text))
+    }
+
+    /// Returns the stat of the znode at an absolute path, if it exists. No watch is set.
+    pub(super) async fn stat(&self, path: &str) -> Result<Option<Stat>, CliError> {
+        let stat = self.client.exists(path, false).await;
+        stat.map_err(|error| self.map_error(error))
+    }
+
+    /// Returns the znode at an absolute path, if it exists. No watch is set.
+    pub(super) async fn get(&self, path: &str) -> Result<Option<Znode>, CliError> {
+        let znode = self.client.get(path, false).await;
+        znode.map_err(|error| self.map_error(error))
+    }
+
+    /// Returns the next znode of a walk on the current ensemble, or `None` at its end.
+    pub(super) async fn next_node(&self, walk: &mut Walk) -> Result<Option<Visit>, CliError> {
+        walk.next_node().await.map_err(|error| self.map_error(error))
     }
 
     /// Returns the location of a path that the user typed. Fails if the znode does not exist.
     pub(super) async fn existing(&self, text: &str) -> Result<ZnodeLocation, CliError> {
-        let location = self.local_location(&self.path(text)?, text);
+        let location = self.resolve(text)?;
         if location.exists("").await? {
             Ok(location)
         } else {
@@ -210,7 +240,7 @@ impl Cli {
     pub fn map_error(&self, error: ClientError) -> CliError {
         match error {
             ClientError::Refused { code, path } => CliError::refused(code, self.strip_chroot(&path)),
-            error => error.to_string().into(),
+            error => CliError::client(error),
         }
     }
 
@@ -221,7 +251,7 @@ impl Cli {
     /// `text` has neither form, or no server responds at that address.
     pub async fn locate(&self, text: &str) -> Result<ZnodeLocation, CliError> {
         if text.starts_with('/') {
-            return Ok(self.local_location(&self.path(text)?, text));
+            return self.resolve(text);
         }
         let target: ConnectString = text
             .parse()
@@ -233,15 +263,11 @@ impl Cli {
             path: target.chroot.into(),
             text: text.to_owned(),
         };
-        location
-            .while_responsive(async {
-                location
-                    .client
-                    .connected()
-                    .await
-                    .map_err(|error| location.map_error(error))
-            })
-            .await?;
+        let connected = async {
+            let session = location.client.connected().await;
+            session.map_err(|error| location.map_error(error))
+        };
+        location.while_responsive(connected).await?;
         Ok(location)
     }
 
@@ -277,9 +303,11 @@ impl Cli {
 
 /// Returns the JSON key and value for znode data: `data` for UTF-8 text or null, and `base64` otherwise.
 pub fn data_json(data: Option<&[u8]>) -> (&'static str, Value) {
-    match data.map(std::str::from_utf8) {
-        None => ("data", Value::Null),
-        Some(Ok(text)) => ("data", json!(text)),
-        Some(Err(_)) => ("base64", json!(crate::show::base64(data.unwrap_or_default()))),
+    let Some(data) = data else {
+        return ("data", Value::Null);
+    };
+    match str::from_utf8(data) {
+        Ok(text) => ("data", json!(text)),
+        Err(_) => ("base64", json!(base64(data))),
     }
 }

@@ -23,7 +23,7 @@ use output::errln;
 use serde_json::json;
 use signal_hook::consts::SIGINT;
 
-use crate::failure::{CliError, INTERRUPTED};
+use crate::failure::CliError;
 use crate::operations::dispatch;
 use crate::operations::watches::{event_json, event_text};
 use crate::session::{Cli, RESPONSE_TIMEOUT_MS};
@@ -91,7 +91,9 @@ impl Shell {
 
     /// Runs one command per line, and returns the exit code of the last one.
     pub async fn script(&mut self, lines: mpsc::Receiver<String>) -> u8 {
-        self.run_lines(stream::iter(1..).zip(lines).map(Ok)).await
+        let numbered = stream::iter(1..).zip(lines);
+        let lines = numbered.map(|(number, text)| Ok(ScriptLine { number, text }));
+        self.run_lines(lines).await
     }
 
     /// Like [`script`](Shell::script), for standard input. A line that cannot be read ends the script with code 1.
@@ -102,26 +104,31 @@ impl Shell {
         Ok(self.run_lines(script::stdin_lines()?).await)
     }
 
-    async fn run_lines(&mut self, mut lines: impl Stream<Item = ScriptLine> + Unpin) -> u8 {
+    async fn run_lines(&mut self, mut lines: impl Stream<Item = Result<ScriptLine, CliError>> + Unpin) -> u8 {
         loop {
             let signalled = async {
                 next_signal(&mut self.signals).await;
-                Err(interrupted())
+                Some(Err(CliError::interrupted()))
             };
-            let read = async { lines.next().await.transpose().map_err(CliError::from) };
-            match future::or(signalled, read).await {
-                Ok(Some((number, line))) if self.line(&line).await == Next::Line => {
-                    if self.code == 0 || !self.stops_on_error {
-                        continue;
-                    }
-                    errln!("The script stopped at line {number}");
+            let line = match future::or(signalled, lines.next()).await {
+                Some(Ok(line)) => line,
+                Some(Err(error)) => {
+                    self.fail(&error);
+                    break;
                 }
-                Ok(_) => {}
-                Err(problem) => self.fail(&problem),
+                None => break,
+            };
+
+            if self.run_line(&line.text).await != Next::Line {
+                break;
             }
-            self.cli.client.close().await;
-            return self.code;
+            if self.stops_on_error && self.code != 0 {
+                errln!("The script stopped at line {}", line.number);
+                break;
+            }
         }
+        self.cli.client.close().await;
+        self.code
     }
 
     /// Runs an interactive shell on the terminal, and returns the exit code of the last command.
@@ -130,9 +137,10 @@ impl Shell {
     /// The terminal cannot be used.
     pub async fn interactive(&mut self) -> io::Result<u8> {
         let editor = Editor::start()?;
-        let first = self.cli.client.now().plus(FIRST_PROMPT_WAIT_MS);
+        let first_prompt_at = self.cli.client.now().plus(FIRST_PROMPT_WAIT_MS);
         let connected = async { drop(self.cli.client.connected().await) };
-        future::or(connected, self.cli.client.sleep_until(first)).await;
+        future::or(connected, self.cli.client.sleep_until(first_prompt_at)).await;
+
         loop {
             editor.prompt(self.prompt());
             let line = match self.next_input(&editor).await {
@@ -142,7 +150,8 @@ impl Shell {
             };
             // Like other interactive shells, ignore signals that arrived at the prompt.
             while future::poll_once(self.signals.next()).await.flatten().is_some() {}
-            if !matches!(self.line(&line).await, Next::Line | Next::Signal(SIGINT)) {
+            let next = self.run_line(&line).await;
+            if !matches!(next, Next::Line | Next::Signal(SIGINT)) {
                 break;
             }
         }
@@ -158,26 +167,19 @@ impl Shell {
     /// Waits for the user's next input. Meanwhile, it serves path completion and prints watch events.
     async fn next_input(&self, editor: &Editor) -> EditorEvent {
         loop {
-            let event = async {
+            let input = async { Some(editor.next_event().await) };
+            let watched = async {
                 let event = self.events.next().await;
                 if self.cli.prints_watches {
                     editor.show_above(event_text(&self.cli, &event));
                 }
                 None
             };
-            match future::or(async { Some(editor.next_event().await) }, event).await {
+            match future::or(input, watched).await {
                 Some(EditorEvent::ListChildren { parent, answer }) => {
-                    let path = self.cli.path(&parent).unwrap_or_default();
-                    let names = async { self.cli.client.children(&path, false).await.ok().flatten() };
-                    let late = async {
-                        self.cli
-                            .client
-                            .sleep_until(self.cli.client.now().plus(editor::COMPLETION_MS))
-                            .await;
-                        None
-                    };
+                    let names = self.children_for_completion(&parent).await;
                     // The editor may have timed out and dropped the receiver.
-                    let _ = answer.send(future::or(names, late).await.unwrap_or_default());
+                    let _ = answer.send(names);
                 }
                 Some(event) => return event,
                 None => {}
@@ -185,75 +187,107 @@ impl Shell {
         }
     }
 
-    async fn line(&mut self, line: &str) -> Next {
-        let mut words = words(line);
-        if words.is_empty() {
+    /// Returns the children of a znode, or none if they cannot be read within [`editor::COMPLETION_MS`].
+    async fn children_for_completion(&self, parent: &str) -> Vec<String> {
+        let client = &self.cli.client;
+        let path = self.cli.path(parent).unwrap_or_default();
+        let names = async { client.children(&path, false).await.ok().flatten() };
+        let timeout = async {
+            client.sleep_until(client.now().plus(editor::COMPLETION_MS)).await;
+            None
+        };
+        future::or(names, timeout).await.unwrap_or_default()
+    }
+
+    /// Runs one line, adds it to the history, and prints the watch events that have arrived.
+    async fn run_line(&mut self, line: &str) -> Next {
+        let mut line = line.to_owned();
+        let mut command = words(&line);
+        if command.is_empty() {
             return Next::Line;
         }
-        let mut line = line.to_owned();
-        if words[0] == "redo" {
-            let number = words.get(1).and_then(|number| number.parse::<usize>().ok());
-            let Some(before) = number
-                .and_then(|number| self.history.get(number))
-                .filter(|line| !line.starts_with("redo"))
-            else {
+
+        if command[0] == "redo" {
+            let Some(earlier) = self.line_to_redo(&command) else {
                 self.fail(&"redo: expected a command number from history".into());
                 return Next::Line;
             };
-            line = before.clone();
-            words = crate::words::words(&line);
+            line = earlier;
+            command = words(&line);
         }
         self.history.push(line);
-        let next = match words[0].as_str() {
+
+        let next = match command[0].as_str() {
             "quit" | "exit" => return Next::End,
             "history" => {
-                for (at, line) in self.history.recent() {
-                    self.cli.print(
-                        format_args!("{at} - {line}"),
-                        || json!({ "number": at, "command": line }),
-                    );
-                }
+                self.print_history();
                 Next::Line
             }
-            _ => self.run(&words).await,
+            _ => self.run(&command).await,
         };
-        while let Some(event) = self.events.take() {
-            if self.cli.prints_watches {
-                self.cli
-                    .print(event_text(&self.cli, &event), || event_json(&self.cli, &event));
-            }
-        }
+        self.print_events();
         next
     }
 
+    /// Returns the line that a `redo` command names, unless that is another `redo`.
+    fn line_to_redo(&self, command: &[String]) -> Option<String> {
+        let number = command.get(1)?.parse().ok()?;
+        let line = self.history.get(number)?;
+        if line.starts_with("redo") {
+            None
+        } else {
+            Some(line.clone())
+        }
+    }
+
+    fn print_history(&self) {
+        for (number, line) in self.history.recent() {
+            let json = || json!({ "number": number, "command": line });
+            self.cli.print(format_args!("{number} - {line}"), json);
+        }
+    }
+
+    fn print_events(&self) {
+        let cli = &self.cli;
+        while let Some(event) = self.events.take() {
+            if cli.prints_watches {
+                cli.print(event_text(cli, &event), || event_json(cli, &event));
+            }
+        }
+    }
+
+    /// Runs a command until it ends, a signal arrives or the ensemble stops responding, and records its exit code.
     async fn run(&mut self, words: &[String]) -> Next {
-        let is_patient = COMMANDS_WITHOUT_TIMEOUT.contains(&words[0].as_str());
+        let has_no_timeout = COMMANDS_WITHOUT_TIMEOUT.contains(&words[0].as_str());
         let client = self.cli.client.clone();
         let target = self.cli.target.to_string();
         let mut acls = StagedAcls::default();
-        let done = dispatch(&mut self.cli, words, &mut acls);
-        let silence = async {
-            if is_patient {
+        let executed = dispatch(&mut self.cli, words, &mut acls);
+        let outage = async {
+            if has_no_timeout {
                 return future::pending().await;
             }
             client.disconnected_for(RESPONSE_TIMEOUT_MS).await;
             Err(client.describe_outage(&target).into())
         };
+
         let mut next = Next::Line;
         let signalled = async {
             next = Next::Signal(next_signal(&mut self.signals).await);
-            Err(interrupted())
+            Err(CliError::interrupted())
         };
-        match future::or(signalled, future::or(done, silence)).await {
+        match future::or(signalled, future::or(executed, outage)).await {
             Ok(()) => self.code = 0,
-            Err(mut problem) => {
+            Err(mut error) => {
                 // A raw request reports only that its session has ended.
-                if client.state() == State::AuthFailed && problem.text == ClientError::SessionExpired.to_string() {
-                    problem.text = ClientError::AuthFailed.to_string();
+                if client.state() == State::AuthFailed && error.is_session_loss {
+                    error.text = ClientError::AuthFailed.to_string();
                 }
-                self.fail(&acls.abandon(problem).await);
+                let error = acls.abandon(error).await;
+                self.fail(&error);
             }
         }
+
         if !self.cli.client.is_same(&client) {
             self.events = self.cli.client.events();
         }
@@ -262,12 +296,15 @@ impl Shell {
         next
     }
 
-    fn fail(&mut self, problem: &CliError) {
-        self.code = problem.code;
-        if !problem.text.is_empty() {
-            errln!("{}", problem.text);
+    /// Prints an error, and records its exit code.
+    fn fail(&mut self, error: &CliError) {
+        self.code = error.code;
+        if !error.text.is_empty() {
+            errln!("{}", error.text);
         }
-        if let Some(hint) = problem.hint.filter(|_| io::stderr().is_terminal()) {
+        if let Some(hint) = error.hint
+            && io::stderr().is_terminal()
+        {
             errln!("  {hint}");
         }
     }
@@ -278,13 +315,5 @@ async fn next_signal(signals: &mut mpsc::UnboundedReceiver<i32>) -> i32 {
     match signals.next().await {
         Some(signal) => signal,
         None => future::pending().await,
-    }
-}
-
-fn interrupted() -> CliError {
-    CliError {
-        code: INTERRUPTED,
-        text: "interrupted".to_owned(),
-        hint: None,
     }
 }

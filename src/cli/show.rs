@@ -9,12 +9,31 @@ use proto::record::{Acl, Stat};
 use serde_json::{Value, json};
 use tree::acl::{letters, perms};
 
+use crate::failure::CliError;
+
 /// Maximum number of bytes of a value that are shown on a terminal.
 const SCREEN_BYTES: usize = 8 << 10;
 /// Maximum number of names in a list, or of characters in a `grep` line, that are shown on a terminal.
 pub const SCREEN_NAMES: usize = 1_000;
 /// Bytes per line of a hex dump.
 const DUMP_WIDTH: usize = 16;
+
+/// Why the text of an ACL is invalid.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AclError {
+    /// This entry does not have three parts.
+    #[error("{0} does not have the form scheme:id:perm")]
+    Malformed(String),
+    /// This letter names no permission.
+    #[error("Unknown perm type: {0}; expected c, d, r, w or a")]
+    UnknownPermission(char),
+}
+
+impl From<AclError> for CliError {
+    fn from(error: AclError) -> CliError {
+        CliError::new(error)
+    }
+}
 
 /// Encodes `data` as base64.
 pub fn base64(data: &[u8]) -> String {
@@ -28,30 +47,30 @@ pub fn from_base64(text: &str) -> Option<Vec<u8>> {
 
 /// Formats a value for a terminal: text unchanged, and binary data as a hex dump. Long values are truncated.
 pub fn format_for_terminal(data: &[u8]) -> String {
-    let begin = &data[..data.len().min(SCREEN_BYTES)];
-    // Truncation may have split a UTF-8 character.
-    let text = std::str::from_utf8(begin).or_else(|error| match error.error_len() {
-        None if begin.len() < data.len() => Ok(std::str::from_utf8(&begin[..error.valid_up_to()]).unwrap_or_default()),
-        _ => Err(error),
-    });
-    let is_plain = |text: &&str| {
-        !text
-            .chars()
-            .any(|one| one.is_control() && !matches!(one, '\n' | '\t' | '\r'))
+    let is_truncated = data.len() > SCREEN_BYTES;
+    let visible = &data[..data.len().min(SCREEN_BYTES)];
+    let text = match str::from_utf8(visible) {
+        Ok(text) => Some(text),
+        // Truncation has split a UTF-8 character.
+        Err(error) if is_truncated && error.error_len().is_none() => {
+            str::from_utf8(&visible[..error.valid_up_to()]).ok()
+        }
+        Err(_) => None,
     };
-    let mut formatted = text
-        .ok()
-        .filter(is_plain)
-        .map_or_else(|| hex_dump(begin), str::to_owned);
-    if begin.len() < data.len() {
-        write!(
-            formatted,
-            "\n… {} bytes in total; pipe the output to a pager or a file to see the rest",
-            data.len()
-        )
-        .expect("writing to a String cannot fail");
+
+    let mut formatted = match text {
+        Some(text) if !text.contains(is_unprintable) => text.to_owned(),
+        _ => hex_dump(visible),
+    };
+    if is_truncated {
+        let len = data.len();
+        formatted += &format!("\n… {len} bytes in total; pipe the output to a pager or a file to see the rest");
     }
     formatted
+}
+
+fn is_unprintable(character: char) -> bool {
+    character.is_control() && !matches!(character, '\n' | '\t' | '\r')
 }
 
 /// Formats `data` as a hex dump with an ASCII column.
@@ -64,17 +83,18 @@ pub fn hex_dump(data: &[u8]) -> String {
     write!(out, " |\n{rule}").expect("writing to a String cannot fail");
     for (line, bytes) in data.chunks(DUMP_WIDTH).enumerate() {
         let hex: String = bytes.iter().map(|byte| format!(" {byte:02x}")).collect();
-        let letter = |byte: &u8| {
-            if (0x20..0x7f).contains(byte) {
-                *byte as char
-            } else {
-                '.'
-            }
-        };
-        let letters: String = bytes.iter().map(letter).collect();
+        let letters: String = bytes.iter().copied().map(ascii_or_dot).collect();
         write!(out, "\n|{:08x}|{hex:<48} |{letters:<16}|", line * DUMP_WIDTH).expect("writing to a String cannot fail");
     }
     out + "\n" + rule
+}
+
+fn ascii_or_dot(byte: u8) -> char {
+    if matches!(byte, b' '..=b'~') {
+        char::from(byte)
+    } else {
+        '.'
+    }
 }
 
 /// Formats a stat with one field per line.
@@ -120,10 +140,11 @@ pub fn acl_text(acl: &Acl<'_>) -> String {
 ///
 /// # Errors
 /// An entry is malformed, or has an unknown permission.
-pub fn parse_acl(text: &str) -> Result<Vec<Acl<'_>>, String> {
+pub fn parse_acl(text: &str) -> Result<Vec<Acl<'_>>, AclError> {
     let mut list = Vec::new();
     let mut start = 0;
-    for end in text.match_indices(',').map(|(at, _)| at).chain([text.len()]) {
+    let commas = text.match_indices(',').map(|(index, _)| index);
+    for end in commas.chain([text.len()]) {
         let entry = &text[start..end];
         // Only the last part of a name such as `CN=alice,O=Example` is followed by permissions.
         let has_perms = || entry.rsplit(',').next().is_some_and(ends_with_perms);
@@ -136,23 +157,27 @@ pub fn parse_acl(text: &str) -> Result<Vec<Acl<'_>>, String> {
 }
 
 fn ends_with_perms(text: &str) -> bool {
-    let is_perm = |letter| perms::LETTERS.iter().any(|(_, known)| *known == letter);
-    text.rsplit_once(':')
-        .is_some_and(|(_, letters)| letters.chars().all(is_perm))
+    let Some((_, letters)) = text.rsplit_once(':') else {
+        return false;
+    };
+    letters.chars().all(|letter| permission(letter).is_some())
+}
+
+/// Returns the permission bit that a letter stands for.
+fn permission(letter: char) -> Option<i32> {
+    let (bit, _) = perms::LETTERS.iter().find(|(_, known)| *known == letter)?;
+    Some(*bit)
 }
 
 /// Parses one `scheme:id:perms`, whose id may contain colons and commas.
-pub(super) fn parse_acl_entry(text: &str) -> Result<Acl<'_>, String> {
-    let parts = text
-        .split_once(':')
-        .and_then(|(scheme, rest)| Some((scheme, rest.rsplit_once(':')?)));
-    let (scheme, (id, rights)) = parts.ok_or_else(|| format!("{text} does not have the form scheme:id:perm"))?;
+pub(super) fn parse_acl_entry(text: &str) -> Result<Acl<'_>, AclError> {
+    let malformed = || AclError::Malformed(text.to_owned());
+    let (scheme, rest) = text.split_once(':').ok_or_else(malformed)?;
+    let (id, letters) = rest.rsplit_once(':').ok_or_else(malformed)?;
+
     let mut perms = 0;
-    for letter in rights.chars() {
-        let known = perms::LETTERS.iter().find(|(_, one)| *one == letter);
-        perms |= known
-            .ok_or_else(|| format!("Unknown perm type: {letter}; expected c, d, r, w or a"))?
-            .0;
+    for letter in letters.chars() {
+        perms |= permission(letter).ok_or(AclError::UnknownPermission(letter))?;
     }
     Ok(Acl::new(perms, scheme, id))
 }
@@ -167,7 +192,8 @@ mod tests {
             let list = parse_acl(text).unwrap();
             assert_eq!(list.iter().map(acl_text).collect::<Vec<_>>(), [text]);
         }
-        assert!(parse_acl("world:anyone").is_err() && parse_acl("world:anyone:x").is_err());
+        assert!(parse_acl("world:anyone").is_err());
+        assert!(parse_acl("world:anyone:x").is_err());
     }
 
     #[test]
@@ -175,10 +201,7 @@ mod tests {
         assert_eq!(format_for_terminal(b"one\ntwo"), "one\ntwo");
         assert!(format_for_terminal(b"\x1b[2J").contains("|00000000| 1b 5b 32 4a"));
         let long = format_for_terminal("é".repeat(100_000).as_bytes());
-        assert!(
-            long.len() < 2 * SCREEN_BYTES && long.contains("200000 bytes in total"),
-            "{}",
-            long.len()
-        );
+        assert!(long.len() < 2 * SCREEN_BYTES, "{}", long.len());
+        assert!(long.contains("200000 bytes in total"));
     }
 }

@@ -1,8 +1,8 @@
 //! Lets a copy create children below a parent whose own ACL forbids that.
 //!
-//! Such a parent gets a staged ACL: its final entries, and full access for a random password. A second session uses that
-//! password, so that it never becomes an identity of the user's session. The staged entries are removed when the copy
-//! ends, however it ends.
+//! Such a parent gets a staged ACL: its final entries, and full access for a random password. A second session uses
+//! that password, so that it never becomes an identity of the user's session. The staged entries are removed when the
+//! copy ends, however it ends.
 //!
 //! Invariant: the password exists only in this process. Entries that a killed command leaves behind grant nothing.
 
@@ -47,27 +47,25 @@ impl StagedAcls {
         record: &mut ZnodeRecord,
         needs_access: bool,
     ) -> Result<(), CliError> {
-        if record
-            .acl
-            .iter()
-            .any(|entry| entry.id.scheme.as_deref() == Some("auth"))
-        {
-            if cli
+        let is_auth = |entry: &Acl<'_>| entry.id.scheme.as_deref() == Some("auth");
+        if record.acl.iter().any(is_auth) {
+            let has_credentials = cli
                 .session_config
                 .identities
                 .iter()
-                .all(|(scheme, _)| &**scheme == "ip")
-                && is_anonymous(to).await.map_err(|error| to.map_error(error))?
-            {
+                .any(|(scheme, _)| &**scheme != "ip");
+            if !has_credentials && is_anonymous(to).await.map_err(|error| to.map_error(error))? {
                 return Err(CliError::refused(Code::InvalidAcl.to_i32(), &to.name(&record.path)));
             }
         } else if !needs_access {
             return Ok(());
         }
+
         if self.entries.is_none() {
-            let password = random::nonce().map_err(|error| error.to_string())?;
+            let password = random::nonce().map_err(CliError::new)?;
             self.entries = Some(self.connect(cli, to, &password).await);
         }
+
         self.paths.push(to.absolute(&record.path));
         record.acl.extend(self.entries.iter().flatten().cloned());
         Ok(())
@@ -89,18 +87,22 @@ impl StagedAcls {
         let Some(client) = self.target.as_ref().map(|to| to.client.clone()) else {
             return error;
         };
-        let late = async {
+        let timeout = async {
             if error.code != INTERRUPTED {
                 return future::pending().await;
             }
             client.sleep_until(client.now().plus(AFTER_SIGNAL_MS)).await;
             None
         };
-        let outcome = match future::or(async { self.restore().await.ok() }, late).await {
+
+        let restored = async { self.restore().await.ok() };
+        let was_staged = future::or(restored, timeout).await;
+        let outcome = match was_staged {
             Some(false) => return error,
             Some(true) => "have their final ACLs",
             None => &format!("may keep ACL entries for digest:{STAGING_USER}, which grant nothing"),
         };
+
         self.close().await;
         error.followed_by(&format!(
             "The copy is incomplete. Its protected parents {outcome}. To continue, you need read and admin permission \
@@ -108,15 +110,19 @@ impl StagedAcls {
         ))
     }
 
-    /// Opens the second session, and returns the entries for it. Returns none if the server does not accept the session,
-    /// because the user's own permissions may be sufficient.
+    /// Opens the second session, and returns the entries for it. Returns none if the server does not accept the
+    /// session, because the user's own permissions may be sufficient.
     async fn connect(&mut self, cli: &Cli, to: &ZnodeLocation, password: &str) -> Vec<Acl<'static>> {
         let secret = format!("{STAGING_USER}:{password}");
         let mut config = cli.session_config.clone();
         config.identities.push(("digest".into(), secret.as_bytes().into()));
         // A location on another ensemble is a connect string.
-        let ensemble = to.text.parse().ok().filter(|_| !to.client.is_same(&cli.client));
-        let client = sockets::client(ensemble.unwrap_or_else(|| cli.target.clone()).servers, config);
+        let ensemble = match to.text.parse() {
+            Ok(other) if !to.client.is_same(&cli.client) => other,
+            _ => cli.target.clone(),
+        };
+
+        let client = sockets::client(ensemble.servers, config);
         cli.sessions.add(&client);
         let target = self.target.insert(ZnodeLocation {
             client,
@@ -127,22 +133,7 @@ impl StagedAcls {
             self.close().await;
             return Vec::new();
         }
-        // Clients cannot ask which `digestAlg` the servers use.
-        let hashes: [&[u8]; 4] = [
-            &sha1::Sha1::digest(&secret),
-            &sha2::Sha256::digest(&secret),
-            &sha2::Sha384::digest(&secret),
-            &sha2::Sha512::digest(&secret),
-        ];
-        hashes
-            .map(|hash| {
-                owned_acl(Acl::new(
-                    perms::ALL,
-                    "digest",
-                    &format!("{STAGING_USER}:{}", base64(hash)),
-                ))
-            })
-            .into()
+        staged_entries(&secret)
     }
 
     async fn close(&mut self) {
@@ -152,20 +143,37 @@ impl StagedAcls {
     }
 }
 
+/// Returns entries that grant full access to `secret`. There is one for each algorithm, because clients cannot ask
+/// which `digestAlg` the servers use.
+fn staged_entries(secret: &str) -> Vec<Acl<'static>> {
+    let hashes: [&[u8]; 4] = [
+        &sha1::Sha1::digest(secret),
+        &sha2::Sha256::digest(secret),
+        &sha2::Sha384::digest(secret),
+        &sha2::Sha512::digest(secret),
+    ];
+    let entry = |hash| {
+        let id = format!("{STAGING_USER}:{}", base64(hash));
+        owned_acl(Acl::new(perms::ALL, "digest", &id))
+    };
+    hashes.map(entry).into()
+}
+
+/// Returns whether the server knows the session only by its IP address.
 async fn is_anonymous(to: &ZnodeLocation) -> Result<bool, ClientError> {
     let Some(reply) = to.client.read(&Request::WhoAmI, "").await? else {
         return Ok(true);
     };
-    Ok(decoded::<WhoAmIResponse<'_>>(&reply.record, "")?
-        .client_info
-        .iter()
-        .all(|info| info.auth_scheme == "ip"))
+    let response: WhoAmIResponse<'_> = decoded(&reply.record, "")?;
+    Ok(response.client_info.iter().all(|info| info.auth_scheme == "ip"))
 }
 
+/// Removes the staged entries from the znodes at `paths`. Returns whether any had such entries.
 async fn restore_batch(to: &ZnodeLocation, paths: &[String]) -> Result<bool, CliError> {
     for _ in 0..ATTEMPTS_MAX {
         let requests = removals(to, paths).await.map_err(|error| to.map_error(error))?;
-        if to.client.request_all(&requests).await.iter().all(Result::is_ok) {
+        let replies = to.client.request_all(&requests).await;
+        if replies.iter().all(Result::is_ok) {
             return Ok(!requests.is_empty());
         }
     }
@@ -179,9 +187,15 @@ async fn removals<'p>(to: &ZnodeLocation, paths: &'p [String]) -> Result<Vec<Req
         .map(|path| Request::GetAcl(GetAclRequest { path: path.into() }))
         .collect();
     let mut requests = Vec::new();
-    for (path, reply) in paths.iter().zip(to.client.read_all(&reads, paths).await) {
-        let reply = reply.or_else(|error| if error.is(Code::NoAuth) { Ok(None) } else { Err(error) })?;
-        let Some(reply) = reply else { continue };
+    let replies = to.client.read_all(&reads, paths).await;
+
+    for (path, reply) in paths.iter().zip(replies) {
+        let reply = match reply {
+            Ok(Some(reply)) => reply,
+            Ok(None) => continue,
+            Err(error) if error.is(Code::NoAuth) => continue,
+            Err(error) => return Err(error),
+        };
         let GetAclResponse { acl, stat } = decoded(&reply.record, path)?;
         let (staged, acl): (Vec<_>, Vec<_>) = acl.into_iter().map(owned_acl).partition(is_staged);
         if staged.iter().any(|entry| !is_hidden(entry)) {

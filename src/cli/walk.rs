@@ -6,8 +6,8 @@
 //! Invariant: two walks over equal trees visit the same paths in the same order. Znodes that are deleted during the
 //! walk are skipped.
 //!
-//! Memory use is bounded: for each level, the walk holds one page of a znode's children, and one batch of znodes that were
-//! read ahead.
+//! Memory use is bounded: for each level, the walk holds one page of a znode's children, and one batch of znodes that
+//! were read ahead.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -20,6 +20,12 @@ use proto::record::{
     Acl, ExistsRequest, ExistsResponse, GetAclRequest, GetAclResponse, GetDataRequest, GetDataResponse, Id, Request,
     Stat,
 };
+use tree::owner::{Owner, OwnerRules};
+
+/// How many znodes are read in one batch.
+const BATCH_LEN: usize = 200;
+/// The same for a walk that reads data. It is small, because a value can be a megabyte.
+const DATA_BATCH_LEN: usize = 16;
 
 /// What to fetch for each znode, in addition to the names of its children.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,9 +41,13 @@ pub enum WalkDetail {
 }
 
 impl WalkDetail {
-    /// Returns how many znodes are read in one batch. Batches with data are small, because a value can be a megabyte.
+    /// Returns how many znodes are read in one batch.
     fn batch_len(self) -> usize {
-        if self >= WalkDetail::Data { 16 } else { 200 }
+        if self >= WalkDetail::Data {
+            DATA_BATCH_LEN
+        } else {
+            BATCH_LEN
+        }
     }
 }
 
@@ -60,9 +70,22 @@ pub struct Visit {
 }
 
 impl Visit {
+    /// Returns what the stat's `ephemeralOwner` stands for: a session, a container or a TTL.
+    pub(crate) fn owner(&self) -> Owner {
+        let rules = OwnerRules {
+            extended_types: true,
+            emulate_353: false,
+        };
+        rules.classify(self.stat.ephemeral_owner)
+    }
+
     /// Returns the name after which the next page of children begins, if there is one.
     pub(crate) fn next_after(&self) -> Option<String> {
-        self.children.last().filter(|_| self.has_more_children).cloned()
+        if self.has_more_children {
+            self.children.last().cloned()
+        } else {
+            None
+        }
     }
 
     /// Returns the number of children. For a list of several pages, this needs the stat.
@@ -85,12 +108,15 @@ pub enum WalkStep {
     Leave(String),
 }
 
+/// The children of one znode that the walk has not visited yet.
 #[derive(Default)]
 struct Level {
     parent: String,
+    /// The names in the current page that have not been read.
     names: IntoIter<String>,
     /// The name after which the next page begins, if it is to be visited.
     next_after: Option<String>,
+    /// The znodes that were read ahead.
     ready: VecDeque<Visit>,
 }
 
@@ -151,13 +177,14 @@ impl Walk {
                 return Ok(None);
             };
             if let Some(visit) = level.ready.pop_front() {
-                return self.enter(visit).await.map(|visit| Some(WalkStep::Enter(visit)));
+                let visit = self.enter(visit).await?;
+                return Ok(Some(WalkStep::Enter(visit)));
             }
-            if let Some(after) = level.next_after.take_if(|_| level.names.len() == 0) {
-                let page = self
-                    .client
-                    .next_page(&absolute(&self.root, &level.parent), &after)
-                    .await?;
+            if level.names.len() == 0
+                && let Some(after) = level.next_after.take()
+            {
+                let parent = absolute(&self.root, &level.parent);
+                let page = self.client.next_page(&parent, &after).await?;
                 level.names = page.names.into_iter();
                 level.next_after = page.next_after;
             }
@@ -205,15 +232,18 @@ impl Walk {
         }
         // The page that was read ahead is a short one.
         if let Some(after) = visit.next_after() {
-            let page = self
-                .client
-                .next_page(&absolute(&self.root, &visit.path), &after)
-                .await?;
+            let path = absolute(&self.root, &visit.path);
+            let page = self.client.next_page(&path, &after).await?;
             visit.children.extend(page.names);
             visit.has_more_children = page.next_after.is_some();
         }
+
         let names: Vec<String> = visit.children.iter().take(self.children_max).cloned().collect();
-        let next_after = visit.next_after().filter(|_| names.len() < self.children_max);
+        let next_after = if names.len() < self.children_max {
+            visit.next_after()
+        } else {
+            None
+        };
         let parent = visit.path.clone();
         self.levels.push(Level {
             parent,
@@ -224,55 +254,43 @@ impl Walk {
         Ok(visit)
     }
 
+    /// Reads the znodes at these relative paths, and returns those that exist, sorted by path.
     async fn read(&self, paths: Vec<String>) -> Result<VecDeque<Visit>, ClientError> {
-        let visit = |path| Visit {
+        let new_visit = |path| Visit {
             path,
             ..Visit::default()
         };
-        let mut visits: Vec<Visit> = paths.into_iter().map(visit).collect();
+        let mut visits: Vec<Visit> = paths.into_iter().map(new_visit).collect();
         match self.detail {
             WalkDetail::Names => {}
             WalkDetail::Stat => {
                 let request = |path| Request::Exists(ExistsRequest { path, watch: false });
-                self.request_each(&mut visits, request, |visit, record, path| {
-                    visit.stat = decoded::<ExistsResponse>(record, path)?.stat;
-                    Ok(())
-                })
-                .await?;
+                self.request_each(&mut visits, request, store_stat).await?;
             }
             WalkDetail::Data | WalkDetail::All => {
                 let request = |path| Request::GetData(GetDataRequest { path, watch: false });
-                self.request_each(&mut visits, request, |visit, record, path| {
-                    let response: GetDataResponse<'_> = decoded(record, path)?;
-                    visit.data = response.data.map(<[u8]>::to_vec);
-                    visit.stat = response.stat;
-                    Ok(())
-                })
-                .await?;
+                self.request_each(&mut visits, request, store_data).await?;
             }
         }
+
         if self.detail == WalkDetail::All {
-            self.request_each(
-                &mut visits,
-                |path| Request::GetAcl(GetAclRequest { path }),
-                |visit, record, path| {
-                    visit.acl = decoded::<GetAclResponse<'_>>(record, path)?
-                        .acl
-                        .into_iter()
-                        .map(owned_acl)
-                        .collect();
-                    Ok(())
-                },
-            )
-            .await?;
+            let request = |path| Request::GetAcl(GetAclRequest { path });
+            self.request_each(&mut visits, request, store_acl).await?;
         }
+
+        let mut visits = self.read_children(visits).await;
+        visits.sort_unstable_by(|left, right| left.path.cmp(&right.path));
+        Ok(visits.into())
+    }
+
+    /// Adds the first page of children to each znode that may have some. Znodes that no longer exist are left out.
+    async fn read_children(&self, visits: Vec<Visit>) -> Vec<Visit> {
         let may_have_children = |visit: &Visit| self.detail == WalkDetail::Names || visit.stat.num_children > 0;
-        let (parents, mut all): (Vec<Visit>, Vec<Visit>) = visits.into_iter().partition(may_have_children);
+        let (parents, mut complete): (Vec<Visit>, Vec<Visit>) = visits.into_iter().partition(may_have_children);
         let paths: Vec<String> = parents.iter().map(|visit| absolute(&self.root, &visit.path)).collect();
-        for (mut visit, page) in parents
-            .into_iter()
-            .zip(self.client.first_pages(&paths, self.watches).await)
-        {
+        let pages = self.client.first_pages(&paths, self.watches).await;
+
+        for (mut visit, page) in parents.into_iter().zip(pages) {
             match page {
                 Ok(Some(page)) => {
                     visit.has_more_children = page.next_after.is_some();
@@ -281,37 +299,55 @@ impl Walk {
                 Ok(None) => continue,
                 Err(refused) => visit.refused = Some(refused),
             }
-            all.push(visit);
+            complete.push(visit);
         }
-        all.sort_unstable_by(|a, b| a.path.cmp(&b.path));
-        Ok(all.into())
+        complete
     }
 
-    /// Sends one request per znode, and passes each response to `take`. Znodes that no longer exist are removed from
+    /// Sends one request per znode, and passes each response to `store`. Znodes that no longer exist are removed from
     /// `visits`.
     async fn request_each(
         &self,
         visits: &mut Vec<Visit>,
         request: impl Fn(Cow<'static, str>) -> Request<'static>,
-        take: impl Fn(&mut Visit, &[u8], &str) -> Result<(), ClientError>,
+        store: impl Fn(&mut Visit, &[u8], &str) -> Result<(), ClientError>,
     ) -> Result<(), ClientError> {
         let paths: Vec<String> = visits.iter().map(|visit| absolute(&self.root, &visit.path)).collect();
         let requests: Vec<Request<'_>> = paths.iter().map(|path| request(path.clone().into())).collect();
         let replies = self.client.read_all(&requests, &paths).await;
-        let mut there = Vec::with_capacity(visits.len());
+        let mut existing = Vec::with_capacity(visits.len());
         for ((mut visit, path), reply) in visits.drain(..).zip(&paths).zip(replies) {
             match reply {
-                Ok(Some(reply)) => take(&mut visit, &reply.record, path)?,
+                Ok(Some(reply)) => store(&mut visit, &reply.record, path)?,
                 Ok(None) => continue,
                 // Defer the error until the walk reaches this znode, so that the readable znodes before it are still
                 // visited.
                 Err(refused) => visit.refused = Some(refused),
             }
-            there.push(visit);
+            existing.push(visit);
         }
-        *visits = there;
+        *visits = existing;
         Ok(())
     }
+}
+
+fn store_stat(visit: &mut Visit, record: &[u8], path: &str) -> Result<(), ClientError> {
+    let response: ExistsResponse = decoded(record, path)?;
+    visit.stat = response.stat;
+    Ok(())
+}
+
+fn store_data(visit: &mut Visit, record: &[u8], path: &str) -> Result<(), ClientError> {
+    let response: GetDataResponse<'_> = decoded(record, path)?;
+    visit.data = response.data.map(<[u8]>::to_vec);
+    visit.stat = response.stat;
+    Ok(())
+}
+
+fn store_acl(visit: &mut Visit, record: &[u8], path: &str) -> Result<(), ClientError> {
+    let response: GetAclResponse<'_> = decoded(record, path)?;
+    visit.acl = response.acl.into_iter().map(owned_acl).collect();
+    Ok(())
 }
 
 fn absolute(root: &str, relative: &str) -> String {

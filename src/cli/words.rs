@@ -11,7 +11,7 @@ pub fn words(line: &str) -> Vec<String> {
         if first == '#' && words.is_empty() {
             break;
         }
-        let (word, behind) = match first {
+        let (word, after) = match first {
             '"' | '\'' => match rest[1..].split_once(first) {
                 Some(quoted) => quoted,
                 None => {
@@ -22,7 +22,7 @@ pub fn words(line: &str) -> Vec<String> {
             _ => rest.split_at(rest.find(is_blank).unwrap_or(rest.len())),
         };
         words.push(word.to_owned());
-        rest = behind.trim_start_matches(is_blank);
+        rest = after.trim_start_matches(is_blank);
     }
     words
 }
@@ -31,10 +31,12 @@ pub fn words(line: &str) -> Vec<String> {
 /// contains one.
 pub fn quoted(word: &str) -> String {
     let is_plain = !word.is_empty() && !word.contains(is_blank) && !word.starts_with(['"', '\'', '#']);
-    match is_plain {
-        true => word.to_owned(),
-        false if word.contains('"') => format!("'{word}'"),
-        false => format!("\"{word}\""),
+    if is_plain {
+        word.to_owned()
+    } else if word.contains('"') {
+        format!("'{word}'")
+    } else {
+        format!("\"{word}\"")
     }
 }
 

@@ -2,6 +2,7 @@
 
 use clap::Command;
 
+/// Each heading, with the names of its commands.
 const GROUPS: [(&str, &[&str]); 6] = [
     ("Run servers", &["server", "dev", "proxy", "check-config"]),
     (
@@ -33,7 +34,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ("Measure and diagnose", &["bench", "tune", "doctor"]),
     ("Other commands", &["completions", "version", "help"]),
 ];
-/// clap adds the command `help` only when it parses.
+/// The description of the command `help`, which clap adds only when it parses.
 const ABOUT_HELP: &str = "Print this message, or the help of a command";
 const NAME_WIDTH: usize = 17;
 /// With the indentation and the name, a line has at most 80 columns.
@@ -43,15 +44,17 @@ const ABOUT_WIDTH: usize = 61;
 pub fn group_commands(root: Command) -> Command {
     let header = root.get_styles().get_header();
     let literal = root.get_styles().get_literal();
+    let line_break = format!("\n  {:NAME_WIDTH$}", "");
+
     let mut template = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
     for (heading, names) in GROUPS {
         template += &format!("\n{header}{heading}:{header:#}\n");
         for name in names {
-            let about = root
-                .find_subcommand(name)
-                .and_then(Command::get_about)
-                .map(ToString::to_string);
-            let about = wrap(about.as_deref().unwrap_or(ABOUT_HELP)).join(&format!("\n  {:NAME_WIDTH$}", ""));
+            let about = match root.find_subcommand(name).and_then(Command::get_about) {
+                Some(about) => about.to_string(),
+                None => ABOUT_HELP.to_owned(),
+            };
+            let about = wrap(&about).join(&line_break);
             template += &format!("  {literal}{name:NAME_WIDTH$}{literal:#}{about}\n");
         }
     }
@@ -59,6 +62,7 @@ pub fn group_commands(root: Command) -> Command {
     root.help_template(template)
 }
 
+/// Splits `text` into lines of at most [`ABOUT_WIDTH`] bytes.
 fn wrap(text: &str) -> Vec<String> {
     let mut lines = Vec::<String>::new();
     for word in text.split(' ') {
@@ -77,11 +81,8 @@ mod tests {
     #[test]
     fn every_command_is_in_one_group() {
         let mut root = crate::command::definition();
-        assert!(
-            root.render_help()
-                .to_string()
-                .contains("\nOperate an ensemble:\n  status           Show")
-        );
+        let help = root.render_help().to_string();
+        assert!(help.contains("\nOperate an ensemble:\n  status           Show"));
         let visible = root.get_subcommands().filter(|command| !command.is_hide_set());
         let mut names: Vec<&str> = visible.map(Command::get_name).collect();
         let mut grouped = GROUPS.map(|(_, names)| names).concat();

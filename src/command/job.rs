@@ -1,7 +1,7 @@
 //! Runs a command while a session holds a resource: a lock, a semaphore lease or a queue item.
 //!
-//! Within [`Job::execute`], a subcommand acquires the resource with `wait`, runs the command with `command_while`, releases
-//! the resource, and returns the command's exit code.
+//! Within [`Job::execute`], a subcommand acquires the resource with `wait`, runs the command with `command_while`,
+//! releases the resource, and returns the command's exit code.
 //!
 //! The job is the command and all its descendants. This process is the holder. A `supervisor` process between the two
 //! is the job's parent.
@@ -19,8 +19,9 @@ mod supervisor;
 pub(crate) mod sys;
 
 use std::io;
+use std::os::unix::process::ExitStatusExt;
 use std::pin::pin;
-use std::process::ExitCode;
+use std::process::{ExitCode, ExitStatus};
 use std::time::Duration;
 
 use client::core::State;
@@ -28,14 +29,15 @@ use client::error::ClientError;
 use client::handle::Client;
 use client::members::follow;
 use futures_channel::{mpsc, oneshot};
-use futures_lite::{StreamExt, future};
+use futures_lite::{FutureExt, StreamExt, future};
 use ids::Millis;
 use output::{duration, errln, logging};
 use recipe::ephemerals::Ephemerals;
 use signal_hook::consts::{SIGINT, SIGQUIT, SIGTERM};
 use signal_hook::low_level::emulate_default_handler;
 
-use crate::command::options::client::{ClientArguments, CommandError, RESPONSE_TIMEOUT_MS, report_exit};
+use crate::command::error::{CommandError, fail};
+use crate::command::options::client::{ClientArguments, RESPONSE_TIMEOUT_MS};
 use crate::command::signals::{SIGNALLED, exit_if_output_blocks};
 pub(crate) use check::run_check;
 use direct::DirectChild;
@@ -67,6 +69,15 @@ pub struct CommandInput {
     pub variables: Vec<(&'static str, String)>,
 }
 
+/// The time limit of a command, which the user can set.
+#[derive(Clone, Copy, Debug)]
+pub struct TimeLimit {
+    /// The option that sets it, for messages.
+    pub option: &'static str,
+    /// `None` if the option was not given.
+    pub duration: Option<Duration>,
+}
+
 /// A session that acquires a resource and runs commands while holding it.
 pub struct Job<'a> {
     /// The job's session.
@@ -75,8 +86,10 @@ pub struct Job<'a> {
     signals: mpsc::UnboundedReceiver<ReceivedSignal>,
     /// The timeout of each wait.
     timeout: Option<Duration>,
+    /// Whether a signal has asked this process to exit.
     is_signalled: bool,
     last_signal: Option<ReceivedSignal>,
+    /// Whether the resource of the last command was lost.
     has_lost: bool,
 }
 
@@ -101,11 +114,9 @@ impl Job<'_> {
             sender.unbounded_send(signal).is_ok()
         };
         if let Err(error) = signals::listen(&[], deliver) {
-            return report_exit(Err(CommandError::new(
-                FAILED,
-                format!("cannot set up signal handling: {error}"),
-            )));
+            return fail(FAILED, format!("cannot set up signal handling: {error}"));
         }
+
         let mut job = Job {
             client: &client,
             arguments,
@@ -117,18 +128,17 @@ impl Job<'_> {
         };
         let followed = async { match follow(&client, &arguments.server.servers).await {} };
         let outcome = arguments.drive(&client, future::or(work(&mut job), followed));
-        let exit = report_exit(outcome.map(ExitCode::from).map_err(|problem| CommandError {
-            code: problem.code.or(Some(FAILED)),
-            ..problem
-        }));
-        let is_ctrl_c = job.signals.try_recv().ok().or(job.last_signal)
-            == Some(ReceivedSignal {
-                number: SIGINT,
-                is_typed: true,
-            });
+        let exit = match outcome {
+            Ok(code) => ExitCode::from(code),
+            Err(error) => fail(error.code.unwrap_or(FAILED), error.text),
+        };
+
+        let last_signal = job.signals.try_recv().ok().or(job.last_signal);
+        let is_ctrl_c = last_signal.is_some_and(|signal| signal.number == SIGINT && signal.is_typed);
+        let was_interrupted = exit == code(SIGNALLED + SIGINT).into();
         // A shell aborts its loop or script on Ctrl-C only if this process dies from the signal. Process 1 cannot do
         // that.
-        if is_ctrl_c && exit == code(SIGNALLED + SIGINT).into() && std::process::id() != 1 {
+        if is_ctrl_c && was_interrupted && std::process::id() != 1 {
             logging::flush();
             let _ = emulate_default_handler(SIGINT);
         }
@@ -160,10 +170,9 @@ impl Job<'_> {
         let client = self.client;
         // Each async function that a future is passed to reserves room for another copy of it.
         let acquisition = Box::pin(acquisition);
-        self.wait_unless_unreachable(acquisition, timeout_message, |limit_ms| {
-            client.sleep_until(client.now().plus(limit_ms))
-        })
-        .await
+        let unreachable = |limit_ms| client.sleep_until(client.now().plus(limit_ms));
+        self.wait_unless_unreachable(acquisition, timeout_message, unreachable)
+            .await
     }
 
     /// Waits for `acquisition`, which may take any time. Only an outage counts towards the timeout.
@@ -177,8 +186,8 @@ impl Job<'_> {
             .await
     }
 
-    /// Waits for `acquisition`. If there is a timeout, `unreachable` gets the limit in ms, and ends once no server has responded
-    /// within it.
+    /// Waits for `acquisition`. If there is a timeout, `unreachable` gets the limit in ms, and ends once no server has
+    /// responded within it.
     async fn wait_unless_unreachable<T, F: Future<Output = ()>>(
         &mut self,
         acquisition: impl Future<Output = Result<Option<T>, ClientError>>,
@@ -195,24 +204,24 @@ impl Job<'_> {
             }
             future::pending().await
         };
-        let answered = async {
+
+        let timed_out = async {
             let Some(timeout_ms) = timeout_ms else {
                 return future::pending().await;
             };
-            future::or(
-                client.until_misdirected(),
-                unreachable(timeout_ms + RESPONSE_TIMEOUT_MS),
-            )
-            .await;
+            let limit_ms = timeout_ms + RESPONSE_TIMEOUT_MS;
+            future::or(client.until_misdirected(), unreachable(limit_ms)).await;
             WaitOutcome::Unreachable
         };
         let signalled = async { WaitOutcome::Signal(self.next_signal().await) };
-        match future::or(
-            pin!(acquisition),
-            future::or(future::or(pin!(answered), pin!(warned)), pin!(signalled)),
-        )
-        .await
-        {
+
+        let outcome = {
+            let timed_out = pin!(timed_out);
+            let warned = pin!(warned);
+            let signalled = pin!(signalled);
+            pin!(acquisition).or(timed_out).or(warned).or(signalled).await
+        };
+        match outcome {
             WaitOutcome::Finished(Ok(Some(held))) => Ok(held),
             WaitOutcome::Finished(Ok(None)) => Err(CommandError::new(TIMED_OUT, timeout_message())),
             WaitOutcome::Finished(Err(error)) => Err(error.into()),
@@ -227,8 +236,8 @@ impl Job<'_> {
         }
     }
 
-    /// Runs a command while this session holds `held`, and waits until the whole job has ended. `description` names `held` in
-    /// messages.
+    /// Runs a command while this session holds `held`, and waits until the whole job has ended. `description` names
+    /// `held` in messages.
     pub async fn command_while(
         &mut self,
         command: &[String],
@@ -243,39 +252,37 @@ impl Job<'_> {
             Ok(is_held) => is_held?,
             Err(code) => return Ok(code),
         };
+
         let notice_ms = client.timeout_ms().unwrap_or_default() / GRACE_PERIOD_DIVISOR;
         self.has_lost = !is_held || client.now() >= held.held_until().plus(-notice_ms);
         if self.has_lost {
             let advice = "check the ensemble, or raise --session-timeout";
-            return Err(CommandError::new(
-                FAILED,
-                format!("cannot renew {description}, so the command was not started; {advice}"),
-            ));
+            let text = format!("cannot renew {description}, so the command was not started; {advice}");
+            return Err(CommandError::new(FAILED, text));
         }
+
         input.variables.push((FENCE, held.token().to_string()));
         let mut is_interrupted = false;
         let guard = async |running: &RunningJob| {
             until_at_risk(held, notice_ms).await;
             is_interrupted = true;
-            running.order(SupervisorOrder::Forward(ReceivedSignal {
-                number: SIGTERM,
-                is_typed: false,
-            }));
+            running.order(SupervisorOrder::Forward(ReceivedSignal::sent(SIGTERM)));
             errln!("{description} was lost or cannot be renewed: sending SIGTERM to the command");
             until_at_risk(held, 0).await;
         };
         let report = self.supervise(command, input, held, guard).await?;
         let exit = exit_code(report, command)?;
+
         self.has_lost = is_interrupted || client.now() >= held.held_until();
         if exit == 0 && !self.has_lost {
             self.has_lost = matches!(report, JobReport::Killed(_)) || was_deleted(client, held).await;
         }
-        if self.has_lost && (exit == 0 || matches!(report, JobReport::Interrupted(_))) {
-            let text = format!("{description} was lost, or not renewed in time, while the command ran");
-            return Err(CommandError::new(
-                FAILED,
-                format!("{text}; check whether its work is complete"),
-            ));
+        // A command that has failed keeps its own exit code.
+        let command_succeeded = exit == 0 || matches!(report, JobReport::Interrupted(_));
+        if self.has_lost && command_succeeded {
+            let problem = format!("{description} was lost, or not renewed in time, while the command ran");
+            let text = format!("{problem}; check whether its work is complete");
+            return Err(CommandError::new(FAILED, text));
         }
         Ok(exit)
     }
@@ -284,40 +291,36 @@ impl Job<'_> {
     /// for.
     pub async fn command(&mut self, command: &[String], input: CommandInput) -> Result<u8, CommandError> {
         let (direct, report) = DirectChild::start(command, input).map_err(|error| not_started(command, &error))?;
-        exit_code(
-            self.forward_until(report, |signal| direct.forward(signal)).await,
-            command,
-        )
+        let report = self.forward_until(report, |signal| direct.forward(signal)).await;
+        exit_code(report, command)
     }
 
-    /// Like [`command`](Job::command), but kills the command and fails after `limit`, which the user sets with `option`.
-    /// `description` names the command in messages.
+    /// Like [`command`](Job::command), but kills the command and fails after `limit`. `description` names the command
+    /// in messages.
     pub async fn command_within(
         &mut self,
         command: &[String],
         input: CommandInput,
         description: &str,
-        (option, limit): (&str, Option<Duration>),
+        limit: TimeLimit,
     ) -> Result<u8, CommandError> {
         let client = self.client;
         let (direct, report) = DirectChild::start(command, input).map_err(|error| not_started(command, &error))?;
         let outcome = async {
-            exit_code(
-                self.forward_until(report, |signal| direct.forward(signal)).await,
-                command,
-            )
+            let report = self.forward_until(report, |signal| direct.forward(signal)).await;
+            exit_code(report, command)
         };
         let expired = async {
-            client.sleep_until(client.deadline(limit.unwrap_or(SLOW_COMMAND))).await;
-            let Some(limit) = limit else {
+            let TimeLimit { option, duration } = limit;
+            let deadline = client.deadline(duration.unwrap_or(SLOW_COMMAND));
+            client.sleep_until(deadline).await;
+            let Some(limit) = duration else {
                 errln!("warning: {description} is still running after {SLOW_COMMAND:?}; {option} sets a limit");
                 return future::pending().await;
             };
             direct.kill();
-            Err(CommandError::new(
-                TIMED_OUT,
-                format!("{description} was killed after the {option} of {limit:?}"),
-            ))
+            let text = format!("{description} was killed after the {option} of {limit:?}");
+            Err(CommandError::new(TIMED_OUT, text))
         };
         future::or(pin!(outcome), pin!(expired)).await
     }
@@ -333,7 +336,7 @@ impl Job<'_> {
         registration: impl Future<Output = Result<u8, CommandError>>,
     ) -> Result<u8, CommandError> {
         let client = self.client;
-        let there = async {
+        let created = async {
             let Some(path) = awaited else { return };
             loop {
                 let change_count = client.change_count();
@@ -343,9 +346,11 @@ impl Job<'_> {
                 client.wait_for_change(change_count).await;
             }
         };
-        let in_time = future::or(there, client.sleep_until(client.now().plus(RESPONSE_TIMEOUT_MS)));
+
+        let timeout = client.sleep_until(client.now().plus(RESPONSE_TIMEOUT_MS));
+        let ready = future::or(created, timeout);
         let outcome = async {
-            match self.until_signalled(in_time).await {
+            match self.until_signalled(ready).await {
                 Ok(()) => self.command(command, CommandInput::default()).await,
                 Err(code) => Ok(code),
             }
@@ -363,26 +368,28 @@ impl Job<'_> {
     ) -> Result<JobReport, CommandError> {
         let client = self.client;
         let started = RunningJob::start(command, input, held.held_until());
-        let (running, report) =
-            started.map_err(|error| CommandError::new(FAILED, format!("cannot start {}: {error}", command[0])))?;
+        let failed = |error| CommandError::new(FAILED, format!("cannot start {}: {error}", command[0]));
+        let (running, report) = started.map_err(failed)?;
+
         let extending = async {
             while let Some(timeout_ms) = client.timeout_ms() {
-                client
-                    .sleep_until(client.now().plus(timeout_ms / DEADLINES_PER_TIMEOUT + 1))
-                    .await;
+                let interval_ms = timeout_ms / DEADLINES_PER_TIMEOUT + 1;
+                client.sleep_until(client.now().plus(interval_ms)).await;
                 running.order(SupervisorOrder::Deadline(held.held_until()));
             }
-            future::pending().await
+            future::pending::<()>().await;
         };
+
         let guarding = async {
             future::or(guard(&running), extending).await;
-            running.order(SupervisorOrder::Deadline(Millis::default()));
+            running.order(SupervisorOrder::kill_now());
             future::pending().await
         };
         let outcome = self.forward_until(report, |signal| running.order(SupervisorOrder::Forward(signal)));
         Ok(future::or(pin!(outcome), pin!(guarding)).await)
     }
 
+    /// Passes each signal to `forward`, until the report arrives.
     async fn forward_until(
         &mut self,
         report: oneshot::Receiver<JobReport>,
@@ -390,22 +397,28 @@ impl Job<'_> {
     ) -> JobReport {
         let forwarding = async {
             while let Some(signal) = self.signals.next().await {
-                self.is_signalled |= [SIGINT, SIGTERM, SIGQUIT].contains(&signal.number);
+                if [SIGINT, SIGTERM, SIGQUIT].contains(&signal.number) {
+                    self.is_signalled = true;
+                }
                 self.last_signal = Some(signal);
                 forward(signal);
             }
             future::pending().await
         };
+
         let report = future::or(pin!(forwarding), report)
             .await
             .expect("the waiting thread always sends a report");
         // Other signals may only request a reload, so they stop this process only if they killed the command.
-        self.is_signalled |= self
-            .last_signal
-            .is_some_and(|signal| report == JobReport::Ended(SIGNALLED + signal.number));
+        if let Some(signal) = self.last_signal
+            && report == JobReport::Ended(SIGNALLED + signal.number)
+        {
+            self.is_signalled = true;
+        }
         report
     }
 
+    /// Waits for a signal, records it as a request to exit, and returns its number.
     async fn next_signal(&mut self) -> i32 {
         self.last_signal = self.signals.next().await;
         self.is_signalled = true;
@@ -414,17 +427,17 @@ impl Job<'_> {
 
     /// Runs `work`. If a signal arrives first, returns the corresponding exit code as the error.
     pub async fn until_signalled<T>(&mut self, work: impl Future<Output = T>) -> Result<T, u8> {
-        let signalled = async { Err(code(SIGNALLED + self.next_signal().await)) };
+        let signalled = async {
+            let signal = self.next_signal().await;
+            Err(code(SIGNALLED + signal))
+        };
         future::or(pin!(async { Ok(work.await) }), pin!(signalled)).await
     }
 
     /// Runs a final cleanup request with a timeout. If no server is reachable, the session's expiry cleans up instead.
     pub async fn clean_up(&self, request: impl Future<Output = ()>) {
-        future::or(
-            request,
-            self.client.sleep_until(self.client.now().plus(RESPONSE_TIMEOUT_MS)),
-        )
-        .await;
+        let deadline = self.client.now().plus(RESPONSE_TIMEOUT_MS);
+        future::or(request, self.client.sleep_until(deadline)).await;
     }
 }
 
@@ -438,14 +451,28 @@ async fn until_at_risk(held: &Ephemerals, notice_ms: i64) {
 /// Returns whether the znodes were deleted so recently that the notification has not arrived yet. Returns false if no
 /// server responds, because the lease was valid until the job ended.
 async fn was_deleted(client: &Client, held: &Ephemerals) -> bool {
-    let deleted = async { future::zip(client.sync(&held.paths()[0]), held.exist(false)).await.1 == Ok(false) };
+    if !matches!(client.state(), State::Connected { .. }) {
+        return false;
+    }
+    let deleted = async {
+        let (_, exists) = future::zip(client.sync(&held.paths()[0]), held.exist(false)).await;
+        exists == Ok(false)
+    };
     let unanswered = async {
-        client
-            .sleep_until(held.held_until().min(client.now().plus(RESPONSE_TIMEOUT_MS)))
-            .await;
+        let deadline = held.held_until().min(client.now().plus(RESPONSE_TIMEOUT_MS));
+        client.sleep_until(deadline).await;
         false
     };
-    matches!(client.state(), State::Connected { .. }) && future::or(unanswered, deleted).await
+    future::or(unanswered, deleted).await
+}
+
+/// Returns a process's exit code as a shell reports it, which includes death by a signal.
+fn shell_code(status: ExitStatus) -> i32 {
+    match (status.code(), status.signal()) {
+        (Some(code), _) => code,
+        (None, Some(signal)) => SIGNALLED + signal,
+        (None, None) => FAILED.into(),
+    }
 }
 
 fn exit_code(report: JobReport, command: &[String]) -> Result<u8, CommandError> {
@@ -465,15 +492,13 @@ fn not_started(command: &[String], error: &io::Error) -> CommandError {
     CommandError::new(code, format!("{}: {error}", command[0]))
 }
 
+/// Converts an exit code to the range that a process can exit with.
 fn code(code: i32) -> u8 {
     u8::try_from(code).unwrap_or(FAILED)
 }
 
 /// Returns the host name and process id, which identify the owner in a recipe's znodes.
 pub fn owner() -> String {
-    format!(
-        "{} {}",
-        rustix::system::uname().nodename().to_string_lossy(),
-        std::process::id()
-    )
+    let system = rustix::system::uname();
+    format!("{} {}", system.nodename().to_string_lossy(), std::process::id())
 }

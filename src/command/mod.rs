@@ -10,7 +10,8 @@
 //! - `diagnostics`: `bench`, `tune` and `doctor`.
 //! - `packaging`: `completions` and `package-files`.
 //!
-//! What can be typed in `ringkeeper cli`, such as `ls` or `cp`, is not a subcommand, but an operation of the `cli` crate.
+//! What can be typed in `ringkeeper cli`, such as `ls` or `cp`, is not a subcommand, but an operation of the `cli`
+//! crate.
 //!
 //! The other modules are shared. `options` has the common options, `job` runs another program, and `preflight` checks
 //! whether a server could start.
@@ -20,6 +21,7 @@
 mod data;
 mod diagnostics;
 pub(crate) mod ensemble;
+pub(crate) mod error;
 pub mod exit;
 mod help;
 pub mod job;
@@ -32,15 +34,16 @@ pub(crate) mod znodes;
 
 use std::process::ExitCode;
 
-use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
+use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use output::logging::{self, Format};
+use output::outln;
 use output::stdout::is_output_lost;
-use output::{errln, outln};
 
 use data::{backup, detach, export, import, recover, repair, restore, verify};
 use diagnostics::{bench, doctor, tune};
 use ensemble::{drain, rebalance, reconfig, status, transfer_leader};
-use options::tls::TlsArguments;
+use exit::Exit;
+use options::tls::{TlsArguments, TlsError};
 use options::tls_scope;
 use packaging::{completions, package_files};
 use servers::{check_config, dev, proxy, server};
@@ -151,22 +154,39 @@ enum LogFormat {
     Json,
 }
 
+/// Why the logging or TLS options cannot be applied.
+#[derive(Debug, thiserror::Error)]
+enum SetupError {
+    #[error("{FORMAT_VARIABLE}: found {0:?}; allowed: text, json")]
+    LogFormat(String),
+    #[error(transparent)]
+    Logging(#[from] logging::InitError),
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+    #[error("--tls only applies to client commands; to serve TLS, set secureClientPort in the configuration")]
+    TlsForServer,
+}
+
 impl LogArguments {
     /// Initializes logging. Options take precedence over the environment, and an empty variable is treated as unset.
-    fn init(&self) -> Result<(), String> {
+    fn init(&self) -> Result<(), SetupError> {
         let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
         let level = self.log_level.clone().or_else(|| variable(LEVEL_VARIABLE));
         let format = match (self.log_format, variable(FORMAT_VARIABLE)) {
             (Some(format), _) => format,
-            (None, Some(text)) => LogFormat::from_str(&text, true)
-                .map_err(|_| format!("{FORMAT_VARIABLE}: found {text:?}; allowed: text, json"))?,
+            (None, Some(text)) => {
+                let ignore_case = true;
+                LogFormat::from_str(&text, ignore_case).map_err(|_| SetupError::LogFormat(text))?
+            }
             (None, None) => LogFormat::Text,
         };
+
         let format = match format {
             LogFormat::Text => Format::Text,
             LogFormat::Json => Format::Json,
         };
-        logging::init(level.as_deref().unwrap_or(LEVEL_DEFAULT), format).map_err(|error| error.to_string())
+        logging::init(level.as_deref().unwrap_or(LEVEL_DEFAULT), format)?;
+        Ok(())
     }
 }
 
@@ -182,24 +202,26 @@ fn documented() -> clap::Command {
 
 /// Parses the command line, and sets up logging and TLS. On a usage error, this exits with 2, as ZooKeeper does. For
 /// `--help` and `--version` it exits with 0.
-fn prepare() -> Result<Command, String> {
+fn prepare() -> Result<Command, SetupError> {
     let mut definition = definition();
     let words = cli::late_options::move_forward(&definition, std::env::args_os().collect());
     let matches = definition
         .try_get_matches_from_mut(words)
         .unwrap_or_else(|error| error.exit());
-    let parsed = CommandLine::from_arg_matches(&matches)
-        .and_then(|line| TlsArguments::from_arg_matches(&matches).map(|tls| (line, tls)));
-    let (line, tls) = parsed.unwrap_or_else(|error| error.format(&mut definition).exit());
+    let line: CommandLine = parse_or_exit(&matches, &mut definition);
+    let tls: TlsArguments = parse_or_exit(&matches, &mut definition);
+
     line.log.init()?;
     if tls_scope::is_client(&matches) {
         tls.apply()?;
     } else if matches!(line.command, Command::Server(_)) && tls.is_on_command_line() {
-        return Err(
-            "--tls only applies to client commands; to serve TLS, set secureClientPort in the configuration".into(),
-        );
+        return Err(SetupError::TlsForServer);
     }
     Ok(line.command)
+}
+
+fn parse_or_exit<T: FromArgMatches>(matches: &ArgMatches, definition: &mut clap::Command) -> T {
+    T::from_arg_matches(matches).unwrap_or_else(|error| error.format(definition).exit())
 }
 
 /// Parses the command line, runs the subcommand, and returns the exit code.
@@ -208,15 +230,17 @@ pub fn run() -> ExitCode {
     if let Some(exit) = job::supervise_if_asked() {
         return exit;
     }
-    let command = match prepare() {
-        Ok(command) => command,
-        Err(error) => {
-            errln!("error: {error}");
-            logging::flush();
-            return exit::Exit::Configuration.into();
-        }
+    let exit = match prepare() {
+        Ok(command) => dispatch(command),
+        Err(error) => error::fail(Exit::Configuration, error),
     };
-    let exit = match command {
+    logging::flush();
+    exit
+}
+
+/// Runs a subcommand, and returns its exit code.
+fn dispatch(command: Command) -> ExitCode {
+    match command {
         // A failure to print the startup banner does not affect the server's exit code.
         Command::Server(arguments) => server::run(&arguments),
         Command::Dev(arguments) => dev::run(&arguments),
@@ -255,9 +279,7 @@ pub fn run() -> ExitCode {
             outln!("ringkeeper {}", version());
             fail_if_output_lost(ExitCode::SUCCESS)
         }
-    };
-    logging::flush();
-    exit
+    }
 }
 
 /// Returns the version, followed by the commit if the binary was built from a git checkout.
@@ -271,7 +293,7 @@ fn version() -> String {
 /// Returns `exit`, or a failure code if the command's output could not be written.
 fn fail_if_output_lost(exit: ExitCode) -> ExitCode {
     if is_output_lost() {
-        exit::Exit::Unexpected.into()
+        Exit::Unexpected.into()
     } else {
         exit
     }

@@ -5,6 +5,7 @@
 //! detected either, because that requires reading all of it.
 
 use std::io;
+use std::path::PathBuf;
 
 use config::Config;
 use data_dir::recovery;
@@ -21,7 +22,7 @@ use crate::command::exit::Exit;
 pub fn host_requirements(config: &Config, plan: &Plan) -> HostRequirements {
     let local = &config.local;
     let paths = DataPaths::new(config);
-    let directory = |configured: &std::path::PathBuf, own| host::Directory {
+    let directory = |configured: &PathBuf, own| host::Directory {
         configured: configured.clone(),
         own,
     };
@@ -49,17 +50,20 @@ pub fn unmet_requirements(config: &Config, plan: &Plan) -> Vec<Finding> {
 
 /// Returns the exit code if any of the findings prevents the server from starting.
 pub fn exit_for(findings: &[Finding]) -> Option<Exit> {
-    let mut stopping = findings
+    let stopping: Vec<&Finding> = findings
         .iter()
         .filter(|finding| finding.severity == Severity::Stops)
-        .peekable();
-    stopping.peek()?;
-    let only_directories = stopping.all(|finding| finding.subject == FindingSubject::Directory);
-    Some(if only_directories {
-        Exit::DataDirectory
+        .collect();
+    if stopping.is_empty() {
+        None
+    } else if stopping
+        .iter()
+        .all(|finding| finding.subject == FindingSubject::Directory)
+    {
+        Some(Exit::DataDirectory)
     } else {
-        Exit::Unexpected
-    })
+        Some(Exit::Unexpected)
+    }
 }
 
 /// Checks that the server could start with the contents of its data directories. Call it only if no host finding
@@ -68,9 +72,7 @@ pub fn exit_for(findings: &[Finding]) -> Option<Exit> {
 /// # Errors
 /// The same errors as when the server starts.
 pub fn inspect(config: &Config) -> Result<(), RunError> {
-    runtime::run_with_files(recovery::inspect(config))
-        .map_err(RunError::from)
-        .flatten()
+    runtime::run_with_files(recovery::inspect(config))?
 }
 
 /// Checks that the server could open or create its audit log.

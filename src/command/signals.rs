@@ -22,11 +22,14 @@ pub fn signals() -> io::Result<mpsc::UnboundedReceiver<i32>> {
     let mut signals = Signals::new([SIGTERM, SIGINT])?;
     let (sender, receiver) = mpsc::unbounded();
     let pass_on = move || {
-        signals.forever().all(|signal| {
+        for signal in signals.forever() {
             exit_if_output_blocks(signal);
-            sender.unbounded_send(signal).is_ok()
-        })
+            if sender.unbounded_send(signal).is_err() {
+                return;
+            }
+        }
     };
+
     thread::Builder::new()
         .name("signals".to_owned())
         .spawn(pass_on)
@@ -41,10 +44,12 @@ pub(crate) fn unless_ignored<'s>(signals: impl IntoIterator<Item = &'s i32>) -> 
     let ignored = mask
         .and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok())
         .unwrap_or(u64::MAX);
+    // Bit 0 of the mask stands for signal 1.
+    let is_ignored = |signal: i32| ignored & (1 << (signal - 1)) != 0;
     signals
         .into_iter()
         .copied()
-        .filter(|signal| NEVER_IGNORED.contains(signal) || ignored >> (signal - 1) & 1 == 0)
+        .filter(|signal| NEVER_IGNORED.contains(signal) || !is_ignored(*signal))
         .collect()
 }
 
@@ -63,6 +68,7 @@ pub(crate) fn exit_if_output_blocks(signal: i32) {
             signal_hook::low_level::exit(SIGNALLED + signal);
         }
     };
+
     if [SIGTERM, SIGINT].contains(&signal) {
         // Without the thread, the signal takes effect when the write ends.
         let _ = thread::Builder::new().name("signals".to_owned()).spawn(watch);

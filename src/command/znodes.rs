@@ -1,8 +1,10 @@
 //! The subcommands that use znodes: `cli`, which starts the shell of the `cli` crate, and one for each recipe.
 //!
-//! `input` and `line_stream` read the items and values that the recipes send.
+//! `input` and `line_stream` read the items and values that the recipes send, and `change` names what their `watch`
+//! subcommands print.
 
 pub mod barrier;
+mod change;
 pub mod cli;
 pub mod config;
 pub mod counter;

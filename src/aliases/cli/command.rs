@@ -15,6 +15,7 @@ use client_arguments::{ClientArguments, CommandError};
 use job::Job;
 
 pub mod client_arguments {
+    pub use crate::command::error::{CommandError, report_exit};
     pub use crate::command::options::client::*;
 }
 
@@ -28,15 +29,13 @@ impl ClientArguments {
 
 #[doc(hidden)]
 impl Job<'_> {
+    /// The old form of [`Job::execute`], with the timeout in seconds.
     pub fn run(
         arguments: &ClientArguments,
         timeout_s: Option<u32>,
         work: impl AsyncFnOnce(&mut Job<'_>) -> Result<u8, CommandError>,
     ) -> ExitCode {
-        Self::execute(
-            arguments,
-            timeout_s.map(|seconds| Duration::from_secs(seconds.into())),
-            work,
-        )
+        let timeout = timeout_s.map(|seconds| Duration::from_secs(seconds.into()));
+        Self::execute(arguments, timeout, work)
     }
 }

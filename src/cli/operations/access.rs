@@ -13,67 +13,63 @@ use crate::session::Cli;
 use crate::show::{acl_text, parse_acl, stat_json, stat_text};
 use crate::walk::WalkDetail;
 
+/// Runs `getAcl`, which prints each entry on two lines, as zkCli does.
 pub(super) async fn get_acl(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
     let typed_path = &args.words[0];
-    let reply = cli
-        .read(
-            &Request::GetAcl(GetAclRequest {
-                path: cli.path(typed_path)?.into(),
-            }),
-            typed_path,
-        )
-        .await?;
+    let path = cli.path(typed_path)?.into();
+    let reply = cli.read(&Request::GetAcl(GetAclRequest { path }), typed_path).await?;
     let response: GetAclResponse<'_> = decoded(&reply.record, typed_path).map_err(|error| cli.map_error(error))?;
     if cli.as_json {
         let list: Vec<String> = response.acl.iter().map(acl_text).collect();
         outln!("{}", json!({ "acl": list, "stat": stat_json(&response.stat) }));
         return Ok(());
     }
+
     for acl in &response.acl {
         let scheme = acl.id.scheme.as_deref().unwrap_or_default();
         let id = acl.id.id.as_deref().unwrap_or_default();
         outln!("'{scheme},'{id}\n: {}", letters(acl.perms));
     }
+
     if args.has("s") {
         outln!("{}", stat_text(&response.stat));
     }
     Ok(())
 }
 
+/// Runs `setAcl`. With `-R`, it continues after a znode whose ACL it cannot set.
 pub(super) async fn set_acl(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
     let typed_path = &args.words[0];
     let acl = parse_acl(&args.words[1])?;
-    let version = args.number("v")?.unwrap_or(-1);
-    let request = |path: &str| {
-        Request::SetAcl(SetAclRequest {
-            path: Some(path.to_owned().into()),
+    let version = args.version()?;
+    let location = cli.resolve(typed_path)?;
+
+    let set = async |relative: &str| -> Result<(), CliError> {
+        let request = Request::SetAcl(SetAclRequest {
+            path: Some(location.absolute(relative).into()),
             acl: Some(acl.clone()),
             version,
-        })
-    };
-    let location = cli.local_location(&cli.path(typed_path)?, typed_path);
-    let set = async |relative: &str| -> Result<(), CliError> {
-        let reply = cli
-            .request(&request(&location.absolute(relative)), &location.name(relative))
-            .await?;
+        });
+        let reply = cli.request(&request, &location.name(relative)).await?;
         if relative.is_empty() && args.has("s") {
             let response: SetAclResponse = decoded(&reply.record, typed_path).map_err(|error| cli.map_error(error))?;
             show_stat(cli, &response.stat);
         }
         Ok(())
     };
+
     if !args.has("R") {
         return set("").await;
     }
+
     let mut walk = location.walk(WalkDetail::Names).await?;
     let mut result = Err(location.missing());
-    while let Some(visit) = walk.next_node().await.map_err(|error| cli.map_error(error))? {
+    while let Some(visit) = cli.next_node(&mut walk).await? {
         match set(&visit.path).await {
             Ok(()) if visit.path.is_empty() => result = Ok(()),
             Ok(()) => {}
-            // Report the error, and continue with the remaining znodes.
-            Err(problem) => {
-                errln!("{}", problem.text);
+            Err(error) => {
+                errln!("{}", error.text);
                 result = Err("the ACL of some znodes could not be set".into());
             }
         }
@@ -81,21 +77,22 @@ pub(super) async fn set_acl(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError
     result
 }
 
+/// Runs `addauth`. Sessions that are opened later, with other ensembles, use the same credentials.
 pub(super) fn add_auth(cli: &mut Cli, args: &ParsedArgs) {
-    let proof = args.words.get(1).map_or(&[][..], |proof| proof.as_bytes());
-    // Sessions that are opened later, with other ensembles, use the same credentials.
-    cli.session_config
-        .identities
-        .push((args.words[0].as_str().into(), proof.into()));
-    cli.client.authenticate(&args.words[0], proof);
+    let scheme = args.words[0].as_str();
+    let secret = args.words.get(1).map(String::as_bytes).unwrap_or_default();
+    cli.session_config.identities.push((scheme.into(), secret.into()));
+    cli.client.authenticate(scheme, secret);
 }
 
+/// Runs `whoami`, which prints the scheme and the user of each of the session's identities.
 pub(super) async fn who_am_i(cli: &Cli) -> Result<(), CliError> {
     let reply = cli.read(&Request::WhoAmI, "").await?;
     let response: WhoAmIResponse<'_> = decoded(&reply.record, "").map_err(|error| cli.map_error(error))?;
     if !cli.as_json {
         outln!("Auth scheme: User");
     }
+
     for info in &response.client_info {
         let scheme = &info.auth_scheme;
         let user = &info.user;

@@ -11,15 +11,12 @@ use crate::session::{Cli, ZnodeLocation};
 use crate::staged_acl::StagedAcls;
 use crate::walk::WalkDetail;
 
+/// Runs `cp`, and reports how many znodes it has written.
 pub(super) async fn cp(cli: &Cli, args: &ParsedArgs, acls: &mut StagedAcls) -> Result<(), CliError> {
     let from = cli.locate(&args.words[0]).await?;
     let to = cli.locate(&args.words[1]).await?;
-    let copied = Box::pin(copy(
-        &from,
-        &to,
-        args.has("r"),
-        Copier::new(cli, &to, args.has("f"), acls),
-    ));
+    let copier = Copier::new(cli, &to, args.has("f"), acls);
+    let copied = Box::pin(copy(&from, &to, args.has("r"), copier));
     let written = from.while_responsive(to.while_responsive(copied)).await?;
     cli.report(written, || written.to_json());
     Ok(())
@@ -34,12 +31,10 @@ async fn copy(
     let source = from.name("");
     let target = to.name("");
     let overwrites_source = |path: &str| -> CliError {
-        format!(
-            "the copy of {} would overwrite the source {source}: choose another target",
-            from.name(path)
-        )
-        .into()
+        let name = from.name(path);
+        format!("the copy of {name} would overwrite the source {source}: choose another target").into()
     };
+
     // The copy of a node at this relative path would land on the source itself.
     let forbidden = match overlap(from, to).await? {
         None => None,
@@ -49,22 +44,22 @@ async fn copy(
             return Err(format!("{target} is within {source} on the same ensemble: choose another target").into());
         }
     };
+
     from.sync().await?;
     let mut walk = from.walk(WalkDetail::All).await?;
-    let root = walk
-        .next_node()
-        .await
-        .map_err(|error| from.map_error(error))?
-        .ok_or_else(|| from.missing())?;
+    let root = from.next_node(&mut walk).await?.ok_or_else(|| from.missing())?;
     if !is_recursive && !root.children.is_empty() {
         return Err(format!("{source} has children: use -r to copy them too").into());
     }
-    let root =
-        CopiedZnode::from_visit(from, root)?.ok_or_else(|| format!("{source} is ephemeral and cannot be copied"))?;
+
+    let Some(root) = CopiedZnode::from_visit(from, root)? else {
+        return Err(format!("{source} is ephemeral and cannot be copied").into());
+    };
     let mut ephemerals = 0;
     copier.start().await?;
     copier.push(root).await?;
-    while let Some(visit) = walk.next_node().await.map_err(|error| from.map_error(error))? {
+
+    while let Some(visit) = from.next_node(&mut walk).await? {
         if forbidden.is_some_and(|path| relative(&visit.path, path).is_some()) {
             return Err(overwrites_source(&visit.path));
         }
@@ -73,6 +68,7 @@ async fn copy(
             None => ephemerals += 1,
         }
     }
+
     let written = copier.finish().await?;
     if ephemerals > 0 {
         errln!("{ephemerals} ephemeral nodes were not copied: they belong to sessions");

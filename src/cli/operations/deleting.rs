@@ -6,6 +6,7 @@ use output::errln;
 use serde_json::json;
 use tree::code::Code;
 
+use super::nodes;
 use crate::copier::progress;
 use crate::failure::CliError;
 use crate::options::ParsedArgs;
@@ -33,7 +34,8 @@ pub(super) async fn rm(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
         match remove(cli, args, &location).await {
             Err(error) if args.has("f") && error == location.missing() => {}
             Err(error) => {
-                for earlier in failed.replace(error) {
+                // The shell prints the last error.
+                if let Some(earlier) = failed.replace(error) {
                     errln!("{}", earlier.text);
                 }
             }
@@ -55,17 +57,17 @@ async fn remove(cli: &Cli, args: &ParsedArgs, location: &ZnodeLocation) -> Resul
             || json!({ "path": location.name(""), "deleted": count }),
         );
     } else {
-        super::nodes::delete(cli, &location.name(""), args).await?;
+        nodes::delete(cli, &location.name(""), args).await?;
     }
     Ok(())
 }
 
+/// Runs `deleteall`, which deletes a subtree in batches of `-b` znodes.
 pub(super) async fn deleteall(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
-    let typed_path = &args.words[0];
     let batch_len = args.number("b")?.unwrap_or(BATCH_LEN_DEFAULT).clamp(1, BATCH_LEN_MAX);
-    delete_all(&cli.local_location(&cli.path(typed_path)?, typed_path), batch_len)
-        .await
-        .map(drop)
+    let location = cli.resolve(&args.words[0])?;
+    delete_all(&location, batch_len).await?;
+    Ok(())
 }
 
 /// Checks that the whole subtree can be listed, passes each path to `on_path`, and returns the number of znodes.
@@ -80,9 +82,10 @@ async fn check_deletable(
             format!("cannot delete {name}: the servers need it. Nothing was deleted; name its children").into(),
         );
     }
+
     let mut walk = location.walk(WalkDetail::Names).await?;
     let mut count = 0;
-    while let Some(visit) = walk.next_node().await.map_err(|error| location.map_error(error))? {
+    while let Some(visit) = location.next_node(&mut walk).await? {
         if !is_recursive && !visit.children.is_empty() {
             return Err(CliError::refused(Code::NotEmpty.to_i32(), &location.name("")));
         }
@@ -94,7 +97,8 @@ async fn check_deletable(
 
 /// Deletes a subtree, children first, and returns the number of deleted znodes.
 async fn delete_all(location: &ZnodeLocation, batch_len: usize) -> Result<u64, CliError> {
-    check_deletable(location, true, |_| {}).await?;
+    let is_recursive = true;
+    check_deletable(location, is_recursive, |_| {}).await?;
     let bar = progress("deleted");
     let deleted = location
         .client
@@ -103,11 +107,8 @@ async fn delete_all(location: &ZnodeLocation, batch_len: usize) -> Result<u64, C
     bar.finish_and_clear();
     deleted.map_err(|error| match error {
         ClientError::Refused { .. } => {
-            let hint = Some("check the ACLs with getAcl, and stop the clients that write to the subtree");
-            CliError {
-                hint,
-                .."Failed to delete some node(s) in the subtree!".into()
-            }
+            let hint = "check the ACLs with getAcl, and stop the clients that write to the subtree";
+            CliError::new("Failed to delete some node(s) in the subtree!").with_hint(hint)
         }
         error => location.map_error(error),
     })

@@ -30,12 +30,12 @@ impl<'p> DiffSide<'p> {
     }
 
     async fn step(&mut self) -> Result<(), CliError> {
-        self.next = self
-            .walk
-            .next_node()
-            .await
-            .map_err(|error| self.location.map_error(error))?;
+        self.next = self.location.next_node(&mut self.walk).await?;
         Ok(())
+    }
+
+    fn take(&mut self) -> Visit {
+        self.next.take().expect("the caller checked that this side has a znode")
     }
 }
 
@@ -44,9 +44,8 @@ impl<'p> DiffSide<'p> {
 pub(super) async fn diff(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
     let first = cli.locate(&args.words[0]).await?;
     let second = cli.locate(&args.words[1]).await?;
-    first
-        .while_responsive(second.while_responsive(Box::pin(print_differences(cli, &first, &second))))
-        .await
+    let compared = Box::pin(print_differences(cli, &first, &second));
+    first.while_responsive(second.while_responsive(compared)).await
 }
 
 async fn print_differences(cli: &Cli, first: &ZnodeLocation, second: &ZnodeLocation) -> Result<(), CliError> {
@@ -62,33 +61,50 @@ async fn print_differences(cli: &Cli, first: &ZnodeLocation, second: &ZnodeLocat
             (None, None) => break,
             (Some(_), None) => Ordering::Less,
             (None, Some(_)) => Ordering::Greater,
-            (Some(a), Some(b)) => order(&a.path, &b.path),
+            (Some(left), Some(right)) => order(&left.path, &right.path),
         };
-        let differs = match ordering {
-            Ordering::Less => print_one_sided(cli, "-", &mut first).await.map(|()| true)?,
-            Ordering::Greater => print_one_sided(cli, "+", &mut second).await.map(|()| true)?,
+        match ordering {
+            Ordering::Less => {
+                print_one_sided(cli, "-", &mut first).await?;
+                count += 1;
+            }
+            Ordering::Greater => {
+                print_one_sided(cli, "+", &mut second).await?;
+                count += 1;
+            }
             Ordering::Equal => {
-                let both = first.next.take().zip(second.next.take());
+                let left = first.take();
+                let right = second.take();
                 first.step().await?;
                 second.step().await?;
-                both.is_some_and(|(a, b)| print_if_different(cli, &a, &b))
+                let aspects = differing_aspects(&left, &right);
+                if !aspects.is_empty() {
+                    print_changed(cli, &left.path, &aspects);
+                    count += 1;
+                }
             }
-        };
-        count += u64::from(differs);
+        }
     }
-    missing
-        .or_else(|| (count > 0).then(|| format!("{count} differences").into()))
-        .map_or(Ok(()), Err)
+
+    if let Some(error) = missing {
+        return Err(error);
+    }
+    if count > 0 {
+        return Err(format!("{count} differences").into());
+    }
+    Ok(())
 }
 
+/// Prints the root of a subtree that only `side` has, and skips its descendants.
 async fn print_one_sided(cli: &Cli, sign: &str, side: &mut DiffSide<'_>) -> Result<(), CliError> {
-    let visit = side.next.take().expect("the caller checked that this side has a znode");
+    let visit = side.take();
     let path = display_path(&visit.path);
-    let below = if visit.children.is_empty() { "" } else { "/…" };
-    let below = if path == "/" {
-        below.trim_start_matches('/')
+    let below = if visit.children.is_empty() {
+        ""
+    } else if path == "/" {
+        "…"
     } else {
-        below
+        "/…"
     };
     cli.print(
         format_args!("{sign} {path}{below}"),
@@ -102,24 +118,23 @@ fn display_path(path: &str) -> &str {
     if path.is_empty() { "/" } else { path }
 }
 
-/// Returns whether the znodes differ.
-fn print_if_different(cli: &Cli, a: &Visit, b: &Visit) -> bool {
-    let differs = [
-        (
-            "data",
-            a.data.as_deref().unwrap_or_default() != b.data.as_deref().unwrap_or_default(),
-        ),
-        ("acl", !a.acl.iter().map(acl_text).eq(b.acl.iter().map(acl_text))),
-        ("owner", a.stat.ephemeral_owner != b.stat.ephemeral_owner),
-    ];
-    let what: Vec<&str> = differs
-        .into_iter()
-        .filter_map(|(what, differs)| differs.then_some(what))
-        .collect();
-    if !what.is_empty() {
-        let path = display_path(&a.path);
-        let json = || json!({ "change": "~", "path": path, "differs": what });
-        cli.print(format_args!("~ {path}  {}", what.join(", ")), json);
+/// Returns the names of the aspects in which two znodes differ. Null data equals empty data.
+fn differing_aspects(left: &Visit, right: &Visit) -> Vec<&'static str> {
+    let mut aspects = Vec::new();
+    if left.data.as_deref().unwrap_or_default() != right.data.as_deref().unwrap_or_default() {
+        aspects.push("data");
     }
-    !what.is_empty()
+    if left.acl.iter().map(acl_text).ne(right.acl.iter().map(acl_text)) {
+        aspects.push("acl");
+    }
+    if left.stat.ephemeral_owner != right.stat.ephemeral_owner {
+        aspects.push("owner");
+    }
+    aspects
+}
+
+fn print_changed(cli: &Cli, path: &str, aspects: &[&str]) {
+    let path = display_path(path);
+    let json = || json!({ "change": "~", "path": path, "differs": aspects });
+    cli.print(format_args!("~ {path}  {}", aspects.join(", ")), json);
 }

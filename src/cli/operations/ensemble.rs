@@ -12,10 +12,11 @@ use zab::config::EnsembleConfig;
 use super::nodes::show_stat;
 use crate::failure::CliError;
 use crate::member_list;
-use crate::options::ParsedArgs;
+use crate::options::{ANY_VERSION, ParsedArgs};
 use crate::reading::read_file;
 use crate::session::Cli;
 
+/// Runs `config`, which prints the member list, or with `-c` its connect string.
 pub(super) async fn config(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
     let request = Request::GetData(GetDataRequest {
         path: CONFIG.into(),
@@ -39,47 +40,60 @@ pub(super) async fn config(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError>
 /// Returns the configuration's version, followed by the client addresses of its members.
 fn connect_string(text: &str) -> String {
     // A standalone server has neither a version nor members.
-    let Some(config) = EnsembleConfig::parse(text).ok().filter(|_| !text.is_empty()) else {
-        return " ".to_owned();
+    let config = match EnsembleConfig::parse(text) {
+        Ok(config) if !text.is_empty() => config,
+        _ => return " ".to_owned(),
     };
     let addresses = config.members().values().filter_map(|spec| spec.client.as_ref());
     let addresses: Vec<String> = addresses.map(|(host, port)| format!("{host}:{port}")).collect();
     format!("{:x} {}", config.version(), addresses.join(","))
 }
 
+/// Runs `reconfig`, which replaces or changes the member list, and prints the new one.
 pub(super) async fn reconfig(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
     // Members are separated by newlines in a file and by commas otherwise. Servers accept both.
     let members = match (args.value("file"), args.joined("members")) {
         (Some(_), Some(_)) => return Err("-file and -members cannot be combined".into()),
         (Some(name), None) => {
-            Some(member_list::from_file(&read_file(name).await?).map_err(|problem| format!("{name}, {problem}"))?)
+            let bytes = read_file(name).await?;
+            let members = member_list::from_file(&bytes).map_err(|error| format!("{name}, {error}"))?;
+            Some(members)
         }
         (None, members) => members,
     };
+
     let joining = args.joined("add");
     let leaving = args.joined("remove");
-    if members.is_some() == (joining.is_some() || leaving.is_some()) {
+    let is_incremental = joining.is_some() || leaving.is_some();
+    if members.is_some() == is_incremental {
         return Err(
             "use either -file or -members with the full member list, or -add and -remove with the changes".into(),
         );
     }
+
     let change = MembershipChange {
         joining: joining.as_deref(),
         leaving: leaving.as_deref(),
         members: None,
     };
-    // Scripts for zkCli may rely on its success.
+
+    // This is only a warning, because the command succeeds in zkCli, and scripts may rely on that.
     if let Err(problem) = member_list::check_removals(&cli.client, &change).await {
         errln!("warning: {problem}");
     }
-    let version = args.value("v").map(|text| i64::from_str_radix(text, 16)).transpose();
+
+    let version = match args.value("v") {
+        Some(text) => {
+            i64::from_str_radix(text, 16).map_err(|_| "-v: expected a version in hex, as printed by config")?
+        }
+        None => ANY_VERSION.into(),
+    };
+
     let request = ReconfigRequest {
         joining_servers: joining.map(Into::into),
         leaving_servers: leaving.map(Into::into),
         new_members: members.map(Into::into),
-        cur_config_id: version
-            .map_err(|_| "-v: expected a version in hex, as printed by config")?
-            .unwrap_or(-1),
+        cur_config_id: version,
     };
     let reply = cli.request(&Request::Reconfig(request), "").await?;
     let response: GetDataResponse<'_> = decoded(&reply.record, "").map_err(|error| cli.map_error(error))?;
@@ -94,6 +108,7 @@ pub(super) async fn reconfig(cli: &Cli, args: &ParsedArgs) -> Result<(), CliErro
     Ok(())
 }
 
+/// Runs `version`, which prints the version of this program in zkCli's format.
 pub(super) fn version(cli: &Cli) {
     cli.print(
         format_args!("ZooKeeper CLI version: {VERSION_TEXT}"),

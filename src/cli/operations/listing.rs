@@ -4,7 +4,7 @@ use output::outln;
 use regex::Regex;
 use regex::bytes::RegexBuilder;
 use serde_json::json;
-use tree::owner::{Owner, OwnerRules};
+use tree::owner::Owner;
 
 use crate::failure::CliError;
 use crate::options::ParsedArgs;
@@ -19,12 +19,7 @@ const GLOB_LEN_MAX: usize = 1_000;
 
 /// Returns the name of a znode's kind.
 fn kind(visit: &Visit) -> &'static str {
-    match (OwnerRules {
-        extended_types: true,
-        emulate_353: false,
-    })
-    .classify(visit.stat.ephemeral_owner)
-    {
+    match visit.owner() {
         Owner::None => "persistent",
         Owner::Session(_) => "ephemeral",
         Owner::Container => "container",
@@ -44,39 +39,33 @@ fn name(path: &str) -> &str {
     path.rsplit_once('/').map_or(path, |(_, name)| name)
 }
 
+/// Runs `tree`, which prints a subtree with one indented line per znode.
 pub(super) async fn tree(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
-    let typed_path = args.words.first().map_or("/", String::as_str);
-    let max: usize = args.number("d")?.unwrap_or(usize::MAX);
-    let most = if cli.is_terminal && !args.has("a") {
+    let typed_path = args.path_or_root(0);
+    let depth_max: usize = args.number("d")?.unwrap_or(usize::MAX);
+    let children_max = if cli.is_terminal && !args.has("a") {
         SCREEN_CHILDREN
     } else {
         usize::MAX
     };
     let location = cli.existing(typed_path).await?;
-    let mut walk = location.walk(WalkDetail::Stat).await?.at_most(most);
+    let mut walk = location.walk(WalkDetail::Stat).await?.at_most(children_max);
+
+    // For each ancestor of the current znode, the number of children that are not printed.
     let mut left_out = Vec::new();
     while let Some(step) = walk.next().await.map_err(|error| cli.map_error(error))? {
         match step {
             WalkStep::Enter(visit) => {
                 let depth = depth(&visit.path);
-                let stat = &visit.stat;
                 let name = if depth == 0 { typed_path } else { name(&visit.path) };
-                let data = if stat.data_length > 0 {
-                    format!("  {} B", stat.data_length)
-                } else {
-                    String::new()
-                };
-                let label = match kind(&visit) {
-                    "persistent" => String::new(),
-                    kind => format!("  {kind}"),
-                };
+                let details = details(&visit);
                 let json = || visit_json(&location.name(&visit.path), &visit);
-                cli.print(format_args!("{}{name}{data}{label}", "  ".repeat(depth)), json);
-                if depth == max {
+                cli.print(format_args!("{}{name}{details}", "  ".repeat(depth)), json);
+                if depth == depth_max {
                     left_out.push(visit.child_count());
                     walk.skip();
                 } else {
-                    left_out.push(visit.child_count().saturating_sub(most));
+                    left_out.push(visit.child_count().saturating_sub(children_max));
                 }
             }
             WalkStep::Leave(path) => {
@@ -90,29 +79,52 @@ pub(super) async fn tree(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
     Ok(())
 }
 
+/// Returns what `tree` prints after a znode's name: its size unless it is empty, and its kind unless it is persistent.
+fn details(visit: &Visit) -> String {
+    let mut text = String::new();
+    if visit.stat.data_length > 0 {
+        text += &format!("  {} B", visit.stat.data_length);
+    }
+    if !matches!(visit.owner(), Owner::None) {
+        text += &format!("  {}", kind(visit));
+    }
+    text
+}
+
+/// The size of a subtree.
+struct Usage {
+    bytes: u64,
+    nodes: u64,
+}
+
+/// Runs `du`, which prints the size of each subtree after those of its children.
 pub(super) async fn du(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
-    let typed_path = args.words.first().map_or("/", String::as_str);
-    let max: usize = args.number("d")?.unwrap_or(1);
+    let typed_path = args.path_or_root(0);
+    let depth_max: usize = args.number("d")?.unwrap_or(1);
     let location = cli.existing(typed_path).await?;
     let mut walk = location.walk(WalkDetail::Stat).await?;
-    // The byte and znode totals of each ancestor of the current znode.
-    let mut sums: Vec<(u64, u64)> = Vec::new();
+    // The totals so far for each ancestor of the current znode.
+    let mut sums: Vec<Usage> = Vec::new();
     if !cli.as_json {
         outln!("{:>14} {:>10}  path", "bytes", "nodes");
     }
+
     while let Some(step) = walk.next().await.map_err(|error| cli.map_error(error))? {
         match step {
-            WalkStep::Enter(visit) => sums.push((u64::from(visit.stat.data_length.max(0).unsigned_abs()), 1)),
+            WalkStep::Enter(visit) => {
+                let bytes = u64::try_from(visit.stat.data_length).unwrap_or(0);
+                sums.push(Usage { bytes, nodes: 1 });
+            }
             WalkStep::Leave(path) => {
-                let (bytes, nodes) = sums.pop().expect("every Leave follows an Enter");
-                if depth(&path) <= max {
+                let Usage { bytes, nodes } = sums.pop().expect("every Leave follows an Enter");
+                if depth(&path) <= depth_max {
                     let path = location.name(&path);
                     let json = || json!({ "path": path, "bytes": bytes, "nodes": nodes });
                     cli.print(format_args!("{bytes:>14} {nodes:>10}  {path}"), json);
                 }
-                if let Some(above) = sums.last_mut() {
-                    above.0 = above.0 + bytes;
-                    above.1 = above.1 + nodes;
+                if let Some(parent) = sums.last_mut() {
+                    parent.bytes += bytes;
+                    parent.nodes += nodes;
                 }
             }
         }
@@ -121,9 +133,9 @@ pub(super) async fn du(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
 }
 
 /// Compiles a glob pattern with `*` and `?`. Matching then takes time linear in the length of the name.
-fn glob(pattern: &str) -> Result<Regex, String> {
+fn glob(pattern: &str) -> Result<Regex, CliError> {
     if pattern.chars().count() > GLOB_LEN_MAX {
-        return Err(format!("-name: the pattern is longer than {GLOB_LEN_MAX} characters"));
+        return Err(format!("-name: the pattern is longer than {GLOB_LEN_MAX} characters").into());
     }
     let translate = |character: char| match character {
         '*' => ".*".to_owned(),
@@ -131,11 +143,11 @@ fn glob(pattern: &str) -> Result<Regex, String> {
         _ => regex::escape(&character.to_string()),
     };
     let expression: String = pattern.chars().map(translate).collect();
-    Regex::new(&format!("^{expression}$")).map_err(|error| format!("-name: {error}"))
+    Regex::new(&format!("^{expression}$")).map_err(|error| format!("-name: {error}").into())
 }
 
 /// Parses a size filter: `+100` (more than), `-100` (less than) or `100` (exactly).
-fn size(text: &str) -> Result<impl Fn(i64) -> bool, String> {
+fn size(text: &str) -> Result<impl Fn(i64) -> bool, CliError> {
     let number = text.trim_start_matches(['+', '-']);
     let number: i64 = number
         .parse()
@@ -148,66 +160,61 @@ fn size(text: &str) -> Result<impl Fn(i64) -> bool, String> {
     })
 }
 
+/// Runs `find`, which prints the znodes that pass all filters.
 pub(super) async fn find(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
-    let typed_path = args.words.first().map_or("/", String::as_str);
+    let typed_path = args.path_or_root(0);
     let size = args.value("size").map(size).transpose()?;
     let pattern = args.value("name").map(glob).transpose()?;
     let location = cli.existing(typed_path).await?;
     let mut walk = location.walk(WalkDetail::Stat).await?;
-    while let Some(visit) = walk.next_node().await.map_err(|error| cli.map_error(error))? {
+    while let Some(visit) = cli.next_node(&mut walk).await? {
         let stat = &visit.stat;
-        let full = location.name(&visit.path);
-        let is_wanted = pattern.as_ref().is_none_or(|pattern| pattern.is_match(name(&full)))
-            && size.as_ref().is_none_or(|size| size(i64::from(stat.data_length)))
-            && (!args.has("e") || kind(&visit) == "ephemeral")
-            && (!args.has("empty") || stat.data_length == 0 && stat.num_children == 0);
-        if is_wanted {
-            cli.print(&full, || visit_json(&full, &visit));
+        let path = location.name(&visit.path);
+        let is_empty = stat.data_length == 0 && stat.num_children == 0;
+        let matches_name = pattern.as_ref().is_none_or(|pattern| pattern.is_match(name(&path)));
+        let matches_size = size.as_ref().is_none_or(|size| size(i64::from(stat.data_length)));
+        let matches_kind = !args.has("e") || matches!(visit.owner(), Owner::Session(_));
+        let matches_empty = !args.has("empty") || is_empty;
+        if matches_name && matches_size && matches_kind && matches_empty {
+            cli.print(&path, || visit_json(&path, &visit));
         }
     }
     Ok(())
 }
 
+/// Runs `grep`, which prints the lines of znode data that match a regular expression.
 pub(super) async fn grep(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
-    let typed_path = args.words.get(1).map_or("/", String::as_str);
+    let typed_path = args.path_or_root(1);
     let pattern = RegexBuilder::new(&args.words[0])
         .case_insensitive(args.has("i"))
-        .build();
-    let pattern = pattern.map_err(|error| error.to_string())?;
+        .build()
+        .map_err(CliError::new)?;
     let location = cli.existing(typed_path).await?;
     let mut walk = location.walk(WalkDetail::Data).await?;
     let mut has_found = false;
-    while let Some(visit) = walk.next_node().await.map_err(|error| cli.map_error(error))? {
+    while let Some(visit) = cli.next_node(&mut walk).await? {
         let data = visit.data.as_deref().unwrap_or_default();
         if !pattern.is_match(data) {
             continue;
         }
         has_found = true;
-        let full = location.name(&visit.path);
+        let path = location.name(&visit.path);
         match std::str::from_utf8(data) {
-            _ if args.has("l") => cli.print(&full, || json!({ "path": full })),
+            _ if args.has("l") => cli.print(&path, || json!({ "path": path })),
             Err(_) => cli.print(
-                format_args!("{full}: binary data matches"),
-                || json!({ "path": full, "binary": true }),
+                format_args!("{path}: binary data matches"),
+                || json!({ "path": path, "binary": true }),
             ),
             Ok(text) => {
                 for line in text.lines().filter(|line| pattern.is_match(line.as_bytes())) {
-                    let json = || json!({ "path": full, "line": line });
-                    cli.print(format_args!("{full}: {}", truncate_for_terminal(cli, line)), json);
+                    let json = || json!({ "path": path, "line": line });
+                    cli.print(format_args!("{path}: {}", truncate_for_terminal(cli, line)), json);
                 }
             }
         }
     }
     // Like grep(1), exit with 1 and no message if nothing matches.
-    if has_found {
-        Ok(())
-    } else {
-        Err(CliError {
-            code: 1,
-            text: String::new(),
-            hint: None,
-        })
-    }
+    if has_found { Ok(()) } else { Err(CliError::new("")) }
 }
 
 /// Truncates a long line when the output is a terminal.
@@ -222,7 +229,7 @@ mod tests {
 
     #[test]
     fn patterns_match_like_shell_globs() {
-        for (pattern, name, is) in [
+        for (pattern, name, expected) in [
             ("lock-*", "lock-0001", true),
             ("*lock*", "a-lock-1", true),
             ("?b", "éb", true),
@@ -230,13 +237,17 @@ mod tests {
             ("*", "", true),
             ("*.conf", "x.conf.old", false),
         ] {
-            assert_eq!(glob(pattern).unwrap().is_match(name), is, "{pattern} {name}");
+            assert_eq!(glob(pattern).unwrap().is_match(name), expected, "{pattern} {name}");
         }
     }
 
     #[test]
     fn size_filters_compare_as_greater_less_or_equal() {
-        let is = |text, len| size(text).unwrap()(len);
-        assert!(is("+5", 6) && !is("+5", 5) && is("-5", 4) && is("5", 5) && size("x").is_err());
+        let accepts = |text, len| size(text).unwrap()(len);
+        assert!(accepts("+5", 6));
+        assert!(!accepts("+5", 5));
+        assert!(accepts("-5", 4));
+        assert!(accepts("5", 5));
+        assert!(size("x").is_err());
     }
 }

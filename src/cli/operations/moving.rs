@@ -47,24 +47,37 @@ struct MoveSource<'p> {
     originals: Vec<Original>,
 }
 
+/// The first znodes of the source.
+struct SubtreeStart {
+    records: Vec<CopiedZnode>,
+    /// Whether they are the whole subtree, and one transaction can move them.
+    is_complete: bool,
+}
+
+/// Runs `mv`. It prints nothing unless it fails.
 pub(super) async fn mv(cli: &Cli, args: &ParsedArgs, acls: &mut StagedAcls) -> Result<(), CliError> {
     let from = cli.locate(&args.words[0]).await?;
     let to = cli.locate(&args.words[1]).await?;
     let copier = Copier::new(cli, &to, args.has("f"), acls);
-    from.while_responsive(to.while_responsive(Box::pin(move_subtree(&from, &to, copier))))
-        .await
+    let moved = Box::pin(move_subtree(&from, &to, copier));
+    from.while_responsive(to.while_responsive(moved)).await
 }
 
 async fn move_subtree(from: &ZnodeLocation, to: &ZnodeLocation, mut copier: Copier<'_>) -> Result<(), CliError> {
     check_movable(from, to).await?;
     let mut source = MoveSource::open(from).await?;
-    let (records, is_small) = source.read_start(to).await?;
+    let SubtreeStart { records, is_complete } = source.read_start(to).await?;
     if records.is_empty() {
         return Err(from.missing());
     }
-    if is_small && from.client.is_same(&to.client) && !(copier.force && to.exists("").await?) {
-        return move_atomically(from, to, &records, &source.originals).await;
+
+    if is_complete && from.client.is_same(&to.client) {
+        let is_merge = copier.force && to.exists("").await?;
+        if !is_merge {
+            return move_atomically(from, to, &records, &source.originals).await;
+        }
     }
+
     let copied = async {
         copier.start().await?;
         for record in records {
@@ -76,12 +89,14 @@ async fn move_subtree(from: &ZnodeLocation, to: &ZnodeLocation, mut copier: Copi
         copier.finish().await?;
         check_unchanged(from, &source.originals).await
     };
+
     let retry = "After fixing the cause, run mv again with -f";
     let outcome = format!(
         "Nothing was deleted, and {} may hold an incomplete copy. {retry}",
         to.name("")
     );
     copied.await.map_err(|error| error.followed_by(&outcome))?;
+
     let outcome = format!("The nodes that were not moved remain in {}. {retry}", from.name(""));
     delete_copied(from, &source.originals)
         .await
@@ -114,12 +129,9 @@ impl<'p> MoveSource<'p> {
     }
 
     async fn next(&mut self) -> Result<Option<CopiedZnode>, CliError> {
-        let visit = self
-            .walk
-            .next_node()
-            .await
-            .map_err(|error| self.location.map_error(error))?;
-        let Some(visit) = visit else { return Ok(None) };
+        let Some(visit) = self.location.next_node(&mut self.walk).await? else {
+            return Ok(None);
+        };
         let original = Original {
             path: visit.path.clone(),
             stat: visit.stat,
@@ -132,12 +144,13 @@ impl<'p> MoveSource<'p> {
         Ok(Some(record))
     }
 
-    /// Reads as many nodes as one transaction can move. Also returns whether that is the whole subtree.
-    async fn read_start(&mut self, to: &ZnodeLocation) -> Result<(Vec<CopiedZnode>, bool), CliError> {
+    /// Reads as many nodes as one transaction can move.
+    async fn read_start(&mut self, to: &ZnodeLocation) -> Result<SubtreeStart, CliError> {
         let mut records = Vec::new();
         let mut bytes = 0;
         while let Some(znode) = self.next().await? {
             let record = &znode.record;
+            // The transaction has each path twice: in the create, and in the delete.
             bytes += self.location.path.len() + to.path.len() + 2 * record.path.len();
             bytes += record.data.as_ref().map_or(0, Vec::len);
             bytes += record.acl.iter().map(|acl| acl_text(acl).len()).sum::<usize>();
@@ -145,10 +158,17 @@ impl<'p> MoveSource<'p> {
             let has_gap = znode.next_sequence.is_some_and(|next| next > children);
             records.push(znode);
             if records.len() > ATOMIC_NODES_MAX || bytes > ATOMIC_BYTES_MAX || has_gap {
-                return Ok((records, false));
+                return Ok(SubtreeStart {
+                    records,
+                    is_complete: false,
+                });
             }
         }
-        Ok((records, true))
+
+        Ok(SubtreeStart {
+            records,
+            is_complete: true,
+        })
     }
 }
 
@@ -161,17 +181,14 @@ impl Original {
         })
     }
 
-    /// Returns whether `now` describes the same znode, with the same data and ACL.
-    fn matches(&self, now: &Stat) -> bool {
-        (now.czxid, now.mzxid, now.aversion) == (self.stat.czxid, self.stat.mzxid, self.stat.aversion)
+    /// Returns whether `current` describes the same znode, with the same data and ACL.
+    fn matches(&self, current: &Stat) -> bool {
+        current.czxid == self.stat.czxid && current.mzxid == self.stat.mzxid && current.aversion == self.stat.aversion
     }
 
     fn changed(&self, from: &ZnodeLocation) -> CliError {
-        format!(
-            "another client changed {} or its children during the move",
-            from.name(&self.path)
-        )
-        .into()
+        let name = from.name(&self.path);
+        format!("another client changed {name} or its children during the move").into()
     }
 
     /// Returns the error for a delete of this znode that the server rejected.
@@ -187,6 +204,7 @@ impl Original {
     }
 }
 
+/// Creates the target and deletes the source in one transaction.
 async fn move_atomically(
     from: &ZnodeLocation,
     to: &ZnodeLocation,
@@ -198,26 +216,27 @@ async fn move_atomically(
     check_unchanged(from, originals)
         .await
         .map_err(|error| error.followed_by(outcome))?;
+
     let creates = ancestors
         .iter()
         .map(|path| to.client.create_op(*path, &[], CreateMode::Persistent));
     let creates = creates.chain(records.iter().map(|znode| znode.record.op(&to.path)));
     let deletes = originals.iter().rev().map(|original| original.delete(from));
-    match from.client.multi(creates.chain(deletes).collect()).await {
+    let ops = creates.chain(deletes).collect();
+
+    match from.client.multi(ops).await {
         Ok(_) => Ok(()),
         Err(MultiError::Refused { op, code }) => {
-            let Some(op) = op.checked_sub(ancestors.len()) else {
+            // `op` is an index into the ancestors, followed by the records and the deletes.
+            let Some(index) = op.checked_sub(ancestors.len()) else {
                 return Err(CliError::refused(code, ancestors[op]).followed_by(outcome));
             };
-            match op
-                .checked_sub(records.len())
-                .and_then(|op| originals.iter().rev().nth(op))
-            {
+            if let Some(znode) = records.get(index) {
+                return Err(CliError::refused(code, &to.name(&znode.record.path)));
+            }
+            match originals.iter().rev().nth(index - records.len()) {
                 Some(original) => Err(original.refused(from, code).followed_by(outcome)),
-                None => Err(CliError::refused(
-                    code,
-                    &to.name(records.get(op).map_or("", |znode| &znode.record.path)),
-                )),
+                None => Err(CliError::refused(code, &to.name(""))),
             }
         }
         Err(MultiError::ConnectionLoss | MultiError::SessionLost) => Err(format!(
@@ -247,8 +266,9 @@ async fn missing_ancestors(to: &ZnodeLocation) -> Result<Vec<&str>, CliError> {
 /// Fails if any node, or its list of children, has changed since it was read.
 async fn check_unchanged(from: &ZnodeLocation, originals: &[Original]) -> Result<(), CliError> {
     for batch in originals.chunks(BATCH_LEN) {
-        for (original, now) in batch.iter().zip(current_stats(from, batch).await?) {
-            if now != Some(original.stat) {
+        let stats = current_stats(from, batch).await?;
+        for (original, current) in batch.iter().zip(stats) {
+            if current != Some(original.stat) {
                 return Err(original.changed(from));
             }
         }
@@ -266,13 +286,15 @@ async fn delete_copied(from: &ZnodeLocation, originals: &[Original]) -> Result<(
     Ok(())
 }
 
-/// Skips nodes that are already gone: a server removes an empty container, and a delete may succeed although its reply is lost.
+/// Deletes the znodes of a batch, children first. It skips those that are already gone: a server removes an empty
+/// container, and a delete may succeed although its reply is lost.
 async fn delete_batch(from: &ZnodeLocation, batch: &[Original]) -> Result<(), CliError> {
     for _ in 0..ATTEMPTS_MAX {
         let mut present = Vec::new();
-        for (original, now) in batch.iter().zip(current_stats(from, batch).await?).rev() {
-            match now {
-                Some(now) if original.matches(&now) => present.push(original),
+        let stats = current_stats(from, batch).await?;
+        for (original, current) in batch.iter().zip(stats).rev() {
+            match current {
+                Some(current) if original.matches(&current) => present.push(original),
                 Some(_) => return Err(original.changed(from)),
                 None => {}
             }
@@ -280,11 +302,8 @@ async fn delete_batch(from: &ZnodeLocation, batch: &[Original]) -> Result<(), Cl
         if present.is_empty() {
             return Ok(());
         }
-        match from
-            .client
-            .multi(present.iter().map(|original| original.delete(from)).collect())
-            .await
-        {
+        let deletes = present.iter().map(|original| original.delete(from)).collect();
+        match from.client.multi(deletes).await {
             Ok(_) => return Ok(()),
             Err(MultiError::Refused { op, code }) if code != Code::NoNode.to_i32() => {
                 return Err(present.get(op).unwrap_or(&present[0]).refused(from, code));
@@ -295,6 +314,7 @@ async fn delete_batch(from: &ZnodeLocation, batch: &[Original]) -> Result<(), Cl
     Err(format!("deleting {} failed {ATTEMPTS_MAX} times", from.name(&batch[0].path)).into())
 }
 
+/// Returns the stat that each znode has after a `sync`, or `None` for one that no longer exists.
 async fn current_stats(from: &ZnodeLocation, batch: &[Original]) -> Result<Vec<Option<Stat>>, CliError> {
     from.sync().await?;
     let paths: Vec<String> = batch
@@ -308,10 +328,16 @@ async fn current_stats(from: &ZnodeLocation, batch: &[Original]) -> Result<Vec<O
         })
     });
     let replies = from.client.read_all(&exists.collect::<Vec<_>>(), &paths).await;
-    let stats = replies.into_iter().zip(&paths).map(|(reply, path)| {
-        reply?
-            .map(|reply| decoded::<ExistsResponse>(&reply.record, path).map(|response| response.stat))
-            .transpose()
-    });
-    stats.collect::<Result<_, _>>().map_err(|error| from.map_error(error))
+
+    let map_error = |error| from.map_error(error);
+    let mut stats = Vec::new();
+    for (reply, path) in replies.into_iter().zip(&paths) {
+        let Some(reply) = reply.map_err(map_error)? else {
+            stats.push(None);
+            continue;
+        };
+        let response: ExistsResponse = decoded(&reply.record, path).map_err(map_error)?;
+        stats.push(Some(response.stat));
+    }
+    Ok(stats)
 }

@@ -1,6 +1,7 @@
 //! Commands on a single znode, such as `create`, `get`, `set`, `delete`, `ls` and `stat`, and `getEphemerals`.
 
 use client::pages::Page;
+use client::znodes::CreateMode;
 use client::znodes::decoded;
 use output::duration::millis;
 use output::stdout::{self, print_item};
@@ -12,20 +13,21 @@ use proto::record::{
     Request, SetDataRequest, SetDataResponse, Stat,
 };
 use serde_json::json;
-use tree::code::Code;
 
 use crate::copier::create_ancestors;
 use crate::failure::CliError;
 use crate::options::ParsedArgs;
 use crate::reading::read_file;
+use crate::records::TTL_FLAGS;
 use crate::session::{Cli, data_json};
 use crate::show::{SCREEN_NAMES, base64, format_for_terminal, from_base64, hex_dump, parse_acl, stat_json, stat_text};
 use crate::walk::WalkDetail;
 
-/// The create flags of a TTL znode and of a sequential TTL znode.
-const TTL_FLAGS: (i32, i32) = (5, 6);
+/// The create flags of a sequential TTL znode.
+const SEQUENTIAL_TTL_FLAGS: i32 = 6;
 const DATA_TWICE: &str = "too many arguments: give the data either as an argument or with -f";
 
+/// Prints a stat with one field per line, or as JSON.
 pub(super) fn show_stat(cli: &Cli, stat: &Stat) {
     cli.print(stat_text(stat), || stat_json(stat));
 }
@@ -33,67 +35,110 @@ pub(super) fn show_stat(cli: &Cli, stat: &Stat) {
 /// Returns the data for `create` or `set`, from the file of `-f` or else from the word after the path. Also returns the
 /// remaining words.
 async fn data_argument(args: &ParsedArgs) -> Result<(Option<Vec<u8>>, &[String]), CliError> {
-    Ok(match (args.value("f").or(args.value("file")), &args.words[1..]) {
-        (Some(name), rest) => (Some(read_file(name).await?), rest),
-        (None, [data, rest @ ..]) => (Some(data.clone().into_bytes()), rest),
-        (None, []) => (None, &[]),
-    })
+    let after_path = &args.words[1..];
+    if let Some(name) = args.value("f").or(args.value("file")) {
+        let data = read_file(name).await?;
+        return Ok((Some(data), after_path));
+    }
+    match after_path {
+        [data, rest @ ..] => Ok((Some(data.clone().into_bytes()), rest)),
+        [] => Ok((None, &[])),
+    }
 }
 
-pub(super) async fn create(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
-    let typed_path = &args.words[0];
-    let ephemeral = args.has("e");
-    let sequential = args.has("s");
-    let container = args.has("c");
-    let ttl_ms = args.duration_ms("t", millis)?;
-    if container && (ephemeral || sequential) || ttl_ms.is_some() && (ephemeral || container) {
-        return Err("-c cannot be combined with -s, -e or -t, and -t cannot be combined with -e".into());
+/// The kind of znode that the options of `create` select.
+#[derive(Clone, Copy)]
+enum NewZnode {
+    Plain(CreateMode),
+    Container,
+    Ttl { flags: i32, ttl_ms: i64 },
+}
+
+impl NewZnode {
+    fn from_options(args: &ParsedArgs) -> Result<NewZnode, CliError> {
+        let is_ephemeral = args.has("e");
+        let is_sequential = args.has("s");
+        let is_container = args.has("c");
+        let ttl_ms = args.duration_ms("t", millis)?;
+
+        let is_invalid_container = is_container && (is_ephemeral || is_sequential);
+        let is_invalid_ttl = ttl_ms.is_some() && (is_ephemeral || is_container);
+        if is_invalid_container || is_invalid_ttl {
+            return Err("-c cannot be combined with -s, -e or -t, and -t cannot be combined with -e".into());
+        }
+
+        if let Some(ttl_ms) = ttl_ms {
+            let flags = if is_sequential { SEQUENTIAL_TTL_FLAGS } else { TTL_FLAGS };
+            return Ok(NewZnode::Ttl { flags, ttl_ms });
+        }
+        if is_container {
+            return Ok(NewZnode::Container);
+        }
+
+        let mode = match (is_ephemeral, is_sequential) {
+            (false, false) => CreateMode::Persistent,
+            (false, true) => CreateMode::PersistentSequential,
+            (true, false) => CreateMode::Ephemeral,
+            (true, true) => CreateMode::EphemeralSequential,
+        };
+        Ok(NewZnode::Plain(mode))
     }
-    let path = cli.path(typed_path)?;
-    let (data, rest) = data_argument(args).await?;
-    let acl = Some(match rest {
-        [] => vec![Acl::open()],
-        [acl] => parse_acl(acl)?,
-        _ => return Err(DATA_TWICE.into()),
-    });
-    if args.has("p") {
-        create_ancestors(&cli.client, &path).await?;
-    }
-    let path = Some(path.into());
-    let data = data.as_deref();
-    let flags = i32::from(ephemeral) + 2 * i32::from(sequential);
-    let request = match ttl_ms {
-        Some(ttl_ms) => {
-            let flags = if sequential { TTL_FLAGS.1 } else { TTL_FLAGS.0 };
-            Request::CreateTtl(CreateTtlRequest {
+
+    fn request<'a>(self, path: &'a str, data: Option<&'a [u8]>, acl: Vec<Acl<'a>>) -> Request<'a> {
+        let path = Some(path.into());
+        let acl = Some(acl);
+        match self {
+            NewZnode::Plain(mode) => {
+                let flags = mode as i32;
+                Request::Create(CreateRequest { path, data, acl, flags })
+            }
+            NewZnode::Container => {
+                let flags = CreateMode::Container as i32;
+                Request::CreateContainer(CreateRequest { path, data, acl, flags })
+            }
+            NewZnode::Ttl { flags, ttl_ms } => Request::CreateTtl(CreateTtlRequest {
                 path,
                 data,
                 acl,
                 flags,
                 ttl_ms,
-            })
+            }),
         }
-        None if container => Request::CreateContainer(CreateRequest {
-            path,
-            data,
-            acl,
-            flags: 4,
-        }),
-        None => Request::Create(CreateRequest { path, data, acl, flags }),
+    }
+}
+
+/// Runs `create`, and reports the path of the new znode, which includes any sequence number.
+pub(super) async fn create(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
+    let typed_path = &args.words[0];
+    let kind = NewZnode::from_options(args)?;
+    let path = cli.path(typed_path)?;
+    let (data, rest) = data_argument(args).await?;
+    let acl = match rest {
+        [] => vec![Acl::open()],
+        [acl] => parse_acl(acl)?,
+        _ => return Err(DATA_TWICE.into()),
     };
-    let has_stat = !matches!(request, Request::Create(_));
-    let reply = cli.write(&request, typed_path, data.map_or(0, <[u8]>::len)).await?;
-    let made = match has_stat {
-        true => decoded::<Create2Response<'_>>(&reply.record, typed_path).map(|response| response.path),
-        false => decoded::<CreateResponse<'_>>(&reply.record, typed_path).map(|response| response.path),
+
+    if args.has("p") {
+        create_ancestors(&cli.client, &path).await?;
+    }
+    let request = kind.request(&path, data.as_deref(), acl);
+    let data_len = data.as_ref().map_or(0, Vec::len);
+    let reply = cli.write(&request, typed_path, data_len).await?;
+
+    let created = if matches!(kind, NewZnode::Plain(_)) {
+        decoded::<CreateResponse<'_>>(&reply.record, typed_path).map(|response| response.path)
+    } else {
+        decoded::<Create2Response<'_>>(&reply.record, typed_path).map(|response| response.path)
     };
-    let made = made.map_err(|error| cli.map_error(error))?;
-    let made = cli.strip_chroot(&made);
-    cli.report(format_args!("Created {made}"), || json!({ "created": made }));
+    let created = created.map_err(|error| cli.map_error(error))?;
+    let created = cli.strip_chroot(&created);
+    cli.report(format_args!("Created {created}"), || json!({ "created": created }));
     Ok(())
 }
 
-/// Also accepts zkCli's deprecated form, as in `get /a true`. There, even `false` sets a watch.
+/// Returns whether a read should set a watch: with `-w`, or in zkCli's deprecated form, as in `get /a true`. There,
+/// even `false` sets a watch.
 fn wants_watch(args: &ParsedArgs) -> Result<bool, CliError> {
     match args.words.get(1).map(String::as_str) {
         None => Ok(args.has("w")),
@@ -102,12 +147,14 @@ fn wants_watch(args: &ParsedArgs) -> Result<bool, CliError> {
     }
 }
 
+/// Runs `get`, which prints a znode's data. On a terminal, it is escaped and truncated.
 pub(super) async fn get(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
     let typed_path = &args.words[0];
     let watch = wants_watch(args)?;
     if args.has("n") && args.has("s") {
         return Err("-n prints only the data, and cannot be combined with -s".into());
     }
+
     let request = Request::GetData(GetDataRequest {
         path: cli.path(typed_path)?.into(),
         watch,
@@ -122,27 +169,46 @@ pub(super) async fn get(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
         );
         return Ok(());
     }
-    // Like zkCli, print `null` for a znode without data.
-    let data = response.data.unwrap_or(if args.has("n") { b"" } else { b"null" });
-    let text = match (args.has("x"), args.has("b")) {
-        (true, _) => Some(hex_dump(data)),
-        (_, true) => Some(base64(data)),
-        _ => cli.is_terminal.then(|| escape(format_for_terminal(data).as_bytes())),
-    };
-    match text {
-        text if args.has("n") => stdout::print(text.as_ref().map_or(data, String::as_bytes))?,
-        Some(text) => outln!("{text}"),
-        None => print_item(data),
-    }
+
+    print_data(cli, args, response.data)?;
     if args.has("s") {
         outln!("{}", stat_text(&response.stat));
     }
     Ok(())
 }
 
+/// Prints a znode's data in the format that the options of `get` select.
+fn print_data(cli: &Cli, args: &ParsedArgs, data: Option<&[u8]>) -> Result<(), CliError> {
+    let is_bare = args.has("n");
+    let data: &[u8] = match data {
+        Some(data) => data,
+        None if is_bare => b"",
+        // zkCli prints this for a znode without data.
+        None => b"null",
+    };
+
+    let text = if args.has("x") {
+        Some(hex_dump(data))
+    } else if args.has("b") {
+        Some(base64(data))
+    } else if cli.is_terminal {
+        Some(escape(format_for_terminal(data).as_bytes()))
+    } else {
+        None
+    };
+    match text {
+        Some(text) if is_bare => stdout::print(text)?,
+        Some(text) => outln!("{text}"),
+        None if is_bare => stdout::print(data)?,
+        None => print_item(data),
+    }
+    Ok(())
+}
+
+/// Runs `set`, which replaces a znode's data. It prints the new stat only with `-s` or `--json`.
 pub(super) async fn set(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
     let typed_path = &args.words[0];
-    let version = args.number("v")?.unwrap_or(-1);
+    let version = args.version()?;
     let path = Some(cli.path(typed_path)?.into());
     let mut data = match data_argument(args).await? {
         (Some(data), []) => data,
@@ -157,6 +223,7 @@ pub(super) async fn set(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
             .and_then(from_base64)
             .ok_or("the data is not valid base64")?;
     }
+
     let request = Request::SetData(SetDataRequest {
         path,
         data: Some(&data),
@@ -164,43 +231,38 @@ pub(super) async fn set(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
     });
     let reply = cli.write(&request, typed_path, data.len()).await?;
     if args.has("s") || cli.as_json {
-        show_stat(
-            cli,
-            &decoded::<SetDataResponse>(&reply.record, typed_path)
-                .map_err(|error| cli.map_error(error))?
-                .stat,
-        );
+        let response: SetDataResponse = decoded(&reply.record, typed_path).map_err(|error| cli.map_error(error))?;
+        show_stat(cli, &response.stat);
     }
     Ok(())
 }
 
+/// Deletes the znode at `typed_path`, which must have no children, and the version of `-v` if that is given.
 pub(super) async fn delete(cli: &Cli, typed_path: &str, args: &ParsedArgs) -> Result<(), CliError> {
-    let version = args.number("v")?.unwrap_or(-1);
-    cli.request(
-        &Request::Delete(DeleteRequest {
-            path: Some(cli.path(typed_path)?.into()),
-            version,
-        }),
-        typed_path,
-    )
-    .await
-    .map(drop)
-}
-
-pub(super) async fn stat(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
-    let typed_path = &args.words[0];
-    let stat = cli
-        .client
-        .exists(&cli.path(typed_path)?, wants_watch(args)?)
-        .await
-        .map_err(|error| cli.map_error(error))?;
-    show_stat(
-        cli,
-        &stat.ok_or_else(|| CliError::refused(Code::NoNode.to_i32(), typed_path))?,
-    );
+    let version = args.version()?;
+    let path = Some(cli.path(typed_path)?.into());
+    let request = Request::Delete(DeleteRequest { path, version });
+    cli.request(&request, typed_path).await?;
     Ok(())
 }
 
+/// Runs `stat`, which prints a znode's metadata.
+pub(super) async fn stat(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
+    let typed_path = &args.words[0];
+    let path = cli.path(typed_path)?;
+    let watch = wants_watch(args)?;
+
+    let found = cli
+        .client
+        .exists(&path, watch)
+        .await
+        .map_err(|error| cli.map_error(error))?;
+    let stat = found.ok_or_else(|| CliError::no_node(typed_path))?;
+    show_stat(cli, &stat);
+    Ok(())
+}
+
+/// Runs `ls`, which prints a znode's children, or with `-R` the paths of its whole subtree.
 pub(super) async fn ls(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
     let typed_path = &args.words[0];
     let watch = wants_watch(args)?;
@@ -210,19 +272,17 @@ pub(super) async fn ls(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
         .page_after(&path, "", watch)
         .await
         .map_err(|error| cli.map_error(error))?;
-    let (page, stat) = found.ok_or_else(|| CliError::refused(Code::NoNode.to_i32(), typed_path))?;
+    let (page, stat) = found.ok_or_else(|| CliError::no_node(typed_path))?;
     if args.has("R") {
         drop(page);
         ls_all(cli, typed_path, watch).await?;
     } else if page.next_after.is_some() && (cli.as_json || !cli.is_terminal) {
         show_pages(cli, &path, page).await?;
     } else {
-        show_names(
-            cli,
-            &page.names,
-            page.names.len().max(stat.num_children.unsigned_abs() as usize),
-        );
+        let count = page.names.len().max(stat.num_children.unsigned_abs() as usize);
+        show_names(cli, &page.names, count);
     }
+
     if args.has("s") {
         show_stat(cli, &stat);
     }
@@ -231,13 +291,13 @@ pub(super) async fn ls(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
 
 /// Prints the first of `count` names in brackets, as Java prints a list. On a terminal, a long list is truncated.
 fn show_names(cli: &Cli, names: &[String], count: usize) {
-    let seen = if cli.is_terminal {
+    let visible_len = if cli.is_terminal {
         names.len().min(SCREEN_NAMES)
     } else {
         names.len()
     };
-    cli.print(format_args!("[{}]", names[..seen].join(", ")), || json!(names));
-    if cli.is_terminal && seen < count {
+    cli.print(format_args!("[{}]", names[..visible_len].join(", ")), || json!(names));
+    if cli.is_terminal && visible_len < count {
         errln!("… {count} in total; pipe the output to a pager or a file to see them all");
     }
 }
@@ -245,13 +305,13 @@ fn show_names(cli: &Cli, names: &[String], count: usize) {
 /// Prints the list that begins with `page` in the same format, one page at a time.
 async fn show_pages(cli: &Cli, path: &str, mut page: Page) -> Result<(), CliError> {
     let separator = if cli.as_json { "," } else { ", " };
-    let mut before = "[";
+    let mut prefix = "[";
     while !page.names.is_empty() && !stdout::is_pipe_closed() {
         let format = |name: String| if cli.as_json { json!(name).to_string() } else { name };
         let names: Vec<String> = page.names.into_iter().map(format).collect();
-        stdout::print_part(format_args!("{before}{}", names.join(separator)));
+        stdout::print_part(format_args!("{prefix}{}", names.join(separator)));
         drop(names);
-        before = separator;
+        prefix = separator;
         let Some(after) = page.next_after else { break };
         page = cli
             .client
@@ -265,14 +325,15 @@ async fn show_pages(cli: &Cli, path: &str, mut page: Page) -> Result<(), CliErro
 
 /// Prints a znode and its descendants. `watch` applies to the descendants.
 async fn ls_all(cli: &Cli, typed_path: &str, watch: bool) -> Result<(), CliError> {
-    let location = cli.local_location(&cli.path(typed_path)?, typed_path);
+    let location = cli.resolve(typed_path)?;
     let mut walk = location.walk(WalkDetail::Names).await?;
     if watch {
         walk = walk.watching();
     }
+
     let print = |path: &str| cli.print(path, || json!({ "path": path }));
     print(typed_path);
-    while let Some(visit) = walk.next_node().await.map_err(|error| cli.map_error(error))? {
+    while let Some(visit) = cli.next_node(&mut walk).await? {
         let mut page = Page {
             next_after: visit.next_after(),
             names: visit.children,
@@ -293,6 +354,7 @@ async fn ls_all(cli: &Cli, typed_path: &str, watch: bool) -> Result<(), CliError
     Ok(())
 }
 
+/// Runs `getAllChildrenNumber`, which prints the number of a znode's descendants.
 pub(super) async fn all_children_number(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
     let typed_path = &args.words[0];
     let request = Request::GetAllChildrenNumber(GetAllChildrenNumberRequest {
@@ -305,8 +367,9 @@ pub(super) async fn all_children_number(cli: &Cli, args: &ParsedArgs) -> Result<
     Ok(())
 }
 
+/// Runs `getEphemerals`, which lists the session's ephemeral znodes whose paths start with a prefix.
 pub(super) async fn ephemerals(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
-    let typed_path = args.words.first().map_or("/", String::as_str);
+    let typed_path = args.path_or_root(0);
     let request = Request::GetEphemerals(GetEphemeralsRequest {
         prefix_path: Some(cli.path(typed_path)?.into()),
     });
@@ -323,6 +386,7 @@ pub(super) async fn ephemerals(cli: &Cli, args: &ParsedArgs) -> Result<(), CliEr
     Ok(())
 }
 
+/// Runs `sync`, which waits until the server has caught up with its leader.
 pub(super) async fn sync(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
     let typed_path = &args.words[0];
     cli.client

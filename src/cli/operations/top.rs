@@ -12,6 +12,8 @@ use output::{errln, outln, stdout};
 use proto::record::{AddWatchRequest, Request};
 use serde_json::{Value, json};
 
+use super::watches::PERSISTENT_RECURSIVE;
+use crate::control::NO_SESSION;
 use crate::failure::CliError;
 use crate::member_survey::{MemberReport, MemberSurvey};
 use crate::options::ParsedArgs;
@@ -26,18 +28,51 @@ const INTERVAL_MIN_MS: i64 = 100;
 const ROWS_MAX: usize = 10;
 /// The escape sequence that clears the screen and moves the cursor to the top left.
 const CLEAR: &str = "\x1b[2J\x1b[H";
-/// The `addWatch` mode of a persistent recursive watch.
-const RECURSIVE: i32 = 1;
+/// Changes are counted by this many leading components of their paths.
+const PATH_COMPONENTS: usize = 2;
+/// The columns that describe a server.
+const SERVER_HEAD: [&str; 9] = [
+    "server",
+    "mode",
+    "requests/s",
+    "latency ms",
+    "outstanding",
+    "connections",
+    "nodes",
+    "zxid",
+    "member",
+];
 /// The columns that describe a client.
 const CLIENT_HEAD: [&str; 6] = ["client", "session", "requests", "queued", "max latency ms", "last"];
+
+/// The server, or the client of a server, whose requests are counted.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct RateKey {
+    server: String,
+    /// The client's address, or `None` for the server's total.
+    client: Option<String>,
+}
 
 /// Computes request rates from the counts of two rounds, by server and client address.
 #[derive(Default)]
 struct Rates {
-    before: BTreeMap<(String, String), u64>,
-    current: BTreeMap<(String, String), u64>,
+    before: BTreeMap<RateKey, u64>,
+    current: BTreeMap<RateKey, u64>,
     began: Millis,
     elapsed_ms: u64,
+}
+
+/// One server in one round of `top`.
+struct ServerLoad<'r> {
+    report: &'r MemberReport,
+    /// Requests per second since the previous round.
+    rate: Option<u64>,
+}
+
+/// The number of changes below a path since `top` started.
+struct PathLoad<'p> {
+    path: &'p str,
+    changes: u64,
 }
 
 /// One client in one round of `top`.
@@ -48,20 +83,22 @@ struct ClientLoad<'r> {
     rate: Option<u64>,
 }
 
+/// Runs `top`. On a terminal, it refreshes its tables until it is interrupted. Otherwise, it prints one round.
 pub(super) async fn top(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
-    let rounds: u64 = args.number("n")?.unwrap_or(if cli.is_terminal { u64::MAX } else { 1 });
-    let interval_ms = args
-        .duration_ms("d", seconds)?
-        .unwrap_or(INTERVAL_DEFAULT_MS)
-        .max(INTERVAL_MIN_MS);
+    let default_rounds = if cli.is_terminal { u64::MAX } else { 1 };
+    let rounds = args.number("n")?.unwrap_or(default_rounds);
+    let interval_ms = args.duration_ms("d", seconds)?.unwrap_or(INTERVAL_DEFAULT_MS);
+    let interval_ms = interval_ms.max(INTERVAL_MIN_MS);
+
     let events = cli.client.events();
     if args.has("p") {
         let request = AddWatchRequest {
             path: Some("/".into()),
-            mode: RECURSIVE,
+            mode: PERSISTENT_RECURSIVE,
         };
         cli.request(&Request::AddWatch(request), "/").await?;
     }
+
     let mut members = MemberSurvey::new(cli);
     let mut rates = Rates::default();
     let mut paths: BTreeMap<String, u64> = BTreeMap::new();
@@ -70,27 +107,24 @@ pub(super) async fn top(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
         if round > 0 {
             cli.client.sleep_until(cli.client.now().plus(interval_ms)).await;
         }
-        reports = members.ask(0).await;
+        reports = members.ask(NO_SESSION).await;
         while let Some(event) = events.take() {
-            let end = event
-                .path
-                .match_indices('/')
-                .nth(2)
-                .map_or(event.path.len(), |(at, _)| at);
-            *paths.entry(event.path[..end].to_owned()).or_default() += 1;
+            let prefix = path_prefix(&event.path).to_owned();
+            *paths.entry(prefix).or_default() += 1;
         }
-        let mut changed: Vec<(&String, &u64)> = paths.iter().collect();
-        changed.sort_unstable_by_key(|(_, count)| Reverse(**count));
-        changed.truncate(ROWS_MAX);
+
+        let changed = args.has("p").then(|| busiest_paths(&paths));
+
         if cli.is_terminal {
             stdout::print(CLEAR)?;
         }
         rates.begin_round(cli.client.now());
-        print_round(cli, &reports, &mut rates, args.has("p").then_some(&changed));
+        print_round(cli, &reports, &mut rates, changed.as_deref());
         for warning in reports.iter().filter_map(MemberReport::warning) {
             errln!("warning: {warning}");
         }
     }
+
     members.close().await;
     if !reports.is_empty() && reports.iter().all(|report| report.stats.is_none()) {
         return Err(format!("no server responds at {}", cli.target).into());
@@ -101,128 +135,156 @@ pub(super) async fn top(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
     Ok(())
 }
 
+/// Returns the first [`PATH_COMPONENTS`] components of `path`.
+fn path_prefix(path: &str) -> &str {
+    match path.match_indices('/').nth(PATH_COMPONENTS) {
+        Some((end, _)) => &path[..end],
+        None => path,
+    }
+}
+
+/// Returns the paths with the most changes.
+fn busiest_paths(changes: &BTreeMap<String, u64>) -> Vec<PathLoad<'_>> {
+    let mut paths: Vec<_> = changes
+        .iter()
+        .map(|(path, &changes)| PathLoad { path, changes })
+        .collect();
+    paths.sort_unstable_by_key(|load| Reverse(load.changes));
+    paths.truncate(ROWS_MAX);
+    paths
+}
+
 impl Rates {
     fn begin_round(&mut self, now: Millis) {
         self.before = mem::take(&mut self.current);
-        self.elapsed_ms = (now.to_i64() - mem::replace(&mut self.began, now).to_i64())
-            .max(1)
-            .unsigned_abs();
+        let elapsed_ms = now.to_i64() - self.began.to_i64();
+        self.elapsed_ms = elapsed_ms.max(1).unsigned_abs();
+        self.began = now;
     }
 
     /// Records the request count of a server or a client address. Returns its rate, if the previous round had it too.
-    fn per_second(&mut self, key: (&str, &str), received: u64) -> Option<u64> {
-        let key = (key.0.to_owned(), key.1.to_owned());
+    fn per_second(&mut self, server: &str, client: Option<&str>, received: u64) -> Option<u64> {
+        let key = RateKey {
+            server: server.to_owned(),
+            client: client.map(str::to_owned),
+        };
         let before = self.before.get(&key).copied();
         self.current.insert(key, received);
-        Some(received.saturating_sub(before?).saturating_mul(1000) / self.elapsed_ms)
+        let requests = received.saturating_sub(before?);
+        Some(requests.saturating_mul(1000) / self.elapsed_ms)
     }
 }
 
 /// Returns the clients with the highest rates. The first round knows only averages, which understate an old connection
 /// that has become busy, so it fills half of the rows by the total of requests.
 fn busiest_clients<'r>(reports: &'r [MemberReport], rates: &mut Rates) -> Vec<ClientLoad<'r>> {
-    let mut all = Vec::new();
+    let mut loads = Vec::new();
     let is_first_round = rates.before.is_empty();
     for member in reports {
-        for (at, client) in member.clients.iter().enumerate() {
-            let average = member.average_rates.get(at).map(|rate| rate.unsigned_abs());
+        for (index, client) in member.clients.iter().enumerate() {
+            let average = member.average_rates.get(index).map(|rate| rate.unsigned_abs());
             let rate = rates
-                .per_second((&member.name, &client.address), client.received)
+                .per_second(&member.name, Some(&client.address), client.received)
                 .or(average);
-            all.push(ClientLoad { member, client, rate });
+            loads.push(ClientLoad { member, client, rate });
         }
     }
-    all.sort_unstable_by_key(|load| Reverse((load.rate.unwrap_or(0), load.client.received)));
+
+    loads.sort_unstable_by_key(|load| Reverse((load.rate.unwrap_or(0), load.client.received)));
     if is_first_round {
         let by_total = |load: &ClientLoad<'_>| Reverse(load.client.received);
-        all.get_mut(ROWS_MAX / 2..)
-            .unwrap_or_default()
-            .sort_unstable_by_key(by_total);
-        all.truncate(ROWS_MAX);
-        all.sort_unstable_by_key(by_total);
-        for load in all.iter_mut() {
+        if let Some(slower) = loads.get_mut(ROWS_MAX / 2..) {
+            slower.sort_unstable_by_key(by_total);
+        }
+        loads.truncate(ROWS_MAX);
+        loads.sort_unstable_by_key(by_total);
+        for load in &mut loads {
             load.rate = None;
         }
     }
-    all.truncate(ROWS_MAX);
-    all
+    loads.truncate(ROWS_MAX);
+    loads
 }
 
 /// Returns a line for each thing that the table of clients leaves out.
 fn omissions(reports: &[MemberReport], busiest: &[ClientLoad<'_>]) -> Vec<String> {
-    let cut = reports.iter().filter(|report| report.unlisted_count > 0).map(|report| {
+    let mut lines = Vec::new();
+    for report in reports.iter().filter(|report| report.unlisted_count > 0) {
+        let name = &report.name;
         let listed = report.clients.len();
         let unlisted = report.unlisted_count;
-        format!(
-            "{} reported its {listed} busiest connections, and left out {unlisted}.",
-            report.name
-        )
-    });
-    let is_hidden = busiest.iter().any(|load| load.client.session == 0);
-    let hidden = "Session ids are hidden without write permission on /zookeeper/config: the credentials are \
-                  missing, wrong or insufficient; check --auth.";
-    cut.chain(is_hidden.then(|| hidden.to_owned())).collect()
+        lines.push(format!(
+            "{name} reported its {listed} busiest connections, and left out {unlisted}."
+        ));
+    }
+
+    if busiest.iter().any(|load| load.client.session == 0) {
+        let hidden = "Session ids are hidden without write permission on /zookeeper/config: the credentials are \
+                      missing, wrong or insufficient; check --auth.";
+        lines.push(hidden.to_owned());
+    }
+    lines
 }
 
-fn print_round(cli: &Cli, reports: &[MemberReport], rates: &mut Rates, paths: Option<&[(&String, &u64)]>) {
-    let servers = reports.iter().map(|report| {
-        (
-            report,
-            report
-                .stats
-                .as_ref()
-                .and_then(|stats| rates.per_second((&report.name, ""), stats.received)),
-        )
-    });
-    let servers: Vec<(&MemberReport, Option<u64>)> = servers.collect();
+/// Prints the tables of one round. `paths` is given with `-p`.
+fn print_round(cli: &Cli, reports: &[MemberReport], rates: &mut Rates, paths: Option<&[PathLoad<'_>]>) {
+    let mut servers = Vec::new();
+    for report in reports {
+        let rate = match &report.stats {
+            Some(stats) => rates.per_second(&report.name, None, stats.received),
+            None => None,
+        };
+        servers.push(ServerLoad { report, rate });
+    }
     let busiest = busiest_clients(reports, rates);
-    let head = [
-        "server",
-        "mode",
-        "requests/s",
-        "latency ms",
-        "outstanding",
-        "connections",
-        "nodes",
-        "zxid",
-        "member",
-    ];
-    let mut tables = vec![table(
-        &head,
-        servers.iter().map(|(report, rate)| server_row(report, *rate)).collect(),
-    )];
-    let rows = busiest
-        .iter()
-        .map(|load| [client_row(load.client), vec![load.member.label(), cell(load.rate)]].concat());
-    tables.push(match &busiest[..] {
-        [] => "no clients reported".to_owned(),
-        _ => table(&[&CLIENT_HEAD[..], &["member", "requests/s"]].concat(), rows.collect()),
-    });
-    tables.extend(Some(omissions(reports, &busiest).join("\n")).filter(|text| !text.is_empty()));
+
+    let server_rows = servers.iter().map(server_row).collect();
+    let mut sections = vec![table(&SERVER_HEAD, server_rows), busiest_table(&busiest)];
+    let omissions = omissions(reports, &busiest);
+    if !omissions.is_empty() {
+        sections.push(omissions.join("\n"));
+    }
     if let Some(paths) = paths {
         let rows = paths
             .iter()
-            .map(|(path, count)| vec![(*path).clone(), count.to_string()]);
-        tables.push(table(&["path", "changes"], rows.collect()));
+            .map(|load| vec![load.path.to_owned(), load.changes.to_string()]);
+        sections.push(table(&["path", "changes"], rows.collect()));
     }
-    cli.print(tables.join("\n\n"), || {
-        let paths = paths
-            .into_iter()
-            .flatten()
-            .map(|(path, count)| json!({ "path": path, "changes": count }));
-        let clients = busiest.iter().map(|ClientLoad { member, client, rate }| {
-            let mut client = client_json(client);
-            client["server"] = json!(member.name);
-            client["member"] = json!(member.id);
-            client["requests_per_s"] = json!(rate);
-            client
-        });
-        json!({
-            "servers": servers.iter().map(|(report, rate)| server_json(report, *rate)).collect::<Value>(),
-            "clients": clients.collect::<Value>(),
-            "paths": paths.collect::<Value>(),
-        })
+
+    let json = || round_json(&servers, &busiest, paths.unwrap_or_default());
+    cli.print(sections.join("\n\n"), json);
+}
+
+fn busiest_table(busiest: &[ClientLoad<'_>]) -> String {
+    if busiest.is_empty() {
+        return "no clients reported".to_owned();
+    }
+    let head = [&CLIENT_HEAD[..], &["member", "requests/s"]].concat();
+    let rows = busiest.iter().map(|load| {
+        let mut row = client_row(load.client);
+        row.push(load.member.label());
+        row.push(cell(load.rate));
+        row
     });
+    table(&head, rows.collect())
+}
+
+fn round_json(servers: &[ServerLoad<'_>], busiest: &[ClientLoad<'_>], paths: &[PathLoad<'_>]) -> Value {
+    let servers: Value = servers.iter().map(server_json).collect();
+    let clients: Value = busiest.iter().map(client_load_json).collect();
+    let paths: Value = paths
+        .iter()
+        .map(|load| json!({ "path": load.path, "changes": load.changes }))
+        .collect();
+    json!({ "servers": servers, "clients": clients, "paths": paths })
+}
+
+fn client_load_json(load: &ClientLoad<'_>) -> Value {
+    let mut json = client_json(load.client);
+    json["server"] = json!(load.member.name);
+    json["member"] = json!(load.member.id);
+    json["requests_per_s"] = json!(load.rate);
+    json
 }
 
 /// Formats a value that may be unknown.
@@ -230,7 +292,8 @@ fn cell(value: Option<impl ToString>) -> String {
     value.map_or_else(String::new, |value| value.to_string())
 }
 
-fn server_row(report: &MemberReport, rate: Option<u64>) -> Vec<String> {
+fn server_row(load: &ServerLoad<'_>) -> Vec<String> {
+    let ServerLoad { report, rate } = *load;
     let Some(server) = &report.stats else {
         let mode = if report.lacks_address {
             "unknown"
@@ -238,9 +301,12 @@ fn server_row(report: &MemberReport, rate: Option<u64>) -> Vec<String> {
             "not responding"
         };
         let mut row = vec![report.name.clone(), mode.to_owned()];
-        row.extend([""; 6].map(str::to_owned).into_iter().chain([cell(report.id)]));
+        // Of the other columns, only the last one is known.
+        row.resize(SERVER_HEAD.len() - 1, String::new());
+        row.push(cell(report.id));
         return row;
     };
+
     let mode = if server.mode.is_empty() {
         "not serving"
     } else {
@@ -260,7 +326,8 @@ fn server_row(report: &MemberReport, rate: Option<u64>) -> Vec<String> {
     ]
 }
 
-fn server_json(report: &MemberReport, rate: Option<u64>) -> Value {
+fn server_json(load: &ServerLoad<'_>) -> Value {
+    let ServerLoad { report, rate } = *load;
     let MemberReport { name, id, problem, .. } = report;
     let Some(server) = &report.stats else {
         return json!({ "server": name, "responding": false, "member": id, "problem": problem });
@@ -273,8 +340,8 @@ fn server_json(report: &MemberReport, rate: Option<u64>) -> Value {
     })
 }
 
-fn client_table(all: &[ClientConnectionStats]) -> String {
-    table(&CLIENT_HEAD, all.iter().map(client_row).collect())
+fn client_table(clients: &[ClientConnectionStats]) -> String {
+    table(&CLIENT_HEAD, clients.iter().map(client_row).collect())
 }
 
 /// Formats a session id, or returns `None` if the server has withheld it.
@@ -311,23 +378,21 @@ fn client_row(client: &ClientConnectionStats) -> Vec<String> {
 
 /// Lists the client sessions on all servers in the connect string.
 pub(super) async fn sessions(cli: &Cli) -> Result<(), CliError> {
-    let mut all = Vec::new();
-    for (server, answer) in cli
-        .target
-        .servers
-        .iter()
-        .zip(survey(&cli.target.servers, clients).await)
-    {
-        let listed = answer.map_err(|error| format!("{server}: {error}"))?;
-        all.extend(listed.into_iter().filter(|client| client.session != 0));
+    let servers = &cli.target.servers;
+    let responses = survey(servers, clients).await;
+    let mut connections = Vec::new();
+    for (server, response) in servers.iter().zip(responses) {
+        let listed = response.map_err(|error| format!("{server}: {error}"))?;
+        connections.extend(listed.into_iter().filter(|client| client.session != 0));
     }
-    all.sort_unstable_by_key(|client| client.session);
+    connections.sort_unstable_by_key(|client| client.session);
+
     if cli.as_json {
-        for client in all.iter() {
+        for client in &connections {
             outln!("{}", client_json(client));
         }
     } else {
-        outln!("{}", client_table(&all));
+        outln!("{}", client_table(&connections));
     }
     Ok(())
 }

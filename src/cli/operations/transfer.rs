@@ -9,7 +9,7 @@
 use std::cmp::Ordering;
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fs::{File, OpenOptions};
-use std::io::{BufWriter, Read, Seek, SeekFrom, Write};
+use std::io::{self, BufWriter, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::FileExt as _;
 
 use client::znodes::{CreateMode, parent};
@@ -18,7 +18,9 @@ use output::{errln, outln};
 use crate::copier::{Copier, progress};
 use crate::failure::CliError;
 use crate::options::ParsedArgs;
+use crate::reading::LineError;
 use crate::reading::{TextLines, command_stdin, in_background};
+use crate::records::RecordError;
 use crate::records::{CopiedZnode, WriteCounts};
 use crate::session::{Cli, ZnodeLocation};
 use crate::staged_acl::StagedAcls;
@@ -27,109 +29,149 @@ use crate::walk::WalkDetail;
 /// The start of every line that `export` writes.
 const LINE_START: &[u8] = br#"{"acl":["#;
 
-/// Compares two paths by the order in which a [`Walk`] visits them.
+/// How much of a file is read at a time, in search of its last newline.
+const BLOCK_LEN: usize = 4096;
+
+/// Why the next record of a file cannot be read.
+#[derive(Debug, thiserror::Error)]
+enum ReadError {
+    #[error("{name}, {source}")]
+    Unreadable { name: String, source: LineError },
+    #[error("{name}, line {line}: {source}")]
+    Invalid {
+        name: String,
+        line: u64,
+        source: RecordError,
+    },
+}
+
+impl From<ReadError> for CliError {
+    fn from(error: ReadError) -> CliError {
+        CliError::new(error)
+    }
+}
+
+/// Why `export` cannot write to a file.
+#[derive(Debug, thiserror::Error)]
+enum OpenError {
+    #[error("the file already exists; use -c to resume an interrupted export")]
+    Exists,
+    #[error("the last line is not from an interrupted export; name another file")]
+    NotAnExport,
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
+/// The file that `export` writes.
+struct ExportFile {
+    file: File,
+    /// The path in the last line of an interrupted export. The file already contains every znode up to this one.
+    last_path: Option<String>,
+}
+
+/// Compares two paths by the order in which a [`Walk`](crate::walk::Walk) visits them.
 pub(super) fn order(left: &str, right: &str) -> Ordering {
     left.split('/').cmp(right.split('/'))
 }
 
+/// Runs `export`, which writes a subtree to a file or to stdout. Ephemeral znodes are skipped.
 pub(super) async fn export(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
-    let typed_path = &args.words[0];
     if args.has("c") && args.words.len() == 1 {
         return Err("-c resumes an export to a file: name the file".into());
     }
-    let location = cli.local_location(&cli.path(typed_path)?, typed_path);
+    let location = cli.resolve(&args.words[0])?;
     let mut walk = location.walk(WalkDetail::All).await?;
-    let mut root = Some(
-        walk.next_node()
-            .await
-            .map_err(|error| cli.map_error(error))?
-            .ok_or_else(|| location.missing())?,
-    );
-    let mut file = match args.words.get(1) {
-        None => None,
-        Some(name) => Some(open(name, args.has("c")).map_err(|problem| format!("{name}: {problem}"))?),
-    };
-    // When resuming, the file already contains every znode up to this path.
-    let last = file.as_mut().and_then(|(_, last)| last.take());
+    let root = cli.next_node(&mut walk).await?.ok_or_else(|| location.missing())?;
+
+    let mut output = None;
+    if let Some(name) = args.words.get(1) {
+        let opened = if args.has("c") {
+            ExportFile::resume(name)
+        } else {
+            ExportFile::create(name)
+        };
+        output = Some(opened.map_err(|error| format!("{name}: {error}"))?);
+    }
+    let last_path = output.as_ref().and_then(|output| output.last_path.clone());
+    let write_failed = |error| format!("cannot write: {error}");
+
     let bar = progress("exported");
     let mut count = 0u64;
     let mut ephemerals = 0;
-    while let Some(visit) = match root.take() {
-        None => walk.next_node().await.map_err(|error| cli.map_error(error))?,
-        root => root,
-    } {
-        if let Some(last) = &last
-            && order(&visit.path, last).is_le()
+    let mut next = Some(root);
+    while let Some(visit) = next {
+        if let Some(last_path) = &last_path
+            && order(&visit.path, last_path).is_le()
         {
-            if !last.starts_with(&visit.path) {
+            // The file has this znode. Unless it leads to the last path, the file also has all its descendants.
+            if !last_path.starts_with(&visit.path) {
                 walk.skip();
             }
-            continue;
-        }
-        let Some(record) = CopiedZnode::from_visit(&location, visit)? else {
-            ephemerals += 1;
-            continue;
-        };
-        match &mut file {
-            None => outln!("{}", record.to_json()),
-            Some((file, _)) => {
-                writeln!(file, "{}", record.to_json()).map_err(|error| format!("cannot write: {error}"))?
+        } else if let Some(znode) = CopiedZnode::from_visit(&location, visit)? {
+            match &mut output {
+                Some(output) => writeln!(output.file, "{}", znode.to_json()).map_err(write_failed)?,
+                None => outln!("{}", znode.to_json()),
             }
+            count += 1;
+            bar.inc(1);
+        } else {
+            ephemerals += 1;
         }
-        count += 1;
-        bar.inc(1);
+        next = cli.next_node(&mut walk).await?;
     }
     bar.finish_and_clear();
-    if let Some((file, _)) = file {
-        file.sync_all().map_err(|error| format!("cannot write: {error}"))?;
+
+    if let Some(output) = output {
+        output.file.sync_all().map_err(write_failed)?;
     }
     errln!("{count} nodes exported, {ephemerals} ephemeral nodes skipped");
     Ok(())
 }
 
 /// Opens the export file. When resuming, also returns the path in its last complete line.
-fn open(name: &str, resume: bool) -> Result<(File, Option<String>), String> {
-    let say = |error: std::io::Error| error.to_string();
-    if !resume {
-        let made = OpenOptions::new().write(true).create_new(true).open(name);
-        return made.map(|file| (file, None)).map_err(|error| match error.kind() {
-            std::io::ErrorKind::AlreadyExists => {
-                "the file already exists; use -c to resume an interrupted export".to_owned()
-            }
-            _ => error.to_string(),
-        });
+impl ExportFile {
+    /// Creates the file, which must not exist.
+    fn create(name: &str) -> Result<ExportFile, OpenError> {
+        match OpenOptions::new().write(true).create_new(true).open(name) {
+            Ok(file) => Ok(ExportFile { file, last_path: None }),
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Err(OpenError::Exists),
+            Err(error) => Err(error.into()),
+        }
     }
-    let mut file = OpenOptions::new()
-        .read(true)
-        .write(true)
-        .create(true)
-        .truncate(false)
-        .open(name)
-        .map_err(say)?;
-    let mut last = None;
-    // An incomplete last line, which can end within a character, is discarded and written again.
-    let complete = complete_len(&file).map_err(say)?;
-    let mut records = Records::new("the file", (&file).take(complete));
-    while let Some(znode) = records.next()? {
-        last = Some(znode.record.path);
+
+    /// Opens the file of an interrupted export, to continue after its last complete line.
+    fn resume(name: &str) -> Result<ExportFile, OpenError> {
+        let mut file = OpenOptions::new()
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .open(name)?;
+        let complete = complete_len(&file)?;
+        let mut records = Records::new("the file", (&file).take(complete));
+        let mut last_path = None;
+        while let Some(znode) = records.next()? {
+            last_path = Some(znode.record.path);
+        }
+
+        // An incomplete last line, which can end within a character, is discarded and written again.
+        let mut tail = Vec::new();
+        (&file).take(LINE_START.len() as u64).read_to_end(&mut tail)?;
+        if !LINE_START.starts_with(&tail) {
+            return Err(OpenError::NotAnExport);
+        }
+        file.set_len(complete)?;
+        file.seek(SeekFrom::End(0))?;
+        Ok(ExportFile { file, last_path })
     }
-    let mut tail = Vec::new();
-    (&file)
-        .take(LINE_START.len() as u64)
-        .read_to_end(&mut tail)
-        .map_err(say)?;
-    if !LINE_START.starts_with(&tail) {
-        return Err("the last line is not from an interrupted export; name another file".to_owned());
-    }
-    file.set_len(complete).map_err(say)?;
-    file.seek(SeekFrom::End(0)).map_err(say)?;
-    Ok((file, last))
 }
 
 /// Returns the length of the file up to its last newline.
-fn complete_len(file: &File) -> std::io::Result<u64> {
+fn complete_len(file: &File) -> io::Result<u64> {
     let mut end = file.metadata()?.len();
-    let mut block = [0; 4096];
+    let mut block = [0; BLOCK_LEN];
     while end > 0 {
         let start = end.saturating_sub(block.len() as u64);
         let block = &mut block[..(end - start) as usize];
@@ -156,16 +198,25 @@ impl<'n, R: Read> Records<'n, R> {
         }
     }
 
-    fn next(&mut self) -> Result<Option<CopiedZnode>, String> {
-        while let Some(line) = self
-            .lines
-            .next()
-            .map_err(|problem| format!("{}, {problem}", self.name))?
-        {
-            if !line.trim().is_empty() {
-                let located = |problem| format!("{}, line {}: {problem}", self.name, self.lines.number);
-                return CopiedZnode::from_json(line.trim()).map(Some).map_err(located);
+    /// Returns the next record, or `None` at the end of the file. Blank lines are skipped.
+    fn next(&mut self) -> Result<Option<CopiedZnode>, ReadError> {
+        let unreadable = |source| ReadError::Unreadable {
+            name: self.name.to_owned(),
+            source,
+        };
+
+        while let Some(line) = self.lines.next().map_err(unreadable)? {
+            if line.trim().is_empty() {
+                continue;
             }
+            return match CopiedZnode::from_json(line.trim()) {
+                Ok(znode) => Ok(Some(znode)),
+                Err(source) => Err(ReadError::Invalid {
+                    name: self.name.to_owned(),
+                    line: self.lines.number,
+                    source,
+                }),
+            };
         }
         Ok(None)
     }
@@ -180,21 +231,18 @@ struct Parents {
     required: BTreeSet<String>,
 }
 
+/// Runs `import`, which creates the znodes of an exported file below a path.
 pub(super) async fn import(cli: &Cli, args: &ParsedArgs, acls: &mut StagedAcls) -> Result<(), CliError> {
     let name = &args.words[0];
-    let typed_path = &args.words[1];
-    let to = cli.local_location(&cli.path(typed_path)?, typed_path);
+    let to = cli.resolve(&args.words[1])?;
     let (file, parents) = check(name, &to)
         .await
         .map_err(|error| error.followed_by("Nothing was imported"))?;
+
     let outcome = "Earlier lines may have been imported. After fixing the cause, run import again";
-    let written = write_all(
-        Records::new(name, file),
-        &parents,
-        &to,
-        Copier::new(cli, &to, args.has("f"), acls),
-    )
-    .await;
+    let records = Records::new(name, file);
+    let copier = Copier::new(cli, &to, args.has("f"), acls);
+    let written = write_all(records, &parents, &to, copier).await;
     let written = written.map_err(|error| error.followed_by(outcome))?;
     cli.report(written, || written.to_json());
     Ok(())
@@ -224,12 +272,12 @@ async fn write_all(
     copier.start().await?;
     while let Some(znode) = records.next()? {
         // A file without a line for the top node gets an empty one.
-        if !std::mem::replace(&mut has_top, true) && !znode.record.path.is_empty() {
-            to.client
-                .ensure(&to.path, CreateMode::Persistent)
-                .await
-                .map_err(|error| to.map_error(error))?;
+        if !has_top && !znode.record.path.is_empty() {
+            let created = to.client.ensure(&to.path, CreateMode::Persistent).await;
+            created.map_err(|error| to.map_error(error))?;
         }
+        has_top = true;
+
         let children = parents.children.get(&znode.record.path).copied().unwrap_or(0);
         copier.push(CopiedZnode { children, ..znode }).await?;
     }
@@ -237,7 +285,7 @@ async fn write_all(
 }
 
 /// Parses every line. Input that cannot be read twice is copied to an unnamed file.
-fn validate(name: &str) -> Result<(File, Parents), String> {
+fn validate(name: &str) -> Result<(File, Parents), CliError> {
     let unreadable = |error| format!("{name}: {error}");
     if name == "-" {
         return spool(name, command_stdin()?);
@@ -251,47 +299,51 @@ fn validate(name: &str) -> Result<(File, Parents), String> {
     Ok((file, parents))
 }
 
-fn spool(name: &str, input: impl Read) -> Result<(File, Parents), String> {
+/// Parses every line of `input`, and copies the records to an unnamed file.
+fn spool(name: &str, input: impl Read) -> Result<(File, Parents), CliError> {
     let failed = |error| format!("cannot buffer {name} in a temporary file: {error}. Set TMPDIR to another directory");
     let mut copy = BufWriter::new(tempfile::tempfile().map_err(failed)?);
     let parents = for_each_record(name, input, |record| {
-        writeln!(copy, "{}", record.to_json()).map_err(failed)
+        writeln!(copy, "{}", record.to_json()).map_err(failed)?;
+        Ok(())
     })?;
     let mut file = copy.into_inner().map_err(|error| failed(error.into_error()))?;
     file.rewind().map_err(failed)?;
     Ok((file, parents))
 }
 
-/// Returns the parents. Fails on empty input, which is what a failed `export` leaves in a pipe.
+/// Passes each record to `on_record`, and returns the parents. Fails on empty input, which is what a failed `export`
+/// leaves in a pipe.
 fn for_each_record(
     name: &str,
     input: impl Read,
-    mut take: impl FnMut(&CopiedZnode) -> Result<(), String>,
-) -> Result<Parents, String> {
+    mut on_record: impl FnMut(&CopiedZnode) -> Result<(), CliError>,
+) -> Result<Parents, CliError> {
     let mut records = Records::new(name, input);
     let mut seen = HashSet::new();
     let mut parents = Parents::default();
     while let Some(znode) = records.next()? {
         let number = records.lines.number;
         let path = &znode.record.path;
-        let above = parent(&znode.record.path);
+        let parent_path = parent(&znode.record.path);
         if seen.contains(path) {
-            return Err(format!("{name}, line {number}: duplicate path {path:?}"));
+            return Err(format!("{name}, line {number}: duplicate path {path:?}").into());
         }
         if path.is_empty() && !seen.is_empty() {
-            return Err(format!("{name}, line {number}: the top node must come first"));
+            return Err(format!("{name}, line {number}: the top node must come first").into());
         }
-        if !above.is_empty() && !seen.contains(above) {
-            parents.required.insert(above.to_owned());
+        if !parent_path.is_empty() && !seen.contains(parent_path) {
+            parents.required.insert(parent_path.to_owned());
         }
         if !path.is_empty() {
-            *parents.children.entry(above.to_owned()).or_default() += 1;
+            *parents.children.entry(parent_path.to_owned()).or_default() += 1;
         }
-        take(&znode)?;
+        on_record(&znode)?;
         seen.insert(znode.record.path);
     }
+
     if seen.is_empty() {
-        Err(format!("{name} contains no nodes"))
+        Err(format!("{name} contains no nodes").into())
     } else {
         Ok(parents)
     }
@@ -307,8 +359,11 @@ mod tests {
         let path = folder.path().join("x");
         let name = path.to_str().unwrap();
         std::fs::write(&path, "{\"path\":\"\"}\n{\"path\":\"/a\"}\n{\"acl\":[\"wor").unwrap();
-        assert!(open(name, false).is_err_and(|problem| problem.contains("-c")));
-        assert_eq!(open(name, true).unwrap().1.as_deref(), Some("/a"));
+
+        assert!(ExportFile::create(name).is_err_and(|error| error.to_string().contains("-c")));
+        let resumed = ExportFile::resume(name).unwrap();
+
+        assert_eq!(resumed.last_path.as_deref(), Some("/a"));
         assert_eq!(std::fs::read_to_string(&path).unwrap().lines().count(), 2);
     }
 

@@ -1,5 +1,7 @@
 //! zkCli's `addWatch` and `removewatches` commands, and `watch`, which streams the changes in a subtree.
 
+use std::time::{SystemTime, UNIX_EPOCH};
+
 use client::core::{Event, State};
 use client::watches::Change;
 use futures_lite::future;
@@ -11,12 +13,14 @@ use serde_json::{Value, json};
 
 use crate::failure::CliError;
 use crate::options::ParsedArgs;
+use crate::overlap::relative;
 use crate::session::{Cli, RESPONSE_TIMEOUT_MS};
 
-/// The modes of `addWatch`, with their protocol values.
-const MODES: [(&str, i32); 2] = [("PERSISTENT", 0), ("PERSISTENT_RECURSIVE", 1)];
+/// The protocol values of the modes of `addWatch`.
+const PERSISTENT: i32 = 0;
+pub(super) const PERSISTENT_RECURSIVE: i32 = 1;
 /// The options of `removewatches`, with the protocol values of their watcher types.
-const KINDS: [(&str, i32); 5] = [("c", 1), ("d", 2), ("p", 4), ("r", 5), ("a", 3)];
+const WATCHER_TYPES: [(&str, i32); 5] = [("c", 1), ("d", 2), ("p", 4), ("r", 5), ("a", 3)];
 
 /// Returns ZooKeeper's name for an event type.
 fn name(change: Change) -> &'static str {
@@ -44,31 +48,34 @@ pub(crate) fn event_json(cli: &Cli, event: &Event) -> Value {
     json!({ "time_ms": now_ms(), "event": name(event.change), "path": path, "zxid": event.zxid })
 }
 
+/// Runs `addWatch`, which sets a persistent watch. It is recursive unless `-m` selects the other mode.
 pub(super) async fn add(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
-    let mode = args.value("m").unwrap_or(MODES[1].0);
-    let known = MODES
-        .iter()
-        .find(|(name, _)| name.eq_ignore_ascii_case(mode))
-        .map(|(_, number)| *number);
-    let mode = known.ok_or_else(|| format!("unknown mode {mode}: expected {} or {}", MODES[0].0, MODES[1].0))?;
-    let typed_path = &args.words[0];
-    let request = AddWatchRequest {
-        path: Some(cli.path(typed_path)?.into()),
-        mode,
+    let mode = match args.value("m") {
+        None => PERSISTENT_RECURSIVE,
+        Some(name) if name.eq_ignore_ascii_case("PERSISTENT") => PERSISTENT,
+        Some(name) if name.eq_ignore_ascii_case("PERSISTENT_RECURSIVE") => PERSISTENT_RECURSIVE,
+        Some(name) => return Err(format!("unknown mode {name}: expected PERSISTENT or PERSISTENT_RECURSIVE").into()),
     };
-    cli.request(&Request::AddWatch(request), typed_path).await.map(drop)
+
+    let typed_path = &args.words[0];
+    let path = Some(cli.path(typed_path)?.into());
+    let request = Request::AddWatch(AddWatchRequest { path, mode });
+    cli.request(&request, typed_path).await?;
+    Ok(())
 }
 
+/// Runs `removewatches`, with one request for each selected type of watch. By default, all types are removed.
 pub(super) async fn remove(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
     let typed_path = &args.words[0];
-    let has_kind = KINDS.iter().any(|(name, _)| args.has(name));
-    for (_, kind) in KINDS
-        .iter()
-        .filter(|(name, _)| if has_kind { args.has(name) } else { *name == "a" })
-    {
+    let has_selection = WATCHER_TYPES.iter().any(|(option, _)| args.has(option));
+    for (option, watcher_type) in WATCHER_TYPES {
+        let is_selected = if has_selection { args.has(option) } else { option == "a" };
+        if !is_selected {
+            continue;
+        }
         let request = RemoveWatchesRequest {
             path: Some(cli.path(typed_path)?.into()),
-            watcher_type: *kind,
+            watcher_type,
         };
         cli.request(&Request::RemoveWatches(request), typed_path).await?;
     }
@@ -77,7 +84,7 @@ pub(super) async fn remove(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError>
 
 /// Prints a line for every change in a subtree, until the command is interrupted or stdout is closed.
 pub(super) async fn follow(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
-    let typed_path = args.words.first().map_or("/", String::as_str);
+    let typed_path = args.path_or_root(0);
     let root = cli.path(typed_path)?;
     let events = cli.client.events();
     let mut session = None;
@@ -87,31 +94,30 @@ pub(super) async fn follow(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError>
         errln!("{}; still trying", cli.client.describe_outage(&cli.target));
         future::pending().await
     };
+
     // An ACL can forbid this read and still allow events from the descendants, so its errors are ignored.
     if let Ok(None) = future::or(cli.client.exists(&root, false), warn).await {
         errln!("{typed_path} does not exist yet; waiting for it to be created");
     }
+
     while !is_pipe_closed() {
         if session.is_some() && !matches!(cli.client.state(), State::Connected { .. }) {
             errln!("connection lost: changes made before it is restored may not be shown");
         }
         let connected = cli.client.connected().await.map_err(|error| cli.map_error(error))?;
         // Watches end with their session, so a new session needs a new watch.
-        if session.replace(connected) != Some(connected) {
+        if session != Some(connected) {
+            session = Some(connected);
             let request = AddWatchRequest {
                 path: Some(root.clone().into()),
-                mode: MODES[1].1,
+                mode: PERSISTENT_RECURSIVE,
             };
             cli.request(&Request::AddWatch(request), typed_path).await?;
         }
         let change_count = cli.client.change_count();
         while let Some(event) = events.take() {
             // The session may also have watches on other paths.
-            if event
-                .path
-                .strip_prefix(base)
-                .is_some_and(|below| below.is_empty() || below.starts_with('/'))
-            {
+            if relative(&event.path, base).is_some() {
                 show_change(cli, &event);
             }
         }
@@ -121,7 +127,7 @@ pub(super) async fn follow(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError>
 }
 
 fn show_change(cli: &Cli, event: &Event) {
-    let what = match event.change {
+    let change = match event.change {
         Change::Created => "created",
         Change::Deleted => "deleted",
         Change::Data => "set    ",
@@ -129,12 +135,10 @@ fn show_change(cli: &Cli, event: &Event) {
     };
     let date = java_date(now_ms());
     let path = cli.strip_chroot(&event.path);
-    cli.print(format_args!("{date}  {what}  {path}"), || event_json(cli, event));
+    cli.print(format_args!("{date}  {change}  {path}"), || event_json(cli, event));
 }
 
 fn now_ms() -> i64 {
-    let now = std::time::SystemTime::now()
-        .duration_since(std::time::UNIX_EPOCH)
-        .unwrap_or_default();
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(now.as_millis()).unwrap_or_default()
 }

@@ -106,6 +106,7 @@ impl Editor {
     }
 }
 
+/// Reads one line for each prompt, until the input ends or the shell exits.
 fn edit(
     prompts: &threads::Receiver<String>,
     events: mpsc::UnboundedSender<EditorEvent>,
@@ -119,6 +120,7 @@ fn edit(
     if let Ok(printer) = editor.create_external_printer() {
         let _ = printer_sender.send(Box::new(printer));
     }
+
     // Unblock `Editor::start` if there is no printer.
     drop(printer_sender);
     let has_colours = AutoStream::choice(&io::stdout()) != anstream::ColorChoice::Never;
@@ -131,6 +133,7 @@ fn edit(
         // The file does not exist on first use.
         let _ = editor.load_history(history_path);
     }
+
     while let Ok(prompt) = prompts.recv() {
         let line = match editor.readline(&prompt) {
             Ok(line) => line,
@@ -141,7 +144,8 @@ fn edit(
             Err(ReadlineError::Eof) => break,
             Err(problem) => return Err(problem),
         };
-        if !line.trim().is_empty() && !line.trim_start().starts_with("addauth") {
+        let has_password = line.trim_start().starts_with("addauth");
+        if !line.trim().is_empty() && !has_password {
             editor.add_history_entry(&line)?;
             if let Some(history_path) = &history_path {
                 // Ignore errors, such as a read-only home directory.
@@ -157,12 +161,11 @@ fn edit(
 
 /// Returns the path of the history file in the XDG state directory, and creates its parent.
 fn history_file() -> Option<PathBuf> {
-    let state = env::var_os("XDG_STATE_HOME")
-        .map(PathBuf::from)
-        .filter(|path| path.is_absolute());
-    let folder = state
-        .or_else(|| Some(PathBuf::from(env::var_os("HOME")?).join(".local/state")))?
-        .join("ringkeeper");
+    let state = match env::var_os("XDG_STATE_HOME").map(PathBuf::from) {
+        Some(path) if path.is_absolute() => path,
+        _ => PathBuf::from(env::var_os("HOME")?).join(".local/state"),
+    };
+    let folder = state.join("ringkeeper");
     fs::create_dir_all(&folder).ok()?;
     Some(folder.join("history"))
 }
@@ -173,51 +176,69 @@ struct ShellHelper {
     has_colours: bool,
 }
 
+impl ShellHelper {
+    /// Returns the paths that start with `word`, or none if it is not an absolute path.
+    fn complete_path(&self, word: &str) -> Vec<Pair> {
+        if !word.starts_with('/') {
+            return Vec::new();
+        }
+        let (parent, prefix) = word.rsplit_once('/').expect("the word starts with a slash");
+
+        let mut names = self.children(if parent.is_empty() { "/" } else { parent });
+        // No valid name has a control character, and the editor would print it unescaped.
+        names.retain(|name| name.starts_with(prefix) && !name.contains(char::is_control));
+        names.sort_unstable();
+        names.truncate(COMPLETIONS_MAX);
+
+        let base = parent.trim_end_matches('/');
+        let candidate = |name: String| Pair {
+            replacement: quoted(&format!("{base}/{name}")),
+            display: name,
+        };
+        names.into_iter().map(candidate).collect()
+    }
+
+    /// Asks the shell for the children of a znode. Returns none if it does not answer in time.
+    fn children(&self, parent: &str) -> Vec<String> {
+        let (answer, names) = threads::channel();
+        let request = EditorEvent::ListChildren {
+            parent: parent.to_owned(),
+            answer,
+        };
+        if self.events.unbounded_send(request).is_err() {
+            return Vec::new();
+        }
+        // The shell's own timeout ends first.
+        let timeout = Duration::from_millis(2 * COMPLETION_MS.unsigned_abs());
+        names.recv_timeout(timeout).unwrap_or_default()
+    }
+}
+
+/// Returns the commands whose names start with `prefix`.
+fn complete_command(prefix: &str) -> Vec<Pair> {
+    COMMANDS
+        .iter()
+        .filter(|command| command.name.starts_with(prefix))
+        .map(|command| Pair {
+            display: command.name.to_owned(),
+            replacement: format!("{} ", command.name),
+        })
+        .collect()
+}
+
 impl Completer for ShellHelper {
     type Candidate = Pair;
 
-    fn complete(&self, line: &str, at: usize, _: &Context<'_>) -> rustyline::Result<(usize, Vec<Pair>)> {
-        let begin = line[..at].rfind(is_blank).map_or(0, |blank| blank + 1);
-        let word = &line[begin..at];
-        let pair = |display: &str, full: String| Pair {
-            display: display.to_owned(),
-            replacement: full,
+    fn complete(&self, line: &str, cursor: usize, _: &Context<'_>) -> rustyline::Result<(usize, Vec<Pair>)> {
+        let start = line[..cursor].rfind(is_blank).map_or(0, |blank| blank + 1);
+        let word = &line[start..cursor];
+        let is_first_word = line[..start].trim().is_empty();
+        let candidates = if is_first_word {
+            complete_command(word)
+        } else {
+            self.complete_path(word)
         };
-        if line[..begin].trim().is_empty() {
-            let fitting = COMMANDS.iter().filter(|command| command.name.starts_with(word));
-            return Ok((
-                begin,
-                fitting
-                    .map(|command| pair(command.name, format!("{} ", command.name)))
-                    .collect(),
-            ));
-        }
-        let Some((parent, name)) = word.rsplit_once('/').filter(|_| word.starts_with('/')) else {
-            return Ok((begin, Vec::new()));
-        };
-        let (answer, names) = threads::channel();
-        let parent = if parent.is_empty() { "/" } else { parent }.to_owned();
-        let base = parent.trim_end_matches('/').to_owned();
-        if self
-            .events
-            .unbounded_send(EditorEvent::ListChildren { parent, answer })
-            .is_err()
-        {
-            return Ok((begin, Vec::new()));
-        }
-        let limit = Duration::from_millis(2 * COMPLETION_MS.unsigned_abs());
-        let mut names = names.recv_timeout(limit).unwrap_or_default();
-        // No valid name has a control character, and the editor would print it unescaped.
-        names.retain(|one| one.starts_with(name) && !one.contains(char::is_control));
-        names.sort_unstable();
-        names.truncate(COMPLETIONS_MAX);
-        Ok((
-            begin,
-            names
-                .iter()
-                .map(|name| pair(name, quoted(&format!("{base}/{name}"))))
-                .collect(),
-        ))
+        Ok((start, candidates))
     }
 }
 

@@ -21,6 +21,7 @@ impl History {
         self.dropped + self.lines.len()
     }
 
+    /// Adds a command, and drops the oldest ones that exceed [`BYTES_MAX`].
     pub fn push(&mut self, line: String) {
         let size = |line: &String| size_of::<String>() + line.len();
         self.bytes += size(&line);
@@ -33,6 +34,7 @@ impl History {
         }
     }
 
+    /// Returns the command with this number, unless it has been dropped.
     pub fn get(&self, number: usize) -> Option<&String> {
         self.lines.get(number.checked_sub(self.dropped)?)
     }

@@ -7,15 +7,21 @@ use std::{iter, thread};
 use futures_channel::mpsc;
 use futures_lite::future;
 
+use crate::failure::CliError;
 use crate::operations::expects_value;
 use crate::reading::{TextLines, script_stdin};
 use crate::words::words;
 
-/// A line and its number, or why it cannot be read.
-pub(super) type ScriptLine = Result<(u64, String), String>;
+/// A line of a script.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct ScriptLine {
+    /// The line's number, from 1.
+    pub number: u64,
+    pub text: String,
+}
 
 /// Returns the lines of standard input. The stream ends after an error.
-pub(super) fn stdin_lines() -> io::Result<mpsc::Receiver<ScriptLine>> {
+pub(super) fn stdin_lines() -> io::Result<mpsc::Receiver<Result<ScriptLine, CliError>>> {
     // Lines can be large, so only one is buffered.
     let (mut sender, receiver) = mpsc::channel(0);
     let input = script_stdin();
@@ -28,6 +34,7 @@ pub(super) fn stdin_lines() -> io::Result<mpsc::Receiver<ScriptLine>> {
             }
         }
     };
+
     thread::Builder::new()
         .name("script".to_owned())
         .spawn(read)
@@ -35,24 +42,36 @@ pub(super) fn stdin_lines() -> io::Result<mpsc::Receiver<ScriptLine>> {
 }
 
 /// Splits a script into lines. As in zkCli, a carriage return also ends a line.
-fn lines(input: impl Read) -> impl Iterator<Item = ScriptLine> {
+fn lines(input: impl Read) -> impl Iterator<Item = Result<ScriptLine, CliError>> {
     let mut lines = TextLines::new(input);
-    iter::from_fn(move || Some((lines.next().transpose()?, lines.number))).flat_map(|(line, number)| match line {
-        Ok(line) => line
-            .split(['\r', '\n'])
-            .filter(|part| !part.is_empty())
-            .map(|part| Ok((number, part.to_owned())))
-            .collect(),
-        Err(problem) => vec![Err(format!(
-            "standard input, {problem}\nThis line and the following ones were not run"
-        ))],
-    })
+    let read_next = move || match lines.next() {
+        Ok(Some(line)) => Some(split_line(&line, lines.number)),
+        Ok(None) => None,
+        Err(error) => {
+            let message = format!("standard input, {error}\nThis line and the following ones were not run");
+            Some(vec![Err(message.into())])
+        }
+    };
+    iter::from_fn(read_next).flatten()
+}
+
+/// Returns the parts of a line between its carriage returns. They all have the line's number.
+fn split_line(line: &str, number: u64) -> Vec<Result<ScriptLine, CliError>> {
+    line.split(['\r', '\n'])
+        .filter(|part| !part.is_empty())
+        .map(|part| {
+            Ok(ScriptLine {
+                number,
+                text: part.to_owned(),
+            })
+        })
+        .collect()
 }
 
 /// Fuzzing entry point: splits `bytes` into lines and words, and parses the options of each command.
 pub fn fuzz_script(bytes: &[u8]) {
-    for (_, line) in lines(bytes).map_while(Result::ok) {
-        expects_value(&words(&line));
+    for line in lines(bytes).map_while(Result::ok) {
+        expects_value(&words(&line.text));
     }
 }
 
@@ -62,10 +81,10 @@ mod tests {
 
     #[test]
     fn only_a_comment_may_have_another_encoding() {
-        assert_eq!(
-            lines(&b" # caf\xe9\rls /\xc3\xa9\n"[..]).last(),
-            Some(Ok((1, "ls /é".to_owned())))
-        );
+        let after_comment = lines(&b" # caf\xe9\rls /\xc3\xa9\n"[..]).last().unwrap().unwrap();
+        assert_eq!(after_comment.number, 1);
+        assert_eq!(after_comment.text, "ls /é");
+
         assert!(lines(&b"# a\rls /\xe9\n"[..]).any(|line| line.is_err()));
     }
 }

@@ -1,6 +1,5 @@
 //! `backup`: backs up a running server's snapshots and transaction log.
 
-use std::fmt::Display;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -17,14 +16,20 @@ use output::{errln, outln};
 use storage::LockError;
 use tokio::time::sleep;
 
+use crate::command::error::{exit_code, fail};
 use crate::command::exit::Exit;
-use crate::command::options::credentials::{AuthFileParser, AuthParser};
+use crate::command::options::credentials::{Auth, AuthFileParser, AuthParser, authorization};
 use crate::command::options::targets::Targets;
 
 /// Pause between two rounds.
 const ROUND_PAUSE: Duration = Duration::from_secs(1);
 /// Pause after a failure that needs an operator, such as a full disk.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
+
+const NEW_TIMELINE: &str = "no server's log continues where the backup ended, so a new timeline begins. That is expected \
+                            after a restore; otherwise the states in between are missing";
+const AFTER_DAMAGE: &str = "the backup was damaged. It now has the newest state again: check its disk, and run \
+                            `ringkeeper verify` for the older states";
 
 /// Back up a running server to a directory.
 ///
@@ -56,11 +61,11 @@ pub struct Arguments {
     /// Credentials with all permissions on the root znode, as in digest:super:password or sasl:user:password. By
     /// default, the client is identified by its IP address, which a server that requires authentication rejects.
     #[arg(long, value_name = "SCHEME:CREDENTIALS", value_parser = AuthParser, env = "RINGKEEPER_BACKUP_AUTH", hide_env_values = true)]
-    auth: Option<(String, String)>,
+    auth: Option<Auth>,
     /// File that contains SCHEME:CREDENTIALS, which keeps the password out of the process list. Takes precedence over
     /// --auth.
     #[arg(long, value_name = "FILE", value_parser = AuthFileParser)]
-    auth_file: Option<(String, String)>,
+    auth_file: Option<Auth>,
     /// Keep running, and fetch new transactions every second.
     #[arg(long)]
     follow: bool,
@@ -83,29 +88,33 @@ pub struct Arguments {
 
 /// Parses a period of the calendar, which may have months and years. A plain number is rejected, because `--keep 30` in
 /// the wrong unit would delete backups.
-fn age(text: &str) -> Result<Span, String> {
-    let span = text.parse().ok().filter(|span| time_ago(*span).is_some());
-    span.ok_or_else(|| "expected a duration, such as 30d, 12h or 90m".to_owned())
+fn age(text: &str) -> Result<Span, &'static str> {
+    match text.parse() {
+        Ok(span) if time_ago(span).is_some() => Ok(span),
+        _ => Err("expected a duration, such as 30d, 12h or 90m"),
+    }
 }
 
+/// Why the backup directory cannot be used.
+#[derive(Debug, thiserror::Error)]
+enum DirError {
+    #[error("{} is a timeline of a backup: pass the directory that contains it", .0.display())]
+    Timeline(PathBuf),
+    #[error("cannot open {}: {source}. Pass the backup directory", .dir.display())]
+    Missing { dir: PathBuf, source: io::Error },
+}
+
+/// Runs `ringkeeper backup`, and returns its exit code. With `--follow`, it returns only if it cannot start.
 pub fn run(arguments: &Arguments) -> ExitCode {
-    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-        Ok(runtime) => runtime,
-        Err(error) => {
-            errln!("error: {error}");
-            return Exit::Unexpected.into();
-        }
-    };
-    runtime.block_on(run_backup(arguments))
+    match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+        Ok(runtime) => runtime.block_on(run_backup(arguments)),
+        Err(error) => fail(Exit::Unexpected, error),
+    }
 }
 
 async fn run_backup(arguments: &Arguments) -> ExitCode {
-    let fail = |error: &dyn Display, exit: Exit| {
-        errln!("error: {error}");
-        ExitCode::from(exit)
-    };
-    if let Err(text) = check_dir(arguments) {
-        return fail(&text, Exit::DataDirectory);
+    if let Err(error) = check_dir(arguments) {
+        return fail(Exit::DataDirectory, error);
     }
     let clients = if arguments.set_aside.is_some() {
         Ok(Vec::new())
@@ -114,70 +123,72 @@ async fn run_backup(arguments: &Arguments) -> ExitCode {
     };
     let clients = match clients {
         Ok(clients) => clients,
-        Err(error) => return fail(&error, Exit::Unexpected),
+        Err(error) => return fail(Exit::Unexpected, error),
     };
+
     let store = match BackupStore::open(&arguments.dir) {
         Ok(store) => store,
         Err(LockError::Held { pid, .. }) => {
             let dir = arguments.dir.display();
             let process = pid.map(|pid| format!(" (process {pid})")).unwrap_or_default();
             let text = format!("another backup{process} is writing to {dir}: stop it first, or use another directory");
-            return fail(&text, Exit::DataDirectory);
+            return fail(Exit::DataDirectory, text);
         }
-        Err(error) => return fail(&error, Exit::DataDirectory),
+        Err(error) => return fail(Exit::DataDirectory, error),
     };
     if let Some(path) = &arguments.set_aside {
-        return set_aside(&store, path).map_or_else(|error| fail(&error, Exit::Unexpected), |()| Exit::Success.into());
+        return exit_code(set_aside(&store, path));
     }
-    let mut runner = match build_runner(arguments, clients, store) {
-        Ok(runner) => runner,
-        Err(error) => return fail(&error, Exit::Configuration),
-    };
-    if arguments.follow {
-        follow(&mut runner).await;
+
+    match build_runner(arguments, clients, store) {
+        Ok(mut runner) if arguments.follow => follow(&mut runner).await,
+        Ok(mut runner) => run_once(&mut runner).await,
+        Err(error) => fail(Exit::Configuration, error),
     }
+}
+
+/// Runs one round, and prints its summary. Damage in the backup is a failure, even if the round has repaired it.
+async fn run_once(runner: &mut BackupRunner) -> ExitCode {
     let round = runner.round().await;
     let damage = runner.take_damage();
-    for damaged in damage.iter() {
+    for damaged in &damage {
         errln!("error: {damaged}");
     }
+
     match round {
         Ok(round) => print_summary(&round),
-        Err(error) => return fail(&error, Exit::Unexpected),
+        Err(error) => return fail(Exit::Unexpected, error),
     }
+
     if damage.is_empty() {
         Exit::Success.into()
     } else {
-        fail(&AFTER_DAMAGE, Exit::Unexpected)
+        fail(Exit::Unexpected, AFTER_DAMAGE)
     }
 }
 
 /// Validates the backup directory. This runs before the directory is opened, because opening creates it and its lock
 /// file.
-fn check_dir(arguments: &Arguments) -> Result<(), String> {
-    let dir = arguments.dir.display();
-    match arguments.dir.canonicalize() {
-        Ok(path) if is_timeline(&path) => Err(format!(
-            "{dir} is a timeline of a backup: pass the directory that contains it"
-        )),
-        Err(error) if arguments.set_aside.is_some() => {
-            Err(format!("cannot open {dir}: {error}. Pass the backup directory"))
-        }
+fn check_dir(arguments: &Arguments) -> Result<(), DirError> {
+    let dir = arguments.dir.clone();
+    match dir.canonicalize() {
+        Ok(path) if is_timeline(&path) => Err(DirError::Timeline(dir)),
+        Err(source) if arguments.set_aside.is_some() => Err(DirError::Missing { dir, source }),
         _ => Ok(()),
     }
 }
 
+/// Discards a timeline or a file, and prints what was moved and which state is the newest now.
 fn set_aside(store: &BackupStore, path: &Path) -> io::Result<()> {
     let before = store.end()?;
-    store
-        .set_aside(path)?
-        .iter()
-        .for_each(|moved| outln!("moved      {}", moved.display()));
+    for moved in store.set_aside(path)? {
+        outln!("moved      {}", moved.display());
+    }
     let after = store.end()?;
-    outln!(
-        "newest     {}",
-        after.map_or("none".to_owned(), |zxid| format!("zxid {zxid}"))
-    );
+    match after {
+        Some(zxid) => outln!("newest     zxid {zxid}"),
+        None => outln!("newest     none"),
+    }
     if after != before {
         errln!("warning: the newest state was discarded: run `ringkeeper backup` now");
     }
@@ -190,13 +201,16 @@ fn build_runner(
     store: BackupStore,
 ) -> Result<BackupRunner, SourceError> {
     let credentials = arguments.auth_file.as_ref().or(arguments.auth.as_ref());
-    let proof = credentials.map_or("ip".to_owned(), |(scheme, proof)| format!("{scheme} {proof}"));
+    let proof = authorization(credentials);
     let mut sources = clients
         .into_iter()
         .map(|client| SourceServer::with_client(client, &proof));
     let first = sources.next().expect("at least one server is selected")?;
     let mut runner = BackupRunner::new(first, store, arguments.snapshot_every, arguments.keep);
-    sources.try_for_each(|source| source.map(|source| runner.add_source(source)))?;
+    for source in sources {
+        runner.add_source(source?);
+    }
+
     if arguments.allow_older {
         runner.allow_older();
     }
@@ -226,14 +240,11 @@ async fn follow(runner: &mut BackupRunner) -> ! {
                     tracing::error!("{text}; retrying");
                     logged_error = Some(text);
                 }
-                if matches!(
+                let needs_operator = matches!(
                     error,
                     BackupRoundError::Io(_) | BackupRoundError::Source(SourceError::Older { .. })
-                ) {
-                    RETRY_PAUSE
-                } else {
-                    ROUND_PAUSE
-                }
+                );
+                if needs_operator { RETRY_PAUSE } else { ROUND_PAUSE }
             }
         };
         sleep(pause).await;
@@ -254,9 +265,6 @@ fn log(round: &BackupRound) {
         tracing::info!(files = round.pruned, "pruned old files");
     }
 }
-
-const NEW_TIMELINE: &str = "no server's log continues where the backup ended, so a new timeline begins. That is expected after a restore; otherwise the states in between are missing";
-const AFTER_DAMAGE: &str = "the backup was damaged. It now has the newest state again: check its disk, and run `ringkeeper verify` for the older states";
 
 fn print_summary(round: &BackupRound) {
     if round.is_new_timeline && !round.has_no_log {

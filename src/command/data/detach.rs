@@ -26,15 +26,13 @@ pub struct Arguments {
     defines: Defines,
 }
 
+/// Runs `ringkeeper detach`, and returns its exit code.
 pub fn run(arguments: &Arguments) -> ExitCode {
-    offline::run(
-        &arguments.defines,
-        arguments.path.as_deref(),
-        detach,
-        |Detached { last, nodes, replaced }| {
-            outln!("nodes      {nodes}");
-            outln!("reached    zxid {last}");
-            outln!("old files  {}", replaced.display());
-        },
-    )
+    offline::run(&arguments.defines, arguments.path.as_deref(), detach, print_summary)
+}
+
+fn print_summary(detached: Detached) {
+    outln!("nodes      {}", detached.nodes);
+    outln!("reached    zxid {}", detached.last);
+    outln!("old files  {}", detached.replaced.display());
 }

@@ -29,6 +29,7 @@ pub struct Arguments {
     defines: Defines,
 }
 
+/// Runs `ringkeeper export`, and returns its exit code.
 pub fn run(arguments: &Arguments) -> ExitCode {
     let print_summary = |Exported { snapshot, last, nodes }| {
         outln!("snapshot   {}", snapshot.display());

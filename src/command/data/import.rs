@@ -12,6 +12,7 @@ use data_dir::offline::import;
 use data_dir::offline::owner::as_caller;
 use data_dir::recovery::data_paths::is_same_dir;
 use output::outln;
+use tree::tree::TreeOptions;
 use tuning::shell::quoted;
 
 use super::offline;
@@ -46,45 +47,55 @@ pub struct Arguments {
     defines: Defines,
 }
 
+/// Runs `ringkeeper import`, and returns its exit code.
 pub fn run(arguments: &Arguments) -> ExitCode {
-    let Arguments {
-        data_dir,
-        log,
-        allow_incomplete,
-        ..
-    } = arguments;
     let import = async |config: &Config| {
-        let configured = Some(&*config.local.data_log_dir).filter(|_| is_same_dir(data_dir, &config.local.data_dir));
-        let expected = log.as_deref().or(configured);
         // Check this before the import creates its lock file there.
-        let is_empty = |dir: &Path| fs::read_dir(dir.join(VERSION_DIR)).is_ok_and(|mut files| files.next().is_none());
-        let is_unused = as_caller(|| expected.is_some_and(is_empty));
-        let read = |options| {
-            if !log.as_deref().is_some_and(has_log)
-                && let Some(found) = read_unchanged_export(data_dir, options)
-            {
-                return Ok(found);
-            }
-            let path = log.as_deref().map_or_else(|| find_log(data_dir, config), Ok)?;
-            let searched = log.is_none().then_some(&*config.local.data_log_dir);
-            let also_searched = searched.filter(|dir| !is_same_dir(dir, path) && !has_log(dir));
-            tracing::info!("reading the transaction log in {}", path.display());
-            java_dir::read_stopped(
-                data_dir,
-                LogDir {
-                    path,
-                    also_searched,
-                    is_unused,
-                },
-                options,
-                *allow_incomplete,
-            )
-        };
-        import::import(config, |options| as_caller(|| read(options))).await
+        let is_log_unused = has_unused_log_dir(arguments, config);
+        let read = |options| as_caller(|| read_zookeeper_data(arguments, config, options, is_log_unused));
+        import::import(config, read).await
     };
-    offline::run(&arguments.defines, arguments.path.as_deref(), import, |found| {
-        print_summary(&found)
-    })
+    offline::run(&arguments.defines, arguments.path.as_deref(), import, print_summary)
+}
+
+/// Returns whether ZooKeeper has created the directory in which its log is expected, but has written nothing there.
+fn has_unused_log_dir(arguments: &Arguments, config: &Config) -> bool {
+    let expected = match &arguments.log {
+        Some(dir) => dir,
+        None if is_same_dir(&arguments.data_dir, &config.local.data_dir) => &config.local.data_log_dir,
+        None => return false,
+    };
+    as_caller(|| fs::read_dir(expected.join(VERSION_DIR)).is_ok_and(|mut files| files.next().is_none()))
+}
+
+/// Reads the snapshots and the transaction log of the stopped ZooKeeper.
+fn read_zookeeper_data(
+    arguments: &Arguments,
+    config: &Config,
+    options: TreeOptions,
+    is_unused: bool,
+) -> Result<ImportedState, UnreadableData> {
+    let data_dir = &arguments.data_dir;
+    let has_named_log = arguments.log.as_deref().is_some_and(has_log);
+    if !has_named_log && let Some(state) = read_unchanged_export(data_dir, options) {
+        return Ok(state);
+    }
+
+    let path = match &arguments.log {
+        Some(dir) => dir,
+        None => find_log(data_dir, config)?,
+    };
+    let configured = &*config.local.data_log_dir;
+    let was_searched_in_vain = arguments.log.is_none() && !is_same_dir(configured, path) && !has_log(configured);
+    let also_searched = was_searched_in_vain.then_some(configured);
+
+    tracing::info!("reading the transaction log in {}", path.display());
+    let log_dir = LogDir {
+        path,
+        also_searched,
+        is_unused,
+    };
+    java_dir::read_stopped(data_dir, log_dir, options, arguments.allow_incomplete)
 }
 
 fn has_log(dir: &Path) -> bool {
@@ -104,6 +115,7 @@ fn find_log<'p>(data_dir: &'p Path, config: &'p Config) -> Result<&'p Path, Unre
     if !has_log(data_dir) {
         return Ok(own_log);
     }
+
     let text = format!(
         "both this directory and the dataLogDir have a transaction log. Name the one that ZooKeeper wrote last, with --log {} or \
          --log {}",
@@ -116,27 +128,25 @@ fn find_log<'p>(data_dir: &'p Path, config: &'p Config) -> Result<&'p Path, Unre
     })
 }
 
-pub fn print_summary(found: &ImportedState) {
-    for warning in found.warnings.iter() {
+fn print_summary(state: ImportedState) {
+    for warning in &state.warnings {
         tracing::warn!("{warning}");
     }
-    let tree = &found.tree;
-    let snapshot = if found.snapshot.as_os_str().is_empty() {
+    let tree = &state.tree;
+    let snapshot = if state.snapshot.as_os_str().is_empty() {
         Path::new("none")
     } else {
-        &found.snapshot
+        &state.snapshot
     };
     outln!("snapshot   {}", snapshot.display());
-    outln!("log        {} transactions", found.txns);
+    outln!("log        {} transactions", state.txns);
     outln!("nodes      {}", tree.node_count());
     outln!("sessions   {}", tree.sessions().len());
     outln!("reached    zxid {}", tree.last_zxid());
-    outln!(
-        "digest     {}",
-        match found.is_digest_right {
-            Some(true) => "matches the recorded digest",
-            Some(false) => "differs from the recorded digest: compare the trees before you rely on this one",
-            None => "none was recorded",
-        }
-    );
+    let digest = match state.is_digest_right {
+        Some(true) => "matches the recorded digest",
+        Some(false) => "differs from the recorded digest: compare the trees before you rely on this one",
+        None => "none was recorded",
+    };
+    outln!("digest     {digest}");
 }

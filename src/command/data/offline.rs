@@ -11,11 +11,14 @@ use runtime::Driver;
 
 use crate::command::exit::Exit;
 use crate::command::options::defines::Defines;
+use crate::command::preflight;
+use crate::command::servers::server::{check_host, load_and_plan};
 
 /// Loads the configuration, checks the host, runs `work` on the server's data directories, and passes its result to
 /// `print_result`.
 ///
-/// If root has started the command, `work` runs as the owner of the data. It must use [`owner::as_caller`] for other files.
+/// If root has started the command, `work` runs as the owner of the data. It must use [`owner::as_caller`] for other
+/// files.
 pub fn run<T>(
     defines: &Defines,
     path: Option<&Path>,
@@ -25,26 +28,26 @@ pub fn run<T>(
     for warning in defines.warnings() {
         tracing::warn!("{warning}");
     }
-    let loaded = config::load(path, &defines.properties());
-    let (plan, mut config) =
-        match loaded.and_then(|loaded| Ok((crate::command::servers::server::plan(&loaded)?, loaded.config))) {
-            Ok(both) => both,
-            Err(LoadError { problems, .. }) => {
-                for problem in problems.iter() {
-                    tracing::error!("{problem}");
-                }
-                return Exit::Configuration.into();
+    let (plan, mut config) = match load_and_plan(path, defines) {
+        Ok((plan, loaded)) => (plan, loaded.config),
+        Err(LoadError { problems, .. }) => {
+            for problem in &problems {
+                tracing::error!("{problem}");
             }
-        };
+            return Exit::Configuration.into();
+        }
+    };
+
     // `run_with_files` uses epoll, so what the server's driver needs is irrelevant here.
     config.local.driver = Some(Driver::Epoll);
     if let Err(error) = owner::switch(&config) {
         return fail(&config, &error);
     }
-    if let Err(exit) = crate::command::servers::server::check_host(&config, &plan) {
+    if let Err(exit) = check_host(&config, &plan) {
         advise(&config);
         return exit.into();
     }
+
     let warning = owner::foreign_directory_warning(&config).or_else(|| owner::new_data_warning(&config));
     // Finish any interrupted restore or `detach` first: it has already superseded the data that is still in the
     // directories.
@@ -52,7 +55,9 @@ pub fn run<T>(
     match result {
         Ok(result) => {
             print_result(result);
-            warning.inspect(|warning| tracing::warn!("{warning}"));
+            if let Some(warning) = warning {
+                tracing::warn!("{warning}");
+            }
             Exit::Success.into()
         }
         Err(error) => fail(&config, &error),
@@ -62,9 +67,10 @@ pub fn run<T>(
 fn fail(config: &Config, error: &RunError) -> ExitCode {
     tracing::error!("{}", with_cause(error));
     advise(config);
-    crate::command::preflight::exit_for_error(error).into()
+    preflight::exit_for_error(error).into()
 }
 
+/// Logs what to do if the owner of the data may be the cause of a failure.
 fn advise(config: &Config) {
     for advice in owner::advice(config).iter() {
         tracing::warn!("{advice}");

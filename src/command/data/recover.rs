@@ -20,8 +20,8 @@ use crate::command::options::defines::Defines;
 /// alive, another member is further ahead, or a member accepts the connection but does not answer. Otherwise it reports
 /// what is lost, and asks for confirmation.
 ///
-/// Recover exactly one member. It keeps its data, and gets a new ensemble id and unused epochs. Start it first, and then
-/// start all other members without data.
+/// Recover exactly one member. It keeps its data, and gets a new ensemble id and unused epochs. Start it first, and
+/// then start all other members without data.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   ringkeeper recover --dry-run /etc/ringkeeper/zoo.cfg
@@ -38,22 +38,23 @@ pub struct Arguments {
     /// Run all checks and report what would be lost, without changing anything.
     #[arg(long)]
     dry_run: bool,
-    /// Treat these members as lost if they accept the connection but do not answer, as a proxy in front of a lost member
-    /// does. Separate the ids with commas.
+    /// Treat these members as lost if they accept the connection but do not answer, as a proxy in front of a lost
+    /// member does. Separate the ids with commas.
     #[arg(long, value_name = "ID", value_delimiter = ',')]
     assume_lost: Vec<u64>,
     #[command(flatten)]
     defines: Defines,
 }
 
-/// Exits with 0 if the member is recovered or a dry run found no objection, with 1 if the recovery is refused or not
-/// confirmed, and with 3 if the member is running or has no usable data.
+/// Runs `ringkeeper recover`. Exits with 0 if the member is recovered or a dry run found no objection, with 1 if the
+/// recovery is refused or not confirmed, and with 3 if the member is running or has no usable data.
 pub fn run(arguments: &Arguments) -> ExitCode {
     let work =
         async |config: &Config| recover::<OsHost>(config, &arguments.assume_lost, |plan| decide(arguments, plan)).await;
     offline::run(&arguments.defines, arguments.path.as_deref(), work, print_outcome)
 }
 
+/// Prints the plan, and decides from the options or the operator's answer whether to carry it out.
 fn decide(arguments: &Arguments, plan: &Plan) -> Decision {
     print_plan(plan);
     if arguments.dry_run {
@@ -65,6 +66,7 @@ fn decide(arguments: &Arguments, plan: &Plan) -> Decision {
     if !io::stdin().is_terminal() {
         return Decision::Declined("there is no terminal to ask for confirmation; pass --yes to accept the loss");
     }
+
     outln!("To accept the loss and recover, type yes:");
     if is_yes(&mut io::stdin().lock()) {
         Decision::Recheck
@@ -73,14 +75,13 @@ fn decide(arguments: &Arguments, plan: &Plan) -> Decision {
     }
 }
 
-fn print_plan(
-    Plan {
+fn print_plan(plan: &Plan) {
+    let Plan {
         survivor,
         last,
         nodes,
         others,
-    }: &Plan,
-) {
+    } = plan;
     outln!(
         "survivor   member {}, with {nodes} znodes up to zxid {last}",
         survivor.to_u64()
@@ -88,11 +89,10 @@ fn print_plan(
     for (sid, report) in others {
         outln!("{:<10} {report}", format!("member {}", sid.to_u64()));
     }
+
     outln!("lost       every write after zxid {last}, even if it was acknowledged, and the sessions created since");
-    if others
-        .iter()
-        .any(|(_, report)| matches!(report, Report::Unknown(_) | Report::Unresponsive(_)))
-    {
+    let is_silent = |report: &Report| matches!(report, Report::Unknown(_) | Report::Unresponsive(_));
+    if others.iter().any(|(_, report)| is_silent(report)) {
         outln!("warning    members that did not answer may have later writes, and must not start with their old data");
     }
 }
@@ -104,8 +104,10 @@ fn print_outcome(outcome: Option<Recovered>) {
         is_repeated,
     }) = outcome
     else {
-        return outln!("dry run    nothing was changed");
+        outln!("dry run    nothing was changed");
+        return;
     };
+
     if is_repeated {
         outln!("unchanged  this member has already been recovered");
     }

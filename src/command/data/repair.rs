@@ -51,12 +51,10 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         }
         outcome
     };
-    offline::run(&arguments.defines, arguments.path.as_deref(), repair, |outcome| {
-        print_outcome(&outcome)
-    })
+    offline::run(&arguments.defines, arguments.path.as_deref(), repair, print_outcome)
 }
 
-fn print_outcome(outcome: &RepairOutcome) {
+fn print_outcome(outcome: RepairOutcome) {
     match outcome {
         RepairOutcome::Cut { repaired, next } => {
             outln!("damage     {}", repaired.damage);
@@ -64,7 +62,7 @@ fn print_outcome(outcome: &RepairOutcome) {
             if let Some(next) = next {
                 outln!("resumes    at zxid {next}, so that the zxids of removed transactions are not reused");
             }
-            for path in repaired.saved.iter() {
+            for path in &repaired.saved {
                 outln!("saved      {}", path.display());
             }
         }

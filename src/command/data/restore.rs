@@ -63,11 +63,10 @@ fn parse_target(text: &str) -> Result<RecoveryTarget, String> {
     })
 }
 
+/// Runs `ringkeeper restore`, and returns its exit code.
 pub fn run(arguments: &Arguments) -> ExitCode {
     let restore = async |config: &Config| restore(&arguments.dir, arguments.at, config).await;
-    offline::run(&arguments.defines, arguments.path.as_deref(), restore, |found| {
-        print_summary(&found)
-    })
+    offline::run(&arguments.defines, arguments.path.as_deref(), restore, print_summary)
 }
 
 async fn restore(backups: &Path, at: RecoveryTarget, config: &Config) -> Result<ImportedState, RunError> {
@@ -81,6 +80,7 @@ async fn restore(backups: &Path, at: RecoveryTarget, config: &Config) -> Result<
         );
         return Err(RunError::Recovery(text.into()));
     }
+
     // `import` phrases its errors for ZooKeeper's directories, so the backup's error is returned separately.
     let mut failure = None;
     let imported = import(config, |options| {
@@ -93,35 +93,26 @@ async fn restore(backups: &Path, at: RecoveryTarget, config: &Config) -> Result<
         })
     })
     .await;
-    failure.map_or(imported, |error| Err(failed(error)))
+    match failure {
+        Some(error) => Err(failed(error)),
+        None => imported,
+    }
 }
 
-fn print_summary(
-    ImportedState {
-        tree,
-        snapshot,
-        txns,
-        is_digest_right,
-        warnings,
-        ..
-    }: &ImportedState,
-) {
-    for warning in warnings.iter() {
+fn print_summary(state: ImportedState) {
+    for warning in &state.warnings {
         tracing::warn!("{warning}");
     }
-    let nodes = tree.node_count();
-    let sessions = tree.sessions().len();
-    outln!("snapshot   {}\nlog        {txns} transactions", snapshot.display());
-    outln!(
-        "nodes      {nodes}\nsessions   {sessions}\nreached    zxid {}",
-        tree.last_zxid()
-    );
-    outln!(
-        "digest     {}",
-        if is_digest_right.is_some() {
-            "matches the server's"
-        } else {
-            "not compared"
-        }
-    );
+
+    let digest = if state.is_digest_right.is_some() {
+        "matches the server's"
+    } else {
+        "not compared"
+    };
+    outln!("snapshot   {}", state.snapshot.display());
+    outln!("log        {} transactions", state.txns);
+    outln!("nodes      {}", state.tree.node_count());
+    outln!("sessions   {}", state.tree.sessions().len());
+    outln!("reached    zxid {}", state.tree.last_zxid());
+    outln!("digest     {digest}");
 }

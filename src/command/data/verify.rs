@@ -6,12 +6,12 @@ use std::process::ExitCode;
 use backup::point_in_time::format_time;
 use backup::verify::{VerifiedRange, verify};
 use clap::Args;
-use output::{errln, outln};
+use output::outln;
 use serde_json::json;
 use tree::owner::OwnerRules;
 use tree::tree::TreeOptions;
 
-use crate::command::exit::Exit;
+use crate::command::error::exit_code;
 
 /// Check that every state of a backup can be restored.
 ///
@@ -31,6 +31,7 @@ pub struct Arguments {
     json: bool,
 }
 
+/// Runs `ringkeeper verify`, and prints each range of states as soon as it is verified.
 pub fn run(arguments: &Arguments) -> ExitCode {
     // Always enable TTL znodes: this has no effect if the backup contains none.
     let options = TreeOptions {
@@ -41,13 +42,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         digest: true,
     };
     let print = if arguments.json { print_json } else { print_range };
-    match verify(&arguments.dir, options, |range| print(&range)) {
-        Ok(()) => Exit::Success.into(),
-        Err(error) => {
-            errln!("error: {error}");
-            Exit::Unexpected.into()
-        }
-    }
+    exit_code(verify(&arguments.dir, options, |range| print(&range)))
 }
 
 fn print_json(range: &VerifiedRange) {
@@ -77,9 +72,6 @@ fn print_range(range: &VerifiedRange) {
     outln!("snapshots  {}", range.snapshots);
     outln!("log        {} transactions", range.txns);
     outln!("nodes      {}", range.nodes);
-    outln!(
-        "compared   {} digests{}",
-        range.compared,
-        if range.compared > 0 { ", all match" } else { "" }
-    );
+    let verdict = if range.compared > 0 { ", all match" } else { "" };
+    outln!("compared   {} digests{verdict}", range.compared);
 }

@@ -2,13 +2,13 @@
 
 mod options;
 
+use std::env;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::{env, mem};
 
 use clap::builder::PossibleValuesParser;
 use clap::{Args, Subcommand};
@@ -28,9 +28,11 @@ use output::{errln, logging};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 
+use crate::command::error::fail;
 use crate::command::exit::Exit;
-use crate::command::options::credentials::Credentials;
-use options::{Options, PRESETS};
+use crate::command::options::client::KERBEROS;
+use crate::command::options::credentials::{Auth, Credentials};
+use options::{Options, OptionsError, PRESETS};
 
 /// The file name that means stdout.
 const STDOUT: &str = "-";
@@ -73,8 +75,8 @@ pub struct Arguments {
     options: Options,
     #[command(flatten)]
     credentials: Credentials,
-    /// Read options from a TOML file whose keys are the long names of the options from --server to --fault, as in mix = "set". Options on the command
-    /// line take precedence.
+    /// Read options from a TOML file whose keys are the long names of the options from --server to --fault, as in mix =
+    /// "set". Options on the command line take precedence.
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
     /// Use a predefined workload. The command line and --file override its options.
@@ -111,27 +113,54 @@ enum BenchSubcommand {
 /// Runs the benchmark or the comparison, and exits with 0 if there is a result. The result goes to stdout, and progress
 /// and warnings go to stderr.
 pub fn run(arguments: Arguments) -> ExitCode {
-    let done = match arguments.report {
+    let outcome = match arguments.report {
         Some(BenchSubcommand::Report { results, html }) => compare(&results, html.as_deref()),
         None => measure(arguments),
     };
-    done.map_or_else(
-        |(exit, problem)| {
-            errln!("error: {problem}");
-            exit.into()
-        },
-        |()| Exit::Success.into(),
-    )
+    match outcome {
+        Ok(()) => Exit::Success.into(),
+        Err(error) => fail(error.exit(), error),
+    }
 }
 
-/// An exit code and an error message.
-type BenchFailure = (Exit, String);
-
-fn file_error(path: &Path) -> impl Fn(io::Error) -> BenchFailure + '_ {
-    |error| (Exit::Configuration, format!("{}: {error}", path.display()))
+/// Why there is no result, or why it cannot be written.
+#[derive(Debug, thiserror::Error)]
+enum BenchError {
+    #[error(transparent)]
+    Options(#[from] OptionsError),
+    #[error("bench does not support Kerberos; pass digest or sasl credentials, or a --tls-key")]
+    Kerberos,
+    #[error("{}: {source}", .path.display())]
+    File { path: PathBuf, source: io::Error },
+    /// The load generator has failed. Holds the result of [`describe`].
+    #[error("{0}")]
+    Load(String),
+    #[error("no result: no rate met the p99 target, or the benchmark was interrupted")]
+    NoResult,
+    /// Stdout cannot be written. Holds the message of the `output` crate.
+    #[error("{0}")]
+    Print(String),
 }
 
-fn compare(results: &[PathBuf], html: Option<&Path>) -> Result<(), BenchFailure> {
+impl BenchError {
+    fn exit(&self) -> Exit {
+        match self {
+            BenchError::Options(_) | BenchError::Kerberos | BenchError::File { .. } => Exit::Configuration,
+            BenchError::Load(_) | BenchError::NoResult | BenchError::Print(_) => Exit::Unexpected,
+        }
+    }
+}
+
+/// Returns a function that converts an I/O error on `path`.
+fn file_error(path: &Path) -> impl Fn(io::Error) -> BenchError + '_ {
+    |source| BenchError::File {
+        path: path.to_owned(),
+        source,
+    }
+}
+
+/// Prints saved results side by side, each named after its file.
+fn compare(results: &[PathBuf], html: Option<&Path>) -> Result<(), BenchError> {
     let read = |path: &PathBuf| {
         let report = read_report(path).map_err(file_error(path))?;
         let name = path
@@ -141,71 +170,58 @@ fn compare(results: &[PathBuf], html: Option<&Path>) -> Result<(), BenchFailure>
             .into_owned();
         Ok((name, report))
     };
-    let reports = results.iter().map(read).collect::<Result<Vec<_>, BenchFailure>>()?;
+
+    let reports = results.iter().map(read).collect::<Result<Vec<_>, BenchError>>()?;
     let named: Vec<_> = reports.iter().map(|(name, report)| (name.as_str(), report)).collect();
-    print(format!("{}\n", Comparison(&named))).map_err(|problem| (Exit::Unexpected, problem))?;
-    html.map_or(Ok(()), |path| fs::write(path, page(&named)).map_err(file_error(path)))
+    print(format!("{}\n", Comparison(&named))).map_err(BenchError::Print)?;
+    if let Some(path) = html {
+        fs::write(path, page(&named)).map_err(file_error(path))?;
+    }
+    Ok(())
 }
 
 fn read_report(path: &Path) -> io::Result<Report> {
-    Ok(serde_json::from_str(user_file::text(&user_file::read(
-        path,
-        RESULT_LEN_MAX,
-    )?)?)?)
+    let bytes = user_file::read(path, RESULT_LEN_MAX)?;
+    let text = user_file::text(&bytes)?;
+    Ok(serde_json::from_str(text)?)
 }
 
-fn measure(arguments: Arguments) -> Result<(), BenchFailure> {
-    let wrong = |problem| (Exit::Configuration, problem);
-    let file = arguments
-        .file
-        .as_deref()
-        .map_or(Ok(Options::default()), Options::read)
-        .map_err(wrong)?;
-    let preset = arguments
-        .preset
-        .as_deref()
-        .map_or_else(Options::default, Options::preset);
-    let options = arguments.options.or(file).or(preset).or_environment();
-    let access = access(&options, arguments.credentials).map_err(wrong)?;
-    let mut load = options.load().map_err(wrong)?;
+/// Runs the benchmark, and writes its result to every output that the options select.
+fn measure(arguments: Arguments) -> Result<(), BenchError> {
+    let options = merge_options(
+        arguments.options,
+        arguments.file.as_deref(),
+        arguments.preset.as_deref(),
+    )?;
+    let access = access(&options, arguments.credentials)?;
+    let mut load = options.load()?;
+
     // Create the output files first, so that an invalid path does not waste a whole run.
-    let hdr = arguments.hdr.map(|path| {
-        HdrLog::create(&path)
-            .map_err(file_error(&path))
-            .map(|log| (Arc::new(log), path))
-    });
-    let hdr = hdr.transpose()?;
-    load.log = hdr.as_ref().map(|(log, _)| Arc::clone(log));
-    let create = |path: PathBuf| File::create(&path).map_err(file_error(&path)).map(|file| (file, path));
-    let html = arguments.html.map(create).transpose()?;
-    let is_told_as_json = arguments.json.as_deref() == Some(Path::new(STDOUT));
-    let json = arguments.json.filter(|_| !is_told_as_json).map(create).transpose()?;
-    let rest = load.pace.mean_interval();
-    let host = match &arguments.disk {
-        Some(directory) => Host::read(Some(directory), rest).map_err(file_error(directory)),
-        None => {
-            let here = Host::read(Some(Path::new(".")), rest);
-            here.or_else(|_| Host::read(None, rest))
-                .map_err(file_error(Path::new("/proc")))
-        }
+    if let Some(path) = &arguments.hdr {
+        let log = HdrLog::create(path).map_err(file_error(path))?;
+        load.log = Some(Arc::new(log));
+    }
+    let html = OutputFile::create(arguments.html)?;
+    let prints_json = arguments.json.as_deref() == Some(Path::new(STDOUT));
+    let json = if prints_json {
+        None
+    } else {
+        OutputFile::create(arguments.json)?
     };
-    let host = host?;
+    let host = read_host(arguments.disk.as_deref(), &load)?;
+
     stop_on_signals(&load);
     let outcomes = load.run_with(&access, &ProgressLine::new().listener());
-    load.log = None;
     // An error here is reported last, so that the other outputs are still written.
-    let logged = hdr.map_or(Ok(()), |(log, path)| {
-        Arc::into_inner(log)
-            .map_or(Ok(()), HdrLog::finish)
-            .map_err(file_error(&path))
-    });
-    let outcomes = outcomes.map_err(|error| (Exit::Unexpected, describe(&error, &load, &access)))?;
+    let logged = match (load.log.take().and_then(Arc::into_inner), &arguments.hdr) {
+        (Some(log), Some(path)) => log.finish().map_err(file_error(path)),
+        _ => Ok(()),
+    };
+    let outcomes = outcomes.map_err(|error| BenchError::Load(describe(&error, &load, &access)))?;
     if outcomes.is_empty() {
-        return Err((
-            Exit::Unexpected,
-            "no result: no rate met the p99 target, or the benchmark was interrupted".to_owned(),
-        ));
+        return Err(BenchError::NoResult);
     }
+
     let measurements = outcomes.iter().map(Measurement::from).collect();
     let report = Report {
         command: command_line(),
@@ -213,32 +229,70 @@ fn measure(arguments: Arguments) -> Result<(), BenchFailure> {
         measurements,
     };
     let as_json = || serde_json::to_string(&report).expect("a report has only string keys");
-    let told = if is_told_as_json { as_json() } else { report.to_string() };
-    let printed = print(format!("{told}\n")).map_err(|problem| (Exit::Unexpected, problem));
-    for doubt in report
-        .measurements
-        .iter()
-        .filter_map(|one| one.generator.doubt.as_ref())
-    {
-        errln!("WARNING: {doubt}");
+    let text = if prints_json { as_json() } else { report.to_string() };
+    let printed = print(format!("{text}\n")).map_err(BenchError::Print);
+    for measurement in &report.measurements {
+        if let Some(doubt) = &measurement.generator.doubt {
+            errln!("WARNING: {doubt}");
+        }
     }
-    if let Some((mut file, path)) = json {
-        file.write_all(as_json().as_bytes()).map_err(file_error(&path))?;
+
+    if let Some(file) = json {
+        file.write(&as_json())?;
     }
-    if let Some((mut file, path)) = html {
-        file.write_all(page(&[("", &report)]).as_bytes())
-            .map_err(file_error(&path))?;
+    if let Some(file) = html {
+        file.write(&page(&[("", &report)]))?;
     }
     printed.and(logged)
 }
 
-fn access(options: &Options, Credentials(credentials): Credentials) -> Result<Access, String> {
-    let identities = match credentials {
+/// Completes the options of the command line from the file, the preset and the environment, in this order.
+fn merge_options(mut options: Options, file: Option<&Path>, preset: Option<&str>) -> Result<Options, OptionsError> {
+    if let Some(path) = file {
+        options = options.or(Options::read(path)?);
+    }
+    if let Some(name) = preset {
+        options = options.or(Options::preset(name));
+    }
+    Ok(options.or_environment())
+}
+
+/// Describes this host, with the fsync latency in `disk`. By default, that is measured in the current directory, and
+/// left out if it cannot be.
+fn read_host(disk: Option<&Path>, load: &Load) -> Result<Host, BenchError> {
+    let pause = load.pace.mean_interval();
+    if let Some(directory) = disk {
+        return Host::read(Some(directory), pause).map_err(file_error(directory));
+    }
+    Host::read(Some(Path::new(".")), pause)
+        .or_else(|_| Host::read(None, pause))
+        .map_err(file_error(Path::new("/proc")))
+}
+
+/// A file for a result, which is created before the run.
+struct OutputFile {
+    file: File,
+    path: PathBuf,
+}
+
+impl OutputFile {
+    /// Creates the file, if its option was given.
+    fn create(path: Option<PathBuf>) -> Result<Option<OutputFile>, BenchError> {
+        let Some(path) = path else { return Ok(None) };
+        let file = File::create(&path).map_err(file_error(&path))?;
+        Ok(Some(OutputFile { file, path }))
+    }
+
+    fn write(mut self, text: &str) -> Result<(), BenchError> {
+        self.file.write_all(text.as_bytes()).map_err(file_error(&self.path))
+    }
+}
+
+fn access(options: &Options, credentials: Credentials) -> Result<Access, BenchError> {
+    let identities = match credentials.0 {
         // Fetching a ticket blocks, which would delay all other sessions and distort their latencies.
-        Some((scheme, _)) if scheme == "kerberos" => {
-            return Err("bench does not support Kerberos; pass digest or sasl credentials, or a --tls-key".to_owned());
-        }
-        Some((scheme, proof)) => vec![(scheme.into(), proof.as_bytes().into())],
+        Some(auth) if auth.scheme == KERBEROS => return Err(BenchError::Kerberos),
+        Some(Auth { scheme, secret }) => vec![(scheme.into(), secret.as_bytes().into())],
         None => Vec::new(),
     };
     Ok(Access {
@@ -247,6 +301,7 @@ fn access(options: &Options, Credentials(credentials): Credentials) -> Result<Ac
     })
 }
 
+/// Explains why the load generator has failed, and what it may have left behind.
 fn describe(error: &LoadError, load: &Load, Access { chroot, .. }: &Access) -> String {
     match error {
         LoadError::NoChroot => format!("{chroot}: {error}"),
@@ -283,23 +338,29 @@ fn stop_on_signals(load: &Load) {
 
 /// Returns this process's command line, quoted for a shell and without the credentials.
 fn command_line() -> String {
-    let quoted = |word: String| {
-        let is_plain = word
-            .chars()
-            .all(|c| c.is_ascii_alphanumeric() || "-_=,.:/%+@".contains(c));
-        if is_plain && !word.is_empty() {
-            word
-        } else {
-            format!("'{}'", word.replace('\'', r"'\''"))
-        }
-    };
+    let mut words = Vec::new();
     let mut follows_auth = false;
-    let redacted = env::args_os().map(|word| match word.to_string_lossy() {
-        word if mem::replace(&mut follows_auth, word == "--auth") => REDACTED.to_owned(),
-        word if word.starts_with("--auth=") => format!("--auth={REDACTED}"),
-        word => word.into_owned(),
-    });
-    redacted.map(quoted).collect::<Vec<_>>().join(" ")
+    for word in env::args_os() {
+        let word = word.to_string_lossy();
+        if follows_auth {
+            words.push(REDACTED.to_owned());
+        } else if word.starts_with("--auth=") {
+            words.push(format!("--auth={REDACTED}"));
+        } else {
+            words.push(shell_quoted(&word));
+        }
+        follows_auth = word == "--auth";
+    }
+    words.join(" ")
+}
+
+fn shell_quoted(word: &str) -> String {
+    let is_plain = |character: char| character.is_ascii_alphanumeric() || "-_=,.:/%+@".contains(character);
+    if !word.is_empty() && word.chars().all(is_plain) {
+        word.to_owned()
+    } else {
+        format!("'{}'", word.replace('\'', r"'\''"))
+    }
 }
 
 /// Shows progress: a status line that is updated in place on a terminal, and one line per phase otherwise.

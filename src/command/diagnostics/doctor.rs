@@ -3,7 +3,7 @@
 //! Invariant: the report contains no secrets and no znode data. Sections are independent: if one cannot be collected,
 //! it states why, and the others are still written.
 
-use std::fmt::Write as _;
+use std::fmt::Display;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -20,15 +20,17 @@ use futures_lite::future;
 use hyper::header::HeaderValue;
 use jiff::Timestamp;
 use output::cause::with_cause;
+use output::outln;
 use output::stdout::print;
-use output::{errln, outln};
 use tokio::runtime;
 
 use super::tune;
-use crate::command::exit::Exit;
-use crate::command::options::credentials::Credentials;
+use crate::command::error::exit_code;
+use crate::command::options::credentials::{Credentials, authorization};
 use crate::command::options::defines::Defines;
 use crate::command::preflight;
+use crate::command::servers::server::load_and_plan;
+use crate::command::version;
 
 /// Write a diagnostic report about a server, its host and its ensemble.
 ///
@@ -57,41 +59,31 @@ pub struct Arguments {
     path: Option<PathBuf>,
 }
 
+/// Runs `ringkeeper doctor`. It fails only if the report cannot be written.
 pub fn run(arguments: &Arguments) -> ExitCode {
     let text = gather(arguments);
-    let written = match arguments.output.as_os_str() == "-" {
-        true => print(&text),
-        false => fs::write(&arguments.output, text).map_err(|error| format!("{}: {error}", arguments.output.display())),
-    };
-    match written {
-        Ok(()) if arguments.output.as_os_str() == "-" => Exit::Success.into(),
-        Ok(()) => {
-            outln!("written to {}", arguments.output.display());
-            Exit::Success.into()
-        }
-        Err(error) => {
-            errln!("error: {error}");
-            Exit::Unexpected.into()
-        }
+    if arguments.output.as_os_str() == "-" {
+        return exit_code(print(&text));
     }
+
+    let path = arguments.output.display();
+    let written = fs::write(&arguments.output, text);
+    if written.is_ok() {
+        outln!("written to {path}");
+    }
+    exit_code(written.map_err(|error| format!("{path}: {error}")))
 }
 
+/// Collects the sections of the report. With an invalid configuration, it ends after the errors.
 fn gather(arguments: &Arguments) -> String {
-    let mut text = format!("ringkeeper {}, {:.0}\n", crate::command::version(), Timestamp::now());
-    let mut part = |name: &str, body: &str| {
-        // Writing into a String cannot fail.
-        let _ = write!(text, "\n==== {name}\n\n{}\n", body.trim_end());
-    };
-    part("host", &host());
-    let loaded = config::load(arguments.path.as_deref(), &arguments.defines.properties());
-    let lines = |lines: &mut dyn Iterator<Item = String>| lines.collect::<Vec<_>>().join("\n");
-    let (plan, loaded) = match loaded.and_then(|loaded| Ok((crate::command::servers::server::plan(&loaded)?, loaded))) {
-        Ok(both) => both,
+    let mut text = format!("ringkeeper {}, {:.0}\n", version(), Timestamp::now());
+    let mut section = |name: &str, body: &str| text += &format!("\n==== {name}\n\n{}\n", body.trim_end());
+    section("host", &host());
+
+    let (plan, loaded) = match load_and_plan(arguments.path.as_deref(), &arguments.defines) {
+        Ok(planned) => planned,
         Err(LoadError { problems, .. }) => {
-            part(
-                "configuration errors",
-                &lines(&mut problems.iter().map(ToString::to_string)),
-            );
+            section("configuration errors", &lines(&problems));
             return text;
         }
     };
@@ -100,53 +92,49 @@ fn gather(arguments: &Arguments) -> String {
         warnings,
         effective,
     } = &loaded;
-    part("settings", &lines(&mut effective.iter().map(ToString::to_string)));
-    part(
-        "configuration warnings",
-        &lines(&mut warnings.iter().map(ToString::to_string)),
-    );
-    let started =
-        preflight::inspect(config).map_or_else(|error| with_cause(&error), |()| "no problems found".to_owned());
-    part("data directories", &started);
+    section("settings", &lines(effective));
+    section("configuration warnings", &lines(warnings));
+
+    match preflight::inspect(config) {
+        Ok(()) => section("data directories", "no problems found"),
+        Err(error) => section("data directories", &with_cause(&error)),
+    }
     for dir in directories(config) {
-        part(&format!("files in {}", dir.display()), &files(&dir));
+        section(&format!("files in {}", dir.display()), &files(&dir));
     }
-    match config.local.operators.admin {
-        Some(address) => {
-            for (name, path) in [
-                ("server metrics", "/commands/monitor"),
-                ("recent warnings (times in ms since 1970)", "/page/warnings"),
-            ] {
-                part(name, &fetch_admin(address, path, &arguments.credentials));
-            }
-        }
-        None => part("server metrics", "not available, because admin.enableServer=false"),
+
+    if let Some(address) = config.local.operators.admin {
+        let fetch = |path| fetch_admin(address, path, &arguments.credentials);
+        section("server metrics", &fetch("/commands/monitor"));
+        section("recent warnings (times in ms since 1970)", &fetch("/page/warnings"));
+    } else {
+        section("server metrics", "not available, because admin.enableServer=false");
     }
-    part("members (srvr output)", &members(config));
+    section("members (srvr output)", &members(config));
+
     let unmet = preflight::unmet_requirements(config, &plan);
-    part(
-        "host check (ringkeeper tune)",
-        &tune::host_report(config, &plan, unmet).1,
-    );
+    let (_, host_report) = tune::host_report(config, &plan, unmet);
+    section("host check (ringkeeper tune)", &host_report);
     text
 }
 
+/// Formats each item on a line of its own.
+fn lines(items: impl IntoIterator<Item = impl Display>) -> String {
+    let lines: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
+    lines.join("\n")
+}
+
+/// Describes the kernel, the load and the memory of this host.
 fn host() -> String {
     let name = rustix::system::uname();
     let system = name.sysname().to_string_lossy();
     let release = name.release().to_string_lossy();
     let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
-    let memory = read("/proc/meminfo")
-        .lines()
-        .take(3)
-        .map(str::to_owned)
-        .collect::<Vec<_>>()
-        .join("\n");
-    format!(
-        "{system} {release} {}\nload {}{memory}",
-        name.machine().to_string_lossy(),
-        read("/proc/loadavg")
-    )
+    let machine = name.machine().to_string_lossy();
+    // The first lines have the total, free and available memory.
+    let memory = lines(read("/proc/meminfo").lines().take(3));
+    let load = read("/proc/loadavg");
+    format!("{system} {release} {machine}\nload {load}{memory}")
 }
 
 fn directories(config: &Config) -> Vec<PathBuf> {
@@ -183,51 +171,52 @@ fn files(dir: &Path) -> String {
     found.join("\n")
 }
 
+/// Returns the body of a response from the admin port, or why there is none.
 fn fetch_admin(address: SocketAddr, path: &str, credentials: &Credentials) -> String {
-    let ask = async {
-        let mut port = AdminClient::new(&address.to_string());
-        if let Some((scheme, proof)) = &credentials.0 {
-            let header = HeaderValue::from_bytes(format!("{scheme} {proof}").as_bytes());
-            port =
-                port.with_authorization(header.map_err(|_| "the credentials contain a control character".to_owned())?);
-        }
-        let answer = port.get(path, RESPONSE_TIMEOUT).await?;
-        read_body(answer)
-            .await
-            .map(|body| String::from_utf8_lossy(&body).into_owned())
+    let failed = |error: &dyn Display| format!("request failed: {error}");
+    let runtime = match runtime::Builder::new_current_thread().enable_all().build() {
+        Ok(runtime) => runtime,
+        Err(error) => return failed(&error),
     };
-    let runtime = runtime::Builder::new_current_thread().enable_all().build();
-    let answer = runtime
-        .map_err(|error| error.to_string())
-        .and_then(|runtime| runtime.block_on(ask));
-    answer.unwrap_or_else(|error| format!("request failed: {error}"))
+
+    let body = runtime.block_on(async {
+        let mut port = AdminClient::new(&address.to_string());
+        if let Some(auth) = &credentials.0 {
+            let header = HeaderValue::from_bytes(authorization(Some(auth)).as_bytes());
+            let header = header.map_err(|_| "the credentials contain a control character")?;
+            port = port.with_authorization(header);
+        }
+        let response = port.get(path, RESPONSE_TIMEOUT).await?;
+        read_body(response).await
+    });
+    match body {
+        Ok(body) => String::from_utf8_lossy(&body).into_owned(),
+        Err(error) => failed(&error),
+    }
 }
 
 /// Returns the `srvr` output of every member, or of the server itself if it is standalone.
 fn members(config: &Config) -> String {
     let local = &config.local;
-    let listed = config
-        .membership
-        .iter()
-        .flat_map(|membership| &membership.members)
-        .map(|member| {
-            let (host, port) = member
-                .client
-                .as_ref()
-                .map_or((None, local.client_port), |(host, port)| (host.clone(), *port));
-            Address {
-                host: host.unwrap_or_else(|| member.host.clone()),
-                port,
-            }
+    let mut servers = Vec::new();
+    for member in config.membership.iter().flat_map(|membership| &membership.members) {
+        let (host, port) = match &member.client {
+            Some((host, port)) => (host.as_ref().unwrap_or(&member.host), *port),
+            None => (&member.host, local.client_port),
+        };
+        servers.push(Address {
+            host: host.clone(),
+            port,
         });
-    let mut servers: Vec<Address> = listed.collect();
+    }
+
     if servers.is_empty() {
         servers.push(own_address(local));
     }
     let answers = future::block_on(survey(&servers, |server| send_command(server, "srvr")));
-    let one = |(server, answer): (&Address, io::Result<Option<String>>)| match answer {
+    let describe = |(server, answer): (&Address, io::Result<Option<String>>)| match answer {
         Ok(answer) => format!("{server}\n{}", answer.unwrap_or_default()),
         Err(error) => format!("{server}: {error}\n"),
     };
-    servers.iter().zip(answers).map(one).collect::<Vec<_>>().join("\n")
+    lines(servers.iter().zip(answers).map(describe))
 }

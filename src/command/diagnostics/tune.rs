@@ -7,10 +7,10 @@ mod report;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::{env, fs};
+use std::{env, fs, io};
 
 use clap::Args;
-use config::{Config, LoadError, LoadedConfig};
+use config::Config;
 use output::cause::with_cause;
 use output::errln;
 use output::stdout::print;
@@ -21,9 +21,12 @@ use tuning::setup::Setup;
 use tuning::shell::quoted;
 use tuning::{Machine, Plan, knobs, systemd};
 
+use crate::command::error::fail;
 use crate::command::exit::Exit;
 use crate::command::options::defines::Defines;
 use crate::command::preflight;
+use crate::command::servers::check_config::{print_warnings, report_invalid};
+use crate::command::servers::server::load_and_plan;
 use report::{HostMeasurements, TuneReport};
 
 /// Find host settings that make commits slow or unsafe, and show how to fix them.
@@ -53,48 +56,51 @@ pub struct Arguments {
     path: Option<PathBuf>,
 }
 
+/// Why the files for a service cannot be written.
+#[derive(Debug, thiserror::Error)]
+enum WriteError {
+    #[error("cannot determine the path of this executable: {0}")]
+    Executable(io::Error),
+    #[error("cannot determine the current directory: {0}")]
+    CurrentDirectory(io::Error),
+    #[error("{0:?} contains a line break, which a systemd unit cannot represent")]
+    LineBreak(String),
+    #[error("{} already exists; use --overwrite to replace it", .0.display())]
+    Exists(PathBuf),
+    #[error("{}: {source}", .path.display())]
+    Io { path: PathBuf, source: io::Error },
+}
+
 /// Prints the report to stdout or, with `--write`, the installation instructions.
 pub fn run(arguments: &Arguments) -> ExitCode {
     for warning in arguments.defines.warnings() {
         errln!("warning: {warning}");
     }
-    let loaded = config::load(arguments.path.as_deref(), &arguments.defines.properties());
-    let (plan, config) = match loaded.and_then(|loaded| Ok((crate::command::servers::server::plan(&loaded)?, loaded))) {
-        Ok((plan, LoadedConfig { config, warnings, .. })) => {
-            for warning in warnings.iter() {
-                errln!("warning: {warning}");
-            }
-            (plan, config)
-        }
-        Err(LoadError { problems, warnings }) => {
-            for warning in warnings.iter() {
-                errln!("warning: {warning}");
-            }
-            for problem in problems.iter() {
-                errln!("error: {problem}");
-            }
-            return Exit::Configuration.into();
-        }
+    let (plan, loaded) = match load_and_plan(arguments.path.as_deref(), &arguments.defines) {
+        Ok(planned) => planned,
+        Err(error) => return report_invalid(error).into(),
     };
+    print_warnings(&loaded.warnings);
+    let config = loaded.config;
+
     let unmet = preflight::unmet_requirements(&config, &plan);
-    let stops = preflight::exit_for(&unmet);
     // After a fatal host finding, the directories may be unusable. The report below includes that finding.
-    if let Some(error) = stops.is_none().then(|| preflight::inspect(&config).err()).flatten() {
-        errln!("error: {}", with_cause(&error));
-        return preflight::exit_for_error(&error).into();
+    if preflight::exit_for(&unmet).is_none()
+        && let Err(error) = preflight::inspect(&config)
+    {
+        return fail(preflight::exit_for_error(&error), with_cause(&error));
     }
-    let outcome = match &arguments.write {
-        None => Ok(host_report(&config, &plan, unmet)),
-        Some(directory) => {
-            write(directory, arguments, &config, &plan).map(|instructions| (Exit::Success, instructions))
-        }
+
+    let (exit, text) = match &arguments.write {
+        None => host_report(&config, &plan, unmet),
+        Some(directory) => match write(directory, arguments, &config, &plan) {
+            Ok(instructions) => (Exit::Success, instructions),
+            Err(error) => return fail(Exit::Unexpected, error),
+        },
     };
-    match outcome.and_then(|(exit, instructions)| print(&instructions).map(|()| exit)) {
-        Ok(exit) => exit.into(),
-        Err(error) => {
-            errln!("error: {error}");
-            Exit::Unexpected.into()
-        }
+    match print(&text) {
+        Ok(()) => exit.into(),
+        Err(error) => fail(Exit::Unexpected, error),
     }
 }
 
@@ -111,8 +117,8 @@ fn audit_file(config: &Config) -> Option<&Path> {
     (!file.starts_with("/dev") && !file.starts_with("/proc")).then_some(file)
 }
 
-/// Returns the path that the unit must allow for writing a log file. That is its directory, because rotation replaces the file,
-/// but never the root directory.
+/// Returns the path that the unit must allow for writing a log file. That is its directory, because rotation replaces
+/// the file, but never the root directory.
 fn writable_for(file: &Path) -> PathBuf {
     file.parent()
         .filter(|folder| folder.parent().is_some())
@@ -140,86 +146,96 @@ pub fn host_report(config: &Config, plan: &Plan, unmet: Vec<Finding>) -> (Exit, 
 }
 
 /// Writes the files and returns how to install them.
-fn write(directory: &Path, arguments: &Arguments, config: &Config, plan: &Plan) -> Result<String, String> {
+fn write(directory: &Path, arguments: &Arguments, config: &Config, plan: &Plan) -> Result<String, WriteError> {
     let service = service(arguments, config, plan)?;
     let files = profile::files(&service, &Setup::read(&directories(config)), &Machine::read());
     let taken = files
         .iter()
         .map(|file| directory.join(file.name))
         .find(|path| path.exists());
-    if let Some(path) = taken.filter(|_| !arguments.overwrite) {
-        return Err(format!(
-            "{} already exists; use --overwrite to replace it",
-            path.display()
-        ));
+    if let Some(path) = taken
+        && !arguments.overwrite
+    {
+        return Err(WriteError::Exists(path));
     }
-    fs::create_dir_all(directory).map_err(|error| format!("{}: {error}", directory.display()))?;
+
+    let failed = |path: &Path, source| WriteError::Io {
+        path: path.to_owned(),
+        source,
+    };
+    fs::create_dir_all(directory).map_err(|error| failed(directory, error))?;
+
     let mut instructions = String::from("files written; to install them, run:\n  sudo useradd --system ringkeeper\n");
     for data_directory in preflight::host_requirements(config, plan).directories {
         instructions += &format!("  {}\n", data_directory.give_to("ringkeeper"));
     }
+
     if let Some(file) = audit_file(config) {
         instructions += &match file.parent().filter(|folder| !folder.exists()) {
             Some(folder) => format!("  sudo install -d -o ringkeeper {}\n", quoted(folder)),
             None => format!("  sudo touch {0} && sudo chown ringkeeper {0}\n", quoted(file)),
         };
     }
-    for ProfileFile {
-        name,
-        folder,
-        text,
-        activation,
-    } in files
-    {
+
+    for file in files {
+        let ProfileFile {
+            name,
+            folder,
+            text,
+            activation,
+        } = file;
         let path = directory.join(name);
-        fs::write(&path, text).map_err(|error| format!("{}: {error}", path.display()))?;
+        fs::write(&path, text).map_err(|error| failed(&path, error))?;
         instructions += &format!("  sudo cp {} {folder}/ && sudo {activation}\n", quoted(&path));
     }
     Ok(instructions)
 }
 
 /// Describes a service that runs this binary with the same configuration and properties.
-fn service(arguments: &Arguments, config: &Config, plan: &Plan) -> Result<Service, String> {
-    let program =
-        env::current_exe().map_err(|error| format!("cannot determine the path of this executable: {error}"))?;
-    let folder = env::current_dir().map_err(|error| format!("cannot determine the current directory: {error}"))?;
+fn service(arguments: &Arguments, config: &Config, plan: &Plan) -> Result<Service, WriteError> {
+    let program = env::current_exe().map_err(WriteError::Executable)?;
+    let current_dir = env::current_dir().map_err(WriteError::CurrentDirectory)?;
     let local = &config.local;
+    // Without a zoo.cfg, the data directory is relative to the working directory.
+    let folder = if local.file.is_none() {
+        current_dir
+    } else {
+        PathBuf::from("/")
+    };
+
     let mut words = vec!["server".to_owned()];
-    words.extend(
-        arguments
-            .defines
-            .properties()
-            .iter()
-            .map(|define| format!("-D{}={}", define.name, define.value)),
-    );
-    words.extend(local.file.iter().map(|path| path.to_string_lossy().into_owned()));
+    for define in arguments.defines.properties() {
+        words.push(format!("-D{}={}", define.name, define.value));
+    }
+    if let Some(file) = &local.file {
+        words.push(file.to_string_lossy().into_owned());
+    }
+
+    let mut writable = directories(config);
+    if let Some(file) = audit_file(config) {
+        writable.push(writable_for(file));
+    }
+
     let service = Service {
         program,
         arguments: words,
-        // Without a zoo.cfg, the data directory is relative to the working directory.
-        folder: if local.file.is_none() {
-            folder
-        } else {
-            PathBuf::from("/")
-        },
-        directories: directories(config)
-            .into_iter()
-            .chain(audit_file(config).map(writable_for))
-            .collect(),
+        folder,
+        directories: writable,
         configuration: local.file.clone(),
         descriptors: host::descriptors_wanted(&preflight::host_requirements(config, plan)),
         accept_queue: accept_queue(local),
     };
+    check_fits_unit(&service)?;
+    Ok(service)
+}
+
+/// Fails if a systemd unit cannot represent one of the service's paths or arguments.
+fn check_fits_unit(service: &Service) -> Result<(), WriteError> {
     let paths = service.directories.iter().chain([&service.program, &service.folder]);
-    let mut names = paths
-        .map(|path| path.to_string_lossy().into_owned())
-        .chain(service.arguments.iter().cloned());
-    let broken = names.find(|name| !systemd::fits(name));
-    drop(names);
-    match broken {
-        Some(name) => Err(format!(
-            "{name:?} contains a line break, which a systemd unit cannot represent"
-        )),
-        None => Ok(service),
+    let paths = paths.map(|path| path.to_string_lossy().into_owned());
+    let mut words = paths.chain(service.arguments.iter().cloned());
+    match words.find(|word| !systemd::fits(word)) {
+        Some(word) => Err(WriteError::LineBreak(word)),
+        None => Ok(()),
     }
 }

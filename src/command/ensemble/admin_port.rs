@@ -1,5 +1,6 @@
 //! Sends commands to a server's admin port, for `drain` and `rebalance`.
 
+use std::fmt::Display;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -7,31 +8,28 @@ use backup::admin_client::{AdminClient, read_body};
 use hyper::body::Incoming;
 use hyper::header::HeaderValue;
 use hyper::{Response, StatusCode};
-use output::errln;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use crate::command::error::{exit_code, fail};
 use crate::command::exit::Exit;
-use crate::command::options::credentials::Credentials;
+use crate::command::options::credentials::{Credentials, authorization};
 
 /// The timeout for a response. A command surveys the other members first, which takes at most a few seconds.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Why a command failed. Each text begins with the server's address.
+#[derive(Debug, thiserror::Error)]
 pub enum AdminError {
     /// The server is unreachable or overloaded, or does not have the command.
+    #[error("{0}")]
     Unavailable(String),
     /// The server has rejected the caller or the request.
+    #[error("{0}")]
     Rejected(String),
-}
-
-impl From<AdminError> for String {
-    fn from(error: AdminError) -> String {
-        match error {
-            AdminError::Unavailable(text) | AdminError::Rejected(text) => text,
-        }
-    }
+    #[error("the credentials contain a control character")]
+    InvalidCredentials,
 }
 
 /// A connection to the admin port of one server.
@@ -39,22 +37,21 @@ pub struct AdminPort(AdminClient);
 
 impl AdminPort {
     /// Creates a client that is not yet connected. Without credentials, the server identifies it by its IP address.
-    pub fn new(client: AdminClient, credentials: &Credentials) -> Result<AdminPort, String> {
-        let proof = credentials
-            .0
-            .as_ref()
-            .map_or("ip".to_owned(), |(scheme, proof)| format!("{scheme} {proof}"));
-        let header = HeaderValue::from_bytes(proof.trim_end().as_bytes());
-        let header = header.map_err(|_| "the credentials contain a control character")?;
+    pub fn new(client: AdminClient, credentials: &Credentials) -> Result<AdminPort, AdminError> {
+        let value = authorization(credentials.0.as_ref());
+        let header =
+            HeaderValue::from_bytes(value.trim_end().as_bytes()).map_err(|_| AdminError::InvalidCredentials)?;
         Ok(AdminPort(client.with_authorization(header)))
     }
 
+    /// Runs a command that only reads, and decodes its response.
     pub async fn get<R: DeserializeOwned>(&mut self, command: &str) -> Result<R, AdminError> {
         self.forget_closed_connection();
         let response = self.0.get(&format!("/commands/{command}"), RESPONSE_TIMEOUT).await;
         self.read(command, response).await
     }
 
+    /// Runs a command with `body` as its JSON request, and decodes its response.
     pub async fn post<R: DeserializeOwned>(&mut self, command: &str, body: impl Serialize) -> Result<R, AdminError> {
         self.forget_closed_connection();
         let body = serde_json::to_vec(&body).expect("requests consist of numbers and flags");
@@ -65,13 +62,14 @@ impl AdminPort {
         self.read(command, response).await
     }
 
-    /// The server closes connections that are idle for `admin.idleTimeout`.
+    /// Makes the next request reconnect if the server has closed the connection, as it does after `admin.idleTimeout`.
     fn forget_closed_connection(&mut self) {
         if !self.0.is_connected() {
             self.0.disconnect();
         }
     }
 
+    /// Decodes a response, or classifies the error that it reports.
     async fn read<R: DeserializeOwned>(
         &self,
         command: &str,
@@ -105,16 +103,9 @@ impl AdminPort {
 }
 
 /// Runs a command to its end, prints its error if it has one, and returns the exit code.
-pub fn run(command: impl Future<Output = Result<(), String>>) -> ExitCode {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    match runtime
-        .map_err(|error| error.to_string())
-        .and_then(|runtime| runtime.block_on(command))
-    {
-        Ok(()) => Exit::Success.into(),
-        Err(error) => {
-            errln!("error: {error}");
-            Exit::Unexpected.into()
-        }
+pub fn run(command: impl Future<Output = Result<(), impl Display>>) -> ExitCode {
+    match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+        Ok(runtime) => exit_code(runtime.block_on(command)),
+        Err(error) => fail(Exit::Unexpected, error),
     }
 }

@@ -11,19 +11,22 @@ use clap::Args;
 use output::{duration, outln};
 use tokio::time::sleep;
 
-use super::admin_port::{self, AdminPort};
+use super::admin_port::{self, AdminError, AdminPort};
 use crate::command::options::credentials::Credentials;
-use crate::command::options::targets::{self, Servers};
+use crate::command::options::targets::{self, Servers, TargetError};
 
 /// The pause between two status queries.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The least time between two progress lines.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
+const LEADER_ADVICE: &str = " A handover needs a quorum of Ringkeeper voters, and one of them must be in step and not \
+                             draining. The other voters must reach its quorum port; the leader logs it if they do not.";
+
 /// Move all clients and the leadership away from a member.
 ///
-/// The member hands over leadership, fails /ready, refuses new sessions, and closes its connections gradually. It remains
-/// a member of the ensemble. The drain lasts until it is undone or the server restarts.
+/// The member hands over leadership, fails /ready, refuses new sessions, and closes its connections gradually. It
+/// remains a member of the ensemble. The drain lasts until it is undone or the server restarts.
 ///
 /// The credentials need all permissions on the root znode. By default, the caller is identified by its IP address.
 #[derive(Debug, Args)]
@@ -65,6 +68,33 @@ pub struct Arguments {
     credentials: Credentials,
 }
 
+/// Why a member was not drained.
+#[derive(Debug, thiserror::Error)]
+enum DrainError {
+    #[error(transparent)]
+    Target(#[from] TargetError),
+    #[error(transparent)]
+    Admin(#[from] AdminError),
+    #[error("{0:?} is not a server id; pass an id, or omit --server")]
+    NotAnId(String),
+    #[error(
+        "{member} has stopped draining: no other member accepts clients, the drain was undone, or the server has \
+         restarted"
+    )]
+    Stopped { member: String },
+    #[error(
+        "{member} is not drained after {seconds} s: {progress}.{advice} The drain continues: run the command again to \
+         wait longer, or with --undo"
+    )]
+    TimedOut {
+        member: String,
+        seconds: f64,
+        progress: String,
+        advice: &'static str,
+    },
+}
+
+/// Runs `ringkeeper drain`, and returns its exit code.
 pub fn run(arguments: &Arguments) -> ExitCode {
     admin_port::run(async {
         let client = select(arguments)?;
@@ -79,36 +109,31 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     })
 }
 
-fn select(arguments: &Arguments) -> Result<AdminClient, String> {
+/// Returns a client for the member that the options select, by its id or by its admin address.
+fn select(arguments: &Arguments) -> Result<AdminClient, DrainError> {
     let target = arguments.target.as_deref().unwrap_or_default().trim();
     match arguments.member.or(target.parse().ok()) {
         Some(id) => Ok(targets::member(targets::ensemble(&arguments.server)?, id)),
-        None if arguments.server.is_empty() => targets::admin_address(target),
-        None => Err(format!("{target:?} is not a server id; pass an id, or omit --server")),
+        None if arguments.server.is_empty() => Ok(targets::admin_address(target)?),
+        None => Err(DrainError::NotAnId(target.to_owned())),
     }
 }
 
-async fn drain(port: &mut AdminPort, member: &str, arguments: &Arguments) -> Result<(), String> {
-    let Arguments {
-        rate, timeout, force, ..
-    } = arguments;
-    let deadline = Instant::now() + *timeout;
-    let mut status: DrainStatus = port
-        .post(
-            "drain",
-            DrainRequest {
-                rate: *rate,
-                force: *force,
-            },
-        )
-        .await?;
+/// Starts the drain, and prints its progress until the member is empty.
+async fn drain(port: &mut AdminPort, member: &str, arguments: &Arguments) -> Result<(), DrainError> {
+    let deadline = Instant::now() + arguments.timeout;
+    let request = DrainRequest {
+        rate: arguments.rate,
+        force: arguments.force,
+    };
+    let mut status: DrainStatus = port.post("drain", request).await?;
+
     let mut printed: Option<(DrainStatus, Instant)> = None;
     loop {
         if !status.is_draining {
-            return Err(format!(
-                "{member} has stopped draining: no other member accepts clients, the drain was undone, or the server has \
-                 restarted"
-            ));
+            return Err(DrainError::Stopped {
+                member: member.to_owned(),
+            });
         }
         if status.connections == 0 && !status.may_lead {
             outln!("{member} is drained");
@@ -116,14 +141,16 @@ async fn drain(port: &mut AdminPort, member: &str, arguments: &Arguments) -> Res
         }
         if Instant::now() >= deadline {
             let advice = if status.may_lead { LEADER_ADVICE } else { "" };
-            return Err(format!(
-                "{member} is not drained after {} s: {}.{advice} The drain continues: run the command again to \
-                 wait longer, or with --undo",
-                timeout.as_secs_f64(),
-                progress(status)
-            ));
+            return Err(DrainError::TimedOut {
+                member: member.to_owned(),
+                seconds: arguments.timeout.as_secs_f64(),
+                progress: progress(status),
+                advice,
+            });
         }
-        if printed.is_none_or(|(last, at)| last != status && at.elapsed() >= PROGRESS_INTERVAL) {
+
+        let should_print = printed.is_none_or(|(last, at)| last != status && at.elapsed() >= PROGRESS_INTERVAL);
+        if should_print {
             outln!("draining: {}", progress(status));
             printed = Some((status, Instant::now()));
         }
@@ -131,9 +158,6 @@ async fn drain(port: &mut AdminPort, member: &str, arguments: &Arguments) -> Res
         status = port.get("drain_status").await?;
     }
 }
-
-const LEADER_ADVICE: &str = " A handover needs a quorum of Ringkeeper voters, and one of them must be in step and not \
-                             draining. The other voters must reach its quorum port; the leader logs it if they do not.";
 
 fn progress(status: DrainStatus) -> String {
     let leadership = if status.may_lead {

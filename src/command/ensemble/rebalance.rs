@@ -11,10 +11,11 @@ use admin::balance::messages::{Availability, MemberLoad, Rate, RebalanceRequest,
 use admin::balance::plan::{self, Spread};
 use clap::Args;
 use output::{duration, errln, outln};
+use tokio::task::JoinError;
 
 use super::admin_port::{self, AdminError, AdminPort};
 use crate::command::options::credentials::Credentials;
-use crate::command::options::targets::Targets;
+use crate::command::options::targets::{TargetError, Targets};
 
 /// The command gives up after this many consecutive rounds in which the members were uneven and closed nothing.
 const FUTILE_ROUNDS_MAX: u32 = 3;
@@ -24,8 +25,8 @@ const RECONNECT_WAIT: Duration = Duration::from_secs(2);
 /// Spread the client connections evenly over the members.
 ///
 /// Members that have more than their share close connections gradually, and their clients reconnect to other members.
-/// Sessions that own ephemerals, local sessions, ClickHouse and clients of `ringkeeper proxy` are spared. Nothing is closed
-/// while a member lags behind the leader. A member that receives none of the disconnected clients is left out.
+/// Sessions that own ephemerals, local sessions, ClickHouse and clients of `ringkeeper proxy` are spared. Nothing is
+/// closed while a member lags behind the leader. A member that receives none of the disconnected clients is left out.
 ///
 /// Only the selected members close connections. All other members are still destinations.
 ///
@@ -57,22 +58,51 @@ pub struct Arguments {
     credentials: Credentials,
 }
 
+/// Why the members were not made even.
+#[derive(Debug, thiserror::Error)]
+enum RebalanceError {
+    #[error(transparent)]
+    Target(#[from] TargetError),
+    #[error(transparent)]
+    Admin(#[from] AdminError),
+    #[error(transparent)]
+    Task(#[from] JoinError),
+    /// Holds the reason for each server.
+    #[error("{}", .0.join("; "))]
+    AllUnavailable(Vec<String>),
+    /// Holds the state of the member that prevents it.
+    #[error("no client is moved while {0}. Check it with `ringkeeper status`")]
+    Blocked(String),
+    #[error("the members are uneven: run the command without --dry-run to close the excess connections")]
+    DryRun,
+    /// Holds the reason for each member that has too many connections.
+    #[error("the members stay uneven: {}", .0.join("; "))]
+    Stuck(Vec<String>),
+    #[error("the members are uneven after {} s: raise --timeout or --rate", .0.as_secs_f64())]
+    TimedOut(Duration),
+    #[error("the members stay uneven: check that clients list and reach member {0}, and retry in a minute")]
+    UnlistedVoter(u64),
+    #[error("member {0} cannot connect to the client port of a running member: check the ports in the member list")]
+    Isolated(u64),
+}
+
+/// Runs `ringkeeper rebalance`, and returns its exit code.
 pub fn run(arguments: &Arguments) -> ExitCode {
     admin_port::run(rebalance(arguments))
 }
 
-async fn rebalance(arguments: &Arguments) -> Result<(), String> {
+/// Runs rounds until the members are even, or it is clear that they will not become so.
+async fn rebalance(arguments: &Arguments) -> Result<(), RebalanceError> {
     let deadline = Instant::now() + arguments.timeout;
-    let ports = arguments
-        .targets
-        .clients()?
-        .into_iter()
-        .map(|client| AdminPort::new(client, &arguments.credentials));
-    let mut ports = ports.collect::<Result<Vec<_>, _>>()?;
+    let mut ports = Vec::new();
+    for client in arguments.targets.clients()? {
+        ports.push(AdminPort::new(client, &arguments.credentials)?);
+    }
     let request = RebalanceRequest {
         rate: arguments.rate,
         dry_run: arguments.dry_run,
     };
+
     let mut futile_rounds = 0;
     let mut printed = String::new();
     let mut settled_at = Instant::now();
@@ -80,71 +110,78 @@ async fn rebalance(arguments: &Arguments) -> Result<(), String> {
         let mut rounds = run_round(&mut ports, request).await?;
         let unlisted = remove_unlisted(&mut rounds);
         // The members see slightly different numbers. The result is even only if it is for all of them.
-        let view = rounds
-            .iter()
-            .find(|round| plan::spread(&round.members) != Spread::Even)
-            .unwrap_or(&rounds[0]);
-        let members = &view.members;
+        let uneven = rounds.iter().find(|round| plan::spread(&round.members) != Spread::Even);
+        let members = &uneven.unwrap_or(&rounds[0]).members;
         let closed = rounds.iter().map(|round| round.closed).sum::<usize>();
         let progress = format!("connections: {}; closed {closed}", describe(members));
         if progress != printed {
             outln!("{progress}");
             printed = progress;
         }
+
         let spread = plan::spread(members);
-        futile_rounds = if spread == Spread::Uneven && closed == 0 {
-            futile_rounds + 1
+        if spread == Spread::Uneven && closed == 0 {
+            futile_rounds += 1;
         } else {
-            0
-        };
+            futile_rounds = 0;
+        }
         if closed > 0 {
             settled_at = Instant::now() + RECONNECT_WAIT;
         }
+
         let is_late = Instant::now() >= deadline;
         match spread {
             Spread::Even if Instant::now() >= settled_at => {
                 report_unlisted(&unlisted)?;
-                break check_complete(&rounds)?;
+                check_complete(&rounds)?;
+                outln!("the members are even");
+                return Ok(());
             }
             Spread::Blocked(member) if is_late || arguments.dry_run => {
-                return Err(format!(
-                    "no client is moved while {member}. Check it with `ringkeeper status`"
-                ));
+                return Err(RebalanceError::Blocked(member.to_string()));
             }
-            Spread::Uneven if arguments.dry_run => return Err(print_plan(members)),
+            Spread::Uneven if arguments.dry_run => {
+                print_plan(members);
+                return Err(RebalanceError::DryRun);
+            }
             Spread::Uneven if futile_rounds == FUTILE_ROUNDS_MAX => return Err(why_stuck(members, &rounds)),
-            Spread::Uneven if is_late => {
-                let seconds = arguments.timeout.as_secs_f64();
-                return Err(format!(
-                    "the members are uneven after {seconds} s: raise --timeout or --rate"
-                ));
-            }
+            Spread::Uneven if is_late => return Err(RebalanceError::TimedOut(arguments.timeout)),
             _ => {}
         }
     }
-    outln!("the members are even");
-    Ok(())
 }
 
 /// Runs a round on all members at once, and returns at least one result. Servers that cannot take part are removed.
-async fn run_round(ports: &mut Vec<AdminPort>, request: RebalanceRequest) -> Result<Vec<RebalanceRound>, String> {
-    let ask = |mut port: AdminPort| tokio::spawn(async move { (port.post("rebalance", request).await, port) });
+async fn run_round(
+    ports: &mut Vec<AdminPort>,
+    request: RebalanceRequest,
+) -> Result<Vec<RebalanceRound>, RebalanceError> {
+    let start = |mut port: AdminPort| {
+        tokio::spawn(async move {
+            let round = port.post("rebalance", request).await;
+            (round, port)
+        })
+    };
+    let tasks: Vec<_> = ports.drain(..).map(start).collect();
+
     let mut rounds = Vec::new();
     let mut failures = Vec::new();
-    for task in ports.drain(..).map(ask).collect::<Vec<_>>() {
-        match task.await.map_err(|error| error.to_string())? {
-            (Ok(round), port) => {
+    for task in tasks {
+        let (round, port) = task.await?;
+        match round {
+            Ok(round) => {
                 rounds.push(round);
                 ports.push(port);
             }
-            (Err(AdminError::Unavailable(reason)), _) => failures.push(reason),
-            (Err(AdminError::Rejected(reason)), _) => return Err(reason),
+            Err(AdminError::Unavailable(reason)) => failures.push(reason),
+            Err(error) => return Err(error.into()),
         }
     }
+
     if rounds.is_empty() {
-        return Err(failures.join("; "));
+        return Err(RebalanceError::AllUnavailable(failures));
     }
-    for reason in failures.iter() {
+    for reason in &failures {
         errln!("warning: {reason}. That server closes no connections");
     }
     Ok(rounds)
@@ -154,37 +191,36 @@ async fn run_round(ports: &mut Vec<AdminPort>, request: RebalanceRequest) -> Res
 /// connections cannot find them itself.
 fn remove_unlisted(rounds: &mut [RebalanceRound]) -> BTreeSet<Unlisted> {
     let unlisted: BTreeSet<Unlisted> = rounds.iter().flat_map(|round| &round.unlisted).copied().collect();
+    let is_unlisted = |id| unlisted.iter().any(|member| member.id == id);
     for round in rounds {
         round
             .members
-            .retain(|member| member.state != Availability::Accepting || unlisted.iter().all(|it| it.id != member.id));
+            .retain(|member| member.state != Availability::Accepting || !is_unlisted(member.id));
     }
     unlisted
 }
 
-/// Names the unlisted members, and fails if one is a voter: a rolling restart must not continue while clients cannot reach it.
-fn report_unlisted(unlisted: &BTreeSet<Unlisted>) -> Result<(), String> {
+/// Names the unlisted members, and fails if one is a voter: a rolling restart must not continue while clients cannot
+/// reach it.
+fn report_unlisted(unlisted: &BTreeSet<Unlisted>) -> Result<(), RebalanceError> {
     for Unlisted { id, .. } in unlisted {
         errln!("warning: member {id} is left out, because the disconnected clients do not list it, or cannot reach it");
     }
-    unlisted
-        .iter()
-        .find(|member| !member.is_observer)
-        .map_or(Ok(()), |Unlisted { id, .. }| {
-            Err(format!(
-                "the members stay uneven: check that clients list and reach member {id}, and retry in a minute"
-            ))
-        })
+    match unlisted.iter().find(|member| !member.is_observer) {
+        Some(voter) => Err(RebalanceError::UnlistedVoter(voter.id)),
+        None => Ok(()),
+    }
 }
 
 /// Fails if the members only seem even because one cannot query the others, and so takes them to be down.
-fn check_complete(rounds: &[RebalanceRound]) -> Result<(), String> {
+fn check_complete(rounds: &[RebalanceRound]) -> Result<(), RebalanceError> {
     let is_down = |round: &RebalanceRound, id| {
         round
             .members
             .iter()
-            .any(|it| it.id == id && it.state == Availability::Down)
+            .any(|member| member.id == id && member.state == Availability::Down)
     };
+
     for round in rounds {
         let others: Vec<u64> = round
             .members
@@ -193,29 +229,23 @@ fn check_complete(rounds: &[RebalanceRound]) -> Result<(), String> {
             .filter(|id| *id != round.id)
             .collect();
         let is_alone = !others.is_empty() && others.iter().all(|id| is_down(round, *id));
-        if is_alone
-            || rounds
-                .iter()
-                .any(|other| is_down(round, other.id) && !is_down(other, other.id))
-        {
-            return Err(format!(
-                "member {} cannot connect to the client port of a running member: check the ports in the member list",
-                round.id
-            ));
+        let is_running = |other: &RebalanceRound| !is_down(other, other.id);
+        let misses_running_member = rounds.iter().any(|other| is_down(round, other.id) && is_running(other));
+        if is_alone || misses_running_member {
+            return Err(RebalanceError::Isolated(round.id));
         }
     }
     Ok(())
 }
 
-/// Prints what each member would close, and returns the command's error.
-fn print_plan(members: &[MemberLoad]) -> String {
+/// Prints what each member would close.
+fn print_plan(members: &[MemberLoad]) {
     for (id, excess) in crowded(members) {
         outln!("member {id} has {excess} more than the mean");
     }
-    "the members are uneven: run the command without --dry-run to close the excess connections".to_owned()
 }
 
-fn why_stuck(members: &[MemberLoad], rounds: &[RebalanceRound]) -> String {
+fn why_stuck(members: &[MemberLoad], rounds: &[RebalanceRound]) -> RebalanceError {
     let reason = |(id, excess)| {
         let cause = if rounds.iter().any(|round| round.id == id) {
             "its clients are spared, or have been disconnected before"
@@ -224,10 +254,7 @@ fn why_stuck(members: &[MemberLoad], rounds: &[RebalanceRound]) -> String {
         };
         format!("member {id} has {excess} more than the mean, but {cause}")
     };
-    format!(
-        "the members stay uneven: {}",
-        crowded(members).map(reason).collect::<Vec<_>>().join("; ")
-    )
+    RebalanceError::Stuck(crowded(members).map(reason).collect())
 }
 
 /// Returns the id and the excess of each member that has too many connections.
@@ -271,7 +298,10 @@ mod tests {
                     ..round(1, [Accepting; 3])
                 },
             ];
-            assert_eq!(report_unlisted(&remove_unlisted(&mut rounds)).is_ok(), is_observer);
+
+            let removed = remove_unlisted(&mut rounds);
+
+            assert_eq!(report_unlisted(&removed).is_ok(), is_observer);
             assert_eq!(rounds[0].members.len(), 2);
         }
     }

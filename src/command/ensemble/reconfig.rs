@@ -1,19 +1,20 @@
 //! `reconfig`: changes the members of a running ensemble, or previews the change.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Args;
-use cli::member_list;
+use cli::member_list::{self, MemberFileError};
 use client::error::ClientError;
 use client::handle::Client;
 use client::members::{self, ReconfigPrediction, ReconfigPreview};
-use output::{errln, outln};
+use output::outln;
 use tree::code::Code;
 use zab::change::MembershipChange;
 
+use crate::command::error::{CommandError, fail};
 use crate::command::exit::Exit;
-use crate::command::options::client::{ClientArguments, CommandError};
+use crate::command::options::client::ClientArguments;
 
 /// Add, remove or change members of a running ensemble.
 ///
@@ -44,29 +45,25 @@ pub struct Arguments {
     dry_run: bool,
 }
 
-/// Exits with 0 if the change was applied or is predicted to succeed, with 1 if it was or would be rejected, and with 2
-/// if the arguments specify no change.
+/// Runs `ringkeeper reconfig`. Exits with 0 if the change was applied or is predicted to succeed, with 1 if it was or
+/// would be rejected, and with 2 if the arguments specify no change.
 pub fn run(arguments: &Arguments) -> ExitCode {
-    let read = |path| {
-        member_list::from_file(&user_file::read(path, user_file::TEXT_LEN_MAX).map_err(|error| error.to_string())?)
-    };
-    let listed = match arguments.members.as_deref().map(read).transpose() {
+    let listed = match arguments.members.as_deref().map(read_member_list).transpose() {
         Ok(listed) => listed,
-        Err(error) => {
-            errln!("error: --members: {error}");
-            return Exit::Configuration.into();
-        }
+        Err(error) => return fail(Exit::Configuration, format!("--members: {error}")),
     };
     if listed.is_none() && arguments.add.is_empty() && arguments.remove.is_empty() {
-        errln!("error: nothing to change; specify --add, --remove or --members");
-        return Exit::Configuration.into();
+        return fail(
+            Exit::Configuration,
+            "nothing to change; specify --add, --remove or --members",
+        );
     }
+
     let add = arguments.add.join(",");
     let remove = arguments.remove.join(",");
-    let given = |text: &'_ str| !text.is_empty();
     let change = MembershipChange {
-        joining: Some(&*add).filter(|text| given(text)),
-        leaving: Some(&*remove).filter(|text| given(text)),
+        joining: non_empty(&add),
+        leaving: non_empty(&remove),
         members: listed.as_deref(),
     };
     arguments
@@ -74,25 +71,39 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         .run(async |client| apply_or_preview(arguments, client, &change).await)
 }
 
+fn read_member_list(path: &Path) -> Result<String, MemberFileError> {
+    let bytes = user_file::read(path, user_file::TEXT_LEN_MAX)?;
+    member_list::from_file(&bytes)
+}
+
+fn non_empty(text: &str) -> Option<&str> {
+    if text.is_empty() { None } else { Some(text) }
+}
+
 async fn apply_or_preview(
     arguments: &Arguments,
     client: &Client,
     change: &MembershipChange<'_>,
 ) -> Result<ExitCode, CommandError> {
-    member_list::check_removals(client, change).await?;
+    member_list::check_removals(client, change)
+        .await
+        .map_err(CommandError::other)?;
     if arguments.dry_run {
-        let now = members::current(client).await?;
-        let objections = members::preflight(client, change, &now, arguments.if_version).await?;
-        let leader_report = members::query_leader(&arguments.client.server.servers, &now);
-        let voters_min = members::voters_min(client, change, &now).await?;
-        let outlook = ReconfigPreview::new(now, change, voters_min, leader_report, objections);
-        outln!("{outlook}");
-        let is_refused = matches!(outlook.predict(), ReconfigPrediction::Refused(_));
-        return Ok(if is_refused { Exit::Unexpected } else { Exit::Success }.into());
+        let current = members::current(client).await?;
+        let objections = members::preflight(client, change, &current, arguments.if_version).await?;
+        let leader_report = members::query_leader(&arguments.client.server.servers, &current);
+        let voters_min = members::voters_min(client, change, &current).await?;
+        let preview = ReconfigPreview::new(current, change, voters_min, leader_report, objections);
+        outln!("{preview}");
+        let is_refused = matches!(preview.predict(), ReconfigPrediction::Refused(_));
+        let exit = if is_refused { Exit::Unexpected } else { Exit::Success };
+        return Ok(exit.into());
     }
+
     let changed = match members::change(client, change, arguments.if_version).await {
         Err(ClientError::Refused { code, .. }) => {
-            return Err(format!("refused: {}", explain(client, change, code).await).into());
+            let reason = explain(client, change, code).await;
+            return Err(format!("refused: {reason}").into());
         }
         result => result?,
     };
@@ -102,13 +113,14 @@ async fn apply_or_preview(
 
 /// Describes why the leader rejected `change`. The current member list often shows more than the error code does.
 async fn explain(client: &Client, change: &MembershipChange<'_>, code: i32) -> String {
-    let Ok(now) = members::current(client).await else {
+    let Ok(current) = members::current(client).await else {
         return members::explain(code);
     };
-    if now.members().is_empty() {
+    if current.members().is_empty() {
         return members::explain(Code::Unimplemented.to_i32());
     }
-    match change.apply(&now, now.version(), now.voters().len().min(2)) {
+    let voters_min = current.voters().len().min(2);
+    match change.apply(&current, current.version(), voters_min) {
         Err(invalid) if code == Code::BadArguments.to_i32() => invalid.to_string(),
         _ => members::explain(code),
     }

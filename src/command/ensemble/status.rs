@@ -1,11 +1,11 @@
 //! `status`: reports the role, lag and size of each server.
 
+use std::io;
 use std::process::ExitCode;
-use std::{io, iter};
 
 use clap::Args;
 use cli::member_list;
-use cli::member_survey::NON_MEMBER;
+use cli::member_survey::{NON_MEMBER, is_leaderless};
 use cli::table::table;
 use client::connect_string::Address;
 use client::members;
@@ -15,14 +15,27 @@ use futures_lite::future;
 use output::{errln, outln};
 use serde_json::json;
 
+use crate::command::error::fail;
 use crate::command::exit::Exit;
 use crate::command::options::client::ClientArguments;
 
+/// The columns of the table. `priority` follows if it is shown.
+const COLUMNS: [&str; 8] = [
+    "server",
+    "mode",
+    "behind",
+    "connections",
+    "sessions",
+    "nodes",
+    "on disk",
+    "version",
+];
+
 /// Show each server's role, replication lag and size.
 ///
-/// The session count, leader priority and disk usage are shown only if the server's 4lw.commands.whitelist includes mntr
-/// and dirs. If a server refuses writes, a warning names the cause and the next step. At a limit, the exit code is still 0,
-/// because the server serves reads.
+/// The session count, leader priority and disk usage are shown only if the server's 4lw.commands.whitelist includes
+/// mntr and dirs. If a server refuses writes, a warning names the cause and the next step. At a limit, the exit code is
+/// still 0, because the server serves reads.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Exits with 0 if every queried server is serving clients and is not draining, and with 1 otherwise. With a single server, it can be used as a health probe.
@@ -62,6 +75,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     if !arguments.all && arguments.member.is_empty() {
         return print_status(arguments, named, responses, &roster);
     }
+
     if roster.list.is_some() {
         return future::block_on(print_members(arguments, roster));
     }
@@ -72,6 +86,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         }
         return print_status(arguments, named, responses, &roster);
     }
+
     // ZooKeeper provides the list only to a session, and so does Ringkeeper if reading it needs credentials.
     arguments.client.run(async |client| {
         roster.list = Some(members::current(client).await?);
@@ -79,15 +94,16 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     })
 }
 
+/// Queries and prints the members that the options select. `roster` has the member list.
 async fn print_members(arguments: &Arguments, mut roster: Roster) -> ExitCode {
     let named = &arguments.client.server.servers;
     let mut servers = Vec::new();
     let mut located = roster.locate(named).await;
     let ids: Vec<u64> = located.iter().map(|(id, _)| id.to_u64()).collect();
-    if let Err(problem) = member_list::check_ids(arguments.member.iter().copied(), &ids) {
-        errln!("error: {problem}");
-        return Exit::Unexpected.into();
+    if let Err(error) = member_list::check_ids(arguments.member.iter().copied(), &ids) {
+        return fail(Exit::Unexpected, error);
     }
+
     located.retain(|(id, _)| arguments.all || arguments.member.contains(&id.to_u64()));
     let is_complete = located.iter().all(|(_, address)| address.is_some());
     for (id, address) in located {
@@ -100,15 +116,18 @@ async fn print_members(arguments: &Arguments, mut roster: Roster) -> ExitCode {
             ),
         }
     }
+
     for server in named.iter().filter(|server| roster.is_outsider(server)) {
         errln!("warning: {server} is not a member: it was removed, or has not been added yet");
     }
     // A standalone server has no member list.
     let servers = if ids.is_empty() { named } else { &servers };
-    let exit = print_status(arguments, servers, survey(servers, server_stats).await, &roster);
+    let responses = survey(servers, server_stats).await;
+    let exit = print_status(arguments, servers, responses, &roster);
     if is_complete { exit } else { Exit::Unexpected.into() }
 }
 
+/// Prints the response of each server, followed by warnings. Returns success if all of them serve clients.
 fn print_status(
     arguments: &Arguments,
     servers: &[Address],
@@ -123,72 +142,89 @@ fn print_status(
             NON_MEMBER.clone_into(&mut stats.mode);
         }
     }
-    let newest_zxid = responses
-        .iter()
-        .flatten()
-        .map(|server| server.zxid)
-        .max()
-        .unwrap_or_default();
-    let serves = |server: &ServerStats| !server.mode.is_empty() && !server.is_draining();
-    let does_serve = responses.iter().all(|response| response.as_ref().is_ok_and(serves));
-    let mut head = vec![
-        "server",
-        "mode",
-        "behind",
-        "connections",
-        "sessions",
-        "nodes",
-        "on disk",
-        "version",
-    ];
-    let shows_priority = arguments.all && responses.iter().flatten().any(|server| priority(server).is_some());
-    head.extend(shows_priority.then_some("priority"));
+    let zxids = responses.iter().flatten().map(|stats| stats.zxid);
+    let newest_zxid = zxids.max().unwrap_or_default();
+
+    if arguments.json {
+        print_json(servers, &responses, newest_zxid);
+    } else {
+        let has_priority = responses.iter().flatten().any(|stats| priority(stats).is_some());
+        let mut head = COLUMNS.to_vec();
+        if arguments.all && has_priority {
+            head.push("priority");
+        }
+        print_table(&head, servers, &responses, newest_zxid);
+    }
+    print_warnings(servers, &responses);
+
+    let serves = |stats: &ServerStats| !stats.mode.is_empty() && !stats.is_draining();
+    let all_serve = responses.iter().all(|response| response.as_ref().is_ok_and(serves));
+    if all_serve {
+        Exit::Success.into()
+    } else {
+        Exit::Unexpected.into()
+    }
+}
+
+fn print_json(servers: &[Address], responses: &[io::Result<ServerStats>], newest_zxid: u64) {
+    for (server, response) in servers.iter().zip(responses) {
+        let line = match response {
+            Ok(stats) => as_json(server, stats, newest_zxid),
+            Err(error) => json!({ "server": server.to_string(), "mode": null, "problem": error.to_string() }),
+        };
+        outln!("{line}");
+    }
+}
+
+fn print_table(head: &[&str], servers: &[Address], responses: &[io::Result<ServerStats>], newest_zxid: u64) {
     let mut rows = Vec::new();
-    for (server, response) in servers.iter().zip(&responses) {
-        match response {
-            Ok(stats) if arguments.json => outln!("{}", as_json(server, stats, newest_zxid)),
-            Ok(stats) if stats.mode.is_empty() => rows.push(vec![server.to_string(), mode(stats)]),
-            Ok(stats) => rows.push(row(server, stats, newest_zxid)[..head.len()].to_vec()),
-            Err(error) if arguments.json => {
-                outln!(
-                    "{}",
-                    json!({ "server": server.to_string(), "mode": null, "problem": error.to_string() })
-                );
-            }
-            Err(_) => rows.push(vec![server.to_string(), "not responding".to_owned()]),
+    for (server, response) in servers.iter().zip(responses) {
+        let mut row = match response {
+            Ok(stats) if stats.mode.is_empty() => vec![server.to_string(), mode(stats)],
+            Ok(stats) => row(server, stats, newest_zxid),
+            Err(_) => vec![server.to_string(), "not responding".to_owned()],
+        };
+        row.truncate(head.len());
+        rows.push(row);
+    }
+
+    let table = table(head, rows);
+    let mut lines = table.lines();
+    if let Some(header) = lines.next() {
+        outln!("{header}");
+    }
+    for (index, line) in lines.enumerate() {
+        match responses.get(index) {
+            // An error follows its row. In a cell, it would widen the column.
+            Some(Err(error)) => outln!("{line}: {error}"),
+            _ => outln!("{line}"),
         }
     }
-    if !arguments.json {
-        let table = table(&head, rows);
-        // An error follows its row. In a cell, it would widen the column.
-        let errors = responses
-            .iter()
-            .map(|response| response.as_ref().err().map(|error| format!(": {error}")));
-        let errors = [None].into_iter().chain(errors).chain(iter::repeat(None));
-        for (line, error) in table.lines().zip(errors) {
-            outln!("{line}{}", error.unwrap_or_default());
-        }
-    }
+}
+
+fn print_warnings(servers: &[Address], responses: &[io::Result<ServerStats>]) {
     for id in responses.iter().flatten().flat_map(unreachable_members) {
         errln!(
             "warning: member {id} could not take over as leader, because another voter cannot connect to its quorum port; \
              check its address in DNS, and any firewall"
         );
     }
-    for (server, response) in servers.iter().zip(&responses) {
-        if let Some(reason) = response.as_ref().ok().and_then(write_refusal) {
+    for (server, response) in servers.iter().zip(responses) {
+        if let Ok(stats) = response
+            && let Some(reason) = write_refusal(stats)
+        {
             errln!("warning: {server} refuses writes: {reason}");
         }
     }
-    if does_serve { Exit::Success } else { Exit::Unexpected }.into()
 }
 
 /// Returns why a server refuses writes, and the next step.
 fn write_refusal(server: &ServerStats) -> Option<&str> {
     let no_leader = "it has no leader; check that a majority of the members run and reach each other";
-    server
-        .write_refusal()
-        .or(matches!(&*server.mode, "" | "read-only").then_some(no_leader))
+    match server.write_refusal() {
+        None if is_leaderless(server) => Some(no_leader),
+        reason => reason,
+    }
 }
 
 /// Returns the ids of the members that a leader reports as unreachable.
@@ -208,9 +244,14 @@ fn mode(server: &ServerStats) -> String {
     }
 }
 
-/// Returns how many transactions `server` lags behind the newest zxid `newest_zxid`, or `None` if their epochs differ.
+/// Returns how many transactions `server` lags behind `newest_zxid`, or `None` if their epochs differ.
 fn behind(server: &ServerStats, newest_zxid: u64) -> Option<u64> {
-    (server.zxid >> 32 == newest_zxid >> 32).then_some(newest_zxid - server.zxid)
+    let epoch = |zxid: u64| zxid >> 32;
+    if epoch(server.zxid) == epoch(newest_zxid) {
+        Some(newest_zxid - server.zxid)
+    } else {
+        None
+    }
 }
 
 /// Returns a member's leader priority. With the Prometheus provider, `mntr` has decimals.
@@ -224,25 +265,31 @@ fn priority(server: &ServerStats) -> Option<u8> {
 }
 
 fn row(address: &Address, server: &ServerStats, newest_zxid: u64) -> Vec<String> {
-    let sessions = server
-        .monitored
-        .get("global_sessions")
-        .cloned()
-        .unwrap_or_else(|| "-".to_owned());
-    let disk = server
-        .disk_bytes
-        .map_or_else(|| "-".to_owned(), |bytes| format!("{} MiB", bytes >> 20));
+    let sessions = server.monitored.get("global_sessions");
+    let disk = server.disk_bytes.map(|bytes| format!("{} MiB", bytes >> 20));
+    let lag = match behind(server, newest_zxid) {
+        Some(count) => count.to_string(),
+        None => "older epoch".to_owned(),
+    };
     vec![
         address.to_string(),
         mode(server),
-        behind(server, newest_zxid).map_or_else(|| "older epoch".to_owned(), |count| count.to_string()),
+        lag,
         server.connections.to_string(),
-        sessions,
+        cell(sessions),
         server.nodes.to_string(),
-        disk,
+        cell(disk),
         server.version.clone(),
-        priority(server).map_or_else(|| "-".to_owned(), |priority| priority.to_string()),
+        cell(priority(server)),
     ]
+}
+
+/// Formats a value that the server may not have reported.
+fn cell(value: Option<impl ToString>) -> String {
+    match value {
+        Some(value) => value.to_string(),
+        None => "-".to_owned(),
+    }
 }
 
 fn as_json(address: &Address, server: &ServerStats, newest_zxid: u64) -> serde_json::Value {

@@ -4,7 +4,8 @@ use std::process::ExitCode;
 use std::slice;
 
 use clap::Args;
-use cli::control::{self, ControlError, EFFECT_TIMEOUT_MS};
+use cli::control::{self, ControlError, EFFECT_TIMEOUT_MS, MemberStatus, NO_SESSION};
+use cli::member_survey::is_leaderless;
 use client::connect_string::Address;
 use client::handle::Client;
 use client::members;
@@ -13,8 +14,9 @@ use futures_lite::future;
 use output::{errln, outln};
 use proto::record::{ControlReply, ControlRequest, NO_MEMBER};
 
+use crate::command::error::{CommandError, report_exit};
 use crate::command::exit::Exit;
-use crate::command::options::client::{ClientArguments, CommandError, RESPONSE_TIMEOUT_MS, report_exit};
+use crate::command::options::client::{ClientArguments, RESPONSE_TIMEOUT_MS};
 
 /// Move leadership to another member, without failing a request.
 ///
@@ -59,6 +61,7 @@ async fn transfer(arguments: &Arguments, client: &Client) -> Result<ExitCode, Co
     else {
         return Err(failed(ControlError::WrongReply));
     };
+
     for id in zookeeper_members {
         errln!("warning: member {id} runs ZooKeeper, which disconnects its clients when the leader changes");
     }
@@ -67,50 +70,61 @@ async fn transfer(arguments: &Arguments, client: &Client) -> Result<ExitCode, Co
     } else if arguments.dry_run {
         outln!("Leadership would move from member {leader} to member {successor}.");
     } else {
-        let servers = &arguments.client.server.servers;
-        let only_server = (own_id == successor && servers.len() == 1).then(|| (own_id, &servers[0]));
-        match next_leader(client, epoch, only_server).await {
-            Some(next) if next == successor => outln!("Leadership moved from member {leader} to member {successor}."),
-            Some(next) => {
-                return Err(format!("member {successor} did not take over, and member {next} leads; try again").into());
-            }
-            None => {
-                let limit_s = EFFECT_TIMEOUT_MS / 1000;
-                return Err(format!("no new leader was seen within {limit_s} s; run `ringkeeper status --all`").into());
-            }
-        }
+        let only_server = match &arguments.client.server.servers[..] {
+            [server] if own_id == successor => Some(server),
+            _ => None,
+        };
+        wait_for_successor(client, epoch, successor, only_server).await?;
+        outln!("Leadership moved from member {leader} to member {successor}.");
     }
     Ok(Exit::Success.into())
+}
+
+/// Fails unless `successor` leads an epoch after `epoch`. `only_server` is its address if the client knows no other.
+async fn wait_for_successor(
+    client: &Client,
+    epoch: i64,
+    successor: i64,
+    only_server: Option<&Address>,
+) -> Result<(), CommandError> {
+    let only_server = only_server.map(|server| (successor, server));
+    match next_leader(client, epoch, only_server).await {
+        Some(next) if next == successor => Ok(()),
+        Some(next) => Err(format!("member {successor} did not take over, and member {next} leads; try again").into()),
+        None => {
+            let limit_s = EFFECT_TIMEOUT_MS / 1000;
+            Err(format!("no new leader was seen within {limit_s} s; run `ringkeeper status --all`").into())
+        }
+    }
 }
 
 /// Sends the request. Returns the id of the client's member, and the reply.
 async fn request(arguments: &Arguments, client: &Client) -> Result<(i64, ControlReply), ControlError> {
     // A member that is cut off must not name its former leader.
     client.sync("/").await?;
-    let own_id = control::status(client, NO_MEMBER, 0).await?.id;
+    let own_id = control::status(client, NO_MEMBER, NO_SESSION).await?.id;
     // The server would check the permission first, although credentials cannot help.
     if own_id == NO_MEMBER {
         return Err(ControlError::Refused(
             "the server is standalone, not part of an ensemble".to_owned(),
         ));
     }
+
+    let current = members::current(client).await?;
     let mut draining = Vec::new();
     let mut unchecked = Vec::new();
     // Earlier releases do not report a drain to their leader.
-    for id in members::current(client)
-        .await?
-        .voters()
-        .iter()
-        .map(|sid| sid.to_u64().cast_signed())
-    {
+    for voter in current.voters().iter() {
+        let id = voter.to_u64().cast_signed();
         if arguments.to.is_none_or(|to| to == id) {
-            match control::status(client, id, 0).await {
+            match control::status(client, id, NO_SESSION).await {
                 Ok(status) if status.stats.is_draining() => draining.push(id),
                 Ok(_) => {}
                 Err(_) => unchecked.push(id),
             }
         }
     }
+
     let successor = arguments.to.unwrap_or(NO_MEMBER);
     let is_dry_run = arguments.dry_run;
     let request = ControlRequest::TransferLeader {
@@ -125,9 +139,11 @@ async fn request(arguments: &Arguments, client: &Client) -> Result<(i64, Control
 /// Waits for the leader of an epoch after `epoch`. `successor` is given if it is the client's only server.
 async fn next_leader(client: &Client, epoch: i64, successor: Option<(i64, &Address)>) -> Option<i64> {
     let reported = async {
-        let status = control::wait_for_status(client, 0, |status| status.epoch > epoch && status.leader != NO_MEMBER);
-        Some(status.await?.leader)
+        let has_new_leader = |status: &MemberStatus| status.epoch > epoch && status.leader != NO_MEMBER;
+        let status = control::wait_for_status(client, NO_SESSION, has_new_leader).await?;
+        Some(status.leader)
     };
+
     // With leaderServes=no, the successor closes its connections on becoming the leader.
     let closed_by_successor = async {
         let Some((id, server)) = successor else {
@@ -135,11 +151,8 @@ async fn next_leader(client: &Client, epoch: i64, successor: Option<(i64, &Addre
         };
         loop {
             client.disconnected_for(RESPONSE_TIMEOUT_MS).await;
-            if survey(slice::from_ref(server), server_stats)
-                .await
-                .remove(0)
-                .is_ok_and(|stats| stats.mode == "leader")
-            {
+            let responses = survey(slice::from_ref(server), server_stats).await;
+            if responses[0].as_ref().is_ok_and(|stats| stats.mode == "leader") {
                 return Some(id);
             }
         }
@@ -151,18 +164,26 @@ async fn next_leader(client: &Client, epoch: i64, successor: Option<(i64, &Addre
 async fn unreachable<T>(arguments: &ClientArguments, client: &Client) -> Result<T, CommandError> {
     client.disconnected_for(RESPONSE_TIMEOUT_MS).await;
     let servers = &arguments.server.servers;
-    let cause = |(server, stats): (&Address, std::io::Result<ServerStats>)| match stats.ok()? {
-        stats if matches!(&*stats.mode, "" | "read-only") => Some(format!(
+    let responses = survey(servers, server_stats).await;
+    for (server, response) in servers.iter().zip(responses) {
+        if let Ok(stats) = response
+            && let Some(cause) = why_no_session(server, &stats)
+        {
+            return Err(format!("cannot transfer leadership: {cause}").into());
+        }
+    }
+    Err(arguments.unreachable_error(client))
+}
+
+/// Returns why a server that responds accepts no session, if its statistics show that.
+fn why_no_session(server: &Address, stats: &ServerStats) -> Option<String> {
+    if is_leaderless(stats) {
+        return Some(format!(
             "{server} has no leader; check that a majority of the members is running"
-        )),
-        stats => Some(format!(
-            "{server} accepts no sessions ({}); pass another member with --server",
-            stats.refusal?
-        )),
-    };
-    let cause = servers.iter().zip(survey(servers, server_stats).await).find_map(cause);
-    Err(cause.map_or_else(
-        || arguments.unreachable_error(client),
-        |cause| format!("cannot transfer leadership: {cause}").into(),
+        ));
+    }
+    let refusal = stats.refusal.as_ref()?;
+    Some(format!(
+        "{server} accepts no sessions ({refusal}); pass another member with --server"
     ))
 }

@@ -4,7 +4,7 @@
 //! and only the command's process group is killed.
 
 use std::io;
-use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -16,7 +16,7 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use super::message::JobReport;
 use super::running::supervisor_command;
 use super::supervisor::KILL_PAUSE;
-use super::{FAILED, SIGNALLED, processes, sys};
+use super::{SIGNALLED, processes, shell_code, sys};
 use crate::command::options::credentials::without_credentials;
 
 /// How long after the limit the supervisor may need to kill the command and report.
@@ -32,15 +32,19 @@ pub fn run_check(script: &str, limit: Duration, on_result: impl FnOnce(Option<i3
         return run_in_group(script, limit).map(on_result);
     }
     let words = ["sh", "-c", REDIRECTION, script].map(str::to_owned);
-    let (mut command, socket) = supervisor_command(&words, now().plus(duration::to_millis(limit)))?;
+    let deadline = now().plus(duration::to_millis(limit));
+    let (mut command, socket) = supervisor_command(&words, deadline)?;
     socket.set_read_timeout(Some(limit + KILL_TIME_MAX))?;
+
     // The supervisor's own messages are about locks, so they are discarded.
     without_credentials(&mut command)
         .stdin(Stdio::null())
         .stdout(io::stderr())
         .stderr(Stdio::null());
     let mut supervisor = command.spawn()?;
+    // This closes our copy of the supervisor's end of the socket, so that its exit ends the read.
     drop(command);
+
     let result = match JobReport::receive(&socket) {
         Some(JobReport::NotStarted(number)) => Err(io::Error::from_raw_os_error(number)),
         Some(JobReport::Killed(code)) if code == SIGNALLED + Signal::KILL.as_raw() => Ok(None),
@@ -53,6 +57,7 @@ pub fn run_check(script: &str, limit: Duration, on_result: impl FnOnce(Option<i3
     reported
 }
 
+/// Runs `script` in a process group of its own, which is killed after `limit`. Returns `None` in that case.
 fn run_in_group(script: &str, limit: Duration) -> io::Result<Option<i32>> {
     let begun = Instant::now();
     let mut command = Command::new("sh");
@@ -65,12 +70,7 @@ fn run_in_group(script: &str, limit: Duration) -> io::Result<Option<i32>> {
     let mut child = command.spawn()?;
     while begun.elapsed() < limit {
         if let Some(status) = child.try_wait()? {
-            return Ok(Some(
-                status
-                    .code()
-                    .or(status.signal().map(|signal| SIGNALLED + signal))
-                    .unwrap_or(FAILED.into()),
-            ));
+            return Ok(Some(shell_code(status)));
         }
         thread::sleep(KILL_PAUSE);
     }

@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::io;
-use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::os::unix::process::CommandExt;
 use std::process::{Child, Command};
 
 use futures_channel::oneshot;
@@ -11,7 +11,7 @@ use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use super::message::JobReport;
 use super::running::spawn;
 use super::signals::ReceivedSignal;
-use super::{CommandInput, FAILED, SIGNALLED, processes, sys};
+use super::{CommandInput, FAILED, processes, shell_code, sys};
 
 /// A running child process.
 pub struct DirectChild {
@@ -37,12 +37,7 @@ impl DirectChild {
 
     /// Kills the child, its process group if it has one, and the descendants that /proc lists.
     pub fn kill(&self) {
-        let send = |signal: Signal| {
-            self.forward(ReceivedSignal {
-                number: signal.as_raw(),
-                is_typed: false,
-            })
-        };
+        let send = |signal: Signal| self.forward(ReceivedSignal::sent(signal.as_raw()));
         // A stopped shell does not start its next command when the current one is killed.
         send(Signal::STOP);
         if processes::check_proc().is_ok() {
@@ -53,6 +48,7 @@ impl DirectChild {
         send(Signal::KILL);
     }
 
+    /// Sends a signal to the child or its process group, unless the terminal has already done so.
     pub fn forward(&self, received: ReceivedSignal) {
         let Some(signal) = Signal::from_named_raw(received.number) else {
             return;
@@ -67,9 +63,5 @@ impl DirectChild {
 }
 
 fn wait(mut child: Child) -> JobReport {
-    let code = child
-        .wait()
-        .ok()
-        .and_then(|status| status.code().or_else(|| Some(SIGNALLED + status.signal()?)));
-    JobReport::Ended(code.unwrap_or(FAILED.into()))
+    JobReport::Ended(child.wait().map_or(FAILED.into(), shell_code))
 }

@@ -8,11 +8,26 @@ use rustix::net::{SendFlags, send};
 
 use super::signals::ReceivedSignal;
 
+/// The length of a message: the tag, and an `i64`.
+const MESSAGE_LEN: usize = 1 + size_of::<i64>();
+
+// The tags of the orders.
+const DEADLINE: u8 = b'd';
+const TYPED_SIGNAL: u8 = b't';
+const SENT_SIGNAL: u8 = b's';
+
+// The tags of the reports.
+const ENDED: u8 = b'e';
+const KILLED: u8 = b'k';
+const INTERRUPTED: u8 = b'i';
+const NOT_STARTED: u8 = b'n';
+
 /// A message from the holder to the supervisor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SupervisorOrder {
     /// Kill the job at this time of the boot clock, unless another deadline arrives first.
     Deadline(Millis),
+    /// Pass this signal on to the job.
     Forward(ReceivedSignal),
 }
 
@@ -30,12 +45,18 @@ pub enum JobReport {
 }
 
 impl SupervisorOrder {
+    /// Returns the order to kill the job at once, which is a deadline in the past.
+    pub fn kill_now() -> SupervisorOrder {
+        SupervisorOrder::Deadline(Millis::default())
+    }
+
     /// Sends the order without blocking. If the supervisor is not reading, the order is dropped and its earlier
     /// deadline applies.
     pub fn send(self, socket: &UnixStream) {
         let bytes = match self {
-            SupervisorOrder::Deadline(time) => encode(b'd', time.to_i64()),
-            SupervisorOrder::Forward(signal) => encode(if signal.is_typed { b't' } else { b's' }, signal.number.into()),
+            SupervisorOrder::Deadline(time) => encode(DEADLINE, time.to_i64()),
+            SupervisorOrder::Forward(signal) if signal.is_typed => encode(TYPED_SIGNAL, signal.number.into()),
+            SupervisorOrder::Forward(signal) => encode(SENT_SIGNAL, signal.number.into()),
         };
         let _ = send(socket, &bytes, SendFlags::DONTWAIT | SendFlags::NOSIGNAL);
     }
@@ -43,22 +64,23 @@ impl SupervisorOrder {
     /// Receives an order. Returns `None` if the holder has exited.
     pub fn receive(socket: &UnixStream) -> Option<SupervisorOrder> {
         match receive(socket)? {
-            (b'd', time) => Some(SupervisorOrder::Deadline(Millis::new(time))),
+            (DEADLINE, time) => Some(SupervisorOrder::Deadline(Millis::new(time))),
             (tag, number) => Some(SupervisorOrder::Forward(ReceivedSignal {
                 number: number.try_into().ok()?,
-                is_typed: tag == b't',
+                is_typed: tag == TYPED_SIGNAL,
             })),
         }
     }
 }
 
 impl JobReport {
+    /// Sends the report to the holder.
     pub fn send(self, mut socket: &UnixStream) {
         let (tag, number) = match self {
-            JobReport::Ended(code) => (b'e', code),
-            JobReport::Killed(code) => (b'k', code),
-            JobReport::Interrupted(signal) => (b'i', signal),
-            JobReport::NotStarted(error) => (b'n', error),
+            JobReport::Ended(code) => (ENDED, code),
+            JobReport::Killed(code) => (KILLED, code),
+            JobReport::Interrupted(signal) => (INTERRUPTED, signal),
+            JobReport::NotStarted(error) => (NOT_STARTED, error),
         };
         // The holder may have exited.
         let _ = socket.write_all(&encode(tag, number.into()));
@@ -67,13 +89,13 @@ impl JobReport {
     /// Receives the report. Returns `None` if the supervisor exited without sending one.
     pub fn receive(socket: &UnixStream) -> Option<JobReport> {
         let (tag, number) = receive(socket)?;
-        let variant = match tag {
-            b'e' => JobReport::Ended,
-            b'k' => JobReport::Killed,
-            b'i' => JobReport::Interrupted,
-            _ => JobReport::NotStarted,
-        };
-        number.try_into().ok().map(variant)
+        let number = i32::try_from(number).ok()?;
+        Some(match tag {
+            ENDED => JobReport::Ended(number),
+            KILLED => JobReport::Killed(number),
+            INTERRUPTED => JobReport::Interrupted(number),
+            _ => JobReport::NotStarted(number),
+        })
     }
 }
 
@@ -82,7 +104,7 @@ fn encode(tag: u8, number: i64) -> Vec<u8> {
 }
 
 fn receive(mut socket: &UnixStream) -> Option<(u8, i64)> {
-    let mut bytes = [0; 9];
+    let mut bytes = [0; MESSAGE_LEN];
     socket.read_exact(&mut bytes).ok()?;
     let [tag, number @ ..] = bytes;
     Some((tag, i64::from_ne_bytes(number)))

@@ -23,19 +23,22 @@ pub struct Process {
 impl Process {
     /// Reads a process's entry. Returns `None` if the process has exited.
     pub fn read(pid: Pid) -> Option<Process> {
-        Process::parse(
-            pid,
-            &String::from_utf8_lossy(&fs::read(format!("/proc/{pid}/stat")).ok()?),
-        )
+        let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
+        Process::parse(pid, &String::from_utf8_lossy(&stat))
     }
 
     fn parse(pid: Pid, stat: &str) -> Option<Process> {
         // The name may contain any character, including parentheses.
-        let (name, fields) = stat.split_once('(')?.1.rsplit_once(") ")?;
-        let mut numbers = fields.split(' ').skip(1).map(|field| field.parse::<i32>().ok());
-        let parent = numbers.next()??;
-        let group = numbers.next()??;
-        let terminal = numbers.nth(1)??;
+        let (_, after_pid) = stat.split_once('(')?;
+        let (name, fields) = after_pid.rsplit_once(") ")?;
+        let fields: Vec<&str> = fields.split(' ').collect();
+        let [_state, parent, group, _session, terminal, ..] = fields[..] else {
+            return None;
+        };
+        let parent: i32 = parent.parse().ok()?;
+        let group: i32 = group.parse().ok()?;
+        let terminal: i32 = terminal.parse().ok()?;
+
         // A process that is being removed has the group -1.
         let parent = Pid::from_raw(parent.max(0));
         let group = Pid::from_raw(group.max(0));
@@ -117,9 +120,8 @@ mod tests {
     #[test]
     fn a_name_with_parentheses_does_not_confuse_the_parser() {
         let process = Process::parse(getpid(), "9 (a) S 1 (b) S 7 8 6 34816 8 0").unwrap();
-        assert_eq!(
-            (process.parent, process.group, process.has_terminal),
-            (Pid::from_raw(7), Pid::from_raw(8), true)
-        );
+        assert_eq!(process.parent, Pid::from_raw(7));
+        assert_eq!(process.group, Pid::from_raw(8));
+        assert!(process.has_terminal);
     }
 }

@@ -41,6 +41,7 @@ impl RunningJob {
         Ok((RunningJob { socket }, report))
     }
 
+    /// Sends an order to the supervisor, without blocking.
     pub fn order(&self, order: SupervisorOrder) {
         order.send(&self.socket);
     }
@@ -72,9 +73,15 @@ pub fn spawn(
     // job runs.
     let (started, child) = std::sync::mpsc::channel();
     let (sender, report) = oneshot::channel();
-    thread::Builder::new()
-        .name("job".to_owned())
-        .spawn(move || child.recv().map(|child| sender.send(wait(child))))?;
+    let wait_and_report = move || {
+        // The channel is closed if the command cannot be started.
+        if let Ok(child) = child.recv() {
+            // The holder may no longer be waiting.
+            let _ = sender.send(wait(child));
+        }
+    };
+    thread::Builder::new().name("job".to_owned()).spawn(wait_and_report)?;
+
     if let Some(data) = input.input {
         let (reader, mut writer) = io::pipe()?;
         command.stdin(reader);
@@ -112,13 +119,13 @@ fn loader_arguments() -> io::Result<Vec<OsString>> {
 fn prepare_adoption() -> io::Result<Vec<Pid>> {
     processes::adopt_orphans()?;
     let has_children = processes::reap(|_, _| {});
-    Ok(if has_children {
-        descendants(&[]).iter().map(|process| process.pid).collect()
-    } else {
-        Vec::new()
-    })
+    if !has_children {
+        return Ok(Vec::new());
+    }
+    Ok(descendants(&[]).iter().map(|process| process.pid).collect())
 }
 
+/// Waits for the supervisor's report. If it has died without one, kills the job, but spares the `unrelated` processes.
 fn wait(mut supervisor: Child, socket: &UnixStream, unrelated: &[Pid]) -> JobReport {
     let report = JobReport::receive(socket);
     let signal = supervisor.wait().ok().and_then(|status| status.signal());

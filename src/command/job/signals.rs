@@ -23,18 +23,30 @@ pub struct ReceivedSignal {
     pub is_typed: bool,
 }
 
+impl ReceivedSignal {
+    /// Creates a signal that did not come from the terminal, so that it must be forwarded to every process.
+    pub fn sent(number: i32) -> ReceivedSignal {
+        ReceivedSignal {
+            number,
+            is_typed: false,
+        }
+    }
+}
+
 /// Calls `deliver` on a new thread for each forwarded signal and each of `others`, until it returns false.
 pub fn listen(others: &[i32], mut deliver: impl FnMut(ReceivedSignal) -> bool + Send + 'static) -> io::Result<()> {
     let mut signals = SignalsInfo::<WithRawSiginfo>::new(unless_ignored(FORWARDED.iter().chain(others)))?;
     let forward = move || {
-        signals.forever().all(|info| {
-            let is_typed = info.si_code == SI_KERNEL && [SIGINT, SIGQUIT].contains(&info.si_signo);
-            deliver(ReceivedSignal {
-                number: info.si_signo,
-                is_typed,
-            })
-        })
+        for info in signals.forever() {
+            let number = info.si_signo;
+            let is_typed = info.si_code == SI_KERNEL && [SIGINT, SIGQUIT].contains(&number);
+            let is_open = deliver(ReceivedSignal { number, is_typed });
+            if !is_open {
+                return;
+            }
+        }
     };
+
     thread::Builder::new()
         .name("signals".to_owned())
         .spawn(forward)

@@ -33,6 +33,9 @@ use super::{FAILED, SIGNALLED, sys};
 pub const ARGUMENT: &str = "--supervise";
 /// The pause between attempts to kill the remaining processes.
 pub const KILL_PAUSE: Duration = Duration::from_millis(20);
+
+/// The same pause if a process may not be killed, so that only its own exit can end the wait.
+const SURVIVOR_PAUSE: Duration = Duration::from_millis(500);
 /// Signals that are caught but not forwarded. If the terminal stopped the supervisor just as it leaves the session,
 /// nothing would resume it.
 const WAKE_ONLY: [i32; 4] = [SIGCHLD, SIGTSTP, SIGTTIN, SIGTTOU];
@@ -44,8 +47,12 @@ const QUIET_MS: i64 = 2_000;
 /// Runs the supervisor if this process was started as one. Call it before anything else.
 pub fn supervise_if_asked() -> Option<ExitCode> {
     let mut words = env::args_os().skip(1);
-    words.next().filter(|word| word == ARGUMENT)?;
-    let socket = UnixStream::from(sys::take_descriptor(words.next()?.to_str()?.parse().ok()?).ok()?);
+    if words.next()? != ARGUMENT {
+        return None;
+    }
+    let number = words.next()?.to_str()?.parse().ok()?;
+    let socket = UnixStream::from(sys::take_descriptor(number).ok()?);
+
     let report = match Supervisor::start(&socket, &words.collect::<Vec<_>>()) {
         Ok(supervisor) => supervisor.run(),
         Err(error) => JobReport::NotStarted(error.raw_os_error().unwrap_or(Errno::INVAL.raw_os_error())),
@@ -70,28 +77,34 @@ struct Supervisor {
 }
 
 impl Supervisor {
+    /// Starts the command, after the holder's first order has set the deadline.
     fn start(socket: &UnixStream, words: &[OsString]) -> io::Result<Supervisor> {
-        let (Some(SupervisorOrder::Deadline(deadline)), [program, arguments @ ..]) =
-            (SupervisorOrder::receive(socket), words)
-        else {
+        let Some(SupervisorOrder::Deadline(deadline)) = SupervisorOrder::receive(socket) else {
             return Err(Errno::INVAL.into());
         };
+        let [program, arguments @ ..] = words else {
+            return Err(Errno::INVAL.into());
+        };
+
         // Under a different name, the supervisor survives `killall ringkeeper` and can kill the job.
         rustix::thread::set_name(c"job-supervisor")?;
         processes::adopt_orphans()?;
         let orders = listen(socket.try_clone()?)?;
-        let shared = Process::read(getpid())
+        let terminal_group = Process::read(getpid())
             .filter(|own| own.has_terminal)
             .and_then(|own| own.group);
+
         let mut command = Command::new(program);
         command.args(arguments);
-        if shared.is_none() {
+        if terminal_group.is_none() {
             command.process_group(0);
         }
         sys::kill_on_parent_exit(&mut command);
+
         if now() >= deadline {
             return Err(Errno::TIMEDOUT.into());
         }
+
         let command = Pid::from_child(&command.spawn()?);
         setsid().expect("a supervisor does not lead a process group");
         Ok(Supervisor {
@@ -100,12 +113,13 @@ impl Supervisor {
             command,
             exit: None,
             interruption: None,
-            group: shared.or(Some(command)),
+            group: terminal_group.or(Some(command)),
             has_reported_wait: false,
             has_reported_survivor: false,
         })
     }
 
+    /// Follows the holder's orders until the job has ended.
     fn run(mut self) -> JobReport {
         while self.is_running() {
             let left_ms = self.deadline.to_i64() - now().to_i64();
@@ -120,10 +134,14 @@ impl Supervisor {
                 _ => self.report_wait(),
             }
         }
-        self.interruption
-            .map_or(JobReport::Ended(self.code()), JobReport::Interrupted)
+
+        match self.interruption {
+            Some(signal) => JobReport::Interrupted(signal),
+            None => JobReport::Ended(self.code()),
+        }
     }
 
+    /// Reaps the children that have ended, and returns whether any process of the job is left.
     fn is_running(&mut self) -> bool {
         processes::reap(|pid, status| {
             let code = status
@@ -145,16 +163,16 @@ impl Supervisor {
         if self.is_running() && self.code() == 0 {
             self.interruption = Some(received.number);
         }
+
         let Some(signal) = Signal::from_named_raw(received.number) else {
             return;
         };
         let job = descendants(&[]);
         // A signal to the job's own group also reaches a process that was forked after the scan.
-        let is_group_signalled = self.group == Some(self.command)
-            && job.iter().any(|process| process.group == self.group)
-            && kill_process_group(self.command, signal).is_ok();
-        let has_it = |process: &Process| process.group == self.group && (is_group_signalled || received.is_typed);
-        for process in job.iter().filter(|process| !has_it(process)) {
+        let has_own_group = self.group == Some(self.command) && job.iter().any(|process| process.group == self.group);
+        let is_group_signalled = has_own_group && kill_process_group(self.command, signal).is_ok();
+        let has_received = |process: &Process| process.group == self.group && (is_group_signalled || received.is_typed);
+        for process in job.iter().filter(|process| !has_received(process)) {
             // Errors are ignored: the process may have exited, and one that cannot be signalled is waited for.
             let _ = kill_process(process.pid, signal);
         }
@@ -164,25 +182,38 @@ impl Supervisor {
     fn kill(&mut self) {
         errln!("sending SIGKILL to the command and its processes: their lock or claim is no longer held");
         loop {
-            let survivors: Vec<Process> = descendants(&[]).into_iter().filter(|process| !process.kill()).collect();
-            if let Some(process) = survivors.first().filter(|_| !self.has_reported_survivor) {
+            let mut survivors = Vec::new();
+            for process in descendants(&[]) {
+                let is_killed = process.kill();
+                if !is_killed {
+                    survivors.push(process);
+                }
+            }
+            if let Some(process) = survivors.first()
+                && !self.has_reported_survivor
+            {
                 self.has_reported_survivor = true;
                 errln!("error: not permitted to kill process {process} of the job; end it as its user or as root");
             }
-            thread::sleep(if survivors.is_empty() {
+
+            let pause = if survivors.is_empty() {
                 KILL_PAUSE
             } else {
-                KILL_PAUSE * 25
-            });
-            self.orders.try_iter().for_each(drop);
+                SURVIVOR_PAUSE
+            };
+            thread::sleep(pause);
+            // Orders no longer matter, but must not accumulate.
+            while self.orders.try_recv().is_ok() {}
             if !self.is_running() {
                 return;
             }
         }
     }
 
+    /// Reports once that processes have outlived the command for [`QUIET_MS`].
     fn report_wait(&mut self) {
-        if !self.has_reported_wait && self.exit.is_some_and(|(_, outcome)| now() >= outcome.plus(QUIET_MS)) {
+        let is_late = |(_, exited_at): (i32, Millis)| now() >= exited_at.plus(QUIET_MS);
+        if !self.has_reported_wait && self.exit.is_some_and(is_late) {
             self.has_reported_wait = true;
             if let Some(process) = descendants(&[]).first() {
                 errln!(
@@ -202,20 +233,17 @@ fn listen(socket: UnixStream) -> io::Result<Receiver<SupervisorOrder>> {
     let for_signals = sender.clone();
     // Always forward: a signal that arrives before the command exists has not reached it, even if it came from the
     // terminal.
-    let forward = move |signal| {
-        for_signals
-            .send(SupervisorOrder::Forward(ReceivedSignal {
-                is_typed: false,
-                ..signal
-            }))
-            .is_ok()
+    let forward = move |signal: ReceivedSignal| {
+        let order = SupervisorOrder::Forward(ReceivedSignal::sent(signal.number));
+        for_signals.send(order).is_ok()
     };
+
     signals::listen(&WAKE_ONLY, forward)?;
     let read = move || {
         while let Some(order) = SupervisorOrder::receive(&socket) {
             sender.send(order)?;
         }
-        sender.send(SupervisorOrder::Deadline(Millis::default()))
+        sender.send(SupervisorOrder::kill_now())
     };
     thread::Builder::new().name("orders".to_owned()).spawn(read)?;
     Ok(orders)

@@ -22,6 +22,7 @@ pub fn kill_on_parent_exit(command: &mut Command) {
             Err(Errno::SRCH.into())
         }
     };
+
     // SAFETY:
     // - between fork and exec only async-signal-safe code is allowed: these are system calls, and an error is a number;
     // - only a number is captured.
@@ -32,12 +33,14 @@ pub fn kill_on_parent_exit(command: &mut Command) {
 pub fn pass_descriptor(command: &mut Command, descriptor: OwnedFd) {
     let arrange = move || fcntl_setfd(&descriptor, FdFlags::empty()).map_err(io::Error::from);
     // SAFETY:
-    // - between fork and exec only async-signal-safe code is allowed: this is one system call, and an error is a number;
+    // - between fork and exec only async-signal-safe code is allowed: this is one system call, and an error is a
+    //   number;
     // - the closure owns the descriptor, so it is still open.
     unsafe { command.pre_exec(arrange) };
 }
 
-/// Takes a descriptor from [`pass_descriptor`], and hides it from child processes. Call it once, before opening anything.
+/// Takes a descriptor from [`pass_descriptor`], and hides it from child processes. Call it once, before opening
+/// anything.
 pub fn take_descriptor(number: RawFd) -> io::Result<OwnedFd> {
     if number <= 2 {
         return Err(io::ErrorKind::InvalidInput.into());

@@ -12,9 +12,10 @@ use tree::acl::perms;
 /// Waits for the first node that the session creates, and warns if it is less protected than the options suggest.
 pub(crate) async fn warn_if_unprotected(acl: Option<&[Acl<'_>]>, has_credentials: bool, client: &Client) {
     let created = client.until_created().await;
-    let parent = Some(parent(&created))
-        .filter(|parent| !parent.is_empty())
-        .unwrap_or("/");
+    let parent = match parent(&created) {
+        "" => "/",
+        parent => parent,
+    };
     match acl {
         None if has_credentials => errln!(
             "warning: the nodes created in {parent} are open to all clients; add --acl auth::cdrwa to protect them, or \
@@ -33,7 +34,8 @@ async fn is_unprotected(client: &Client, path: &str) -> bool {
     matches!(client.get_acl(path).await, Ok(Some((acl, _))) if lets_anyone_delete(&acl))
 }
 
-/// The admin permission is included, because a client that may change the ACL can grant itself the delete permission.
+/// Returns whether `acl` lets every client delete children. The admin permission is included, because a client that may
+/// change the ACL can grant itself the delete permission.
 fn lets_anyone_delete(acl: &[Acl<'_>]) -> bool {
     acl.iter()
         .any(|entry| entry.id == Acl::open().id && entry.perms & (perms::DELETE | perms::ADMIN) != 0)

@@ -1,16 +1,15 @@
-//! The options that all client commands share, and the helpers that run such a command and report its errors.
+//! The options that all client commands share, and the functions that run such a command in a session.
 
 use std::pin::pin;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use client::connect_string::ConnectString;
+use client::connect_string::{ConnectString, ConnectStringError};
 use client::core::SessionConfig;
-use client::error::ClientError;
 use client::handle::Client;
 use client::members::follow;
-use client::{Code, Config, sockets, transport};
+use client::{Config, sockets, transport};
 use futures_channel::mpsc;
 use futures_lite::{StreamExt, future};
 use output::stdout::is_pipe_closed;
@@ -19,28 +18,16 @@ use proto::record::Acl;
 use signal_hook::consts::SIGTERM;
 
 use super::acl_check::warn_if_unprotected;
-use super::credentials::Credentials;
-use crate::command::exit::Exit;
+use super::credentials::{Auth, Credentials};
+use crate::command::error::{CommandError, report_exit};
 use crate::command::signals::{SIGNALLED, signals};
 
 /// How long the ensemble may be unreachable before a command reports it.
 pub const RESPONSE_TIMEOUT_MS: i64 = 5_000;
 /// The pseudo-scheme that selects authentication with a Kerberos ticket. It may be followed by the servers' principal,
 /// which defaults to [`SERVICE`].
-const KERBEROS: &str = "kerberos";
+pub(crate) const KERBEROS: &str = "kerberos";
 const SERVICE: &str = "zookeeper/_HOST";
-/// What a user of the command line can do about an error. The library's messages name no options.
-const HINTS: [(Code, &str); 5] = [
-    (Code::NoAuth, ", which --auth or --auth-file provide"),
-    (Code::InvalidAcl, "; give them with --auth"),
-    (
-        Code::SessionClosedRequireSaslAuth,
-        "; the credentials are missing or of another scheme; check --auth",
-    ),
-    (Code::AuthFailed, "; check --auth"),
-    (Code::QuotaExceeded, "; `ringkeeper cli listquota` shows the limits"),
-];
-
 #[derive(Clone, Debug, Args)]
 #[expect(missing_docs, reason = "clap would show a doc comment as help text")]
 pub struct ClientArguments {
@@ -59,7 +46,7 @@ pub struct ClientArguments {
     pub credentials: Credentials,
     /// Credentials that a command sets internally. They override the user's.
     #[arg(skip)]
-    pub auth: Option<(String, String)>,
+    pub auth: Option<Auth>,
     /// The ACL of new znodes. Only recipe commands have an option for it.
     #[arg(skip)]
     pub acl: Option<Vec<Acl<'static>>>,
@@ -67,44 +54,6 @@ pub struct ClientArguments {
     /// locks are released after this long. Servers limit the value to their configured range.
     #[arg(long, global = true, value_name = "DURATION", default_value = "10s", value_parser = session_timeout_ms)]
     pub session_timeout: u32,
-}
-
-/// Why a command failed, and its exit code if that differs from the default.
-#[derive(Debug)]
-pub struct CommandError {
-    /// The exit code, if it is not the general one for a failure.
-    pub code: Option<u8>,
-    /// The message for the user.
-    pub text: String,
-}
-
-impl CommandError {
-    /// Creates an error with a specific exit code.
-    pub fn new(code: u8, text: impl Into<String>) -> CommandError {
-        CommandError {
-            code: Some(code),
-            text: text.into(),
-        }
-    }
-}
-
-impl From<ClientError> for CommandError {
-    fn from(error: ClientError) -> CommandError {
-        let hint = HINTS
-            .iter()
-            .find(|(code, _)| error.is(*code))
-            .map_or("", |(_, hint)| hint);
-        CommandError {
-            code: None,
-            text: format!("{error}{hint}"),
-        }
-    }
-}
-
-impl From<String> for CommandError {
-    fn from(text: String) -> CommandError {
-        CommandError { code: None, text }
-    }
 }
 
 impl ClientArguments {
@@ -121,11 +70,14 @@ impl ClientArguments {
         if let Some(tls) = transport::process_wide() {
             config = config.tls(tls.clone());
         }
-        match self.auth.as_ref().or(self.credentials.0.as_ref()) {
-            Some((scheme, principal)) if scheme == KERBEROS && principal.is_empty() => config.kerberos(SERVICE),
-            Some((scheme, principal)) if scheme == KERBEROS => config.kerberos(principal),
-            Some((scheme, secret)) => config.credentials(scheme, secret),
-            None => config,
+
+        let Some(Auth { scheme, secret }) = self.auth.as_ref().or(self.credentials.0.as_ref()) else {
+            return config;
+        };
+        match (scheme.as_str(), secret.as_str()) {
+            (KERBEROS, "") => config.kerberos(SERVICE),
+            (KERBEROS, principal) => config.kerberos(principal),
+            _ => config.credentials(scheme, secret),
         }
     }
 
@@ -141,11 +93,8 @@ impl ClientArguments {
         work: impl Future<Output = Result<T, CommandError>>,
     ) -> Result<T, CommandError> {
         let outcome = sockets::run(client, async {
-            let mut warning = pin!(warn_if_unprotected(
-                self.acl.as_deref(),
-                self.credentials.0.is_some(),
-                client
-            ));
+            let has_credentials = self.credentials.0.is_some();
+            let mut warning = pin!(warn_if_unprotected(self.acl.as_deref(), has_credentials, client));
             let mut is_checked = false;
             let checking = async {
                 warning.as_mut().await;
@@ -153,13 +102,16 @@ impl ClientArguments {
                 future::pending().await
             };
             let outcome = future::or(work, checking).await;
+
+            // Short work can end before the check does.
             if client.has_created() && !is_checked {
-                future::or(warning, client.sleep_until(client.now().plus(RESPONSE_TIMEOUT_MS))).await;
+                let timeout = client.sleep_until(client.now().plus(RESPONSE_TIMEOUT_MS));
+                future::or(warning, timeout).await;
             }
             client.close().await;
             outcome
         });
-        outcome.unwrap_or_else(|error| Err(CommandError::from(error.to_string())))
+        outcome.unwrap_or_else(|error| Err(CommandError::other(error)))
     }
 
     /// Returns the session configuration for these options.
@@ -169,27 +121,17 @@ impl ClientArguments {
 
     /// Runs a short-lived command. Fails if no server responds within [`RESPONSE_TIMEOUT_MS`].
     pub fn run(&self, work: impl AsyncFnOnce(&Client) -> Result<ExitCode, CommandError>) -> ExitCode {
-        self.serve(async |client| {
-            let silence = async {
-                client.disconnected_for(RESPONSE_TIMEOUT_MS).await;
-                Err(self.unreachable_error(client))
-            };
-            future::or(work(client), silence).await
-        })
+        self.serve(async |client| future::or(work(client), self.fail_if_unreachable(client)).await)
     }
 
     /// Runs a long-lived command. It waits for an unreachable ensemble, and closes the session cleanly on a signal.
     pub fn run_until_signalled(&self, work: impl AsyncFnOnce(&Client) -> Result<ExitCode, CommandError>) -> ExitCode {
         let mut signals = match signals() {
             Ok(signals) => signals,
-            Err(error) => {
-                return report_exit(Err(CommandError::from(format!(
-                    "cannot set up signal handling: {error}"
-                ))));
-            }
+            Err(error) => return report_exit(Err(format!("cannot set up signal handling: {error}").into())),
         };
         self.serve(async |client| {
-            let told = async {
+            let warned = async {
                 self.warn_if_unreachable(client).await;
                 future::pending().await
             };
@@ -200,8 +142,9 @@ impl ClientArguments {
                     None => match follow(client, &self.server.servers).await {},
                 }
             };
-            let told = future::or(told, followed);
-            future::or(work(client), future::or(told, signalled(&mut signals))).await
+            let background = future::or(warned, followed);
+            let interrupted = future::or(background, signalled(&mut signals));
+            future::or(work(client), interrupted).await
         })
     }
 
@@ -228,23 +171,22 @@ impl ClientArguments {
         errln!("{}; still trying", self.unreachable_error(client).text);
     }
 
+    /// Fails once the ensemble has been unreachable for [`RESPONSE_TIMEOUT_MS`].
+    pub(crate) async fn fail_if_unreachable<T>(&self, client: &Client) -> Result<T, CommandError> {
+        client.disconnected_for(RESPONSE_TIMEOUT_MS).await;
+        Err(self.unreachable_error(client))
+    }
+
     /// Returns the error for an unreachable ensemble, including the last connection error.
     pub fn unreachable_error(&self, client: &Client) -> CommandError {
         CommandError::from(client.describe_outage(&self.server))
     }
 }
 
+/// Waits for a signal, and returns the exit code of a process that it has ended.
 async fn signalled(signals: &mut mpsc::UnboundedReceiver<i32>) -> Result<ExitCode, CommandError> {
     let signal = signals.next().await.unwrap_or(SIGTERM);
     Ok(u8::try_from(SIGNALLED + signal).unwrap_or(u8::MAX).into())
-}
-
-/// Prints the error, if there is one, and returns the exit code.
-pub fn report_exit(outcome: Result<ExitCode, CommandError>) -> ExitCode {
-    outcome.unwrap_or_else(|CommandError { code, text }| {
-        errln!("error: {text}");
-        code.map_or(Exit::Unexpected.into(), ExitCode::from)
-    })
 }
 
 /// Parses a session timeout.
@@ -252,22 +194,32 @@ pub fn report_exit(outcome: Result<ExitCode, CommandError>) -> ExitCode {
 /// # Errors
 /// If `text` is not a duration, or does not fit the protocol.
 pub fn session_timeout_ms(text: &str) -> Result<u32, String> {
-    u32::try_from(duration::to_millis(duration::millis(text)?)).map_err(|_| "expected at most 49 days".to_owned())
+    let timeout = duration::millis(text)?;
+    u32::try_from(duration::to_millis(timeout)).map_err(|_| "expected at most 49 days".to_owned())
 }
 
-fn connect_string(text: &str) -> Result<ConnectString, String> {
+/// Why the value of `--server` is invalid.
+#[derive(Debug, thiserror::Error)]
+enum ServerOptionError {
+    #[error("found a URL; expected the address of a client port, as in one.example:2181")]
+    Url,
+    #[error(transparent)]
+    Syntax(#[from] ConnectStringError),
+}
+
+fn connect_string(text: &str) -> Result<ConnectString, ServerOptionError> {
     if text.contains("://") {
-        return Err("found a URL; expected the address of a client port, as in one.example:2181".to_owned());
+        return Err(ServerOptionError::Url);
     }
-    text.parse::<ConnectString>().map_err(|error| error.to_string())
+    Ok(text.parse()?)
 }
 
 /// Parses a znode path other than the root.
 pub(crate) fn node_path(text: &str) -> Result<String, &'static str> {
-    let is_node = tree::path::validate(text).is_ok() && text != "/";
-    is_node
-        .then(|| text.to_owned())
-        .ok_or("expected the path of a znode other than the root, as in /jobs/nightly")
+    if text == "/" || tree::path::validate(text).is_err() {
+        return Err("expected the path of a znode other than the root, as in /jobs/nightly");
+    }
+    Ok(text.to_owned())
 }
 
 #[cfg(test)]
@@ -277,10 +229,9 @@ mod tests {
     /// Regression test: credentials without a scheme were silently ignored, so the request was sent unauthenticated.
     #[test]
     fn credentials_without_a_scheme_are_rejected() {
-        assert_eq!(
-            split_credentials("digest:super:secret"),
-            Ok(("digest".to_owned(), "super:secret".to_owned()))
-        );
+        let auth = split_credentials("digest:super:secret").unwrap();
+        assert_eq!(auth.scheme, "digest");
+        assert_eq!(auth.secret, "super:secret");
         assert!(split_credentials("secret").is_err());
     }
 }

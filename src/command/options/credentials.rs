@@ -4,12 +4,14 @@
 
 use std::env;
 use std::ffi::OsStr;
+use std::io;
 use std::path::Path;
 use std::process::Command;
 
 use clap::builder::TypedValueParser;
 use clap::error::ErrorKind;
 use clap::{Arg, ArgMatches, Args, FromArgMatches};
+use user_file::EncodingError;
 
 const VARIABLE: &str = "RINGKEEPER_AUTH";
 const FILE_VARIABLE: &str = "RINGKEEPER_AUTH_FILE";
@@ -17,9 +19,56 @@ const SECRET_VARIABLES: [&str; 2] = [VARIABLE, "RINGKEEPER_BACKUP_AUTH"];
 /// Maximum size of a credentials file, far more than any password or token needs.
 const FILE_LEN_MAX: u64 = 64 << 10;
 
+/// An authentication scheme, and the credentials for it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Auth {
+    /// The scheme, such as `digest`.
+    pub scheme: String,
+    /// The text after the scheme, such as `user:password`.
+    pub secret: String,
+}
+
+/// Returns the value of the `Authorization` header for an admin port. Without credentials, the server identifies the
+/// client by its IP address.
+pub(crate) fn authorization(auth: Option<&Auth>) -> String {
+    match auth {
+        Some(Auth { scheme, secret }) => format!("{scheme} {secret}"),
+        None => "ip".to_owned(),
+    }
+}
+
+/// Why a value or the content of a file is not valid as credentials.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum FormatError {
+    #[error("expected SCHEME:CREDENTIALS, as in digest:user:password")]
+    NoScheme,
+    #[error("expected UTF-8 text")]
+    NotUtf8,
+    #[error(transparent)]
+    Encoding(#[from] EncodingError),
+    #[error("expected exactly one line, as in digest:user:password")]
+    LineCount,
+    #[error("the line contains a NUL byte; remove it")]
+    Nul,
+    #[error("the line starts or ends with white space; remove it")]
+    WhiteSpace,
+}
+
+/// Why a credentials file cannot be used.
+#[derive(Debug, thiserror::Error)]
+enum FileError {
+    /// The path is not printed, because the user may have passed the credentials themselves.
+    #[error("{0}; expected the path of a file, not SCHEME:CREDENTIALS")]
+    NotAPath(io::Error),
+    #[error("cannot read {path}: {source}")]
+    Read { path: String, source: io::Error },
+    #[error("{path}: {source}")]
+    Format { path: String, source: FormatError },
+}
+
 /// The scheme and the credentials, from the first source that provides them.
 #[derive(Clone, Debug)]
-pub struct Credentials(pub Option<(String, String)>);
+pub struct Credentials(pub Option<Auth>);
 
 #[derive(Args)]
 struct AuthOptions {
@@ -27,10 +76,10 @@ struct AuthOptions {
     /// from kinit. Other users can see this option in the process list, so prefer --auth-file. [environment:
     /// RINGKEEPER_AUTH]
     #[arg(long, global = true, value_name = "SCHEME:CREDENTIALS", value_parser = AuthParser)]
-    auth: Option<(String, String)>,
+    auth: Option<Auth>,
     /// File that contains SCHEME:CREDENTIALS as its only line. [environment: RINGKEEPER_AUTH_FILE]
     #[arg(long, global = true, value_name = "FILE", value_parser = AuthFileParser, conflicts_with = "auth")]
-    auth_file: Option<(String, String)>,
+    auth_file: Option<Auth>,
 }
 
 impl Args for Credentials {
@@ -48,30 +97,36 @@ impl FromArgMatches for Credentials {
         let AuthOptions { auth, auth_file } = AuthOptions::from_arg_matches(matches)?;
         // The environment is read here because clap would read it once per subcommand level, and would let a variable
         // conflict with the other option.
-        let found = auth.or(auth_file).map(Ok).or_else(from_environment);
-        found
-            .transpose()
-            .map(Credentials)
-            .map_err(|text| clap::Error::raw(ErrorKind::ValueValidation, text))
+        match auth.or(auth_file) {
+            Some(auth) => Ok(Credentials(Some(auth))),
+            None => from_environment().map(Credentials),
+        }
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        Credentials::from_arg_matches(matches).map(|new| *self = new)
+        *self = Credentials::from_arg_matches(matches)?;
+        Ok(())
     }
 }
 
 /// Reads credentials from the environment. An empty variable is treated as unset.
-fn from_environment() -> Option<Result<(String, String), String>> {
+fn from_environment() -> Result<Option<Auth>, clap::Error> {
     let variable = |name| env::var_os(name).filter(|value| !value.is_empty());
+    let invalid = |message: String| clap::Error::raw(ErrorKind::ValueValidation, message);
     if let Some(value) = variable(VARIABLE) {
-        return Some(parse(&value).map_err(|error| format!("{VARIABLE}: {error}")));
+        let auth = parse(&value).map_err(|error| invalid(format!("{VARIABLE}: {error}")))?;
+        return Ok(Some(auth));
     }
-    let path = variable(FILE_VARIABLE)?.to_string_lossy().into_owned();
-    Some(read_auth_file(&path).map_err(|error| format!("{FILE_VARIABLE}: {error}")))
+    if let Some(path) = variable(FILE_VARIABLE) {
+        let auth =
+            read_auth_file(&path.to_string_lossy()).map_err(|error| invalid(format!("{FILE_VARIABLE}: {error}")))?;
+        return Ok(Some(auth));
+    }
+    Ok(None)
 }
 
-fn parse(value: &OsStr) -> Result<(String, String), &'static str> {
-    split_credentials(value.to_str().ok_or("expected UTF-8 text")?)
+fn parse(value: &OsStr) -> Result<Auth, FormatError> {
+    split_credentials(value.to_str().ok_or(FormatError::NotUtf8)?)
 }
 
 /// Parses the value of `--auth`. Unlike clap's own parsers, it does not repeat a rejected value in the error.
@@ -79,7 +134,7 @@ fn parse(value: &OsStr) -> Result<(String, String), &'static str> {
 pub struct AuthParser;
 
 impl TypedValueParser for AuthParser {
-    type Value = (String, String);
+    type Value = Auth;
 
     fn parse_ref(&self, command: &clap::Command, _: Option<&Arg>, value: &OsStr) -> Result<Self::Value, clap::Error> {
         let invalid = |error| format!("invalid value for '--auth': {error}");
@@ -92,7 +147,7 @@ impl TypedValueParser for AuthParser {
 pub struct AuthFileParser;
 
 impl TypedValueParser for AuthFileParser {
-    type Value = (String, String);
+    type Value = Auth;
 
     fn parse_ref(&self, command: &clap::Command, _: Option<&Arg>, path: &OsStr) -> Result<Self::Value, clap::Error> {
         let invalid = |error| {
@@ -104,44 +159,51 @@ impl TypedValueParser for AuthFileParser {
     }
 }
 
-pub(crate) fn read_auth_file(path: &str) -> Result<(String, String), String> {
-    match user_file::read(Path::new(path), FILE_LEN_MAX) {
-        // Do not print the path: the user may have passed the credentials themselves.
-        Err(error) if path.contains(':') => {
-            Err(format!("{error}; expected the path of a file, not SCHEME:CREDENTIALS"))
-        }
-        Err(error) => Err(format!("cannot read {path}: {error}")),
-        Ok(bytes) => parse_file(&bytes).map_err(|error| format!("{path}: {error}")),
+fn read_auth_file(path: &str) -> Result<Auth, FileError> {
+    let path = path.to_owned();
+    match user_file::read(Path::new(&path), FILE_LEN_MAX) {
+        Ok(bytes) => parse_file(&bytes).map_err(|source| FileError::Format { path, source }),
+        Err(error) if path.contains(':') => Err(FileError::NotAPath(error)),
+        Err(source) => Err(FileError::Read { path, source }),
     }
 }
 
 /// Parses a credentials file strictly. A server accepts any digest password, so a stray character would silently select
 /// another identity.
-fn parse_file(bytes: &[u8]) -> Result<(String, String), String> {
-    let text = user_file::text(bytes).map_err(|error| error.to_string())?;
-    let mut lines = text.split(['\r', '\n']).filter(|line| !line.trim().is_empty());
-    let (Some(line), None) = (lines.next(), lines.next()) else {
-        return Err("expected exactly one line, as in digest:user:password".to_owned());
+fn parse_file(bytes: &[u8]) -> Result<Auth, FormatError> {
+    let text = user_file::text(bytes)?;
+    let lines: Vec<&str> = text
+        .split(['\r', '\n'])
+        .filter(|line| !line.trim().is_empty())
+        .collect();
+    let [line] = lines[..] else {
+        return Err(FormatError::LineCount);
     };
+
     if line.contains('\0') {
-        return Err("the line contains a NUL byte; remove it".to_owned());
+        return Err(FormatError::Nul);
     }
     if line != line.trim() {
-        return Err("the line starts or ends with white space; remove it".to_owned());
+        return Err(FormatError::WhiteSpace);
     }
-    Ok(split_credentials(line)?)
+    split_credentials(line)
 }
 
 /// Removes the variables that hold credentials from the environment of a child process.
 pub fn without_credentials(command: &mut Command) -> &mut Command {
-    SECRET_VARIABLES.into_iter().fold(command, Command::env_remove)
+    for variable in SECRET_VARIABLES {
+        command.env_remove(variable);
+    }
+    command
 }
 
-pub(crate) fn split_credentials(text: &str) -> Result<(String, String), &'static str> {
-    let (scheme, proof) = text
-        .split_once(':')
-        .ok_or("expected SCHEME:CREDENTIALS, as in digest:user:password")?;
-    Ok((scheme.to_owned(), proof.to_owned()))
+/// Splits `SCHEME:CREDENTIALS` at its first colon.
+pub(super) fn split_credentials(text: &str) -> Result<Auth, FormatError> {
+    let (scheme, secret) = text.split_once(':').ok_or(FormatError::NoScheme)?;
+    Ok(Auth {
+        scheme: scheme.to_owned(),
+        secret: secret.to_owned(),
+    })
 }
 
 #[cfg(test)]
@@ -156,12 +218,11 @@ mod tests {
             "\u{feff}digest:a:b c\r\n\r\n",
             "\ndigest:a:b c\r",
         ] {
-            assert_eq!(
-                parse_file(text.as_bytes()),
-                Ok(("digest".to_owned(), "a:b c".to_owned())),
-                "{text:?}"
-            );
+            let auth = parse_file(text.as_bytes()).expect(text);
+            assert_eq!(auth.scheme, "digest", "{text:?}");
+            assert_eq!(auth.secret, "a:b c", "{text:?}");
         }
+
         for bytes in [
             &b""[..],
             b"secret",
@@ -172,6 +233,12 @@ mod tests {
         ] {
             assert!(parse_file(bytes).is_err(), "{bytes:?}");
         }
-        assert!(read_auth_file("/dev/zero").unwrap_err().contains("longer than"));
+
+        assert!(
+            read_auth_file("/dev/zero")
+                .unwrap_err()
+                .to_string()
+                .contains("longer than")
+        );
     }
 }

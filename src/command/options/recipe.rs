@@ -3,7 +3,7 @@
 use std::ops::Deref;
 
 use clap::{ArgMatches, Args, Command, FromArgMatches};
-use cli::show::parse_acl;
+use cli::show::{AclError, parse_acl};
 use cli::walk::owned_acl;
 use proto::record::Acl;
 
@@ -26,16 +26,17 @@ struct RecipeOptions {
     acl: Option<AclList>,
 }
 
-fn acl_list(text: &str) -> Result<AclList, String> {
+fn acl_list(text: &str) -> Result<AclList, AclError> {
     Ok(parse_acl(text)?.into_iter().map(owned_acl).collect())
 }
 
 /// Parses a name that becomes the last component of a path.
 pub(crate) fn node_name(text: &str) -> Result<String, &'static str> {
     let is_name = !text.is_empty() && !text.contains('/') && tree::path::validate(&format!("/{text}")).is_ok();
-    is_name
-        .then(|| text.to_owned())
-        .ok_or("expected a znode name, without a slash or control characters")
+    if !is_name {
+        return Err("expected a znode name, without a slash or control characters");
+    }
+    Ok(text.to_owned())
 }
 
 impl Args for RecipeArguments {
@@ -55,7 +56,8 @@ impl FromArgMatches for RecipeArguments {
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        RecipeArguments::from_arg_matches(matches).map(|new| *self = new)
+        *self = RecipeArguments::from_arg_matches(matches)?;
+        Ok(())
     }
 }
 

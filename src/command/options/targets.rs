@@ -3,18 +3,19 @@
 //! Invariant: `RINGKEEPER_CONNECT` is read only to look up members. It never redirects a command that names an address,
 //! or that defaults to the server on this host.
 
-mod locate;
+pub mod locate;
 
 use std::env;
 use std::str::FromStr;
-use std::sync::Arc;
 
 use backup::admin_client::AdminClient;
 use clap::Args;
-use client::connect_string::{Address, ConnectString};
+use client::connect_string::{Address, ConnectString, ConnectStringError};
 use client::transport;
 use hyper::Uri;
 use output::errln;
+
+use locate::LocateError;
 
 const VARIABLE: &str = "RINGKEEPER_CONNECT";
 const LOCAL_CLIENT_PORT: &str = "127.0.0.1:2181";
@@ -34,9 +35,26 @@ pub struct Targets {
     member: Vec<u64>,
 }
 
+/// Why the options select no server.
+#[derive(Debug, thiserror::Error)]
+pub enum TargetError {
+    #[error(transparent)]
+    Syntax(#[from] ServersError),
+    #[error("{VARIABLE}: {0}")]
+    Variable(ServersError),
+    #[error("{0} names several servers; pass a server id, and the list in --server")]
+    SeveralServers(String),
+    #[error("an https URL requires TLS; pass --tls with the server's CA certificate")]
+    NeedsTls,
+    #[error("the address is empty; pass HOST:PORT")]
+    Empty,
+    #[error(transparent)]
+    Locate(#[from] LocateError),
+}
+
 impl Targets {
     /// Returns a client for each selected server, and at least one.
-    pub fn clients(&self) -> Result<Vec<AdminClient>, String> {
+    pub fn clients(&self) -> Result<Vec<AdminClient>, TargetError> {
         if self.all || !self.member.is_empty() {
             let servers = ensemble(&self.server)?;
             let ids = if self.all {
@@ -47,6 +65,7 @@ impl Targets {
             };
             return Ok(ids.into_iter().map(|id| member(servers.clone(), id)).collect());
         }
+
         if self.server.is_empty() {
             if variable().is_some() {
                 errln!("warning: using the server at {LOCAL_ADMIN_PORT}; to use {VARIABLE}, pass --all or --member");
@@ -65,62 +84,76 @@ pub struct Servers {
     needs_tls: bool,
 }
 
-impl FromStr for Servers {
-    type Err = String;
+/// Why a text is not a list of servers.
+#[derive(Debug, thiserror::Error)]
+pub enum ServersError {
+    #[error(transparent)]
+    ConnectString(#[from] ConnectStringError),
+    #[error("expected a URL with a port, as in http://one.example:8080/")]
+    Url,
+}
 
-    fn from_str(text: &str) -> Result<Servers, String> {
+impl FromStr for Servers {
+    type Err = ServersError;
+
+    fn from_str(text: &str) -> Result<Servers, ServersError> {
         if !text.contains("://") && !text.is_empty() {
-            let addresses = ConnectString::from_str(text)
-                .map_err(|error| error.to_string())?
-                .servers;
+            let addresses = ConnectString::from_str(text)?.servers;
             return Ok(Servers {
                 addresses,
                 needs_tls: false,
             });
         }
+
         let mut servers = Servers {
             addresses: Vec::new(),
             needs_tls: false,
         };
         for url in text.split(',').map(str::trim).filter(|url| !url.is_empty()) {
-            let (address, is_https) =
-                parse_url(url).ok_or("expected a URL with a port, as in http://one.example:8080/")?;
-            servers.addresses.push(address);
-            servers.needs_tls |= is_https;
+            let url = parse_url(url).ok_or(ServersError::Url)?;
+            servers.addresses.push(url.address);
+            servers.needs_tls |= url.is_https;
         }
         Ok(servers)
     }
 }
 
 /// Returns the servers at which members are looked up.
-pub fn ensemble(option: &[Servers]) -> Result<Vec<Address>, String> {
+pub fn ensemble(option: &[Servers]) -> Result<Vec<Address>, TargetError> {
     if !option.is_empty() {
         return addresses(option);
     }
     let servers = variable().as_deref().unwrap_or(LOCAL_CLIENT_PORT).parse();
-    addresses(&[servers.map_err(|error| format!("{VARIABLE}: {error}"))?])
+    addresses(&[servers.map_err(TargetError::Variable)?])
 }
 
 /// Returns a client for the member `id` of the ensemble at `servers`.
 pub fn member(servers: Vec<Address>, id: u64) -> AdminClient {
-    AdminClient::new(&format!("member {id}")).with_locator(Arc::new(move || locate::member(&servers, id).map(Some)))
+    let locator = locate::locator(move || locate::member(&servers, id).map(Some));
+    AdminClient::new(&format!("member {id}")).with_locator(locator)
 }
 
 /// Returns a client for one admin address or URL. A client address is rejected, because it may belong to a proxy.
-pub fn admin_address(text: &str) -> Result<AdminClient, String> {
-    let servers = <[Address; 1]>::try_from(addresses(&[text.parse()?])?);
-    let [server] =
-        servers.map_err(|_| format!("{text} names several servers; pass a server id, and the list in --server"))?;
-    Ok(AdminClient::new(&server.to_string())
-        .with_locator(Arc::new(move || locate::reject_client_port(&server).map(|()| None))))
+pub fn admin_address(text: &str) -> Result<AdminClient, TargetError> {
+    let servers = addresses(&[text.parse()?])?;
+    let Ok([server]) = <[Address; 1]>::try_from(servers) else {
+        return Err(TargetError::SeveralServers(text.to_owned()));
+    };
+
+    let client = AdminClient::new(&server.to_string());
+    let locator = locate::locator(move || {
+        locate::reject_client_port(&server)?;
+        Ok(None)
+    });
+    Ok(client.with_locator(locator))
 }
 
-fn addresses(lists: &[Servers]) -> Result<Vec<Address>, String> {
+fn addresses(lists: &[Servers]) -> Result<Vec<Address>, TargetError> {
     if lists.iter().any(|list| list.needs_tls) && transport::process_wide().is_none() {
-        return Err("an https URL requires TLS; pass --tls with the server's CA certificate".to_owned());
+        return Err(TargetError::NeedsTls);
     }
     if lists.iter().all(|list| list.addresses.is_empty()) {
-        return Err("the address is empty; pass HOST:PORT".to_owned());
+        return Err(TargetError::Empty);
     }
     Ok(lists.iter().flat_map(|list| list.addresses.clone()).collect())
 }
@@ -131,29 +164,39 @@ fn variable() -> Option<String> {
         .map(|value| value.to_string_lossy().into_owned())
 }
 
-/// Returns the address of a URL, and whether its scheme is `https`.
-fn parse_url(text: &str) -> Option<(Address, bool)> {
+/// The parts of a URL that select a server.
+struct Url {
+    address: Address,
+    is_https: bool,
+}
+
+/// Parses an `http` or `https` URL with a port. The scheme may be omitted.
+fn parse_url(text: &str) -> Option<Url> {
     let url = Uri::from_str(text).ok()?;
-    let scheme = url.scheme_str().unwrap_or("http");
+    let is_https = match url.scheme_str() {
+        None | Some("http") => false,
+        Some("https") => true,
+        Some(_) => return None,
+    };
     let address = Address {
         host: url.host()?.trim_matches(['[', ']']).into(),
         port: url.port_u16()?,
     };
-    matches!(scheme, "http" | "https").then_some((address, scheme == "https"))
+    Some(Url { address, is_https })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn names(server: &[&str]) -> Result<Vec<String>, String> {
+    fn names(server: &[&str]) -> Result<Vec<String>, TargetError> {
         let server = server.iter().map(|text| text.parse()).collect::<Result<_, _>>()?;
-        let clients = Targets {
+        let targets = Targets {
             server,
             all: false,
             member: Vec::new(),
-        }
-        .clients()?;
+        };
+        let clients = targets.clients()?;
         Ok(clients.iter().map(|client| client.address().to_owned()).collect())
     }
 

@@ -23,6 +23,17 @@ pub struct TlsArguments {
     pub tls_password_file: Option<PathBuf>,
 }
 
+/// Why the TLS options cannot be applied.
+#[derive(Debug, thiserror::Error)]
+pub enum TlsError {
+    /// Another TLS option is set without `--tls`.
+    #[error("--tls-key and --tls-password-file require --tls")]
+    MissingTls,
+    /// A file cannot be read, or has no usable certificates or keys. Holds the message of the `tls` crate.
+    #[error("{0}")]
+    Files(String),
+}
+
 impl TlsArguments {
     /// Returns whether a TLS option was given on the command line. Environment variables are ignored, because they may
     /// be set for other commands.
@@ -34,19 +45,17 @@ impl TlsArguments {
     /// Enables TLS for this process's client connections, if `--tls` is set.
     ///
     /// # Errors
-    /// A file cannot be read, or does not contain usable certificates or keys. Or another option is set without `--tls`.
-    pub fn apply(&self) -> Result<(), String> {
+    /// A file cannot be read, or does not contain usable certificates or keys. Or another option is set without
+    /// `--tls`.
+    pub fn apply(&self) -> Result<(), TlsError> {
         // clap cannot check this if `--tls` precedes the command's name and the other option follows it.
         let trusted = match (&self.tls, &self.tls_key, &self.tls_password_file) {
             (Some(trusted), ..) => trusted,
             (None, None, None) => return Ok(()),
-            (None, ..) => return Err("--tls-key and --tls-password-file require --tls".to_owned()),
+            (None, ..) => return Err(TlsError::MissingTls),
         };
-        let settings = Arc::new(tls::files::client(
-            trusted,
-            self.tls_key.as_deref(),
-            self.tls_password_file.as_deref(),
-        )?);
+        let settings = tls::files::client(trusted, self.tls_key.as_deref(), self.tls_password_file.as_deref());
+        let settings = Arc::new(settings.map_err(TlsError::Files)?);
         transport::enable(move || Arc::clone(&settings), explain_to_client);
         Ok(())
     }

@@ -54,9 +54,7 @@ pub fn is_client(root: &ArgMatches) -> bool {
 }
 
 fn options() -> impl Iterator<Item = Arg> {
-    TlsArguments::augment_args(Command::new("tls"))
-        .get_arguments()
-        .cloned()
-        .collect::<Vec<_>>()
-        .into_iter()
+    let command = TlsArguments::augment_args(Command::new("tls"));
+    let options: Vec<Arg> = command.get_arguments().cloned().collect();
+    options.into_iter()
 }

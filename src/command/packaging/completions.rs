@@ -4,10 +4,9 @@ use std::process::ExitCode;
 
 use clap::{Args, Command};
 use clap_complete::Shell;
-use output::errln;
 use output::stdout::print;
 
-use crate::command::exit::Exit;
+use crate::command::error::exit_code;
 
 /// Print a shell completion script.
 ///
@@ -26,13 +25,8 @@ pub struct Arguments {
 
 /// Prints the completion script to stdout.
 pub fn run(arguments: &Arguments, definition: Command) -> ExitCode {
-    match print(script(arguments.shell, definition)) {
-        Ok(()) => Exit::Success.into(),
-        Err(error) => {
-            errln!("error: {error}");
-            Exit::Unexpected.into()
-        }
-    }
+    let script = script(arguments.shell, definition);
+    exit_code(print(script))
 }
 
 /// Returns the completion script for `shell`. Hidden subcommands are removed first, because the script would offer them
@@ -61,7 +55,8 @@ mod tests {
     fn completions_include_commands_and_options_but_not_hidden_commands() {
         for shell in [Shell::Bash, Shell::Fish, Shell::Zsh] {
             let text = script(shell, CommandLine::command());
-            assert!(text.contains("check-config") && text.contains("log-format"), "{shell}");
+            assert!(text.contains("check-config"), "{shell}");
+            assert!(text.contains("log-format"), "{shell}");
             assert!(!text.contains("package-files"), "{shell}");
         }
     }

@@ -13,16 +13,17 @@ use proto::VERSION_TEXT;
 /// The headings that start the examples in a command's `after_help`.
 const EXAMPLES: [&str; 2] = ["Examples:", "Example:"];
 
-/// Returns the file name and text of the pages for `line` and all its subcommands.
-pub fn pages(line: Command) -> io::Result<Vec<(String, String)>> {
+/// Returns the file name and text of the pages for `root` and all its subcommands.
+pub fn pages(root: Command) -> io::Result<Vec<(String, String)>> {
     // Pages for the `help` subcommand would duplicate the others.
-    let mut line = line.disable_help_subcommand(true);
-    line.build();
+    let mut root = root.disable_help_subcommand(true);
+    root.build();
     let mut pages = Vec::new();
-    add(&line, &mut pages)?;
+    add(&root, &mut pages)?;
     Ok(pages)
 }
 
+/// Adds the pages of `command` and of its visible subcommands.
 fn add(command: &Command, pages: &mut Vec<(String, String)>) -> io::Result<()> {
     let source = format!("Ringkeeper {}", env!("CARGO_PKG_VERSION"));
     let man = Man::new(command.clone())
@@ -38,19 +39,21 @@ fn add(command: &Command, pages: &mut Vec<(String, String)>) -> io::Result<()> {
     let (notes, examples) = split_notes_and_examples(&help);
     paragraphs(notes).to_writer(&mut text)?;
     man.render_options_section(&mut text)?;
-    let mut subcommands = command
+    let subcommands: Vec<&Command> = command
         .get_subcommands()
         .filter(|command| !command.is_hide_set())
-        .peekable();
-    if subcommands.peek().is_some() {
+        .collect();
+    if !subcommands.is_empty() {
         man.render_subcommands_section(&mut text)?;
     }
     examples_section(examples).to_writer(&mut text)?;
-    pages.push((
-        man.get_filename(),
-        tidied(&String::from_utf8(text).expect("help texts are UTF-8")),
-    ));
-    subcommands.try_for_each(|command| add(command, pages))
+
+    let text = String::from_utf8(text).expect("help texts are UTF-8");
+    pages.push((man.get_filename(), tidied(&text)));
+    for subcommand in subcommands {
+        add(subcommand, pages)?;
+    }
+    Ok(())
 }
 
 /// Returns the date of this version.
@@ -58,7 +61,7 @@ fn date() -> &'static str {
     let (_, date) = VERSION_TEXT
         .split_once("built on ")
         .expect("ZooKeeper's version format includes a build date");
-    &date[..10]
+    &date[.."YYYY-MM-DD".len()]
 }
 
 /// Removes the roff definitions that every section repeats, and the doubled line breaks in lists of values.
@@ -86,10 +89,8 @@ fn name(command: &Command) -> Roff {
 
 /// Splits `after_help` into the notes and the examples.
 fn split_notes_and_examples(help: &str) -> (&str, &str) {
-    let heading = EXAMPLES
-        .iter()
-        .find_map(|heading| help.find(heading).map(|at| (at, at + heading.len())));
-    heading.map_or((help, ""), |(at, end)| (&help[..at], &help[end..]))
+    let parts = EXAMPLES.iter().find_map(|heading| help.split_once(heading));
+    parts.unwrap_or((help, ""))
 }
 
 /// Renders the notes as paragraphs. An indented line starts a new output line.
@@ -118,10 +119,10 @@ fn examples_section(examples: &str) -> Roff {
                 .control("RE", []);
         } else {
             if number == 0 {
-                section.control("SH", ["EXAMPLES"])
+                section.control("SH", ["EXAMPLES"]);
             } else {
-                section.control("PP", [])
-            };
+                section.control("PP", []);
+            }
             section.text([bold(line.trim())]);
         }
     }
@@ -138,10 +139,9 @@ mod tests {
     #[test]
     fn every_command_has_a_page_with_a_short_name_and_its_examples() {
         let pages = pages(CommandLine::command()).unwrap();
-        for command in CommandLine::command()
-            .get_subcommands()
-            .filter(|command| !command.is_hide_set())
-        {
+        let root = CommandLine::command();
+
+        for command in root.get_subcommands().filter(|command| !command.is_hide_set()) {
             let file = format!("ringkeeper-{}.1", command.get_name());
             let (_, text) = pages
                 .iter()

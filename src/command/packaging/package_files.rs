@@ -14,6 +14,13 @@ use super::completions;
 use super::manual;
 use crate::command::exit::Exit;
 
+/// The folder and the file name of each shell's completion script.
+const COMPLETIONS: [(Shell, &str, &str); 3] = [
+    (Shell::Bash, "usr/share/bash-completion/completions", "ringkeeper"),
+    (Shell::Zsh, "usr/share/zsh/site-functions", "_ringkeeper"),
+    (Shell::Fish, "usr/share/fish/vendor_completions.d", "ringkeeper.fish"),
+];
+
 /// Write the support files for a package: man pages, shell completions, a systemd unit and sysctl settings.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:
@@ -42,24 +49,17 @@ fn write(root: &Path, definition: Command) -> io::Result<()> {
         fs::create_dir_all(&folder)?;
         fs::write(folder.join(name), text)
     };
+
     let defaults = config::load(None, &[])
         .expect("the default configuration is valid")
         .config;
     for file in profile::packaged(accept_queue(&defaults.local)) {
         write_file(file.folder, file.name, &file.text)?;
     }
-    let completion = |shell| completions::script(shell, definition.clone());
-    write_file(
-        "usr/share/bash-completion/completions",
-        "ringkeeper",
-        &completion(Shell::Bash),
-    )?;
-    write_file("usr/share/zsh/site-functions", "_ringkeeper", &completion(Shell::Zsh))?;
-    write_file(
-        "usr/share/fish/vendor_completions.d",
-        "ringkeeper.fish",
-        &completion(Shell::Fish),
-    )?;
+
+    for (shell, folder, name) in COMPLETIONS {
+        write_file(folder, name, &completions::script(shell, definition.clone()))?;
+    }
     for (name, text) in manual::pages(definition.clone())? {
         write_file("usr/share/man/man1", &name, &text)?;
     }

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Args, value_parser};
+use config::ConfigDiagnostic;
 use config::auto_limits::{Copies, Limits, Resources};
 use config::{AddedSettings, Config, EffectiveSetting, LoadError, LoadedConfig};
 use output::cause::with_cause;
@@ -16,6 +17,7 @@ use serde_json::json;
 use tuning::Plan;
 use tuning::host::{Finding, Severity};
 
+use super::server::load_and_plan;
 use crate::command::exit::Exit;
 use crate::command::options::defines::Defines;
 use crate::command::preflight;
@@ -34,8 +36,8 @@ use crate::command::preflight;
 pub struct Arguments {
     #[command(flatten)]
     defines: Defines,
-    /// Make the server with this process id reload the file, and print only the errors. The checks and exit codes are the same,
-    /// so the command fails if the server could not start again with this file.
+    /// Make the server with this process id reload the file, and print only the errors. The checks and exit codes are
+    /// the same, so the command fails if the server could not start again with this file.
     #[arg(long, value_name = "PID", value_parser = value_parser!(i32).range(1..))]
     reload: Option<i32>,
     /// Print one line of JSON per setting.
@@ -51,49 +53,61 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     for warning in arguments.defines.warnings() {
         errln!("warning: {warning}");
     }
-    let loaded = config::load(Some(&arguments.path), &arguments.defines.properties());
-    let planned = loaded.and_then(|loaded| Ok((crate::command::servers::server::plan(&loaded)?, loaded)));
-    if let Some(pid) = arguments.reload.and_then(Pid::from_raw) {
-        return reload(pid, planned).err().unwrap_or(Exit::Success).into();
+    let planned = load_and_plan(Some(&arguments.path), &arguments.defines);
+    let outcome = match arguments.reload.and_then(Pid::from_raw) {
+        Some(pid) => reload(pid, planned),
+        None => check(planned, arguments.json),
+    };
+    match outcome {
+        Ok(()) => Exit::Success.into(),
+        Err(exit) => exit.into(),
     }
-    match planned {
-        Ok((
-            plan,
-            LoadedConfig {
-                config,
-                warnings,
-                effective,
-            },
-        )) => {
-            for warning in warnings.iter() {
-                errln!("warning: {warning}");
-            }
-            if let Some(host) = host_missing_from_certificate(&config) {
-                errln!(
-                    "warning: the certificate in ssl.quorum.keyStore.location does not name {host}, so other members \
-                     refuse this one unless it names this member's address, or a name that reverse DNS returns; \
-                     add the host to its subjectAltName, or set ssl.quorum.hostnameVerification=false on all members"
-                );
-            }
-            let added = AddedSettings::new(&effective);
-            let limits = Limits::new(&config, &added, Copies::of(&plan), Resources::read(&config.local));
-            let shown = show(&effective, &limits, arguments.json);
-            let would_start = check_startup(&config, &preflight::unmet_requirements(&config, &plan));
-            // A failed check takes precedence over a failure to print the settings.
-            would_start
-                .and(shown)
-                .map_or_else(ExitCode::from, |()| Exit::Success.into())
-        }
-        Err(LoadError { problems, warnings }) => {
-            for warning in warnings.iter() {
-                errln!("warning: {warning}");
-            }
-            for problem in problems.iter() {
-                errln!("error: {problem}");
-            }
-            Exit::Configuration.into()
-        }
+}
+
+/// Prints the warnings about a configuration to standard error.
+pub fn print_warnings(warnings: &[ConfigDiagnostic]) {
+    for warning in warnings {
+        errln!("warning: {warning}");
     }
+}
+
+/// Prints why a configuration is invalid, after its warnings. Returns the exit code.
+pub fn report_invalid(error: LoadError) -> Exit {
+    print_warnings(&error.warnings);
+    report_problems(error)
+}
+
+fn report_problems(error: LoadError) -> Exit {
+    for problem in &error.problems {
+        errln!("error: {problem}");
+    }
+    Exit::Configuration
+}
+
+/// Prints the settings, and checks whether a server would start with them.
+fn check(planned: Result<(Plan, LoadedConfig), LoadError>, as_json: bool) -> Result<(), Exit> {
+    let (plan, loaded) = planned.map_err(report_invalid)?;
+    let LoadedConfig {
+        config,
+        warnings,
+        effective,
+    } = loaded;
+    print_warnings(&warnings);
+    if let Some(host) = host_missing_from_certificate(&config) {
+        errln!(
+            "warning: the certificate in ssl.quorum.keyStore.location does not name {host}, so other members \
+             refuse this one unless it names this member's address, or a name that reverse DNS returns; \
+             add the host to its subjectAltName, or set ssl.quorum.hostnameVerification=false on all members"
+        );
+    }
+
+    let added = AddedSettings::new(&effective);
+    let limits = Limits::new(&config, &added, Copies::of(&plan), Resources::read(&config.local));
+    let shown = show(&effective, &limits, as_json);
+
+    // A failed check takes precedence over a failure to print the settings.
+    check_startup(&config, &preflight::unmet_requirements(&config, &plan))?;
+    shown
 }
 
 /// Returns this member's host, if members verify host names and none of its certificates has that one.
@@ -105,6 +119,7 @@ fn host_missing_from_certificate(config: &Config) -> Option<&str> {
     if host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified()) {
         return None;
     }
+
     let mut certificates = member_tls
         .stores
         .contents
@@ -112,22 +127,17 @@ fn host_missing_from_certificate(config: &Config) -> Option<&str> {
         .iter()
         .filter_map(|identity| identity.chain.first());
     let is_named = certificates.any(|certificate| tls::name::is_for(certificate, host));
-    (!is_named).then_some(host)
+    if is_named { None } else { Some(host) }
 }
 
-/// Sends SIGHUP to a server, and reports what is wrong with its file. The signal is sent in either case, because it also reopens
-/// the audit log.
+/// Sends SIGHUP to a server, and reports what is wrong with its file. The signal is sent in either case, because it
+/// also reopens the audit log.
 fn reload(pid: Pid, planned: Result<(Plan, LoadedConfig), LoadError>) -> Result<(), Exit> {
     if let Err(error) = kill_process(pid, Signal::HUP) {
         errln!("error: cannot send SIGHUP to process {pid}: {error}; check that the server runs, and as which user");
         return Err(Exit::Unexpected);
     }
-    let (plan, LoadedConfig { config, .. }) = planned.map_err(|LoadError { problems, .. }| {
-        for problem in problems.iter() {
-            errln!("error: {problem}");
-        }
-        Exit::Configuration
-    })?;
+    let (plan, LoadedConfig { config, .. }) = planned.map_err(report_problems)?;
     let mut findings = preflight::unmet_requirements(&config, &plan);
     findings.retain(|finding| finding.severity == Severity::Stops);
     check_startup(&config, &findings)
@@ -142,6 +152,7 @@ fn check_startup(config: &Config, findings: &[Finding]) -> Result<(), Exit> {
             Severity::Slows => errln!("note: {finding}"),
         }
     }
+
     if let Some(exit) = preflight::exit_for(findings) {
         return Err(exit);
     }

@@ -2,10 +2,10 @@
 //!
 //! Invariant: no member outlives this process. The directory is removed on every exit except a crash or SIGKILL.
 
+mod error;
 mod member;
 mod setup;
 
-use std::fmt::Write as _;
 use std::process::ExitCode;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -15,8 +15,9 @@ use output::{errln, outln};
 use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1};
 use signal_hook::iterator::Signals;
 
-use crate::command::options::client::report_exit;
+use crate::command::error::exit_code;
 use crate::command::signals::unless_ignored;
+use error::DevError;
 use member::Member;
 use setup::Setup;
 
@@ -54,23 +55,31 @@ pub struct Arguments {
     define: Vec<String>,
 }
 
-/// The members are dropped, and thereby killed, before the directory is removed.
+/// A running ensemble. The members are dropped, and thereby killed, before the directory is removed.
 struct Ensemble {
     members: Vec<Member>,
     setup: Setup,
 }
 
-/// Runs `ringkeeper dev`. Exits with 0 after a signal, and with 1 if the ensemble cannot start or be removed.
-pub fn run(arguments: &Arguments) -> ExitCode {
-    report_exit(serve(arguments).map(|()| ExitCode::SUCCESS).map_err(Into::into))
+/// How the wait for a starting ensemble has ended.
+enum Startup {
+    Serving,
+    Interrupted,
 }
 
-fn serve(arguments: &Arguments) -> Result<(), String> {
-    let signals = Signals::new(unless_ignored(&STOP_SIGNALS).into_iter().chain([SIGCHLD, SIGUSR1]));
-    let mut signals = signals.map_err(|error| format!("cannot handle signals: {error}"))?;
+/// Runs `ringkeeper dev`. Exits with 0 after a signal, and with 1 if the ensemble cannot start or be removed.
+pub fn run(arguments: &Arguments) -> ExitCode {
+    exit_code(serve(arguments))
+}
+
+fn serve(arguments: &Arguments) -> Result<(), DevError> {
+    let mut handled = unless_ignored(&STOP_SIGNALS);
+    handled.extend([SIGCHLD, SIGUSR1]);
+    let mut signals = Signals::new(handled).map_err(DevError::Signals)?;
     let Some(mut ensemble) = start(arguments, &mut signals)? else {
         return Ok(());
     };
+
     for warning in ensemble.members[0].define_warnings().iter() {
         errln!("warning: {warning}");
     }
@@ -88,71 +97,70 @@ fn serve(arguments: &Arguments) -> Result<(), String> {
 }
 
 /// Starts an ensemble, and waits until it serves. Returns `None` if a signal interrupts that.
-fn start(arguments: &Arguments, signals: &mut Signals) -> Result<Option<Ensemble>, String> {
+fn start(arguments: &Arguments, signals: &mut Signals) -> Result<Option<Ensemble>, DevError> {
     let (settings, defines) = setup::apply_defines(&arguments.define);
     let mut attempt = 1;
     loop {
         let setup = Setup::create(arguments.members, arguments.port, &settings)?;
-        let members = setup
-            .members()
-            .map(|(id, ports, dir)| Member::start(id, ports, dir, &defines));
-        let mut ensemble = Ensemble {
-            members: members.collect::<Result<_, _>>()?,
-            setup,
-        };
+        let mut members = Vec::new();
+        for member in setup.members() {
+            members.push(Member::start(member, &defines)?);
+        }
+        let mut ensemble = Ensemble { members, setup };
+
         match ensemble.wait_until_serving(signals) {
-            Ok(true) => return ensemble.setup.allow_changes().map(|()| Some(ensemble)),
-            Ok(false) => return Ok(None),
-            Err(problem) if problem.contains("Address already in use") && attempt < ATTEMPTS_MAX => attempt += 1,
-            Err(problem) => return Err(problem),
+            Ok(Startup::Serving) => {
+                ensemble.setup.allow_changes()?;
+                return Ok(Some(ensemble));
+            }
+            Ok(Startup::Interrupted) => return Ok(None),
+            Err(error) if error.to_string().contains("Address already in use") && attempt < ATTEMPTS_MAX => {
+                attempt += 1
+            }
+            Err(error) => return Err(error),
         }
     }
 }
 
 impl Ensemble {
-    /// Returns false if a signal ends the wait.
-    fn wait_until_serving(&mut self, signals: &mut Signals) -> Result<bool, String> {
+    /// Waits until every member serves, one has exited, the time is up, or a signal arrives.
+    fn wait_until_serving(&mut self, signals: &mut Signals) -> Result<Startup, DevError> {
         let deadline = Instant::now() + START_TIMEOUT;
         while !signals.pending().any(|signal| STOP_SIGNALS.contains(&signal)) {
             for member in &mut self.members {
                 if let Some(status) = member.take_exit() {
-                    return Err(format!(
-                        "member {} did not start ({status}). {}",
-                        member.id,
-                        member.log_tail()
-                    ));
+                    return Err(DevError::Exited {
+                        id: member.id,
+                        status,
+                        log: member.log_tail(),
+                    });
                 }
             }
+
             let Some(late) = self.members.iter().find(|member| !member.is_serving()) else {
-                return Ok(true);
+                return Ok(Startup::Serving);
             };
             if Instant::now() >= deadline {
-                let seconds = START_TIMEOUT.as_secs();
-                return Err(format!(
-                    "member {} does not serve after {seconds} s. {}",
-                    late.id,
-                    late.log_tail()
-                ));
+                return Err(DevError::NotServing {
+                    id: late.id,
+                    log: late.log_tail(),
+                });
             }
             thread::sleep(POLL_INTERVAL);
         }
-        Ok(false)
+        Ok(Startup::Interrupted)
     }
 
     fn summary(&self) -> String {
         let mut text = format!("{:<8}{:<17}{:<9}web page\n", "member", "clients", "pid");
         for member in &self.members {
             let id = member.id;
-            let clients = member.ports.client_address();
+            let clients = member.ports.client_address().to_string();
+            let pid = member.pid();
             let admin = member.ports.admin;
-            // Writing into a String cannot fail.
-            let _ = writeln!(
-                text,
-                "{id:<8}{:<17}{:<9}http://127.0.0.1:{admin}/",
-                clients.to_string(),
-                member.pid()
-            );
+            text += &format!("{id:<8}{clients:<17}{pid:<9}http://127.0.0.1:{admin}/\n");
         }
+
         format!(
             "{text}\nSettings, data and logs are in {}. Ctrl-C stops the members and removes it.\n\
              The ensemble is ready. In another terminal, run:\n  export RINGKEEPER_CONNECT={}",
@@ -178,7 +186,7 @@ impl Ensemble {
         for member in self.members.iter_mut().filter(|member| !member.is_running()) {
             match member.spawn() {
                 Ok(()) => outln!("member {} is restarted, with pid {}", member.id, member.pid()),
-                Err(problem) => errln!("error: {problem}"),
+                Err(error) => errln!("error: {error}"),
             }
         }
     }

@@ -1,5 +1,6 @@
 //! `proxy`: runs the reverse proxy in the foreground, and handles its signals.
 
+use std::io;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::thread;
@@ -38,32 +39,48 @@ pub struct Arguments {
     flags: Flags,
 }
 
-/// Runs the proxy. The reason for any failure is logged.
-pub fn run(arguments: Arguments) -> ExitCode {
-    let outcome = Config::load(arguments.flags, arguments.config)
-        .map_err(|problem| (Exit::Configuration, problem))
-        .and_then(|config| serve(config).map_err(|problem| (Exit::Unexpected, problem)));
-    let Err((exit, problem)) = outcome else {
-        return Exit::Success.into();
-    };
-    tracing::error!("{problem}");
-    exit.into()
+/// Why the proxy failed to start, or had to stop.
+#[derive(Debug, thiserror::Error)]
+enum ServeError {
+    #[error("cannot handle signals: {0}")]
+    Signals(io::Error),
+    /// Holds the message of the `proxy` crate.
+    #[error("{0}")]
+    Start(String),
+    #[error("a thread of the proxy has failed")]
+    ThreadFailed,
 }
 
-fn serve(config: Config) -> Result<(), String> {
-    let mut signals =
-        Signals::new([SIGHUP, SIGINT, SIGTERM]).map_err(|error| format!("cannot handle signals: {error}"))?;
+/// Runs the proxy. The reason for any failure is logged.
+pub fn run(arguments: Arguments) -> ExitCode {
+    let config = match Config::load(arguments.flags, arguments.config) {
+        Ok(config) => config,
+        Err(error) => {
+            tracing::error!("{error}");
+            return Exit::Configuration.into();
+        }
+    };
+    if let Err(error) = serve(config) {
+        tracing::error!("{error}");
+        return Exit::Unexpected.into();
+    }
+    Exit::Success.into()
+}
+
+fn serve(config: Config) -> Result<(), ServeError> {
+    let mut signals = Signals::new([SIGHUP, SIGINT, SIGTERM]).map_err(ServeError::Signals)?;
     tracing::info!("ringkeeper {} starts as a proxy", env!("CARGO_PKG_VERSION"));
     let handle = signals.handle();
-    let mut proxy = Proxy::start(config, move || handle.close())?;
+    let mut proxy = Proxy::start(config, move || handle.close()).map_err(ServeError::Start)?;
     process::systemd::notify_ready();
     loop {
         match signals.forever().next() {
             Some(SIGHUP) => proxy.reload(),
             Some(_) => break,
-            None => return Err("a thread of the proxy has failed".to_owned()),
+            None => return Err(ServeError::ThreadFailed),
         }
     }
+
     let stop_at = Instant::now() + proxy.announce_stop();
     tracing::info!("the proxy is stopping");
     while Instant::now() < stop_at && signals.pending().all(|signal| signal == SIGHUP) {

@@ -1,5 +1,5 @@
-//! `server`: loads the configuration, plans the layout and claims its cores, checks the host, and runs the server in the
-//! foreground.
+//! `server`: loads the configuration, plans the layout and claims its cores, checks the host, and runs the server in
+//! the foreground.
 //!
 //! Invariant: no executor starts until the configuration is valid and the host has passed its checks.
 
@@ -7,7 +7,7 @@ use std::env;
 use std::io::{self, IsTerminal};
 use std::net::{IpAddr, SocketAddr};
 use std::os::unix::process::CommandExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
 use clap::{Args, value_parser};
@@ -38,8 +38,8 @@ use crate::command::preflight;
 pub struct Arguments {
     #[command(flatten)]
     defines: Defines,
-    /// Exit code to use instead of 1 after an error that a restart cannot fix, such as a damaged log. A service manager can
-    /// then stop restarting the server.
+    /// Exit code to use instead of 1 after an error that a restart cannot fix, such as a damaged log. A service manager
+    /// can then stop restarting the server.
     #[arg(long, value_name = "CODE", env = "RINGKEEPER_PERMANENT_ERROR_CODE", value_parser = value_parser!(u8).range(1..))]
     permanent_error_code: Option<u8>,
     /// Configuration file, in ZooKeeper's format. By default, a standalone server runs with default settings.
@@ -53,38 +53,37 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         tracing::warn!("{warning}");
     }
     let loaded = config::load(arguments.path.as_deref(), &arguments.defines.properties());
-    let planned = loaded.and_then(|loaded| Ok((plan_with(&loaded, claim::plan_and_claim)?, loaded)));
+    let planned = loaded.and_then(|loaded| {
+        let (plan, claims) = plan_with(&loaded, claim::plan_and_claim)?;
+        Ok((plan, claims, loaded))
+    });
+
     // The claims are held until the server has stopped.
-    let ((plan, claims), loaded) = match planned {
+    let (plan, claims, loaded) = match planned {
         Ok(planned) => planned,
         Err(LoadError { problems, warnings }) => {
-            for warning in warnings.iter() {
+            for warning in &warnings {
                 tracing::warn!("{warning}");
             }
-            for problem in problems.iter() {
+            for problem in &problems {
                 tracing::error!("{problem}");
             }
             return Exit::Configuration.into();
         }
     };
-    for warning in loaded.warnings.iter() {
+    for warning in &loaded.warnings {
         tracing::warn!("{warning}");
     }
+
     warn_of_contested_cpus(&claims);
-    owner::foreign_directory_warning(&loaded.config).inspect(|warning| tracing::warn!("{warning}"));
+    if let Some(warning) = owner::foreign_directory_warning(&loaded.config) {
+        tracing::warn!("{warning}");
+    }
     if let Err(exit) = check_host(&loaded.config, &plan) {
         return exit.into();
     }
-    let path = arguments.path.clone();
-    let defines = arguments.defines.properties();
-    // SIGHUP reloads the configuration only for a service. On a terminal, it means that the terminal was closed, and
-    // stops the server.
-    let is_service = !io::stdin().is_terminal() && !io::stderr().is_terminal();
-    let reloader = path.filter(|_| is_service).map(|path| {
-        // Use an absolute path, in case the working directory changes.
-        let path = std::path::absolute(&path).unwrap_or(path);
-        Reloader::new(&loaded, move || config::load(Some(&path), &defines))
-    });
+
+    let reloader = reloader(arguments, &loaded);
     serve(loaded.config, loaded.effective, &plan, reloader).unwrap_or_else(|error| {
         tracing::error!("{}", with_cause(&error));
         match (preflight::exit_for_error(&error), arguments.permanent_error_code) {
@@ -94,9 +93,29 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     })
 }
 
-/// Plans the executor layout for this machine, as if no other server ran on it. Nothing is claimed. An impossible layout
-/// is reported like any other invalid setting.
-pub fn plan(loaded: &LoadedConfig) -> Result<Plan, LoadError> {
+/// Returns what reloads the configuration file on SIGHUP. Only a service has one. On a terminal, that signal means that
+/// the terminal was closed, and stops the server.
+fn reloader(arguments: &Arguments, loaded: &LoadedConfig) -> Option<Reloader> {
+    if io::stdin().is_terminal() || io::stderr().is_terminal() {
+        return None;
+    }
+    let path = arguments.path.clone()?;
+    // Use an absolute path, in case the working directory changes.
+    let path = std::path::absolute(&path).unwrap_or(path);
+    let defines = arguments.defines.properties();
+    Some(Reloader::new(loaded, move || config::load(Some(&path), &defines)))
+}
+
+/// Loads a configuration, and plans its layout. This is for commands that do not run the server.
+pub fn load_and_plan(path: Option<&Path>, defines: &Defines) -> Result<(Plan, LoadedConfig), LoadError> {
+    let loaded = config::load(path, &defines.properties())?;
+    let plan = plan(&loaded)?;
+    Ok((plan, loaded))
+}
+
+/// Plans the executor layout for this machine, as if no other server ran on it. Nothing is claimed. An impossible
+/// layout is reported like any other invalid setting.
+fn plan(loaded: &LoadedConfig) -> Result<Plan, LoadError> {
     plan_with(loaded, tuning::plan)
 }
 
@@ -200,29 +219,29 @@ fn log_startup(local: &LocalSettings) {
 
 /// Formats the addresses on which the server accepts clients.
 fn listen_addresses(local: &LocalSettings) -> String {
-    let at = |addresses: &[IpAddr], port: u16| {
-        let sockets: Vec<_> = addresses
-            .iter()
-            .map(|address| SocketAddr::new(*address, port).to_string())
-            .collect();
-        if sockets.is_empty() {
-            format!("port {port}, every address")
-        } else {
-            sockets.join(", ")
-        }
-    };
     let secure = local.tls.as_ref().and_then(|tls| tls.port.as_ref());
-    let secure = secure.map(|(addresses, port)| format!("{} (TLS)", at(addresses, *port)));
-    let plain = (local.client_port != 0 || secure.is_none()).then(|| at(&local.client_addresses, local.client_port));
-    let proxied = local
-        .proxy_protocol_port()
-        .map(|(addresses, port)| format!("{} (PROXY protocol)", at(addresses, port)));
-    plain
-        .into_iter()
-        .chain(secure)
-        .chain(proxied)
-        .collect::<Vec<_>>()
-        .join("; ")
+    let mut ports = Vec::new();
+    if local.client_port != 0 || secure.is_none() {
+        ports.push(format_port(&local.client_addresses, local.client_port));
+    }
+    if let Some((addresses, port)) = secure {
+        ports.push(format!("{} (TLS)", format_port(addresses, *port)));
+    }
+    if let Some((addresses, port)) = local.proxy_protocol_port() {
+        ports.push(format!("{} (PROXY protocol)", format_port(addresses, port)));
+    }
+    ports.join("; ")
+}
+
+fn format_port(addresses: &[IpAddr], port: u16) -> String {
+    if addresses.is_empty() {
+        return format!("port {port}, every address");
+    }
+    let sockets: Vec<String> = addresses
+        .iter()
+        .map(|address| SocketAddr::new(*address, port).to_string())
+        .collect();
+    sockets.join(", ")
 }
 
 /// Returns the startup banner, which is printed when the server runs without a configuration file.
@@ -234,6 +253,7 @@ fn greeting(config: &Config, plan: &Plan) -> String {
         Some(address) if address.is_ipv6() => format!("[{address}]"),
         Some(address) => address.to_string(),
     };
+
     format!(
         "ringkeeper {version}, standalone\n  \
          listens   {listens}\n  \
@@ -266,23 +286,23 @@ mod tests {
         ] {
             assert!(text.contains(part), "{part} is missing in\n{text}");
         }
+
         let mut config = loaded.config;
         config.local.client_addresses = vec![[127, 0, 0, 1].into(), std::net::Ipv6Addr::LOCALHOST.into()];
         let text = greeting(&config, &plan);
-        assert!(
-            text.contains("listens   127.0.0.1:2181, [::1]:2181\n") && text.contains("nc 127.0.0.1 2181"),
-            "{text}"
-        );
+        assert!(text.contains("listens   127.0.0.1:2181, [::1]:2181\n"), "{text}");
+        assert!(text.contains("nc 127.0.0.1 2181"), "{text}");
     }
 
     #[test]
     fn an_impossible_layout_is_an_invalid_setting() {
-        let define = config::Define::parse("-Dringkeeper.layout=replica+link+log+serve=1023".trim_start_matches("-D"));
-        let error = plan(&config::load(None, &[define]).unwrap()).unwrap_err();
+        let define = config::Define::parse("ringkeeper.layout=replica+link+log+serve=1023");
+        let loaded = config::load(None, &[define]).unwrap();
+
+        let error = plan(&loaded).unwrap_err().to_string();
+
         assert!(
-            error
-                .to_string()
-                .starts_with("-Dringkeeper.layout: CPU 1023 does not exist"),
+            error.starts_with("-Dringkeeper.layout: CPU 1023 does not exist"),
             "{error}"
         );
     }
@@ -290,11 +310,12 @@ mod tests {
     #[test]
     fn too_many_serving_cores_are_an_invalid_setting() {
         let define = config::Define::parse("ringkeeper.servingCores=1024");
-        let error = plan(&config::load(None, &[define]).unwrap()).unwrap_err();
+        let loaded = config::load(None, &[define]).unwrap();
+
+        let error = plan(&loaded).unwrap_err().to_string();
+
         assert!(
-            error
-                .to_string()
-                .starts_with("-Dringkeeper.servingCores: found 1024; allowed: "),
+            error.starts_with("-Dringkeeper.servingCores: found 1024; allowed: "),
             "{error}"
         );
     }

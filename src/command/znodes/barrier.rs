@@ -8,6 +8,7 @@ use clap::{Args, Subcommand};
 use output::duration;
 use recipe::barrier::{self, DoubleBarrier};
 
+use crate::command::error::CommandError;
 use crate::command::job::{CommandInput, Job, owner};
 use crate::command::options::client::node_path;
 use crate::command::options::recipe::RecipeArguments;
@@ -55,7 +56,8 @@ enum Action {
         /// Number of participants.
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
         members: u32,
-        /// Maximum time to wait for the other participants to arrive, as in 30s or 500ms; a plain number is in seconds. After the command, it limits only an outage. By default, wait indefinitely.
+        /// Maximum time to wait for the other participants to arrive, as in 30s or 500ms; a plain number is in seconds.
+        /// After the command, it limits only an outage. By default, wait indefinitely.
         #[arg(long, value_name = "DURATION", value_parser = duration::seconds)]
         timeout: Option<Duration>,
         /// Command to run, with its arguments.
@@ -83,41 +85,37 @@ pub fn run(arguments: &Arguments) -> ExitCode {
             barrier::open(session, path).await?;
             Ok(ExitCode::SUCCESS)
         }),
-        Action::Wait {
-            znode: BarrierPath { path },
-            timeout,
-        } => Job::execute(client, *timeout, async |job| {
-            let session = job.client;
-            let deadline = job.deadline();
-            job.wait(barrier::wait(session, path, deadline), || {
-                format!("timed out: the barrier {path} is still closed")
-            })
-            .await?;
-            Ok(0)
-        }),
+        Action::Wait { znode, timeout } => Job::execute(client, *timeout, async |job| wait(job, &znode.path).await),
         Action::Pass {
-            znode: BarrierPath { path },
+            znode,
             members,
             timeout,
             command,
         } => Job::execute(client, *timeout, async |job| {
-            let barrier = DoubleBarrier::new(job.client, path, *members, &owner());
-            let deadline = job.deadline();
-            let membership = job
-                .wait(barrier.enter(deadline), || {
-                    format!("timed out: not all participants have arrived at {path}")
-                })
-                .await?;
-            let outcome = job
-                .command_while(
-                    command,
-                    &membership,
-                    &format!("the membership in the barrier {path}"),
-                    CommandInput::default(),
-                )
-                .await;
-            job.wait_while_reachable(pin!(barrier.leave(&membership))).await?;
-            outcome
+            pass(job, &znode.path, *members, command).await
         }),
     }
+}
+
+async fn wait(job: &mut Job<'_>, path: &str) -> Result<u8, CommandError> {
+    let opened = barrier::wait(job.client, path, job.deadline());
+    let timeout_message = || format!("timed out: the barrier {path} is still closed");
+    job.wait(opened, timeout_message).await?;
+    Ok(0)
+}
+
+/// Enters a double barrier, runs the command, and waits until all participants have left.
+async fn pass(job: &mut Job<'_>, path: &str, members: u32, command: &[String]) -> Result<u8, CommandError> {
+    let barrier = DoubleBarrier::new(job.client, path, members, &owner());
+    let deadline = job.deadline();
+    let timeout_message = || format!("timed out: not all participants have arrived at {path}");
+    let membership = job.wait(barrier.enter(deadline), timeout_message).await?;
+
+    let description = format!("the membership in the barrier {path}");
+    let outcome = job
+        .command_while(command, &membership, &description, CommandInput::default())
+        .await;
+
+    job.wait_while_reachable(pin!(barrier.leave(&membership))).await?;
+    outcome
 }

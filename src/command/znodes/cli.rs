@@ -11,9 +11,12 @@ use backup::browse::{BackupBrowser, SCHEME};
 use clap::Args;
 use cli::session::Cli;
 use cli::shell::{Shell, final_signal};
+use client::core::SessionConfig;
 use output::duration::{millis, to_millis};
 
-use crate::command::options::client::{ClientArguments, CommandError, report_exit};
+use crate::command::error::{CommandError, report_exit};
+use crate::command::options::client::ClientArguments;
+use crate::command::options::credentials::Auth;
 use crate::command::signals::signals;
 
 /// Read and change znodes, with the commands of ZooKeeper's zkCli and more.
@@ -62,54 +65,63 @@ pub struct Arguments {
     words: Vec<String>,
 }
 
+/// The options and the command, after zkCli's own options have been applied.
+struct Invocation {
+    client: ClientArguments,
+    read_only: bool,
+    words: Vec<String>,
+}
+
 /// Parses zkCli's own options, such as `-server`, which existing scripts put before the command.
-fn parse_zkcli_options(arguments: &Arguments) -> Result<(ClientArguments, bool, &[String]), String> {
+fn parse_zkcli_options(arguments: &Arguments) -> Result<Invocation, CommandError> {
     let mut client = arguments.client.clone();
     let mut read_only = arguments.read_only;
-    let mut words = &arguments.words[..];
-    while let [option, rest @ ..] = words
-        && option.starts_with('-')
-    {
-        let value = || rest.first().ok_or_else(|| format!("{option} needs a value"));
-        let used = match option.as_str() {
-            "-server" => {
-                client.server = value()?.parse().map_err(|error| format!("-server: {error}"))?;
-                1
-            }
+    let mut words = arguments.words.iter().peekable();
+    while let Some(option) = words.next_if(|word| word.starts_with('-')) {
+        let mut value = || words.next().ok_or_else(|| format!("{option} needs a value"));
+        match option.as_str() {
+            "-server" => client.server = value()?.parse().map_err(|error| format!("-server: {error}"))?,
             "-timeout" => {
                 let timeout = millis(value()?).map_err(|error| format!("-timeout: {error}"))?;
                 client.session_timeout = u32::try_from(to_millis(timeout)).unwrap_or(u32::MAX);
-                1
             }
-            "-r" => {
-                read_only = true;
-                0
-            }
+            "-r" => read_only = true,
             // Commands always wait for the connection.
-            "-waitforconnection" => 0,
-            other => return Err(format!("unknown option: {other}")),
-        };
-        words = &rest[used..];
+            "-waitforconnection" => {}
+            other => return Err(format!("unknown option: {other}").into()),
+        }
     }
-    Ok((client, read_only, words))
+
+    Ok(Invocation {
+        client,
+        read_only,
+        words: words.cloned().collect(),
+    })
 }
 
+/// Runs `ringkeeper cli`, and returns the exit code of its last command.
 pub fn run(arguments: &Arguments) -> ExitCode {
-    report_exit(start(arguments).map_err(CommandError::from))
+    report_exit(start(arguments))
 }
 
-fn start(arguments: &Arguments) -> Result<ExitCode, String> {
-    let (mut client, is_read_enough, words) = parse_zkcli_options(arguments)?;
-    let mut words = words.to_vec();
+fn start(arguments: &Arguments) -> Result<ExitCode, CommandError> {
+    let Invocation {
+        mut client,
+        read_only,
+        mut words,
+    } = parse_zkcli_options(arguments)?;
     if let Some(backups) = &arguments.backup {
-        let past = BackupBrowser::new().map_err(|error| error.to_string())?;
-        client.auth = Some((SCHEME.to_owned(), past.secret().to_owned()));
-        (client.server, words) = backup_states::resolve(&words, |moment| {
-            past.open(backups, moment).map_err(|error| error.to_string())
-        })?;
+        let browser = BackupBrowser::new().map_err(CommandError::other)?;
+        client.auth = Some(Auth {
+            scheme: SCHEME.to_owned(),
+            secret: browser.secret().to_owned(),
+        });
+        let open = |moment| browser.open(backups, moment).map_err(CommandError::other);
+        (client.server, words) = backup_states::resolve(&words, open)?;
     }
-    let session_config = client::core::SessionConfig {
-        is_read_enough,
+
+    let session_config = SessionConfig {
+        is_read_enough: read_only,
         ..client.session_config()
     };
     let cli = Cli::new(client.server.clone(), session_config, arguments.json);
@@ -129,6 +141,6 @@ fn start(arguments: &Arguments) -> Result<ExitCode, String> {
     });
     match outcome {
         Ok(Ok(code)) => Ok(code.into()),
-        Ok(Err(error)) | Err(error) => Err(error.to_string()),
+        Ok(Err(error)) | Err(error) => Err(CommandError::other(error)),
     }
 }

@@ -9,7 +9,6 @@ mod template;
 mod variables;
 
 use std::io::{self, Read};
-use std::mem;
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -21,10 +20,12 @@ use output::{errln, outln};
 use recipe::config::{RawSettings, decode, text, write};
 use serde_json::json;
 
+use super::change::Change;
+use crate::command::error::{CommandError, report_exit};
 use crate::command::job::Job;
-use crate::command::options::client::{CommandError, node_path, report_exit};
+use crate::command::options::client::node_path;
 use crate::command::options::recipe::RecipeArguments;
-use sources::Sources;
+use sources::{MergedSettings, Sources};
 pub use template::fuzz_template;
 
 /// The longest file that is read as a value. Servers have their own limit, which is lower by default.
@@ -117,7 +118,10 @@ struct SettingsPaths {
 fn key(text: &str) -> Result<String, &'static str> {
     let path = format!("/{}", text.replace('.', "/"));
     let is_key = !text.contains('/') && text != "." && tree::path::validate(&path).is_ok() && path != "/";
-    is_key.then(|| text.to_owned()).ok_or("expected a key, as in db.url")
+    if !is_key {
+        return Err("expected a key, as in db.url");
+    }
+    Ok(text.to_owned())
 }
 
 fn key_and_value(text: &str) -> Result<(String, String), &'static str> {
@@ -133,7 +137,8 @@ impl SettingsPaths {
 
     /// Reads the settings once. At least one root must exist.
     async fn read(&self, client: &Client) -> Result<RawSettings, CommandError> {
-        let (settings, missing) = Sources::open(client, self.roots()).await?.settings().await?;
+        let sources = Sources::open(client, self.roots()).await?;
+        let MergedSettings { settings, missing } = sources.settings().await?;
         if missing.len() == self.roots().count() {
             return Err(missing_root(&self.path).into());
         }
@@ -150,40 +155,40 @@ fn missing_root(path: &str) -> String {
 
 impl Set {
     /// Returns the settings to write, including those from files.
-    fn wanted(&self) -> Result<Vec<(String, String)>, String> {
-        if let Some((key, _)) = self
-            .settings
-            .iter()
-            .chain(&self.file)
-            .find(|(key, _)| self.unset.contains(key))
-        {
-            return Err(format!("{key} is both set and unset; give only one of the two"));
+    fn values(&self) -> Result<Vec<(String, String)>, CommandError> {
+        for (key, _) in self.settings.iter().chain(&self.file) {
+            if self.unset.contains(key) {
+                return Err(format!("{key} is both set and unset; give only one of the two").into());
+            }
         }
         if self.file.iter().filter(|(_, file)| file == STDIN).count() > 1 {
-            return Err("standard input can provide only one value; put the others in files".to_owned());
+            return Err("standard input can provide only one value; put the others in files".into());
         }
-        let from_files = self.file.iter().map(|(key, file)| Ok((key.clone(), read_value(file)?)));
-        self.settings.iter().cloned().map(Ok).chain(from_files).collect()
+
+        let mut values = self.settings.clone();
+        for (key, file) in &self.file {
+            values.push((key.clone(), read_value(file)?));
+        }
+        Ok(values)
     }
 }
 
-fn read_value(file: &str) -> Result<String, String> {
+/// Reads a setting's value from a text file or from standard input, without its final line ending.
+fn read_value(file: &str) -> Result<String, CommandError> {
     let (name, bytes) = match file {
         STDIN => ("standard input", read_stdin()),
         _ => (file, user_file::read(Path::new(file), VALUE_LEN_MAX)),
     };
     let bytes = bytes.map_err(|error| format!("{name}: {error}"))?;
     let value = user_file::text(&bytes).map_err(|error| format!("{name}: {error}"))?;
-    Ok(value
-        .strip_suffix("\r\n")
-        .or(value.strip_suffix('\n'))
-        .unwrap_or(value)
-        .to_owned())
+    let line = value.strip_suffix("\r\n").or(value.strip_suffix('\n'));
+    Ok(line.unwrap_or(value).to_owned())
 }
 
 fn read_stdin() -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    if io::stdin().take(VALUE_LEN_MAX + 1).read_to_end(&mut bytes)? as u64 > VALUE_LEN_MAX {
+    io::stdin().take(VALUE_LEN_MAX + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > VALUE_LEN_MAX {
         return Err(io::Error::other(format!("longer than {VALUE_LEN_MAX} bytes")));
     }
     Ok(bytes)
@@ -193,44 +198,56 @@ fn read_stdin() -> io::Result<Vec<u8>> {
 pub fn run(arguments: &Arguments) -> ExitCode {
     let client = &arguments.client;
     match &arguments.action {
-        Action::Get { paths, key, json } => client.run(async |session| {
-            let settings = paths.read(session).await?;
-            match key {
-                Some(key) => {
-                    let missing = || format!("{} has no setting {key}; omit the key to list all settings", paths.path);
-                    outln!("{}", text(key, settings.get(key).ok_or_else(missing)?)?);
-                }
-                None if *json => {
-                    outln!(
-                        "{}",
-                        serde_json::to_string(&decode(&settings)?).expect("a map of strings is valid JSON")
-                    )
-                }
-                None => decode(&settings)?
-                    .iter()
-                    .for_each(|(key, value)| outln!("{key}={value}")),
-            }
-            Ok(ExitCode::SUCCESS)
-        }),
+        Action::Get { paths, key, json } => {
+            client.run(async |session| get(session, paths, key.as_deref(), *json).await)
+        }
         // Input may be slow, so it is read before there is a session to keep alive.
-        Action::Set(set) => match set.wanted() {
-            Ok(wanted) => client.run(async |session| {
-                write(session, &set.path, &wanted, &set.unset).await?;
+        Action::Set(set) => match set.values() {
+            Ok(values) => client.run(async |session| {
+                write(session, &set.path, &values, &set.unset).await?;
                 Ok(ExitCode::SUCCESS)
             }),
-            Err(text) => report_exit(Err(text.into())),
+            Err(error) => report_exit(Err(error)),
         },
         Action::Watch { paths, json } => client.run_until_signalled(async |session| watch(session, paths, *json).await),
         Action::Render(render) => Job::execute(client, None, async |job| render::run(job, render).await),
     }
 }
 
+/// Prints the value of `key`, or else all settings.
+async fn get(
+    client: &Client,
+    paths: &SettingsPaths,
+    key: Option<&str>,
+    as_json: bool,
+) -> Result<ExitCode, CommandError> {
+    let settings = paths.read(client).await?;
+    if let Some(key) = key {
+        let Some(value) = settings.get(key) else {
+            return Err(format!("{} has no setting {key}; omit the key to list all settings", paths.path).into());
+        };
+        outln!("{}", text(key, value)?);
+    } else if as_json {
+        let json = serde_json::to_string(&decode(&settings)?).expect("a map of strings is valid JSON");
+        outln!("{json}");
+    } else {
+        for (key, value) in decode(&settings)? {
+            outln!("{key}={value}");
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Prints the settings and then their changes, until stdout is closed.
 async fn watch(client: &Client, paths: &SettingsPaths, as_json: bool) -> Result<ExitCode, CommandError> {
     let mut sources = Sources::open(client, paths.roots()).await?;
     let mut before = RawSettings::new();
     loop {
         match sources.settings().await {
-            Ok((now, _)) => show_changes(&mem::replace(&mut before, now), &before, as_json),
+            Ok(merged) => {
+                show_changes(&before, &merged.settings, as_json);
+                before = merged.settings;
+            }
             Err(error) if is_unstable(&error) => errln!("warning: {error}"),
             Err(error) => return Err(error.into()),
         }
@@ -246,23 +263,26 @@ fn is_unstable(error: &ClientError) -> bool {
     matches!(error, ClientError::Nonsense { .. })
 }
 
-fn show_changes(before: &RawSettings, now: &RawSettings, as_json: bool) {
-    for (key, value) in now.iter().filter(|(key, value)| before.get(*key) != Some(value)) {
-        let (sign, change) = if before.contains_key(key) {
-            ('~', "changed")
-        } else {
-            ('+', "added")
+fn show_changes(before: &RawSettings, current: &RawSettings, as_json: bool) {
+    for (key, value) in current {
+        let change = match before.get(key) {
+            None => Change::Added,
+            Some(old) if old != value => Change::Changed,
+            Some(_) => continue,
         };
         match text(key, value) {
-            Ok(value) if as_json => outln!("{}", json!({ "change": change, "key": key, "value": value })),
-            Ok(value) => outln!("{sign} {key}={value}"),
-            Err(problem) => errln!("warning: {problem}"),
+            Ok(value) if as_json => outln!("{}", json!({ "change": change.name(), "key": key, "value": value })),
+            Ok(value) => outln!("{} {key}={value}", change.sign()),
+            Err(error) => errln!("warning: {error}"),
         }
     }
-    for key in before.keys().filter(|key| !now.contains_key(*key)) {
-        match as_json {
-            true => outln!("{}", json!({ "change": "removed", "key": key, "value": null })),
-            false => outln!("- {key}"),
+
+    let change = Change::Removed;
+    for key in before.keys().filter(|key| !current.contains_key(*key)) {
+        if as_json {
+            outln!("{}", json!({ "change": change.name(), "key": key, "value": null }));
+        } else {
+            outln!("{} {key}", change.sign());
         }
     }
 }

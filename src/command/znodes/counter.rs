@@ -7,7 +7,8 @@ use client::error::ClientError;
 use output::outln;
 use recipe::counter::{Counter, Form, FormError};
 
-use crate::command::options::client::{CommandError, node_path};
+use crate::command::error::CommandError;
+use crate::command::options::client::node_path;
 use crate::command::options::recipe::RecipeArguments;
 
 /// Read and atomically update a shared counter.
@@ -28,7 +29,8 @@ Examples:
 pub struct Arguments {
     #[command(subcommand)]
     action: Action,
-    /// Encoding of the counter. By default, it is detected from the existing value, and a new counter uses long. A value of 4 or 8 bytes that looks like text needs this option.
+    /// Encoding of the counter. By default, it is detected from the existing value, and a new counter uses long. A
+    /// value of 4 or 8 bytes that looks like text needs this option.
     #[arg(long, global = true, value_name = "ENCODING")]
     form: Option<EncodingName>,
     #[command(flatten)]
@@ -84,7 +86,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         let counter = |path: &str| Counter::new(client, path, form);
         let number = match &arguments.action {
             Action::Get { path } => counter(path).get().await,
-            Action::Add { path, number } => counter(path).change(|now| now.checked_add(*number)).await,
+            Action::Add { path, number } => counter(path).change(|current| current.checked_add(*number)).await,
             Action::Set { path, number } => counter(path).change(|_| Some(*number)).await,
         };
         outln!("{}", number.map_err(with_advice)?);
@@ -92,12 +94,13 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     })
 }
 
+/// Adds the option that resolves an ambiguous value to the error for it.
 fn with_advice(error: ClientError) -> CommandError {
-    match &error {
-        ClientError::Nonsense { problem, .. } if **problem == FormError::Ambiguous.to_string() => format!(
-            "{error}; if it is a counter, choose its encoding with --form, as in --form text for decimal digits"
-        )
-        .into(),
-        _ => error.into(),
+    // A `ClientError` carries a `FormError` only as its message.
+    let ambiguous = FormError::Ambiguous.to_string();
+    let is_ambiguous = error.as_invalid_data().is_some_and(|(_, problem)| problem == ambiguous);
+    if !is_ambiguous {
+        return error.into();
     }
+    format!("{error}; if it is a counter, choose its encoding with --form, as in --form text for decimal digits").into()
 }

@@ -7,6 +7,7 @@ mod register;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
+use client::Client;
 use comfy_table::Table;
 use comfy_table::presets::NOTHING;
 use output::stdout::is_pipe_closed;
@@ -17,6 +18,8 @@ use recipe::services::{ServiceListing, list};
 use recipe::view::Depth;
 use serde_json::json;
 
+use super::change::Change;
+use crate::command::error::CommandError;
 use crate::command::options::client::node_path;
 use crate::command::options::recipe::RecipeArguments;
 
@@ -43,7 +46,8 @@ pub struct Arguments {
 #[derive(Debug, Subcommand)]
 enum Action {
     Register(register::Register),
-    /// List the instances of a service, or the services below a znode. A path that does not exist has none, and causes a warning.
+    /// List the instances of a service, or the services below a znode. A path that does not exist has none, and causes
+    /// a warning.
     List {
         #[command(flatten)]
         service: ServicePath,
@@ -74,31 +78,37 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     let client = &arguments.client;
     match &arguments.action {
         Action::Register(options) => register::run(client, options),
-        Action::List { service, json } => client.run(async |session| {
-            // The server deletes the znode of a service without instances, so this is no error.
-            if session.exists(&service.path, false).await?.is_none() {
-                errln!(
-                    "warning: {} does not exist: no instance is registered, or the path is wrong",
-                    service.path
-                );
-            }
-            show(&list(session, &service.path, false).await?, *json);
-            Ok(ExitCode::SUCCESS)
-        }),
-        Action::Watch { service, json } => client.run_until_signalled(async |session| {
-            let cache = Cache::start(session, &service.path, Depth::One).await?;
-            let mut before = ServiceListing::default();
-            loop {
-                let now = ServiceListing::from_snapshot(&cache.snapshot())?;
-                show_changes(&before, &now, *json);
-                before = now;
-                if is_pipe_closed() {
-                    return Ok(ExitCode::SUCCESS);
-                }
-                cache.changed().await?;
-            }
-        }),
+        Action::List { service, json } => client.run(async |session| list_once(session, &service.path, *json).await),
+        Action::Watch { service, json } => {
+            client.run_until_signalled(async |session| watch(session, &service.path, *json).await)
+        }
         Action::Pick(options) => pick::run(client, options),
+    }
+}
+
+async fn list_once(client: &Client, path: &str, as_json: bool) -> Result<ExitCode, CommandError> {
+    let watch = false;
+    // The server deletes the znode of a service without instances, so this is no error.
+    if client.exists(path, watch).await?.is_none() {
+        errln!("warning: {path} does not exist: no instance is registered, or the path is wrong");
+    }
+    let listing = list(client, path, watch).await?;
+    show(&listing, as_json);
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Prints the instances and then their changes, until stdout is closed.
+async fn watch(client: &Client, path: &str, as_json: bool) -> Result<ExitCode, CommandError> {
+    let cache = Cache::start(client, path, Depth::One).await?;
+    let mut before = ServiceListing::default();
+    loop {
+        let current = ServiceListing::from_snapshot(&cache.snapshot())?;
+        show_changes(&before, &current, as_json);
+        before = current;
+        if is_pipe_closed() {
+            return Ok(ExitCode::SUCCESS);
+        }
+        cache.changed().await?;
     }
 }
 
@@ -112,7 +122,8 @@ fn show(listing: &ServiceListing, as_json: bool) {
         }
         return;
     }
-    for service in listing.services.iter() {
+
+    for service in &listing.services {
         outln!("{service}");
     }
     let mut table = Table::new();
@@ -132,23 +143,26 @@ fn row(name: &str, instance: &Instance) -> [String; 3] {
     ]
 }
 
-fn show_changes(before: &ServiceListing, now: &ServiceListing, as_json: bool) {
-    let line = |sign, change, name: &str, instance: &Instance| match as_json {
-        true => outln!("{}", json!({ "change": change, "instance": instance })),
-        false => outln!("{}", format!("{sign} {}", row(name, instance).join(" ")).trim_end()),
+fn show_changes(before: &ServiceListing, current: &ServiceListing, as_json: bool) {
+    let print = |change: Change, name: &str, instance: &Instance| {
+        if as_json {
+            outln!("{}", json!({ "change": change.name(), "instance": instance }));
+        } else {
+            let line = format!("{} {}", change.sign(), row(name, instance).join(" "));
+            outln!("{}", line.trim_end());
+        }
     };
-    for (name, instance) in &now.instances {
+
+    for (name, instance) in &current.instances {
         match before.instances.get(name) {
-            None => line("+", "added", name, instance),
-            Some(old) if old != instance => line("~", "changed", name, instance),
+            None => print(Change::Added, name, instance),
+            Some(old) if old != instance => print(Change::Changed, name, instance),
             Some(_) => {}
         }
     }
-    let gone = before
-        .instances
-        .iter()
-        .filter(|(name, _)| !now.instances.contains_key(*name));
-    for (name, instance) in gone {
-        line("-", "removed", name, instance);
+    for (name, instance) in &before.instances {
+        if !current.instances.contains_key(name) {
+            print(Change::Removed, name, instance);
+        }
     }
 }

@@ -4,12 +4,14 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
+use client::Client;
 use output::duration;
 use output::outln;
 use recipe::election::candidates;
 use recipe::lock::{Lock, Mode};
 use serde_json::json;
 
+use crate::command::error::CommandError;
 use crate::command::job::{CommandInput, Job, owner};
 use crate::command::options::client::node_path;
 use crate::command::options::recipe::RecipeArguments;
@@ -40,7 +42,8 @@ pub struct Arguments {
     /// Rejoin the election after the command exits with 0 or leadership is lost.
     #[arg(long)]
     again: bool,
-    /// Maximum time to wait for leadership, as in 30s or 500ms; a plain number is in seconds. By default, wait indefinitely.
+    /// Maximum time to wait for leadership, as in 30s or 500ms; a plain number is in seconds. By default, wait
+    /// indefinitely.
     #[arg(long, value_name = "DURATION", value_parser = duration::seconds)]
     timeout: Option<Duration>,
     /// Instead of joining, list the candidates in order, starting with the leader.
@@ -58,42 +61,51 @@ pub struct Arguments {
 
 /// Runs `ringkeeper elect`, and returns its exit code.
 pub fn run(arguments: &Arguments) -> ExitCode {
-    let path = &arguments.path;
     if arguments.show {
-        return arguments.client.run(async |client| {
-            for (position, id) in candidates(client, path).await?.iter().enumerate() {
-                if arguments.json {
-                    outln!("{}", json!({ "id": id, "leads": position == 0 }));
-                } else {
-                    outln!("{id}");
-                }
-            }
-            Ok(ExitCode::SUCCESS)
-        });
+        return arguments.client.run(async |client| show(arguments, client).await);
     }
     Job::execute(&arguments.client, arguments.timeout, async |job| {
-        let id = arguments.id.clone().unwrap_or_else(owner);
-        loop {
-            let election = Lock::new(job.client, path, Mode::Leader, &id);
-            let deadline = job.deadline();
-            let led = job
-                .wait(election.acquire(deadline), || {
-                    format!("timed out: another candidate is the leader of {}", arguments.path)
-                })
-                .await?;
-            let what = format!("the leadership of {}", arguments.path);
-            let outcome = job
-                .command_while(&arguments.command, &led, &what, CommandInput::default())
-                .await;
-            let was_lost = job.has_lost() || job.client.session() != Some(led.session());
-            if !arguments.again || job.is_signalled() || !was_lost && !matches!(outcome, Ok(0)) {
-                job.clean_up(led.remove()).await;
-                return outcome;
-            }
-            // No timeout here: the next candidacy would wait for any znodes that remain.
-            if let Err(code) = job.until_signalled(led.remove()).await {
-                return Ok(code);
-            }
-        }
+        campaign(arguments, job).await
     })
+}
+
+/// Prints the candidates, starting with the leader.
+async fn show(arguments: &Arguments, client: &Client) -> Result<ExitCode, CommandError> {
+    let candidates = candidates(client, &arguments.path).await?;
+    for (position, id) in candidates.iter().enumerate() {
+        if arguments.json {
+            outln!("{}", json!({ "id": id, "leads": position == 0 }));
+        } else {
+            outln!("{id}");
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Waits for the leadership and runs the command: once, or repeatedly with `--again`.
+async fn campaign(arguments: &Arguments, job: &mut Job<'_>) -> Result<u8, CommandError> {
+    let path = &arguments.path;
+    let id = arguments.id.clone().unwrap_or_else(owner);
+    let description = format!("the leadership of {path}");
+    loop {
+        let election = Lock::new(job.client, path, Mode::Leader, &id);
+        let deadline = job.deadline();
+        let timeout_message = || format!("timed out: another candidate is the leader of {path}");
+        let leadership = job.wait(election.acquire(deadline), timeout_message).await?;
+        let outcome = job
+            .command_while(&arguments.command, &leadership, &description, CommandInput::default())
+            .await;
+
+        let was_lost = job.has_lost() || job.client.session() != Some(leadership.session());
+        let has_failed = !was_lost && !matches!(outcome, Ok(0));
+        if !arguments.again || job.is_signalled() || has_failed {
+            job.clean_up(leadership.remove()).await;
+            return outcome;
+        }
+
+        // No timeout here: the next candidacy would wait for any znodes that remain.
+        if let Err(code) = job.until_signalled(leadership.remove()).await {
+            return Ok(code);
+        }
+    }
 }

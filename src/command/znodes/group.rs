@@ -4,14 +4,18 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
+use client::Client;
 use output::{errln, outln};
+use recipe::ephemerals::Ephemerals;
 use recipe::group::{Layout, Member, keep_registered, member_znode, members, read};
 use recipe::view::{View, ZnodeChange};
 use serde_json::json;
 
+use super::change::Change;
 use super::input::read_value;
+use crate::command::error::{CommandError, report_exit};
 use crate::command::job::{Job, owner};
-use crate::command::options::client::{CommandError, node_path, report_exit};
+use crate::command::options::client::node_path;
 use crate::command::options::recipe::{RecipeArguments, node_name};
 
 /// Join a group of live processes, or list and watch its members.
@@ -83,67 +87,66 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     let client = &arguments.client;
     match &arguments.action {
         Action::Join {
-            znode: GroupPath { path },
+            znode,
             name,
             data,
             data_file,
             kazoo,
             command,
         } => {
-            let data = match data_file
-                .as_deref()
-                .map_or_else(|| Ok(data.clone().into_bytes()), read_value)
-            {
-                Ok(data) => data,
-                Err(error) => return report_exit(Err(error)),
+            let data = match data_file.as_deref().map(read_value) {
+                None => data.clone().into_bytes(),
+                Some(Ok(data)) => data,
+                Some(Err(error)) => return report_exit(Err(error)),
             };
-            let member = Member {
-                name: name.clone().unwrap_or_else(owner),
-                data,
-            };
+            let name = name.clone().unwrap_or_else(owner);
+            let member = Member { name, data };
             let layout = if *kazoo { Layout::Kazoo } else { Layout::Curator };
             Job::execute(client, None, async |job| {
-                join(job, path, &member, layout, command).await
+                join(job, &znode.path, &member, layout, command).await
             })
         }
-        Action::List(Listing {
-            znode: GroupPath { path },
-            json,
-        }) => client.run(async |session| {
-            // The server deletes the znode of an empty group, so this is no error.
-            if session.exists(path, false).await?.is_none() {
-                errln!("warning: {path} does not exist: the group has no members, or the path is wrong");
-            }
-            for member in members(&read(session, path, false).await?).iter() {
-                show(None, member, *json);
-            }
-            Ok(ExitCode::SUCCESS)
-        }),
-        Action::Watch(Listing {
-            znode: GroupPath { path },
-            json,
-        }) => {
+        Action::List(listing) => client.run(async |session| list(session, listing).await),
+        Action::Watch(listing) => {
             let mut before = View::default();
             client.follow(async |session| {
-                let now = read(session, path, true).await?;
-                for change in &now.diff(&before) {
-                    match change {
-                        ZnodeChange::Created(node, data) => show(Some(("+ ", "added")), &Member::of(node, data), *json),
-                        ZnodeChange::Updated(node, data) => {
-                            show(Some(("~ ", "changed")), &Member::of(node, data), *json)
-                        }
-                        ZnodeChange::Deleted(node, data) => {
-                            show(Some(("- ", "removed")), &Member::of(node, data), *json)
-                        }
-                    }
-                }
-                before = now;
+                let watch = true;
+                let current = read(session, &listing.znode.path, watch).await?;
+                show_changes(&before, &current, listing.json);
+                before = current;
                 Ok(())
             })
         }
     }
 }
 
+async fn list(client: &Client, listing: &Listing) -> Result<ExitCode, CommandError> {
+    let path = &listing.znode.path;
+    let watch = false;
+    // The server deletes the znode of an empty group, so this is no error.
+    if client.exists(path, watch).await?.is_none() {
+        errln!("warning: {path} does not exist: the group has no members, or the path is wrong");
+    }
+
+    let view = read(client, path, watch).await?;
+    for member in &members(&view) {
+        show(None, member, listing.json);
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn show_changes(before: &View, current: &View, as_json: bool) {
+    for change in &current.diff(before) {
+        let (change, member) = match change {
+            ZnodeChange::Created(node, data) => (Change::Added, Member::of(node, data)),
+            ZnodeChange::Updated(node, data) => (Change::Changed, Member::of(node, data)),
+            ZnodeChange::Deleted(node, data) => (Change::Removed, Member::of(node, data)),
+        };
+        show(Some(change), &member, as_json);
+    }
+}
+
+/// Keeps `member` in the group until a signal arrives, or until `command` exits if there is one.
 async fn join(
     job: &mut Job<'_>,
     group: &str,
@@ -157,28 +160,26 @@ async fn join(
     let client = job.client;
     let (path, data) = member_znode(client, group, member, layout);
     let joined = async {
-        let joined = keep_registered(client, &path, &data, |_| {
-            tracing::info!("joined {group} as {}", member.name)
-        })
-        .await;
-        joined.map(|never| match never {}).map_err(CommandError::from)
+        let on_joined = |_: &Ephemerals| tracing::info!("joined {group} as {}", member.name);
+        let Err(error) = keep_registered(client, &path, &data, on_joined).await;
+        Err(CommandError::from(error))
     };
+
     if command.is_empty() {
         return job.until_signalled(joined).await.unwrap_or_else(Ok);
     }
     job.command_beside(command, Some(&path), joined).await
 }
 
-/// Prints a member. `change` has the sign and the name of what happened to it.
-fn show(change: Option<(&str, &str)>, member: &Member, as_json: bool) {
+/// Prints a member, and what has happened to it if there is a `change`.
+fn show(change: Option<Change>, member: &Member, as_json: bool) {
+    let name = &member.name;
     let data = String::from_utf8_lossy(&member.data);
+    let text = format!("{name}\t{data}");
     match change {
-        Some((_, change)) if as_json => outln!("{}", json!({ "change": change, "name": member.name, "data": data })),
-        None if as_json => outln!("{}", json!({ "name": member.name, "data": data })),
-        _ => outln!(
-            "{}{}",
-            change.map_or("", |(sign, _)| sign),
-            [&member.name, &*data].join("\t").trim_end()
-        ),
+        Some(change) if as_json => outln!("{}", json!({ "change": change.name(), "name": name, "data": data })),
+        None if as_json => outln!("{}", json!({ "name": name, "data": data })),
+        Some(change) => outln!("{} {}", change.sign(), text.trim_end()),
+        None => outln!("{}", text.trim_end()),
     }
 }

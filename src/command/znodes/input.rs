@@ -18,13 +18,17 @@ use futures_channel::mpsc;
 use futures_lite::future;
 
 use super::line_stream::{Batches, INPUT_LEN_MAX, LineStream};
+use crate::command::error::{CommandError, report_exit};
 use crate::command::job::Job;
-use crate::command::options::client::{ClientArguments, CommandError, RESPONSE_TIMEOUT_MS, report_exit};
+use crate::command::options::client::ClientArguments;
 
 /// The file name that stands for stdin.
 const STDIN: &str = "-";
 /// Maximum number of lines that are read ahead of the consumer.
 const LINES_MAX: usize = 100;
+
+/// The exit code if sending fails. It is that of a short command, not that of a job, although `--lines` runs as one.
+const SEND_FAILED: u8 = 1;
 
 #[derive(Debug, Args)]
 #[expect(missing_docs, reason = "clap would show a doc comment as help text")]
@@ -55,12 +59,15 @@ impl Input {
             // The input may be slow, so it is read before the session starts.
             return match read_input(self) {
                 Ok(items) => arguments.run(async |client| {
-                    send(&mut open(client), &items, &mut 0).await?;
+                    let mut state = open(client);
+                    let mut sent = 0;
+                    send(&mut state, &items, &mut sent).await?;
                     Ok(ExitCode::SUCCESS)
                 }),
                 Err(error) => report_exit(Err(error)),
             };
         }
+
         Job::execute(arguments, None, async |job| {
             let client = job.client;
             let mut state = open(job.client);
@@ -74,27 +81,23 @@ impl Input {
                     is_pending = false;
                     Ok(outcome?)
                 };
-                let unreachable = async {
-                    client.disconnected_for(RESPONSE_TIMEOUT_MS).await;
-                    Err(arguments.unreachable_error(client))
-                };
-                future::or(sending, unreachable).await
+                future::or(sending, arguments.fail_if_unreachable(client)).await
             });
-            outcome.await.map(|()| 0).map_err(|CommandError { code, text }| {
-                let doubt = if is_pending {
-                    "; the outcome of the last request is unknown"
-                } else {
-                    ""
-                };
-                CommandError::new(
-                    code.unwrap_or(1),
-                    format!("{text}{doubt}; lines sent before that: {sent}"),
-                )
-            })
+            let Err(error) = outcome.await else {
+                return Ok(0);
+            };
+
+            let doubt = if is_pending {
+                "; the outcome of the last request is unknown"
+            } else {
+                ""
+            };
+            let text = format!("{}{doubt}; lines sent before that: {sent}", error.text);
+            Err(CommandError::new(error.code.unwrap_or(SEND_FAILED), text))
         })
     }
 
-    /// Calls `send` for each batch of lines. After a signal, a pending call has [`RESPONSE_TIMEOUT_MS`] to finish.
+    /// Calls `send` for each batch of lines. After a signal, a pending call has a few seconds to finish.
     async fn each_batch(
         &self,
         job: &mut Job<'_>,
@@ -102,33 +105,37 @@ impl Input {
         mut send: impl AsyncFnMut(&[Vec<u8>]) -> Result<(), CommandError>,
     ) -> Result<(), CommandError> {
         let failed = |error| read_error(self.path(), &error);
-        let mut lines = LineStream::start(open(self.path()).map_err(failed)?, batch_len_max).map_err(failed)?;
+        let input = open(self.path()).map_err(failed)?;
+        let mut lines = LineStream::start(input, batch_len_max).map_err(failed)?;
         let interrupted = |code| CommandError::new(code, "interrupted by a signal");
-        while let Some(batch) = job
-            .until_signalled(lines.next())
-            .await
-            .map_err(interrupted)?
-            .map_err(failed)?
-        {
+
+        loop {
+            let next = job.until_signalled(lines.next()).await.map_err(interrupted)?;
+            let Some(batch) = next.map_err(failed)? else {
+                return Ok(());
+            };
+
             let mut sending = pin!(send(&batch));
             match job.until_signalled(&mut sending).await {
                 Ok(outcome) => outcome?,
                 Err(code) => {
                     let mut outcome = Ok(());
                     job.clean_up(async { outcome = sending.await }).await;
-                    return Err(
-                        outcome.map_or_else(|error| CommandError::new(code, error.text), |()| interrupted(code))
-                    );
+                    return match outcome {
+                        Ok(()) => Err(interrupted(code)),
+                        Err(error) => Err(CommandError::new(code, error.text)),
+                    };
                 }
             }
         }
-        Ok(())
     }
 
     /// Opens the input if `--lines` is given and it is a regular file. Standard input shares the result's position.
     pub(crate) fn regular_file_of_lines(&self) -> Option<File> {
+        if !self.lines {
+            return None;
+        }
         let file = match self.path() {
-            _ if !self.lines => return None,
             path if path == Path::new(STDIN) => File::from(io::stdin().as_fd().try_clone_to_owned().ok()?),
             // Opening a named pipe would wait for its writer, and closing it would end that writer.
             path if path.is_file() => File::open(path).ok()?,
@@ -137,6 +144,7 @@ impl Input {
         file.metadata().ok()?.is_file().then_some(file)
     }
 
+    /// Returns the file to read, which is `-` for standard input.
     pub(crate) fn path(&self) -> &Path {
         self.file.as_deref().unwrap_or(Path::new(STDIN))
     }
@@ -158,8 +166,13 @@ pub fn read_input(input: &Input) -> Result<Vec<Vec<u8>>, CommandError> {
 /// Reads a whole file, or stdin if `path` is `-`.
 pub(crate) fn read_value(path: &Path) -> Result<Vec<u8>, CommandError> {
     let mut data = Vec::new();
-    let read = open(path).and_then(|file| file.take(INPUT_LEN_MAX as u64 + 1).read_to_end(&mut data));
-    if read.map_err(|error| read_error(path, &error))? > INPUT_LEN_MAX {
+    let failed = |error| read_error(path, &error);
+    let input = open(path).map_err(failed)?;
+    input
+        .take(INPUT_LEN_MAX as u64 + 1)
+        .read_to_end(&mut data)
+        .map_err(failed)?;
+    if data.len() > INPUT_LEN_MAX {
         let problem = format!(
             "it is longer than the limit of {} MiB for one value",
             INPUT_LEN_MAX >> 20
@@ -177,6 +190,7 @@ fn open(path: &Path) -> io::Result<Box<dyn Read + Send>> {
     })
 }
 
+/// Returns the error for an input that cannot be read.
 pub(crate) fn read_error(path: &Path, error: &io::Error) -> CommandError {
     let name = if path == Path::new(STDIN) {
         "standard input".into()

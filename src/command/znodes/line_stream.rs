@@ -35,6 +35,7 @@ impl LineStream {
                 }
             }
         };
+
         thread::Builder::new()
             .name("lines".to_owned())
             .spawn(read)
@@ -57,6 +58,7 @@ pub struct Batches<R> {
 }
 
 impl<R: Read> Batches<R> {
+    /// Creates an iterator whose batches have at most `len_max` lines.
     pub fn new(input: R, len_max: usize) -> Batches<R> {
         Batches {
             reader: BufReader::with_capacity(BUFFER_LEN, input),
@@ -65,11 +67,15 @@ impl<R: Read> Batches<R> {
         }
     }
 
+    /// Waits for one line, and adds those that are already buffered. A long line is a batch of its own.
     fn batch(&mut self) -> io::Result<Option<Batch>> {
         let Some(first) = self.line()? else { return Ok(None) };
+        let len_max = if first.len() < BUFFER_LEN { self.len_max } else { 1 };
         let mut batch = vec![first];
-        while batch.len() < self.len_max && batch[0].len() < BUFFER_LEN && self.reader.buffer().contains(&b'\n') {
-            batch.extend(self.line()?);
+        while batch.len() < len_max && self.reader.buffer().contains(&b'\n') {
+            if let Some(line) = self.line()? {
+                batch.push(line);
+            }
         }
         Ok(Some(batch))
     }
@@ -86,14 +92,17 @@ impl<R: Read> Batches<R> {
                 INPUT_LEN_MAX >> 20
             )));
         }
+
         if mem::take(&mut self.is_at_start) {
-            if matches!(line[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
+            let has_utf16_mark = matches!(line[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]);
+            if has_utf16_mark {
                 return Err(io::Error::other("the text is in UTF-16; convert it to UTF-8"));
             }
             if line.starts_with(BYTE_ORDER_MARK) {
                 line.drain(..BYTE_ORDER_MARK.len());
             }
         }
+
         if line.is_empty() {
             return Ok(None);
         }

@@ -13,8 +13,9 @@ use recipe::lock::{Lock, Mode};
 use recipe::stripes::{STRIPES_MAX, stripe};
 use serde_json::{Value, json};
 
+use crate::command::error::CommandError;
 use crate::command::job::{CommandInput, Job, owner};
-use crate::command::options::client::{CommandError, node_path};
+use crate::command::options::client::node_path;
 use crate::command::options::recipe::RecipeArguments;
 
 /// Run a command while holding a distributed lock.
@@ -63,7 +64,8 @@ pub struct Arguments {
     /// Key that selects one of the --stripes locks. The same key always selects the same lock.
     #[arg(long, value_name = "KEY", requires = "stripes")]
     key: Option<String>,
-    /// Maximum time to wait for the lock, as in 30s or 500ms; a plain number is in seconds. By default, wait indefinitely.
+    /// Maximum time to wait for the lock, as in 30s or 500ms; a plain number is in seconds. By default, wait
+    /// indefinitely.
     #[arg(long, value_name = "DURATION", value_parser = duration::seconds)]
     timeout: Option<Duration>,
     /// Instead of taking the lock, list its holders and waiters in order.
@@ -93,19 +95,16 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         let client = job.client;
         let deadline = job.deadline();
         let acquired = async {
-            let lock = Lock::new(client, &lock_path(arguments, client).await?, mode, &owner());
-            let lock = if arguments.kazoo_readers {
-                lock.admit_kazoo_readers()
-            } else {
-                lock
-            };
+            let path = lock_path(arguments, client).await?;
+            let mut lock = Lock::new(client, &path, mode, &owner());
+            if arguments.kazoo_readers {
+                lock = lock.admit_kazoo_readers();
+            }
             lock.acquire(deadline).await
         };
-        let held = job
-            .wait(acquired, || {
-                format!("timed out: another client holds the lock {}", arguments.path)
-            })
-            .await?;
+        let timeout_message = || format!("timed out: another client holds the lock {}", arguments.path);
+        let held = job.wait(acquired, timeout_message).await?;
+
         let outcome = job
             .command_while(&arguments.command, &held, &arguments.path, CommandInput::default())
             .await;
@@ -114,6 +113,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     })
 }
 
+/// Returns the path of the lock: the stripe that `--key` selects, or else the path itself.
 async fn lock_path(arguments: &Arguments, client: &Client) -> Result<String, ClientError> {
     match arguments.stripes.zip(arguments.key.as_deref()) {
         Some((count, key)) => stripe(client, &arguments.path, count, key).await,
@@ -121,6 +121,7 @@ async fn lock_path(arguments: &Arguments, client: &Client) -> Result<String, Cli
     }
 }
 
+/// Prints the holders and the waiters of the lock.
 async fn show(arguments: &Arguments, client: &Client) -> Result<ExitCode, CommandError> {
     client.sync(&arguments.path).await?;
     // Curator's locks have no znode while they are free, so this is not an error.
@@ -131,28 +132,31 @@ async fn show(arguments: &Arguments, client: &Client) -> Result<ExitCode, Comman
         );
         return Ok(ExitCode::SUCCESS);
     };
-    let participants = participants(client, &lock_path(arguments, client).await?).await?;
+    let path = lock_path(arguments, client).await?;
+    let participants = participants(client, &path).await?;
+
+    // The data of a striped lock's root is its number of stripes.
     let stripes = str::from_utf8(&root.data)
         .ok()
         .and_then(|text| text.parse::<u32>().ok());
-    if let Some(count) = stripes.filter(|_| arguments.stripes.is_none() && participants.is_empty()) {
+    if let Some(count) = stripes
+        && arguments.stripes.is_none()
+        && participants.is_empty()
+    {
         errln!(
             "warning: {} may have {count} stripes; select one with --stripes {count} --key KEY",
             arguments.path
         );
     }
+
     if arguments.json {
-        for participant in participants.iter() {
+        for participant in &participants {
             outln!("{}", as_json(participant));
         }
     } else if !participants.is_empty() {
-        outln!(
-            "{}",
-            table(
-                &["state", "mode", "owner", "session", "token", "joined"],
-                participants.iter().map(row).collect()
-            )
-        );
+        let head = ["state", "mode", "owner", "session", "token", "joined"];
+        let rows = participants.iter().map(row).collect();
+        outln!("{}", table(&head, rows));
     }
     Ok(ExitCode::SUCCESS)
 }

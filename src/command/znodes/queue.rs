@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use client::Client;
 use output::duration;
 use output::stdout::{is_output_lost, is_pipe_closed, print_item};
 use output::{errln, outln};
@@ -13,8 +14,9 @@ use recipe::queue::{Entry, Item, PRIORITY, PRIORITY_MAX, Queue};
 use serde_json::json;
 
 use super::input::Input;
+use crate::command::error::{CommandError, report_exit};
 use crate::command::job::{CommandInput, Job, owner};
-use crate::command::options::client::{node_path, report_exit};
+use crate::command::options::client::node_path;
 use crate::command::options::recipe::RecipeArguments;
 
 /// The most lines that `push --lines` sends in one transaction, unless it sends a whole file.
@@ -62,7 +64,8 @@ enum Action {
     Pop {
         #[command(flatten)]
         znode: QueuePath,
-        /// Maximum time to wait for an item, as in 30s or 500ms; a plain number is in seconds. By default, wait indefinitely.
+        /// Maximum time to wait for an item, as in 30s or 500ms; a plain number is in seconds. By default, wait
+        /// indefinitely.
         #[arg(long, value_name = "DURATION", value_parser = duration::seconds)]
         timeout: Option<Duration>,
     },
@@ -70,7 +73,8 @@ enum Action {
     Take {
         #[command(flatten)]
         znode: QueuePath,
-        /// Maximum time to wait for an item, as in 30s or 500ms; a plain number is in seconds. By default, wait indefinitely.
+        /// Maximum time to wait for an item, as in 30s or 500ms; a plain number is in seconds. By default, wait
+        /// indefinitely.
         #[arg(long, value_name = "DURATION", value_parser = duration::seconds)]
         timeout: Option<Duration>,
         /// Keep taking items until the command fails.
@@ -101,95 +105,105 @@ struct QueuePath {
 pub fn run(arguments: &Arguments) -> ExitCode {
     let client = &arguments.client;
     match &arguments.action {
-        Action::Push { znode, input, priority } => {
-            match file::push(client, input, &znode.path, *priority) {
-                Ok(file::Outcome::Pushed) => return ExitCode::SUCCESS,
-                Ok(file::Outcome::MustStream) => {}
-                Err(error) => return report_exit(Err(error)),
-            }
-            let open = |session: &_| Queue::new(session, &znode.path, &owner());
-            input.send(client, BATCH_LEN_MAX, open, async |queue, items, sent| {
-                queue
-                    .push(&items.iter().map(Vec::as_slice).collect::<Vec<_>>(), *priority)
-                    .await?;
-                *sent += items.len();
-                Ok(())
-            })
-        }
-        Action::List { znode, json } => client.run(async |session| {
-            let path = &znode.path;
-            if session.exists(&format!("{path}/entries"), false).await?.is_none() {
-                errln!("warning: there is no queue at {path}: nothing has been pushed yet, or the path is wrong");
-            }
-            let queue = Queue::new(session, path, &owner());
-            queue.list(false).await?.iter().for_each(|entry| show(entry, *json));
-            Ok(ExitCode::SUCCESS)
-        }),
-        Action::Pop { znode, timeout } => Job::execute(client, *timeout, async |job| {
-            let mut queue = Queue::new(job.client, &znode.path, &owner());
-            let item = next(job, &mut queue, &znode.path).await?;
-            print_item(&item.data);
-            if is_output_lost() || is_pipe_closed() {
-                item.put_back().await;
-                return Ok(1);
-            }
-            if item.done().await? {
-                Ok(0)
-            } else {
-                Err(CLAIM_LOST.to_owned().into())
-            }
-        }),
+        Action::Push { znode, input, priority } => push(client, input, &znode.path, *priority),
+        Action::List { znode, json } => client.run(async |session| list(session, &znode.path, *json).await),
+        Action::Pop { znode, timeout } => Job::execute(client, *timeout, async |job| pop(job, &znode.path).await),
         Action::Take {
             znode,
             timeout,
             each,
             command,
         } => Job::execute(client, *timeout, async |job| {
-            let mut queue = Queue::new(job.client, &znode.path, &owner());
-            loop {
-                let item = next(job, &mut queue, &znode.path).await?;
-                let input = CommandInput {
-                    input: Some(item.data.clone()),
-                    ..CommandInput::default()
-                };
-                let outcome = job.command_while(command, &item.taken, "the item", input).await;
-                if let Err(problem) = &outcome
-                    && *each
-                    && job.has_lost()
-                    && !job.is_signalled()
-                {
-                    errln!("warning: {}; returning the item to the queue", problem.text);
-                    match job.until_signalled(item.put_back()).await {
-                        Ok(()) => continue,
-                        Err(code) => return Ok(code),
-                    }
-                }
-                if !matches!(outcome, Ok(0)) {
-                    job.clean_up(item.put_back()).await;
-                    return outcome;
-                }
-                let is_last = !each || job.is_signalled();
-                match item.done().await? {
-                    true if is_last => return outcome,
-                    false if is_last => return Err(CLAIM_LOST.to_owned().into()),
-                    true => {}
-                    false => errln!("warning: {CLAIM_LOST}"),
-                }
-            }
+            take(job, &znode.path, command, *each).await
         }),
     }
 }
 
-async fn next(
-    job: &mut Job<'_>,
-    queue: &mut Queue,
-    path: &str,
-) -> Result<Item, crate::command::options::client::CommandError> {
-    let deadline = job.deadline();
-    job.wait(queue.take(deadline), || {
-        format!("timed out: no item is available in {path}")
+/// Adds the input to the queue: a regular file in one transaction if possible, and anything else in batches.
+fn push(client: &RecipeArguments, input: &Input, path: &str, priority: u16) -> ExitCode {
+    match file::push(client, input, path, priority) {
+        Ok(file::Outcome::Pushed) => return ExitCode::SUCCESS,
+        Ok(file::Outcome::MustStream) => {}
+        Err(error) => return report_exit(Err(error)),
+    }
+
+    let open = |session: &_| Queue::new(session, path, &owner());
+    input.send(client, BATCH_LEN_MAX, open, async |queue, items, sent| {
+        let items: Vec<&[u8]> = items.iter().map(Vec::as_slice).collect();
+        queue.push(&items, priority).await?;
+        *sent += items.len();
+        Ok(())
     })
-    .await
+}
+
+async fn list(client: &Client, path: &str, as_json: bool) -> Result<ExitCode, CommandError> {
+    let watch = false;
+    if client.exists(&format!("{path}/entries"), watch).await?.is_none() {
+        errln!("warning: there is no queue at {path}: nothing has been pushed yet, or the path is wrong");
+    }
+
+    let queue = Queue::new(client, path, &owner());
+    for entry in queue.list(watch).await? {
+        show(&entry, as_json);
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Prints the next item, and removes it. An item that cannot be printed returns to the queue.
+async fn pop(job: &mut Job<'_>, path: &str) -> Result<u8, CommandError> {
+    let mut queue = Queue::new(job.client, path, &owner());
+    let item = next(job, &mut queue, path).await?;
+    print_item(&item.data);
+    if is_output_lost() || is_pipe_closed() {
+        item.put_back().await;
+        return Ok(1);
+    }
+
+    let is_removed = item.done().await?;
+    if is_removed { Ok(0) } else { Err(CLAIM_LOST.into()) }
+}
+
+/// Runs `command` for the next item, or with `repeats` for one item after another until it fails.
+async fn take(job: &mut Job<'_>, path: &str, command: &[String], repeats: bool) -> Result<u8, CommandError> {
+    let mut queue = Queue::new(job.client, path, &owner());
+    loop {
+        let item = next(job, &mut queue, path).await?;
+        let input = CommandInput {
+            input: Some(item.data.clone()),
+            ..CommandInput::default()
+        };
+        let outcome = job.command_while(command, &item.taken, "the item", input).await;
+        let is_last = !repeats || job.is_signalled();
+
+        match outcome {
+            Ok(0) => {
+                let is_removed = item.done().await?;
+                if is_last {
+                    return if is_removed { Ok(0) } else { Err(CLAIM_LOST.into()) };
+                }
+                if !is_removed {
+                    errln!("warning: {CLAIM_LOST}");
+                }
+            }
+            Err(error) if job.has_lost() && !is_last => {
+                errln!("warning: {}; returning the item to the queue", error.text);
+                if let Err(code) = job.until_signalled(item.put_back()).await {
+                    return Ok(code);
+                }
+            }
+            failed => {
+                job.clean_up(item.put_back()).await;
+                return failed;
+            }
+        }
+    }
+}
+
+/// Waits for an item, and claims it.
+async fn next(job: &mut Job<'_>, queue: &mut Queue, path: &str) -> Result<Item, CommandError> {
+    let deadline = job.deadline();
+    let timeout_message = || format!("timed out: no item is available in {path}");
+    job.wait(queue.take(deadline), timeout_message).await
 }
 
 fn show(entry: &Entry, as_json: bool) {
@@ -199,11 +213,7 @@ fn show(entry: &Entry, as_json: bool) {
             json!({ "priority": entry.priority, "number": entry.number, "taken": entry.is_taken })
         );
     } else {
-        outln!(
-            "{:3} {:010} {}",
-            entry.priority,
-            entry.number,
-            if entry.is_taken { "taken" } else { "waits" }
-        );
+        let state = if entry.is_taken { "taken" } else { "waits" };
+        outln!("{:3} {:010} {state}", entry.priority, entry.number);
     }
 }

@@ -30,7 +30,8 @@ pub struct Arguments {
     /// Maximum number of commands that may run at the same time.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     leases: u32,
-    /// Maximum time to wait for a lease, as in 30s or 500ms; a plain number is in seconds. By default, wait indefinitely.
+    /// Maximum time to wait for a lease, as in 30s or 500ms; a plain number is in seconds. By default, wait
+    /// indefinitely.
     #[arg(long, value_name = "DURATION", value_parser = duration::seconds)]
     timeout: Option<Duration>,
     /// Use kazoo's znode layout instead of Curator's.
@@ -53,14 +54,12 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         };
         let semaphore = Semaphore::new(job.client, &arguments.path, arguments.leases, layout, &owner());
         let deadline = job.deadline();
-        let lease = job
-            .wait(semaphore.acquire(deadline), || {
-                format!("timed out: all leases of {} are taken", arguments.path)
-            })
-            .await?;
-        let what = format!("the lease of {}", arguments.path);
+        let timeout_message = || format!("timed out: all leases of {} are taken", arguments.path);
+        let lease = job.wait(semaphore.acquire(deadline), timeout_message).await?;
+
+        let description = format!("the lease of {}", arguments.path);
         let outcome = job
-            .command_while(&arguments.command, &lease, &what, CommandInput::default())
+            .command_while(&arguments.command, &lease, &description, CommandInput::default())
             .await;
         job.clean_up(lease.remove()).await;
         outcome

@@ -1,5 +1,6 @@
 //! `topic`: publish and subscribe.
 
+use std::ops::Range;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -12,8 +13,9 @@ use recipe::topic::{Message, RETAINED_DEFAULT, Retention, Subscription, Topic};
 use serde_json::json;
 
 use super::input::Input;
+use crate::command::error::CommandError;
 use crate::command::job::{CommandInput, Job};
-use crate::command::options::client::{CommandError, node_path};
+use crate::command::options::client::node_path;
 use crate::command::options::recipe::{RecipeArguments, node_name};
 
 /// How many messages a named subscriber prints before it saves its offset. With a command, the offset is saved after
@@ -50,7 +52,8 @@ enum Action {
         /// Number of messages to retain. Older ones are deleted periodically, so more may exist for a while.
         #[arg(long, value_name = "N", default_value_t = RETAINED_DEFAULT, value_parser = clap::value_parser!(u32).range(1..))]
         keep: u32,
-        /// Also delete messages older than this, as in 12h or 7d; a plain number is in seconds. By default, only --keep limits retention.
+        /// Also delete messages older than this, as in 12h or 7d; a plain number is in seconds. By default, only --keep
+        /// limits retention.
         #[arg(long, value_name = "DURATION", value_parser = duration::seconds)]
         keep_for: Option<Duration>,
     },
@@ -103,12 +106,10 @@ fn start_position(text: &str) -> Result<StartPosition, &'static str> {
     match text {
         "first" => Ok(StartPosition::First),
         "next" => Ok(StartPosition::Next),
-        number => number
-            .parse()
-            .ok()
-            .filter(|at| *at >= 0)
-            .map(StartPosition::At)
-            .ok_or("expected first, next, or an offset"),
+        number => match number.parse() {
+            Ok(offset @ 0..) => Ok(StartPosition::At(offset)),
+            _ => Err("expected first, next, or an offset"),
+        },
     }
 }
 
@@ -127,7 +128,8 @@ pub fn run(arguments: &Arguments) -> ExitCode {
             };
             let open = |client: &_| Topic::new(client, &znode.path, retention);
             // Each message is a transaction of its own, so a signal can take effect after each one.
-            input.send(&arguments.client, 1, open, publish)
+            let batch_len_max = 1;
+            input.send(&arguments.client, batch_len_max, open, publish)
         }
         Action::Subscribe(options) => Job::execute(&arguments.client, options.timeout, async |job| {
             Box::pin(subscribe(job, options)).await
@@ -149,52 +151,74 @@ async fn publish(topic: &mut Topic, messages: &[Vec<u8>], sent: &mut usize) -> R
     Ok(())
 }
 
+/// Reads the topic from the start position on. A named subscriber holds its name meanwhile, and saves its offset.
 async fn subscribe(job: &mut Job<'_>, options: &Subscribe) -> Result<u8, CommandError> {
     let topic = Topic::new(job.client, &options.znode.path, Retention::default());
     let mut subscription = match &options.name {
         Some(name) => {
-            let taken = || format!("timed out: another subscriber is using the name {name}");
+            let timeout_message = || format!("timed out: another subscriber is using the name {name}");
             let deadline = job.deadline();
-            Some(job.wait(topic.subscribe(name, deadline), taken).await?)
+            Some(job.wait(topic.subscribe(name, deadline), timeout_message).await?)
         }
         None => None,
     };
-    let range = wait_for_reply(job, topic.range()).await??;
-    let mut next = match (
-        options.from,
-        subscription.as_ref().and_then(|subscription| subscription.next),
-    ) {
-        (Some(StartPosition::First), _) => range.0,
-        (Some(StartPosition::At(at)), _) if subscription.is_some() && at > range.1 => {
-            let problem = format!(
-                "cannot save offset {at}, because the next message of the topic will be {}",
-                range.1
-            );
-            return Err(format!("{problem}; choose an earlier start with --from").into());
-        }
-        (Some(StartPosition::At(at)), _) => at,
-        (None, Some(next)) if next > range.1 => {
-            let problem = format!(
-                "the saved offset is {next}, but the next message of the topic will be {}",
-                range.1
-            );
-            return Err(
-                format!("{problem}; its messages may have been replaced, so choose a start with --from").into(),
-            );
-        }
-        (None, Some(next)) => next,
-        (Some(StartPosition::Next) | None, _) => range.1,
-    };
+    let (first, end) = wait_for_reply(job, topic.range()).await??;
+    let mut next = start_offset(options.from, subscription.as_ref(), first..end)?;
     if let Some(subscription) = &mut subscription {
         // Save the starting offset now, so that a later subscriber with this name receives every message from here on.
         confirm(job, subscription, next).await?;
     }
+
     let outcome = read(job, &topic, options, &mut next, &mut subscription).await;
     if let Some(mut subscription) = subscription {
         confirm(job, &mut subscription, next).await?;
         job.clean_up(subscription.held.remove()).await;
     }
     outcome
+}
+
+/// Returns the offset of the first message to read. `retained` ends at the offset of the topic's next message.
+fn start_offset(
+    from: Option<StartPosition>,
+    subscription: Option<&Subscription>,
+    retained: Range<i64>,
+) -> Result<i64, CommandError> {
+    let end = retained.end;
+    let saved = subscription.and_then(|subscription| subscription.next);
+    match (from, saved) {
+        (Some(StartPosition::First), _) => Ok(retained.start),
+        (Some(StartPosition::At(offset)), _) if subscription.is_some() && offset > end => {
+            let problem = format!("cannot save offset {offset}, because the next message of the topic will be {end}");
+            Err(format!("{problem}; choose an earlier start with --from").into())
+        }
+        (Some(StartPosition::At(offset)), _) => Ok(offset),
+        (None, Some(saved)) if saved > end => {
+            let problem = format!("the saved offset is {saved}, but the next message of the topic will be {end}");
+            Err(format!("{problem}; its messages may have been replaced, so choose a start with --from").into())
+        }
+        (None, Some(saved)) => Ok(saved),
+        (Some(StartPosition::Next) | None, _) => Ok(end),
+    }
+}
+
+/// Runs `command` with a message on its standard input, while the subscription is held if there is one.
+async fn run_command(
+    job: &mut Job<'_>,
+    command: &[String],
+    message: Message,
+    subscription: Option<&Subscription>,
+) -> Result<u8, CommandError> {
+    let input = CommandInput {
+        input: Some(message.data),
+        variables: vec![("RINGKEEPER_OFFSET", message.offset.to_string())],
+    };
+    match subscription {
+        Some(subscription) => {
+            job.command_while(command, &subscription.held, "the subscription", input)
+                .await
+        }
+        None => job.command(command, input).await,
+    }
 }
 
 /// Reads messages until the count, the timeout, a failure or a signal ends it. `next` is the offset after the last
@@ -217,34 +241,28 @@ async fn read(
         if message.offset > *next {
             warn_of_gap(*next, message.offset - 1);
         }
+
+        let offset = message.offset;
         if options.command.is_empty() {
             show(&message, options.json);
             if is_output_lost() || is_pipe_closed() {
                 // The offset is not advanced, so the message is delivered again.
-                return Ok(u8::from(is_output_lost()));
+                return Ok(if is_output_lost() { 1 } else { 0 });
             }
         } else {
-            let variables = vec![("RINGKEEPER_OFFSET", message.offset.to_string())];
-            let input = CommandInput {
-                input: Some(message.data),
-                variables,
-            };
-            let outcome = match &subscription {
-                Some(subscription) => {
-                    job.command_while(&options.command, &subscription.held, "the subscription", input)
-                        .await
-                }
-                None => job.command(&options.command, input).await,
-            };
+            let outcome = run_command(job, &options.command, message, subscription.as_ref()).await;
             if !matches!(outcome, Ok(0)) {
                 return outcome;
             }
         }
-        *next = message.offset + 1;
+
+        *next = offset + 1;
         count += 1;
         if let Some(subscription) = subscription {
-            let is_enough = *next - subscription.next.unwrap_or_default() >= CONFIRM_BATCH_LEN;
-            if !options.command.is_empty() || is_enough || !wait_for_reply(job, topic.has_reached(*next)).await?? {
+            let unsaved_count = *next - subscription.next.unwrap_or_default();
+            let is_due = !options.command.is_empty() || unsaved_count >= CONFIRM_BATCH_LEN;
+            // The offset is also saved before a wait for the next message.
+            if is_due || !wait_for_reply(job, topic.has_reached(*next)).await?? {
                 confirm(job, subscription, *next).await?;
             }
         }
@@ -255,19 +273,19 @@ async fn read(
     Ok(0)
 }
 
+/// Saves `next` as the subscriber's offset, unless it is saved already.
 async fn confirm(job: &mut Job<'_>, subscription: &mut Subscription, next: i64) -> Result<(), CommandError> {
     if subscription.next == Some(next) {
         return Ok(());
     }
     match wait_for_reply(job, subscription.confirm(next)).await {
-        Ok(Err(ClientError::SessionExpired)) => Err(CommandError::from(
-            "the subscription was lost: another subscriber may be using this name now".to_owned(),
-        )),
+        Ok(Err(ClientError::SessionExpired)) => {
+            Err("the subscription was lost: another subscriber may be using this name now".into())
+        }
         Ok(confirmed) => Ok(confirmed?),
-        Err(CommandError { code, text }) => Err(CommandError {
-            code,
-            text: format!("{text}; the offset may not be saved, so the last messages may be delivered again"),
-        }),
+        Err(error) => {
+            Err(error.followed_by("; the offset may not be saved, so the last messages may be delivered again"))
+        }
     }
 }
 

@@ -6,13 +6,13 @@
 use std::fmt::Display;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::num::{NonZeroU16, NonZeroU32};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
 use std::{env, io};
 
 use clap::Args;
-use client::connect_string::{Address, ConnectString};
+use client::connect_string::{Address, ConnectString, ConnectStringError};
 use client::transport;
 use load::fault::Fault;
 use load::plan::Load;
@@ -76,7 +76,8 @@ pub(super) struct Options {
     /// Operations to run, with their relative weights. Separate several mixes with ; to run them in sequence. [default:
     /// get=3,set=1]
     ///
-    /// Reads: get, watch (a get with a watch), exists, and children (getChildren on the parent of the benchmark's znodes).
+    /// Reads: get, watch (a get with a watch), exists, and children (getChildren on the parent of the benchmark's
+    /// znodes).
     ///
     /// Writes: set, create, ephemeral, sequential, delete (of a znode made by create), multi (checks and sets a
     /// znode), and insert (a multi that also creates two znodes).
@@ -118,6 +119,32 @@ pub(super) struct Options {
     fault: Vec<Fault>,
 }
 
+/// Why the options do not describe a workload.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum OptionsError {
+    #[error("{}: {source}", .path.display())]
+    Read { path: PathBuf, source: io::Error },
+    #[error("{}: {source}", .path.display())]
+    Syntax {
+        path: PathBuf,
+        source: Box<toml::de::Error>,
+    },
+    #[error("server: {0}")]
+    ConnectString(#[from] ConnectStringError),
+    #[error("server: {server}: {source}")]
+    Resolve { server: Address, source: io::Error },
+    #[error("{0} cannot be combined with {1}")]
+    Conflict(&'static str, &'static str),
+    #[error("--time and --session-timeout must be at least 1ms")]
+    TooShort,
+    #[error("--find-max must be greater than 0")]
+    ZeroLatency,
+    #[error("--nodes is {0}, but the maximum is {NODES_MAX}")]
+    TooManyNodes(u32),
+    #[error("--fault at {} s is not within the measurement, which ends at {} s", .at.as_secs_f64(), .end.as_secs_f64())]
+    LateFault { at: Duration, end: Duration },
+}
+
 /// Parses a TOML string or number as if it were given on the command line.
 fn parse<T, P: Display, E: de::Error>(value: Value, parser: impl Fn(&str) -> Result<T, P>) -> Result<T, E> {
     let text = match value {
@@ -157,9 +184,15 @@ fn parse_millis<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Dur
 
 impl Options {
     /// Reads options from a TOML file.
-    pub(super) fn read(path: &Path) -> Result<Options, String> {
-        let told = |error: &dyn Display| format!("{}: {error}", path.display());
-        toml::from_str(&user_file::read_text(path).map_err(|error| told(&error))?).map_err(|error| told(&error))
+    pub(super) fn read(path: &Path) -> Result<Options, OptionsError> {
+        let path = path.to_owned();
+        match user_file::read_text(&path) {
+            Ok(text) => toml::from_str(&text).map_err(|error| OptionsError::Syntax {
+                path,
+                source: Box::new(error),
+            }),
+            Err(source) => Err(OptionsError::Read { path, source }),
+        }
     }
 
     /// Returns the options of the preset `name`, which must be in `PRESETS`.
@@ -174,11 +207,14 @@ impl Options {
     /// Returns these options, with unset ones taken from `other`.
     pub(super) fn or(self, other: Options) -> Options {
         let has_pace = self.rate.is_some() || self.even || self.outstanding.is_some();
-        let (rate, even, outstanding) = if has_pace {
-            (self.rate, self.even, self.outstanding)
-        } else {
-            (other.rate, other.even, other.outstanding)
-        };
+        // The options of the pace exclude each other, so they all come from one source.
+        let pace = if has_pace { &self } else { &other };
+        let Options {
+            rate,
+            even,
+            outstanding,
+            ..
+        } = *pace;
         Options {
             server: if self.server.is_empty() {
                 other.server
@@ -205,8 +241,8 @@ impl Options {
 
     /// Takes the servers from the environment if none are set. An empty variable is treated as unset.
     pub(super) fn or_environment(mut self) -> Options {
-        if let Some(servers) = env::var_os(SERVER_VARIABLE).filter(|value| self.server.is_empty() && !value.is_empty())
-        {
+        let servers = env::var_os(SERVER_VARIABLE).unwrap_or_default();
+        if self.server.is_empty() && !servers.is_empty() {
             let servers = servers.to_string_lossy().into_owned();
             // The variable may have been set for other commands, and name a production ensemble.
             errln!("using {SERVER_VARIABLE}={servers}");
@@ -216,30 +252,19 @@ impl Options {
     }
 
     /// Returns the servers and the chroot.
-    pub(super) fn connect_string(&self) -> Result<ConnectString, String> {
+    pub(super) fn connect_string(&self) -> Result<ConnectString, OptionsError> {
         let text = if self.server.is_empty() {
             SERVER.to_owned()
         } else {
             self.server.join(",")
         };
-        text.parse().map_err(|error| format!("server: {error}"))
+        Ok(text.parse()?)
     }
 
     /// Applies the defaults, validates the options, and returns the resulting workload.
-    pub(super) fn load(self) -> Result<Load, String> {
+    pub(super) fn load(self) -> Result<Load, OptionsError> {
         let mut load = Load::of(resolve(&self.connect_string()?.servers)?);
-        load.pace = match (self.outstanding, self.rate) {
-            (Some(_), Some(_)) => return Err("--outstanding cannot be combined with --rate".to_owned()),
-            (Some(_), _) if self.even || self.find_max.is_some() => {
-                return Err("--outstanding cannot be combined with --even or --find-max".to_owned());
-            }
-            (Some(count), None) => Pace::Outstanding(count.get().into()),
-            (None, Some(rate)) => Pace::Random(rate.get().into()),
-            (None, None) => load.pace,
-        };
-        if let (true, Pace::Random(rate)) = (self.even, load.pace) {
-            load.pace = Pace::Even(rate);
-        }
+        load.pace = self.pace(load.pace)?;
         load.session_timeout = self.session_timeout.unwrap_or(load.session_timeout);
         load.time = self.time.unwrap_or(load.time);
         load.warm_up = self.warm_up.unwrap_or(load.warm_up);
@@ -253,37 +278,68 @@ impl Options {
         load.faults = self.fault;
         load.keep = self.keep;
         load.tls = transport::settings();
-        if load.p99_max.is_some() && !load.faults.is_empty() {
-            return Err("--find-max cannot be combined with --fault".to_owned());
-        }
-        if load.time.min(load.session_timeout) < Duration::from_millis(1) {
-            return Err("--time and --session-timeout must be at least 1ms".to_owned());
-        }
-        if load.p99_max == Some(Duration::ZERO) {
-            return Err("--find-max must be greater than 0".to_owned());
-        }
-        if load.nodes > NODES_MAX {
-            return Err(format!("--nodes is {}, but the maximum is {NODES_MAX}", load.nodes));
-        }
-        if let Some(late) = load.faults.iter().find(|fault| fault.at >= load.time) {
-            let at = late.at.as_secs_f64();
-            let end = load.time.as_secs_f64();
-            return Err(format!(
-                "--fault at {at} s is not within the measurement, which ends at {end} s"
-            ));
-        }
+
+        validate(&load)?;
         Ok(load)
+    }
+
+    /// Returns how operations are started, from `--rate`, `--even` and `--outstanding`.
+    fn pace(&self, default: Pace) -> Result<Pace, OptionsError> {
+        let pace = match (self.outstanding, self.rate) {
+            (Some(_), Some(_)) => return Err(OptionsError::Conflict("--outstanding", "--rate")),
+            (Some(_), None) if self.even || self.find_max.is_some() => {
+                return Err(OptionsError::Conflict("--outstanding", "--even or --find-max"));
+            }
+            (Some(count), None) => Pace::Outstanding(count.get().into()),
+            (None, Some(rate)) => Pace::Random(rate.get().into()),
+            (None, None) => default,
+        };
+        match pace {
+            Pace::Random(rate) if self.even => Ok(Pace::Even(rate)),
+            _ => Ok(pace),
+        }
     }
 }
 
-fn resolve(servers: &[Address]) -> Result<Vec<SocketAddr>, String> {
-    let first = |server: &Address| {
-        let addresses = server.to_string().to_socket_addrs();
-        let address =
-            addresses.and_then(|mut all| all.next().ok_or_else(|| io::Error::other("the name has no address")));
-        address.map_err(|error| format!("server: {server}: {error}"))
-    };
-    servers.iter().map(first).collect()
+/// Checks the limits and combinations that clap cannot check, because a file may provide the values.
+fn validate(load: &Load) -> Result<(), OptionsError> {
+    if load.p99_max.is_some() && !load.faults.is_empty() {
+        return Err(OptionsError::Conflict("--find-max", "--fault"));
+    }
+    if load.time.min(load.session_timeout) < Duration::from_millis(1) {
+        return Err(OptionsError::TooShort);
+    }
+    if load.p99_max == Some(Duration::ZERO) {
+        return Err(OptionsError::ZeroLatency);
+    }
+    if load.nodes > NODES_MAX {
+        return Err(OptionsError::TooManyNodes(load.nodes));
+    }
+
+    if let Some(late) = load.faults.iter().find(|fault| fault.at >= load.time) {
+        return Err(OptionsError::LateFault {
+            at: late.at,
+            end: load.time,
+        });
+    }
+    Ok(())
+}
+
+/// Returns the first address of each server.
+fn resolve(servers: &[Address]) -> Result<Vec<SocketAddr>, OptionsError> {
+    let mut resolved = Vec::new();
+    for server in servers {
+        let failed = |source| OptionsError::Resolve {
+            server: server.clone(),
+            source,
+        };
+        let mut addresses = server.to_string().to_socket_addrs().map_err(failed)?;
+        let first = addresses
+            .next()
+            .ok_or_else(|| failed(io::Error::other("the name has no address")))?;
+        resolved.push(first);
+    }
+    Ok(resolved)
 }
 
 #[cfg(test)]
@@ -301,23 +357,21 @@ mod tests {
     #[test]
     fn the_help_states_the_actual_defaults() {
         let command = Options::augment_args(Command::new("bench"));
-        let told = command.get_arguments().filter_map(|argument| {
+        let defaults = command.get_arguments().filter_map(|argument| {
             let help = argument.get_help()?.to_string();
             let (_, default) = help.rsplit_once("[default: ")?;
             Some(format!("--{}={}", argument.get_long()?, default.trim_end_matches(']')))
         });
-        let told: Vec<String> = told.collect();
-        assert_eq!(told.len(), 11, "{told:?}");
-        let [silent, explicit] = [vec![], told.iter().map(String::as_str).collect()].map(|words| {
-            format!(
-                "{:?}",
-                Load {
-                    seed: 0,
-                    ..line(&words).load().unwrap()
-                }
-            )
-        });
-        assert_eq!(silent, explicit);
+        let defaults: Vec<String> = defaults.collect();
+        assert_eq!(defaults.len(), 11, "{defaults:?}");
+
+        let workload = |words: &[&str]| {
+            let mut load = line(words).load().unwrap();
+            load.seed = 0;
+            format!("{load:?}")
+        };
+        let explicit: Vec<&str> = defaults.iter().map(String::as_str).collect();
+        assert_eq!(workload(&[]), workload(&explicit));
     }
 
     #[test]
@@ -334,23 +388,26 @@ mod tests {
         let file: Options =
             toml::from_str("rate = 5\neven = true\nnodes = 7\nvalue-len = 20\nfault = ['1=true']").unwrap();
         let load = line(&["--outstanding=3", "--mix=set"]).or(file.clone()).load().unwrap();
-        assert_eq!(
-            (load.pace, load.nodes, load.values.max()),
-            (Pace::Outstanding(3), 7, 20)
-        );
-        assert_eq!((load.mixes[0].to_string().as_str(), load.faults.len()), ("set", 1));
+
+        assert_eq!(load.pace, Pace::Outstanding(3));
+        assert_eq!(load.mixes[0].to_string(), "set");
+        assert_eq!(load.nodes, 7);
+        assert_eq!(load.values.max(), 20);
+        assert_eq!(load.faults.len(), 1);
+
         assert_eq!(line(&[]).or(file).load().unwrap().pace, Pace::Even(5.0));
     }
 
     #[test]
     fn invalid_options_are_reported_with_their_location() {
-        let complaint = |text: &str| toml::from_str::<Options>(text).unwrap_err().to_string();
-        assert!(complaint("\nsesions = 1").contains("line 2"));
+        let error_for = |text: &str| toml::from_str::<Options>(text).unwrap_err().to_string();
+        assert!(error_for("\nsesions = 1").contains("line 2"));
         assert!(
-            complaint("mix = 'put'")
+            error_for("mix = 'put'")
                 .contains("expected weighted operations, as in get=3,set=1; the operations are get, set")
         );
-        assert!(complaint("sessions = 0").contains("sessions"));
+        assert!(error_for("sessions = 0").contains("sessions"));
+
         for wrong in [
             "rate = 1\noutstanding = 1",
             "nodes = 10000001",

@@ -82,7 +82,7 @@ impl TuneReport {
     /// Returns the number of problems found. A kernel that is only too old for the preferred driver is not one.
     pub fn problem_count(&self) -> usize {
         let is_problem =
-            |finding: &&Finding| (finding.subject, finding.severity) != (FindingSubject::Kernel, Severity::Slows);
+            |finding: &&Finding| finding.subject != FindingSubject::Kernel || finding.severity != Severity::Slows;
         self.unmet.iter().filter(is_problem).count() + self.faults().count()
     }
 
@@ -115,19 +115,33 @@ impl TuneReport {
         )
     }
 
+    fn write_measurements(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "\nmeasured on this host")?;
+        for metric in [
+            ProbeMetric::Sync,
+            ProbeMetric::SleepLate,
+            ProbeMetric::WakeUp,
+            ProbeMetric::Clock,
+        ] {
+            writeln!(f, "  {}", self.measurements.describe(metric))?;
+        }
+        let round_trip = format_measurement(&self.measurements.round_trip);
+        writeln!(f, "  loopback round trip: {round_trip}")
+    }
+
     fn write_unmet(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.unmet.iter().try_for_each(
-            |Finding {
-                 severity, wrong, mend, ..
-             }| {
-                let cost = match severity {
-                    Severity::Stops => "the server does not start",
-                    Severity::Warns => "the server starts, but reaches this limit early",
-                    Severity::Slows => "the server starts, but requests may take slightly longer",
-                };
-                writeln!(f, "\n  {wrong}\n    cost  {cost}\n    fix   {mend}")
-            },
-        )
+        for Finding {
+            severity, wrong, mend, ..
+        } in &self.unmet
+        {
+            let cost = match severity {
+                Severity::Stops => "the server does not start",
+                Severity::Warns => "the server starts, but reaches this limit early",
+                Severity::Slows => "the server starts, but requests may take slightly longer",
+            };
+            writeln!(f, "\n  {wrong}\n    cost  {cost}\n    fix   {mend}")?;
+        }
+        Ok(())
     }
 
     fn write_faults(&self, f: &mut fmt::Formatter<'_>, risk: Risk) -> fmt::Result {
@@ -149,8 +163,10 @@ impl TuneReport {
     }
 
     fn write_knobs(&self, f: &mut fmt::Formatter<'_>, verdict: &KnobStatus) -> fmt::Result {
-        let mut knobs = self.knobs.iter().filter(|knob| knob.verdict == *verdict);
-        knobs.try_for_each(|Knob { name, found, .. }| writeln!(f, "  {name}: {found}"))
+        for knob in self.knobs.iter().filter(|knob| knob.verdict == *verdict) {
+            writeln!(f, "  {}: {}", knob.name, knob.found)?;
+        }
+        Ok(())
     }
 }
 
@@ -158,20 +174,8 @@ impl fmt::Display for TuneReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "layout\n  {}", self.plan.replace('\n', "\n  "))?;
         self.write_memory(f)?;
-        writeln!(f, "\nmeasured on this host")?;
-        for metric in [
-            ProbeMetric::Sync,
-            ProbeMetric::SleepLate,
-            ProbeMetric::WakeUp,
-            ProbeMetric::Clock,
-        ] {
-            writeln!(f, "  {}", self.measurements.describe(metric))?;
-        }
-        writeln!(
-            f,
-            "  loopback round trip: {}",
-            format_measurement(&self.measurements.round_trip)
-        )?;
+        self.write_measurements(f)?;
+
         writeln!(f, "\nproblems: {}", self.problem_count())?;
         self.write_unmet(f)?;
         self.write_faults(f, Risk::Data)?;
@@ -180,8 +184,9 @@ impl fmt::Display for TuneReport {
             writeln!(f, "\ncould not be checked")?;
             self.write_knobs(f, &KnobStatus::Unknown)?;
         }
+
         writeln!(f, "\npassed")?;
-        let enough = |subject: &FindingSubject| self.unmet.iter().all(|finding| finding.subject != *subject);
+        let is_met = |subject: &FindingSubject| self.unmet.iter().all(|finding| finding.subject != *subject);
         // These matter only for some drivers, so the lack of a finding does not mean that they were checked.
         let optional = [
             FindingSubject::Kernel,
@@ -191,8 +196,8 @@ impl fmt::Display for TuneReport {
         let required = FindingSubject::ALL
             .into_iter()
             .filter(|subject| !optional.contains(subject));
-        let enough: Vec<&str> = required.filter(enough).map(FindingSubject::name).collect();
-        writeln!(f, "  startup requirements: {}", enough.join(", "))?;
+        let met: Vec<&str> = required.filter(is_met).map(FindingSubject::name).collect();
+        writeln!(f, "  startup requirements: {}", met.join(", "))?;
         self.write_knobs(f, &KnobStatus::Right)
     }
 }
@@ -247,17 +252,15 @@ mod tests {
                 serving_cores: Some(serving_cores),
                 ..Default::default()
             };
-            let copies = Copies::of(&tuning::plan(&tuning::Machine::uniform(cpus), &options).unwrap());
-            let text = TuneReport {
-                copies,
-                ..report(Vec::new())
-            }
-            .to_string();
+            let plan = tuning::plan(&tuning::Machine::uniform(cpus), &options).unwrap();
+            let mut report = report(Vec::new());
+            report.copies = Copies::of(&plan);
+
+            let text = report.to_string();
+
             let counts = format!("cores: {serving_cores} (ringkeeper.servingCores)\n  copies of the data: {trees}\n");
-            assert!(
-                text.contains(&counts) && text.contains("adds a copy: about 100 bytes per znode"),
-                "{text}"
-            );
+            assert!(text.contains(&counts), "{text}");
+            assert!(text.contains("adds a copy: about 100 bytes per znode"), "{text}");
         }
     }
 
@@ -265,17 +268,14 @@ mod tests {
     #[test]
     fn a_kernel_that_only_lacks_the_preferred_driver_is_not_a_problem() {
         let count = |subject, severity| {
-            let unmet = vec![Finding {
+            let mut report = report(Vec::new());
+            report.unmet.push(Finding {
                 severity,
                 subject,
                 wrong: String::new(),
                 mend: String::new(),
-            }];
-            TuneReport {
-                unmet,
-                ..report(Vec::new())
-            }
-            .problem_count()
+            });
+            report.problem_count()
         };
         assert_eq!(count(FindingSubject::Kernel, Severity::Slows), 0);
         assert_eq!(count(FindingSubject::Kernel, Severity::Stops), 1);
@@ -295,7 +295,7 @@ mod tests {
         ]);
         let text = report.to_string();
         assert_eq!(report.problem_count(), 2);
-        let places = [
+        let parts = [
             "problems: 2",
             "barriers: odd",
             "CAN BE LOST",
@@ -303,11 +303,11 @@ mod tests {
             "and fsync in /data: p50 100 µs",
         ];
         let mut rest = text.as_str();
-        for place in places {
-            rest = rest
-                .split_once(place)
-                .unwrap_or_else(|| panic!("{place} is missing or too early in\n{text}"))
-                .1;
+        for part in parts {
+            let Some((_, after)) = rest.split_once(part) else {
+                panic!("{part} is missing or too early in\n{text}");
+            };
+            rest = after;
         }
         assert!(rest.contains("could not be checked\n  governor: unseen\n"), "{text}");
     }

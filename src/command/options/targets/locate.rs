@@ -2,8 +2,8 @@
 //!
 //! No session is needed, so this also works at a member that is draining or has no leader.
 //!
-//! Invariant: nothing is guessed. A server is taken for a member only if it reports that member's id, and if the user has
-//! named it, or it reports the same ensemble id as the servers that the user has named.
+//! Invariant: nothing is guessed. A server is taken for a member only if it reports that member's id, and if the user
+//! has named it, or it reports the same ensemble id as the servers that the user has named.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use admin::identity::{COMMAND, INSTANCE_HEADER, Identity};
 use backup::admin_client::{Location, Locator};
+use cli::member_list::id_list;
 use client::connect_string::Address;
 use client::members::client_address;
 use client::roster::Roster;
@@ -26,75 +27,105 @@ use futures_lite::future;
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum length of a response's first line. An identity has about 120 bytes.
 const LINE_LEN_MAX: u64 = 1024;
-const UNSUPPORTED: &str =
-    "this is a client port of ZooKeeper or an older Ringkeeper; select the server by its admin address";
+
+/// Why a server's admin port cannot be found.
+#[derive(Debug, thiserror::Error)]
+pub enum LocateError {
+    #[error("this is a client port of ZooKeeper or an older Ringkeeper; select the server by its admin address")]
+    Unsupported,
+    #[error(
+        "this is a client port, at which member {id} has responded; to select that member, pass `{id} --server {server}`"
+    )]
+    ClientPort { id: u64, server: Address },
+    #[error("no server provides the member list without credentials; use --server or --member instead of --all")]
+    NoMemberList,
+    #[error("member {id}: there is no such member; the members are {}", id_list(.members))]
+    UnknownId { id: u64, members: Vec<u64> },
+    /// Like `UnknownId`, for an admin client, which names the member itself.
+    #[error("there is no such member; the members are {}", id_list(.0))]
+    NotListed(Vec<u64>),
+    #[error("both {0} and {1} have this id; pass an admin address instead")]
+    Ambiguous(Address, Address),
+    /// Holds the problem of each server.
+    #[error("cannot look up members; check --server: {}", .0.join("; "))]
+    NoMemberResponds(Vec<String>),
+    #[error("the servers belong to different ensembles; list only one ensemble in --server")]
+    SeveralEnsembles,
+    #[error("{cause}. Check that the member runs, and list its client address in --server")]
+    Unconfirmed { cause: String },
+    #[error("the server has no admin port; set admin.enableServer=true")]
+    NoAdminPort,
+}
+
+/// Turns a function that finds an admin port into the locator of an admin client.
+pub(super) fn locator(locate: impl Fn() -> Result<Option<Location>, LocateError> + Send + Sync + 'static) -> Locator {
+    Arc::new(move || locate().map_err(|error| error.to_string()))
+}
 
 /// Returns a locator for an address that is either a client port or an admin port.
 pub(super) fn any_port(server: Address) -> Locator {
     let is_admin_port = AtomicBool::new(false);
-    Arc::new(move || {
+    locator(move || {
         if is_admin_port.load(Ordering::Relaxed) {
             return Ok(None);
         }
         // After a failure, the admin client connects to the address itself, and reports the cause.
         let line = probe(&server).unwrap_or_default();
         if line.starts_with(b"Zookeeper version") || line.starts_with(b"This ZooKeeper") {
-            return Err(UNSUPPORTED.to_owned());
+            return Err(LocateError::Unsupported);
         }
         is_admin_port.store(line.starts_with(b"HTTP/"), Ordering::Relaxed);
-        serde_json::from_slice(&line)
-            .ok()
-            .map(|identity| location(&server, &identity))
-            .transpose()
+        match serde_json::from_slice(&line) {
+            Ok(identity) => location(&server, &identity).map(Some),
+            Err(_) => Ok(None),
+        }
     })
 }
 
 /// Fails if `server` is the client port of a member, and names that member.
-pub(super) fn reject_client_port(server: &Address) -> Result<(), String> {
-    match serde_json::from_slice(&probe(server).unwrap_or_default()) {
-        Ok(Identity { id: Some(id), .. }) => Err(format!(
-            "this is a client port, at which member {id} has responded; to select that member, pass `{id} --server {server}`"
-        )),
+pub(super) fn reject_client_port(server: &Address) -> Result<(), LocateError> {
+    let line = probe(server).unwrap_or_default();
+    match serde_json::from_slice(&line) {
+        Ok(Identity { id: Some(id), .. }) => Err(LocateError::ClientPort {
+            id,
+            server: server.clone(),
+        }),
         _ => Ok(()),
     }
 }
 
 /// Returns the ids of all members, and at least one.
-pub(super) fn member_ids(servers: &[Address]) -> Result<Vec<u64>, String> {
+pub(super) fn member_ids(servers: &[Address]) -> Result<Vec<u64>, LocateError> {
     let ids: Vec<u64> = Ensemble::ask(servers)?.listed.into_keys().collect();
     if ids.is_empty() {
-        return Err(
-            "no server provides the member list without credentials; use --server or --member instead of --all".into(),
-        );
+        return Err(LocateError::NoMemberList);
     }
     Ok(ids)
 }
 
 /// Fails if the member list lacks one of `ids`. A list that is unavailable is no error, because a command may retry.
-pub(super) fn check_ids(servers: &[Address], ids: &[u64]) -> Result<(), String> {
+pub(super) fn check_ids(servers: &[Address], ids: &[u64]) -> Result<(), LocateError> {
     let Ok(members) = member_ids(servers) else {
         return Ok(());
     };
-    let unknown = ids.iter().find(|id| !members.contains(id));
-    unknown.map_or(Ok(()), |id| {
-        Err(format!("member {id}: {}", no_such_member(members.iter())))
-    })
+    match ids.iter().find(|id| !members.contains(id)) {
+        Some(&id) => Err(LocateError::UnknownId { id, members }),
+        None => Ok(()),
+    }
 }
 
 /// Finds the admin port of the member `id`.
-pub(super) fn member(servers: &[Address], id: u64) -> Result<Location, String> {
+pub(super) fn member(servers: &[Address], id: u64) -> Result<Location, LocateError> {
     let ensemble = Ensemble::ask(servers)?;
     let listed = ensemble.listed_member(id);
     let named = ensemble.named.iter().filter(|(_, identity)| identity.id == Some(id));
     // The listed address is preferred, because a named one may belong to a proxy on another host.
     let mut found = listed.iter().chain(named);
     let Some((server, identity)) = found.next() else {
-        return Err(listed.err().unwrap_or_default());
+        return Err(listed.expect_err("a listed member would have been found"));
     };
     match found.find(|(_, other)| other.instance != identity.instance) {
-        Some((other, _)) => Err(format!(
-            "both {server} and {other} have this id; pass an admin address instead"
-        )),
+        Some((other, _)) => Err(LocateError::Ambiguous(server.clone(), other.clone())),
         None => location(server, identity),
     }
 }
@@ -109,75 +140,70 @@ struct Ensemble {
 }
 
 impl Ensemble {
-    fn ask(servers: &[Address]) -> Result<Ensemble, String> {
+    fn ask(servers: &[Address]) -> Result<Ensemble, LocateError> {
         let mut named = Vec::new();
         let mut problems = Vec::new();
-        for (server, response) in servers.iter().zip(future::block_on(survey(servers, identify))) {
+        let responses = future::block_on(survey(servers, identify));
+        for (server, response) in servers.iter().zip(responses) {
             match response {
                 Ok(Identity { id: None, .. }) => {
-                    problems.push(format!("{server} is standalone, so select it by its admin address"))
+                    problems.push(format!("{server} is standalone, so select it by its admin address"));
                 }
                 Ok(identity) => named.push((server.clone(), identity)),
                 Err(error) => problems.push(format!("{server}: {error}")),
             }
         }
+
         let responding: Vec<Address> = named.iter().map(|(server, _)| server.clone()).collect();
-        let known = responding
-            .first()
-            .ok_or_else(|| format!("cannot look up members; check --server: {}", problems.join("; ")))?;
+        let known = responding.first().ok_or(LocateError::NoMemberResponds(problems))?;
         let ids: BTreeSet<u64> = named.iter().filter_map(|(_, identity)| identity.ensemble).collect();
         if ids.len() > 1 {
-            return Err("the servers belong to different ensembles; list only one ensemble in --server".to_owned());
+            return Err(LocateError::SeveralEnsembles);
         }
+
         let mut roster = Roster::default();
         future::block_on(roster.ask(&responding));
         // The list has only plaintext ports.
         let tls_port = transport::process_wide().map(|_| known.port);
-        let listed = roster.list.iter().flat_map(|list| list.members()).map(|(id, spec)| {
-            let address = client_address(spec, known);
-            (
-                id.to_u64(),
-                Address {
-                    port: tls_port.unwrap_or(address.port),
-                    ..address
-                },
-            )
-        });
+        let mut listed = BTreeMap::new();
+        for (id, spec) in roster.list.iter().flat_map(|list| list.members()) {
+            let mut address = client_address(spec, known);
+            if let Some(port) = tls_port {
+                address.port = port;
+            }
+            listed.insert(id.to_u64(), address);
+        }
+
         Ok(Ensemble {
             id: ids.first().copied(),
             named,
-            listed: listed.collect(),
+            listed,
         })
     }
 
     /// Returns the server at the address that the member list has for `id`, if it is that member.
-    fn listed_member(&self, id: u64) -> Result<(Address, Identity), String> {
-        let cause = match self.listed.get(&id).map(|server| (server, identify(server))) {
-            None if self.listed.is_empty() => "no server provides the member list without credentials".to_owned(),
-            None => return Err(no_such_member(self.listed.keys())),
-            Some((server, Ok(found))) if found.id == Some(id) && self.id.is_some() && found.ensemble == self.id => {
-                return Ok((server.clone(), found));
-            }
-            Some((server, Ok(_))) => format!("the server at {server} does not confirm that it is this member"),
-            Some((server, Err(error))) => format!("{server}: {error}"),
+    fn listed_member(&self, id: u64) -> Result<(Address, Identity), LocateError> {
+        if self.listed.is_empty() {
+            let cause = "no server provides the member list without credentials".to_owned();
+            return Err(LocateError::Unconfirmed { cause });
+        }
+        let Some(server) = self.listed.get(&id) else {
+            return Err(LocateError::NotListed(self.listed.keys().copied().collect()));
         };
-        Err(format!(
-            "{cause}. Check that the member runs, and list its client address in --server"
-        ))
+
+        let is_member = |found: &Identity| found.id == Some(id) && self.id.is_some() && found.ensemble == self.id;
+        let cause = match identify(server) {
+            Ok(found) if is_member(&found) => return Ok((server.clone(), found)),
+            Ok(_) => format!("the server at {server} does not confirm that it is this member"),
+            Err(error) => format!("{server}: {error}"),
+        };
+        Err(LocateError::Unconfirmed { cause })
     }
 }
 
-fn no_such_member<'m>(members: impl Iterator<Item = &'m u64>) -> String {
-    format!(
-        "there is no such member; the members are {}",
-        members.map(u64::to_string).collect::<Vec<_>>().join(", ")
-    )
-}
-
-fn location(server: &Address, identity: &Identity) -> Result<Location, String> {
-    let admin = identity
-        .admin
-        .ok_or("the server has no admin port; set admin.enableServer=true")?;
+/// Returns the admin port that a server has reported at its client address `server`.
+fn location(server: &Address, identity: &Identity) -> Result<Location, LocateError> {
+    let admin = identity.admin.ok_or(LocateError::NoAdminPort)?;
     let host = if admin.ip().is_unspecified() {
         server.host.clone()
     } else {
@@ -196,15 +222,21 @@ fn location(server: &Address, identity: &Identity) -> Result<Location, String> {
 
 /// Asks a client port for the server's identity. An error names the cause.
 fn identify(server: &Address) -> io::Result<Identity> {
-    let unsupported = |_| io::Error::other(UNSUPPORTED);
-    probe(server)
-        .and_then(|line| serde_json::from_slice(&line).map_err(unsupported))
-        .map_err(|error| {
-            let diagnosis = diagnose(server, Port::Client, transport::process_wide()).map(|found| found.to_string());
-            diagnosis
-                .or_else(|| transport::explain(&error))
-                .map_or(error, io::Error::other)
-        })
+    let error = match probe(server) {
+        Ok(line) => match serde_json::from_slice(&line) {
+            Ok(identity) => return Ok(identity),
+            Err(_) => io::Error::other(LocateError::Unsupported),
+        },
+        Err(error) => error,
+    };
+
+    if let Some(diagnosis) = diagnose(server, Port::Client, transport::process_wide()) {
+        return Err(io::Error::other(diagnosis.to_string()));
+    }
+    match transport::explain(&error) {
+        Some(explanation) => Err(io::Error::other(explanation)),
+        None => Err(error),
+    }
 }
 
 /// Sends a request to which both a client port and an HTTP port respond, and returns the first line of the response.

@@ -8,13 +8,15 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 
 use client::four_letter::send_command;
 
-use super::setup::{CONFIG_FILE, Ports};
+use super::error::DevError;
+use super::setup::{CONFIG_FILE, MemberSetup, Ports};
 use crate::command::job::sys::kill_on_parent_exit;
 
 const LOG_FILE: &str = "server.log";
 /// How much of the log an error includes.
 const TAIL_LINES: usize = 10;
 
+/// A member, and its process while that runs.
 pub(super) struct Member {
     pub id: u8,
     pub ports: Ports,
@@ -24,7 +26,9 @@ pub(super) struct Member {
 }
 
 impl Member {
-    pub fn start(id: u8, ports: Ports, directory: PathBuf, defines: &[String]) -> Result<Member, String> {
+    /// Starts a member. `defines` are passed to it as `-D` options.
+    pub fn start(setup: MemberSetup, defines: &[String]) -> Result<Member, DevError> {
+        let MemberSetup { id, ports, directory } = setup;
         let defines = defines.iter().map(|define| format!("-D{define}")).collect();
         let mut member = Member {
             id,
@@ -33,13 +37,15 @@ impl Member {
             defines,
             process: None,
         };
-        member.spawn().map(|()| member)
+        member.spawn()?;
+        Ok(member)
     }
 
     /// Starts the process. Only the main thread may call this, because the process dies with the calling thread.
-    pub fn spawn(&mut self) -> Result<(), String> {
+    pub fn spawn(&mut self) -> Result<(), DevError> {
         let process = self.command().and_then(|mut command| command.spawn());
-        self.process = Some(process.map_err(|error| format!("cannot start member {}: {error}", self.id))?);
+        let process = process.map_err(|source| DevError::Spawn { id: self.id, source })?;
+        self.process = Some(process);
         Ok(())
     }
 
@@ -58,6 +64,7 @@ impl Member {
             .stdout(log.try_clone()?)
             .stderr(log)
             .env_remove("NOTIFY_SOCKET");
+
         // The log is the only source for the reason of a failed start.
         command.env("RINGKEEPER_LOG", "info");
         // In a process group of its own, the member does not receive the terminal's Ctrl-C.
@@ -70,6 +77,7 @@ impl Member {
         self.process.as_ref().map_or(0, Child::id)
     }
 
+    /// Returns whether the process was started, and [`take_exit`](Member::take_exit) has not seen it end.
     pub fn is_running(&self) -> bool {
         self.process.is_some()
     }
@@ -92,19 +100,19 @@ impl Member {
     pub fn define_warnings(&self) -> Vec<String> {
         let log = fs::read_to_string(self.directory.join(LOG_FILE)).unwrap_or_default();
         let warning = |define: &String| {
-            let start = log.find(&format!("{}: ", define.split('=').next()?))?;
+            let name = define.split('=').next()?;
+            let start = log.find(&format!("{name}: "))?;
             log[start..].lines().next().map(str::to_owned)
         };
         self.defines.iter().filter_map(warning).collect()
     }
 
+    /// Returns the last [`TAIL_LINES`] lines of the member's log.
     pub fn log_tail(&self) -> String {
         let log = fs::read_to_string(self.directory.join(LOG_FILE)).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();
-        format!(
-            "The end of its log:\n{}",
-            lines[lines.len().saturating_sub(TAIL_LINES)..].join("\n")
-        )
+        let start = lines.len().saturating_sub(TAIL_LINES);
+        lines[start..].join("\n")
     }
 }
 

@@ -9,7 +9,6 @@ use std::{env, fs, io};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use client::connect_string::Address;
-use client::error::ClientError;
 use client::{Acl, Client, Config};
 use futures_lite::future;
 use output::errln;
@@ -17,9 +16,18 @@ use sha1::{Digest as _, Sha1};
 use tempfile::TempDir;
 use tree::tree::CONFIG;
 
+use super::error::DevError;
+
 pub(super) const CONFIG_FILE: &str = "zoo.cfg";
-/// ZooKeeper's usual client, admin, quorum and election ports.
-const USUAL_PORTS: [u16; 4] = [2181, 8080, 2888, 3888];
+/// ZooKeeper's usual ports.
+const USUAL_PORTS: Ports = Ports {
+    client: 2181,
+    admin: 8080,
+    quorum: 2888,
+    election: 3888,
+};
+/// The port number that lets the kernel choose a free port.
+const ANY_PORT: u16 = 0;
 /// The members share a host, so they neither claim CPUs nor preallocate large log segments.
 const SETTINGS: &str = "\
 tickTime=2000
@@ -43,12 +51,20 @@ pub(super) struct Ports {
 }
 
 impl Ports {
+    /// Returns the address at which clients reach the member.
     pub fn client_address(self) -> Address {
         Address {
             host: "127.0.0.1".into(),
             port: self.client,
         }
     }
+}
+
+/// The id, ports and directory of one member.
+pub(super) struct MemberSetup {
+    pub id: u8,
+    pub ports: Ports,
+    pub directory: PathBuf,
 }
 
 /// A temporary directory with a subdirectory for each member. Dropping it removes the directory.
@@ -61,9 +77,9 @@ pub(super) struct Setup {
 
 impl Setup {
     /// Chooses the ports, and writes the members' files. `first_port` is the value of `--port`.
-    pub fn create(count: u8, first_port: Option<u16>, settings: &str) -> Result<Setup, String> {
-        let ports = choose_ports(count, first_port).map_err(|error| format!("cannot find free ports: {error}"))?;
-        let password = random::nonce().map_err(|error| error.to_string())?;
+    pub fn create(count: u8, first_port: Option<u16>, settings: &str) -> Result<Setup, DevError> {
+        let ports = choose_ports(count, first_port).map_err(DevError::Ports)?;
+        let password = random::nonce().map_err(DevError::Password)?;
         let create = || -> io::Result<Setup> {
             let directory = TempDir::with_prefix_in("ringkeeper-dev-", env::temp_dir().canonicalize()?)?;
             fs::set_permissions(directory.path(), fs::Permissions::from_mode(0o700))?;
@@ -72,28 +88,30 @@ impl Setup {
                 ports,
                 credentials: format!("super:{password}"),
             };
-            setup.write_files(settings).map(|()| setup)
+            setup.write_files(settings)?;
+            Ok(setup)
         };
-        create().map_err(|error| {
-            format!(
-                "cannot create the files in {}: {error}; set TMPDIR to another directory",
-                env::temp_dir().display()
-            )
+
+        create().map_err(|source| DevError::Files {
+            parent: env::temp_dir(),
+            source,
         })
     }
 
-    /// Returns the server id, ports and directory of each member.
-    pub fn members(&self) -> impl Iterator<Item = (u8, Ports, PathBuf)> {
-        self.ports
-            .iter()
-            .zip(1..)
-            .map(|(ports, id)| (id, *ports, self.directory().join(format!("member-{id}"))))
+    /// Returns the members in the order of their ids, which start at 1.
+    pub fn members(&self) -> impl Iterator<Item = MemberSetup> {
+        self.ports.iter().zip(1..).map(|(&ports, id)| {
+            let directory = self.directory().join(format!("member-{id}"));
+            MemberSetup { id, ports, directory }
+        })
     }
 
+    /// Returns the temporary directory that contains all files.
     pub fn directory(&self) -> &Path {
         self.directory.path()
     }
 
+    /// Returns the connect string with every member.
     pub fn connect_string(&self) -> String {
         self.ports
             .iter()
@@ -104,7 +122,7 @@ impl Setup {
 
     /// Lets every client write `/zookeeper/config`, which `reconfig` and similar commands require. Unlike `skipACL`,
     /// this leaves all other ACLs in effect.
-    pub fn allow_changes(&self) -> Result<(), String> {
+    pub fn allow_changes(&self) -> Result<(), DevError> {
         let allow = async {
             let config = Config::new(&self.connect_string())?.credentials("digest", &self.credentials);
             let client = Client::connect(config).await?;
@@ -112,50 +130,46 @@ impl Setup {
             client.close().await;
             Ok(())
         };
-        future::block_on(allow).map_err(|error: ClientError| format!("cannot allow changes of {CONFIG}: {error}"))
+        future::block_on(allow).map_err(DevError::AllowChanges)
     }
 
-    pub fn remove(self) -> Result<(), String> {
-        self.directory
-            .close()
-            .map_err(|error| format!("cannot remove the temporary directory: {error}"))
+    /// Removes the directory. Unlike dropping the setup, this reports a failure.
+    pub fn remove(self) -> Result<(), DevError> {
+        self.directory.close().map_err(DevError::Remove)
     }
 
+    /// Writes the `myid` and the configuration file of each member.
     fn write_files(&self, settings: &str) -> io::Result<()> {
-        let line = |(
-            id,
-            Ports {
+        let mut member_list = String::new();
+        for MemberSetup { id, ports, .. } in self.members() {
+            let Ports {
                 client,
                 quorum,
                 election,
                 ..
-            },
-            _,
-        ): (u8, Ports, PathBuf)| {
-            format!("server.{id}=127.0.0.1:{quorum}:{election};127.0.0.1:{client}\n")
-        };
-        let list: String = self.members().map(line).collect();
+            } = ports;
+            member_list += &format!("server.{id}=127.0.0.1:{quorum}:{election};127.0.0.1:{client}\n");
+        }
         let digest = STANDARD.encode(Sha1::digest(&self.credentials));
-        for (id, Ports { admin, .. }, directory) in self.members() {
+        let super_user = format!("DigestAuthenticationProvider.superDigest=super:{digest}\n");
+
+        for MemberSetup { id, ports, directory } in self.members() {
             let data_dir = directory.join("data");
             fs::create_dir_all(&data_dir)?;
             fs::write(data_dir.join("myid"), format!("{id}\n"))?;
-            let own = format!(
-                "dataDir={}\nadmin.serverAddress=127.0.0.1\nadmin.serverPort={admin}\n",
-                escaped(&data_dir.to_string_lossy())
-            );
-            let super_user = format!("DigestAuthenticationProvider.superDigest=super:{digest}\n");
-            fs::write(
-                directory.join(CONFIG_FILE),
-                [&own, settings, &super_user, &list].concat(),
-            )?;
+
+            let data_dir = escaped(&data_dir.to_string_lossy());
+            let admin = ports.admin;
+            let own = format!("dataDir={data_dir}\nadmin.serverAddress=127.0.0.1\nadmin.serverPort={admin}\n");
+            let config = [&own, settings, &super_user, &member_list].concat();
+            fs::write(directory.join(CONFIG_FILE), config)?;
         }
         Ok(())
     }
 }
 
-/// Returns [`SETTINGS`] with the values that `defines` set, and the remaining definitions. A server prefers its file to a
-/// `-D` option, so those values must be in the file.
+/// Returns [`SETTINGS`] with the values that `defines` set, and the remaining definitions. A server prefers its file to
+/// a `-D` option, so those values must be in the file.
 pub(super) fn apply_defines(defines: &[String]) -> (String, Vec<String>) {
     let mut settings: BTreeMap<&str, &str> = SETTINGS.lines().filter_map(|line| line.split_once('=')).collect();
     let mut remaining = Vec::new();
@@ -166,6 +180,7 @@ pub(super) fn apply_defines(defines: &[String]) -> (String, Vec<String>) {
             None => remaining.push(define.clone()),
         }
     }
+
     let line = |(key, value): (&str, &str)| {
         // `dev` finds out with `conf` whether a member serves.
         let required = if key == "4lw.commands.whitelist" && value != "*" {
@@ -187,28 +202,46 @@ fn escaped(value: &str) -> String {
     value.encode_utf16().map(escape).collect()
 }
 
+/// Chooses the ports of `count` members. Each kind of port is numbered consecutively, as far as those ports are free.
 fn choose_ports(count: u8, first_port: Option<u16>) -> io::Result<Vec<Ports>> {
-    let first_ports = first_port.map_or(USUAL_PORTS, |client| [client, 0, 0, 0]);
+    let first = match first_port {
+        Some(client) => Ports {
+            client,
+            admin: ANY_PORT,
+            quorum: ANY_PORT,
+            election: ANY_PORT,
+        },
+        None => USUAL_PORTS,
+    };
+
     // The ports stay bound until all are chosen, so that they differ.
     let mut reserved = Vec::new();
     let mut reserve = |first: u16, index: u8| -> io::Result<u16> {
-        let wanted = first.checked_add(index.into()).filter(|_| first != 0).unwrap_or(0);
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, wanted)).or_else(|error| {
-            errln!("port {wanted} is not available, so another port is used: {error}");
-            TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
-        })?;
+        let wanted = match first {
+            ANY_PORT => ANY_PORT,
+            _ => first.checked_add(index.into()).unwrap_or(ANY_PORT),
+        };
+        let listener = bind_or_any(wanted)?;
         let port = listener.local_addr()?.port();
         reserved.push(listener);
         Ok(port)
     };
-    let ports = (0..count).map(|index| {
-        let [client, admin, quorum, election] = first_ports.map(|first| reserve(first, index));
-        Ok(Ports {
-            client: client?,
-            admin: admin?,
-            quorum: quorum?,
-            election: election?,
-        })
-    });
-    ports.collect()
+
+    let mut ports = Vec::new();
+    for index in 0..count {
+        ports.push(Ports {
+            client: reserve(first.client, index)?,
+            admin: reserve(first.admin, index)?,
+            quorum: reserve(first.quorum, index)?,
+            election: reserve(first.election, index)?,
+        });
+    }
+    Ok(ports)
+}
+
+fn bind_or_any(wanted: u16) -> io::Result<TcpListener> {
+    TcpListener::bind((Ipv4Addr::LOCALHOST, wanted)).or_else(|error| {
+        errln!("port {wanted} is not available, so another port is used: {error}");
+        TcpListener::bind((Ipv4Addr::LOCALHOST, ANY_PORT))
+    })
 }

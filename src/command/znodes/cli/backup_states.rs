@@ -5,6 +5,8 @@ use std::net::SocketAddr;
 use backup::point_in_time::PointInTime;
 use client::connect_string::{Address, ConnectString};
 
+use crate::command::error::CommandError;
+
 /// Opens the backup states named at the end of a command. Returns the address to connect to, and the command to run
 /// there.
 ///
@@ -12,8 +14,8 @@ use client::connect_string::{Address, ConnectString};
 /// A point in time is invalid, there are too many, or `open` fails.
 pub(super) fn resolve(
     words: &[String],
-    mut open: impl FnMut(PointInTime) -> Result<SocketAddr, String>,
-) -> Result<(ConnectString, Vec<String>), String> {
+    mut open: impl FnMut(PointInTime) -> Result<SocketAddr, CommandError>,
+) -> Result<(ConnectString, Vec<String>), CommandError> {
     let count = words.iter().rev().take_while(|word| word.starts_with('@')).count();
     let (command, moments) = words.split_at(words.len() - count);
     let moments = moments
@@ -21,46 +23,44 @@ pub(super) fn resolve(
         .map(|word| word[1..].parse())
         .collect::<Result<Vec<PointInTime>, _>>()?;
     let mut command = command.to_vec();
+    let is_diff_of_one_path = matches!(&command[..], [name] | [name, _] if name == "diff");
     let address = match moments[..] {
         [] => open(PointInTime::Newest)?,
-        [one] => open(one)?,
-        [one, other] if command.first().is_some_and(|word| word == "diff") && command.len() < 3 => {
-            let path = command.get(1).cloned().unwrap_or_else(|| "/".to_owned());
-            let one = open(one)?;
-            let other = open(other)?;
-            command = vec!["diff".to_owned(), format!("{one}{path}"), format!("{other}{path}")];
-            one
+        [moment] => open(moment)?,
+        [first, second] if is_diff_of_one_path => {
+            let path = command.get(1).map_or("/", String::as_str);
+            let first = open(first)?;
+            let second = open(second)?;
+            command = vec!["diff".to_owned(), format!("{first}{path}"), format!("{second}{path}")];
+            first
         }
         _ => {
             return Err(
-                "a command takes one point in time; only diff takes two, as in diff /config @2h @newest".to_owned(),
+                "a command takes one point in time; only diff takes two, as in diff /config @2h @newest".into(),
             );
         }
     };
+
     let server = Address {
         host: address.ip().to_string().into(),
         port: address.port(),
     };
-    Ok((
-        ConnectString {
-            servers: vec![server],
-            chroot: "".into(),
-        },
-        command,
-    ))
+    let target = ConnectString {
+        servers: vec![server],
+        chroot: "".into(),
+    };
+    Ok((target, command))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn resolved(line: &str) -> Result<String, String> {
+    fn resolved(line: &str) -> Result<String, CommandError> {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
         let open = |moment| {
-            Ok(SocketAddr::from((
-                [127, 0, 0, 1],
-                if moment == PointInTime::Newest { 1 } else { 2 },
-            )))
+            let port = if moment == PointInTime::Newest { 1 } else { 2 };
+            Ok(SocketAddr::from(([127, 0, 0, 1], port)))
         };
         let (server, words) = resolve(&words, open)?;
         Ok(format!("{server} {}", words.join(" ")))
@@ -68,10 +68,11 @@ mod tests {
 
     #[test]
     fn a_command_takes_one_point_in_time_and_diff_takes_two() {
-        assert_eq!(resolved("ls /"), Ok("127.0.0.1:1 ls /".to_owned()));
-        assert_eq!(resolved("get -s /a@b @0x5"), Ok("127.0.0.1:2 get -s /a@b".to_owned()));
+        assert_eq!(resolved("ls /").unwrap(), "127.0.0.1:1 ls /");
+        assert_eq!(resolved("get -s /a@b @0x5").unwrap(), "127.0.0.1:2 get -s /a@b");
         let both = "127.0.0.1:2 diff 127.0.0.1:2/a 127.0.0.1:1/a";
-        assert_eq!(resolved("diff /a @2h @newest"), Ok(both.to_owned()));
-        assert!(resolved("get /a @0x5 @0x6").is_err() && resolved("ls / @yesterday").is_err());
+        assert_eq!(resolved("diff /a @2h @newest").unwrap(), both);
+        assert!(resolved("get /a @0x5 @0x6").is_err());
+        assert!(resolved("ls / @yesterday").is_err());
     }
 }

@@ -15,26 +15,41 @@ pub fn move_forward(definition: &Command, mut arguments: Vec<OsString>) -> Vec<O
         return arguments;
     };
     let options: Vec<&Arg> = cli.get_arguments().chain(definition.get_arguments()).collect();
+
+    // Skip the program's name, and the options before the subcommand.
     let mut at = 1;
     while let Some(len) = arguments.get(at).and_then(|word| option_len(&options, word)) {
         at += len;
     }
+
     if arguments.get(at).is_none_or(|word| word != "cli") {
         return arguments;
     }
     let mut words = arguments.split_off(at + 1).into_iter();
     let mut kept: Vec<OsString> = Vec::new();
     while let Some(word) = words.next() {
-        let len = if word == "--help" && command(&kept).is_empty() {
+        let command = command(&kept);
+        let len = if expects_value(&command) {
+            None
+        } else if word == "--help" && command.is_empty() {
             Some(1)
         } else {
             option_len(&options, &word)
         };
-        match len.filter(|_| !expects_value(&command(&kept))) {
-            // Without the command, clap reports the missing value instead of using the command's name for it.
-            Some(len) if words.len() < len - 1 => return [arguments, vec![word]].concat(),
-            Some(len) => arguments.extend([word].into_iter().chain(words.by_ref().take(len - 1))),
-            None if word == "--" => kept.extend([word].into_iter().chain(words.by_ref())),
+        match len {
+            Some(len) => {
+                let value_count = len - 1;
+                arguments.push(word);
+                if words.len() < value_count {
+                    // Without the command, clap reports the missing value instead of using the command's name for it.
+                    return arguments;
+                }
+                arguments.extend(words.by_ref().take(value_count));
+            }
+            None if word == "--" => {
+                kept.push(word);
+                kept.extend(words.by_ref());
+            }
             None => kept.push(word),
         }
     }
@@ -44,14 +59,12 @@ pub fn move_forward(definition: &Command, mut arguments: Vec<OsString>) -> Vec<O
 /// Returns the number of words in the option that starts with `word`, or `None` if it is not one of `options`.
 fn option_len(options: &[&Arg], word: &OsString) -> Option<usize> {
     let word = word.to_string_lossy();
-    let (name, has_value) = word.split_once('=').map_or((&*word, false), |(name, _)| (name, true));
+    let has_value = word.contains('=');
+    let name = word.split('=').next()?;
     let name = name.strip_prefix("--")?;
     let option = options.iter().find(|option| option.get_long() == Some(name))?;
-    Some(if has_value || !option.get_action().takes_values() {
-        1
-    } else {
-        2
-    })
+    let takes_next_word = !has_value && option.get_action().takes_values();
+    Some(if takes_next_word { 2 } else { 1 })
 }
 
 /// Returns the words from the command's name on. zkCli's own options, such as `-server`, may come before it.

@@ -14,7 +14,7 @@ use std::collections::HashMap;
 use std::fmt::Write as _;
 use std::ops::Range;
 
-use minijinja::machinery::ast::{BinOpKind, CallArg, Expr, Macro, Stmt, UnaryOpKind};
+use minijinja::machinery::ast::{BinOp, BinOpKind, CallArg, Expr, Filter, Macro, Stmt, UnaryOpKind};
 
 /// The filter that fails if its input is undefined or too large. Its argument is an index into [`Checked::names`].
 pub const REQUIRED: &str = "__required";
@@ -67,6 +67,7 @@ pub fn insert(source: &str, template: &Stmt<'_>) -> Checked {
         functions: FUNCTIONS.into(),
     };
     walk.statement(template);
+
     // The sort is stable, so the end of an inner expression stays before the end of an outer one.
     walk.edits.sort_by_key(|(range, _)| range.start);
     let mut checked = String::new();
@@ -75,6 +76,7 @@ pub fn insert(source: &str, template: &Stmt<'_>) -> Checked {
         write!(checked, "{}{text}", &source[copied..range.start]).expect("writing to a String cannot fail");
         copied = range.end;
     }
+
     Checked {
         source: checked + &source[copied..],
         names: walk.names,
@@ -82,6 +84,7 @@ pub fn insert(source: &str, template: &Stmt<'_>) -> Checked {
     }
 }
 
+/// A traversal of a template's syntax tree, which collects the edits to its source.
 struct Walk<'a> {
     source: &'a str,
     /// Parts of the source, each with its replacement.
@@ -109,7 +112,7 @@ impl Walk<'_> {
                 self.body(branch.true_body.iter().chain(&branch.false_body));
             }
             Stmt::WithBlock(with) => {
-                for (target, value) in with.assignments.iter() {
+                for (target, value) in &with.assignments {
                     self.assignment(target, value);
                 }
                 self.body(&with.body);
@@ -157,13 +160,17 @@ impl Walk<'_> {
         }
     }
 
+    /// Visits an expression, and adds the check for it if it is required.
     fn expression(&mut self, expression: &Expr<'_>, presence: Presence) {
         self.operands(expression, presence);
-        self.keys
-            .extend(key(expression).map(|key| (key, expression.span().end_line as usize)));
-        let (Required, Some(range)) = (presence, self.extent(expression)) else {
+        if let Some(key) = key(expression) {
+            self.keys.push((key, expression.span().end_line as usize));
+        }
+        if presence == Optional {
             return;
-        };
+        }
+        let Some(range) = self.extent(expression) else { return };
+
         let check = format!("|{REQUIRED}({})", self.names.len());
         match expression {
             // Without parentheses, the filter would apply to the whole test in `a is eq b`.
@@ -175,10 +182,11 @@ impl Walk<'_> {
             Expr::Filter(_) => self.edits.push((range.end..range.end, check)),
             _ => return,
         }
-        self.names
-            .push(self.aliases.get(&self.source[range.clone()]).cloned().unwrap_or(range));
+        let alias = self.aliases.get(&self.source[range.clone()]);
+        self.names.push(alias.cloned().unwrap_or(range));
     }
 
+    /// Visits the parts of an expression. Each kind of expression decides which of them may be undefined.
     fn operands(&mut self, expression: &Expr<'_>, presence: Presence) {
         match expression {
             Expr::Var(_) | Expr::Const(_) => {}
@@ -195,19 +203,7 @@ impl Walk<'_> {
                 UnaryOpKind::Not => self.expression(&unary.expr, Optional),
                 UnaryOpKind::Neg => self.expression(&unary.expr, Required),
             },
-            Expr::BinOp(binary) => {
-                use BinOpKind::{Eq, Gt, Gte, In, Lt, Lte, Ne, ScAnd, ScOr};
-                let both = [&binary.left, &binary.right];
-                match binary.op {
-                    Eq | Ne | Lt | Lte | Gt | Gte | In => self.comparison(expression, &both),
-                    ScAnd => self.expressions(both, presence),
-                    ScOr => {
-                        self.expression(&binary.left, Optional);
-                        self.expression(&binary.right, presence);
-                    }
-                    _ => self.expressions(both, Required),
-                }
-            }
+            Expr::BinOp(binary) => self.binary(expression, binary, presence),
             Expr::Compare(chain) => {
                 let operands = [&chain.expr].into_iter().chain(chain.ops.iter().map(|step| &step.expr));
                 self.comparison(expression, &operands.collect::<Vec<_>>());
@@ -216,33 +212,20 @@ impl Walk<'_> {
                 self.expression(&branch.test_expr, Optional);
                 self.expressions([&branch.true_expr].into_iter().chain(&branch.false_expr), presence);
             }
-            Expr::Filter(filter) => {
-                let presence = if ["default", "d"].contains(&filter.name) {
+            Expr::Filter(filter) => self.filter(filter),
+            Expr::Test(test) => {
+                let presence = if TYPE_TESTS.contains(&test.name) {
                     Optional
                 } else {
                     Required
                 };
-                let lists_all = matches!(&filter.expr, Some(Expr::Var(all)) if all.id == ALL_SETTINGS);
-                if !(lists_all && filter.name == "items") {
-                    self.expressions(&filter.expr, presence);
-                }
-                self.arguments(&filter.args, presence);
-            }
-            Expr::Test(test) => {
-                self.expression(
-                    &test.expr,
-                    if TYPE_TESTS.contains(&test.name) {
-                        Optional
-                    } else {
-                        Required
-                    },
-                );
+                self.expression(&test.expr, presence);
                 self.arguments(&test.args, Required);
             }
             Expr::Call(call) => {
                 if matches!(&call.expr, Expr::Var(function) if self.functions.contains(&function.id)) {
-                    self.edits
-                        .push((end(&call.expr)..end(&call.expr), FUNCTION_SUFFIX.to_owned()));
+                    let name_end = end(&call.expr);
+                    self.edits.push((name_end..name_end, FUNCTION_SUFFIX.to_owned()));
                 }
                 self.expression(&call.expr, Optional);
                 self.arguments(&call.args, Required);
@@ -251,6 +234,34 @@ impl Walk<'_> {
             Expr::Tuple(tuple) => self.expressions(&tuple.items, Required),
             Expr::Map(map) => self.expressions(map.keys.iter().chain(&map.values), Required),
         }
+    }
+
+    fn binary(&mut self, whole: &Expr<'_>, binary: &BinOp<'_>, presence: Presence) {
+        use BinOpKind::{Eq, Gt, Gte, In, Lt, Lte, Ne, ScAnd, ScOr};
+
+        let both = [&binary.left, &binary.right];
+        match binary.op {
+            Eq | Ne | Lt | Lte | Gt | Gte | In => self.comparison(whole, &both),
+            ScAnd => self.expressions(both, presence),
+            ScOr => {
+                self.expression(&binary.left, Optional);
+                self.expression(&binary.right, presence);
+            }
+            _ => self.expressions(both, Required),
+        }
+    }
+
+    fn filter(&mut self, filter: &Filter<'_>) {
+        let is_default = matches!(filter.name, "default" | "d");
+        let presence = if is_default { Optional } else { Required };
+
+        // The check would reject the variable with all settings, which a loop may list.
+        let is_all_settings = matches!(&filter.expr, Some(Expr::Var(variable)) if variable.id == ALL_SETTINGS);
+        let lists_all_settings = is_all_settings && filter.name == "items";
+        if !lists_all_settings {
+            self.expressions(&filter.expr, presence);
+        }
+        self.arguments(&filter.args, presence);
     }
 
     fn expressions<'e>(&mut self, expressions: impl IntoIterator<Item = &'e Expr<'e>>, presence: Presence) {
@@ -269,13 +280,14 @@ impl Walk<'_> {
         }
     }
 
+    /// Rewrites a comparison as a call to [`COMPARE`], by turning each operator into a string between commas.
     fn comparison(&mut self, whole: &Expr<'_>, operands: &[&Expr<'_>]) {
         self.expressions(operands.iter().copied(), Required);
         let Some(range) = self.extent(whole) else { return };
         for left in &operands[..operands.len() - 1] {
             // Only closing parentheses, commas and spaces can come between an operand and the operator.
             let rest = self.source[end(left)..].trim_start_matches(|c: char| c.is_whitespace() || "),".contains(c));
-            let at = self.source.len() - rest.len();
+            let operator_start = self.source.len() - rest.len();
             let len = match rest.find(|c| !"<>=!".contains(c)) {
                 // The operator is `in` or `not in`.
                 Some(0) | None => rest.find("in").map_or(0, |offset| offset + "in".len()),
@@ -283,19 +295,22 @@ impl Walk<'_> {
             };
             let written = &rest[..len];
             let (test, spaces): (String, String) = written.chars().partition(|c| !c.is_whitespace());
-            self.edits
-                .push((at..at + written.len(), format!(", {test:?},{spaces}")));
+            self.edits.push((
+                operator_start..operator_start + written.len(),
+                format!(", {test:?},{spaces}"),
+            ));
         }
         self.enclose(&range, format!(")|{COMPARE}"));
     }
 
+    /// Inserts an opening parenthesis before `range`, and `closing` after it.
     fn enclose(&mut self, range: &Range<usize>, closing: String) {
         self.edits.push((range.start..range.start, "(".to_owned()));
         self.edits.push((range.end..range.end, closing));
     }
 
-    /// Returns the position of an expression, apart from parentheses that it starts with. The filters of a `{% filter %}`
-    /// block have no input, and so no position.
+    /// Returns the position of an expression, apart from parentheses that it starts with. The filters of a `{% filter
+    /// %}` block have no input, and so no position.
     fn extent(&self, expression: &Expr<'_>) -> Option<Range<usize>> {
         Some(self.start(expression)?..end(expression))
     }
@@ -315,8 +330,8 @@ impl Walk<'_> {
             // `not a` and `-a` start before their operand. `a is not b` and `a not in b` start with it.
             Expr::UnaryOp(unary) => {
                 let is_prefix = ["not", "-"].iter().any(|prefix| self.source[own..].starts_with(prefix));
-                self.start(&unary.expr)
-                    .map(|operand| if is_prefix { own.min(operand) } else { operand })
+                let operand = self.start(&unary.expr)?;
+                Some(if is_prefix { own.min(operand) } else { operand })
             }
             Expr::Var(_) | Expr::Const(_) | Expr::List(_) | Expr::Tuple(_) | Expr::Map(_) => Some(own),
         }

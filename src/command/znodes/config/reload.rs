@@ -10,8 +10,8 @@ use std::time::Duration;
 use ids::Millis;
 use output::{duration, errln};
 
-use crate::command::job::{CommandInput, Job};
-use crate::command::options::client::CommandError;
+use crate::command::error::CommandError;
+use crate::command::job::{CommandInput, Job, TimeLimit};
 
 /// How often the command runs for one version of the file.
 const ATTEMPTS_MAX: u32 = 12;
@@ -33,7 +33,8 @@ impl<'a> Reload<'a> {
     pub fn new(command: &'a [String], file: &Path, first_delay: Duration, timeout: Option<Duration>) -> Reload<'a> {
         let name = file.file_name().unwrap_or_default().display();
         let marker = file.with_file_name(format!(".{name}.reload-pending"));
-        let due = (!command.is_empty() && marker.exists()).then(Millis::default);
+        let is_pending = !command.is_empty() && marker.exists();
+        let due = is_pending.then(Millis::default);
         Reload {
             command,
             marker,
@@ -68,17 +69,15 @@ impl<'a> Reload<'a> {
 
     /// Runs the command once if it is due. A failure is an error with the command's exit code.
     pub async fn run_once(&mut self, job: &mut Job<'_>) -> Result<(), CommandError> {
-        self.attempt(job).await.map_err(|CommandError { code, text }| {
-            let next = if self.marker.exists() {
-                "the next run repeats it"
-            } else {
-                "run it again yourself"
-            };
-            CommandError {
-                code,
-                text: format!("{text}; {next}"),
-            }
-        })
+        let Err(error) = self.attempt(job).await else {
+            return Ok(());
+        };
+        let advice = if self.marker.exists() {
+            "; the next run repeats it"
+        } else {
+            "; run it again yourself"
+        };
+        Err(error.followed_by(advice))
     }
 
     /// Runs the command if it is due. A failure is reported and schedules a retry, unless a signal has arrived.
@@ -98,12 +97,16 @@ impl<'a> Reload<'a> {
         Ok(())
     }
 
+    /// Runs the command if it is due, and removes the marker if it succeeds.
     async fn attempt(&mut self, job: &mut Job<'_>) -> Result<(), CommandError> {
         if self.due.take_if(|due| *due <= job.client.now()).is_none() {
             return Ok(());
         }
         let name = format!("{:?}", self.command[0]);
-        let limit = ("--reload-timeout", self.timeout);
+        let limit = TimeLimit {
+            option: "--reload-timeout",
+            duration: self.timeout,
+        };
         let code = job
             .command_within(self.command, CommandInput::default(), &name, limit)
             .await?;

@@ -1,9 +1,10 @@
 //! `config render`: renders a file from a template, and keeps it up to date.
 //!
-//! Each round reads the settings, evaluates the template, stages the result if it differs from the file, runs the check,
-//! installs the result, and runs the command. A failure before the installation leaves the file unchanged.
+//! Each round reads the settings, evaluates the template, stages the result if it differs from the file, runs the
+//! check, installs the result, and runs the command. A failure before the installation leaves the file unchanged.
 
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -17,17 +18,17 @@ use minijinja::Value;
 use output::{duration, errln, outln};
 
 use super::reload::Reload;
-use super::sources::Sources;
+use super::sources::{MergedSettings, Sources};
 use super::target::{NewFile, Target};
+use super::template::{DiscoverError, SERVICES_MAX};
 use super::variables::UsedKeys;
 use super::{SettingsPaths, is_unstable, missing_root, template, variables};
-use crate::command::job::{CommandInput, Job};
-use crate::command::options::client::{CommandError, node_path};
+use crate::command::error::CommandError;
+use crate::command::job::{CommandInput, Job, TimeLimit};
+use crate::command::options::client::node_path;
 
 /// The environment variable that gives the check the path of the new content.
 const STAGED_FILE: &str = "RINGKEEPER_FILE";
-/// How many different services one template may discover.
-const SERVICES_MAX: usize = 1_000;
 
 /// Render a template with the settings, and optionally run a command when the output file changes.
 ///
@@ -51,19 +52,19 @@ pub(super) struct Render {
     /// only if it exits with 0.
     #[arg(long, value_name = "COMMAND", requires = "to")]
     check: Option<String>,
-    /// Time limit of the check, as in 500ms or 30s. A check that takes longer is killed, and has failed. By default, there
-    /// is no limit.
+    /// Time limit of the check, as in 500ms or 30s. A check that takes longer is killed, and has failed. By default,
+    /// there is no limit.
     #[arg(long, value_name = "DURATION", value_parser = time_limit, requires = "check")]
     check_timeout: Option<Duration>,
-    /// Time limit of COMMAND, as in 500ms or 30s. A command that takes longer is killed, and has failed. By default, there
-    /// is no limit.
+    /// Time limit of COMMAND, as in 500ms or 30s. A command that takes longer is killed, and has failed. By default,
+    /// there is no limit.
     #[arg(long, value_name = "DURATION", value_parser = time_limit, requires = "command")]
     reload_timeout: Option<Duration>,
     /// Keep running, and render again whenever the settings or the discovered services change.
     #[arg(long, requires = "to")]
     watch: bool,
-    /// With --watch, how long to wait before a failed COMMAND runs again, as in 500ms or 5s. The delay doubles after each
-    /// failure, up to 64 times this value.
+    /// With --watch, how long to wait before a failed COMMAND runs again, as in 500ms or 5s. The delay doubles after
+    /// each failure, up to 64 times this value.
     #[arg(long, value_name = "DURATION", value_parser = duration::seconds, default_value = "1s", requires = "watch")]
     retry_delay: Duration,
     /// Command to run after the file has changed, with its arguments. If it fails, it is repeated: after a delay with
@@ -73,69 +74,95 @@ pub(super) struct Render {
 }
 
 fn time_limit(text: &str) -> Result<Duration, String> {
-    let limit = Some(duration::seconds(text)?).filter(|limit| !limit.is_zero());
-    limit.ok_or_else(|| "expected more than 0; omit the option for no limit".to_owned())
+    let limit = duration::seconds(text)?;
+    if limit.is_zero() {
+        return Err("expected more than 0; omit the option for no limit".to_owned());
+    }
+    Ok(limit)
 }
 
 /// The rendered text, or why the current settings cannot be rendered.
-type Rendered = Result<String, String>;
+type Rendered = Result<String, CommandError>;
 
+/// Runs `ringkeeper config render`, and returns its exit code.
 pub async fn run(job: &mut Job<'_>, render: &Render) -> Result<u8, CommandError> {
     let client = job.client;
-    let mut sources = job
-        .wait(
-            async { Sources::open(client, render.paths.roots()).await.map(Some) },
-            String::new,
-        )
-        .await?;
+    let opened = async { Sources::open(client, render.paths.roots()).await.map(Some) };
+    let mut sources = job.wait(opened, String::new).await?;
     let evaluate = async |sources: &mut Sources| render.evaluate(sources).await.map(Some);
+
     let Some(to) = &render.to else {
         let text = job.wait(evaluate(&mut sources), String::new).await??;
         outln!("{}", text.strip_suffix('\n').unwrap_or(&text));
         return Ok(0);
     };
-    if let Ok(old) = fs::metadata(to) {
-        if fs::metadata(&render.template).is_ok_and(|file| (file.dev(), file.ino()) == (old.dev(), old.ino())) {
-            return Err(format!("{} is the template; name another file with --to", to.display()).into());
-        }
-        render.new_file.warn_if_ignored(to, &old);
-    }
+    render.check_output_file(to)?;
+
     let mut reload = Reload::new(&render.command, to, render.retry_delay, render.reload_timeout);
     loop {
         let updated = match job.wait(evaluate(&mut sources), String::new).await? {
             Ok(text) => render.update(job, to, &text, &mut reload).await,
-            Err(problem) => Err(problem.into()),
+            Err(error) => Err(error),
         };
         match updated {
             Ok(()) if render.watch => {}
             Ok(()) => return reload.run_once(job).await.map(|()| 0),
-            Err(problem) if !render.watch || job.is_signalled() => return Err(problem),
-            Err(problem) => errln!("error: {}; will try again after the next change", problem.text),
+            Err(error) if !render.watch || job.is_signalled() => return Err(error),
+            Err(error) => errln!("error: {}; will try again after the next change", error.text),
         }
-        loop {
-            reload.run_with_retry(job).await?;
-            if job.is_signalled() {
-                return Ok(0);
+
+        if let ControlFlow::Break(code) = wait_for_change(job, &mut sources, &mut reload).await? {
+            return Ok(code);
+        }
+    }
+}
+
+/// Waits until a setting or a service changes, and meanwhile runs the reload whenever it is due. After a signal, breaks
+/// with the exit code.
+async fn wait_for_change(
+    job: &mut Job<'_>,
+    sources: &mut Sources,
+    reload: &mut Reload<'_>,
+) -> Result<ControlFlow<u8>, CommandError> {
+    let client = job.client;
+    loop {
+        reload.run_with_retry(job).await?;
+        if job.is_signalled() {
+            return Ok(ControlFlow::Break(0));
+        }
+
+        let changed = async { Some(sources.changed().await) };
+        let is_due = async {
+            match reload.due() {
+                Some(due) => client.sleep_until(due).await,
+                None => future::pending().await,
             }
-            let changed = async { Some(sources.changed().await) };
-            let is_due = async {
-                match reload.due() {
-                    Some(due) => client.sleep_until(due).await,
-                    None => future::pending().await,
-                }
-                None
-            };
-            match job.until_signalled(future::or(changed, is_due)).await {
-                Ok(Some(changed)) => break changed?,
-                Ok(None) => {}
-                Err(code) => return Ok(code),
-            }
+            None
+        };
+        match job.until_signalled(future::or(changed, is_due)).await {
+            Ok(Some(Ok(()))) => return Ok(ControlFlow::Continue(())),
+            Ok(Some(Err(error))) => return Err(error.into()),
+            Ok(None) => {}
+            Err(code) => return Ok(ControlFlow::Break(code)),
         }
     }
 }
 
 impl Render {
-    /// Evaluates the template. With `--watch`, it does so again if a cache has missed a change to a setting that was used.
+    /// Fails if the output file is the template, and warns about the options that an existing file ignores.
+    fn check_output_file(&self, to: &Path) -> Result<(), CommandError> {
+        let Ok(old) = fs::metadata(to) else { return Ok(()) };
+        let is_template =
+            fs::metadata(&self.template).is_ok_and(|file| file.dev() == old.dev() && file.ino() == old.ino());
+        if is_template {
+            return Err(format!("{} is the template; name another file with --to", to.display()).into());
+        }
+        self.new_file.warn_if_ignored(to, &old);
+        Ok(())
+    }
+
+    /// Evaluates the template. With `--watch`, it does so again if a cache has missed a change to a setting that was
+    /// used.
     async fn evaluate(&self, sources: &mut Sources) -> Result<Rendered, ClientError> {
         let used = UsedKeys::default();
         let rendered = self.evaluate_once(sources, used.clone()).await?;
@@ -148,55 +175,61 @@ impl Render {
     /// Reads the settings and evaluates the template. That runs on its own thread, so that signals and the session are
     /// served meanwhile, and it asks this task for each service that it discovers.
     async fn evaluate_once(&self, sources: &mut Sources, used: UsedKeys) -> Result<Rendered, ClientError> {
-        let (settings, missing) = match sources.settings().await {
-            Err(error) if is_unstable(&error) => return Ok(Err(error.to_string())),
+        let MergedSettings { settings, missing } = match sources.settings().await {
+            Err(error) if is_unstable(&error) => return Ok(Err(CommandError::other(error))),
             read => read?,
         };
         // A host needs no overrides, but a file without the defaults would be wrong.
         let defaults = &self.paths.defaults;
-        if let Some(root) = missing
-            .iter()
-            .find(|root| defaults.is_empty() || defaults.contains(root))
-        {
-            return Ok(Err(missing_root(root)));
+        let is_required = |root: &&String| defaults.is_empty() || defaults.contains(root);
+        if let Some(root) = missing.iter().find(is_required) {
+            return Ok(Err(missing_root(root).into()));
         }
+
         let (lookup_sender, mut lookups) = mpsc::unbounded();
         let discover = move |path: &str| {
             let (answer, answered) = oneshot::channel();
             // If this task has ended, the answer is dropped.
             let _ = lookup_sender.unbounded_send((path.to_owned(), answer));
-            future::block_on(answered).unwrap_or_else(|canceled| Err(canceled.to_string()))
+            future::block_on(answered).unwrap_or_else(|canceled| Err(DiscoverError::Canceled(canceled)))
         };
+
         let path = self.template.clone();
         let (finish, finished) = oneshot::channel();
         let thread = thread::Builder::new()
             .name("template".to_owned())
             .stack_size(template::STACK_LEN);
-        if let Err(error) = thread.spawn(move || finish.send(template::render(&path, &settings, &used, discover))) {
-            return Ok(Err(format!("cannot start a thread for the template: {error}")));
+        let evaluate = move || finish.send(template::render(&path, &settings, &used, discover));
+        if let Err(error) = thread.spawn(evaluate) {
+            return Ok(Err(format!("cannot start a thread for the template: {error}").into()));
         }
+
         // Each service is read once, so that the whole file sees the same instances.
-        let mut services: BTreeMap<String, Result<Value, String>> = BTreeMap::new();
+        let mut services: BTreeMap<String, Result<Value, DiscoverError>> = BTreeMap::new();
         while let Some((path, answer)) = lookups.next().await {
             let instances = match services.get(&path) {
                 Some(known) => known.clone(),
                 None if services.len() < SERVICES_MAX => Render::discover(sources, &path).await,
-                None => Err(format!(
-                    "exceeds the limit of {SERVICES_MAX} services; split the template"
-                )),
+                None => Err(DiscoverError::TooMany),
             };
             let _ = answer.send(instances.clone());
             services.insert(path, instances);
         }
         sources.retain_services(|path| services.contains_key(path));
-        Ok(finished
-            .await
-            .unwrap_or_else(|_| Err(format!("{}: the template engine failed", self.template.display()))))
+
+        Ok(match finished.await {
+            Ok(rendered) => rendered.map_err(CommandError::other),
+            Err(_) => Err(format!("{}: the template engine failed", self.template.display()).into()),
+        })
     }
 
-    async fn discover(sources: &mut Sources, path: &str) -> Result<Value, String> {
-        let service = node_path(path).map_err(|problem| format!("discover({path:?}): {problem}"))?;
-        let listing = sources.service(&service).await.map_err(|error| error.to_string())?;
+    /// Returns the instances of the service at `path`, and warns about those that are invalid.
+    async fn discover(sources: &mut Sources, path: &str) -> Result<Value, DiscoverError> {
+        let service = node_path(path).map_err(|reason| DiscoverError::Path {
+            path: path.to_owned(),
+            reason,
+        })?;
+        let listing = sources.service(&service).await?;
         for (name, problem) in &listing.unreadable {
             errln!("warning: {path}/{name} is not a valid instance: {problem}");
         }
@@ -211,38 +244,39 @@ impl Render {
         text: &str,
         reload: &mut Reload<'_>,
     ) -> Result<(), CommandError> {
-        let about = |error: io::Error| format!("{}: {error}", to.display());
-        let target = Target::find(to).map_err(about)?;
+        let failed = |error: io::Error| format!("{}: {error}", to.display());
+        let target = Target::find(to).map_err(failed)?;
         if target.contains(text) {
             return Ok(());
         }
-        let staged = target.stage(text, &self.new_file).map_err(about)?;
+        let staged = target.stage(text, &self.new_file).map_err(failed)?;
         if let Some(check) = &self.check {
-            let variables = vec![(STAGED_FILE, staged.path().display().to_string())];
-            let shell = ["sh", "-c", check].map(str::to_owned);
-            let unchanged = format!("so {} was not changed", to.display());
-            let input = CommandInput {
-                input: Some(Vec::new()),
-                variables,
-            };
-            let outcome = job
-                .command_within(&shell, input, "the check", ("--check-timeout", self.check_timeout))
-                .await;
-            let code = outcome.map_err(|error| CommandError {
-                text: format!("{}, {unchanged}", error.text),
-                ..error
-            })?;
-            if job.is_signalled() {
-                let text = format!("a signal interrupted the check, {unchanged}");
-                return Err(CommandError {
-                    code: Some(code).filter(|code| *code != 0),
-                    text,
-                });
-            }
-            if code != 0 {
-                return Err(format!("the check exited with code {code}, {unchanged}").into());
-            }
+            let checked = self.run_check(job, check, staged.path()).await;
+            checked.map_err(|error| error.followed_by(&format!(", so {} was not changed", to.display())))?;
         }
-        Ok(reload.after(|| staged.install()).map_err(about)?)
+        reload.after(|| staged.install()).map_err(failed)?;
+        Ok(())
+    }
+
+    /// Runs the shell command `check` on the new content in `staged`. Fails unless it exits with 0 before any signal.
+    async fn run_check(&self, job: &mut Job<'_>, check: &str, staged: &Path) -> Result<(), CommandError> {
+        let shell = ["sh", "-c", check].map(str::to_owned);
+        let input = CommandInput {
+            input: Some(Vec::new()),
+            variables: vec![(STAGED_FILE, staged.display().to_string())],
+        };
+        let limit = TimeLimit {
+            option: "--check-timeout",
+            duration: self.check_timeout,
+        };
+        let code = job.command_within(&shell, input, "the check", limit).await?;
+
+        let interrupted = "a signal interrupted the check";
+        match code {
+            0 if job.is_signalled() => Err(interrupted.into()),
+            _ if job.is_signalled() => Err(CommandError::new(code, interrupted)),
+            0 => Ok(()),
+            _ => Err(format!("the check exited with code {code}").into()),
+        }
     }
 }

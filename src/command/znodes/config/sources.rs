@@ -23,6 +23,13 @@ pub(super) struct Sources {
     services: BTreeMap<String, Cache>,
 }
 
+/// The settings of all roots.
+pub(super) struct MergedSettings {
+    pub settings: RawSettings,
+    /// The roots that do not exist.
+    pub missing: Vec<String>,
+}
+
 impl Sources {
     /// Reads the settings below `paths`, and follows them from now on.
     pub async fn open(client: &Client, paths: impl Iterator<Item = &String>) -> Result<Sources, ClientError> {
@@ -37,8 +44,8 @@ impl Sources {
         })
     }
 
-    /// Returns the merged settings, and the roots that do not exist.
-    pub async fn settings(&self) -> Result<(RawSettings, Vec<String>), ClientError> {
+    /// Returns the current settings, as of one transaction.
+    pub async fn settings(&self) -> Result<MergedSettings, ClientError> {
         if self.roots.len() > 1 {
             self.align_roots().await?;
         }
@@ -47,9 +54,11 @@ impl Sources {
         for (path, cache) in &self.roots {
             let snapshot = cache.snapshot();
             settings.extend(from_snapshot(&snapshot)?);
-            missing.extend(snapshot.root().is_none().then(|| path.clone()));
+            if snapshot.root().is_none() {
+                missing.push(path.clone());
+            }
         }
-        Ok((settings, missing))
+        Ok(MergedSettings { settings, missing })
     }
 
     /// Brings all roots to the same transaction. That is the case if no event arrives while they catch up.
@@ -66,8 +75,8 @@ impl Sources {
         Ok(())
     }
 
-    /// Reads each root again whose cache has missed a change to one of `keys`, and returns whether there was one. Servers
-    /// send no event if a znode is set after it has become unreadable, so the cache may have half of a change.
+    /// Reads each root again whose cache has missed a change to one of `keys`, and returns whether there was one.
+    /// Servers send no event if a znode is set after it has become unreadable, so the cache may have half of a change.
     pub async fn replace_outdated(&mut self, keys: &BTreeSet<String>) -> Result<bool, ClientError> {
         let mut has_replaced = false;
         for (root, cache) in &mut self.roots {
@@ -82,8 +91,8 @@ impl Sources {
     /// Returns the instances of a service, and follows it from now on.
     pub async fn service(&mut self, path: &str) -> Result<ServiceListing, ClientError> {
         if !self.services.contains_key(path) {
-            self.services
-                .insert(path.to_owned(), Cache::start(&self.client, path, Depth::One).await?);
+            let cache = Cache::start(&self.client, path, Depth::One).await?;
+            self.services.insert(path.to_owned(), cache);
         }
         ServiceListing::from_snapshot(&self.services[path].snapshot())
     }
@@ -109,12 +118,15 @@ impl Sources {
                 Poll::Pending
             }
         });
+
+        // The results of the roots come first, followed by those of the services.
         let mut results = results.await.into_iter();
         for result in results.by_ref().take(self.roots.len()) {
             let _changes = result?;
         }
-        // The next round reads a failed service again, and reports the error as the template's. The cache of an unreadable
-        // service is kept, because it reports the recovery.
+
+        // The next round reads a failed service again, and reports the error as the template's. The cache of an
+        // unreadable service is kept, because it reports the recovery.
         let has_failed = |error: ClientError| !error.is(Code::NoAuth);
         self.services.retain(|_, _| match results.next() {
             Some(Poll::Ready(result)) => !result.is_err_and(has_failed),
@@ -139,8 +151,10 @@ async fn is_outdated(client: &Client, root: &str, cache: &Cache, keys: &BTreeSet
         watch: false,
     };
     let requests: Vec<_> = znodes.iter().map(|(path, _)| Request::Exists(exists(path))).collect();
+    let replies = client.request_all(&requests).await;
+
     let mut suspects = Vec::new();
-    for ((path, znode), reply) in znodes.into_iter().zip(client.request_all(&requests).await) {
+    for ((path, znode), reply) in znodes.into_iter().zip(replies) {
         let response = reply
             .ok()
             .and_then(|reply| decoded::<ExistsResponse>(&reply.record, path).ok());
@@ -151,6 +165,8 @@ async fn is_outdated(client: &Client, root: &str, cache: &Cache, keys: &BTreeSet
     if suspects.is_empty() {
         return Ok(false);
     }
+
+    // After the sync, every event has arrived. A znode that is still the same has missed its change.
     cache.sync().await?;
     let synced = cache.snapshot();
     synced.check_access()?;

@@ -1,9 +1,9 @@
 //! The file that `config render` writes.
 //!
-//! The new content is staged in a temporary file, which is then renamed over the target. If the target is a mount point,
-//! its directory is not writable, or this process may not give a file its owner, it is overwritten instead. That is not
-//! atomic, but it is the only way to keep such a file's attributes. Another user's file that may not be overwritten is
-//! replaced by one that belongs to this process.
+//! The new content is staged in a temporary file, which is then renamed over the target. If the target is a mount
+//! point, its directory is not writable, or this process may not give a file its owner, it is overwritten instead. That
+//! is not atomic, but it is the only way to keep such a file's attributes. Another user's file that may not be
+//! overwritten is replaced by one that belongs to this process.
 //!
 //! Invariant: no other user gains access to the file.
 
@@ -22,6 +22,11 @@ use tempfile::{NamedTempFile, TempPath};
 /// The mode of a new file. It is private because settings may be secrets.
 const NEW_MODE: u32 = 0o600;
 const MODE_MAX: u32 = 0o7777;
+
+/// The permission bits of a mode, without setuid, setgid and the sticky bit.
+const PERMISSION_BITS: u32 = 0o777;
+const OWNER_BITS: u32 = 0o700;
+const OWNER_EXECUTE: u32 = 0o100;
 /// The extended attribute that holds a file's POSIX ACL.
 const ACL: &str = "system.posix_acl_access";
 /// Linux's limit on the value of an extended attribute, and on the list of their names.
@@ -61,18 +66,25 @@ pub struct Staged<'a> {
     text: &'a str,
     /// The file is closed, because one that is open for writing cannot be executed.
     file: TempPath,
-    can_rename: bool,
-    changes_owner: bool,
+    method: InstallMethod,
+}
+
+/// How staged content replaces the target.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum InstallMethod {
+    Rename,
+    /// Like `Rename`, but the file then belongs to this process's user.
+    TakeOver,
+    Overwrite,
 }
 
 impl Target {
     /// Follows symbolic links, and rejects anything but a regular file or a free name.
     pub fn find(path: &Path) -> io::Result<Target> {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        let suffix = format!(
-            ".{}",
-            &name[name.ceil_char_boundary(name.len().saturating_sub(SUFFIX_LEN_MAX))..]
-        );
+        let suffix_start = name.ceil_char_boundary(name.len().saturating_sub(SUFFIX_LEN_MAX));
+        let suffix = format!(".{}", &name[suffix_start..]);
+
         match fs::metadata(path) {
             Ok(old) if old.is_file() => Ok(Target {
                 path: fs::canonicalize(path)?,
@@ -114,46 +126,49 @@ impl Target {
         };
         let (mut file, path) = file.into_parts();
         file.write_all(text.as_bytes())?;
-        let mut staged = Staged {
-            target: self,
-            text,
-            file: path,
-            can_rename: true,
-            changes_owner: false,
-        };
-        let mode = match &self.old {
-            None => new.give_owner(&file).map(|()| new.mode.unwrap_or(NEW_MODE))?,
+
+        let (method, mode) = match &self.old {
+            None => {
+                new.give_owner(&file)?;
+                (InstallMethod::Rename, new.mode.unwrap_or(NEW_MODE))
+            }
             Some(old) if is_beside && fchown(&file, Some(old.uid()), Some(old.gid())).is_ok() => {
-                self.copy_attributes(&file).map(|()| old.mode())?
+                self.copy_attributes(&file)?;
+                (InstallMethod::Rename, old.mode())
             }
             Some(old) if is_beside && access(&self.path, Access::WRITE_OK).is_err() => {
-                staged.changes_owner = true;
-                self.take_over(&file, old)?
+                (InstallMethod::TakeOver, self.take_over(&file, old)?)
             }
             // A file that is not renamed stays private, because its group or directory may differ from the target's.
-            Some(old) => {
-                staged.can_rename = false;
-                NEW_MODE | (old.mode() & 0o100)
-            }
+            Some(old) => (InstallMethod::Overwrite, NEW_MODE | (old.mode() & OWNER_EXECUTE)),
         };
         file.set_permissions(Permissions::from_mode(mode))?;
         file.sync_all()?;
-        Ok(staged)
+        Ok(Staged {
+            target: self,
+            text,
+            file: path,
+            method,
+        })
     }
 
     /// Prepares a `file` that cannot get the target's owner, and returns its mode.
     fn take_over(&self, file: &File, old: &Metadata) -> io::Result<u32> {
         if fchown(file, None, Some(old.gid())).is_ok() {
-            return self.copy_attributes(file).map(|()| old.mode() & 0o777);
+            self.copy_attributes(file)?;
+            return Ok(old.mode() & PERMISSION_BITS);
         }
+
         // The group changes, so only the permissions that every user had are safe. An ACL may deny them to some.
         let common = if self.attribute(ACL)?.is_some() {
             0
         } else {
-            old.mode() & (old.mode() >> 3) & 0o7
+            let group = (old.mode() >> 3) & 0o7;
+            let others = old.mode() & 0o7;
+            group & others
         };
         set_acl(file, None)?;
-        Ok((old.mode() & 0o700) | (common << 3) | common)
+        Ok((old.mode() & OWNER_BITS) | (common << 3) | common)
     }
 
     /// Copies the ACL, and the other extended attributes as far as this process may.
@@ -162,10 +177,8 @@ impl Target {
         let len = listxattr(&self.path, &mut names[..]).unwrap_or_default();
         // The other security attributes, such as capabilities and signatures, belong to the old content.
         let is_kept = |name: &&str| *name != ACL && (!name.starts_with("security.") || *name == "security.selinux");
-        for name in String::from_utf8_lossy(&names[..len])
-            .split_terminator('\0')
-            .filter(is_kept)
-        {
+        let names = String::from_utf8_lossy(&names[..len]);
+        for name in names.split_terminator('\0').filter(is_kept) {
             if let Ok(Some(value)) = self.attribute(name) {
                 let _ = fsetxattr(file, name, &value, XattrFlags::empty());
             }
@@ -190,10 +203,11 @@ impl Staged<'_> {
 
     /// Makes the new content the target's.
     pub fn install(self) -> io::Result<()> {
-        if self.can_rename {
+        if self.method != InstallMethod::Overwrite {
             match self.file.persist(&self.target.path) {
+                // The target is a mount point.
                 Err(failed) if failed.error.kind() == ErrorKind::ResourceBusy => {}
-                Ok(()) if self.changes_owner => {
+                Ok(()) if self.method == InstallMethod::TakeOver => {
                     let path = self.target.path.display();
                     errln!("warning: {path} could not keep its owner and group; check that its readers can read it");
                     return Ok(());
@@ -215,9 +229,9 @@ impl NewFile {
                 path.display()
             );
         }
-        if self
-            .owner
-            .is_some_and(|owner| differs(owner.uid, old.uid()) || differs(owner.gid, old.gid()))
+
+        if let Some(owner) = self.owner
+            && (differs(owner.uid, old.uid()) || differs(owner.gid, old.gid()))
         {
             errln!(
                 "warning: --owner is ignored because {} exists; change it with chown",
@@ -273,20 +287,35 @@ fn mode(text: &str) -> Result<u32, &'static str> {
         .ok_or("expected an octal mode, as in 640")
 }
 
-fn owner(text: &str) -> Result<Owner, String> {
+/// Why the value of `--owner` is invalid.
+#[derive(Debug, thiserror::Error)]
+enum OwnerError {
+    #[error("expected a user or a group, as in app:www-data")]
+    Empty,
+    #[error("this host has no {kind} {name}; check the name, or give a number")]
+    Unknown { kind: &'static str, name: String },
+}
+
+fn owner(text: &str) -> Result<Owner, OwnerError> {
     let (user, group) = text.split_once(':').unwrap_or((text, ""));
     let uid = id(user, "user", |name| Some(User::from_name(name).ok()??.uid.as_raw()))?;
     let gid = id(group, "group", |name| Some(Group::from_name(name).ok()??.gid.as_raw()))?;
-    uid.or(gid)
-        .map(|_| Owner { uid, gid })
-        .ok_or_else(|| "expected a user or a group, as in app:www-data".to_owned())
+    if uid.is_none() && gid.is_none() {
+        return Err(OwnerError::Empty);
+    }
+    Ok(Owner { uid, gid })
 }
 
-fn id(name: &str, kind: &str, look_up: impl FnOnce(&str) -> Option<u32>) -> Result<Option<u32>, String> {
+/// Returns the id of a user or a group, which is given as a number or a name. Returns `None` if `name` is empty.
+fn id(name: &str, kind: &'static str, look_up: impl FnOnce(&str) -> Option<u32>) -> Result<Option<u32>, OwnerError> {
     if name.is_empty() {
         return Ok(None);
     }
-    let id = name.parse().ok().or_else(|| look_up(name));
-    id.map(Some)
-        .ok_or_else(|| format!("this host has no {kind} {name}; check the name, or give a number"))
+    match name.parse().ok().or_else(|| look_up(name)) {
+        Some(id) => Ok(Some(id)),
+        None => Err(OwnerError::Unknown {
+            kind,
+            name: name.to_owned(),
+        }),
+    }
 }

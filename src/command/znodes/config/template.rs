@@ -3,10 +3,13 @@
 //! A missing setting is an error unless the template provides for it, and so is a comparison of text with a number.
 //! `checks` inserts the calls to the filters that detect both.
 
+use std::io;
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use client::ClientError;
+use futures_channel::oneshot::Canceled;
 use minijinja::machinery::{Token, parse, tokenize};
 use minijinja::syntax::SyntaxConfig;
 use minijinja::value::{Kwargs, Rest, ValueKind, ValueOrKwargs, from_args};
@@ -29,6 +32,32 @@ const ITEMS_PER_STEP: usize = 8;
 /// The limit on lists and maps within each other. Settings and the JSON of instances stay below it.
 const VALUE_DEPTH_MAX: usize = 200;
 
+/// How many different services one template may discover.
+pub const SERVICES_MAX: usize = 1_000;
+
+/// Why a template cannot be rendered.
+#[derive(Debug, thiserror::Error)]
+pub enum TemplateError {
+    #[error("{}: {source}", .path.display())]
+    Read { path: PathBuf, source: io::Error },
+    #[error("{}{}: {}", .path.display(), line_suffix(.source), describe(.source))]
+    Evaluate { path: PathBuf, source: Error },
+}
+
+/// Why a template's call to `discover` fails.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum DiscoverError {
+    #[error("discover({path:?}): {reason}")]
+    Path { path: String, reason: &'static str },
+    #[error("exceeds the limit of {SERVICES_MAX} services; split the template")]
+    TooMany,
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    /// The task that reads the services has ended.
+    #[error(transparent)]
+    Canceled(Canceled),
+}
+
 type Comparison = fn(&Value, &Value) -> bool;
 type OrderingFilter = fn(&State, Value, Kwargs) -> Result<Value, Error>;
 
@@ -50,11 +79,24 @@ pub fn render(
     path: &Path,
     settings: &RawSettings,
     used: &UsedKeys,
-    discover: impl Fn(&str) -> Result<Value, String> + Send + Sync + 'static,
-) -> Result<String, String> {
-    let source = user_file::read_text(path).map_err(|error| format!("{}: {error}", path.display()))?;
+    discover: impl Fn(&str) -> Result<Value, DiscoverError> + Send + Sync + 'static,
+) -> Result<String, TemplateError> {
+    let path = path.to_owned();
+    let source = match user_file::read_text(&path) {
+        Ok(source) => source,
+        Err(source) => return Err(TemplateError::Read { path, source }),
+    };
+
     let mut environment = environment();
-    environment.add_function("discover", move |path: &str| discover(path).map_err(invalid));
+    environment.add_function("discover", move |path: &str| {
+        discover(path).map_err(|error| invalid(error.to_string()))
+    });
+    rename_functions(&mut environment);
+    evaluate(environment, source.into(), settings, used).map_err(|source| TemplateError::Evaluate { path, source })
+}
+
+/// Gives the [`FUNCTIONS`] their private names, and removes all other globals.
+fn rename_functions(environment: &mut Environment<'_>) {
     let globals: Vec<_> = environment
         .globals()
         .map(|(name, value)| (name.to_owned(), value))
@@ -65,12 +107,9 @@ pub fn render(
             environment.add_global(name + FUNCTION_SUFFIX, function);
         }
     }
-    evaluate(environment, source.into(), settings, used).map_err(|error| {
-        let line = error.line().map_or_else(String::new, |line| format!(":{line}"));
-        format!("{}{line}: {}", path.display(), describe(&error))
-    })
 }
 
+/// Creates an engine with limits, whose filters and tests reject comparisons of text with other types.
 fn environment() -> Environment<'static> {
     let mut environment = Environment::new();
     environment.set_undefined_behavior(UndefinedBehavior::Chainable);
@@ -79,44 +118,54 @@ fn environment() -> Environment<'static> {
     environment.set_syntax(syntax.expect("the default delimiters are valid"));
     environment.add_filter(COMPARE, compare);
     environment.add_filter("join", join);
-    for (name, filter) in [
-        ("min", filters::min as OrderingFilter),
-        ("max", filters::max),
-        ("sort", filters::sort),
-    ] {
-        environment.add_filter(name, move |state: &State, items: Value, named: Kwargs| {
-            let all: Vec<Value> = items.try_iter().into_iter().flatten().collect();
-            all.windows(2)
-                .try_for_each(|pair| check_comparable(&pair[0], &pair[1]))?;
-            filter(state, items, named)
-        });
-    }
-    for (names, holds) in COMPARISONS {
-        for name in names {
-            environment.add_test(*name, move |a: &Value, b: &Value| {
-                check_comparable(a, b).map(|()| holds(a, b))
-            });
-        }
-    }
-    let is_number = |value: &Value| check_comparable(value, &Value::from(0));
-    let is_boolean = |value: &Value| check_comparable(value, &Value::from(true));
-    environment.add_test("true", move |a: &Value| is_boolean(a).map(|()| tests::is_true(a)));
-    environment.add_test("false", move |a: &Value| is_boolean(a).map(|()| tests::is_false(a)));
-    environment.add_test("odd", move |a: Value| is_number(&a).map(|()| tests::is_odd(a)));
-    environment.add_test("even", move |a: Value| is_number(&a).map(|()| tests::is_even(a)));
-    environment.add_test("divisibleby", move |a: &Value, b: &Value| {
-        match is_number(a).and(is_number(b)) {
-            Ok(()) if !b.is_true() => Err(invalid("cannot divide by zero".to_owned())),
-            checked => checked.map(|()| tests::is_divisibleby(a, b)),
-        }
-    });
-    environment.add_test("in", is_in);
-    environment.add_test("notin", |state: &State, a: &Value, b: &Value| {
-        is_in(state, a, b).map(|is_in| !is_in)
-    });
+    add_ordering_filters(&mut environment);
+    add_tests(&mut environment);
     environment
 }
 
+fn add_ordering_filters(environment: &mut Environment<'_>) {
+    let ordering_filters: [(&str, OrderingFilter); 3] =
+        [("min", filters::min), ("max", filters::max), ("sort", filters::sort)];
+    for (name, filter) in ordering_filters {
+        environment.add_filter(name, move |state: &State, items: Value, named: Kwargs| {
+            let all: Vec<Value> = items.try_iter().into_iter().flatten().collect();
+            for pair in all.windows(2) {
+                check_comparable(&pair[0], &pair[1])?;
+            }
+            filter(state, items, named)
+        });
+    }
+}
+
+fn add_tests(environment: &mut Environment<'_>) {
+    for (names, holds) in COMPARISONS {
+        for name in names {
+            environment.add_test(*name, move |left: &Value, right: &Value| {
+                check_comparable(left, right).map(|()| holds(left, right))
+            });
+        }
+    }
+
+    environment.add_test("true", |value: &Value| {
+        check_boolean(value).map(|()| tests::is_true(value))
+    });
+    environment.add_test("false", |value: &Value| {
+        check_boolean(value).map(|()| tests::is_false(value))
+    });
+    environment.add_test("odd", |value: Value| {
+        check_number(&value).map(|()| tests::is_odd(value))
+    });
+    environment.add_test("even", |value: Value| {
+        check_number(&value).map(|()| tests::is_even(value))
+    });
+    environment.add_test("divisibleby", is_divisible_by);
+    environment.add_test("in", is_in);
+    environment.add_test("notin", |state: &State, item: &Value, container: &Value| {
+        is_in(state, item, container).map(|is_found| !is_found)
+    });
+}
+
+/// Inserts the checks into the template `source`, and renders it with the settings.
 fn evaluate(
     mut environment: Environment<'_>,
     source: Arc<str>,
@@ -124,23 +173,30 @@ fn evaluate(
     used: &UsedKeys,
 ) -> Result<String, Error> {
     check_depth(&source, environment.syntax())?;
-    let checked = checks::insert(&source, &parse(&source, "", environment.syntax().clone())?);
-    checked
-        .keys
-        .iter()
-        .try_for_each(|(key, line)| check_reachable(settings, key, *line))?;
+    let template = parse(&source, "", environment.syntax().clone())?;
+    let checked = checks::insert(&source, &template);
+    drop(template);
+    for (key, line) in &checked.keys {
+        check_reachable(settings, key, *line)?;
+    }
+
     let all = variables::flat(settings, used);
     environment.add_global(ALL_SETTINGS, all.clone());
-    environment.add_filter(
-        REQUIRED,
-        move |state: &State, value: Value, index: usize| match checked.names.get(index) {
-            Some(name) if value.is_undefined() => Err(missing(&source, name.clone())),
-            _ if tests::is_sameas(&value, &all) => Err(invalid(
-                "settings holds all settings; write settings[\"KEY\"], or loop over settings|items".to_owned(),
-            )),
-            _ => charge(state, &value, 0).map(|()| value),
-        },
-    );
+    let require = move |state: &State, value: Value, index: usize| {
+        if let Some(name) = checked.names.get(index)
+            && value.is_undefined()
+        {
+            return Err(missing(&source, name.clone()));
+        }
+        if tests::is_sameas(&value, &all) {
+            let advice = "settings holds all settings; write settings[\"KEY\"], or loop over settings|items";
+            return Err(invalid(advice.to_owned()));
+        }
+        charge(state, &value, 0)?;
+        Ok(value)
+    };
+    environment.add_filter(REQUIRED, require);
+
     environment.render_str(&checked.source, variables::nested(settings, used))
 }
 
@@ -152,6 +208,7 @@ fn check_reachable(settings: &RawSettings, key: &str, line: usize) -> Result<(),
     else {
         return Ok(());
     };
+
     let below = format!("{key}.");
     let first_below = settings
         .range(below.clone()..)
@@ -160,6 +217,7 @@ fn check_reachable(settings: &RawSettings, key: &str, line: usize) -> Result<(),
     let Some((hidden, _)) = settings.get_key_value(key).or(first_below) else {
         return Ok(());
     };
+
     Err(invalid(format!(
         "line {line} uses {key}, but {parent} has a value too; write settings[{hidden:?}]"
     )))
@@ -170,12 +228,14 @@ fn check_depth(source: &str, syntax: &SyntaxConfig) -> Result<(), Error> {
     let mut tokens = 0;
     let mut branches = 0;
     for (token, span) in tokenize(source, false, syntax.clone()).map_while(Result::ok) {
-        tokens = if matches!(token, Token::VariableStart | Token::BlockStart) {
-            0
-        } else {
-            tokens + 1
-        };
-        branches += usize::from(matches!(token, Token::Ident("elif")));
+        match token {
+            Token::VariableStart | Token::BlockStart => tokens = 0,
+            Token::Ident("elif") => {
+                tokens += 1;
+                branches += 1;
+            }
+            _ => tokens += 1,
+        }
         if tokens.max(branches) > TOKENS_MAX {
             let limit = format!("the limit of {TOKENS_MAX} tokens in a tag, or of as many elif branches");
             return Err(invalid(format!(
@@ -187,8 +247,8 @@ fn check_depth(source: &str, syntax: &SyntaxConfig) -> Result<(), Error> {
     Ok(())
 }
 
-/// Charges steps for everything that a list or map contains. The engine prints or compares one in a single step, although
-/// it may be huge by repeating its parts, or endless by containing itself.
+/// Charges steps for everything that a list or map contains. The engine prints or compares one in a single step,
+/// although it may be huge by repeating its parts, or endless by containing itself.
 ///
 /// It also rejects the items that the engine would print as placeholders: missing ones, and those that are not text.
 fn charge(state: &State, value: &Value, depth: usize) -> Result<(), Error> {
@@ -196,18 +256,20 @@ fn charge(state: &State, value: &Value, depth: usize) -> Result<(), Error> {
         return Err(invalid(value.to_string()));
     }
     let Some(items) = value.as_object().and_then(|_| value.try_iter().ok()) else {
-        return state.consume_fuel((value.as_str().map_or(0, str::len) / BYTES_PER_STEP) as u64);
+        let len = value.as_str().map_or(0, str::len);
+        return state.consume_fuel((len / BYTES_PER_STEP) as u64);
     };
     if depth == VALUE_DEPTH_MAX {
         return Err(invalid(format!(
             "a value contains itself, or exceeds the limit of {VALUE_DEPTH_MAX} levels"
         )));
     }
+
     let len = value
         .len()
-        .or_else(|| Some(value.try_iter().ok()?.count()))
-        .unwrap_or_default();
+        .unwrap_or_else(|| value.try_iter().map_or(0, Iterator::count));
     state.consume_fuel(len.div_ceil(ITEMS_PER_STEP) as u64)?;
+
     for item in items {
         if depth == 0 && item.is_undefined() {
             return Err(invalid(
@@ -224,31 +286,28 @@ fn charge(state: &State, value: &Value, depth: usize) -> Result<(), Error> {
     Ok(())
 }
 
+/// Returns the error for a required value that is not set. `name` is the position of its expression in `source`.
 fn missing(source: &str, name: Range<usize>) -> Error {
     let rest = &source[name.start..];
     let key = rest
         .split(|c: char| !c.is_alphanumeric() && !"._-".contains(c))
         .next()
         .unwrap_or(rest);
-    invalid(if key.len() > name.len() && !key.ends_with('-') {
-        format!(
-            "{} is not set; a hyphen subtracts, so write settings[{key:?}] to use that key",
-            &source[name]
-        )
+    let continues_after_hyphen = key.len() > name.len() && !key.ends_with('-');
+    let advice = if continues_after_hyphen {
+        format!("a hyphen subtracts, so write settings[{key:?}] to use that key")
     } else {
-        format!(
-            "{} is not set; set it, or give it a default with |default(\"...\")",
-            &source[name]
-        )
-    })
+        "set it, or give it a default with |default(\"...\")".to_owned()
+    };
+    invalid(format!("{} is not set; {advice}", &source[name]))
 }
 
+/// Evaluates a chain of comparisons, such as `[a, "<", b, "<", c]`. It is the filter [`COMPARE`].
 fn compare(state: &mut State, chain: Vec<Value>) -> Result<bool, Error> {
     for step in chain.windows(3).step_by(2) {
-        if !state.perform_test(
-            step[1].as_str().unwrap_or_default(),
-            &[step[0].clone(), step[2].clone()],
-        )? {
+        let test = step[1].as_str().unwrap_or_default();
+        let operands = [step[0].clone(), step[2].clone()];
+        if !state.perform_test(test, &operands)? {
             return Ok(false);
         }
     }
@@ -266,9 +325,27 @@ fn is_in(state: &State, item: &Value, container: &Value) -> Result<bool, Error> 
     Ok(is_found)
 }
 
-fn check_comparable(a: &Value, b: &Value) -> Result<(), Error> {
+fn is_divisible_by(value: &Value, divisor: &Value) -> Result<bool, Error> {
+    check_number(value)?;
+    check_number(divisor)?;
+    if !divisor.is_true() {
+        return Err(invalid("cannot divide by zero".to_owned()));
+    }
+    Ok(tests::is_divisibleby(value, divisor))
+}
+
+fn check_number(value: &Value) -> Result<(), Error> {
+    check_comparable(value, &Value::from(0))
+}
+
+fn check_boolean(value: &Value) -> Result<(), Error> {
+    check_comparable(value, &Value::from(true))
+}
+
+/// Rejects a comparison of text with a number or a boolean.
+fn check_comparable(left: &Value, right: &Value) -> Result<(), Error> {
     // The values stay out of the message, because they may be secrets.
-    let (other, advice) = match (a.kind(), b.kind()) {
+    let (other, advice) = match (left.kind(), right.kind()) {
         (ValueKind::String, ValueKind::Number) | (ValueKind::Number, ValueKind::String) => {
             ("a number", "convert it with |int or |float")
         }
@@ -297,6 +374,11 @@ fn join(state: &mut State, arguments: Rest<ValueOrKwargs>) -> Result<Value, Erro
 
 fn invalid(text: String) -> Error {
     Error::new(ErrorKind::InvalidOperation, text)
+}
+
+/// Returns `:LINE`, if the error has a line.
+fn line_suffix(error: &Error) -> String {
+    error.line().map_or_else(String::new, |line| format!(":{line}"))
 }
 
 fn describe(error: &Error) -> String {

@@ -67,40 +67,42 @@ pub fn flat(settings: &RawSettings, used: &UsedKeys) -> Value {
 
 /// Returns a setting's text, or a value that fails when it is used.
 fn value(key: &str, data: &[u8]) -> Value {
-    text(key, data).map_or_else(
-        |problem| Error::new(ErrorKind::InvalidOperation, problem).into(),
-        Value::from,
-    )
+    match text(key, data) {
+        Ok(text) => Value::from(text),
+        Err(problem) => Error::new(ErrorKind::InvalidOperation, problem).into(),
+    }
 }
 
 /// Converts dotted keys to nested maps, so that `db.url` is `url` in `db`. If a key has both a value and subkeys, the
 /// value is used.
 pub fn nested(settings: &RawSettings, used: &UsedKeys) -> Value {
-    nest(
-        settings
-            .iter()
-            .map(|(key, data)| (key.as_str(), value(key, data)))
-            .collect(),
-        String::new(),
-        0,
-        used,
-    )
+    let values = settings
+        .iter()
+        .map(|(key, data)| (key.as_str(), value(key, data)))
+        .collect();
+    nest(values, String::new(), 0, used)
 }
 
+/// Returns the group for `settings`, whose keys are relative to `prefix`.
 fn nest(settings: Vec<(&str, Value)>, prefix: String, depth: usize, used: &UsedKeys) -> Value {
     let mut values = BTreeMap::new();
     let mut groups: BTreeMap<&str, Vec<_>> = BTreeMap::new();
     for (key, value) in settings {
-        match key.split_once('.').filter(|_| depth < DEPTH_MAX) {
-            Some((group, rest)) => groups.entry(group).or_default().push((rest, value)),
-            None => drop(values.insert(key.to_owned(), value)),
+        if depth < DEPTH_MAX
+            && let Some((group, rest)) = key.split_once('.')
+        {
+            groups.entry(group).or_default().push((rest, value));
+        } else {
+            values.insert(key.to_owned(), value);
         }
     }
+
     for (name, group) in groups {
         values
             .entry(name.to_owned())
             .or_insert_with(|| nest(group, format!("{prefix}{name}."), depth + 1, used));
     }
+
     Value::from_object(Group {
         prefix,
         values,

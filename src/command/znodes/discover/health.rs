@@ -17,7 +17,9 @@ pub fn checks(check: String, every: Duration) -> io::Result<mpsc::UnboundedRecei
     let repeat = move || {
         let mut previous = None;
         let mut report = |failure: Option<String>| {
-            if let Some(failure) = failure.as_ref().filter(|_| failure != previous) {
+            if let Some(failure) = &failure
+                && previous.as_ref() != Some(failure)
+            {
                 tracing::warn!(
                     "the health check {check:?} {failure}; the instance is not registered until it succeeds"
                 );
@@ -34,12 +36,14 @@ pub fn checks(check: String, every: Duration) -> io::Result<mpsc::UnboundedRecei
             thread::sleep(every.saturating_sub(begun.elapsed()));
         }
     };
+
     thread::Builder::new()
         .name("health".to_owned())
         .spawn(repeat)
         .map(|_| receiver)
 }
 
+/// Describes how a check has failed, from its exit code. A check without one was killed after `limit`.
 fn failure(code: Option<i32>, limit: Duration) -> Option<String> {
     match code {
         Some(0) => None,

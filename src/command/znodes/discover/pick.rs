@@ -16,8 +16,9 @@ use recipe::Cache;
 use recipe::services::{ServiceListing, list, next_turn};
 use recipe::view::Depth;
 
+use crate::command::error::CommandError;
 use crate::command::exit::Exit;
-use crate::command::options::client::{ClientArguments, CommandError, node_path};
+use crate::command::options::client::{ClientArguments, node_path};
 use crate::command::znodes::line_stream::LineStream;
 
 /// The most keys that `--each` handles before it looks for changes to the service.
@@ -47,11 +48,13 @@ pub(super) struct Pick {
     uri: bool,
 }
 
+/// Runs `ringkeeper discover pick`, and returns its exit code.
 pub fn run(client: &ClientArguments, options: &Pick) -> ExitCode {
     let path = &options.path;
     if options.each {
         return client.run_until_signalled(async |session| pick_each(session, path, options).await);
     }
+
     client.run(async |session| {
         let mut picker = InstancePicker::new(session, options);
         picker.follow(list(session, path, false).await?);
@@ -68,6 +71,7 @@ fn no_instance(options: &Pick) -> CommandError {
     CommandError::from(format!("{} has no available instance", options.path))
 }
 
+/// A balancer over the current instances of a service.
 struct InstancePicker<'w> {
     options: &'w Pick,
     balancer: Balancer,
@@ -79,21 +83,18 @@ impl InstancePicker<'_> {
     fn new<'w>(session: &Client, options: &'w Pick) -> InstancePicker<'w> {
         let random = SmallRng::seed_from_u64(session.random());
         InstancePicker {
-            options: options,
+            options,
             balancer: Balancer::new(options.by),
             random,
             listing: ServiceListing::default(),
         }
     }
 
+    /// Replaces the instances to choose from.
     fn follow(&mut self, listing: ServiceListing) {
         let backends = listing.backends();
-        self.balancer.replace(
-            &backends
-                .iter()
-                .map(|(name, weight)| (name.as_str(), *weight))
-                .collect::<Vec<_>>(),
-        );
+        let backends: Vec<_> = backends.iter().map(|(name, weight)| (name.as_str(), *weight)).collect();
+        self.balancer.replace(&backends);
         self.listing = listing;
     }
 
@@ -104,36 +105,41 @@ impl InstancePicker<'_> {
         for (address, weight) in self.listing.backends() {
             weights
                 .entry(address)
-                .and_modify(|listing| *listing = weight.min(*listing))
+                .and_modify(|lowest| *lowest = weight.min(*lowest))
                 .or_insert(weight);
         }
+
         let period: u64 = weights.into_values().map(u64::from).sum();
         if self.options.by != Policy::RoundRobin || period == 0 {
             return;
         }
-        let turn = next_turn(session, path).await.map(u64::from).unwrap_or_else(|error| {
-            errln!("warning: cannot advance the rotation, so it starts at a random instance: {error}");
-            session.random()
-        });
+
+        let turn = match next_turn(session, path).await {
+            Ok(turn) => u64::from(turn),
+            Err(error) => {
+                errln!("warning: cannot advance the rotation, so it starts at a random instance: {error}");
+                session.random()
+            }
+        };
+
         for _ in 0..turn % period {
             self.balancer.pick(&[], session.now(), &mut self.random);
         }
     }
 
+    /// Returns the address or the URI of the instance for `key`, or `None` if no instance is available.
     fn pick(&mut self, session: &Client, key: &[u8]) -> Option<String> {
         let picked = self.balancer.pick(key, session.now(), &mut self.random)?.to_owned();
         if !self.options.uri {
             return Some(picked);
         }
-        let is_it = |address: Option<String>| address.as_ref() == Some(&picked);
-        self.listing
-            .instances
-            .values()
-            .find(|instance| is_it(instance.address()))?
-            .uri()
+        let mut instances = self.listing.instances.values();
+        let instance = instances.find(|instance| instance.address().as_ref() == Some(&picked))?;
+        instance.uri()
     }
 }
 
+/// Prints an instance for each line of standard input, and follows the service meanwhile.
 async fn pick_each(session: &Client, path: &str, options: &Pick) -> Result<ExitCode, CommandError> {
     let failed = |error| CommandError::from(format!("cannot read standard input: {error}"));
     let mut keys = LineStream::start(io::stdin(), BATCH_LEN_MAX).map_err(failed)?;
@@ -141,15 +147,19 @@ async fn pick_each(session: &Client, path: &str, options: &Pick) -> Result<ExitC
     let cache = Cache::start(session, path, Depth::One).await?;
     picker.follow(ServiceListing::from_snapshot(&cache.snapshot())?);
     picker.join_rotation(session, path).await;
+
     while !is_pipe_closed() && !is_output_lost() {
-        let change = async { cache.changed().await.map(|_| None) };
-        let Some(batch) = future::or(change, async { Ok(Some(keys.next().await)) }).await? else {
+        let changed = async { cache.changed().await.map(|_| None) };
+        let input = async { Ok(Some(keys.next().await)) };
+        let Some(batch) = future::or(changed, input).await? else {
+            // The service has changed.
             picker.follow(ServiceListing::from_snapshot(&cache.snapshot())?);
             continue;
         };
         let Some(batch) = batch.map_err(failed)? else { break };
         for key in batch {
-            outln!("{}", picker.pick(session, &key).ok_or_else(|| no_instance(options))?);
+            let picked = picker.pick(session, &key).ok_or_else(|| no_instance(options))?;
+            outln!("{picked}");
         }
     }
     Ok(Exit::Success.into())

@@ -10,14 +10,15 @@ use client::connect_string::Address;
 use client::handle::Client;
 use futures_lite::{StreamExt, future};
 use output::duration;
-use recipe::ephemerals::uuid;
+use recipe::ephemerals::{Ephemerals, uuid};
 use recipe::group::keep_registered;
 use recipe::instance::{Instance, UriSpec, WEIGHT_MAX};
 use serde_json::Value;
 
 use super::health::checks;
+use crate::command::error::{CommandError, report_exit};
 use crate::command::job::Job;
-use crate::command::options::client::{ClientArguments, CommandError, node_path, report_exit};
+use crate::command::options::client::{ClientArguments, node_path};
 use crate::command::options::recipe::node_name;
 use crate::command::znodes::input::read_value;
 use crate::command::znodes::line_stream::BYTE_ORDER_MARK;
@@ -69,11 +70,14 @@ pub(super) struct Register {
 }
 
 fn interval(text: &str) -> Result<Duration, String> {
-    Some(duration::seconds(text)?)
-        .filter(|every| *every >= INTERVAL_MIN)
-        .ok_or(format!("expected at least {INTERVAL_MIN:?}"))
+    let interval = duration::seconds(text)?;
+    if interval < INTERVAL_MIN {
+        return Err(format!("expected at least {INTERVAL_MIN:?}"));
+    }
+    Ok(interval)
 }
 
+/// Runs `ringkeeper discover register`, and returns its exit code.
 pub fn run(client: &ClientArguments, options: &Register) -> ExitCode {
     // The input may be slow, so it is read before the session starts.
     match payload(options) {
@@ -91,48 +95,49 @@ fn payload(options: &Register) -> Result<Value, CommandError> {
         .map_err(|error| format!("the payload in {} is not JSON in UTF-8: {error}", file.display()).into())
 }
 
+/// Keeps the instance registered until a signal arrives, or until the command exits if there is one.
 async fn register(
     job: &mut Job<'_>,
     client: &ClientArguments,
     options: &Register,
     payload: Value,
 ) -> Result<u8, CommandError> {
-    let name = options.path.rsplit_once('/').map_or("", |(_, name)| name);
     let session = job.client;
-    let id = options
-        .id
-        .clone()
-        .unwrap_or_else(|| uuid([session.random(), session.random()]));
+    let id = match &options.id {
+        Some(id) => id.clone(),
+        None => uuid([session.random(), session.random()]),
+    };
+    let instance = describe_instance(options, &id, payload, &client.server.servers);
+    let path = format!("{}/{id}", options.path);
+    let registered = async {
+        maintain_registration(session, &path, &instance, options).await?;
+        future::pending().await
+    };
+    if options.command.is_empty() {
+        return job.until_signalled(registered).await.unwrap_or_else(Ok);
+    }
+
+    // With a health check, the command must start before the registration, because the check tests it.
+    let awaited = options.check.is_none().then_some(&*path);
+    job.command_beside(&options.command, awaited, registered).await
+}
+
+/// Creates the instance from the options. By default, its address is the one from which this host reaches `servers`.
+fn describe_instance(options: &Register, id: &str, payload: Value, servers: &[Address]) -> Instance {
+    let service_name = options.path.rsplit_once('/').map_or("", |(_, name)| name);
     let now = SystemTime::now()
         .duration_since(SystemTime::UNIX_EPOCH)
         .unwrap_or_default();
-    let instance = Instance {
-        address: Some(
-            options
-                .address
-                .clone()
-                .unwrap_or_else(|| own_address(&client.server.servers)),
-        ),
+    let address = options.address.clone().unwrap_or_else(|| own_address(servers));
+    Instance {
+        address: Some(address),
         port: options.port,
         ssl_port: options.ssl_port,
         payload,
         registration_time: i64::try_from(now.as_millis()).unwrap_or_default(),
         uri_spec: options.uri.as_deref().map(UriSpec::parse),
-        ..Instance::new(name, &id)
-    };
-    let path = format!("{}/{id}", options.path);
-    let registered = async {
-        let Err(problem) = maintain_registration(session, &path, &instance, options).await else {
-            return future::pending().await;
-        };
-        Err(problem)
-    };
-    if options.command.is_empty() {
-        return job.until_signalled(registered).await.unwrap_or_else(Ok);
+        ..Instance::new(service_name, id)
     }
-    // With a health check, the command must start before the registration, because the check tests it.
-    let awaited = options.check.is_none().then_some(&*path);
-    job.command_beside(&options.command, awaited, registered).await
 }
 
 /// Keeps the instance registered while it is healthy.
@@ -142,33 +147,35 @@ async fn maintain_registration(
     instance: &Instance,
     options: &Register,
 ) -> Result<(), CommandError> {
-    let data = options
-        .weight
-        .map_or_else(|| instance.to_json(), |weight| instance.to_weighted_json(weight));
-    let address = instance.address().unwrap_or_default();
-    let kept = async || {
-        let kept = keep_registered(session, path, &data, |_| {
-            tracing::info!("registered {address} at {path}")
-        })
-        .await;
-        kept.map(|never| match never {}).map_err(CommandError::from)
+    let data = match options.weight {
+        Some(weight) => instance.to_weighted_json(weight),
+        None => instance.to_json(),
     };
+    let address = instance.address().unwrap_or_default();
+    let stay_registered = async || {
+        let on_registered = |_: &Ephemerals| tracing::info!("registered {address} at {path}");
+        let Err(error) = keep_registered(session, path, &data, on_registered).await;
+        Err(CommandError::from(error))
+    };
+
     let Some(check) = &options.check else {
-        return kept().await;
+        return stay_registered().await;
     };
     let started = checks(check.clone(), options.every);
-    let mut answers =
+    let mut results =
         started.map_err(|error| CommandError::from(format!("cannot start a thread for --check: {error}")))?;
-    while answers.any(|is_healthy| is_healthy).await {
+
+    // Each round lasts from a check that succeeds to the next one that fails.
+    while results.any(|is_healthy| is_healthy).await {
         let failed = async {
-            answers.all(|is_healthy| is_healthy).await;
+            results.all(|is_healthy| is_healthy).await;
             Ok(())
         };
-        future::or(failed, kept()).await?;
+        future::or(failed, stay_registered()).await?;
         session.remove(path).await?;
         tracing::info!("deregistered {address} at {path}");
     }
-    Err("the thread that runs --check has ended".to_owned().into())
+    Err("the thread that runs --check has ended".into())
 }
 
 /// Returns the local address from which this host reaches a server. No packet is sent.
@@ -184,6 +191,7 @@ fn own_address(servers: &[Address]) -> String {
         socket.connect(to).ok()?;
         Some(socket.local_addr().ok()?.ip().to_string())
     };
+
     servers
         .iter()
         .find_map(reach)

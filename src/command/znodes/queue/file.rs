@@ -13,8 +13,9 @@ use output::errln;
 use recipe::queue::{ITEMS_MAX, Queue};
 
 use super::BATCH_LEN_MAX;
+use crate::command::error::CommandError;
 use crate::command::job::owner;
-use crate::command::options::client::{ClientArguments, CommandError, RESPONSE_TIMEOUT_MS};
+use crate::command::options::client::ClientArguments;
 use crate::command::znodes::input::{Input, read_error};
 use crate::command::znodes::line_stream::{Batch, Batches, INPUT_LEN_MAX};
 
@@ -43,11 +44,11 @@ pub(super) fn push(
     let start = file.stream_position().map_err(failed)?;
     let lines = Lines::read(&file, path).map_err(failed)?;
     let client = arguments.client();
-    let unreachable = async {
-        client.disconnected_for(RESPONSE_TIMEOUT_MS).await;
-        Err(arguments.unreachable_error(&client))
-    };
-    let outcome = arguments.drive(&client, future::or(lines.push(&client, path, priority), unreachable))?;
+    let pushed = future::or(
+        lines.push(&client, path, priority),
+        arguments.fail_if_unreachable(&client),
+    );
+    let outcome = arguments.drive(&client, pushed)?;
     if matches!(outcome, Outcome::MustStream) {
         errln!("warning: the file is too large for one transaction, so its lines are sent in parts");
         file.seek(SeekFrom::Start(start)).map_err(failed)?;
@@ -55,6 +56,7 @@ pub(super) fn push(
     Ok(outcome)
 }
 
+/// What one pass over the file has found.
 struct Lines {
     count: usize,
     /// Every line, unless together they exceed [`INPUT_LEN_MAX`].
@@ -71,6 +73,7 @@ impl Lines {
                 .map(|line| line.len() + path.len() + ITEM_OVERHEAD)
                 .sum::<usize>()
         };
+
         let mut lines = Lines {
             count: 0,
             all: Some(Vec::new()),
@@ -97,6 +100,7 @@ impl Lines {
         Ok(lines)
     }
 
+    /// Pushes all lines in one transaction. If they do not fit, checks that they can be sent in batches.
     async fn push(&self, client: &Client, path: &str, priority: u16) -> Result<Outcome, CommandError> {
         if let Some(all) = &self.all {
             let items: Vec<&[u8]> = all.iter().map(Vec::as_slice).collect();
@@ -106,12 +110,11 @@ impl Lines {
                 Err(error) => return Err(error.into()),
             }
         }
-        let waiting = client
-            .exists(&format!("{path}/entries"), false)
-            .await?
-            .unwrap_or_default()
-            .num_children;
-        if self.count > ITEMS_MAX.saturating_sub(waiting).max(0) as usize {
+
+        let entries = client.exists(&format!("{path}/entries"), false).await?;
+        let waiting = entries.unwrap_or_default().num_children;
+        let room = ITEMS_MAX.saturating_sub(waiting).max(0) as usize;
+        if self.count > room {
             return Err(
                 format!("{path}: the queue is full: it has {waiting} items, and the limit is {ITEMS_MAX}").into(),
             );

@@ -1,0 +1,29 @@
+//! The kinds of change that the `watch` subcommands of `config`, `discover` and `group` print.
+
+/// What has happened to a setting, an instance or a member.
+#[derive(Clone, Copy)]
+pub(super) enum Change {
+    Added,
+    Changed,
+    Removed,
+}
+
+impl Change {
+    /// Returns the character that starts a line of text output.
+    pub fn sign(self) -> char {
+        match self {
+            Change::Added => '+',
+            Change::Changed => '~',
+            Change::Removed => '-',
+        }
+    }
+
+    /// Returns the value of the field `change` in JSON output.
+    pub fn name(self) -> &'static str {
+        match self {
+            Change::Added => "added",
+            Change::Changed => "changed",
+            Change::Removed => "removed",
+        }
+    }
+}
