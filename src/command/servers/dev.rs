@@ -114,9 +114,7 @@ fn start(arguments: &Arguments, signals: &mut Signals) -> Result<Option<Ensemble
                 return Ok(Some(ensemble));
             }
             Ok(Startup::Interrupted) => return Ok(None),
-            Err(error) if error.to_string().contains("Address already in use") && attempt < ATTEMPTS_MAX => {
-                attempt += 1
-            }
+            Err(error) if error.may_be_port_conflict() && attempt < ATTEMPTS_MAX => attempt += 1,
             Err(error) => return Err(error),
         }
     }

@@ -2,12 +2,13 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::process::ExitStatus;
+use std::process::{ExitCode, ExitStatus};
 
 use client::ClientError;
 use tree::tree::CONFIG;
 
 use super::START_TIMEOUT;
+use crate::command::exit::Exit;
 
 /// A failure of `ringkeeper dev`.
 #[derive(Debug, thiserror::Error)]
@@ -30,4 +31,16 @@ pub(super) enum DevError {
     AllowChanges(ClientError),
     #[error("cannot remove the temporary directory: {0}")]
     Remove(io::Error),
+}
+
+impl DevError {
+    /// Returns whether a start on other ports may succeed. A server whose port is taken exits with
+    /// [`Exit::Unexpected`], whereas an invalid setting and an unusable directory have their own exit codes.
+    pub fn may_be_port_conflict(&self) -> bool {
+        let DevError::Exited { status, .. } = self else {
+            return false;
+        };
+        let code = status.code().and_then(|code| u8::try_from(code).ok());
+        code.map(ExitCode::from) == Some(Exit::Unexpected.into())
+    }
 }
