@@ -1,12 +1,7 @@
 //! Old names of renamed methods and variants, which must keep compiling. New code uses the current names.
 
-use std::process::ExitCode;
-use std::time::Duration;
-
 use client::error::ClientError;
 
-use crate::command::client_arguments::{ClientArguments, CommandError};
-use crate::command::job::Job;
 use crate::failure::CliError;
 use crate::options::{OptionSpec, ParsedArgs};
 use crate::records::ZnodeRecord;
@@ -14,37 +9,16 @@ use crate::session::{Cli, ZnodeLocation};
 use crate::walk::Visit;
 
 #[doc(hidden)]
-impl ClientArguments {
-    /// The client applies the chroot, so this returns `path` unchanged.
-    pub fn path(&self, path: &str) -> String {
-        path.to_owned()
-    }
-}
-
-#[doc(hidden)]
-impl Job<'_> {
-    pub fn run(
-        arguments: &ClientArguments,
-        timeout_s: Option<u32>,
-        work: impl AsyncFnOnce(&mut Job<'_>) -> Result<u8, CommandError>,
-    ) -> ExitCode {
-        Self::execute(
-            arguments,
-            timeout_s.map(|seconds| Duration::from_secs(seconds.into())),
-            work,
-        )
-    }
-}
-
-#[doc(hidden)]
 impl ParsedArgs {
+    /// The old name of [`ParsedArgs::parse`], with its error as text.
     pub fn read(words: &[String], known: &[OptionSpec]) -> Result<ParsedArgs, String> {
-        Self::parse(words, known)
+        Self::parse(words, known).map_err(|error| error.to_string())
     }
 }
 
 #[doc(hidden)]
 impl ZnodeRecord {
+    /// The old name of [`ZnodeRecord::from_visit`].
     pub fn of(visit: Visit) -> Result<Option<ZnodeRecord>, CliError> {
         Self::from_visit(visit)
     }
@@ -52,6 +26,7 @@ impl ZnodeRecord {
 
 #[doc(hidden)]
 impl ZnodeLocation {
+    /// The old name of [`ZnodeLocation::map_error`].
     pub fn problem(&self, error: ClientError) -> CliError {
         self.map_error(error)
     }
@@ -59,18 +34,22 @@ impl ZnodeLocation {
 
 #[doc(hidden)]
 impl Cli {
+    /// The old name of [`Cli::map_error`].
     pub fn problem(&self, error: ClientError) -> CliError {
         self.map_error(error)
     }
 
+    /// The old name of [`Cli::locate`].
     pub async fn place(&self, text: &str) -> Result<ZnodeLocation, CliError> {
         self.locate(text).await
     }
 
+    /// The old name of [`Cli::local_location`].
     pub fn own(&self, path: &str, text: &str) -> ZnodeLocation {
         self.local_location(path, text)
     }
 
+    /// The old name of [`Cli::strip_chroot`].
     pub fn shown<'p>(&self, path: &'p str) -> &'p str {
         self.strip_chroot(path)
     }

@@ -4,17 +4,20 @@ use std::fmt::Display;
 use std::io::{self, IsTerminal};
 
 use client::connect_string::ConnectString;
-use client::core::{SessionConfig, State};
+use client::core::{Reply, SessionConfig, State};
 use client::error::ClientError;
 use client::handle::Client;
 use client::sockets::{self, Sessions};
+use client::znodes::Znode;
 use futures_lite::future;
 use output::{errln, outln};
+use proto::record::Request;
+use proto::record::Stat;
 use serde_json::{Value, json};
-use tree::code::Code;
 
 use crate::failure::CliError;
-use crate::walk::{Walk, WalkDetail};
+use crate::show::base64;
+use crate::walk::{Visit, Walk, WalkDetail};
 
 /// How long a command waits for an ensemble that does not respond.
 pub(super) const RESPONSE_TIMEOUT_MS: i64 = 5_000;
@@ -28,7 +31,7 @@ pub struct Cli {
     /// The servers of that session, and the chroot that paths are relative to.
     pub target: ConnectString,
     /// The configuration for new sessions.
-    pub wishes: SessionConfig,
+    pub session_config: SessionConfig,
     /// Whether watch events are printed.
     pub prints_watches: bool,
     /// Whether output is printed as JSON.
@@ -55,7 +58,7 @@ impl ZnodeLocation {
                 let below = path.strip_prefix(&*self.path).unwrap_or(&path);
                 CliError::refused(code, &self.name(below.trim_end_matches('/')))
             }
-            error => error.to_string().into(),
+            error => CliError::client(error),
         }
     }
 
@@ -72,15 +75,20 @@ impl ZnodeLocation {
     }
 
     /// Starts a walk of the subtree. It is empty if the node does not exist.
-    pub(super) async fn walk(&self, want: WalkDetail) -> Result<Walk, CliError> {
-        Walk::new(&self.client, &self.path, want)
+    pub(super) async fn walk(&self, detail: WalkDetail) -> Result<Walk, CliError> {
+        Walk::new(&self.client, &self.path, detail)
             .await
             .map_err(|error| self.map_error(error))
     }
 
+    /// Returns the next znode of a walk of this subtree, or `None` at its end.
+    pub(super) async fn next_node(&self, walk: &mut Walk) -> Result<Option<Visit>, CliError> {
+        walk.next_node().await.map_err(|error| self.map_error(error))
+    }
+
     /// Returns the error for a node that does not exist.
     pub(super) fn missing(&self) -> CliError {
-        CliError::refused(Code::NoNode.to_i32(), &self.name(""))
+        CliError::no_node(&self.name(""))
     }
 
     /// Returns whether a node exists at this relative path.
@@ -99,57 +107,106 @@ impl ZnodeLocation {
         &self,
         work: impl Future<Output = Result<T, CliError>>,
     ) -> Result<T, CliError> {
-        let silence = async {
+        let outage = async {
             self.client.disconnected_for(RESPONSE_TIMEOUT_MS).await;
             Err(self.client.describe_outage(self.name("")).into())
         };
-        future::or(work, silence).await
+        future::or(work, outage).await
     }
 }
 
 impl Cli {
     /// Creates a client that is not yet connected.
-    pub fn new(target: ConnectString, wishes: SessionConfig, as_json: bool) -> Cli {
+    pub fn new(target: ConnectString, session_config: SessionConfig, as_json: bool) -> Cli {
         let sessions = Sessions::default();
-        let client = sockets::client(target.servers.clone(), wishes.clone());
+        let client = sockets::client(target.servers.clone(), session_config.clone());
         sessions.add(&client);
         let is_terminal = io::stdout().is_terminal() && !as_json;
         Cli {
             sessions,
             client,
             target,
-            wishes,
+            session_config,
             prints_watches: true,
             as_json,
             is_terminal,
         }
     }
 
+    /// Sends a request once. Errors name `typed_path`, the path as the user typed it.
+    pub(super) async fn request(&self, request: &Request<'_>, typed_path: &str) -> Result<Reply, CliError> {
+        self.client
+            .request(request)
+            .await
+            .map_err(|failure| CliError::failed(failure, typed_path))
+    }
+
+    /// Like [`request`](Cli::request), for a write of `bytes` bytes.
+    pub(super) async fn write(&self, request: &Request<'_>, typed_path: &str, bytes: usize) -> Result<Reply, CliError> {
+        self.client
+            .request(request)
+            .await
+            .map_err(|failure| CliError::failed_write(failure, typed_path, bytes))
+    }
+
+    /// Sends a read request, and retries it until there is a response.
+    pub(super) async fn read(&self, request: &Request<'_>, typed_path: &str) -> Result<Reply, CliError> {
+        let reply = self
+            .client
+            .read(request, typed_path)
+            .await
+            .map_err(|error| self.map_error(error))?;
+        reply.ok_or_else(|| CliError::no_node(typed_path))
+    }
+
     /// Prints a result: as one line of JSON with `--json`, and as `text` otherwise.
     pub(super) fn print(&self, text: impl Display, json: impl FnOnce() -> Value) {
         if self.as_json {
-            outln!("{}", json())
+            outln!("{}", json());
         } else {
-            outln!("{text}")
+            outln!("{text}");
         }
     }
 
     /// Like [`print`](Cli::print), for a command that changes znodes. Its text goes to stderr, as in zkCli.
     pub(super) fn report(&self, text: impl Display, json: impl FnOnce() -> Value) {
         if self.as_json {
-            outln!("{}", json())
+            outln!("{}", json());
         } else {
-            errln!("{text}")
+            errln!("{text}");
         }
+    }
+
+    /// Returns the location of a path that the user typed, on the current ensemble.
+    pub(super) fn resolve(&self, text: &str) -> Result<ZnodeLocation, CliError> {
+        let path = self.path(text)?;
+        Ok(self.local_location(&path, text))
+    }
+
+    /// Returns the stat of the znode at an absolute path, if it exists. No watch is set.
+    pub(super) async fn stat(&self, path: &str) -> Result<Option<Stat>, CliError> {
+        let stat = self.client.exists(path, false).await;
+        stat.map_err(|error| self.map_error(error))
+    }
+
+    /// Returns the znode at an absolute path, if it exists. No watch is set.
+    pub(super) async fn get(&self, path: &str) -> Result<Option<Znode>, CliError> {
+        let znode = self.client.get(path, false).await;
+        znode.map_err(|error| self.map_error(error))
+    }
+
+    /// Returns the next znode of a walk on the current ensemble, or `None` at its end.
+    pub(super) async fn next_node(&self, walk: &mut Walk) -> Result<Option<Visit>, CliError> {
+        walk.next_node().await.map_err(|error| self.map_error(error))
     }
 
     /// Returns the location of a path that the user typed. Fails if the znode does not exist.
     pub(super) async fn existing(&self, text: &str) -> Result<ZnodeLocation, CliError> {
-        let place = self.local_location(&self.path(text)?, text);
-        if place.exists("").await? {
-            Ok(place)
+        let location = self.resolve(text)?;
+        if location.exists("").await? {
+            Ok(location)
         } else {
-            Err(place.missing())
+            Err(location.missing())
         }
     }
 
@@ -183,7 +240,7 @@ impl Cli {
     pub fn map_error(&self, error: ClientError) -> CliError {
         match error {
             ClientError::Refused { code, path } => CliError::refused(code, self.strip_chroot(&path)),
-            error => error.to_string().into(),
+            error => CliError::client(error),
         }
     }
 
@@ -194,22 +251,24 @@ impl Cli {
     /// `text` has neither form, or no server responds at that address.
     pub async fn locate(&self, text: &str) -> Result<ZnodeLocation, CliError> {
         if text.starts_with('/') {
-            return Ok(self.local_location(&self.path(text)?, text));
+            return self.resolve(text);
         }
         let target: ConnectString = text
             .parse()
             .map_err(|error| format!("{error}; a path such as /a/b is also accepted"))?;
-        let client = sockets::client(target.servers, self.wishes.clone());
+        let client = sockets::client(target.servers, self.session_config.clone());
         self.sessions.add(&client);
-        let place = ZnodeLocation {
+        let location = ZnodeLocation {
             client,
             path: target.chroot.into(),
             text: text.to_owned(),
         };
-        place
-            .while_responsive(async { place.client.connected().await.map_err(|error| place.map_error(error)) })
-            .await?;
-        Ok(place)
+        let connected = async {
+            let session = location.client.connected().await;
+            session.map_err(|error| location.map_error(error))
+        };
+        location.while_responsive(connected).await?;
+        Ok(location)
     }
 
     /// Returns the location of an absolute path on the current ensemble. `text` is how the user typed it.
@@ -225,7 +284,7 @@ impl Cli {
     /// Closes the session, and opens one with another ensemble.
     pub async fn connect(&mut self, target: ConnectString) {
         self.client.close().await;
-        self.client = sockets::client(target.servers.clone(), self.wishes.clone());
+        self.client = sockets::client(target.servers.clone(), self.session_config.clone());
         self.sessions.add(&self.client);
         self.target = target;
     }
@@ -244,9 +303,11 @@ impl Cli {
 
 /// Returns the JSON key and value for znode data: `data` for UTF-8 text or null, and `base64` otherwise.
 pub fn data_json(data: Option<&[u8]>) -> (&'static str, Value) {
-    match data.map(std::str::from_utf8) {
-        None => ("data", Value::Null),
-        Some(Ok(text)) => ("data", json!(text)),
-        Some(Err(_)) => ("base64", json!(crate::show::base64(data.unwrap_or_default()))),
+    let Some(data) = data else {
+        return ("data", Value::Null);
+    };
+    match str::from_utf8(data) {
+        Ok(text) => ("data", json!(text)),
+        Err(_) => ("base64", json!(base64(data))),
     }
 }

@@ -25,7 +25,7 @@ use rustyline::history::DefaultHistory;
 use rustyline::validate::Validator;
 use rustyline::{Context, ExternalPrinter, Helper};
 
-use crate::commands::COMMANDS;
+use crate::operations::COMMANDS;
 use crate::words::{is_blank, quoted};
 
 /// Timeout for fetching the names for a completion, in ms.
@@ -44,7 +44,7 @@ pub enum EditorEvent {
     /// The input has ended.
     End,
     /// The editor needs the children of a znode to complete a path.
-    Asks {
+    ListChildren {
         /// The znode's path.
         parent: String,
         /// The channel for the children's names.
@@ -55,7 +55,7 @@ pub enum EditorEvent {
 /// The shell's handle to the editor thread.
 pub struct Editor {
     prompts: threads::Sender<String>,
-    typed: RefCell<mpsc::UnboundedReceiver<EditorEvent>>,
+    events: RefCell<mpsc::UnboundedReceiver<EditorEvent>>,
     /// Prints above the line being edited. `None` if the terminal does not support that.
     printer: RefCell<Option<Box<dyn ExternalPrinter + Send>>>,
 }
@@ -66,12 +66,12 @@ impl Editor {
     /// # Errors
     /// The thread cannot be spawned.
     pub fn start() -> io::Result<Editor> {
-        let (prompts, wanted) = threads::channel();
-        let (give, printer) = threads::channel();
-        let (sender, typed) = mpsc::unbounded();
+        let (prompts, prompt_receiver) = threads::channel();
+        let (printer_sender, printer) = threads::channel();
+        let (sender, events) = mpsc::unbounded();
         thread::Builder::new().name("editor".to_owned()).spawn(move || {
             let end = sender.clone();
-            if let Err(problem) = edit(&wanted, sender, give) {
+            if let Err(problem) = edit(&prompt_receiver, sender, printer_sender) {
                 errln!("error: the terminal cannot be used: {problem}");
             }
             // If the send fails, the shell has already exited.
@@ -79,7 +79,7 @@ impl Editor {
         })?;
         Ok(Editor {
             prompts,
-            typed: RefCell::new(typed),
+            events: RefCell::new(events),
             printer: RefCell::new(printer.recv().ok()),
         })
     }
@@ -93,7 +93,7 @@ impl Editor {
     /// Waits for the next event from the editor.
     #[expect(clippy::await_holding_refcell_ref, reason = "only one task waits for events")]
     pub async fn next_event(&self) -> EditorEvent {
-        self.typed.borrow_mut().next().await.unwrap_or(EditorEvent::End)
+        self.events.borrow_mut().next().await.unwrap_or(EditorEvent::End)
     }
 
     /// Prints `text` above the line being edited.
@@ -106,10 +106,11 @@ impl Editor {
     }
 }
 
+/// Reads one line for each prompt, until the input ends or the shell exits.
 fn edit(
     prompts: &threads::Receiver<String>,
-    typed: mpsc::UnboundedSender<EditorEvent>,
-    give: threads::Sender<Box<dyn ExternalPrinter + Send>>,
+    events: mpsc::UnboundedSender<EditorEvent>,
+    printer_sender: threads::Sender<Box<dyn ExternalPrinter + Send>>,
 ) -> Result<(), ReadlineError> {
     let settings = rustyline::Config::builder()
         .max_history_size(HISTORY_MAX)?
@@ -117,38 +118,41 @@ fn edit(
         .build();
     let mut editor: rustyline::Editor<ShellHelper, DefaultHistory> = rustyline::Editor::with_config(settings)?;
     if let Ok(printer) = editor.create_external_printer() {
-        let _ = give.send(Box::new(printer));
+        let _ = printer_sender.send(Box::new(printer));
     }
+
     // Unblock `Editor::start` if there is no printer.
-    drop(give);
+    drop(printer_sender);
     let has_colours = AutoStream::choice(&io::stdout()) != anstream::ColorChoice::Never;
     editor.set_helper(Some(ShellHelper {
-        typed: typed.clone(),
+        events: events.clone(),
         has_colours,
     }));
-    let kept = history_file();
-    if let Some(kept) = &kept {
+    let history_path = history_file();
+    if let Some(history_path) = &history_path {
         // The file does not exist on first use.
-        let _ = editor.load_history(kept);
+        let _ = editor.load_history(history_path);
     }
+
     while let Ok(prompt) = prompts.recv() {
         let line = match editor.readline(&prompt) {
             Ok(line) => line,
             Err(ReadlineError::Interrupted) => {
-                let _ = typed.unbounded_send(EditorEvent::Interrupted);
+                let _ = events.unbounded_send(EditorEvent::Interrupted);
                 continue;
             }
             Err(ReadlineError::Eof) => break,
             Err(problem) => return Err(problem),
         };
-        if !line.trim().is_empty() && !line.trim_start().starts_with("addauth") {
+        let has_password = line.trim_start().starts_with("addauth");
+        if !line.trim().is_empty() && !has_password {
             editor.add_history_entry(&line)?;
-            if let Some(kept) = &kept {
+            if let Some(history_path) = &history_path {
                 // Ignore errors, such as a read-only home directory.
-                let _ = editor.append_history(kept);
+                let _ = editor.append_history(history_path);
             }
         }
-        if typed.unbounded_send(EditorEvent::Line(line)).is_err() {
+        if events.unbounded_send(EditorEvent::Line(line)).is_err() {
             break;
         }
     }
@@ -157,63 +161,84 @@ fn edit(
 
 /// Returns the path of the history file in the XDG state directory, and creates its parent.
 fn history_file() -> Option<PathBuf> {
-    let state = env::var_os("XDG_STATE_HOME")
-        .map(PathBuf::from)
-        .filter(|path| path.is_absolute());
-    let folder = state
-        .or_else(|| Some(PathBuf::from(env::var_os("HOME")?).join(".local/state")))?
-        .join("ringkeeper");
+    let state = match env::var_os("XDG_STATE_HOME").map(PathBuf::from) {
+        Some(path) if path.is_absolute() => path,
+        _ => PathBuf::from(env::var_os("HOME")?).join(".local/state"),
+    };
+    let folder = state.join("ringkeeper");
     fs::create_dir_all(&folder).ok()?;
     Some(folder.join("history"))
 }
 
 /// Completes commands, and paths from the live tree.
 struct ShellHelper {
-    typed: mpsc::UnboundedSender<EditorEvent>,
+    events: mpsc::UnboundedSender<EditorEvent>,
     has_colours: bool,
+}
+
+impl ShellHelper {
+    /// Returns the paths that start with `word`, or none if it is not an absolute path.
+    fn complete_path(&self, word: &str) -> Vec<Pair> {
+        if !word.starts_with('/') {
+            return Vec::new();
+        }
+        let (parent, prefix) = word.rsplit_once('/').expect("the word starts with a slash");
+
+        let mut names = self.children(if parent.is_empty() { "/" } else { parent });
+        // No valid name has a control character, and the editor would print it unescaped.
+        names.retain(|name| name.starts_with(prefix) && !name.contains(char::is_control));
+        names.sort_unstable();
+        names.truncate(COMPLETIONS_MAX);
+
+        let base = parent.trim_end_matches('/');
+        let candidate = |name: String| Pair {
+            replacement: quoted(&format!("{base}/{name}")),
+            display: name,
+        };
+        names.into_iter().map(candidate).collect()
+    }
+
+    /// Asks the shell for the children of a znode. Returns none if it does not answer in time.
+    fn children(&self, parent: &str) -> Vec<String> {
+        let (answer, names) = threads::channel();
+        let request = EditorEvent::ListChildren {
+            parent: parent.to_owned(),
+            answer,
+        };
+        if self.events.unbounded_send(request).is_err() {
+            return Vec::new();
+        }
+        // The shell's own timeout ends first.
+        let timeout = Duration::from_millis(2 * COMPLETION_MS.unsigned_abs());
+        names.recv_timeout(timeout).unwrap_or_default()
+    }
+}
+
+/// Returns the commands whose names start with `prefix`.
+fn complete_command(prefix: &str) -> Vec<Pair> {
+    COMMANDS
+        .iter()
+        .filter(|command| command.name.starts_with(prefix))
+        .map(|command| Pair {
+            display: command.name.to_owned(),
+            replacement: format!("{} ", command.name),
+        })
+        .collect()
 }
 
 impl Completer for ShellHelper {
     type Candidate = Pair;
 
-    fn complete(&self, line: &str, at: usize, _: &Context<'_>) -> rustyline::Result<(usize, Vec<Pair>)> {
-        let begin = line[..at].rfind(is_blank).map_or(0, |blank| blank + 1);
-        let word = &line[begin..at];
-        let pair = |shown: &str, full: String| Pair {
-            display: shown.to_owned(),
-            replacement: full,
+    fn complete(&self, line: &str, cursor: usize, _: &Context<'_>) -> rustyline::Result<(usize, Vec<Pair>)> {
+        let start = line[..cursor].rfind(is_blank).map_or(0, |blank| blank + 1);
+        let word = &line[start..cursor];
+        let is_first_word = line[..start].trim().is_empty();
+        let candidates = if is_first_word {
+            complete_command(word)
+        } else {
+            self.complete_path(word)
         };
-        if line[..begin].trim().is_empty() {
-            let fitting = COMMANDS.iter().filter(|command| command.name.starts_with(word));
-            return Ok((
-                begin,
-                fitting
-                    .map(|command| pair(command.name, format!("{} ", command.name)))
-                    .collect(),
-            ));
-        }
-        let Some((parent, name)) = word.rsplit_once('/').filter(|_| word.starts_with('/')) else {
-            return Ok((begin, Vec::new()));
-        };
-        let (answer, names) = threads::channel();
-        let parent = if parent.is_empty() { "/" } else { parent }.to_owned();
-        let base = parent.trim_end_matches('/').to_owned();
-        if self.typed.unbounded_send(EditorEvent::Asks { parent, answer }).is_err() {
-            return Ok((begin, Vec::new()));
-        }
-        let limit = Duration::from_millis(2 * COMPLETION_MS.unsigned_abs());
-        let mut names = names.recv_timeout(limit).unwrap_or_default();
-        // No valid name has a control character, and the editor would print it unescaped.
-        names.retain(|one| one.starts_with(name) && !one.contains(char::is_control));
-        names.sort_unstable();
-        names.truncate(COMPLETIONS_MAX);
-        Ok((
-            begin,
-            names
-                .iter()
-                .map(|name| pair(name, quoted(&format!("{base}/{name}"))))
-                .collect(),
-        ))
+        Ok((start, candidates))
     }
 }
 

@@ -1,0 +1,208 @@
+//! What the commands of the shell do. `specs` lists them with their help texts, and this file dispatches them.
+//!
+//! zkCli's commands are in `nodes`, `access`, `quota`, `watches` and `ensemble`. The additional ones are in `listing`,
+//! `copying`, `moving`, `deleting`, `transfer`, `difference`, `top` and `close_session`.
+
+mod access;
+mod close_session;
+mod copying;
+mod deleting;
+mod difference;
+mod ensemble;
+mod listing;
+mod moving;
+mod nodes;
+mod quota;
+mod specs;
+mod top;
+mod transfer;
+pub(crate) mod watches;
+
+use output::outln;
+use serde_json::json;
+
+use crate::failure::CliError;
+use crate::options::{OptionSpec, ParsedArgs, flag};
+use crate::session::Cli;
+use crate::staged_acl::StagedAcls;
+pub use specs::{COMMANDS, CommandSpec};
+
+/// Every command accepts this option.
+const HELP: OptionSpec = flag("help");
+const OPTIONS_HINT: &str = "put -- before a value that starts with a dash; --help lists the options";
+
+/// Runs one command. `history`, `redo` and `quit` are handled by the shell instead.
+///
+/// # Errors
+/// The command is unknown, its arguments are invalid, or it failed.
+pub async fn execute(cli: &mut Cli, words: &[String]) -> Result<(), CliError> {
+    let mut acls = StagedAcls::default();
+    let Err(error) = dispatch(cli, words, &mut acls).await else {
+        return Ok(());
+    };
+    Err(acls.abandon(error).await)
+}
+
+/// Like [`execute`], for a caller that may drop the future. It must abandon `acls` unless the command succeeds.
+pub(super) async fn dispatch(cli: &mut Cli, words: &[String], acls: &mut StagedAcls) -> Result<(), CliError> {
+    let Some((name, rest)) = words.split_first() else {
+        return Ok(());
+    };
+    let command = find(name)?;
+    let mut args = command.parse(rest)?;
+    // Not for `set`, where a final number may be part of an unquoted value.
+    if matches!(command.name, "delete" | "setAcl") && args.words.len() > *command.arg_count.end() {
+        args.take_trailing_version();
+    }
+    if args.has("help") {
+        return help(cli, Some(name));
+    }
+    command.check_arg_count(&args)?;
+
+    match command.name {
+        "addauth" => {
+            access::add_auth(cli, &args);
+            Ok(())
+        }
+        "close" => {
+            cli.client.close().await;
+            Ok(())
+        }
+        "connect" => {
+            let target = match args.words.first() {
+                Some(text) => text.parse().map_err(CliError::new)?,
+                None => cli.target.clone(),
+            };
+            cli.connect(target).await;
+            Ok(())
+        }
+        "printwatches" => print_watches(cli, args.words.first()),
+        "version" => {
+            ensemble::version(cli);
+            Ok(())
+        }
+        "help" => help(cli, args.words.first()),
+        _ => Box::pin(execute_remote(cli, command.name, &args, acls)).await,
+    }
+}
+
+/// Returns whether `words` is a command that ends with an option whose value is still to come.
+pub fn expects_value(words: &[String]) -> bool {
+    let Some((name, rest)) = words.split_first() else {
+        return false;
+    };
+    let completed = [rest, &[String::new()]].concat();
+    find(name).is_ok_and(|command| command.parse(rest).is_err() && command.parse(&completed).is_ok())
+}
+
+impl CommandSpec {
+    /// Parses the words after the command's name.
+    fn parse(&self, words: &[String]) -> Result<ParsedArgs, CliError> {
+        // After a path, -h is more likely to be meant as data.
+        let help = ["--help".to_owned()];
+        let words = if words == ["-h"] { &help } else { words };
+        let options = [self.options, &[HELP]].concat();
+        ParsedArgs::parse(words, &options).map_err(|error| CliError::new(error).with_hint(OPTIONS_HINT))
+    }
+
+    fn check_arg_count(&self, args: &ParsedArgs) -> Result<(), CliError> {
+        let CommandSpec {
+            name, usage, arg_count, ..
+        } = self;
+        if args.words.len() > *arg_count.end() {
+            return Err(
+                format!("too many arguments; quote a value that contains spaces. Usage: {name} {usage}").into(),
+            );
+        }
+        if args.words.len() < *arg_count.start() {
+            return Err(format!("{name} {usage}").into());
+        }
+        Ok(())
+    }
+}
+
+/// Runs a command that sends requests to the ensemble.
+async fn execute_remote(cli: &Cli, name: &str, args: &ParsedArgs, acls: &mut StagedAcls) -> Result<(), CliError> {
+    match name {
+        "create" => nodes::create(cli, args).await,
+        "get" => nodes::get(cli, args).await,
+        "set" => nodes::set(cli, args).await,
+        "delete" => nodes::delete(cli, &args.words[0], args).await,
+        "stat" => nodes::stat(cli, args).await,
+        "ls" => nodes::ls(cli, args).await,
+        "getAllChildrenNumber" => nodes::all_children_number(cli, args).await,
+        "getEphemerals" => nodes::ephemerals(cli, args).await,
+        "sync" => nodes::sync(cli, args).await,
+        "getAcl" => access::get_acl(cli, args).await,
+        "setAcl" => access::set_acl(cli, args).await,
+        "whoami" => access::who_am_i(cli).await,
+        "setquota" => quota::set(cli, args).await,
+        "listquota" => quota::list(cli, args).await,
+        "delquota" => quota::delete(cli, args).await,
+        "addWatch" => watches::add(cli, args).await,
+        "removewatches" => watches::remove(cli, args).await,
+        "watch" => watches::follow(cli, args).await,
+        "config" => ensemble::config(cli, args).await,
+        "reconfig" => ensemble::reconfig(cli, args).await,
+        "tree" => listing::tree(cli, args).await,
+        "du" => listing::du(cli, args).await,
+        "find" => listing::find(cli, args).await,
+        "grep" => listing::grep(cli, args).await,
+        "cp" => copying::cp(cli, args, acls).await,
+        "mv" => moving::mv(cli, args, acls).await,
+        "rm" => deleting::rm(cli, args).await,
+        "deleteall" => deleting::deleteall(cli, args).await,
+        "export" => transfer::export(cli, args).await,
+        "import" => transfer::import(cli, args, acls).await,
+        "diff" => difference::diff(cli, args).await,
+        "top" => top::top(cli, args).await,
+        "close-session" => close_session::close_session(cli, args).await,
+        "sessions" => top::sessions(cli).await,
+        // `history`, `redo` and `quit` have no meaning as a single command.
+        other => Err(format!("{other} is only available in the shell").into()),
+    }
+}
+
+/// Returns the command with this name. `exit` is another name for `quit`.
+fn find(name: &str) -> Result<&'static CommandSpec, CliError> {
+    let name = if name == "exit" { "quit" } else { name };
+    COMMANDS
+        .iter()
+        .find(|command| command.name == name)
+        .ok_or_else(|| CliError::unknown(name))
+}
+
+fn print_watches(cli: &mut Cli, word: Option<&String>) -> Result<(), CliError> {
+    match word.map(String::as_str) {
+        None => {
+            let state = if cli.prints_watches { "on" } else { "off" };
+            cli.print(
+                format_args!("printwatches is {state}"),
+                || json!({ "printwatches": state }),
+            );
+        }
+        Some(word @ ("on" | "off")) => cli.prints_watches = word == "on",
+        Some(word) => return Err(format!("printwatches: expected on or off, found {word:?}").into()),
+    }
+    Ok(())
+}
+
+fn help(cli: &Cli, name: Option<&String>) -> Result<(), CliError> {
+    let json = |command: &CommandSpec| json!({ "name": command.name, "usage": command.usage, "about": command.about });
+    if let Some(name) = name {
+        let command = find(name)?;
+        cli.print(
+            format_args!("{} {}\n    {}", command.name, command.usage, command.about),
+            || json(command),
+        );
+        return Ok(());
+    }
+
+    for command in COMMANDS {
+        cli.print(format_args!("{:22}{}", command.name, command.about), || json(command));
+    }
+    if !cli.as_json {
+        outln!("\nRun `help COMMAND` to see the options and arguments of a command.");
+    }
+    Ok(())
+}

@@ -1,0 +1,115 @@
+//! Deletes znodes and whole subtrees: `rm` and `deleteall`.
+
+use client::error::ClientError;
+use client::path::is_reserved;
+use output::errln;
+use serde_json::json;
+use tree::code::Code;
+
+use super::nodes;
+use crate::copier::progress;
+use crate::failure::CliError;
+use crate::options::ParsedArgs;
+use crate::session::{Cli, ZnodeLocation};
+use crate::walk::WalkDetail;
+
+/// The default number of znodes that are deleted in one transaction.
+const BATCH_LEN_DEFAULT: usize = 100;
+/// The largest batch, which must fit `jute.maxbuffer`. It is zkCli's default.
+const BATCH_LEN_MAX: usize = 1_000;
+
+/// Deletes each path. Like rm(1), it continues after a path that it cannot delete.
+pub(super) async fn rm(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
+    if args.has("v") && (args.has("r") || args.words.len() > 1) {
+        return Err("-v checks the version of a single node, and cannot be combined with -r or several paths".into());
+    }
+    let paths = args
+        .words
+        .iter()
+        .map(|typed_path| cli.path(typed_path))
+        .collect::<Result<Vec<_>, _>>()?;
+    let mut failed: Option<CliError> = None;
+    for (path, typed_path) in paths.iter().zip(&args.words) {
+        let location = cli.local_location(path, typed_path);
+        match remove(cli, args, &location).await {
+            Err(error) if args.has("f") && error == location.missing() => {}
+            Err(error) => {
+                // The shell prints the last error.
+                if let Some(earlier) = failed.replace(error) {
+                    errln!("{}", earlier.text);
+                }
+            }
+            Ok(()) => {}
+        }
+    }
+    failed.map_or(Ok(()), Err)
+}
+
+async fn remove(cli: &Cli, args: &ParsedArgs, location: &ZnodeLocation) -> Result<(), CliError> {
+    if args.has("n") {
+        let print = |name: &str| cli.print(name, || json!({ "path": name }));
+        let count = check_deletable(location, args.has("r"), print).await?;
+        errln!("{count} nodes would be deleted");
+    } else if args.has("r") {
+        let count = delete_all(location, BATCH_LEN_DEFAULT).await?;
+        cli.report(
+            format_args!("{count} nodes deleted"),
+            || json!({ "path": location.name(""), "deleted": count }),
+        );
+    } else {
+        nodes::delete(cli, &location.name(""), args).await?;
+    }
+    Ok(())
+}
+
+/// Runs `deleteall`, which deletes a subtree in batches of `-b` znodes.
+pub(super) async fn deleteall(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
+    let batch_len = args.number("b")?.unwrap_or(BATCH_LEN_DEFAULT).clamp(1, BATCH_LEN_MAX);
+    let location = cli.resolve(&args.words[0])?;
+    delete_all(&location, batch_len).await?;
+    Ok(())
+}
+
+/// Checks that the whole subtree can be listed, passes each path to `on_path`, and returns the number of znodes.
+async fn check_deletable(
+    location: &ZnodeLocation,
+    is_recursive: bool,
+    on_path: impl Fn(&str),
+) -> Result<u64, CliError> {
+    if is_reserved(&location.absolute("")) {
+        let name = location.name("");
+        return Err(
+            format!("cannot delete {name}: the servers need it. Nothing was deleted; name its children").into(),
+        );
+    }
+
+    let mut walk = location.walk(WalkDetail::Names).await?;
+    let mut count = 0;
+    while let Some(visit) = location.next_node(&mut walk).await? {
+        if !is_recursive && !visit.children.is_empty() {
+            return Err(CliError::refused(Code::NotEmpty.to_i32(), &location.name("")));
+        }
+        on_path(&location.name(&visit.path));
+        count += 1;
+    }
+    if count == 0 { Err(location.missing()) } else { Ok(count) }
+}
+
+/// Deletes a subtree, children first, and returns the number of deleted znodes.
+async fn delete_all(location: &ZnodeLocation, batch_len: usize) -> Result<u64, CliError> {
+    let is_recursive = true;
+    check_deletable(location, is_recursive, |_| {}).await?;
+    let bar = progress("deleted");
+    let deleted = location
+        .client
+        .delete_in_batches(&location.path, batch_len, |count| bar.set_position(count))
+        .await;
+    bar.finish_and_clear();
+    deleted.map_err(|error| match error {
+        ClientError::Refused { .. } => {
+            let hint = "check the ACLs with getAcl, and stop the clients that write to the subtree";
+            CliError::new("Failed to delete some node(s) in the subtree!").with_hint(hint)
+        }
+        error => location.map_error(error),
+    })
+}

@@ -1,0 +1,343 @@
+//! `mv`: moves a subtree, within an ensemble or to another one.
+//!
+//! A small subtree within one session is read, checked for changes, and then created and deleted in a single
+//! transaction. Any other subtree, and one with a sequence counter to restore, is copied, checked for changes, and
+//! then deleted in batches, children first.
+//!
+//! Invariant: a znode is deleted only if it was copied, and only at the version that was copied. The server enforces
+//! the data version and that the znode has no children. The protocol has no such condition for the ACL version, or for
+//! a znode that was deleted and created again, so those are checked one round trip before the delete.
+//!
+//! The path and the `Stat` of every znode are kept in memory, but not its data.
+
+use client::error::ClientError;
+use client::znodes::{CreateMode, MultiError, decoded, parent};
+use proto::record::{DeleteRequest, ExistsRequest, ExistsResponse, MultiOp, Request, Stat};
+use tree::code::Code;
+
+use crate::copier::{Copier, progress};
+use crate::failure::{ATTEMPTS_MAX, CliError};
+use crate::options::ParsedArgs;
+use crate::overlap::{Overlap, overlap, relative};
+use crate::records::CopiedZnode;
+use crate::session::{Cli, ZnodeLocation};
+use crate::show::acl_text;
+use crate::staged_acl::StagedAcls;
+use crate::walk::{Walk, WalkDetail};
+
+/// Number of znodes that are checked or deleted in one batch.
+const BATCH_LEN: usize = 100;
+/// Limits of a move in one transaction, which must fit the servers' `jute.maxbuffer`.
+const ATOMIC_NODES_MAX: usize = 500;
+const ATOMIC_BYTES_MAX: usize = 512 << 10;
+/// The subtree that is reserved for the servers.
+const RESERVED: &str = "/zookeeper";
+
+/// A source node as it was when it was read.
+struct Original {
+    /// The path relative to the source.
+    path: String,
+    stat: Stat,
+}
+
+/// Reads the source, parents first, and remembers the version of each node.
+struct MoveSource<'p> {
+    location: &'p ZnodeLocation,
+    walk: Walk,
+    originals: Vec<Original>,
+}
+
+/// The first znodes of the source.
+struct SubtreeStart {
+    records: Vec<CopiedZnode>,
+    /// Whether they are the whole subtree, and one transaction can move them.
+    is_complete: bool,
+}
+
+/// Runs `mv`. It prints nothing unless it fails.
+pub(super) async fn mv(cli: &Cli, args: &ParsedArgs, acls: &mut StagedAcls) -> Result<(), CliError> {
+    let from = cli.locate(&args.words[0]).await?;
+    let to = cli.locate(&args.words[1]).await?;
+    let copier = Copier::new(cli, &to, args.has("f"), acls);
+    let moved = Box::pin(move_subtree(&from, &to, copier));
+    from.while_responsive(to.while_responsive(moved)).await
+}
+
+async fn move_subtree(from: &ZnodeLocation, to: &ZnodeLocation, mut copier: Copier<'_>) -> Result<(), CliError> {
+    check_movable(from, to).await?;
+    let mut source = MoveSource::open(from).await?;
+    let SubtreeStart { records, is_complete } = source.read_start(to).await?;
+    if records.is_empty() {
+        return Err(from.missing());
+    }
+
+    if is_complete && from.client.is_same(&to.client) {
+        let is_merge = copier.force && to.exists("").await?;
+        if !is_merge {
+            return move_atomically(from, to, &records, &source.originals).await;
+        }
+    }
+
+    let copied = async {
+        copier.start().await?;
+        for record in records {
+            copier.push(record).await?;
+        }
+        while let Some(record) = source.next().await? {
+            copier.push(record).await?;
+        }
+        copier.finish().await?;
+        check_unchanged(from, &source.originals).await
+    };
+
+    let retry = "After fixing the cause, run mv again with -f";
+    let outcome = format!(
+        "Nothing was deleted, and {} may hold an incomplete copy. {retry}",
+        to.name("")
+    );
+    copied.await.map_err(|error| error.followed_by(&outcome))?;
+
+    let outcome = format!("The nodes that were not moved remain in {}. {retry}", from.name(""));
+    delete_copied(from, &source.originals)
+        .await
+        .map_err(|error| error.followed_by(&outcome))
+}
+
+async fn check_movable(from: &ZnodeLocation, to: &ZnodeLocation) -> Result<(), CliError> {
+    let source = from.name("");
+    let target = to.name("");
+    if from.path.is_empty() || relative(&from.path, RESERVED).is_some() {
+        return Err(format!("cannot move {source}: the servers need {RESERVED}. Name another subtree").into());
+    }
+    let (inner, outer) = match overlap(from, to).await? {
+        None => return Ok(()),
+        Some(Overlap::TargetInSource) => (target, source),
+        Some(Overlap::SourceInTarget(_)) => (source, target),
+    };
+    Err(format!("{inner} is within {outer} on the same ensemble. Nothing was changed; choose another target").into())
+}
+
+impl<'p> MoveSource<'p> {
+    async fn open(location: &'p ZnodeLocation) -> Result<MoveSource<'p>, CliError> {
+        location.sync().await?;
+        let walk = location.walk(WalkDetail::All).await?;
+        Ok(MoveSource {
+            location,
+            walk,
+            originals: Vec::new(),
+        })
+    }
+
+    async fn next(&mut self) -> Result<Option<CopiedZnode>, CliError> {
+        let Some(visit) = self.location.next_node(&mut self.walk).await? else {
+            return Ok(None);
+        };
+        let original = Original {
+            path: visit.path.clone(),
+            stat: visit.stat,
+        };
+        let Some(record) = CopiedZnode::from_visit(self.location, visit)? else {
+            let name = self.location.name(&original.path);
+            return Err(format!("{name} is ephemeral and cannot be moved: stop the client that owns it first").into());
+        };
+        self.originals.push(original);
+        Ok(Some(record))
+    }
+
+    /// Reads as many nodes as one transaction can move.
+    async fn read_start(&mut self, to: &ZnodeLocation) -> Result<SubtreeStart, CliError> {
+        let mut records = Vec::new();
+        let mut bytes = 0;
+        while let Some(znode) = self.next().await? {
+            let record = &znode.record;
+            // The transaction has each path twice: in the create, and in the delete.
+            bytes += self.location.path.len() + to.path.len() + 2 * record.path.len();
+            bytes += record.data.as_ref().map_or(0, Vec::len);
+            bytes += record.acl.iter().map(|acl| acl_text(acl).len()).sum::<usize>();
+            let children = self.originals[records.len()].stat.num_children.unsigned_abs();
+            let has_gap = znode.next_sequence.is_some_and(|next| next > children);
+            records.push(znode);
+            if records.len() > ATOMIC_NODES_MAX || bytes > ATOMIC_BYTES_MAX || has_gap {
+                return Ok(SubtreeStart {
+                    records,
+                    is_complete: false,
+                });
+            }
+        }
+
+        Ok(SubtreeStart {
+            records,
+            is_complete: true,
+        })
+    }
+}
+
+impl Original {
+    fn delete(&self, from: &ZnodeLocation) -> MultiOp<'static> {
+        let path = Some(format!("{}{}", from.path, self.path).into());
+        MultiOp::Delete(DeleteRequest {
+            path,
+            version: self.stat.version,
+        })
+    }
+
+    /// Returns whether `current` describes the same znode, with the same data and ACL.
+    fn matches(&self, current: &Stat) -> bool {
+        current.czxid == self.stat.czxid && current.mzxid == self.stat.mzxid && current.aversion == self.stat.aversion
+    }
+
+    fn changed(&self, from: &ZnodeLocation) -> CliError {
+        let name = from.name(&self.path);
+        format!("another client changed {name} or its children during the move").into()
+    }
+
+    /// Returns the error for a delete of this znode that the server rejected.
+    fn refused(&self, from: &ZnodeLocation, code: i32) -> CliError {
+        let is_conflict = [Code::BadVersion, Code::NotEmpty, Code::NoNode]
+            .iter()
+            .any(|known| known.to_i32() == code);
+        if is_conflict {
+            self.changed(from)
+        } else {
+            CliError::refused(code, &from.name(&self.path))
+        }
+    }
+}
+
+/// Creates the target and deletes the source in one transaction.
+async fn move_atomically(
+    from: &ZnodeLocation,
+    to: &ZnodeLocation,
+    records: &[CopiedZnode],
+    originals: &[Original],
+) -> Result<(), CliError> {
+    let outcome = "Nothing was moved";
+    let ancestors = missing_ancestors(to).await?;
+    check_unchanged(from, originals)
+        .await
+        .map_err(|error| error.followed_by(outcome))?;
+
+    let creates = ancestors
+        .iter()
+        .map(|path| to.client.create_op(*path, &[], CreateMode::Persistent));
+    let creates = creates.chain(records.iter().map(|znode| znode.record.op(&to.path)));
+    let deletes = originals.iter().rev().map(|original| original.delete(from));
+    let ops = creates.chain(deletes).collect();
+
+    match from.client.multi(ops).await {
+        Ok(_) => Ok(()),
+        Err(MultiError::Refused { op, code }) => {
+            // `op` is an index into the ancestors, followed by the records and the deletes.
+            let Some(index) = op.checked_sub(ancestors.len()) else {
+                return Err(CliError::refused(code, ancestors[op]).followed_by(outcome));
+            };
+            if let Some(znode) = records.get(index) {
+                return Err(CliError::refused(code, &to.name(&znode.record.path)));
+            }
+            match originals.iter().rev().nth(index - records.len()) {
+                Some(original) => Err(original.refused(from, code).followed_by(outcome)),
+                None => Err(CliError::refused(code, &to.name(""))),
+            }
+        }
+        Err(MultiError::ConnectionLoss | MultiError::SessionLost) => Err(format!(
+            "the connection was lost: either everything or nothing was moved. Check whether {} still exists",
+            from.name("")
+        )
+        .into()),
+    }
+}
+
+/// Returns the target's ancestors that do not exist, from the top down.
+async fn missing_ancestors(to: &ZnodeLocation) -> Result<Vec<&str>, CliError> {
+    let mut missing = Vec::new();
+    let mut path = parent(&to.path);
+    while !path.is_empty() {
+        match to.client.exists(path, false).await {
+            Ok(None) => missing.insert(0, path),
+            // Only a node that exists can deny access.
+            Ok(Some(_)) | Err(ClientError::Refused { .. }) => break,
+            Err(error) => return Err(CliError::about(error, path)),
+        }
+        path = parent(path);
+    }
+    Ok(missing)
+}
+
+/// Fails if any node, or its list of children, has changed since it was read.
+async fn check_unchanged(from: &ZnodeLocation, originals: &[Original]) -> Result<(), CliError> {
+    for batch in originals.chunks(BATCH_LEN) {
+        let stats = current_stats(from, batch).await?;
+        for (original, current) in batch.iter().zip(stats) {
+            if current != Some(original.stat) {
+                return Err(original.changed(from));
+            }
+        }
+    }
+    Ok(())
+}
+
+async fn delete_copied(from: &ZnodeLocation, originals: &[Original]) -> Result<(), CliError> {
+    let bar = progress("deleted");
+    for batch in originals.rchunks(BATCH_LEN) {
+        delete_batch(from, batch).await?;
+        bar.inc(batch.len() as u64);
+    }
+    bar.finish_and_clear();
+    Ok(())
+}
+
+/// Deletes the znodes of a batch, children first. It skips those that are already gone: a server removes an empty
+/// container, and a delete may succeed although its reply is lost.
+async fn delete_batch(from: &ZnodeLocation, batch: &[Original]) -> Result<(), CliError> {
+    for _ in 0..ATTEMPTS_MAX {
+        let mut present = Vec::new();
+        let stats = current_stats(from, batch).await?;
+        for (original, current) in batch.iter().zip(stats).rev() {
+            match current {
+                Some(current) if original.matches(&current) => present.push(original),
+                Some(_) => return Err(original.changed(from)),
+                None => {}
+            }
+        }
+        if present.is_empty() {
+            return Ok(());
+        }
+        let deletes = present.iter().map(|original| original.delete(from)).collect();
+        match from.client.multi(deletes).await {
+            Ok(_) => return Ok(()),
+            Err(MultiError::Refused { op, code }) if code != Code::NoNode.to_i32() => {
+                return Err(present.get(op).unwrap_or(&present[0]).refused(from, code));
+            }
+            Err(_) => {}
+        }
+    }
+    Err(format!("deleting {} failed {ATTEMPTS_MAX} times", from.name(&batch[0].path)).into())
+}
+
+/// Returns the stat that each znode has after a `sync`, or `None` for one that no longer exists.
+async fn current_stats(from: &ZnodeLocation, batch: &[Original]) -> Result<Vec<Option<Stat>>, CliError> {
+    from.sync().await?;
+    let paths: Vec<String> = batch
+        .iter()
+        .map(|original| format!("{}{}", from.path, original.path))
+        .collect();
+    let exists = paths.iter().map(|path| {
+        Request::Exists(ExistsRequest {
+            path: path.into(),
+            watch: false,
+        })
+    });
+    let replies = from.client.read_all(&exists.collect::<Vec<_>>(), &paths).await;
+
+    let map_error = |error| from.map_error(error);
+    let mut stats = Vec::new();
+    for (reply, path) in replies.into_iter().zip(&paths) {
+        let Some(reply) = reply.map_err(map_error)? else {
+            stats.push(None);
+            continue;
+        };
+        let response: ExistsResponse = decoded(&reply.record, path).map_err(map_error)?;
+        stats.push(Some(response.stat));
+    }
+    Ok(stats)
+}

@@ -1,0 +1,421 @@
+//! Benchmark options. The command line and TOML files use the same names, syntax and limits.
+//!
+//! The command line takes precedence over the file, the file over the preset, and the preset over the defaults.
+//! `RINGKEEPER_CONNECT` replaces the default server.
+
+use std::fmt::Display;
+use std::net::{SocketAddr, ToSocketAddrs};
+use std::num::{NonZeroU16, NonZeroU32};
+use std::path::{Path, PathBuf};
+use std::str::FromStr;
+use std::time::Duration;
+use std::{env, io};
+
+use clap::Args;
+use client::connect_string::{Address, ConnectString, ConnectStringError};
+use client::transport;
+use load::fault::Fault;
+use load::plan::Load;
+use load::workload::{KeyDistribution, Mixes, Pace, ValueLengths};
+use output::{duration, errln};
+use serde::{Deserialize, Deserializer, de};
+use toml::Value;
+
+/// The name and TOML text of each preset.
+pub(super) const PRESETS: [(&str, &str); 5] = [
+    ("configuration", include_str!("presets/configuration.toml")),
+    ("discovery", include_str!("presets/discovery.toml")),
+    ("latency", include_str!("presets/latency.toml")),
+    ("locks", include_str!("presets/locks.toml")),
+    ("paper", include_str!("presets/paper.toml")),
+];
+
+/// The default server.
+const SERVER: &str = "127.0.0.1:2181";
+const SERVER_VARIABLE: &str = "RINGKEEPER_CONNECT";
+/// Maximum for `--nodes`. With more znodes, the list of children needed to delete them would not fit into one response.
+const NODES_MAX: u32 = 10_000_000;
+
+#[derive(Clone, Debug, Default, Args, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+pub(super) struct Options {
+    /// Client addresses of the servers to benchmark, optionally followed by a chroot. Sessions are spread across them.
+    /// [environment: RINGKEEPER_CONNECT] [default: 127.0.0.1:2181]
+    #[arg(long, value_name = "HOST:PORT[,HOST:PORT…][/CHROOT]")]
+    #[serde(deserialize_with = "parse_values")]
+    server: Vec<String>,
+    /// Number of sessions that send requests, each on its own connection. [default: 16]
+    #[arg(long, value_name = "COUNT")]
+    #[serde(deserialize_with = "parse_value")]
+    sessions: Option<NonZeroU16>,
+    /// Number of additional idle sessions. They only watch the znode that the notify operation changes. [default: 0]
+    #[arg(long, value_name = "COUNT")]
+    #[serde(deserialize_with = "parse_value")]
+    idle: Option<u16>,
+    /// Session timeout to request, as in 6s; a plain number is in ms. A session disconnects from a server that is
+    /// silent for two thirds of this time. [default: 30s]
+    #[arg(long, value_name = "DURATION", value_parser = duration::millis)]
+    #[serde(deserialize_with = "parse_millis")]
+    session_timeout: Option<Duration>,
+    /// Total operations per second across all sessions, started at random intervals. [default: 1000]
+    #[arg(long, value_name = "PER_SECOND")]
+    #[serde(deserialize_with = "parse_value")]
+    rate: Option<NonZeroU32>,
+    /// Start operations at even intervals instead of random ones.
+    #[arg(long)]
+    even: bool,
+    /// Instead of a fixed rate, keep this many operations in flight on each session (closed loop).
+    #[arg(long, value_name = "COUNT", conflicts_with_all = ["rate", "even"])]
+    #[serde(deserialize_with = "parse_value")]
+    outstanding: Option<NonZeroU16>,
+    /// Search for the highest rate whose p99 latency is at most this, as in 5ms or 800us; a plain number is in ms. The
+    /// search starts at --rate, and runs each rate for --time.
+    #[arg(long, value_name = "P99", value_parser = duration::millis, conflicts_with = "outstanding")]
+    #[serde(deserialize_with = "parse_millis")]
+    find_max: Option<Duration>,
+    /// Operations to run, with their relative weights. Separate several mixes with ; to run them in sequence. [default:
+    /// get=3,set=1]
+    ///
+    /// Reads: get, watch (a get with a watch), exists, and children (getChildren on the parent of the benchmark's
+    /// znodes).
+    ///
+    /// Writes: set, create, ephemeral, sequential, delete (of a znode made by create), multi (checks and sets a
+    /// znode), and insert (a multi that also creates two znodes).
+    ///
+    /// Compound operations: session (opens a session, creates an ephemeral znode and closes the session), lock
+    /// (acquires a lock that all sessions contend for), and notify (sets a znode and waits until every watcher is
+    /// notified).
+    #[arg(long, value_name = "MIX")]
+    #[serde(deserialize_with = "parse_value")]
+    mix: Option<Mixes>,
+    /// Number of znodes that operations choose from. [default: 1000]
+    #[arg(long, value_name = "COUNT")]
+    #[serde(deserialize_with = "parse_value")]
+    nodes: Option<NonZeroU32>,
+    /// How znodes are chosen: uniform, or zipf (also zipf=EXPONENT), which makes a few znodes much more popular.
+    /// [default: uniform]
+    #[arg(long, value_name = "DISTRIBUTION")]
+    #[serde(deserialize_with = "parse_value")]
+    keys: Option<KeyDistribution>,
+    /// Size of values in bytes: fixed (100), a range (10..1000), or weighted (100=9,10000=1). [default: 100]
+    #[arg(long, value_name = "BYTES")]
+    #[serde(deserialize_with = "parse_value")]
+    value_len: Option<ValueLengths>,
+    /// How long to measure each mix, as in 2m; a plain number is in seconds. [default: 10s]
+    #[arg(long, value_name = "DURATION", value_parser = duration::seconds)]
+    #[serde(deserialize_with = "parse_seconds")]
+    time: Option<Duration>,
+    /// How long to run the load before measuring, as in 500ms; a plain number is in seconds. [default: 2s]
+    #[arg(long, value_name = "DURATION", value_parser = duration::seconds)]
+    #[serde(deserialize_with = "parse_seconds")]
+    warm_up: Option<Duration>,
+    /// Do not delete the benchmark's znodes at the end.
+    #[arg(long)]
+    keep: bool,
+    /// Run a shell command this long after the start of each measurement, for example to inject a failure. A plain
+    /// number is in seconds. May be repeated.
+    #[arg(long, value_name = "DURATION=COMMAND", conflicts_with = "find_max")]
+    #[serde(deserialize_with = "parse_values")]
+    fault: Vec<Fault>,
+}
+
+/// Why the options do not describe a workload.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum OptionsError {
+    #[error("{}: {source}", .path.display())]
+    Read { path: PathBuf, source: io::Error },
+    #[error("{}: {source}", .path.display())]
+    Syntax {
+        path: PathBuf,
+        source: Box<toml::de::Error>,
+    },
+    #[error("server: {0}")]
+    ConnectString(#[from] ConnectStringError),
+    #[error("server: {server}: {source}")]
+    Resolve { server: Address, source: io::Error },
+    #[error("{0} cannot be combined with {1}")]
+    Conflict(&'static str, &'static str),
+    #[error("--time and --session-timeout must be at least 1ms")]
+    TooShort,
+    #[error("--find-max must be greater than 0")]
+    ZeroLatency,
+    #[error("--nodes is {0}, but the maximum is {NODES_MAX}")]
+    TooManyNodes(u32),
+    #[error("--fault at {} s is not within the measurement, which ends at {} s", .at.as_secs_f64(), .end.as_secs_f64())]
+    LateFault { at: Duration, end: Duration },
+}
+
+/// Parses a TOML string or number as if it were given on the command line.
+fn parse<T, P: Display, E: de::Error>(value: Value, parser: impl Fn(&str) -> Result<T, P>) -> Result<T, E> {
+    let text = match value {
+        Value::String(text) => text,
+        Value::Integer(number) => number.to_string(),
+        Value::Float(number) => number.to_string(),
+        other => {
+            return Err(E::custom(format!(
+                "expected a string or a number, but found a value of type {}",
+                other.type_str()
+            )));
+        }
+    };
+    parser(&text).map_err(E::custom)
+}
+
+fn parse_value<'de, D: Deserializer<'de>, T: FromStr<Err: Display>>(deserializer: D) -> Result<Option<T>, D::Error> {
+    parse(Value::deserialize(deserializer)?, T::from_str).map(Some)
+}
+
+/// Parses an option that may be repeated: one value, or an array of values.
+fn parse_values<'de, D: Deserializer<'de>, T: FromStr<Err: Display>>(deserializer: D) -> Result<Vec<T>, D::Error> {
+    let values = match Value::deserialize(deserializer)? {
+        Value::Array(values) => values,
+        value => vec![value],
+    };
+    values.into_iter().map(|value| parse(value, T::from_str)).collect()
+}
+
+fn parse_seconds<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
+    parse(Value::deserialize(deserializer)?, duration::seconds).map(Some)
+}
+
+fn parse_millis<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
+    parse(Value::deserialize(deserializer)?, duration::millis).map(Some)
+}
+
+impl Options {
+    /// Reads options from a TOML file.
+    pub(super) fn read(path: &Path) -> Result<Options, OptionsError> {
+        let path = path.to_owned();
+        match user_file::read_text(&path) {
+            Ok(text) => toml::from_str(&text).map_err(|error| OptionsError::Syntax {
+                path,
+                source: Box::new(error),
+            }),
+            Err(source) => Err(OptionsError::Read { path, source }),
+        }
+    }
+
+    /// Returns the options of the preset `name`, which must be in `PRESETS`.
+    pub(super) fn preset(name: &str) -> Options {
+        let (_, text) = PRESETS
+            .into_iter()
+            .find(|(preset, _)| *preset == name)
+            .expect("clap accepts only preset names");
+        toml::from_str(text).expect("a test parses every preset")
+    }
+
+    /// Returns these options, with unset ones taken from `other`.
+    pub(super) fn or(self, other: Options) -> Options {
+        let has_pace = self.rate.is_some() || self.even || self.outstanding.is_some();
+        // The options of the pace exclude each other, so they all come from one source.
+        let pace = if has_pace { &self } else { &other };
+        let Options {
+            rate,
+            even,
+            outstanding,
+            ..
+        } = *pace;
+        Options {
+            server: if self.server.is_empty() {
+                other.server
+            } else {
+                self.server
+            },
+            sessions: self.sessions.or(other.sessions),
+            idle: self.idle.or(other.idle),
+            session_timeout: self.session_timeout.or(other.session_timeout),
+            rate,
+            even,
+            outstanding,
+            find_max: self.find_max.or(other.find_max),
+            mix: self.mix.or(other.mix),
+            nodes: self.nodes.or(other.nodes),
+            keys: self.keys.or(other.keys),
+            value_len: self.value_len.or(other.value_len),
+            time: self.time.or(other.time),
+            warm_up: self.warm_up.or(other.warm_up),
+            keep: self.keep || other.keep,
+            fault: if self.fault.is_empty() { other.fault } else { self.fault },
+        }
+    }
+
+    /// Takes the servers from the environment if none are set. An empty variable is treated as unset.
+    pub(super) fn or_environment(mut self) -> Options {
+        let servers = env::var_os(SERVER_VARIABLE).unwrap_or_default();
+        if self.server.is_empty() && !servers.is_empty() {
+            let servers = servers.to_string_lossy().into_owned();
+            // The variable may have been set for other commands, and name a production ensemble.
+            errln!("using {SERVER_VARIABLE}={servers}");
+            self.server.push(servers);
+        }
+        self
+    }
+
+    /// Returns the servers and the chroot.
+    pub(super) fn connect_string(&self) -> Result<ConnectString, OptionsError> {
+        let text = if self.server.is_empty() {
+            SERVER.to_owned()
+        } else {
+            self.server.join(",")
+        };
+        Ok(text.parse()?)
+    }
+
+    /// Applies the defaults, validates the options, and returns the resulting workload.
+    pub(super) fn load(self) -> Result<Load, OptionsError> {
+        let mut load = Load::of(resolve(&self.connect_string()?.servers)?);
+        load.pace = self.pace(load.pace)?;
+        load.session_timeout = self.session_timeout.unwrap_or(load.session_timeout);
+        load.time = self.time.unwrap_or(load.time);
+        load.warm_up = self.warm_up.unwrap_or(load.warm_up);
+        load.p99_max = self.find_max;
+        load.sessions = self.sessions.map_or(load.sessions, |count| count.get().into());
+        load.idle = self.idle.map_or(load.idle, usize::from);
+        load.mixes = self.mix.map_or(load.mixes, |mixes| mixes.0);
+        load.nodes = self.nodes.map_or(load.nodes, NonZeroU32::get);
+        load.keys = self.keys.unwrap_or(load.keys);
+        load.values = self.value_len.unwrap_or(load.values);
+        load.faults = self.fault;
+        load.keep = self.keep;
+        load.tls = transport::settings();
+
+        validate(&load)?;
+        Ok(load)
+    }
+
+    /// Returns how operations are started, from `--rate`, `--even` and `--outstanding`.
+    fn pace(&self, default: Pace) -> Result<Pace, OptionsError> {
+        let pace = match (self.outstanding, self.rate) {
+            (Some(_), Some(_)) => return Err(OptionsError::Conflict("--outstanding", "--rate")),
+            (Some(_), None) if self.even || self.find_max.is_some() => {
+                return Err(OptionsError::Conflict("--outstanding", "--even or --find-max"));
+            }
+            (Some(count), None) => Pace::Outstanding(count.get().into()),
+            (None, Some(rate)) => Pace::Random(rate.get().into()),
+            (None, None) => default,
+        };
+        match pace {
+            Pace::Random(rate) if self.even => Ok(Pace::Even(rate)),
+            _ => Ok(pace),
+        }
+    }
+}
+
+/// Checks the limits and combinations that clap cannot check, because a file may provide the values.
+fn validate(load: &Load) -> Result<(), OptionsError> {
+    if load.p99_max.is_some() && !load.faults.is_empty() {
+        return Err(OptionsError::Conflict("--find-max", "--fault"));
+    }
+    if load.time.min(load.session_timeout) < Duration::from_millis(1) {
+        return Err(OptionsError::TooShort);
+    }
+    if load.p99_max == Some(Duration::ZERO) {
+        return Err(OptionsError::ZeroLatency);
+    }
+    if load.nodes > NODES_MAX {
+        return Err(OptionsError::TooManyNodes(load.nodes));
+    }
+
+    if let Some(late) = load.faults.iter().find(|fault| fault.at >= load.time) {
+        return Err(OptionsError::LateFault {
+            at: late.at,
+            end: load.time,
+        });
+    }
+    Ok(())
+}
+
+/// Returns the first address of each server.
+fn resolve(servers: &[Address]) -> Result<Vec<SocketAddr>, OptionsError> {
+    let mut resolved = Vec::new();
+    for server in servers {
+        let failed = |source| OptionsError::Resolve {
+            server: server.clone(),
+            source,
+        };
+        let mut addresses = server.to_string().to_socket_addrs().map_err(failed)?;
+        let first = addresses
+            .next()
+            .ok_or_else(|| failed(io::Error::other("the name has no address")))?;
+        resolved.push(first);
+    }
+    Ok(resolved)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Command, FromArgMatches};
+
+    use super::*;
+
+    fn line(words: &[&str]) -> Options {
+        let command = Options::augment_args(Command::new("bench").no_binary_name(true));
+        Options::from_arg_matches(&command.try_get_matches_from(words).unwrap()).unwrap()
+    }
+
+    /// Passing every default that the help states gives the same workload as passing no options.
+    #[test]
+    fn the_help_states_the_actual_defaults() {
+        let command = Options::augment_args(Command::new("bench"));
+        let defaults = command.get_arguments().filter_map(|argument| {
+            let help = argument.get_help()?.to_string();
+            let (_, default) = help.rsplit_once("[default: ")?;
+            Some(format!("--{}={}", argument.get_long()?, default.trim_end_matches(']')))
+        });
+        let defaults: Vec<String> = defaults.collect();
+        assert_eq!(defaults.len(), 11, "{defaults:?}");
+
+        let workload = |words: &[&str]| {
+            let mut load = line(words).load().unwrap();
+            load.seed = 0;
+            format!("{load:?}")
+        };
+        let explicit: Vec<&str> = defaults.iter().map(String::as_str).collect();
+        assert_eq!(workload(&[]), workload(&explicit));
+    }
+
+    #[test]
+    fn every_preset_is_valid() {
+        for (name, _) in PRESETS {
+            let load = Options::preset(name).load().unwrap();
+            assert!(load.sessions >= 16, "{name}");
+        }
+        assert_eq!(Options::preset("paper").load().unwrap().mixes.len(), 11);
+    }
+
+    #[test]
+    fn the_command_line_overrides_the_file() {
+        let file: Options =
+            toml::from_str("rate = 5\neven = true\nnodes = 7\nvalue-len = 20\nfault = ['1=true']").unwrap();
+        let load = line(&["--outstanding=3", "--mix=set"]).or(file.clone()).load().unwrap();
+
+        assert_eq!(load.pace, Pace::Outstanding(3));
+        assert_eq!(load.mixes[0].to_string(), "set");
+        assert_eq!(load.nodes, 7);
+        assert_eq!(load.values.max(), 20);
+        assert_eq!(load.faults.len(), 1);
+
+        assert_eq!(line(&[]).or(file).load().unwrap().pace, Pace::Even(5.0));
+    }
+
+    #[test]
+    fn invalid_options_are_reported_with_their_location() {
+        let error_for = |text: &str| toml::from_str::<Options>(text).unwrap_err().to_string();
+        assert!(error_for("\nsesions = 1").contains("line 2"));
+        assert!(
+            error_for("mix = 'put'")
+                .contains("expected weighted operations, as in get=3,set=1; the operations are get, set")
+        );
+        assert!(error_for("sessions = 0").contains("sessions"));
+
+        for wrong in [
+            "rate = 1\noutstanding = 1",
+            "nodes = 10000001",
+            "fault = ['10=true']",
+            "find-max = 1\nfault = ['1=true']",
+            "server = ['no where']",
+        ] {
+            assert!(toml::from_str::<Options>(wrong).unwrap().load().is_err(), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,222 @@
+//! `doctor`: collects diagnostics for a support request into one file.
+//!
+//! Invariant: the report contains no secrets and no znode data. Sections are independent: if one cannot be collected,
+//! it states why, and the others are still written.
+
+use std::fmt::Display;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::{fs, io};
+
+use admin::own_address;
+use backup::admin_client::{AdminClient, RESPONSE_TIMEOUT, read_body};
+use clap::Args;
+use client::connect_string::Address;
+use client::four_letter::send_command;
+use client::survey::survey;
+use config::{Config, LoadError, LoadedConfig};
+use futures_lite::future;
+use hyper::header::HeaderValue;
+use jiff::Timestamp;
+use output::cause::with_cause;
+use output::outln;
+use output::stdout::print;
+use tokio::runtime;
+
+use super::tune;
+use crate::command::error::exit_code;
+use crate::command::options::credentials::{Credentials, authorization};
+use crate::command::options::defines::Defines;
+use crate::command::preflight;
+use crate::command::servers::server::load_and_plan;
+use crate::command::version;
+
+/// Write a diagnostic report about a server, its host and its ensemble.
+///
+/// The report is one text file to attach to a bug report or support request. It contains the settings, the server's
+/// metrics and recent warnings, a listing of its files, the status of the other members, and the findings of
+/// `ringkeeper tune`.
+///
+/// It contains no secrets and no znode data, but warnings may include znode paths. The command works whether or not the
+/// server is running.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  ringkeeper doctor /etc/ringkeeper/zoo.cfg
+      Write the report to ./ringkeeper-doctor.txt
+  ringkeeper doctor --output - /etc/ringkeeper/zoo.cfg | less
+      Read the report without saving it")]
+pub struct Arguments {
+    /// File to write the report to, or - for standard output.
+    #[arg(long, value_name = "FILE", default_value = "ringkeeper-doctor.txt")]
+    output: PathBuf,
+    #[command(flatten)]
+    defines: Defines,
+    #[command(flatten)]
+    credentials: Credentials,
+    /// Configuration file of the server.
+    #[arg(value_name = "zoo.cfg")]
+    path: Option<PathBuf>,
+}
+
+/// Runs `ringkeeper doctor`. It fails only if the report cannot be written.
+pub fn run(arguments: &Arguments) -> ExitCode {
+    let text = gather(arguments);
+    if arguments.output.as_os_str() == "-" {
+        return exit_code(print(&text));
+    }
+
+    let path = arguments.output.display();
+    let written = fs::write(&arguments.output, text);
+    if written.is_ok() {
+        outln!("written to {path}");
+    }
+    exit_code(written.map_err(|error| format!("{path}: {error}")))
+}
+
+/// Collects the sections of the report. With an invalid configuration, it ends after the errors.
+fn gather(arguments: &Arguments) -> String {
+    let mut text = format!("ringkeeper {}, {:.0}\n", version(), Timestamp::now());
+    let mut section = |name: &str, body: &str| text += &format!("\n==== {name}\n\n{}\n", body.trim_end());
+    section("host", &host());
+
+    let (plan, loaded) = match load_and_plan(arguments.path.as_deref(), &arguments.defines) {
+        Ok(planned) => planned,
+        Err(LoadError { problems, .. }) => {
+            section("configuration errors", &lines(&problems));
+            return text;
+        }
+    };
+    let LoadedConfig {
+        config,
+        warnings,
+        effective,
+    } = &loaded;
+    section("settings", &lines(effective));
+    section("configuration warnings", &lines(warnings));
+
+    match preflight::inspect(config) {
+        Ok(()) => section("data directories", "no problems found"),
+        Err(error) => section("data directories", &with_cause(&error)),
+    }
+    for dir in directories(config) {
+        section(&format!("files in {}", dir.display()), &files(&dir));
+    }
+
+    if let Some(address) = config.local.operators.admin {
+        let fetch = |path| fetch_admin(address, path, &arguments.credentials);
+        section("server metrics", &fetch("/commands/monitor"));
+        section("recent warnings (times in ms since 1970)", &fetch("/page/warnings"));
+    } else {
+        section("server metrics", "not available, because admin.enableServer=false");
+    }
+    section("members (srvr output)", &members(config));
+
+    let unmet = preflight::unmet_requirements(config, &plan);
+    let (_, host_report) = tune::host_report(config, &plan, unmet);
+    section("host check (ringkeeper tune)", &host_report);
+    text
+}
+
+/// Formats each item on a line of its own.
+fn lines(items: impl IntoIterator<Item = impl Display>) -> String {
+    let lines: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
+    lines.join("\n")
+}
+
+/// Describes the kernel, the load and the memory of this host.
+fn host() -> String {
+    let name = rustix::system::uname();
+    let system = name.sysname().to_string_lossy();
+    let release = name.release().to_string_lossy();
+    let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
+    let machine = name.machine().to_string_lossy();
+    // The first lines have the total, free and available memory.
+    let memory = lines(read("/proc/meminfo").lines().take(3));
+    let load = read("/proc/loadavg");
+    format!("{system} {release} {machine}\nload {load}{memory}")
+}
+
+fn directories(config: &Config) -> Vec<PathBuf> {
+    let mut all = vec![config.local.data_dir.clone(), config.local.data_log_dir.clone()];
+    all.dedup();
+    all
+}
+
+/// Lists the size, modification time and path of every file below `dir`.
+fn files(dir: &Path) -> String {
+    let mut found = Vec::new();
+    let mut unseen = vec![dir.to_owned()];
+    while let Some(dir) = unseen.pop() {
+        let listed = fs::read_dir(&dir).and_then(Iterator::collect::<io::Result<Vec<_>>>);
+        let entries = match listed {
+            Ok(entries) => entries,
+            Err(error) => {
+                found.push(format!("{}: {error}", dir.display()));
+                continue;
+            }
+        };
+        for entry in entries {
+            match entry.metadata() {
+                Ok(meta) if meta.is_dir() => unseen.push(entry.path()),
+                Ok(meta) => {
+                    let time = meta.modified().ok().and_then(|time| Timestamp::try_from(time).ok());
+                    let time = time.map_or_else(String::new, |time| format!("{time:.0}"));
+                    found.push(format!("{:>14}  {time:<20}  {}", meta.len(), entry.path().display()));
+                }
+                Err(error) => found.push(format!("{}: {error}", entry.path().display())),
+            }
+        }
+    }
+    found.join("\n")
+}
+
+/// Returns the body of a response from the admin port, or why there is none.
+fn fetch_admin(address: SocketAddr, path: &str, credentials: &Credentials) -> String {
+    let failed = |error: &dyn Display| format!("request failed: {error}");
+    let runtime = match runtime::Builder::new_current_thread().enable_all().build() {
+        Ok(runtime) => runtime,
+        Err(error) => return failed(&error),
+    };
+
+    let body = runtime.block_on(async {
+        let mut port = AdminClient::new(&address.to_string());
+        if let Some(auth) = &credentials.0 {
+            let header = HeaderValue::from_bytes(authorization(Some(auth)).as_bytes());
+            let header = header.map_err(|_| "the credentials contain a control character")?;
+            port = port.with_authorization(header);
+        }
+        let response = port.get(path, RESPONSE_TIMEOUT).await?;
+        read_body(response).await
+    });
+    match body {
+        Ok(body) => String::from_utf8_lossy(&body).into_owned(),
+        Err(error) => failed(&error),
+    }
+}
+
+/// Returns the `srvr` output of every member, or of the server itself if it is standalone.
+fn members(config: &Config) -> String {
+    let local = &config.local;
+    let mut servers = Vec::new();
+    for member in config.membership.iter().flat_map(|membership| &membership.members) {
+        let (host, port) = match &member.client {
+            Some((host, port)) => (host.as_ref().unwrap_or(&member.host), *port),
+            None => (&member.host, local.client_port),
+        };
+        servers.push(Address {
+            host: host.clone(),
+            port,
+        });
+    }
+
+    if servers.is_empty() {
+        servers.push(own_address(local));
+    }
+    let answers = future::block_on(survey(&servers, |server| send_command(server, "srvr")));
+    let describe = |(server, answer): (&Address, io::Result<Option<String>>)| match answer {
+        Ok(answer) => format!("{server}\n{}", answer.unwrap_or_default()),
+        Err(error) => format!("{server}: {error}\n"),
+    };
+    lines(servers.iter().zip(answers).map(describe))
+}

@@ -1,0 +1,111 @@
+//! Sends commands to a server's admin port, for `drain` and `rebalance`.
+
+use std::fmt::Display;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use backup::admin_client::{AdminClient, read_body};
+use hyper::body::Incoming;
+use hyper::header::HeaderValue;
+use hyper::{Response, StatusCode};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use crate::command::error::{exit_code, fail};
+use crate::command::exit::Exit;
+use crate::command::options::credentials::{Credentials, authorization};
+
+/// The timeout for a response. A command surveys the other members first, which takes at most a few seconds.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Why a command failed. Each text begins with the server's address.
+#[derive(Debug, thiserror::Error)]
+pub enum AdminError {
+    /// The server is unreachable or overloaded, or does not have the command.
+    #[error("{0}")]
+    Unavailable(String),
+    /// The server has rejected the caller or the request.
+    #[error("{0}")]
+    Rejected(String),
+    #[error("the credentials contain a control character")]
+    InvalidCredentials,
+}
+
+/// A connection to the admin port of one server.
+pub struct AdminPort(AdminClient);
+
+impl AdminPort {
+    /// Creates a client that is not yet connected. Without credentials, the server identifies it by its IP address.
+    pub fn new(client: AdminClient, credentials: &Credentials) -> Result<AdminPort, AdminError> {
+        let value = authorization(credentials.0.as_ref());
+        let header =
+            HeaderValue::from_bytes(value.trim_end().as_bytes()).map_err(|_| AdminError::InvalidCredentials)?;
+        Ok(AdminPort(client.with_authorization(header)))
+    }
+
+    /// Runs a command that only reads, and decodes its response.
+    pub async fn get<R: DeserializeOwned>(&mut self, command: &str) -> Result<R, AdminError> {
+        self.forget_closed_connection();
+        let response = self.0.get(&format!("/commands/{command}"), RESPONSE_TIMEOUT).await;
+        self.read(command, response).await
+    }
+
+    /// Runs a command with `body` as its JSON request, and decodes its response.
+    pub async fn post<R: DeserializeOwned>(&mut self, command: &str, body: impl Serialize) -> Result<R, AdminError> {
+        self.forget_closed_connection();
+        let body = serde_json::to_vec(&body).expect("requests consist of numbers and flags");
+        let response = self
+            .0
+            .post(&format!("/commands/{command}"), body.into(), RESPONSE_TIMEOUT)
+            .await;
+        self.read(command, response).await
+    }
+
+    /// Makes the next request reconnect if the server has closed the connection, as it does after `admin.idleTimeout`.
+    fn forget_closed_connection(&mut self) {
+        if !self.0.is_connected() {
+            self.0.disconnect();
+        }
+    }
+
+    /// Decodes a response, or classifies the error that it reports.
+    async fn read<R: DeserializeOwned>(
+        &self,
+        command: &str,
+        response: Result<Response<Incoming>, String>,
+    ) -> Result<R, AdminError> {
+        let address = self.0.address();
+        let unreachable = |cause: String| {
+            let cause = cause.strip_prefix(&format!("{address}: ")).unwrap_or(&cause);
+            AdminError::Unavailable(format!("{address}: {cause}"))
+        };
+        let response = response.map_err(unreachable)?;
+        let status = response.status();
+        let body = read_body(response).await.map_err(unreachable)?;
+        let fields: Value = serde_json::from_slice(&body).unwrap_or_default();
+        match (status, fields["error"].as_str()) {
+            (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, Some(reason)) => Err(AdminError::Rejected(format!(
+                "{address}: {reason}. The command needs all permissions on the znode /: check the credentials in --auth-file"
+            ))),
+            (status, Some(reason)) if status.is_client_error() => {
+                Err(AdminError::Rejected(format!("{address}: {reason}")))
+            }
+            (status, Some(reason)) if status.is_server_error() => {
+                Err(AdminError::Unavailable(format!("{address}: {reason}")))
+            }
+            _ => R::deserialize(&fields).map_err(|_| {
+                let causes = "it runs ZooKeeper or an older Ringkeeper, or has another admin.commandURL";
+                AdminError::Unavailable(format!("{address} does not have /commands/{command}: {causes}"))
+            }),
+        }
+    }
+}
+
+/// Runs a command to its end, prints its error if it has one, and returns the exit code.
+pub fn run(command: impl Future<Output = Result<(), impl Display>>) -> ExitCode {
+    match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+        Ok(runtime) => exit_code(runtime.block_on(command)),
+        Err(error) => fail(Exit::Unexpected, error),
+    }
+}

@@ -1,0 +1,312 @@
+//! `status`: reports the role, lag and size of each server.
+
+use std::io;
+use std::process::ExitCode;
+
+use clap::Args;
+use cli::member_list;
+use cli::member_survey::{NON_MEMBER, is_leaderless};
+use cli::table::table;
+use client::connect_string::Address;
+use client::members;
+use client::roster::Roster;
+use client::survey::{ServerStats, server_stats, survey};
+use futures_lite::future;
+use output::{errln, outln};
+use serde_json::json;
+
+use crate::command::error::fail;
+use crate::command::exit::Exit;
+use crate::command::options::client::ClientArguments;
+
+/// The columns of the table. `priority` follows if it is shown.
+const COLUMNS: [&str; 8] = [
+    "server",
+    "mode",
+    "behind",
+    "connections",
+    "sessions",
+    "nodes",
+    "on disk",
+    "version",
+];
+
+/// Show each server's role, replication lag and size.
+///
+/// The session count, leader priority and disk usage are shown only if the server's 4lw.commands.whitelist includes
+/// mntr and dirs. If a server refuses writes, a warning names the cause and the next step. At a limit, the exit code is
+/// still 0, because the server serves reads.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Exits with 0 if every queried server is serving clients and is not draining, and with 1 otherwise. With a single server, it can be used as a health probe.
+
+Examples:
+  ringkeeper status
+      Query the server on this host
+  ringkeeper status --server one.example:2181 --all
+      Get the member list from one server, and query every member"
+)]
+pub struct Arguments {
+    #[command(flatten)]
+    client: ClientArguments,
+    /// Query all members of the ensemble, not only those in --server.
+    #[arg(long)]
+    all: bool,
+    /// Query only the members with these server ids.
+    #[arg(long, value_name = "ID[,ID…]", value_delimiter = ',', conflicts_with = "all")]
+    member: Vec<u64>,
+    /// Print one line of JSON per server.
+    #[arg(long)]
+    json: bool,
+}
+
+/// Runs `ringkeeper status`, and returns its exit code.
+pub fn run(arguments: &Arguments) -> ExitCode {
+    let named = &arguments.client.server.servers;
+    let mut roster = Roster::default();
+    let responses = future::block_on(survey(named, server_stats));
+    let responding: Vec<Address> = named
+        .iter()
+        .zip(&responses)
+        .filter(|(_, response)| response.is_ok())
+        .map(|(server, _)| server.clone())
+        .collect();
+    future::block_on(roster.ask(&responding));
+    if !arguments.all && arguments.member.is_empty() {
+        return print_status(arguments, named, responses, &roster);
+    }
+
+    if roster.list.is_some() {
+        return future::block_on(print_members(arguments, roster));
+    }
+    if responses.iter().flatten().all(|server| server.mode.is_empty()) {
+        // The row of a server that does not respond has its own cause and advice.
+        if !responding.is_empty() {
+            errln!("error: no server in --server provides the member list; list all members there");
+        }
+        return print_status(arguments, named, responses, &roster);
+    }
+
+    // ZooKeeper provides the list only to a session, and so does Ringkeeper if reading it needs credentials.
+    arguments.client.run(async |client| {
+        roster.list = Some(members::current(client).await?);
+        Ok(print_members(arguments, roster).await)
+    })
+}
+
+/// Queries and prints the members that the options select. `roster` has the member list.
+async fn print_members(arguments: &Arguments, mut roster: Roster) -> ExitCode {
+    let named = &arguments.client.server.servers;
+    let mut servers = Vec::new();
+    let mut located = roster.locate(named).await;
+    let ids: Vec<u64> = located.iter().map(|(id, _)| id.to_u64()).collect();
+    if let Err(error) = member_list::check_ids(arguments.member.iter().copied(), &ids) {
+        return fail(Exit::Unexpected, error);
+    }
+
+    located.retain(|(id, _)| arguments.all || arguments.member.contains(&id.to_u64()));
+    let is_complete = located.iter().all(|(_, address)| address.is_some());
+    for (id, address) in located {
+        match address {
+            Some(address) => servers.push(address),
+            None => errln!(
+                "error: member {} is left out: the member list has no usable client address for some members; list \
+                 them in --server",
+                id.to_u64()
+            ),
+        }
+    }
+
+    for server in named.iter().filter(|server| roster.is_outsider(server)) {
+        errln!("warning: {server} is not a member: it was removed, or has not been added yet");
+    }
+    // A standalone server has no member list.
+    let servers = if ids.is_empty() { named } else { &servers };
+    let responses = survey(servers, server_stats).await;
+    let exit = print_status(arguments, servers, responses, &roster);
+    if is_complete { exit } else { Exit::Unexpected.into() }
+}
+
+/// Prints the response of each server, followed by warnings. Returns success if all of them serve clients.
+fn print_status(
+    arguments: &Arguments,
+    servers: &[Address],
+    mut responses: Vec<io::Result<ServerStats>>,
+    roster: &Roster,
+) -> ExitCode {
+    for (server, response) in servers.iter().zip(&mut responses) {
+        if let Ok(stats) = response
+            && !stats.mode.is_empty()
+            && roster.is_outsider(server)
+        {
+            NON_MEMBER.clone_into(&mut stats.mode);
+        }
+    }
+    let zxids = responses.iter().flatten().map(|stats| stats.zxid);
+    let newest_zxid = zxids.max().unwrap_or_default();
+
+    if arguments.json {
+        print_json(servers, &responses, newest_zxid);
+    } else {
+        let has_priority = responses.iter().flatten().any(|stats| priority(stats).is_some());
+        let mut head = COLUMNS.to_vec();
+        if arguments.all && has_priority {
+            head.push("priority");
+        }
+        print_table(&head, servers, &responses, newest_zxid);
+    }
+    print_warnings(servers, &responses);
+
+    let serves = |stats: &ServerStats| !stats.mode.is_empty() && !stats.is_draining();
+    let all_serve = responses.iter().all(|response| response.as_ref().is_ok_and(serves));
+    if all_serve {
+        Exit::Success.into()
+    } else {
+        Exit::Unexpected.into()
+    }
+}
+
+fn print_json(servers: &[Address], responses: &[io::Result<ServerStats>], newest_zxid: u64) {
+    for (server, response) in servers.iter().zip(responses) {
+        let line = match response {
+            Ok(stats) => as_json(server, stats, newest_zxid),
+            Err(error) => json!({ "server": server.to_string(), "mode": null, "problem": error.to_string() }),
+        };
+        outln!("{line}");
+    }
+}
+
+fn print_table(head: &[&str], servers: &[Address], responses: &[io::Result<ServerStats>], newest_zxid: u64) {
+    let mut rows = Vec::new();
+    for (server, response) in servers.iter().zip(responses) {
+        let mut row = match response {
+            Ok(stats) if stats.mode.is_empty() => vec![server.to_string(), mode(stats)],
+            Ok(stats) => row(server, stats, newest_zxid),
+            Err(_) => vec![server.to_string(), "not responding".to_owned()],
+        };
+        row.truncate(head.len());
+        rows.push(row);
+    }
+
+    let table = table(head, rows);
+    let mut lines = table.lines();
+    if let Some(header) = lines.next() {
+        outln!("{header}");
+    }
+    for (index, line) in lines.enumerate() {
+        match responses.get(index) {
+            // An error follows its row. In a cell, it would widen the column.
+            Some(Err(error)) => outln!("{line}: {error}"),
+            _ => outln!("{line}"),
+        }
+    }
+}
+
+fn print_warnings(servers: &[Address], responses: &[io::Result<ServerStats>]) {
+    for id in responses.iter().flatten().flat_map(unreachable_members) {
+        errln!(
+            "warning: member {id} could not take over as leader, because another voter cannot connect to its quorum port; \
+             check its address in DNS, and any firewall"
+        );
+    }
+    for (server, response) in servers.iter().zip(responses) {
+        if let Ok(stats) = response
+            && let Some(reason) = write_refusal(stats)
+        {
+            errln!("warning: {server} refuses writes: {reason}");
+        }
+    }
+}
+
+/// Returns why a server refuses writes, and the next step.
+fn write_refusal(server: &ServerStats) -> Option<&str> {
+    let no_leader = "it has no leader; check that a majority of the members run and reach each other";
+    match server.write_refusal() {
+        None if is_leaderless(server) => Some(no_leader),
+        reason => reason,
+    }
+}
+
+/// Returns the ids of the members that a leader reports as unreachable.
+fn unreachable_members(server: &ServerStats) -> impl Iterator<Item = &str> {
+    let zeros = server
+        .monitored
+        .iter()
+        .filter(|(_, value)| value.trim_end_matches(".0") == "0");
+    zeros.filter_map(|(key, _)| key.strip_prefix("member_")?.strip_suffix("_reachable"))
+}
+
+fn mode(server: &ServerStats) -> String {
+    match &*server.mode {
+        "" => "not serving".to_owned(),
+        mode if server.is_draining() => format!("{mode} (draining)"),
+        mode => mode.to_owned(),
+    }
+}
+
+/// Returns how many transactions `server` lags behind `newest_zxid`, or `None` if their epochs differ.
+fn behind(server: &ServerStats, newest_zxid: u64) -> Option<u64> {
+    let epoch = |zxid: u64| zxid >> 32;
+    if epoch(server.zxid) == epoch(newest_zxid) {
+        Some(newest_zxid - server.zxid)
+    } else {
+        None
+    }
+}
+
+/// Returns a member's leader priority. With the Prometheus provider, `mntr` has decimals.
+fn priority(server: &ServerStats) -> Option<u8> {
+    server
+        .monitored
+        .get("leader_priority")?
+        .trim_end_matches(".0")
+        .parse()
+        .ok()
+}
+
+fn row(address: &Address, server: &ServerStats, newest_zxid: u64) -> Vec<String> {
+    let sessions = server.monitored.get("global_sessions");
+    let disk = server.disk_bytes.map(|bytes| format!("{} MiB", bytes >> 20));
+    let lag = match behind(server, newest_zxid) {
+        Some(count) => count.to_string(),
+        None => "older epoch".to_owned(),
+    };
+    vec![
+        address.to_string(),
+        mode(server),
+        lag,
+        server.connections.to_string(),
+        cell(sessions),
+        server.nodes.to_string(),
+        cell(disk),
+        server.version.clone(),
+        cell(priority(server)),
+    ]
+}
+
+/// Formats a value that the server may not have reported.
+fn cell(value: Option<impl ToString>) -> String {
+    match value {
+        Some(value) => value.to_string(),
+        None => "-".to_owned(),
+    }
+}
+
+fn as_json(address: &Address, server: &ServerStats, newest_zxid: u64) -> serde_json::Value {
+    json!({
+        "server": address.to_string(),
+        "mode": Some(&server.mode).filter(|mode| !mode.is_empty()),
+        "draining": server.is_draining(),
+        "writes_refused": write_refusal(server),
+        "leader_priority": priority(server),
+        "zxid": format!("{:#x}", server.zxid),
+        "behind": behind(server, newest_zxid),
+        "connections": server.connections,
+        "sessions": server.monitored.get("global_sessions").and_then(|count| count.parse::<u64>().ok()),
+        "nodes": server.nodes,
+        "disk_bytes": server.disk_bytes,
+        "latency_avg_ms": server.latency_ms.0,
+        "latency_max_ms": server.latency_ms.1,
+        "version": server.version,
+    })
+}

@@ -1,0 +1,176 @@
+//! The caches from which `config` reads settings and services.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::task::Poll;
+
+use client::znodes::decoded;
+use client::{Client, ClientError, Code};
+use futures_lite::{FutureExt, future};
+use proto::record::{ExistsRequest, ExistsResponse, Request};
+use recipe::Cache;
+use recipe::config::{RawSettings, from_snapshot};
+use recipe::services::ServiceListing;
+use recipe::view::Depth;
+
+/// How often the caches of several roots are synchronized while changes keep arriving.
+const SYNCS_MAX: usize = 100;
+
+/// One cache for each root of the settings, and one for each service that a template uses.
+pub(super) struct Sources {
+    client: Client,
+    /// Later roots override earlier ones.
+    roots: Vec<(String, Cache)>,
+    services: BTreeMap<String, Cache>,
+}
+
+/// The settings of all roots.
+pub(super) struct MergedSettings {
+    pub settings: RawSettings,
+    /// The roots that do not exist.
+    pub missing: Vec<String>,
+}
+
+impl Sources {
+    /// Reads the settings below `paths`, and follows them from now on.
+    pub async fn open(client: &Client, paths: impl Iterator<Item = &String>) -> Result<Sources, ClientError> {
+        let mut roots = Vec::new();
+        for path in paths {
+            roots.push((path.clone(), Cache::start(client, path, Depth::All).await?));
+        }
+        Ok(Sources {
+            client: client.clone(),
+            roots,
+            services: BTreeMap::new(),
+        })
+    }
+
+    /// Returns the current settings, as of one transaction.
+    pub async fn settings(&self) -> Result<MergedSettings, ClientError> {
+        if self.roots.len() > 1 {
+            self.align_roots().await?;
+        }
+        let mut settings = RawSettings::new();
+        let mut missing = Vec::new();
+        for (path, cache) in &self.roots {
+            let snapshot = cache.snapshot();
+            settings.extend(from_snapshot(&snapshot)?);
+            if snapshot.root().is_none() {
+                missing.push(path.clone());
+            }
+        }
+        Ok(MergedSettings { settings, missing })
+    }
+
+    /// Brings all roots to the same transaction. That is the case if no event arrives while they catch up.
+    async fn align_roots(&self) -> Result<(), ClientError> {
+        for _ in 0..SYNCS_MAX {
+            let changes = self.client.change_count();
+            for (_, cache) in &self.roots {
+                cache.sync().await?;
+            }
+            if self.client.change_count() == changes {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads each root again whose cache has missed a change to one of `keys`, and returns whether there was one.
+    /// Servers send no event if a znode is set after it has become unreadable, so the cache may have half of a change.
+    pub async fn replace_outdated(&mut self, keys: &BTreeSet<String>) -> Result<bool, ClientError> {
+        let mut has_replaced = false;
+        for (root, cache) in &mut self.roots {
+            if is_outdated(&self.client, root, cache, keys).await? {
+                *cache = Cache::start(&self.client, root, Depth::All).await?;
+                has_replaced = true;
+            }
+        }
+        Ok(has_replaced)
+    }
+
+    /// Returns the instances of a service, and follows it from now on.
+    pub async fn service(&mut self, path: &str) -> Result<ServiceListing, ClientError> {
+        if !self.services.contains_key(path) {
+            let cache = Cache::start(&self.client, path, Depth::One).await?;
+            self.services.insert(path.to_owned(), cache);
+        }
+        ServiceListing::from_snapshot(&self.services[path].snapshot())
+    }
+
+    /// Stops following the services that are no longer used.
+    pub fn retain_services(&mut self, is_used: impl Fn(&str) -> bool) {
+        self.services.retain(|path, _| is_used(path));
+    }
+
+    /// Waits until a setting or a service has changed.
+    ///
+    /// # Cancel safety
+    /// No change is lost if the future is dropped.
+    pub async fn changed(&mut self) -> Result<(), ClientError> {
+        let caches = self.roots.iter().map(|(_, cache)| cache).chain(self.services.values());
+        let mut waits: Vec<_> = caches.map(|cache| Box::pin(cache.changed())).collect();
+        // Poll every cache, so that changes to several of them cause only one round.
+        let results = future::poll_fn(move |context| {
+            let results: Vec<_> = waits.iter_mut().map(|wait| wait.poll(context)).collect();
+            if results.iter().any(Poll::is_ready) {
+                Poll::Ready(results)
+            } else {
+                Poll::Pending
+            }
+        });
+
+        // The results of the roots come first, followed by those of the services.
+        let mut results = results.await.into_iter();
+        for result in results.by_ref().take(self.roots.len()) {
+            let _changes = result?;
+        }
+
+        // The next round reads a failed service again, and reports the error as the template's. The cache of an
+        // unreadable service is kept, because it reports the recovery.
+        let has_failed = |error: ClientError| !error.is(Code::NoAuth);
+        self.services.retain(|_, _| match results.next() {
+            Some(Poll::Ready(result)) => !result.is_err_and(has_failed),
+            Some(Poll::Pending) | None => true,
+        });
+        Ok(())
+    }
+}
+
+/// Compares the znodes of `keys` with the server's, and returns whether one differs although no event is on its way.
+async fn is_outdated(client: &Client, root: &str, cache: &Cache, keys: &BTreeSet<String>) -> Result<bool, ClientError> {
+    let snapshot = cache.snapshot();
+    snapshot.check_access()?;
+    let znodes: Vec<_> = snapshot
+        .view()
+        .0
+        .iter()
+        .filter(|(path, _)| keys.contains(&path.replace('/', ".")))
+        .collect();
+    let exists = |path: &str| ExistsRequest {
+        path: client::path::join(root, path).into(),
+        watch: false,
+    };
+    let requests: Vec<_> = znodes.iter().map(|(path, _)| Request::Exists(exists(path))).collect();
+    let replies = client.request_all(&requests).await;
+
+    let mut suspects = Vec::new();
+    for ((path, znode), reply) in znodes.into_iter().zip(replies) {
+        let response = reply
+            .ok()
+            .and_then(|reply| decoded::<ExistsResponse>(&reply.record, path).ok());
+        if response.is_none_or(|response| response.stat.mzxid != znode.stat.mzxid) {
+            suspects.push((path, znode));
+        }
+    }
+    if suspects.is_empty() {
+        return Ok(false);
+    }
+
+    // After the sync, every event has arrived. A znode that is still the same has missed its change.
+    cache.sync().await?;
+    let synced = cache.snapshot();
+    synced.check_access()?;
+    Ok(suspects
+        .into_iter()
+        .any(|(path, znode)| synced.view().0.get(path) == Some(znode)))
+}

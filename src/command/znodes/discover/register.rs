@@ -1,0 +1,199 @@
+//! `discover register`: keeps an instance registered while it is healthy.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs, UdpSocket};
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::{Duration, SystemTime};
+
+use clap::Args;
+use client::connect_string::Address;
+use client::handle::Client;
+use futures_lite::{StreamExt, future};
+use output::duration;
+use recipe::ephemerals::{Ephemerals, uuid};
+use recipe::group::keep_registered;
+use recipe::instance::{Instance, UriSpec, WEIGHT_MAX};
+use serde_json::Value;
+
+use super::health::checks;
+use crate::command::error::{CommandError, report_exit};
+use crate::command::job::Job;
+use crate::command::options::client::{ClientArguments, node_path};
+use crate::command::options::recipe::node_name;
+use crate::command::znodes::input::read_value;
+use crate::command::znodes::line_stream::BYTE_ORDER_MARK;
+
+/// The shortest interval between health checks. Starting a check can take a good part of it.
+const INTERVAL_MIN: Duration = Duration::from_millis(100);
+
+/// Register an instance of a service until this process is stopped or COMMAND exits.
+#[derive(Debug, Args)]
+pub(super) struct Register {
+    /// Path of the service's znode. The last component is the service name. It is created if it does not exist.
+    #[arg(value_name = "PATH", value_parser = node_path)]
+    path: String,
+    /// Port of the instance.
+    #[arg(long, value_name = "PORT")]
+    port: Option<u16>,
+    /// TLS port of the instance.
+    #[arg(long, value_name = "PORT")]
+    ssl_port: Option<u16>,
+    /// Host name or IP address at which clients reach the instance. [default: the local address used to reach the
+    /// ensemble]
+    #[arg(long, value_name = "HOST")]
+    address: Option<String>,
+    /// Instance id, unique within the service. [default: a random UUID]
+    #[arg(long, value_name = "NAME", value_parser = node_name)]
+    id: Option<String>,
+    /// Load-balancing weight, relative to the other instances.
+    #[arg(long, value_name = "N", conflicts_with = "payload", value_parser = clap::value_parser!(u32).range(1..=i64::from(WEIGHT_MAX)))]
+    weight: Option<u32>,
+    /// Arbitrary JSON to store with the instance.
+    #[arg(long, value_name = "JSON", value_parser = |text: &str| serde_json::from_str::<Value>(text))]
+    payload: Option<Value>,
+    /// Read the payload from this file, or from standard input if FILE is -.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["payload", "weight"])]
+    payload_file: Option<PathBuf>,
+    /// URI template, as in {scheme}://{address}:{port}/api.
+    #[arg(long, value_name = "TEMPLATE")]
+    uri: Option<String>,
+    /// Health check, run with sh. The instance is registered only while the check exits with 0.
+    #[arg(long, value_name = "COMMAND")]
+    check: Option<String>,
+    /// Interval between health checks, as in 30s or 500ms; a plain number is in seconds. A check that takes longer
+    /// than this fails, and its processes are killed.
+    #[arg(long, value_name = "DURATION", default_value = "5s", requires = "check", value_parser = interval)]
+    every: Duration,
+    /// Command that runs the service, with its arguments.
+    #[arg(last = true, value_name = "COMMAND")]
+    command: Vec<String>,
+}
+
+fn interval(text: &str) -> Result<Duration, String> {
+    let interval = duration::seconds(text)?;
+    if interval < INTERVAL_MIN {
+        return Err(format!("expected at least {INTERVAL_MIN:?}"));
+    }
+    Ok(interval)
+}
+
+/// Runs `ringkeeper discover register`, and returns its exit code.
+pub fn run(client: &ClientArguments, options: &Register) -> ExitCode {
+    // The input may be slow, so it is read before the session starts.
+    match payload(options) {
+        Ok(payload) => Job::execute(client, None, async |job| register(job, client, options, payload).await),
+        Err(error) => report_exit(Err(error)),
+    }
+}
+
+fn payload(options: &Register) -> Result<Value, CommandError> {
+    let Some(file) = &options.payload_file else {
+        return Ok(options.payload.clone().unwrap_or_default());
+    };
+    let text = read_value(file)?;
+    serde_json::from_slice(text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&text))
+        .map_err(|error| format!("the payload in {} is not JSON in UTF-8: {error}", file.display()).into())
+}
+
+/// Keeps the instance registered until a signal arrives, or until the command exits if there is one.
+async fn register(
+    job: &mut Job<'_>,
+    client: &ClientArguments,
+    options: &Register,
+    payload: Value,
+) -> Result<u8, CommandError> {
+    let session = job.client;
+    let id = match &options.id {
+        Some(id) => id.clone(),
+        None => uuid([session.random(), session.random()]),
+    };
+    let instance = describe_instance(options, &id, payload, &client.server.servers);
+    let path = format!("{}/{id}", options.path);
+    let registered = async {
+        maintain_registration(session, &path, &instance, options).await?;
+        future::pending().await
+    };
+    if options.command.is_empty() {
+        return job.until_signalled(registered).await.unwrap_or_else(Ok);
+    }
+
+    // With a health check, the command must start before the registration, because the check tests it.
+    let awaited = options.check.is_none().then_some(&*path);
+    job.command_beside(&options.command, awaited, registered).await
+}
+
+/// Creates the instance from the options. By default, its address is the one from which this host reaches `servers`.
+fn describe_instance(options: &Register, id: &str, payload: Value, servers: &[Address]) -> Instance {
+    let service_name = options.path.rsplit_once('/').map_or("", |(_, name)| name);
+    let now = SystemTime::now()
+        .duration_since(SystemTime::UNIX_EPOCH)
+        .unwrap_or_default();
+    let address = options.address.clone().unwrap_or_else(|| own_address(servers));
+    Instance {
+        address: Some(address),
+        port: options.port,
+        ssl_port: options.ssl_port,
+        payload,
+        registration_time: i64::try_from(now.as_millis()).unwrap_or_default(),
+        uri_spec: options.uri.as_deref().map(UriSpec::parse),
+        ..Instance::new(service_name, id)
+    }
+}
+
+/// Keeps the instance registered while it is healthy.
+async fn maintain_registration(
+    session: &Client,
+    path: &str,
+    instance: &Instance,
+    options: &Register,
+) -> Result<(), CommandError> {
+    let data = match options.weight {
+        Some(weight) => instance.to_weighted_json(weight),
+        None => instance.to_json(),
+    };
+    let address = instance.address().unwrap_or_default();
+    let stay_registered = async || {
+        let on_registered = |_: &Ephemerals| tracing::info!("registered {address} at {path}");
+        let Err(error) = keep_registered(session, path, &data, on_registered).await;
+        Err(CommandError::from(error))
+    };
+
+    let Some(check) = &options.check else {
+        return stay_registered().await;
+    };
+    let started = checks(check.clone(), options.every);
+    let mut results =
+        started.map_err(|error| CommandError::from(format!("cannot start a thread for --check: {error}")))?;
+
+    // Each round lasts from a check that succeeds to the next one that fails.
+    while results.any(|is_healthy| is_healthy).await {
+        let failed = async {
+            results.all(|is_healthy| is_healthy).await;
+            Ok(())
+        };
+        future::or(failed, stay_registered()).await?;
+        session.remove(path).await?;
+        tracing::info!("deregistered {address} at {path}");
+    }
+    Err("the thread that runs --check has ended".into())
+}
+
+/// Returns the local address from which this host reaches a server. No packet is sent.
+fn own_address(servers: &[Address]) -> String {
+    let reach = |server: &Address| {
+        let to = (&*server.host, server.port).to_socket_addrs().ok()?.next()?;
+        let any: IpAddr = if to.is_ipv4() {
+            Ipv4Addr::UNSPECIFIED.into()
+        } else {
+            Ipv6Addr::UNSPECIFIED.into()
+        };
+        let socket = UdpSocket::bind((any, 0)).ok()?;
+        socket.connect(to).ok()?;
+        Some(socket.local_addr().ok()?.ip().to_string())
+    };
+
+    servers
+        .iter()
+        .find_map(reach)
+        .unwrap_or_else(|| Ipv4Addr::LOCALHOST.to_string())
+}

@@ -1,0 +1,185 @@
+//! `group`: group membership.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use client::Client;
+use output::{errln, outln};
+use recipe::ephemerals::Ephemerals;
+use recipe::group::{Layout, Member, keep_registered, member_znode, members, read};
+use recipe::view::{View, ZnodeChange};
+use serde_json::json;
+
+use super::change::Change;
+use super::input::read_value;
+use crate::command::error::{CommandError, report_exit};
+use crate::command::job::{Job, owner};
+use crate::command::options::client::node_path;
+use crate::command::options::recipe::{RecipeArguments, node_name};
+
+/// Join a group of live processes, or list and watch its members.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Groups are compatible with Curator (GroupMember) and kazoo (Party, ShallowParty).
+
+Examples:
+  ringkeeper group join /workers -- ./work.sh
+      Be a member while the script runs
+  ringkeeper group list /workers
+      List the current members
+  ringkeeper group watch /workers
+      Print members as they join (+) and leave (-)"
+)]
+pub struct Arguments {
+    #[command(subcommand)]
+    action: Action,
+    #[command(flatten)]
+    client: RecipeArguments,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// Join a group until this process is stopped or COMMAND exits.
+    Join {
+        #[command(flatten)]
+        znode: GroupPath,
+        /// Name of this member. [default: host name and process id]
+        #[arg(long = "as", value_name = "NAME")]
+        name: Option<String>,
+        /// Data to publish with this member.
+        #[arg(long, value_name = "TEXT", default_value = "")]
+        data: String,
+        /// Read the data from this file, or from standard input if FILE is -.
+        #[arg(long, value_name = "FILE", conflicts_with_all = ["data", "kazoo"])]
+        data_file: Option<PathBuf>,
+        /// Use the layout of kazoo's Party, which only sees members that use this layout.
+        #[arg(long, conflicts_with = "data")]
+        kazoo: bool,
+        /// Command to run while a member, with its arguments.
+        #[arg(last = true, value_name = "COMMAND")]
+        command: Vec<String>,
+    },
+    /// List the members' names and data. A group that does not exist is empty, and causes a warning.
+    List(Listing),
+    /// List the members, then print each change: + joined, ~ changed, - left.
+    Watch(Listing),
+}
+
+#[derive(Debug, Args)]
+struct GroupPath {
+    /// Path of the group's znode.
+    #[arg(value_name = "PATH", value_parser = node_path)]
+    path: String,
+}
+
+#[derive(Debug, Args)]
+struct Listing {
+    #[command(flatten)]
+    znode: GroupPath,
+    /// Print one JSON object per line, with the fields name and data. watch adds change (added, changed or removed).
+    #[arg(long)]
+    json: bool,
+}
+
+/// Runs `ringkeeper group`, and returns its exit code.
+pub fn run(arguments: &Arguments) -> ExitCode {
+    let client = &arguments.client;
+    match &arguments.action {
+        Action::Join {
+            znode,
+            name,
+            data,
+            data_file,
+            kazoo,
+            command,
+        } => {
+            let data = match data_file.as_deref().map(read_value) {
+                None => data.clone().into_bytes(),
+                Some(Ok(data)) => data,
+                Some(Err(error)) => return report_exit(Err(error)),
+            };
+            let name = name.clone().unwrap_or_else(owner);
+            let member = Member { name, data };
+            let layout = if *kazoo { Layout::Kazoo } else { Layout::Curator };
+            Job::execute(client, None, async |job| {
+                join(job, &znode.path, &member, layout, command).await
+            })
+        }
+        Action::List(listing) => client.run(async |session| list(session, listing).await),
+        Action::Watch(listing) => {
+            let mut before = View::default();
+            client.follow(async |session| {
+                let watch = true;
+                let current = read(session, &listing.znode.path, watch).await?;
+                show_changes(&before, &current, listing.json);
+                before = current;
+                Ok(())
+            })
+        }
+    }
+}
+
+async fn list(client: &Client, listing: &Listing) -> Result<ExitCode, CommandError> {
+    let path = &listing.znode.path;
+    let watch = false;
+    // The server deletes the znode of an empty group, so this is no error.
+    if client.exists(path, watch).await?.is_none() {
+        errln!("warning: {path} does not exist: the group has no members, or the path is wrong");
+    }
+
+    let view = read(client, path, watch).await?;
+    for member in &members(&view) {
+        show(None, member, listing.json);
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn show_changes(before: &View, current: &View, as_json: bool) {
+    for change in &current.diff(before) {
+        let (change, member) = match change {
+            ZnodeChange::Created(node, data) => (Change::Added, Member::of(node, data)),
+            ZnodeChange::Updated(node, data) => (Change::Changed, Member::of(node, data)),
+            ZnodeChange::Deleted(node, data) => (Change::Removed, Member::of(node, data)),
+        };
+        show(Some(change), &member, as_json);
+    }
+}
+
+/// Keeps `member` in the group until a signal arrives, or until `command` exits if there is one.
+async fn join(
+    job: &mut Job<'_>,
+    group: &str,
+    member: &Member,
+    layout: Layout,
+    command: &[String],
+) -> Result<u8, CommandError> {
+    if layout == Layout::Curator {
+        node_name(&member.name).map_err(|problem| format!("invalid member name {:?}: {problem}", member.name))?;
+    }
+    let client = job.client;
+    let (path, data) = member_znode(client, group, member, layout);
+    let joined = async {
+        let on_joined = |_: &Ephemerals| tracing::info!("joined {group} as {}", member.name);
+        let Err(error) = keep_registered(client, &path, &data, on_joined).await;
+        Err(CommandError::from(error))
+    };
+
+    if command.is_empty() {
+        return job.until_signalled(joined).await.unwrap_or_else(Ok);
+    }
+    job.command_beside(command, Some(&path), joined).await
+}
+
+/// Prints a member, and what has happened to it if there is a `change`.
+fn show(change: Option<Change>, member: &Member, as_json: bool) {
+    let name = &member.name;
+    let data = String::from_utf8_lossy(&member.data);
+    let text = format!("{name}\t{data}");
+    match change {
+        Some(change) if as_json => outln!("{}", json!({ "change": change.name(), "name": name, "data": data })),
+        None if as_json => outln!("{}", json!({ "name": name, "data": data })),
+        Some(change) => outln!("{} {}", change.sign(), text.trim_end()),
+        None => outln!("{}", text.trim_end()),
+    }
+}

@@ -1,0 +1,315 @@
+//! `topic`: publish and subscribe.
+
+use std::ops::Range;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use client::error::ClientError;
+use output::duration;
+use output::stdout::{is_output_lost, is_pipe_closed, print_item};
+use output::{errln, outln};
+use recipe::topic::{Message, RETAINED_DEFAULT, Retention, Subscription, Topic};
+use serde_json::json;
+
+use super::input::Input;
+use crate::command::error::CommandError;
+use crate::command::job::{CommandInput, Job};
+use crate::command::options::client::node_path;
+use crate::command::options::recipe::{RecipeArguments, node_name};
+
+/// How many messages a named subscriber prints before it saves its offset. With a command, the offset is saved after
+/// every message.
+const CONFIRM_BATCH_LEN: i64 = 100;
+
+/// Publish messages to a topic, and subscribe to them.
+///
+/// Every subscriber receives all messages in the same order. A named subscriber resumes where it stopped. If it was
+/// killed, it may receive its last messages again.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  ringkeeper topic publish /news 'version 7 is out'
+      Publish a message
+  ringkeeper topic subscribe /news
+      Print new messages as they arrive
+  ringkeeper topic subscribe /news --as mailer -- ./mail.sh
+      Run the script with each message on its standard input, and resume from the saved offset next time")]
+pub struct Arguments {
+    #[command(subcommand)]
+    action: Action,
+    #[command(flatten)]
+    client: RecipeArguments,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// Publish messages, and print the offset of each.
+    Publish {
+        #[command(flatten)]
+        znode: TopicPath,
+        #[command(flatten)]
+        input: Input,
+        /// Number of messages to retain. Older ones are deleted periodically, so more may exist for a while.
+        #[arg(long, value_name = "N", default_value_t = RETAINED_DEFAULT, value_parser = clap::value_parser!(u32).range(1..))]
+        keep: u32,
+        /// Also delete messages older than this, as in 12h or 7d; a plain number is in seconds. By default, only --keep
+        /// limits retention.
+        #[arg(long, value_name = "DURATION", value_parser = duration::seconds)]
+        keep_for: Option<Duration>,
+    },
+    /// Read messages in order, and wait for new ones.
+    Subscribe(Subscribe),
+}
+
+#[derive(Debug, Args)]
+struct Subscribe {
+    #[command(flatten)]
+    znode: TopicPath,
+    /// Subscriber name. Its offset is saved, so the next run resumes after the last processed message. Only one process
+    /// can use a name at a time.
+    #[arg(long = "as", value_name = "NAME", value_parser = node_name)]
+    name: Option<String>,
+    /// Where to start: first (the oldest retained message), next (the next new message), or an offset. [default: the
+    /// saved offset of --as, or next]
+    #[arg(long, value_name = "POSITION", value_parser = start_position)]
+    from: Option<StartPosition>,
+    /// Exit after this many messages.
+    #[arg(long, value_name = "N")]
+    count: Option<u64>,
+    /// Exit if no message arrives for this long, as in 30s or 500ms; a plain number is in seconds.
+    #[arg(long, value_name = "DURATION", value_parser = duration::seconds)]
+    timeout: Option<Duration>,
+    /// Print each message as JSON, with its offset and time.
+    #[arg(long, conflicts_with = "command")]
+    json: bool,
+    /// Command to run for each message, with the message on its standard input and the offset in RINGKEEPER_OFFSET. If
+    /// the command fails, the subscriber exits without advancing its offset.
+    #[arg(last = true, value_name = "COMMAND")]
+    command: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+struct TopicPath {
+    /// Path of the topic's znode. It is created if it does not exist.
+    #[arg(value_name = "PATH", value_parser = node_path)]
+    path: String,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum StartPosition {
+    First,
+    Next,
+    At(i64),
+}
+
+fn start_position(text: &str) -> Result<StartPosition, &'static str> {
+    match text {
+        "first" => Ok(StartPosition::First),
+        "next" => Ok(StartPosition::Next),
+        number => match number.parse() {
+            Ok(offset @ 0..) => Ok(StartPosition::At(offset)),
+            _ => Err("expected first, next, or an offset"),
+        },
+    }
+}
+
+/// Runs `ringkeeper topic`, and returns its exit code.
+pub fn run(arguments: &Arguments) -> ExitCode {
+    match &arguments.action {
+        Action::Publish {
+            znode,
+            input,
+            keep,
+            keep_for,
+        } => {
+            let retention = Retention {
+                count: *keep,
+                age_ms: keep_for.map(duration::to_millis),
+            };
+            let open = |client: &_| Topic::new(client, &znode.path, retention);
+            // Each message is a transaction of its own, so a signal can take effect after each one.
+            let batch_len_max = 1;
+            input.send(&arguments.client, batch_len_max, open, publish)
+        }
+        Action::Subscribe(options) => Job::execute(&arguments.client, options.timeout, async |job| {
+            Box::pin(subscribe(job, options)).await
+        }),
+    }
+}
+
+async fn publish(topic: &mut Topic, messages: &[Vec<u8>], sent: &mut usize) -> Result<(), ClientError> {
+    for message in messages {
+        let report = |offset| {
+            *sent += 1;
+            match offset {
+                Some(offset) => outln!("{offset}"),
+                None => errln!("the message was published, but its offset is unknown because the connection was lost"),
+            }
+        };
+        topic.publish_and_report(message, report).await?;
+    }
+    Ok(())
+}
+
+/// Reads the topic from the start position on. A named subscriber holds its name meanwhile, and saves its offset.
+async fn subscribe(job: &mut Job<'_>, options: &Subscribe) -> Result<u8, CommandError> {
+    let topic = Topic::new(job.client, &options.znode.path, Retention::default());
+    let mut subscription = match &options.name {
+        Some(name) => {
+            let timeout_message = || format!("timed out: another subscriber is using the name {name}");
+            let deadline = job.deadline();
+            Some(job.wait(topic.subscribe(name, deadline), timeout_message).await?)
+        }
+        None => None,
+    };
+    let (first, end) = wait_for_reply(job, topic.range()).await??;
+    let mut next = start_offset(options.from, subscription.as_ref(), first..end)?;
+    if let Some(subscription) = &mut subscription {
+        // Save the starting offset now, so that a later subscriber with this name receives every message from here on.
+        confirm(job, subscription, next).await?;
+    }
+
+    let outcome = read(job, &topic, options, &mut next, &mut subscription).await;
+    if let Some(mut subscription) = subscription {
+        confirm(job, &mut subscription, next).await?;
+        job.clean_up(subscription.held.remove()).await;
+    }
+    outcome
+}
+
+/// Returns the offset of the first message to read. `retained` ends at the offset of the topic's next message.
+fn start_offset(
+    from: Option<StartPosition>,
+    subscription: Option<&Subscription>,
+    retained: Range<i64>,
+) -> Result<i64, CommandError> {
+    let end = retained.end;
+    let saved = subscription.and_then(|subscription| subscription.next);
+    match (from, saved) {
+        (Some(StartPosition::First), _) => Ok(retained.start),
+        (Some(StartPosition::At(offset)), _) if subscription.is_some() && offset > end => {
+            let problem = format!("cannot save offset {offset}, because the next message of the topic will be {end}");
+            Err(format!("{problem}; choose an earlier start with --from").into())
+        }
+        (Some(StartPosition::At(offset)), _) => Ok(offset),
+        (None, Some(saved)) if saved > end => {
+            let problem = format!("the saved offset is {saved}, but the next message of the topic will be {end}");
+            Err(format!("{problem}; its messages may have been replaced, so choose a start with --from").into())
+        }
+        (None, Some(saved)) => Ok(saved),
+        (Some(StartPosition::Next) | None, _) => Ok(end),
+    }
+}
+
+/// Runs `command` with a message on its standard input, while the subscription is held if there is one.
+async fn run_command(
+    job: &mut Job<'_>,
+    command: &[String],
+    message: Message,
+    subscription: Option<&Subscription>,
+) -> Result<u8, CommandError> {
+    let input = CommandInput {
+        input: Some(message.data),
+        variables: vec![("RINGKEEPER_OFFSET", message.offset.to_string())],
+    };
+    match subscription {
+        Some(subscription) => {
+            job.command_while(command, &subscription.held, "the subscription", input)
+                .await
+        }
+        None => job.command(command, input).await,
+    }
+}
+
+/// Reads messages until the count, the timeout, a failure or a signal ends it. `next` is the offset after the last
+/// processed message.
+async fn read(
+    job: &mut Job<'_>,
+    topic: &Topic,
+    options: &Subscribe,
+    next: &mut i64,
+    subscription: &mut Option<Subscription>,
+) -> Result<u8, CommandError> {
+    let mut count = 0;
+    while options.count.is_none_or(|max| count < max) {
+        let deadline = job.deadline();
+        let message = match wait_for_reply(job, topic.read(*next, deadline)).await {
+            Err(CommandError { code: Some(code), .. }) if job.is_signalled() => return Ok(code),
+            message => message??,
+        };
+        let Some(message) = message else { return Ok(0) };
+        if message.offset > *next {
+            warn_of_gap(*next, message.offset - 1);
+        }
+
+        let offset = message.offset;
+        if options.command.is_empty() {
+            show(&message, options.json);
+            if is_output_lost() || is_pipe_closed() {
+                // The offset is not advanced, so the message is delivered again.
+                return Ok(if is_output_lost() { 1 } else { 0 });
+            }
+        } else {
+            let outcome = run_command(job, &options.command, message, subscription.as_ref()).await;
+            if !matches!(outcome, Ok(0)) {
+                return outcome;
+            }
+        }
+
+        *next = offset + 1;
+        count += 1;
+        if let Some(subscription) = subscription {
+            let unsaved_count = *next - subscription.next.unwrap_or_default();
+            let is_due = !options.command.is_empty() || unsaved_count >= CONFIRM_BATCH_LEN;
+            // The offset is also saved before a wait for the next message.
+            if is_due || !wait_for_reply(job, topic.has_reached(*next)).await?? {
+                confirm(job, subscription, *next).await?;
+            }
+        }
+        if job.is_signalled() {
+            return Ok(0);
+        }
+    }
+    Ok(0)
+}
+
+/// Saves `next` as the subscriber's offset, unless it is saved already.
+async fn confirm(job: &mut Job<'_>, subscription: &mut Subscription, next: i64) -> Result<(), CommandError> {
+    if subscription.next == Some(next) {
+        return Ok(());
+    }
+    match wait_for_reply(job, subscription.confirm(next)).await {
+        Ok(Err(ClientError::SessionExpired)) => {
+            Err("the subscription was lost: another subscriber may be using this name now".into())
+        }
+        Ok(confirmed) => Ok(confirmed?),
+        Err(error) => {
+            Err(error.followed_by("; the offset may not be saved, so the last messages may be delivered again"))
+        }
+    }
+}
+
+/// Waits for `request`. Fails on a signal, or if no server responds in time.
+async fn wait_for_reply<T>(job: &mut Job<'_>, request: impl Future<Output = T>) -> Result<T, CommandError> {
+    job.wait(async { Ok(Some(request.await)) }, String::new).await
+}
+
+fn warn_of_gap(first: i64, last: i64) {
+    let offsets = if first == last {
+        format!("offset {first}")
+    } else {
+        format!("offsets {first} to {last}")
+    };
+    errln!("warning: skipped deleted messages at {offsets}; publishers can retain more with --keep and --keep-for");
+}
+
+fn show(message: &Message, as_json: bool) {
+    if !as_json {
+        return print_item(&message.data);
+    }
+    let text = String::from_utf8_lossy(&message.data);
+    outln!(
+        "{}",
+        json!({ "offset": message.offset, "time_ms": message.time_ms, "data": text })
+    );
+}
