@@ -27,30 +27,33 @@ pub mod frames;
 mod handshake;
 mod lease;
 mod messages;
+mod pending;
 mod receiving;
+mod replies;
 mod silence;
 mod size_limit;
+mod timers;
 mod zxid_floor;
 
 use std::collections::VecDeque;
 
 use ids::Millis;
-use proto::jute::decode;
-use proto::record::{ConnectResponse, ExistsRequest, PASSWORD_LEN, ReplyHeader, Request, WatcherEvent, xid};
+use proto::record::{ExistsRequest, PASSWORD_LEN, Request};
 use sasl::gssapi::GssContext;
-use tree::code::Code;
 
 use crate::balance::Policy;
 use crate::connect_string::Address;
 use crate::error::REQUEST_TOO_LARGE;
 use crate::servers::Servers;
 use crate::watches::{WatchKind, Watches};
-use frames::{WatchEffect, auth_frame, effect_of, framed, framed_with, set_xid};
+use frames::{WatchEffect, auth_frame, effect_of, framed_with, set_xid};
 use lease::{Lease, Reach};
 pub use messages::{Action, Event, Failure, Reply, RequestId, SessionConfig, State};
+use pending::{PendingRequest, SentRequest, UnsentRequest};
 use receiving::OversizedReply;
 use silence::SilenceLimit;
 use size_limit::SizeLimit;
+use timers::WritableProbe;
 use zxid_floor::ZxidFloor;
 
 /// Maximum length of a reply, in bytes. This is the largest `jute.maxbuffer` used in practice.
@@ -58,10 +61,6 @@ const REPLY_LEN_MAX: usize = 64 << 20;
 /// Safety margin on the session timeout. A member reports active sessions to its leader twice per tick, and may crash
 /// before it does.
 const MARGIN_MS: i64 = 1_000;
-/// Initial and maximum interval between probes for a writable server. The interval doubles each time.
-const PROBE_INTERVAL_MS: (i64, i64) = (100, 60_000);
-/// Minimum timeout of a connection attempt.
-const ATTEMPT_MIN_MS: i64 = 200;
 /// The scheme for SASL authentication, which proves knowledge of a password without sending it.
 const SASL: &str = "sasl";
 /// Length of a reply's header.
@@ -69,16 +68,23 @@ const HEADER_LEN: usize = 16;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Phase {
-    /// Waiting until the given time before the next connection attempt.
-    Backoff(Millis),
+    /// Waiting before the next connection attempt.
+    Backoff { until: Millis },
     /// Connecting. The deadline covers both the connection and the handshake.
-    Connecting(Address, Millis),
-    Handshaking(Address, Millis),
-    /// The session is established and SASL authentication is in progress. The fields are the server, the deadline, the
-    /// expected final token and whether the server is read-only. The token is `None` until the client has answered the
-    /// challenge, and empty for Kerberos.
-    Authenticating(Address, Millis, Option<String>, bool),
+    Connecting { server: Address, deadline: Millis },
+    /// Waiting for the response to the handshake.
+    Handshaking { server: Address, deadline: Millis },
+    /// The session is established and SASL authentication is in progress.
+    Authenticating {
+        server: Address,
+        deadline: Millis,
+        /// The server's final token. It is `None` until the client has answered the challenge, and empty for Kerberos.
+        expected_token: Option<String>,
+        is_read_only: bool,
+    },
+    /// Sending requests to this server.
     Serving(Address),
+    /// Closed, or rejected by a server. The client does not connect again.
     Ended,
 }
 
@@ -90,30 +96,6 @@ struct EstablishedSession {
     timeout_ms: i64,
     /// When the session is considered lost, unless a server responds first.
     lives_until: Millis,
-}
-
-/// A request that has no reply yet. It is kept small, because the load generator holds many.
-#[derive(Debug)]
-struct PendingRequest {
-    /// `None` if the caller no longer waits for the reply.
-    id: Option<RequestId>,
-    /// The request's effect on the watches if it succeeds.
-    watch: Option<Box<(WatchEffect, Box<str>)>>,
-    /// Whether the request closes the session.
-    closes_session: bool,
-    /// Whether the caller needs the body of the reply.
-    is_record_wanted: bool,
-    /// The length of the frame in bytes, or 0 if the caller encoded it.
-    len: u32,
-    reach: Reach,
-    /// Whether it reads a page of a child list, for which the server visits all children.
-    is_page: bool,
-}
-
-impl PendingRequest {
-    fn end(self, outcome: Result<Reply, Failure>) -> Option<Action> {
-        self.id.map(|request_id| Action::Answer(request_id, outcome))
-    }
 }
 
 /// The state machine of one client session. It performs no I/O.
@@ -131,24 +113,22 @@ pub struct Core {
     watches: Watches,
     last_request_id: u64,
     next_xid: i32,
-    /// Queued requests with their encoded frames.
-    unsent: VecDeque<(Vec<u8>, PendingRequest)>,
-    /// Requests in flight, with their xids and send times.
-    sent: VecDeque<(i32, Millis, PendingRequest)>,
+    unsent: VecDeque<UnsentRequest>,
+    sent: VecDeque<SentRequest>,
     /// When the outstanding ping was sent, if there is one.
     pinged: Option<Millis>,
     /// When data was last sent, and last received.
     last_sent: Millis,
     last_received: Millis,
     silence: SilenceLimit,
+    /// Received bytes that are not yet a whole message.
     received: Vec<u8>,
     /// The reply whose bytes are being discarded.
     oversized: Option<OversizedReply>,
     /// The Kerberos context for the current server, if the client uses Kerberos.
     gss_context: Option<GssContext>,
-    /// While connected to a read-only server: the time of the next probe for a writable one, and the interval after
-    /// that probe.
-    writable_probe: Option<(Millis, i64)>,
+    /// Set while the client is connected to a read-only server.
+    writable_probe: Option<WritableProbe>,
 }
 
 impl Core {
@@ -157,7 +137,7 @@ impl Core {
         Core {
             config,
             servers,
-            phase: Phase::Backoff(now),
+            phase: Phase::Backoff { until: now },
             established: None,
             lease: Lease::default(),
             size_limit: SizeLimit::default(),
@@ -186,21 +166,21 @@ impl Core {
 
     /// Returns whether `path` has a watch of a kind that is not in `kinds`, or a pending request may set one.
     pub(crate) fn has_other_watch(&self, kinds: &[WatchKind], path: &str) -> bool {
-        let pending = self
-            .sent
-            .iter()
-            .map(|(.., entry)| entry)
-            .chain(self.unsent.iter().map(|(_, entry)| entry));
-        let mut effects = pending
-            .filter_map(|entry| entry.watch.as_deref())
-            .filter(|(_, other)| **other == *path);
-        self.watches.has_other(kinds, path)
-            || effects.any(|(effect, _)| matches!(effect, WatchEffect::Sets(kind) if !kinds.contains(kind)))
+        if self.watches.has_other(kinds, path) {
+            return true;
+        }
+
+        let sets_other_watch = |request: &PendingRequest| match request.watch.as_deref() {
+            Some((WatchEffect::Sets(kind), watched)) => **watched == *path && !kinds.contains(kind),
+            _ => false,
+        };
+        self.sent.iter().any(|sent| sets_other_watch(&sent.request))
+            || self.unsent.iter().any(|unsent| sets_other_watch(&unsent.request))
     }
 
     /// Returns the session id, or `None` if there is no session.
     pub fn session(&self) -> Option<i64> {
-        self.established.map(|granted| granted.id)
+        self.established.map(|session| session.id)
     }
 
     /// Returns the highest zxid that the session has seen.
@@ -210,13 +190,13 @@ impl Core {
 
     /// Returns the negotiated session timeout, in ms.
     pub fn timeout_ms(&self) -> Option<i64> {
-        self.established.map(|granted| granted.timeout_ms)
+        self.established.map(|session| session.timeout_ms)
     }
 
     /// Returns when the session is considered lost, unless a server responds first. This does not prove that the
     /// session is alive: see [`Core::lease_until`].
     pub fn lives_until(&self) -> Option<Millis> {
-        self.established.map(|granted| granted.lives_until)
+        self.established.map(|session| session.lives_until)
     }
 
     /// Queues a request after all earlier ones.
@@ -240,27 +220,28 @@ impl Core {
             out.push(Action::Answer(request_id, Err(Failure::SessionLost)));
             return request_id;
         }
+
         let frame = framed_with(0, request, suffix);
         let len = u32::try_from(frame.len()).unwrap_or(u32::MAX);
         if self.size_limit.rejects(len) {
             out.push(Action::Answer(request_id, Err(Failure::Code(REQUEST_TOO_LARGE))));
             return request_id;
         }
-        let is_last = *request == Request::CloseSession;
-        if is_last {
+
+        let closes_session = *request == Request::CloseSession;
+        if closes_session {
             self.lease.give_up();
         }
-        let watch = effect_of(request).map(Box::new);
-        let entry = PendingRequest {
+        let request = PendingRequest {
             id: Some(request_id),
-            watch,
-            closes_session: is_last,
+            watch: effect_of(request).map(Box::new),
+            closes_session,
             is_record_wanted: true,
             len,
             reach: Reach::of(request),
             is_page: !suffix.is_empty(),
         };
-        self.unsent.push_back((frame, entry));
+        self.unsent.push_back(UnsentRequest { frame, request });
         self.send_waiting(now, out);
         request_id
     }
@@ -278,25 +259,23 @@ impl Core {
             "a frame was submitted after the session ended"
         );
         let request_id = self.next_request_id();
-        let entry = PendingRequest {
-            id: Some(request_id),
-            watch: None,
-            closes_session: false,
+        let request = PendingRequest {
             is_record_wanted: false,
-            len: 0,
-            reach: Reach::Member,
-            is_page: false,
+            ..PendingRequest::opaque(request_id)
         };
-        let is_served = matches!(self.phase, Phase::Serving(_));
-        if is_served {
-            let xid = self.take_xid();
-            set_xid(frame, xid);
-            self.sent.push_back((xid, now, entry));
-            self.last_sent = now;
+
+        let is_serving = self.is_serving();
+        if is_serving {
+            self.mark_sent(frame, request, now);
         } else {
-            self.unsent.push_back((frame.to_vec(), entry));
+            let frame = frame.to_vec();
+            self.unsent.push_back(UnsentRequest { frame, request });
         }
-        (request_id, is_served)
+        (request_id, is_serving)
+    }
+
+    fn is_serving(&self) -> bool {
+        matches!(self.phase, Phase::Serving(_))
     }
 
     fn next_request_id(&mut self) -> RequestId {
@@ -308,6 +287,18 @@ impl Core {
         RequestId(self.last_request_id)
     }
 
+    /// Writes the next xid into `frame`, and counts its request as in flight.
+    fn mark_sent(&mut self, frame: &mut [u8], request: PendingRequest, now: Millis) {
+        let xid = self.take_xid();
+        set_xid(frame, xid);
+        self.sent.push_back(SentRequest {
+            xid,
+            sent_at: now,
+            request,
+        });
+        self.last_sent = now;
+    }
+
     fn take_xid(&mut self) -> i32 {
         let xid = self.next_xid;
         self.next_xid = if xid == i32::MAX { 1 } else { xid + 1 };
@@ -316,12 +307,12 @@ impl Core {
 
     /// Replaces the server list. Reconnects to another server if that is needed to keep clients evenly distributed.
     pub fn replace_servers(&mut self, servers: Vec<Address>, now: Millis, out: &mut Vec<Action>) {
-        let present = if let Phase::Serving(server) = &self.phase {
-            Some(server)
-        } else {
-            None
+        let current = match &self.phase {
+            Phase::Serving(server) => Some(server),
+            _ => None,
         };
-        if self.servers.replace(servers, present) {
+        let must_move = self.servers.replace(servers, current);
+        if must_move {
             self.disconnect(now, out);
         }
     }
@@ -347,10 +338,9 @@ impl Core {
 
     /// Cancels a request: its reply is discarded, and if it has not been sent yet it never will be.
     pub fn forget(&mut self, request_id: RequestId) {
-        self.unsent.retain(|(_, entry)| entry.id != Some(request_id));
-        let sent = self.sent.iter_mut().find(|(_, _, entry)| entry.id == Some(request_id));
-        for (_, _, entry) in sent {
-            entry.id = None;
+        self.unsent.retain(|unsent| unsent.request.id != Some(request_id));
+        if let Some(sent) = self.sent.iter_mut().find(|sent| sent.request.id == Some(request_id)) {
+            sent.request.id = None;
         }
     }
 
@@ -364,8 +354,8 @@ impl Core {
 
     /// Called when the connection is lost or the connection attempt fails.
     pub fn on_closed(&mut self, now: Millis, out: &mut Vec<Action>) {
-        self.size_limit
-            .on_loss(self.sent.iter().map(|(_, _, entry)| entry.len).max().unwrap_or(0));
+        let longest_len = self.sent.iter().map(|sent| sent.request.len).max();
+        self.size_limit.on_loss(longest_len.unwrap_or(0));
         self.reconnect(now, out);
     }
 
@@ -374,130 +364,34 @@ impl Core {
         if self.phase == Phase::Ended {
             return;
         }
-        if let Phase::Serving(_) = self.phase {
+
+        if self.is_serving() {
             out.push(Action::Become(State::Suspended));
         }
-        let sent = std::mem::take(&mut self.sent);
-        out.extend(
-            sent.into_iter()
-                .filter_map(|(_, _, entry)| entry.end(Err(Failure::ConnectionLoss))),
-        );
+        self.fail_sent(Failure::ConnectionLoss, out);
         self.pinged = None;
         self.writable_probe = None;
-        let mut rest_ms = 0;
+
+        let mut backoff_ms = 0;
         if self.servers.is_round_over() {
-            rest_ms = self.config.rest_ms;
+            backoff_ms = self.config.rest_ms;
             self.zxid_floor.on_round_failed();
         }
-        self.phase = Phase::Backoff(now.plus(rest_ms));
+        self.phase = Phase::Backoff {
+            until: now.plus(backoff_ms),
+        };
         self.on_time(now, out);
     }
 
-    /// Handles one message, without its length prefix. Returns false if the connection must no longer be used.
-    pub fn on_message(&mut self, message: &[u8], now: Millis, out: &mut Vec<Action>) -> bool {
-        self.last_received = now;
-        if self.handle_message(message, now, out).is_none() {
-            self.disconnect(now, out);
-            return false;
-        }
-        self.phase != Phase::Ended
-    }
-
-    /// Returns `None` if the message is invalid or the server rejects the session.
-    fn handle_message(&mut self, message: &[u8], now: Millis, out: &mut Vec<Action>) -> Option<()> {
-        if let Phase::Handshaking(server, _) = &self.phase {
-            let server = server.clone();
-            let response: ConnectResponse<'_> = decode(message).ok()?;
-            return self.on_connect_response(server, &response, now, out);
-        }
-        if let Phase::Authenticating(..) = &self.phase {
-            return self.on_sasl_response(message, now, out);
-        }
-        let header: ReplyHeader = decode(message.get(..HEADER_LEN)?).ok()?;
-        let record = &message[HEADER_LEN..];
-        match header.xid {
-            xid::NOTIFICATION => {
-                let event: WatcherEvent<'_> = decode(record).ok()?;
-                if let Some(change) = self.watches.on_event(&event) {
-                    out.push(Action::Event(Event {
-                        change,
-                        path: event.path.into(),
-                        zxid: header.zxid,
-                    }));
-                }
-            }
-            xid::PING => {
-                if let Some(pinged) = self.pinged.take() {
-                    self.note_answer(Reach::Member, pinged, now);
-                }
-            }
-            xid::AUTH if header.err != 0 => self.fail_authentication(out),
-            xid::AUTH | xid::SET_WATCHES => {}
-            xid => {
-                self.sent.front().filter(|(sent, ..)| *sent == xid)?;
-                let (_, at, entry) = self.sent.pop_front()?;
-                self.last_zxid_seen = self.last_zxid_seen.max(header.zxid);
-                self.note_answer(entry.reach.answered(header.err, record), at, now);
-                self.size_limit.on_answer(entry.len);
-                self.on_answer(entry, header, record, out);
-            }
-        }
-        self.send_waiting(now, out);
-        Some(())
-    }
-
-    fn on_answer(&mut self, entry: PendingRequest, header: ReplyHeader, record: &[u8], out: &mut Vec<Action>) {
-        match entry.watch.as_deref() {
-            Some((WatchEffect::Sets(WatchKind::Exist), path)) if header.err == 0 => {
-                self.watches.add(WatchKind::Data, path)
-            }
-            Some((WatchEffect::Sets(WatchKind::Exist), path)) if header.err == Code::NoNode.to_i32() => {
-                self.watches.add(WatchKind::Exist, path);
-            }
-            Some((WatchEffect::Sets(kind), path)) if header.err == 0 => self.watches.add(*kind, path),
-            Some((WatchEffect::Ends(kinds), path)) if header.err == 0 => {
-                for kind in kinds.iter() {
-                    self.watches.remove(*kind, path);
-                }
-            }
-            _ => {}
-        }
-        let record = if entry.is_record_wanted { record } else { &[] };
-        let reply = || Reply {
-            zxid: header.zxid,
-            record: record.to_vec(),
-        };
-        let outcome = if header.err == 0 {
-            Ok(reply())
-        } else {
-            Err(Failure::Code(header.err))
-        };
-        let is_last = entry.closes_session;
-        out.extend(entry.end(outcome));
-        if is_last {
-            out.push(Action::Close);
-            self.end(State::Closed, out);
-        }
-    }
-
-    /// Records that the server has answered a request that was sent at `sent_at`.
-    fn note_answer(&mut self, reach: Reach, sent_at: Millis, now: Millis) {
-        self.lease.on_answer(reach, sent_at, now);
-        if let Some(granted) = &mut self.established {
-            let margin_ms = MARGIN_MS.min(granted.timeout_ms / 4);
-            granted.lives_until = granted.lives_until.max(sent_at.plus(granted.timeout_ms - margin_ms));
-        }
-    }
-
+    /// Sends the queued requests, if there is a connection.
     fn send_waiting(&mut self, now: Millis, out: &mut Vec<Action>) {
-        let Phase::Serving(_) = self.phase else { return };
-        while let Some((mut frame, mut entry)) = self.unsent.pop_front() {
-            self.lease.on_send(&mut entry.reach);
-            let xid = self.take_xid();
-            set_xid(&mut frame, xid);
+        if !self.is_serving() {
+            return;
+        }
+        while let Some(UnsentRequest { mut frame, mut request }) = self.unsent.pop_front() {
+            self.lease.on_send(&mut request.reach);
+            self.mark_sent(&mut frame, request, now);
             out.push(Action::Send(frame));
-            self.sent.push_back((xid, now, entry));
-            self.last_sent = now;
         }
     }
 
@@ -514,110 +408,30 @@ impl Core {
         }
         self.watches.clear();
         // A server that was set up again would refuse this zxid in every new session.
-        self.zxid_floor
-            .on_session_lost(std::mem::take(&mut self.last_zxid_seen));
-        let unsent = std::mem::take(&mut self.unsent);
-        out.extend(
-            unsent
-                .into_iter()
-                .filter_map(|(_, entry)| entry.end(Err(Failure::SessionLost))),
-        );
+        self.zxid_floor.on_session_lost(self.last_zxid_seen);
+        self.last_zxid_seen = 0;
+        self.fail_unsent(out);
     }
 
+    /// Ends the client in the final state `state`, and fails all its requests.
     fn end(&mut self, state: State, out: &mut Vec<Action>) {
         self.phase = Phase::Ended;
         self.established = None;
-        let sent = std::mem::take(&mut self.sent).into_iter().map(|(_, _, entry)| entry);
-        let unsent = std::mem::take(&mut self.unsent).into_iter().map(|(_, entry)| entry);
-        let left: Vec<PendingRequest> = sent.chain(unsent).collect();
-        out.extend(
-            left.into_iter()
-                .filter_map(|entry| entry.end(Err(Failure::SessionLost))),
-        );
+        self.fail_sent(Failure::SessionLost, out);
+        self.fail_unsent(out);
         out.push(Action::Become(state));
     }
 
-    /// Handles all timers that are due at `now`.
-    pub fn on_time(&mut self, now: Millis, out: &mut Vec<Action>) {
-        let is_served = matches!(self.phase, Phase::Serving(_));
-        if !is_served && self.established.is_some_and(|granted| now >= granted.lives_until) {
-            self.lose_session(out);
-            if let Phase::Handshaking(..) | Phase::Authenticating(..) = self.phase {
-                // Abort the handshake. Otherwise the server might resume the abandoned session and keep its ephemeral
-                // znodes alive.
-                return self.disconnect(now, out);
-            }
-        }
-        match &self.phase {
-            Phase::Backoff(until) if now >= *until => {
-                let server = self.servers.next_try();
-                let share_ms = i64::from(self.config.timeout_ms) / self.servers.count() as i64;
-                let share_ms = self.lease.attempt_limit_ms(share_ms, self.servers.count());
-                self.phase = Phase::Connecting(server.clone(), now.plus(share_ms.max(ATTEMPT_MIN_MS)));
-                out.push(Action::Connect(server));
-            }
-            Phase::Connecting(_, until) | Phase::Handshaking(_, until) | Phase::Authenticating(_, until, ..)
-                if now >= *until =>
-            {
-                self.disconnect(now, out)
-            }
-            Phase::Serving(server) => {
-                if now >= self.silent_at() {
-                    self.silence.on_exceeded(self.awaits_page());
-                    // A frozen server would accept the next connection too, and use up the rest of the timeout.
-                    self.servers.avoid(server);
-                    return self.disconnect(now, out);
-                }
-                if let Some((at, pause_ms)) = self.writable_probe.filter(|(at, _)| now >= *at) {
-                    self.writable_probe = Some((at.plus(pause_ms), (pause_ms * 2).min(PROBE_INTERVAL_MS.1)));
-                    out.extend(self.servers.another(server).map(Action::Look));
-                }
-                if self.pinged.is_none() && now >= self.last_sent.plus(self.lease.ping_interval_ms()) {
-                    self.pinged = Some(now);
-                    self.last_sent = now;
-                    out.push(Action::Send(framed(xid::PING, &Request::Ping)));
-                }
-            }
-            Phase::Backoff(_)
-            | Phase::Connecting(..)
-            | Phase::Handshaking(..)
-            | Phase::Authenticating(..)
-            | Phase::Ended => {}
+    fn fail_sent(&mut self, failure: Failure, out: &mut Vec<Action>) {
+        for sent in std::mem::take(&mut self.sent) {
+            sent.request.complete(Err(failure), out);
         }
     }
 
-    fn silent_at(&self) -> Millis {
-        let timeout_ms = self.established.map_or(0, |granted| granted.timeout_ms);
-        self.last_received
-            .plus(self.silence.limit_ms(timeout_ms, self.awaits_page()))
-    }
-
-    fn awaits_page(&self) -> bool {
-        self.sent.front().is_some_and(|(.., entry)| entry.is_page)
-    }
-
-    /// Returns when [`on_time`](Core::on_time) must next be called.
-    pub fn next_time(&self) -> Option<Millis> {
-        let next = match &self.phase {
-            Phase::Backoff(until)
-            | Phase::Connecting(_, until)
-            | Phase::Handshaking(_, until)
-            | Phase::Authenticating(_, until, ..) => *until,
-            Phase::Serving(_) => {
-                let silence = self.silent_at();
-                let ping = self
-                    .pinged
-                    .is_none()
-                    .then(|| self.last_sent.plus(self.lease.ping_interval_ms()));
-                return ping
-                    .into_iter()
-                    .chain(self.writable_probe.map(|(at, _)| at))
-                    .chain([silence])
-                    .min();
-            }
-            Phase::Ended => return None,
-        };
-        Some(self.established.map_or(next, |granted| next.min(granted.lives_until)))
+    fn fail_unsent(&mut self, out: &mut Vec<Action>) {
+        for unsent in std::mem::take(&mut self.unsent) {
+            unsent.request.complete(Err(Failure::SessionLost), out);
+        }
     }
 }
 
@@ -636,18 +450,16 @@ pub fn fuzz_answers(bytes: &[u8]) {
     let mut out = Vec::new();
     let mut core = Core::new(servers, config, now);
     for path in ["/a", "/b"] {
-        core.submit(
-            &Request::Exists(ExistsRequest {
-                path: path.into(),
-                watch: true,
-            }),
-            now,
-            &mut out,
-        );
+        let request = Request::Exists(ExistsRequest {
+            path: path.into(),
+            watch: true,
+        });
+        core.submit(&request, now, &mut out);
     }
     core.on_time(now, &mut out);
     core.on_connected(now, &mut out);
     core.on_bytes(bytes, now, &mut out);
+
     let answers = out.iter().filter(|action| matches!(action, Action::Answer(..))).count();
     assert_eq!(
         answers + core.unsent.len() + core.sent.len(),

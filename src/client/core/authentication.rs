@@ -23,33 +23,44 @@ impl Core {
 
     /// Handles a SASL response from the server.
     pub(super) fn on_sasl_response(&mut self, message: &[u8], now: Millis, out: &mut Vec<Action>) -> Option<()> {
-        let Phase::Authenticating(server, until, expected, is_read_only) = &self.phase else {
+        let Phase::Authenticating {
+            server,
+            expected_token,
+            is_read_only,
+            ..
+        } = &self.phase
+        else {
             return None;
         };
-        let header: ReplyHeader = decode(message.get(..HEADER_LEN)?).ok()?;
-        let response = decode::<SaslResponse<'_>>(&message[HEADER_LEN..])
-            .ok()
-            .filter(|_| header.err == 0);
-        // With Kerberos, the final response has no token.
-        let token = response.map(|response| response.token.unwrap_or_default());
-        let is_proven = expected
-            .as_ref()
-            .is_some_and(|expected| token == Some(expected.as_bytes()));
-        let answer = token
-            .filter(|_| expected.is_none())
-            .and_then(|token| self.answer_challenge(token));
-        let server = server.clone();
-        let until = *until;
-        let is_read_only = *is_read_only;
-        if is_proven {
-            self.serve(server, is_read_only, now, out);
-        } else if let Some((answer, proof)) = answer {
-            self.phase = Phase::Authenticating(server, until, Some(proof), is_read_only);
-            out.push(Action::Send(sasl_frame(&answer)));
-        } else {
-            self.fail_authentication(out);
+
+        let (header, record) = message.split_at_checked(HEADER_LEN)?;
+        let header: ReplyHeader = decode(header).ok()?;
+        let token = match decode::<SaslResponse<'_>>(record) {
+            // With Kerberos, the final response has no token.
+            Ok(response) if header.err == 0 => response.token.unwrap_or_default(),
+            _ => {
+                self.fail_authentication(out);
+                return Some(());
+            }
+        };
+
+        match expected_token {
+            None => self.on_challenge(token, out),
+            Some(expected) if token == expected.as_bytes() => self.serve(server.clone(), *is_read_only, now, out),
+            Some(_) => self.fail_authentication(out),
         }
         Some(())
+    }
+
+    /// Responds to the server's first token, and then expects its final one.
+    fn on_challenge(&mut self, token: &[u8], out: &mut Vec<Action>) {
+        let Some((answer, final_token)) = self.answer_challenge(token) else {
+            return self.fail_authentication(out);
+        };
+        if let Phase::Authenticating { expected_token, .. } = &mut self.phase {
+            *expected_token = Some(final_token);
+        }
+        out.push(Action::Send(sasl_frame(&answer)));
     }
 
     /// Returns the response to the server's first token, and the final token that a genuine server will send.
@@ -57,13 +68,13 @@ impl Core {
         if let Some(context) = &self.gss_context {
             return Some((context.accept_offer(token).ok()?, String::new()));
         }
-        let (_, proof) = self.config.identities.iter().find(|(scheme, _)| &**scheme == SASL)?;
-        let (user, password) = str::from_utf8(proof).ok()?.split_once(':').unwrap_or_default();
+        let (_, secret) = self.config.identities.iter().find(|(scheme, _)| &**scheme == SASL)?;
+        let (user, password) = str::from_utf8(secret).ok()?.split_once(':').unwrap_or_default();
         let cnonce = random::nonce()
             .inspect_err(|error| tracing::error!("cannot authenticate: {error}"))
             .ok()?;
-        let (answer, proof) = digest_md5::answer(CLIENTS, token, user, password, &cnonce)?;
-        Some((answer.into_bytes(), proof))
+        let (answer, final_token) = digest_md5::answer(CLIENTS, token, user, password, &cnonce)?;
+        Some((answer.into_bytes(), final_token))
     }
 
     /// Closes the connection and ends the session because authentication failed.

@@ -4,8 +4,8 @@ use ids::Millis;
 use proto::record::ControlRequest;
 
 use super::frames::control_frame;
-use super::lease::Reach;
-use super::{Action, Core, Failure, PendingRequest, Phase, RequestId};
+use super::pending::{PendingRequest, UnsentRequest};
+use super::{Action, Core, Failure, Phase, RequestId};
 
 impl Core {
     /// Like [`submit`](Core::submit), for a control request.
@@ -15,16 +15,11 @@ impl Core {
             out.push(Action::Answer(id, Err(Failure::SessionLost)));
             return id;
         }
-        let pending = PendingRequest {
-            id: Some(id),
-            watch: None,
-            closes_session: false,
-            is_record_wanted: true,
-            len: 0,
-            reach: Reach::Member,
-            is_page: false,
-        };
-        self.unsent.push_back((control_frame(request), pending));
+
+        self.unsent.push_back(UnsentRequest {
+            frame: control_frame(request),
+            request: PendingRequest::opaque(id),
+        });
         self.send_waiting(now, out);
         id
     }

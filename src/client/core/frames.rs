@@ -6,6 +6,9 @@ use proto::record::{AuthPacket, CONTROL_OP, ControlRequest, Request, RequestHead
 
 use crate::watches::WatchKind;
 
+/// The mode of an `addWatch` that is not recursive, on the wire.
+const PERSISTENT_MODE: i32 = 0;
+
 /// Encodes a frame with a length prefix.
 fn with_len(encode: impl FnOnce(&mut Writer<'_>)) -> Vec<u8> {
     let mut frame = vec![0; HEADER_LEN];
@@ -28,11 +31,8 @@ pub fn framed(xid: i32, request: &Request<'_>) -> Vec<u8> {
 /// Like [`framed`], with further bytes after the request's record.
 pub(super) fn framed_with(xid: i32, request: &Request<'_>, suffix: &[u8]) -> Vec<u8> {
     with_len(|writer| {
-        RequestHeader {
-            xid,
-            op: request.op().to_wire(),
-        }
-        .encode(writer);
+        let op = request.op().to_wire();
+        RequestHeader { xid, op }.encode(writer);
         request.encode(writer);
         writer.raw(suffix);
     })
@@ -53,14 +53,12 @@ pub fn set_xid(frame: &mut [u8], xid: i32) {
 
 /// Encodes an auth packet with the client's credentials.
 pub fn auth_frame(scheme: &str, secret: &[u8]) -> Vec<u8> {
-    framed(
-        xid::AUTH,
-        &Request::Auth(AuthPacket {
-            auth_type: 0,
-            scheme: Some(scheme.into()),
-            auth: Some(secret),
-        }),
-    )
+    let packet = AuthPacket {
+        auth_type: 0,
+        scheme: Some(scheme.into()),
+        auth: Some(secret),
+    };
+    framed(xid::AUTH, &Request::Auth(packet))
 }
 
 /// Encodes one step of a SASL exchange.
@@ -86,17 +84,17 @@ pub fn effect_of(request: &Request<'_>) -> Option<(WatchEffect, Box<str>)> {
             (WatchEffect::Sets(WatchKind::Child), &request.path)
         }
         Request::AddWatch(request) => {
-            let kind = if request.mode == 0 {
+            let kind = if request.mode == PERSISTENT_MODE {
                 WatchKind::Persistent
             } else {
                 WatchKind::Recursive
             };
             (WatchEffect::Sets(kind), request.path.as_ref()?)
         }
-        Request::RemoveWatches(request) => (
-            WatchEffect::Ends(WatchKind::of_type(request.watcher_type)),
-            request.path.as_ref()?,
-        ),
+        Request::RemoveWatches(request) => {
+            let kinds = WatchKind::of_type(request.watcher_type);
+            (WatchEffect::Ends(kinds), request.path.as_ref()?)
+        }
         _ => return None,
     };
     Some((effect, (&**path).into()))

@@ -6,13 +6,14 @@ use proto::record::{ConnectRequest, ConnectResponse, PASSWORD_LEN, xid};
 use super::frames::{auth_frame, bare, framed, sasl_frame};
 use super::lease::Reach;
 use super::messages::{Action, State};
-use super::{Core, EstablishedSession, PROBE_INTERVAL_MS, Phase, SASL};
+use super::timers::WritableProbe;
+use super::{Core, EstablishedSession, Phase, SASL};
 use crate::connect_string::Address;
 
 impl Core {
     /// Called when the requested connection is established.
     pub fn on_connected(&mut self, now: Millis, out: &mut Vec<Action>) {
-        let Phase::Connecting(server, _) = &self.phase else {
+        let Phase::Connecting { server, .. } = &self.phase else {
             return;
         };
         self.on_connected_to(server.clone(), None, now, out);
@@ -37,10 +38,10 @@ impl Core {
         now: Millis,
         out: &mut Vec<Action>,
     ) {
-        let Phase::Connecting(_, until) = self.phase else {
+        let Phase::Connecting { deadline, .. } = self.phase else {
             return;
         };
-        self.phase = Phase::Handshaking(server, until);
+        self.phase = Phase::Handshaking { server, deadline };
         self.received.clear();
         self.oversized = None;
         self.last_sent = handshake_sent.unwrap_or(now);
@@ -50,13 +51,17 @@ impl Core {
     }
 
     fn handshake_frame(&self) -> Vec<u8> {
-        let (session_id, password) = self
-            .established
-            .map_or((0, [0; PASSWORD_LEN]), |granted| (granted.id, granted.password));
-        let read_only_floor = self
-            .zxid_floor
-            .for_read_only_server()
-            .filter(|_| self.config.is_read_enough);
+        let (session_id, password) = match self.established {
+            Some(session) => (session.id, session.password),
+            None => (0, [0; PASSWORD_LEN]),
+        };
+        // `None` if this attempt accepts only a writable server.
+        let read_only_floor = if self.config.is_read_enough {
+            self.zxid_floor.for_read_only_server()
+        } else {
+            None
+        };
+
         bare(&ConnectRequest {
             protocol_version: 0,
             last_zxid_seen: self.last_zxid_seen.max(read_only_floor.unwrap_or(0)),
@@ -83,13 +88,14 @@ impl Core {
             self.lose_session(out);
             return None;
         }
+
         let password = response
             .password
             .and_then(|password| password.try_into().ok())
             .unwrap_or_default();
         let timeout_ms = i64::from(response.timeout_ms);
-        self.lease
-            .on_handshake(self.last_sent, timeout_ms, self.session() == Some(response.session_id));
+        let is_same_session = self.session() == Some(response.session_id);
+        self.lease.on_handshake(self.last_sent, timeout_ms, is_same_session);
         self.established = Some(EstablishedSession {
             id: response.session_id,
             password,
@@ -98,31 +104,47 @@ impl Core {
         });
         self.note_answer(Reach::Member, self.last_sent, now);
         self.servers.on_connected();
+
         let is_read_only = response.read_only == Some(true);
-        self.last_zxid_seen = self.last_zxid_seen.max(self.zxid_floor.on_session(is_read_only));
-        let has_password = self.config.identities.iter().any(|(scheme, _)| &**scheme == SASL);
-        let first = self.gss_context.as_ref().map(|context| &*context.ticket);
-        if let Some(first) = first.or_else(|| has_password.then_some(b"")) {
-            self.phase = Phase::Authenticating(server, now.plus(timeout_ms / 3), None, is_read_only);
-            out.push(Action::Send(sasl_frame(first)));
+        let zxid_floor = self.zxid_floor.on_session(is_read_only);
+        self.last_zxid_seen = self.last_zxid_seen.max(zxid_floor);
+
+        if let Some(token) = self.first_sasl_token() {
+            out.push(Action::Send(sasl_frame(token)));
+            self.phase = Phase::Authenticating {
+                server,
+                deadline: now.plus(timeout_ms / 3),
+                expected_token: None,
+                is_read_only,
+            };
         } else {
             self.serve(server, is_read_only, now, out);
         }
         Some(())
     }
 
+    /// Returns the token that starts SASL authentication, or `None` if the client does not use SASL.
+    fn first_sasl_token(&self) -> Option<&[u8]> {
+        if let Some(context) = &self.gss_context {
+            return Some(&context.ticket);
+        }
+        let has_password = self.config.identities.iter().any(|(scheme, _)| &**scheme == SASL);
+        has_password.then_some(b"")
+    }
+
     /// Starts using the connection: sends the credentials, the watches and the queued requests.
     pub(super) fn serve(&mut self, server: Address, is_read_only: bool, now: Millis, out: &mut Vec<Action>) {
         self.phase = Phase::Serving(server);
-        let identities = self.config.identities.iter().filter(|(scheme, _)| &**scheme != SASL);
-        out.extend(identities.map(|(scheme, secret)| Action::Send(auth_frame(scheme, secret))));
-        let again = self.watches.requests(self.last_zxid_seen);
-        out.extend(
-            again
-                .iter()
-                .map(|request| Action::Send(framed(xid::SET_WATCHES, request))),
-        );
-        self.writable_probe = is_read_only.then_some((now.plus(PROBE_INTERVAL_MS.0), PROBE_INTERVAL_MS.0));
+        for (scheme, secret) in &self.config.identities {
+            if &**scheme != SASL {
+                out.push(Action::Send(auth_frame(scheme, secret)));
+            }
+        }
+        for request in self.watches.requests(self.last_zxid_seen) {
+            out.push(Action::Send(framed(xid::SET_WATCHES, &request)));
+        }
+
+        self.writable_probe = is_read_only.then(|| WritableProbe::first(now));
         out.push(Action::Become(State::Connected { is_read_only }));
         self.send_waiting(now, out);
     }

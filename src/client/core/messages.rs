@@ -30,15 +30,13 @@ const BACKOFF_MS: i64 = 200;
 impl SessionConfig {
     /// Returns a configuration with the given timeout and defaults for everything else.
     pub fn with_timeout(timeout_ms: i32) -> SessionConfig {
-        let requests_max = REQUESTS_MAX;
-        let rest_ms = BACKOFF_MS;
         SessionConfig {
             timeout_ms,
             is_read_enough: false,
             identities: Vec::new(),
             service: None,
-            requests_max,
-            rest_ms,
+            requests_max: REQUESTS_MAX,
+            rest_ms: BACKOFF_MS,
         }
     }
 }

@@ -29,9 +29,7 @@ impl Core {
         let mut rest = &received[..];
         loop {
             if let Some(mut reply) = self.oversized.take() {
-                let discarded_len = reply.remaining_len.min(rest.len());
-                rest = &rest[discarded_len..];
-                reply.remaining_len -= discarded_len;
+                rest = reply.discard(rest);
                 if reply.remaining_len > 0 {
                     self.oversized = Some(reply);
                     break;
@@ -40,6 +38,7 @@ impl Core {
                     return;
                 }
             }
+
             match frame::split(rest, REPLY_LEN_MAX) {
                 Ok(Split::Frame { body_len }) => {
                     let (message, after) = rest[frame::HEADER_LEN..].split_at(body_len);
@@ -49,6 +48,7 @@ impl Core {
                     }
                 }
                 Ok(Split::Partial { .. }) => break,
+                // The frame is too long to buffer, or its length is negative.
                 Err(error) => {
                     let (Ok(body_len), Some(xid)) = (usize::try_from(error.raw), self.awaited_read()) else {
                         return self.disconnect(now, out);
@@ -56,13 +56,14 @@ impl Core {
                     let Some(header) = rest[frame::HEADER_LEN..].get(..HEADER_LEN) else {
                         break;
                     };
-                    self.oversized = OversizedReply::new(header, body_len, xid);
-                    if self.oversized.is_none() {
+                    let Some(reply) = OversizedReply::new(header, body_len, xid) else {
                         return self.disconnect(now, out);
-                    }
+                    };
+                    self.oversized = Some(reply);
                 }
             }
         }
+
         // A large reply arrives in many reads. Reuse the buffer, so that the partial frame is not copied on each one.
         let handled = received.len() - rest.len();
         received.drain(..handled);
@@ -71,21 +72,32 @@ impl Core {
 
     /// Returns the xid of the next reply, unless that is a transaction's, which must not fail after it was applied.
     fn awaited_read(&self) -> Option<i32> {
-        let (xid, _, request) = self.sent.front()?;
-        (request.reach == Reach::Member).then_some(*xid)
+        let oldest = self.sent.front()?;
+        (oldest.request.reach == Reach::Member).then_some(oldest.xid)
     }
 }
 
 impl OversizedReply {
+    /// Discards the part of the reply with which `bytes` begin, and returns the bytes after it.
+    fn discard<'b>(&mut self, bytes: &'b [u8]) -> &'b [u8] {
+        let discarded_len = self.remaining_len.min(bytes.len());
+        self.remaining_len -= discarded_len;
+        &bytes[discarded_len..]
+    }
+
     /// Returns `None` if `header` is not that of the reply to `xid`.
     fn new(header: &[u8], body_len: usize, xid: i32) -> Option<OversizedReply> {
         let header: ReplyHeader = decode(header).ok()?;
+        if header.xid != xid {
+            return None;
+        }
+
         let failure = encode(&ReplyHeader {
             xid,
             zxid: header.zxid,
             err: REPLY_TOO_LARGE,
         });
-        (header.xid == xid).then_some(OversizedReply {
+        Some(OversizedReply {
             failure,
             remaining_len: frame::HEADER_LEN + body_len,
         })

@@ -1,28 +1,40 @@
 //! Decides how long a server may be silent before the client gives up its connection.
 //!
-//! A page of a very long child list can take longer than the usual limit, and pings are answered after it. The limit for pages
-//! therefore doubles each time that one exceeds it, so that repeating the read succeeds in the end.
+//! A page of a very long child list can take longer than the usual limit, and pings are answered after it. The limit
+//! for pages therefore doubles each time that one exceeds it, so that repeating the read succeeds in the end.
 
 /// With the default timeout, this allows seven minutes.
 const DOUBLINGS_MAX: u32 = 6;
 
+/// The next reply that the client expects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Awaited {
+    /// A page of a child list.
+    Page,
+    /// Any other reply, or none.
+    Other,
+}
+
+/// The limit on a server's silence, which grows for pages.
 #[derive(Debug, Default)]
 pub(super) struct SilenceLimit {
     doublings: u32,
 }
 
 impl SilenceLimit {
-    pub fn limit_ms(&self, session_timeout_ms: i64, awaits_page: bool) -> i64 {
+    /// Returns how long the server may be silent: two thirds of the session timeout, or a multiple of that for a page.
+    pub fn limit_ms(&self, session_timeout_ms: i64, awaited: Awaited) -> i64 {
         let usual_ms = session_timeout_ms * 2 / 3;
-        if awaits_page {
+        if awaited == Awaited::Page {
             usual_ms << self.doublings
         } else {
             usual_ms
         }
     }
 
-    pub fn on_exceeded(&mut self, awaits_page: bool) {
-        if awaits_page {
+    /// Records that the server was silent for too long.
+    pub fn on_exceeded(&mut self, awaited: Awaited) {
+        if awaited == Awaited::Page {
             self.doublings = (self.doublings + 1).min(DOUBLINGS_MAX);
         }
     }
@@ -35,12 +47,11 @@ mod tests {
     #[test]
     fn only_a_late_page_raises_the_limit_and_only_for_pages() {
         let mut silence = SilenceLimit::default();
-        for awaits_page in [false, true, true] {
-            silence.on_exceeded(awaits_page);
-        }
-        assert_eq!(
-            [false, true].map(|awaits_page| silence.limit_ms(9000, awaits_page)),
-            [6000, 24_000]
-        );
+        silence.on_exceeded(Awaited::Other);
+        silence.on_exceeded(Awaited::Page);
+        silence.on_exceeded(Awaited::Page);
+
+        assert_eq!(silence.limit_ms(9000, Awaited::Other), 6000);
+        assert_eq!(silence.limit_ms(9000, Awaited::Page), 24_000);
     }
 }

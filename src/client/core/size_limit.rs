@@ -18,7 +18,8 @@ pub(super) struct SizeLimit {
 }
 
 impl SizeLimit {
-    /// Records that the server has closed the connection. `len` is the length of the longest request that was in flight.
+    /// Records that the server has closed the connection. `len` is the length of the longest request that was in
+    /// flight.
     pub fn on_loss(&mut self, len: u32) {
         if len >= SUSPECT_LEN_MIN {
             self.suspect_len = if self.losses == 0 {
@@ -58,6 +59,7 @@ mod tests {
             limit.on_loss(100);
         }
         assert!(!limit.rejects(5_000), "short requests are not suspected");
+
         for _ in 0..2 {
             limit.on_loss(5_000);
         }
@@ -67,9 +69,8 @@ mod tests {
             limit.on_loss(len);
             limit.on_answer(100);
         }
-        assert_eq!(
-            [4_000, 5_000, 5_000].map(|len| limit.rejects(len)),
-            [false, true, false]
-        );
+        assert!(!limit.rejects(4_000));
+        assert!(limit.rejects(5_000));
+        assert!(!limit.rejects(5_000), "a rejection starts the count over");
     }
 }

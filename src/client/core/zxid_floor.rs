@@ -1,8 +1,8 @@
 //! Keeps a new session away from read-only servers that are behind what earlier sessions have seen.
 //!
-//! A server refuses a client that has seen a later zxid. A writable server that was set up again would therefore refuse the
-//! old zxid forever, while a read-only server may be far behind and must check it. So the rounds of connection attempts
-//! alternate: one presents the old zxid, and the next presents none and accepts only writable servers.
+//! A server refuses a client that has seen a later zxid. A writable server that was set up again would therefore refuse
+//! the old zxid forever, while a read-only server may be far behind and must check it. So the rounds of connection
+//! attempts alternate: one presents the old zxid, and the next presents none and accepts only writable servers.
 
 /// The highest zxid of the sessions that were lost since the client last had one.
 #[derive(Debug, Default)]
@@ -13,10 +13,12 @@ pub(super) struct ZxidFloor {
 }
 
 impl ZxidFloor {
+    /// Raises the floor to what the lost session has seen.
     pub fn on_session_lost(&mut self, last_zxid_seen: i64) {
         self.zxid = self.zxid.max(last_zxid_seen);
     }
 
+    /// Switches to the other kind of round, after every server has failed.
     pub fn on_round_failed(&mut self) {
         self.needs_writable = self.zxid > 0 && !self.needs_writable;
     }
