@@ -22,10 +22,13 @@ impl From<Box<str>> for Chroot {
 impl Chroot {
     /// Returns the absolute path of `path`.
     pub fn absolute<'p>(&self, path: &'p str) -> Cow<'p, str> {
-        match path {
-            _ if self.0.is_empty() || !path.starts_with('/') || path.starts_with("//") => path.into(),
-            "/" => self.0.to_string().into(),
-            _ => format!("{}{path}", self.0).into(),
+        let is_malformed = !path.starts_with('/') || path.starts_with("//");
+        if self.0.is_empty() || is_malformed {
+            path.into()
+        } else if path == "/" {
+            self.0.to_string().into()
+        } else {
+            format!("{}{path}", self.0).into()
         }
     }
 
@@ -44,31 +47,31 @@ impl Chroot {
         }
         let mut request = request.clone();
         match &mut request {
-            Request::Create(r) | Request::Create2(r) | Request::CreateContainer(r) => {
-                self.new_path(&mut r.path, r.flags)
+            Request::Create(record) | Request::Create2(record) | Request::CreateContainer(record) => {
+                self.prefix_created(&mut record.path, record.flags);
             }
-            Request::CreateTtl(r) => self.new_path(&mut r.path, r.flags),
-            Request::Exists(r) => self.path(&mut r.path),
-            Request::GetData(r) => self.path(&mut r.path),
-            Request::GetAcl(r) => self.path(&mut r.path),
-            Request::GetChildren(r) | Request::GetChildren2(r) => self.path(&mut r.path),
-            Request::GetAllChildrenNumber(r) => self.path(&mut r.path),
-            Request::Delete(r) => self.nullable_path(&mut r.path),
-            Request::SetData(r) => self.nullable_path(&mut r.path),
-            Request::SetAcl(r) => self.nullable_path(&mut r.path),
-            Request::GetEphemerals(r) => self.nullable_path(&mut r.prefix_path),
-            Request::Sync(r) => self.nullable_path(&mut r.path),
-            Request::CheckWatches(r) => self.nullable_path(&mut r.path),
-            Request::RemoveWatches(r) => self.nullable_path(&mut r.path),
-            Request::AddWatch(r) => self.nullable_path(&mut r.path),
-            Request::Multi(r) => {
-                for op in r.ops.iter_mut() {
-                    self.write_op(op);
+            Request::CreateTtl(record) => self.prefix_created(&mut record.path, record.flags),
+            Request::Exists(record) => self.prefix(&mut record.path),
+            Request::GetData(record) => self.prefix(&mut record.path),
+            Request::GetAcl(record) => self.prefix(&mut record.path),
+            Request::GetChildren(record) | Request::GetChildren2(record) => self.prefix(&mut record.path),
+            Request::GetAllChildrenNumber(record) => self.prefix(&mut record.path),
+            Request::Delete(record) => self.prefix_nullable(&mut record.path),
+            Request::SetData(record) => self.prefix_nullable(&mut record.path),
+            Request::SetAcl(record) => self.prefix_nullable(&mut record.path),
+            Request::GetEphemerals(record) => self.prefix_nullable(&mut record.prefix_path),
+            Request::Sync(record) => self.prefix_nullable(&mut record.path),
+            Request::CheckWatches(record) => self.prefix_nullable(&mut record.path),
+            Request::RemoveWatches(record) => self.prefix_nullable(&mut record.path),
+            Request::AddWatch(record) => self.prefix_nullable(&mut record.path),
+            Request::Multi(record) => {
+                for op in &mut record.ops {
+                    self.prefix_write_op(op);
                 }
             }
-            Request::MultiRead(r) => {
-                for op in r.ops.iter_mut() {
-                    self.read_op(op);
+            Request::MultiRead(record) => {
+                for op in &mut record.ops {
+                    self.prefix_read_op(op);
                 }
             }
             // The core restores watches by itself, from absolute paths.
@@ -79,41 +82,41 @@ impl Chroot {
         Cow::Owned(request)
     }
 
-    fn write_op(&self, op: &mut MultiOp<'_>) {
+    fn prefix_write_op(&self, op: &mut MultiOp<'_>) {
         match op {
-            MultiOp::Create(r) | MultiOp::Create2(r) | MultiOp::CreateContainer(r) => {
-                self.new_path(&mut r.path, r.flags)
+            MultiOp::Create(record) | MultiOp::Create2(record) | MultiOp::CreateContainer(record) => {
+                self.prefix_created(&mut record.path, record.flags);
             }
-            MultiOp::CreateTtl(r) => self.new_path(&mut r.path, r.flags),
-            MultiOp::Delete(r) => self.nullable_path(&mut r.path),
-            MultiOp::SetData(r) => self.nullable_path(&mut r.path),
-            MultiOp::Check(r) => self.nullable_path(&mut r.path),
+            MultiOp::CreateTtl(record) => self.prefix_created(&mut record.path, record.flags),
+            MultiOp::Delete(record) => self.prefix_nullable(&mut record.path),
+            MultiOp::SetData(record) => self.prefix_nullable(&mut record.path),
+            MultiOp::Check(record) => self.prefix_nullable(&mut record.path),
         }
     }
 
-    fn read_op(&self, op: &mut MultiReadOp<'_>) {
+    fn prefix_read_op(&self, op: &mut MultiReadOp<'_>) {
         match op {
-            MultiReadOp::GetData(r) => self.path(&mut r.path),
-            MultiReadOp::GetChildren(r) => self.path(&mut r.path),
+            MultiReadOp::GetData(record) => self.prefix(&mut record.path),
+            MultiReadOp::GetChildren(record) => self.prefix(&mut record.path),
         }
     }
 
-    fn path(&self, path: &mut Cow<'_, str>) {
+    fn prefix(&self, path: &mut Cow<'_, str>) {
         *path = self.absolute(path).into_owned().into();
     }
 
-    fn nullable_path(&self, path: &mut Option<Cow<'_, str>>) {
-        for path in path.iter_mut() {
-            self.path(path);
+    fn prefix_nullable(&self, path: &mut Option<Cow<'_, str>>) {
+        if let Some(path) = path {
+            self.prefix(path);
         }
     }
 
     /// A sequential create of `/` keeps its slash. Without it, the new znode would be a sibling of the chroot.
-    fn new_path(&self, path: &mut Option<Cow<'_, str>>, flags: i32) {
+    fn prefix_created(&self, path: &mut Option<Cow<'_, str>>, flags: i32) {
         if SEQUENTIAL_FLAGS.contains(&flags) && path.as_deref() == Some("/") {
             *path = Some(format!("{}/", self.0).into());
         } else {
-            self.nullable_path(path);
+            self.prefix_nullable(path);
         }
     }
 }

@@ -11,7 +11,7 @@ use futures_lite::future;
 use proto::record::Acl;
 use sasl::gssapi::Service;
 
-use crate::connect_string::ConnectString;
+use crate::connect_string::{Address, ConnectString};
 use crate::core::{SessionConfig, State};
 use crate::error::ClientError;
 use crate::handle::{Client, ClientOptions, millis};
@@ -173,28 +173,36 @@ impl Client {
     /// # Cancel safety
     /// Dropping the future closes the session, if one was opened.
     pub async fn connect(config: Config) -> Result<Client, ClientError> {
-        let followed = config.follows_members.then(|| config.target.servers.clone());
+        let followed_servers = config.follows_members.then(|| config.target.servers.clone());
         let (client, unused) = config.into_client().track_handles();
-        let driven = client.for_background();
-        let drive = move || {
-            let following = async {
-                match &followed {
-                    Some(servers) => match members::follow(&driven, servers).await {},
-                    None => future::pending().await,
-                }
-            };
-            if let Err(error) = sockets::run(&driven, future::or(close_when(unused, &driven), following)) {
-                driven.set_connect_error(error.to_string());
-            }
-            driven.end();
-        };
-        let spawned = thread::Builder::new().name("ringkeeper".to_owned()).spawn(drive);
-        spawned.map_err(|error| ClientError::Unreachable {
-            cause: Some(error.to_string().into()),
-        })?;
+        let background = client.for_background();
+
+        thread::Builder::new()
+            .name("ringkeeper".to_owned())
+            .spawn(move || drive(&background, unused, followed_servers.as_deref()))
+            .map_err(|error| ClientError::Unreachable {
+                cause: Some(error.to_string().into()),
+            })?;
+
         client.connected().await?;
         Ok(client)
     }
+}
+
+/// Drives the session on the current thread until it is closed. If `followed_servers` is given, the server list starts
+/// with those and follows the ensemble's members.
+fn drive(client: &Client, unused: oneshot::Receiver<()>, followed_servers: Option<&[Address]>) {
+    let following = async {
+        match followed_servers {
+            Some(servers) => match members::follow(client, servers).await {},
+            None => future::pending().await,
+        }
+    };
+    let until_closed = future::or(close_when(unused, client), following);
+    if let Err(error) = sockets::run(client, until_closed) {
+        client.set_connect_error(error.to_string());
+    }
+    client.end();
 }
 
 /// Closes the session once no handle is left. Returns when the client is closed, for that or another reason.

@@ -42,31 +42,44 @@ fn invalid(found: &str, expected: &'static str) -> ConnectStringError {
     }
 }
 
+/// Splits an address into its host and its optional port. Returns `None` if anything else follows a host in brackets.
+fn split_port(text: &str) -> Option<(&str, Option<&str>)> {
+    if let Some(bracketed) = text.strip_prefix('[')
+        && let Some((host, rest)) = bracketed.split_once(']')
+    {
+        if rest.is_empty() {
+            return Some((host, None));
+        }
+        let port = rest.strip_prefix(':')?;
+        return Some((host, Some(port)));
+    }
+
+    match text.split_once(':') {
+        Some((host, port)) if !port.contains(':') => Some((host, Some(port))),
+        // Text with several colons and no brackets is an IPv6 address without a port.
+        _ => Some((text, None)),
+    }
+}
+
 impl FromStr for Address {
     type Err = ConnectStringError;
 
     fn from_str(text: &str) -> Result<Address, ConnectStringError> {
-        const EXPECTED: &str = "a server as host:port, or [address]:port for IPv6";
-        let (host, port) = match text.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-            Some((host, "")) => (host, None),
-            Some((host, port)) => (
-                host,
-                Some(port.strip_prefix(':').ok_or_else(|| invalid(text, EXPECTED))?),
-            ),
-            // Text with several colons and no brackets is an IPv6 address without a port.
-            None if text.matches(':').count() > 1 => (text, None),
-            None => text
-                .split_once(':')
-                .map_or((text, None), |(host, port)| (host, Some(port))),
+        let malformed = || invalid(text, "a server as host:port, or [address]:port for IPv6");
+        let (host, port) = split_port(text).ok_or_else(malformed)?;
+        let port = match port {
+            Some(port) => port.parse().map_err(|_| malformed())?,
+            None => PORT,
         };
-        let port = port.map_or(Ok(PORT), str::parse).map_err(|_| invalid(text, EXPECTED))?;
-        let is_name = !host.is_empty() && !host.contains(|c: char| c.is_whitespace() || "[]/,".contains(c));
-        is_name
-            .then(|| Address {
-                host: host.into(),
-                port,
-            })
-            .ok_or_else(|| invalid(text, EXPECTED))
+
+        let is_forbidden = |c: char| c.is_whitespace() || "[]/,".contains(c);
+        if host.is_empty() || host.contains(is_forbidden) {
+            return Err(malformed());
+        }
+        Ok(Address {
+            host: host.into(),
+            port,
+        })
     }
 }
 
@@ -84,11 +97,13 @@ impl FromStr for ConnectString {
     type Err = ConnectStringError;
 
     fn from_str(text: &str) -> Result<ConnectString, ConnectStringError> {
-        let (servers, chroot) = text.find('/').map_or((text, ""), |at| text.split_at(at));
+        let chroot_start = text.find('/').unwrap_or(text.len());
+        let (servers, chroot) = text.split_at(chroot_start);
         if !chroot.is_empty() && tree::path::validate(chroot).is_err() {
             return Err(invalid(chroot, "a znode path after the servers, as in host:port/a/b"));
         }
         let chroot = chroot.trim_end_matches('/');
+
         // A trailing comma is allowed, as in ZooKeeper.
         let servers = servers.split(',').map(str::trim).filter(|server| !server.is_empty());
         let servers = servers.map(str::parse).collect::<Result<Vec<Address>, _>>()?;
@@ -104,8 +119,11 @@ impl FromStr for ConnectString {
 
 impl fmt::Display for ConnectString {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (at, server) in self.servers.iter().enumerate() {
-            write!(f, "{}{server}", if at == 0 { "" } else { "," })?;
+        for (index, server) in self.servers.iter().enumerate() {
+            if index > 0 {
+                f.write_str(",")?;
+            }
+            write!(f, "{server}")?;
         }
         f.write_str(&self.chroot)
     }
@@ -117,8 +135,8 @@ impl fmt::Display for ConnectString {
 /// If the round trip changes the value, which is a bug.
 pub fn fuzz_connect_string(bytes: &[u8]) {
     let Ok(text) = str::from_utf8(bytes) else { return };
-    if let Ok(read) = text.parse::<ConnectString>() {
-        assert_eq!(read.to_string().parse(), Ok(read));
+    if let Ok(parsed) = text.parse::<ConnectString>() {
+        assert_eq!(parsed.to_string().parse(), Ok(parsed));
     }
 }
 
@@ -126,13 +144,13 @@ pub fn fuzz_connect_string(bytes: &[u8]) {
 mod tests {
     use super::*;
 
-    fn read(text: &str) -> Option<String> {
-        text.parse::<ConnectString>().ok().map(|read| read.to_string())
+    fn normalized(text: &str) -> Option<String> {
+        text.parse::<ConnectString>().ok().map(|parsed| parsed.to_string())
     }
 
     #[test]
     fn servers_and_chroot_are_read_as_zookeeper_reads_them() {
-        for (text, same) in [
+        for (text, expected) in [
             ("one", "one:2181"),
             ("one:1,two:2,", "one:1,two:2"),
             (" one:1 , two/a/b", "one:1,two:2181/a/b"),
@@ -140,7 +158,7 @@ mod tests {
             ("[::1]:7,[fe80::1%eth0]", "[::1]:7,[fe80::1%eth0]:2181"),
             ("::1", "[::1]:2181"),
         ] {
-            assert_eq!(read(text).as_deref(), Some(same), "{text}");
+            assert_eq!(normalized(text).as_deref(), Some(expected), "{text}");
         }
     }
 

@@ -14,7 +14,8 @@ pub const REQUEST_TOO_LARGE: i32 = -1000;
 const DATA_INCONSISTENCY: i32 = -3;
 const CONNECTION_LOSS: i32 = -4;
 const OPERATION_TIMEOUT: i32 = -7;
-/// Marks the cause of an outage as the response of a running server. A field for that would break users' patterns.
+/// Marks the cause of an outage as the response of a running server. `ClientError::Unreachable` has no field for that,
+/// because users' patterns on that variant would no longer compile.
 pub(crate) const REFUSES_CLIENTS: &str = " refuses clients because ";
 
 /// Why an operation or a recipe failed. [`is`](ClientError::is) and [`code`](ClientError::code) give ZooKeeper's code.
@@ -34,8 +35,8 @@ pub enum ClientError {
     ConnectionLoss,
     /// The session is closed, or expired while the operation depended on it.
     SessionExpired,
-    /// A znode's data or a reply is not in the expected format. [`invalid_data`](ClientError::invalid_data) creates this
-    /// error, and [`as_invalid_data`](ClientError::as_invalid_data) matches it.
+    /// A znode's data or a reply is not in the expected format. [`invalid_data`](ClientError::invalid_data) creates
+    /// this error, and [`as_invalid_data`](ClientError::as_invalid_data) matches it.
     #[doc(alias = "InvalidData")]
     Nonsense {
         /// The path of the znode.
@@ -111,11 +112,15 @@ pub fn describe_code(code: i32) -> String {
     if code == REPLY_TOO_LARGE {
         return "the reply exceeds the client's limit of 64 MiB; give the znode fewer children or less data".to_owned();
     }
-    let known = CODE_DESCRIPTIONS.iter().find(|(known, _)| known.to_i32() == code);
-    known.map_or_else(
-        || format!("the server returned error code {code}"),
-        |(_, meaning)| (*meaning).to_owned(),
-    )
+    describe_from(&CODE_DESCRIPTIONS, code)
+}
+
+/// Returns the description of `code` in `descriptions`, or a general one if it has none.
+pub(crate) fn describe_from(descriptions: &[(Code, &str)], code: i32) -> String {
+    match descriptions.iter().find(|(known, _)| known.to_i32() == code) {
+        Some((_, description)) => (*description).to_owned(),
+        None => format!("the server returned error code {code}"),
+    }
 }
 
 /// Describes why a client has no connection. `location` follows the summary.

@@ -1,11 +1,12 @@
 //! Sends four-letter commands, which a server answers without a session.
 
 use std::io::{self, ErrorKind, Read, Write};
+use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use crate::connect_string::Address;
 use crate::transport::{self, Stream, Tls};
-use crate::wrong_port::{PATIENCE, Port, diagnose, is_srvr_response};
+use crate::wrong_port::{Diagnosis, PATIENCE, Port, diagnose, is_srvr_response};
 
 /// The timeout for connecting, and for each read and write.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -20,57 +21,86 @@ const ANSWER_LEN_MAX: u64 = 64 << 20;
 pub fn send_command(server: &Address, command: &str) -> io::Result<Option<String>> {
     let socket = transport::connect(server, TIMEOUT)?;
     let tls = transport::process_wide();
-    let mut answer = Vec::new();
-    let mut diagnosis = None;
-    let ended = Stream::open_with(socket, &server.host, tls).and_then(|mut stream| {
-        stream.write_all(command.as_bytes())?;
-        let began = Instant::now();
-        match read(&mut stream, &mut answer, PATIENCE) {
-            // An HTTP server waits for the rest of a request.
-            Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                match diagnosis.insert(diagnose(server, Port::Client, tls)) {
-                    Some(problem) if problem.is_certain => Err(error),
-                    Some(_) => read(
-                        &mut stream,
-                        &mut answer,
-                        TIMEOUT.saturating_sub(began.elapsed()).max(PATIENCE),
-                    ),
-                    None => read(&mut stream, &mut answer, TIMEOUT),
-                }
-            }
-            ended => ended,
+    let mut query = Query {
+        server,
+        tls,
+        answer: Vec::new(),
+        diagnosis: None,
+    };
+    let outcome = query.run(socket, command);
+
+    let Query { answer, diagnosis, .. } = query;
+    let is_unexpected = outcome.is_err() || answer.is_empty() || (command == "srvr" && !is_srvr_response(&answer));
+    if is_unexpected {
+        let diagnosis = diagnosis.unwrap_or_else(|| diagnose(server, Port::Client, tls));
+        if let Some(problem) = diagnosis {
+            let kind = outcome.err().map_or(ErrorKind::Other, |error| error.kind());
+            return Err(io::Error::new(kind, problem));
         }
-    });
-    let is_odd = ended.is_err() || answer.is_empty() || (command == "srvr" && !is_srvr_response(&answer));
-    if is_odd && let Some(problem) = diagnosis.unwrap_or_else(|| diagnose(server, Port::Client, tls)) {
-        return Err(io::Error::new(
-            ended.err().map_or(ErrorKind::Other, |error| error.kind()),
-            problem,
-        ));
     }
-    ended
-        .map(|()| unless_denied(&answer))
-        .map_err(|error| tls.and_then(|tls| tls.explain(&error)).map_or(error, io::Error::other))
+
+    let Err(error) = outcome else {
+        return Ok(unless_denied(&answer));
+    };
+    match tls.and_then(|tls| tls.explain(&error)) {
+        Some(explanation) => Err(io::Error::other(explanation)),
+        None => Err(error),
+    }
 }
 
 /// Like [`send_command`], with the given TLS settings and without a diagnosis of the port.
 pub(crate) fn send_command_with(server: &Address, command: &str, tls: Option<&Tls>) -> io::Result<Option<String>> {
-    let mut stream = Stream::open_with(transport::connect(server, TIMEOUT)?, &server.host, tls)?;
+    let socket = transport::connect(server, TIMEOUT)?;
+    let mut stream = Stream::open_with(socket, &server.host, tls)?;
     stream.write_all(command.as_bytes())?;
+
     let mut answer = Vec::new();
-    read(&mut stream, &mut answer, TIMEOUT).map(|()| unless_denied(&answer))
+    read(&mut stream, &mut answer, TIMEOUT)?;
+    Ok(unless_denied(&answer))
+}
+
+/// One command, with a diagnosis of the port if the response is slow.
+struct Query<'a> {
+    server: &'a Address,
+    tls: Option<&'a Tls>,
+    answer: Vec<u8>,
+    /// The result of [`diagnose`], once it has run.
+    diagnosis: Option<Option<Diagnosis>>,
+}
+
+impl Query<'_> {
+    /// Sends `command`, and reads the response until the server closes the connection.
+    fn run(&mut self, socket: TcpStream, command: &str) -> io::Result<()> {
+        let mut stream = Stream::open_with(socket, &self.server.host, self.tls)?;
+        stream.write_all(command.as_bytes())?;
+        let began = Instant::now();
+        let timed_out = match read(&mut stream, &mut self.answer, PATIENCE) {
+            Err(error) if error.kind() == ErrorKind::WouldBlock => error,
+            outcome => return outcome,
+        };
+
+        // The server may be slow, or it is an HTTP server that waits for the rest of a request.
+        let diagnosis = diagnose(self.server, Port::Client, self.tls);
+        let timeout = match self.diagnosis.insert(diagnosis) {
+            Some(problem) if problem.is_certain => return Err(timed_out),
+            Some(_) => TIMEOUT.saturating_sub(began.elapsed()).max(PATIENCE),
+            None => TIMEOUT,
+        };
+        read(&mut stream, &mut self.answer, timeout)
+    }
 }
 
 /// Appends the rest of the response to `answer`.
 fn read(stream: &mut Stream, answer: &mut Vec<u8>, timeout: Duration) -> io::Result<()> {
     stream.socket().set_read_timeout(Some(timeout))?;
-    stream
-        .take(ANSWER_LEN_MAX - answer.len() as u64)
-        .read_to_end(answer)
-        .map(drop)
+    let room = ANSWER_LEN_MAX - answer.len() as u64;
+    stream.take(room).read_to_end(answer)?;
+    Ok(())
 }
 
+/// Returns the response as text, or `None` if it reports that the command is not allowed.
 fn unless_denied(answer: &[u8]) -> Option<String> {
-    let answer = String::from_utf8_lossy(answer).into_owned();
-    Some(answer).filter(|answer| !answer.contains("is not executed because it is not in the whitelist"))
+    let text = String::from_utf8_lossy(answer).into_owned();
+    let is_denied = text.contains("is not executed because it is not in the whitelist");
+    if is_denied { None } else { Some(text) }
 }

@@ -98,8 +98,11 @@ impl Client {
     /// Closes the session for all its handles, which deletes its ephemeral znodes. If no server replies within a
     /// second, the session is left to expire.
     pub async fn close(&self) {
-        let closed = async { drop(self.request(&Request::CloseSession).await) };
-        future::or(closed, self.sleep_until(self.now().plus(CLOSE_TIMEOUT_MS))).await;
+        let closed = async {
+            let _ = self.request(&Request::CloseSession).await;
+        };
+        let deadline = self.now().plus(CLOSE_TIMEOUT_MS);
+        future::or(closed, self.sleep_until(deadline)).await;
         self.end();
     }
 
@@ -121,15 +124,12 @@ impl Client {
     /// Returns why the last connection attempt failed.
     pub fn connect_error(&self) -> Option<Box<str>> {
         let session = self.shared.lock();
-        let refusal = session
-            .refusal
-            .as_ref()
-            .filter(|(_, until)| session.now < *until)
-            .map(|(cause, _)| cause);
-        refusal
-            .or(session.wrong_port.as_ref())
-            .or(session.connect_error.as_ref())
-            .cloned()
+        if let Some(refusal) = &session.refusal
+            && session.now < refusal.valid_until
+        {
+            return Some(refusal.cause.clone());
+        }
+        session.wrong_port.clone().or_else(|| session.connect_error.clone())
     }
 
     /// Adds credentials that apply to all later requests. If the server rejects them, the session ends.
@@ -169,6 +169,7 @@ impl Client {
         Client::with_options(Core::new(servers, config, now), now, seed, ClientOptions::default())
     }
 
+    /// Like [`new`](Client::new), with a prepared core and further settings.
     pub(crate) fn with_options(core: Core, now: Millis, seed: u64, options: ClientOptions) -> Client {
         let ClientOptions {
             chroot,
@@ -190,13 +191,11 @@ impl Client {
     /// Returns this handle, and a receiver that is cancelled when the handle and all its clones are dropped.
     pub(crate) fn track_handles(self) -> (Client, oneshot::Receiver<()>) {
         let (in_use, unused) = oneshot::channel();
-        (
-            Client {
-                _in_use: Some(Arc::new(in_use)),
-                ..self
-            },
-            unused,
-        )
+        let tracked = Client {
+            _in_use: Some(Arc::new(in_use)),
+            ..self
+        };
+        (tracked, unused)
     }
 
     /// Returns a handle for a [background task](Client::spawn). It does not keep the session open, and its operations
@@ -231,6 +230,7 @@ impl Client {
         }
     }
 
+    /// Returns the znode to which this handle's paths are relative.
     pub(crate) fn root(&self) -> &Chroot {
         &self.chroot
     }
@@ -251,7 +251,8 @@ impl Client {
     pub(crate) async fn request_with(&self, request: &Request<'_>, suffix: &[u8]) -> Result<Reply, Failure> {
         loop {
             let answer = self.submit(request, suffix).await.wait().await;
-            if !self.shared.lock().injected_bug.is_some_and(|bug| bug.repeats(&answer)) {
+            let injected_bug = self.shared.lock().injected_bug;
+            if !injected_bug.is_some_and(|bug| bug.repeats(&answer)) {
                 return answer;
             }
         }
@@ -263,17 +264,15 @@ impl Client {
     /// `NoAuth` without the permission, and `Unimplemented` from a server without the extension, which then closes the
     /// connection.
     pub async fn control(&self, request: &ControlRequest) -> Result<ControlReply, ClientError> {
-        let submitted = Ok(self
+        let submitted = self
             .shared
             .when_there_is_room(|session| session.try_submit_control(request))
-            .await);
-        let reply = PendingReply {
+            .await;
+        let mut pending = PendingReply {
             client: self,
-            submitted,
-        }
-        .wait()
-        .await
-        .map_err(|failure| self.error(failure, ""))?;
+            submitted: Ok(submitted),
+        };
+        let reply = pending.wait().await.map_err(|failure| self.error(failure, ""))?;
         proto::jute::decode(&reply.record).map_err(|_| ClientError::refused(Code::MarshallingError.to_i32(), ""))
     }
 
@@ -300,12 +299,14 @@ impl Client {
             }
             pending.push(self.submit(request, suffix).await);
         }
+
         for reply in &mut pending[answers.len()..] {
             answers.push(reply.wait().await);
         }
         answers
     }
 
+    /// Passes a request to the core once that has room for it.
     async fn submit(&self, request: &Request<'_>, suffix: &[u8]) -> PendingReply<'_> {
         if path::is_invalid_in(request) {
             return PendingReply {
@@ -313,11 +314,13 @@ impl Client {
                 submitted: Err(Failure::Code(Code::BadArguments.to_i32())),
             };
         }
+
         let request = self.chroot.apply(request);
         let submitted = self.shared.when_there_is_room(|session| match self.bound_session {
             Some(bound) if session.core.session() != Some(bound) => Some(Err(Failure::SessionLost)),
             _ => session.try_submit(&request, suffix).map(Ok),
         });
+
         // Handles without a timeout can fill the queue for a whole outage.
         let unreachable = async {
             self.until_unreachable().await;
@@ -380,12 +383,13 @@ struct PendingReply<'c> {
 
 impl PendingReply<'_> {
     async fn wait(&mut self) -> Result<Reply, Failure> {
-        let (_, reply) = self.submitted.as_mut().map_err(|failure| *failure)?;
+        let (_, receiver) = self.submitted.as_mut().map_err(|failure| *failure)?;
+        let answered = async { receiver.await.ok() };
         let unreachable = async {
             self.client.until_unreachable().await;
             None
         };
-        let Some(reply) = future::or(async { reply.await.ok() }, unreachable).await else {
+        let Some(reply) = future::or(answered, unreachable).await else {
             self.cancel();
             return Err(Failure::ConnectionLoss);
         };

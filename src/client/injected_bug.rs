@@ -24,6 +24,10 @@ impl InjectedClientBug {
 
     /// Returns the altered request to send instead, if this bug alters it.
     pub fn tampered<'r>(self, request: &Request<'r>) -> Option<Request<'r>> {
+        if self != InjectedClientBug::WatchesTheParent {
+            return None;
+        }
+
         let mut request = request.clone();
         let path = match &mut request {
             Request::GetData(get) if get.watch => &mut get.path,
@@ -31,6 +35,6 @@ impl InjectedClientBug {
             _ => return None,
         };
         *path = Cow::Owned(parent(path).to_owned());
-        (self == InjectedClientBug::WatchesTheParent).then_some(request)
+        Some(request)
     }
 }

@@ -3,14 +3,15 @@
 //! Build a [`Config`], pass it to [`Client::connect`], and clone the [`Client`] into as many tasks and threads as you
 //! like. Operations fail with a [`ClientError`]. The crate `ringkeeper-recipe` builds locks, queues and more on it.
 //!
-//! The features `tls` and `kerberos` are on by default. Changes of the session's state and retries are `tracing` events.
+//! The features `tls` and `kerberos` are on by default. Changes of the session's state and retries are `tracing`
+//! events.
 //!
 //! ```no_run
 #![doc = include_str!("../../docs/examples/znodes.rs")]
 //! ```
 
-// The hidden modules are the implementation. `core` is the protocol, as a pure state machine, and `handle` turns it into
-// futures. A driver supplies I/O and time: `sockets` in production, and the simulator in tests.
+// The hidden modules are the implementation. `core` is the protocol, as a pure state machine, and `handle` turns it
+// into futures. A driver supplies I/O and time: `sockets` in production, and the simulator in tests.
 
 mod aliases;
 pub mod balance;

@@ -9,7 +9,7 @@
 //!
 //! This module does not wait for a joining member to catch up. It reports the lag, and the caller can try again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::fmt;
 
@@ -26,7 +26,7 @@ pub use zab::{
 
 use crate::connect_string::Address;
 use crate::core::Failure;
-use crate::error::ClientError;
+use crate::error::{ClientError, describe_from};
 use crate::four_letter::send_command;
 use crate::handle::Client;
 use crate::znodes::decoded;
@@ -39,6 +39,8 @@ const NO_VERSION: u64 = 1 << 63;
 const NO_NODE_VERSION: i32 = i32::MIN;
 /// A member list whose only voter is never connected, so that every leader rejects it.
 const ABSENT_VOTER: &str = "server.9223372036854775806=127.0.0.1:1:2;3";
+/// The fewest voters that a leader accepts, unless it has `standaloneEnabled=false`.
+const VOTERS_MIN_DEFAULT: usize = 2;
 /// The most transactions that a joining member may lag by before it would delay commits that need its vote.
 const CAUGHT_UP_LAG_MAX: u64 = 1000;
 
@@ -64,6 +66,34 @@ pub struct LeaderReport {
     pub leader: Sid,
     /// The status of every other member that the leader knows.
     pub others: BTreeMap<Sid, ReportedMember>,
+}
+
+impl LeaderReport {
+    /// Returns whether the member `sid` is reported in one of `states`.
+    fn has_state(&self, sid: Sid, states: &[&str]) -> bool {
+        self.others
+            .get(&sid)
+            .is_some_and(|member| states.contains(&&*member.state))
+    }
+
+    /// Describes the status of the member `sid`, as the predicate of a sentence.
+    fn describe(&self, sid: Sid) -> String {
+        if sid == self.leader {
+            return "is the current leader".to_owned();
+        }
+        let Some(member) = self.others.get(&sid) else {
+            return "is not connected: start it first".to_owned();
+        };
+
+        let ReportedMember { state, lag_zxids } = member;
+        if &**state == "down" {
+            "is not connected".to_owned()
+        } else if member.is_caught_up() {
+            format!("is synced, {lag_zxids} transactions behind")
+        } else {
+            format!("has not caught up: {state}, {lag_zxids} transactions behind")
+        }
+    }
 }
 
 /// Errors that the leader would return for a change regardless of the new member list.
@@ -153,24 +183,28 @@ pub async fn preflight(
             last: None,
         });
     }
+
     let is_outdated = if_version.is_some_and(|version| version != now.version());
-    let first = match change(client, requested, Some(NO_VERSION)).await {
+    let version_error = is_outdated.then_some(Code::BadVersion.to_i32());
+    let reconfig_error = match change(client, requested, Some(NO_VERSION)).await {
         Ok(_) => None,
         Err(ClientError::Refused { code, .. }) => unexpected_error(code),
         Err(error) => return Err(error),
     };
-    let last = match client.without_chroot().set(CONFIG, &[], NO_NODE_VERSION).await {
+
+    let write_error = match client.without_chroot().set(CONFIG, &[], NO_NODE_VERSION).await {
         Ok(_) => None,
         Err(Failure::Code(code)) => unexpected_error(code),
         Err(_) => return Err(ClientError::ConnectionLoss),
     };
     Ok(PreflightErrors {
-        first: first.or(is_outdated.then(|| Code::BadVersion.to_i32())),
-        last,
+        first: reconfig_error.or(version_error),
+        last: write_error,
     })
 }
 
-/// Returns the minimum number of voters that the leader requires of `requested`: 2, or 1 with `standaloneEnabled=false`.
+/// Returns the minimum number of voters that the leader requires of `requested`: 2, or 1 with
+/// `standaloneEnabled=false`.
 ///
 /// Servers do not report that setting. If it matters, this proposes a single voter that is not connected. A leader that
 /// allows a single voter then objects to the missing quorum instead of the number.
@@ -185,26 +219,28 @@ pub async fn voters_min(
     if now.voters().len() == 1 {
         return Ok(1);
     }
-    if !matches!(
-        requested.apply(now, now.version(), 2),
+    let leaves_one_voter = matches!(
+        requested.apply(now, now.version(), VOTERS_MIN_DEFAULT),
         Err(ChangeError::Voters { found: 1, .. })
-    ) {
-        return Ok(2);
+    );
+    if !leaves_one_voter {
+        return Ok(VOTERS_MIN_DEFAULT);
     }
+
     let probe = MembershipChange {
         members: Some(ABSENT_VOTER),
         ..MembershipChange::default()
     };
     match change(client, &probe, Some(now.version())).await {
         Err(ClientError::Refused { code, .. }) if code == Code::NewConfigNoQuorum.to_i32() => Ok(1),
-        Ok(_) | Err(ClientError::Refused { .. }) => Ok(2),
+        Ok(_) | Err(ClientError::Refused { .. }) => Ok(VOTERS_MIN_DEFAULT),
         Err(error) => Err(error),
     }
 }
 
 /// Ignores `BadVersion`, which the probe provokes on purpose.
 fn unexpected_error(code: i32) -> Option<i32> {
-    Some(code).filter(|code| *code != Code::BadVersion.to_i32())
+    (code != Code::BadVersion.to_i32()).then_some(code)
 }
 
 /// Descriptions of the error codes that a reconfig can return.
@@ -236,11 +272,7 @@ const ERROR_DESCRIPTIONS: [(Code, &str); 7] = [
 
 /// Returns a user-facing description of a reconfig error code.
 pub fn explain(code: i32) -> String {
-    let known = ERROR_DESCRIPTIONS.iter().find(|(known, _)| known.to_i32() == code);
-    known.map_or_else(
-        || format!("the server returned error code {code}"),
-        |(_, why)| (*why).to_owned(),
-    )
+    describe_from(&ERROR_DESCRIPTIONS, code)
 }
 
 /// Keeps the client's server list in sync with the ensemble's configuration, for as long as the future is polled.
@@ -250,26 +282,26 @@ pub fn explain(code: i32) -> String {
 pub async fn follow(client: &Client, servers: &[Address]) -> Infallible {
     let client = client.without_chroot();
     let mut known = servers.to_vec();
-    let mut seen = None;
+    let mut read_in_session = None;
     let events = client.events();
     loop {
         let changes = client.change_count();
         let has_changed = std::iter::from_fn(|| events.take()).any(|event| &*event.path == CONFIG);
         let session = client.session();
-        if session.is_some() && (has_changed || seen != session) {
+        if session.is_some() && (has_changed || read_in_session != session) {
             // A client that may not read the configuration keeps its current list.
-            let node = client.get(CONFIG, true).await.ok().flatten();
-            let members = node
-                .and_then(|node| parse(&node.data).ok())
-                .map_or(Vec::new(), |config| {
-                    let specs = config.members().values().filter(|spec| spec.client.is_some());
-                    specs.map(|spec| client_address(spec, &known[0])).collect()
-                });
-            if members != known && members.iter().any(|member| known.contains(member)) {
-                client.replace_servers(members.clone());
-                known = members;
+            if let Ok(Some(node)) = client.get(CONFIG, true).await
+                && let Ok(config) = parse(&node.data)
+            {
+                let with_client_port = config.members().values().filter(|spec| spec.client.is_some());
+                let members: Vec<Address> = with_client_port.map(|spec| client_address(spec, &known[0])).collect();
+                let is_direct = members.iter().any(|member| known.contains(member));
+                if is_direct && members != known {
+                    client.replace_servers(members.clone());
+                    known = members;
+                }
             }
-            seen = session;
+            read_in_session = session;
         }
         client.wait_for_change(changes).await;
     }
@@ -294,46 +326,45 @@ pub fn client_address(spec: &MemberSpec, known: &Address) -> Address {
 pub fn query_leader(servers: &[Address], now: &EnsembleConfig) -> Option<LeaderReport> {
     let known = servers.first()?;
     let clients = now.members().values().map(|spec| client_address(spec, known));
-    let addresses = servers.iter().cloned().chain(clients);
-    addresses
-        .into_iter()
-        .find_map(|address| parse_leader_report(&send_command(&address, "mntr").ok()??))
+    let mut addresses = servers.iter().cloned().chain(clients);
+    addresses.find_map(|address| {
+        let response = send_command(&address, "mntr").ok().flatten()?;
+        parse_leader_report(&response)
+    })
 }
 
 /// Parses the members' status from a leader's `mntr` output. Returns `None` if the server is not a leader.
 fn parse_leader_report(text: &str) -> Option<LeaderReport> {
-    let mut values = text.lines().filter_map(|line| line.split_once('\t'));
-    let metrics: BTreeMap<&str, &str> = values.by_ref().collect();
-    let leader = metrics
-        .get("zk_leader_id")
-        .filter(|_| metrics.get("zk_server_state") == Some(&"leader"))?;
+    let metrics: BTreeMap<&str, &str> = text.lines().filter_map(|line| line.split_once('\t')).collect();
+    if metrics.get("zk_server_state") != Some(&"leader") {
+        return None;
+    }
+    let leader = Sid::new(metrics.get("zk_leader_id")?.parse().ok()?);
+
     let mut others = BTreeMap::new();
     for (key, state) in &metrics {
-        let id = key
-            .strip_prefix("zk_member_")
-            .and_then(|rest| rest.strip_suffix("_state"));
-        let Some(id) = id.and_then(|id| id.parse().ok()) else {
-            continue;
+        let Some(id) = id_in_state_key(key) else { continue };
+        let lag = metrics.get(&*format!("zk_member_{id}_lag_zxids"));
+        let member = ReportedMember {
+            state: (*state).into(),
+            lag_zxids: lag.and_then(|lag| lag.parse().ok()).unwrap_or(u64::MAX),
         };
-        let lag = metrics
-            .get(&*format!("zk_member_{id}_lag_zxids"))
-            .and_then(|lag| lag.parse().ok());
-        others.insert(
-            Sid::new(id),
-            ReportedMember {
-                state: (*state).into(),
-                lag_zxids: lag.unwrap_or(u64::MAX),
-            },
-        );
+        others.insert(Sid::new(id), member);
     }
+
     // A Java leader does not report on other members.
     let is_ringkeeper = metrics
         .get("zk_version")
         .is_some_and(|version| version.contains("ringkeeper"));
-    (is_ringkeeper || !others.is_empty()).then_some(LeaderReport {
-        leader: Sid::new(leader.parse().ok()?),
-        others,
-    })
+    if others.is_empty() && !is_ringkeeper {
+        return None;
+    }
+    Some(LeaderReport { leader, others })
+}
+
+/// Returns the server id in a key of the form `zk_member_3_state`.
+fn id_in_state_key(key: &str) -> Option<u64> {
+    key.strip_prefix("zk_member_")?.strip_suffix("_state")?.parse().ok()
 }
 
 impl ReconfigPreview {
@@ -358,19 +389,25 @@ impl ReconfigPreview {
 
     /// Predicts the result of the change, as far as it can be known.
     pub fn predict(&self) -> ReconfigPrediction {
-        let refused = |code: &i32| ReconfigPrediction::Refused(explain(*code));
-        if let Some(code) = &self.preflight_errors.first {
+        let refused = |code| ReconfigPrediction::Refused(explain(code));
+        if let Some(code) = self.preflight_errors.first {
             return refused(code);
         }
         let next = match &self.next {
             Ok(next) => next,
             Err(error) => return ReconfigPrediction::Refused(error.to_string()),
         };
-        let quorum = self.has_quorum(next);
-        match &self.preflight_errors.last {
-            _ if quorum == Some(false) => refused(&Code::NewConfigNoQuorum.to_i32()),
-            Some(code) => refused(code),
-            None if quorum == Some(true) => ReconfigPrediction::Accepted,
+
+        let has_quorum = self.has_quorum(next);
+        if has_quorum == Some(false) {
+            return refused(Code::NewConfigNoQuorum.to_i32());
+        }
+        if let Some(code) = self.preflight_errors.last {
+            return refused(code);
+        }
+
+        match has_quorum {
+            Some(_) => ReconfigPrediction::Accepted,
             None if self.leader_report.is_some() => {
                 ReconfigPrediction::Unknown("The change succeeds if the lagging members catch up in time".to_owned())
             }
@@ -388,19 +425,16 @@ impl ReconfigPreview {
         let leader_report = self.leader_report.as_ref()?;
         let observes = |sid| self.now.member(sid).is_some_and(|spec| spec.is_observer);
         let is_quorum = |states: &[&str]| {
-            let is_seen = |sid| {
-                leader_report
-                    .others
-                    .get(&sid)
-                    .is_some_and(|seen| states.contains(&&*seen.state))
-            };
-            next.verifier()
-                .is_quorum(|sid| sid == leader_report.leader || !observes(sid) && is_seen(sid))
+            let counts = |sid| sid == leader_report.leader || (!observes(sid) && leader_report.has_state(sid, states));
+            next.verifier().is_quorum(counts)
         };
-        match (is_quorum(&["up"]), is_quorum(&["up", "lagging"])) {
-            (true, _) => Some(true),
-            (false, true) => None,
-            (false, false) => Some(false),
+
+        if is_quorum(&["up"]) {
+            Some(true)
+        } else if is_quorum(&["up", "lagging"]) {
+            None
+        } else {
+            Some(false)
         }
     }
 
@@ -408,7 +442,7 @@ impl ReconfigPreview {
         let before = self.now.member(sid);
         let after = next.member(sid);
         let role = |spec: &MemberSpec| if spec.is_observer { "observes" } else { "votes" };
-        let what = match (before, after) {
+        let change = match (before, after) {
             (None, Some(spec)) => format!("joins and {}", role(spec)),
             (Some(_), None) => "leaves".to_owned(),
             (Some(before), Some(after)) if before.is_observer != after.is_observer => {
@@ -417,25 +451,12 @@ impl ReconfigPreview {
             (Some(before), Some(after)) if before != after => "changes its address".to_owned(),
             (_, spec) => format!("stays and {}", spec.map_or("is removed", role)),
         };
-        let state = self
-            .leader_report
-            .as_ref()
-            .map(|leader_report| match leader_report.others.get(&sid) {
-                _ if sid == leader_report.leader => "is the current leader".to_owned(),
-                Some(seen) if &*seen.state == "down" => "is not connected".to_owned(),
-                Some(seen) if seen.is_caught_up() => format!("is synced, {} transactions behind", seen.lag_zxids),
-                Some(seen) => format!(
-                    "has not caught up: {}, {} transactions behind",
-                    seen.state, seen.lag_zxids
-                ),
-                None => "is not connected: start it first".to_owned(),
-            });
-        writeln!(
-            f,
-            "  server.{}  {what}{}",
-            sid.to_u64(),
-            state.map_or(String::new(), |state| format!("; {state}"))
-        )
+
+        write!(f, "  server.{}  {change}", sid.to_u64())?;
+        if let Some(leader_report) = &self.leader_report {
+            write!(f, "; {}", leader_report.describe(sid))?;
+        }
+        writeln!(f)
     }
 }
 
@@ -451,8 +472,8 @@ impl fmt::Display for ReconfigPreview {
         }
         match self.predict() {
             ReconfigPrediction::Accepted => f.write_str("The leader would accept the change."),
-            ReconfigPrediction::Refused(why) => write!(f, "The leader would reject the change: {why}."),
-            ReconfigPrediction::Unknown(what) => write!(f, "{what}."),
+            ReconfigPrediction::Refused(reason) => write!(f, "The leader would reject the change: {reason}."),
+            ReconfigPrediction::Unknown(explanation) => write!(f, "{explanation}."),
         }
     }
 }
@@ -465,18 +486,12 @@ impl ReconfigPreview {
             next.voters().len(),
             self.now.voters().len()
         )?;
-        let mut sids: Vec<Sid> = self
-            .now
-            .members()
-            .keys()
-            .chain(next.members().keys())
-            .copied()
-            .collect();
-        sids.sort_unstable();
-        sids.dedup();
+        let mut sids: BTreeSet<Sid> = self.now.members().keys().copied().collect();
+        sids.extend(next.members().keys());
         for sid in sids {
             self.write_member(f, sid, next)?;
         }
+
         if !next.is_hierarchical() {
             writeln!(
                 f,
@@ -485,10 +500,9 @@ impl ReconfigPreview {
                 tolerated_failures(&self.now)
             )?;
         }
-        if self
-            .leader_report
-            .as_ref()
-            .is_some_and(|leader_report| !next.voters().contains(&leader_report.leader))
+
+        if let Some(leader_report) = &self.leader_report
+            && !next.voters().contains(&leader_report.leader)
         {
             writeln!(f, "The leader would hand over to another member.")?;
         }
@@ -497,156 +511,4 @@ impl ReconfigPreview {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const NOW: &str =
-        "server.1=a:1:2:participant;3\nserver.2=b:1:2:participant;3\nserver.3=c:1:2:participant;3\nversion=5";
-
-    fn leader_report(mntr: &str) -> Option<LeaderReport> {
-        parse_leader_report(&format!("zk_server_state\tleader\nzk_leader_id\t3\n{mntr}"))
-    }
-
-    fn outlook(change: MembershipChange<'_>, mntr: &str) -> ReconfigPreview {
-        ReconfigPreview::new(
-            EnsembleConfig::parse(NOW).unwrap(),
-            &change,
-            2,
-            leader_report(mntr),
-            PreflightErrors::default(),
-        )
-    }
-
-    fn is_refused(outlook: &ReconfigPreview) -> bool {
-        matches!(outlook.predict(), ReconfigPrediction::Refused(_))
-    }
-
-    const TWO_UP: &str =
-        "zk_member_1_state\tup\nzk_member_1_lag_zxids\t0\nzk_member_2_state\tup\nzk_member_2_lag_zxids\t1\n";
-
-    #[test]
-    fn only_a_leader_reports_on_other_members() {
-        assert_eq!(parse_leader_report("zk_server_state\tfollower\nzk_leader_id\t3"), None);
-        let told = leader_report(TWO_UP).unwrap();
-        assert_eq!((told.leader, told.others.len()), (Sid::new(3), 2));
-        assert_eq!(told.others[&Sid::new(2)].lag_zxids, 1);
-    }
-
-    #[test]
-    fn a_lagging_joiner_is_reported() {
-        let joining = Some("server.4=d:1:2;3");
-        let text = |mntr| {
-            outlook(
-                MembershipChange {
-                    joining,
-                    ..MembershipChange::default()
-                },
-                mntr,
-            )
-            .to_string()
-        };
-        let absent = text(TWO_UP);
-        assert!(
-            absent.contains("server.4  joins and votes; is not connected: start it first"),
-            "{absent}"
-        );
-        assert!(
-            absent.ends_with("The leader would accept the change."),
-            "three of four voters are connected: {absent}"
-        );
-        let far = text(&format!(
-            "{TWO_UP}zk_member_4_state\tlagging\nzk_member_4_lag_zxids\t70000"
-        ));
-        assert!(
-            far.contains("has not caught up: lagging, 70000 transactions behind"),
-            "{far}"
-        );
-    }
-
-    #[test]
-    fn a_rejected_change_reports_the_reason() {
-        let leaving = |leaving, mntr| {
-            outlook(
-                MembershipChange {
-                    leaving: Some(leaving),
-                    ..MembershipChange::default()
-                },
-                mntr,
-            )
-        };
-        let few = leaving("1,2", TWO_UP);
-        assert!(
-            few.to_string()
-                .contains("too few voters: the new configuration has 1, but needs at least 2")
-                && is_refused(&few),
-            "{few}"
-        );
-        let down = leaving("1", "zk_member_1_state\tup\nzk_member_2_state\tdown\n");
-        assert!(is_refused(&down), "{down}");
-        let leader = leaving("3", TWO_UP);
-        assert!(
-            leader.to_string().contains("hand over") && leader.predict() == ReconfigPrediction::Accepted,
-            "{leader}"
-        );
-    }
-    #[test]
-    fn the_error_that_the_leader_checks_first_is_reported() {
-        let change = MembershipChange {
-            leaving: Some("1"),
-            ..MembershipChange::default()
-        };
-        let preflight_errors = PreflightErrors {
-            first: Some(Code::ReconfigDisabled.to_i32()),
-            last: Some(Code::NoAuth.to_i32()),
-        };
-        let text = |outlook: ReconfigPreview| outlook.to_string();
-        let with = |preflight_errors, change| {
-            text(ReconfigPreview {
-                preflight_errors,
-                ..outlook(change, TWO_UP)
-            })
-        };
-        assert!(with(preflight_errors, change).contains("change: the servers have reconfigEnabled=false;"));
-        let preflight_errors = PreflightErrors {
-            first: None,
-            ..preflight_errors
-        };
-        assert!(with(preflight_errors, change).contains("change: no permission to write /zookeeper/config"));
-        let few = MembershipChange {
-            leaving: Some("1,2"),
-            ..MembershipChange::default()
-        };
-        assert!(
-            with(preflight_errors, few)
-                .contains("change: too few voters: the new configuration has 1, but needs at least 2"),
-            "the leader checks the member list first"
-        );
-    }
-
-    #[test]
-    fn lagging_members_and_observers_do_not_guarantee_a_quorum() {
-        let behind = "zk_member_1_state\tlagging\nzk_member_2_state\tdown\n";
-        let three = outlook(
-            MembershipChange {
-                joining: Some("server.1=a:1:2;4"),
-                ..MembershipChange::default()
-            },
-            behind,
-        );
-        assert!(matches!(three.predict(), ReconfigPrediction::Unknown(_)), "{three}");
-        let now = EnsembleConfig::parse(&format!("{NOW}\nserver.4=d:1:2:observer;3")).unwrap();
-        let requested = MembershipChange {
-            joining: Some("server.4=d:1:2;3"),
-            leaving: Some("1,2"),
-            ..MembershipChange::default()
-        };
-        let outlook = ReconfigPreview::new(
-            now,
-            &requested,
-            2,
-            leader_report("zk_member_4_state\tup\n"),
-            PreflightErrors::default(),
-        );
-        assert!(is_refused(&outlook), "{outlook}");
-    }
-}
+mod tests;

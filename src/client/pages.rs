@@ -1,7 +1,7 @@
 //! Reads child lists of any length in sorted pages.
 //!
-//! A server without the extension returns each list as one page. The pages of a list are separate reads, so together they have
-//! every child that existed throughout, and may have those that were created or deleted meanwhile.
+//! A server without the extension returns each list as one page. The pages of a list are separate reads, so together
+//! they have every child that existed throughout, and may have those that were created or deleted meanwhile.
 
 use std::borrow::Cow;
 
@@ -9,6 +9,7 @@ use proto::jute::{Reader, Record, encode};
 use proto::record::{ChildPage, GetChildren2Response, GetChildrenRequest, GetChildrenResponse, Request, Stat};
 use tree::code::Code;
 
+use crate::core::Reply;
 use crate::error::ClientError;
 use crate::handle::Client;
 
@@ -36,7 +37,7 @@ impl Page {
             .collect();
         names.sort_unstable();
         let has_more = Reader::new(rest).bool().unwrap_or(false);
-        let next_after = names.last().filter(|_| has_more).cloned();
+        let next_after = if has_more { names.last().cloned() } else { None };
         Page { names, next_after }
     }
 }
@@ -59,17 +60,14 @@ impl Client {
             after: "".into(),
             len_max: SHORT_PAGE_BYTES,
         });
+
         let replies = self.read_all_with(&requests, &suffix, paths).await;
-        let pages = replies.into_iter().zip(paths).map(|(reply, path)| {
-            let Some(reply) = reply? else { return Ok(None) };
-            let (response, rest) = decode_start::<GetChildrenResponse<'_>>(&reply.record, path)?;
-            Ok(Some(Page::new(response.children, "", rest)))
-        });
-        pages.collect()
+        let replies = replies.into_iter().zip(paths);
+        replies.map(|(reply, path)| first_page(reply?, path)).collect()
     }
 
-    /// Reads the page of a znode's children that follows the name `after`, and the znode's stat. Returns `None` if the znode
-    /// does not exist.
+    /// Reads the page of a znode's children that follows the name `after`, and the znode's stat. Returns `None` if the
+    /// znode does not exist.
     ///
     /// # Errors
     /// If the server rejects the request, or no server responds.
@@ -99,6 +97,13 @@ impl Client {
     }
 }
 
+/// Decodes the reply to a request for the first page of `path`. There is no reply if the znode does not exist.
+fn first_page(reply: Option<Reply>, path: &str) -> Result<Option<Page>, ClientError> {
+    let Some(reply) = reply else { return Ok(None) };
+    let (response, rest) = decode_start::<GetChildrenResponse<'_>>(&reply.record, path)?;
+    Ok(Some(Page::new(response.children, "", rest)))
+}
+
 /// Decodes the record at the start of a reply, and returns the bytes after it too.
 fn decode_start<'a, T: Record<'a>>(bytes: &'a [u8], path: &str) -> Result<(T, &'a [u8]), ClientError> {
     let mut reader = Reader::new(bytes);
@@ -113,16 +118,15 @@ mod tests {
     #[test]
     fn a_whole_list_continues_the_pages_of_another_server() {
         let names = || vec!["c".into(), "a".into(), "d".into(), "b".into()];
+        let has_more = [1];
+
+        let rest_of_whole_list = Page::new(names(), "b", &[]);
+        assert_eq!(rest_of_whole_list.names, ["c", "d"]);
+        assert_eq!(rest_of_whole_list.next_after, None);
+
+        assert_eq!(Page::new(names(), "", &has_more).next_after.as_deref(), Some("d"));
         assert_eq!(
-            Page::new(names(), "b", &[]),
-            Page {
-                names: vec!["c".into(), "d".into()],
-                next_after: None
-            }
-        );
-        assert_eq!(Page::new(names(), "", &[1]).next_after.as_deref(), Some("d"));
-        assert_eq!(
-            Page::new(names(), "d", &[1]),
+            Page::new(names(), "d", &has_more),
             Page::default(),
             "a page without progress ends the list"
         );

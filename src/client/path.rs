@@ -23,7 +23,8 @@ pub fn validate(path: &str) -> Result<(), ClientError> {
 
 /// Returns the path of the child `name` of `parent`, which may be the root.
 pub fn join(parent: &str, name: &str) -> String {
-    format!("{}/{name}", if parent == "/" { "" } else { parent })
+    let parent = if parent == "/" { "" } else { parent };
+    format!("{parent}/{name}")
 }
 
 /// Returns the parent of `path`. For a child of the root, this is the empty string.
@@ -50,22 +51,22 @@ pub(crate) fn as_created(path: &str, flags: i32) -> Cow<'_, str> {
 /// Returns whether a request for a single znode has an invalid path.
 pub(crate) fn is_invalid_in(request: &Request<'_>) -> bool {
     match request {
-        Request::Create(r) | Request::Create2(r) | Request::CreateContainer(r) => {
-            is_invalid_new(r.path.as_deref(), r.flags)
+        Request::Create(record) | Request::Create2(record) | Request::CreateContainer(record) => {
+            is_invalid_new(record.path.as_deref(), record.flags)
         }
-        Request::CreateTtl(r) => is_invalid_new(r.path.as_deref(), r.flags),
-        Request::Exists(r) => is_invalid(Some(&r.path)),
-        Request::GetData(r) => is_invalid(Some(&r.path)),
-        Request::GetAcl(r) => is_invalid(Some(&r.path)),
-        Request::GetChildren(r) | Request::GetChildren2(r) => is_invalid(Some(&r.path)),
-        Request::GetAllChildrenNumber(r) => is_invalid(Some(&r.path)),
-        Request::Delete(r) => is_invalid(r.path.as_deref()),
-        Request::SetData(r) => is_invalid(r.path.as_deref()),
-        Request::SetAcl(r) => is_invalid(r.path.as_deref()),
-        Request::Sync(r) => is_invalid(r.path.as_deref()),
-        Request::CheckWatches(r) => is_invalid(r.path.as_deref()),
-        Request::RemoveWatches(r) => is_invalid(r.path.as_deref()),
-        Request::AddWatch(r) => is_invalid(r.path.as_deref()),
+        Request::CreateTtl(record) => is_invalid_new(record.path.as_deref(), record.flags),
+        Request::Exists(record) => is_invalid(Some(&record.path)),
+        Request::GetData(record) => is_invalid(Some(&record.path)),
+        Request::GetAcl(record) => is_invalid(Some(&record.path)),
+        Request::GetChildren(record) | Request::GetChildren2(record) => is_invalid(Some(&record.path)),
+        Request::GetAllChildrenNumber(record) => is_invalid(Some(&record.path)),
+        Request::Delete(record) => is_invalid(record.path.as_deref()),
+        Request::SetData(record) => is_invalid(record.path.as_deref()),
+        Request::SetAcl(record) => is_invalid(record.path.as_deref()),
+        Request::Sync(record) => is_invalid(record.path.as_deref()),
+        Request::CheckWatches(record) => is_invalid(record.path.as_deref()),
+        Request::RemoveWatches(record) => is_invalid(record.path.as_deref()),
+        Request::AddWatch(record) => is_invalid(record.path.as_deref()),
         _ => false,
     }
 }
@@ -73,13 +74,13 @@ pub(crate) fn is_invalid_in(request: &Request<'_>) -> bool {
 /// Returns whether an operation of a multi has an invalid path.
 pub(crate) fn is_invalid_in_op(op: &MultiOp<'_>) -> bool {
     match op {
-        MultiOp::Create(r) | MultiOp::Create2(r) | MultiOp::CreateContainer(r) => {
-            is_invalid_new(r.path.as_deref(), r.flags)
+        MultiOp::Create(record) | MultiOp::Create2(record) | MultiOp::CreateContainer(record) => {
+            is_invalid_new(record.path.as_deref(), record.flags)
         }
-        MultiOp::CreateTtl(r) => is_invalid_new(r.path.as_deref(), r.flags),
-        MultiOp::Delete(r) => is_invalid(r.path.as_deref()),
-        MultiOp::SetData(r) => is_invalid(r.path.as_deref()),
-        MultiOp::Check(r) => is_invalid(r.path.as_deref()),
+        MultiOp::CreateTtl(record) => is_invalid_new(record.path.as_deref(), record.flags),
+        MultiOp::Delete(record) => is_invalid(record.path.as_deref()),
+        MultiOp::SetData(record) => is_invalid(record.path.as_deref()),
+        MultiOp::Check(record) => is_invalid(record.path.as_deref()),
     }
 }
 
@@ -88,5 +89,5 @@ fn is_invalid(path: Option<&str>) -> bool {
 }
 
 fn is_invalid_new(path: Option<&str>, flags: i32) -> bool {
-    is_invalid(path.map(|path| as_created(path, flags)).as_deref())
+    path.is_none_or(|path| is_invalid(Some(&as_created(path, flags))))
 }

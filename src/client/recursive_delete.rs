@@ -1,7 +1,7 @@
 //! Deletes a subtree, children first, in batches.
 //!
-//! A pass lists and deletes the subtree depth-first. If other clients add znodes meanwhile, another pass follows. For each
-//! level of the tree, a pass holds one page each of the children of at most [`LISTS_MAX`] znodes.
+//! A pass lists and deletes the subtree depth-first. If other clients add znodes meanwhile, another pass follows. For
+//! each level of the tree, a pass holds one page each of the children of at most [`LISTS_MAX`] znodes.
 
 use std::mem::take;
 
@@ -12,7 +12,7 @@ use crate::error::{ClientError, REQUEST_TOO_LARGE};
 use crate::handle::Client;
 use crate::pages::Page;
 use crate::path::{is_reserved, join, validate};
-use crate::znodes::{MultiError, delete};
+use crate::znodes::{ANY_VERSION, MultiError, delete};
 
 /// The default number of znodes in one transaction.
 const BATCH_LEN: usize = 100;
@@ -24,14 +24,15 @@ const LISTS_MAX: usize = 200;
 const PASSES_MAX: usize = 10;
 
 impl Client {
-    /// Deletes a znode and all its descendants, and returns how many deletions the server has confirmed. A missing znode
-    /// is not an error. With a chroot, `/` is the chroot's own znode, which is deleted too.
+    /// Deletes a znode and all its descendants, and returns how many deletions the server has confirmed. A missing
+    /// znode is not an error. With a chroot, `/` is the chroot's own znode, which is deleted too.
     ///
     /// This is not atomic. It continues after a connection loss, and also deletes znodes that are added meanwhile.
     ///
     /// # Errors
     /// [`Code::BadArguments`] for the ensemble's root and the servers' own znodes, of which nothing is deleted.
-    /// [`Code::NotEmpty`] if other clients keep adding znodes. Also if the server rejects a request, or no server responds.
+    /// [`Code::NotEmpty`] if other clients keep adding znodes. Also if the server rejects a request, or no server
+    /// responds.
     ///
     /// # Cancel safety
     /// Part of the subtree may remain, as after an error.
@@ -59,6 +60,7 @@ impl Client {
                 listed: Vec::new(),
                 is_complete: true,
             };
+
             while let Some(batch) = pass.next_batch(batch_len.max(1)).await? {
                 count += pass.delete_batch(&batch).await?;
                 progress(count);
@@ -104,7 +106,7 @@ impl Pass<'_> {
                 batch.push(path);
             }
         }
-        Ok(Some(batch).filter(|batch| !batch.is_empty()))
+        Ok(if batch.is_empty() { None } else { Some(batch) })
     }
 
     /// Moves the unlisted znodes that still exist to the stack.
@@ -130,7 +132,8 @@ impl Pass<'_> {
         match self.client.multi(batch.iter().map(delete).collect()).await {
             Ok(_) => Ok(batch.len() as u64),
             Err(MultiError::Refused { op, code }) if !recoverable.contains(&code) => {
-                Err(ClientError::refused(code, batch.get(op).map_or("", String::as_str)))
+                let path = batch.get(op).map_or("", String::as_str);
+                Err(ClientError::refused(code, path))
             }
             Err(_) => self.delete_each(batch).await,
         }
@@ -138,20 +141,20 @@ impl Pass<'_> {
 
     /// Deletes the znodes separately, so that a concurrent change affects only one of them.
     async fn delete_each(&mut self, batch: &[String]) -> Result<u64, ClientError> {
-        let requests: Vec<_> = batch
-            .iter()
-            .map(|path| {
-                Request::Delete(DeleteRequest {
-                    path: Some(path.into()),
-                    version: -1,
-                })
-            })
-            .collect();
+        let deletes = batch.iter().map(|path| DeleteRequest {
+            path: Some(path.into()),
+            version: ANY_VERSION,
+        });
+        let requests: Vec<_> = deletes.map(Request::Delete).collect();
+
         let mut count = 0;
         for reply in self.client.read_all(&requests, batch).await {
             match reply {
+                Ok(Some(_)) => count += 1,
+                // The znode is already gone.
+                Ok(None) => {}
                 Err(error) if error.is(Code::NotEmpty) => self.is_complete = false,
-                reply => count += u64::from(reply?.is_some()),
+                Err(error) => return Err(error),
             }
         }
         Ok(count)

@@ -10,8 +10,8 @@ const BACKOFF_MIN: Duration = Duration::from_millis(1);
 
 /// How long-running tasks, such as watchers, caches and elections, handle an outage or another transient error.
 ///
-/// By default they never give up. The policy does not slow down reconnecting, because a session must be resumed before it
-/// expires.
+/// By default they never give up. The policy does not slow down reconnecting, because a session must be resumed before
+/// it expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
 pub struct RetryPolicy {
@@ -49,15 +49,15 @@ impl RetryPolicy {
         }
     }
 
+    /// Returns how long a task retries, or `None` if it never gives up.
     pub(crate) fn limit(&self) -> Option<Duration> {
         self.limit
     }
 
     /// Returns the longest pause after `retry_count` earlier retries.
     pub(crate) fn pause(&self, retry_count: u32) -> Duration {
-        self.initial
-            .saturating_mul(2u32.saturating_pow(retry_count))
-            .min(self.max)
+        let factor = 2u32.saturating_pow(retry_count);
+        self.initial.saturating_mul(factor).min(self.max)
     }
 }
 
@@ -69,13 +69,11 @@ mod tests {
     fn the_pause_doubles_within_its_bounds() {
         let pauses = [0, 1, 5, 6, u32::MAX].map(|count| RetryPolicy::default().pause(count).as_millis());
         assert_eq!(pauses, [100, 200, 3_200, 5_000, 5_000]);
-        assert_eq!(
-            RetryPolicy::default().backoff(Duration::ZERO, Duration::ZERO).pause(3),
-            BACKOFF_MIN
-        );
-        assert_eq!(
-            RetryPolicy::default().backoff(Duration::MAX, Duration::MAX).pause(3),
-            Duration::MAX
-        );
+
+        let shortest = RetryPolicy::default().backoff(Duration::ZERO, Duration::ZERO);
+        assert_eq!(shortest.pause(3), BACKOFF_MIN);
+
+        let longest = RetryPolicy::default().backoff(Duration::MAX, Duration::MAX);
+        assert_eq!(longest.pause(3), Duration::MAX);
     }
 }

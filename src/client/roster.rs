@@ -1,10 +1,10 @@
 //! Finds the members of an ensemble and their client addresses, without a session and therefore without a leader.
 //!
-//! A Ringkeeper server responds to [`COMMAND`] with its server id and its member list. Other servers take it for `srvr`.
-//! A member that was down or removed may have an old list, so the newest list among all responses is used.
+//! A Ringkeeper server responds to [`COMMAND`] with its server id and its member list. Other servers take it for
+//! `srvr`. A member that was down or removed may have an old list, so the newest list among all responses is used.
 
 use std::collections::BTreeMap;
-use std::io;
+use std::{io, iter};
 
 use ids::Sid;
 use zab::config::EnsembleConfig;
@@ -40,19 +40,24 @@ impl Roster {
             .collect();
         let responses = survey(&new, ask_one).await;
         for (server, response) in new.into_iter().zip(responses) {
-            let (id, list) = response.ok().flatten().unzip();
-            self.ids.insert(server, id);
-            if list.as_ref().map(EnsembleConfig::version) > self.list.as_ref().map(EnsembleConfig::version) {
-                self.list = list;
+            let Ok(Some((id, list))) = response else {
+                self.ids.insert(server, None);
+                continue;
+            };
+            self.ids.insert(server, Some(id));
+            let newest_version = self.list.as_ref().map(EnsembleConfig::version);
+            if newest_version.is_none_or(|newest| list.version() > newest) {
+                self.list = Some(list);
             }
         }
     }
 
     /// Returns whether `server` has reported an id that is not in the member list.
     pub fn is_outsider(&self, server: &Address) -> bool {
-        let id = self.ids.get(server).copied().flatten();
-        id.zip(self.list.as_ref())
-            .is_some_and(|(id, list)| list.member(id).is_none())
+        match (self.id_at(server), &self.list) {
+            (Some(id), Some(list)) => list.member(id).is_none(),
+            _ => false,
+        }
     }
 
     /// Asks the listed members too, and returns the client address of each, or `None` if it is unknown. `named` are the
@@ -66,47 +71,56 @@ impl Roster {
         self.assign(&self.listed(named), named)
     }
 
-    fn assign(&self, listed: &[(Sid, Address)], named: &[Address]) -> Vec<(Sid, Option<Address>)> {
-        let id_at = |address: &Address| self.ids.get(address).copied().flatten();
-        // ZooKeeper reports no id. Its members on one host get the other ports that the user has named for that host.
-        let mut spare: Vec<&Address> = named.iter().filter(|address| id_at(address).is_none()).collect();
-        spare.retain(|address| listed.iter().all(|(_, other)| other != *address));
-        let locate = |(index, (id, address)): (usize, &(Sid, Address))| {
-            let confirmed = [address]
-                .into_iter()
-                .chain(named)
-                .find(|address| id_at(address) == Some(*id));
-            // Members on one host can have the same assumed address, which belongs to at most one of them.
-            let is_free = id_at(address).is_none() && listed[..index].iter().all(|(_, other)| other != address);
-            let on_host = || spare.iter().copied().find(|other| other.host == address.host);
-            let found = confirmed.or(is_free.then_some(address)).or_else(on_host);
-            spare.retain(|other| Some(*other) != found);
-            (*id, found.cloned())
-        };
-        listed.iter().enumerate().map(locate).collect()
+    /// Returns the id that the server at `address` has reported.
+    fn id_at(&self, address: &Address) -> Option<Sid> {
+        self.ids.get(address).copied().flatten()
     }
 
+    /// Chooses an address for each listed member: one that has confirmed its id, its listed one, or a spare one.
+    fn assign(&self, listed: &[(Sid, Address)], named: &[Address]) -> Vec<(Sid, Option<Address>)> {
+        // ZooKeeper reports no id. Its members on one host get the other ports that the user has named for that host.
+        let mut spare: Vec<&Address> = named.iter().filter(|address| self.id_at(address).is_none()).collect();
+        spare.retain(|address| listed.iter().all(|(_, other)| other != *address));
+
+        let mut assigned = Vec::new();
+        for (index, (id, address)) in listed.iter().enumerate() {
+            let mut candidates = iter::once(address).chain(named);
+            let confirmed = candidates.find(|candidate| self.id_at(candidate) == Some(*id));
+            // Members on one host can have the same assumed address, which belongs to at most one of them.
+            let is_taken = self.id_at(address).is_some() || listed[..index].iter().any(|(_, other)| other == address);
+            let found = match confirmed {
+                Some(confirmed) => Some(confirmed),
+                None if is_taken => spare.iter().copied().find(|other| other.host == address.host),
+                None => Some(address),
+            };
+            spare.retain(|other| Some(*other) != found);
+            assigned.push((*id, found.cloned()));
+        }
+        assigned
+    }
+
+    /// Returns the members of the newest list, with their listed or assumed client addresses.
     fn listed(&self, named: &[Address]) -> Vec<(Sid, Address)> {
         let (Some(list), Some(known)) = (&self.list, named.first()) else {
             return Vec::new();
         };
-        // The list has only plaintext ports.
-        let tls_port = transport::process_wide().map(|_| known.port);
-        let with_port = |address: Address| Address {
-            port: tls_port.unwrap_or(address.port),
-            ..address
-        };
-        list.members()
-            .iter()
-            .map(|(id, spec)| (*id, with_port(client_address(spec, known))))
-            .collect()
+
+        let mut listed = Vec::new();
+        for (id, spec) in list.members() {
+            let mut address = client_address(spec, known);
+            // The list has only plaintext ports.
+            if transport::process_wide().is_some() {
+                address.port = known.port;
+            }
+            listed.push((*id, address));
+        }
+        listed
     }
 }
 
 fn ask_one(server: &Address) -> io::Result<Option<(Sid, EnsembleConfig)>> {
-    Ok(send_command_with(server, COMMAND, transport::process_wide())?
-        .as_deref()
-        .and_then(parse_member_list))
+    let response = send_command_with(server, COMMAND, transport::process_wide())?;
+    Ok(response.as_deref().and_then(parse_member_list))
 }
 
 #[cfg(test)]
@@ -121,12 +135,10 @@ mod tests {
         };
         let listed = [1, 2, 3].map(|id| (Sid::new(id), at("one", 2181)));
         let ports = |named: &[Address]| -> Vec<Option<u16>> {
-            Roster::default()
-                .assign(&listed, named)
-                .into_iter()
-                .map(|(_, address)| Some(address?.port))
-                .collect()
+            let assigned = Roster::default().assign(&listed, named);
+            assigned.into_iter().map(|(_, address)| Some(address?.port)).collect()
         };
+
         assert_eq!(
             ports(&[at("one", 2181), at("one", 2182), at("one", 2183)]),
             [Some(2181), Some(2182), Some(2183)]

@@ -47,7 +47,8 @@ impl Servers {
         servers.dedup();
         let mut balancer = Balancer::new(policy);
         let names: Vec<String> = servers.iter().map(Address::to_string).collect();
-        balancer.replace(&names.iter().map(|name| (name.as_str(), 1)).collect::<Vec<_>>());
+        let backends: Vec<(&str, u32)> = names.iter().map(|name| (name.as_str(), 1)).collect();
+        balancer.replace(&backends);
         let random = SmallRng::seed_from_u64(seed);
         Servers {
             all: servers,
@@ -68,25 +69,26 @@ impl Servers {
     /// Returns the server for the next connection attempt.
     pub fn next_try(&mut self) -> Address {
         self.tries += 1;
-        let server = self.first.pop().or_else(|| self.pick()).unwrap_or_else(|| {
-            self.begin_round();
-            self.pick().expect("the server list is not empty")
-        });
+        let server = match self.first.pop().or_else(|| self.pick()) {
+            Some(server) => server,
+            None => {
+                self.begin_round();
+                self.pick().expect("the server list is not empty")
+            }
+        };
         self.balancer.mark(&server.to_string(), false, FIXED_TIME);
         server
     }
 
     fn pick(&mut self) -> Option<Address> {
-        let name = self
-            .balancer
-            .pick(&self.seed.to_le_bytes(), FIXED_TIME, &mut self.random)?
-            .to_owned();
+        let key = self.seed.to_le_bytes();
+        let name = self.balancer.pick(&key, FIXED_TIME, &mut self.random)?.to_owned();
         self.balancer.release(&name);
         self.all.iter().find(|server| server.to_string() == name).cloned()
     }
 
     fn begin_round(&mut self) {
-        for server in self.all.iter() {
+        for server in &self.all {
             self.balancer.mark(&server.to_string(), true, FIXED_TIME);
         }
     }
@@ -94,7 +96,11 @@ impl Servers {
     /// Returns a random server other than `last`, for a probe. Returns `None` if there is no other server.
     pub fn another(&mut self, last: &Address) -> Option<Address> {
         let others: Vec<&Address> = self.all.iter().filter(|server| *server != last).collect();
-        (!others.is_empty()).then(|| others[self.random.random_range(0..others.len())].clone())
+        if others.is_empty() {
+            return None;
+        }
+        let index = self.random.random_range(0..others.len());
+        Some(others[index].clone())
     }
 
     /// Returns all servers other than `first`, in random order.
@@ -135,31 +141,35 @@ impl Servers {
     pub fn replace(&mut self, servers: Vec<Address>, present: Option<&Address>) -> bool {
         let next = Servers::new(servers, self.policy, self.random.next_u64());
         let before = std::mem::replace(self, next);
-        let random = &mut self.random;
         let Some(present) = present else { return false };
+
         let mut all = self.all.clone();
-        all.shuffle(random);
-        let (stay, come): (Vec<_>, Vec<_>) = all.into_iter().partition(|server| before.all.contains(server));
-        let was = before.count() as f64;
-        let is = self.all.len() as f64;
-        let staying = stay.len() as f64;
-        let is_there = stay.contains(present);
-        let (leaves, to_new) = match (is > was, is_there) {
-            (true, true) => (random.random_bool(1.0 - was / is), true),
-            (false, true) => (false, false),
-            (true, false) => (true, true),
-            // The removed server was in the old list, so `staying < was` and the divisor is not zero.
-            (false, false) => (
-                true,
-                !random.random_bool((staying * (was - is) / (is * (was - staying))).clamp(0.0, 1.0)),
-            ),
-        };
-        if leaves {
-            let (then, first) = if to_new { (stay, come) } else { (come, stay) };
-            // Servers are popped from the end.
-            self.first = then.into_iter().chain(first).collect();
+        all.shuffle(&mut self.random);
+        let (kept, added): (Vec<_>, Vec<_>) = all.into_iter().partition(|server| before.all.contains(server));
+        let old_count = before.count() as f64;
+        let new_count = self.count() as f64;
+        let kept_count = kept.len() as f64;
+        let has_grown = new_count > old_count;
+
+        let mut prefers_kept = false;
+        if kept.contains(present) {
+            let moves = has_grown && self.random.random_bool(1.0 - old_count / new_count);
+            if !moves {
+                return false;
+            }
+        } else if !has_grown {
+            // The removed server was in the old list, so `kept_count < old_count` and the divisor is not zero.
+            let probability = kept_count * (old_count - new_count) / (new_count * (old_count - kept_count));
+            prefers_kept = self.random.random_bool(probability.clamp(0.0, 1.0));
         }
-        leaves
+
+        // Servers are popped from the end.
+        self.first = if prefers_kept {
+            [added, kept].concat()
+        } else {
+            [kept, added].concat()
+        };
+        true
     }
 }
 
@@ -169,6 +179,8 @@ mod tests {
 
     use super::*;
 
+    const CLIENTS: u32 = 20_000;
+
     fn servers(numbers: std::ops::Range<u16>) -> Vec<Address> {
         numbers.map(|port| Address { host: "a".into(), port }).collect()
     }
@@ -177,10 +189,13 @@ mod tests {
     fn all_are_tried_before_one_is_tried_again() {
         let mut all = Servers::new(servers(0..5), Policy::Random, 1);
         assert!(!all.is_round_over());
+
         let mut tried: Vec<Address> = (0..5).map(|_| all.next_try()).collect();
         assert!(all.is_round_over());
+
         tried.sort();
         assert_eq!(tried, servers(0..5));
+
         all.next_try();
         all.on_connected();
         assert!(!all.is_round_over());
@@ -190,7 +205,7 @@ mod tests {
     fn spread(before: std::ops::Range<u16>, after: std::ops::Range<u16>) -> (BTreeMap<u16, u32>, u32) {
         let mut clients = BTreeMap::new();
         let mut moved = 0;
-        for seed in 0..20_000 {
+        for seed in 0..u64::from(CLIENTS) {
             let mut all = Servers::new(servers(before.clone()), Policy::Random, seed);
             let mut present = all.next_try();
             all.on_connected();
@@ -205,20 +220,20 @@ mod tests {
 
     #[test]
     fn after_a_change_every_server_has_its_share() {
-        for (before, after, moving) in [
+        for (before, after, expected_moves) in [
             (0..3, 0..5, 8_000),
             (0..5, 0..3, 8_000),
             (0..3, 1..4, 6_667),
             (0..4, 0..4, 0),
         ] {
             let (clients, moved) = spread(before.clone(), after.clone());
-            let share = 20_000 / after.len() as u32;
+            let share = CLIENTS / after.len() as u32;
             assert_eq!(clients.len(), after.len());
             assert!(
                 clients.values().all(|count| count.abs_diff(share) < share / 20),
                 "{before:?} {after:?} {clients:?}"
             );
-            assert!(moved.abs_diff(moving) < 300, "{before:?} {after:?}: {moved}");
+            assert!(moved.abs_diff(expected_moves) < 300, "{before:?} {after:?}: {moved}");
         }
     }
 }

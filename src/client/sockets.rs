@@ -1,7 +1,7 @@
 //! Drives sessions on ordinary sockets. It needs no executor.
 //!
-//! [`run`] loops: it polls the future and the background tasks, performs the sessions' actions, and sleeps until a socket, a timer or another
-//! thread wakes it.
+//! [`run`] loops: it polls the future and the background tasks, performs the sessions' actions, and sleeps until a
+//! socket, a timer or another thread wakes it.
 //!
 //! Invariant: only the caller's future can block this loop. Name resolution runs on a separate thread, so that session
 //! expiry is detected on time.
@@ -86,27 +86,22 @@ pub fn now() -> Millis {
 /// # Panics
 /// If `servers` is empty.
 pub fn client(servers: Vec<Address>, config: SessionConfig) -> Client {
-    client_with(
-        servers,
-        config,
-        ClientOptions {
-            tls: transport::process_wide().cloned(),
-            ..ClientOptions::default()
-        },
-    )
+    let options = ClientOptions {
+        tls: transport::process_wide().cloned(),
+        ..ClientOptions::default()
+    };
+    client_with(servers, config, options)
 }
 
+/// Like [`client`], with the given options. Their clock is replaced by [`now`].
 pub(crate) fn client_with(servers: Vec<Address>, config: SessionConfig, options: ClientOptions) -> Client {
-    let core = Core::new(Servers::new(servers, Policy::Random, random::bits()), config, now());
-    Client::with_options(
-        core,
-        now(),
-        random::bits(),
-        ClientOptions {
-            clock: Some(now),
-            ..options
-        },
-    )
+    let servers = Servers::new(servers, Policy::Random, random::bits());
+    let core = Core::new(servers, config, now());
+    let options = ClientOptions {
+        clock: Some(now),
+        ..options
+    };
+    Client::with_options(core, now(), random::bits(), options)
 }
 
 /// Sessions that are driven together.
@@ -124,32 +119,33 @@ impl Sessions {
     /// # Errors
     /// If the eventfd cannot be created, or polling fails.
     pub fn run<T>(&self, future: impl Future<Output = T>) -> io::Result<T> {
-        let bell = Arc::new(EventFdWaker(eventfd(
-            0,
-            EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK,
-        )?));
-        let waker = Waker::from(Arc::clone(&bell));
+        let descriptor = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
+        let wake_event = Arc::new(EventFdWaker(descriptor));
+        let waker = Waker::from(Arc::clone(&wake_event));
         let mut future = pin!(future);
-        let mut driven: Vec<DrivenSession> = Vec::new();
+        let mut sessions: Vec<DrivenSession> = Vec::new();
         loop {
             let mut context = Context::from_waker(&waker);
-            for driven in driven.iter() {
-                driven.client.on_time(now());
+            for session in &sessions {
+                session.client.on_time(now());
             }
             let polled = future.as_mut().poll(&mut context);
-            driven.extend(self.0.take());
-            for driven in &mut driven {
-                driven.tasks.poll(&mut context);
-                driven.client.on_time(now());
-                driven.run_actions(&waker);
+
+            // The future may have added sessions, and submitted requests.
+            sessions.extend(self.0.take());
+            for session in &mut sessions {
+                session.tasks.poll(&mut context);
+                session.client.on_time(now());
+                session.run_actions(&waker);
             }
             if let Poll::Ready(result) = polled {
                 return Ok(result);
             }
-            driven.retain(|driven| driven.client.state() != State::Closed);
-            wait(&bell, &waker, &driven)?;
-            for driven in driven.iter_mut() {
-                driven.poll_io(&waker);
+
+            sessions.retain(|session| session.client.state() != State::Closed);
+            wait(&wake_event, &waker, &sessions)?;
+            for session in &mut sessions {
+                session.poll_io(&waker);
             }
         }
     }
@@ -166,22 +162,16 @@ pub fn run<T>(client: &Client, future: impl Future<Output = T>) -> io::Result<T>
 }
 
 /// Sleeps until there is something to do.
-fn wait(bell: &EventFdWaker, waker: &Waker, driven: &[DrivenSession]) -> io::Result<()> {
-    let mut descriptors = vec![PollFd::new(&bell.0, PollFlags::IN)];
-    let mut times = Vec::new();
-    for DrivenSession {
-        client,
-        connection,
-        port_check,
-        ..
-    } in driven
-    {
-        times.extend(port_check.next_time());
-        times.extend(client.before_sleep(waker));
-        match connection {
+fn wait(wake_event: &EventFdWaker, waker: &Waker, sessions: &[DrivenSession]) -> io::Result<()> {
+    let mut descriptors = vec![PollFd::new(&wake_event.0, PollFlags::IN)];
+    let mut deadlines = Vec::new();
+    for session in sessions {
+        deadlines.push(session.port_check.next_time());
+        deadlines.push(session.client.before_sleep(waker));
+        match &session.connection {
             ConnectionState::None => {}
             ConnectionState::Connecting(dial) => {
-                times.extend(dial.next_time());
+                deadlines.push(dial.next_time());
                 descriptors.extend(dial.sockets().map(|socket| PollFd::new(socket, PollFlags::IN)));
             }
             ConnectionState::Open { stream, unsent, .. } => {
@@ -191,18 +181,29 @@ fn wait(bell: &EventFdWaker, waker: &Waker, driven: &[DrivenSession]) -> io::Res
             }
         }
     }
-    let next = times.into_iter().min();
-    let pause = next.map(|next| Duration::from_millis((next.to_i64() - now().to_i64()).max(0).unsigned_abs()));
-    let pause = Timespec::try_from(pause.map_or(SLEEP_MAX, |pause| pause.min(SLEEP_MAX))).expect("a second at most");
-    match poll(&mut descriptors, Some(&pause)) {
+
+    let earliest = deadlines.into_iter().flatten().min();
+    match poll(&mut descriptors, Some(&poll_timeout(earliest))) {
         Ok(_) | Err(rustix::io::Errno::INTR) => {}
         Err(error) => return Err(error.into()),
     }
-    for driven in driven.iter() {
-        driven.client.after_sleep();
+
+    for session in sessions {
+        session.client.after_sleep();
     }
-    let _ = rustix::io::read(&bell.0, &mut [0; 8]);
+    // Reset the eventfd. The read fails if there was no wake-up.
+    let _ = rustix::io::read(&wake_event.0, &mut [0; 8]);
     Ok(())
+}
+
+/// Returns the time until `deadline`, but at most [`SLEEP_MAX`].
+fn poll_timeout(deadline: Option<Millis>) -> Timespec {
+    let mut timeout = SLEEP_MAX;
+    if let Some(deadline) = deadline {
+        let remaining_ms = (deadline.to_i64() - now().to_i64()).max(0);
+        timeout = timeout.min(Duration::from_millis(remaining_ms.unsigned_abs()));
+    }
+    Timespec::try_from(timeout).expect("a second at most")
 }
 
 impl DrivenSession {
@@ -254,13 +255,16 @@ impl DrivenSession {
     /// Feeds the results of probes, connection attempts and reads to the session.
     fn poll_io(&mut self, waker: &Waker) {
         self.client.set_time(now());
-        if let Some(better) = self.writable_probe.as_ref().and_then(|look| look.try_recv().ok()) {
+        if let Some(probe) = &self.writable_probe
+            && let Ok(writable) = probe.try_recv()
+        {
             self.writable_probe = None;
+            self.client
+                .with_core(|core, now, out| core.on_writable_server(writable, now, out));
             // The resulting actions must run before any other event is reported.
-            return self
-                .client
-                .with_core(|core, now, out| core.on_writable_server(better, now, out));
+            return;
         }
+
         match &mut self.connection {
             ConnectionState::None => {}
             ConnectionState::Connecting(dial) => {
@@ -274,7 +278,7 @@ impl DrivenSession {
                     None => {}
                 }
             }
-            ConnectionState::Open { .. } => while self.read() {},
+            ConnectionState::Open { .. } => self.read_available(),
         }
     }
 
@@ -291,11 +295,16 @@ impl DrivenSession {
             stream,
             unsent: Vec::new(),
         };
+
         self.client.report(|core, now, out| {
             core.set_gss_context(gss_context);
             core.on_connected_to(server, handshake_sent, now, out);
             core.on_bytes(&received, now, out);
         });
+        self.read_available();
+    }
+
+    fn read_available(&mut self) {
         while self.read() {}
     }
 
@@ -304,12 +313,12 @@ impl DrivenSession {
         let ConnectionState::Open { stream, .. } = &mut self.connection else {
             return false;
         };
-        let mut piece = vec![0; READ_BYTES];
-        match stream.read(&mut piece) {
+        let mut buffer = vec![0; READ_BYTES];
+        match stream.read(&mut buffer) {
             Ok(count @ 1..) => {
                 let is_tls = stream.is_tls();
                 self.client
-                    .report(|core, now, out| core.on_bytes(&piece[..count], now, out));
+                    .report(|core, now, out| core.on_bytes(&buffer[..count], now, out));
                 return is_tls;
             }
             Err(error) if is_retryable(&error) => {}
@@ -325,11 +334,14 @@ impl DrivenSession {
         };
         while !unsent.is_empty() {
             match stream.write(unsent) {
-                Ok(count) => drop(unsent.drain(..count)),
+                Ok(count) => {
+                    unsent.drain(..count);
+                }
                 Err(error) if is_retryable(&error) => return,
                 Err(error) => return self.fail(&error),
             }
         }
+
         if let Err(error) = stream.flush()
             && !is_retryable(&error)
         {
@@ -338,8 +350,8 @@ impl DrivenSession {
     }
 
     fn fail(&mut self, error: &io::Error) {
-        if let Some(why) = explain(&self.client, error) {
-            self.client.set_connect_error(why);
+        if let Some(cause) = explain(&self.client, error) {
+            self.client.set_connect_error(cause);
         }
         self.disconnect();
     }

@@ -15,7 +15,8 @@ use zab::config::EnsembleConfig;
 use crate::connect_string::Address;
 use crate::four_letter::send_command;
 
-/// The entry of [`ServerStats::monitored`] that comes from `srvr`. A field for it would break users' patterns.
+/// The entry of [`ServerStats::monitored`] that comes from `srvr`. It is not a field, because users' patterns on the
+/// struct would no longer compile.
 const WRITE_REFUSAL_KEY: &str = "writes_refused_reason";
 
 /// The statistics that one server reports.
@@ -37,8 +38,8 @@ pub struct ServerStats {
     pub nodes: u64,
     /// Average and maximum latency since the start or the last reset, in ms.
     pub latency_ms: (f64, u64),
-    /// All values from `mntr`, without the `zk_` prefix. While the server refuses writes, `writes_refused_reason` has the
-    /// cause and the next step, even without `mntr`.
+    /// All values from `mntr`, without the `zk_` prefix. While the server refuses writes, `writes_refused_reason` has
+    /// the cause and the next step, even without `mntr`.
     pub monitored: BTreeMap<String, String>,
     /// The total size of the snapshots and the log, in bytes.
     pub disk_bytes: Option<u64>,
@@ -70,26 +71,25 @@ pub async fn survey<T: Send + 'static>(
     servers: &[Address],
     ask: impl Fn(&Address) -> io::Result<T> + Clone + Send + 'static,
 ) -> Vec<io::Result<T>> {
-    let receivers: Vec<_> = servers
-        .iter()
-        .map(|server| {
-            let (sender, receiver) = oneshot::channel();
-            let server = server.clone();
-            let ask = ask.clone();
-            let started = thread::Builder::new()
-                .name("ask".to_owned())
-                .spawn(move || drop(sender.send(ask(&server))));
-            started.map(|_| receiver)
-        })
-        .collect();
+    let mut queries = Vec::new();
+    for server in servers {
+        let (sender, receiver) = oneshot::channel();
+        let server = server.clone();
+        let ask = ask.clone();
+        let query = move || drop(sender.send(ask(&server)));
+        let started = thread::Builder::new().name("ask".to_owned()).spawn(query);
+        queries.push(started.map(|_| receiver));
+    }
+
     let mut answers = Vec::new();
-    for receiver in receivers {
-        answers.push(match receiver {
+    for query in queries {
+        let answer = match query {
             Ok(receiver) => receiver
                 .await
                 .unwrap_or_else(|_| Err(io::Error::other("the query thread exited without a result"))),
             Err(error) => Err(error),
-        });
+        };
+        answers.push(answer);
     }
     answers
 }
@@ -110,8 +110,24 @@ pub fn server_stats(server: &Address) -> io::Result<ServerStats> {
     Ok(ServerStats::read(&summary, &monitored, &sizes))
 }
 
+/// Parses a decimal number. A missing or invalid one counts as zero.
 fn number<T: std::str::FromStr + Default>(text: Option<&str>) -> T {
     text.and_then(|text| text.trim().parse().ok()).unwrap_or_default()
+}
+
+/// Like [`number`], for a hexadecimal number.
+fn hex_number(text: Option<&str>) -> u64 {
+    let digits = text.unwrap_or_default().trim_start_matches("0x");
+    u64::from_str_radix(digits, 16).unwrap_or_default()
+}
+
+/// Adds up the sizes in the output of `dirs`. Returns `None` if it has none.
+fn total_size(dirs: &str) -> Option<u64> {
+    let values = dirs.lines().filter_map(|line| line.split_once(": "));
+    let mut sizes: Vec<u64> = values.filter_map(|(_, size)| size.trim().parse().ok()).collect();
+    // Without a dataLogDir, both sizes are those of the same directory.
+    sizes.dedup();
+    (!sizes.is_empty()).then(|| sizes.iter().sum())
 }
 
 impl ServerStats {
@@ -119,6 +135,7 @@ impl ServerStats {
     pub fn read(summary: &str, monitored: &str, sizes: &str) -> ServerStats {
         let lines: BTreeMap<&str, &str> = summary.lines().filter_map(|line| line.split_once(": ")).collect();
         let line = |name| lines.get(name).copied();
+
         let mut monitored: BTreeMap<String, String> = monitored
             .lines()
             .filter_map(|line| line.split_once('\t'))
@@ -127,31 +144,22 @@ impl ServerStats {
         if let Some(reason) = line("Refusing writes") {
             monitored.insert(WRITE_REFUSAL_KEY.to_owned(), reason.to_owned());
         }
+
         let latency = line("Latency min/avg/max").unwrap_or_default();
         let mut latency = latency.split('/').skip(1);
-        let zxid = line("Zxid").and_then(|zxid| u64::from_str_radix(zxid.trim_start_matches("0x"), 16).ok());
-        let mut sizes: Vec<u64> = sizes
-            .lines()
-            .filter_map(|line| line.split_once(": ")?.1.trim().parse().ok())
-            .collect();
-        // Without a dataLogDir, both sizes are those of the same directory.
-        sizes.dedup();
+        let version = line("Zookeeper version").unwrap_or_default();
+        let version = version.split(',').next().unwrap_or_default();
         ServerStats {
             mode: line("Mode").unwrap_or_default().to_owned(),
-            version: line("Zookeeper version")
-                .unwrap_or_default()
-                .split(',')
-                .next()
-                .unwrap_or_default()
-                .to_owned(),
-            zxid: zxid.unwrap_or_default(),
+            version: version.to_owned(),
+            zxid: hex_number(line("Zxid")),
             connections: number(line("Connections")),
             outstanding: number(line("Outstanding")),
             received: number(line("Received")),
             nodes: number(line("Node count")),
             latency_ms: (number(latency.next()), number(latency.next())),
             monitored,
-            disk_bytes: (!sizes.is_empty()).then(|| sizes.iter().sum()),
+            disk_bytes: total_size(sizes),
             refusal: line("Refusing clients").map(str::to_owned),
         }
     }
@@ -181,12 +189,12 @@ pub fn clients(server: &Address) -> io::Result<Vec<ClientConnectionStats>> {
 impl ClientConnectionStats {
     /// Parses the output of `cons`.
     pub fn read_all(text: &str) -> Vec<ClientConnectionStats> {
-        text.lines().filter_map(client).collect()
+        text.lines().filter_map(parse_connection).collect()
     }
 }
 
 /// Parses a line such as ` /127.0.0.1:50328[1](queued=0,recved=1,…)`.
-fn client(line: &str) -> Option<ClientConnectionStats> {
+fn parse_connection(line: &str) -> Option<ClientConnectionStats> {
     let (before, attributes) = line.trim().trim_start_matches('/').split_once('(')?;
     let (address, _) = before.rsplit_once('[')?;
     let attributes: BTreeMap<&str, &str> = attributes
@@ -195,10 +203,9 @@ fn client(line: &str) -> Option<ClientConnectionStats> {
         .filter_map(|attribute| attribute.split_once('='))
         .collect();
     let attribute = |name| attributes.get(name).copied();
-    let session = attribute("sid").and_then(|sid| u64::from_str_radix(sid.trim_start_matches("0x"), 16).ok());
     Some(ClientConnectionStats {
         address: address.to_owned(),
-        session: session.unwrap_or_default(),
+        session: hex_number(attribute("sid")),
         received: number(attribute("recved")),
         queued: number(attribute("queued")),
         timeout_ms: number(attribute("to")),
@@ -216,12 +223,12 @@ pub(crate) fn parse_member_list(response: &str) -> Option<(Sid, EnsembleConfig)>
 /// Fuzz target: parses arbitrary bytes as four-letter command output, which must not panic.
 pub fn fuzz_survey(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
-    let attributes = ServerStats::read(&text, &text, &text);
+    let stats = ServerStats::read(&text, &text, &text);
     assert!(
-        attributes.monitored.len() <= text.lines().count() + 1,
+        stats.monitored.len() <= text.lines().count() + 1,
         "each value needs at least one line"
     );
-    text.lines().filter_map(client).for_each(drop);
+    drop(ClientConnectionStats::read_all(&text));
     drop(parse_member_list(&text));
 }
 
@@ -233,33 +240,32 @@ mod tests {
     fn statistics_are_parsed_from_server_output() {
         let summary = "Zookeeper version: 3.9.5-abc, built on 2024\nLatency min/avg/max: 0/0.7143/18\nReceived: 372\n\
                        Sent: 397\nConnections: 1\nOutstanding: 0\nZxid: 0x2000000ca\nMode: leader\nNode count: 31\n";
-        assert_eq!(
-            ServerStats::read(summary, "", "datadir_size: 10\nlogdir_size: 10\n").disk_bytes,
-            Some(10)
-        );
-        let attributes = ServerStats::read(
+
+        let stats = ServerStats::read(
             summary,
             "zk_global_sessions\t4\n",
             "datadir_size: 10\nlogdir_size: 32\n",
         );
-        assert_eq!(
-            (attributes.mode.as_str(), attributes.version.as_str(), attributes.zxid),
-            ("leader", "3.9.5-abc", 0x2_0000_00ca)
-        );
-        assert_eq!(
-            (attributes.latency_ms, attributes.received, attributes.nodes),
-            ((0.7143, 18), 372, 31)
-        );
-        assert_eq!(
-            (attributes.monitored["global_sessions"].as_str(), attributes.disk_bytes),
-            ("4", Some(42))
-        );
+        assert_eq!(stats.mode, "leader");
+        assert_eq!(stats.version, "3.9.5-abc");
+        assert_eq!(stats.zxid, 0x2_0000_00ca);
+        assert_eq!(stats.latency_ms, (0.7143, 18));
+        assert_eq!(stats.received, 372);
+        assert_eq!(stats.nodes, 31);
+        assert_eq!(stats.monitored["global_sessions"], "4");
+        assert_eq!(stats.disk_bytes, Some(42));
+
+        let one_directory = ServerStats::read(summary, "", "datadir_size: 10\nlogdir_size: 10\n");
+        assert_eq!(one_directory.disk_bytes, Some(10));
+
         assert_eq!(ServerStats::read("", "", "").mode, "");
     }
 
     #[test]
     fn clients_are_read_with_and_without_a_session() {
-        let known = client(" /127.0.0.1:50328[1](queued=2,recved=7,sent=0,sid=0x1ab,lop=PING,est=5,to=4000,maxlat=3)");
+        let known = parse_connection(
+            " /127.0.0.1:50328[1](queued=2,recved=7,sent=0,sid=0x1ab,lop=PING,est=5,to=4000,maxlat=3)",
+        );
         let expected = ClientConnectionStats {
             address: "127.0.0.1:50328".to_owned(),
             session: 0x1ab,
@@ -270,12 +276,13 @@ mod tests {
             latency_max_ms: 3,
         };
         assert_eq!(known, Some(expected));
-        let v6 = client(" /[0:0:0:0:0:0:0:1]:5[1](queued=0,recved=1,sent=0)").map(|one| one.address);
-        assert_eq!(v6.as_deref(), Some("[0:0:0:0:0:0:0:1]:5"));
-        assert_eq!(
-            client(" /10.0.0.1:5[1](queued=0,recved=1,sent=0)").map(|one| one.session),
-            Some(0)
-        );
-        assert_eq!(client(""), None);
+
+        let ipv6 = parse_connection(" /[0:0:0:0:0:0:0:1]:5[1](queued=0,recved=1,sent=0)").unwrap();
+        assert_eq!(ipv6.address, "[0:0:0:0:0:0:0:1]:5");
+
+        let without_session = parse_connection(" /10.0.0.1:5[1](queued=0,recved=1,sent=0)").unwrap();
+        assert_eq!(without_session.session, 0);
+
+        assert_eq!(parse_connection(""), None);
     }
 }

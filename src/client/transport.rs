@@ -44,15 +44,17 @@ impl Tls {
         let session = ClientConnection::new((self.settings)(), server_name(host)?).map_err(io::Error::other)?;
         let mut stream = StreamOwned::new(session, socket);
         while stream.conn.is_handshaking() {
-            let done = stream.conn.complete_io(&mut stream.sock);
-            done.map_err(|error| self.explain(&error).map_or(error, io::Error::other))?;
+            if let Err(error) = stream.conn.complete_io(&mut stream.sock) {
+                return Err(self.explain(&error).map_or(error, io::Error::other));
+            }
         }
         Ok(Stream::Sealed(Box::new(stream)))
     }
 
     /// Returns a description if `error` is a TLS error. With TLS 1.3, a server's rejection arrives after the handshake.
     pub(crate) fn explain(&self, error: &io::Error) -> Option<String> {
-        Some(format!("TLS: {}", (self.describe)(error.get_ref()?.downcast_ref()?)))
+        let error: &rustls::Error = error.get_ref()?.downcast_ref()?;
+        Some(format!("TLS: {}", (self.describe)(error)))
     }
 }
 
@@ -81,6 +83,7 @@ impl Tls {
         match self.0 {}
     }
 
+    /// Would describe a TLS error, but cannot be called.
     pub(crate) fn explain(&self, _: &io::Error) -> Option<String> {
         match self.0 {}
     }
@@ -94,8 +97,8 @@ impl fmt::Debug for Tls {
 
 /// Sets the process-wide TLS settings. Only the first call has an effect.
 ///
-/// `settings` is called for each connection, so it can return renewed certificates. `describe` turns a TLS error into the
-/// message for the user, since only the caller knows which options the user can change.
+/// `settings` is called for each connection, so it can return renewed certificates. `describe` turns a TLS error into
+/// the message for the user, since only the caller knows which options the user can change.
 #[cfg(feature = "tls")]
 pub fn enable(settings: impl Fn() -> Arc<ClientConfig> + Send + Sync + 'static, describe: Describe) {
     let _ = PROCESS_WIDE.set(Tls {
@@ -128,13 +131,15 @@ pub fn server_name(host: &str) -> io::Result<ServerName<'static>> {
 #[cfg(feature = "tls")]
 pub fn explain(error: &io::Error) -> Option<String> {
     let error: &rustls::Error = error.get_ref()?.downcast_ref()?;
-    Some(format!(
-        "TLS: {}",
-        process_wide().map_or_else(|| error.to_string(), |tls| (tls.describe)(error))
-    ))
+    let description = match process_wide() {
+        Some(tls) => (tls.describe)(error),
+        None => error.to_string(),
+    };
+    Some(format!("TLS: {description}"))
 }
 
-/// Connects to the first address of `server` that accepts. `timeout` applies to each attempt, and to each read and write.
+/// Connects to the first address of `server` that accepts. `timeout` applies to each attempt, and to each read and
+/// write.
 pub(crate) fn connect(server: &Address, timeout: Duration) -> io::Result<TcpStream> {
     let mut failure = io::Error::new(io::ErrorKind::NotFound, "the host name resolves to no address");
     for address in (&*server.host, server.port).to_socket_addrs()? {
@@ -161,7 +166,8 @@ pub enum Stream {
 }
 
 impl Stream {
-    /// Wraps a socket, and performs the TLS handshake if the process uses TLS. The socket's timeouts apply to the handshake.
+    /// Wraps a socket, and performs the TLS handshake if the process uses TLS. The socket's timeouts apply to the
+    /// handshake.
     ///
     /// # Errors
     /// If the handshake fails.
@@ -202,12 +208,12 @@ impl Stream {
 }
 
 impl Read for Stream {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         match self {
-            Stream::Plain(socket) => socket.read(into),
+            Stream::Plain(socket) => socket.read(buffer),
             // Many servers close without close_notify. That is harmless, because every message here is self-delimiting.
             #[cfg(feature = "tls")]
-            Stream::Sealed(stream) => match stream.read(into) {
+            Stream::Sealed(stream) => match stream.read(buffer) {
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(0),
                 read => read,
             },

@@ -41,13 +41,14 @@ pub struct Watcher {
 
 impl Client {
     /// Watches a znode, which need not exist. Read the znode after this call, so that no change is missed. This needs
-    /// Ringkeeper, or ZooKeeper 3.9 or later. Earlier versions let any other watch of the session on the same path replace
-    /// this one.
+    /// Ringkeeper, or ZooKeeper 3.9 or later. Earlier versions let any other watch of the session on the same path
+    /// replace this one.
     ///
     /// # Errors
     /// If the path is invalid, or the server rejects the watch.
     pub async fn watch(&self, path: &str, scope: WatchScope) -> Result<Watcher, ClientError> {
-        let events = self.listen(&self.chroot(path)?, Some(scope as i32));
+        let subtree = self.chroot(path)?;
+        let events = self.listen(&subtree, Some(scope as i32));
         let mut watcher = Watcher {
             client: self.clone(),
             path: path.to_owned(),
@@ -64,8 +65,8 @@ impl Watcher {
     /// Waits for the next event. After an outage or a session expiry, that is [`WatchEvent::Resync`].
     ///
     /// # Errors
-    /// If the client is closed, the server rejects the watch, or the [retry policy](crate::RetryPolicy) gives up. In the
-    /// last case the watcher can still be used, and the next call waits for the policy's limit again.
+    /// If the client is closed, the server rejects the watch, or the [retry policy](crate::RetryPolicy) gives up. In
+    /// the last case the watcher can still be used, and the next call waits for the policy's limit again.
     ///
     /// # Cancel safety
     /// No event is lost if the future is dropped.
@@ -77,7 +78,9 @@ impl Watcher {
             match self.take_event(&client).await {
                 Ok(Some(event)) => return Ok(event),
                 Ok(None) if matches!(client.state(), State::Connected { .. }) => client.wait_for_change(changes).await,
-                Ok(None) => drop(client.connected().await?),
+                Ok(None) => {
+                    client.connected().await?;
+                }
                 Err(error) => backoff.wait(error).await?,
             }
         }
@@ -97,8 +100,7 @@ impl Watcher {
         if client.connection_count() != self.connection {
             self.register(client).await?;
         } else if !self.events.take_overflow() {
-            let mut events = std::iter::from_fn(|| self.events.take());
-            return Ok(events.find(|event| self.is_in_scope(event)).map(WatchEvent::Changed));
+            return Ok(self.take_in_scope().map(WatchEvent::Changed));
         }
         // The caller is about to read a state that includes the queued events.
         while self.events.take().is_some() {}
@@ -116,6 +118,11 @@ impl Watcher {
         client.read(&Request::AddWatch(request), &self.path).await?;
         self.connection = connection;
         Ok(())
+    }
+
+    /// Returns the first queued event in the watch's scope, and drops those before it.
+    fn take_in_scope(&self) -> Option<Event> {
+        std::iter::from_fn(|| self.events.take()).find(|event| self.is_in_scope(event))
     }
 
     /// Filters out the events of the session's other watches.

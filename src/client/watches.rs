@@ -9,6 +9,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use proto::record::{Request, SetWatches, SetWatches2, WatcherEvent};
+use tree::watch::WatcherType;
 
 /// The maximum total length of the paths in one `setWatches` request, in bytes.
 const BATCH_BYTES: usize = 128 << 10;
@@ -39,12 +40,12 @@ impl WatchKind {
 
     /// Returns the kinds that a removeWatches watcher type selects.
     pub fn of_type(watcher_type: i32) -> &'static [WatchKind] {
-        match watcher_type {
-            1 => &[WatchKind::Child],
-            2 => &[WatchKind::Data, WatchKind::Exist],
-            4 => &[WatchKind::Persistent],
-            5 => &[WatchKind::Recursive],
-            _ => &WatchKind::ALL,
+        match WatcherType::from_wire(watcher_type) {
+            Some(WatcherType::Children) => &[WatchKind::Child],
+            Some(WatcherType::Data) => &[WatchKind::Data, WatchKind::Exist],
+            Some(WatcherType::Persistent) => &[WatchKind::Persistent],
+            Some(WatcherType::PersistentRecursive) => &[WatchKind::Recursive],
+            Some(WatcherType::Any) | None => &WatchKind::ALL,
         }
     }
 }
@@ -67,7 +68,7 @@ impl Change {
     pub fn from_wire(number: i32) -> Option<Change> {
         [Change::Created, Change::Deleted, Change::Data, Change::Children]
             .into_iter()
-            .find(|one| *one as i32 == number)
+            .find(|change| *change as i32 == number)
     }
 
     /// Returns the one-time watches that this change fires.
@@ -79,6 +80,9 @@ impl Change {
         }
     }
 }
+
+/// The paths of one `setWatches` request, indexed by [`WatchKind`].
+type Batch<'a> = [Vec<Option<Cow<'a, str>>>; WatchKind::ALL.len()];
 
 /// The watched paths of one session, by kind.
 #[derive(Clone, Debug, Default)]
@@ -105,7 +109,7 @@ impl Watches {
     /// Removes the one-time watches that a notification fires, and returns its kind of change.
     pub fn on_event(&mut self, event: &WatcherEvent<'_>) -> Option<Change> {
         let change = Change::from_wire(event.event)?;
-        for kind in change.fired_kinds().iter() {
+        for kind in change.fired_kinds() {
             self.remove(*kind, &event.path);
         }
         Some(change)
@@ -119,24 +123,25 @@ impl Watches {
     /// Returns the requests that restore the watches on a new connection, for a client that has seen all changes up to
     /// zxid `seen`. `setWatches2` is used only for persistent watches, because servers before 3.6 support neither.
     pub fn requests(&self, seen: i64) -> Vec<Request<'_>> {
-        let mut pieces: Vec<[Vec<Option<Cow<'_, str>>>; 5]> = Vec::new();
+        let mut batches: Vec<Batch<'_>> = Vec::new();
         let mut len = BATCH_BYTES;
         for (kind, paths) in &self.0 {
             for path in paths {
                 if len + path.len() > BATCH_BYTES {
-                    pieces.push(Default::default());
+                    batches.push(Batch::default());
                     len = 0;
                 }
                 len += path.len();
-                pieces.last_mut().expect("a batch was just pushed")[*kind as usize].push(Some(Cow::Borrowed(path)));
+                let batch = batches.last_mut().expect("a batch was just pushed");
+                batch[*kind as usize].push(Some(Cow::Borrowed(path)));
             }
         }
-        pieces.into_iter().map(|piece| request(seen, piece)).collect()
+        batches.into_iter().map(|batch| request(seen, batch)).collect()
     }
 }
 
-fn request(relative_zxid: i64, piece: [Vec<Option<Cow<'_, str>>>; WatchKind::ALL.len()]) -> Request<'_> {
-    let [data, exist, child, persistent, recursive] = piece;
+fn request(relative_zxid: i64, batch: Batch<'_>) -> Request<'_> {
+    let [data, exist, child, persistent, recursive] = batch;
     let data_watches = Some(data);
     let exist_watches = Some(exist);
     let child_watches = Some(child);
@@ -148,6 +153,7 @@ fn request(relative_zxid: i64, piece: [Vec<Option<Cow<'_, str>>>; WatchKind::ALL
             child_watches,
         });
     }
+
     Request::SetWatches2(SetWatches2 {
         relative_zxid,
         data_watches,
@@ -186,12 +192,14 @@ mod tests {
                 WatchKind::Recursive
             ]
         );
+
         watches.on_event(&event(Change::Data));
         assert_eq!(kinds(&watches, "/a"), [WatchKind::Persistent, WatchKind::Recursive]);
         assert!(matches!(
             watches.requests(7)[..],
             [Request::SetWatches2(SetWatches2 { relative_zxid: 7, .. })]
         ));
+
         watches.remove(WatchKind::Persistent, "/a");
         watches.remove(WatchKind::Recursive, "/a");
         assert!(watches.requests(7).is_empty());
@@ -216,6 +224,7 @@ mod tests {
             assert!(paths.iter().flatten().map(|path| path.len()).sum::<usize>() <= BATCH_BYTES);
             count += paths.len();
         }
-        assert_eq!((count, requests.len()), (10_000, 3));
+        assert_eq!(count, 10_000);
+        assert_eq!(requests.len(), 3);
     }
 }

@@ -15,10 +15,8 @@ use tree::code::Code;
 use crate::error::ClientError;
 use crate::handle::{Client, millis};
 use crate::path::{as_created, is_invalid_in_op, parent, validate};
-use crate::znodes::{CreateMode, MultiError, OpOutcome, PARENT_RETRIES_MAX, decoded};
+use crate::znodes::{ANY_VERSION, CreateMode, MultiError, OpOutcome, PARENT_RETRIES_MAX, decoded};
 
-/// The version that matches any other, on the wire.
-const ANY_VERSION: i32 = -1;
 /// The create flags for a TTL, without and with a sequence number.
 const TTL_FLAGS: i32 = 5;
 const SEQUENTIAL_TTL_FLAGS: i32 = 6;
@@ -59,11 +57,11 @@ impl CreateOptions {
         CreateOptions { ttl: Some(ttl), ..self }
     }
 
-    /// Creates missing ancestors, including the chroot. They are empty, and have the client's default ACL. `mode` must be
-    /// [`CreateMode::Persistent`] or [`CreateMode::Container`].
+    /// Creates missing ancestors, including the chroot. They are empty, and have the client's default ACL. `mode` must
+    /// be [`CreateMode::Persistent`] or [`CreateMode::Container`].
     ///
-    /// The ancestors are separate writes, which remain if the create or its transaction fails. That transaction must not
-    /// create any of them itself.
+    /// The ancestors are separate writes, which remain if the create or its transaction fails. That transaction must
+    /// not create any of them itself.
     pub fn parents(self, mode: CreateMode) -> CreateOptions {
         CreateOptions {
             parents: Some(mode),
@@ -97,7 +95,8 @@ impl Client {
         data: &[u8],
         options: impl Into<CreateOptions>,
     ) -> Result<String, ClientError> {
-        match self.transaction().create(path, data, options).commit().await?.pop() {
+        let mut outcomes = self.transaction().create(path, data, options).commit().await?;
+        match outcomes.pop() {
             Some(OpOutcome::Created(created)) => Ok(created.into()),
             _ => Err(ClientError::refused(Code::MarshallingError.to_i32(), path)),
         }
@@ -126,7 +125,9 @@ impl Client {
             acl: Some(acl.to_vec()),
             version,
         });
-        Ok(decoded::<SetAclResponse>(&self.write(&request, path).await?, path)?.stat)
+        let record = self.write(&request, path).await?;
+        let response: SetAclResponse = decoded(&record, path)?;
+        Ok(response.stat)
     }
 
     /// Deletes a znode. If `version` is given, its data must have that version.
@@ -138,7 +139,8 @@ impl Client {
             path: Some(path.into()),
             version: version.unwrap_or(ANY_VERSION),
         };
-        self.write(&Request::Delete(request), path).await.map(drop)
+        self.write(&Request::Delete(request), path).await?;
+        Ok(())
     }
 
     /// Starts a transaction.
@@ -176,6 +178,7 @@ impl<'a> Transaction<'a> {
         if let Some(parent_mode) = parents {
             self.add_parent(&as_created(path, mode as i32), parent_mode);
         }
+
         let acl = Some(acl.unwrap_or_else(|| self.client.default_acl()));
         let request = CreateRequest {
             path: Some(path.to_owned().into()),
@@ -187,49 +190,42 @@ impl<'a> Transaction<'a> {
             (CreateMode::Container, None) => MultiOp::CreateContainer(request),
             (CreateMode::Persistent, Some(ttl)) => with_ttl(request, TTL_FLAGS, ttl),
             (CreateMode::PersistentSequential, Some(ttl)) => with_ttl(request, SEQUENTIAL_TTL_FLAGS, ttl),
-            (_, ttl) => {
-                self.invalid = self.invalid.or(ttl.map(|_| self.ops.len()));
+            (_, Some(_)) => {
+                // The other modes cannot have a TTL.
+                self.invalid.get_or_insert(self.ops.len());
                 MultiOp::Create(request)
             }
+            (_, None) => MultiOp::Create(request),
         };
         self.push(path, op)
     }
 
     /// Replaces a znode's data.
     pub fn set_data(self, path: &str, data: &'a [u8], version: Option<i32>) -> Transaction<'a> {
-        let version = version.unwrap_or(ANY_VERSION);
-        self.push(
-            path,
-            MultiOp::SetData(SetDataRequest {
-                path: Some(path.to_owned().into()),
-                data: Some(data),
-                version,
-            }),
-        )
+        let request = SetDataRequest {
+            path: Some(path.to_owned().into()),
+            data: Some(data),
+            version: version.unwrap_or(ANY_VERSION),
+        };
+        self.push(path, MultiOp::SetData(request))
     }
 
     /// Deletes a znode.
     pub fn delete(self, path: &str, version: Option<i32>) -> Transaction<'a> {
-        let version = version.unwrap_or(ANY_VERSION);
-        self.push(
-            path,
-            MultiOp::Delete(DeleteRequest {
-                path: Some(path.to_owned().into()),
-                version,
-            }),
-        )
+        let request = DeleteRequest {
+            path: Some(path.to_owned().into()),
+            version: version.unwrap_or(ANY_VERSION),
+        };
+        self.push(path, MultiOp::Delete(request))
     }
 
     /// Requires that a znode exists with this version.
     pub fn check(self, path: &str, version: Option<i32>) -> Transaction<'a> {
-        let version = version.unwrap_or(ANY_VERSION);
-        self.push(
-            path,
-            MultiOp::Check(CheckVersionRequest {
-                path: Some(path.to_owned().into()),
-                version,
-            }),
-        )
+        let request = CheckVersionRequest {
+            path: Some(path.to_owned().into()),
+            version: version.unwrap_or(ANY_VERSION),
+        };
+        self.push(path, MultiOp::Check(request))
     }
 
     /// Applies the operations, and returns the result of each.
@@ -241,18 +237,21 @@ impl<'a> Transaction<'a> {
         if let Some(op) = self.invalid {
             return Err(self.refused(op, Code::BadArguments.to_i32()));
         }
-        let mut retries = 0..self.parents.len() + PARENT_RETRIES_MAX;
+        let mut retries_left = self.parents.len() + PARENT_RETRIES_MAX;
         loop {
             self.client.connected().await?;
+            // Without parents to create, there is no second attempt.
             let ops = if self.parents.is_empty() {
                 take(&mut self.ops)
             } else {
                 self.ops.clone()
             };
+
             match self.client.multi(ops).await {
                 Ok((outcomes, _)) => return Ok(outcomes),
                 Err(MultiError::Refused { op, code }) => match self.parents.get(&op) {
-                    Some((parent, mode)) if code == Code::NoNode.to_i32() && retries.next().is_some() => {
+                    Some((parent, mode)) if code == Code::NoNode.to_i32() && retries_left > 0 => {
+                        retries_left -= 1;
                         self.client.ensure_absolute(parent, *mode).await?;
                     }
                     _ => return Err(self.refused(op, code)),
@@ -272,10 +271,9 @@ impl<'a> Transaction<'a> {
         if !matches!(mode, CreateMode::Persistent | CreateMode::Container) {
             self.invalid.get_or_insert(self.ops.len());
         }
-        self.parents.insert(
-            self.ops.len(),
-            (parent(&self.client.root().absolute(path)).to_owned(), mode),
-        );
+        let absolute = self.client.root().absolute(path);
+        let parent = parent(&absolute).to_owned();
+        self.parents.insert(self.ops.len(), (parent, mode));
     }
 
     fn push(mut self, path: &str, op: MultiOp<'a>) -> Transaction<'a> {

@@ -1,8 +1,8 @@
 //! Finds out why a port accepts connections, but does not respond as expected.
 //!
-//! [`diagnose`] opens at most three more connections. The first carries [`PROBE`], to which both a client port and an HTTP
-//! server respond. A TLS port and a quorum port both close that connection, so the second starts a TLS handshake. If
-//! both sides use TLS, the third repeats the probe with it.
+//! [`diagnose`] opens at most three more connections. The first carries [`PROBE`], to which both a client port and an
+//! HTTP server respond. A TLS port and a quorum port both close that connection, so the second starts a TLS handshake.
+//! If both sides use TLS, the third repeats the probe with it.
 //!
 //! Invariant: no credentials are sent in plaintext, and a diagnosis never changes how a command connects. A closed
 //! connection proves nothing, because a server that restarts or is at its connection limit closes connections too.
@@ -40,8 +40,27 @@ pub enum Port {
 pub struct Diagnosis {
     cause: &'static str,
     advice: &'static str,
-    /// Whether the address or the TLS option is wrong. Otherwise, the server may only be restarting, overloaded or frozen.
+    /// Whether the address or the TLS option is wrong. Otherwise, the server may only be restarting, overloaded or
+    /// frozen.
     pub is_certain: bool,
+}
+
+impl Diagnosis {
+    fn certain(cause: &'static str, advice: &'static str) -> Diagnosis {
+        Diagnosis {
+            cause,
+            advice,
+            is_certain: true,
+        }
+    }
+
+    fn likely(cause: &'static str, advice: &'static str) -> Diagnosis {
+        Diagnosis {
+            cause,
+            advice,
+            is_certain: false,
+        }
+    }
 }
 
 /// How a port has responded.
@@ -68,66 +87,48 @@ struct Findings {
 /// Checks whether `server` is a port of the kind `wanted`, for a client with the TLS settings `tls`. Returns `None` if
 /// it is, or if connecting or the TLS handshake fails, because the caller's own error then names the cause. It blocks.
 pub fn diagnose(server: &Address, wanted: Port, tls: Option<&Tls>) -> Option<Diagnosis> {
+    let findings = probe(server, tls)?;
     let use_port = match wanted {
         Port::Client => "use the client port (clientPort, usually 2181)",
         Port::Admin => "use the admin port (admin.serverPort, usually 8080)",
     };
-    let certain = |cause, advice| {
-        Some(Diagnosis {
-            cause,
-            advice,
-            is_certain: true,
-        })
+    let omit_tls = match wanted {
+        Port::Client => "omit --tls, or use the secureClientPort",
+        Port::Admin => "omit --tls, or set admin.portUnification=true",
     };
-    let likely = |cause| {
-        Some(Diagnosis {
-            cause,
-            advice: use_port,
-            is_certain: false,
-        })
-    };
-    let Findings {
-        response,
-        speaks_tls,
-        has_closed,
-    } = probe(server, tls)?;
-    let tls_mismatch = |cause, likely_cause, advice| {
-        Some(Diagnosis {
-            cause: if has_closed { likely_cause } else { cause },
-            advice,
-            is_certain: !has_closed,
-        })
-    };
-    match (response, wanted) {
-        (Response::Tls, _) => tls_mismatch(
-            "this port requires TLS",
-            "this port probably requires TLS",
-            "pass --tls with the server's CA certificate",
-        ),
-        (Response::Http, Port::Client) => certain(
+    let pass_tls = "pass --tls with the server's CA certificate";
+
+    let diagnosis = match (findings.response, wanted) {
+        (Response::Tls, _) if findings.has_closed => Diagnosis::likely("this port probably requires TLS", pass_tls),
+        (Response::Tls, _) => Diagnosis::certain("this port requires TLS", pass_tls),
+        (Response::Http, Port::Client) => Diagnosis::certain(
             "this is an HTTP port, such as the admin port or the metrics port",
             use_port,
         ),
-        (Response::Srvr, Port::Admin) => certain("this is a client port", use_port),
-        (Response::Srvr | Response::Http, _) if tls.is_some() && !speaks_tls => tls_mismatch(
-            "this port does not use TLS",
-            "this port probably does not use TLS",
-            match wanted {
-                Port::Client => "omit --tls, or use the secureClientPort",
-                Port::Admin => "omit --tls, or set admin.portUnification=true",
-            },
-        ),
-        (Response::Srvr | Response::Http, _) => None,
-        (Response::Unknown, _) => certain("this port belongs to another service", use_port),
-        (Response::Closed, _) => likely(
+        (Response::Srvr, Port::Admin) => Diagnosis::certain("this is a client port", use_port),
+        (Response::Srvr | Response::Http, _) => {
+            if tls.is_none() || findings.speaks_tls {
+                return None;
+            }
+            if findings.has_closed {
+                Diagnosis::likely("this port probably does not use TLS", omit_tls)
+            } else {
+                Diagnosis::certain("this port does not use TLS", omit_tls)
+            }
+        }
+        (Response::Unknown, _) => Diagnosis::certain("this port belongs to another service", use_port),
+        (Response::Closed, _) => Diagnosis::likely(
             "this port closes connections without a response: it is a quorum or election port, unless the server is at \
              its connection limit or down behind a proxy",
+            use_port,
         ),
-        (Response::Silent, _) => likely(
+        (Response::Silent, _) => Diagnosis::likely(
             "this port accepts connections but does not respond: it belongs to another service, unless the server is \
              frozen",
+            use_port,
         ),
-    }
+    };
+    Some(diagnosis)
 }
 
 /// Returns whether `bytes` begin like a response to `srvr`.
@@ -135,6 +136,7 @@ pub(crate) fn is_srvr_response(bytes: &[u8]) -> bool {
     SRVR_PREFIXES.iter().any(|prefix| bytes.starts_with(*prefix))
 }
 
+/// Opens the connections of a diagnosis. Returns `None` if they prove nothing.
 fn probe(server: &Address, tls: Option<&Tls>) -> Option<Findings> {
     let plain = exchange(connect(server)?, PROBE).ok()?;
     let may_speak_tls = match plain {
@@ -143,6 +145,7 @@ fn probe(server: &Address, tls: Option<&Tls>) -> Option<Findings> {
         Response::Srvr | Response::Http => tls.is_some(),
         Response::Unknown | Response::Silent => false,
     };
+
     if !may_speak_tls {
         return Some(Findings {
             response: plain,
@@ -150,29 +153,33 @@ fn probe(server: &Address, tls: Option<&Tls>) -> Option<Findings> {
             has_closed: false,
         });
     }
+
     let request = client_hello(&server.host)?;
     let hello = exchange(connect(server)?, &request).ok()?;
-    let (response, speaks_tls) = match (hello, tls) {
-        (Response::Tls, None) => (Response::Tls, false),
-        (Response::Tls, Some(_)) => {
-            let stream = Stream::open_with(connect(server)?, &server.host, tls).ok()?;
-            // A server that rejects the client's certificate may close without an alert.
-            (
-                exchange(stream, PROBE)
-                    .ok()
-                    .filter(|response| *response != Response::Closed)?,
-                true,
-            )
-        }
+    let speaks_tls = hello == Response::Tls && tls.is_some();
+    let response = match hello {
+        Response::Tls if speaks_tls => probe_with_tls(server, tls)?,
+        Response::Tls => Response::Tls,
         // A slow handshake must not be taken for a port without TLS. A quorum port may wait for more bytes.
-        (Response::Silent, _) if plain != Response::Closed => (Response::Silent, false),
-        _ => (plain != Response::Tls).then_some((plain, false))?,
+        Response::Silent if plain != Response::Closed => Response::Silent,
+        // The two connections contradict each other.
+        _ if plain == Response::Tls => return None,
+        _ => plain,
     };
+
     Some(Findings {
         response,
         speaks_tls,
         has_closed: [plain, hello].contains(&Response::Closed),
     })
+}
+
+/// Sends [`PROBE`] after a TLS handshake.
+fn probe_with_tls(server: &Address, tls: Option<&Tls>) -> Option<Response> {
+    let stream = Stream::open_with(connect(server)?, &server.host, tls).ok()?;
+    let response = exchange(stream, PROBE).ok()?;
+    // A server that rejects the client's certificate may close without an alert.
+    (response != Response::Closed).then_some(response)
 }
 
 fn connect(server: &Address) -> Option<TcpStream> {
@@ -206,17 +213,14 @@ fn client_hello(host: &str) -> Option<Vec<u8>> {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let settings = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
-        .ok()?;
-    let settings = Arc::new(
-        settings
-            .with_root_certificates(RootCertStore::empty())
-            .with_no_client_auth(),
-    );
-    let mut hello = Vec::new();
-    ClientConnection::new(settings, transport::server_name(host).ok()?)
         .ok()?
-        .write_tls(&mut hello)
-        .ok()?;
+        .with_root_certificates(RootCertStore::empty())
+        .with_no_client_auth();
+    let name = transport::server_name(host).ok()?;
+    let mut connection = ClientConnection::new(Arc::new(settings), name).ok()?;
+
+    let mut hello = Vec::new();
+    connection.write_tls(&mut hello).ok()?;
     Some(hello)
 }
 

@@ -21,6 +21,8 @@ use crate::handle::Client;
 pub use crate::path::parent;
 use crate::path::{is_invalid_in_op, validate};
 
+/// The version that matches any other, on the wire.
+pub(crate) const ANY_VERSION: i32 = -1;
 /// How many connections one read may lose, as it does if its reply is too large for a proxy.
 const READ_ATTEMPTS_MAX: usize = 20;
 /// After this many attempts the read is probably the cause, and pauses before each further one.
@@ -98,7 +100,7 @@ fn create_request<'a>(path: String, data: &'a [u8], mode: CreateMode, acl: Vec<A
 pub fn delete(path: impl Into<String>) -> MultiOp<'static> {
     MultiOp::Delete(DeleteRequest {
         path: Some(Cow::Owned(path.into())),
-        version: -1,
+        version: ANY_VERSION,
     })
 }
 
@@ -114,6 +116,15 @@ pub fn set<'a>(path: &'a str, data: &'a [u8], version: i32) -> MultiOp<'a> {
 /// Decodes the body of a reply. `path` is used in the error.
 pub fn decoded<'a, T: Record<'a>>(record: &'a [u8], path: &str) -> Result<T, ClientError> {
     decode(record).map_err(|_| ClientError::refused(Code::MarshallingError.to_i32(), path))
+}
+
+fn into_owned_acl(acl: Acl<'_>) -> Acl<'static> {
+    let owned = |text: Cow<'_, str>| Cow::Owned(text.into_owned());
+    let id = Id {
+        scheme: acl.id.scheme.map(owned),
+        id: acl.id.id.map(owned),
+    };
+    Acl { perms: acl.perms, id }
 }
 
 impl Client {
@@ -139,7 +150,9 @@ impl Client {
                 Err(Failure::Code(code)) if code == Code::NoNode.to_i32() => return Ok(None),
                 Err(Failure::Code(code)) => return Err(ClientError::refused(code, path)),
                 Err(Failure::ConnectionLoss) if attempt >= READ_ATTEMPTS_WITHOUT_PAUSE => self.pause_read().await?,
-                Err(Failure::ConnectionLoss | Failure::SessionLost) => drop(self.connected().await?),
+                Err(Failure::ConnectionLoss | Failure::SessionLost) => {
+                    self.connected().await?;
+                }
             }
         }
         Err(ClientError::ConnectionLoss)
@@ -148,13 +161,11 @@ impl Client {
     /// Waits for a connection, and leaves it to the session's other requests for a while.
     async fn pause_read(&self) -> Result<(), ClientError> {
         self.connected().await?;
-        let pause_ms = (self.timeout_ms().unwrap_or_default() / READ_PAUSE_DIVISOR).min(READ_PAUSE_MAX_MS);
+        let timeout_ms = self.timeout_ms().unwrap_or_default();
+        let pause_ms = (timeout_ms / READ_PAUSE_DIVISOR).min(READ_PAUSE_MAX_MS);
+        let pause = self.sleep_until(self.now().plus(pause_ms));
         // A closed client has no driver that would end the pause.
-        future::or(
-            self.wait_for_state(State::is_final),
-            self.sleep_until(self.now().plus(pause_ms)),
-        )
-        .await;
+        future::or(self.wait_for_state(State::is_final), pause).await;
         Ok(())
     }
 
@@ -178,24 +189,23 @@ impl Client {
         suffix: &[u8],
         paths: &[String],
     ) -> Vec<Result<Option<Reply>, ClientError>> {
+        let first_attempts = self.request_all_with(requests, suffix).await;
+
         let mut answers = Vec::with_capacity(requests.len());
-        for ((request, path), answer) in requests
-            .iter()
-            .zip(paths)
-            .zip(self.request_all_with(requests, suffix).await)
-        {
-            answers.push(match answer {
+        for ((request, path), first_attempt) in requests.iter().zip(paths).zip(first_attempts) {
+            let answer = match first_attempt {
                 Ok(reply) => Ok(Some(reply)),
                 Err(Failure::Code(code)) if code == Code::NoNode.to_i32() => Ok(None),
                 Err(Failure::Code(code)) => Err(ClientError::refused(code, path)),
                 Err(Failure::ConnectionLoss | Failure::SessionLost) => self.read_with(request, suffix, path).await,
-            });
+            };
+            answers.push(answer);
         }
         answers
     }
 
-    /// Reads a znode, or returns `None` if it does not exist. If it exists and `watch` is true, sets a one-time watch on
-    /// its data, which [`events`](Client::events) and [`wait_for_change`](Client::wait_for_change) report.
+    /// Reads a znode, or returns `None` if it does not exist. If it exists and `watch` is true, sets a one-time watch
+    /// on its data, which [`events`](Client::events) and [`wait_for_change`](Client::wait_for_change) report.
     ///
     /// # Errors
     /// If the server rejects the request, or no server responds.
@@ -227,7 +237,8 @@ impl Client {
         let Some(reply) = self.read(&request, path).await? else {
             return Ok(None);
         };
-        Ok(Some(decoded::<ExistsResponse>(&reply.record, path)?.stat))
+        let response: ExistsResponse = decoded(&reply.record, path)?;
+        Ok(Some(response.stat))
     }
 
     /// Returns the names of a znode's children, in no particular order. If `watch` is true, sets a child watch.
@@ -256,15 +267,8 @@ impl Client {
             return Ok(None);
         };
         let response: GetAclResponse<'_> = decoded(&reply.record, path)?;
-        let owned = |text: Option<Cow<'_, str>>| text.map(|text| Cow::Owned(text.into_owned()));
-        let entry = |acl: Acl<'_>| Acl {
-            perms: acl.perms,
-            id: Id {
-                scheme: owned(acl.id.scheme),
-                id: owned(acl.id.id),
-            },
-        };
-        Ok(Some((response.acl.into_iter().map(entry).collect(), response.stat)))
+        let acl = response.acl.into_iter().map(into_owned_acl).collect();
+        Ok(Some((acl, response.stat)))
     }
 
     /// Waits until this server has applied every write that any server acknowledged before the call.
@@ -272,14 +276,11 @@ impl Client {
     /// # Errors
     /// If the server rejects the request, or no server responds.
     pub async fn sync(&self, path: &str) -> Result<(), ClientError> {
-        self.read(
-            &Request::Sync(SyncRequest {
-                path: Some(path.into()),
-            }),
-            path,
-        )
-        .await
-        .map(drop)
+        let request = Request::Sync(SyncRequest {
+            path: Some(path.into()),
+        });
+        self.read(&request, path).await?;
+        Ok(())
     }
 
     /// Applies the operations atomically. Returns the result of each, and the zxid.
@@ -294,6 +295,7 @@ impl Client {
                 code: Code::BadArguments.to_i32(),
             });
         }
+
         let undecodable = MultiError::Refused {
             op: 0,
             code: Code::MarshallingError.to_i32(),
@@ -304,30 +306,31 @@ impl Client {
             Err(Failure::ConnectionLoss) => return Err(MultiError::ConnectionLoss),
             Err(Failure::SessionLost) => return Err(MultiError::SessionLost),
         };
+
         let response: MultiResponse<'_> = decode(&reply.record).map_err(|_| undecodable)?;
         // A failed multi has no error in its header, only in its results. Operations before the failed one have code 0.
-        let failed = |result: &MultiResult<'_>| match result {
-            MultiResult::Error(code) if *code != 0 => Some(*code),
-            _ => None,
-        };
-        if let Some((op, code)) = response
-            .results
-            .iter()
-            .enumerate()
-            .find_map(|(op, result)| Some((op, failed(result)?)))
-        {
-            return Err(MultiError::Refused { op, code });
+        for (op, result) in response.results.iter().enumerate() {
+            if let MultiResult::Error(code) = *result
+                && code != 0
+            {
+                return Err(MultiError::Refused { op, code });
+            }
         }
-        let done = response.results.into_iter().map(|result| match result {
+
+        let outcomes: Vec<OpOutcome> = response.results.iter().map(|result| self.outcome_of(result)).collect();
+        let last_created = outcomes.iter().rfind(|outcome| **outcome != OpOutcome::Other);
+        if let Some(OpOutcome::Created(path)) = last_created {
+            self.note_created(path);
+        }
+        Ok((outcomes, reply.zxid))
+    }
+
+    fn outcome_of(&self, result: &MultiResult<'_>) -> OpOutcome {
+        match result {
             MultiResult::Create(response) => OpOutcome::Created(self.relative(&response.path)),
             MultiResult::Create2(response) => OpOutcome::Created(self.relative(&response.path)),
             _ => OpOutcome::Other,
-        });
-        let done: Vec<OpOutcome> = done.collect();
-        if let Some(OpOutcome::Created(path)) = done.iter().rfind(|done| **done != OpOutcome::Other) {
-            self.note_created(path);
         }
-        Ok((done, reply.zxid))
     }
 
     /// Builds a create operation for a multi, with the [default ACL](Client::set_default_acl).
@@ -342,15 +345,14 @@ impl Client {
     /// The same as [`request`](Client::request).
     #[doc(hidden)]
     pub async fn create(&self, path: &str, data: &[u8], mode: CreateMode) -> Result<(Box<str>, Stat), Failure> {
-        self.send_create(path, data, mode)
-            .await
-            .inspect(|(path, _)| self.note_created(path))
+        let (created, stat) = self.send_create(path, data, mode).await?;
+        self.note_created(&created);
+        Ok((created, stat))
     }
 
     async fn send_create(&self, path: &str, data: &[u8], mode: CreateMode) -> Result<(Box<str>, Stat), Failure> {
         let request = create_request(path.to_owned(), data, mode, self.default_acl());
-        let is_container = mode == CreateMode::Container;
-        let request = if is_container {
+        let request = if mode == CreateMode::Container {
             Request::CreateContainer(request)
         } else {
             Request::Create2(request)
@@ -383,15 +385,12 @@ impl Client {
     /// # Errors
     /// If the server rejects the request. A missing znode is not an error.
     pub async fn remove(&self, path: &str) -> Result<(), ClientError> {
-        self.read(
-            &Request::Delete(DeleteRequest {
-                path: Some(path.into()),
-                version: -1,
-            }),
-            path,
-        )
-        .await
-        .map(drop)
+        let request = Request::Delete(DeleteRequest {
+            path: Some(path.into()),
+            version: ANY_VERSION,
+        });
+        self.read(&request, path).await?;
+        Ok(())
     }
 
     /// Creates an empty znode unless it exists, and any missing ancestors, including the chroot.
@@ -408,10 +407,10 @@ impl Client {
     /// Like [`ensure`](Client::ensure), for a path that includes the chroot.
     pub(crate) async fn ensure_absolute(&self, path: &str, mode: CreateMode) -> Result<(), ClientError> {
         let client = self.without_chroot();
-        let mut retries = 0..PARENT_RETRIES_MAX;
+        let mut retries_left = PARENT_RETRIES_MAX;
         loop {
             match client.create_each_level(path, mode).await {
-                Err(error) if error.is(Code::NoNode) && retries.next().is_some() => {}
+                Err(error) if error.is(Code::NoNode) && retries_left > 0 => retries_left -= 1,
                 Err(ClientError::Refused { code, path }) => {
                     return Err(ClientError::refused(code, &self.relative(&path)));
                 }
@@ -421,25 +420,33 @@ impl Client {
     }
 
     async fn create_each_level(&self, path: &str, mode: CreateMode) -> Result<(), ClientError> {
-        let ends = path.match_indices('/').map(|(at, _)| at).skip(1).chain([path.len()]);
-        for end in ends {
-            loop {
-                match self.send_create(&path[..end], &[], mode).await {
-                    Ok(_) => break,
-                    Err(Failure::Code(code)) if code == Code::NodeExists.to_i32() => break,
-                    // Servers check the parent's ACL first, so they also refuse a node that exists.
-                    Err(Failure::Code(code))
-                        if code == Code::NoAuth.to_i32() && self.is_present(&path[..end]).await? =>
-                    {
-                        break;
-                    }
-                    Err(Failure::Code(code)) => return Err(ClientError::refused(code, &path[..end])),
-                    // Retrying is safe, because `NodeExists` counts as success.
-                    Err(Failure::ConnectionLoss | Failure::SessionLost) => drop(self.connected().await?),
+        // The first slash is the root, which always exists.
+        for (ancestor_len, _) in path.match_indices('/').skip(1) {
+            self.create_unless_present(&path[..ancestor_len], mode).await?;
+        }
+        self.create_unless_present(path, mode).await
+    }
+
+    async fn create_unless_present(&self, path: &str, mode: CreateMode) -> Result<(), ClientError> {
+        let code = loop {
+            match self.send_create(path, &[], mode).await {
+                Ok(_) => return Ok(()),
+                Err(Failure::Code(code)) => break code,
+                // Retrying is safe, because `NodeExists` counts as success.
+                Err(Failure::ConnectionLoss | Failure::SessionLost) => {
+                    self.connected().await?;
                 }
             }
+        };
+
+        if code == Code::NodeExists.to_i32() {
+            return Ok(());
         }
-        Ok(())
+        // Servers check the parent's ACL first, so they also refuse a node that exists.
+        if code == Code::NoAuth.to_i32() && self.is_present(path).await? {
+            return Ok(());
+        }
+        Err(ClientError::refused(code, path))
     }
 
     /// Removes the chroot from a path that the server returned.

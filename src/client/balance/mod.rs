@@ -25,6 +25,10 @@ use ring::Ring;
 pub const RAMP_MS: i64 = 30_000;
 /// The most load that [`Policy::Bounded`] gives one backend, as a percentage of the average.
 const LOAD_MAX_PERCENT: u64 = 125;
+/// The share of one unit of weight, once the ramp-up is over.
+const SHARE_PER_WEIGHT: u64 = 1000;
+/// The health of a new backend: up for so long that it has no ramp-up.
+const ALWAYS_UP: Health = Health::Up(Millis::new(i64::MIN / 2));
 
 /// A load balancing policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,6 +49,13 @@ pub enum Policy {
     Bounded,
 }
 
+impl Policy {
+    /// Returns whether the policy chooses by the request's key.
+    fn is_hash(self) -> bool {
+        matches!(self, Policy::Crc32 | Policy::Md5 | Policy::Bounded)
+    }
+}
+
 /// The policies by name.
 pub const POLICIES: [(&str, Policy); 7] = [
     ("round-robin", Policy::RoundRobin),
@@ -60,11 +71,11 @@ impl FromStr for Policy {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Policy, String> {
-        let known = POLICIES
-            .iter()
-            .find(|(name, _)| *name == text)
-            .map(|(_, policy)| *policy);
-        known.ok_or_else(|| format!("expected one of {}", POLICIES.map(|(name, _)| name).join(", ")))
+        if let Some((_, policy)) = POLICIES.iter().find(|(name, _)| *name == text) {
+            return Ok(*policy);
+        }
+        let names = POLICIES.map(|(name, _)| name);
+        Err(format!("expected one of {}", names.join(", ")))
     }
 }
 
@@ -83,6 +94,7 @@ struct Backend {
     name: Box<str>,
     weight: u32,
     health: Health,
+    /// The number of open requests.
     open: u64,
     /// Round-robin credit. The backend that has waited longest relative to its weight has the most.
     credit: i64,
@@ -91,11 +103,14 @@ struct Backend {
 impl Backend {
     /// Returns the effective weight at `now`, in thousandths. It is reduced during the ramp-up.
     fn share(&self, now: Millis) -> u64 {
-        let ready = match self.health {
-            Health::Down => 0,
-            Health::Up(since) => (now.to_i64() - since.to_i64()).clamp(1, RAMP_MS).unsigned_abs(),
-        };
-        u64::from(self.weight) * (ready * 1000).div_ceil(RAMP_MS.unsigned_abs())
+        let Health::Up(since) = self.health else { return 0 };
+        let ramped_ms = (now.to_i64() - since.to_i64()).clamp(1, RAMP_MS).unsigned_abs();
+        u64::from(self.weight) * (ramped_ms * SHARE_PER_WEIGHT).div_ceil(RAMP_MS.unsigned_abs())
+    }
+
+    /// Returns the share after the ramp-up.
+    fn full_share(&self) -> u64 {
+        u64::from(self.weight) * SHARE_PER_WEIGHT
     }
 
     /// Returns whether this backend has fewer open requests than `other`, relative to weight.
@@ -131,21 +146,20 @@ impl Balancer {
         list.sort_unstable();
         list.dedup_by_key(|(name, _)| *name);
         for (name, weight) in list.into_iter().filter(|(_, weight)| *weight > 0) {
-            let known = before
-                .iter()
-                .position(|backend| *backend.name == *name)
-                .map(|at| before.swap_remove(at));
-            let new = || Backend {
-                name: name.into(),
-                weight,
-                health: Health::Up(Millis::new(i64::MIN / 2)),
-                open: 0,
-                credit: 0,
+            let backend = match before.iter().position(|backend| *backend.name == *name) {
+                Some(index) => Backend {
+                    weight,
+                    ..before.swap_remove(index)
+                },
+                None => Backend {
+                    name: name.into(),
+                    weight,
+                    health: ALWAYS_UP,
+                    open: 0,
+                    credit: 0,
+                },
             };
-            self.backends.push(Backend {
-                weight,
-                ..known.unwrap_or_else(new)
-            });
+            self.backends.push(backend);
         }
         self.set_policy(self.policy);
     }
@@ -175,8 +189,8 @@ impl Balancer {
     /// Chooses the backend for the next request and counts that request as open. Only the hash policies use `key`.
     /// Returns `None` if no backend is up.
     pub fn pick(&mut self, key: &[u8], now: Millis, random: &mut impl Rng) -> Option<&str> {
-        let at = self.choose(key, now, random)?;
-        Some(self.open_request(at))
+        let index = self.choose(key, now, random)?;
+        Some(self.open_request(index))
     }
 
     /// Like [`pick`](Balancer::pick), but treats the backends that are not allowed as down.
@@ -187,8 +201,8 @@ impl Balancer {
         random: &mut impl Rng,
         is_allowed: impl Fn(&str) -> bool,
     ) -> Option<&str> {
-        let at = self.restricted(is_allowed, |balancer| balancer.choose(key, now, random))?;
-        Some(self.open_request(at))
+        let index = self.restricted(is_allowed, |balancer| balancer.choose(key, now, random))?;
+        Some(self.open_request(index))
     }
 
     /// Counts a request as open on a backend that the caller has chosen.
@@ -200,8 +214,7 @@ impl Balancer {
 
     /// Records that a request to the named backend has ended.
     pub fn release(&mut self, name: &str) {
-        let found = self.backends.iter_mut().find(|backend| *backend.name == *name);
-        for backend in found {
+        if let Some(backend) = self.backends.iter_mut().find(|backend| *backend.name == *name) {
             backend.open = backend.open.saturating_sub(1);
         }
     }
@@ -211,22 +224,14 @@ impl Balancer {
             Policy::RoundRobin => self.next_round_robin(now),
             Policy::Random => self.draw(now, random, None),
             Policy::LeastConnections => self.least_loaded(now, random),
-            Policy::TwoChoices => {
-                let one = self.draw(now, random, None)?;
-                let other = self.draw(now, random, Some(one)).unwrap_or(one);
-                Some(if self.backends[other].is_less_loaded(&self.backends[one], now) {
-                    other
-                } else {
-                    one
-                })
-            }
+            Policy::TwoChoices => self.better_of_two(now, random),
             Policy::Crc32 | Policy::Md5 | Policy::Bounded => self.by_key(key, now),
         }
     }
 
-    fn open_request(&mut self, at: usize) -> &str {
-        self.backends[at].open += 1;
-        &self.backends[at].name
+    fn open_request(&mut self, index: usize) -> &str {
+        self.backends[index].open += 1;
+        &self.backends[index].name
     }
 
     /// Calls `act` while the backends that are not allowed count as down.
@@ -251,70 +256,94 @@ impl Balancer {
             backend.credit += share;
             total += share;
         }
-        let able = self
+
+        let up = self
             .backends
             .iter()
             .enumerate()
             .filter(|(_, backend)| backend.share(now) > 0);
         // On a tie, choose the first.
-        let (at, _) = able.rev().max_by_key(|(_, backend)| backend.credit)?;
-        self.backends[at].credit -= total;
-        Some(at)
+        let (index, _) = up.rev().max_by_key(|(_, backend)| backend.credit)?;
+        self.backends[index].credit -= total;
+        Some(index)
     }
 
-    /// Chooses a backend at random by weight, excluding `other`.
-    fn draw(&self, now: Millis, random: &mut impl Rng, other: Option<usize>) -> Option<usize> {
-        let share = |at: usize| {
-            if Some(at) == other {
+    /// Chooses a backend other than `excluded` at random, by weight.
+    fn draw(&self, now: Millis, random: &mut impl Rng, excluded: Option<usize>) -> Option<usize> {
+        let share = |index: usize| {
+            if Some(index) == excluded {
                 0
             } else {
-                self.backends[at].share(now)
+                self.backends[index].share(now)
             }
         };
         let total: u64 = (0..self.backends.len()).map(share).sum();
-        let mut drawn = (total > 0).then(|| random.random_range(0..total))?;
-        (0..self.backends.len()).find(|at| match drawn.checked_sub(share(*at)) {
-            Some(rest) => {
-                drawn = rest;
-                false
+        if total == 0 {
+            return None;
+        }
+
+        let mut drawn = random.random_range(0..total);
+        for index in 0..self.backends.len() {
+            match drawn.checked_sub(share(index)) {
+                Some(rest) => drawn = rest,
+                None => return Some(index),
             }
-            None => true,
-        })
+        }
+        None
+    }
+
+    /// Chooses the less loaded of two random backends.
+    fn better_of_two(&self, now: Millis, random: &mut impl Rng) -> Option<usize> {
+        let first = self.draw(now, random, None)?;
+        let second = self.draw(now, random, Some(first)).unwrap_or(first);
+        if self.backends[second].is_less_loaded(&self.backends[first], now) {
+            Some(second)
+        } else {
+            Some(first)
+        }
     }
 
     /// Chooses the least loaded backend. Ties are broken at random.
     fn least_loaded(&self, now: Millis, random: &mut impl Rng) -> Option<usize> {
-        let first = self.draw(now, random, None)?;
-        let able = (0..self.backends.len()).filter(|at| self.backends[*at].share(now) > 0);
-        Some(able.fold(first, |best, at| {
-            if self.backends[at].is_less_loaded(&self.backends[best], now) {
-                at
-            } else {
-                best
+        let mut best = self.draw(now, random, None)?;
+        for (index, backend) in self.backends.iter().enumerate() {
+            if backend.share(now) > 0 && backend.is_less_loaded(&self.backends[best], now) {
+                best = index;
             }
-        }))
+        }
+        Some(best)
     }
 
     /// Returns whether a backend takes a key that the ring assigns to it.
-    fn may_take(&self, at: usize, key: &[u8], now: Millis) -> bool {
-        let backend = &self.backends[at];
+    fn may_take(&self, index: usize, key: &[u8], now: Millis) -> bool {
+        let backend = &self.backends[index];
         let share = backend.share(now);
-        let full = u64::from(backend.weight) * 1000;
-        // A recovering backend regains its keys gradually, and keeps each key once it has it.
-        let is_back = share > 0 && u64::from(crc32fast::hash(key).rotate_left(16)) * full < share << 32;
-        let has_room = || {
-            let open: u64 = self.backends.iter().map(|backend| backend.open).sum();
-            let total: u64 = self.backends.iter().map(|backend| backend.share(now)).sum();
-            backend.open < ((open + 1) * share * LOAD_MAX_PERCENT).div_ceil(total * 100)
-        };
-        is_back && (self.policy != Policy::Bounded || has_room())
+        if share == 0 {
+            return false;
+        }
+
+        // A recovering backend regains its keys gradually, and keeps each key once it has it. Each key has a fixed rank
+        // below 2^32, and returns once the ramp-up has passed that fraction.
+        let key_rank = u64::from(crc32fast::hash(key).rotate_left(16));
+        let has_regained_key = key_rank * backend.full_share() < share << 32;
+        has_regained_key && (self.policy != Policy::Bounded || self.has_room(backend, now))
     }
 
+    /// Returns whether `backend` stays within [`LOAD_MAX_PERCENT`] of its fair load with one more request.
+    fn has_room(&self, backend: &Backend, now: Millis) -> bool {
+        let total_open: u64 = self.backends.iter().map(|backend| backend.open).sum();
+        let total_share: u64 = self.backends.iter().map(|backend| backend.share(now)).sum();
+        let open_max = ((total_open + 1) * backend.share(now) * LOAD_MAX_PERCENT).div_ceil(total_share * 100);
+        backend.open < open_max
+    }
+
+    /// Chooses the first backend on the ring that takes `key`.
     fn by_key(&self, key: &[u8], now: Millis) -> Option<usize> {
         let in_order = self.ring.backends_for(key);
-        let mut able = in_order.iter().copied().filter(|at| self.may_take(*at, key, now));
+        if let Some(index) = in_order.iter().find(|index| self.may_take(**index, key, now)) {
+            return Some(*index);
+        }
         // If no backend qualifies because all are ramping up, use the first that is up.
-        able.next()
-            .or_else(|| in_order.into_iter().find(|at| self.backends[*at].share(now) > 0))
+        in_order.into_iter().find(|index| self.backends[*index].share(now) > 0)
     }
 }

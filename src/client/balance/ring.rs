@@ -33,7 +33,7 @@ impl Ring {
     pub fn crc32<'n>(list: impl Iterator<Item = (&'n str, u32)>) -> Ring {
         let mut points = Vec::new();
         let mut backends = 0;
-        for (at, (name, weight)) in list.enumerate() {
+        for (index, (name, weight)) in list.enumerate() {
             let (host, port) = name.rsplit_once(':').unwrap_or((name, ""));
             let mut base = crc32fast::Hasher::new();
             base.update(host.as_bytes());
@@ -44,9 +44,9 @@ impl Ring {
                 let mut point = base.clone();
                 point.update(&last.to_le_bytes());
                 last = point.finalize();
-                points.push((last, at));
+                points.push((last, index));
             }
-            backends = at + 1;
+            backends = index + 1;
         }
         Ring::from_points(Hash::Crc32, points, backends)
     }
@@ -56,11 +56,13 @@ impl Ring {
         let list: Vec<(&str, u32)> = list.collect();
         let total: u64 = list.iter().map(|(_, weight)| u64::from(*weight)).sum();
         let mut points = Vec::new();
-        for (at, (name, weight)) in list.iter().enumerate() {
+        for (index, (name, weight)) in list.iter().enumerate() {
             let digests = MD5_DIGESTS * list.len() as u64 * u64::from(*weight) / total;
-            for digest in 0..digests.max(1) {
-                let digest = Md5::digest(format!("{name}-{digest}"));
-                points.extend(digest.chunks_exact(4).map(|four| (little_endian(four), at)));
+            for number in 0..digests.max(1) {
+                let digest = Md5::digest(format!("{name}-{number}"));
+                for bytes in digest.chunks_exact(4) {
+                    points.push((little_endian(bytes), index));
+                }
             }
         }
         Ring::from_points(Hash::Md5, points, list.len())
@@ -81,9 +83,9 @@ impl Ring {
         };
         let first = self.points.partition_point(|(point, _)| *point < hash);
         let mut order = Vec::with_capacity(self.backends);
-        for (_, at) in self.points[first..].iter().chain(&self.points[..first]) {
-            if !order.contains(at) {
-                order.push(*at);
+        for (_, index) in self.points[first..].iter().chain(&self.points[..first]) {
+            if !order.contains(index) {
+                order.push(*index);
                 if order.len() == self.backends {
                     break;
                 }
@@ -93,36 +95,38 @@ impl Ring {
     }
 }
 
-fn little_endian(four: &[u8]) -> u32 {
-    u32::from_le_bytes(four.try_into().expect("the slice has four bytes"))
+fn little_endian(bytes: &[u8]) -> u32 {
+    u32::from_le_bytes(bytes.try_into().expect("the slice has four bytes"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn assert_has_points(ring: &Ring, expected: &[u32]) {
+        for expected in expected {
+            let is_on_ring = ring.points.iter().any(|(point, _)| point == expected);
+            assert!(is_on_ring, "{:x?}", &ring.points[..4]);
+        }
+    }
+
     /// The points match reference values from nginx and ketama.
     #[test]
     fn points_are_those_of_nginx_and_ketama() {
-        let has = |ring: &Ring, wanted: &[u32]| {
-            let is_there = |point: &u32| ring.points.iter().any(|(one, _)| one == point);
-            assert!(wanted.iter().all(is_there), "{:x?}", &ring.points[..4]);
-        };
-        has(
-            &Ring::crc32([("10.0.0.1:8080", 1)].into_iter()),
-            &[0xf1ea_5a8f, 0x4bd0_8e68, 0x84e5_eeee],
-        );
+        let nginx = Ring::crc32([("10.0.0.1:8080", 1)].into_iter());
+        assert_has_points(&nginx, &[0xf1ea_5a8f, 0x4bd0_8e68, 0x84e5_eeee]);
+
         let ketama = Ring::md5([("10.0.0.1:11211", 1)].into_iter());
-        has(&ketama, &[0x6209_2476, 0x0fe3_9fe2, 0x5c59_7f40, 0x7775_7e51]);
+        assert_has_points(&ketama, &[0x6209_2476, 0x0fe3_9fe2, 0x5c59_7f40, 0x7775_7e51]);
         assert_eq!(ketama.points.len(), 160);
     }
 
     #[test]
     fn keys_go_where_nginx_sends_them() {
         let ring = Ring::crc32([("10.0.0.1:8080", 1), ("10.0.0.2:8080", 1), ("10.0.0.3:8080", 1)].into_iter());
-        assert_eq!(
-            ["user1", "user2", "user42"].map(|key| ring.backends_for(key.as_bytes())[0]),
-            [0, 2, 2]
-        );
+        let backend_for = |key: &[u8]| ring.backends_for(key)[0];
+        assert_eq!(backend_for(b"user1"), 0);
+        assert_eq!(backend_for(b"user2"), 2);
+        assert_eq!(backend_for(b"user42"), 2);
     }
 }

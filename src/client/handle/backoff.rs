@@ -36,8 +36,8 @@ impl Client {
         }
     }
 
-    /// Returns a handle whose operations wait through an outage for as long as the [`RetryPolicy`] allows, instead of the
-    /// connect timeout. If the outage has already begun, the policy's limit starts now.
+    /// Returns a handle whose operations wait through an outage for as long as the [`RetryPolicy`] allows, instead of
+    /// the connect timeout. If the outage has already begun, the policy's limit starts now.
     ///
     /// A write is still sent only once, and can fail with [`ClientError::ConnectionLoss`].
     pub fn retrying(&self) -> Client {
@@ -77,26 +77,32 @@ impl Backoff {
             // Each attempt transfers the whole reply, so begin with the longest pause.
             self.retry_count = u32::MAX;
         }
+
         let is_transient = match error {
             ClientError::ConnectionLoss => true,
             // With a limit, the operation has already waited for all of it.
             ClientError::Unreachable { .. } => deadline.is_none(),
             _ => is_oversized || TRANSIENT_CODES.iter().any(|code| error.is(*code)),
         };
-        if !is_transient || deadline.is_some_and(|deadline| now >= deadline) {
+        let is_past_limit = deadline.is_some_and(|deadline| now >= deadline);
+        if !is_transient || is_past_limit {
             return Err(error);
         }
+
         let pause_ms = self.next_pause_ms();
         let pause = async {
             tracing::warn!(%error, pause_ms, "retrying");
-            let end = now.plus(pause_ms);
-            self.client
-                .sleep_until(deadline.map_or(end, |deadline| deadline.min(end)))
-                .await;
+            let mut end = now.plus(pause_ms);
+            if let Some(deadline) = deadline {
+                end = end.min(deadline);
+            }
+            self.client.sleep_until(end).await;
         };
+
         // A closed client has no driver that would end the pause.
         future::or(self.client.wait_for_state(State::is_final), pause).await;
-        self.client.retrying_since(since).connected().await.map(drop)
+        self.client.retrying_since(since).connected().await?;
+        Ok(())
     }
 
     /// Ends the series after a success.
@@ -108,6 +114,7 @@ impl Backoff {
     fn next_pause_ms(&mut self) -> i64 {
         let longest = millis(self.client.retry_policy.pause(self.retry_count));
         self.retry_count = self.retry_count.saturating_add(1);
-        longest - self.client.random().cast_signed().rem_euclid(longest / 2 + 1)
+        let jitter = self.client.random().cast_signed().rem_euclid(longest / 2 + 1);
+        longest - jitter
     }
 }

@@ -11,7 +11,7 @@ use futures_lite::StreamExt;
 use ids::Millis;
 
 use super::Client;
-use super::session::{Session, Task};
+use super::session::{Refusal, Session, Task};
 use crate::core::{Action, Core};
 use crate::injected_bug::InjectedClientBug;
 use crate::transport::Tls;
@@ -94,7 +94,10 @@ impl Client {
         self.shared.update(|session| {
             session.now = session.now.max(now);
             // Futures with a later deadline register it again when they are polled.
-            session.wakes.waiters |= session.alarm.take_if(|alarm| session.now >= *alarm).is_some();
+            if session.alarm.is_some_and(|alarm| session.now >= alarm) {
+                session.alarm = None;
+                session.wakes.waiters = true;
+            }
             session.with_core(Core::on_time);
         });
     }
@@ -125,6 +128,7 @@ impl Client {
         take(&mut self.shared.lock().actions)
     }
 
+    /// Returns the client's TLS settings, or `None` if it connects in plaintext.
     pub(crate) fn tls(&self) -> Option<&Tls> {
         self.shared.tls.as_ref()
     }
@@ -145,9 +149,11 @@ impl Client {
     pub(crate) fn set_refusal(&self, cause: String, valid_ms: i64) {
         tracing::debug!(%cause, "connection attempt refused");
         let mut session = self.shared.lock();
-        session.refusal = session
-            .disconnected_at
-            .map(|_| (cause.into(), session.now.plus(valid_ms)));
+        let is_disconnected = session.disconnected_at.is_some();
+        session.refusal = is_disconnected.then(|| Refusal {
+            cause: cause.into(),
+            valid_until: session.now.plus(valid_ms),
+        });
     }
 
     /// Returns when the last connection was lost, or `None` while there is one.
@@ -172,6 +178,7 @@ impl Client {
     }
 }
 
+/// Returns the earlier of the core's next timer and the deadline of a sleeping future.
 fn next_time(session: &Session) -> Option<Millis> {
-    session.core.next_time().into_iter().chain(session.alarm).min()
+    [session.core.next_time(), session.alarm].into_iter().flatten().min()
 }

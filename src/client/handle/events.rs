@@ -7,6 +7,7 @@ use proto::record::{RemoveWatchesRequest, Request};
 
 use super::Client;
 use super::session::{Listener, Session};
+use crate::chroot::Chroot;
 use crate::core::Event;
 use crate::watches::WatchKind;
 
@@ -56,9 +57,10 @@ impl Events {
     /// # Cancel safety
     /// No event is lost if the future is dropped.
     pub async fn recv(&self) -> Option<Event> {
-        let next = self.client.shared.when(|session| match self.pop(session) {
-            None => session.state.is_final().then_some(None),
-            event => Some(event),
+        let next = self.client.shared.when(|session| {
+            let event = self.pop(session);
+            let is_ready = event.is_some() || session.state.is_final();
+            is_ready.then_some(event)
         });
         next.await
     }
@@ -76,7 +78,8 @@ impl Events {
 
     /// Returns whether events were dropped since the last call.
     pub(crate) fn take_overflow(&self) -> bool {
-        take(&mut self.listener(&mut self.client.shared.lock()).has_overflowed)
+        let mut session = self.client.shared.lock();
+        take(&mut self.listener(&mut session).has_overflowed)
     }
 
     fn pop(&self, session: &mut Session) -> Option<Event> {
@@ -103,33 +106,31 @@ impl Events {
 impl Drop for Events {
     fn drop(&mut self) {
         self.client.shared.update(|session| {
-            let Some(Listener {
-                subtree,
-                watch_mode: Some(mode),
-                ..
-            }) = session.listeners.remove(&self.id)
-            else {
-                return;
-            };
-            if session
-                .listeners
-                .values()
-                .all(|other| other.watch_mode != Some(mode) || other.subtree != subtree)
+            if let Some(listener) = session.listeners.remove(&self.id)
+                && let Some(mode) = listener.watch_mode
             {
-                let path = subtree.absolute("/");
-                let exact_type = mode + WATCHER_TYPE_OFFSET;
-                let is_shared = session.core.has_other_watch(WatchKind::of_type(exact_type), &path);
-                let watcher_type = if is_shared { exact_type } else { WATCHER_TYPE_ANY };
-                // It is submitted under the lock, so that it precedes the `addWatch` of any later watcher. If there is
-                // no room or it fails, the watch stays until the session ends, and its events are ignored.
-                session.try_submit(
-                    &Request::RemoveWatches(RemoveWatchesRequest {
-                        path: Some(path),
-                        watcher_type,
-                    }),
-                    &[],
-                );
+                remove_unused_watch(session, &listener.subtree, mode);
             }
         });
     }
+}
+
+/// Removes the persistent watch of `mode` on the root of `subtree`, unless a listener still needs it.
+fn remove_unused_watch(session: &mut Session, subtree: &Chroot, mode: i32) {
+    let needs_watch = |listener: &Listener| listener.watch_mode == Some(mode) && listener.subtree == *subtree;
+    if session.listeners.values().any(needs_watch) {
+        return;
+    }
+
+    let path = subtree.absolute("/");
+    let exact_type = mode + WATCHER_TYPE_OFFSET;
+    let is_shared = session.core.has_other_watch(WatchKind::of_type(exact_type), &path);
+    let watcher_type = if is_shared { exact_type } else { WATCHER_TYPE_ANY };
+    let request = Request::RemoveWatches(RemoveWatchesRequest {
+        path: Some(path),
+        watcher_type,
+    });
+    // It is submitted under the lock, so that it precedes the `addWatch` of any later watcher. If there is no room or
+    // it fails, the watch stays until the session ends, and its events are ignored.
+    session.try_submit(&request, &[]);
 }

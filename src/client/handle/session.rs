@@ -28,6 +28,7 @@ const EVENTS_MAX: usize = 10_000;
 pub(super) type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 pub(super) type Answer = Result<Reply, Failure>;
 
+/// The session behind its mutex, and the means to wait for it to change.
 pub(super) struct Shared {
     session: Mutex<Session>,
     /// Notified after each watch event, state change and alarm.
@@ -38,6 +39,7 @@ pub(super) struct Shared {
     pub tls: Option<Tls>,
 }
 
+/// The core, and what handles and the driver exchange about it.
 pub(super) struct Session {
     pub core: Core,
     pub now: Millis,
@@ -52,8 +54,7 @@ pub(super) struct Session {
     /// When the last connection was lost. `None` while there is one.
     pub disconnected_at: Option<Millis>,
     pub connect_error: Option<Box<str>>,
-    /// Why a running server refuses clients, and until when that is assumed to be true.
-    pub refusal: Option<(Box<str>, Millis)>,
+    pub refusal: Option<Refusal>,
     /// What is wrong with a server's port. It explains more than `connect_error`, until the first connection.
     pub wrong_port: Option<Box<str>>,
     /// Whether every server certainly has the wrong port or TLS setting. False after the first connection.
@@ -77,6 +78,14 @@ pub(super) struct Session {
     pub wakes: Wakes,
 }
 
+/// Why a running server refuses clients.
+pub(super) struct Refusal {
+    pub cause: Box<str>,
+    /// Until when the cause is assumed to be true.
+    pub valid_until: Millis,
+}
+
+/// What must be woken, logged or answered after a change.
 #[derive(Default)]
 pub(super) struct Wakes {
     pub driver: bool,
@@ -96,6 +105,8 @@ pub(super) struct Listener {
 }
 
 impl Shared {
+    /// Creates the state of a client that has not connected yet. With a `clock`, each lock of the session reads the
+    /// time.
     pub fn new(core: Core, now: Millis, seed: u64, tls: Option<Tls>, clock: Option<fn() -> Millis>) -> Shared {
         let session = Session {
             core,
@@ -146,22 +157,30 @@ impl Shared {
         let result = change(&mut session);
         let wakes = take(&mut session.wakes);
         let has_room = session.core.has_room();
-        let driver = session.sleeping_driver.take_if(|_| wakes.driver);
+        let driver = if wakes.driver {
+            session.sleeping_driver.take()
+        } else {
+            None
+        };
         drop(session);
+
         for (state, id) in wakes.states {
             log_state(state, id);
         }
-        // A send fails if the caller has just been cancelled.
         for (caller, answer) in wakes.answers {
-            drop(caller.send(answer));
+            // A send fails if the caller has just been cancelled.
+            let _ = caller.send(answer);
         }
+
         if wakes.waiters {
             self.changed.notify(usize::MAX);
         }
         if has_room {
             self.room.notify(1);
         }
-        driver.into_iter().for_each(Waker::wake);
+        if let Some(driver) = driver {
+            driver.wake();
+        }
         result
     }
 
@@ -175,6 +194,7 @@ impl Shared {
         self.retry(&self.room, submit)
     }
 
+    /// Calls `check` now and after each notification, until it returns a value.
     fn retry<T>(
         &self,
         notifier: &Notifier,
@@ -188,6 +208,7 @@ impl Shared {
                     listener = None;
                     return Poll::Ready(found);
                 }
+
                 // After a new listener is registered, the loop checks again, so that no notification is missed.
                 listener = match &mut listener {
                     None => Some(notifier.listen()),
@@ -212,11 +233,10 @@ impl Session {
             return None;
         }
         let tampered = self.injected_bug.and_then(|bug| bug.tampered(request));
+        let to_send = tampered.as_ref().unwrap_or(request);
         let mut out = Vec::new();
         let (caller, reply) = oneshot::channel();
-        let id = self
-            .core
-            .submit_with(tampered.as_ref().unwrap_or(request), suffix, self.now, &mut out);
+        let id = self.core.submit_with(to_send, suffix, self.now, &mut out);
         self.callers.insert(id, caller);
         if *request == Request::CloseSession {
             // The lease has just ended, which lock holders must notice.
@@ -268,9 +288,9 @@ impl Session {
         for action in actions {
             match action {
                 Action::Answer(id, answer) => {
-                    self.wakes
-                        .answers
-                        .extend(self.callers.remove(&id).map(|caller| (caller, answer)));
+                    if let Some(caller) = self.callers.remove(&id) {
+                        self.wakes.answers.push((caller, answer));
+                    }
                 }
                 Action::Event(event) => self.on_event(&event),
                 Action::Become(state) => self.on_state(state),
@@ -280,11 +300,11 @@ impl Session {
     }
 
     fn on_event(&mut self, event: &Event) {
-        for listener in self
-            .listeners
-            .values_mut()
-            .filter(|one| one.subtree.relative(&event.path).is_some())
-        {
+        for listener in self.listeners.values_mut() {
+            let is_in_subtree = listener.subtree.relative(&event.path).is_some();
+            if !is_in_subtree {
+                continue;
+            }
             if listener.queue.len() < EVENTS_MAX {
                 listener.queue.push_back(event.clone());
             } else {
@@ -297,13 +317,14 @@ impl Session {
     fn on_state(&mut self, state: State) {
         if let State::Connected { .. } = state {
             self.disconnected_at = None;
-            self.connection_count = self.connection_count + 1;
+            self.connection_count += 1;
             self.wrong_port = None;
             self.refusal = None;
             self.is_misdirected = false;
         } else {
             self.disconnected_at.get_or_insert(self.now);
         }
+
         self.state = state;
         self.state_log.push(state);
         self.logged_id = self.core.session().unwrap_or(self.logged_id);
@@ -312,7 +333,7 @@ impl Session {
     }
 
     fn note_change(&mut self) {
-        self.change_count = self.change_count + 1;
+        self.change_count += 1;
         self.wakes.waiters = true;
     }
 }

@@ -19,6 +19,7 @@ pub(super) struct StateLog {
 }
 
 impl StateLog {
+    /// Creates a log whose only state, at position 0, is `initial`.
     pub fn new(initial: State) -> StateLog {
         StateLog {
             states: [initial].into(),
@@ -27,6 +28,7 @@ impl StateLog {
         }
     }
 
+    /// Appends a state, and drops the oldest if the log is full.
     pub fn push(&mut self, state: State) {
         if self.states.len() == STATES_MAX {
             if self.states.pop_front() == Some(State::Lost) {
@@ -48,10 +50,9 @@ impl StateLog {
             return Some((State::Lost, self.first));
         }
         let position = position.max(self.first);
-        Some((
-            *self.states.get(usize::try_from(position - self.first).ok()?)?,
-            position + 1,
-        ))
+        let index = usize::try_from(position - self.first).ok()?;
+        let state = *self.states.get(index)?;
+        Some((state, position + 1))
     }
 }
 

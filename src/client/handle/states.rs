@@ -13,17 +13,21 @@ use crate::core::State;
 /// The state at the call of [`Client::states`], and then every change in order. It ends after [`State::Closed`] or
 /// [`State::AuthFailed`], and does not keep the session open.
 ///
-/// A reader that is more than 1,000 states behind misses the oldest. If those include an expiry, it gets [`State::Lost`].
+/// A reader that is more than 1,000 states behind misses the oldest. If those include an expiry, it gets
+/// [`State::Lost`].
 pub struct States(Pin<Box<dyn Stream<Item = State> + Send + Sync>>);
 
 impl Client {
     /// Subscribes to the states of the session.
     pub fn states(&self) -> States {
-        let start = Some((Arc::clone(&self.shared), self.shared.lock().state_log.current()));
-        let states = stream::unfold(start, |reader| async move {
+        let position = self.shared.lock().state_log.current();
+        let reader = (Arc::clone(&self.shared), position);
+        // The reader is `None` after a final state.
+        let states = stream::unfold(Some(reader), |reader| async move {
             let (shared, position) = reader?;
             let (state, next) = shared.when(|session| session.state_log.read(position)).await;
-            Some((state, (!state.is_final()).then_some((shared, next))))
+            let reader = if state.is_final() { None } else { Some((shared, next)) };
+            Some((state, reader))
         });
         States(Box::pin(states.fuse()))
     }

@@ -70,10 +70,11 @@ impl Client {
         let Some(timeout_ms) = self.connect_timeout_ms else {
             return future::pending().await;
         };
-        let deadline = |lost_at: Millis| lost_at.max(self.waits_since).plus(timeout_ms);
-        self.shared
-            .when(|session| session.is_past(deadline(session.disconnected_at?)).then_some(()))
-            .await;
+        let timed_out = self.shared.when(|session| {
+            let waiting_since = session.disconnected_at?.max(self.waits_since);
+            session.is_past(waiting_since.plus(timeout_ms)).then_some(())
+        });
+        timed_out.await;
     }
 }
 
@@ -116,10 +117,13 @@ impl Client {
         loop {
             let changes = self.change_count();
             let is_connected = matches!(self.state(), State::Connected { .. });
-            if !self
-                .wait_for_change_until(changes, (!is_connected).then(|| self.now().plus(limit_ms)))
-                .await
-            {
+            let deadline = if is_connected {
+                None
+            } else {
+                Some(self.now().plus(limit_ms))
+            };
+            let has_changed = self.wait_for_change_until(changes, deadline).await;
+            if !has_changed {
                 return;
             }
         }

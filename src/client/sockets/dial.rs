@@ -56,8 +56,10 @@ pub(super) struct Link {
 impl Dial {
     /// Prepares the attempts, beginning with `first`. [`poll`](Dial::poll) starts them.
     pub fn new(client: &Client, first: Address) -> Dial {
-        let (mut untried, handshake) =
-            client.with_core(|core, _, _| (core.other_servers(&first), core.new_session_frame()));
+        let (mut untried, handshake) = client.with_core(|core, _, _| {
+            let others = core.other_servers(&first);
+            (others, core.new_session_frame())
+        });
         untried.push(first);
         Dial {
             untried,
@@ -94,32 +96,39 @@ impl Dial {
         if client.now() >= self.next_start
             && let Some(server) = self.untried.pop()
         {
-            tracing::debug!(%server, "connecting");
-            let service = client.with_core(|core, _, _| core.service().cloned());
-            let tls = client.tls().cloned();
-            self.connecting.push(spawn_blocking(waker, move || {
-                Some(connect(server, service.as_ref(), tls.as_ref()))
-            }));
-            self.next_start = client.now().plus(STAGGER_MS);
+            self.start_attempt(server, client, waker);
         }
+
         for attempt in std::mem::take(&mut self.connecting) {
-            match (attempt.try_recv(), &self.handshake) {
-                (Ok(Ok(link)), None) => return Some(link),
-                (Ok(Ok(mut link)), Some(handshake)) => {
+            match attempt.try_recv() {
+                Ok(Ok(mut link)) => {
+                    let Some(handshake) = &self.handshake else {
+                        return Some(link);
+                    };
                     link.handshake_sent = Some(client.now());
                     match link.send(handshake) {
                         Ok(()) => self.handshaking.push(link),
                         Err(error) => self.on_failure(client, explain(client, &error)),
                     }
                 }
-                (Ok(Err(error)), _) => self.on_failure(client, Some(error.to_string())),
-                (Err(TryRecvError::Disconnected), _) => self.on_failure(client, None),
-                (Err(TryRecvError::Empty), _) => self.connecting.push(attempt),
+                Ok(Err(error)) => self.on_failure(client, Some(error.to_string())),
+                Err(TryRecvError::Disconnected) => self.on_failure(client, None),
+                Err(TryRecvError::Empty) => self.connecting.push(attempt),
             }
         }
         self.poll_handshakes(client)
     }
 
+    fn start_attempt(&mut self, server: Address, client: &Client, waker: &Waker) {
+        tracing::debug!(%server, "connecting");
+        let service = client.with_core(|core, _, _| core.service().cloned());
+        let tls = client.tls().cloned();
+        let attempt = spawn_blocking(waker, move || Some(connect(server, service.as_ref(), tls.as_ref())));
+        self.connecting.push(attempt);
+        self.next_start = client.now().plus(STAGGER_MS);
+    }
+
+    /// Returns a connection on which the response to the handshake has begun, and drops those that have failed.
     fn poll_handshakes(&mut self, client: &Client) -> Option<Link> {
         for index in (0..self.handshaking.len()).rev() {
             let mut bytes = [0; FIRST_READ_BYTES];
@@ -141,7 +150,7 @@ impl Dial {
     }
 
     fn on_failure(&mut self, client: &Client, cause: Option<String>) {
-        for cause in cause {
+        if let Some(cause) = cause {
             client.set_connect_error(cause);
         }
         self.next_start = client.now();
@@ -151,8 +160,8 @@ impl Dial {
 /// Closes the sessions that the losing servers may still open. If that fails, they expire.
 impl Drop for Dial {
     fn drop(&mut self) {
-        for link in self.handshaking.iter_mut() {
-            drop(link.send(&framed(1, &Request::CloseSession)));
+        for link in &mut self.handshaking {
+            let _ = link.send(&framed(1, &Request::CloseSession));
         }
     }
 }
@@ -160,7 +169,8 @@ impl Drop for Dial {
 impl Link {
     /// Sends a frame that is small enough for the socket's buffer.
     fn send(&mut self, frame: &[u8]) -> io::Result<()> {
-        self.stream.write_all(frame).and_then(|()| self.stream.flush())
+        self.stream.write_all(frame)?;
+        self.stream.flush()
     }
 }
 
@@ -169,6 +179,7 @@ pub(super) fn explain(client: &Client, error: &io::Error) -> Option<String> {
     client.tls()?.explain(error)
 }
 
+/// Returns whether a read or write on a non-blocking socket only needs to be tried again later.
 pub(super) fn is_retryable(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted)
 }
@@ -181,9 +192,9 @@ pub(super) fn spawn_blocking<T: Send + 'static>(
     let (sender, receiver) = mpsc::channel();
     let waker = waker.clone();
     let work = move || {
-        // The send fails if the caller has abandoned the result.
-        for done in work() {
-            drop(sender.send(done));
+        if let Some(result) = work() {
+            // The send fails if the caller has abandoned the result.
+            let _ = sender.send(result);
         }
         drop(sender);
         waker.wake();

@@ -17,7 +17,7 @@ const SERVERS_MAX: usize = 9;
 /// The progress of the check.
 pub(super) enum PortCheck {
     Unscheduled,
-    Due(Millis, Vec<Address>),
+    Due { time: Millis, servers: Vec<Address> },
     Started,
 }
 
@@ -28,23 +28,29 @@ impl PortCheck {
             let mut servers = client.with_core(|core, _, _| core.other_servers(first));
             servers.push(first.clone());
             servers.sort();
-            *self = PortCheck::Due(client.now().plus(millis(PATIENCE)), servers);
+            let time = client.now().plus(millis(PATIENCE));
+            *self = PortCheck::Due { time, servers };
         }
     }
 
     /// Returns when [`on_time`](PortCheck::on_time) must be called.
     pub fn next_time(&self) -> Option<Millis> {
-        let PortCheck::Due(time, _) = self else { return None };
+        let PortCheck::Due { time, .. } = self else { return None };
         Some(*time)
     }
 
     /// Starts the check on another thread, if it is due and still needed.
     pub fn on_time(&mut self, client: &Client, waker: &Waker) {
-        if self.next_time().is_some_and(|time| client.now() >= time)
-            && let PortCheck::Due(_, servers) = std::mem::replace(self, PortCheck::Started)
-            && client.connection_count() == 0
-        {
+        let PortCheck::Due { time, servers } = self else { return };
+        if client.now() < *time {
+            return;
+        }
+        let servers = std::mem::take(servers);
+        *self = PortCheck::Started;
+
+        if client.connection_count() == 0 {
             let client = client.for_background();
+            // The check reports to the client, so its result is not needed.
             drop(spawn_blocking(waker, move || check(&client, &servers)));
         }
     }
@@ -54,15 +60,19 @@ impl PortCheck {
 fn check(client: &Client, servers: &[Address]) -> Option<()> {
     let tls = client.tls().cloned();
     let ask = move |server: &Address| Ok(diagnose(server, Port::Client, tls.as_ref()));
-    let results = future::block_on(survey(&servers[..servers.len().min(SERVERS_MAX)], ask));
-    let problems = servers
-        .iter()
-        .zip(results)
-        .filter_map(|(server, result)| Some((server, result.ok()??)));
-    let problems: Vec<_> = problems.collect();
+    let diagnosed = &servers[..servers.len().min(SERVERS_MAX)];
+    let results = future::block_on(survey(diagnosed, ask));
+    let mut problems = Vec::new();
+    for (server, result) in diagnosed.iter().zip(results) {
+        if let Ok(Some(problem)) = result {
+            problems.push((server, problem));
+        }
+    }
+
     // One server that may be right is worth waiting for.
     let is_hopeless = problems.iter().filter(|(_, problem)| problem.is_certain).count() == servers.len();
-    let (server, problem) = problems.iter().min_by_key(|(_, problem)| !problem.is_certain)?;
+    let first_certain = problems.iter().find(|(_, problem)| problem.is_certain);
+    let (server, problem) = first_certain.or(problems.first())?;
     let text = if servers.len() == 1 {
         problem.to_string()
     } else {

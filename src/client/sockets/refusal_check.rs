@@ -19,10 +19,23 @@ const INTERVAL_MS: i64 = 1_000;
 /// How long a reason is reported. The server may have stopped since.
 const VALID_MS: i64 = 3 * INTERVAL_MS;
 
+/// The queries of one client.
 #[derive(Default)]
 pub(super) struct RefusalCheck {
-    /// When the last query started, and a channel that closes when it ends.
-    last: Option<(Millis, Receiver<()>)>,
+    last: Option<Query>,
+}
+
+/// A query on another thread.
+struct Query {
+    started: Millis,
+    /// A channel that closes when the query ends.
+    ended: Receiver<()>,
+}
+
+impl Query {
+    fn has_ended(&self) -> bool {
+        self.ended.try_recv() != Err(TryRecvError::Empty)
+    }
 }
 
 impl RefusalCheck {
@@ -33,19 +46,18 @@ impl RefusalCheck {
         let is_idle = self
             .last
             .as_ref()
-            .is_none_or(|(started, end)| is_due(*started) && end.try_recv() != Err(TryRecvError::Empty));
+            .is_none_or(|last| is_due(last.started) && last.has_ended());
         if is_idle && client.disconnected_at().is_some_and(is_due) {
             let client = client.for_background();
-            self.last = Some((now, spawn_blocking(Waker::noop(), move || query(&client, &server))));
+            let ended = spawn_blocking(Waker::noop(), move || query(&client, &server));
+            self.last = Some(Query { started: now, ended });
         }
     }
 }
 
 fn query(client: &Client, server: &Address) -> Option<()> {
-    let reason = reason(
-        &send_command_with(server, "srvr", client.tls()).ok()??,
-        client.last_zxid_seen(),
-    )?;
+    let response = send_command_with(server, "srvr", client.tls()).ok().flatten()?;
+    let reason = reason(&response, client.last_zxid_seen())?;
     client.set_refusal(format!("{server}{REFUSES_CLIENTS}{reason}"), VALID_MS);
     Some(())
 }
@@ -75,9 +87,13 @@ mod tests {
     #[test]
     fn only_a_server_that_refuses_clients_has_a_reason() {
         assert!(reason("Zxid: 0x4\nMode: leader\n", 5).unwrap().contains("set up again"));
+
         let reason = |response| reason(response, 0);
         assert!(reason("Mode: read-only\n").unwrap().contains("read-only"));
         assert!(reason("Mode: leader\n").unwrap().contains("leaderServes"));
-        assert_eq!(["", "Mode: follower\n", "HTTP/1.1 400"].map(reason), [None; 3]);
+
+        for response in ["", "Mode: follower\n", "HTTP/1.1 400"] {
+            assert_eq!(reason(response), None, "{response}");
+        }
     }
 }
