@@ -25,8 +25,15 @@ pub(crate) struct Background<T> {
 /// The state of a task.
 #[derive(Debug)]
 pub(crate) struct Shared<T> {
-    state: Mutex<(T, Option<ClientError>)>,
+    status: Mutex<Status<T>>,
     changed: Event,
+}
+
+#[derive(Debug)]
+struct Status<T> {
+    state: T,
+    /// The error with which the task has failed, if it has.
+    error: Option<ClientError>,
 }
 
 impl<T: Send + 'static> Background<T> {
@@ -38,16 +45,18 @@ impl<T: Send + 'static> Background<T> {
         cleanup: impl Future<Output = ()> + Send + 'static,
     ) -> Background<T> {
         let shared = Arc::new(Shared {
-            state: Mutex::new((state, None)),
+            status: Mutex::new(Status { state, error: None }),
             changed: Event::new(),
         });
-        let [(wanted, is_wanted), (is_running, running)] = [(); 2].map(|()| bounded(1));
+        let (wanted, is_wanted) = bounded(1);
+        let (is_running, running) = bounded(1);
+
         let task = Box::pin(task(shared.clone()));
         let reported = shared.clone();
         client.spawn(async move {
             let failed = async {
                 let Err(error) = task.await;
-                reported.lock().1 = Some(error);
+                reported.lock().error = Some(error);
                 reported.changed.notify(usize::MAX);
             };
             future::or(closed(&is_wanted), failed).await;
@@ -62,13 +71,17 @@ impl<T: Send + 'static> Background<T> {
         }
     }
 
+    /// Returns the handle with which the task was spawned.
     pub fn client(&self) -> &Client {
         &self.client
     }
 
     /// Returns the error with which the task has failed, if it has.
     pub fn check(&self) -> Result<(), ClientError> {
-        self.shared.lock().1.clone().map_or(Ok(()), Err)
+        match &self.shared.lock().error {
+            Some(error) => Err(error.clone()),
+            None => Ok(()),
+        }
     }
 
     /// Reads the state.
@@ -87,14 +100,18 @@ impl<T: Send + 'static> Background<T> {
             let changed = self.shared.changed.listen();
             let has_ended = self.running.is_closed();
             {
-                let (state, error) = &mut *self.shared.lock();
-                match (check(state), error) {
-                    (Some(found), _) => return Ok(found),
-                    (None, Some(error)) => return Err(error.clone()),
-                    // The driver drops its tasks when the client is closed.
-                    (None, None) if has_ended => return Err(ClientError::SessionExpired),
-                    (None, None) => {}
+                let mut status = self.shared.lock();
+                if let Some(found) = check(&mut status.state) {
+                    return Ok(found);
                 }
+                if let Some(error) = &status.error {
+                    return Err(error.clone());
+                }
+            }
+
+            if has_ended {
+                // The driver drops its tasks when the client is closed.
+                return Err(ClientError::SessionExpired);
             }
             future::or(changed, closed(&self.running)).await;
         }
@@ -110,12 +127,12 @@ impl<T: Send + 'static> Background<T> {
 impl<T> Shared<T> {
     /// Reads the state.
     pub fn read<R>(&self, read: impl FnOnce(&T) -> R) -> R {
-        read(&self.lock().0)
+        read(&self.lock().state)
     }
 
     /// Changes the state, and wakes the waiters.
     pub fn update<R>(&self, change: impl FnOnce(&mut T) -> R) -> R {
-        let result = change(&mut self.lock().0);
+        let result = change(&mut self.lock().state);
         self.changed.notify(usize::MAX);
         result
     }
@@ -131,8 +148,8 @@ impl<T> Shared<T> {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, (T, Option<ClientError>)> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, Status<T>> {
+        self.status.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

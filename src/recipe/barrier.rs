@@ -15,6 +15,7 @@
 //! Both guards need the zxid of the watch event, which ZooKeeper sends only since 3.9. They do not cover a lost
 //! connection, or an earlier group that is still leaving the same path.
 
+use client::Events;
 use client::core::Failure;
 use client::error::ClientError;
 use client::handle::Client;
@@ -23,7 +24,7 @@ use client::znodes::{CreateMode, delete};
 use ids::Millis;
 use tree::code::Code;
 
-use crate::ephemerals::{Cleanup, Ephemerals, uuid};
+use crate::ephemerals::{Cleanup, Ephemerals, random_uuid};
 use crate::paths::{child, validate};
 use crate::recovery::waiting;
 
@@ -36,10 +37,9 @@ const READY: &str = "ready";
 /// If the server rejects a request.
 pub async fn close(client: &Client, path: &str) -> Result<(), ClientError> {
     validate(path)?;
-    client
-        .ensure(path, CreateMode::Persistent)
-        .await
-        .inspect(|()| client.note_created(path))
+    client.ensure(path, CreateMode::Persistent).await?;
+    client.note_created(path);
+    Ok(())
 }
 
 /// Opens a barrier, which releases all waiters.
@@ -91,6 +91,7 @@ struct Arrival {
     cleanup: Cleanup,
 }
 
+/// The result of waiting for the rest of the group.
 enum WaitOutcome {
     Admitted,
     TimedOut,
@@ -133,13 +134,6 @@ impl DoubleBarrier {
         let client = &self.client;
         let ready = self.ready();
         let events = client.events();
-        // Returns the zxid of each creation of `ready` that was reported since the last call, or -1 if it is unknown.
-        let creations = || -> Vec<i64> {
-            std::iter::from_fn(|| events.take())
-                .filter(|event| event.change == Change::Created && *event.path == *ready)
-                .map(|event| event.zxid)
-                .collect()
-        };
         client.prepare_lease();
         let mut arrival = self.new_arrival();
         loop {
@@ -147,12 +141,17 @@ impl DoubleBarrier {
             let opened = client.exists(&ready, true).await?.map(|stat| stat.czxid);
             if let Some(place) = Ephemerals::create_or_replace(client, &arrival.path, self.owner.as_bytes()).await? {
                 let arrived = *arrival.czxid.get_or_insert(place.token());
+                let mut ready_zxids = take_creations(&events, &ready);
+                if let Some(czxid) = opened {
+                    ready_zxids.push(czxid);
+                }
+
                 // A `ready` that was created before we arrived belongs to an earlier group.
-                let saw_ready = opened.into_iter().chain(creations()).any(|zxid| arrived < zxid);
-                match self
-                    .wait_for_group(place.session(), arrived, saw_ready, &creations, deadline)
-                    .await?
-                {
+                let saw_ready = ready_zxids.iter().any(|zxid| arrived < *zxid);
+                let outcome = self
+                    .wait_for_group(place.session(), arrived, saw_ready, &events, deadline)
+                    .await?;
+                match outcome {
                     WaitOutcome::Admitted => {
                         arrival.cleanup.disarm();
                         return Ok(Some(place));
@@ -165,6 +164,8 @@ impl DoubleBarrier {
                     WaitOutcome::SessionEnded => {}
                 }
             }
+
+            // The session has ended. The znode may outlive it, because the server expires it later.
             client.sync(&arrival.path).await?;
             match client.exists(&arrival.path, false).await? {
                 Some(stat) => arrival.czxid = arrival.czxid.or(Some(stat.czxid)),
@@ -182,7 +183,7 @@ impl DoubleBarrier {
         session: i64,
         arrived: i64,
         mut saw_ready: bool,
-        creations: impl Fn() -> Vec<i64>,
+        events: &Events,
         deadline: Option<Millis>,
     ) -> Result<WaitOutcome, ClientError> {
         let client = &self.client;
@@ -190,11 +191,12 @@ impl DoubleBarrier {
         while client.session() == Some(session) {
             let changes = client.change_count();
             // Check the events too, because a participant may have entered, left and deleted `ready` before we read it.
-            saw_ready |= !creations().is_empty();
+            saw_ready |= !take_creations(events, &ready).is_empty();
             let opened = client.exists(&ready, true).await?;
             if saw_ready || opened.is_some_and(|opened| arrived < opened.czxid) {
                 return Ok(WaitOutcome::Admitted);
             }
+
             if let Some(opened) = opened {
                 if self.is_occupied(opened.czxid).await? {
                     return Ok(WaitOutcome::Admitted);
@@ -203,27 +205,37 @@ impl DoubleBarrier {
                 client.remove(&ready).await?;
                 continue;
             }
-            let here = self.children().await?.len();
-            if here >= self.members as usize {
-                match client.create(&ready, &[], CreateMode::Persistent).await {
-                    Ok((_, ours)) => {
-                        saw_ready = true;
-                        // A kazoo participant that has already deleted `ready` would mistake this one for a participant,
-                        // and wait for it to leave.
-                        if creations().iter().any(|zxid| (arrived..ours.czxid).contains(zxid)) {
-                            client.remove(&ready).await?;
-                        }
-                    }
-                    Err(Failure::Code(code)) if code != Code::NodeExists.to_i32() => {
-                        return Err(ClientError::refused(code, &ready));
-                    }
-                    Err(_) => {}
-                }
+
+            let present = self.children().await?.len();
+            if present >= self.members as usize {
+                saw_ready = self.create_ready(arrived, events).await?;
             } else if !client.wait_for_change_until(changes, deadline).await {
                 return Ok(WaitOutcome::TimedOut);
             }
         }
         Ok(WaitOutcome::SessionEnded)
+    }
+
+    /// Creates `ready`, as the participant that has arrived with the transaction `arrived`. Returns false if it already
+    /// exists, or the outcome is unknown.
+    async fn create_ready(&self, arrived: i64, events: &Events) -> Result<bool, ClientError> {
+        let ready = self.ready();
+        let created = match self.client.create(&ready, &[], CreateMode::Persistent).await {
+            Ok((_, stat)) => stat.czxid,
+            Err(Failure::Code(code)) if code != Code::NodeExists.to_i32() => {
+                return Err(ClientError::refused(code, &ready));
+            }
+            Err(_) => return Ok(false),
+        };
+
+        // A kazoo participant that has already deleted `ready` would mistake this one for a participant, and wait for
+        // it to leave.
+        let creations = take_creations(events, &ready);
+        let was_created_before = creations.iter().any(|zxid| (arrived..created).contains(zxid));
+        if was_created_before {
+            self.client.remove(&ready).await?;
+        }
+        Ok(true)
     }
 
     /// Lists the barrier's children, without the server's own znode at the root.
@@ -234,7 +246,7 @@ impl DoubleBarrier {
     }
 
     fn new_arrival(&self) -> Arrival {
-        let path = child(&self.path, &uuid([self.client.random(), self.client.random()]));
+        let path = child(&self.path, &random_uuid(&self.client));
         Arrival {
             cleanup: Cleanup::remove_in_any_session(&self.client, &path),
             path,
@@ -276,19 +288,20 @@ impl DoubleBarrier {
         let mut group: Option<Vec<String>> = None;
         loop {
             let mut names = self.children().await?;
-            names.retain(|name| name != READY && group.as_ref().is_none_or(|group| group.contains(name)));
+            names.retain(|name| name != READY);
             names.sort_unstable();
-            group.get_or_insert_with(|| names.clone());
+            match &group {
+                Some(group) => names.retain(|name| group.contains(name)),
+                None => group = Some(names.clone()),
+            }
+
             let own = names.iter().position(|name| name == place.name());
-            let other = match (own, &names[..]) {
+            let awaited = match (own, &names[..]) {
                 (_, []) => return Ok(()),
                 (Some(_), [_]) => {
+                    let ops = vec![delete(place.paths()[0].as_str()), delete(self.ready())];
                     // The multi fails if a kazoo client left first and already deleted `ready`.
-                    if client
-                        .multi(vec![delete(place.paths()[0].as_str()), delete(self.ready())])
-                        .await
-                        .is_err()
-                    {
+                    if client.multi(ops).await.is_err() {
                         self.withdraw(place).await;
                     }
                     return Ok(());
@@ -301,7 +314,15 @@ impl DoubleBarrier {
                 }
                 (None, [lowest, ..]) => lowest,
             };
-            until_deleted(client, &child(&self.path, other), None).await?;
+            until_deleted(client, &child(&self.path, awaited), None).await?;
         }
     }
+}
+
+/// Takes all waiting events, and returns the zxid of each creation of `path` among them, or -1 if it is unknown.
+fn take_creations(events: &Events, path: &str) -> Vec<i64> {
+    std::iter::from_fn(|| events.take())
+        .filter(|event| event.change == Change::Created && *event.path == *path)
+        .map(|event| event.zxid)
+        .collect()
 }

@@ -20,7 +20,7 @@ use futures_lite::future;
 use proto::frame::REPLY_TOO_LARGE;
 
 use crate::background::{Background, Shared};
-use crate::paths::{child, validate};
+use crate::paths::{absolute, validate};
 use crate::recovery::recovering;
 use crate::view::{Depth, View, ZnodeChange};
 use batch::{Batch, ZnodeState};
@@ -31,15 +31,15 @@ pub(crate) const ROUNDS_MAX: usize = 100;
 
 /// A local copy of a subtree. It follows changes, reconnects and new sessions until it is dropped.
 ///
-/// It uses [`Client::watch`], with its limit on ZooKeeper 3.6 to 3.8. If the server has no persistent watches, each change
-/// causes a full read.
+/// It uses [`Client::watch`], with its limit on ZooKeeper 3.6 to 3.8. If the server has no persistent watches, each
+/// change causes a full read.
 #[derive(Debug)]
 pub struct Cache(Background<Contents>);
 
 /// The contents of a [`Cache`] at one time.
 ///
-/// A znode is read when it is created or its data is set. The fields of its `Stat` that describe its children or its ACL
-/// are from that time.
+/// A znode is read when it is created or its data is set. The fields of its `Stat` that describe its children or its
+/// ACL are from that time.
 #[derive(Clone, Debug, Default)]
 pub struct Snapshot {
     path: String,
@@ -79,35 +79,14 @@ impl Cache {
         });
         let background = client.for_background().retrying();
         let root = root.to_owned();
-        let task = |shared: Arc<Shared<Contents>>| async move {
-            let is_loaded = || shared.read(|contents| contents.is_loaded);
-            let attempt = || async {
-                let Err(error) = follow(&background, &root, depth, &shared).await;
-                if is_oversized(&error) {
-                    if !is_loaded() {
-                        return Ok(error);
-                    }
-                    shared.update(|contents| contents.stall = Some(error.clone()));
-                }
-                Err(error)
-            };
-            let (Ok(error) | Err(error)) = recovering(&background, attempt).await;
-            if is_loaded() && error != ClientError::SessionExpired {
-                tracing::warn!(path = root, %error, "the cache has stopped");
-            }
-            Err(error)
+        let task = |shared: Arc<Shared<Contents>>| async move { Err(run(&background, &root, depth, &shared).await) };
+        let contents = Contents {
+            snapshot,
+            ..Contents::default()
         };
-        let task = Background::spawn(
-            client,
-            Contents {
-                snapshot,
-                ..Contents::default()
-            },
-            task,
-            async {},
-        );
-        task.when(|contents| contents.is_loaded.then(|| contents.take_changes()))
-            .await?;
+        let task = Background::spawn(client, contents, task, async {});
+
+        task.when(Contents::finish_loading).await?;
         Ok(Cache(task))
     }
 
@@ -122,12 +101,12 @@ impl Cache {
         self.0.read(|contents| contents.snapshot.clone())
     }
 
-    /// Waits until the cache has every write that was acknowledged before the call. [`Snapshot::check_access`] describes
-    /// the exception.
+    /// Waits until the cache has every write that was acknowledged before the call. [`Snapshot::check_access`]
+    /// describes the exception.
     ///
     /// # Errors
-    /// `NoAuth` while the root may not be read; the cache is then empty. The error of its last read while a child list is
-    /// too large; it then keeps its contents. In both cases it recovers by itself.
+    /// `NoAuth` while the root may not be read; the cache is then empty. The error of its last read while a child list
+    /// is too large; it then keeps its contents. In both cases it recovers by itself.
     ///
     /// Any other error if the cache has stopped. [`get`](Cache::get) and [`snapshot`](Cache::snapshot) then keep
     /// returning its last contents.
@@ -135,6 +114,7 @@ impl Cache {
         let client = self.0.client().retrying();
         let root = self.snapshot().path.clone();
         recovering(&client, || client.sync(&root)).await?;
+
         let number = self.0.update(|contents| {
             contents.syncs_requested += 1;
             contents.syncs_requested
@@ -150,11 +130,11 @@ impl Cache {
     /// Each change is returned to only one caller.
     ///
     /// # Errors
-    /// Once if the root has become unreadable (`NoAuth`), or a child list exceeds 64 MiB. The next call waits until the cache
-    /// has recovered, and returns what has changed meanwhile.
+    /// Once if the root has become unreadable (`NoAuth`), or a child list exceeds 64 MiB. The next call waits until the
+    /// cache has recovered, and returns what has changed meanwhile.
     ///
-    /// Any other error if the cache has stopped, because the client is closed, its retry policy gives up, or a request is
-    /// rejected.
+    /// Any other error if the cache has stopped, because the client is closed, its retry policy gives up, or a request
+    /// is rejected.
     ///
     /// # Cancel safety
     /// No change is lost if the future is dropped.
@@ -182,9 +162,9 @@ impl Snapshot {
 
     /// Checks that no znode was left out because of its ACL.
     ///
-    /// Servers report neither changes to an ACL nor changes to znodes that the client may not read. The cache notices that
-    /// such a znode was created or deleted, but not that its data was set. A cached znode that becomes unreadable can
-    /// therefore keep its last readable value until the next connection.
+    /// Servers report neither changes to an ACL nor changes to znodes that the client may not read. The cache notices
+    /// that such a znode was created or deleted, but not that its data was set. A cached znode that becomes unreadable
+    /// can therefore keep its last readable value until the next connection.
     ///
     /// # Errors
     /// `NoAuth`, with the path of the first such znode.
@@ -192,12 +172,11 @@ impl Snapshot {
         let Some(below) = self.denied.first() else {
             return Ok(());
         };
-        Err(ClientError::refused(
-            Code::NoAuth.to_i32(),
-            &absolute(&self.path, below),
-        ))
+        let path = absolute(&self.path, below);
+        Err(ClientError::refused(Code::NoAuth.to_i32(), &path))
     }
 
+    /// Returns the path of the cache's root.
     pub(crate) fn path(&self) -> &str {
         &self.path
     }
@@ -211,6 +190,29 @@ impl Snapshot {
     }
 }
 
+/// Follows the subtree through all transient errors, and returns the error that stops the cache.
+async fn run(client: &Client, root: &str, depth: Depth, shared: &Shared<Contents>) -> ClientError {
+    let is_loaded = || shared.read(|contents| contents.is_loaded);
+    // An attempt that returns its error as `Ok` is not retried.
+    let attempt = || async {
+        let Err(error) = follow(client, root, depth, shared).await;
+        if is_oversized(&error) {
+            if !is_loaded() {
+                return Ok(error);
+            }
+            shared.update(|contents| contents.stall = Some(error.clone()));
+        }
+        Err(error)
+    };
+
+    let (Ok(error) | Err(error)) = recovering(client, attempt).await;
+    if is_loaded() && error != ClientError::SessionExpired {
+        tracing::warn!(path = root, %error, "the cache has stopped");
+    }
+    error
+}
+
+/// Reads the subtree, and then publishes its changes until a request fails.
 async fn follow(
     client: &Client,
     root: &str,
@@ -228,28 +230,22 @@ async fn follow(
         if is_syncing || is_due {
             reader.retry_denied(&published).await?;
         }
-        if is_syncing || (is_due && reader.is_count_due()) {
+        let needs_count = is_syncing || (is_due && reader.is_count_due());
+        if needs_count {
             reader.request_count();
         }
+
         let batch = reader.read_changes(&published).await?;
         // Applying the batch would copy a snapshot that is still in use.
         drop(published);
         if let Some(batch) = batch {
-            if matches!(batch.znodes.get(""), Some(ZnodeState::Denied)) && !shared.read(|contents| contents.is_loaded) {
-                return Err(ClientError::refused(Code::NoAuth.to_i32(), root));
-            }
-            tracing::debug!(
-                path = root,
-                znodes = batch.znodes.len(),
-                full = batch.is_full,
-                "updated the cache"
-            );
-            shared.update(|contents| contents.apply(batch));
+            publish(root, batch, shared)?;
         }
         shared.update(|contents| contents.syncs_done = syncs);
         if is_due {
             recheck_at = client.now().plus(RECHECK_INTERVAL_MS);
         }
+
         let changed = async {
             client.wait_for_change_until(changes, Some(recheck_at)).await;
         };
@@ -257,50 +253,63 @@ async fn follow(
     }
 }
 
+/// Applies a batch to the cache. Fails if it is the first, and the root may not be read.
+fn publish(root: &str, batch: Batch, shared: &Shared<Contents>) -> Result<(), ClientError> {
+    let is_root_denied = batch.znodes.get("").is_some_and(ZnodeState::is_denied);
+    if is_root_denied && !shared.read(|contents| contents.is_loaded) {
+        return Err(ClientError::refused(Code::NoAuth.to_i32(), root));
+    }
+
+    tracing::debug!(
+        path = root,
+        znodes = batch.znodes.len(),
+        full = batch.is_full,
+        "updated the cache"
+    );
+    shared.update(|contents| contents.apply(batch));
+    Ok(())
+}
+
 /// Returns whether a reply is too large for the client, or probably for a proxy, because the read was already retried.
 fn is_oversized(error: &ClientError) -> bool {
     error.code() == REPLY_TOO_LARGE || *error == ClientError::ConnectionLoss
 }
 
-/// Converts a path that is relative to `root`, whose own relative path is empty.
-fn absolute(root: &str, below: &str) -> String {
-    if below.is_empty() {
-        root.to_owned()
-    } else {
-        child(root, below)
-    }
-}
-
 impl Contents {
-    fn apply(
-        &mut self,
-        Batch {
+    /// Updates the snapshot, and records what has changed for the next report.
+    fn apply(&mut self, batch: Batch) {
+        let Batch {
             mut znodes,
             is_full,
             is_consistent,
-        }: Batch,
-    ) {
+        } = batch;
         let snapshot = Arc::make_mut(&mut self.snapshot);
         if is_full {
             for path in snapshot.view.0.keys().chain(&snapshot.denied) {
                 znodes.entry(path.clone()).or_insert(ZnodeState::Absent);
             }
         }
+
         self.has_other_change |= snapshot.is_consistent != is_consistent;
         snapshot.is_consistent = is_consistent;
         self.is_loaded = true;
         self.stall = None;
+
         for (path, state) in znodes {
-            self.has_other_change |= match state {
-                ZnodeState::Denied => snapshot.denied.insert(path.clone()),
-                _ => snapshot.denied.remove(&path),
+            let has_access_changed = if state.is_denied() {
+                snapshot.denied.insert(path.clone())
+            } else {
+                snapshot.denied.remove(&path)
             };
+            self.has_other_change |= has_access_changed;
+
             if path.is_empty() {
                 let root = state.into_znode();
                 self.has_other_change |= ZnodeChange::between("", snapshot.root.as_ref(), root.as_ref()).is_some();
                 snapshot.root = root;
                 continue;
             }
+
             let previous = match state.into_znode() {
                 Some(znode) => snapshot.view.0.insert(path.clone(), znode),
                 None => snapshot.view.0.remove(&path),
@@ -310,6 +319,15 @@ impl Contents {
                 self.reported.insert(path, reported);
             }
         }
+    }
+
+    /// Returns `Some` once the subtree has been read. Those first contents are not reported as changes.
+    fn finish_loading(&mut self) -> Option<()> {
+        if !self.is_loaded {
+            return None;
+        }
+        self.take_changes();
+        Some(())
     }
 
     /// Returns the result of the call of [`Cache::sync`] with this number, once there is one.
@@ -341,7 +359,11 @@ impl Contents {
             .iter()
             .filter_map(|(path, old)| ZnodeChange::between(path, old.as_ref(), view.get(path)))
             .collect();
-        (take(&mut self.has_other_change) || !changes.is_empty()).then_some(changes)
+        let has_other_change = take(&mut self.has_other_change);
+        if changes.is_empty() && !has_other_change {
+            return None;
+        }
+        Some(changes)
     }
 }
 
@@ -354,15 +376,15 @@ mod tests {
     #[test]
     fn znodes_that_come_and_go_unreported_use_no_memory() {
         let mut contents = Contents::default();
-        for state in [
-            ZnodeState::Present(Znode {
-                data: Vec::new(),
-                stat: Stat::default(),
-            }),
-            ZnodeState::Absent,
-        ] {
+        let znode = Znode {
+            data: Vec::new(),
+            stat: Stat::default(),
+        };
+
+        for state in [ZnodeState::Present(znode), ZnodeState::Absent] {
+            let znodes = [("a".to_owned(), state)].into();
             contents.apply(Batch {
-                znodes: [("a".to_owned(), state)].into(),
+                znodes,
                 ..Batch::default()
             });
         }

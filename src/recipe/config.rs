@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use client::error::ClientError;
 use client::handle::Client;
-use client::znodes::{CreateMode, MultiError, Znode};
+use client::znodes::{CreateMode, MultiError, Znode, parent};
 use proto::record::{DeleteRequest, MultiOp, SetDataRequest, Stat};
 use tree::code::Code;
 
@@ -34,7 +34,8 @@ pub type RawSettings = BTreeMap<String, Vec<u8>>;
 /// # Errors
 /// The same as [`read_raw`] and [`text`].
 pub async fn read(client: &Client, root: &str, watch: bool) -> Result<Settings, ClientError> {
-    decode(&read_raw(client, root, watch).await?).map_err(|problem| ClientError::invalid_data(root, problem))
+    let settings = read_raw(client, root, watch).await?;
+    decode(&settings).map_err(|problem| ClientError::invalid_data(root, problem))
 }
 
 /// Decodes all values.
@@ -42,10 +43,11 @@ pub async fn read(client: &Client, root: &str, watch: bool) -> Result<Settings, 
 /// # Errors
 /// The same as [`text`].
 pub fn decode(settings: &RawSettings) -> Result<Settings, String> {
-    settings
-        .iter()
-        .map(|(key, value)| Ok((key.clone(), text(key, value)?.to_owned())))
-        .collect()
+    let mut decoded = Settings::new();
+    for (key, value) in settings {
+        decoded.insert(key.clone(), text(key, value)?.to_owned());
+    }
+    Ok(decoded)
 }
 
 /// Decodes the value of the setting `key`.
@@ -79,7 +81,8 @@ pub async fn read_raw(client: &Client, root: &str, watch: bool) -> Result<RawSet
 /// Returns the settings in a snapshot of a [`Cache`](crate::Cache) with [`Depth::All`].
 ///
 /// # Errors
-/// If a setting may not be read, or the snapshot is not consistent. The cache reports a change when it is again.
+/// If a setting may not be read, or the snapshot is not consistent. The cache reports a change once it is consistent
+/// again.
 pub fn from_snapshot(snapshot: &Snapshot) -> Result<RawSettings, ClientError> {
     snapshot.check_access()?;
     if snapshot.is_consistent() {
@@ -106,22 +109,21 @@ fn key_of(path: &str) -> String {
     path.replace('/', ".")
 }
 
+/// Returns whether a znode is a setting: a leaf, or an inner znode with data.
 fn is_setting(view: &View, path: &str, node: &Znode) -> bool {
     !node.data.is_empty() || !has_children(view, path)
 }
 
 fn has_children(view: &View, path: &str) -> bool {
-    let first = format!("{path}/");
-    view.0
-        .range(first.clone()..)
-        .next()
-        .is_some_and(|(next, _)| next.starts_with(&first))
+    let prefix = format!("{path}/");
+    let mut following = view.0.range(prefix.clone()..);
+    following.next().is_some_and(|(next, _)| next.starts_with(&prefix))
 }
 
 /// Atomically sets the `wanted` settings, and then removes the `unwanted` ones.
 ///
-/// A setting that exists is changed in its znode, in either layout. A new one gets Archaius's layout if a child of `root`
-/// has a dot in its name. Removing a setting also removes the empty parents that it would leave behind.
+/// A setting that exists is changed in its znode, in either layout. A new one gets Archaius's layout if a child of
+/// `root` has a dot in its name. Removing a setting also removes the empty parents that it would leave behind.
 ///
 /// # Errors
 /// If the server rejects a request, or if [`ATTEMPTS_MAX`] attempts are lost or conflict with other writes.
@@ -142,32 +144,33 @@ pub async fn write(
             view,
             ops: Vec::new(),
         };
+
         plan.set(wanted);
         plan.unset(unwanted);
         if plan.ops.is_empty() {
             return Ok(());
         }
+
         // The root appears together with its first settings, so that no reader sees it empty.
         if client.exists(root, false).await?.is_none() {
-            plan.ops
-                .insert(0, client.create_op(root.to_owned(), &[], CreateMode::Persistent));
+            let create_root = client.create_op(root.to_owned(), &[], CreateMode::Persistent);
+            plan.ops.insert(0, create_root);
         }
+
         match client.multi(plan.ops).await {
             Ok(_) => return Ok(()),
             Err(MultiError::Refused { code, .. }) if code == Code::NoNode.to_i32() => {
-                client
-                    .ensure(
-                        root.rsplit_once('/').map_or("", |(parent, _)| parent),
-                        CreateMode::Persistent,
-                    )
-                    .await?;
+                client.ensure(parent(root), CreateMode::Persistent).await?;
             }
             Err(MultiError::Refused { code, .. }) if CONFLICTS.map(Code::to_i32).contains(&code) => {}
             Err(MultiError::Refused { code, .. }) => return Err(ClientError::refused(code, root)),
             // The write is idempotent, so it is safe to retry.
-            Err(MultiError::ConnectionLoss | MultiError::SessionLost) => drop(client.connected().await?),
+            Err(MultiError::ConnectionLoss | MultiError::SessionLost) => {
+                client.connected().await?;
+            }
         }
     }
+
     let problem = format!("{ATTEMPTS_MAX} attempts were lost or conflicted with other writes");
     Err(ClientError::invalid_data(
         root,
@@ -193,27 +196,31 @@ impl<'a> Plan<'a> {
                 paths.push(if is_flat { key.clone() } else { key.replace('.', "/") });
             }
             for path in paths {
-                for (end, _) in path.match_indices('/') {
-                    if !self.view.0.contains_key(&path[..end]) {
-                        self.put(&path[..end], &[]);
-                    }
-                }
+                self.create_ancestors(&path);
                 self.put(&path, value.as_bytes());
             }
         }
     }
 
+    /// Creates the missing znodes between the root and `path`.
+    fn create_ancestors(&mut self, path: &str) {
+        for (end, _) in path.match_indices('/') {
+            let ancestor = &path[..end];
+            if !self.view.0.contains_key(ancestor) {
+                self.put(ancestor, &[]);
+            }
+        }
+    }
+
     fn unset(&mut self, unwanted: &[String]) {
-        for path in unwanted
-            .iter()
-            .flat_map(|key| self.paths_of(key))
-            .collect::<BTreeSet<_>>()
-        {
+        let paths: BTreeSet<String> = unwanted.iter().flat_map(|key| self.paths_of(key)).collect();
+        for path in paths {
             // Parents sort first, so one that is cleared here is deleted with its last child.
             if has_children(&self.view, &path) {
                 self.put(&path, &[]);
                 continue;
             }
+
             self.delete(&path);
             // An empty znode without children would be read as a setting.
             for (end, _) in path.rmatch_indices('/') {
@@ -228,41 +235,42 @@ impl<'a> Plan<'a> {
 
     /// Returns the znodes that hold the setting `key`. There are several if both layouts were used for it.
     fn paths_of(&self, key: &str) -> Vec<String> {
+        // In both layouts, the path starts with the key's first component.
         let first = key.split('.').next().unwrap_or(key);
-        let near = self
-            .view
-            .0
-            .range(first.to_owned()..)
-            .take_while(|(path, _)| path.starts_with(first));
-        let holds =
-            |path: &str, node| path.len() == key.len() && key_of(path) == key && is_setting(&self.view, path, node);
-        near.filter(|(path, node)| holds(path, node))
-            .map(|(path, _)| path.clone())
-            .collect()
+        let following = self.view.0.range(first.to_owned()..);
+
+        let mut paths = Vec::new();
+        for (path, node) in following.take_while(|(path, _)| path.starts_with(first)) {
+            let has_key = path.len() == key.len() && key_of(path) == key;
+            if has_key && is_setting(&self.view, path, node) {
+                paths.push(path.clone());
+            }
+        }
+        paths
     }
 
+    /// Sets the data of a znode, or creates it.
     fn put(&mut self, below: &str, data: &'a [u8]) {
         let path = child(self.root, below);
         let stat = Stat {
             version: ANY_VERSION,
             ..Stat::default()
         };
-        self.ops.push(
-            match self.view.0.insert(
-                below.to_owned(),
-                Znode {
-                    data: data.to_vec(),
-                    stat,
-                },
-            ) {
-                Some(_) => MultiOp::SetData(SetDataRequest {
-                    path: Some(path.into()),
-                    data: Some(data),
-                    version: ANY_VERSION,
-                }),
-                None => self.client.create_op(path, data, CreateMode::Persistent),
-            },
-        );
+        let node = Znode {
+            data: data.to_vec(),
+            stat,
+        };
+        let previous = self.view.0.insert(below.to_owned(), node);
+
+        let op = match previous {
+            Some(_) => MultiOp::SetData(SetDataRequest {
+                path: Some(path.into()),
+                data: Some(data),
+                version: ANY_VERSION,
+            }),
+            None => self.client.create_op(path, data, CreateMode::Persistent),
+        };
+        self.ops.push(op);
     }
 
     /// Deletes a znode, unless another client has given it a value since it was read.
@@ -294,12 +302,8 @@ mod tests {
             ("log", "info"),
             ("log/a", "b"),
         ];
-        let view = View(
-            nodes
-                .iter()
-                .map(|(path, data)| ((*path).to_owned(), node(data)))
-                .collect(),
-        );
+        let view = View(nodes.map(|(path, data)| (path.to_owned(), node(data))).into());
+
         let expected = [
             ("db.url", "x"),
             ("db.user", ""),

@@ -52,17 +52,29 @@ impl Form {
     /// # Errors
     /// See [`FormError`].
     pub fn read(data: &[u8], form: Option<Form>) -> Result<(i64, Form), FormError> {
-        if form.is_none() && matches!(data.len(), 4 | 8) && is_text(data) {
+        let has_binary_length = data.len() == size_of::<i32>() || data.len() == size_of::<i64>();
+        if form.is_none() && has_binary_length && is_text(data) {
             return Err(FormError::Ambiguous);
         }
-        let text = || std::str::from_utf8(data).ok().and_then(|text| text.trim().parse().ok());
-        let int = || data.try_into().ok().map(|bytes| i64::from(i32::from_be_bytes(bytes)));
-        let long = || data.try_into().ok().map(i64::from_be_bytes);
-        let all = [(Form::Text, text()), (Form::Int, int()), (Form::Long, long())];
-        let mut possible = all.into_iter().filter(|(one, _)| form.is_none_or(|form| form == *one));
-        possible
-            .find_map(|(form, value)| Some((value?, form)))
-            .ok_or(FormError::None)
+
+        let candidates = match &form {
+            Some(form) => std::slice::from_ref(form),
+            None => &[Form::Text, Form::Int, Form::Long],
+        };
+        for &candidate in candidates {
+            if let Some(value) = candidate.decode(data) {
+                return Ok((value, candidate));
+            }
+        }
+        Err(FormError::None)
+    }
+
+    fn decode(self, data: &[u8]) -> Option<i64> {
+        match self {
+            Form::Long => data.try_into().ok().map(i64::from_be_bytes),
+            Form::Int => data.try_into().ok().map(i32::from_be_bytes).map(i64::from),
+            Form::Text => str::from_utf8(data).ok()?.trim().parse().ok(),
+        }
     }
 
     /// Encodes a number, or returns `None` if it does not fit.
@@ -73,6 +85,11 @@ impl Form {
             Form::Text => value.to_string().into_bytes(),
         })
     }
+}
+
+/// Returns whether a write was rejected because the znode has changed, or appeared, since it was read.
+fn is_conflict(code: i32) -> bool {
+    code == Code::BadVersion.to_i32() || code == Code::NodeExists.to_i32()
 }
 
 fn is_text(data: &[u8]) -> bool {
@@ -88,6 +105,14 @@ pub struct Counter {
     once: ExactlyOnce,
 }
 
+/// What a read has found in a counter's znode.
+struct Reading {
+    value: i64,
+    form: Form,
+    /// The znode's version, or `None` if it does not exist.
+    version: Option<i32>,
+}
+
 impl Counter {
     /// Creates a handle for the counter at `path`. `form` selects the encoding if the data is ambiguous.
     pub fn new(client: &Client, path: &str, form: Option<Form>) -> Counter {
@@ -99,17 +124,16 @@ impl Counter {
         }
     }
 
-    /// Returns the value, its encoding and the znode's version. A missing znode has the value 0 and no version.
-    async fn read(&self) -> Result<(i64, Form, Option<i32>), ClientError> {
-        let Some(node) = self.client.get(&self.path, false).await? else {
-            return Ok((0, self.form.unwrap_or(Form::Long), None));
+    /// Reads the counter. A missing or empty znode has the value 0.
+    async fn read(&self) -> Result<Reading, ClientError> {
+        let node = self.client.get(&self.path, false).await?;
+        let (value, form) = match &node {
+            Some(node) if !node.data.is_empty() => Form::read(&node.data, self.form)
+                .map_err(|error| ClientError::invalid_data(&self.path, error.to_string()))?,
+            _ => (0, self.form.unwrap_or(Form::Long)),
         };
-        if node.data.is_empty() {
-            return Ok((0, self.form.unwrap_or(Form::Long), Some(node.stat.version)));
-        }
-        let (value, form) = Form::read(&node.data, self.form)
-            .map_err(|error| ClientError::invalid_data(&self.path, error.to_string()))?;
-        Ok((value, form, Some(node.stat.version)))
+        let version = node.map(|node| node.stat.version);
+        Ok(Reading { value, form, version })
     }
 
     /// Returns the current value.
@@ -118,7 +142,7 @@ impl Counter {
     /// If the server rejects a request, or the znode does not hold a number.
     pub async fn get(&self) -> Result<i64, ClientError> {
         self.client.sync(&self.path).await?;
-        self.read().await.map(|(value, ..)| value)
+        Ok(self.read().await?.value)
     }
 
     /// Applies `change` to the value and returns the new value. `change` returns `None` on overflow.
@@ -127,14 +151,14 @@ impl Counter {
     /// If the server rejects a request, the new value does not fit, or the outcome can no longer be determined.
     pub async fn change(&mut self, change: impl Fn(i64) -> Option<i64>) -> Result<i64, ClientError> {
         loop {
-            let (value, form, version) = self.read().await?;
-            let next = change(value).and_then(|next| Some((next, form.write(next)?)));
-            let (next, data) = next.ok_or_else(|| {
-                ClientError::invalid_data(
-                    &self.path,
-                    format!("the counter is {value}, and the update would overflow"),
-                )
-            })?;
+            let Reading { value, form, version } = self.read().await?;
+            let overflow = || {
+                let problem = format!("the counter is {value}, and the update would overflow");
+                ClientError::invalid_data(&self.path, problem)
+            };
+            let next = change(value).ok_or_else(overflow)?;
+            let data = form.write(next).ok_or_else(overflow)?;
+
             let op = match version {
                 Some(version) => set(&self.path, &data, version),
                 None => self.client.create_op(self.path.as_str(), &data, CreateMode::Persistent),
@@ -145,8 +169,7 @@ impl Counter {
                     self.client.ensure(parent(&self.path), CreateMode::Persistent).await?;
                 }
                 // Another client updated the counter first.
-                Err(OnceError::Refused { op: 0, code })
-                    if [Code::BadVersion, Code::NodeExists].map(Code::to_i32).contains(&code) => {}
+                Err(OnceError::Refused { op: 0, code }) if is_conflict(code) => {}
                 Err(error) => return Err(error.into_client_error(&self.path)),
             }
         }
@@ -168,6 +191,7 @@ mod tests {
             assert_eq!(Form::read(data, None), Ok((value, form)));
             assert_eq!(form.write(value).as_deref(), Some(data));
         }
+
         for text in ["2024", "true", "yes\n", "día", "disabled"] {
             assert_eq!(Form::read(text.as_bytes(), None), Err(FormError::Ambiguous), "{text}");
         }

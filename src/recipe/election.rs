@@ -39,7 +39,8 @@ pub struct Participant {
 /// # Errors
 /// If the server rejects a request.
 pub async fn participants(client: &Client, path: &str) -> Result<Vec<Participant>, ClientError> {
-    Ok(in_order(&View::read(client, path, Depth::One, false).await?))
+    let view = View::read(client, path, Depth::One, false).await?;
+    Ok(in_order(&view))
 }
 
 /// Returns each candidate's name in queue order, starting with the leader.
@@ -47,27 +48,25 @@ pub async fn participants(client: &Client, path: &str) -> Result<Vec<Participant
 /// # Errors
 /// If the server rejects a request.
 pub async fn candidates(client: &Client, path: &str) -> Result<Vec<String>, ClientError> {
-    Ok(participants(client, path)
-        .await?
-        .into_iter()
-        .map(|candidate| candidate.owner)
-        .collect())
+    let participants = participants(client, path).await?;
+    Ok(participants.into_iter().map(|candidate| candidate.owner).collect())
 }
 
 impl Participant {
-    fn of(Znode { data, stat }: &Znode, is_holder: bool, is_shared: bool) -> Participant {
-        let owner = String::from_utf8_lossy(data).into_owned();
+    /// Describes the owner of `znode`, as the exclusive holder.
+    fn exclusive_holder(znode: &Znode) -> Participant {
         Participant {
-            owner,
-            is_holder,
-            is_shared,
-            session: stat.ephemeral_owner,
-            token: stat.czxid,
-            joined_ms: stat.ctime,
+            owner: String::from_utf8_lossy(&znode.data).into_owned(),
+            is_holder: true,
+            is_shared: false,
+            session: znode.stat.ephemeral_owner,
+            token: znode.stat.czxid,
+            joined_ms: znode.stat.ctime,
         }
     }
 }
 
+/// Returns the participants among the children of a lock, in queue order.
 fn in_order(view: &View) -> Vec<Participant> {
     let mut contenders: Vec<_> = view
         .0
@@ -78,16 +77,20 @@ fn in_order(view: &View) -> Vec<Participant> {
     // A Ringkeeper participant has several znodes, created in one transaction. List it only once.
     let mut transactions = HashSet::new();
     contenders.retain(|(_, node)| transactions.insert(node.stat.czxid));
-    let holders = contenders
-        .iter()
-        .take_while(|(contender, _)| contender.is_reader())
-        .count()
-        .max(1);
-    let participants = contenders
-        .into_iter()
-        .enumerate()
-        .map(|(position, (contender, node))| Participant::of(node, position < holders, contender.is_reader()));
-    participants.collect()
+
+    // The lock is held by all readers at the front of the queue, or else by the first contender.
+    let front_readers = contenders.iter().take_while(|(contender, _)| contender.is_reader());
+    let holders = front_readers.count().max(1);
+
+    let mut participants = Vec::new();
+    for (position, (contender, node)) in contenders.into_iter().enumerate() {
+        participants.push(Participant {
+            is_holder: position < holders,
+            is_shared: contender.is_reader(),
+            ..Participant::exclusive_holder(node)
+        });
+    }
+    participants
 }
 
 #[cfg(test)]
@@ -112,9 +115,10 @@ mod tests {
             ("config", node(1, "")),
         ];
         let view = View(nodes.into_iter().map(|(name, node)| (name.to_owned(), node)).collect());
+
         let listed: Vec<_> = in_order(&view)
             .into_iter()
-            .map(|one| (one.owner, one.is_holder))
+            .map(|candidate| (candidate.owner, candidate.is_holder))
             .collect();
         assert_eq!(listed, [("ours".into(), true), ("kazoo".into(), false)]);
     }

@@ -41,18 +41,22 @@ pub(super) struct Cleanup {
 }
 
 impl Cleanup {
+    fn new(client: &Client, task: impl Future<Output = ()> + Send + 'static) -> Cleanup {
+        Cleanup {
+            client: client.clone(),
+            task: Some(Box::pin(task)),
+        }
+    }
+
     /// Returns a cleanup that deletes `path` in the current or a later session. No other client may use that name.
     pub fn remove_in_any_session(client: &Client, path: &str) -> Cleanup {
         let background = client.for_background();
         let path = path.to_owned();
         // If the delete fails, the znode stays until the server expires its session.
-        let task = Box::pin(async move { drop(background.remove(&path).await) });
-        Cleanup {
-            client: client.clone(),
-            task: Some(task),
-        }
+        Cleanup::new(client, async move { drop(background.remove(&path).await) })
     }
 
+    /// Drops the cleanup without running it.
     pub fn disarm(mut self) {
         self.task = None;
     }
@@ -60,7 +64,7 @@ impl Cleanup {
 
 impl Drop for Cleanup {
     fn drop(&mut self) {
-        for task in self.task.take() {
+        if let Some(task) = self.task.take() {
             self.client.spawn(task);
         }
     }
@@ -68,11 +72,12 @@ impl Drop for Cleanup {
 
 /// Returns the sequence number at the end of a sequential znode's name.
 pub fn sequence_number(name: &str) -> Option<i64> {
-    let digits = name.get(name.len().checked_sub(DIGITS)?..)?;
-    digits
-        .bytes()
-        .all(|byte| byte.is_ascii_digit())
-        .then(|| digits.parse().ok())?
+    let start = name.len().checked_sub(DIGITS)?;
+    let digits = name.get(start..)?;
+    if !digits.bytes().all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+    digits.parse().ok()
 }
 
 /// A random name prefix, by which the creator can find its znode after a lost reply.
@@ -86,23 +91,33 @@ impl Id {
     /// Returns the name prefix in Curator's or kazoo's format. The kazoo form starts with a letter, so that it sorts
     /// after Curator's sequence numbers.
     fn prefix(&self, ending: &str) -> String {
-        match ending.starts_with('-') {
-            true => format!("_c_{}{ending}", uuid(self.0)),
-            false => format!("{:016x}{:016x}{ending}", self.0[0] | 0xa << 60, self.0[1]),
+        if ending.starts_with('-') {
+            return format!("_c_{}{ending}", uuid(self.0));
         }
+        let [high, low] = self.0;
+        let high = high | (0xa << 60);
+        format!("{high:016x}{low:016x}{ending}")
     }
 }
 
 /// Formats 128 random bits as a version 4 UUID.
 pub fn uuid([high, low]: [u64; 2]) -> String {
-    let high = high & !0xf000 | 0x4000;
-    let low = low & !(0b11 << 62) | 0b10 << 62;
-    let a = high >> 32;
-    let b = high >> 16 & 0xffff;
-    let c = high & 0xffff;
-    let d = low >> 48;
-    let e = low & 0xffff_ffff_ffff;
-    format!("{a:08x}-{b:04x}-{c:04x}-{d:04x}-{e:012x}")
+    // Set the version to 4, and the variant to that of RFC 4122.
+    let high = (high & !0xf000) | 0x4000;
+    let low = (low & !(0b11 << 62)) | (0b10 << 62);
+    format!(
+        "{:08x}-{:04x}-{:04x}-{:04x}-{:012x}",
+        high >> 32,
+        (high >> 16) & 0xffff,
+        high & 0xffff,
+        low >> 48,
+        low & 0xffff_ffff_ffff
+    )
+}
+
+/// Returns a new UUID from the client's seeded generator.
+pub(crate) fn random_uuid(client: &Client) -> String {
+    uuid([client.random(), client.random()])
 }
 
 impl Ephemerals {
@@ -125,17 +140,14 @@ impl Ephemerals {
         let session = client.connected().await?;
         let id = Id::new(client);
         let prefixes: Vec<String> = endings.iter().map(|ending| child(dir, &id.prefix(ending))).collect();
-        let none = Ephemerals {
+
+        let not_yet_found = Ephemerals {
             client: client.for_background(),
             paths: Vec::new(),
             czxid: 0,
             session,
         };
-        let task = Box::pin(none.remove_found(dir.to_owned(), prefixes.clone()));
-        let cleanup = Cleanup {
-            client: client.clone(),
-            task: Some(task),
-        };
+        let cleanup = Cleanup::new(client, not_yet_found.remove_found(dir.to_owned(), prefixes.clone()));
         let created = Ephemerals::create_sequential(client, session, dir, &prefixes, data).await?;
         cleanup.disarm();
         Ok(created)
@@ -148,7 +160,7 @@ impl Ephemerals {
         prefixes: &[String],
         data: &[u8],
     ) -> Result<Option<Ephemerals>, ClientError> {
-        let of = |paths, czxid| Ephemerals {
+        let ephemerals = |paths, czxid| Ephemerals {
             client: client.clone(),
             paths,
             czxid,
@@ -159,23 +171,15 @@ impl Ephemerals {
                 .iter()
                 .map(|prefix| client.create_op(prefix.as_str(), data, CreateMode::EphemeralSequential));
             match client.bound_to(session).multi(ops.collect()).await {
-                Ok((done, czxid)) => {
-                    let path = |done| {
-                        if let OpOutcome::Created(path) = done {
-                            Some(path.into_string())
-                        } else {
-                            None
-                        }
-                    };
-                    return Ok(Some(of(done.into_iter().filter_map(path).collect(), czxid)));
-                }
+                Ok((outcomes, czxid)) => return Ok(Some(ephemerals(created_paths(outcomes), czxid))),
                 Err(MultiError::Refused { code, .. }) if code == Code::NoNode.to_i32() => {
                     client.ensure(dir, CreateMode::Persistent).await?;
                 }
                 Err(MultiError::Refused { code, .. }) => return Err(ClientError::refused(code, dir)),
                 Err(MultiError::SessionLost) => {}
                 Err(MultiError::ConnectionLoss) => {
-                    let found = of(find(client, dir, prefixes).await?, 0);
+                    let paths = find(client, dir, prefixes).await?;
+                    let found = ephemerals(paths, 0);
                     if found.paths.len() == prefixes.len()
                         && let Some(stat) = client.exists(&found.paths[0], false).await?
                     {
@@ -205,42 +209,39 @@ impl Ephemerals {
     ) -> Result<Option<Ephemerals>, ClientError> {
         validate(path)?;
         let session = client.connected().await?;
-        let mut before: Option<Stat> = None;
+        let ephemerals = |czxid| Ephemerals {
+            client: client.clone(),
+            paths: vec![path.to_owned()],
+            czxid,
+            session,
+        };
+        let mut existing: Option<Stat> = None;
         while client.connected().await? == session {
-            // Delete the old znode, so that watchers see that it was replaced.
-            let old = before.take().map(|_| delete(path));
-            let ops = old
-                .into_iter()
-                .chain([client.create_op(path, data, CreateMode::Ephemeral)]);
-            match client.bound_to(session).multi(ops.collect()).await {
-                Ok((_, czxid)) => {
-                    let paths = vec![path.to_owned()];
-                    return Ok(Some(Ephemerals {
-                        client: client.clone(),
-                        paths,
-                        czxid,
-                        session,
-                    }));
-                }
+            let mut ops = Vec::new();
+            if existing.take().is_some() {
+                // Delete the old znode, so that watchers see that it was replaced.
+                ops.push(delete(path));
+            }
+            ops.push(client.create_op(path, data, CreateMode::Ephemeral));
+
+            match client.bound_to(session).multi(ops).await {
+                Ok((_, czxid)) => return Ok(Some(ephemerals(czxid))),
                 Err(MultiError::Refused { op: 0, code }) if code == Code::NoNode.to_i32() => {
                     client.ensure(parent(path), CreateMode::Container).await?;
                 }
                 Err(MultiError::Refused { code, .. }) if code != Code::NodeExists.to_i32() => {
                     return Err(ClientError::refused(code, path));
                 }
+                // The znode exists, or the outcome is unknown. Either way, it may be ours.
                 Err(_) => {
                     client.sync(path).await?;
-                    before = client.exists(path, false).await?;
-                    if let Some(stat) = before.filter(|stat| stat.ephemeral_owner == session)
-                        && client.get(path, false).await?.is_some_and(|znode| znode.data == data)
+                    existing = client.exists(path, false).await?;
+                    if let Some(stat) = existing
+                        && stat.ephemeral_owner == session
+                        && let Some(znode) = client.get(path, false).await?
+                        && znode.data == data
                     {
-                        let paths = vec![path.to_owned()];
-                        return Ok(Some(Ephemerals {
-                            client: client.clone(),
-                            paths,
-                            czxid: stat.czxid,
-                            session,
-                        }));
+                        return Ok(Some(ephemerals(stat.czxid)));
                     }
                 }
             }
@@ -256,20 +257,17 @@ impl Ephemerals {
         validate(path)?;
         let session = client.connected().await?;
         // The UUID identifies our znode after a lost reply.
-        let data = format!("{owner} {}", uuid([client.random(), client.random()]));
-        let of = |czxid| Ephemerals {
+        let data = format!("{owner} {}", random_uuid(client));
+        let ephemerals = |czxid| Ephemerals {
             client: client.clone(),
             paths: vec![path.to_owned()],
             czxid,
             session,
         };
         while client.connected().await? == session {
-            match client
-                .bound_to(session)
-                .create(path, data.as_bytes(), CreateMode::Ephemeral)
-                .await
-            {
-                Ok((_, stat)) => return Ok(Some(of(stat.czxid))),
+            let bound = client.bound_to(session);
+            match bound.create(path, data.as_bytes(), CreateMode::Ephemeral).await {
+                Ok((_, stat)) => return Ok(Some(ephemerals(stat.czxid))),
                 Err(Failure::Code(code)) if code == Code::NodeExists.to_i32() => return Ok(None),
                 Err(Failure::Code(code)) if code == Code::NoNode.to_i32() => {
                     client.ensure(parent(path), CreateMode::Persistent).await?;
@@ -279,7 +277,7 @@ impl Ephemerals {
                 Err(Failure::ConnectionLoss) => {
                     client.sync(path).await?;
                     match client.get(path, false).await? {
-                        Some(node) if node.data == data.as_bytes() => return Ok(Some(of(node.stat.czxid))),
+                        Some(node) if node.data == data.as_bytes() => return Ok(Some(ephemerals(node.stat.czxid))),
                         Some(_) => return Ok(None),
                         None => {}
                     }
@@ -309,10 +307,12 @@ impl Ephemerals {
         self.czxid
     }
 
+    /// Returns the handle that created the znodes.
     pub(super) fn client(&self) -> &Client {
         &self.client
     }
 
+    /// Returns whether the session that owns the znodes is still the client's.
     pub(super) fn has_session(&self) -> bool {
         self.client.session() == Some(self.session)
     }
@@ -342,10 +342,7 @@ impl Ephemerals {
     /// Returns a cleanup that deletes the znodes.
     pub(super) fn remove_on_drop(&self) -> Cleanup {
         let znodes = self.for_background();
-        Cleanup {
-            client: self.client.clone(),
-            task: Some(Box::pin(async move { znodes.delete().await })),
-        }
+        Cleanup::new(&self.client, async move { znodes.delete().await })
     }
 
     /// Deletes the znodes, unless they have already been deleted with their session. If the server rejects that, it is
@@ -355,10 +352,9 @@ impl Ephemerals {
     /// If the future is dropped after its first poll, the znodes are deleted in the background.
     pub async fn remove(&self) {
         let cleanup = self.remove_on_drop();
-        if !matches!(
-            self.during_session(self.for_background().try_delete()).await,
-            Some(Err(_))
-        ) {
+        let outcome = self.during_session(self.for_background().try_delete()).await;
+        let was_rejected = matches!(outcome, Some(Err(_)));
+        if !was_rejected {
             cleanup.disarm();
         }
     }
@@ -393,8 +389,8 @@ impl Ephemerals {
         self.clean_up(|| self.try_delete()).await;
     }
 
-    /// Repeats `step` after transient errors for as long as the session lasts, whatever the user's retry policy is, because
-    /// a forgotten znode blocks other clients. After any other error, the znodes stay until the session ends.
+    /// Repeats `step` after transient errors for as long as the session lasts, whatever the user's retry policy is,
+    /// because a forgotten znode blocks other clients. After any other error, the znodes stay until the session ends.
     async fn clean_up<T, F: Future<Output = Result<T, ClientError>>>(&self, step: impl FnMut() -> F) -> Option<T> {
         let client = self.client.with_retry_policy(RetryPolicy::default());
         self.during_session(recovering(&client, step)).await?.ok()
@@ -404,11 +400,8 @@ impl Ephemerals {
         let Some(first) = self.paths.first() else { return Ok(()) };
         // After the session, a znode of the same name belongs to another client.
         let client = self.client.bound_to(self.session);
-        if client
-            .multi(self.paths.iter().map(|path| delete(path.as_str())).collect())
-            .await
-            .is_err()
-        {
+        let ops = self.paths.iter().map(|path| delete(path.as_str())).collect();
+        if client.multi(ops).await.is_err() {
             for path in &self.paths {
                 client.remove(path).await?;
             }
@@ -416,6 +409,14 @@ impl Ephemerals {
         tracing::debug!(path = first, "deleted the ephemeral znode");
         Ok(())
     }
+}
+
+fn created_paths(outcomes: Vec<OpOutcome>) -> Vec<String> {
+    let paths = outcomes.into_iter().filter_map(|outcome| match outcome {
+        OpOutcome::Created(path) => Some(path.into_string()),
+        OpOutcome::Other => None,
+    });
+    paths.collect()
 }
 
 /// Returns the znodes below `dir` whose paths start with one of the prefixes, in order of sequence number.
@@ -444,6 +445,7 @@ mod tests {
     fn a_number_has_ten_digits() {
         assert_eq!(sequence_number("x-lock-0000000012"), Some(12));
         assert_eq!(sequence_number("0000000012"), Some(12));
+
         for name in ["lock-000000001", "x-lock-00000000a2", "", "héllo-é"] {
             assert_eq!(sequence_number(name), None, "{name}");
         }

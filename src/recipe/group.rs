@@ -10,7 +10,7 @@ use client::handle::Client;
 use client::znodes::Znode;
 
 use crate::barrier::until_deleted;
-use crate::ephemerals::{Ephemerals, uuid};
+use crate::ephemerals::{Ephemerals, random_uuid};
 use crate::paths::child;
 use crate::recovery::recovering;
 use crate::view::{Depth, View};
@@ -41,22 +41,27 @@ pub struct Member {
 impl Member {
     /// Decodes a child of the group's znode.
     pub fn of(node: &str, znode: &Znode) -> Member {
-        let is_id = |id: &str| id.len() == ID_LEN && id.bytes().all(|byte| byte.is_ascii_hexdigit());
-        let data = || znode.data.clone();
-        match node.split_once('-') {
-            _ if node.contains(PARTY) => Member {
+        if node.contains(PARTY) {
+            return Member {
                 name: String::from_utf8_lossy(&znode.data).into_owned(),
                 data: Vec::new(),
-            },
-            // kazoo's ShallowParty.
-            Some((id, name)) if is_id(id) => Member {
+            };
+        }
+
+        // kazoo's ShallowParty.
+        let is_id = |id: &str| id.len() == ID_LEN && id.bytes().all(|byte| byte.is_ascii_hexdigit());
+        if let Some((id, name)) = node.split_once('-')
+            && is_id(id)
+        {
+            return Member {
                 name: name.to_owned(),
                 data: Vec::new(),
-            },
-            _ => Member {
-                name: node.to_owned(),
-                data: data(),
-            },
+            };
+        }
+
+        Member {
+            name: node.to_owned(),
+            data: znode.data.clone(),
         }
     }
 }
@@ -81,7 +86,7 @@ pub fn member_znode(client: &Client, group: &str, member: &Member, layout: Layou
     match layout {
         Layout::Curator => (child(group, &member.name), member.data.clone()),
         Layout::Kazoo => {
-            let id = uuid([client.random(), client.random()]).replace('-', "");
+            let id = random_uuid(client).replace('-', "");
             (child(group, &format!("{id}{PARTY}")), member.name.clone().into_bytes())
         }
     }
@@ -94,7 +99,8 @@ pub fn member_znode(client: &Client, group: &str, member: &Member, layout: Layou
 /// If the server rejects a request, the client is closed, or its retry policy gives up.
 ///
 /// # Cancel safety
-/// If the future is dropped, the znode remains until the session ends. A [`Registration`](crate::Registration) deletes it.
+/// If the future is dropped, the znode remains until the session ends. A [`Registration`](crate::Registration) deletes
+/// it.
 pub async fn keep_registered(
     client: &Client,
     path: &str,
@@ -108,10 +114,10 @@ pub async fn keep_registered(
         };
         on_created(&place);
         // Membership excludes no other client, so it needs no lease.
-        place
-            .during_session(recovering(client, || until_deleted(client, path, None)))
-            .await
-            .transpose()?;
+        let deleted = recovering(client, || until_deleted(client, path, None));
+        if let Some(Err(error)) = place.during_session(deleted).await {
+            return Err(error);
+        }
         tracing::debug!(path, "the znode or its session is gone; registering again");
     }
 }

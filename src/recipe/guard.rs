@@ -34,12 +34,19 @@ pub struct LockGuard {
 }
 
 impl LockGuard {
+    /// Guards znodes that hold a lock, and spawns the task that renews their lease.
     pub(super) fn new(znodes: Ephemerals) -> LockGuard {
-        let [(is_held, held), (wanted, is_wanted), (is_present, present)] = [(); 3].map(|()| bounded(1));
+        let (is_held, held) = bounded(1);
+        let (wanted, is_wanted) = bounded(1);
+        let (is_present, present) = bounded(1);
+
         let background = znodes.for_background();
         znodes.client().spawn(async move {
             // Znodes that cannot be checked are treated as lost.
-            future::or(closed(&is_wanted), async { drop(background.until_at_risk(0).await) }).await;
+            let lost = async {
+                let _ = background.until_at_risk(0).await;
+            };
+            future::or(closed(&is_wanted), lost).await;
             drop(is_held);
             if !is_wanted.is_closed() {
                 tracing::warn!(
@@ -71,7 +78,8 @@ impl LockGuard {
         &self.znodes.paths()[0]
     }
 
-    /// Returns whether the lock is still held. It reads the clock, so it is also right just after the process was paused.
+    /// Returns whether the lock is still held. It reads the clock, so it is also right just after the process was
+    /// paused.
     pub fn is_held(&self) -> bool {
         if self.znodes.client().now() >= self.znodes.held_until() {
             self.held.close();
@@ -91,7 +99,11 @@ impl LockGuard {
     pub async fn at_risk(&self, notice: Duration) {
         let client = self.znodes.client();
         let ending = async {
-            while let margin_ms @ 1.. = self.znodes.held_until().to_i64() - client.deadline(notice).to_i64() {
+            loop {
+                let margin_ms = self.znodes.held_until().to_i64() - client.deadline(notice).to_i64();
+                if margin_ms <= 0 {
+                    break;
+                }
                 client.sleep_until(client.now().plus(margin_ms)).await;
             }
         };

@@ -70,7 +70,7 @@ pub struct Part {
 /// The data of a serverset or nerve znode.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Member {
+struct ServersetMember {
     #[serde(default)]
     service_endpoint: Option<Endpoint>,
     #[serde(default)]
@@ -140,24 +140,10 @@ impl Instance {
     /// # Errors
     /// If the data is not in a known format.
     pub fn read(id: &str, data: &[u8]) -> Result<Instance, String> {
-        let member = serde_json::from_slice::<Member>(data).ok();
-        let endpoint = member.and_then(|member| {
-            // An instance that is starting or stopping must not get traffic.
-            let is_alive = member.status.as_deref().is_none_or(|status| status == "ALIVE");
-            Some((member.service_endpoint.or(member.nerve)?, is_alive))
-        });
-        if let Some((Endpoint { host, port, weight }, enabled)) = endpoint {
-            let payload = weight.map_or(Value::Null, |weight| json!({ "weight": weight }));
-            let address = Some(host);
-            let port = Some(port);
-            return Ok(Instance {
-                address,
-                port,
-                payload,
-                enabled,
-                ..Instance::new("", id)
-            });
+        if let Some(instance) = Instance::read_serverset(id, data) {
+            return Ok(instance);
         }
+
         let Weighted::<Instance> { mut instance, weight } =
             serde_json::from_slice(data).map_err(|error| error.to_string())?;
         if instance.payload.is_null() && weight.is_u64() {
@@ -170,6 +156,20 @@ impl Instance {
         })
     }
 
+    /// Decodes the serverset and nerve formats. Returns `None` for any other data.
+    fn read_serverset(id: &str, data: &[u8]) -> Option<Instance> {
+        let member: ServersetMember = serde_json::from_slice(data).ok()?;
+        let Endpoint { host, port, weight } = member.service_endpoint.or(member.nerve)?;
+        Some(Instance {
+            address: Some(host),
+            port: Some(port),
+            payload: weight.map_or(Value::Null, |weight| json!({ "weight": weight })),
+            // An instance that is starting or stopping must not get traffic.
+            enabled: member.status.is_none_or(|status| status == "ALIVE"),
+            ..Instance::new("", id)
+        })
+    }
+
     /// Encodes the instance as Curator does.
     pub fn to_json(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("strings and numbers always serialize")
@@ -177,11 +177,11 @@ impl Instance {
 
     /// Encodes an instance that has no payload, together with a load-balancing weight.
     pub fn to_weighted_json(&self, weight: u32) -> Vec<u8> {
-        serde_json::to_vec(&Weighted {
+        let weighted = Weighted {
             instance: self,
             weight: weight.into(),
-        })
-        .expect("strings and numbers always serialize")
+        };
+        serde_json::to_vec(&weighted).expect("strings and numbers always serialize")
     }
 
     /// Returns the host and port, or `None` if the instance has no address.
@@ -200,8 +200,10 @@ impl Instance {
 
     /// Returns the instance's relative capacity: the payload's `weight`, as in nerve. The default is 1.
     pub fn weight(&self) -> u32 {
-        let weight = self.payload.get("weight").and_then(Value::as_u64);
-        weight.map_or(1, |weight| u32::try_from(weight).unwrap_or(u32::MAX).min(WEIGHT_MAX))
+        let Some(weight) = self.payload.get("weight").and_then(Value::as_u64) else {
+            return 1;
+        };
+        u32::try_from(weight).unwrap_or(u32::MAX).min(WEIGHT_MAX)
     }
 
     /// Returns the instance's URI, from its template or else from its scheme, address and port.
@@ -241,29 +243,39 @@ impl Instance {
     }
 }
 
+impl Part {
+    fn literal(text: &str) -> Part {
+        Part {
+            value: text.to_owned(),
+            variable: false,
+        }
+    }
+
+    fn variable(name: &str) -> Part {
+        Part {
+            value: name.to_owned(),
+            variable: true,
+        }
+    }
+}
+
 impl UriSpec {
     /// Parses a template such as `{scheme}://{address}:{port}`.
     pub fn parse(text: &str) -> UriSpec {
         let mut parts = Vec::new();
         let mut rest = text;
-        while let Some((before, behind)) = rest.split_once('{')
-            && let Some((name, after)) = behind.split_once('}')
+        while let Some((literal, after_brace)) = rest.split_once('{')
+            && let Some((name, after_variable)) = after_brace.split_once('}')
         {
-            let literal = (!before.is_empty()).then(|| Part {
-                value: before.to_owned(),
-                variable: false,
-            });
-            parts.extend(literal.into_iter().chain([Part {
-                value: name.to_owned(),
-                variable: true,
-            }]));
-            rest = after;
+            if !literal.is_empty() {
+                parts.push(Part::literal(literal));
+            }
+            parts.push(Part::variable(name));
+            rest = after_variable;
         }
+
         if !rest.is_empty() {
-            parts.push(Part {
-                value: rest.to_owned(),
-                variable: false,
-            });
+            parts.push(Part::literal(rest));
         }
         UriSpec { parts }
     }
@@ -302,17 +314,24 @@ mod tests {
 
     #[test]
     fn serverset_and_nerve_formats_are_read() {
-        let address = |text: &str| Instance::read("x", text.as_bytes()).map(|one| (one.address(), one.enabled));
-        let at = |text: &str, enabled| Ok((Some(text.to_owned()), enabled));
+        let assert_read = |json: &str, address: &str, enabled: bool| {
+            let instance = Instance::read("x", json.as_bytes()).unwrap();
+            assert_eq!(instance.address().as_deref(), Some(address), "{json}");
+            assert_eq!(instance.enabled, enabled, "{json}");
+        };
+
         let serverset =
             r#"{"serviceEndpoint":{"host":"h","port":1},"additionalEndpoints":{},"status":"ALIVE","shard":0}"#;
-        assert_eq!(address(serverset), at("h:1", true));
-        assert_eq!(address(&serverset.replace("ALIVE", "STOPPING")), at("h:1", false));
-        assert_eq!(address(r#"{"host":"n","port":2,"name":"i"}"#), at("n:2", true));
-        assert_eq!(
-            address(r#"{"name":"s","address":"::1","port":"80","unknown":[1]}"#),
-            at("[::1]:80", true)
+        assert_read(serverset, "h:1", true);
+        assert_read(&serverset.replace("ALIVE", "STOPPING"), "h:1", false);
+        assert_read(r#"{"host":"n","port":2,"name":"i"}"#, "n:2", true);
+        assert_read(
+            r#"{"name":"s","address":"::1","port":"80","unknown":[1]}"#,
+            "[::1]:80",
+            true,
         );
-        assert!(address(r#"{"name":"s","port":"many"}"#).is_err() && address("").is_err());
+
+        assert!(Instance::read("x", br#"{"name":"s","port":"many"}"#).is_err());
+        assert!(Instance::read("x", b"").is_err());
     }
 }

@@ -5,8 +5,8 @@
 //!
 //! Invariant: a holder acts only until [`Ephemerals::held_until`].
 //!
-//! With a session timeout T and a round trip r, the remaining lease stays above the smaller of 0.52 T - r and 0.6 T - 3
-//! r.
+//! With a session timeout T and a round trip r, the remaining lease stays above the smaller of `0.52 T - r` and
+//! `0.6 T - 3 r`.
 
 use std::pin::pin;
 
@@ -28,26 +28,33 @@ const RENEW_BELOW_PERCENT: i64 = 55;
 /// Work starts only when the remaining lease is above this percentage of the timeout, so that the first probes arrive
 /// in time.
 const START_ABOVE_PERCENT: i64 = 42;
+/// The version that matches any other, on the wire.
+const ANY_VERSION: i32 = -1;
 
 impl Ephemerals {
-    /// The time until which the nodes cannot expire. It is not in the future once their session has ended.
+    /// Returns the time until which the znodes cannot expire. It is not in the future once their session has ended.
     pub fn held_until(&self) -> Millis {
         // The session is checked last, so that the lease cannot be that of a later session.
-        self.client()
-            .lease_until()
-            .filter(|_| self.has_session())
-            .unwrap_or_default()
+        match self.client().lease_until() {
+            Some(until) if self.has_session() => until,
+            _ => Millis::default(),
+        }
     }
 
-    /// Renews the lease until it is long enough to start work. Returns at once if it already is, and false if the nodes are gone.
+    /// Renews the lease until it is long enough to start work. Returns at once if it already is, and false if the
+    /// znodes are gone.
     ///
     /// # Errors
-    /// When the ACL does not allow reading the nodes.
+    /// If the ACL does not allow reading the znodes.
     pub async fn confirm(&self) -> Result<bool, ClientError> {
         let confirmed = async {
-            if !self.has_left(START_ABOVE_PERCENT) && !self.check().await? {
-                return Ok(false);
+            if !self.has_left(START_ABOVE_PERCENT) {
+                let exist = self.check().await?;
+                if !exist {
+                    return Ok(false);
+                }
             }
+
             // On a slow link the lease never gets that long. Half a timeout of probes makes it as long as it can be.
             for _ in 0..PROBES / 2 {
                 if self.has_left(START_ABOVE_PERCENT) {
@@ -60,10 +67,10 @@ impl Ephemerals {
         self.during_session(pin!(confirmed)).await.unwrap_or(Ok(false))
     }
 
-    /// Keeps renewing the lease. Returns when a node is gone, or when less than `notice_ms` of the lease is left.
+    /// Keeps renewing the lease. Returns when a znode is gone, or when less than `notice_ms` of the lease is left.
     ///
     /// # Errors
-    /// When the ACL does not allow reading the nodes.
+    /// If the ACL does not allow reading the znodes.
     pub async fn until_at_risk(&self, notice_ms: i64) -> Result<(), ClientError> {
         let client = self.client();
         let expiring = async {
@@ -77,6 +84,7 @@ impl Ephemerals {
             }
             Ok(())
         };
+
         let deleted = async {
             loop {
                 let changes = client.change_count();
@@ -86,27 +94,26 @@ impl Ephemerals {
                 client.wait_for_change(changes).await;
             }
         };
+
         let renewing = async {
             loop {
                 self.probe().await;
             }
         };
+
         let ended = future::or(expiring, future::or(deleted, renewing));
         self.during_session(pin!(ended)).await.unwrap_or(Ok(()))
     }
 
-    /// Whether all nodes exist on the connected member and belong to this session.
+    /// Returns whether all znodes exist on the connected member and belong to this session.
     ///
     /// # Errors
-    /// When the ACL does not allow reading the nodes.
+    /// If the ACL does not allow reading the znodes.
     pub async fn exist(&self, watch: bool) -> Result<bool, ClientError> {
         for path in self.paths() {
-            if self
-                .client()
-                .exists(path, watch)
-                .await?
-                .is_none_or(|stat| stat.ephemeral_owner != self.session())
-            {
+            let stat = self.client().exists(path, watch).await?;
+            let is_ours = stat.is_some_and(|stat| stat.ephemeral_owner == self.session());
+            if !is_ours {
                 return Ok(false);
             }
         }
@@ -116,19 +123,20 @@ impl Ephemerals {
     /// Waits for one probe interval, and then sends a probe.
     async fn probe(&self) {
         let client = self.client();
-        client
-            .sleep_until(client.now().plus(self.timeout_ms() / PROBES + 1))
-            .await;
-        let request = match self.has_left(RENEW_BELOW_PERCENT) {
-            true => Request::Sync(SyncRequest {
+        let interval_ms = self.timeout_ms() / PROBES + 1;
+        client.sleep_until(client.now().plus(interval_ms)).await;
+
+        let request = if self.has_left(RENEW_BELOW_PERCENT) {
+            Request::Sync(SyncRequest {
                 path: Some(self.paths()[0].as_str().into()),
-            }),
-            false => Request::Multi(MultiRequest { ops: self.checks() }),
+            })
+        } else {
+            Request::Multi(MultiRequest { ops: self.checks() })
         };
         client.probe(&request);
     }
 
-    /// Extends the lease in two round trips. Returns false if the nodes are gone.
+    /// Extends the lease in two round trips. Returns false if the znodes are gone.
     async fn check(&self) -> Result<bool, ClientError> {
         let client = self.client();
         let paths = self.paths();
@@ -136,12 +144,15 @@ impl Ephemerals {
             // If the sync is rejected, by an overloaded server for example, the lease is merely not extended.
             let _ = client.sync(&paths[0]).await;
             match client.multi(self.checks()).await {
-                Err(MultiError::ConnectionLoss | MultiError::SessionLost) => drop(client.connected().await?),
+                Err(MultiError::ConnectionLoss | MultiError::SessionLost) => {
+                    client.connected().await?;
+                }
                 Err(MultiError::Refused { code, .. }) if code == Code::NoAuth.to_i32() => {
                     return Err(ClientError::refused(code, &paths[0]));
                 }
                 Err(MultiError::Refused { code, .. }) => {
-                    return Ok(![Code::NoNode, Code::SessionExpired].map(Code::to_i32).contains(&code));
+                    let are_gone = code == Code::NoNode.to_i32() || code == Code::SessionExpired.to_i32();
+                    return Ok(!are_gone);
                 }
                 Ok(_) => return Ok(true),
             }
@@ -152,14 +163,16 @@ impl Ephemerals {
         self.client().timeout_ms().unwrap_or_default()
     }
 
+    /// Returns whether more than `percent` of the session timeout is left of the lease.
     fn has_left(&self, percent: i64) -> bool {
         self.held_until() > self.client().now().plus(self.timeout_ms() * percent / 100)
     }
 
+    /// Returns the operations of a transaction that only checks that the znodes exist.
     fn checks(&self) -> Vec<MultiOp<'_>> {
         let checks = self.paths().iter().map(|path| CheckVersionRequest {
             path: Some(path.into()),
-            version: -1,
+            version: ANY_VERSION,
         });
         checks.map(MultiOp::Check).collect()
     }

@@ -26,7 +26,8 @@ use crate::recovery::{recovering, waiting};
 const DEADLOCK_CHECK_MS: i64 = 10_000;
 
 /// The name suffixes of a shared holder. The first makes Curator's write lock wait, the second its mutex, and the third
-/// all of kazoo's locks. kazoo's `Lock` and `ReadLock` wait for the same names, so a name cannot block only one of them.
+/// all of kazoo's locks. kazoo's `Lock` and `ReadLock` wait for the same names, so a name cannot block only one of
+/// them.
 const SHARED_ENDINGS: [&str; 3] = ["-__READ__", "-shared-lock-", "__rlock____lock__"];
 /// The same, with the suffix of kazoo's `ReadLock`, for which only its `WriteLock` waits.
 const KAZOO_SHARED_ENDINGS: [&str; 3] = ["-__READ__", "-shared-lock-", "__rlock__"];
@@ -92,12 +93,11 @@ impl<'n> Contender<'n> {
         (ending.ends_with('-') || ending.ends_with("__")).then_some(Contender { number, name })
     }
 
+    /// Returns whether the contender asks for a shared lock.
     pub(super) fn is_reader(&self) -> bool {
         let ending = &self.name[..self.name.len() - DIGITS];
-        SHARED_ENDINGS
-            .iter()
-            .chain(&KAZOO_SHARED_ENDINGS)
-            .any(|reader| ending.ends_with(reader))
+        let mut shared_endings = SHARED_ENDINGS.iter().chain(&KAZOO_SHARED_ENDINGS);
+        shared_endings.any(|shared| ending.ends_with(shared))
     }
 }
 
@@ -136,23 +136,19 @@ impl Lock {
     /// # Cancel safety
     /// If the future is dropped or fails, its znodes are deleted in the background.
     pub async fn lock(&self) -> Result<LockGuard, ClientError> {
-        Ok(LockGuard::new(
-            recovering(&self.client, || self.acquire(None))
-                .await?
-                .expect("there is no deadline"),
-        ))
+        let znodes = recovering(&self.client, || self.acquire(None)).await?;
+        Ok(LockGuard::new(znodes.expect("there is no deadline")))
     }
 
-    /// Like [`lock`](Lock::lock), but returns `None` if another client still holds the lock after `timeout`. With a zero
-    /// timeout, it takes the lock only if it is free.
+    /// Like [`lock`](Lock::lock), but returns `None` if another client still holds the lock after `timeout`. With a
+    /// zero timeout, it takes the lock only if it is free.
     ///
     /// # Errors
     /// The same as [`lock`](Lock::lock), but with a deadline, an outage is limited by the connect timeout.
     pub async fn try_lock_for(&self, timeout: Duration) -> Result<Option<LockGuard>, ClientError> {
-        Ok(self
-            .acquire(Some(self.client.deadline(timeout)))
-            .await?
-            .map(LockGuard::new))
+        let deadline = self.client.deadline(timeout);
+        let znodes = self.acquire(Some(deadline)).await?;
+        Ok(znodes.map(LockGuard::new))
     }
 
     /// Like [`try_lock_for`](Lock::try_lock_for), for a caller that renews the lease and deletes the znodes itself. Use
@@ -176,6 +172,7 @@ impl Lock {
                 tracing::debug!(path = self.dir, token = place.token(), "acquired the lock");
                 return Ok(Some(place));
             }
+
             place.remove().await;
             if outcome == WaitOutcome::TimedOut {
                 return Ok(None);
@@ -190,24 +187,24 @@ impl Lock {
         loop {
             let changes = client.change_count();
             let children = client.children(&self.dir, false).await?.unwrap_or_default();
-            let is_there = |path: &String| children.iter().any(|name| path[name_start..] == *name);
-            if !place.paths().iter().all(is_there)
-                || client.session() != Some(place.session())
-                || is_deadlocked(&children, place.name())
-            {
+            let is_listed = |path: &String| children.iter().any(|name| path[name_start..] == *name);
+            let is_queued = place.paths().iter().all(is_listed) && place.has_session();
+            if !is_queued || is_deadlocked(&children, place.name()) {
                 return Ok(WaitOutcome::Lost);
             }
-            let Some(before) = blocker(&children, place.name(), self.mode) else {
+
+            let Some(blocker) = blocker(&children, place.name(), self.mode) else {
                 return Ok(WaitOutcome::First);
             };
             if deadline.is_some_and(|deadline| client.now() >= deadline) {
                 return Ok(WaitOutcome::TimedOut);
             }
-            if client.get(&child(&self.dir, before), true).await?.is_some() {
-                let look = client.now().plus(DEADLOCK_CHECK_MS);
-                client
-                    .wait_for_change_until(changes, Some(deadline.map_or(look, |deadline| deadline.min(look))))
-                    .await;
+
+            let watched = client.get(&child(&self.dir, blocker), true).await?;
+            if watched.is_some() {
+                let next_check = client.now().plus(DEADLOCK_CHECK_MS);
+                let wake_at = deadline.map_or(next_check, |deadline| deadline.min(next_check));
+                client.wait_for_change_until(changes, Some(wake_at)).await;
             }
         }
     }
@@ -217,22 +214,28 @@ impl Lock {
 fn blocker<'c>(children: &'c [String], own: &str, mode: Mode) -> Option<&'c str> {
     let own = Contender::of(own).expect("our znode is sequential");
     let contenders = children.iter().filter_map(|name| Contender::of(name));
-    let before = contenders.filter(|other| other.number < own.number);
-    let before = before.filter(|other| mode != Mode::Shared || !other.is_reader());
-    before.max().map(|before| before.name)
+    let earlier = contenders.filter(|other| other.number < own.number);
+    let conflicting = earlier.filter(|other| mode != Mode::Shared || !other.is_reader());
+    conflicting.max().map(|last| last.name)
 }
 
 /// Returns whether an earlier Curator contender waits for a kazoo znode that is later than ours, which is a deadlock.
 fn is_deadlocked(children: &[String], own: &str) -> bool {
     let own = Contender::of(own).expect("our znode is sequential");
     let contenders: Vec<Contender<'_>> = children.iter().filter_map(|name| Contender::of(name)).collect();
-    let is_curators = |one: &&Contender<'_>| one.name.starts_with("_c_") && one.number < own.number;
-    contenders.iter().filter(is_curators).any(|waiter| {
+    for waiter in &contenders {
+        let is_earlier_curator = waiter.name.starts_with("_c_") && waiter.number < own.number;
+        if !is_earlier_curator {
+            continue;
+        }
+        // Curator compares the digits of its own znode with the whole name of a kazoo znode.
         let digits = &waiter.name[waiter.name.len() - DIGITS..];
-        contenders
-            .iter()
-            .any(|other| other.number > own.number && other.name < digits)
-    })
+        let blocks_waiter = |other: &Contender<'_>| other.number > own.number && other.name < digits;
+        if contenders.iter().any(blocks_waiter) {
+            return true;
+        }
+    }
+    false
 }
 
 #[cfg(test)]
@@ -246,23 +249,26 @@ mod tests {
     #[test]
     fn the_blocker_is_found_in_every_librarys_layout() {
         let own = "_c_74053d98-bfdc-4b47-9d5d-9b35d63397ea-lock-0000000007";
-        let others = [
+        let kazoo_writer = "244a1a64d37e431a92157e0195c2db9d__lock__0000000005";
+        let kazoo_reader = "b7997391d03640819c84e53d152f0417__rlock__0000000006";
+        let later = "_c_fba95368-0317-49cb-a53c-3e4a040b2276-lock-0000000008";
+        let children = names(&[
             "_c_fba95368-0317-49cb-a53c-3e4a040b2276-lock-0000000001",
-            "244a1a64d37e431a92157e0195c2db9d__lock__0000000005",
-            "b7997391d03640819c84e53d152f0417__rlock__0000000006",
+            kazoo_writer,
+            kazoo_reader,
             "x-72057594037927936-0000000002",
-            "_c_fba95368-0317-49cb-a53c-3e4a040b2276-lock-0000000008",
+            later,
             "config",
             own,
-        ];
-        let children = names(&others);
-        assert_eq!(blocker(&children, own, Mode::Exclusive), Some(others[2]));
+        ]);
+
+        assert_eq!(blocker(&children, own, Mode::Exclusive), Some(kazoo_reader));
         assert_eq!(
             blocker(&children, own, Mode::Shared),
-            Some(others[1]),
+            Some(kazoo_writer),
             "readers do not wait for readers"
         );
-        assert_eq!(blocker(&names(&[own, others[4], "config"]), own, Mode::Exclusive), None);
+        assert_eq!(blocker(&names(&[own, later, "config"]), own, Mode::Exclusive), None);
     }
 
     #[test]
@@ -273,6 +279,7 @@ mod tests {
         let late = "b7997391d03640819c84e53d152f0417__lock__0000000009";
         assert!(is_deadlocked(&names(&[waiter, own, early]), own));
         assert!(!is_deadlocked(&names(&[waiter, own, late]), own));
+
         let before_us = "00000000000000000000000000000000__lock__0000000003";
         assert!(
             !is_deadlocked(&names(&[waiter, own, before_us]), own),

@@ -12,7 +12,7 @@ use client::handle::Client;
 use client::znodes::{CreateMode, MultiError, OpOutcome, delete};
 use proto::record::MultiOp;
 
-use crate::ephemerals::uuid;
+use crate::ephemerals::random_uuid;
 use crate::paths::{child, or_root, validate};
 
 /// Applies transactions exactly once.
@@ -20,8 +20,14 @@ pub struct ExactlyOnce {
     client: Client,
     /// The parent of the markers. It must exist before a commit.
     dir: String,
-    /// The last marker, and the session that owns it.
-    marker: Option<(String, i64)>,
+    /// The marker of the last transaction.
+    marker: Option<Marker>,
+}
+
+/// An ephemeral znode that proves that a transaction was applied.
+struct Marker {
+    path: String,
+    session: i64,
 }
 
 /// Why an exactly-once write failed.
@@ -71,24 +77,21 @@ impl ExactlyOnce {
     /// See [`OnceError`].
     pub async fn commit(&mut self, ops: &[MultiOp<'_>]) -> Result<Option<Vec<OpOutcome>>, OnceError> {
         validate(or_root(&self.dir))?;
-        let marker = child(
-            &self.dir,
-            &format!("_c_{}", uuid([self.client.random(), self.client.random()])),
-        );
+        let marker = child(&self.dir, &format!("_c_{}", random_uuid(&self.client)));
         let mut session = self.client.connected().await?;
         loop {
-            let last = self.marker.take_if(|(_, of)| *of == session);
-            let old = last.as_ref().map(|(path, _)| delete(path.as_str()));
-            let all = ops
-                .iter()
-                .cloned()
-                .chain([self.client.create_op(marker.as_str(), &[], CreateMode::Ephemeral)])
-                .chain(old);
-            match self.client.bound_to(session).multi(all.collect()).await {
-                Ok((mut done, _)) => {
-                    self.marker = Some((marker, session));
-                    done.truncate(ops.len());
-                    return Ok(Some(done));
+            let last = self.marker.take_if(|last| last.session == session);
+            let mut all = ops.to_vec();
+            all.push(self.client.create_op(marker.as_str(), &[], CreateMode::Ephemeral));
+            if let Some(last) = &last {
+                all.push(delete(last.path.as_str()));
+            }
+
+            match self.client.bound_to(session).multi(all).await {
+                Ok((mut outcomes, _)) => {
+                    self.marker = Some(Marker { path: marker, session });
+                    outcomes.truncate(ops.len());
+                    return Ok(Some(outcomes));
                 }
                 // Another client deleted the old marker, so retry without deleting it.
                 Err(MultiError::Refused { op, .. }) if op > ops.len() => {}
@@ -102,12 +105,13 @@ impl ExactlyOnce {
                         path = self.dir,
                         "the reply to a write was lost; checking whether it was applied"
                     );
-                    let was_done = self.marker_exists(&marker).await?;
+                    let was_applied = self.marker_exists(&marker).await?;
                     if self.client.session() != Some(session) {
                         return Err(ClientError::ConnectionLoss.into());
                     }
-                    if was_done {
-                        self.marker = Some((marker, session));
+
+                    if was_applied {
+                        self.marker = Some(Marker { path: marker, session });
                         return Ok(None);
                     }
                     self.marker = last;

@@ -7,7 +7,16 @@ pub(crate) fn child(parent: &str, name: &str) -> String {
     client::path::join(parent, if name.is_empty() { "/" } else { name })
 }
 
-/// Replaces the empty path by the root, for the recipes with which existing programs use it that way.
+/// Replaces the empty path by the root. Existing programs pass it to some recipes with that meaning.
 pub(crate) fn or_root(path: &str) -> &str {
     if path.is_empty() { "/" } else { path }
+}
+
+/// Converts a path that is relative to `root`, whose own relative path is empty.
+pub(crate) fn absolute(root: &str, below: &str) -> String {
+    if below.is_empty() {
+        root.to_owned()
+    } else {
+        child(root, below)
+    }
 }

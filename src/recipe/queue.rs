@@ -9,7 +9,6 @@
 mod index;
 
 use std::collections::HashSet;
-use std::mem;
 
 use client::error::ClientError;
 use client::handle::Client;
@@ -37,6 +36,8 @@ pub const ITEMS_MAX: i32 = 30_000;
 const PRODUCERS: usize = 256;
 /// The prefix before the priority in an entry's name.
 const ENTRY: &str = "entry-";
+/// The number of digits of the priority in an entry's name.
+const PRIORITY_DIGITS: usize = 3;
 
 /// A handle to a distributed priority queue.
 pub struct Queue {
@@ -72,15 +73,19 @@ pub struct Item {
     pub taken: Ephemerals,
 }
 
+/// Parses the name of an entry. A name in another format gets the default priority.
 fn entry(name: &str, is_taken: bool) -> Entry {
-    let priority = name.strip_prefix(ENTRY).and_then(|rest| rest.get(..3)?.parse().ok());
-    let priority = priority.unwrap_or(PRIORITY);
     Entry {
-        priority,
+        priority: priority_of(name).unwrap_or(PRIORITY),
         number: sequence_number(name).unwrap_or_default(),
         name: name.to_owned(),
         is_taken,
     }
+}
+
+fn priority_of(name: &str) -> Option<u16> {
+    let digits = name.strip_prefix(ENTRY)?.get(..PRIORITY_DIGITS)?;
+    digits.parse().ok()
 }
 
 impl Queue {
@@ -110,28 +115,16 @@ impl Queue {
     /// If the queue is full, the server rejects a request, or the outcome can no longer be determined.
     pub async fn push(&mut self, items: &[&[u8]], priority: u16) -> Result<(), ClientError> {
         let entries = self.entries();
-        self.until_length_check = self.until_length_check.saturating_sub(items.len());
-        if self.until_length_check == 0 {
-            let waiting = self
-                .client
-                .exists(&entries, false)
-                .await?
-                .unwrap_or_default()
-                .num_children;
-            if waiting as usize + items.len() > ITEMS_MAX as usize {
-                let problem = format!("the queue is full: it has {waiting} items, and the limit is {ITEMS_MAX}");
-                return Err(ClientError::invalid_data(&self.path, problem));
-            }
-            self.until_length_check = (ITEMS_MAX - waiting) as usize / PRODUCERS;
-        }
-        let path = format!("{entries}/{ENTRY}{:03}-", priority.min(PRIORITY_MAX));
-        let ops: Vec<_> = items
+        self.reserve(&entries, items.len()).await?;
+
+        let priority = priority.min(PRIORITY_MAX);
+        let path = format!("{entries}/{ENTRY}{priority:0PRIORITY_DIGITS$}-");
+        let mode = CreateMode::PersistentSequential;
+        let creates = items
             .iter()
-            .map(|item| {
-                self.client
-                    .create_op(path.as_str(), item, CreateMode::PersistentSequential)
-            })
-            .collect();
+            .map(|item| self.client.create_op(path.as_str(), item, mode));
+        let ops: Vec<_> = creates.collect();
+
         let mut has_caught_up = false;
         loop {
             match self.once.commit(&ops).await {
@@ -144,6 +137,24 @@ impl Queue {
                 Err(error) => return Err(error.into_client_error(&self.path)),
             }
         }
+    }
+
+    /// Fails if `count` more items do not fit below `entries`. It reads the length only once this producer has used up
+    /// its part of the free space.
+    async fn reserve(&mut self, entries: &str, count: usize) -> Result<(), ClientError> {
+        self.until_length_check = self.until_length_check.saturating_sub(count);
+        if self.until_length_check > 0 {
+            return Ok(());
+        }
+
+        let stat = self.client.exists(entries, false).await?;
+        let waiting = stat.unwrap_or_default().num_children;
+        if waiting as usize + count > ITEMS_MAX as usize {
+            let problem = format!("the queue is full: it has {waiting} items, and the limit is {ITEMS_MAX}");
+            return Err(ClientError::invalid_data(&self.path, problem));
+        }
+        self.until_length_check = (ITEMS_MAX - waiting) as usize / PRODUCERS;
+        Ok(())
     }
 
     async fn ensure(&self) -> Result<(), ClientError> {
@@ -183,7 +194,9 @@ impl Queue {
         let client = waiting(&self.client, deadline);
         loop {
             match self.wait_for_item(&client, deadline).await {
-                Err(ClientError::Unreachable { .. }) if deadline.is_none() => drop(client.connected().await?),
+                Err(ClientError::Unreachable { .. }) if deadline.is_none() => {
+                    client.connected().await?;
+                }
                 taken => return taken,
             }
         }
@@ -203,6 +216,7 @@ impl Queue {
                 self.ensure().await?;
                 continue;
             };
+
             let taken: HashSet<String> = taken.into_iter().collect();
             let mut previous = None;
             while let Some(entry) = self.index.next(previous.as_ref()).await? {
@@ -213,10 +227,13 @@ impl Queue {
                 }
                 previous = Some(entry);
             }
-            if !self.client.wait_for_change_until(changes, deadline).await {
-                if mem::replace(&mut is_last_try, true) {
+
+            let has_changed = self.client.wait_for_change_until(changes, deadline).await;
+            if !has_changed {
+                if is_last_try {
                     return Ok(None);
                 }
+                is_last_try = true;
                 // A stalled connection or a lagging server reports no change either.
                 self.client.sync(&self.path).await?;
             }
@@ -231,23 +248,23 @@ impl Queue {
         let Some(taken) = Ephemerals::claim(claimant, &path, &self.owner).await? else {
             return Ok(None);
         };
-        match claimant.get(&entry, false).await? {
-            Some(node) => {
-                let is_ours = taken.confirm().await?;
-                Ok(is_ours.then(|| Item {
-                    client: self.client.clone(),
-                    entry,
-                    data: node.data,
-                    taken,
-                }))
-            }
-            None => {
-                // Another consumer finished the item between our listing and our claim.
-                self.index.remove(wanted);
-                taken.remove().await;
-                Ok(None)
-            }
+        let Some(node) = claimant.get(&entry, false).await? else {
+            // Another consumer finished the item between our listing and our claim.
+            self.index.remove(wanted);
+            taken.remove().await;
+            return Ok(None);
+        };
+
+        let is_ours = taken.confirm().await?;
+        if !is_ours {
+            return Ok(None);
         }
+        Ok(Some(Item {
+            client: self.client.clone(),
+            entry,
+            data: node.data,
+            taken,
+        }))
     }
 }
 
@@ -258,52 +275,53 @@ impl Item {
     /// # Errors
     /// If the server rejects a request, or the outcome can no longer be determined.
     pub async fn done(self) -> Result<bool, ClientError> {
-        let taken = &self.taken.paths()[0];
-        let mut is_certain = true;
-        while self.client.session() == Some(self.taken.session()) {
-            match self
-                .client
-                .bound_to(self.taken.session())
-                .multi(vec![delete(taken.as_str()), delete(self.entry.as_str())])
-                .await
-            {
+        let session = self.taken.session();
+        while self.client.session() == Some(session) {
+            let ops = vec![delete(self.claim_path()), delete(self.entry.as_str())];
+            match self.client.bound_to(session).multi(ops).await {
                 Ok(_) => return Ok(true),
                 Err(MultiError::Refused { code, .. }) if code == Code::NoNode.to_i32() => return Ok(false),
                 Err(MultiError::Refused { code, .. }) => return Err(ClientError::refused(code, &self.entry)),
                 Err(MultiError::SessionLost) => {}
                 Err(MultiError::ConnectionLoss) => {
-                    is_certain = false;
-                    let check = async {
-                        self.client.sync(taken).await?;
-                        self.client.exists(taken, false).await
-                    };
-                    let Some(claim) = self.taken.during_session(check).await else {
-                        break;
-                    };
-                    // Another consumer that has an old listing may have claimed the same name since.
-                    let is_gone = claim?.is_none_or(|stat| stat.czxid > self.taken.token());
-                    // The claim lasts as long as the session. If it is gone, our multi deleted it together with the
-                    // entry.
-                    if self.client.session() == Some(self.taken.session()) {
-                        if is_gone {
-                            return Ok(true);
-                        }
-                        is_certain = true;
+                    if self.was_deleted().await? {
+                        return Ok(true);
                     }
                 }
             }
         }
-        if is_certain {
-            Ok(false)
-        } else {
-            Err(ClientError::ConnectionLoss)
+        Ok(false)
+    }
+
+    fn claim_path(&self) -> &str {
+        &self.taken.paths()[0]
+    }
+
+    /// Finds out whether the item was deleted by a multi whose reply was lost. Fails with
+    /// [`ClientError::ConnectionLoss`] if the session ends first, because the claim then proves nothing.
+    async fn was_deleted(&self) -> Result<bool, ClientError> {
+        let read_claim = async {
+            self.client.sync(self.claim_path()).await?;
+            self.client.exists(self.claim_path(), false).await
+        };
+        let Some(claim) = self.taken.during_session(read_claim).await else {
+            return Err(ClientError::ConnectionLoss);
+        };
+        let claim = claim?;
+        if self.client.session() != Some(self.taken.session()) {
+            return Err(ClientError::ConnectionLoss);
         }
+
+        // The claim lasts as long as the session. If it is gone, our multi deleted it together with the entry. Another
+        // consumer that has an old listing may have claimed the same name since.
+        Ok(claim.is_none_or(|stat| stat.czxid > self.taken.token()))
     }
 
     /// Releases the claim, so that another consumer can take the item.
     pub async fn put_back(self) {
         // If our claim was deleted, the znode may now be the next consumer's claim.
-        if self.taken.during_session(self.taken.exist(false)).await != Some(Ok(false)) {
+        let is_ours = self.taken.during_session(self.taken.exist(false)).await;
+        if is_ours != Some(Ok(false)) {
             self.taken.remove().await;
         }
     }
@@ -315,15 +333,15 @@ mod tests {
 
     #[test]
     fn urgent_items_come_first_then_old_ones() {
-        let names = [
-            "entry-100-0000000001",
-            "entry-100-0000000000",
-            "entry-005-0000000007",
-            "foreign",
-        ];
+        let newer = "entry-100-0000000001";
+        let older = "entry-100-0000000000";
+        let urgent = "entry-005-0000000007";
+        let foreign = "foreign";
+        let names = [newer, older, urgent, foreign];
+
         let mut entries: Vec<Entry> = names.iter().map(|name| entry(name, false)).collect();
         entries.sort_unstable();
         let sorted: Vec<&str> = entries.iter().map(|entry| entry.name.as_str()).collect();
-        assert_eq!(sorted, [names[2], names[1], names[3], names[0]]);
+        assert_eq!(sorted, [urgent, older, foreign, newer]);
     }
 }

@@ -41,6 +41,7 @@ impl Registration {
             let ended = keep_registered(&background, &path, &data, on_created).await;
             ended.inspect_err(|error| tracing::warn!(path, %error, "the registration has ended"))
         };
+
         let task = Background::spawn(client, false, task, cleanup);
         task.when(|was_created| was_created.then_some(())).await?;
         Ok(Registration { task })

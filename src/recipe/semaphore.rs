@@ -10,13 +10,11 @@
 
 use std::time::Duration;
 
-use client::core::Failure;
 use client::error::ClientError;
 use client::handle::Client;
-use client::znodes::{CreateMode, parent};
 use ids::Millis;
-use tree::code::Code;
 
+use crate::contended::{try_create, try_set};
 use crate::ephemerals::Ephemerals;
 use crate::guard::LockGuard;
 use crate::lock::{Lock, Mode};
@@ -37,6 +35,16 @@ enum LeaseOutcome {
     Taken(Ephemerals),
     TimedOut,
     SessionLost,
+}
+
+/// Where a layout keeps the znodes of one semaphore.
+struct Paths {
+    /// The internal lock.
+    lock: String,
+    /// The parent of the leases.
+    leases: String,
+    /// The end of a lease's name, before its sequence number.
+    lease_ending: &'static str,
 }
 
 /// A handle to a distributed semaphore.
@@ -69,11 +77,8 @@ impl Semaphore {
     /// # Cancel safety
     /// If the future is dropped or fails, its znodes are deleted in the background.
     pub async fn lock(&self) -> Result<LockGuard, ClientError> {
-        Ok(LockGuard::new(
-            recovering(&self.client, || self.acquire(None))
-                .await?
-                .expect("there is no deadline"),
-        ))
+        let lease = recovering(&self.client, || self.acquire(None)).await?;
+        Ok(LockGuard::new(lease.expect("there is no deadline")))
     }
 
     /// Like [`lock`](Semaphore::lock), but returns `None` if all leases are still taken after `timeout`.
@@ -81,10 +86,9 @@ impl Semaphore {
     /// # Errors
     /// The same as [`lock`](Semaphore::lock), but with a deadline, an outage is limited by the connect timeout.
     pub async fn try_lock_for(&self, timeout: Duration) -> Result<Option<LockGuard>, ClientError> {
-        Ok(self
-            .acquire(Some(self.client.deadline(timeout)))
-            .await?
-            .map(LockGuard::new))
+        let deadline = self.client.deadline(timeout);
+        let lease = self.acquire(Some(deadline)).await?;
+        Ok(lease.map(LockGuard::new))
     }
 
     /// Like [`try_lock_for`](Semaphore::try_lock_for), for a caller that renews and deletes the lease itself, as with
@@ -94,35 +98,45 @@ impl Semaphore {
     /// The same as [`lock`](Semaphore::lock), but with a deadline, an outage is limited by the connect timeout.
     pub async fn acquire(&self, deadline: Option<Millis>) -> Result<Option<Ephemerals>, ClientError> {
         validate(&self.path)?;
-        Box::pin(
-            Semaphore {
-                client: waiting(&self.client, deadline),
-                ..self.clone()
-            }
-            .take_lease(deadline),
-        )
-        .await
+        let semaphore = Semaphore {
+            client: waiting(&self.client, deadline),
+            ..self.clone()
+        };
+        Box::pin(semaphore.take_lease(deadline)).await
     }
 
-    async fn take_lease(&self, deadline: Option<Millis>) -> Result<Option<Ephemerals>, ClientError> {
-        let (lock, leases, ending) = match self.layout {
-            Layout::Curator => (child(&self.path, "locks"), child(&self.path, "leases"), "-lease-"),
+    /// Returns the paths of the layout. For kazoo's, it first stores or verifies the number of leases.
+    async fn prepare(&self) -> Result<Paths, ClientError> {
+        match self.layout {
+            Layout::Curator => Ok(Paths {
+                lock: child(&self.path, "locks"),
+                leases: child(&self.path, "leases"),
+                lease_ending: "-lease-",
+            }),
             Layout::Kazoo if self.path == "/" => {
                 let problem = "kazoo's layout needs a lock next to the semaphore; use a path below the root";
-                return Err(ClientError::invalid_data(&self.path, problem));
+                Err(ClientError::invalid_data(&self.path, problem))
             }
             Layout::Kazoo => {
                 self.check_lease_count().await?;
-                (format!("{}-__lock__", self.path), self.path.clone(), "")
+                Ok(Paths {
+                    lock: format!("{}-__lock__", self.path),
+                    leases: self.path.clone(),
+                    lease_ending: "",
+                })
             }
-        };
-        let lock = Lock::new(&self.client, &lock, Mode::Exclusive, &self.owner);
+        }
+    }
+
+    async fn take_lease(&self, deadline: Option<Millis>) -> Result<Option<Ephemerals>, ClientError> {
+        let paths = self.prepare().await?;
+        let lock = Lock::new(&self.client, &paths.lock, Mode::Exclusive, &self.owner);
         loop {
             let Some(held) = lock.acquire(deadline).await? else {
                 return Ok(None);
             };
             let cleanup = held.remove_on_drop();
-            let outcome = self.lease(&held, &leases, ending, deadline).await?;
+            let outcome = self.lease(&held, &paths, deadline).await?;
             cleanup.disarm();
             match outcome {
                 LeaseOutcome::Taken(lease) => {
@@ -146,20 +160,22 @@ impl Semaphore {
     async fn lease(
         &self,
         held: &Ephemerals,
-        dir: &str,
-        ending: &str,
+        paths: &Paths,
         deadline: Option<Millis>,
     ) -> Result<LeaseOutcome, ClientError> {
         let client = &self.client;
         while client.session() == Some(held.session()) {
             let changes = client.change_count();
-            let taken = client.children(dir, true).await?.map_or(0, |children| children.len());
-            if taken < self.leases as usize {
-                if let Some(lease) = Ephemerals::queue(client, dir, &[ending], self.owner.as_bytes()).await? {
+            let taken = client.children(&paths.leases, true).await?.unwrap_or_default();
+            if taken.len() < self.leases as usize {
+                let created =
+                    Ephemerals::queue(client, &paths.leases, &[paths.lease_ending], self.owner.as_bytes()).await?;
+                if let Some(lease) = created {
                     if lease.session() == held.session() {
                         return Ok(LeaseOutcome::Taken(lease));
                     }
-                    // The lock ended with its session while we counted, so another client may have taken the free lease.
+                    // The lock ended with its session while we counted, so another client may have taken the free
+                    // lease.
                     lease.remove().await;
                 }
             } else if !client.wait_for_change_until(changes, deadline).await {
@@ -175,32 +191,15 @@ impl Semaphore {
         loop {
             match self.client.get(&self.path, false).await? {
                 Some(node) if node.data == wanted.as_bytes() => return Ok(()),
-                Some(node) if !node.data.is_empty() => {
-                    let found = String::from_utf8_lossy(&node.data);
-                    return Err(ClientError::invalid_data(
-                        &self.path,
-                        format!("the semaphore has {found} leases, not {wanted}"),
-                    ));
+                Some(node) if node.data.is_empty() => {
+                    try_set(&self.client, &self.path, wanted.as_bytes(), node.stat.version).await?;
                 }
-                Some(node) => match self.client.set(&self.path, wanted.as_bytes(), node.stat.version).await {
-                    Err(Failure::Code(code)) if code != Code::BadVersion.to_i32() => {
-                        return Err(ClientError::refused(code, &self.path));
-                    }
-                    _ => {}
-                },
-                None => match self
-                    .client
-                    .create(&self.path, wanted.as_bytes(), CreateMode::Persistent)
-                    .await
-                {
-                    Err(Failure::Code(code)) if code == Code::NoNode.to_i32() => {
-                        self.client.ensure(parent(&self.path), CreateMode::Persistent).await?;
-                    }
-                    Err(Failure::Code(code)) if code != Code::NodeExists.to_i32() => {
-                        return Err(ClientError::refused(code, &self.path));
-                    }
-                    _ => {}
-                },
+                Some(node) => {
+                    let found = String::from_utf8_lossy(&node.data);
+                    let problem = format!("the semaphore has {found} leases, not {wanted}");
+                    return Err(ClientError::invalid_data(&self.path, problem));
+                }
+                None => try_create(&self.client, &self.path, wanted.as_bytes()).await?,
             }
         }
     }

@@ -21,7 +21,8 @@ const STEP_BYTES: usize = 100;
 /// Returns the number that the next sequential child gets. `cversion` is creates plus deletes, and wraps.
 /// `num_children` is creates minus deletes.
 pub fn next_number(parent: &Stat) -> i64 {
-    i64::from(parent.cversion.wrapping_add(parent.num_children).cast_unsigned() / 2)
+    let twice_creates = parent.cversion.wrapping_add(parent.num_children);
+    i64::from(twice_creates.cast_unsigned() / 2)
 }
 
 /// Advances the counter of `parent` to the number after that of its last child, if it is behind.
@@ -42,26 +43,36 @@ pub(crate) async fn catch_up(client: &Client, parent: &str) -> Result<(), Client
 
 /// Advances the counter of `parent` to `wanted`, if it is behind. Returns false if that exceeds [`GAP_MAX`].
 ///
-/// No request sets the counter. So each step creates a sequential child, and deletes it by its expected name in the same
-/// transaction. No client ever lists that child, and the transaction fails if another client has advanced the counter
-/// first.
+/// No request sets the counter. So each step creates a sequential child, and deletes it by its expected name in the
+/// same transaction. No client ever lists that child, and the transaction fails if another client has advanced the
+/// counter first.
 ///
 /// # Errors
 /// If `parent` does not exist, or the server rejects a request.
 pub async fn advance(client: &Client, parent: &str, wanted: i64) -> Result<bool, ClientError> {
     let prefix = format!("{}/skipped-", parent.trim_end_matches('/'));
     let steps_max = BATCH_BYTES.div_ceil(STEP_BYTES + 2 * prefix.len());
+    // The counter and the error code of the last rejected transaction.
     let mut refused = None;
     loop {
         client.sync(parent).await?;
-        let stat = client.exists(parent, false).await?;
-        let next = next_number(&stat.ok_or_else(|| ClientError::refused(Code::NoNode.to_i32(), parent))?);
-        if !(1..=GAP_MAX).contains(&(wanted - next)) {
-            return Ok(next >= wanted);
+        let Some(stat) = client.exists(parent, false).await? else {
+            return Err(ClientError::refused(Code::NoNode.to_i32(), parent));
+        };
+        let next = next_number(&stat);
+        if next >= wanted {
+            return Ok(true);
         }
-        if let Some((_, code)) = refused.filter(|(at, _)| *at == next) {
+        if wanted - next > GAP_MAX {
+            return Ok(false);
+        }
+        // If the counter has not moved since, the cause was not another client.
+        if let Some((refused_at, code)) = refused
+            && refused_at == next
+        {
             return Err(ClientError::refused(code, parent));
         }
+
         let step = |number| {
             let create = client.create_op(prefix.as_str(), &[], CreateMode::PersistentSequential);
             [create, delete(format!("{prefix}{number:0DIGITS$}"))]

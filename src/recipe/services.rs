@@ -32,7 +32,8 @@ pub struct ServiceListing {
 /// # Errors
 /// If the server rejects a request.
 pub async fn list(client: &Client, path: &str, watch: bool) -> Result<ServiceListing, ClientError> {
-    Ok(ServiceListing::of(&View::read(client, path, Depth::One, watch).await?))
+    let view = View::read(client, path, Depth::One, watch).await?;
+    Ok(ServiceListing::of(&view))
 }
 
 /// Registers `instance` below the znode `service`, under its id, until the result is dropped.
@@ -42,10 +43,8 @@ pub async fn list(client: &Client, path: &str, watch: bool) -> Result<ServiceLis
 pub async fn register(client: &Client, service: &str, instance: &Instance) -> Result<Registration, ClientError> {
     validate(service)?;
     if instance.id.contains('/') {
-        return Err(ClientError::invalid_data(
-            service,
-            format!("remove the slash from the instance id {:?}", instance.id),
-        ));
+        let problem = format!("remove the slash from the instance id {:?}", instance.id);
+        return Err(ClientError::invalid_data(service, problem));
     }
     Registration::start(client, &child(service, &instance.id), &instance.to_json()).await
 }
@@ -57,10 +56,9 @@ pub async fn register(client: &Client, service: &str, instance: &Instance) -> Re
 /// If the service does not exist or may not be written, or if other clients were first 100 times.
 pub async fn next_turn(client: &Client, service: &str) -> Result<u32, ClientError> {
     for _ in 0..TURN_ATTEMPTS_MAX {
-        let node = client
-            .get(service, false)
-            .await?
-            .ok_or(ClientError::refused(Code::NoNode.to_i32(), service))?;
+        let Some(node) = client.get(service, false).await? else {
+            return Err(ClientError::refused(Code::NoNode.to_i32(), service));
+        };
         match client.set(service, &node.data, node.stat.version).await {
             Ok(_) => return Ok(node.stat.version.cast_unsigned()),
             Err(Failure::Code(code)) if code != Code::BadVersion.to_i32() => {
@@ -79,37 +77,47 @@ impl ServiceListing {
     /// # Errors
     /// If an instance may not be read.
     pub fn from_snapshot(snapshot: &Snapshot) -> Result<ServiceListing, ClientError> {
-        snapshot.check_access().map(|()| ServiceListing::of(snapshot.view()))
+        snapshot.check_access()?;
+        Ok(ServiceListing::of(snapshot.view()))
     }
 
     fn of(view: &View) -> ServiceListing {
-        let mut known = ServiceListing::default();
+        let mut listing = ServiceListing::default();
         for (name, node) in &view.0 {
+            if node.data.is_empty() {
+                listing.services.push(name.clone());
+                continue;
+            }
             match Instance::read(name, &node.data) {
-                _ if node.data.is_empty() => known.services.push(name.clone()),
-                Ok(instance) => drop(known.instances.insert(name.clone(), instance)),
+                Ok(instance) => {
+                    listing.instances.insert(name.clone(), instance);
+                }
                 // These znodes hold a serverset's weights, not instances.
                 Err(_) if name.starts_with("vector_") => {}
-                Err(problem) => drop(known.unreadable.insert(name.clone(), problem)),
+                Err(problem) => {
+                    listing.unreadable.insert(name.clone(), problem);
+                }
             }
         }
-        known
+        listing
     }
 
     /// Returns the addresses and weights of the enabled instances.
     pub fn backends(&self) -> Vec<(String, u32)> {
-        let able = self.instances.values().filter(|instance| instance.enabled);
-        able.filter_map(|instance| Some((instance.address()?, instance.weight())))
+        self.instances
+            .values()
+            .filter(|instance| instance.enabled)
+            .filter_map(|instance| Some((instance.address()?, instance.weight())))
             .collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use client::znodes::Znode;
     use proto::record::Stat;
 
     use super::*;
-    use client::znodes::Znode;
 
     #[test]
     fn an_unreadable_instance_does_not_hide_the_others() {
@@ -127,13 +135,12 @@ mod tests {
             ("c", r#"{"address":"off","port":1,"enabled":false}"#),
             ("other", ""),
         ];
-        let known = ServiceListing::of(&View(
-            nodes
-                .iter()
-                .map(|(name, data)| ((*name).to_owned(), node(data)))
-                .collect(),
-        ));
-        assert_eq!(known.backends(), [("h:1".to_owned(), 3), ("g:2".to_owned(), 1)]);
-        assert_eq!((known.unreadable.len(), known.services), (1, vec!["other".to_owned()]));
+        let view = View(nodes.map(|(name, data)| (name.to_owned(), node(data))).into());
+
+        let listing = ServiceListing::of(&view);
+
+        assert_eq!(listing.backends(), [("h:1".to_owned(), 3), ("g:2".to_owned(), 1)]);
+        assert_eq!(listing.unreadable.len(), 1);
+        assert_eq!(listing.services, ["other"]);
     }
 }

@@ -3,12 +3,10 @@
 //! Invariant: all clients use the same number of locks, which is stored in the parent's data. With a different number,
 //! a key would map to a different lock. The number can change only if the parent is deleted.
 
-use client::core::Failure;
 use client::error::ClientError;
 use client::handle::Client;
-use client::znodes::{CreateMode, parent};
-use tree::code::Code;
 
+use crate::contended::{try_create, try_set};
 use crate::paths::child;
 
 /// The maximum number of locks under one parent.
@@ -26,15 +24,12 @@ pub async fn stripe(client: &Client, root: &str, count: u32, key: &str) -> Resul
     loop {
         match client.get(root, false).await? {
             Some(node) if node.data == wanted.as_bytes() => {
-                return Ok(child(root, &(crc32fast::hash(key.as_bytes()) % count).to_string()));
+                let index = crc32fast::hash(key.as_bytes()) % count;
+                return Ok(child(root, &index.to_string()));
             }
             // A chroot usually exists before its first use.
             Some(node) if root == "/" && node.data.is_empty() => {
-                if let Err(Failure::Code(code)) = client.set(root, wanted.as_bytes(), node.stat.version).await
-                    && code != Code::BadVersion.to_i32()
-                {
-                    return Err(ClientError::refused(code, root));
-                }
+                try_set(client, root, wanted.as_bytes(), node.stat.version).await?;
             }
             Some(node) => {
                 let found = String::from_utf8_lossy(&node.data);
@@ -44,16 +39,7 @@ pub async fn stripe(client: &Client, root: &str, count: u32, key: &str) -> Resul
                 );
                 return Err(ClientError::invalid_data(root, problem));
             }
-            None => match client.create(root, wanted.as_bytes(), CreateMode::Persistent).await {
-                Err(Failure::Code(code)) if code == Code::NoNode.to_i32() => {
-                    client.ensure(parent(root), CreateMode::Persistent).await?;
-                }
-                Err(Failure::Code(code)) if code != Code::NodeExists.to_i32() => {
-                    return Err(ClientError::refused(code, root));
-                }
-                // The znode may exist now, so read it again to check its number.
-                _ => {}
-            },
+            None => try_create(client, root, wanted.as_bytes()).await?,
         }
     }
 }

@@ -11,8 +11,6 @@
 
 mod offsets;
 
-use std::mem;
-
 use client::core::Failure;
 use client::error::ClientError;
 use client::handle::Client;
@@ -119,34 +117,9 @@ impl Topic {
         if self.published == 0 && self.offsets().await?.is_counter_behind {
             catch_up(&self.client, &self.messages()).await?;
         }
-        let path = format!("{}/{MESSAGE}", self.messages());
-        let mut has_caught_up = false;
-        let offset = loop {
-            match self
-                .once
-                .commit(&[self
-                    .client
-                    .create_op(path.as_str(), data, CreateMode::PersistentSequential)])
-                .await
-            {
-                Ok(Some(done)) => {
-                    let [OpOutcome::Created(path)] = &done[..] else {
-                        unreachable!("the only operation was a create")
-                    };
-                    break sequence_number(path);
-                }
-                Ok(None) => break None,
-                Err(OnceError::Refused { code, .. }) if code == Code::NoNode.to_i32() => {
-                    self.client.ensure(&self.messages(), CreateMode::Persistent).await?;
-                }
-                Err(OnceError::Refused { code, .. }) if code == Code::NodeExists.to_i32() && !has_caught_up => {
-                    catch_up(&self.client, &self.messages()).await?;
-                    has_caught_up = true;
-                }
-                Err(error) => return Err(error.into_client_error(&self.path)),
-            }
-        };
+        let offset = self.append(data).await?;
         report(offset);
+
         if self.published.is_multiple_of(PRUNE_EVERY) {
             self.prune(offset).await.map_err(|error| {
                 let problem = format!("the message was published, but old messages cannot be deleted: {error}");
@@ -157,17 +130,43 @@ impl Topic {
         Ok(offset)
     }
 
+    /// Creates the znode of a message. Returns its offset, or `None` if the reply was lost.
+    async fn append(&mut self, data: &[u8]) -> Result<Option<i64>, ClientError> {
+        let path = format!("{}/{MESSAGE}", self.messages());
+        let mut has_caught_up = false;
+        loop {
+            let mode = CreateMode::PersistentSequential;
+            let ops = [self.client.create_op(path.as_str(), data, mode)];
+            match self.once.commit(&ops).await {
+                Ok(Some(outcomes)) => {
+                    let [OpOutcome::Created(path)] = &outcomes[..] else {
+                        unreachable!("the only operation was a create")
+                    };
+                    return Ok(sequence_number(path));
+                }
+                Ok(None) => return Ok(None),
+                Err(OnceError::Refused { code, .. }) if code == Code::NoNode.to_i32() => {
+                    self.client.ensure(&self.messages(), CreateMode::Persistent).await?;
+                }
+                Err(OnceError::Refused { code, .. }) if code == Code::NodeExists.to_i32() && !has_caught_up => {
+                    catch_up(&self.client, &self.messages()).await?;
+                    has_caught_up = true;
+                }
+                Err(error) => return Err(error.into_client_error(&self.path)),
+            }
+        }
+    }
+
     /// Deletes the messages outside the retention policy, oldest first. Other publishers may do the same concurrently.
     async fn prune(&self, last: Option<i64>) -> Result<(), ClientError> {
         let offsets = self.offsets().await?;
-        let now_ms = match last {
-            Some(last) => self
-                .client
-                .exists(&self.message(last), false)
-                .await?
-                .map(|stat| stat.ctime),
-            None => None,
-        };
+        // Ages are measured on the leader's clock, from the message that was just published.
+        let mut now_ms = None;
+        if let Some(last) = last {
+            let stat = self.client.exists(&self.message(last), false).await?;
+            now_ms = stat.map(|stat| stat.ctime);
+        }
+
         let excess = offsets.count() - i64::from(self.retention.count);
         let mut old = Vec::new();
         for (position, offset) in (0..).zip(offsets.ascending()) {
@@ -177,14 +176,15 @@ impl Topic {
             }
             old.push(path);
             if old.len() == PRUNE_BATCH {
-                self.delete_messages(&mem::take(&mut old)).await?;
+                self.delete_messages(&old).await?;
+                old.clear();
             }
         }
         self.delete_messages(&old).await
     }
 
     async fn is_too_old(&self, message: &str, now_ms: Option<i64>) -> Result<bool, ClientError> {
-        let Some((now_ms, age_ms)) = now_ms.zip(self.retention.age_ms) else {
+        let (Some(now_ms), Some(age_ms)) = (now_ms, self.retention.age_ms) else {
             return Ok(false);
         };
         let stat = self.client.exists(message, false).await?;
@@ -192,13 +192,11 @@ impl Topic {
     }
 
     async fn delete_messages(&self, messages: &[String]) -> Result<(), ClientError> {
-        if messages.is_empty()
-            || self
-                .client
-                .multi(messages.iter().map(|path| delete(path.as_str())).collect())
-                .await
-                .is_ok()
-        {
+        if messages.is_empty() {
+            return Ok(());
+        }
+        let ops = messages.iter().map(|path| delete(path.as_str())).collect();
+        if self.client.multi(ops).await.is_ok() {
             return Ok(());
         }
         // Another client already deleted one of them, so delete them one by one.
@@ -223,11 +221,8 @@ impl Topic {
     /// # Errors
     /// If the server rejects a request.
     pub async fn has_reached(&self, offset: i64) -> Result<bool, ClientError> {
-        Ok(self
-            .client
-            .exists(&self.messages(), false)
-            .await?
-            .is_some_and(|stat| offset < next_number(&stat)))
+        let stat = self.client.exists(&self.messages(), false).await?;
+        Ok(stat.is_some_and(|stat| offset < next_number(&stat)))
     }
 
     /// Waits for the message at `offset`. If that message was deleted, returns the next retained one. Returns `None` if
@@ -240,8 +235,11 @@ impl Topic {
         Box::pin(topic.wait_for_message(offset, deadline)).await
     }
 
-    async fn wait_for_message(&self, offset: i64, deadline: Option<Millis>) -> Result<Option<Message>, ClientError> {
-        let mut offset = offset;
+    async fn wait_for_message(
+        &self,
+        mut offset: i64,
+        deadline: Option<Millis>,
+    ) -> Result<Option<Message>, ClientError> {
         let mut next = 0;
         let mut is_last_try = false;
         loop {
@@ -254,8 +252,11 @@ impl Topic {
                     time_ms: node.stat.ctime,
                 }));
             }
+
             // The message counts as deleted only if it was published before the read, and not just after it.
-            offset += i64::from(offset < next);
+            if offset < next {
+                offset += 1;
+            }
             let offsets = self.offsets().await?;
             if offsets.next < next {
                 let problem = format!(
@@ -265,15 +266,23 @@ impl Topic {
                 );
                 return Err(ClientError::invalid_data(&self.path, problem));
             }
+
             next = offsets.next;
             if offset < next {
                 offset = offsets.first_from(offset).unwrap_or(next);
-            } else if self.client.exists(&self.message(offset), true).await?.is_none()
-                && !self.client.wait_for_change_until(changes, deadline).await
-            {
-                if mem::replace(&mut is_last_try, true) {
+                continue;
+            }
+
+            // This sets the watch for the message's creation.
+            if self.client.exists(&self.message(offset), true).await?.is_some() {
+                continue;
+            }
+            let has_changed = self.client.wait_for_change_until(changes, deadline).await;
+            if !has_changed {
+                if is_last_try {
                     return Ok(None);
                 }
+                is_last_try = true;
                 // A stalled connection or a lagging server reports no change either.
                 self.client.sync(&self.path).await?;
             }
@@ -287,22 +296,17 @@ impl Topic {
     /// If the server rejects a request.
     pub async fn subscribe(&self, name: &str, deadline: Option<Millis>) -> Result<Option<Subscription>, ClientError> {
         let path = child(&self.path, &format!("readers/{name}"));
-        let Some(held) = Lock::new(&self.client, &path, Mode::Exclusive, name)
-            .acquire(deadline)
-            .await?
-        else {
+        let lock = Lock::new(&self.client, &path, Mode::Exclusive, name);
+        let Some(held) = lock.acquire(deadline).await? else {
             return Ok(None);
         };
+
         let node = held.client().get(&path, false).await?;
-        let (data, version) = node.map(|node| (node.data, node.stat.version)).unwrap_or_default();
-        let text = String::from_utf8_lossy(&data);
-        let next = match text.trim() {
-            "" => None,
-            text => Some(
-                text.parse()
-                    .map_err(|_| ClientError::invalid_data(&path, format!("{text:?} is not a valid offset")))?,
-            ),
+        let (data, version) = match node {
+            Some(node) => (node.data, node.stat.version),
+            None => (Vec::new(), 0),
         };
+        let next = parse_position(&data, &path)?;
         Ok(Some(Subscription {
             client: self.client.clone(),
             path,
@@ -310,6 +314,22 @@ impl Topic {
             next,
             version,
         }))
+    }
+}
+
+/// Parses the data of the subscription at `path`. Returns `None` if it has no position yet.
+fn parse_position(data: &[u8], path: &str) -> Result<Option<i64>, ClientError> {
+    let text = String::from_utf8_lossy(data);
+    let text = text.trim();
+    if text.is_empty() {
+        return Ok(None);
+    }
+    match text.parse() {
+        Ok(offset) => Ok(Some(offset)),
+        Err(_) => Err(ClientError::invalid_data(
+            path,
+            format!("{text:?} is not a valid offset"),
+        )),
     }
 }
 
@@ -331,32 +351,36 @@ impl Subscription {
     /// If the server rejects a request, or another client has taken over the subscription.
     pub async fn confirm(&mut self, next: i64) -> Result<(), ClientError> {
         let text = next.to_string();
-        loop {
+        self.version = loop {
             match self.client.set(&self.path, text.as_bytes(), self.version).await {
-                Ok(stat) => {
-                    self.version = stat.version;
-                    self.next = Some(next);
-                    return Ok(());
-                }
+                Ok(stat) => break stat.version,
                 Err(Failure::Code(code)) if code != Code::BadVersion.to_i32() => {
                     return Err(ClientError::refused(code, &self.path));
                 }
                 // Our own write may have been applied, so check what changed the version.
                 Err(_) => {
-                    self.client.sync(&self.path).await?;
-                    let node = self.client.get(&self.path, false).await?;
-                    let is_held = self.client.session() == Some(self.held.session());
-                    match node.map(|node| (node.stat.version - self.version, node.data == text.as_bytes())) {
-                        Some((1, true)) => {
-                            self.version = self.version + 1;
-                            self.next = Some(next);
-                            return Ok(());
-                        }
-                        Some((0, _)) if is_held => {}
-                        _ => return Err(ClientError::SessionExpired),
+                    if self.was_written(text.as_bytes()).await? {
+                        break self.version + 1;
                     }
                 }
             }
+        };
+        self.next = Some(next);
+        Ok(())
+    }
+
+    /// Returns true if `data` is the only write since our last one, and false if there was none and it may be repeated.
+    /// Fails if the subscription is no longer ours.
+    async fn was_written(&self, data: &[u8]) -> Result<bool, ClientError> {
+        self.client.sync(&self.path).await?;
+        let Some(node) = self.client.get(&self.path, false).await? else {
+            return Err(ClientError::SessionExpired);
+        };
+        let is_held = self.client.session() == Some(self.held.session());
+        match node.stat.version - self.version {
+            1 if node.data == data => Ok(true),
+            0 if is_held => Ok(false),
+            _ => Err(ClientError::SessionExpired),
         }
     }
 }

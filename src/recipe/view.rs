@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 
 use client::error::ClientError;
 use client::handle::Client;
-use client::znodes::{Znode, decoded};
-use proto::record::{GetChildrenRequest, GetChildrenResponse, GetDataRequest, GetDataResponse, Request};
+use client::znodes::Znode;
 
-use crate::paths::{child, or_root, validate};
+use crate::paths::{absolute, or_root, validate};
+use crate::reads::{children_requests, data_requests, decode_children, decode_znode};
 
 /// The znodes of a subtree, by their path relative to its root, without a leading slash.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -51,6 +51,7 @@ pub enum Depth {
 }
 
 impl ZnodeChange {
+    /// Returns the change from `old` to `new`, or `None` if the znode is the same.
     pub(crate) fn between(path: &str, old: Option<&Znode>, new: Option<&Znode>) -> Option<ZnodeChange> {
         match (old, new) {
             (None, Some(new)) => Some(ZnodeChange::Created(path.to_owned(), new.clone())),
@@ -61,9 +62,28 @@ impl ZnodeChange {
     }
 }
 
-/// The data is compared too, because an ensemble that was set up again reuses zxids.
+/// Returns whether a znode was set or replaced. The data is compared too, because an ensemble that was set up again
+/// reuses zxids.
 fn differs(old: &Znode, new: &Znode) -> bool {
-    (old.stat.czxid, old.stat.mzxid, &old.data) != (new.stat.czxid, new.stat.mzxid, &new.data)
+    old.stat.czxid != new.stat.czxid || old.stat.mzxid != new.stat.mzxid || old.data != new.data
+}
+
+/// Lists the children of `parents`. All paths are relative to `root`.
+async fn list_children(
+    client: &Client,
+    root: &str,
+    parents: &[String],
+    watch: bool,
+) -> Result<Vec<String>, ClientError> {
+    let paths: Vec<String> = parents.iter().map(|parent| absolute(root, parent)).collect();
+    let replies = client.read_all(&children_requests(&paths, watch), &paths).await;
+
+    let mut children = Vec::new();
+    for ((parent, path), reply) in parents.iter().zip(&paths).zip(replies) {
+        let Some(reply) = reply? else { continue };
+        children.extend(decode_children(&reply.record, path, parent)?);
+    }
+    Ok(children)
 }
 
 impl View {
@@ -78,55 +98,17 @@ impl View {
             // Only `exists` can set a watch on a missing znode.
             client.exists(root, true).await?;
         }
+
         let mut nodes = BTreeMap::new();
         let mut parents = vec![String::new()];
         while !parents.is_empty() {
-            let path = |below: &String| match below.as_str() {
-                "" => root.to_owned(),
-                below => child(root, below),
-            };
-            let paths: Vec<String> = parents.iter().map(path).collect();
-            let lists: Vec<Request<'_>> = paths
-                .iter()
-                .map(|path| {
-                    Request::GetChildren(GetChildrenRequest {
-                        path: path.into(),
-                        watch,
-                    })
-                })
-                .collect();
-            let mut children = Vec::new();
-            for ((parent, path), reply) in parents.iter().zip(&paths).zip(client.read_all(&lists, &paths).await) {
-                let Some(reply) = reply? else { continue };
-                let response: GetChildrenResponse<'_> = decoded(&reply.record, path)?;
-                let below = |name: &str| {
-                    if parent.is_empty() {
-                        name.to_owned()
-                    } else {
-                        format!("{parent}/{name}")
-                    }
-                };
-                children.extend(response.children.iter().map(|name| below(name)));
-            }
-            let paths: Vec<String> = children.iter().map(path).collect();
-            let reads: Vec<Request<'_>> = paths
-                .iter()
-                .map(|path| {
-                    Request::GetData(GetDataRequest {
-                        path: path.into(),
-                        watch,
-                    })
-                })
-                .collect();
-            for ((child, path), reply) in children.iter().zip(&paths).zip(client.read_all(&reads, &paths).await) {
+            let children = list_children(client, root, &parents, watch).await?;
+            let paths: Vec<String> = children.iter().map(|child| absolute(root, child)).collect();
+            let replies = client.read_all(&data_requests(&paths, watch), &paths).await;
+            for ((child, path), reply) in children.iter().zip(&paths).zip(replies) {
                 // The znode was deleted after it was listed.
                 let Some(reply) = reply? else { continue };
-                let response: GetDataResponse<'_> = decoded(&reply.record, path)?;
-                let node = Znode {
-                    data: response.data.unwrap_or_default().to_vec(),
-                    stat: response.stat,
-                };
-                nodes.insert(child.clone(), node);
+                nodes.insert(child.clone(), decode_znode(&reply.record, path)?);
             }
             parents = if depth == Depth::All { children } else { Vec::new() };
         }
@@ -135,10 +117,8 @@ impl View {
 
     /// Returns the changes since `before`.
     pub fn diff(&self, before: &View) -> Vec<ZnodeChange> {
-        let paths = self
-            .0
-            .keys()
-            .chain(before.0.keys().filter(|path| !self.0.contains_key(*path)));
+        let deleted = before.0.keys().filter(|path| !self.0.contains_key(*path));
+        let paths = self.0.keys().chain(deleted);
         paths
             .filter_map(|path| ZnodeChange::between(path, before.0.get(path), self.0.get(path)))
             .collect()
@@ -162,23 +142,21 @@ impl View {
 mod tests {
     use proto::record::Stat;
 
+    use super::Change::{Became, Came, Went};
     use super::*;
 
+    /// Builds a view from the path, czxid and mzxid of each znode.
     fn view(nodes: &[(&str, i64, i64)]) -> View {
-        let node = |czxid, mzxid| Znode {
-            data: Vec::new(),
-            stat: Stat {
+        let mut view = View::default();
+        for &(path, czxid, mzxid) in nodes {
+            let stat = Stat {
                 czxid,
                 mzxid,
                 ..Stat::default()
-            },
-        };
-        View(
-            nodes
-                .iter()
-                .map(|(path, czxid, mzxid)| ((*path).to_owned(), node(*czxid, *mzxid)))
-                .collect(),
-        )
+            };
+            view.0.insert(path.to_owned(), Znode { data: Vec::new(), stat });
+        }
+        view
     }
 
     #[test]
@@ -189,6 +167,7 @@ mod tests {
         let new = &now.0["new"];
         let set = &now.0["set"];
         let gone = &before.0["gone"];
+
         let expected = [
             ZnodeChange::Updated("again".into(), again.clone()),
             ZnodeChange::Created("new".into(), new.clone()),
@@ -196,7 +175,7 @@ mod tests {
             ZnodeChange::Deleted("gone".into(), gone.clone()),
         ];
         assert_eq!(now.diff(&before), expected);
-        use Change::{Became, Came, Went};
+
         assert_eq!(
             now.changes(&before),
             [

@@ -10,6 +10,7 @@ pub(super) struct Batch {
     pub znodes: BTreeMap<String, ZnodeState>,
     /// Whether the batch has all znodes of the subtree.
     pub is_full: bool,
+    /// Whether the subtree was in exactly the resulting state at some time.
     pub is_consistent: bool,
 }
 
@@ -22,6 +23,12 @@ pub(super) enum ZnodeState {
 }
 
 impl ZnodeState {
+    /// Returns whether the ACL did not allow the read.
+    pub fn is_denied(&self) -> bool {
+        matches!(self, ZnodeState::Denied)
+    }
+
+    /// Returns the znode, if it exists and could be read.
     pub fn into_znode(self) -> Option<Znode> {
         if let ZnodeState::Present(znode) = self {
             Some(znode)

@@ -41,6 +41,7 @@ pub(super) struct Census {
 }
 
 impl Count {
+    /// Asks the server for the number of znodes at and below `root`, down to `depth`.
     pub async fn read(client: &Client, root: &str, depth: Depth) -> Result<Count, ClientError> {
         let request = match depth {
             Depth::One => Request::Exists(ExistsRequest {
@@ -49,6 +50,7 @@ impl Count {
             }),
             Depth::All => Request::GetAllChildrenNumber(GetAllChildrenNumberRequest { path: root.into() }),
         };
+
         let reply = match client.read(&request, root).await {
             Ok(Some(reply)) => reply,
             Ok(None) => return Ok(Count::Znodes(0)),
@@ -65,6 +67,7 @@ impl Count {
 }
 
 impl Census {
+    /// Records that the whole subtree was read, so that the next count sets the expected surplus.
     pub fn on_full_read(&mut self) {
         self.is_after_full_read = true;
     }
@@ -76,7 +79,8 @@ impl Census {
             Count::RootDenied => return known.is_denied(""),
             Count::Unavailable => return true,
         };
-        if !take(&mut self.is_after_full_read) {
+        let is_after_full_read = take(&mut self.is_after_full_read);
+        if !is_after_full_read {
             return surplus == self.surplus;
         }
         // If two full reads leave the same difference, the server counts differently, and a third would not help.
@@ -86,40 +90,41 @@ impl Census {
 }
 
 impl Known<'_> {
+    /// Returns whether the znode at `path` exists but may not be read.
     pub fn is_denied(&self, path: &str) -> bool {
         match self.batch.znodes.get(path) {
-            Some(state) => matches!(state, ZnodeState::Denied),
+            Some(state) => state.is_denied(),
             None => self.retained().is_some_and(|snapshot| snapshot.denied.contains(path)),
         }
     }
 
+    /// Returns whether an ancestor of `path`, up to the root, may not be read.
     pub fn is_below_denied(&self, path: &str) -> bool {
+        if path.is_empty() {
+            return false;
+        }
         let mut ancestors = path.match_indices('/').map(|(end, _)| &path[..end]);
-        !path.is_empty() && (self.is_denied("") || ancestors.any(|ancestor| self.is_denied(ancestor)))
+        self.is_denied("") || ancestors.any(|ancestor| self.is_denied(ancestor))
     }
 
     fn has_denied(&self) -> bool {
-        self.retained().is_some_and(|snapshot| !snapshot.denied.is_empty())
-            || self
-                .batch
-                .znodes
-                .values()
-                .any(|state| matches!(state, ZnodeState::Denied))
+        let had_denied = self.retained().is_some_and(|snapshot| !snapshot.denied.is_empty());
+        had_denied || self.batch.znodes.values().any(ZnodeState::is_denied)
     }
 
     /// Returns the number of znodes, including the root and the unreadable ones.
     fn count(&self) -> i64 {
-        let existing = self
-            .batch
-            .znodes
-            .values()
-            .filter(|state| !matches!(state, ZnodeState::Absent));
-        let mut count = existing.count();
+        let states = self.batch.znodes.values();
+        let mut count = states.filter(|state| !matches!(state, ZnodeState::Absent)).count();
         if let Some(Snapshot { root, view, denied, .. }) = self.retained() {
             let was_known = |path: &&String| {
                 view.0.contains_key(*path) || denied.contains(*path) || (path.is_empty() && root.is_some())
             };
-            count += view.0.len() + denied.len() + usize::from(root.is_some());
+            count += view.0.len() + denied.len();
+            if root.is_some() {
+                count += 1;
+            }
+            // The batch replaces these.
             count -= self.batch.znodes.keys().filter(was_known).count();
         }
         i64::try_from(count).unwrap_or(i64::MAX)
@@ -146,13 +151,15 @@ mod tests {
             batch: &batch,
         };
         let mut census = Census::default();
-        for is_accepted in [false, true] {
-            census.on_full_read();
-            assert_eq!(census.agrees(Count::Znodes(2), &known), is_accepted);
-        }
-        assert_eq!(
-            [2, 0, 3].map(|count| census.agrees(Count::Znodes(count), &known)),
-            [true, false, false]
-        );
+        census.on_full_read();
+        assert!(!census.agrees(Count::Znodes(2), &known));
+
+        census.on_full_read();
+        assert!(census.agrees(Count::Znodes(2), &known));
+
+        // From now on, only that difference is accepted.
+        assert!(census.agrees(Count::Znodes(2), &known));
+        assert!(!census.agrees(Count::Znodes(0), &known));
+        assert!(!census.agrees(Count::Znodes(3), &known));
     }
 }

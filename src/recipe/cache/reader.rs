@@ -4,30 +4,30 @@
 //! everything that was read so far is therefore still current as of that reply, and forms a consistent batch. A deleted
 //! znode is read too, because only a reply proves that all events of its transaction have arrived.
 //!
-//! A transaction may also create or delete znodes that cause no event. So each round of reads includes a [`Count`], and if
-//! that disagrees with the result, the whole subtree is read.
+//! A transaction may also create or delete znodes that cause no event. So each round of reads includes a [`Count`], and
+//! if that disagrees with the result, the whole subtree is read.
 //!
 //! Paths are relative to the root, whose own path is empty.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 
-use client::znodes::decoded;
-use client::{Client, ClientError, Code, Events, WatchEvent, WatchScope, Watcher, Znode};
+use client::{Client, ClientError, Code, Events, WatchEvent, WatchScope, Watcher};
 use futures_lite::future;
 use ids::Millis;
-use proto::record::{GetChildrenRequest, GetChildrenResponse, GetDataRequest, GetDataResponse, Request};
 
 use super::batch::{Batch, ZnodeState};
 use super::census::{Census, Count, Known};
-use super::{ROUNDS_MAX, Snapshot, absolute};
+use super::{ROUNDS_MAX, Snapshot};
+use crate::paths::absolute;
+use crate::reads::{children_requests, data_requests, decode_children, decode_znode};
 use crate::recovery::lacks_persistent_watches;
 use crate::view::Depth;
 
 /// The interval between checks for changes that cause no event.
 pub(super) const RECHECK_INTERVAL_MS: i64 = 5_000;
-/// A periodic check counts the znodes only after this multiple of the time that a count takes. ZooKeeper scans its whole tree
-/// for a count, so 1,000 idle caches use at most a tenth of one of its CPUs.
+/// A periodic check counts the znodes only after this multiple of the time that a count takes. ZooKeeper scans its
+/// whole tree for a count, so 1,000 idle caches use at most a tenth of one of its CPUs.
 const COUNT_INTERVAL_FACTOR: i64 = 10_000;
 
 /// Follows one subtree. It cannot be used after an error or a cancelled call.
@@ -56,9 +56,10 @@ struct Listing {
     denied: Vec<String>,
 }
 
+/// How the reader learns of changes.
 enum Watch {
     Persistent(Watcher),
-    /// For servers without those: every read sets a one-time watch, which lasts until the session ends.
+    /// For servers without persistent watches: every read sets a one-time watch, which lasts until the session ends.
     OneTime {
         events: Events,
         session: i64,
@@ -75,6 +76,7 @@ impl Watch {
 }
 
 impl<'a> Reader<'a> {
+    /// Sets the watch on the subtree at `root`. The first call of [`read_changes`](Reader::read_changes) reads it.
     pub async fn start(client: &'a Client, root: &'a str, depth: Depth) -> Result<Reader<'a>, ClientError> {
         let watch = match client.watch(root, WatchScope::Subtree).await {
             Err(error) if lacks_persistent_watches(&error) => Watch::one_time(client, root).await?,
@@ -100,16 +102,15 @@ impl<'a> Reader<'a> {
         self.client.connected().await?;
         let needs_count = take(&mut self.needs_count);
         let mut batch = Batch::default();
-        if self
-            .is_current(&Known {
-                published,
-                batch: &batch,
-            })
-            .await?
-            && !needs_count
-        {
+        let known = Known {
+            published,
+            batch: &batch,
+        };
+        let is_current = self.is_current(&known).await?;
+        if is_current && !needs_count {
             return Ok(None);
         }
+
         for _ in 0..ROUNDS_MAX {
             let count = Box::pin(self.read_round(published, &mut batch)).await?;
             let known = Known {
@@ -119,12 +120,13 @@ impl<'a> Reader<'a> {
             if !self.is_current(&known).await? {
                 continue;
             }
+
             if self.census.agrees(count, &known) {
-                let is_new = !batch.znodes.is_empty() || !published.is_consistent;
-                return Ok(is_new.then_some(Batch {
-                    is_consistent: true,
-                    ..batch
-                }));
+                if batch.znodes.is_empty() && published.is_consistent {
+                    return Ok(None);
+                }
+                batch.is_consistent = true;
+                return Ok(Some(batch));
             }
             self.needs_full_read = true;
         }
@@ -134,7 +136,7 @@ impl<'a> Reader<'a> {
     /// Tries the denied znodes again. If one has become readable or is gone, the next batch is the whole subtree.
     pub async fn retry_denied(&mut self, published: &Snapshot) -> Result<(), ClientError> {
         let states = self.read_znodes(published.denied.iter().cloned().collect()).await?;
-        self.needs_full_read |= states.iter().any(|(_, state)| !matches!(state, ZnodeState::Denied));
+        self.needs_full_read |= states.iter().any(|(_, state)| !state.is_denied());
         Ok(())
     }
 
@@ -157,7 +159,9 @@ impl<'a> Reader<'a> {
         let stale: Vec<String> = take(&mut self.stale).into_iter().collect();
         self.counted_at = self.client.now();
         // A znode that has become readable may have children that are not known yet.
-        if take(&mut self.needs_full_read) || stale.iter().any(|path| known.is_denied(path)) {
+        let has_denied_changed = stale.iter().any(|path| known.is_denied(path));
+        let needs_full_read = take(&mut self.needs_full_read);
+        if needs_full_read || has_denied_changed {
             batch.znodes = self.read_subtree().await?;
             batch.is_full = true;
             self.census.on_full_read();
@@ -166,10 +170,11 @@ impl<'a> Reader<'a> {
             }
             return self.count().await;
         }
+
         let (read, count) = future::try_zip(self.read_znodes(stale), self.count()).await?;
         self.record_round();
         // The children of a znode that has become unreadable are left out too.
-        self.needs_full_read |= read.iter().any(|(_, state)| matches!(state, ZnodeState::Denied));
+        self.needs_full_read |= read.iter().any(|(_, state)| state.is_denied());
         batch.znodes.extend(read);
         Ok(count)
     }
@@ -210,11 +215,8 @@ impl<'a> Reader<'a> {
                         self.needs_full_read = true;
                         continue;
                     };
-                    let below = event
-                        .path
-                        .strip_prefix(self.root)
-                        .unwrap_or_default()
-                        .trim_start_matches('/');
+                    let below = event.path.strip_prefix(self.root).unwrap_or_default();
+                    let below = below.trim_start_matches('/');
                     if self.depth == Depth::All || !below.contains('/') {
                         self.stale.insert(below.to_owned());
                     }
@@ -222,7 +224,8 @@ impl<'a> Reader<'a> {
             }
             Watch::OneTime { events, session } => {
                 let current = self.client.connected().await?;
-                self.needs_full_read |= std::iter::from_fn(|| events.take()).count() > 0 || current != *session;
+                let event_count = std::iter::from_fn(|| events.take()).count();
+                self.needs_full_read |= event_count > 0 || current != *session;
                 *session = current;
             }
         }
@@ -235,6 +238,7 @@ impl<'a> Reader<'a> {
             Err(error) if error.is(Code::NotReadOnly) => {}
             synced => synced?,
         }
+
         if self.sets_watches() {
             // Only `exists` can set a watch on a missing znode.
             match self.client.exists(self.root, true).await {
@@ -242,6 +246,7 @@ impl<'a> Reader<'a> {
                 _ => {}
             }
         }
+
         let mut znodes = BTreeMap::new();
         let mut level = vec![String::new()];
         while !level.is_empty() {
@@ -263,72 +268,42 @@ impl<'a> Reader<'a> {
         let ZnodeState::Present(znode) = state else {
             return false;
         };
-        (self.depth == Depth::All || path.is_empty()) && (znode.stat.num_children > 0 || self.sets_watches())
+        let is_within_depth = self.depth == Depth::All || path.is_empty();
+        // An empty list needs a one-time watch too.
+        is_within_depth && (znode.stat.num_children > 0 || self.sets_watches())
     }
 
     async fn read_znodes(&self, znodes: Vec<String>) -> Result<Vec<(String, ZnodeState)>, ClientError> {
         let paths: Vec<_> = znodes.iter().map(|below| self.path(below)).collect();
-        let watch = self.sets_watches();
-        let reads: Vec<_> = paths
-            .iter()
-            .map(|path| {
-                Request::GetData(GetDataRequest {
-                    path: path.into(),
-                    watch,
-                })
-            })
-            .collect();
-        let replies = self.client.read_all(&reads, &paths).await;
-        let states = znodes
-            .into_iter()
-            .zip(&paths)
-            .zip(replies)
-            .map(|((below, path), reply)| {
-                let state = match reply {
-                    Ok(Some(reply)) => {
-                        let GetDataResponse { data, stat } = decoded(&reply.record, path)?;
-                        ZnodeState::Present(Znode {
-                            data: data.unwrap_or_default().to_vec(),
-                            stat,
-                        })
-                    }
-                    Ok(None) => ZnodeState::Absent,
-                    Err(error) if error.is(Code::NoAuth) => ZnodeState::Denied,
-                    Err(error) => return Err(error),
-                };
-                Ok((below, state))
-            });
-        states.collect()
+        let requests = data_requests(&paths, self.sets_watches());
+        let replies = self.client.read_all(&requests, &paths).await;
+
+        let mut states = Vec::with_capacity(znodes.len());
+        for ((below, path), reply) in znodes.into_iter().zip(&paths).zip(replies) {
+            let state = match reply {
+                Ok(Some(reply)) => ZnodeState::Present(decode_znode(&reply.record, path)?),
+                Ok(None) => ZnodeState::Absent,
+                Err(error) if error.is(Code::NoAuth) => ZnodeState::Denied,
+                Err(error) => return Err(error),
+            };
+            states.push((below, state));
+        }
+        Ok(states)
     }
 
     async fn list(&self, parents: &[&str]) -> Result<Listing, ClientError> {
         let paths: Vec<_> = parents.iter().map(|below| self.path(below)).collect();
-        let watch = self.sets_watches();
-        let lists: Vec<_> = paths
-            .iter()
-            .map(|path| {
-                Request::GetChildren(GetChildrenRequest {
-                    path: path.into(),
-                    watch,
-                })
-            })
-            .collect();
-        let replies = self.client.read_all(&lists, &paths).await;
+        let requests = children_requests(&paths, self.sets_watches());
+        let replies = self.client.read_all(&requests, &paths).await;
+
         let mut listing = Listing::default();
         for ((parent, path), reply) in parents.iter().zip(&paths).zip(replies) {
-            if reply.as_ref().is_err_and(|error| error.is(Code::NoAuth)) {
-                listing.denied.push((*parent).to_owned());
-                continue;
+            match reply {
+                Ok(Some(reply)) => listing.children.extend(decode_children(&reply.record, path, parent)?),
+                Ok(None) => {}
+                Err(error) if error.is(Code::NoAuth) => listing.denied.push((*parent).to_owned()),
+                Err(error) => return Err(error),
             }
-            let Some(reply) = reply? else { continue };
-            let response: GetChildrenResponse<'_> = decoded(&reply.record, path)?;
-            let separator = if parent.is_empty() { "" } else { "/" };
-            listing.children.extend(
-                response
-                    .children
-                    .iter()
-                    .map(|name| format!("{parent}{separator}{name}")),
-            );
         }
         Ok(listing)
     }

@@ -7,6 +7,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use client::{Client, ClientError, Code};
@@ -21,21 +22,22 @@ use crate::paths::validate;
 use crate::recovery::recovering;
 use crate::view::Depth;
 
-/// A deposed leader keeps its znodes for the session timeout divided by this: the notice that [`LockGuard::lost`] promises.
+/// A deposed leader keeps its znodes for the session timeout divided by this: the notice that [`LockGuard::lost`]
+/// promises.
 const NOTICE_DIVISOR: i64 = 20;
 
 /// A candidate in a leader election. It rejoins by itself after it has lost its leadership or its session. Dropping it
 /// leaves the election, so stop the leader's work first.
 #[derive(Debug)]
 #[must_use = "dropping the candidate leaves the election"]
-pub struct Election(Background<Standing>);
+pub struct Election(Background<CandidateState>);
 
 /// One term of a leader. A term that has ended never resumes. Dropping this handle does not end it.
 #[derive(Clone, Debug)]
 pub struct Leadership(Arc<LockGuard>);
 
 #[derive(Debug, Default)]
-struct Standing {
+struct CandidateState {
     /// The first candidate in the cache.
     first: Option<Participant>,
     /// This candidate's current or last term.
@@ -55,26 +57,26 @@ impl Election {
         let background = client.for_background().retrying();
         let path = path.to_owned();
         let lock = Lock::new(&background, &path, Mode::Leader, name);
-        let task = |shared: Arc<Shared<Standing>>| async move {
-            let campaign = recovering(&background, || campaign(&background, &lock, &shared));
-            let ended = future::or(
-                campaign,
-                recovering(&background, || observe(&background, &path, &shared)),
-            )
-            .await;
+        let task = |shared: Arc<Shared<CandidateState>>| async move {
+            let campaigning = recovering(&background, || campaign(&background, &lock, &shared));
+            let observing = recovering(&background, || observe(&background, &path, &shared));
+            let ended = future::or(campaigning, observing).await;
             ended.inspect_err(|error| tracing::warn!(path, %error, "left the election"))
         };
-        Ok(Election(Background::spawn(client, Standing::default(), task, async {})))
+        let task = Background::spawn(client, CandidateState::default(), task, async {});
+        Ok(Election(task))
     }
 
-    /// Returns whether this candidate is the leader. It reads the clock, so it is also right after the process was paused.
+    /// Returns whether this candidate is the leader. It reads the clock, so it is also right after the process was
+    /// paused.
     pub fn is_leader(&self) -> bool {
-        self.0.read(|standing| standing.leadership().is_some())
+        self.0.read(|state| state.leadership().is_some())
     }
 
-    /// Returns the leader, or `None` if none is known. During an outage, another candidate remains the last known leader.
+    /// Returns the leader, or `None` if none is known. During an outage, another candidate remains the last known
+    /// leader.
     pub fn leader(&self) -> Option<Participant> {
-        self.0.read(Standing::leader)
+        self.0.read(CandidateState::leader)
     }
 
     /// Waits until the [leader](Election::leader) differs from `known`, and returns it.
@@ -82,9 +84,11 @@ impl Election {
     /// # Errors
     /// The same as [`elected`](Election::elected).
     pub async fn leader_changed(&self, known: Option<&Participant>) -> Result<Option<Participant>, ClientError> {
-        self.0
-            .when(|standing| Some(standing.leader()).filter(|leader| leader.as_ref() != known))
-            .await
+        let changed = self.0.when(|state| {
+            let leader = state.leader();
+            (leader.as_ref() != known).then_some(leader)
+        });
+        changed.await
     }
 
     /// Waits until this candidate is the leader.
@@ -93,7 +97,7 @@ impl Election {
     /// If the candidate has left the election: the server has rejected a request, the client is closed, or its retry
     /// policy has given up.
     pub async fn elected(&self) -> Result<Leadership, ClientError> {
-        self.0.when(|standing| standing.leadership()).await
+        self.0.when(|state| state.leadership()).await
     }
 
     /// Starts `work` in each term, and drops its future when the term ends. Returns the result of the first run that
@@ -109,15 +113,16 @@ impl Election {
             let term = self.elected().await?;
             let mut lost = Box::pin(term.lost());
             let mut work = Box::pin(work(term.clone()));
-            // After a pause of the process, the clock ends the term before the background task does.
-            let finished =
-                future::poll_fn(
-                    |context| match term.is_held() && lost.as_mut().poll(context).is_pending() {
-                        true => work.as_mut().poll(context).map(Some),
-                        false => None.into(),
-                    },
-                );
-            if let Some(result) = finished.await.filter(|_| term.is_held()) {
+            let while_held = future::poll_fn(|context| {
+                // After a pause of the process, the clock ends the term before the background task does.
+                if !term.is_held() || lost.as_mut().poll(context).is_ready() {
+                    return Poll::Ready(None);
+                }
+                work.as_mut().poll(context).map(Some)
+            });
+            if let Some(result) = while_held.await
+                && term.is_held()
+            {
                 return Ok(result);
             }
         }
@@ -151,12 +156,10 @@ impl Leadership {
     }
 }
 
-impl Standing {
+impl CandidateState {
     fn leadership(&self) -> Option<Leadership> {
-        self.term
-            .as_ref()
-            .map(|(term, _)| term.clone())
-            .filter(Leadership::is_held)
+        let (term, _) = self.term.as_ref()?;
+        term.is_held().then(|| term.clone())
     }
 
     fn own(&self) -> Option<Participant> {
@@ -171,7 +174,7 @@ impl Standing {
         !term.is_held() && other.token <= own.token && other.session != own.session
     }
 
-    /// The cache may be behind, so the lease decides whether this candidate leads.
+    /// Returns the current leader. The cache may be behind, so the lease decides whether this candidate leads.
     fn leader(&self) -> Option<Participant> {
         match &self.term {
             Some((term, own)) if term.is_held() => Some(own.clone()),
@@ -183,11 +186,13 @@ impl Standing {
 
 impl Drop for EndOnDrop {
     fn drop(&mut self) {
-        self.0.0.revoke();
+        let EndOnDrop(Leadership(guard)) = self;
+        guard.revoke();
     }
 }
 
-async fn campaign(client: &Client, lock: &Lock, shared: &Shared<Standing>) -> Result<Infallible, ClientError> {
+/// Takes the election's lock for one term after another.
+async fn campaign(client: &Client, lock: &Lock, shared: &Shared<CandidateState>) -> Result<Infallible, ClientError> {
     loop {
         let term = Leadership(Arc::new(lock.lock().await?));
         let _end = EndOnDrop(term.clone());
@@ -197,36 +202,35 @@ async fn campaign(client: &Client, lock: &Lock, shared: &Shared<Standing>) -> Re
             continue;
         };
         tracing::info!(path, token, "became the leader");
-        shared.update(|standing| standing.term = Some((term.clone(), Participant::of(&znode, true, false))));
+        let own = Participant::exclusive_holder(&znode);
+        shared.update(|state| state.term = Some((term.clone(), own)));
+
         term.lost().await;
         tracing::warn!(path, token, "lost the leadership; rejoining the election");
+        // Wake the waiters, for which the leader has changed.
         shared.update(|_| {});
-        client
-            .sleep_until(
-                client
-                    .now()
-                    .plus(client.timeout_ms().unwrap_or_default() / NOTICE_DIVISOR),
-            )
-            .await;
+        let notice_ms = client.timeout_ms().unwrap_or_default() / NOTICE_DIVISOR;
+        client.sleep_until(client.now().plus(notice_ms)).await;
     }
 }
 
-async fn observe(client: &Client, path: &str, shared: &Shared<Standing>) -> Result<Infallible, ClientError> {
+/// Keeps track of the first candidate in the queue.
+async fn observe(client: &Client, path: &str, shared: &Shared<CandidateState>) -> Result<Infallible, ClientError> {
     let cache = Cache::start(client, path, Depth::One).await?;
     loop {
         let mut first = first_candidate(&cache);
         // The cache may be behind. If it is not, the server was set up again, and the old token means nothing.
-        if shared.read(|standing| standing.has_ended_term_after(first.as_ref())) {
-            let term = shared.read(Standing::own);
+        if shared.read(|state| state.has_ended_term_after(first.as_ref())) {
+            let term = shared.read(CandidateState::own);
             let is_current = is_readable(cache.sync().await)?;
             first = first_candidate(&cache);
-            shared.update(|standing| {
-                if is_current && standing.own() == term && standing.has_ended_term_after(first.as_ref()) {
-                    standing.term = None;
+            shared.update(|state| {
+                if is_current && state.own() == term && state.has_ended_term_after(first.as_ref()) {
+                    state.term = None;
                 }
             });
         }
-        shared.update(|standing| standing.first = first);
+        shared.update(|state| state.first = first);
         is_readable(cache.changed().await)?;
     }
 }

@@ -33,6 +33,7 @@ enum Updates {
 }
 
 impl EntryIndex {
+    /// Creates an empty index of the entries below `path`. The first call of [`next`](EntryIndex::next) lists them.
     pub fn new(client: &Client, path: String) -> EntryIndex {
         EntryIndex {
             client: client.clone(),
@@ -52,16 +53,11 @@ impl EntryIndex {
             }
             applied => applied?,
         }
+
         let needs_listings = matches!(self.updates, Updates::Listings);
-        if self.is_stale || needs_listings && previous.is_none() {
+        if self.is_stale || (needs_listings && previous.is_none()) {
             // Events from before the listing are harmless, because those that undo them follow.
-            let names = loop {
-                match self.client.children(&self.path, needs_listings).await? {
-                    // A child watch cannot be set on a missing znode, so watch for its creation.
-                    None if needs_listings && self.client.exists(&self.path, true).await?.is_some() => {}
-                    names => break names.unwrap_or_default(),
-                }
-            };
+            let names = self.list(needs_listings).await?;
             self.entries = names.iter().map(|name| entry(name, false)).collect();
             self.is_stale = false;
         }
@@ -74,25 +70,51 @@ impl EntryIndex {
         self.entries.remove(entry);
     }
 
+    /// Returns the names of the entries. If `watch` is true, sets a one-time watch for any change to them.
+    async fn list(&self, watch: bool) -> Result<Vec<String>, ClientError> {
+        loop {
+            if let Some(names) = self.client.children(&self.path, watch).await? {
+                return Ok(names);
+            }
+            if !watch {
+                return Ok(Vec::new());
+            }
+            // A child watch cannot be set on a missing znode, so watch for its creation.
+            if self.client.exists(&self.path, true).await?.is_none() {
+                return Ok(Vec::new());
+            }
+        }
+    }
+
     async fn apply_events(&mut self) -> Result<(), ClientError> {
         if let Updates::NotStarted = self.updates {
-            self.updates = Updates::Watcher(Box::new(self.client.watch(&self.path, WatchScope::Subtree).await?));
+            let watcher = self.client.watch(&self.path, WatchScope::Subtree).await?;
+            self.updates = Updates::Watcher(Box::new(watcher));
         }
         let Updates::Watcher(watcher) = &mut self.updates else {
             return Ok(());
         };
+
         while let Some(event) = watcher.try_next().await? {
             let WatchEvent::Changed(event) = event else {
                 self.is_stale = true;
                 continue;
             };
-            match (
-                event.path.rsplit_once('/').filter(|(parent, _)| *parent == self.path),
-                event.change,
-            ) {
-                (Some((_, name)), Change::Created) => drop(self.entries.insert(entry(name, false))),
-                (Some((_, name)), Change::Deleted) => drop(self.entries.remove(&entry(name, false))),
-                _ => {}
+            let Some((parent, name)) = event.path.rsplit_once('/') else {
+                continue;
+            };
+
+            if parent != self.path {
+                continue;
+            }
+            match event.change {
+                Change::Created => {
+                    self.entries.insert(entry(name, false));
+                }
+                Change::Deleted => {
+                    self.entries.remove(&entry(name, false));
+                }
+                Change::Data | Change::Children => {}
             }
         }
         Ok(())

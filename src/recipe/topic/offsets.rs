@@ -55,11 +55,12 @@ impl Offsets {
                 });
             }
         }
+
         let names = client.children(parent, false).await?.unwrap_or_default();
         let messages = names.iter().filter(|name| name.starts_with(MESSAGE));
         let mut runs: Vec<_> = messages
             .filter_map(|name| sequence_number(name))
-            .map(|at| at..at + 1)
+            .map(|offset| offset..offset + 1)
             .collect();
         runs.sort_unstable_by_key(|run| run.start);
         let next = runs.last().map_or(0, |run| run.end).max(counter);
@@ -86,20 +87,32 @@ impl Offsets {
     }
 }
 
-/// Returns whether the first and the last of the offsets have a message, if there are any, and their neighbors have none.
+/// Returns whether the first and the last of the offsets have a message, if there are any, and their neighbors have
+/// none.
 async fn is_plausible(client: &Client, parent: &str, offsets: &Range<i64>) -> Result<bool, ClientError> {
+    // The four reads are pipelined.
     let stat = |offset| async move { client.exists(&message_path(parent, offset), false).await };
-    let around = |boundary: i64| future::zip(stat(boundary - 1), stat(boundary));
-    let ((before, first), (last, after)) = Box::pin(future::zip(around(offsets.start), around(offsets.end))).await;
-    if before?.is_some() || first?.and(last?).is_some() == offsets.is_empty() {
+    let at_start = future::zip(stat(offsets.start - 1), stat(offsets.start));
+    let at_end = future::zip(stat(offsets.end - 1), stat(offsets.end));
+    let ((before, first), (last, after)) = Box::pin(future::zip(at_start, at_end)).await;
+    if before?.is_some() {
         return Ok(false);
     }
+
+    let first = first?;
+    let last = last?;
+    let has_both_ends = first.is_some() && last.is_some();
+    let expects_messages = !offsets.is_empty();
+    if has_both_ends != expects_messages {
+        return Ok(false);
+    }
+    if after?.is_none() {
+        return Ok(true);
+    }
+
     // A message that was published in the meantime has also advanced the counter.
-    Ok(after?.is_none()
-        || client
-            .exists(parent, false)
-            .await?
-            .is_some_and(|stat| next_number(&stat) > offsets.end))
+    let stat = client.exists(parent, false).await?;
+    Ok(stat.is_some_and(|stat| next_number(&stat) > offsets.end))
 }
 
 /// Returns the offsets of the retained messages, assuming that only the oldest were deleted.
@@ -115,14 +128,12 @@ mod tests {
     #[test]
     fn retained_offsets_follow_from_the_parents_stat() {
         // Ten creates and four deletes make 14 changes.
-        assert_eq!(
-            expected_offsets(&Stat {
-                cversion: 14,
-                num_children: 6,
-                ..Stat::default()
-            }),
-            4..10
-        );
+        let parent = Stat {
+            cversion: 14,
+            num_children: 6,
+            ..Stat::default()
+        };
+        assert_eq!(expected_offsets(&parent), 4..10);
         assert!(expected_offsets(&Stat::default()).is_empty());
     }
 }
