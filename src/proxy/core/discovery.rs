@@ -16,22 +16,25 @@ pub enum Discovery {
     Open,
     /// It has asked with this xid. Its later requests wait for the reply.
     Pending(i32),
+    /// The connection has these extensions, and keeps them.
     Decided(Extensions),
 }
 
 impl Discovery {
+    /// Returns the extensions in use, which are off until they are decided.
     pub fn extensions(self) -> Extensions {
         self.for_handshake().0.unwrap_or_default()
     }
 
+    /// Returns what the handshake with a member says about the extensions.
     pub fn for_handshake(self) -> ProxyExtensions {
-        ProxyExtensions(if let Discovery::Decided(extensions) = self {
-            Some(extensions)
-        } else {
-            None
-        })
+        match self {
+            Discovery::Decided(extensions) => ProxyExtensions(Some(extensions)),
+            Discovery::Open | Discovery::Pending(_) => ProxyExtensions(None),
+        }
     }
 
+    /// Records a client's request. The first one that is not preliminary asks for the extensions or turns them off.
     pub fn on_forwarded(&mut self, frame: &[u8]) {
         if let Discovery::Open = self
             && let Ok(RequestHeader { xid, op }) = decode(frame)
@@ -44,6 +47,7 @@ impl Discovery {
         }
     }
 
+    /// Records a member's reply, which decides the extensions if it answers the client's discovery.
     pub fn on_reply(&mut self, xid: i32, record: &[u8]) {
         if matches!(*self, Discovery::Pending(pending) if pending == xid) {
             *self = Discovery::Decided(Extensions::announced_by(record));

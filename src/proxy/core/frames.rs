@@ -38,16 +38,13 @@ impl Credentials {
 
     /// Returns the session that a member has granted, or `None` if it refused.
     pub fn granted(response: &ConnectResponse<'_>) -> Option<Credentials> {
-        let &ConnectResponse {
-            session_id,
-            timeout_ms,
-            password,
-            ..
-        } = response;
-        (timeout_ms > 0).then(|| Credentials {
-            session_id,
-            timeout_ms,
-            password: password.unwrap_or_default().into(),
+        if response.timeout_ms <= 0 {
+            return None;
+        }
+        Some(Credentials {
+            session_id: response.session_id,
+            timeout_ms: response.timeout_ms,
+            password: response.password.unwrap_or_default().into(),
         })
     }
 
@@ -67,28 +64,24 @@ impl Credentials {
     }
 }
 
+/// Encodes a request with its header, and without a length prefix.
 pub fn request<'a>(xid: i32, op: i32, record: &impl Record<'a>) -> Vec<u8> {
     let mut frame = encode(&RequestHeader { xid, op });
     record.encode(&mut Writer::new(&mut frame));
     frame
 }
 
+/// Returns a `sync` of the proxy's own, whose reply proves that the member is in step with a leader.
 pub fn sync() -> Vec<u8> {
-    request(
-        SYNC_XID,
-        OpCode::Sync.to_wire(),
-        &SyncRequest { path: Some("/".into()) },
-    )
+    let record = SyncRequest { path: Some("/".into()) };
+    request(SYNC_XID, OpCode::Sync.to_wire(), &record)
 }
 
 /// Returns a read that is sent only for the zxid in its reply.
 pub fn probe() -> Vec<u8> {
-    request(
-        PROBE_XID,
-        OpCode::Exists.to_wire(),
-        &ExistsRequest {
-            path: "/".into(),
-            watch: false,
-        },
-    )
+    let record = ExistsRequest {
+        path: "/".into(),
+        watch: false,
+    };
+    request(PROBE_XID, OpCode::Exists.to_wire(), &record)
 }

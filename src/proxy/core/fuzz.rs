@@ -6,6 +6,15 @@ use super::{Action, Context, Links, Pool, Session, SessionKey, Settings, Target}
 
 const MEMBERS: [&str; 2] = ["a:1", "b:1"];
 
+/// The low bits of a step's first byte select the event, and its top bit the member. Any other value wakes the session.
+const EVENT_MASK: u8 = 0b111;
+const CLIENT_FRAME: u8 = 0;
+const MEMBER_FRAME: u8 = 1;
+const MEMBER_CLOSED: u8 = 2;
+const CHECK_FRAME: u8 = 3;
+const CHECK_CLOSED: u8 = 4;
+const TICK: u8 = 5;
+
 /// Discards frames, and checks that the session uses one member connection at a time.
 struct Sink {
     is_connected: bool,
@@ -19,7 +28,8 @@ impl Links for Sink {
     }
 
     fn connect(&mut self, _: &Target) {
-        assert!(!std::mem::replace(&mut self.is_connected, true));
+        assert!(!self.is_connected);
+        self.is_connected = true;
     }
 
     fn disconnect(&mut self) {
@@ -37,24 +47,29 @@ pub fn fuzz_proxy_session(mut bytes: &[u8]) {
     let mut sink = Sink { is_connected: false };
     pool.set_members(&MEMBERS.map(|name| (name, 1)), now);
     let mut session = Session::new(SessionKey(0), [127, 0, 0, 1].into(), &mut pool, now);
-    while let [event, len, rest @ ..] = bytes
+    while let [selector, len, rest @ ..] = bytes
         && let Some((frame, rest)) = rest.split_at_checked(usize::from(*len))
     {
         bytes = rest;
-        now = now.plus(if event % 8 == 5 { i64::from(*event) * 4 } else { 0 });
-        let member = MEMBERS[usize::from(event >> 7)];
+        let event = selector & EVENT_MASK;
+        let member = MEMBERS[usize::from(selector >> 7)];
+        if event == TICK {
+            // Up to a second passes.
+            now = now.plus(i64::from(*selector) * 4);
+        }
+
         let cx = &mut Context {
             pool: &mut pool,
             links: &mut sink,
             now,
         };
-        match event % 8 {
-            0 => drop(session.on_client_frame(frame, cx)),
-            1 => session.on_member_frame(frame, cx),
-            2 => session.on_member_closed(cx),
-            3 => cx.pool.on_check_frame(member, frame, now),
-            4 => cx.pool.on_check_closed(member, now),
-            5 => cx.pool.on_tick(now),
+        match event {
+            CLIENT_FRAME => drop(session.on_client_frame(frame, cx)),
+            MEMBER_FRAME => session.on_member_frame(frame, cx),
+            MEMBER_CLOSED => session.on_member_closed(cx),
+            CHECK_FRAME => cx.pool.on_check_frame(member, frame, now),
+            CHECK_CLOSED => cx.pool.on_check_closed(member, now),
+            TICK => cx.pool.on_tick(now),
             _ => session.on_wake(cx),
         }
         while let Some(action) = cx.pool.next_action() {
@@ -62,9 +77,8 @@ pub fn fuzz_proxy_session(mut bytes: &[u8]) {
                 session.on_wake(cx);
             }
         }
-        assert_eq!(
-            pool.members().map(|member| member.sessions).sum::<usize>(),
-            usize::from(sink.is_connected)
-        );
+
+        let counted: usize = pool.members().map(|member| member.sessions).sum();
+        assert_eq!(counted, usize::from(sink.is_connected));
     }
 }

@@ -52,19 +52,23 @@ pub enum Output {
     Connect,
     Send(Vec<u8>),
     Disconnect,
-    /// The member has accepted the session. ZooKeeper sends no welcome.
-    Welcome(
-        Option<ProxyWelcome>,
-        Option<ProxyEnsemble>,
-        Option<ProxyLimit>,
-        Extensions,
-    ),
+    /// The member has accepted the session.
+    Welcome(MemberInfo),
     /// The address leads to a proxy.
     NotAMember,
     /// The text of the ensemble's configuration.
     Config(String),
 }
 
+/// What a member reports about itself in a handshake. ZooKeeper reports nothing.
+pub struct MemberInfo {
+    pub welcome: Option<ProxyWelcome>,
+    pub ensemble: Option<ProxyEnsemble>,
+    pub limit: Option<ProxyLimit>,
+    pub extensions: Extensions,
+}
+
+/// The state of the health connection.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Link {
     Closed { until: Millis },
@@ -96,6 +100,7 @@ pub struct HealthCheck {
 }
 
 impl HealthCheck {
+    /// Creates the check of a member whose status is unknown. It connects at the next tick.
     pub fn new(now: Millis) -> HealthCheck {
         HealthCheck {
             status: Status::Unknown,
@@ -138,18 +143,24 @@ impl HealthCheck {
         self.wanted
     }
 
+    /// Returns whether the member has answered the check with this number, or a later one.
     pub fn has_answered(&self, check: u64) -> bool {
         self.answered >= check
     }
 
     /// Returns whether the member has answered every check within `prompt_ms`, for at least `duration_ms`.
     pub fn is_steady(&self, prompt_ms: i64, duration_ms: i64, now: Millis) -> bool {
-        self.steady_since.is_some_and(|since| now >= since.plus(duration_ms)) && !self.is_waiting_for(prompt_ms, now)
+        let has_lasted = self.steady_since.is_some_and(|since| now >= since.plus(duration_ms));
+        has_lasted && !self.is_waiting_for(prompt_ms, now)
     }
 
     /// Returns a number that tells the servers of an ensemble apart, if the address still answers handshakes.
     pub fn answering_server(&self) -> Option<u8> {
-        self.server.filter(|_| self.status != Status::Silent)
+        if self.status == Status::Silent {
+            None
+        } else {
+            self.server
+        }
     }
 
     /// Forgets a refusal, because the member has accepted a client's session since.
@@ -159,6 +170,7 @@ impl HealthCheck {
         }
     }
 
+    /// Handles the end of the connection. The member counts as refusing, and is tried again after a pause.
     pub fn on_closed(&mut self, now: Millis) {
         self.status = Status::Refusing;
         self.link = Link::Closed {
@@ -175,17 +187,22 @@ impl HealthCheck {
     /// whether there was one.
     pub fn reject(&mut self, now: Millis) -> bool {
         let has_answered = self.link == Link::Open || self.status == Status::InStep;
-        if has_answered {
-            let server = self.server;
-            self.on_closed(now);
-            self.server = server;
-            self.link = Link::Closed {
-                until: now.plus(HANDSHAKE_INTERVAL_MS),
-            };
+        if !has_answered {
+            return false;
         }
-        has_answered
+
+        // The server has answered, so it can still count towards a successor.
+        let server = self.server;
+        self.on_closed(now);
+        self.server = server;
+        self.link = Link::Closed {
+            until: now.plus(HANDSHAKE_INTERVAL_MS),
+        };
+        true
     }
 
+    /// Handles a frame from the member, and closes the connection if it is not a valid answer. An answer within
+    /// `prompt_ms` counts as prompt.
     pub fn on_frame(&mut self, frame: &[u8], prompt_ms: i64, now: Millis, out: &mut Vec<Output>) {
         let understood = match self.link {
             Link::Closed { .. } => Some(()),
@@ -198,35 +215,43 @@ impl HealthCheck {
         }
     }
 
+    /// Returns `None` if the member has not granted a session, unless only the old one has expired.
     fn on_handshake(&mut self, frame: &[u8], prompt_ms: i64, now: Millis, out: &mut Vec<Output>) -> Option<()> {
         if frame == frames::NOT_A_MEMBER {
             out.push(Output::NotAMember);
             return None;
         }
-        let Some(credentials) = Credentials::granted(&decode::<ConnectResponse<'_>>(frame).ok()?) else {
+        let response: ConnectResponse<'_> = decode(frame).ok()?;
+        let Some(credentials) = Credentials::granted(&response) else {
             let has_expired = self.credentials.session_id != 0;
             self.credentials = Credentials::for_new_session(SESSION_TIMEOUT_MS);
-            return has_expired.then(|| self.connect(now, out));
+            if !has_expired {
+                return None;
+            }
+            self.connect(now, out);
+            return Some(());
         };
+
         self.server = Some(credentials.session_id.to_be_bytes()[0]);
         self.credentials = credentials;
         self.link = Link::Open;
-        let limit = ProxyLimit::find(frame);
-        let extensions = ProxyExtensions::of_member(frame);
-        out.push(Output::Welcome(
-            ProxyWelcome::find(frame),
-            ProxyEnsemble::find(frame),
-            limit,
-            extensions,
-        ));
+        out.push(Output::Welcome(MemberInfo {
+            welcome: ProxyWelcome::find(frame),
+            ensemble: ProxyEnsemble::find(frame),
+            limit: ProxyLimit::find(frame),
+            extensions: ProxyExtensions::of_member(frame),
+        }));
+
         if self.requires_auth {
             self.on_answer_without_auth(prompt_ms, now, out);
         } else {
-            out.extend([Output::Send(frames::sync()), read_config()]);
+            out.push(Output::Send(frames::sync()));
+            out.push(read_config());
         }
         Some(())
     }
 
+    /// Returns `None` if the reply cannot be decoded.
     fn on_reply(&mut self, frame: &[u8], prompt_ms: i64, now: Millis, out: &mut Vec<Output>) -> Option<()> {
         let header: ReplyHeader = decode(frame).ok()?;
         match header.xid {
@@ -243,15 +268,15 @@ impl HealthCheck {
             xid::NOTIFICATION => out.push(read_config()),
             CONFIG_XID if header.err == 0 => {
                 let config: GetDataResponse<'_> = decode(&frame[REPLY_HEADER_LEN..]).ok()?;
-                out.push(Output::Config(
-                    String::from_utf8_lossy(config.data.unwrap_or_default()).into_owned(),
-                ));
+                let text = String::from_utf8_lossy(config.data.unwrap_or_default());
+                out.push(Output::Config(text.into_owned()));
             }
             _ => {}
         }
         Some(())
     }
 
+    /// Counts a handshake as the answer of a member that requires authentication, and schedules the next one.
     fn on_answer_without_auth(&mut self, prompt_ms: i64, now: Millis, out: &mut Vec<Output>) {
         self.on_answer(prompt_ms, now);
         let pause_ms = if self.wanted > self.answered {
@@ -284,12 +309,9 @@ impl HealthCheck {
         self.link = Link::Handshake;
         out.push(Output::Connect);
         // No client can have taken this session over, so it counts as having seen everything.
-        self.start(
-            self.credentials
-                .handshake(ProxyHello { is_health_check: true }, i64::MAX),
-            now,
-            out,
-        );
+        let hello = ProxyHello { is_health_check: true };
+        let handshake = self.credentials.handshake(hello, i64::MAX);
+        self.start(handshake, now, out);
     }
 
     fn sync(&mut self, now: Millis, out: &mut Vec<Output>) {
@@ -297,7 +319,7 @@ impl HealthCheck {
     }
 
     fn start(&mut self, frame: Vec<u8>, now: Millis, out: &mut Vec<Output>) {
-        self.started = self.started + 1;
+        self.started += 1;
         self.started_at = now;
         self.waiting_since.get_or_insert(now);
         out.push(Output::Send(frame));

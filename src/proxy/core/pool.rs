@@ -21,7 +21,7 @@ use proto::record::{ProxyEnsemble, ProxyLimit};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-use super::health::{HealthCheck, Output, Status};
+use super::health::{HealthCheck, MemberInfo, Output, Status};
 use super::{SessionKey, Settings, Stats, Target};
 pub(crate) use capacity::Capacity;
 pub use ensemble::EnsembleChoice;
@@ -30,6 +30,8 @@ use successor::Succession;
 
 /// A member is steady if its answers have been prompt for this many check intervals.
 const STEADY_INTERVALS: i64 = 2;
+/// The credit that one planned move uses up. A rate per second times an interval in ms gives credit in this unit.
+const MOVE_COST: u64 = 1000;
 
 /// What the driver must do for the pool. Members are named by their client address.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,11 +70,13 @@ pub(super) enum Verdict {
     Failure,
 }
 
+/// One member, and the sessions that it serves.
 pub(super) struct Member {
     pub name: Rc<str>,
     /// 0 for a member that was removed and still has sessions.
     weight: u32,
     check: HealthCheck,
+    /// Whether the member is silent while another answers, so that its sessions must leave.
     has_failed: bool,
     /// When the member last answered a step of a move that reached it before its current check.
     answered_move_at: Option<Millis>,
@@ -116,7 +120,7 @@ pub struct Pool {
     succession: Succession,
     balancer: Balancer,
     random: SmallRng,
-    /// The planned moves that may start, in thousandths.
+    /// The planned moves that may start, times [`MOVE_COST`].
     move_credit: u64,
     actions: VecDeque<Action>,
 }
@@ -152,12 +156,12 @@ impl Pool {
     /// Replaces the list of members, given as client addresses with weights. The sessions of other members move away
     /// gradually.
     pub fn set_members(&mut self, list: &[(&str, u32)], now: Millis) {
-        for member in self.members.iter_mut() {
+        for member in &mut self.members {
             member.weight = 0;
         }
         for &(name, weight) in list {
-            match self.index_of(name) {
-                Some(at) => self.members[at].weight = weight,
+            match self.member_mut(name) {
+                Some(member) => member.weight = weight,
                 None => self.members.push(Member::new(name, weight, now)),
             }
         }
@@ -168,40 +172,40 @@ impl Pool {
     /// Runs the health checks. The driver calls this every [`Settings::check_interval_ms`].
     pub fn on_tick(&mut self, now: Millis) {
         let rate = u64::from(self.settings.moves_per_second);
-        let interval_ms = self.settings.check_interval_ms;
-        self.move_credit = (self.move_credit + rate * interval_ms.unsigned_abs()).min(rate * 1000);
+        let earned = rate * self.settings.check_interval_ms.unsigned_abs();
+        self.move_credit = (self.move_credit + earned).min(rate * MOVE_COST);
+
         self.drop_removed_members();
         let timeout_ms = self.settings.check_timeout_ms;
-        for at in 0..self.members.len() {
-            self.update_check(at, now, |check, out| check.on_tick(now, timeout_ms, out));
+        for index in 0..self.members.len() {
+            self.update_check(index, now, |check, out| check.on_tick(now, timeout_ms, out));
         }
     }
 
     /// Handles a frame from a member's health connection.
     pub fn on_check_frame(&mut self, name: &str, frame: &[u8], now: Millis) {
-        let (Some(at), prompt_ms) = (self.index_of(name), prompt_ms(&self.settings)) else {
-            return;
-        };
-        self.update_check(at, now, |check, out| check.on_frame(frame, prompt_ms, now, out));
+        let Some(index) = self.index_of(name) else { return };
+        let prompt_ms = prompt_ms(&self.settings);
+        self.update_check(index, now, |check, out| check.on_frame(frame, prompt_ms, now, out));
     }
 
     /// Handles the end of a health connection, or the failure to establish it.
     pub fn on_check_closed(&mut self, name: &str, now: Millis) {
-        let Some(at) = self.index_of(name) else { return };
-        self.update_check(at, now, |check, _| check.on_closed(now));
+        let Some(index) = self.index_of(name) else { return };
+        self.update_check(index, now, |check, _| check.on_closed(now));
     }
 
     /// Returns whether a member that is in step with a leader can take new sessions.
     pub fn is_ready(&self) -> bool {
-        self.initial_check.is_none() && self.has_member(|member| member.is_in_step())
+        self.initial_check.is_none() && self.has_member(Member::is_in_step)
     }
 
     /// Returns a member for a connection without a session, such as a four-letter command.
     pub fn any_member(&mut self) -> Option<Target> {
         let usable = self.members.iter().filter(|member| member.is_usable(&self.settings));
-        usable
-            .min_by_key(|member| (!member.is_in_step(), self.random.random::<u32>()))
-            .map(Member::target)
+        // Members that are in step come first, and chance decides among them.
+        let chosen = usable.min_by_key(|member| (!member.is_in_step(), self.random.random::<u32>()))?;
+        Some(chosen.target())
     }
 
     /// Returns the state of each member.
@@ -218,42 +222,47 @@ impl Pool {
         &self.stats
     }
 
+    /// Calls `update` on the health check of a member, and acts on what it outputs and on the member's new status.
     fn update_check<T>(
         &mut self,
-        at: usize,
+        index: usize,
         now: Millis,
         update: impl FnOnce(&mut HealthCheck, &mut Vec<Output>) -> T,
     ) -> T {
-        let name = Rc::clone(&self.members[at].name);
-        let before = self.members[at].check.status;
+        let name = Rc::clone(&self.members[index].name);
+        let before = self.members[index].check.status;
         let mut outputs = Vec::new();
-        let result = update(&mut self.members[at].check, &mut outputs);
+        let result = update(&mut self.members[index].check, &mut outputs);
+
         for output in outputs {
             let name = Rc::clone(&name);
             match output {
                 Output::Connect => self.actions.push_back(Action::Connect(name)),
                 Output::Send(frame) => self.actions.push_back(Action::Send(name, frame)),
                 Output::Disconnect => self.actions.push_back(Action::Disconnect(name)),
-                Output::Config(text) => self.members[at].config = Some(text),
-                Output::NotAMember => self.members[at].mark_as_proxy(),
-                Output::Welcome(welcome, ensemble, limit, extensions) => {
-                    self.members[at].extensions = extensions;
-                    self.members[at].limit = limit;
-                    self.members[at].is_proxy = false;
-                    self.on_welcome(&name, welcome);
-                    self.members[at].ensemble = ensemble.or(Some(ProxyEnsemble::UNKNOWN));
-                }
+                Output::Config(text) => self.members[index].config = Some(text),
+                Output::NotAMember => self.members[index].mark_as_proxy(),
+                Output::Welcome(info) => self.on_member_info(index, &name, info),
             }
         }
-        self.judge(at, before, now);
+        self.judge(index, before, now);
         self.review_ensemble(now);
         result
     }
 
+    fn on_member_info(&mut self, index: usize, name: &str, info: MemberInfo) {
+        let member = &mut self.members[index];
+        member.extensions = info.extensions;
+        member.limit = info.limit;
+        member.is_proxy = false;
+        member.ensemble = Some(info.ensemble.unwrap_or(ProxyEnsemble::UNKNOWN));
+        self.on_welcome(name, info.welcome);
+    }
+
     /// Draws the conclusions from a member's status, and wakes the sessions that they affect.
-    fn judge(&mut self, at: usize, before: Status, now: Millis) {
+    fn judge(&mut self, index: usize, before: Status, now: Millis) {
         let has_alternative = self.has_member(|other| other.is_steady(&self.settings, now));
-        let member = &mut self.members[at];
+        let member = &mut self.members[index];
         let status = member.check.status;
         if status != before {
             member.log_status();
@@ -263,16 +272,18 @@ impl Pool {
             }
             self.actions.extend(member.suspects.iter().copied().map(Action::Wake));
         }
+
         let is_busy = member
             .answered_move_at
-            .is_some_and(|at| now < at.plus(self.settings.check_timeout_ms));
+            .is_some_and(|answered| now < answered.plus(self.settings.check_timeout_ms));
         let has_failed = status == Status::Silent && has_alternative && !is_busy;
         if has_failed && !member.has_failed {
             self.actions.extend(member.sessions.iter().copied().map(Action::Wake));
         }
         member.has_failed = has_failed;
-        self.actions
-            .extend(std::mem::take(&mut member.in_doubt).into_iter().map(Action::Wake));
+        let in_doubt = std::mem::take(&mut member.in_doubt);
+        self.actions.extend(in_doubt.into_iter().map(Action::Wake));
+
         // A silent member stays up, so that an election does not restart every member's ramp-up.
         if !member.is_usable(&self.settings) || status == Status::Refusing {
             self.balancer.mark(&member.name, false, now);
@@ -282,18 +293,18 @@ impl Pool {
     }
 
     fn drop_removed_members(&mut self) {
-        let removed = self
-            .members
-            .extract_if(.., |member| member.weight == 0 && member.sessions.is_empty());
-        let before = self.actions.len();
-        self.actions
-            .extend(removed.map(|member| Action::Disconnect(member.name)));
-        if self.actions.len() > before {
+        let count_before = self.members.len();
+        let is_unused = |member: &mut Member| member.weight == 0 && member.sessions.is_empty();
+        for member in self.members.extract_if(.., is_unused) {
+            self.actions.push_back(Action::Disconnect(member.name));
+        }
+        if self.members.len() < count_before {
             self.list_in_balancer();
         }
     }
 
-    /// A removed member stays listed, and down, so that the balancer keeps counting its sessions.
+    /// Passes the members to the balancer. A removed member stays listed, and down, so that the balancer keeps counting
+    /// its sessions.
     fn list_in_balancer(&mut self) {
         let list: Vec<_> = self
             .members
@@ -301,6 +312,14 @@ impl Pool {
             .map(|member| (&*member.name, member.weight.max(1)))
             .collect();
         self.balancer.replace(&list);
+    }
+
+    fn member(&self, name: &str) -> Option<&Member> {
+        self.members.iter().find(|member| *member.name == *name)
+    }
+
+    fn member_mut(&mut self, name: &str) -> Option<&mut Member> {
+        self.members.iter_mut().find(|member| *member.name == *name)
     }
 
     fn index_of(&self, name: &str) -> Option<usize> {
@@ -333,13 +352,14 @@ impl Member {
         }
     }
 
+    /// Returns whether the member's health checks show it in step with a leader.
     pub fn is_in_step(&self) -> bool {
         self.check.status == Status::InStep
     }
 
     fn is_steady(&self, settings: &Settings, now: Millis) -> bool {
-        self.check
-            .is_steady(prompt_ms(settings), STEADY_INTERVALS * settings.check_interval_ms, now)
+        let duration_ms = STEADY_INTERVALS * settings.check_interval_ms;
+        self.check.is_steady(prompt_ms(settings), duration_ms, now)
     }
 
     fn is_usable(&self, settings: &Settings) -> bool {
@@ -356,7 +376,8 @@ impl Member {
     }
 
     fn mark_as_proxy(&mut self) {
-        if !std::mem::replace(&mut self.is_proxy, true) {
+        if !self.is_proxy {
+            self.is_proxy = true;
             tracing::error!(
                 member = &*self.name,
                 "not using an address that leads to a proxy, because only one proxy can move a session; list the \

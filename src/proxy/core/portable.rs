@@ -54,6 +54,7 @@ pub struct LastEvents {
 }
 
 impl Portable {
+    /// Creates the state of a session that a member has just granted, when it had applied `zxid`.
     pub fn new(credentials: Credentials, zxid: i64, has_client_address: bool) -> Portable {
         Portable {
             credentials,
@@ -81,6 +82,7 @@ impl Portable {
         if request.op != OpCode::Auth {
             return self.watches.on_reply(request.op, request.body(), reply.err);
         }
+
         // Clients may repeat a packet any number of times.
         self.auth_frames.retain(|earlier| *earlier != request.frame);
         self.auth_frames.push(request.frame);
@@ -103,13 +105,16 @@ impl Portable {
         self.on_unordered_event(zxid, record)
     }
 
-    /// Does the same during a setWatches, which may still report earlier changes.
+    /// Like [`on_event`](Portable::on_event), during a setWatches, which may still report earlier changes.
     pub fn on_unordered_event(&mut self, zxid: i64, record: &[u8]) -> bool {
         self.seen_zxid = self.seen_zxid.max(zxid);
         if self.watches.has_persistent() {
             self.last_events.add(zxid, record);
         }
-        decode::<WatcherEvent<'_>>(record).is_ok_and(|event| self.watches.on_event(&event))
+        let Ok(event) = decode::<WatcherEvent<'_>>(record) else {
+            return false;
+        };
+        self.watches.on_event(&event)
     }
 }
 
@@ -130,10 +135,12 @@ impl LastEvents {
 
     /// Removes one delivery of this event. Returns whether there was one.
     pub fn take(&mut self, zxid: i64, record: &[u8]) -> bool {
-        let count = self
-            .counts
-            .get_mut(record)
-            .filter(|count| zxid == self.zxid && **count > 0);
-        count.map(|count| *count -= 1).is_some()
+        match self.counts.get_mut(record) {
+            Some(count) if zxid == self.zxid && *count > 0 => {
+                *count -= 1;
+                true
+            }
+            _ => false,
+        }
     }
 }

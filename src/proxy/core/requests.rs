@@ -30,11 +30,11 @@ pub struct Request {
     pub client_xid: Option<i32>,
     /// The xid of the member's reply.
     pub reply_xid: i32,
-    /// The xids of a write's earlier copies. One of them may have been applied although a move did not find it, because a
-    /// deposed ZooKeeper leader still answers the handshake and the sync.
+    /// The xids of a write's earlier copies. One of them may have been applied although a move did not find it, because
+    /// a deposed ZooKeeper leader still answers the handshake and the sync.
     earlier_xids: Vec<i32>,
-    /// A zxid that was applied before the request was sent. A later reply's zxid is no such bound: if it waited for a long
-    /// read, it can be above that of the next write.
+    /// A zxid that was applied before the request was sent. A later reply's zxid is no such bound: if it waited for a
+    /// long read, it can be above that of the next write.
     sent_after_zxid: i64,
     /// The frame as the member received it.
     pub frame: Box<[u8]>,
@@ -57,6 +57,13 @@ impl Request {
     }
 }
 
+/// A request whose reply has arrived.
+pub struct Answered {
+    pub request: Request,
+    /// Whether it was the oldest request. It usually is, but members reject some requests ahead of their turn.
+    pub was_oldest: bool,
+}
+
 /// Unanswered requests, oldest first.
 pub struct Requests {
     queue: VecDeque<Request>,
@@ -65,6 +72,7 @@ pub struct Requests {
 }
 
 impl Requests {
+    /// Creates an empty queue. `random` determines the xid of the first write.
     pub fn new(random: u32) -> Requests {
         Requests {
             queue: VecDeque::new(),
@@ -73,14 +81,17 @@ impl Requests {
         }
     }
 
+    /// Returns whether every forwarded request has been answered.
     pub fn is_empty(&self) -> bool {
         self.queue.is_empty()
     }
 
+    /// Returns the total size of the requests' frames.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
+    /// Returns the requests in the order in which they were forwarded.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &Request> {
         self.queue.iter()
     }
@@ -122,17 +133,15 @@ impl Requests {
 
     /// Adds a request, whose frame starts with a complete header, and returns it as it is to be sent.
     pub fn push(&mut self, op: OpCode, client_xid: i32, frame: &[u8], sent_after_zxid: i64) -> &Request {
-        let reply_xid = client_xid;
-        let client_xid = Some(client_xid);
-        let earlier_xids = Vec::new();
         let mut request = Request {
             op,
-            client_xid,
-            reply_xid,
-            earlier_xids,
+            client_xid: Some(client_xid),
+            reply_xid: client_xid,
+            earlier_xids: Vec::new(),
             sent_after_zxid,
             frame: frame.into(),
         };
+
         if op == OpCode::Ping {
             request.reply_xid = xid::PING;
         } else if op.is_write() {
@@ -159,8 +168,8 @@ impl Requests {
         self.queue.back().expect("it was just added")
     }
 
-    /// Gives new xids to the writes before they are sent again. The leader may still refuse their first copies, and the new
-    /// member must not take those refusals for results.
+    /// Gives new xids to the writes before they are sent again. The leader may still refuse their first copies, and the
+    /// new member must not take those refusals for results.
     pub fn renumber_writes(&mut self) {
         for request in self.queue.iter_mut().filter(|request| request.op.is_write()) {
             request.earlier_xids.push(request.reply_xid);
@@ -168,16 +177,16 @@ impl Requests {
         }
     }
 
-    /// Removes the request that a reply belongs to, and returns it with whether it was the oldest. It usually is, but
-    /// members reject some requests ahead of their turn.
-    pub fn take(&mut self, reply_xid: i32) -> Option<(Request, bool)> {
-        let at = self
-            .queue
-            .iter()
-            .position(|request| request.xids().any(|xid| xid == reply_xid))?;
-        let request = self.queue.remove(at)?;
+    /// Removes and returns the request that a reply belongs to.
+    pub fn take(&mut self, reply_xid: i32) -> Option<Answered> {
+        let has_xid = |request: &Request| request.xids().any(|xid| xid == reply_xid);
+        let index = self.queue.iter().position(has_xid)?;
+        let request = self.queue.remove(index)?;
         self.bytes -= request.frame.len();
-        Some((request, at == 0))
+        Some(Answered {
+            request,
+            was_oldest: index == 0,
+        })
     }
 
     /// Frees the memory that a burst of requests has left behind.

@@ -1,7 +1,7 @@
 //! One client connection: its handshake, and the forwarding of its requests and replies.
 //!
-//! `leaving.rs` decides when the session moves to another member, and `moving.rs` moves it. A session that can never move is
-//! *pinned*: the proxy forgets its state and only copies frames.
+//! `leaving.rs` decides when the session moves to another member, and `moving.rs` moves it. A session that can never
+//! move is *pinned*: the proxy forgets its state and only copies frames.
 //!
 //! Invariant: the client's requests are forwarded only while its member has all of the session's state.
 
@@ -25,7 +25,7 @@ use super::discovery::Discovery;
 use super::frames::REPLY_HEADER_LEN;
 use super::pool::Member;
 use super::portable::Portable;
-use super::requests::{Request, Requests};
+use super::requests::{Answered, Requests};
 use super::{CloseReason, Context, MoveCause, Pool, SessionKey, Target};
 use moving::Move;
 use opening::Opening;
@@ -78,7 +78,7 @@ pub struct Session {
     /// A stalled member may still have a handshake of this session. If it acts on it, the current member closes the
     /// connection although the client has not reconnected.
     has_stray_handshake: bool,
-    /// Whether the client's next frame has been told to wait.
+    /// Whether the client's next frame has had to wait.
     is_holding_frame: bool,
     /// Whether the client has part of a reply, so that the session cannot move.
     is_streaming: bool,
@@ -118,10 +118,11 @@ impl Session {
         }
     }
 
-    /// Returns when the driver must call [`Session::on_wake`]. This is `None` while a healthy member serves the session.
+    /// Returns when the driver must call [`Session::on_wake`]. This is `None` while a healthy member serves the
+    /// session.
     pub fn deadline(&self) -> Option<Millis> {
         match &self.phase {
-            Phase::Moving(attempt) => attempt.retry_at().into_iter().chain(self.deadline).min(),
+            Phase::Moving(attempt) => [attempt.retry_at(), self.deadline].into_iter().flatten().min(),
             _ => self.deadline,
         }
     }
@@ -136,28 +137,33 @@ impl Session {
         self.discovery.extensions()
     }
 
-    /// Whether [`Session::on_member_frame`] needs the whole of a reply, because it may have to translate it.
+    /// Returns whether [`Session::on_member_frame`] needs the whole of a reply, because it may have to translate it.
     pub(crate) fn needs_whole_replies(&self) -> bool {
         self.extensions() == Extensions::All && matches!(self.phase, Phase::Moving(_))
     }
 
-    /// Whether the driver may send the reply with this xid while it arrives. Only Keeper's multiRead needs that.
+    /// Returns whether the driver may send the reply with this xid while it arrives. Only Keeper's multiRead needs
+    /// that.
     pub(crate) fn may_stream(&self, reply_xid: i32) -> bool {
-        let is_multi_read = |oldest: &Request| oldest.op == OpCode::MultiRead && oldest.reply_xid == reply_xid;
-        self.extensions() != Extensions::Off
-            && matches!(self.phase, Phase::Forwarding | Phase::Leaving(_))
-            && self
-                .requests
-                .iter()
-                .next()
-                .map_or(self.portable.is_none(), is_multi_read)
+        let is_forwarding = matches!(self.phase, Phase::Forwarding | Phase::Leaving(_));
+        if self.extensions() == Extensions::Off || !is_forwarding {
+            return false;
+        }
+        match self.requests.iter().next() {
+            Some(oldest) => oldest.op == OpCode::MultiRead && oldest.reply_xid == reply_xid,
+            // A pinned session does not track its requests.
+            None => self.portable.is_none(),
+        }
     }
 
-    /// Called when the driver has sent part of such a reply. The wait for a member that has failed its check starts again.
+    /// Called when the driver has sent part of such a reply. The wait for a member that has failed its check starts
+    /// again.
     pub(crate) fn on_streamed_part(&mut self, now: Millis) {
         self.is_streaming = true;
         self.waiting_since = now;
-        self.deadline = self.deadline.map(|_| now.plus(self.hold_ms()));
+        if self.deadline.is_some() {
+            self.deadline = Some(now.plus(self.hold_ms()));
+        }
     }
 
     /// Called after the last part. The driver discards the header that this sends to the client.
@@ -184,6 +190,7 @@ impl Session {
             Phase::Forwarding if !matches!(self.discovery, Discovery::Pending(_)) => self.forward_request(frame, cx),
             _ => Offer::Later,
         };
+
         self.is_holding_frame = offer == Offer::Later;
         if offer == Offer::Taken {
             self.heard_at = cx.now;
@@ -192,8 +199,8 @@ impl Session {
         offer
     }
 
-    /// Handles a frame from the member. Of a reply to the client, the header is enough, if the driver appends the rest to
-    /// the frame that this call sends to the client.
+    /// Handles a frame from the member. Of a reply to the client, the header is enough, if the driver appends the rest
+    /// to the frame that this call sends to the client.
     pub fn on_member_frame(&mut self, frame: &[u8], cx: &mut Context<'_>) {
         match self.phase {
             Phase::Opening(_) => self.on_opened(frame, cx),
@@ -220,17 +227,22 @@ impl Session {
             Phase::Closed(_) => {}
             Phase::Forwarding | Phase::Leaving(_) if has_failed => self.leave_silent_member(cx),
             Phase::Forwarding | Phase::Leaving(_) => self.leave_if_stranded(cx),
-            _ if self.deadline.is_some_and(|deadline| cx.now >= deadline) => self.close(CloseReason::TimedOut, cx),
+            _ if self.is_past_deadline(cx.now) => self.close(CloseReason::TimedOut, cx),
             Phase::Opening(_) if has_failed => self.open_on_next_member(cx),
             Phase::InDoubt(check) => self.await_verdict(*check, cx),
             Phase::Moving(attempt) if has_failed || attempt.retry_at().is_some_and(|at| cx.now >= at) => {
                 // Only a Ringkeeper ensemble refuses the next move if the client has reconnected after all.
-                self.has_stray_handshake |=
-                    has_failed && self.member.as_ref().is_some_and(|name| cx.pool.is_ringkeeper(name));
+                if has_failed && self.member.as_ref().is_some_and(|name| cx.pool.is_ringkeeper(name)) {
+                    self.has_stray_handshake = true;
+                }
                 self.attach_to_next_member(cx);
             }
             Phase::Accepted | Phase::Opening(_) | Phase::Moving(_) => {}
         }
+    }
+
+    fn is_past_deadline(&self, now: Millis) -> bool {
+        self.deadline.is_some_and(|deadline| now >= deadline)
     }
 
     fn is_client_waiting(&self) -> bool {
@@ -241,21 +253,27 @@ impl Session {
         if let Some(portable) = &mut self.portable
             && let Some((op, client_xid)) = trackable(frame, self.discovery.extensions())
         {
-            // A move does not find the first transactions of a large recursive delete, which an earlier read must not see.
+            // A move does not find the first transactions of a large recursive delete, which an earlier read must not
+            // see.
             let pipelines_writes = cx.pool.settings.pipelines_writes && self.discovery.extensions() != Extensions::All;
             if !self.requests.admits(op, pipelines_writes) {
                 return Offer::Later;
             }
+
             // The last reply to a quiet client may be older than the members' history.
-            let checked = self.member.as_ref().filter(|_| op.is_write());
-            let zxid = portable
-                .replied_zxid
-                .max(checked.map_or(0, |name| cx.pool.applied_zxid(name)));
+            let checked_zxid = match &self.member {
+                Some(name) if op.is_write() => cx.pool.applied_zxid(name),
+                _ => 0,
+            };
+            let zxid = portable.replied_zxid.max(checked_zxid);
             let request = self.requests.push(op, client_xid, frame, zxid);
             cx.links.send_to_member(&[&request.frame]);
+
             if op == OpCode::Auth && !portable.watches.is_empty() {
-                // The reply has no zxid. A replay from an earlier one would report changes that the client could not read.
-                cx.links.send_to_member(&[&self.requests.push_probe().frame]);
+                // The reply has no zxid. A replay from an earlier one would report changes that the client could not
+                // read.
+                let probe = self.requests.push_probe();
+                cx.links.send_to_member(&[&probe.frame]);
             } else if is_set_watches(op) {
                 let tracked = portable.watches.on_set_watches(op, request.body());
                 self.pin_unless(tracked.is_some(), cx);
@@ -278,14 +296,16 @@ impl Session {
             }
             return cx.links.send_to_client(&[frame]);
         }
+
         self.discovery.on_reply(header.xid, &frame[REPLY_HEADER_LEN..]);
         match self.requests.take(header.xid) {
-            Some((request, is_oldest)) => self.deliver_reply(request, is_oldest, header, frame, cx),
+            Some(answered) => self.deliver_reply(answered, header, frame, cx),
             None => {
                 self.portable = None;
                 cx.links.send_to_client(&[frame]);
             }
         }
+
         // The client was just heard and has everything up to this reply, so this is the safest moment for a move.
         if cx.now >= self.reconsider_at {
             self.reconsider_member(cx);
@@ -295,25 +315,21 @@ impl Session {
         }
     }
 
-    fn deliver_reply(
-        &mut self,
-        request: Request,
-        is_oldest: bool,
-        header: ReplyHeader,
-        frame: &[u8],
-        cx: &mut Context<'_>,
-    ) {
+    /// Sends a reply to the client with the xid that it chose, and records the request's effect on the session.
+    fn deliver_reply(&mut self, answered: Answered, header: ReplyHeader, frame: &[u8], cx: &mut Context<'_>) {
+        let Answered { request, was_oldest } = answered;
         if let Some(client_xid) = request.client_xid {
             let xid = if request.op.is_write() { client_xid } else { header.xid };
-            cx.links
-                .send_to_client(&[&xid.to_be_bytes(), &frame[size_of::<i32>()..]]);
+            let after_xid = &frame[size_of::<i32>()..];
+            cx.links.send_to_client(&[&xid.to_be_bytes(), after_xid]);
         }
         self.waiting_since = cx.now;
         if request.op == OpCode::Ping {
             self.requests.shrink();
         }
+
         let Some(portable) = &mut self.portable else { return };
-        if is_oldest {
+        if was_oldest {
             portable.advance(header.zxid);
         }
         let tracked = portable.on_reply(request, header);
@@ -322,8 +338,10 @@ impl Session {
 
     /// Pins the session unless its state is known, and within the memory limit.
     fn pin_unless(&mut self, is_tracked: bool, cx: &Context<'_>) {
-        self.portable
-            .take_if(|portable| !is_tracked || portable.watches.bytes() > cx.pool.settings.watch_bytes_max);
+        let Some(portable) = &self.portable else { return };
+        if !is_tracked || portable.watches.bytes() > cx.pool.settings.watch_bytes_max {
+            self.portable = None;
+        }
     }
 
     /// Connects to an allowed member, if there is one, and sends it a handshake.
@@ -333,7 +351,7 @@ impl Session {
         cx: &mut Context<'_>,
         is_allowed: impl Fn(&Member) -> bool,
     ) -> Option<Target> {
-        let target = cx.pool.place((self.key, self.client), cx.now, is_allowed)?;
+        let target = cx.pool.place(self.key, self.client, cx.now, is_allowed)?;
         self.member = Some(Rc::clone(&target.name));
         cx.links.connect(&target);
         cx.links.send_to_member(&[handshake]);
@@ -353,6 +371,7 @@ impl Session {
         Probe::ProxyClosesOutOfOrder.reach_if(reason == CloseReason::OutOfOrder);
         Probe::ProxyClosesRejectedSession.reach_if(reason == CloseReason::Rejected);
         Probe::ProxyClosesAfterTimeout.reach_if(reason == CloseReason::TimedOut);
+
         tracing::debug!(client = %self.client, reason = reason.name(), "closing a client's connection");
         *cx.pool.stats.closes.entry(reason).or_default() += 1;
         self.phase = Phase::Closed(reason);

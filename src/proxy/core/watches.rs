@@ -40,10 +40,12 @@ pub struct Watches {
 }
 
 impl Watches {
+    /// Returns whether the session has no watch.
     pub fn is_empty(&self) -> bool {
         self.by_path.is_empty()
     }
 
+    /// Returns roughly how much memory the table uses.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
@@ -63,31 +65,21 @@ impl Watches {
     pub fn on_set_watches(&mut self, op: OpCode, body: &[u8]) -> Option<()> {
         let lists = if op == OpCode::SetWatches2 {
             let request: SetWatches2<'_> = decode(body).ok()?;
-            let SetWatches2 {
-                data_watches,
-                exist_watches,
-                child_watches,
-                ..
-            } = request;
             vec![
-                data_watches,
-                exist_watches,
-                child_watches,
+                request.data_watches,
+                request.exist_watches,
+                request.child_watches,
                 request.persistent_watches,
                 request.persistent_recursive_watches,
             ]
         } else {
-            let SetWatches {
-                data_watches,
-                exist_watches,
-                child_watches,
-                ..
-            } = decode(body).ok()?;
-            vec![data_watches, exist_watches, child_watches]
+            let request: SetWatches<'_> = decode(body).ok()?;
+            vec![request.data_watches, request.exist_watches, request.child_watches]
         };
+
         for (kind, paths) in LISTS.into_iter().zip(lists) {
             for path in paths? {
-                self.change(&path?, kind, 0);
+                self.add(&path?, kind);
             }
         }
         Some(())
@@ -108,7 +100,7 @@ impl Watches {
                 } else {
                     RECURSIVE
                 };
-                self.change(&request.path?, kind, 0);
+                self.add(&request.path?, kind);
             }
             OpCode::RemoveWatches => {
                 let request: RemoveWatchesRequest<'_> = decode(body).ok()?;
@@ -119,19 +111,21 @@ impl Watches {
                     WatcherType::Persistent => PERSISTENT,
                     WatcherType::PersistentRecursive => RECURSIVE,
                 };
-                self.change(&request.path?, 0, kinds);
+                self.remove(&request.path?, kinds);
             }
             _ => {}
         }
         Some(())
     }
 
-    /// All reads that can set a watch have the record of getData, which ends with the watch flag.
+    /// Enters the watch that a read has set, if any. All reads that can set a watch have the record of getData, which
+    /// ends with the watch flag.
     fn on_read(&mut self, body: &[u8], kind: u8) -> Option<()> {
         let request: GetDataRequest<'_> = decode(body).ok()?;
         if request.watch {
-            // The member has one watch for both, and the later read knows whether the node exists.
-            self.change(&request.path, kind, if kind == CHILD { 0 } else { DATA | EXIST });
+            // The member has one watch for getData and exists, and the later read knows whether the node exists.
+            let replaced = if kind == CHILD { 0 } else { DATA | EXIST };
+            self.change(&request.path, kind, replaced);
         }
         Some(())
     }
@@ -143,21 +137,40 @@ impl Watches {
             kind if kind == EventKind::Deleted.to_wire() => DATA | EXIST | CHILD,
             _ => DATA | EXIST,
         };
-        self.change(&event.path, 0, consumed) & consumed != 0
+        self.remove(&event.path, consumed)
+    }
+
+    fn add(&mut self, path: &str, kind: u8) {
+        self.change(path, kind, 0);
+    }
+
+    /// Removes kinds of watch from a path. Returns whether it had any of them.
+    fn remove(&mut self, path: &str, kinds: u8) -> bool {
+        let before = self.change(path, 0, kinds);
+        before & kinds != 0
     }
 
     /// Removes and then adds kinds of watch on a path. Returns the kinds that it had before.
     fn change(&mut self, path: &str, added: u8, removed: u8) -> u8 {
         let before = self.by_path.get(path).copied().unwrap_or(0);
-        let after = before & !removed | added;
+        let after = (before & !removed) | added;
         if after == before {
             return before;
         }
-        let is_persistent = |kinds: u8| usize::from(kinds & (PERSISTENT | RECURSIVE) != 0);
-        let bytes = |kinds: u8| if kinds == 0 { 0 } else { path.len() + ENTRY_BYTES };
-        self.persistent = self.persistent + is_persistent(after) - is_persistent(before);
-        self.bytes = self.bytes + bytes(after) - bytes(before);
+
+        let is_persistent = |kinds: u8| kinds & (PERSISTENT | RECURSIVE) != 0;
+        match (is_persistent(before), is_persistent(after)) {
+            (false, true) => self.persistent += 1,
+            (true, false) => self.persistent -= 1,
+            _ => {}
+        }
+
+        let entry_bytes = path.len() + ENTRY_BYTES;
+        if before == 0 {
+            self.bytes += entry_bytes;
+        }
         if after == 0 {
+            self.bytes -= entry_bytes;
             self.by_path.remove(path);
         } else {
             self.by_path.insert(path.into(), after);
@@ -171,12 +184,16 @@ impl Watches {
         let mut lists = <[Vec<_>; 5]>::default();
         let mut batch_bytes = 0;
         for (path, kinds) in &self.by_path {
-            for at in (0..LISTS.len()).filter(|at| kinds & LISTS[*at] != 0) {
+            for (index, kind) in LISTS.into_iter().enumerate() {
+                if kinds & kind == 0 {
+                    continue;
+                }
                 if batch_bytes > 0 && batch_bytes + path.len() > BATCH_BYTES_MAX {
-                    batches.push(batch(relative_zxid, std::mem::take(&mut lists).map(Some)));
+                    let full = std::mem::take(&mut lists);
+                    batches.push(batch(relative_zxid, full.map(Some)));
                     batch_bytes = 0;
                 }
-                lists[at].push(Some(Cow::Borrowed(&**path)));
+                lists[index].push(Some(Cow::Borrowed(&**path)));
                 batch_bytes += size_of::<i32>() + path.len();
             }
         }

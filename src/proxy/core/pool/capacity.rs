@@ -19,31 +19,47 @@ impl Pool {
     /// Returns the capacity for a proxy with `threads` pools, unless it has no known limit even after a failure.
     /// `sends_header` is set if the proxy uses the members' PROXY protocol ports.
     pub(crate) fn capacity(&self, threads: usize, sends_header: bool) -> Option<Capacity> {
-        let room = |member: &Member| {
-            let limit = member
-                .limit
-                .filter(|_| !sends_header || member.proxy_protocol_port.is_none())?;
-            let limit = usize::try_from(limit.connections_per_address)
-                .ok()
-                .filter(|limit| *limit > 0)?;
-            // Each thread has a health connection.
-            Some(limit.saturating_sub(threads))
-        };
-        let members = || {
-            self.members
-                .iter()
-                .filter(|it| it.weight > 0 && it.ensemble.is_some() && !it.is_foreign)
-        };
-        let serving = || members().filter(|member| member.check.status != Status::Refusing && !member.has_failed);
-        let mut rooms: Vec<_> = members().map(room).collect();
+        let is_own = |member: &&Member| member.ensemble.is_some() && !member.is_foreign;
+        let mut rooms = Vec::new();
+        let mut serving_rooms = Vec::new();
+        for member in self.listed().filter(is_own) {
+            let room = member.room(threads, sends_header);
+            rooms.push(room);
+            if member.check.status != Status::Refusing && !member.has_failed {
+                serving_rooms.push(room);
+            }
+        }
+
+        // The worst failure is that of the member with the most room.
         rooms.sort_by_key(|room| room.unwrap_or(usize::MAX));
-        rooms.truncate(rooms.len().checked_sub(1)?.max(1));
-        let after_failure = rooms.into_iter().sum::<Option<usize>>()?;
+        if rooms.len() > 1 {
+            rooms.pop();
+        }
         Some(Capacity {
-            now: serving().next().and_then(|_| serving().map(room).sum()),
-            after_failure,
+            now: total(&serving_rooms),
+            after_failure: total(&rooms)?,
         })
     }
+}
+
+impl Member {
+    /// Returns how many of the proxy's clients the member accepts, or `None` if it has no known limit for them.
+    fn room(&self, threads: usize, sends_header: bool) -> Option<usize> {
+        if sends_header && self.proxy_protocol_port.is_some() {
+            return None;
+        }
+        let limit = usize::try_from(self.limit?.connections_per_address).ok()?;
+        // 0 means no limit. Each thread has a health connection.
+        (limit > 0).then(|| limit.saturating_sub(threads))
+    }
+}
+
+/// Adds up the room of some members. Returns `None` if there are none, or one has no limit.
+fn total(rooms: &[Option<usize>]) -> Option<usize> {
+    if rooms.is_empty() {
+        return None;
+    }
+    rooms.iter().copied().sum()
 }
 
 #[cfg(test)]
@@ -71,20 +87,25 @@ mod tests {
 
     #[test]
     fn the_member_that_accepts_the_most_may_fail() {
-        let of = |limits: &[i32]| {
-            pool(limits, None)
-                .capacity(2, true)
-                .map(|it| (it.now, it.after_failure))
-        };
-        assert_eq!(of(&[60, 100, 60]), Some((Some(214), 116)));
-        assert_eq!(of(&[0, 60, 1]), Some((None, 58)));
-        assert_eq!(of(&[60]), Some((Some(58), 58)));
-        assert_eq!([of(&[0, 60, 0]), of(&[0]), of(&[])], [None; 3]);
+        let threads = 2;
+        let sends_header = true;
+        let capacity = |limits: &[i32]| pool(limits, None).capacity(threads, sends_header);
+        let limited = |now, after_failure| Some(Capacity { now, after_failure });
+
+        assert_eq!(capacity(&[60, 100, 60]), limited(Some(214), 116));
+        assert_eq!(capacity(&[0, 60, 1]), limited(None, 58));
+        assert_eq!(capacity(&[60]), limited(Some(58), 58));
+        assert_eq!(capacity(&[0, 60, 0]), None);
+        assert_eq!(capacity(&[0]), None);
+        assert_eq!(capacity(&[]), None);
     }
 
     #[test]
     fn a_proxy_protocol_port_lifts_the_limit_if_it_is_used() {
         let pool = pool(&[60; 3], Some(2183));
-        assert!(pool.capacity(1, true).is_none() && pool.capacity(1, false).is_some());
+        for sends_header in [true, false] {
+            let is_unlimited = pool.capacity(1, sends_header).is_none();
+            assert_eq!(is_unlimited, sends_header);
+        }
     }
 }

@@ -1,7 +1,7 @@
 //! Keeps the pool with one ensemble, although a member's address may pass to a server of another.
 //!
-//! Members name their ensemble in each handshake. At the start, the pool checks all of them, and new sessions wait. It then
-//! chooses the id that most members have named. A server that names another id, or is standalone, is *foreign*.
+//! Members name their ensemble in each handshake. At the start, the pool checks all of them, and new sessions wait. It
+//! then chooses the id that most members have named. A server that names another id, or is standalone, is *foreign*.
 //!
 //! Invariant: all pools of a proxy share the choice, and only `successor` changes it. A foreign server gets no session,
 //! and its configuration is ignored. A member that names no ensemble, as ZooKeeper does, is foreign only at a fallback
@@ -65,7 +65,7 @@ impl Pool {
 
     /// Marks the members for which `is_fallback` holds. They are used only if they name the chosen ensemble.
     pub(crate) fn mark_fallbacks(&mut self, is_fallback: impl Fn(&str) -> bool) {
-        for member in self.members.iter_mut() {
+        for member in &mut self.members {
             member.is_fallback = is_fallback(&member.name);
         }
     }
@@ -82,14 +82,17 @@ impl Pool {
     /// Checks a member's answer to a session's handshake, and returns whether it comes from the proxy's ensemble. The
     /// health check cannot vouch for that, because the member's name may have changed its address since.
     pub(in crate::core) fn accepts_answer(&mut self, name: &str, frame: &[u8], now: Millis) -> bool {
-        let Some(at) = self.index_of(name) else { return true };
+        let Some(index) = self.index_of(name) else { return true };
+        let member = &mut self.members[index];
         // A member can reload its limit while the health connection stays open.
-        self.members[at].limit = ProxyLimit::find(frame);
-        if let Some(ensemble) = ProxyEnsemble::find(frame).filter(|named| self.members[at].ensemble != Some(*named)) {
-            self.members[at].ensemble = Some(ensemble);
+        member.limit = ProxyLimit::find(frame);
+        if let Some(named) = ProxyEnsemble::find(frame)
+            && member.ensemble != Some(named)
+        {
+            member.ensemble = Some(named);
             self.review_ensemble(now);
         }
-        !self.members[at].is_foreign
+        !self.members[index].is_foreign
     }
 
     /// Returns whether a member's report that a session has expired may reach the client. A foreign server reports that
@@ -106,10 +109,14 @@ impl Pool {
         if let Some(initial_check) = self.initial_check.take() {
             self.actions.extend(initial_check.waiting.into_iter().map(Action::Wake));
         }
-        let is_disputed = self.choice.get().is_none() && self.choose();
+
+        let is_disputed = match self.choice.get() {
+            Some(_) => false,
+            None => self.choose(),
+        };
         let chosen = self.follow_successor(now);
-        for at in 0..self.members.len() {
-            let member = &mut self.members[at];
+        for index in 0..self.members.len() {
+            let member = &mut self.members[index];
             let is_foreign = match chosen {
                 Some(chosen) => member.is_foreign_to(chosen),
                 None => is_disputed && member.id().is_some(),
@@ -118,10 +125,11 @@ impl Pool {
                 member.log_foreign(chosen);
             }
             member.is_foreign = is_foreign;
+
             let before = member.check.status;
             if is_foreign && member.check.reject(now) {
                 self.actions.push_back(Action::Disconnect(Rc::clone(&member.name)));
-                self.judge(at, before, now);
+                self.judge(index, before, now);
             }
         }
         self.report_configs(chosen);
@@ -134,10 +142,8 @@ impl Pool {
         };
         let ends_at = *initial_check.ends_at.get_or_insert(now.plus(INITIAL_CHECK_MAX_MS));
         let is_pending = |member: &Member| member.ensemble.is_none() && member.check.status == Status::Unknown;
-        let has_majority = self
-            .count_answers()
-            .values()
-            .any(|count| 2 * count > self.listed().count());
+        let listed_count = self.listed().count();
+        let has_majority = self.count_answers().values().any(|count| 2 * count > listed_count);
         now < ends_at && !has_majority && self.listed().any(is_pending)
     }
 
@@ -145,12 +151,12 @@ impl Pool {
     /// have named different ids.
     fn choose(&self) -> bool {
         let counts = self.count_answers();
-        let is_ahead = |id, count| {
-            counts
-                .iter()
-                .all(|(other, other_count)| other == id || other_count < count)
+        let is_ahead = |id: &Option<EnsembleId>, count: &usize| {
+            let mut others = counts.iter().filter(|(other, _)| *other != id);
+            others.all(|(_, other_count)| other_count < count)
         };
-        if let Some((&Some(id), members)) = counts.iter().find(|(id, count)| is_ahead(*id, *count))
+        let winner = counts.iter().find(|(id, count)| is_ahead(id, count));
+        if let Some((&Some(id), members)) = winner
             && self.choice.replace(None, id)
         {
             tracing::info!(ensemble = %id, members, "using only the members of this ensemble from now on");
@@ -171,15 +177,17 @@ impl Pool {
     fn report_configs(&mut self, chosen: Option<EnsembleId>) {
         let has_witness = self.has_member(|member| member.is_in_step() && member.id() == chosen);
         for member in &mut self.members {
+            let Some(text) = member.config.take() else { continue };
             // A removed member may belong to another ensemble too.
-            let is_trusted =
-                member.weight > 0 && !member.is_foreign && (member.id() == chosen || chosen.is_none() || !has_witness);
-            if let Some(text) = member.config.take().filter(|_| is_trusted) {
+            let may_belong = member.weight > 0 && !member.is_foreign;
+            let has_better_source = chosen.is_some() && member.id() != chosen && has_witness;
+            if may_belong && !has_better_source {
                 self.actions.push_back(Action::Config(Rc::clone(&member.name), text));
             }
         }
     }
 
+    /// Returns the members that have not been removed from the list.
     pub(super) fn listed(&self) -> impl Iterator<Item = &Member> {
         self.members.iter().filter(|member| member.weight > 0)
     }
@@ -188,16 +196,18 @@ impl Pool {
 impl Member {
     /// Returns the ensemble id that the member has named.
     pub(super) fn id(&self) -> Option<EnsembleId> {
-        let named = self
-            .ensemble
-            .filter(|named| ![ProxyEnsemble::UNKNOWN, ProxyEnsemble::STANDALONE].contains(named));
-        named.map(|named| EnsembleId::new(named.id.cast_unsigned()))
+        let named = self.ensemble?;
+        if named == ProxyEnsemble::UNKNOWN || named == ProxyEnsemble::STANDALONE {
+            return None;
+        }
+        Some(EnsembleId::new(named.id.cast_unsigned()))
     }
 
     /// Returns whether the member's last answer shows that it does not belong to the `chosen` ensemble.
     pub(super) fn is_foreign_to(&self, chosen: EnsembleId) -> bool {
-        let must_match = |named| self.is_fallback || named != ProxyEnsemble::UNKNOWN;
-        self.ensemble.is_some_and(must_match) && self.id() != Some(chosen)
+        let Some(named) = self.ensemble else { return false };
+        let must_match = self.is_fallback || named != ProxyEnsemble::UNKNOWN;
+        must_match && self.id() != Some(chosen)
     }
 
     fn log_foreign(&self, chosen: Option<EnsembleId>) {

@@ -7,13 +7,14 @@ use ids::Millis;
 use proto::record::ProxyWelcome;
 use rand::RngExt as _;
 
-use super::{Member, Pool, Verdict, prompt_ms};
+use super::{MOVE_COST, Member, Pool, Verdict, prompt_ms};
 use crate::core::{SessionKey, Status, Target};
 
 /// How long no move is planned to a member that has turned one away, for example at its connection limit.
 const AVOID_MS: i64 = 5_000;
 
 impl Pool {
+    /// Draws 32 bits from the pool's seeded generator.
     pub(in crate::core) fn random(&mut self) -> u32 {
         self.random.random()
     }
@@ -25,23 +26,24 @@ impl Pool {
             .any(|member| member.is_usable(&self.settings) && condition(member))
     }
 
+    /// Returns whether a member is silent while another answers, so that its sessions must leave.
     pub(in crate::core) fn has_failed(&self, name: &str) -> bool {
-        self.index_of(name).is_some_and(|at| self.members[at].has_failed)
+        self.member(name).is_some_and(|member| member.has_failed)
     }
 
-    /// Returns whether a session that has waited this long for a reply is probably connected to a process that has ended.
+    /// Returns whether a session that has waited this long for a reply is probably connected to a process that has
+    /// ended.
     pub(in crate::core) fn is_stranded(&self, name: &str, key: SessionKey, waited_ms: i64) -> bool {
-        waited_ms >= prompt_ms(&self.settings)
-            && self
-                .index_of(name)
-                .is_some_and(|at| self.members[at].suspects.contains(&key))
+        let is_overdue = waited_ms >= prompt_ms(&self.settings);
+        is_overdue && self.member(name).is_some_and(|member| member.suspects.contains(&key))
     }
 
     /// Chooses a member by the policy, and counts the session on it. If no allowed member is in step, it chooses
     /// another, which may have just recovered or may serve read-only clients.
     pub(in crate::core) fn place(
         &mut self,
-        (key, client): (SessionKey, IpAddr),
+        key: SessionKey,
+        client: IpAddr,
         now: Millis,
         is_allowed: impl Fn(&Member) -> bool,
     ) -> Option<Target> {
@@ -51,29 +53,32 @@ impl Pool {
                 .filter(|member| member.is_usable(&self.settings) && is_allowed(member))
         };
         let is_healthy = |name: &str| candidates().any(|member| member.is_in_step() && *member.name == *name);
-        let name: Rc<str> =
-            match self
-                .balancer
-                .pick_among(client.to_string().as_bytes(), now, &mut self.random, is_healthy)
-            {
-                Some(name) => name.into(),
-                None => {
-                    let rank = |member: &&Member| (member.check.status == Status::Silent, member.sessions.len());
-                    let name = Rc::clone(&candidates().min_by_key(rank)?.name);
-                    self.balancer.acquire(&name);
-                    name
-                }
-            };
-        let at = self.index_of(&name)?;
-        self.members[at].sessions.insert(key);
-        Some(self.members[at].target())
+        let hash_key = client.to_string();
+        let picked = self
+            .balancer
+            .pick_among(hash_key.as_bytes(), now, &mut self.random, is_healthy);
+        let name: Rc<str> = match picked {
+            Some(name) => name.into(),
+            None => {
+                // Prefer a member that is not silent, and then the one with the fewest sessions.
+                let rank = |member: &&Member| (member.check.status == Status::Silent, member.sessions.len());
+                let fallback = candidates().min_by_key(rank)?;
+                self.balancer.acquire(&fallback.name);
+                Rc::clone(&fallback.name)
+            }
+        };
+
+        let member = self.member_mut(&name)?;
+        member.sessions.insert(key);
+        Some(member.target())
     }
 
+    /// Stops counting a session on a member, after its connection to it has ended.
     pub(in crate::core) fn release(&mut self, name: &str, key: SessionKey) {
-        let Some(at) = self.index_of(name) else { return };
-        self.members[at].sessions.remove(&key);
-        self.members[at].in_doubt.remove(&key);
-        self.members[at].suspects.remove(&key);
+        let Some(member) = self.member_mut(name) else { return };
+        member.sessions.remove(&key);
+        member.in_doubt.remove(&key);
+        member.suspects.remove(&key);
         self.balancer.release(name);
     }
 
@@ -85,74 +90,74 @@ impl Pool {
         now: Millis,
         is_allowed: impl Fn(&Member) -> bool,
     ) -> Option<Rc<str>> {
-        let credit = self.move_credit.checked_sub(1000)?;
+        let credit = self.move_credit.checked_sub(MOVE_COST)?;
+        let is_ready = |member: &Member| member.is_steady(&self.settings, now) && now >= member.avoided_until;
         let is_candidate = |name: &str| {
             let member = self.members.iter().find(|member| *member.name == *name);
-            member.is_some_and(|member| {
-                member.is_steady(&self.settings, now) && now >= member.avoided_until && is_allowed(member)
-            })
+            member.is_some_and(|member| is_ready(member) && is_allowed(member))
         };
-        let to = self
+
+        let hash_key = client.to_string();
+        let target = self
             .balancer
-            .move_target(from, client.to_string().as_bytes(), now, is_candidate)?
-            .into();
+            .move_target(from, hash_key.as_bytes(), now, is_candidate)?;
         self.move_credit = credit;
-        Some(to)
+        Some(target.into())
     }
 
-    /// Records that a member has answered a session, whose connection has therefore outlived any earlier trouble.
+    /// Records that a member has answered a session, whose connection has therefore outlived any earlier failure.
     pub(in crate::core) fn clear_suspicion(&mut self, name: &str, key: SessionKey) {
-        let Some(at) = self.index_of(name).filter(|at| self.members[*at].is_in_step()) else {
-            return;
-        };
-        self.members[at].suspects.remove(&key);
+        if let Some(member) = self.member_mut(name)
+            && member.is_in_step()
+        {
+            member.suspects.remove(&key);
+        }
     }
 
-    /// Records that a member has answered a step of a move, for which the proxy connected to it at `connected_at`. A move that
-    /// began a whole interval after the health check cannot be what delays it.
+    /// Records that a member has answered a step of a move, for which the proxy connected to it at `connected_at`. A
+    /// move that began a whole interval after the health check cannot be what delays it.
     pub(in crate::core) fn on_move_answered(&mut self, name: &str, connected_at: Millis, now: Millis) {
-        let Some(at) = self.index_of(name) else { return };
-        if !self.members[at]
-            .check
-            .is_waiting_for(self.settings.check_interval_ms, connected_at)
-        {
-            self.members[at].answered_move_at = Some(now);
+        let interval_ms = self.settings.check_interval_ms;
+        let Some(member) = self.member_mut(name) else { return };
+        if !member.check.is_waiting_for(interval_ms, connected_at) {
+            member.answered_move_at = Some(now);
         }
     }
 
     /// Pauses the planned moves to a member.
     pub(in crate::core) fn avoid(&mut self, name: &str, now: Millis) {
-        let Some(at) = self.index_of(name) else { return };
-        self.members[at].avoided_until = now.plus(AVOID_MS);
+        if let Some(member) = self.member_mut(name) {
+            member.avoided_until = now.plus(AVOID_MS);
+        }
     }
 
+    /// Returns whether a member's last handshake had Ringkeeper's extension.
     pub(in crate::core) fn is_ringkeeper(&self, name: &str) -> bool {
-        self.index_of(name)
-            .is_some_and(|at| self.members[at].has_extension == Some(true))
+        self.member(name)
+            .is_some_and(|member| member.has_extension == Some(true))
     }
 
     /// Returns a zxid that a member has applied.
     pub(in crate::core) fn applied_zxid(&self, name: &str) -> i64 {
-        self.index_of(name).map_or(0, |at| self.members[at].check.zxid)
+        self.member(name).map_or(0, |member| member.check.zxid)
     }
 
     /// Starts a health check for [`Pool::verdict`], and returns its number.
     pub(in crate::core) fn request_check(&mut self, name: &str, now: Millis) -> u64 {
-        let Some(at) = self.index_of(name) else { return 0 };
+        let Some(index) = self.index_of(name) else { return 0 };
         let mut outputs = Vec::new();
-        let check = self.members[at].check.request(now, &mut outputs);
+        let check = self.members[index].check.request(now, &mut outputs);
         if !outputs.is_empty() {
-            self.update_check(at, now, |_, out| *out = outputs);
+            self.update_check(index, now, |_, out| *out = outputs);
         }
         check
     }
 
     /// Decides why a member closed a session's connection. If that is still open, the session is woken later.
     pub(in crate::core) fn verdict(&mut self, name: &str, check: u64, key: SessionKey) -> Option<Verdict> {
-        let Some(at) = self.index_of(name) else {
+        let Some(member) = self.member_mut(name) else {
             return Some(Verdict::Failure);
         };
-        let member = &mut self.members[at];
         if member.suspects.contains(&key) {
             Some(Verdict::Failure)
         } else if member.check.has_answered(check) {
@@ -167,19 +172,22 @@ impl Pool {
 
     /// Records that a member has accepted a session, so that a later close is not explained by an earlier refusal.
     pub(in crate::core) fn on_session_accepted(&mut self, name: &str) {
-        let Some(at) = self.index_of(name) else { return };
-        self.members[at].check.on_session_accepted();
+        if let Some(member) = self.member_mut(name) {
+            member.check.on_session_accepted();
+        }
     }
 
-    /// Records what a member said about itself in a handshake.
+    /// Records what a member has reported about itself in a handshake.
     pub(in crate::core) fn on_welcome(&mut self, name: &str, welcome: Option<ProxyWelcome>) {
-        let Some(at) = self.index_of(name) else { return };
-        let member = &mut self.members[at];
+        let Some(member) = self.member_mut(name) else { return };
         member.replays = welcome.is_some_and(|welcome| welcome.replays_after != i64::MAX);
         member.proxy_protocol_port = welcome
             .and_then(|welcome| u16::try_from(welcome.proxy_protocol_port).ok())
             .filter(|port| *port != 0);
-        if member.has_extension.replace(welcome.is_some()) == Some(false) || welcome.is_some() {
+        let has_warned = member.has_extension == Some(false);
+        member.has_extension = Some(welcome.is_some());
+
+        if welcome.is_some() || has_warned {
             return;
         }
         if self.settings.requires_extension {

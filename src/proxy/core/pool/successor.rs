@@ -34,7 +34,8 @@ impl Pool {
         self.succession.given = addresses;
     }
 
-    /// Replaces the chosen ensemble if it has a successor. Returns the choice, which another pool may have replaced too.
+    /// Replaces the chosen ensemble if it has a successor. Returns the choice, which another pool may have replaced
+    /// too.
     pub(super) fn follow_successor(&mut self, now: Millis) -> Option<EnsembleId> {
         if let Some(ours) = self.succession.known
             && self.has_been_absent(ours, now)
@@ -48,6 +49,7 @@ impl Pool {
                  --server lead to the new one"
             );
         }
+
         let chosen = self.choice.get();
         let before = std::mem::replace(&mut self.succession.known, chosen);
         if before != chosen {
@@ -55,12 +57,10 @@ impl Pool {
             if before.is_some() {
                 self.actions.push_back(Action::ForgetConfig);
                 // The last answer of a member that is down is no reason to report it as foreign.
-                let silent = self
-                    .members
-                    .iter_mut()
-                    .filter(|member| member.check.answering_server().is_none());
-                for member in silent.filter(|member| member.id() == before) {
-                    member.ensemble = None;
+                for member in &mut self.members {
+                    if member.check.answering_server().is_none() && member.id() == before {
+                        member.ensemble = None;
+                    }
                 }
             }
         }
@@ -73,7 +73,8 @@ impl Pool {
             self.succession.absent_since = None;
             return false;
         }
-        now >= self.succession.absent_since.get_or_insert(now).plus(FOLLOW_AFTER_MS)
+        let absent_since = *self.succession.absent_since.get_or_insert(now);
+        now >= absent_since.plus(FOLLOW_AFTER_MS)
     }
 
     fn successor_of(&self, ours: EnsembleId) -> Option<EnsembleId> {
@@ -92,7 +93,9 @@ impl Pool {
                 continue;
             };
             servers.insert(server);
-            agreeing += usize::from(given.iter().any(|address| **address == *member.name));
+            if given.iter().any(|address| **address == *member.name) {
+                agreeing += 1;
+            }
         }
         2 * agreeing > given.len() && servers.len() >= SERVERS_MIN
     }

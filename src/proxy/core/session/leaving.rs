@@ -20,6 +20,7 @@ impl Session {
         self.timeout_ms / 4
     }
 
+    /// Returns the deadline that is already set, or else the latest time until which the client may be kept waiting.
     fn hold_deadline(&self, now: Millis) -> Millis {
         let since = if self.is_client_waiting() {
             self.waiting_since
@@ -29,36 +30,42 @@ impl Session {
         self.deadline.unwrap_or(since.plus(self.hold_ms()))
     }
 
-    /// A member also closes a connection because its client has reconnected elsewhere. The session moves only if the
-    /// member turns out to have stopped serving.
+    /// Starts to find out why the member has closed the connection. A member also closes a connection because its
+    /// client has reconnected elsewhere. The session moves only if the member turns out to have stopped serving.
     pub(super) fn investigate_close(&mut self, cx: &mut Context<'_>) {
         let (Some(name), Some(_)) = (&self.member, &self.portable) else {
             return self.close(CloseReason::ClosedByMember, cx);
         };
         let check = cx.pool.request_check(name, cx.now);
-        (self.phase, self.deadline) = (Phase::InDoubt(check), Some(self.hold_deadline(cx.now)));
+        self.deadline = Some(self.hold_deadline(cx.now));
+        self.phase = Phase::InDoubt(check);
         self.await_verdict(check, cx);
     }
 
+    /// Moves or closes the session, if the health check with the number `check` has shown why the member closed it.
     pub(super) fn await_verdict(&mut self, check: u64, cx: &mut Context<'_>) {
-        match self
-            .member
-            .as_ref()
-            .and_then(|name| cx.pool.verdict(name, check, self.key))
-        {
-            None => {}
-            Some(Verdict::Deliberate) if !std::mem::take(&mut self.has_stray_handshake) => {
+        let Some(name) = &self.member else { return };
+        let Some(verdict) = cx.pool.verdict(name, check, self.key) else {
+            return;
+        };
+
+        if let Verdict::Deliberate = verdict {
+            if !self.has_stray_handshake {
                 Probe::ProxyClosesAfterMember.reach();
-                self.close(CloseReason::ClosedByMember, cx);
+                return self.close(CloseReason::ClosedByMember, cx);
             }
-            Some(_) => match self.obstacle(cx) {
-                None => self.start_move(MoveCause::MemberClosed, None, cx),
-                Some(reason) => self.close(reason, cx),
-            },
+            // The proxy's own abandoned handshake may be the cause, but it explains only one close.
+            self.has_stray_handshake = false;
+        }
+
+        match self.obstacle(cx) {
+            None => self.start_move(MoveCause::MemberClosed, None, cx),
+            Some(reason) => self.close(reason, cx),
         }
     }
 
-    /// A session that cannot move stays for as long as it may be held, because its member may only have paused.
+    /// Moves the session away from a member that has failed. A session that cannot move stays for as long as it may be
+    /// held, because its member may only have paused.
     pub(super) fn leave_silent_member(&mut self, cx: &mut Context<'_>) {
         let deadline = self.hold_deadline(cx.now);
         self.deadline = Some(deadline);
@@ -69,7 +76,8 @@ impl Session {
         }
     }
 
-    /// A member's machine can restart before the member counts as silent. It never closes its earlier connections.
+    /// Moves the session if its connection probably leads to a process that has ended. A member's machine can restart
+    /// before the member counts as silent. It never closes its earlier connections.
     pub(super) fn leave_if_stranded(&mut self, cx: &mut Context<'_>) {
         self.deadline = None;
         let waited_ms = if self.requests.is_empty() {
@@ -77,6 +85,7 @@ impl Session {
         } else {
             cx.now.to_i64() - self.waiting_since.to_i64()
         };
+
         let is_stranded = self
             .member
             .as_ref()
@@ -92,39 +101,38 @@ impl Session {
         let Some(portable) = &self.portable else {
             return Some(CloseReason::NotMovable);
         };
-        if self.is_streaming
-            || self.requests.iter().any(|request| is_set_watches(request.op))
-            || !self.requests.can_repeat()
-        {
-            Some(CloseReason::NotMovable)
-        } else if self.deadline.is_some_and(|deadline| cx.now >= deadline) {
-            Some(CloseReason::TimedOut)
-        } else if cx.now > self.heard_at.plus(self.timeout_ms * 2 / 3) {
-            // Resuming renews a session, which would also keep a dead client's locks.
-            Some(CloseReason::ClientSilent)
-        } else if portable.last_events.is_incomplete
-            || self.requests.awaits_probe()
-            || !cx
-                .pool
-                .has_member(suitable(portable, &self.requests, self.extensions()))
-        {
-            Some(CloseReason::NoHistory)
-        } else {
-            None
+        let is_setting_watches = self.requests.iter().any(|request| is_set_watches(request.op));
+        if self.is_streaming || is_setting_watches || !self.requests.can_repeat() {
+            return Some(CloseReason::NotMovable);
         }
+
+        if self.is_past_deadline(cx.now) {
+            return Some(CloseReason::TimedOut);
+        }
+        // Resuming renews a session, which would also keep a dead client's locks.
+        if cx.now > self.heard_at.plus(self.timeout_ms * 2 / 3) {
+            return Some(CloseReason::ClientSilent);
+        }
+
+        let is_replay_start_known = !portable.last_events.is_incomplete && !self.requests.awaits_probe();
+        let needs = Needs::to_move(portable, &self.requests, self.extensions());
+        if !is_replay_start_known || !cx.pool.has_member(|member| needs.are_met_by(member)) {
+            return Some(CloseReason::NoHistory);
+        }
+        None
     }
 
-    /// Asks whether the session should move to even out the load. All sessions ask equally often, however busy they are.
+    /// Asks whether the session should move to even out the load. All sessions ask equally often, however busy they
+    /// are.
     pub(super) fn reconsider_member(&mut self, cx: &mut Context<'_>) {
         self.reconsider_at = cx.now.plus(self.hold_ms());
         let (Some(name), Some(portable), Phase::Forwarding) = (&self.member, &self.portable, &self.phase) else {
             return;
         };
         cx.pool.clear_suspicion(name, self.key);
-        if let Some(to) = cx
-            .pool
-            .plan_move(name, self.client, cx.now, loses_nothing(portable, self.extensions()))
-        {
+
+        let is_allowed = |member: &Member| loses_nothing(portable, self.extensions(), member);
+        if let Some(to) = cx.pool.plan_move(name, self.client, cx.now, is_allowed) {
             self.phase = Phase::Leaving(to);
         }
     }
@@ -136,11 +144,10 @@ impl Session {
         };
         let Some(portable) = &self.portable else { return };
         self.deadline = None;
-        if cx
-            .pool
-            .has_member(|member| member.name == to && loses_nothing(portable, self.extensions())(member))
-            && self.obstacle(cx).is_none()
-        {
+
+        let is_harmless_target =
+            |member: &Member| member.name == to && loses_nothing(portable, self.extensions(), member);
+        if cx.pool.has_member(is_harmless_target) && self.obstacle(cx).is_none() {
             self.deadline = Some(self.hold_deadline(cx.now));
             self.start_move(MoveCause::Rebalance, Some(to), cx);
         }
@@ -152,26 +159,45 @@ pub(super) fn needs_history(portable: &Portable, requests: &Requests) -> bool {
     portable.watches.has_persistent() || requests.write_xids().next().is_some()
 }
 
-/// Returns the condition on members that can take the session.
-pub(super) fn suitable(
-    portable: &Portable,
-    requests: &Requests,
+/// What a session needs from its next member.
+#[derive(Clone, Copy)]
+pub(super) struct Needs {
+    /// A replay of the results and events that the session has missed.
+    history: bool,
+    /// A PROXY protocol port.
+    client_address: bool,
     extensions: Extensions,
-) -> impl Fn(&Member) -> bool + use<> {
-    let needs_history = needs_history(portable, requests);
-    let needs_address = portable.has_client_address;
-    move |member| {
-        (member.replays || !needs_history)
-            && (member.proxy_protocol_port.is_some() || !needs_address)
-            && member.extensions >= extensions
+}
+
+impl Needs {
+    /// Returns what a member must offer to take the session at all.
+    pub fn to_move(portable: &Portable, requests: &Requests, extensions: Extensions) -> Needs {
+        Needs {
+            history: needs_history(portable, requests),
+            client_address: portable.has_client_address,
+            extensions,
+        }
+    }
+
+    /// Returns whether `member` offers everything that the session needs.
+    pub fn are_met_by(self, member: &Member) -> bool {
+        let lacks_history = self.history && !member.replays;
+        let lacks_port = self.client_address && member.proxy_protocol_port.is_none();
+        !lacks_history && !lacks_port && member.extensions >= self.extensions
     }
 }
 
-/// Returns the condition on members that take the session without the loss of events that a reconnect may cause.
-fn loses_nothing(portable: &Portable, extensions: Extensions) -> impl Fn(&Member) -> bool {
-    move |member| {
-        (member.replays || !(portable.watches.has_persistent() || portable.watches.awaits_creation()))
-            && (member.proxy_protocol_port.is_some() || !portable.has_client_address)
-            && member.extensions >= extensions
+/// Returns whether `member` takes the session without the loss of events that a reconnect may cause.
+fn loses_nothing(portable: &Portable, extensions: Extensions, member: &Member) -> bool {
+    // Without a replay, these kinds of watch can miss events.
+    let watches = &portable.watches;
+    if !member.replays && (watches.has_persistent() || watches.awaits_creation()) {
+        return false;
     }
+    let needs = Needs {
+        history: false,
+        client_address: portable.has_client_address,
+        extensions,
+    };
+    needs.are_met_by(member)
 }

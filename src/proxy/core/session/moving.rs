@@ -17,11 +17,10 @@ use proto::jute::{decode, encode};
 use proto::keeper::{Extensions, ProxyExtensions, translate_reply};
 use proto::opcode::OpCode;
 use proto::record::{
-    ConnectResponse, ProxyHello, ProxyWelcome, RESUME_OP, ReplyHeader, RequestHeader, ResumeRequest, SetWatches,
-    SetWatches2, xid,
+    ConnectResponse, ProxyHello, ProxyWelcome, RESUME_OP, ReplyHeader, RequestHeader, ResumeRequest, SetWatches, xid,
 };
 
-use super::leaving::{needs_history, suitable};
+use super::leaving::{Needs, needs_history};
 use super::{Phase, Session};
 use crate::core::frames::{self, Credentials, REPLY_HEADER_LEN, SYNC_XID};
 use crate::core::pool::Member;
@@ -50,23 +49,18 @@ pub struct Move {
     unable: Vec<Rc<str>>,
 }
 
+/// How far an attempt has got.
 enum Step {
-    Pausing {
-        until: Millis,
-    },
+    /// Waiting before the members are tried again.
+    Pausing { until: Millis },
+    /// Waiting for the response to the handshake.
     Attaching,
-    Syncing {
-        replays: bool,
-    },
+    /// Waiting for the reply to the sync. `replays` is whether the member will be asked for a replay.
+    Syncing { replays: bool },
     /// Waiting for the replies to ResumeRequests. The member repeats the events in `delivered`.
-    Replaying {
-        replies_left: usize,
-        delivered: LastEvents,
-    },
+    Replaying { replies_left: usize, delivered: LastEvents },
     /// Waiting for the replies to setWatches.
-    Rewatching {
-        replies_left: usize,
-    },
+    Rewatching { replies_left: usize },
 }
 
 /// The result of handling a member's frame.
@@ -80,6 +74,18 @@ enum Progress {
 }
 
 impl Move {
+    /// Waits for a random time, after which every member may be tried again.
+    fn pause(&mut self, cx: &mut Context<'_>) {
+        let elapsed_ms = cx.now.to_i64() - self.began.to_i64();
+        let longest_ms = elapsed_ms.clamp(RETRY_PAUSE_MIN_MS, RETRY_PAUSE_MAX_MS);
+        let jitter_ms = i64::from(cx.pool.random()) % (longest_ms / 2);
+        self.step = Step::Pausing {
+            until: cx.now.plus(longest_ms - jitter_ms),
+        };
+        self.tried.clear();
+    }
+
+    /// Returns when the next attempt starts, if the move is pausing.
     pub fn retry_at(&self) -> Option<Millis> {
         if let Step::Pausing { until } = self.step {
             Some(until)
@@ -90,8 +96,12 @@ impl Move {
 }
 
 impl Session {
+    /// Starts to move the session. A planned move names the `preferred` member, and may return to the current one.
     pub(super) fn start_move(&mut self, cause: MoveCause, preferred: Option<Rc<str>>, cx: &mut Context<'_>) {
-        let tried = self.member.iter().filter(|_| preferred.is_none()).cloned().collect();
+        let tried = match (&self.member, &preferred) {
+            (Some(current), None) => vec![Rc::clone(current)],
+            _ => Vec::new(),
+        };
         let attempt = Move {
             cause,
             began: cx.now,
@@ -106,13 +116,15 @@ impl Session {
         self.attach_to_next_member(cx);
     }
 
+    /// Continues with the next member, after the current one has closed the connection during the move.
     pub(super) fn on_attempt_closed(&mut self, cx: &mut Context<'_>) {
-        for name in self.member.iter() {
+        if let Some(name) = &self.member {
             cx.pool.avoid(name, cx.now);
         }
         self.attach_to_next_member(cx);
     }
 
+    /// Abandons the current connection, and sends the handshake to the next member. Pauses if all have been tried.
     pub(super) fn attach_to_next_member(&mut self, cx: &mut Context<'_>) {
         self.disconnect(cx);
         let Phase::Moving(mut attempt) = std::mem::replace(&mut self.phase, Phase::Forwarding) else {
@@ -124,15 +136,16 @@ impl Session {
         if let Some(reason) = self.obstacle(cx) {
             return self.close(reason, cx);
         }
-        let is_suitable = suitable(portable, &self.requests, self.extensions());
+
+        let needs = Needs::to_move(portable, &self.requests, self.extensions());
         let preferred = attempt.preferred.take();
-        let is_able = |member: &Member| is_suitable(member) && !attempt.unable.contains(&member.name);
+        let is_able = |member: &Member| needs.are_met_by(member) && !attempt.unable.contains(&member.name);
         if !attempt.unable.is_empty() && !cx.pool.has_member(|member| member.is_in_step() && is_able(member)) {
             return self.close(CloseReason::NoHistory, cx);
         }
-        let handshake = portable
-            .credentials
-            .handshake(ProxyHello { is_health_check: false }, portable.seen_zxid);
+
+        let hello = ProxyHello { is_health_check: false };
+        let handshake = portable.credentials.handshake(hello, portable.seen_zxid);
         let handshake = self.discovery.for_handshake().append_to(handshake);
         let is_allowed = |member: &Member| {
             // A member that has stalled could act on an abandoned handshake later, and take the session from the next.
@@ -147,27 +160,23 @@ impl Session {
             attempt.has_client_address = target.proxy_protocol_port.is_some();
             attempt.tried.push(target.name);
         } else {
-            let longest_ms = (cx.now.to_i64() - attempt.began.to_i64()).clamp(RETRY_PAUSE_MIN_MS, RETRY_PAUSE_MAX_MS);
-            let pause_ms = longest_ms - i64::from(cx.pool.random()) % (longest_ms / 2);
-            attempt.step = Step::Pausing {
-                until: cx.now.plus(pause_ms),
-            };
-            attempt.tried.clear();
+            attempt.pause(cx);
         }
         self.phase = Phase::Moving(attempt);
     }
 
+    /// Handles a frame from the member to which the session is moving.
     pub(super) fn continue_move(&mut self, frame: &[u8], cx: &mut Context<'_>) {
         let Phase::Moving(mut attempt) = std::mem::replace(&mut self.phase, Phase::Forwarding) else {
             return;
         };
         // The proxy itself may have been paused since the deadline.
-        let is_late = self.deadline.is_some_and(|deadline| cx.now >= deadline);
-        let mut progress = if is_late {
+        let mut progress = if self.is_past_deadline(cx.now) {
             Progress::GiveUp(CloseReason::TimedOut)
         } else {
             self.step(&mut attempt.step, frame, cx)
         };
+
         let cause = attempt.cause;
         let has_client_address = attempt.has_client_address;
         // A local session, for example, can only return to its own member.
@@ -175,45 +184,54 @@ impl Session {
             progress = Progress::Unable;
             self.reconsider_at = Millis::new(i64::MAX);
         }
+
         match progress {
             Progress::Waiting | Progress::Done => {
-                for name in self.member.iter() {
+                if let Some(name) = &self.member {
                     cx.pool.on_move_answered(name, attempt.connected_at, cx.now);
                 }
             }
-            Progress::Unable => attempt.unable.extend(self.member.clone()),
+            Progress::Unable => {
+                if let Some(name) = &self.member {
+                    attempt.unable.push(Rc::clone(name));
+                }
+            }
             Progress::NextMember | Progress::GiveUp(_) => {}
         }
+
         self.phase = Phase::Moving(attempt);
         match progress {
             Progress::Waiting => {}
             Progress::NextMember | Progress::Unable => self.attach_to_next_member(cx),
             Progress::GiveUp(reason) => self.close(reason, cx),
-            Progress::Done => {
-                for portable in self.portable.iter_mut() {
-                    portable.has_client_address = has_client_address;
-                }
-                self.requests.renumber_writes();
-                for request in self.requests.iter() {
-                    cx.links.send_to_member(&[&request.frame]);
-                }
-                cx.pool.stats.resent_requests += self.requests.iter().len() as u64;
-                self.phase = Phase::Forwarding;
-                self.deadline = None;
-                self.count_move(cause, cx);
-            }
+            Progress::Done => self.finish_move(cause, has_client_address, cx),
         }
     }
 
+    /// Sends the unanswered requests again, and resumes forwarding.
+    fn finish_move(&mut self, cause: MoveCause, has_client_address: bool, cx: &mut Context<'_>) {
+        if let Some(portable) = &mut self.portable {
+            portable.has_client_address = has_client_address;
+        }
+        self.requests.renumber_writes();
+        for request in self.requests.iter() {
+            cx.links.send_to_member(&[&request.frame]);
+        }
+        cx.pool.stats.resent_requests += self.requests.iter().len() as u64;
+
+        self.phase = Phase::Forwarding;
+        self.deadline = None;
+        self.count_move(cause, cx);
+    }
+
+    /// Advances the current attempt with a frame from its member.
     fn step(&mut self, step: &mut Step, frame: &[u8], cx: &mut Context<'_>) -> Progress {
         let Some(portable) = self.portable.as_deref_mut() else {
             return Progress::GiveUp(CloseReason::NotMovable);
         };
         if let Step::Attaching = step {
-            if self
-                .member
-                .as_ref()
-                .is_some_and(|name| !cx.pool.accepts_answer(name, frame, cx.now))
+            if let Some(name) = &self.member
+                && !cx.pool.accepts_answer(name, frame, cx.now)
             {
                 return Progress::NextMember;
             }
@@ -222,23 +240,33 @@ impl Session {
             }
             return on_attached(portable, &self.requests, step, frame, cx);
         }
+
         let Ok(header) = decode::<ReplyHeader>(frame) else {
             return Progress::NextMember;
         };
         let record = &frame[REPLY_HEADER_LEN..];
         match (header.xid, &mut *step) {
             (_, Step::Syncing { .. }) if header.err != 0 => Progress::GiveUp(CloseReason::Rejected),
-            (SYNC_XID, Step::Syncing { .. }) if is_behind(header.zxid, portable.seen_zxid) => Progress::NextMember,
-            (SYNC_XID, Step::Syncing { .. })
-                if portable.watches.is_empty() && !needs_history(portable, &self.requests) =>
-            {
-                portable.advance(header.zxid);
-                Progress::Done
+            (SYNC_XID, &mut Step::Syncing { replays }) => {
+                if is_behind(header.zxid, portable.seen_zxid) {
+                    return Progress::NextMember;
+                }
+                if portable.watches.is_empty() && !needs_history(portable, &self.requests) {
+                    portable.advance(header.zxid);
+                    return Progress::Done;
+                }
+
+                *step = if replays {
+                    request_replay(portable, &self.requests, cx)
+                } else {
+                    set_watches(portable, cx)
+                };
+                Progress::Waiting
             }
-            (SYNC_XID, &mut Step::Syncing { replays }) => restore(portable, &self.requests, replays, step, cx),
             (_, Step::Pausing { .. } | Step::Attaching | Step::Syncing { .. }) => Progress::Waiting,
             (xid::NOTIFICATION, Step::Replaying { delivered, .. }) => {
-                if !delivered.take(header.zxid, record) {
+                let is_repeat = delivered.take(header.zxid, record);
+                if !is_repeat {
                     Probe::ProxyReplaysEvent.reach();
                     portable.on_event(header.zxid, record);
                     replay_event(frame, cx);
@@ -247,7 +275,8 @@ impl Session {
             }
             (xid::NOTIFICATION, Step::Rewatching { .. }) => {
                 // setWatches reports a deletion twice if both the data and the children were watched.
-                if portable.on_unordered_event(header.zxid, record) {
+                let has_fired = portable.on_unordered_event(header.zxid, record);
+                if has_fired {
                     Probe::ProxyRewatchFindsEvent.reach();
                     replay_event(frame, cx);
                 }
@@ -262,20 +291,26 @@ impl Session {
                 portable.advance(header.zxid);
                 Progress::Done
             }
-            (xid, _) => match self.requests.take(xid) {
-                Some((request, true)) => {
-                    Probe::ProxyRecoversWrite.reach();
-                    cx.pool.stats.recovered_writes += 1;
-                    let translated = translate(&request, self.extensions(), header, record);
-                    self.deliver_reply(request, true, header, translated.as_deref().unwrap_or(frame), cx);
-                    Progress::Waiting
-                }
-                _ => Progress::GiveUp(CloseReason::OutOfOrder),
-            },
+            _ => self.on_replayed_write(header, frame, cx),
         }
+    }
+
+    /// Delivers the reply to a write that was applied before the move.
+    fn on_replayed_write(&mut self, header: ReplyHeader, frame: &[u8], cx: &mut Context<'_>) -> Progress {
+        let answered = match self.requests.take(header.xid) {
+            Some(answered) if answered.was_oldest => answered,
+            _ => return Progress::GiveUp(CloseReason::OutOfOrder),
+        };
+        Probe::ProxyRecoversWrite.reach();
+        cx.pool.stats.recovered_writes += 1;
+
+        let translated = translate(&answered.request, self.extensions(), header, &frame[REPLY_HEADER_LEN..]);
+        self.deliver_reply(answered, header, translated.as_deref().unwrap_or(frame), cx);
+        Progress::Waiting
     }
 }
 
+/// Checks the response to the handshake, and sends the auth packets and the sync.
 fn on_attached(
     portable: &mut Portable,
     requests: &Requests,
@@ -289,16 +324,21 @@ fn on_attached(
     let Some(granted) = Credentials::granted(&response) else {
         return Progress::GiveUp(CloseReason::Rejected);
     };
-    if (granted.session_id, granted.timeout_ms) != (portable.credentials.session_id, portable.credentials.timeout_ms) {
+    let expected = &portable.credentials;
+    if granted.session_id != expected.session_id || granted.timeout_ms != expected.timeout_ms {
         return Progress::GiveUp(CloseReason::Rejected);
     }
+
     let welcome = ProxyWelcome::find(frame);
     let replays_after = welcome.map_or(i64::MAX, |welcome| welcome.replays_after);
     let needs_history = needs_history(portable, requests);
-    if (needs_history && replays_after == i64::MAX) || (welcome.is_none() && cx.pool.settings.requires_extension) {
+    let lacks_history = needs_history && replays_after == i64::MAX;
+    let lacks_extension = welcome.is_none() && cx.pool.settings.requires_extension;
+    if lacks_history || lacks_extension {
         return Progress::Unable;
     }
-    for frame in portable.auth_frames.iter() {
+
+    for frame in &portable.auth_frames {
         cx.links.send_to_member(&[frame]);
     }
     cx.links.send_to_member(&[&frames::sync()]);
@@ -308,57 +348,61 @@ fn on_attached(
     Progress::Waiting
 }
 
-/// Sends the requests that restore the watches and ask for the results of writes.
-fn restore(portable: &Portable, requests: &Requests, replays: bool, step: &mut Step, cx: &mut Context<'_>) -> Progress {
+/// Sends the requests that restore the watches, and ask for the missed events and the results of writes.
+fn request_replay(portable: &Portable, requests: &Requests, cx: &mut Context<'_>) -> Step {
     let batches = portable.watches.batches(portable.events_zxid());
-    let replies_left = batches.len();
-    for (at, watches) in batches.into_iter().enumerate() {
-        let frame = if replays {
-            let is_last = at + 1 == replies_left;
-            let write_xids = requests.write_xids().filter(|_| is_last).collect();
-            let results_after = requests.writes_after_zxid().unwrap_or(portable.replied_zxid);
-            let request = ResumeRequest {
-                watches,
-                results_after,
-                write_xids,
-                is_last,
-            };
-            frames::request(xid::SET_WATCHES, RESUME_OP, &request)
+    let batch_count = batches.len();
+    let results_after = requests.writes_after_zxid().unwrap_or(portable.replied_zxid);
+    for (index, watches) in batches.into_iter().enumerate() {
+        let is_last = index + 1 == batch_count;
+        let write_xids = if is_last {
+            requests.write_xids().collect()
         } else {
-            let SetWatches2 {
-                relative_zxid,
-                data_watches,
-                exist_watches,
-                child_watches,
-                ..
-            } = watches;
-            let request = SetWatches {
-                relative_zxid,
-                data_watches,
-                exist_watches,
-                child_watches,
-            };
-            frames::request(xid::SET_WATCHES, OpCode::SetWatches.to_wire(), &request)
+            Vec::new()
         };
+
+        let request = ResumeRequest {
+            watches,
+            results_after,
+            write_xids,
+            is_last,
+        };
+        let frame = frames::request(xid::SET_WATCHES, RESUME_OP, &request);
         cx.links.send_to_member(&[&frame]);
     }
-    *step = match replays {
-        true => Step::Replaying {
-            replies_left,
-            delivered: portable.last_events.clone(),
-        },
-        false => Step::Rewatching { replies_left },
-    };
-    Progress::Waiting
+
+    Step::Replaying {
+        replies_left: batch_count,
+        delivered: portable.last_events.clone(),
+    }
 }
 
-/// Returns the reply to one of ClickHouse Keeper's writes. The member has not seen the request, and replays that of a multi.
+/// Sends the requests that restore the one-shot watches, as a client does after a reconnect.
+fn set_watches(portable: &Portable, cx: &mut Context<'_>) -> Step {
+    let batches = portable.watches.batches(portable.events_zxid());
+    let replies_left = batches.len();
+    for batch in batches {
+        let request = SetWatches {
+            relative_zxid: batch.relative_zxid,
+            data_watches: batch.data_watches,
+            exist_watches: batch.exist_watches,
+            child_watches: batch.child_watches,
+        };
+        let frame = frames::request(xid::SET_WATCHES, OpCode::SetWatches.to_wire(), &request);
+        cx.links.send_to_member(&[&frame]);
+    }
+    Step::Rewatching { replies_left }
+}
+
+/// Returns the reply to one of ClickHouse Keeper's writes. The member has not seen the request, and replays that of a
+/// multi.
 fn translate(request: &Request, extensions: Extensions, header: ReplyHeader, record: &[u8]) -> Option<Vec<u8>> {
-    let (_, op) = extensions.interpret(decode::<RequestHeader>(&request.frame).ok()?.op);
-    Some(match translate_reply(op?, request.body(), record)? {
-        Ok(record) => [encode(&header), record].concat(),
-        Err(err) => encode(&ReplyHeader { err, ..header }),
-    })
+    let request_header: RequestHeader = decode(&request.frame).ok()?;
+    let (_, keeper_op) = extensions.interpret(request_header.op);
+    match translate_reply(keeper_op?, request.body(), record)? {
+        Ok(record) => Some([encode(&header), record].concat()),
+        Err(err) => Some(encode(&ReplyHeader { err, ..header })),
+    }
 }
 
 fn replay_event(frame: &[u8], cx: &mut Context<'_>) {

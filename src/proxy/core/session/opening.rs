@@ -7,6 +7,7 @@ use proto::record::{ConnectRequest, ConnectResponse, ProxyHello, ProxyWelcome};
 
 use super::{Offer, Phase, Session};
 use crate::core::frames::{Credentials, NOT_A_MEMBER};
+use crate::core::pool::Member;
 use crate::core::portable::Portable;
 use crate::core::{CloseReason, Context};
 
@@ -24,24 +25,26 @@ pub struct Opening {
 }
 
 impl Session {
+    /// Handles the client's handshake, and passes it to a member. It must wait until the pool has checked its members.
     pub(super) fn open(&mut self, frame: &[u8], cx: &mut Context<'_>) -> Offer {
         // A proxy's own handshake would circle forever if a member's address led back to that proxy.
-        let is_proxy = ProxyHello::find(frame).is_some();
-        if is_proxy {
+        if ProxyHello::find(frame).is_some() {
             cx.links.send_to_client(&[NOT_A_MEMBER]);
+            self.close(CloseReason::InvalidFrame, cx);
+            return Offer::Taken;
         }
-        let (Ok(request), false) = (decode::<ConnectRequest<'_>>(frame), is_proxy) else {
+
+        let Ok(request) = decode::<ConnectRequest<'_>>(frame) else {
             self.close(CloseReason::InvalidFrame, cx);
             return Offer::Taken;
         };
         if cx.pool.defers(self.key) {
             return Offer::Later;
         }
+
+        let handshake = ProxyHello { is_health_check: false }.append_to(request);
         self.phase = Phase::Opening(Box::new(Opening {
-            handshake: self
-                .discovery
-                .for_handshake()
-                .append_to(ProxyHello { is_health_check: false }.append_to(request)),
+            handshake: self.discovery.for_handshake().append_to(handshake),
             last_zxid_seen: request.last_zxid_seen,
             knows_read_only: request.read_only.is_some(),
             tried: Vec::new(),
@@ -52,12 +55,14 @@ impl Session {
         Offer::Taken
     }
 
+    /// Sends the handshake to a member that has not been tried, or closes the connection if there is none.
     pub(super) fn open_on_next_member(&mut self, cx: &mut Context<'_>) {
         self.disconnect(cx);
         let Phase::Opening(mut opening) = std::mem::replace(&mut self.phase, Phase::Accepted) else {
             return;
         };
-        let Some(target) = self.connect(&opening.handshake, cx, |member| !opening.tried.contains(&member.name)) else {
+        let is_untried = |member: &Member| !opening.tried.contains(&member.name);
+        let Some(target) = self.connect(&opening.handshake, cx, is_untried) else {
             return self.close(CloseReason::NoMember, cx);
         };
         opening.has_client_address = target.proxy_protocol_port.is_some();
@@ -65,6 +70,7 @@ impl Session {
         self.phase = Phase::Opening(opening);
     }
 
+    /// Handles a member's response to the handshake: passes it to the client, or tries another member.
     pub(super) fn on_opened(&mut self, frame: &[u8], cx: &mut Context<'_>) {
         let (Phase::Opening(opening), Some(name)) = (&mut self.phase, &self.member) else {
             return;
@@ -73,17 +79,23 @@ impl Session {
             return self.open_on_next_member(cx);
         };
         let granted = Credentials::granted(&response);
-        if !cx.pool.accepts_answer(name, frame, cx.now) || (granted.is_none() && !cx.pool.trusts_refusal(name)) {
+        let is_own_ensemble = cx.pool.accepts_answer(name, frame, cx.now);
+        let is_trusted = is_own_ensemble && (granted.is_some() || cx.pool.trusts_refusal(name));
+        if !is_trusted {
             return self.open_on_next_member(cx);
         }
-        let for_client = encode(&ConnectResponse {
-            read_only: response.read_only.filter(|_| opening.knows_read_only),
-            ..response
-        });
+
+        let read_only = if opening.knows_read_only {
+            response.read_only
+        } else {
+            None
+        };
+        let for_client = encode(&ConnectResponse { read_only, ..response });
         let Some(credentials) = granted else {
             cx.links.send_to_client(&[&for_client]);
             return self.close(CloseReason::ClosedByMember, cx);
         };
+
         cx.pool.on_session_accepted(name);
         let welcome = ProxyWelcome::find(frame);
         if !opening.has_client_address {
@@ -95,16 +107,20 @@ impl Session {
                 return self.open_on_next_member(cx);
             }
         }
+
         if welcome.is_none() && cx.pool.settings.requires_extension {
             return self.open_on_next_member(cx);
         }
         cx.links.send_to_client(&[&for_client]);
         self.timeout_ms = credentials.timeout_ms.into();
+
         // A read-only member's state may include transactions that were never committed.
         if response.read_only != Some(true) {
             let zxid = welcome.map_or(opening.last_zxid_seen, |welcome| welcome.zxid);
             self.portable = Some(Box::new(Portable::new(credentials, zxid, opening.has_client_address)));
         }
-        (self.phase, self.deadline, self.reconsider_at) = (Phase::Forwarding, None, cx.now.plus(self.hold_ms()));
+        self.phase = Phase::Forwarding;
+        self.deadline = None;
+        self.reconsider_at = cx.now.plus(self.hold_ms());
     }
 }

@@ -11,6 +11,7 @@ fn a_member_that_is_answering_moves_keeps_its_sessions() {
     let busy = rig.member();
     rig.faults.clear();
     rig.afflict_member(Fault::Frozen);
+
     rig.pass(600);
     rig.receive(&granted(RINGKEEPER));
     rig.pass(600);
@@ -19,9 +20,11 @@ fn a_member_that_is_answering_moves_keeps_its_sessions() {
         busy,
         "its check is overdue, but it has just answered the handshake"
     );
-    rig.receive(&reply(SYNC_XID, 100));
+
+    rig.receive(&reply(SYNC_XID, MEMBER_ZXID));
     rig.pass(600);
     assert_eq!(rig.member(), busy);
+
     rig.pass(100);
     assert!(
         rig.member().is_some_and(|member| Some(member) != busy),
@@ -33,18 +36,18 @@ fn a_member_that_is_answering_moves_keeps_its_sessions() {
 #[test]
 fn a_move_that_began_after_the_overdue_check_does_not_excuse_it() {
     let mut rig = Rig::new(RINGKEEPER);
-    let stalled: Rc<str> = MEMBERS
-        .into_iter()
-        .find(|name| rig.member().as_deref() != Some(name))
-        .unwrap()
-        .into();
+    let current = rig.member().unwrap();
+    let stalled = MEMBERS.into_iter().find(|name| **name != *current).unwrap();
+    let stalled: Rc<str> = stalled.into();
     rig.faults.insert(Rc::clone(&stalled), Fault::Frozen);
     rig.pass(400);
     rig.kill_member();
+
     rig.faults.retain(|name, _| *name == stalled);
     rig.pass(300);
     rig.receive(&granted(RINGKEEPER));
     assert_eq!(rig.member(), Some(Rc::clone(&stalled)));
+
     rig.pass(300);
     assert_ne!(rig.member(), Some(stalled));
 }

@@ -9,6 +9,7 @@ const NAMES: [&str; 3] = ["a:1", "b:1", "c:1"];
 const UNKNOWN: i64 = ProxyEnsemble::UNKNOWN.id;
 const STANDALONE: i64 = ProxyEnsemble::STANDALONE.id;
 
+/// Returns the response to a handshake from a member of the ensemble `id`.
 fn granted_by(id: i64) -> Vec<u8> {
     ProxyEnsemble { id }.append_to(granted(RINGKEEPER))
 }
@@ -25,15 +26,15 @@ fn answer(pool: &mut Pool, ids: &[Option<i64>], now: Millis) {
     for (name, id) in NAMES.into_iter().zip(ids) {
         match id {
             Some(id) => {
-                for it in [granted_by(*id), reply(SYNC_XID, 0)].iter() {
-                    pool.on_check_frame(name, it, now);
-                }
+                pool.on_check_frame(name, &granted_by(*id), now);
+                pool.on_check_frame(name, &reply(SYNC_XID, 0), now);
             }
             None => pool.on_check_closed(name, now),
         }
     }
 }
 
+/// Returns for each of [`NAMES`] whether the pool would give it a session.
 fn usable(pool: &Pool) -> [bool; 3] {
     NAMES.map(|name| pool.is_ready() && pool.has_member(|member| *member.name == *name && member.is_in_step()))
 }
@@ -109,21 +110,33 @@ fn a_client_receives_no_answer_of_another_ensemble() {
             protocol_version: 0,
             last_zxid_seen: 0,
             timeout_ms: TIMEOUT_MS,
-            session_id: 7,
+            session_id: SESSION_ID,
             password: None,
             read_only: None,
         }));
+
         let first = rig.member().unwrap();
         if !is_checked {
             rig.pool.on_check_closed(&first, rig.now);
         }
         rig.receive(&frame);
-        assert!(rig.wires.to_client.is_empty() && rig.member().is_some_and(|next| next != first));
+
+        assert!(rig.wires.to_client.is_empty());
+        assert!(rig.member().is_some_and(|next| next != first));
     }
 }
 
-/// What an address leads to: a server's ensemble and its own id, or nothing.
-type Server = Option<(i64, i64)>;
+/// A running server.
+#[derive(Clone, Copy, Debug)]
+struct Server {
+    ensemble: i64,
+    sid: i64,
+}
+
+/// Returns what an address leads to if the server `sid` of `ensemble` runs there.
+fn up(ensemble: i64, sid: i64) -> Option<Server> {
+    Some(Server { ensemble, sid })
+}
 
 /// The pools of a proxy that has chosen ensemble 1.
 struct Threads {
@@ -141,25 +154,29 @@ impl Threads {
         for pool in &mut pools {
             pool.set_given(given.iter().map(|name| (*name).to_owned()).collect());
         }
+
         let mut threads = Threads {
             pools,
             now: Millis::new(0),
             forgotten_configs: 0,
             drops_packets: false,
         };
-        assert_eq!(threads.run(&[Some((1, 1)), Some((1, 2)), Some((1, 3))], 1), [true; 3]);
+        assert_eq!(threads.run(&[up(1, 1), up(1, 2), up(1, 3)], 1), [true; 3]);
         threads
     }
 
     /// Breaks all health connections, and lets the addresses lead to `servers`. Returns which are usable afterwards.
-    fn run(&mut self, servers: &[Server; 3], seconds: i64) -> [bool; 3] {
-        for pool in &mut self.pools {
-            for name in NAMES.into_iter().filter(|_| !self.drops_packets) {
-                pool.on_check_closed(name, self.now);
+    fn run(&mut self, servers: &[Option<Server>; 3], seconds: i64) -> [bool; 3] {
+        if !self.drops_packets {
+            for pool in &mut self.pools {
+                for name in NAMES {
+                    pool.on_check_closed(name, self.now);
+                }
             }
         }
-        for _ in 0..10 * seconds {
-            self.now = self.now.plus(100);
+
+        for _ in 0..seconds * 1_000 / TICK_MS {
+            self.now = self.now.plus(TICK_MS);
             for index in 0..self.pools.len() {
                 self.tick(index, servers);
             }
@@ -168,19 +185,19 @@ impl Threads {
         usable(&self.pools[0])
     }
 
-    fn tick(&mut self, index: usize, servers: &[Server; 3]) {
+    fn tick(&mut self, index: usize, servers: &[Option<Server>; 3]) {
         let pool = &mut self.pools[index];
         let now = self.now;
         pool.on_tick(now);
         while let Some(action) = pool.next_action() {
-            self.forgotten_configs += usize::from(action == Action::ForgetConfig);
+            if action == Action::ForgetConfig {
+                self.forgotten_configs += 1;
+            }
             let Action::Send(name, frame) = action else { continue };
-            match (
-                servers[NAMES.iter().position(|known| **known == *name).unwrap()],
-                header(&frame).xid,
-            ) {
+            let address = NAMES.iter().position(|known| **known == *name).unwrap();
+            match (servers[address], header(&frame).xid) {
                 (None, _) if !self.drops_packets => pool.on_check_closed(&name, now),
-                (Some((id, sid)), 0) => pool.on_check_frame(&name, &granted_by_server(id, sid), now),
+                (Some(server), 0) => pool.on_check_frame(&name, &granted_by_server(server), now),
                 (Some(_), SYNC_XID) => pool.on_check_frame(&name, &reply(SYNC_XID, 0), now),
                 _ => {}
             }
@@ -188,13 +205,14 @@ impl Threads {
     }
 }
 
-fn granted_by_server(id: i64, sid: i64) -> Vec<u8> {
+fn granted_by_server(server: Server) -> Vec<u8> {
     let response = ConnectResponse {
         timeout_ms: TIMEOUT_MS,
-        session_id: (sid << 56) + 7,
+        session_id: (server.sid << 56) + SESSION_ID,
         ..ConnectResponse::refused(Some(false))
     };
-    ProxyEnsemble { id }.append_to(RINGKEEPER.unwrap().append_to(response))
+    let response = RINGKEEPER.unwrap().append_to(response);
+    ProxyEnsemble { id: server.ensemble }.append_to(response)
 }
 
 /// Regression: after a restore or a recovery, a proxy served no client until it was restarted.
@@ -202,33 +220,26 @@ fn granted_by_server(id: i64, sid: i64) -> Vec<u8> {
 fn the_proxy_follows_most_of_its_addresses_once_its_ensemble_has_been_absent_for_some_time() {
     for given in [&NAMES[..], &NAMES[..2], &NAMES[..1]] {
         let mut threads = Threads::new(given);
-        let restored = [Some((2, 1)), Some((2, 2)), None];
+        let restored = [up(2, 1), up(2, 2), None];
         assert_eq!(threads.run(&restored, 9), [false; 3]);
         assert_eq!(threads.run(&restored, 3), [true, true, false]);
         assert_eq!(threads.forgotten_configs, threads.pools.len());
-        assert_eq!(
-            threads.run(&[Some((2, 1)), Some((2, 2)), Some((1, 3))], 30),
-            [true, true, false]
-        );
+        assert_eq!(threads.run(&[up(2, 1), up(2, 2), up(1, 3)], 30), [true, true, false]);
     }
 }
 
 #[test]
 fn the_proxy_stays_unless_its_ensemble_is_absent_and_several_servers_at_most_addresses_agree() {
-    let cases: [(&[&str], [Server; 3], _); 9] = [
-        (&NAMES, [Some((2, 1)), None, None], [false; 3]),
-        (&NAMES[..1], [Some((2, 1)), None, None], [false; 3]),
-        (&NAMES, [Some((2, 1)); 3], [false; 3]),
-        (&NAMES, [Some((2, 1)), Some((3, 2)), None], [false; 3]),
-        (&NAMES[1..], [Some((2, 1)), Some((2, 2)), None], [false; 3]),
-        (&NAMES[2..], [Some((2, 1)), Some((2, 2)), None], [false; 3]),
-        (&NAMES, [Some((STANDALONE, 1)), Some((STANDALONE, 2)), None], [false; 3]),
-        (&NAMES, [Some((2, 1)), Some((2, 2)), Some((1, 3))], [false, false, true]),
-        (
-            &NAMES,
-            [Some((2, 1)), Some((2, 2)), Some((UNKNOWN, 3))],
-            [false, false, true],
-        ),
+    let cases: [(&[&str], [Option<Server>; 3], _); 9] = [
+        (&NAMES, [up(2, 1), None, None], [false; 3]),
+        (&NAMES[..1], [up(2, 1), None, None], [false; 3]),
+        (&NAMES, [up(2, 1); 3], [false; 3]),
+        (&NAMES, [up(2, 1), up(3, 2), None], [false; 3]),
+        (&NAMES[1..], [up(2, 1), up(2, 2), None], [false; 3]),
+        (&NAMES[2..], [up(2, 1), up(2, 2), None], [false; 3]),
+        (&NAMES, [up(STANDALONE, 1), up(STANDALONE, 2), None], [false; 3]),
+        (&NAMES, [up(2, 1), up(2, 2), up(1, 3)], [false, false, true]),
+        (&NAMES, [up(2, 1), up(2, 2), up(UNKNOWN, 3)], [false, false, true]),
     ];
     for (given, servers, expected) in cases {
         assert_eq!(Threads::new(given).run(&servers, 60), expected, "{given:?} {servers:?}");
@@ -239,8 +250,9 @@ fn the_proxy_stays_unless_its_ensemble_is_absent_and_several_servers_at_most_add
 fn an_address_that_no_longer_answers_does_not_support_another_ensemble() {
     for drops_packets in [false, true] {
         let mut threads = Threads::new(&NAMES);
-        assert_eq!(threads.run(&[Some((2, 1)), Some((2, 2)), None], 5), [false; 3]);
+        assert_eq!(threads.run(&[up(2, 1), up(2, 2), None], 5), [false; 3]);
+
         threads.drops_packets = drops_packets;
-        assert_eq!(threads.run(&[Some((2, 1)), None, None], 60), [false; 3]);
+        assert_eq!(threads.run(&[up(2, 1), None, None], 60), [false; 3]);
     }
 }
