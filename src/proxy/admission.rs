@@ -3,6 +3,7 @@
 //! Invariant: a connection is counted for exactly as long as its [`Permit`] exists.
 
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -27,6 +28,7 @@ pub struct Permit {
 }
 
 impl Admission {
+    /// Creates the counts for `threads` threads, which together can serve at most `capacity` connections.
     pub fn new(threads: usize, capacity: usize) -> Arc<Admission> {
         let counts = Counts {
             by_thread: vec![0; threads],
@@ -83,10 +85,13 @@ impl Drop for Permit {
     fn drop(&mut self) {
         let mut counts = self.admission.counts();
         counts.by_thread[self.thread] -= 1;
-        if let Some(address) = self.address
-            && let Some(count) = counts.by_address.remove(&address).filter(|count| *count > 1)
-        {
-            counts.by_address.insert(address, count - 1);
+
+        let Some(address) = self.address else { return };
+        if let Entry::Occupied(mut count) = counts.by_address.entry(address) {
+            *count.get_mut() -= 1;
+            if *count.get() == 0 {
+                count.remove();
+            }
         }
     }
 }

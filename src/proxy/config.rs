@@ -4,21 +4,23 @@
 //! that succeeds.
 
 use std::collections::BTreeSet;
+use std::error::Error;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread;
 
+use client::connect_string::Address;
 use net::conn::Connection;
 use rustls::{ClientConfig, ServerConfig};
 use tls::settings::{ClientAuth, TlsRules};
 
 use crate::core::{EnsembleChoice, Settings};
-use crate::options::{Flags, Options};
+use crate::options::{Flags, Options, OptionsError, Server};
 
 /// The most threads that the proxy starts by default. Each has its own health connections.
 const THREADS_DEFAULT_MAX: usize = 4;
-/// By default, buffers get the available memory divided by this. The rest is for sessions, watches, TLS and the kernel's
-/// socket buffers, which count towards a container's limit too.
+/// By default, buffers get the available memory divided by this. The rest is for sessions, watches, TLS and the
+/// kernel's socket buffers, which count towards a container's limit too.
 const MEMORY_DIVISOR: u64 = 4;
 /// The upper bound of that default.
 const BUFFER_BYTES_DEFAULT_MAX: u64 = 1 << 30;
@@ -32,12 +34,43 @@ pub struct Config {
     pub(crate) options: Options,
     /// `--max-buffer-bytes`, or its default.
     pub(crate) buffer_bytes_max: usize,
-    /// TLS towards clients: for most clients, and for those that support only slow key exchanges.
-    secure: Option<[Arc<ServerConfig>; 2]>,
+    client_tls: Option<ClientTls>,
     /// TLS towards members.
     pub(crate) member_tls: Option<Arc<ClientConfig>>,
     /// The ensemble that the servers belong to. A reload keeps it, unless it replaces all servers.
     pub(crate) ensemble: EnsembleChoice,
+}
+
+/// TLS towards clients.
+struct ClientTls {
+    usual: Arc<ServerConfig>,
+    /// For clients that support only slow key exchanges.
+    slow: Arc<ServerConfig>,
+}
+
+/// Why the settings cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum ConfigError {
+    /// The flags or the configuration file are invalid.
+    #[error(transparent)]
+    Options(#[from] OptionsError),
+    /// A setting is missing, or contradicts another.
+    #[error("{0}")]
+    Inconsistent(&'static str),
+    /// `--server` has this address more than once.
+    #[error("--server lists {0} twice; give it a weight instead")]
+    DuplicateServer(Address),
+    /// A file with keys or certificates cannot be read. The cause names it.
+    #[error(transparent)]
+    TlsFile(Box<dyn Error + Send + Sync>),
+    /// The key that clients would see cannot be used for TLS.
+    #[error("{}: {cause}", .key.display())]
+    UnusableKey {
+        /// The key's file.
+        key: PathBuf,
+        /// What is wrong with it.
+        cause: Box<dyn Error + Send + Sync>,
+    },
 }
 
 impl Config {
@@ -45,70 +78,49 @@ impl Config {
     ///
     /// # Errors
     /// A file cannot be read, or a setting is invalid. The text names the file or the setting.
-    pub fn load(flags: Flags, file: Option<PathBuf>) -> Result<Config, String> {
+    pub fn load(flags: Flags, file: Option<PathBuf>) -> Result<Config, ConfigError> {
         let options = flags.options(file.as_deref())?;
         Config::new(flags, file, options)
     }
 
     /// Reads the same files again. Also returns the names of changed settings that need a restart, which keep their
     /// values.
-    pub(crate) fn reload(&self) -> Result<(Config, Vec<&'static str>), String> {
-        fn keep<T: Clone + PartialEq>(new: &mut T, old: &T) -> bool {
-            std::mem::replace(new, old.clone()) != *old
-        }
+    pub(crate) fn reload(&self) -> Result<(Config, Vec<&'static str>), ConfigError> {
         let mut new = self.flags.options(self.file.as_deref())?;
         let old = &self.options;
-        let changes = [
-            ("listen", keep(&mut new.listen, &old.listen)),
-            ("secure-listen", keep(&mut new.secure_listen, &old.secure_listen)),
-            ("metrics-listen", keep(&mut new.metrics_listen, &old.metrics_listen)),
-            ("threads", keep(&mut new.threads, &old.threads)),
-            ("runtime", keep(&mut new.runtime, &old.runtime)),
-        ];
-        let ignored = changes
-            .into_iter()
-            .filter_map(|(name, has_changed)| has_changed.then_some(name))
-            .collect();
+        let mut ignored = Ignored::default();
+        ignored.reset("listen", &mut new.listen, &old.listen);
+        ignored.reset("secure-listen", &mut new.secure_listen, &old.secure_listen);
+        ignored.reset("metrics-listen", &mut new.metrics_listen, &old.metrics_listen);
+        ignored.reset("threads", &mut new.threads, &old.threads);
+        ignored.reset("runtime", &mut new.runtime, &old.runtime);
+
         let mut config = Config::new(self.flags.clone(), self.file.clone(), new)?;
-        if config
-            .options
-            .server
-            .iter()
-            .any(|new| old.server.iter().any(|old| old.address == new.address))
-        {
+        let was_listed = |server: &Server| old.server.iter().any(|old| old.address == server.address);
+        if config.options.server.iter().any(was_listed) {
             config.ensemble = self.ensemble.clone();
         }
-        Ok((config, ignored))
+        Ok((config, ignored.names))
     }
 
-    fn new(flags: Flags, file: Option<PathBuf>, mut options: Options) -> Result<Config, String> {
+    fn new(flags: Flags, file: Option<PathBuf>, mut options: Options) -> Result<Config, ConfigError> {
         check(&options)?;
-        for server in options.server.iter_mut() {
-            server.address.host.make_ascii_lowercase();
-        }
         let mut seen = BTreeSet::new();
-        if let Some(server) = options.server.iter().find(|server| !seen.insert(&server.address)) {
-            return Err(format!(
-                "--server lists {} twice; give it a weight instead",
-                server.address
-            ));
+        for server in &mut options.server {
+            server.address.host.make_ascii_lowercase();
+            if !seen.insert(server.address.clone()) {
+                return Err(ConfigError::DuplicateServer(server.address.clone()));
+            }
         }
-        let member_tls = options.tls.as_deref().map(|trusted| {
-            tls::files::client(
-                trusted,
-                options.tls_key.as_deref(),
-                options.tls_password_file.as_deref(),
-            )
-            .map(Arc::new)
-        });
-        let default = || (tuning::cgroup::memory_bytes() / MEMORY_DIVISOR).min(BUFFER_BYTES_DEFAULT_MAX);
-        let buffer_bytes_max = options.max_buffer_bytes.unwrap_or_else(default) as usize;
-        let ensemble = EnsembleChoice::default();
+
+        // If the files for both sides are invalid, the error names those for clients.
+        let member_tls = member_tls(&options);
+        let buffer_bytes_max = options.max_buffer_bytes.unwrap_or_else(default_buffer_bytes) as usize;
         Ok(Config {
-            secure: secure(&options)?,
-            member_tls: member_tls.transpose()?,
+            client_tls: client_tls(&options)?,
+            member_tls: member_tls?,
             buffer_bytes_max,
-            ensemble,
+            ensemble: EnsembleChoice::default(),
             flags,
             file,
             options,
@@ -117,8 +129,11 @@ impl Config {
 
     /// Returns the number of threads that serve clients.
     pub(crate) fn threads(&self) -> usize {
-        let default = || (thread::available_parallelism().map_or(1, usize::from) / 2).clamp(1, THREADS_DEFAULT_MAX);
-        self.options.threads.map_or_else(default, usize::from)
+        if let Some(threads) = self.options.threads {
+            return threads.into();
+        }
+        let cpus = thread::available_parallelism().map_or(1, usize::from);
+        (cpus / 2).clamp(1, THREADS_DEFAULT_MAX)
     }
 
     /// Returns the settings of one of `threads` pools.
@@ -144,78 +159,105 @@ impl Config {
 
     /// Returns the TLS configuration for a client whose handshake starts with `hello`.
     pub(crate) fn client_tls(&self, hello: &[u8]) -> Option<Arc<ServerConfig>> {
-        self.secure
-            .as_ref()
-            .map(|configs| Arc::clone(&configs[usize::from(tls::settings::is_slow(hello))]))
+        let configs = self.client_tls.as_ref()?;
+        let config = if tls::settings::is_slow(hello) {
+            &configs.slow
+        } else {
+            &configs.usual
+        };
+        Some(Arc::clone(config))
     }
 }
 
-/// Checks the settings against each other.
-fn check(options: &Options) -> Result<(), String> {
-    let is_secure = options.secure_listen.is_some();
-    let problems = [
-        (
-            options.listen.is_none() && !is_secure,
-            "no address to listen on; set --listen or --secure-listen",
-        ),
-        (
-            options.server.is_empty(),
-            "no members; list their client addresses in --server",
-        ),
-        (
-            options.check_timeout_ms < 2 * options.check_interval_ms,
-            "--check-timeout-ms must be at least twice --check-interval-ms",
-        ),
-        (
-            is_secure && options.secure_key.is_none(),
-            "--secure-listen requires --secure-key",
-        ),
-        (
-            !is_secure && options.secure_key.is_some(),
-            "--secure-key requires --secure-listen",
-        ),
-        (
-            !is_secure && options.secure_trust.is_some(),
-            "--secure-trust requires --secure-listen",
-        ),
-        (
-            options.optional_client_certificate && options.secure_trust.is_none(),
-            "--optional-client-certificate requires --secure-trust",
-        ),
-        (
-            options.tls_key.is_some() && options.tls.is_none(),
-            "--tls-key requires --tls",
-        ),
-    ];
-    problems
-        .into_iter()
-        .find(|(is_found, _)| *is_found)
-        .map_or(Ok(()), |(_, problem)| Err(problem.to_owned()))
+/// The settings that a reload has changed, but that need a restart.
+#[derive(Default)]
+struct Ignored {
+    names: Vec<&'static str>,
 }
 
-fn secure(options: &Options) -> Result<Option<[Arc<ServerConfig>; 2]>, String> {
+impl Ignored {
+    /// Resets a setting to its old value, and records its name if it had changed.
+    fn reset<T: Clone + PartialEq>(&mut self, name: &'static str, new: &mut T, old: &T) {
+        if new != old {
+            new.clone_from(old);
+            self.names.push(name);
+        }
+    }
+}
+
+fn default_buffer_bytes() -> u64 {
+    (tuning::cgroup::memory_bytes() / MEMORY_DIVISOR).min(BUFFER_BYTES_DEFAULT_MAX)
+}
+
+/// Checks the settings against each other.
+fn check(options: &Options) -> Result<(), ConfigError> {
+    let is_secure = options.secure_listen.is_some();
+    let problem = if options.listen.is_none() && !is_secure {
+        "no address to listen on; set --listen or --secure-listen"
+    } else if options.server.is_empty() {
+        "no members; list their client addresses in --server"
+    } else if options.check_timeout_ms < 2 * options.check_interval_ms {
+        "--check-timeout-ms must be at least twice --check-interval-ms"
+    } else if is_secure && options.secure_key.is_none() {
+        "--secure-listen requires --secure-key"
+    } else if !is_secure && options.secure_key.is_some() {
+        "--secure-key requires --secure-listen"
+    } else if !is_secure && options.secure_trust.is_some() {
+        "--secure-trust requires --secure-listen"
+    } else if options.optional_client_certificate && options.secure_trust.is_none() {
+        "--optional-client-certificate requires --secure-trust"
+    } else if options.tls_key.is_some() && options.tls.is_none() {
+        "--tls-key requires --tls"
+    } else {
+        return Ok(());
+    };
+    Err(ConfigError::Inconsistent(problem))
+}
+
+/// Reads the files for TLS towards members, if that is enabled.
+fn member_tls(options: &Options) -> Result<Option<Arc<ClientConfig>>, ConfigError> {
+    let Some(trusted) = options.tls.as_deref() else {
+        return Ok(None);
+    };
+    let config = tls::files::client(
+        trusted,
+        options.tls_key.as_deref(),
+        options.tls_password_file.as_deref(),
+    )
+    .map_err(|cause| ConfigError::TlsFile(cause.into()))?;
+    Ok(Some(Arc::new(config)))
+}
+
+/// Reads the files for TLS towards clients, if that is enabled.
+fn client_tls(options: &Options) -> Result<Option<ClientTls>, ConfigError> {
     let Some(key) = options.secure_key.as_deref() else {
         return Ok(None);
     };
-    let contents = tls::files::read(
-        options.secure_trust.as_deref(),
-        Some(key),
-        options.secure_password_file.as_deref(),
-    )?;
-    let client_auth = match (&options.secure_trust, options.optional_client_certificate) {
-        (None, _) => ClientAuth::None,
-        (Some(_), true) => ClientAuth::Want,
-        (Some(_), false) => ClientAuth::Need,
+    let trusted = options.secure_trust.as_deref();
+    let contents = tls::files::read(trusted, Some(key), options.secure_password_file.as_deref())
+        .map_err(|cause| ConfigError::TlsFile(cause.into()))?;
+
+    let client_auth = match trusted {
+        None => ClientAuth::None,
+        Some(_) if options.optional_client_certificate => ClientAuth::Want,
+        Some(_) => ClientAuth::Need,
     };
+
     let rules = TlsRules {
+        // TLS 1.2 and 1.3.
         versions: [true, true],
         ciphers: Vec::new(),
         client_auth,
     };
-    let build = |is_slow| {
-        tls::settings::server(&contents, &rules, is_slow)
-            .map(Arc::new)
-            .map_err(|error| format!("{}: {error}", key.display()))
+    let build = |is_slow| match tls::settings::server(&contents, &rules, is_slow) {
+        Ok(config) => Ok(Arc::new(config)),
+        Err(cause) => Err(ConfigError::UnusableKey {
+            key: key.to_owned(),
+            cause: cause.into(),
+        }),
     };
-    Ok(Some([build(false)?, build(true)?]))
+    Ok(Some(ClientTls {
+        usual: build(false)?,
+        slow: build(true)?,
+    }))
 }

@@ -19,10 +19,10 @@ use crate::options::ProxyProtocol;
 
 /// How long a TCP connection may take before the next address, or the next member, is tried.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// The most DNS lookups at once. Each name has at most one.
-const LOOKUPS_MAX: usize = 64;
 /// The same for a health connection's last address. The pool gives up earlier.
 const CHECK_CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
+/// The most DNS lookups at once. Each name has at most one.
+const LOOKUPS_MAX: usize = 64;
 
 /// What one thread needs to connect to members.
 pub struct Dialer {
@@ -33,6 +33,7 @@ pub struct Dialer {
 }
 
 impl Dialer {
+    /// Creates a dialer with its own DNS cache. Its connections take their buffers from `buffers`.
     pub fn new(buffers: Rc<buffer::Pool>) -> Dialer {
         let resolver = Resolver::new(ThreadPool::parallel("dns", LOOKUPS_MAX), KnownNames::default());
         Dialer {
@@ -53,6 +54,7 @@ impl Dialer {
             }
             (mode, _) => mode == ProxyProtocol::Always,
         };
+
         let timeout = if header.addresses.is_some() {
             CONNECT_TIMEOUT
         } else {
@@ -60,28 +62,31 @@ impl Dialer {
         };
         let connection = self.connect(&address, timeout).await?;
         config.limit_socket_buffers(&connection);
+
         if has_header {
             connection.outbox().raw(&header.encode());
         }
         if let Some(tls) = &config.member_tls {
-            let session =
-                net::tls::Session::client(tls.clone(), server_name(&address.host)?).map_err(io::Error::other)?;
-            self.handshakes
-                .secure(&connection, session, ReceiveBuffer::new(&self.buffers))
-                .await?;
+            let name = server_name(&address.host)?;
+            let session = net::tls::Session::client(tls.clone(), name).map_err(io::Error::other)?;
+            let inbox = ReceiveBuffer::new(&self.buffers);
+            self.handshakes.secure(&connection, session, inbox).await?;
         }
         Ok(connection)
     }
 
-    async fn connect(&self, Address { host, port }: &Address, last_timeout: Duration) -> io::Result<Connection> {
+    /// Tries each IP address of `member` in turn. The last one gets `last_timeout`.
+    async fn connect(&self, member: &Address, last_timeout: Duration) -> io::Result<Connection> {
+        let Address { host, port } = member;
         let addresses = self.resolver.cached(host).await.map_err(io::Error::other)?;
         let mut failure = io::Error::other("the host name has no address");
-        for (at, &address) in addresses.iter().enumerate() {
-            let timeout = if at + 1 == addresses.len() {
+        for (index, &address) in addresses.iter().enumerate() {
+            let timeout = if index + 1 == addresses.len() {
                 last_timeout
             } else {
                 CONNECT_TIMEOUT
             };
+
             let socket = SocketAddr::new(address, *port);
             match Connection::connect(socket, timeout, ConnectionOptions::default(), &self.buffers).await {
                 Ok(connection) => {

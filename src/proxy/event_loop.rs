@@ -1,6 +1,7 @@
 //! The tasks of one thread: its mailbox, the health checks, the member list and, on the first thread, the listeners.
 
 use std::future::poll_fn;
+use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -30,10 +31,24 @@ const FALL_BACK_AFTER: Duration = Duration::from_secs(1);
 
 /// A message to a thread. The mailbox is bounded by the limits on client and HTTP connections.
 pub enum Message {
-    /// A client to serve, and whether it must use TLS.
-    Client(Accepted, bool, Permit),
+    /// A client to serve. `is_secure` is whether it must use TLS.
+    Client {
+        accepted: Accepted,
+        is_secure: bool,
+        permit: Permit,
+    },
+    /// New settings.
     Reload(Arc<Config>),
+    /// A request for the thread's state.
     Report(oneshot::Sender<Report>),
+}
+
+/// A client port cannot be opened.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot listen on {address}: {cause}")]
+pub struct ListenError {
+    address: Address,
+    cause: io::Error,
 }
 
 /// Serves until the mailbox is closed.
@@ -45,7 +60,11 @@ pub async fn run(worker: Rc<Worker>, mailbox: Receiver<Message>) {
     ];
     while let Ok(message) = mailbox.recv().await {
         match message {
-            Message::Client(accepted, is_secure, permit) => {
+            Message::Client {
+                accepted,
+                is_secure,
+                permit,
+            } => {
                 // This fails if the client has already disconnected.
                 if let Ok(client) = accepted.bind(&worker.dialer.buffers) {
                     greeting::spawn(&worker, client, is_secure, permit);
@@ -62,36 +81,36 @@ pub fn listen(
     worker: &Rc<Worker>,
     admission: &Arc<Admission>,
     threads: &[Sender<Message>],
-) -> Result<Vec<Task<()>>, String> {
+) -> Result<Vec<Task<()>>, ListenError> {
     let config = Arc::clone(&worker.config());
     let mut tasks = Vec::new();
     for (address, is_secure) in [(&config.options.listen, false), (&config.options.secure_listen, true)] {
         let Some(address) = address else { continue };
         let bind = |all: Vec<_>| Listener::bind_each(&all, &ListenOptions::default(), &worker.dialer.buffers);
-        let listeners = resolve(address)
-            .and_then(bind)
-            .map_err(|error| format!("cannot listen on {address}: {error}"))?;
+        let listeners = resolve(address).and_then(bind).map_err(|cause| ListenError {
+            address: address.clone(),
+            cause,
+        })?;
         for listener in listeners {
             let address = listener
                 .local_addr()
                 .map_or_else(|_| address.to_string(), |bound| bound.to_string());
             tracing::info!(%address, tls = is_secure, "listening for clients");
-            let worker = Rc::clone(worker);
-            let admission = Arc::clone(admission);
-            tasks.push(runtime::spawn(accept(
-                worker,
+            let accepting = accept(
+                Rc::clone(worker),
                 listener,
                 is_secure,
-                admission,
+                Arc::clone(admission),
                 threads.to_vec(),
-            )));
+            );
+            tasks.push(runtime::spawn(accepting));
         }
     }
     Ok(tasks)
 }
 
 /// Resolves an address to listen on. This blocks, so it is only for the start.
-pub fn resolve(address: &Address) -> std::io::Result<Vec<SocketAddr>> {
+pub fn resolve(address: &Address) -> io::Result<Vec<SocketAddr>> {
     let mut all: Vec<_> = (&*address.host, address.port).to_socket_addrs()?.collect();
     all.sort();
     all.dedup();
@@ -107,29 +126,36 @@ async fn accept(
 ) {
     loop {
         let accepted = listener.accept_any().await.expect("the listening socket stays open");
-        match admission.admit(worker.config().options.max_connections) {
-            // The mailbox is closed only when the proxy stops.
-            Some(permit) => drop(threads[permit.thread].try_send(Message::Client(accepted, is_secure, permit))),
-            None => worker.reject(None, Rejection::Connections, None),
-        }
+        let connections_max = worker.config().options.max_connections;
+        let Some(permit) = admission.admit(connections_max) else {
+            worker.reject(None, Rejection::Connections, None);
+            continue;
+        };
+
+        let mailbox = &threads[permit.thread];
+        // The mailbox is closed only when the proxy stops.
+        let _ = mailbox.try_send(Message::Client {
+            accepted,
+            is_secure,
+            permit,
+        });
     }
 }
 
 fn reload(worker: &Worker, config: Arc<Config>) {
     let is_known = |server: &Server| {
-        worker
-            .pool
-            .borrow()
-            .members()
-            .any(|it| it.name == server.address.to_string())
+        let name = server.address.to_string();
+        worker.pool.borrow().members().any(|member| member.name == name)
     };
+    let has_new_list = config.options.server != worker.config().options.server;
     // A list without any current member may be another ensemble's, whose versions are unrelated.
-    if config.options.server != worker.config().options.server && !config.options.server.iter().any(is_known) {
+    if has_new_list && !config.options.server.iter().any(is_known) {
         worker.membership.replace(Membership::default());
     }
     worker.set_config(config);
 }
 
+/// Runs the pool's health checks at each interval.
 async fn tick(worker: Rc<Worker>) {
     let mut has_skipped = false;
     loop {
@@ -137,6 +163,7 @@ async fn tick(worker: Rc<Worker>) {
         let due = runtime::now() + interval;
         runtime::sleep_until(due).await;
         // After a pause of the proxy itself, the members' answers must be read before any of them counts as overdue.
+        // So one late tick is skipped, but never two in a row.
         has_skipped = !has_skipped && runtime::since(due) > interval;
         if !has_skipped {
             worker.pool.borrow_mut().on_tick(worker.now());
@@ -145,6 +172,7 @@ async fn tick(worker: Rc<Worker>) {
     }
 }
 
+/// Sends and receives on the health connections.
 async fn check_health(worker: Rc<Worker>) {
     loop {
         poll_fn(|cx| worker.poll_checks(cx)).await;
@@ -152,38 +180,48 @@ async fn check_health(worker: Rc<Worker>) {
     }
 }
 
+/// The addresses that the pool may use.
+#[derive(Default, PartialEq, Eq)]
+struct MemberList {
+    servers: Vec<Server>,
+    /// The index from which they are only fallbacks.
+    first_fallback: usize,
+}
+
 /// Keeps the pool's member list current. While none of its members is in step, it also has the configured servers,
 /// because the members may have moved to addresses that only those names lead to.
 async fn follow_members(worker: Rc<Worker>) {
-    let mut current = (Vec::new(), 0);
+    let mut current = MemberList::default();
     let mut in_step_at = runtime::now();
     loop {
         let config = Arc::clone(&worker.config());
         let members = derive_list(&worker, &config).await;
-        let given = config
-            .options
-            .server
-            .iter()
-            .map(|server| server.address.to_string())
-            .collect();
-        worker.pool.borrow_mut().set_given(given);
+        let configured = &config.options.server;
+        worker.pool.borrow_mut().set_given(names_of(configured));
+
         let refresh_at = runtime::now() + LIST_REFRESH_INTERVAL;
         loop {
             if is_any_in_step(&worker, &members) {
                 in_step_at = runtime::now();
             }
-            let is_missing = |server: &&Server| members.iter().all(|member| member.address != server.address);
-            let fallback = config
-                .options
-                .server
-                .iter()
-                .filter(|_| runtime::since(in_step_at) >= FALL_BACK_AFTER);
-            let list: Vec<_> = members.iter().chain(fallback.filter(is_missing)).cloned().collect();
-            let is_new_choice = worker.pool.borrow_mut().set_choice(&config.ensemble);
-            if is_new_choice || (&list, members.len()) != (&current.0, current.1) {
-                set_members(&worker, &list, members.len());
-                current = (list, members.len());
+
+            let mut list = MemberList {
+                servers: members.clone(),
+                first_fallback: members.len(),
+            };
+            for server in configured {
+                let is_missing = members.iter().all(|member| member.address != server.address);
+                if runtime::since(in_step_at) >= FALL_BACK_AFTER && is_missing {
+                    list.servers.push(server.clone());
+                }
             }
+
+            let is_new_choice = worker.pool.borrow_mut().set_choice(&config.ensemble);
+            if is_new_choice || list != current {
+                set_members(&worker, &list);
+                current = list;
+            }
+
             runtime::sleep(LIST_POLL_INTERVAL).await;
             if worker.take_stale_list() || runtime::now() >= refresh_at {
                 break;
@@ -202,22 +240,25 @@ fn is_any_in_step(worker: &Worker, servers: &[Server]) -> bool {
 }
 
 /// Gives the pool a list in which the fallback addresses start at `first_fallback`.
-fn set_members(worker: &Rc<Worker>, list: &[Server], first_fallback: usize) {
-    let names: Vec<_> = list.iter().map(|server| server.address.to_string()).collect();
-    let weighted: Vec<_> = names
-        .iter()
-        .zip(list)
-        .map(|(name, server)| (&**name, server.weight))
-        .collect();
+fn names_of(servers: &[Server]) -> Vec<String> {
+    servers.iter().map(|server| server.address.to_string()).collect()
+}
+
+/// Replaces the pool's members.
+fn set_members(worker: &Rc<Worker>, list: &MemberList) {
+    let names = names_of(&list.servers);
+    let weights = list.servers.iter().map(|server| server.weight);
+    let weighted: Vec<(&str, u32)> = names.iter().map(String::as_str).zip(weights).collect();
+    let fallbacks = &names[list.first_fallback..];
+    let is_fallback = |name: &str| fallbacks.iter().any(|fallback| fallback == name);
+
     tracing::info!(members = names.join(","), "using a new member list");
     worker.pool.borrow_mut().set_members(&weighted, worker.now());
-    worker
-        .pool
-        .borrow_mut()
-        .mark_fallbacks(|name| names[first_fallback..].iter().any(|fallback| fallback == name));
+    worker.pool.borrow_mut().mark_fallbacks(is_fallback);
     worker.perform_actions();
 }
 
+/// Returns the members to use, sorted by address. It resolves host names to recognize the configured servers.
 async fn derive_list(worker: &Worker, config: &Config) -> Vec<Server> {
     let options = &config.options;
     if options.fixed_members {
@@ -230,12 +271,13 @@ async fn derive_list(worker: &Worker, config: &Config) -> Vec<Server> {
             hosts.insert(name, addresses);
         }
     }
+
     let uses_other_ports = options.tls.is_some() || options.proxy_protocol == ProxyProtocol::Always;
     let mut list = worker
         .membership
         .borrow_mut()
         .list(&options.server, uses_other_ports, &hosts);
-    list.sort_by(|one, other| one.address.cmp(&other.address));
-    list.dedup_by(|one, other| one.address == other.address);
+    list.sort_by(|left, right| left.address.cmp(&right.address));
+    list.dedup_by(|left, right| left.address == right.address);
     list
 }

@@ -56,9 +56,8 @@ async fn greet(worker: Rc<Worker>, client: Connection, is_secure: bool) -> Optio
         } else {
             String::new()
         };
-        receive_at_least(&client, &mut inbox, HEADER_LEN)
-            .await
-            .map(|()| subject)
+        receive_at_least(&client, &mut inbox, HEADER_LEN).await?;
+        io::Result::Ok(subject)
     };
     let subject = match runtime::timeout(GREETING_TIMEOUT, opening).await {
         Some(Ok(subject)) => subject,
@@ -72,14 +71,12 @@ async fn greet(worker: Rc<Worker>, client: Connection, is_secure: bool) -> Optio
             return None;
         }
     };
+
     if command_word(inbox.bytes()).is_some() {
         worker.counters.borrow_mut().four_letter_commands += 1;
+        let relayed = Box::pin(relay_command(&worker, &client, &subject, &mut inbox));
         // The client notices any failure as an answer that is missing or incomplete.
-        let _ = runtime::timeout(
-            COMMAND_TIMEOUT,
-            Box::pin(relay_command(&worker, &client, &subject, &mut inbox)),
-        )
-        .await;
+        let _ = runtime::timeout(COMMAND_TIMEOUT, relayed).await;
         Box::pin(client.finish(&mut inbox, COMMAND_LINGER)).await;
         return None;
     }
@@ -108,6 +105,7 @@ async fn secure(worker: &Worker, client: &Connection, inbox: &mut ReceiveBuffer)
         .client_handshakes
         .secure(client, session, inbox.take_all())
         .await?;
+
     let Some(certificate) = client.peer_certificates().into_iter().flatten().next() else {
         return Ok(String::new());
     };
@@ -115,6 +113,7 @@ async fn secure(worker: &Worker, client: &Connection, inbox: &mut ReceiveBuffer)
     subject.ok_or_else(|| io::Error::other("the subject of its certificate is invalid or too long"))
 }
 
+/// Describes a failed TLS handshake, with the option that concerns it.
 fn explain(error: &io::Error) -> String {
     match error.get_ref().and_then(|error| error.downcast_ref()) {
         None => error.to_string(),
@@ -139,10 +138,9 @@ async fn relay_command(
         return Ok(());
     };
     let config = Arc::clone(&worker.config());
-    let member = worker
-        .dialer
-        .dial(&config, &target, &sockets::header(client, subject))
-        .await?;
+    let header = sockets::header(client, subject);
+    let member = worker.dialer.dial(&config, &target, &header).await?;
+
     member.outbox().raw(inbox.take_all().bytes());
     member.flush().await?;
     while member.receive(inbox).await? > 0 {

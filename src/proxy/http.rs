@@ -41,13 +41,14 @@ pub fn start(addresses: &[SocketAddr], monitored: Arc<Monitored>) -> io::Result<
     for address in addresses {
         listener = listener.or_else(|_| net::listener::bind_std(*address));
     }
+
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let listener = runtime.block_on(async { tokio::net::TcpListener::from_std(listener?) })?;
     let accept = http_server::accept(listener, move |stream, _| serve(stream, Arc::clone(&monitored)));
     thread::Builder::new()
         .name("http".to_owned())
-        .spawn(move || runtime.block_on(accept))
-        .map(drop)
+        .spawn(move || runtime.block_on(accept))?;
+    Ok(())
 }
 
 async fn serve(mut stream: tokio::net::TcpStream, monitored: Arc<Monitored>) {
@@ -55,17 +56,18 @@ async fn serve(mut stream: tokio::net::TcpStream, monitored: Arc<Monitored>) {
         return;
     }
     let monitored = &*monitored;
-    let answer =
-        |request: Request<_>| async move { response(monitored.answer(request.method(), request.uri().path()).await) };
+    let answer = |request: Request<_>| async move {
+        let (status, text) = monitored.answer(request.method(), request.uri().path()).await;
+        response(status, text)
+    };
     http_server::serve(stream, IDLE_TIMEOUT, http_server::METRICS_LIFETIME, answer).await;
 }
 
-fn response((status, text): (StatusCode, String)) -> Response<Full<Bytes>> {
+fn response(status: StatusCode, text: String) -> Response<Full<Bytes>> {
     let mut response = Response::new(Full::from(text));
     *response.status_mut() = status;
-    response
-        .headers_mut()
-        .insert(CONTENT_TYPE, HeaderValue::from_static(output::prometheus::CONTENT_TYPE));
+    let content_type = HeaderValue::from_static(output::prometheus::CONTENT_TYPE);
+    response.headers_mut().insert(CONTENT_TYPE, content_type);
     response
 }
 
@@ -78,12 +80,14 @@ impl Monitored {
         if !matches!(*method, Method::GET | Method::HEAD) {
             return line(StatusCode::METHOD_NOT_ALLOWED, "use GET");
         }
+
         let Ok(Some(reports)) = timeout(REPORT_TIMEOUT, self.reports()).await else {
             return line(
                 StatusCode::SERVICE_UNAVAILABLE,
                 "the proxy is not responding: it is stopping or overloaded",
             );
         };
+
         match path {
             "/metrics" => (StatusCode::OK, metrics::text(&reports, &self.totals())),
             "/live" => line(StatusCode::OK, "live"),
@@ -98,6 +102,7 @@ impl Monitored {
         }
     }
 
+    /// Asks each serving thread for its report. Returns `None` if one has stopped.
     pub(crate) async fn reports(&self) -> Option<Vec<Report>> {
         let mut reports = Vec::new();
         for thread in &self.threads {

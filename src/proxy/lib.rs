@@ -8,7 +8,7 @@
 //!   only the connection counts of `admission` and the ensemble id with the others.
 //! - A client's task starts in `greeting` and continues in `relay`, on its `sockets`.
 //! - `memory` bounds the buffers of all clients, and `long_frame` holds the largest of them.
-//! - `link` is a connection to a member, which `dialer` opens with an address from `resolver`.
+//! - `link` is a connection to a member, which `dialer` opens.
 //! - `members` derives the member list from the ensemble's configuration.
 //! - `http` serves `metrics` and the probes.
 //! - `warnings` logs mistakes in the setup of members and clients.

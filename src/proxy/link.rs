@@ -18,8 +18,11 @@ pub type Dial = Pin<Box<dyn Future<Output = io::Result<Connection>>>>;
 pub struct Link(Option<State>);
 
 enum State {
-    /// The bytes are the frames that wait for the connection.
-    Dialing(Dial, Vec<u8>),
+    Dialing {
+        dial: Dial,
+        /// The frames that wait for the connection.
+        queued: Vec<u8>,
+    },
     Open(Connection),
 }
 
@@ -35,7 +38,7 @@ pub enum LinkEvent {
 /// Appends a frame that is given in parts, without its length prefix. The pieces of `rest` follow, and are not copied.
 pub fn queue_frame(outbox: &mut ReplyBuffer, parts: &[&[u8]], rest: Vec<Vec<u8>>) {
     let mut frame = outbox.frame();
-    for part in parts.iter() {
+    for part in parts {
         frame.writer().raw(part);
     }
     for piece in rest {
@@ -45,8 +48,12 @@ pub fn queue_frame(outbox: &mut ReplyBuffer, parts: &[&[u8]], rest: Vec<Vec<u8>>
 }
 
 impl Link {
+    /// Creates a link that connects as it is polled.
     pub fn new(dial: Dial) -> Link {
-        Link(Some(State::Dialing(dial, Vec::new())))
+        Link(Some(State::Dialing {
+            dial,
+            queued: Vec::new(),
+        }))
     }
 
     /// Queues a frame. Without a connection or an attempt, it is discarded.
@@ -54,9 +61,10 @@ impl Link {
         match &mut self.0 {
             None => {}
             Some(State::Open(connection)) => queue_frame(&mut connection.outbox(), parts, Vec::new()),
-            Some(State::Dialing(_, queued)) => {
+            Some(State::Dialing { queued, .. }) => {
                 let body = parts.concat();
-                queued.extend((body.len() as u32).to_be_bytes().into_iter().chain(body));
+                queued.extend((body.len() as u32).to_be_bytes());
+                queued.extend(body);
             }
         }
     }
@@ -70,13 +78,16 @@ impl Link {
                 Ok(0) => Err(io::ErrorKind::UnexpectedEof.into()),
                 received => received.map(|_| LinkEvent::Received),
             },
-            Some(State::Dialing(dial, queued)) => {
-                let dialed = ready!(dial.as_mut().poll(cx)).inspect(|connection| connection.outbox().raw(queued));
-                dialed
-                    .map(|connection| self.0 = Some(State::Open(connection)))
-                    .map(|()| LinkEvent::Connected)
-            }
+            Some(State::Dialing { dial, queued }) => match ready!(dial.as_mut().poll(cx)) {
+                Ok(connection) => {
+                    connection.outbox().raw(queued);
+                    self.0 = Some(State::Open(connection));
+                    Ok(LinkEvent::Connected)
+                }
+                Err(error) => Err(error),
+            },
         };
+
         if result.is_err() {
             *self = Link::default();
         }
@@ -86,8 +97,11 @@ impl Link {
     /// Sends queued frames, and returns whether another call could send more. A broken connection is left to
     /// [`Link::poll_event`], which first returns what the member has sent.
     pub fn flush(&self, cx: &mut Context<'_>) -> bool {
-        self.connection()
-            .is_some_and(|it| matches!(it.poll_send(cx), Poll::Ready(Ok(()))) && it.pending_bytes() > 0)
+        let Some(connection) = self.connection() else {
+            return false;
+        };
+        let has_sent = matches!(connection.poll_send(cx), Poll::Ready(Ok(())));
+        has_sent && connection.pending_bytes() > 0
     }
 
     /// Returns the number of bytes that the established connection has not sent yet.
@@ -104,6 +118,7 @@ impl Link {
         }
     }
 
+    /// Returns the connection, once it is established.
     pub fn connection(&self) -> Option<&Connection> {
         if let Some(State::Open(connection)) = &self.0 {
             Some(connection)
@@ -115,6 +130,8 @@ impl Link {
 
 impl Drop for Link {
     fn drop(&mut self) {
-        self.connection().into_iter().for_each(Connection::reset_on_drop);
+        if let Some(connection) = self.connection() {
+            connection.reset_on_drop();
+        }
     }
 }

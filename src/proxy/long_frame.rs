@@ -1,7 +1,8 @@
-//! Collects a long frame in pieces of one size. The client's connection takes over those of a reply, and frees them as it sends.
+//! Collects a long frame in pieces of one size. The client's connection takes over those of a reply, and frees them as
+//! it sends.
 //!
-//! A buffer that grows would leave its smaller predecessors with the allocator, and a copy would double the memory. Pieces
-//! are reused, so the process has no more memory than is counted.
+//! A buffer that grows would leave its smaller predecessors with the allocator, and a copy would double the memory.
+//! Pieces are reused, so the process has no more memory than is counted.
 //!
 //! Invariant: the client gets no part of a reply until all of it has arrived, so the session can move until then.
 
@@ -45,23 +46,22 @@ impl LongReply {
         if header.xid == xid::NOTIFICATION {
             return None;
         }
-        Some(Box::new(LongReply {
-            header,
-            rest: LongFrame::begin(inbox, total_len, HEADER_LEN + REPLY_HEADER_LEN)?,
-        }))
+        let rest = LongFrame::begin(inbox, total_len, HEADER_LEN + REPLY_HEADER_LEN)?;
+        Some(Box::new(LongReply { header, rest }))
     }
 }
 
 impl LongFrame {
     /// Starts to collect the first frame in `inbox` without its first `skipped_len` bytes, if it is long.
     pub fn begin(inbox: &mut ReceiveBuffer, total_len: usize, skipped_len: usize) -> Option<LongFrame> {
-        (total_len > SHORT_LEN_MAX).then(|| {
-            inbox.skip(skipped_len);
-            LongFrame {
-                pieces: Vec::new(),
-                missing_bytes: total_len - skipped_len,
-                is_waiting: total_len >= LARGE_BYTES,
-            }
+        if total_len <= SHORT_LEN_MAX {
+            return None;
+        }
+        inbox.skip(skipped_len);
+        Some(LongFrame {
+            pieces: Vec::new(),
+            missing_bytes: total_len - skipped_len,
+            is_waiting: total_len >= LARGE_BYTES,
         })
     }
 
@@ -70,9 +70,8 @@ impl LongFrame {
         while self.missing_bytes > 0 && !inbox.bytes().is_empty() {
             let unfinished = self.pieces.pop_if(|piece| piece.len() < PIECE_BYTES);
             let mut piece = unfinished.unwrap_or_else(|| Vec::with_capacity(PIECE_BYTES.min(self.missing_bytes)));
-            let count = (PIECE_BYTES - piece.len())
-                .min(self.missing_bytes)
-                .min(inbox.bytes().len());
+            let wanted = (PIECE_BYTES - piece.len()).min(self.missing_bytes);
+            let count = wanted.min(inbox.bytes().len());
             piece.extend_from_slice(&inbox.bytes()[..count]);
             inbox.skip(count);
             self.missing_bytes -= count;
@@ -89,14 +88,14 @@ impl LongFrame {
         &self.pieces[0]
     }
 
-    /// Returns its memory. Unless it waits, that includes the missing bytes.
+    /// Returns the memory that the frame holds. Unless it waits, that includes the missing bytes.
     pub fn held_bytes(&self) -> usize {
         let full = self.pieces.len().saturating_sub(1) * PIECE_BYTES;
         let last = self.pieces.last();
-        full + if self.is_waiting {
-            last.map_or(0, Vec::capacity)
+        if self.is_waiting {
+            full + last.map_or(0, Vec::capacity)
         } else {
-            last.map_or(0, Vec::len) + self.missing_bytes
+            full + last.map_or(0, Vec::len) + self.missing_bytes
         }
     }
 }
@@ -123,21 +122,25 @@ mod tests {
         ] {
             let record: Vec<u8> = (0..=250).cycle().take(len).collect();
             let prefix = ((REPLY_HEADER_LEN + len) as u32).to_be_bytes();
+            let stream = [&prefix[..], &encode(&header), &record, b"next"].concat();
+
             let mut inbox = ReceiveBuffer::new(&Pool::new());
             let mut reply = None;
-            for bytes in [&prefix[..], &encode(&header), &record, b"next"]
-                .concat()
-                .chunks(read_len)
-            {
+            for bytes in stream.chunks(read_len) {
                 inbox.space()[..bytes.len()].copy_from_slice(bytes);
                 inbox.received(bytes.len());
-                reply = reply.or_else(|| LongReply::begin(&mut inbox, usize::MAX));
-                for reply in reply.iter_mut() {
-                    _ = reply.rest.fill(&mut inbox);
+                if reply.is_none() {
+                    reply = LongReply::begin(&mut inbox, usize::MAX);
+                }
+                if let Some(reply) = &mut reply {
+                    reply.rest.fill(&mut inbox);
                 }
             }
+
             let mut reply = reply.unwrap();
-            assert!(reply.rest.fill(&mut inbox) && reply.header == header && reply.rest.join() == record);
+            assert!(reply.rest.fill(&mut inbox));
+            assert_eq!(reply.header, header);
+            assert_eq!(reply.rest.join(), record);
             assert_eq!(inbox.bytes(), b"next");
         }
     }

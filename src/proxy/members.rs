@@ -1,7 +1,7 @@
 //! Derives the member list from the configured servers and the ensemble's configuration.
 //!
-//! A configured server that is one of the ensemble's members keeps its spelling and weight. The other members are added,
-//! and the other servers are removed. So is a name that stands for several members, which the members replace.
+//! A configured server that is one of the ensemble's members keeps its spelling and weight. The other members are
+//! added, and the other servers are removed. So is a name that stands for several members, which the members replace.
 //!
 //! Invariant: the configured servers are used unchanged until one of them is recognized as a member, because the
 //! ensemble's own addresses may be unreachable from here. None is removed while a member's address is unknown, so the
@@ -54,14 +54,12 @@ impl Membership {
 
     /// Returns the host names whose addresses [`Membership::list`] needs. Without a configuration there are none.
     pub fn hosts(&self, configured: &[Server]) -> Vec<Box<str>> {
-        let listed = self
-            .specs()
-            .map(|spec| client_address(spec, &configured[0].address).host);
-        let own = self
-            .newest
-            .iter()
-            .flat_map(|_| configured)
-            .map(|server| server.address.host.clone());
+        if self.newest.is_none() {
+            return Vec::new();
+        }
+        let first = &configured[0].address;
+        let listed = self.specs().map(|spec| client_address(spec, first).host);
+        let own = configured.iter().map(|server| server.address.host.clone());
         listed.chain(own).collect()
     }
 
@@ -69,60 +67,74 @@ impl Membership {
     /// PROXY protocol ports, which the ensemble's configuration does not name.
     pub fn list(&mut self, configured: &[Server], uses_other_ports: bool, hosts: &Hosts) -> Vec<Server> {
         let first = &configured[0].address;
-        let to_member = |spec: &MemberSpec| Member {
-            address: client_address(spec, first),
-            has_port: spec.client.is_some(),
-        };
-        let mut members: Vec<_> = self.specs().map(to_member).collect();
-        let mut servers = configured.to_vec();
-        // A member may list itself under a wildcard address, which here would mean the proxy's own host.
-        members.retain(|member| !member.address.host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()));
+        let mut members = self.reachable_members(first);
         let mut is_complete = !members.is_empty() && members.len() == self.specs().count();
-        let groups: Vec<_> = servers
-            .extract_if(.., |server| is_group(&server.address, &members, hosts))
-            .collect();
+        let mut servers = configured.to_vec();
+        let names_several = |server: &mut Server| is_group(&server.address, &members, hosts);
+        let groups: Vec<_> = servers.extract_if(.., names_several).collect();
+
+        // Recognize servers by host and port, and then by host alone where the listed port proves nothing.
         let mut list = take_matches(&mut members, &mut servers, |member, server| {
             member.has_port && member.address.port == server.port && is_same_host(&member.address, server, hosts)
         });
         self.has_listed_ports |= !list.is_empty();
         let trusts_ports = self.has_listed_ports || !uses_other_ports;
-        list.extend(take_matches(&mut members, &mut servers, |member, server| {
-            !(member.has_port && trusts_ports) && is_same_host(&member.address, server, hosts)
-        }));
+        let has_usable_port = |member: &Member| member.has_port && trusts_ports;
+        let matched_by_host = take_matches(&mut members, &mut servers, |member, server| {
+            !has_usable_port(member) && is_same_host(&member.address, server, hosts)
+        });
+        list.extend(matched_by_host);
         self.is_recognized |= !list.is_empty() || !groups.is_empty();
         if !self.is_recognized {
             return configured.to_vec();
         }
-        let shared_port = configured
-            .iter()
-            .all(|server| server.address.port == first.port)
-            .then_some(first.port);
-        for Member { address, has_port } in members {
-            match if has_port && trusts_ports {
-                Some(address.port)
-            } else {
-                shared_port
-            } {
-                Some(port) => list.push(Server {
-                    address: Address { port, ..address },
-                    weight: 1,
-                }),
-                None => is_complete = false,
+
+        // Add the other members. One without a usable port gets the port that all configured servers have.
+        let is_port_shared = configured.iter().all(|server| server.address.port == first.port);
+        for mut member in members {
+            if !has_usable_port(&member) {
+                if !is_port_shared {
+                    is_complete = false;
+                    continue;
+                }
+                member.address.port = first.port;
+            }
+            list.push(Server {
+                address: member.address,
+                weight: 1,
+            });
+        }
+
+        for server in servers.into_iter().chain(groups) {
+            // A name that cannot be resolved may be a member's.
+            let is_resolved = hosts.contains_key(&server.address.host);
+            if !is_complete || !is_resolved {
+                list.push(server);
             }
         }
-        // A name that cannot be resolved may be a member's.
-        list.extend(
-            servers
-                .into_iter()
-                .chain(groups)
-                .filter(|server| !is_complete || !hosts.contains_key(&server.address.host)),
-        );
         list
     }
 
     /// Returns whether the configuration has client addresses, which clients may then connect to.
     pub fn has_client_addresses(&self) -> bool {
         self.specs().any(|spec| spec.client.is_some())
+    }
+
+    /// Returns the members in the configuration. One without a client port gets that of `known`.
+    fn reachable_members(&self, known: &Address) -> Vec<Member> {
+        let mut members = Vec::new();
+        for spec in self.specs() {
+            let address = client_address(spec, known);
+            // A member may list itself under a wildcard address, which here would mean the proxy's own host.
+            let is_wildcard = address.host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
+            if !is_wildcard {
+                members.push(Member {
+                    address,
+                    has_port: spec.client.is_some(),
+                });
+            }
+        }
+        members
     }
 
     fn specs(&self) -> impl Iterator<Item = &MemberSpec> {
@@ -147,14 +159,19 @@ fn is_group(server: &Address, members: &[Member], hosts: &Hosts) -> bool {
     let mut matches = members
         .iter()
         .filter(|member| is_same_host(&member.address, server, hosts));
-    matches
-        .next()
-        .is_some_and(|first| matches.any(|other| !is_same_host(&first.address, &other.address, hosts)))
+    let Some(first) = matches.next() else { return false };
+    matches.any(|other| !is_same_host(&first.address, &other.address, hosts))
 }
 
-fn is_same_host(one: &Address, other: &Address, hosts: &Hosts) -> bool {
-    let addresses = |address: &Address| hosts.get(&address.host).into_iter().flatten();
-    one.host.eq_ignore_ascii_case(&other.host) || addresses(one).any(|ip| addresses(other).any(|it| it == ip))
+/// Returns whether two hosts have the same name, or an IP address in common.
+fn is_same_host(left: &Address, right: &Address, hosts: &Hosts) -> bool {
+    if left.host.eq_ignore_ascii_case(&right.host) {
+        return true;
+    }
+    match (hosts.get(&left.host), hosts.get(&right.host)) {
+        (Some(left), Some(right)) => left.iter().any(|ip| right.contains(ip)),
+        _ => false,
+    }
 }
 
 #[cfg(test)]
@@ -163,18 +180,20 @@ mod tests {
 
     fn list(config: &str, configured: &[&str]) -> Vec<String> {
         let address = |last: u8| IpAddr::from([10, 0, 0, last]);
-        let hosts = [
-            ("one", vec![address(1)]),
-            ("two", vec![address(2)]),
-            ("all", vec![address(1), address(2)]),
-        ];
+        let hosts = Hosts::from([
+            ("one".into(), vec![address(1)]),
+            ("two".into(), vec![address(2)]),
+            ("all".into(), vec![address(1), address(2)]),
+        ]);
         let configured: Vec<Server> = configured
             .iter()
             .map(|text| text.parse().expect("an address"))
             .collect();
         let mut membership = Membership::default();
         assert!(membership.on_config(config));
-        let list = membership.list(&configured, false, &hosts.map(|(name, all)| (name.into(), all)).into());
+
+        let uses_other_ports = false;
+        let list = membership.list(&configured, uses_other_ports, &hosts);
         let mut names: Vec<String> = list.iter().map(|server| server.address.to_string()).collect();
         names.sort();
         names

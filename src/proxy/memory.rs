@@ -43,19 +43,36 @@ pub struct Memory {
 
 /// Decides when one client may receive a large frame.
 #[derive(Default)]
-pub struct Admission {
-    /// The first and the last of the recent attempts, none of which has found room.
-    crowded: Option<(Millis, Millis)>,
+pub struct LargeFrameGate {
+    /// The recent attempts, if none of them has found room.
+    wait: Option<Wait>,
 }
 
-impl Admission {
+/// A series of attempts that have found no room.
+#[derive(Clone, Copy)]
+struct Wait {
+    since: Millis,
+    last_attempt: Millis,
+}
+
+impl LargeFrameGate {
+    /// Records an attempt, and returns whether the frame may be received: if there is room, or it has waited long
+    /// enough.
     pub fn admits(&mut self, has_room: bool, now: Millis) -> bool {
-        let since = self
-            .crowded
-            .filter(|(_, last)| now < last.plus(BURST_GAP_MS))
-            .map_or(now, |(first, _)| first);
-        self.crowded = (!has_room).then_some((since, now));
-        has_room || now >= since.plus(WAIT_MAX_MS)
+        if has_room {
+            self.wait = None;
+            return true;
+        }
+
+        let since = match self.wait {
+            Some(wait) if now < wait.last_attempt.plus(BURST_GAP_MS) => wait.since,
+            _ => now,
+        };
+        self.wait = Some(Wait {
+            since,
+            last_attempt: now,
+        });
+        now >= since.plus(WAIT_MAX_MS)
     }
 }
 
@@ -64,6 +81,7 @@ pub fn counted(bytes: usize) -> usize {
     bytes - bytes % UNIT_BYTES
 }
 
+/// Returns what a client with `bytes` adds to the memory of large clients.
 fn large(bytes: usize) -> usize {
     if bytes >= LARGE_BYTES { bytes } else { 0 }
 }
@@ -73,7 +91,8 @@ impl Memory {
     pub fn update(&mut self, key: SessionKey, before_bytes: usize, after_bytes: usize) {
         self.large_bytes = self.large_bytes - large(before_bytes) + large(after_bytes);
         self.total_bytes -= before_bytes;
-        if !self.holders.remove(&(before_bytes, key)) {
+        let was_evicted = !self.holders.remove(&(before_bytes, key));
+        if was_evicted {
             self.evicted_bytes -= before_bytes;
         }
         if after_bytes > 0 {
@@ -102,6 +121,7 @@ impl Memory {
         self.evicted_bytes > 0 && self.total_bytes > limit_bytes / 8 * HELD_EIGHTHS_MAX
     }
 
+    /// Returns the counted memory of all clients, including the evicted ones that have not freed theirs.
     pub fn total_bytes(&self) -> usize {
         self.total_bytes
     }
@@ -121,25 +141,26 @@ mod tests {
             memory.update(SessionKey(key), 0, LARGE_BYTES / 2);
         }
         memory.update(SessionKey(0), 0, frame);
-        assert_eq!([0, frame].map(|own| memory.has_room(own, limit)), [false, true]);
+        assert!(!memory.has_room(0, limit));
+        assert!(memory.has_room(frame, limit), "its own memory does not count");
+
         memory.update(SessionKey(0), frame, 0);
         assert!(memory.has_room(0, limit));
     }
 
     #[test]
     fn a_client_waits_only_once_for_memory_that_stays_in_use() {
-        let mut admission = Admission::default();
-        let attempts = [
-            (false, 0),
-            (false, 1_999),
-            (false, 2_000),
-            (false, 2_001),
-            (true, 2_002),
-            (false, 2_003),
-        ];
-        let admitted = attempts.map(|(has_room, ms)| admission.admits(has_room, Millis::new(ms)));
-        assert_eq!(admitted, [false, false, true, true, true, false]);
-        assert!(!admission.admits(false, Millis::new(10_000)), "this is another burst");
+        let mut gate = LargeFrameGate::default();
+        let admits_without_room = |gate: &mut LargeFrameGate, ms| gate.admits(false, Millis::new(ms));
+        assert!(!admits_without_room(&mut gate, 0));
+        assert!(!admits_without_room(&mut gate, 1_999));
+        assert!(admits_without_room(&mut gate, 2_000));
+        assert!(admits_without_room(&mut gate, 2_001));
+
+        // An attempt that finds room ends the wait.
+        assert!(gate.admits(true, Millis::new(2_002)));
+        assert!(!admits_without_room(&mut gate, 2_003));
+        assert!(!admits_without_room(&mut gate, 10_000), "this is another burst");
     }
 
     #[test]
@@ -147,15 +168,19 @@ mod tests {
         let mut memory = Memory::default();
         let large = SessionKey(0);
         let small = SessionKey(1);
+        let limit = 80;
         memory.update(large, 0, 60);
         memory.update(small, 0, 5);
-        assert_eq!(
-            (memory.evict(80), memory.evict(80), memory.is_exhausted(80)),
-            (Some(large), None, false)
-        );
+        assert_eq!(memory.evict(limit), Some(large));
+        assert_eq!(memory.evict(limit), None);
+        assert!(!memory.is_exhausted(limit));
+
         memory.update(small, 5, 30);
-        assert_eq!((memory.evict(80), memory.is_exhausted(80)), (None, true));
+        assert_eq!(memory.evict(limit), None);
+        assert!(memory.is_exhausted(limit));
+
         memory.update(large, 60, 0);
-        assert_eq!((memory.total_bytes(), memory.is_exhausted(80)), (30, false));
+        assert_eq!(memory.total_bytes(), 30);
+        assert!(!memory.is_exhausted(limit));
     }
 }

@@ -20,41 +20,45 @@ pub enum Rejection {
 }
 
 impl Rejection {
-    /// Every rejection, with its label and its explanation for the log.
-    pub const ALL: [(Rejection, &str, &str); 8] = [
-        (
-            Rejection::Connections,
-            "max_connections",
-            "--max-connections or the open-file limit is reached",
-        ),
-        (
-            Rejection::AddressConnections,
-            "max_connections_per_address",
-            "--max-connections-per-address is reached",
-        ),
-        (Rejection::Tls, "tls", "the TLS handshake failed"),
-        (Rejection::Timeout, "handshake_timeout", "it sent no handshake in time"),
-        (
-            Rejection::RequestLength,
-            "request_length",
-            "its handshake is invalid, or a request exceeds --max-request-bytes",
-        ),
-        (
-            Rejection::ReplyLength,
-            "reply_length",
-            "a reply exceeds --max-reply-bytes",
-        ),
-        (
-            Rejection::SlowReader,
-            "slow_reader",
-            "it has read nothing for --send-timeout-ms",
-        ),
-        (
-            Rejection::Memory,
-            "memory",
-            "it holds the most memory, and --max-buffer-bytes is reached",
-        ),
+    /// Every rejection.
+    pub const ALL: [Rejection; 8] = [
+        Rejection::Connections,
+        Rejection::AddressConnections,
+        Rejection::Tls,
+        Rejection::Timeout,
+        Rejection::RequestLength,
+        Rejection::ReplyLength,
+        Rejection::SlowReader,
+        Rejection::Memory,
     ];
+
+    /// Returns the name for metric labels.
+    fn name(self) -> &'static str {
+        match self {
+            Rejection::Connections => "max_connections",
+            Rejection::AddressConnections => "max_connections_per_address",
+            Rejection::Tls => "tls",
+            Rejection::Timeout => "handshake_timeout",
+            Rejection::RequestLength => "request_length",
+            Rejection::ReplyLength => "reply_length",
+            Rejection::SlowReader => "slow_reader",
+            Rejection::Memory => "memory",
+        }
+    }
+
+    /// Returns the explanation for the log.
+    pub fn reason(self) -> &'static str {
+        match self {
+            Rejection::Connections => "--max-connections or the open-file limit is reached",
+            Rejection::AddressConnections => "--max-connections-per-address is reached",
+            Rejection::Tls => "the TLS handshake failed",
+            Rejection::Timeout => "it sent no handshake in time",
+            Rejection::RequestLength => "its handshake is invalid, or a request exceeds --max-request-bytes",
+            Rejection::ReplyLength => "a reply exceeds --max-reply-bytes",
+            Rejection::SlowReader => "it has read nothing for --send-timeout-ms",
+            Rejection::Memory => "it holds the most memory, and --max-buffer-bytes is reached",
+        }
+    }
 }
 
 /// The counters that a thread keeps outside of the core.
@@ -94,89 +98,82 @@ const STATUSES: [(Status, &str); 4] = [
 
 /// Formats all metrics.
 pub fn text(threads: &[Report], totals: &Totals) -> String {
-    let sum = |value: &dyn Fn(&Report) -> u64| threads.iter().map(value).sum::<u64>();
     let mut out = Text::default();
+    usage(threads, totals, &mut out);
+    clients(threads, &mut out);
+    moves(threads, &mut out);
+    let reloads = [
+        (label("result", "ok"), totals.reloads),
+        (label("result", "failed"), totals.failed_reloads),
+    ];
+    out.family("reloads_total", "Reloads of the configuration", reloads);
+    members(threads, &mut out);
+    out.0
+}
+
+/// Adds up one value of all threads.
+fn sum(threads: &[Report], value: impl Fn(&Report) -> u64) -> u64 {
+    threads.iter().map(value).sum()
+}
+
+/// Formats the connections and the memory in use, and their limits.
+fn usage(threads: &[Report], totals: &Totals, out: &mut Text) {
     let by_thread = totals.connections_by_thread.iter().enumerate();
     let connections = by_thread.map(|(thread, count)| (label("thread", &thread.to_string()), *count as u64));
     out.family("connections", "Open client connections", connections);
-    out.single(
-        "max_connections",
-        "The limit of client connections",
-        totals.connections_max as u64,
-    );
-    out.single(
-        "buffer_bytes",
-        "Memory in large client buffers",
-        sum(&|it| it.buffer_bytes as u64),
-    );
-    out.single(
-        "max_buffer_bytes",
-        "The limit of memory in client buffers",
-        sum(&|it| it.buffer_bytes_max as u64),
-    );
-    out.single(
-        "connections_total",
-        "Accepted client connections",
-        sum(&|it| it.counters.accepted),
-    );
-    out.single(
-        "requests_total",
-        "Frames received from clients",
-        sum(&|it| it.stats.requests),
-    );
-    out.single(
-        "four_letter_commands_total",
-        "Relayed four-letter commands",
-        sum(&|it| it.counters.four_letter_commands),
-    );
-    let rejections = Rejection::ALL.map(|(reason, name, _)| {
-        (
-            label("reason", name),
-            sum(&|it| it.counters.rejections[reason as usize]),
-        )
+    let limit = totals.connections_max as u64;
+    out.single("max_connections", "The limit of client connections", limit);
+
+    let bytes = sum(threads, |thread| thread.buffer_bytes as u64);
+    out.single("buffer_bytes", "Memory in large client buffers", bytes);
+    let limit = sum(threads, |thread| thread.buffer_bytes_max as u64);
+    out.single("max_buffer_bytes", "The limit of memory in client buffers", limit);
+}
+
+/// Formats what clients have sent, and why the proxy has ended their connections.
+fn clients(threads: &[Report], out: &mut Text) {
+    let accepted = sum(threads, |thread| thread.counters.accepted);
+    out.single("connections_total", "Accepted client connections", accepted);
+    let requests = sum(threads, |thread| thread.stats.requests);
+    out.single("requests_total", "Frames received from clients", requests);
+    let commands = sum(threads, |thread| thread.counters.four_letter_commands);
+    out.single("four_letter_commands_total", "Relayed four-letter commands", commands);
+
+    let rejections = Rejection::ALL.map(|reason| {
+        let count = sum(threads, |thread| thread.counters.rejections[reason as usize]);
+        (label("reason", reason.name()), count)
     });
     out.family("rejections_total", "Clients that were refused or dropped", rejections);
+
     let closes = CloseReason::ALL.map(|reason| {
-        (
-            label("reason", reason.name()),
-            sum(&|it| it.stats.closes.get(&reason).copied().unwrap_or(0)),
-        )
+        let count = sum(threads, |thread| thread.stats.closes.get(&reason).copied().unwrap_or(0));
+        (label("reason", reason.name()), count)
     });
     out.family(
         "closes_total",
         "Connections that were closed because their session could not continue",
         closes,
     );
+}
+
+/// Formats the moves, and what they have recovered.
+fn moves(threads: &[Report], out: &mut Text) {
     let moves = MoveCause::ALL.map(|cause| {
-        (
-            label("cause", cause.name()),
-            sum(&|it| it.stats.moves.get(&cause).copied().unwrap_or(0)),
-        )
+        let count = sum(threads, |thread| thread.stats.moves.get(&cause).copied().unwrap_or(0));
+        (label("cause", cause.name()), count)
     });
     out.family("moves_total", "Sessions that moved to another member", moves);
+
+    let recovered = sum(threads, |thread| thread.stats.recovered_writes);
     out.single(
         "recovered_writes_total",
         "Writes applied before a move and answered after it",
-        sum(&|it| it.stats.recovered_writes),
+        recovered,
     );
-    out.single(
-        "resent_requests_total",
-        "Requests sent again after a move",
-        sum(&|it| it.stats.resent_requests),
-    );
-    out.single(
-        "replayed_events_total",
-        "Watch events delivered after a move",
-        sum(&|it| it.stats.replayed_events),
-    );
-    let reloads = [("ok", totals.reloads), ("failed", totals.failed_reloads)];
-    out.family(
-        "reloads_total",
-        "Reloads of the configuration",
-        reloads.map(|(result, count)| (label("result", result), count)),
-    );
-    members(threads, &mut out);
-    out.0
+    let resent = sum(threads, |thread| thread.stats.resent_requests);
+    out.single("resent_requests_total", "Requests sent again after a move", resent);
+    let replayed = sum(threads, |thread| thread.stats.replayed_events);
+    out.single("replayed_events_total", "Watch events delivered after a move", replayed);
 }
 
 /// Formats each member's sessions, and the worst status that any thread sees.
@@ -185,21 +182,22 @@ fn members(threads: &[Report], out: &mut Text) {
     for member in threads.iter().flat_map(|thread| &thread.members) {
         members.entry(&member.name).or_default().push(member);
     }
-    let sessions = members
-        .iter()
-        .map(|(name, views)| (label("member", name), views.iter().map(|it| it.sessions as u64).sum()));
+
+    let mut sessions = Vec::new();
+    let mut statuses = Vec::new();
+    for (name, views) in members {
+        let session_count = views.iter().map(|view| view.sessions as u64).sum();
+        sessions.push((label("member", name), session_count));
+
+        let is_seen = |status: &Status| views.iter().any(|view| view.status == *status);
+        let worst = STATUSES.into_iter().map(|(status, _)| status).find(is_seen);
+        for (status, status_name) in STATUSES {
+            let labels = prometheus::labels(&[("member", name), ("status", status_name)], "");
+            statuses.push((labels, u64::from(worst == Some(status))));
+        }
+    }
+
     out.family("member_sessions", "Sessions on the member", sessions);
-    let statuses = members.iter().flat_map(|(name, views)| {
-        let worst = STATUSES
-            .into_iter()
-            .find(|(status, _)| views.iter().any(|view| view.status == *status));
-        STATUSES.map(|status| {
-            (
-                prometheus::labels(&[("member", *name), ("status", status.1)], ""),
-                u64::from(worst == Some(status)),
-            )
-        })
-    });
     out.family(
         "member_status",
         "1 for the result of the member's health checks",
@@ -207,6 +205,7 @@ fn members(threads: &[Report], out: &mut Text) {
     );
 }
 
+/// A page of metrics, whose names get the proxy's prefix.
 #[derive(Default)]
 struct Text(String);
 
@@ -217,13 +216,8 @@ impl Text {
 
     fn family(&mut self, name: &str, help: &str, samples: impl IntoIterator<Item = (String, u64)>) {
         let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
-        prometheus::write(
-            &mut self.0,
-            &format!("ringkeeper_proxy_{name}"),
-            help,
-            kind,
-            samples.into_iter(),
-        );
+        let name = format!("ringkeeper_proxy_{name}");
+        prometheus::write(&mut self.0, &name, help, kind, samples.into_iter());
     }
 }
 

@@ -3,10 +3,10 @@
 //! Each setting is defined once, as a field of [`Options`]. An entry of the file is converted to the flag of the same
 //! name, so both have the same syntax, bounds and defaults.
 
+mod error;
 mod values;
 
-use std::error::Error as _;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
@@ -19,9 +19,8 @@ use runtime::Driver;
 use toml::{Table, Value};
 
 use crate::core::Settings;
-use values::{bytes, client_listen, is_port_only, metrics_listen, millis};
-
-const WEIGHT_MAX: u32 = 1000;
+pub use error::{EntryError, FileError, FlagError, OptionsError};
+use values::{ValueError, WEIGHT_MAX, bytes, client_listen, is_port_only, metrics_listen, millis};
 
 // clap would show a doc comment as the description of the command.
 #[derive(Clone, Debug, PartialEq, Eq, Parser)]
@@ -60,7 +59,8 @@ pub(crate) struct Options {
     #[arg(long, value_name = "DURATION", help_heading = "Moving sessions", value_parser = millis::<i64>(10..=2000))]
     #[arg(default_value_t = Settings::default().check_interval_ms)]
     pub check_interval_ms: i64,
-    /// Move a member's sessions if it leaves a health check unanswered for this long, as in 2s; a plain number is in ms.
+    /// Move a member's sessions if it leaves a health check unanswered for this long, as in 2s; a plain number is in
+    /// ms.
     #[arg(long, value_name = "DURATION", help_heading = "Moving sessions", value_parser = millis::<i64>(20..=600_000))]
     #[arg(default_value_t = Settings::default().check_timeout_ms)]
     pub check_timeout_ms: i64,
@@ -149,25 +149,20 @@ pub(crate) struct Server {
 }
 
 impl FromStr for Server {
-    type Err = String;
+    type Err = ValueError;
 
-    fn from_str(text: &str) -> Result<Server, String> {
+    fn from_str(text: &str) -> Result<Server, ValueError> {
         let (address, weight) = text.split_once('=').unwrap_or((text, "1"));
-        if is_port_only(address.trim()) {
-            return Err(format!(
-                "expected a host and a port, as in one.example:{}",
-                address.trim()
-            ));
+        let address = address.trim();
+        if is_port_only(address) {
+            return Err(ValueError::NoHost(address.to_owned()));
         }
-        let weight = weight
-            .trim()
-            .parse()
-            .ok()
-            .filter(|weight| (1..=WEIGHT_MAX).contains(weight));
-        Ok(Server {
-            address: address.trim().parse::<Address>().map_err(|error| error.to_string())?,
-            weight: weight.ok_or_else(|| format!("expected a weight between 1 and {WEIGHT_MAX}"))?,
-        })
+        let address = address.parse()?;
+
+        match weight.trim().parse() {
+            Ok(weight @ 1..=WEIGHT_MAX) => Ok(Server { address, weight }),
+            _ => Err(ValueError::Weight),
+        }
     }
 }
 
@@ -177,37 +172,44 @@ pub struct Flags(Vec<(String, OsString)>);
 
 impl Flags {
     /// Combines the flags with the configuration file, whose entries they override.
-    pub(crate) fn options(&self, file: Option<&Path>) -> Result<Options, String> {
-        let Some(file) = file else {
-            return parse(self.0.iter().map(|(_, flag)| flag));
+    pub(crate) fn options(&self, file: Option<&Path>) -> Result<Options, OptionsError> {
+        let mut from_file = match file {
+            Some(file) => Flags::from_file(file)?,
+            None => Flags::default(),
         };
-        let text = user_file::read_text(file).map_err(|error| format!("cannot read {}: {error}", file.display()))?;
+        from_file.0.retain(|(name, _)| !self.has(name));
+
+        let flags = from_file.0.iter().chain(&self.0).map(|(_, flag)| flag);
+        Ok(parse(flags)?)
+    }
+
+    fn has(&self, name: &str) -> bool {
+        self.0.iter().any(|(given, _)| given == name)
+    }
+
+    fn from_file(file: &Path) -> Result<Flags, OptionsError> {
+        let text = user_file::read_text(file).map_err(|cause| OptionsError::Unreadable {
+            file: file.to_owned(),
+            cause,
+        })?;
         let folder = file.parent().unwrap_or(Path::new(""));
-        let mut all = Flags::from_toml(&text, folder)
-            .map_err(|problem| format!("{}: {problem}", file.display()))?
-            .0;
-        all.retain(|(name, _)| self.0.iter().all(|(given, _)| given != name));
-        parse(all.iter().chain(&self.0).map(|(_, flag)| flag))
+        Flags::from_toml(&text, folder).map_err(|problem| OptionsError::File {
+            file: file.to_owned(),
+            problem,
+        })
     }
 
     /// Converts a configuration file to flags. Relative paths start in `folder`.
-    fn from_toml(text: &str, folder: &Path) -> Result<Flags, String> {
-        let table: Table = text.parse().map_err(|error| syntax_error(text, &error))?;
+    fn from_toml(text: &str, folder: &Path) -> Result<Flags, FileError> {
+        let table: Table = text.parse().map_err(|error| FileError::syntax(text, &error))?;
         let command = Options::command();
         let mut flags = Vec::new();
         for (name, value) in table {
-            let find = |name: &str| command.get_arguments().find(|setting| setting.get_long() == Some(name));
-            let Some(setting) = find(&name) else {
-                return Err(
-                    match find(&name.to_lowercase().replace('_', "-")).and_then(Arg::get_long) {
-                        Some(meant) => format!("unknown setting {name:?}; write {meant:?}"),
-                        None => format!("unknown setting {name:?}; `ringkeeper proxy --help` lists the settings"),
-                    },
-                );
-            };
-            let checked = to_flags(setting, value, folder).and_then(|words| parse(&words).map(|_| words));
-            let words = checked.map_err(|problem| format!("{name}: {problem}"))?;
-            flags.extend(words.into_iter().map(|word| (name.clone(), word)));
+            let setting = find_setting(&command, &name)?;
+            match to_flags(setting, value, folder) {
+                Ok(words) => flags.extend(words.into_iter().map(|word| (name.clone(), word))),
+                Err(problem) => return Err(FileError::Value { name, problem }),
+            }
         }
         Ok(Flags(flags))
     }
@@ -243,25 +245,50 @@ impl Args for Flags {
     }
 }
 
-/// Converts one entry of the file.
-fn to_flags(setting: &Arg, value: Value, folder: &Path) -> Result<Vec<OsString>, String> {
+/// Returns the setting that an entry of the file names.
+fn find_setting<'c>(command: &'c Command, name: &str) -> Result<&'c Arg, FileError> {
+    let find = |name: &str| command.get_arguments().find(|setting| setting.get_long() == Some(name));
+    if let Some(setting) = find(name) {
+        return Ok(setting);
+    }
+
+    let name = name.to_owned();
+    let meant = name.to_lowercase().replace('_', "-");
+    match find(&meant) {
+        Some(_) => Err(FileError::Misspelled { name, meant }),
+        None => Err(FileError::Unknown(name)),
+    }
+}
+
+/// Converts one entry of the file to flags, and checks that they are valid.
+fn to_flags(setting: &Arg, value: Value, folder: &Path) -> Result<Vec<OsString>, EntryError> {
+    let is_switch = !setting.get_action().takes_values();
+    let is_list = setting.get_value_delimiter().is_some();
+    let mut flags = Vec::new();
+    match value {
+        Value::Boolean(true) if is_switch => flags.push(flag(setting, OsString::new())),
+        Value::Boolean(false) if is_switch => {}
+        _ if is_switch => return Err(EntryError::NotBoolean),
+        Value::Array(values) if is_list => {
+            for value in values {
+                flags.push(to_flag(setting, value, folder)?);
+            }
+        }
+        value => flags.push(to_flag(setting, value, folder)?),
+    }
+
+    parse(&flags)?;
+    Ok(flags)
+}
+
+/// Converts one value of a setting that is not a switch.
+fn to_flag(setting: &Arg, value: Value, folder: &Path) -> Result<OsString, EntryError> {
     let is_file = setting.get_value_names().is_some_and(|names| names == ["FILE"]);
-    let convert = |value| match value {
+    match value {
         Value::String(path) if is_file => Ok(flag(setting, folder.join(path).into())),
         Value::String(text) => Ok(flag(setting, text.into())),
         Value::Integer(number) if !is_file => Ok(flag(setting, number.to_string().into())),
-        other => Err(format!(
-            "expected a string or a whole number, but found a value of type {}",
-            other.type_str()
-        )),
-    };
-    match value {
-        _ if !setting.get_action().takes_values() => {
-            let is_on = value.as_bool().ok_or("expected true or false, without quotes")?;
-            Ok(is_on.then(|| flag(setting, OsString::new())).into_iter().collect())
-        }
-        Value::Array(values) if setting.get_value_delimiter().is_some() => values.into_iter().map(convert).collect(),
-        _ => Ok(vec![convert(value)?]),
+        other => Err(EntryError::WrongType(other.type_str())),
     }
 }
 
@@ -269,39 +296,16 @@ fn to_flags(setting: &Arg, value: Value, folder: &Path) -> Result<Vec<OsString>,
 fn flag(setting: &Arg, value: OsString) -> OsString {
     let mut flag = OsString::from(format!("--{}", setting.get_long().unwrap_or_default()));
     if setting.get_action().takes_values() {
-        flag.extend(["=".into(), value]);
+        flag.push("=");
+        flag.push(value);
     }
     flag
 }
 
-fn parse<'a>(flags: impl IntoIterator<Item = &'a OsString>) -> Result<Options, String> {
-    Options::try_parse_from(
-        [&OsString::from("proxy")]
-            .into_iter()
-            .chain(flags.into_iter().map(|flag| flag as &OsString)),
-    )
-    .map_err(|error| match error.source() {
-        Some(cause) => cause.to_string(),
-        // The first paragraph has the problem, and the others describe the command line.
-        None => {
-            let text = error.to_string();
-            let problem = text
-                .trim_start_matches("error: ")
-                .lines()
-                .take_while(|line| !line.is_empty());
-            problem.map(str::trim).collect::<Vec<_>>().join(" ")
-        }
-    })
-}
-
-/// Describes a TOML error in one line.
-fn syntax_error(text: &str, error: &toml::de::Error) -> String {
-    let before = text.bytes().take(error.span().map_or(0, |span| span.start));
-    format!(
-        "line {}: {}",
-        before.filter(|byte| *byte == b'\n').count() + 1,
-        error.message()
-    )
+fn parse<'a>(flags: impl IntoIterator<Item = &'a OsString>) -> Result<Options, FlagError> {
+    let mut words = vec![OsStr::new("proxy")];
+    words.extend(flags.into_iter().map(OsString::as_os_str));
+    Options::try_parse_from(words).map_err(FlagError)
 }
 
 /// Fuzz target: the entries of a configuration file that are valid one by one are also valid together.
@@ -310,6 +314,6 @@ fn syntax_error(text: &str, error: &toml::de::Error) -> String {
 /// If they are not, which is a bug.
 pub fn fuzz_proxy_config(bytes: &[u8]) {
     if let Ok(flags) = Flags::from_toml(user_file::text(bytes).unwrap_or_default(), Path::new("/")) {
-        assert_eq!(flags.options(None).err(), None);
+        flags.options(None).expect("the entries are valid together");
     }
 }

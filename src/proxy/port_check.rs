@@ -23,9 +23,13 @@ pub(crate) fn spawn(config: Arc<Config>, shared: Arc<Monitored>) {
     }
     let check = move || {
         thread::sleep(DELAY);
-        if future::block_on(shared.reports()).is_none_or(|reports| reports.iter().any(|report| report.is_ready)) {
+        let Some(reports) = future::block_on(shared.reports()) else {
+            return;
+        };
+        if reports.iter().any(|report| report.is_ready) {
             return;
         }
+
         let tls = config.member_tls.clone().map(Tls::from);
         for member in config.options.server.iter().map(|server| &server.address) {
             if let Some(diagnosis) = diagnose(member, Port::Client, tls.as_ref()) {

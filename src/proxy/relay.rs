@@ -1,12 +1,15 @@
 //! The data path of one client: passes frames between its two connections and its [`Session`].
 //!
-//! Each round receives once from each side, gives every complete frame to the session, and sends once to each side. A side
-//! is not read while much of its data waits for the other.
+//! Each round receives once from each side, gives every complete frame to the session, and sends once to each side. A
+//! side is not read while much of its data waits for the other.
 //!
 //! Invariant: an idle client has no buffer and no timer.
 //!
 //! Invariant: once the client has closed its connection, no member receives a handshake that resumes its session. The
 //! client may already be using that session on another connection.
+
+mod replies;
+mod requests;
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -18,22 +21,15 @@ use futures_lite::future;
 use ids::Millis;
 use net::buffer::ReceiveBuffer;
 use net::conn::Connection;
-use proto::frame::HEADER_LEN;
-use proto::jute::encode;
-use proto::keeper::Extensions;
 
-use crate::core::{self, Links, Offer, REPLY_HEADER_LEN, REQUEST_HEADER_LEN, Session, SessionKey};
-use crate::link::LinkEvent;
+use crate::core::{self, Session, SessionKey};
 use crate::long_frame::{LongFrame, LongReply};
-use crate::memory::Admission;
+use crate::memory::{self, LargeFrameGate};
 use crate::metrics::Rejection;
 use crate::sockets::Sockets;
 use crate::streamed_reply::StreamedReply;
 use crate::worker::{Notice, Worker};
-use crate::{memory, warnings};
 
-/// The longest handshake of a client, in bytes.
-const HANDSHAKE_LEN_MAX: usize = 1024;
 /// No more frames are added for a side that has this many bytes waiting to be sent.
 const OUTBOX_FULL_BYTES: usize = 256 * 1024;
 /// A client is not read while its frames must wait and have this many bytes.
@@ -47,7 +43,11 @@ const LINGER_MS: i64 = 5_000;
 /// The most rounds before other tasks can run.
 const ROUNDS_MAX: usize = 4;
 
-type Sleep = Pin<Box<dyn Future<Output = ()>>>;
+/// A deadline, and the future that waits for it.
+struct Timer {
+    expires_at: Millis,
+    sleep: Pin<Box<dyn Future<Output = ()>>>,
+}
 
 /// A client's session and connections.
 pub struct Relay {
@@ -60,6 +60,7 @@ pub struct Relay {
     long_request: Option<LongFrame>,
     /// The incomplete reply that `from_member` continues.
     long_reply: Option<Box<LongReply>>,
+    /// The reply that the client has in part.
     streamed_reply: Option<Box<StreamedReply>>,
     /// Whether the client's next frame is complete, and must wait.
     is_held_back: bool,
@@ -71,11 +72,10 @@ pub struct Relay {
     left_at: Option<Millis>,
     /// Since when the client has read none of its waiting replies.
     stalled_since: Option<Millis>,
-    /// When the timer expires, and the future that waits for that.
-    timer: Option<(Millis, Sleep)>,
+    timer: Option<Timer>,
     /// The memory that is counted for this client.
     held_bytes: usize,
-    admission: Admission,
+    large_frame_gate: LargeFrameGate,
 }
 
 /// How a relay ends.
@@ -93,12 +93,9 @@ impl Relay {
     /// Creates the relay of the task that `waker` wakes. `inbox` holds the bytes that the client has sent so far.
     pub fn new(worker: Rc<Worker>, client: Connection, subject: Box<str>, inbox: ReceiveBuffer, waker: Waker) -> Relay {
         let key = worker.add_client(waker);
-        let session = Session::new(
-            key,
-            client.peer_addr().ip(),
-            &mut worker.pool.borrow_mut(),
-            worker.now(),
-        );
+        let address = client.peer_addr().ip();
+        let session = Session::new(key, address, &mut worker.pool.borrow_mut(), worker.now());
+
         let from_member = worker.inbox();
         let sockets = Sockets::new(worker, client, subject);
         Relay {
@@ -117,7 +114,7 @@ impl Relay {
             stalled_since: None,
             timer: None,
             held_bytes: 0,
-            admission: Admission::default(),
+            large_frame_gate: LargeFrameGate::default(),
         }
     }
 
@@ -150,6 +147,7 @@ impl Relay {
         } = sockets;
         session.end(&mut worker.pool.borrow_mut());
         worker.perform_actions();
+
         let linger = Duration::from_millis(LINGER_MS.unsigned_abs());
         match end {
             End::ClientLeft => {
@@ -176,6 +174,8 @@ impl Relay {
             Some(Notice::Wake) => self.with_session(now, Session::on_wake),
             None => {}
         }
+
+        // Without memory, the task runs no round, and tries again after the evicted clients' tasks have run.
         let mut is_busy = true;
         let rounds = if self.sockets.worker.is_out_of_memory() {
             0
@@ -208,6 +208,7 @@ impl Relay {
         is_busy |= self.admit_large_frame(now);
         is_busy |= self.send_to_member(cx);
         is_busy |= self.send_to_client(cx, now);
+
         if self.session.close_reason().is_some() {
             return Err(End::SessionClosed);
         }
@@ -217,224 +218,16 @@ impl Relay {
         if self.is_drained && !self.is_held_back {
             return Err(End::ClientLeft);
         }
-        Ok(is_busy | self.poll_timer(cx, now)?)
-    }
-
-    fn receive_from_member(&mut self, cx: &mut Context<'_>, now: Millis) -> Result<bool, End> {
-        if std::mem::take(&mut self.sockets.was_disconnected) {
-            self.from_member = self.sockets.worker.inbox();
-            self.long_reply = None;
-        }
-        let is_waiting = self.long_reply.as_ref().is_some_and(|reply| reply.rest.is_waiting);
-        if is_waiting || self.sockets.unsent_to_client() >= OUTBOX_FULL_BYTES {
-            return Ok(false);
-        }
-        match self.sockets.member.poll_event(cx, &mut self.from_member) {
-            Poll::Pending => return Ok(false),
-            Poll::Ready(Ok(LinkEvent::Received)) => self.deliver_replies(now)?,
-            Poll::Ready(Ok(LinkEvent::Connected)) => {
-                if self.sockets.client.has_peer_closed() {
-                    return Err(End::Abort(None));
-                }
-            }
-            Poll::Ready(Err(error)) => {
-                self.sockets
-                    .worker
-                    .log_link_error(self.sockets.member_name.as_deref().unwrap_or_default(), &error);
-                self.on_member_closed(now);
-            }
-        }
-        Ok(true)
-    }
-
-    fn on_member_closed(&mut self, now: Millis) {
-        self.sockets.disconnect();
-        self.with_session(now, Session::on_member_closed);
-    }
-
-    fn deliver_replies(&mut self, now: Millis) -> Result<(), End> {
-        let worker = Rc::clone(&self.sockets.worker);
-        let len_max = worker.config().options.max_reply_bytes as usize;
-        while !self.sockets.was_disconnected {
-            if self.long_reply.is_some() {
-                let Some(reply) = self.long_reply.take_if(|reply| reply.rest.fill(&mut self.from_member)) else {
-                    break;
-                };
-                self.deliver_long_reply(*reply, now);
-                continue;
-            }
-            if self.session.extensions() != Extensions::Off && !self.stream_replies(now) {
-                break;
-            }
-            match self.from_member.next_frame(len_max) {
-                Ok(None) if self.session.needs_whole_replies() => break,
-                Ok(None) => match LongReply::begin(&mut self.from_member, len_max) {
-                    None => break,
-                    begun => self.long_reply = begun,
-                },
-                Ok(Some(frame)) => {
-                    let mut cx = core::Context {
-                        pool: &mut worker.pool.borrow_mut(),
-                        links: &mut self.sockets,
-                        now,
-                    };
-                    self.session.on_member_frame(frame.bytes(), &mut cx);
-                }
-                // Instead of a handshake, another service may answer.
-                Err(_) if !self.sockets.is_established => self.on_member_closed(now),
-                Err(_) => return Err(End::Abort(Some(Rejection::ReplyLength))),
-            }
-        }
-        Ok(())
-    }
-
-    /// Passes on the replies that are too long to hold. Returns whether the header of another kind of frame is next.
-    fn stream_replies(&mut self, now: Millis) -> bool {
-        while !self.sockets.was_disconnected {
-            let next = || {
-                StreamedReply::find(&self.from_member, &self.sockets)
-                    .filter(|it| self.session.may_stream(it.header.xid))
-            };
-            let Some(mut reply) = self.streamed_reply.take().or_else(next) else {
-                return self.from_member.bytes().len() >= HEADER_LEN + REPLY_HEADER_LEN;
-            };
-            self.session.on_streamed_part(now);
-            if !reply.pass_on(&mut self.from_member, &self.sockets) {
-                self.streamed_reply = Some(reply);
-                break;
-            }
-            self.sockets.is_reply_sent = true;
-            self.with_session(now, |session, cx| session.on_streamed(reply.header, cx));
-            self.sockets.is_reply_sent = false;
-        }
-        false
-    }
-
-    fn deliver_long_reply(&mut self, LongReply { header, rest }: LongReply, now: Millis) {
-        self.sockets.reply_rest = rest.pieces;
-        self.with_session(now, |session, cx| session.on_member_frame(&encode(&header), cx));
-        self.sockets.reply_rest = Vec::new();
-    }
-
-    fn receive_from_client(&mut self, cx: &mut Context<'_>, now: Millis) -> bool {
-        if self.is_drained || self.is_inbox_full() || self.long_request.as_ref().is_some_and(|it| it.is_waiting) {
-            return false;
-        }
-        let Poll::Ready(received) = self.sockets.client.poll_receive(cx, &mut self.from_client) else {
-            return false;
-        };
-        if matches!(received, Ok(0) | Err(_)) {
-            self.on_drained(now);
-        }
-        true
-    }
-
-    fn on_drained(&mut self, now: Millis) {
-        self.is_drained = true;
-        self.left_at.get_or_insert(now);
-    }
-
-    /// Returns whether the session has taken a frame.
-    fn offer_requests(&mut self, now: Millis) -> bool {
-        let mut has_taken = false;
-        self.is_held_back = false;
-        while !self.from_client.bytes().is_empty() || self.long_request.is_some() {
-            let worker = Rc::clone(&self.sockets.worker);
-            let len_max = if self.has_handshake {
-                worker.config().options.max_request_bytes as usize
-            } else {
-                HANDSHAKE_LEN_MAX
-            };
-            let len_max = self
-                .session
-                .extensions()
-                .frame_len_max(self.from_client.bytes(), len_max);
-            let frame = if let Some(request) = &mut self.long_request {
-                if !request.fill(&mut self.from_client) {
-                    break;
-                }
-                request.join()
-            } else {
-                match proto::frame::split(self.from_client.bytes(), len_max) {
-                    // The limit depends on the opcode.
-                    Ok(proto::frame::Split::Partial { .. })
-                        if self.from_client.bytes().len() < HEADER_LEN + REQUEST_HEADER_LEN =>
-                    {
-                        break;
-                    }
-                    Ok(proto::frame::Split::Partial { total_len }) => {
-                        self.long_request = LongFrame::begin(&mut self.from_client, total_len, HEADER_LEN);
-                        if self.long_request.is_none() {
-                            break;
-                        }
-                        continue;
-                    }
-                    Ok(proto::frame::Split::Frame { body_len }) => &self.from_client.bytes()[HEADER_LEN..][..body_len],
-                    Err(_) => {
-                        worker.reject(
-                            Some(self.sockets.client.peer_addr().ip()),
-                            Rejection::RequestLength,
-                            None,
-                        );
-                        self.on_drained(now);
-                        break;
-                    }
-                }
-            };
-            let has_room = self.sockets.member.pending_bytes() < OUTBOX_FULL_BYTES;
-            let mut cx = core::Context {
-                pool: &mut worker.pool.borrow_mut(),
-                links: &mut self.sockets,
-                now,
-            };
-            if !has_room || self.session.on_client_frame(frame, &mut cx) == Offer::Later {
-                self.is_held_back = true;
-                break;
-            }
-            warnings::check_frame(
-                &worker,
-                self.sockets.client.peer_addr().ip(),
-                frame,
-                !self.has_handshake,
-            );
-            let total_len = HEADER_LEN + frame.len();
-            if self.long_request.take().is_none() {
-                self.from_client.skip(total_len);
-            }
-            has_taken = true;
-            self.has_handshake = true;
-        }
-        has_taken
-    }
-
-    /// Returns whether more can be sent, or frames that were held back may fit now.
-    fn send_to_member(&mut self, cx: &mut Context<'_>) -> bool {
-        let member = &self.sockets.member;
-        let was_full = member.pending_bytes() >= OUTBOX_FULL_BYTES;
-        member.flush(cx) || (was_full && member.pending_bytes() < OUTBOX_FULL_BYTES)
-    }
-
-    /// Returns whether any bytes were sent, or sending has just failed.
-    fn send_to_client(&mut self, cx: &mut Context<'_>, now: Millis) -> bool {
-        if self.sockets.unsent_to_client() == 0 {
-            return false;
-        }
-        let Poll::Ready(sent) = self.sockets.client.poll_send(cx) else {
-            self.stalled_since.get_or_insert(now);
-            return false;
-        };
-        self.stalled_since = None;
-        if sent.is_err() {
-            self.sockets.is_client_broken = true;
-            self.left_at.get_or_insert(now);
-        }
-        true
+        is_busy |= self.poll_timer(cx, now)?;
+        Ok(is_busy)
     }
 
     /// Handles the deadlines that have passed, and arms the timer for the next. Returns whether one had passed.
     fn poll_timer(&mut self, cx: &mut Context<'_>, now: Millis) -> Result<bool, End> {
-        let send_timeout_ms = || self.sockets.worker.config().options.send_timeout_ms.into();
-        let stall_ends = self.stalled_since.map(|since| since.plus(send_timeout_ms()));
+        let stall_ends = self.stalled_since.map(|since| {
+            let send_timeout_ms = self.sockets.worker.config().options.send_timeout_ms;
+            since.plus(send_timeout_ms.into())
+        });
         let linger_ends = self.left_at.map(|at| at.plus(LINGER_MS));
         let close_check = self.is_inbox_full().then(|| now.plus(CLOSE_CHECK_INTERVAL_MS));
         let admission = self.waiting_frame().map(|_| now.plus(ADMISSION_INTERVAL_MS));
@@ -443,16 +236,20 @@ impl Relay {
             self.timer = None;
             return Ok(false);
         };
+
         // A timer that expires too early is kept, so that a busy client does not replace it in every round.
-        self.timer.take_if(|(at, _)| *at > next);
-        let worker = &self.sockets.worker;
-        let (at, sleep) = self
-            .timer
-            .get_or_insert_with(|| (next, Box::pin(runtime::sleep_until(worker.instant(next)))));
-        if sleep.as_mut().poll(cx).is_pending() {
+        if self.timer.as_ref().is_some_and(|timer| timer.expires_at > next) {
+            self.timer = None;
+        }
+        let timer = self.timer.get_or_insert_with(|| Timer {
+            expires_at: next,
+            sleep: Box::pin(runtime::sleep_until(self.sockets.worker.instant(next))),
+        });
+        if timer.sleep.as_mut().poll(cx).is_pending() {
             return Ok(false);
         }
-        let now = now.max(*at);
+
+        let now = now.max(timer.expires_at);
         self.timer = None;
         if stall_ends.is_some_and(|at| now >= at) {
             return Err(End::Abort(Some(Rejection::SlowReader)));
@@ -473,52 +270,56 @@ impl Relay {
 
     fn with_session(&mut self, now: Millis, handle: impl FnOnce(&mut Session, &mut core::Context<'_>)) {
         let worker = Rc::clone(&self.sockets.worker);
-        handle(
-            &mut self.session,
-            &mut core::Context {
-                pool: &mut worker.pool.borrow_mut(),
-                links: &mut self.sockets,
-                now,
-            },
-        );
+        let mut cx = core::Context {
+            pool: &mut worker.pool.borrow_mut(),
+            links: &mut self.sockets,
+            now,
+        };
+        handle(&mut self.session, &mut cx);
     }
 
+    /// Returns a long frame that waits for memory. A reply comes before a request.
     fn waiting_frame(&mut self) -> Option<&mut LongFrame> {
-        self.long_reply
-            .iter_mut()
-            .map(|reply| &mut reply.rest)
-            .chain(&mut self.long_request)
-            .find(|it| it.is_waiting)
+        if let Some(reply) = &mut self.long_reply
+            && reply.rest.is_waiting
+        {
+            return Some(&mut reply.rest);
+        }
+        self.long_request.as_mut().filter(|request| request.is_waiting)
     }
 
     /// Returns whether a frame has stopped waiting for memory.
     fn admit_large_frame(&mut self, now: Millis) -> bool {
-        self.waiting_frame().is_some()
-            && self
-                .admission
-                .admits(self.sockets.worker.has_room(self.held_bytes), now)
-            && self
-                .waiting_frame()
-                .is_some_and(|frame| std::mem::take(&mut frame.is_waiting))
+        if self.waiting_frame().is_none() {
+            return false;
+        }
+        let has_room = self.sockets.worker.has_room(self.held_bytes);
+        let is_admitted = self.large_frame_gate.admits(has_room, now);
+        if is_admitted && let Some(frame) = self.waiting_frame() {
+            frame.is_waiting = false;
+        }
+        is_admitted
     }
 
+    /// Reports the memory in the client's buffers to the worker, if its counted part has changed.
     fn count_memory(&mut self) {
-        let outboxes = [Some(&self.sockets.client), self.sockets.member.connection()];
-        let outbox_bytes: usize = outboxes.into_iter().flatten().map(|it| it.outbox().held_bytes()).sum();
-        let long_frames = self
-            .long_reply
-            .iter()
-            .map(|reply| &reply.rest)
-            .chain(&self.long_request);
-        let long_bytes: usize = long_frames.map(LongFrame::held_bytes).sum();
-        let inbox_bytes = self.from_client.held_bytes() + self.from_member.held_bytes() + long_bytes;
-        let held_bytes = memory::counted(outbox_bytes + inbox_bytes + self.session.unanswered_bytes());
+        let mut bytes = self.sockets.client.outbox().held_bytes();
+        if let Some(member) = self.sockets.member.connection() {
+            bytes += member.outbox().held_bytes();
+        }
+        if let Some(reply) = &self.long_reply {
+            bytes += reply.rest.held_bytes();
+        }
+        if let Some(request) = &self.long_request {
+            bytes += request.held_bytes();
+        }
+        bytes += self.from_client.held_bytes() + self.from_member.held_bytes();
+        bytes += self.session.unanswered_bytes();
+
+        let held_bytes = memory::counted(bytes);
         if held_bytes != self.held_bytes {
-            self.sockets.worker.update_memory(
-                self.key,
-                std::mem::replace(&mut self.held_bytes, held_bytes),
-                held_bytes,
-            );
+            self.sockets.worker.update_memory(self.key, self.held_bytes, held_bytes);
+            self.held_bytes = held_bytes;
         }
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! Invariant: [`Proxy::start`] returns only when every thread runs and every port is open.
 
+use std::io;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};
@@ -9,20 +10,49 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use async_channel::Receiver;
+use client::connect_string::Address;
 use runtime::{Driver, Executor};
 
 use crate::admission::Admission;
 use crate::config::Config;
 use crate::core::Stats;
-use crate::event_loop::{self, Message};
+use crate::event_loop::{self, ListenError, Message};
 use crate::http::{self, Monitored};
 use crate::worker::Worker;
 use crate::{port_check, warnings};
 
-/// File descriptors that are not available to clients: for the process and the metrics port, and for each thread's event
-/// loop, health connections and DNS lookups.
+/// File descriptors that are not available to clients: for the process and the metrics port, and for each thread's
+/// event loop, health connections and DNS lookups.
 const DESCRIPTORS_RESERVED: usize = 16 + http_server::CONNECTIONS_MAX;
 const DESCRIPTORS_PER_THREAD: usize = 32;
+
+/// Why a proxy cannot start.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// This limit on open files leaves no descriptors for clients.
+    #[error("the open-file limit of {0} is too low; raise it with ulimit -n or LimitNOFILE")]
+    OpenFileLimit(usize),
+    /// A client port cannot be opened.
+    #[error(transparent)]
+    ClientPort(#[from] ListenError),
+    /// The metrics port cannot be opened.
+    #[error("cannot listen on {address} for HTTP: {cause}")]
+    MetricsPort {
+        /// The value of `--metrics-listen`.
+        address: Address,
+        /// The error of the operating system.
+        cause: io::Error,
+    },
+    /// A thread cannot be created.
+    #[error("cannot start a thread: {0}")]
+    Thread(io::Error),
+    /// A thread's event loop cannot be created.
+    #[error(transparent)]
+    Executor(Box<dyn std::error::Error + Send + Sync>),
+    /// A thread has panicked before it reported its start.
+    #[error("a thread failed while it started")]
+    Panicked,
+}
 
 /// A running proxy.
 pub struct Proxy {
@@ -53,23 +83,28 @@ impl Proxy {
     ///
     /// # Errors
     /// A port cannot be opened, or a thread or its event loop cannot be created.
-    pub fn start(config: Config, on_exit: impl Fn() + Clone + Send + 'static) -> Result<Proxy, String> {
+    pub fn start(config: Config, on_exit: impl Fn() + Clone + Send + 'static) -> Result<Proxy, StartError> {
         let count = config.threads();
         let descriptors = tuning::host::raise_limits(count, 0).map_or(usize::MAX, |limit| limit as usize);
-        let capacity = descriptors.saturating_sub(DESCRIPTORS_RESERVED + count * DESCRIPTORS_PER_THREAD) / 2;
+        let reserved = DESCRIPTORS_RESERVED + count * DESCRIPTORS_PER_THREAD;
+        // Each client has a connection to a member too.
+        let capacity = descriptors.saturating_sub(reserved) / 2;
         if capacity == 0 {
-            return Err(format!(
-                "the open-file limit of {descriptors} is too low; raise it with ulimit -n or LimitNOFILE"
-            ));
+            return Err(StartError::OpenFileLimit(descriptors));
         }
+
         let (mut proxy, threads) = Proxy::new(config, capacity);
         // The first thread accepts clients, so it starts last.
         for thread in threads.into_iter().rev() {
             proxy.start_thread(thread, on_exit.clone())?;
         }
+
         if let Some(address) = &proxy.config.options.metrics_listen {
             let started = event_loop::resolve(address).and_then(|all| http::start(&all, Arc::clone(&proxy.shared)));
-            started.map_err(|error| format!("cannot listen on {address} for HTTP: {error}"))?;
+            started.map_err(|cause| StartError::MetricsPort {
+                address: address.clone(),
+                cause,
+            })?;
         }
         port_check::spawn(Arc::clone(&proxy.config), Arc::clone(&proxy.shared));
         Ok(proxy)
@@ -93,6 +128,7 @@ impl Proxy {
             threads: Vec::new(),
         };
         proxy.publish_limit();
+
         let thread = |(index, mailbox)| ProxyThread {
             index,
             config: Arc::clone(&proxy.config),
@@ -105,17 +141,12 @@ impl Proxy {
 
     /// Returns the totals of each thread, or nothing once the proxy stops.
     pub async fn stats(&self) -> Vec<Stats> {
-        self.shared
-            .reports()
-            .await
-            .into_iter()
-            .flatten()
-            .map(|report| report.stats)
-            .collect()
+        let reports = self.shared.reports().await.unwrap_or_default();
+        reports.into_iter().map(|report| report.stats).collect()
     }
 
-    /// Reads the configuration file and the certificates again. If that fails, the old ones stay in use. Either outcome is
-    /// logged.
+    /// Reads the configuration file and the certificates again. If that fails, the old ones stay in use. Either outcome
+    /// is logged.
     pub fn reload(&mut self) {
         let (config, ignored) = match self.config.reload() {
             Ok(reloaded) => reloaded,
@@ -124,9 +155,10 @@ impl Proxy {
                 return tracing::error!("cannot reload the configuration, so the old settings stay in use: {problem}");
             }
         };
-        for name in ignored.iter() {
+        for name in ignored {
             tracing::warn!("the new value of {name} takes effect after a restart");
         }
+
         self.config = Arc::new(config);
         self.publish_limit();
         for thread in &self.shared.threads {
@@ -145,12 +177,12 @@ impl Proxy {
 
     /// Closes the client ports and stops the threads. The clients' sessions stay valid.
     pub fn stop(self) {
-        for thread in self.shared.threads.iter() {
-            _ = thread.close();
+        for thread in &self.shared.threads {
+            thread.close();
         }
         // A panic has already been logged.
         for thread in self.threads {
-            drop(thread.join());
+            let _ = thread.join();
         }
     }
 
@@ -165,21 +197,24 @@ impl Proxy {
         self.shared.connections_max.store(limit as u64, Ordering::Relaxed);
     }
 
-    fn start_thread(&mut self, thread: ProxyThread, on_exit: impl Fn() + Send + 'static) -> Result<(), String> {
+    /// Starts a thread, and waits until it serves or has failed.
+    fn start_thread(&mut self, thread: ProxyThread, on_exit: impl Fn() + Send + 'static) -> Result<(), StartError> {
         let name = format!("proxy-{}", thread.index);
         let (report, outcome) = mpsc::channel();
         let body = move || {
             let _on_exit = OnDrop(on_exit);
-            if let Err(problem) = thread.block_on(|| drop(report.send(Ok(())))) {
-                drop(report.send(Err(problem)));
+            let on_started = || drop(report.send(Ok(())));
+            if let Err(error) = thread.block_on(on_started) {
+                let _ = report.send(Err(error));
             }
         };
-        let spawned = thread::Builder::new().name(name).spawn(body);
-        self.threads
-            .push(spawned.map_err(|error| format!("cannot start a thread: {error}"))?);
-        outcome
-            .recv()
-            .unwrap_or_else(|_| Err("a thread failed while it started".to_owned()))
+
+        let handle = thread::Builder::new()
+            .name(name)
+            .spawn(body)
+            .map_err(StartError::Thread)?;
+        self.threads.push(handle);
+        outcome.recv().unwrap_or(Err(StartError::Panicked))
     }
 }
 
@@ -188,7 +223,7 @@ impl ProxyThread {
     ///
     /// # Errors
     /// A port cannot be opened.
-    pub async fn run(self, on_started: impl FnOnce()) -> Result<(), String> {
+    pub async fn run(self, on_started: impl FnOnce()) -> Result<(), StartError> {
         let ProxyThread {
             index,
             config,
@@ -196,17 +231,14 @@ impl ProxyThread {
             mailbox,
         } = self;
         let worker = Worker::new(config, shared.threads.len());
-        let listeners = if index == 0 {
-            event_loop::listen(&worker, &shared.admission, &shared.threads)?
-        } else {
-            Vec::new()
-        };
-        let _capacity_check = (index == 0).then(|| {
-            runtime::spawn(warnings::watch_capacity(
-                Rc::clone(&worker),
-                Arc::clone(&shared.admission),
-            ))
-        });
+        let mut listeners = Vec::new();
+        let mut _capacity_check = None;
+        if index == 0 {
+            listeners = event_loop::listen(&worker, &shared.admission, &shared.threads)?;
+            let check = warnings::watch_capacity(Rc::clone(&worker), Arc::clone(&shared.admission));
+            _capacity_check = Some(runtime::spawn(check));
+        }
+
         on_started();
         event_loop::run(worker, mailbox).await;
         for listener in listeners {
@@ -215,9 +247,9 @@ impl ProxyThread {
         Ok(())
     }
 
-    fn block_on(self, on_started: impl FnOnce()) -> Result<(), String> {
+    fn block_on(self, on_started: impl FnOnce()) -> Result<(), StartError> {
         let driver = Driver::from_name(&self.config.options.runtime);
-        let executor = Executor::new(driver).map_err(|error| error.to_string())?;
+        let executor = Executor::new(driver).map_err(|error| StartError::Executor(error.into()))?;
         tracing::info!(driver = %executor.driver(), thread = self.index, "runtime chosen");
         executor.run(self.run(on_started))
     }

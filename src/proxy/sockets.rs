@@ -31,15 +31,14 @@ pub struct Sockets {
 }
 
 impl Sockets {
+    /// Creates the sockets of a client that has no member yet. `subject` is that of its certificate, or empty.
     pub fn new(worker: Rc<Worker>, client: Connection, subject: Box<str>) -> Sockets {
-        let member = Link::default();
-        let member_name = None;
         Sockets {
             worker,
             client,
             subject,
-            member,
-            member_name,
+            member: Link::default(),
+            member_name: None,
             was_disconnected: false,
             is_established: false,
             is_client_broken: false,
@@ -62,7 +61,8 @@ impl Links for Sockets {
     fn send_to_client(&mut self, parts: &[&[u8]]) {
         self.is_established = true;
         if !self.is_client_broken && !self.is_reply_sent {
-            queue_frame(&mut self.client.outbox(), parts, std::mem::take(&mut self.reply_rest));
+            let rest = std::mem::take(&mut self.reply_rest);
+            queue_frame(&mut self.client.outbox(), parts, rest);
         }
     }
 

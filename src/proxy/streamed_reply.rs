@@ -1,6 +1,8 @@
-//! Passes a reply on while it arrives. ClickHouse reads any amount of data with one multiRead, so its reply may be too long to hold.
+//! Passes a reply on while it arrives. ClickHouse reads any amount of data with one multiRead, so its reply may be too
+//! long to hold.
 //!
-//! Invariant: if the member's connection ends before the reply does, the client's is closed. No other member can continue it.
+//! Invariant: if the member's connection ends before the reply does, the client's is closed. No other member can
+//! continue it.
 
 use net::buffer::ReceiveBuffer;
 use proto::frame::{self, HEADER_LEN};
@@ -20,13 +22,19 @@ pub struct StreamedReply {
 
 impl StreamedReply {
     /// Returns the reply that `inbox` starts with, if its header has arrived and it is too long to hold.
-    pub fn find(inbox: &ReceiveBuffer, Sockets { worker, .. }: &Sockets) -> Option<Box<StreamedReply>> {
-        let held_max =
-            (worker.config().options.max_reply_bytes as usize).min(worker.buffer_bytes_max() / BUFFERS_DIVISOR);
-        let len = usize::try_from(frame::split(inbox.bytes(), held_max).err()?.raw).ok()?;
+    pub fn find(inbox: &ReceiveBuffer, sockets: &Sockets) -> Option<Box<StreamedReply>> {
+        let worker = &sockets.worker;
+        let reply_bytes_max = worker.config().options.max_reply_bytes as usize;
+        let held_max = reply_bytes_max.min(worker.buffer_bytes_max() / BUFFERS_DIVISOR);
+        let Err(too_long) = frame::split(inbox.bytes(), held_max) else {
+            return None;
+        };
+
+        let body_len = usize::try_from(too_long.raw).ok()?;
+        let header = decode(&inbox.bytes()[HEADER_LEN..]).ok()?;
         Some(Box::new(StreamedReply {
-            header: decode(&inbox.bytes()[HEADER_LEN..]).ok()?,
-            missing_bytes: HEADER_LEN + len,
+            header,
+            missing_bytes: HEADER_LEN + body_len,
         }))
     }
 

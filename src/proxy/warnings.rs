@@ -44,19 +44,20 @@ pub async fn watch_capacity(worker: Rc<Worker>, admission: Arc<Admission>) {
         runtime::sleep(CAPACITY_CHECK_INTERVAL).await;
         let by_thread = admission.by_thread();
         let mode = worker.config().options.proxy_protocol;
-        let capacity = worker
-            .pool
-            .borrow()
-            .capacity(by_thread.len(), mode == ProxyProtocol::Auto);
-        let Some(capacity) = capacity.filter(|_| mode != ProxyProtocol::Always) else {
+        if mode == ProxyProtocol::Always {
+            continue;
+        }
+        let sends_header = mode == ProxyProtocol::Auto;
+        let Some(capacity) = worker.pool.borrow().capacity(by_thread.len(), sends_header) else {
             continue;
         };
+
         let clients = by_thread.iter().sum::<usize>();
         let safe_clients = capacity.after_failure;
         let usage = Usage::of(clients, capacity);
-        let is_news = previous
-            .replace((usage, safe_clients))
-            .is_none_or(|(was, safe)| usage > was || safe != safe_clients);
+        let is_news =
+            previous.is_none_or(|(old_usage, old_safe_clients)| usage > old_usage || safe_clients != old_safe_clients);
+        previous = Some((usage, safe_clients));
         if is_news && throttle.on_failed(&safe_clients.to_string(), usage.consequence(), worker.now()) {
             tracing::warn!(
                 clients,
@@ -69,8 +70,12 @@ pub async fn watch_capacity(worker: Rc<Worker>, admission: Arc<Admission>) {
     }
 }
 
+/// Returns whether a frame is a read of the configuration whose last byte, the watch flag, is set.
 fn watches_config(frame: &[u8]) -> bool {
-    matches!(frame.get(PATH_OFFSET..), Some([path @ .., 1]) if path == CONFIG_PATH.as_bytes())
+    match frame.get(PATH_OFFSET..) {
+        Some([path @ .., 1]) => path == CONFIG_PATH.as_bytes(),
+        _ => false,
+    }
 }
 
 /// How much of the members' capacity the clients use.

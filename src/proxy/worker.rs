@@ -45,7 +45,7 @@ pub struct Worker {
     started: Instant,
     clients: RefCell<Slab<Client>>,
     memory: RefCell<Memory>,
-    checks: RefCell<BTreeMap<Rc<str>, (Link, ReceiveBuffer)>>,
+    checks: RefCell<BTreeMap<Rc<str>, HealthConnection>>,
     /// The waker of the task that calls [`Worker::poll_checks`].
     checker: RefCell<Waker>,
     /// Whether the member list must be derived again.
@@ -54,6 +54,13 @@ pub struct Worker {
     member_log: RefCell<LogThrottle>,
 }
 
+/// The connection on which a member is checked.
+struct HealthConnection {
+    link: Link,
+    inbox: ReceiveBuffer,
+}
+
+/// The means to notify a client's task.
 struct Client {
     waker: Waker,
     notice: Option<Notice>,
@@ -69,6 +76,7 @@ pub enum Notice {
 }
 
 impl Worker {
+    /// Creates the state of one of `threads` threads, with a pool that has no members yet.
     pub fn new(config: Arc<Config>, threads: usize) -> Rc<Worker> {
         Rc::new(Worker {
             pool: RefCell::new(Pool::new(config.settings(threads), random::bits())),
@@ -89,10 +97,12 @@ impl Worker {
         })
     }
 
+    /// Borrows the current settings. Clone them to keep them across an await.
     pub fn config(&self) -> Ref<'_, Arc<Config>> {
         self.config.borrow()
     }
 
+    /// Applies reloaded settings, and has the member list derived again.
     pub fn set_config(&self, config: Arc<Config>) {
         self.pool.borrow_mut().set_settings(config.settings(self.threads));
         self.config.replace(config);
@@ -104,14 +114,17 @@ impl Worker {
         self.is_list_stale.take()
     }
 
+    /// Returns the time since the thread started, which is the clock of its pool and its sessions.
     pub fn now(&self) -> Millis {
         Millis::new(runtime::since(self.started).as_millis() as i64)
     }
 
+    /// Converts a time of [`Worker::now`]'s clock to the runtime's.
     pub fn instant(&self, time: Millis) -> Instant {
         self.started + Duration::from_millis(time.to_i64().unsigned_abs())
     }
 
+    /// Returns an empty receive buffer that uses the thread's buffer pool.
     pub fn inbox(&self) -> ReceiveBuffer {
         ReceiveBuffer::new(&self.dialer.buffers)
     }
@@ -120,11 +133,11 @@ impl Worker {
     pub fn link(self: &Rc<Self>, target: Target, header: Header) -> Link {
         let worker = Rc::clone(self);
         let config = Arc::clone(&self.config());
-        Link::new(Box::pin(
-            async move { worker.dialer.dial(&config, &target, &header).await },
-        ))
+        let dial = async move { worker.dialer.dial(&config, &target, &header).await };
+        Link::new(Box::pin(dial))
     }
 
+    /// Returns the thread's state for the metrics port.
     pub fn report(&self) -> Report {
         let pool = self.pool.borrow();
         Report {
@@ -141,19 +154,16 @@ impl Worker {
     pub fn reject(&self, client: Option<IpAddr>, rejection: Rejection, cause: Option<&str>) {
         self.counters.borrow_mut().rejections[rejection as usize] += 1;
         let client = client.map(|client| client.to_string());
-        let (_, _, reason) = Rejection::ALL[rejection as usize];
+        let reason = rejection.reason();
+        let source = client.as_deref().unwrap_or_default();
         let key = cause.unwrap_or(reason);
-        if self
-            .client_log
-            .borrow_mut()
-            .on_failed(client.as_deref().unwrap_or_default(), key, self.now())
-        {
+        if self.client_log.borrow_mut().on_failed(source, key, self.now()) {
             tracing::warn!(client, cause, "closing a client's connection: {reason}");
         }
     }
 
-    /// Logs a warning about a client, unless it was logged recently. A whole fleet may have the same setup, so one client
-    /// stands for all.
+    /// Logs a warning about a client, unless it was logged recently. A whole fleet may have the same setup, so one
+    /// client stands for all.
     pub fn warn(&self, client: IpAddr, text: &str) {
         if self.client_log.borrow_mut().on_failed(text, "", self.now()) {
             tracing::warn!(%client, "{text}");
@@ -162,10 +172,7 @@ impl Worker {
 
     /// Logs why a connection to a member failed, unless the member simply closed it or this was logged recently.
     pub fn log_link_error(&self, member: &str, error: &io::Error) {
-        if matches!(
-            error.kind(),
-            io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset
-        ) {
+        if let io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset = error.kind() {
             return;
         }
         let tls_error = error.get_ref().and_then(|error| error.downcast_ref());
@@ -178,15 +185,19 @@ impl Worker {
 
 /// The clients' tasks.
 impl Worker {
+    /// Registers the task of a client, and returns the key of its session.
     pub fn add_client(&self, waker: Waker) -> SessionKey {
-        SessionKey(self.clients.borrow_mut().insert(Client { waker, notice: None }) as u64)
+        let index = self.clients.borrow_mut().insert(Client { waker, notice: None });
+        SessionKey(index as u64)
     }
 
+    /// Unregisters a client's task, and stops counting the `held_bytes` of its buffers.
     pub fn remove_client(&self, key: SessionKey, held_bytes: usize) {
         self.clients.borrow_mut().remove(key.0 as usize);
         self.memory.borrow_mut().update(key, held_bytes, 0);
     }
 
+    /// Returns and clears the reason for which a client's task was woken, if there is one.
     pub fn take_notice(&self, key: SessionKey) -> Option<Notice> {
         self.clients.borrow_mut()[key.0 as usize].notice.take()
     }
@@ -212,16 +223,14 @@ impl Worker {
 
     /// Completes when a client is evicted. Only that client's task is woken for it.
     pub async fn evicted(&self, key: SessionKey) {
-        poll_fn(|_| {
-            if self.take_notice(key) == Some(Notice::Evicted) {
-                Poll::Ready(())
-            } else {
-                Poll::Pending
-            }
-        })
-        .await;
+        let eviction = poll_fn(|_| match self.take_notice(key) {
+            Some(Notice::Evicted) => Poll::Ready(()),
+            Some(Notice::Wake) | None => Poll::Pending,
+        });
+        eviction.await;
     }
 
+    /// Returns this thread's share of the memory for buffers.
     pub fn buffer_bytes_max(&self) -> usize {
         self.config().buffer_bytes_max / self.threads
     }
@@ -242,37 +251,44 @@ impl Worker {
             let mut checks = self.checks.borrow_mut();
             match action {
                 Action::Connect(name) => {
-                    let target = Target {
-                        name: Rc::clone(&name),
-                        proxy_protocol_port: None,
-                    };
-                    checks.insert(
-                        name,
-                        (
-                            self.link(
-                                target,
-                                Header {
-                                    addresses: None,
-                                    subject: None,
-                                },
-                            ),
-                            self.inbox(),
-                        ),
-                    );
+                    let connection = self.connect_for_checks(&name);
+                    checks.insert(name, connection);
                     self.checker.borrow().wake_by_ref();
                 }
                 Action::Send(name, frame) => {
-                    checks.entry(name).and_modify(|(link, _)| link.send(&[&frame]));
+                    if let Some(connection) = checks.get_mut(&name) {
+                        connection.link.send(&[&frame]);
+                    }
                     self.checker.borrow().wake_by_ref();
                 }
-                Action::Disconnect(name) => drop(checks.remove(&name)),
+                Action::Disconnect(name) => {
+                    checks.remove(&name);
+                }
                 Action::Wake(key) => self.notify(key, Notice::Wake),
                 Action::Config(_, text) => {
                     let is_news = self.membership.borrow_mut().on_config(&text);
-                    self.is_list_stale.update(|is_stale| is_stale || is_news);
+                    if is_news {
+                        self.is_list_stale.set(true);
+                    }
                 }
-                Action::ForgetConfig => drop(self.membership.take()),
+                Action::ForgetConfig => *self.membership.borrow_mut() = Membership::default(),
             }
+        }
+    }
+
+    /// Starts a health connection. It names no client, so it uses the member's ordinary port.
+    fn connect_for_checks(self: &Rc<Self>, name: &Rc<str>) -> HealthConnection {
+        let target = Target {
+            name: Rc::clone(name),
+            proxy_protocol_port: None,
+        };
+        let header = Header {
+            addresses: None,
+            subject: None,
+        };
+        HealthConnection {
+            link: self.link(target, header),
+            inbox: self.inbox(),
         }
     }
 
@@ -280,8 +296,11 @@ impl Worker {
     pub fn poll_checks(self: &Rc<Self>, cx: &mut Context<'_>) -> Poll<()> {
         self.checker.borrow_mut().clone_from(cx.waker());
         let names: Vec<_> = self.checks.borrow().keys().cloned().collect();
-        let busy = names.iter().filter(|name| self.poll_check(name, cx)).count();
-        if busy > 0 { Poll::Ready(()) } else { Poll::Pending }
+        let mut is_busy = false;
+        for name in &names {
+            is_busy |= self.poll_check(name, cx);
+        }
+        if is_busy { Poll::Ready(()) } else { Poll::Pending }
     }
 
     /// Returns whether anything has happened on a health connection.
@@ -302,11 +321,11 @@ impl Worker {
         true
     }
 
-    /// Returns the next frame, or `None` after other progress. Frames are taken one by one, because the pool may replace
-    /// the connection after each.
+    /// Returns the next frame, or `None` after other progress. Frames are taken one by one, because the pool may
+    /// replace the connection after each.
     fn poll_check_frame(&self, name: &str, cx: &mut Context<'_>) -> Poll<io::Result<Option<Vec<u8>>>> {
         let mut checks = self.checks.borrow_mut();
-        let Some((link, inbox)) = checks.get_mut(name) else {
+        let Some(HealthConnection { link, inbox }) = checks.get_mut(name) else {
             return Poll::Pending;
         };
         link.flush(cx);

@@ -1,20 +1,51 @@
 //! Parses the values of the proxy's settings: listen addresses, sizes and durations.
 
+use std::error::Error;
 use std::fmt::Display;
 use std::ops::RangeInclusive;
 
-use client::connect_string::Address;
+use client::connect_string::{Address, ConnectStringError};
 use output::duration;
 
+/// The highest weight of a server.
+pub(super) const WEIGHT_MAX: u32 = 1000;
+/// The metrics port that an error gives as an example.
+const METRICS_PORT_EXAMPLE: u16 = 7001;
+
+/// Why the value of a setting is invalid. Bounds are given as text, because the settings have different number types.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ValueError {
+    #[error(transparent)]
+    Address(#[from] ConnectStringError),
+    #[error("expected a port up to 65535, but found {0}")]
+    Port(String),
+    #[error("expected an address with a port, as in {example}")]
+    NoPort { example: Address },
+    #[error("expected a host and a port, as in one.example:{0}")]
+    NoHost(String),
+    #[error("expected a weight between 1 and {WEIGHT_MAX}")]
+    Weight,
+    #[error(transparent)]
+    Duration(Box<dyn Error + Send + Sync>),
+    #[error("expected a duration from {min} ms to {max} ms")]
+    DurationRange { min: String, max: String },
+    #[error("expected a size, as in 512KiB, 64MiB or 1GB, or a number of bytes")]
+    Size,
+    #[error("expected at least {min} bytes")]
+    TooSmall { min: String },
+    #[error("expected at most {max} bytes")]
+    TooLarge { max: String },
+}
+
 /// Parses the address of a client port. The host defaults to 0.0.0.0, and the port to 2181.
-pub(super) fn client_listen(text: &str) -> Result<Address, String> {
+pub(super) fn client_listen(text: &str) -> Result<Address, ValueError> {
     if !is_port_only(text) {
-        return text.parse::<Address>().map_err(|error| error.to_string());
+        return Ok(text.parse()?);
     }
     let port = text
         .trim_start_matches(':')
         .parse()
-        .map_err(|_| format!("expected a port up to 65535, but found {text}"))?;
+        .map_err(|_| ValueError::Port(text.to_owned()))?;
     Ok(Address {
         host: "0.0.0.0".into(),
         port,
@@ -22,13 +53,14 @@ pub(super) fn client_listen(text: &str) -> Result<Address, String> {
 }
 
 /// Parses the address of the metrics port, which has no default port.
-pub(super) fn metrics_listen(text: &str) -> Result<Address, String> {
+pub(super) fn metrics_listen(text: &str) -> Result<Address, ValueError> {
     let address = client_listen(text)?;
     if text.trim_matches(['[', ']']) == &*address.host {
-        return Err(format!(
-            "expected an address with a port, as in {}",
-            Address { port: 7001, ..address }
-        ));
+        let example = Address {
+            port: METRICS_PORT_EXAMPLE,
+            ..address
+        };
+        return Err(ValueError::NoPort { example });
     }
     Ok(address)
 }
@@ -39,35 +71,45 @@ pub(super) fn is_port_only(text: &str) -> bool {
 }
 
 /// Returns a parser for a duration in whole milliseconds.
-pub(super) fn millis<T>(range: RangeInclusive<T>) -> impl Fn(&str) -> Result<T, String> + Clone
+pub(super) fn millis<T>(range: RangeInclusive<T>) -> impl Fn(&str) -> Result<T, ValueError> + Clone
 where
     T: TryFrom<i64> + PartialOrd + Display + Clone,
 {
     move |text| {
-        let ms = T::try_from(duration::to_millis(duration::millis(text)?))
-            .ok()
-            .filter(|ms| range.contains(ms));
-        ms.ok_or_else(|| format!("expected a duration from {} ms to {} ms", range.start(), range.end()))
+        let parsed = duration::millis(text).map_err(|cause| ValueError::Duration(cause.into()))?;
+        match T::try_from(duration::to_millis(parsed)) {
+            Ok(ms) if range.contains(&ms) => Ok(ms),
+            _ => Err(ValueError::DurationRange {
+                min: range.start().to_string(),
+                max: range.end().to_string(),
+            }),
+        }
     }
 }
 
 /// Returns a parser for a size in bytes, which may have a unit.
-pub(super) fn bytes<T>(range: RangeInclusive<T>) -> impl Fn(&str) -> Result<T, String> + Clone
+pub(super) fn bytes<T>(range: RangeInclusive<T>) -> impl Fn(&str) -> Result<T, ValueError> + Clone
 where
     T: TryFrom<u64> + PartialOrd + Display + Clone,
 {
-    move |text| match T::try_from(
-        size(text).ok_or("expected a size, as in 512KiB, 64MiB or 1GB, or a number of bytes")?,
-    ) {
-        Ok(size) if range.contains(&size) => Ok(size),
-        Ok(size) if size < *range.start() => Err(format!("expected at least {} bytes", range.start())),
-        _ => Err(format!("expected at most {} bytes", range.end())),
+    move |text| {
+        let size = size(text).ok_or(ValueError::Size)?;
+        match T::try_from(size) {
+            Ok(size) if range.contains(&size) => Ok(size),
+            Ok(size) if size < *range.start() => Err(ValueError::TooSmall {
+                min: range.start().to_string(),
+            }),
+            _ => Err(ValueError::TooLarge {
+                max: range.end().to_string(),
+            }),
+        }
     }
 }
 
-/// A single letter is a power of 1024, as in the options of Java and Docker.
+/// Parses a size in bytes. A unit of a single letter is a power of 1024, as in the options of Java and Docker.
 fn size(text: &str) -> Option<u64> {
-    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
+    let unit_start = text.find(char::is_alphabetic).unwrap_or(text.len());
+    let (number, unit) = text.split_at(unit_start);
     let unit_bytes: u32 = match &*unit.trim().to_ascii_lowercase() {
         "" | "b" => return number.trim().parse().ok(),
         "k" | "ki" | "kib" => 1 << 10,
@@ -94,11 +136,14 @@ mod tests {
             ("[::1]:2181", "[::1]:2181"),
         ] {
             assert_eq!(client_listen(text).unwrap().to_string(), expected);
-            assert_eq!(metrics_listen(text), client_listen(text));
+            assert_eq!(metrics_listen(text).unwrap(), client_listen(text).unwrap());
         }
+
         for host in ["127.0.0.1", "localhost", "::1", "[::1]", "0"] {
             assert_eq!(client_listen(host).unwrap().port, 2181);
-            assert!(metrics_listen(host).unwrap_err().contains("with a port"), "{host}");
+
+            let error = metrics_listen(host).unwrap_err();
+            assert!(error.to_string().contains("with a port"), "{host}");
         }
     }
 
@@ -113,6 +158,7 @@ mod tests {
         ] {
             assert_eq!(size(text), Some(expected), "{text}");
         }
+
         for text in [
             "",
             "MiB",

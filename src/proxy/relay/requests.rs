@@ -1,0 +1,141 @@
+//! The path from the client to its member.
+//!
+//! A frame stays in the receive buffer, or in its pieces if it is long, until the session takes it.
+
+use std::rc::Rc;
+use std::task::{Context, Poll};
+
+use ids::Millis;
+use proto::frame::{self, HEADER_LEN, Split};
+
+use super::{OUTBOX_FULL_BYTES, Relay};
+use crate::core::{self, Offer, REQUEST_HEADER_LEN};
+use crate::long_frame::LongFrame;
+use crate::metrics::Rejection;
+use crate::warnings;
+
+/// The longest handshake of a client, in bytes.
+const HANDSHAKE_LEN_MAX: usize = 1024;
+
+impl Relay {
+    /// Receives once from the client, unless its earlier frames must wait. Returns whether anything has happened.
+    pub(super) fn receive_from_client(&mut self, cx: &mut Context<'_>, now: Millis) -> bool {
+        let awaits_memory = self.long_request.as_ref().is_some_and(|request| request.is_waiting);
+        if self.is_drained || self.is_inbox_full() || awaits_memory {
+            return false;
+        }
+
+        let Poll::Ready(received) = self.sockets.client.poll_receive(cx, &mut self.from_client) else {
+            return false;
+        };
+        if matches!(received, Ok(0) | Err(_)) {
+            self.on_drained(now);
+        }
+        true
+    }
+
+    /// Offers the client's complete frames to the session, until one must wait. Returns whether it has taken any.
+    pub(super) fn offer_requests(&mut self, now: Millis) -> bool {
+        let mut has_taken = false;
+        self.is_held_back = false;
+        while !self.from_client.bytes().is_empty() || self.long_request.is_some() {
+            let frame = if let Some(request) = &mut self.long_request {
+                let is_complete = request.fill(&mut self.from_client);
+                if !is_complete {
+                    break;
+                }
+                request.join()
+            } else {
+                match frame::split(self.from_client.bytes(), self.request_len_max()) {
+                    Ok(Split::Frame { body_len }) => &self.from_client.bytes()[HEADER_LEN..][..body_len],
+                    Ok(Split::Partial { total_len }) => {
+                        self.begin_long_request(total_len);
+                        if self.long_request.is_none() {
+                            break;
+                        }
+                        continue;
+                    }
+                    Err(_) => {
+                        self.reject_request(now);
+                        break;
+                    }
+                }
+            };
+
+            let worker = Rc::clone(&self.sockets.worker);
+            let has_room = self.sockets.member.pending_bytes() < OUTBOX_FULL_BYTES;
+            let mut cx = core::Context {
+                pool: &mut worker.pool.borrow_mut(),
+                links: &mut self.sockets,
+                now,
+            };
+
+            let offer = if has_room {
+                self.session.on_client_frame(frame, &mut cx)
+            } else {
+                Offer::Later
+            };
+            if offer == Offer::Later {
+                self.is_held_back = true;
+                break;
+            }
+
+            let client = self.sockets.client.peer_addr().ip();
+            let is_handshake = !self.has_handshake;
+            warnings::check_frame(&worker, client, frame, is_handshake);
+            let total_len = HEADER_LEN + frame.len();
+            self.discard_request(total_len);
+            has_taken = true;
+            self.has_handshake = true;
+        }
+        has_taken
+    }
+
+    /// Sends once to the member. Returns whether more can be sent, or frames that were held back may fit now.
+    pub(super) fn send_to_member(&mut self, cx: &mut Context<'_>) -> bool {
+        let member = &self.sockets.member;
+        let was_full = member.pending_bytes() >= OUTBOX_FULL_BYTES;
+        let can_send_more = member.flush(cx);
+        can_send_more || (was_full && member.pending_bytes() < OUTBOX_FULL_BYTES)
+    }
+
+    /// Returns the limit for the frame at the start of the receive buffer.
+    fn request_len_max(&self) -> usize {
+        let usual_max = if self.has_handshake {
+            self.sockets.worker.config().options.max_request_bytes as usize
+        } else {
+            HANDSHAKE_LEN_MAX
+        };
+        let extensions = self.session.extensions();
+        extensions.frame_len_max(self.from_client.bytes(), usual_max)
+    }
+
+    /// Starts to collect an incomplete frame in pieces, if it is long.
+    fn begin_long_request(&mut self, total_len: usize) {
+        // The limit depends on the opcode, so the frame has not been checked before its header is complete.
+        if self.from_client.bytes().len() >= HEADER_LEN + REQUEST_HEADER_LEN {
+            self.long_request = LongFrame::begin(&mut self.from_client, total_len, HEADER_LEN);
+        }
+    }
+
+    /// Frees the frame that the session has taken.
+    fn discard_request(&mut self, total_len: usize) {
+        if self.long_request.is_some() {
+            self.long_request = None;
+        } else {
+            self.from_client.skip(total_len);
+        }
+    }
+
+    /// Stops reading from a client whose frame exceeds the limit.
+    fn reject_request(&mut self, now: Millis) {
+        let client = self.sockets.client.peer_addr().ip();
+        self.sockets.worker.reject(Some(client), Rejection::RequestLength, None);
+        self.on_drained(now);
+    }
+
+    fn on_drained(&mut self, now: Millis) {
+        self.is_drained = true;
+        self.left_at.get_or_insert(now);
+    }
+}
