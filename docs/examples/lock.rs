@@ -4,24 +4,23 @@ use futures_lite::future;
 use ringkeeper_client::{Client, ClientError, Config, CreateMode};
 use ringkeeper_recipe::{Lock, Mode};
 
+/// Records one billing run, while no other client does.
 pub async fn bill_customers(servers: &str) -> Result<(), ClientError> {
     let client = Client::connect(Config::new(servers)?).await?;
-    let guard = Lock::new(&client, "/billing/lock", Mode::Exclusive, "billing on host-1")
-        .lock()
-        .await?;
+    let lock = Lock::new(&client, "/billing/lock", Mode::Exclusive, "billing on host-1");
+    let guard = lock.lock().await?;
 
     let work = async {
-        println!(
-            "send the fencing token {} with each write to the database",
-            guard.token()
-        );
+        let token = guard.token();
+        println!("send the fencing token {token} with each write to the database");
         // The check makes this transaction fail if the lock has passed to another client.
-        let transaction = client.transaction().check(guard.znode(), None);
-        transaction
+        client
+            .transaction()
+            .check(guard.znode(), None)
             .create("/billing/run-", b"done", CreateMode::PersistentSequential)
             .commit()
-            .await
-            .map(drop)
+            .await?;
+        Ok::<(), ClientError>(())
     };
     let lost = async {
         guard.lost().await;
