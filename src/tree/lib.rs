@@ -98,7 +98,6 @@ pub mod snapshot;
 // Watches.
 pub mod watch;
 pub mod watch_fire;
-mod watch_report;
 
 // Supporting data structures.
 mod acl_table;

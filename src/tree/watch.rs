@@ -9,6 +9,8 @@
 //!
 //! ZooKeeper's *data* table corresponds to the lists `Data` and `Recursive` together, and its *child* table to `Child`.
 
+mod report;
+
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
