@@ -31,22 +31,22 @@ pub(crate) struct AclTable {
     free: Vec<u32>,
     seed: u64,
     /// Whether a snapshot is in progress. While set, no entry is freed and no id is reused.
-    held: bool,
-    /// Entries that lost their last reference while `held` was set.
+    is_held: bool,
+    /// Entries that lost their last reference while `is_held` was set.
     idle: Vec<u32>,
     /// The estimated memory of the entries that have references.
     bytes: u64,
 }
 
 impl AclTable {
+    /// Creates a table with only the open list. `seed` keys the hash, because clients choose the lists.
     pub(crate) fn new(seed: u64) -> AclTable {
-        let by_content = HashTable::new();
         let mut table = AclTable {
             entries: Vec::new(),
-            by_content,
+            by_content: HashTable::new(),
             free: Vec::new(),
             seed,
-            held: false,
+            is_held: false,
             idle: Vec::new(),
             bytes: 0,
         };
@@ -55,6 +55,7 @@ impl AclTable {
         table
     }
 
+    /// Returns the estimated memory of the lists that are in use.
     #[inline]
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
@@ -76,43 +77,46 @@ impl AclTable {
     /// Returns the id of `list`, adding it if necessary. The caller owns one reference.
     pub(crate) fn intern(&mut self, list: &AclList) -> u32 {
         // Fast path: nearly every list is the open list, and prep returns the table's own copy of it.
-        if self
-            .entries
-            .first()
-            .is_some_and(|open| open.list.as_ref() == Some(list))
+        if let Some(open) = self.entries.first()
+            && open.list.as_ref() == Some(list)
         {
             return OPEN;
         }
-        let hash = self.hash_of(list.iter().map(borrow));
-        let entries = &self.entries;
-        if let Some(&id) = self
-            .by_content
-            .find(hash, |&id| entries[id as usize].list.as_ref() == Some(list))
-        {
-            if self.entries[id as usize].references == 0 {
+
+        let hash = self.hash_of(list.iter().map(as_entry));
+        if let Some(id) = self.find_id(hash, list) {
+            let entry = &mut self.entries[id as usize];
+            if entry.references == 0 {
                 self.bytes += memory::of_acl(list);
             }
-            self.entries[id as usize].references += 1;
+            entry.references += 1;
             return id;
         }
+
         self.bytes += memory::of_acl(list);
-        let entry = Entry {
+        let id = self.insert_entry(Entry {
             list: Some(list.clone()),
             references: 1,
-        };
-        let id = match self.free.pop() {
-            Some(id) if !self.held => {
-                self.entries[id as usize] = entry;
-                id
-            }
-            reusable => {
-                self.free.extend(reusable);
-                self.entries.push(entry);
-                u32::try_from(self.entries.len() - 1).expect("fewer lists than nodes")
-            }
-        };
+        });
         self.insert_by_content(hash, id);
         id
+    }
+
+    /// Returns the id of the entry that equals `list`, which has `hash`.
+    fn find_id(&self, hash: u64, list: &AclList) -> Option<u32> {
+        self.by_content.find(hash, |&id| self.list(id) == list).copied()
+    }
+
+    /// Stores an entry under a free id, or under a new one while a snapshot is in progress.
+    fn insert_entry(&mut self, entry: Entry) -> u32 {
+        if !self.is_held
+            && let Some(id) = self.free.pop()
+        {
+            self.entries[id as usize] = entry;
+            return id;
+        }
+        self.entries.push(entry);
+        u32::try_from(self.entries.len() - 1).expect("fewer lists than nodes")
     }
 
     fn insert_by_content(&mut self, hash: u64, id: u32) {
@@ -123,7 +127,7 @@ impl AclTable {
                 .list
                 .as_ref()
                 .expect("only live entries are indexed");
-            hash_entries(seed, list.iter().map(borrow))
+            hash_entries(seed, list.iter().map(as_entry))
         });
     }
 
@@ -132,16 +136,16 @@ impl AclTable {
         let hash = self.hash_of(request.iter().copied());
         let is_same = |&id: &u32| {
             let list = self.list(id);
-            list.len() == request.len() && list.iter().map(borrow).eq(request.iter().copied())
+            list.len() == request.len() && list.iter().map(as_entry).eq(request.iter().copied())
         };
         self.by_content.find(hash, is_same).map(|&id| self.list(id))
     }
 
     /// Returns whether any node uses `list`.
     pub(crate) fn is_used(&self, list: &AclList) -> bool {
-        let is_same = |&id: &u32| self.list(id) == list;
-        let found = self.by_content.find(self.hash_of(list.iter().map(borrow)), is_same);
-        found.is_some_and(|&id| self.entries[id as usize].references > 0)
+        let hash = self.hash_of(list.iter().map(as_entry));
+        self.find_id(hash, list)
+            .is_some_and(|id| self.entries[id as usize].references > 0)
     }
 
     /// Adds a reference to a list that the caller already holds.
@@ -165,11 +169,12 @@ impl AclTable {
         if entry.references > 0 {
             return;
         }
+
         self.bytes -= memory::of_acl(self.list(id));
-        if self.held {
-            self.idle.push(id)
+        if self.is_held {
+            self.idle.push(id);
         } else {
-            self.free_entry(id)
+            self.free_entry(id);
         }
     }
 
@@ -178,7 +183,7 @@ impl AclTable {
             .list
             .take()
             .expect("the last reference frees once");
-        let hash = self.hash_of(list.iter().map(borrow));
+        let hash = self.hash_of(list.iter().map(as_entry));
         self.by_content
             .find_entry(hash, |&other| other == id)
             .expect("live entries are indexed")
@@ -188,14 +193,14 @@ impl AclTable {
 
     /// Stops freeing entries until [`AclTable::release_hold`]. Returns an exclusive upper bound of the existing ids.
     pub(crate) fn hold(&mut self) -> u32 {
-        assert!(!self.held, "one snapshot at a time");
-        self.held = true;
+        assert!(!self.is_held, "one snapshot at a time");
+        self.is_held = true;
         self.entries.len() as u32
     }
 
     /// Frees the entries that became unused since [`AclTable::hold`].
     pub(crate) fn release_hold(&mut self) {
-        self.held = false;
+        self.is_held = false;
         for id in core::mem::take(&mut self.idle) {
             let entry = &self.entries[id as usize];
             if entry.references == 0 && entry.list.is_some() {
@@ -221,7 +226,7 @@ fn hash_entries<'a>(seed: u64, entries: impl Iterator<Item = AclEntry<'a>>) -> u
     })
 }
 
-fn borrow(acl: &Acl) -> AclEntry<'_> {
+fn as_entry(acl: &Acl) -> AclEntry<'_> {
     AclEntry {
         perms: acl.perms,
         scheme: Some(&acl.scheme),
@@ -232,51 +237,43 @@ fn borrow(acl: &Acl) -> AclEntry<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::acl::perms;
+    use crate::fixture::acl_entry;
 
     #[test]
     fn equal_lists_share_an_id_until_the_last_release() {
         let mut table = AclTable::new(1);
         assert_eq!(table.intern(&AclList::open()), OPEN);
-        let first = table.intern(&AclList::anyone(1));
-        assert_eq!(table.intern(&AclList::anyone(1)), first);
+        let first = table.intern(&AclList::anyone(perms::READ));
+        assert_eq!(table.intern(&AclList::anyone(perms::READ)), first);
+
         table.release(first);
         assert!(table.get(first).is_some());
         table.release(first);
         assert!(table.get(first).is_none());
-        assert_eq!(table.intern(&AclList::anyone(2)), first, "the freed id is reused");
-        assert!(
-            table
-                .find(&[AclEntry {
-                    perms: 2,
-                    scheme: Some("world"),
-                    id: Some("anyone")
-                }])
-                .is_some()
+        assert_eq!(
+            table.intern(&AclList::anyone(perms::WRITE)),
+            first,
+            "the freed id is reused"
         );
-        assert!(
-            table
-                .find(&[AclEntry {
-                    perms: 1,
-                    scheme: Some("world"),
-                    id: Some("anyone")
-                }])
-                .is_none()
-        );
+        assert!(table.find(&[acl_entry(perms::WRITE, "world", "anyone")]).is_some());
+        assert!(table.find(&[acl_entry(perms::READ, "world", "anyone")]).is_none());
     }
 
     #[test]
     fn ids_are_not_freed_or_reused_during_a_snapshot() {
         let mut table = AclTable::new(1);
-        let read = table.intern(&AclList::anyone(1));
+        let read = table.intern(&AclList::anyone(perms::READ));
         table.hold();
         table.release(read);
         assert!(table.get(read).is_some());
-        assert_ne!(table.intern(&AclList::anyone(2)), read);
+        assert_ne!(table.intern(&AclList::anyone(perms::WRITE)), read);
         assert_eq!(
-            table.intern(&AclList::anyone(1)),
+            table.intern(&AclList::anyone(perms::READ)),
             read,
             "an unused list keeps its id during a snapshot"
         );
+
         table.release_hold();
         assert!(table.get(read).is_some());
         table.release(read);

@@ -12,21 +12,27 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
-use ids::{SessionId, Zxid};
+use ids::SessionId;
 
 use crate::acl::AclList;
+use crate::built_in::{CONFIG, CONFIG_VERSION, is_built_in};
 use crate::code::Code;
 use crate::effects::{ChangeKind, Effects};
 use crate::node_hashes::NodeHashes;
-use crate::node_ref::NodeRef;
 use crate::path;
 use crate::path_cursor::PathCursor;
-use crate::prep::is_special;
+use crate::quota::usage::Quotas;
 use crate::request::CreateKind;
+use crate::session_table::{LastResume, SessionTable};
 use crate::stat::Stat;
-use crate::tree::{CONFIG, CONFIG_VERSION, LastResume, NewNode, Tree};
+use crate::store::{NewData, NewNode, NodeStore};
 use crate::txn::{CreateTxn, FENCE_MOVE_BIT, SetDataTxn, Txn, TxnOp};
 use crate::znode::{NONE, NodeId};
+
+/// The parent cversion in very old create records, which means the current value plus one.
+const PARENT_CVERSION_UNKNOWN: i32 = -1;
+
+const NO_NODE: OpResult<'static> = OpResult::Error(Code::NoNode.to_i32());
 
 /// The result of a write, from which the reply is built.
 #[derive(Clone, PartialEq, Debug)]
@@ -82,167 +88,151 @@ impl OpResult<'_> {
 
 /// The fields shared by all operations of a transaction.
 #[derive(Clone, Copy)]
-struct Header {
-    session: SessionId,
-    zxid: i64,
-    time: i64,
+pub(crate) struct TxnHeader {
+    pub(crate) session: SessionId,
+    pub(crate) zxid: i64,
+    pub(crate) time: i64,
 }
 
-impl Tree {
-    /// Applies a transaction. `effects` must have been cleared.
-    pub fn apply<'t>(&mut self, txn: &'t Txn, effects: &mut Effects) -> OpResult<'t> {
-        self.apply_hashed(txn, None, effects)
-    }
-
-    /// Like [`Tree::apply`], but uses the node's precomputed `hashes` if given. They contain a node id, so they must
-    /// come from preparing the transaction on this tree or on a clone of it.
-    pub fn apply_hashed<'t>(
-        &mut self,
-        txn: &'t Txn,
-        hashes: Option<NodeHashes>,
-        effects: &mut Effects,
-    ) -> OpResult<'t> {
-        if txn.zxid.epoch() > self.last_zxid.epoch() {
-            self.record_gap(txn.zxid);
-        }
-        let header = Header {
+impl TxnHeader {
+    /// Returns the header of `txn`, with the zxid as a stat stores it.
+    #[inline]
+    pub(crate) fn of(txn: &Txn) -> TxnHeader {
+        TxnHeader {
             session: txn.session,
             zxid: txn.zxid.to_wire(),
             time: txn.time,
-        };
-        let result = match &txn.op {
-            TxnOp::Multi(ops) => self.apply_multi(header, ops, effects),
-            TxnOp::Create(create) => self.create(header, create, hashes, effects),
-            TxnOp::SetData(set) => self
-                .set_data(header, set, hashes, effects)
-                .map_or_else(no_node, OpResult::DataSet),
+        }
+    }
+}
+
+/// Applies one transaction to the parts of a tree that it borrows.
+pub(crate) struct Applier<'a> {
+    pub(crate) store: &'a mut NodeStore,
+    pub(crate) quotas: &'a mut Quotas,
+    pub(crate) sessions: &'a mut SessionTable,
+    pub(crate) effects: &'a mut Effects,
+    pub(crate) header: TxnHeader,
+}
+
+impl Applier<'_> {
+    /// Applies the transaction's operation. `hashes` belong to the node of a create or setData.
+    #[inline]
+    pub(crate) fn apply<'t>(&mut self, txn: &'t Txn, hashes: Option<NodeHashes>) -> OpResult<'t> {
+        match &txn.op {
+            TxnOp::Multi(ops) => self.multi(ops),
+            TxnOp::Create(create) => self.create(create, hashes),
+            TxnOp::SetData(set) => self.set_data(set, hashes).map_or_else(|| NO_NODE, OpResult::DataSet),
             TxnOp::Error(code) => {
-                if txn.is_fence() && txn.cxid.to_i32() & FENCE_MOVE_BIT == 0 && self.has_session(txn.session) {
-                    self.resumes.insert(txn.session.to_i64(), LastResume::Fenced(txn.zxid));
+                let is_resume_by_client = txn.is_fence() && txn.cxid.to_i32() & FENCE_MOVE_BIT == 0;
+                if is_resume_by_client {
+                    self.sessions.record_resume(txn.session, LastResume::Fenced(txn.zxid));
                 }
                 OpResult::Error(*code)
             }
-            op => self.apply_op(header, op, effects),
-        };
-        self.last_zxid = self.last_zxid.max(txn.zxid);
-        if let Some(expected) = txn.digest
-            && self.options.digest
-        {
-            let actual = self.digest();
-            self.digest_check.record(txn.zxid, actual.wrapping_sub(expected));
-            if actual != expected {
-                effects.set_digest_mismatch(expected, actual);
-            }
+            op => self.apply_op(op),
         }
-        result
     }
 
-    /// Writes the committed configuration to `/zookeeper/config` without a transaction.
-    ///
-    /// Every member does this to its own tree, as ZooKeeper does when it starts serving. The digest excludes that node.
-    /// `version` is the configuration's version, and is used as the zxid.
-    pub fn set_config(&mut self, text: &str, version: Zxid, time: i64) {
-        let header = Header {
-            session: SessionId::NONE,
-            zxid: version.to_wire(),
-            time,
-        };
-        let data = Some(Bytes::copy_from_slice(text.as_bytes()));
+    /// Replaces the text of the configuration node.
+    pub(crate) fn set_config(&mut self, text: &str) {
         let set = SetDataTxn {
             path: CONFIG.into(),
-            data,
+            data: Some(Bytes::copy_from_slice(text.as_bytes())),
             version: CONFIG_VERSION,
         };
-        self.set_data(header, &set, None, &mut Effects::without_changes())
+        self.set_data(&set, None)
             .expect("the node is built in and cannot be deleted");
     }
 
-    fn apply_multi<'t>(&mut self, header: Header, ops: &'t [TxnOp], effects: &mut Effects) -> OpResult<'t> {
-        let is_failed = ops.iter().any(|op| matches!(op, TxnOp::Error(_)));
-        let apply = |op: &'t TxnOp| match op {
-            TxnOp::Error(code) => OpResult::Error(*code),
-            _ if is_failed => OpResult::Error(Code::Ok.to_i32()),
-            op => self.apply_op(header, op, effects),
-        };
-        OpResult::Multi(ops.iter().map(apply).collect())
+    fn multi<'t>(&mut self, ops: &'t [TxnOp]) -> OpResult<'t> {
+        let is_failed = ops.iter().any(TxnOp::is_error);
+
+        let mut results = Vec::with_capacity(ops.len());
+        for op in ops {
+            let result = match op {
+                TxnOp::Error(code) => OpResult::Error(*code),
+                _ if is_failed => OpResult::Error(Code::Ok.to_i32()),
+                op => self.apply_op(op),
+            };
+            results.push(result);
+        }
+        OpResult::Multi(results)
     }
 
-    fn apply_op<'t>(&mut self, header: Header, op: &'t TxnOp, effects: &mut Effects) -> OpResult<'t> {
+    /// Applies an operation for which no hashes were computed in advance.
+    fn apply_op<'t>(&mut self, op: &'t TxnOp) -> OpResult<'t> {
         match op {
             TxnOp::Error(code) => OpResult::Error(*code),
-            TxnOp::CreateSession { timeout_ms } => {
-                self.sessions.insert(header.session.to_i64(), *timeout_ms);
-                OpResult::SessionCreated {
-                    timeout_ms: *timeout_ms,
-                }
+            &TxnOp::CreateSession { timeout_ms } => {
+                self.sessions.open(self.header.session, timeout_ms);
+                OpResult::SessionCreated { timeout_ms }
             }
             TxnOp::CloseSession { paths } => {
-                self.close_session(header, paths.as_deref().unwrap_or_default(), effects);
+                self.close_session(paths.as_deref().unwrap_or_default());
                 OpResult::SessionClosed
             }
-            TxnOp::Create(create) => self.create(header, create, None, effects),
-            TxnOp::Delete { path } | TxnOp::DeleteContainer { path } => self.delete(header, path, effects),
-            TxnOp::SetData(set) => self
-                .set_data(header, set, None, effects)
-                .map_or_else(no_node, OpResult::DataSet),
+            TxnOp::Create(create) => self.create(create, None),
+            TxnOp::Delete { path } | TxnOp::DeleteContainer { path } => self.delete(path),
+            TxnOp::SetData(set) => self.set_data(set, None).map_or_else(|| NO_NODE, OpResult::DataSet),
             TxnOp::Reconfig(set) => {
                 let text = set.data.as_deref().unwrap_or_default();
-                match self.set_data(header, set, None, effects) {
-                    Ok(stat) => OpResult::Reconfigured { text, stat },
-                    Err(()) => no_node(()),
+                match self.set_data(set, None) {
+                    Some(stat) => OpResult::Reconfigured { text, stat },
+                    None => NO_NODE,
                 }
             }
             TxnOp::SetAcl { path, acl, version } => self.set_acl(path, acl, *version),
             TxnOp::Check { .. } => OpResult::Checked,
-            TxnOp::Multi(_) => OpResult::Error(Code::MarshallingError.to_i32()), // ZooKeeper does not allow nested multis.
+            // ZooKeeper does not allow nested multis.
+            TxnOp::Multi(_) => OpResult::Error(Code::MarshallingError.to_i32()),
         }
     }
 
-    fn create<'t>(
-        &mut self,
-        header: Header,
-        txn: &'t CreateTxn,
-        hashes: Option<NodeHashes>,
-        effects: &mut Effects,
-    ) -> OpResult<'t> {
-        let changed = self.changed_node(hashes);
-        let Some(parent) = changed.map(|parent| parent.id).or_else(|| self.find_parent(&txn.path)) else {
-            return no_node(());
+    fn create<'t>(&mut self, txn: &'t CreateTxn, hashes: Option<NodeHashes>) -> OpResult<'t> {
+        let (parent, parent_digest) = match self.store.changed_node(hashes) {
+            Some(parent) => (parent.id, Some(parent.digest)),
+            None if let Some(parent) = self.find_parent(&txn.path) => (parent, None),
+            None => return NO_NODE,
         };
-        let data = txn.data.as_deref();
-        let shared = txn.data.as_ref();
-        let stat = txn.stat(self.options.owners, header.session, header.zxid, header.time);
-        let hashes = hashes.unwrap_or_else(|| self.hasher().node(&txn.path, data, &stat));
-        if let Some(existing) = self.find_hashed(&txn.path, hashes.path_hash) {
+
+        let TxnHeader { session, zxid, time } = self.header;
+        let stat = txn.stat(self.store.options().owners, session, zxid, time);
+        let hashes = hashes.unwrap_or_else(|| self.store.hasher().node(&txn.path, txn.data.as_deref(), &stat));
+
+        if let Some(existing) = self.store.nodes().find_hashed(&txn.path, hashes.path_hash) {
             // This is a replay over a fuzzy snapshot, which may have lacked the node's ACL list. If the node was
             // deleted and recreated during the snapshot, the parent may have been copied before this create, so update
             // it too. ZooKeeper does that only for type 1.
-            self.replace_acl(existing, &txn.acl);
-            self.advance_parent(header, parent, txn.parent_cversion, None);
+            self.store.replace_acl(existing, &txn.acl);
+            self.advance_parent(parent, txn.parent_cversion, None);
             return OpResult::Error(Code::NodeExists.to_i32());
         }
-        self.advance_parent(header, parent, txn.parent_cversion, changed.map(|parent| parent.digest));
-        let acl = self.acls.intern(&txn.acl);
-        let id = self.attach(
-            parent,
-            NewNode {
-                path: &txn.path,
-                hashes,
-                data,
-                shared,
-                acl,
-                stat,
-            },
-        );
-        effects.on_child_created(&txn.path, self.slab[parent].child_count());
+
+        self.advance_parent(parent, txn.parent_cversion, parent_digest);
+        let data = NewData::shared(txn.data.as_ref());
+        let acl = self.store.acls_mut().intern(&txn.acl);
+        let node = NewNode {
+            path: &txn.path,
+            hashes,
+            data,
+            acl,
+            stat,
+        };
+        let id = self.store.attach(parent, node);
+
         // As in ZooKeeper, read the stat before a quota stats node receives its first count.
-        let stat = NodeRef { tree: self, id }.stat();
-        self.quota_created(&txn.path, data.map_or(0, <[u8]>::len));
-        if !effects.skips_changes() {
-            let acl = self.acls.list(acl);
-            let parent_acl = self.acls.list(self.slab[parent].acl);
-            effects.push(ChangeKind::Created, &txn.path, acl, Some(parent_acl));
+        let stat = self.store.stat(id);
+        self.quotas.on_created(self.store, &txn.path, data.len());
+
+        self.effects
+            .on_child_created(&txn.path, self.store.node(parent).child_count());
+        if !self.effects.skips_changes() {
+            let acl = self.store.acls().list(acl);
+            let parent_acl = self.store.acl_of(parent);
+            self.effects.push(ChangeKind::Created, &txn.path, acl, Some(parent_acl));
         }
+
         OpResult::Created {
             kind: txn.kind,
             path: &txn.path,
@@ -257,50 +247,61 @@ impl Tree {
         if !node_path.starts_with('/') || is_nameless {
             return None;
         }
-        self.find(path::split(node_path).0)
+        self.store.nodes().find(path::parent(node_path))
     }
 
     /// Updates the parent's cversion and pzxid after a create, unless that would lower the cversion. `digest` is the
     /// parent's resulting digest, if known.
-    fn advance_parent(&mut self, header: Header, parent: NodeId, recorded_cversion: i32, digest: Option<u64>) {
-        let current = self.slab[parent].cversion();
-        let cversion = if recorded_cversion == -1 {
-            current.wrapping_add(1)
-        } else {
-            recorded_cversion
+    fn advance_parent(&mut self, parent: NodeId, recorded_cversion: i32, digest: Option<u64>) {
+        let current = self.store.node(parent).cversion();
+        let cversion = match recorded_cversion {
+            PARENT_CVERSION_UNKNOWN => current.wrapping_add(1),
+            recorded => recorded,
         };
+
         if cversion > current {
-            self.change_to(parent, digest, |tree| {
-                let inner = tree.slab[parent].extra_mut();
-                inner.cversion = cversion;
-                inner.pzxid = header.zxid;
+            self.store.change_stat(parent, digest, |node| {
+                let extra = node.extra_mut();
+                extra.cversion = cversion;
+                extra.pzxid = self.header.zxid;
             });
         }
     }
 
-    fn delete(&mut self, header: Header, node_path: &str, effects: &mut Effects) -> OpResult<'static> {
+    fn delete(&mut self, node_path: &str) -> OpResult<'static> {
         // A leader never deletes a built-in node: prep rejects that, here and in ZooKeeper.
-        let Some(parent) = self.find_parent(node_path).filter(|_| !is_special(node_path)) else {
-            return no_node(());
-        };
-        // Update the parent's pzxid even if the node no longer exists.
-        if header.zxid > self.slab[parent].pzxid() {
-            self.change(parent, |tree| tree.slab[parent].extra_mut().pzxid = header.zxid);
+        if is_built_in(node_path) {
+            return NO_NODE;
         }
-        let Some(id) = self.find(node_path) else {
-            return no_node(());
+        let Some(parent) = self.find_parent(node_path) else {
+            return NO_NODE;
+        };
+
+        // Update the parent's pzxid even if the node no longer exists.
+        let zxid = self.header.zxid;
+        if zxid > self.store.node(parent).pzxid() {
+            self.store
+                .change_stat(parent, None, |node| node.extra_mut().pzxid = zxid);
+        }
+
+        let Some(id) = self.store.nodes().find(node_path) else {
+            return NO_NODE;
         };
         self.detach_descendants(id);
-        let acl = (!effects.skips_changes()).then(|| self.acls.list(self.slab[id].acl).clone());
-        let node = self.detach(id, node_path);
-        self.quota_deleted(node_path, node.data_len());
-        if let Some(acl) = acl {
-            effects.push(
-                ChangeKind::Deleted,
-                node_path,
-                &acl,
-                Some(self.acls.list(self.slab[parent].acl)),
-            );
+
+        // Detaching the node may free its list.
+        let last_acl = if self.effects.skips_changes() {
+            None
+        } else {
+            Some(self.store.acl_of(id).clone())
+        };
+        let node = self.store.detach(id, node_path);
+        self.quotas.on_deleted(self.store, node_path, node.data_len());
+
+        if let Some(acl) = last_acl {
+            let parent_acl = self.store.acl_of(parent);
+            self.effects
+                .push(ChangeKind::Deleted, node_path, &acl, Some(parent_acl));
         }
         OpResult::Deleted
     }
@@ -309,83 +310,78 @@ impl Tree {
     ///
     /// Prep never deletes a node with children, but a fuzzy ZooKeeper snapshot may contain children that are created
     /// later in the log. Their own records recreate them during replay.
-    fn detach_descendants(&mut self, id: NodeId) {
-        let mut at = id;
-        let mut place = PathCursor::default();
-        while self.slab[id].first_child() != NONE {
-            while self.slab[at].first_child() != NONE {
-                at = self.slab[at].first_child();
+    fn detach_descendants(&mut self, top: NodeId) {
+        let mut id = top;
+        let mut cursor = PathCursor::default();
+        while self.store.node(top).first_child() != NONE {
+            // Descend to a leaf.
+            while self.store.node(id).first_child() != NONE {
+                id = self.store.node(id).first_child();
             }
-            let parent = self.slab[at].parent;
-            let node_path = place.move_to(&self.slab, at).to_owned();
-            self.before_change(parent);
-            place.leave(&self.slab, at);
-            let node = self.detach(at, &node_path);
-            self.quota_deleted(&node_path, node.data_len());
-            at = parent;
+
+            let parent = self.store.node(id).parent;
+            let node_path = cursor.move_to(self.store.nodes().slab(), id).to_owned();
+            self.store.before_change(parent);
+            cursor.leave(self.store.nodes().slab(), id);
+
+            let node = self.store.detach(id, &node_path);
+            self.quotas.on_deleted(self.store, &node_path, node.data_len());
+            id = parent;
         }
     }
 
-    fn set_data(
-        &mut self,
-        header: Header,
-        txn: &SetDataTxn,
-        hashes: Option<NodeHashes>,
-        effects: &mut Effects,
-    ) -> Result<Stat, ()> {
-        let path_hash = || hashes.map_or_else(|| self.hash_of(&txn.path), |hashes| hashes.path_hash);
-        let known = self.changed_node(hashes).map(|node| node.id);
-        let id = known.or_else(|| self.find_hashed(&txn.path, path_hash())).ok_or(())?;
-        let data = txn.data.as_deref();
-        let shared = txn.data.as_ref();
-        let before = self.slab[id].data_len() as i64;
-        self.change_to(id, hashes.map(|hashes| hashes.digest), |tree| {
-            tree.replace_data(id, &txn.path, (data, shared), hashes.map(|hashes| hashes.content_crc));
-            let node = &mut tree.slab[id];
+    /// Replaces a node's data. Returns its new stat, or `None` if the node does not exist.
+    fn set_data(&mut self, txn: &SetDataTxn, hashes: Option<NodeHashes>) -> Option<Stat> {
+        let id = match (self.store.changed_node(hashes), &hashes) {
+            (Some(node), _) => node.id,
+            (None, Some(hashes)) => self.store.nodes().find_hashed(&txn.path, hashes.path_hash)?,
+            (None, None) => self.store.nodes().find(&txn.path)?,
+        };
+
+        let data = NewData::shared(txn.data.as_ref());
+        let old_len = self.store.node(id).data_len();
+        self.store.change_data(id, &txn.path, data, hashes.as_ref(), |node| {
             node.version = txn.version;
-            node.mzxid = header.zxid;
-            node.mtime = header.time;
+            node.mzxid = self.header.zxid;
+            node.mtime = self.header.time;
         });
-        let stat = NodeRef { tree: self, id }.stat();
-        self.quota_used(&txn.path, data.map_or(0, |data| data.len() as i64) - before, 0);
-        if !effects.skips_changes() {
-            effects.push(
-                ChangeKind::DataChanged,
-                &txn.path,
-                self.acls.list(self.slab[id].acl),
-                None,
-            );
+        let stat = self.store.stat(id);
+
+        self.quotas.on_resized(self.store, &txn.path, old_len, data.len());
+        if !self.effects.skips_changes() {
+            self.effects
+                .push(ChangeKind::DataChanged, &txn.path, self.store.acl_of(id), None);
         }
-        Ok(stat)
+        Some(stat)
     }
 
     fn set_acl(&mut self, node_path: &str, acl: &AclList, version: i32) -> OpResult<'static> {
-        let Some(id) = self.find(node_path) else {
-            return no_node(());
+        let Some(id) = self.store.nodes().find(node_path) else {
+            return NO_NODE;
         };
-        self.replace_acl(id, acl);
-        self.change(id, |tree| tree.slab[id].extra_mut().aversion = version);
-        OpResult::AclSet(NodeRef { tree: self, id }.stat())
+        self.store.replace_acl(id, acl);
+        self.store
+            .change_stat(id, None, |node| node.extra_mut().aversion = version);
+        OpResult::AclSet(self.store.stat(id))
     }
 
-    fn close_session(&mut self, header: Header, listed: &[Box<str>], effects: &mut Effects) {
-        self.sessions.remove(&header.session.to_i64());
-        self.resumes.remove(&header.session.to_i64());
+    fn close_session(&mut self, listed: &[Box<str>]) {
+        let session = self.header.session;
+        self.sessions.close(session);
         for node_path in listed {
-            self.delete(header, node_path, effects);
+            self.delete(node_path);
         }
+
         // Delete the ephemerals that are not listed. Old logs have no list, and during replay the tree may contain more
         // than the list.
-        let rest: Vec<String> = self.ephemerals_of(header.session, "").collect();
-        for node_path in rest {
-            self.delete(header, &node_path, effects);
+        let ids = self.store.owned().of_session(session);
+        let unlisted: Vec<String> = ids.map(|id| self.store.nodes().path_of(id)).collect();
+        for node_path in unlisted {
+            self.delete(&node_path);
         }
-        effects.set_closed_session(header.session);
-    }
-}
 
-fn no_node(_: ()) -> OpResult<'static> {
-    OpResult::Error(Code::NoNode.to_i32())
+        self.effects.set_closed_session(session);
+    }
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! A chunked arena for small records, and a sharded hash table of arena indexes.
 //!
-//! Growing the arena copies no records, and a chunk that was full is freed with its last record. Sharding keeps each rehash short.
+//! Growing the arena copies no records, and a chunk that was full is freed with its last record. Sharding keeps each
+//! rehash short.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -8,7 +9,8 @@ use core::ops::{Index, IndexMut};
 
 use hashbrown::HashTable;
 
-const CHUNK: usize = 1024;
+/// The number of slots in a chunk.
+const CHUNK_LEN: usize = 1024;
 
 /// Indexed slots of `T`. A freed slot holds the default value until it is reused.
 #[derive(Debug)]
@@ -27,11 +29,12 @@ struct Chunk<T> {
 
 impl<T> Chunk<T> {
     fn is_full(&self) -> bool {
-        self.slots.len() == CHUNK && self.free.is_empty()
+        self.slots.len() == CHUNK_LEN && self.free.is_empty()
     }
 }
 
 impl<T: Default> Arena<T> {
+    /// Creates an arena without allocating.
     pub(crate) fn new() -> Arena<T> {
         Arena {
             chunks: Vec::new(),
@@ -39,36 +42,40 @@ impl<T: Default> Arena<T> {
         }
     }
 
+    /// Stores a value in a free slot, and returns the slot's index.
     pub(crate) fn insert(&mut self, value: T) -> u32 {
         if self.open.is_empty() {
             self.open.push(self.chunks.len());
             self.chunks.push(Chunk::default());
         }
+
         let number = self.open[self.open.len() - 1];
         let chunk = &mut self.chunks[number];
         let offset = chunk.free.pop().map_or(chunk.slots.len(), usize::from);
         if offset < chunk.slots.len() {
             chunk.slots[offset] = value;
         } else {
-            chunk.slots.reserve_exact(CHUNK - offset);
+            chunk.slots.reserve_exact(CHUNK_LEN - offset);
             chunk.slots.push(value);
         }
         if chunk.is_full() {
             self.open.pop();
         }
-        u32::try_from(number * CHUNK + offset).expect("the slot index fits in u32")
+        u32::try_from(number * CHUNK_LEN + offset).expect("the slot index fits in u32")
     }
 
-    pub(crate) fn remove(&mut self, at: u32) -> T {
-        let number = at as usize / CHUNK;
-        let offset = at as usize % CHUNK;
+    /// Frees a slot, and returns its value.
+    pub(crate) fn remove(&mut self, slot: u32) -> T {
+        let number = slot as usize / CHUNK_LEN;
+        let offset = slot as usize % CHUNK_LEN;
         let chunk = &mut self.chunks[number];
         if chunk.is_full() {
             self.open.push(number);
         }
+
         let value = core::mem::take(&mut chunk.slots[offset]);
         chunk.free.push(offset as u16);
-        if chunk.free.len() == CHUNK {
+        if chunk.free.len() == CHUNK_LEN {
             *chunk = Chunk::default();
         }
         value
@@ -76,34 +83,39 @@ impl<T: Default> Arena<T> {
 
     /// Returns a number above the index of every value.
     pub(crate) fn bound(&self) -> u32 {
-        let bound = self
-            .chunks
-            .last()
-            .map_or(0, |last| (self.chunks.len() - 1) * CHUNK + last.slots.len());
+        let Some(last) = self.chunks.last() else {
+            return 0;
+        };
+        let bound = (self.chunks.len() - 1) * CHUNK_LEN + last.slots.len();
         u32::try_from(bound).expect("the slot index fits in u32")
     }
 
     /// Returns the value in a slot, which may be freed, or `None` if the slot is not allocated.
-    pub(crate) fn get(&self, at: u32) -> Option<&T> {
-        self.chunks.get(at as usize / CHUNK)?.slots.get(at as usize % CHUNK)
+    pub(crate) fn get(&self, slot: u32) -> Option<&T> {
+        self.chunks
+            .get(slot as usize / CHUNK_LEN)?
+            .slots
+            .get(slot as usize % CHUNK_LEN)
     }
 }
 
 impl<T> Index<u32> for Arena<T> {
     type Output = T;
 
-    fn index(&self, at: u32) -> &T {
-        &self.chunks[at as usize / CHUNK].slots[at as usize % CHUNK]
+    fn index(&self, slot: u32) -> &T {
+        &self.chunks[slot as usize / CHUNK_LEN].slots[slot as usize % CHUNK_LEN]
     }
 }
 
 impl<T> IndexMut<u32> for Arena<T> {
-    fn index_mut(&mut self, at: u32) -> &mut T {
-        &mut self.chunks[at as usize / CHUNK].slots[at as usize % CHUNK]
+    fn index_mut(&mut self, slot: u32) -> &mut T {
+        &mut self.chunks[slot as usize / CHUNK_LEN].slots[slot as usize % CHUNK_LEN]
     }
 }
 
+/// The number of hash bits that select the shard, and the position of the lowest of them.
 const SHARD_BITS: u32 = 8;
+const SHARD_SHIFT: u32 = 40;
 
 /// A sharded hash table of slot indexes.
 #[derive(Debug)]
@@ -112,29 +124,33 @@ pub(crate) struct ShardedTable {
 }
 
 impl ShardedTable {
+    /// Creates a table whose shards are all empty.
     pub(crate) fn new() -> ShardedTable {
         ShardedTable {
             tables: (0..1 << SHARD_BITS).map(|_| HashTable::new()).collect(),
         }
     }
 
-    pub(crate) fn find(&self, hash: u64, is_it: impl Fn(u32) -> bool) -> Option<u32> {
-        self.tables[shard_of(hash)].find(hash, |&at| is_it(at)).copied()
+    /// Returns the slot with this hash for which `is_match` holds.
+    pub(crate) fn find(&self, hash: u64, is_match: impl Fn(u32) -> bool) -> Option<u32> {
+        self.tables[shard_of(hash)].find(hash, |&slot| is_match(slot)).copied()
     }
 
-    pub(crate) fn insert(&mut self, hash: u64, at: u32, hash_of: impl Fn(u32) -> u64) {
-        self.tables[shard_of(hash)].insert_unique(hash, at, |&other| hash_of(other));
+    /// Adds a slot that is not in the table. `hash_of` returns the hash of any slot, for growing a shard.
+    pub(crate) fn insert(&mut self, hash: u64, slot: u32, hash_of: impl Fn(u32) -> u64) {
+        self.tables[shard_of(hash)].insert_unique(hash, slot, |&other| hash_of(other));
     }
 
-    pub(crate) fn remove(&mut self, hash: u64, at: u32) {
-        let entry = self.tables[shard_of(hash)].find_entry(hash, |&other| other == at);
+    /// Removes a slot, which must be in the table under `hash`.
+    pub(crate) fn remove(&mut self, hash: u64, slot: u32) {
+        let entry = self.tables[shard_of(hash)].find_entry(hash, |&other| other == slot);
         entry.expect("the removed slot is in the table").remove();
     }
 }
 
 /// Picks the shard from the middle bits, because the tables use the low bits for the bucket and the top 7 for the tag.
 fn shard_of(hash: u64) -> usize {
-    (hash >> 40) as usize & ((1 << SHARD_BITS) - 1)
+    (hash >> SHARD_SHIFT) as usize & ((1 << SHARD_BITS) - 1)
 }
 
 #[cfg(test)]
@@ -144,17 +160,19 @@ mod tests {
     #[test]
     fn empty_chunks_are_freed_and_their_slots_are_used_again() {
         let mut arena = Arena::new();
-        let slots: Vec<u32> = (0..3 * CHUNK).map(|value| arena.insert(value)).collect();
-        for &at in &slots[..3 * CHUNK - 1] {
-            assert_eq!(arena.remove(at), at as usize);
+        let slots: Vec<u32> = (0..3 * CHUNK_LEN).map(|value| arena.insert(value)).collect();
+        for &slot in &slots[..3 * CHUNK_LEN - 1] {
+            assert_eq!(arena.remove(slot), slot as usize);
         }
         assert_eq!(
             arena.chunks.iter().map(|chunk| chunk.slots.capacity()).sum::<usize>(),
-            CHUNK
+            CHUNK_LEN
         );
-        assert_eq!((arena.get(0), arena.bound() as usize), (None, 3 * CHUNK));
-        let mut again: Vec<u32> = (1..3 * CHUNK).map(|value| arena.insert(value)).collect();
+        assert_eq!(arena.get(0), None);
+        assert_eq!(arena.bound() as usize, 3 * CHUNK_LEN);
+
+        let mut again: Vec<u32> = (1..3 * CHUNK_LEN).map(|value| arena.insert(value)).collect();
         again.sort_unstable();
-        assert_eq!(again, slots[..3 * CHUNK - 1]);
+        assert_eq!(again, slots[..3 * CHUNK_LEN - 1]);
     }
 }

@@ -15,58 +15,75 @@ use crate::znode::{NodeId, ROOT, Slab};
 /// Descendant count changes that have not yet been propagated to the root.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct PendingCounts {
-    chain: Vec<(NodeId, i32)>,
+    chain: Vec<PendingCount>,
+}
+
+/// A change that has yet to be added to the counts of a node and its ancestors.
+#[derive(Clone, Copy, Debug)]
+struct PendingCount {
+    node: NodeId,
+    change: i32,
 }
 
 impl PendingCounts {
     /// Records `change` more descendants of `parent`. A leaf that is being deleted must still be in the slab.
     pub(crate) fn count(&mut self, slab: &mut Slab, parent: NodeId, change: i32) {
-        while let Some((at, uncounted)) = self.chain.last_mut() {
-            if *at == parent {
-                *uncounted += change;
+        while let Some(deepest) = self.chain.last_mut() {
+            if deepest.node == parent {
+                deepest.change += change;
                 return;
             }
-            if parent != ROOT && slab[parent].parent == *at {
+
+            let extends_chain = parent != ROOT && slab[parent].parent == deepest.node;
+            if extends_chain {
                 break;
             }
             self.flush_deepest(slab);
         }
-        self.chain.push((parent, change));
+        self.chain.push(PendingCount { node: parent, change });
     }
 
     /// Adds the deepest entry to its node's count, and merges it into the parent's entry.
     fn flush_deepest(&mut self, slab: &mut Slab) {
-        let Some((id, change)) = self.chain.pop() else { return };
-        let inner = slab[id].extra_mut();
-        inner.descendants = inner
-            .descendants
+        let Some(PendingCount { node, change }) = self.chain.pop() else {
+            return;
+        };
+        let descendants = &mut slab[node].extra_mut().descendants;
+        *descendants = descendants
             .checked_add_signed(change)
             .expect("a descendant count never goes negative");
-        if id == ROOT {
+        if node == ROOT {
             return;
         }
-        let parent = slab[id].parent;
+
+        let parent = slab[node].parent;
         match self.chain.last_mut() {
-            Some((at, uncounted)) => {
-                assert_eq!(*at, parent, "pending entries form one chain");
-                *uncounted += change;
+            Some(deepest) => {
+                assert_eq!(deepest.node, parent, "pending entries form one chain");
+                deepest.change += change;
             }
-            None => self.chain.push((parent, change)),
+            None => self.chain.push(PendingCount { node: parent, change }),
         }
     }
 
     /// Returns the amount not yet added to the count of `id`.
     pub(crate) fn pending_for(&self, slab: &Slab, id: NodeId) -> i32 {
-        let sum = |entries: &[(NodeId, i32)]| entries.iter().map(|(_, change)| change).sum();
-        if let Some(place) = self.chain.iter().position(|(at, _)| *at == id) {
-            return sum(&self.chain[place..]);
+        if let Some(position) = self.chain.iter().position(|entry| entry.node == id) {
+            return total(&self.chain[position..]);
         }
-        let Some(&(mut at, _)) = self.chain.first() else {
+
+        // A node outside the chain is affected only if it is above the chain.
+        let Some(top) = self.chain.first() else {
             return 0;
         };
-        while at != ROOT && at != id {
-            at = slab[at].parent;
+        let mut ancestor = top.node;
+        while ancestor != ROOT && ancestor != id {
+            ancestor = slab[ancestor].parent;
         }
-        if at == id { sum(&self.chain) } else { 0 }
+        if ancestor == id { total(&self.chain) } else { 0 }
     }
+}
+
+fn total(entries: &[PendingCount]) -> i32 {
+    entries.iter().map(|entry| entry.change).sum()
 }

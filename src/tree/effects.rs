@@ -44,7 +44,7 @@ pub struct NodeChange<'e> {
 impl<'e> NodeChange<'e> {
     /// Returns the parent's path.
     pub fn parent_path(&self) -> &'e str {
-        path::split(self.path).0
+        path::parent(self.path)
     }
 }
 
@@ -93,8 +93,8 @@ impl Effects {
     }
 
     /// Sets whether node changes are skipped. They are not needed while no watch is registered.
-    pub fn set_skips_changes(&mut self, is_deaf: bool) {
-        self.skips_changes = is_deaf;
+    pub fn set_skips_changes(&mut self, skips_changes: bool) {
+        self.skips_changes = skips_changes;
     }
 
     /// Clears the effects for the next transaction, keeping the buffers.
@@ -137,21 +137,25 @@ impl Effects {
         self.digest_mismatch
     }
 
-    /// Returns the path and the number of children of a node, if a create has taken that number to a large power of two.
+    /// Returns the path and the number of children of a node, if a create has taken that number to a large power of
+    /// two.
     pub fn wide_parent(&self) -> Option<(&str, u32)> {
         self.wide_parent.as_ref().map(|(path, count)| (path.as_str(), *count))
     }
 
+    /// Records the parent of a new `child` as wide, if it now has a large power of two of children.
     pub(crate) fn on_child_created(&mut self, child: &str, child_count: u32) {
         if child_count >= WIDE_CHILDREN_MIN && child_count.is_power_of_two() {
-            self.wide_parent = Some((path::split(child).0.into(), child_count));
+            self.wide_parent = Some((path::parent(child).into(), child_count));
         }
     }
 
+    /// Returns whether node changes are skipped, so that the caller need not look up their ACLs.
     pub(crate) fn skips_changes(&self) -> bool {
         self.skips_changes
     }
 
+    /// Records a change, unless changes are skipped. `parent_acl` is `None` if the parent is not affected.
     pub(crate) fn push(&mut self, kind: ChangeKind, path: &str, acl: &AclList, parent_acl: Option<&AclList>) {
         if self.skips_changes {
             return;
@@ -166,10 +170,12 @@ impl Effects {
         });
     }
 
+    /// Records that the transaction has closed `session`.
     pub(crate) fn set_closed_session(&mut self, session: SessionId) {
         self.closed_session = Some(session);
     }
 
+    /// Records that the tree's digest differs from the one in the transaction.
     pub(crate) fn set_digest_mismatch(&mut self, expected: u64, actual: u64) {
         self.digest_mismatch = Some(DigestMismatch { expected, actual });
     }

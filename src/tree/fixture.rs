@@ -7,30 +7,32 @@ use alloc::vec::Vec;
 
 use ids::{SessionId, Xid, Zxid};
 
-use crate::acl::{AclEntry, Identity};
+use crate::acl::{AclEntry, Identity, perms};
 use crate::apply::OpResult;
 use crate::code::Code;
 use crate::effects::Effects;
 use crate::node_hashes::NodeHashes;
 use crate::owner::OwnerRules;
 use crate::prep::{Prep, PrepContext, PrepSettings};
-use crate::request::{Create, CreateKind, Request};
+use crate::request::{ANY_VERSION, Create, CreateKind, NO_TTL, Request, mode};
 use crate::session::SessionState;
 use crate::stat::Stat;
 use crate::tree::{Tree, TreeOptions};
 use crate::txn::Txn;
 use crate::watch::Watches;
 use crate::watch_fire::EventKind;
+use crate::znode::{Node, NodeId};
 
-pub(crate) const OPEN: AclEntry<'static> = AclEntry {
-    perms: 31,
-    scheme: Some("world"),
-    id: Some("anyone"),
-};
+/// An entry that grants all permissions to everyone.
+pub(crate) const OPEN: AclEntry<'static> = acl_entry(perms::ALL, "world", "anyone");
+
+/// An entry that grants READ to everyone.
+pub(crate) const READ_ONLY: AclEntry<'static> = acl_entry(perms::READ, "world", "anyone");
 
 /// The default session of test requests.
 pub(crate) const ME: SessionId = SessionId::new(0x0100_0000_0000_0001);
 
+/// A standalone server without a log. Tests change the fields to set up the next request.
 pub(crate) struct Server {
     pub(crate) tree: Tree,
     pub(crate) prep: Prep,
@@ -49,6 +51,7 @@ pub(crate) struct Server {
 }
 
 impl Server {
+    /// Creates a server with an empty tree that allows TTL nodes.
     pub(crate) fn new() -> Server {
         Server::with(OwnerRules {
             extended_types: true,
@@ -56,6 +59,7 @@ impl Server {
         })
     }
 
+    /// Creates a server with an empty tree that has these owner rules.
     pub(crate) fn with(owners: OwnerRules) -> Server {
         Server {
             tree: Tree::new(7, TreeOptions { owners, digest: true }),
@@ -92,6 +96,7 @@ impl Server {
             frame: None,
             settings: &self.settings,
         };
+
         let txn = self.prep.prepare_slice(&self.tree, &cx, request, &mut steps)?;
         self.hashes.insert(txn.zxid, self.prep.hashes());
         Some(txn)
@@ -107,16 +112,19 @@ impl Server {
             None,
             "prep predicted a different digest for {txn:?}"
         );
+
         for change in self.effects.changes() {
-            let told = &mut self.notifications;
-            self.watches
-                .fire(&change, |note| told.push((note.watcher.0, note.kind, note.path.into())));
+            self.watches.fire(&change, |note| {
+                self.notifications.push((note.watcher.0, note.kind, note.path.into()));
+            });
         }
+
         self.effects.clear();
         self.prep.applied(txn.zxid);
         result
     }
 
+    /// Prepares and applies a request.
     pub(crate) fn run(&mut self, request: &Request<'_>) -> OpResult<'static> {
         let txn = self.prepare(request);
         self.apply(txn)
@@ -136,34 +144,62 @@ impl Server {
 
     /// Runs a request and asserts that it fails with `code` and changes nothing but the zxid.
     pub(crate) fn fails(&mut self, request: &Request<'_>, code: Code) {
-        let before = (self.tree.digest(), self.tree.node_count());
+        let digest_before = self.tree.digest();
+        let node_count_before = self.tree.node_count();
+
         assert_eq!(self.code(request), code.to_i32(), "{request:?}");
-        assert_eq!((self.tree.digest(), self.tree.node_count()), before);
+
+        assert_eq!(self.tree.digest(), digest_before);
+        assert_eq!(self.tree.node_count(), node_count_before);
         assert_eq!(self.tree.last_zxid(), self.zxid, "a failed write takes a zxid");
     }
 
+    /// Creates persistent nodes in the given order, and asserts that each succeeds.
+    pub(crate) fn create_all(&mut self, paths: &[impl AsRef<str>]) {
+        for path in paths {
+            self.ok(&create(path.as_ref()));
+        }
+    }
+
+    /// Returns the id of a node that must exist.
+    pub(crate) fn id_of(&self, path: &str) -> NodeId {
+        self.tree.store().nodes().find(path).unwrap()
+    }
+
+    /// Changes a node's stat without a transaction, to reach values that would take billions of requests.
+    pub(crate) fn change_stat(&mut self, path: &str, change: impl FnOnce(&mut Node)) {
+        let id = self.id_of(path);
+        self.tree.store_mut().change_stat(id, None, change);
+    }
+
+    /// Returns the stat of a node that must exist.
     pub(crate) fn stat(&self, path: &str) -> Stat {
         self.tree.get(path).unwrap().stat()
     }
 
+    /// Returns the data of a node that must exist and hold UTF-8.
     pub(crate) fn text(&self, path: &str) -> String {
         let data = self.tree.get(path).unwrap().data().unwrap();
         String::from_utf8(data.as_slice().into()).unwrap()
     }
 
+    /// Returns whether the tree has a node at `path`.
     pub(crate) fn exists(&self, path: &str) -> bool {
         self.tree.get(path).is_some()
     }
 }
 
+/// Returns a create of a persistent node with the data "x" and the open ACL.
 pub(crate) fn create(path: &str) -> Request<'_> {
-    create_with(path, 0)
+    create_with(path, mode::PERSISTENT)
 }
 
+/// Like [`create`], with the create mode `flags`.
 pub(crate) fn create_with(path: &str, flags: i32) -> Request<'_> {
-    create_as(CreateKind::Create, path, flags, -1)
+    create_as(CreateKind::Create, path, flags, NO_TTL)
 }
 
+/// Like [`create`], with any opcode, create mode and TTL.
 pub(crate) fn create_as(kind: CreateKind, path: &str, flags: i32, ttl: i64) -> Request<'_> {
     let acl = Some(Vec::from([OPEN]));
     Request::Create(Create {
@@ -176,6 +212,7 @@ pub(crate) fn create_as(kind: CreateKind, path: &str, flags: i32, ttl: i64) -> R
     })
 }
 
+/// Like [`create`], with other data.
 pub(crate) fn create_data<'a>(path: &'a str, data: Option<&'a [u8]>) -> Request<'a> {
     let acl = Some(Vec::from([OPEN]));
     Request::Create(Create {
@@ -183,11 +220,12 @@ pub(crate) fn create_data<'a>(path: &'a str, data: Option<&'a [u8]>) -> Request<
         path: Some(path),
         data,
         acl,
-        flags: 0,
-        ttl: -1,
+        flags: mode::PERSISTENT,
+        ttl: NO_TTL,
     })
 }
 
+/// Returns a create of a persistent node with null data and this ACL.
 pub(crate) fn create_acl<'a>(path: &'a str, acl: &[AclEntry<'a>]) -> Request<'a> {
     let acl = Some(acl.into());
     Request::Create(Create {
@@ -195,11 +233,12 @@ pub(crate) fn create_acl<'a>(path: &'a str, acl: &[AclEntry<'a>]) -> Request<'a>
         path: Some(path),
         data: None,
         acl,
-        flags: 0,
-        ttl: -1,
+        flags: mode::PERSISTENT,
+        ttl: NO_TTL,
     })
 }
 
+/// Returns a delete that expects `version`.
 pub(crate) fn delete(path: &str, version: i32) -> Request<'_> {
     Request::Delete {
         path: Some(path),
@@ -207,6 +246,7 @@ pub(crate) fn delete(path: &str, version: i32) -> Request<'_> {
     }
 }
 
+/// Returns a setData that expects `version`.
 pub(crate) fn set<'a>(path: &'a str, data: &'a str, version: i32) -> Request<'a> {
     Request::SetData {
         path: Some(path),
@@ -215,6 +255,7 @@ pub(crate) fn set<'a>(path: &'a str, data: &'a str, version: i32) -> Request<'a>
     }
 }
 
+/// Returns a multi's check that the node has `version`.
 pub(crate) fn check(path: &str, version: i32) -> Request<'_> {
     Request::Check {
         path: Some(path),
@@ -222,6 +263,7 @@ pub(crate) fn check(path: &str, version: i32) -> Request<'_> {
     }
 }
 
+/// Returns a setACL that expects the aversion `version`.
 pub(crate) fn set_acl<'a>(path: &'a str, acl: &[AclEntry<'a>], version: i32) -> Request<'a> {
     Request::SetAcl {
         path: Some(path),
@@ -230,9 +272,25 @@ pub(crate) fn set_acl<'a>(path: &'a str, acl: &[AclEntry<'a>], version: i32) -> 
     }
 }
 
-/// An entry that grants READ to everyone.
-pub(crate) const READ_ONLY: AclEntry<'static> = AclEntry {
-    perms: 1,
-    scheme: Some("world"),
-    id: Some("anyone"),
-};
+/// Returns a setData of null data, for any version.
+pub(crate) fn set_null(path: &str) -> Request<'_> {
+    Request::SetData {
+        path: Some(path),
+        data: None,
+        version: ANY_VERSION,
+    }
+}
+
+/// Returns a multi of `requests`.
+pub(crate) fn multi<const N: usize>(requests: [Request<'_>; N]) -> Request<'_> {
+    Request::Multi(requests.into())
+}
+
+/// Returns a requested ACL entry without nulls.
+pub(crate) const fn acl_entry<'a>(perms: i32, scheme: &'a str, id: &'a str) -> AclEntry<'a> {
+    AclEntry {
+        perms,
+        scheme: Some(scheme),
+        id: Some(id),
+    }
+}

@@ -7,6 +7,7 @@
 //! must hold however long the copy took, even if it observed a partly applied transaction.
 
 use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -15,14 +16,23 @@ use proptest::prelude::*;
 
 use ids::{SessionId, Xid, Zxid};
 
-use crate::acl::AclList;
+use crate::acl::{AclList, Identity, perms};
 use crate::effects::Effects;
 use crate::fixture::Server;
 use crate::loader::{SnapshotSource, TreeLoader};
-use crate::model::{Op, Step, child_path, plain_of, prepare, steps};
-use crate::request::CreateKind;
+use crate::model::ops::{CreateOp, Op, Step, prepare, steps};
+use crate::model::reference::{child_path, plain_of};
+use crate::quota::usage::Usage;
+use crate::request::{CreateKind, NO_TTL, mode};
 use crate::tree::Tree;
 use crate::txn::{CreateTxn, SetDataTxn, Txn, TxnOp};
+
+const CREATE_KINDS: [CreateKind; 4] = [
+    CreateKind::Create,
+    CreateKind::Create2,
+    CreateKind::Container,
+    CreateKind::Ttl,
+];
 
 /// A tree that applies transactions part by part. ZooKeeper may copy a node between any two parts.
 struct Live {
@@ -40,21 +50,24 @@ impl Live {
 
 /// Splits a transaction into the steps in which ZooKeeper applies it.
 fn parts(txn: &Txn) -> Vec<Txn> {
-    let alone = |op: TxnOp| Txn {
+    let mut ops = Vec::new();
+    match &txn.op {
+        TxnOp::Multi(inner) if !inner.iter().any(TxnOp::is_error) => ops.extend_from_slice(inner),
+        TxnOp::CloseSession { paths: Some(paths) } => {
+            for path in paths {
+                ops.push(TxnOp::Delete { path: path.clone() });
+            }
+            ops.push(txn.op.clone());
+        }
+        op => ops.push(op.clone()),
+    }
+
+    let to_part = |op| Txn {
         op,
         digest: None,
         ..txn.clone()
     };
-    match &txn.op {
-        TxnOp::Multi(ops) if !ops.iter().any(|op| matches!(op, TxnOp::Error(_))) => {
-            ops.iter().cloned().map(alone).collect()
-        }
-        TxnOp::CloseSession { paths: Some(paths) } => {
-            let deletes = paths.iter().map(|path| alone(TxnOp::Delete { path: path.clone() }));
-            deletes.chain([alone(txn.op.clone())]).collect()
-        }
-        op => Vec::from([alone(op.clone())]),
-    }
+    ops.into_iter().map(to_part).collect()
 }
 
 /// Assigns ACL keys as ZooKeeper does: one per list, never reused.
@@ -63,11 +76,11 @@ struct Keys(Vec<AclList>);
 
 impl Keys {
     fn key(&mut self, list: &AclList) -> i64 {
-        let at = self.0.iter().position(|known| known == list).unwrap_or_else(|| {
+        if !self.0.contains(list) {
             self.0.push(list.clone());
-            self.0.len() - 1
-        });
-        at as i64 + 1
+        }
+        let position = self.0.iter().position(|known| known == list).unwrap();
+        position as i64 + 1
     }
 }
 
@@ -80,19 +93,23 @@ fn fuzzy_copy(live: &mut Live, mut pace: impl Iterator<Item = usize>, zxid: Zxid
         loader.session(id, timeout_ms);
     }
     pause(live);
+
     let mut keys = Keys::default();
-    loader.acl(99, &AclList::anyone(30));
+    let unused_list = AclList::anyone(perms::ALL & !perms::READ);
+    loader.acl(99, &unused_list);
     for path in plain_of(&live.tree).keys() {
         let list = live.tree.get(path).unwrap().acl();
         loader.acl(keys.key(list), list);
     }
+
     let mut stack = Vec::from([String::from("/")]);
     while let Some(path) = stack.pop() {
         pause(live);
         let Some(node) = live.tree.get(&path) else { continue };
         let data = node.data().map(|data| data.as_slice().to_vec());
+        let acl_key = keys.key(node.acl());
         loader
-            .node(&path, data.as_deref(), keys.key(node.acl()), node.stat_persisted())
+            .node(&path, data.as_deref(), acl_key, node.stat_persisted())
             .unwrap();
         stack.extend(node.children().map(|name| child_path(&path, name)));
     }
@@ -111,63 +128,53 @@ fn assert_same(copy: &Tree, leader: &Tree) {
     for path in plain_of(leader).keys() {
         assert_eq!(copy.get(path).unwrap().acl(), leader.get(path).unwrap().acl(), "{path}");
     }
-    let sessions = |tree: &Tree| {
-        let mut sessions: Vec<_> = tree
-            .sessions()
-            .map(|(id, timeout_ms)| (id.to_i64(), timeout_ms))
-            .collect();
-        sessions.sort_unstable();
-        sessions
-    };
-    assert_eq!(sessions(copy), sessions(leader));
-    let owned = |tree: &Tree| {
-        let mut owned: Vec<_> = tree
-            .ephemeral_owners()
-            .map(|(id, paths)| (id.to_i64(), sorted(paths)))
-            .collect();
-        owned.sort_unstable();
-        owned
-    };
-    assert_eq!(owned(copy), owned(leader));
-    let sums = |tree: &Tree| {
-        let sizes = (tree.node_count(), tree.approximate_data_size(), tree.ephemeral_count());
-        (
-            tree.digest(),
-            sizes,
-            tree.container_count(),
-            tree.ttl_count(),
-            tree.last_zxid(),
-            tree.lacks_acls(),
-        )
-    };
-    assert_eq!(sums(copy), sums(leader));
+
+    assert_eq!(Vec::from_iter(copy.sessions()), Vec::from_iter(leader.sessions()));
+    assert_eq!(ephemerals_by_session(copy), ephemerals_by_session(leader));
+
+    assert_eq!(copy.digest(), leader.digest());
+    assert_eq!(copy.node_count(), leader.node_count());
+    assert_eq!(copy.approximate_data_size(), leader.approximate_data_size());
+    assert_eq!(copy.ephemeral_count(), leader.ephemeral_count());
+    assert_eq!(copy.container_count(), leader.container_count());
+    assert_eq!(copy.ttl_count(), leader.ttl_count());
+    assert_eq!(copy.last_zxid(), leader.last_zxid());
+    assert_eq!(copy.lacks_acls(), leader.lacks_acls());
 }
 
-fn sorted(paths: impl Iterator<Item = String>) -> Vec<String> {
-    let mut paths: Vec<String> = paths.collect();
-    paths.sort_unstable();
-    paths
+/// Returns the sorted paths of each session's ephemerals.
+fn ephemerals_by_session(tree: &Tree) -> BTreeMap<i64, Vec<String>> {
+    let mut by_session = BTreeMap::new();
+    for (session, paths) in tree.ephemeral_owners() {
+        let mut paths: Vec<String> = paths.collect();
+        paths.sort_unstable();
+        by_session.insert(session.to_i64(), paths);
+    }
+    by_session
 }
 
 /// Returns the steps that set a quota on /a.
 fn quota() -> Vec<Step> {
-    let create = |path: &str| Op::Create {
-        kind: CreateKind::Create,
-        path: path.into(),
-        flags: 0,
-        ttl: -1,
-        data: Some(b"count=-1,bytes=-1".to_vec()),
-        is_locked: false,
+    let create = |path: &str| {
+        let op = Op::Create(CreateOp {
+            kind: CreateKind::Create,
+            path: path.into(),
+            flags: mode::PERSISTENT,
+            ttl: NO_TTL,
+            data: Some(b"count=-1,bytes=-1".to_vec()),
+            is_locked: false,
+        });
+        Step { session: 1, op }
     };
-    let quota_of_a = ["", "/zookeeper_limits", "/zookeeper_stats"];
-    quota_of_a
-        .iter()
-        .map(|rest| (1, create(&alloc::format!("/zookeeper/quota/a{rest}"))))
-        .collect()
+    Vec::from([
+        create("/zookeeper/quota/a"),
+        create("/zookeeper/quota/a/zookeeper_limits"),
+        create("/zookeeper/quota/a/zookeeper_stats"),
+    ])
 }
 
-/// Generates operations that a correct leader never sends, including paths that clients cannot create.
-fn malformed_ops() -> impl Strategy<Value = TxnOp> {
+/// Generates valid and invalid paths, including some that clients cannot create.
+fn odd_paths() -> impl Strategy<Value = Box<str>> {
     const PATHS: [&str; 16] = [
         "",
         "/",
@@ -186,46 +193,48 @@ fn malformed_ops() -> impl Strategy<Value = TxnOp> {
         "/zookeeper/quota/a/zookeeper_limits",
         "/zookeeper/quota/a/zookeeper_stats",
     ];
-    let paths = || prop::sample::select(&PATHS[..]).prop_map(Box::<str>::from);
-    let data = || prop::option::of(vec(any::<u8>(), 0..9).prop_map(bytes::Bytes::from));
-    let numbers = || prop_oneof![Just(-1), Just(i32::MIN), Just(i32::MAX), -2..5];
-    let kinds = [
-        CreateKind::Create,
-        CreateKind::Create2,
-        CreateKind::Container,
-        CreateKind::Ttl,
-    ];
-    let creates = (
-        prop::sample::select(kinds.to_vec()),
-        paths(),
-        data(),
-        any::<bool>(),
-        numbers(),
-        any::<i64>(),
-    )
-        .prop_map(|(kind, path, data, ephemeral, parent_cversion, ttl)| {
-            let acl = AclList::anyone(parent_cversion & 31);
-            TxnOp::Create(CreateTxn {
-                kind,
-                path,
-                data,
-                acl,
-                ephemeral,
-                parent_cversion,
-                ttl,
-            })
-        });
+    prop::sample::select(&PATHS[..]).prop_map(Box::from)
+}
+
+fn odd_data() -> impl Strategy<Value = Option<bytes::Bytes>> {
+    prop::option::of(vec(any::<u8>(), 0..9).prop_map(bytes::Bytes::from))
+}
+
+fn odd_numbers() -> impl Strategy<Value = i32> {
+    prop_oneof![Just(-1), Just(i32::MIN), Just(i32::MAX), -2..5]
+}
+
+prop_compose! {
+    fn malformed_creates()(
+        kind in prop::sample::select(&CREATE_KINDS[..]),
+        path in odd_paths(),
+        data in odd_data(),
+        ephemeral in any::<bool>(),
+        parent_cversion in odd_numbers(),
+        ttl in any::<i64>(),
+    ) -> TxnOp {
+        let acl = AclList::anyone(parent_cversion & perms::ALL);
+        TxnOp::Create(CreateTxn { kind, path, data, acl, ephemeral, parent_cversion, ttl })
+    }
+}
+
+/// Generates operations that a correct leader never sends.
+fn malformed_ops() -> impl Strategy<Value = TxnOp> {
+    let set_data = |(path, data, version)| TxnOp::SetData(SetDataTxn { path, data, version });
+    let set_acl = |(path, version): (Box<str>, i32)| {
+        let acl = AclList::anyone(version & perms::ALL);
+        TxnOp::SetAcl { path, acl, version }
+    };
+
     let simple = prop_oneof![
-        6 => creates,
-        3 => paths().prop_map(|path| TxnOp::Delete { path }),
-        1 => paths().prop_map(|path| TxnOp::DeleteContainer { path }),
-        2 => (paths(), data(), numbers()).prop_map(|(path, data, version)| {
-            TxnOp::SetData(SetDataTxn { path, data, version })
-        }),
-        1 => (paths(), numbers()).prop_map(|(path, version)| TxnOp::SetAcl { path, acl: AclList::anyone(version & 31), version }),
-        1 => (paths(), numbers()).prop_map(|(path, version)| TxnOp::Check { path, version }),
-        1 => numbers().prop_map(|timeout_ms| TxnOp::CreateSession { timeout_ms }),
-        1 => prop::option::of(vec(paths(), 0..4)).prop_map(|paths| TxnOp::CloseSession { paths }),
+        6 => malformed_creates(),
+        3 => odd_paths().prop_map(|path| TxnOp::Delete { path }),
+        1 => odd_paths().prop_map(|path| TxnOp::DeleteContainer { path }),
+        2 => (odd_paths(), odd_data(), odd_numbers()).prop_map(set_data),
+        1 => (odd_paths(), odd_numbers()).prop_map(set_acl),
+        1 => (odd_paths(), odd_numbers()).prop_map(|(path, version)| TxnOp::Check { path, version }),
+        1 => odd_numbers().prop_map(|timeout_ms| TxnOp::CreateSession { timeout_ms }),
+        1 => prop::option::of(vec(odd_paths(), 0..4)).prop_map(|paths| TxnOp::CloseSession { paths }),
     ];
     simple.prop_recursive(2, 8, 4, |inner| vec(inner, 0..4).prop_map(TxnOp::Multi))
 }
@@ -245,22 +254,28 @@ proptest! {
             let at = at.index(steps.len());
             steps.splice(at..at, quota());
         }
+
         let mut leader = Server::new();
-        let txns: Vec<Txn> = steps.iter().map(|step| {
+        let mut txns = Vec::new();
+        for step in &steps {
             let txn = prepare(&mut leader, step);
             leader.apply(txn.clone());
-            txn
-        }).collect();
+            txns.push(txn);
+        }
+
         let begin = begin.index(txns.len());
-        let (before, behind) = txns.split_at(begin);
+        let (before, after) = txns.split_at(begin);
+        let later_parts: Vec<Txn> = after.iter().flat_map(parts).collect();
         let mut live = Live {
             tree: Tree::new(3, leader.tree.options()),
-            parts: behind.iter().flat_map(parts).collect::<Vec<Txn>>().into_iter(),
+            parts: later_parts.into_iter(),
         };
         apply_all(&mut live.tree, before);
+
         let zxid = live.tree.last_zxid();
         let mut copy = fuzzy_copy(&mut live, pace.into_iter(), zxid);
         copy.check();
+
         apply_all(&mut copy, &txns[begin.saturating_sub(overlap)..]);
         assert_same(&copy, &leader.tree);
     }
@@ -281,12 +296,18 @@ proptest! {
             tree.apply(&Txn { session, zxid, ..txn(1, op) }, &mut Effects::new());
             tree.check();
         }
+
         // Loading recounts quota usage, regardless of what a client wrote to the stats node.
         let nodes = |tree: &Tree| {
             let mut nodes = plain_of(tree);
-            for (_, node) in nodes.iter_mut().filter(|(path, _)| path.ends_with("_stats")) { node.data = None; }
+            for (path, node) in &mut nodes {
+                if path.ends_with("_stats") {
+                    node.data = None;
+                }
+            }
             nodes
         };
+
         let zxid = tree.last_zxid();
         let expected = nodes(&tree);
         let mut live = Live { tree, parts: Vec::new().into_iter() };
@@ -317,7 +338,7 @@ fn create(path: &str, kind: CreateKind, parent_cversion: i32) -> TxnOp {
         acl,
         ephemeral: false,
         parent_cversion,
-        ttl: -1,
+        ttl: NO_TTL,
     })
 }
 
@@ -327,15 +348,12 @@ fn create(path: &str, kind: CreateKind, parent_cversion: i32) -> TxnOp {
 fn any_create_of_an_existing_node_advances_its_parent() {
     for kind in [CreateKind::Create, CreateKind::Create2, CreateKind::Container] {
         let mut tree = Server::new().tree;
-        apply_all(
-            &mut tree,
-            &[
-                txn(5, create("/a", CreateKind::Create, 1)),
-                txn(9, create("/a", kind, 4)),
-            ],
-        );
+        apply_all(&mut tree, &[txn(5, create("/a", CreateKind::Create, 1))]);
+        apply_all(&mut tree, &[txn(9, create("/a", kind, 4))]);
         let root = tree.get("/").unwrap().stat_persisted();
-        assert_eq!((root.cversion, root.pzxid), (4, 9), "{kind:?}");
+        assert_eq!(root.cversion, 4, "{kind:?}");
+        assert_eq!(root.pzxid, 9, "{kind:?}");
+
         apply_all(&mut tree, &[txn(12, create("/a", kind, 3))]);
         assert_eq!(
             tree.get("/").unwrap().stat_persisted(),
@@ -350,35 +368,25 @@ fn any_create_of_an_existing_node_advances_its_parent() {
 #[test]
 fn a_replayed_delete_subtracts_children_from_the_quota() {
     let mut server = Server::new();
-    for path in [
-        "/q",
-        "/q/a",
-        "/q/a/b",
+    server.create_all(&["/q", "/q/a", "/q/a/b"]);
+    server.create_all(&[
         "/zookeeper/quota/q",
         "/zookeeper/quota/q/zookeeper_limits",
-    ] {
-        server.ok(&crate::fixture::create(path));
-    }
-    server.ok(&crate::fixture::create("/zookeeper/quota/q/zookeeper_stats"));
+        "/zookeeper/quota/q/zookeeper_stats",
+    ]);
+
     assert_eq!(server.text("/zookeeper/quota/q/zookeeper_stats"), "count=3,bytes=3");
-    server.tree.apply(
-        &txn(50, TxnOp::Delete { path: "/q/a".into() }),
-        &mut Effects::without_changes(),
-    );
+    let delete_subtree = TxnOp::Delete { path: "/q/a".into() };
+    apply_all(&mut server.tree, &[txn(50, delete_subtree)]);
     assert_eq!(server.text("/zookeeper/quota/q/zookeeper_stats"), "count=1,bytes=1");
-    server.tree.apply(
-        &txn(
-            51,
-            TxnOp::Delete {
-                path: "/zookeeper/quota/q".into(),
-            },
-        ),
-        &mut Effects::without_changes(),
-    );
-    server.tree.check();
-    assert!(server.tree.quota_check("/q/x", 1, 1).is_ok());
+
+    let delete_quota = TxnOp::Delete {
+        path: "/zookeeper/quota/q".into(),
+    };
+    apply_all(&mut server.tree, &[txn(51, delete_quota)]);
+    assert!(server.tree.check_quota("/q/x", Usage::of_create(1)).is_ok());
     assert_eq!(
-        server.tree.quotas.deepest("/q/x"),
+        server.tree.quotas_from("").next(),
         None,
         "the limits node was deleted with its parent"
     );
@@ -394,10 +402,12 @@ fn a_node_with_a_missing_acl_is_inaccessible_until_replay() {
     let mut tree = loader.finish(Zxid::from_u64(4));
     tree.check();
     assert!(tree.lacks_acls());
+
     let schemes = crate::scheme::Schemes::default();
-    for who in [&[][..], &[crate::acl::Identity::new("ip", "127.0.0.1")]] {
-        assert!(tree.readable("/a", who, &schemes).is_err());
+    for identities in [&[][..], &[Identity::new("ip", "127.0.0.1")]] {
+        assert!(tree.readable("/a", identities, &schemes).is_err());
     }
+
     apply_all(&mut tree, &[txn(5, create("/a", CreateKind::Create, 1))]);
     assert!(tree.lacks_acls(), "the root still lacks its ACL");
     let root = TxnOp::SetAcl {

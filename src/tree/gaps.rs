@@ -3,8 +3,8 @@
 //! A client that has seen a zxid in such a gap has seen a write that is lost, for example by a recovery, a restore or a
 //! repair. Each server derives the gaps from the transactions that it applies, so no command has to record its loss.
 //!
-//! A snapshot stores the gaps as an ACL list that no node uses. ZooKeeper and earlier versions of Ringkeeper discard such
-//! a list when they load the snapshot, and clients cannot see it.
+//! A snapshot stores the gaps as an ACL list that no node uses. ZooKeeper and earlier versions of Ringkeeper discard
+//! such a list when they load the snapshot, and clients cannot see it.
 //!
 //! Invariant: no transaction of the tree's history is inside a gap. The gaps may be incomplete.
 
@@ -50,14 +50,11 @@ impl Gaps {
 
     /// Returns the list for a snapshot, or `None` if there are no gaps.
     pub(crate) fn to_acl(&self) -> Option<AclList> {
-        let entry = |gap: &Gap| {
-            Acl::new(
-                0,
-                ACL_SCHEME,
-                &format!("{:x}-{:x}", gap.last.to_u64(), gap.next.to_u64()),
-            )
-        };
-        (!self.0.is_empty()).then(|| self.0.iter().map(entry).collect::<Vec<_>>().into())
+        if self.0.is_empty() {
+            return None;
+        }
+        let entries: Vec<Acl> = self.0.iter().map(|gap| gap.to_acl()).collect();
+        Some(entries.into())
     }
 
     fn push(&mut self, gap: Gap) {
@@ -69,13 +66,11 @@ impl Gaps {
 
     /// Returns whether `seen` is in a gap, or between the `last` transaction and the start of the `current` epoch.
     pub(crate) fn contain(&self, seen: Zxid, last: Zxid, current: Epoch) -> bool {
-        self.0
-            .iter()
-            .chain([&Gap {
-                last,
-                next: Zxid::new(current, 0),
-            }])
-            .any(|gap| gap.contains(seen))
+        let before_current = Gap {
+            last,
+            next: Zxid::new(current, 0),
+        };
+        self.0.iter().any(|gap| gap.contains(seen)) || before_current.contains(seen)
     }
 
     /// Records that the transaction `next` follows `last`.
@@ -85,8 +80,17 @@ impl Gaps {
 }
 
 impl Gap {
+    /// Encodes the gap as an entry that grants nothing, with both zxids in hex as its id.
+    fn to_acl(self) -> Acl {
+        let id = format!("{:x}-{:x}", self.last.to_u64(), self.next.to_u64());
+        Acl::new(0, ACL_SCHEME, &id)
+    }
+
     fn from_acl(entry: &Acl) -> Option<Gap> {
-        let (last, next) = entry.id.split_once('-').filter(|_| &*entry.scheme == ACL_SCHEME)?;
+        if &*entry.scheme != ACL_SCHEME {
+            return None;
+        }
+        let (last, next) = entry.id.split_once('-')?;
         let parse = |digits| u64::from_str_radix(digits, 16).ok().map(Zxid::from_u64);
         Some(Gap {
             last: parse(last)?,
@@ -94,13 +98,23 @@ impl Gap {
         })
     }
 
-    /// A ZooKeeper leader reports counter 0 until its first write. That zxid stands for the state at the end of the earlier
-    /// epochs, which is the state at `last` unless the gap is due to a loss. Such a gap can have the epochs of an earlier
-    /// restore just before its end.
+    /// Returns whether a client that has seen the zxid `seen` has seen a state that was lost in this gap.
+    ///
+    /// A ZooKeeper leader reports counter 0 until its first write. That zxid stands for the state at the end of the
+    /// earlier epochs, which is the state at `last` unless the gap is due to a loss. Such a gap can have the epochs of
+    /// an earlier restore just before its end.
     fn contains(self, seen: Zxid) -> bool {
         let is_inside = self.last < seen && seen < self.next;
-        let is_loss = self.next.epoch().to_u32().saturating_sub(self.last.epoch().to_u32()) >= SKIPPED_EPOCHS_MIN;
-        is_inside && (seen.counter() != 0 || (is_loss && seen.epoch() < self.next.epoch()))
+        if !is_inside {
+            return false;
+        }
+        if seen.counter() != 0 {
+            return true;
+        }
+
+        let skipped_epochs = self.next.epoch().to_u32().saturating_sub(self.last.epoch().to_u32());
+        let is_loss = skipped_epochs >= SKIPPED_EPOCHS_MIN;
+        is_loss && seen.epoch() < self.next.epoch()
     }
 }
 
@@ -158,46 +172,48 @@ mod tests {
     fn only_zxids_that_the_history_has_passed_over_are_lost_also_after_a_snapshot() {
         let mut tree = tree_with([1, 3, 9000]);
         for tree in [reloaded(&mut tree), tree] {
-            let is_lost = |(epoch, counter)| tree.has_lost(zxid(epoch, counter), Epoch::new(9002));
-            assert_eq!(
-                [(1, 3), (2, 1), (3, 3), (4, 0), (8999, 0), (9000, 3), (9001, 1)].map(is_lost),
-                [true; 7]
-            );
-            assert_eq!(
-                [(0, 0), (1, 2), (3, 1), (3, 2), (9000, 2), (9002, 1)].map(is_lost),
-                [false; 6]
-            );
-            assert_eq!(
-                [(2, 0), (3, 0), (9000, 0), (9001, 0), (9002, 0)].map(is_lost),
-                [false; 5]
-            );
+            let is_lost = |epoch, counter| tree.has_lost(zxid(epoch, counter), Epoch::new(9002));
+
+            let passed_over = [(1, 3), (2, 1), (3, 3), (4, 0), (8999, 0), (9000, 3), (9001, 1)];
+            for (epoch, counter) in passed_over {
+                assert!(is_lost(epoch, counter), "{epoch}, {counter}");
+            }
+
+            let applied_or_future = [(0, 0), (1, 2), (3, 1), (3, 2), (9000, 2), (9002, 1)];
+            for (epoch, counter) in applied_or_future {
+                assert!(!is_lost(epoch, counter), "{epoch}, {counter}");
+            }
+
+            for epoch in [2, 3, 9000, 9001, 9002] {
+                assert!(!is_lost(epoch, 0), "the start of epoch {epoch}");
+            }
         }
     }
 
     #[test]
     fn gaps_are_bounded_and_dropped_once_no_session_needs_them() {
         let mut tree = tree_with(1..=GAPS_MAX as u32 + 2);
-        assert_eq!(
-            [1, 2].map(|epoch| tree.has_lost(zxid(epoch, 3), Epoch::default())),
-            [false, true]
+        assert!(
+            !tree.has_lost(zxid(1, 3), Epoch::default()),
+            "the oldest gap is dropped"
         );
+        assert!(tree.has_lost(zxid(2, 3), Epoch::default()));
+
         apply(&mut tree, zxid(200, 1), TxnOp::CloseSession { paths: None });
         apply(&mut tree, zxid(201, 1), TxnOp::Error(0));
-        assert!(tree.gaps.to_acl().is_none());
+        assert!(tree.gaps().to_acl().is_none());
     }
 
     #[test]
     fn malformed_entries_are_ignored() {
         let ids = ["", "-", "1", "1-", "x-2", "1-2-3", "1-10000000000000000", "9-1", "4-6"];
-        let entries = ids
-            .map(|id| Acl::new(0, ACL_SCHEME, id))
-            .into_iter()
-            .chain([Acl::new(0, "other", "1-9")]);
-        let gaps = Gaps::from_acl(&entries.collect::<Vec<_>>().into());
-        assert!(
-            (0..10)
-                .filter(|seen| gaps.0.iter().any(|gap| gap.contains(zxid(0, *seen))))
-                .eq([5])
-        );
+        let mut entries = Vec::from(ids.map(|id| Acl::new(0, ACL_SCHEME, id)));
+        entries.push(Acl::new(0, "other", "1-9"));
+
+        let gaps = Gaps::from_acl(&entries.into());
+
+        let is_lost = |counter: &u32| gaps.0.iter().any(|gap| gap.contains(zxid(0, *counter)));
+        let lost: Vec<u32> = (0..10).filter(is_lost).collect();
+        assert_eq!(lost, [5]);
     }
 }

@@ -11,8 +11,9 @@ use core::hash::{BuildHasher, Hasher};
 
 use crate::path_cursor::DEEP_PATH_LEN;
 
-const ODD: u64 = 0x9e37_79b9_7f4a_7c15;
-const ODD_TOO: u64 = 0xd6e8_feb8_6659_fd93;
+/// Two odd constants with evenly mixed bits.
+const MIX_1: u64 = 0x9e37_79b9_7f4a_7c15;
+const MIX_2: u64 = 0xd6e8_feb8_6659_fd93;
 
 /// Multiplies to 128 bits and XORs the halves, so that every input bit affects every output bit.
 fn fold(a: u64, b: u64) -> u64 {
@@ -23,11 +24,11 @@ fn fold(a: u64, b: u64) -> u64 {
 /// Bytes consumed per round.
 const BLOCK: usize = 16;
 
-/// Hash of a byte string under `seed`.
+/// Returns the hash of a byte string under `seed`.
 pub(crate) fn bytes(seed: u64, input: &[u8]) -> u64 {
     #[cfg(test)]
     crate::tests::effort::hash(input.len());
-    let mut state = seed ^ ODD;
+    let mut state = seed ^ MIX_1;
     let mut blocks = input.chunks_exact(BLOCK);
     for block in &mut blocks {
         state = mix_block(seed, state, block);
@@ -37,7 +38,7 @@ pub(crate) fn bytes(seed: u64, input: &[u8]) -> u64 {
 
 fn mix_block(seed: u64, state: u64, block: &[u8]) -> u64 {
     let (low, high) = block.split_at(8);
-    fold(word(low) ^ state, word(high) ^ seed ^ ODD_TOO)
+    fold(word(low) ^ state, word(high) ^ seed ^ MIX_2)
 }
 
 /// Completes the hash of `len` bytes. `rest` is the final partial block.
@@ -47,8 +48,8 @@ fn finish(seed: u64, state: u64, rest: &[u8], len: usize) -> u64 {
     } else {
         (rest, &rest[..0])
     };
-    let state = fold(word(low) ^ state, word(high) ^ seed ^ ODD_TOO);
-    fold(state ^ len as u64, ODD)
+    let state = fold(word(low) ^ state, word(high) ^ seed ^ MIX_2);
+    fold(state ^ len as u64, MIX_1)
 }
 
 /// Computes [`bytes`] for any prefix of a path. A long path is scanned once instead of once per prefix.
@@ -61,13 +62,14 @@ pub(crate) struct PrefixHashes<'i> {
 }
 
 impl<'i> PrefixHashes<'i> {
+    /// Prepares the hashes of the prefixes of `input`. Allocates only if it is long.
     pub(crate) fn new(seed: u64, input: &'i [u8]) -> PrefixHashes<'i> {
         let mut states = Vec::new();
         if input.len() >= DEEP_PATH_LEN {
             #[cfg(test)]
             crate::tests::effort::hash(input.len());
             states.reserve_exact(input.len() / BLOCK + 1);
-            states.push(seed ^ ODD);
+            states.push(seed ^ MIX_1);
             for (at, block) in input.chunks_exact(BLOCK).enumerate() {
                 states.push(mix_block(seed, states[at], block));
             }
@@ -84,6 +86,7 @@ impl<'i> PrefixHashes<'i> {
     }
 }
 
+/// Reads up to eight bytes as a little-endian number.
 fn word(input: &[u8]) -> u64 {
     if let Ok(whole) = <[u8; 8]>::try_from(input) {
         return u64::from_le_bytes(whole);
@@ -91,9 +94,9 @@ fn word(input: &[u8]) -> u64 {
     input.iter().rev().fold(0, |word, &byte| (word << 8) | u64::from(byte))
 }
 
-/// Hash of one number.
+/// Returns the hash of one number.
 pub(crate) fn number(value: u64) -> u64 {
-    fold(value ^ ODD, ODD_TOO)
+    fold(value ^ MIX_1, MIX_2)
 }
 
 /// A hasher for maps keyed by server-assigned numbers (session and node ids), which clients cannot choose.
@@ -152,21 +155,17 @@ mod tests {
             .collect();
         let low: HashSet<u32> = hashes.iter().map(|hash| *hash as u32).collect();
         let high: HashSet<u32> = hashes.iter().map(|hash| (*hash >> 32) as u32).collect();
-        assert!(
-            low.len() > 99_990 && high.len() > 99_990,
-            "{} {}",
-            low.len(),
-            high.len()
-        );
+        assert!(low.len() > 99_990, "{}", low.len());
+        assert!(high.len() > 99_990, "{}", high.len());
     }
 
     #[test]
     fn prefix_hashes_equal_direct_hashes() {
         for len in [0, 15, DEEP_PATH_LEN, DEEP_PATH_LEN + 7] {
             let input: Vec<u8> = (0..len).map(|at| at as u8).collect();
-            let beginnings = PrefixHashes::new(42, &input);
+            let prefixes = PrefixHashes::new(42, &input);
             assert!(
-                (0..=len).all(|end| beginnings.hash(end) == bytes(42, &input[..end])),
+                (0..=len).all(|end| prefixes.hash(end) == bytes(42, &input[..end])),
                 "{len}"
             );
         }

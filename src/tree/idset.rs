@@ -23,10 +23,12 @@ impl IdSet {
             self.chunks.resize_with(chunk + 1, || None);
         }
         let words = self.chunks[chunk].get_or_insert_with(|| Box::new([0; WORDS]));
-        let fresh = words[word] & bit == 0;
-        words[word] |= bit;
-        self.len += usize::from(fresh);
-        fresh
+        let is_new = words[word] & bit == 0;
+        if is_new {
+            words[word] |= bit;
+            self.len += 1;
+        }
+        is_new
     }
 
     /// Removes `id`. Returns false if it was absent.
@@ -35,10 +37,12 @@ impl IdSet {
         let Some(Some(words)) = self.chunks.get_mut(chunk) else {
             return false;
         };
-        let had = words[word] & bit != 0;
-        words[word] &= !bit;
-        self.len -= usize::from(had);
-        had
+        let was_present = words[word] & bit != 0;
+        if was_present {
+            words[word] &= !bit;
+            self.len -= 1;
+        }
+        was_present
     }
 
     /// Returns whether the set contains `id`.
@@ -50,6 +54,11 @@ impl IdSet {
     /// Returns the number of ids.
     pub(crate) fn len(&self) -> usize {
         self.len
+    }
+
+    /// Returns the ids in ascending order, from `first` on.
+    pub(crate) fn iter_from(&self, first: u32) -> impl Iterator<Item = u32> {
+        core::iter::successors(self.next_from(first), |id| self.next_from(id + 1))
     }
 
     /// Returns the smallest id that is at least `from`.
@@ -73,6 +82,7 @@ impl IdSet {
     }
 }
 
+/// Returns the index of an id's chunk, the index of its word in that chunk, and the mask of its bit.
 fn bit_position(id: u32) -> (usize, usize, u64) {
     let id = id as usize;
     (id / CHUNK_BITS, id % CHUNK_BITS / 64, 1 << (id % 64))
@@ -89,7 +99,11 @@ mod tests {
             set.insert(id);
         }
         assert_eq!(set.len(), 5);
-        assert!(set.remove(64) && !set.remove(64) && !set.contains(64) && set.contains(4096));
+        assert!(set.remove(64));
+        assert!(!set.remove(64));
+        assert!(!set.contains(64));
+        assert!(set.contains(4096));
+
         let mut seen = Vec::new();
         let mut from = 0;
         while let Some(id) = set.next_from(from) {

@@ -35,11 +35,12 @@ pub(crate) struct Index {
 }
 
 impl Index {
+    /// Creates an empty index for a small tree.
     pub(crate) fn new() -> Index {
-        Index::with(FEW_BITS)
+        Index::with_shard_bits(FEW_BITS)
     }
 
-    fn with(shard_bits: u32) -> Index {
+    fn with_shard_bits(shard_bits: u32) -> Index {
         Index {
             shards: (0..1 << shard_bits).map(|_| Shard::default()).collect(),
             shard_bits,
@@ -62,16 +63,13 @@ impl Index {
         if self.shard_bits == MANY_BITS {
             return;
         }
-        let few = core::mem::replace(self, Index::with(MANY_BITS));
+        let few = core::mem::replace(self, Index::with_shard_bits(MANY_BITS));
         // Leave spare capacity, so that few shards have to grow right after the split.
         self.reserve(few.count + few.count / 2);
-        for slot in few
-            .shards
-            .iter()
-            .flat_map(|shard| &shard.slots)
-            .filter(|slot| slot.id != NONE)
-        {
-            self.insert(slot.hash, slot.id);
+        for shard in &few.shards {
+            for slot in shard.slots.iter().filter(|slot| slot.id != NONE) {
+                self.insert(slot.hash, slot.id);
+            }
         }
     }
 
@@ -80,13 +78,13 @@ impl Index {
     }
 
     /// Finds the node at `path`, which has `hash` and is not the root. For a long path, the comparison stops at the
-    /// node of `place`.
-    pub(crate) fn find(&self, slab: &Slab, hash: u32, path: &str, place: Option<&PathCursor>) -> Option<NodeId> {
+    /// node of `cursor`.
+    pub(crate) fn find(&self, slab: &Slab, hash: u32, path: &str, cursor: Option<&PathCursor>) -> Option<NodeId> {
         let shard = &self.shards[self.shard_of(hash)];
-        match place {
+        match cursor {
             None => shard.find(hash, self.shard_bits, |id| is_at(slab, id, path, |_, _| None)),
-            Some(place) => shard.find(hash, self.shard_bits, |id| {
-                is_at(slab, id, path, |id, path| place.is_at(id, path))
+            Some(cursor) => shard.find(hash, self.shard_bits, |id| {
+                is_at(slab, id, path, |id, path| cursor.is_at(id, path))
             }),
         }
     }
@@ -95,10 +93,8 @@ impl Index {
     /// consecutive calls.
     pub(crate) fn peek(&self, hash: u32) -> u32 {
         let shard = &self.shards[self.shard_of(hash)];
-        shard
-            .slots
-            .get(shard.home(hash, self.shard_bits))
-            .map_or(0, |slot| slot.hash)
+        let home = shard.home(hash, self.shard_bits);
+        shard.slots.get(home).map_or(0, |slot| slot.hash)
     }
 
     /// Returns a node with this hash without comparing paths. It is usually the right one.
@@ -106,6 +102,7 @@ impl Index {
         self.shards[self.shard_of(hash)].find(hash, self.shard_bits, |_| true)
     }
 
+    /// Adds a node under the [`short_hash`] of its path.
     pub(crate) fn insert(&mut self, hash: u32, id: NodeId) {
         if self.count == SMALL_MAX {
             self.split();
@@ -114,10 +111,16 @@ impl Index {
         self.shards[self.shard_of(hash)].insert(Slot { hash, id }, self.shard_bits);
     }
 
+    /// Removes a node, which must be in the index under `hash`.
     pub(crate) fn remove(&mut self, hash: u32, id: NodeId) {
         self.shards[self.shard_of(hash)].remove(Slot { hash, id }, self.shard_bits);
         self.count -= 1;
     }
+}
+
+/// Returns the 32 bits of a path's hash that the index uses.
+pub(crate) fn short_hash(path_hash: u64) -> u32 {
+    (path_hash >> 32) as u32
 }
 
 /// Returns whether the names of `id` and its ancestors spell `path`. `known` can decide early, given an ancestor and
@@ -129,13 +132,13 @@ fn is_at(slab: &Slab, mut id: NodeId, path: &str, known: impl Fn(NodeId, &[u8]) 
             return is_at;
         }
         let node = &slab[id];
-        let Some(parent) = rest
-            .strip_suffix(node.name_bytes())
-            .and_then(|rest| rest.strip_suffix(b"/"))
-        else {
+        let Some(before_name) = rest.strip_suffix(node.name_bytes()) else {
             return false;
         };
-        rest = parent;
+        let Some(parent_path) = before_name.strip_suffix(b"/") else {
+            return false;
+        };
+        rest = parent_path;
         id = node.parent;
     }
     rest.is_empty()
@@ -165,20 +168,22 @@ impl Shard {
         ((u64::from(hash << shard_bits) * u64::from(self.homes)) >> u32::BITS) as usize
     }
 
-    fn find(&self, hash: u32, shard_bits: u32, is_it: impl Fn(NodeId) -> bool) -> Option<NodeId> {
-        let behind = self.slots.get(self.home(hash, shard_bits)..)?;
-        let run = behind.iter().take_while(|slot| slot.id != NONE && slot.hash <= hash);
+    fn find(&self, hash: u32, shard_bits: u32, is_match: impl Fn(NodeId) -> bool) -> Option<NodeId> {
+        let from_home = self.slots.get(self.home(hash, shard_bits)..)?;
+        let run = from_home.iter().take_while(|slot| slot.id != NONE && slot.hash <= hash);
         run.filter(|slot| slot.hash == hash)
             .map(|slot| slot.id)
-            .find(|&id| is_it(id))
+            .find(|&id| is_match(id))
     }
 
     fn insert(&mut self, entry: Slot, shard_bits: u32) {
         // Keep the load at or below 7/8. That is 9.1 bytes per entry, or 11.4 right after growing.
-        if (self.count + 1) * 8 > self.homes * 7 {
+        let is_overloaded = (self.count + 1) * 8 > self.homes * 7;
+        if is_overloaded {
             self.resize(self.homes + self.homes / 4 + 4, shard_bits);
         }
         self.count += 1;
+
         // Shift entries with greater hashes forward by one, up to the next empty slot.
         let home = self.home(entry.hash, shard_bits);
         let mut moving = entry;
@@ -200,6 +205,7 @@ impl Shard {
             .iter()
             .position(|&slot| slot == entry)
             .expect("every node is in the index");
+
         // Shift the following entries back, up to an empty slot or an entry in its home slot.
         let mut at = home + offset;
         while let Some(&next) = self.slots.get(at + 1)
@@ -223,12 +229,13 @@ impl Shard {
     fn resize(&mut self, homes: u32, shard_bits: u32) {
         assert!(homes > self.homes, "a shard only grows");
         self.homes = homes;
+
         let old = core::mem::take(&mut self.slots);
         self.slots.reserve_exact(homes as usize + 4);
         for &entry in old.iter().filter(|slot| slot.id != NONE) {
             // Entries are sorted by hash, so each goes to its home slot or right after the previous entry.
-            self.slots
-                .resize(self.slots.len().max(self.home(entry.hash, shard_bits)), EMPTY);
+            let position = self.slots.len().max(self.home(entry.hash, shard_bits));
+            self.slots.resize(position, EMPTY);
             self.slots.push(entry);
         }
         self.slots.resize(self.slots.len().max(homes as usize), EMPTY);
@@ -244,6 +251,7 @@ mod tests {
             let entries = || self.slots.iter().enumerate().filter(|(_, slot)| slot.id != NONE);
             assert_eq!(entries().count(), self.count as usize);
             assert!(entries().map(|(_, slot)| slot.hash).is_sorted());
+
             for (at, slot) in entries() {
                 let home = self.home(slot.hash, shard_bits);
                 assert!(
@@ -260,28 +268,31 @@ mod tests {
         let mut shard = Shard::default();
         let mut model: Vec<Slot> = Vec::new();
         for step in 0..20_000_u32 {
-            let chance = crate::hash::number(step.into());
-            let crowd =
-                [0x000f_ffff, 0x000f_fff0, 0x0007_0000, chance as u32 & 0x000f_ffff][(chance >> 32) as usize % 4];
-            if chance >> 60 < 7 + u64::from(step < 10_000) * 3 || model.is_empty() {
-                let entry = Slot { hash: crowd, id: step };
+            let random = crate::hash::number(step.into());
+            let hashes = [0x000f_ffff, 0x000f_fff0, 0x0007_0000, random as u32 & 0x000f_ffff];
+            let hash = hashes[(random >> 32) as usize % hashes.len()];
+
+            // The shard grows in the first half of the steps, and shrinks in the second.
+            let inserts_of_16 = if step < 10_000 { 10 } else { 7 };
+            if random >> 60 < inserts_of_16 || model.is_empty() {
+                let entry = Slot { hash, id: step };
                 shard.insert(entry, MANY_BITS);
                 model.push(entry);
             } else {
-                let entry = model.swap_remove((chance >> 20) as usize % model.len());
+                let entry = model.swap_remove((random >> 20) as usize % model.len());
                 shard.remove(entry, MANY_BITS);
                 assert_eq!(shard.find(entry.hash, MANY_BITS, |id| id == entry.id), None);
             }
             if step % 100 == 0 {
                 shard.check(MANY_BITS);
-                assert!(
-                    model
-                        .iter()
-                        .all(|slot| shard.find(slot.hash, MANY_BITS, |id| id == slot.id) == Some(slot.id))
-                );
+                for slot in &model {
+                    assert_eq!(shard.find(slot.hash, MANY_BITS, |id| id == slot.id), Some(slot.id));
+                }
             }
         }
-        assert!(shard.count > 100 && shard.count as usize == model.len());
+
+        assert!(shard.count > 100);
+        assert_eq!(shard.count as usize, model.len());
     }
 
     #[test]
@@ -289,26 +300,23 @@ mod tests {
         // An odd multiplier makes all hashes distinct.
         let hash = |id: NodeId| id.wrapping_mul(0x9e37_79b1);
         let mut index = Index::new();
+
         for count in [SMALL_MAX as u32, SMALL_MAX as u32 + 1, 2 * SMALL_MAX as u32] {
             for id in index.count as u32..count {
                 index.insert(hash(id), id);
             }
-            assert_eq!(
-                index.shard_bits,
-                if count as usize > SMALL_MAX {
-                    MANY_BITS
-                } else {
-                    FEW_BITS
-                }
-            );
-            for shard in index.shards.iter() {
+            let is_large = count as usize > SMALL_MAX;
+            assert_eq!(index.shard_bits, if is_large { MANY_BITS } else { FEW_BITS });
+            for shard in &index.shards {
                 shard.check(index.shard_bits);
             }
             assert!((0..count).all(|id| index.guess(hash(id)) == Some(id)));
         }
+
         for id in 0..index.count as u32 {
             index.remove(hash(id), id);
         }
-        assert!(index.count == 0 && index.shards.iter().all(|shard| shard.count == 0));
+        assert_eq!(index.count, 0);
+        assert!(index.shards.iter().all(|shard| shard.count == 0));
     }
 }

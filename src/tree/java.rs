@@ -2,8 +2,8 @@
 //!
 //! The leader rejects such writes to protect Java members; the caller decides when. There are two kinds:
 //!
-//! - A misuse of quota nodes crashes ZooKeeper up to 3.9.6, and no application needs it. These checks follow exactly how
-//!   `DataTree` treats quota nodes by name.
+//! - A misuse of quota nodes crashes ZooKeeper up to 3.9.6, and no application needs it. These checks follow exactly
+//!   how `DataTree` treats quota nodes by name.
 //! - Other writes are correct, but exceed a limit of some versions: a very deep path, or a quota that 3.6 cannot parse.
 //!   Members do not reveal their version, so these limits apply to all of them.
 //!
@@ -11,15 +11,20 @@
 //! kind, that includes a member that has been down since the leader's process started. A dangerous ephemeral
 //! is still deleted when its session ends.
 
+use alloc::format;
+
+use crate::node_ref::NodeRef;
+use crate::path;
 use crate::quota::{LIMITS, QuotaText, ROOT, STATS};
 use crate::request::Request;
 use crate::tree::Tree;
+use crate::znode::Data;
 
 /// The number of UTF-16 units that ZooKeeper strips from the start of a quota path, without checking them.
 const STRIPPED_PREFIX_LEN: usize = ROOT.len();
 
-/// The most levels that a path may have. Up to 3.9.6, ZooKeeper writes a snapshot with one stack frame per level, and the
-/// default stack of 1 MiB overflows at several times this depth.
+/// The most levels that a path may have. Up to 3.9.6, ZooKeeper writes a snapshot with one stack frame per level, and
+/// the default stack of 1 MiB overflows at several times this depth.
 const DEPTH_MAX: usize = 2_000;
 
 /// Returns the path of an operation in `request` that would crash a Java member.
@@ -29,41 +34,46 @@ pub fn crashes_java<'a>(tree: &Tree, request: &Request<'a>) -> Option<&'a str> {
 
 /// Returns the path of the first operation in `request` that would crash a Java member by misusing a quota node.
 pub fn misuses_quota_node<'a>(tree: &Tree, request: &Request<'a>) -> Option<&'a str> {
-    let (path, is_fatal) = match *request {
-        Request::Multi(ref ops) => return ops.iter().find_map(|op| misuses_quota_node(tree, op)),
+    match *request {
+        Request::Multi(ref ops) => ops.iter().find_map(|op| misuses_quota_node(tree, op)),
         // The sequential suffix makes the name harmless.
-        Request::Create(ref create) if create.is_sequential() => return None,
+        Request::Create(ref create) if create.is_sequential() => None,
         Request::Create(ref create) | Request::CreateIfNotExists(ref create) => {
-            (create.path?, is_fatal_to_create(tree, create.path?))
+            create.path.filter(|path| is_fatal_to_create(tree, path))
         }
-        Request::Delete { path, .. } => (path?, is_fatal_to_delete(path?)),
-        Request::DeleteContainer { path } => (path, is_fatal_to_delete(path)),
-        Request::SetData { path, data, .. } => (path?, is_quota_node(path?, STATS) && !is_usage(data)),
-        _ => return None,
-    };
-    is_fatal.then_some(path)
+        Request::Delete { path: Some(path), .. } | Request::DeleteContainer { path } => {
+            is_fatal_to_delete(path).then_some(path)
+        }
+        Request::SetData {
+            path: Some(path), data, ..
+        } => {
+            let is_unparsable_usage = is_quota_node(path, STATS) && !is_usage(data);
+            is_unparsable_usage.then_some(path)
+        }
+        _ => None,
+    }
 }
 
 /// Returns the path of the first operation in `request` that is correct, but too much for some versions of ZooKeeper.
 fn exceeds_java_limit<'a>(tree: &Tree, request: &Request<'a>) -> Option<&'a str> {
-    let (path, is_fatal) = match *request {
-        Request::Multi(ref ops) => return ops.iter().find_map(|op| exceeds_java_limit(tree, op)),
+    match *request {
+        Request::Multi(ref ops) => ops.iter().find_map(|op| exceeds_java_limit(tree, op)),
         Request::Create(ref create) | Request::CreateIfNotExists(ref create) => {
             let path = create.path?;
             // A new stats node is recounted, so its data does not matter.
             let is_limits = is_quota_node(path, LIMITS) && !create.is_sequential();
-            (
-                path,
-                is_too_deep(path) || (is_limits && !is_new_quota_for_3_6(tree, path, create.data)),
-            )
+            let is_unparsable = is_limits && !is_new_quota_for_3_6(tree, path, create.data);
+            (is_too_deep(path) || is_unparsable).then_some(path)
         }
-        Request::SetData { path, data, .. } => {
-            let is_quota = is_quota_node(path?, LIMITS) || is_quota_node(path?, STATS);
-            (path?, is_quota && !is_text_for_3_6(data))
+        Request::SetData {
+            path: Some(path), data, ..
+        } => {
+            let is_quota = is_quota_node(path, LIMITS) || is_quota_node(path, STATS);
+            let is_unparsable = is_quota && !is_text_for_3_6(data);
+            is_unparsable.then_some(path)
         }
-        _ => return None,
-    };
-    is_fatal.then_some(path)
+        _ => None,
+    }
 }
 
 fn is_too_deep(path: &str) -> bool {
@@ -72,19 +82,29 @@ fn is_too_deep(path: &str) -> bool {
 
 /// Returns whether ZooKeeper 3.6 can parse a new limits node, and the stats node that it activates.
 fn is_new_quota_for_3_6(tree: &Tree, path: &str, limits: Option<&[u8]>) -> bool {
-    let (parent, _) = crate::path::split(path);
-    let statistics = tree.get(&alloc::format!("{parent}/{STATS}"));
-    is_text_for_3_6(limits)
-        && statistics.is_none_or(|node| is_text_for_3_6(node.data().as_ref().map(|data| data.as_slice())))
+    if !is_text_for_3_6(limits) {
+        return false;
+    }
+    match stats_node(tree, path::parent(path)) {
+        Some(stats) => is_text_for_3_6(stats.data().map(Data::into_slice)),
+        None => true,
+    }
 }
 
-/// Returns whether ZooKeeper 3.6 can parse a quota text, which it does while it applies each write that the quota covers.
+/// Returns the stats node among the children of `parent`.
+fn stats_node<'t>(tree: &'t Tree, parent: &str) -> Option<NodeRef<'t>> {
+    tree.get(&format!("{parent}/{STATS}"))
+}
+
+/// Returns whether ZooKeeper 3.6 can parse a quota text, which it does while it applies each write that the quota
+/// covers.
 ///
 /// It needs exactly two pairs, whose keys it ignores: a count of 32 bits, and a size of 64 bits.
 fn is_text_for_3_6(data: Option<&[u8]>) -> bool {
     let Some(text) = data.and_then(|data| str::from_utf8(data).ok()) else {
         return false;
     };
+
     let mut values = text
         .trim_end_matches(',')
         .split(',')
@@ -118,11 +138,14 @@ fn is_fatal_to_create(tree: &Tree, path: &str) -> bool {
     let Some(covered) = parent.strip_prefix(ROOT).and_then(|inside| inside.strip_prefix('/')) else {
         return is_fatal_to_delete(path);
     };
-    let is_unreadable = || {
-        let statistics = tree.get(&alloc::format!("{parent}/{STATS}"));
-        statistics.is_some_and(|node| !is_usage(node.data().as_ref().map(|data| data.as_slice())))
-    };
-    is_fatal_to_delete(path) || covered.starts_with(LIMITS) || is_unreadable()
+    if is_fatal_to_delete(path) || covered.starts_with(LIMITS) {
+        return true;
+    }
+
+    match stats_node(tree, parent) {
+        Some(stats) => !is_usage(stats.data().map(Data::into_slice)),
+        None => false,
+    }
 }
 
 /// Returns whether `path` is a quota node with this name. ZooKeeper never reads the root's.
@@ -131,6 +154,7 @@ fn is_quota_node(path: &str, wanted: &str) -> bool {
     covered.is_some_and(|(covered, name)| name == wanted && covered.starts_with('/'))
 }
 
+/// Returns whether ZooKeeper can parse `data` as the text of a stats node.
 fn is_usage(data: Option<&[u8]>) -> bool {
     data.is_some_and(|data| QuotaText::parse(data).is_some())
 }
@@ -143,7 +167,8 @@ pub use self::crashes_java as stops_java;
 mod tests {
     use super::*;
     use crate::code::Code;
-    use crate::fixture::{Server, create, delete, set};
+    use crate::fixture::{Server, create, create_data, delete, multi, set, set_null};
+    use crate::request::ANY_VERSION;
 
     /// Each case was observed against ZooKeeper, where it either crashed the server or passed.
     #[test]
@@ -157,35 +182,40 @@ mod tests {
             "/zookeeperish/zookeeper_limits",
             "/zookeeper/quota/ /zookeeper_limits",
         ] {
-            assert!(is_fatal(create(fatal)) && is_fatal(delete(fatal, -1)), "{fatal}");
+            assert!(is_fatal(create(fatal)), "{fatal}");
+            assert!(is_fatal(delete(fatal, ANY_VERSION)), "{fatal}");
         }
+
         for fine in [
             "/zookeeper/quota/a/zookeeper_limits",
             "/zookeeper/quotas/zookeeper_limits",
             "/a/zookeeper_limits",
         ] {
-            assert!(!is_fatal(create(fine)) && !is_fatal(delete(fine, -1)), "{fine}");
+            assert!(!is_fatal(create(fine)), "{fine}");
+            assert!(!is_fatal(delete(fine, ANY_VERSION)), "{fine}");
         }
+
         let at_start = "/zookeeper/quota/zookeeper_limits2/zookeeper_limits";
-        assert!(is_fatal(create(at_start)) && !is_fatal(delete(at_start, -1)));
-        let statistics = "/zookeeper/quota/a/zookeeper_stats";
-        assert!(is_fatal(set(statistics, "nonsense", -1)) && !is_fatal(set(statistics, "count=1,bytes=2", -1)));
-        assert!(is_fatal(Request::SetData {
-            path: Some(statistics),
-            data: None,
-            version: -1
-        }));
-        assert!(!is_fatal(set("/zookeeper/quota/zookeeper_stats", "nonsense", -1)));
-        let multi = |last| Request::Multi([create("/a"), set(statistics, "", -1), last].into());
-        assert!(is_fatal(multi(set(statistics, "x", 1))) && !is_fatal(multi(delete("/a", -1))));
+        assert!(is_fatal(create(at_start)));
+        assert!(!is_fatal(delete(at_start, ANY_VERSION)));
+
+        let stats_path = "/zookeeper/quota/a/zookeeper_stats";
+        assert!(is_fatal(set(stats_path, "nonsense", ANY_VERSION)));
+        assert!(!is_fatal(set(stats_path, "count=1,bytes=2", ANY_VERSION)));
+        assert!(is_fatal(set_null(stats_path)));
+        assert!(!is_fatal(set(
+            "/zookeeper/quota/zookeeper_stats",
+            "nonsense",
+            ANY_VERSION
+        )));
+
+        let ending_with = |last| multi([create("/a"), set(stats_path, "", ANY_VERSION), last]);
+        assert!(is_fatal(ending_with(set(stats_path, "x", 1))));
+        assert!(!is_fatal(ending_with(delete("/a", ANY_VERSION))));
     }
 
     fn create_quota(path: &str) -> Request<'_> {
-        let Request::Create(mut request) = create(path) else {
-            unreachable!("it is a create")
-        };
-        request.data = Some(b"count=9,bytes=9");
-        Request::Create(request)
+        create_data(path, Some(b"count=9,bytes=9"))
     }
 
     #[test]
@@ -197,12 +227,15 @@ mod tests {
         };
         let deepest = "/a".repeat(DEPTH_MAX);
         let too_deep = "/a".repeat(DEPTH_MAX + 1);
-        assert!(!is_fatal(create(&deepest)) && is_fatal(create(&too_deep)));
-        assert!(is_fatal(Request::Multi([create("/a"), create(&too_deep)].into())));
+
+        assert!(!is_fatal(create(&deepest)));
+        assert!(is_fatal(create(&too_deep)));
+        assert!(is_fatal(multi([create("/a"), create(&too_deep)])));
         assert!(
-            !is_fatal(delete(&too_deep, -1)),
+            !is_fatal(delete(&too_deep, ANY_VERSION)),
             "a tree that is too deep can be repaired"
         );
+
         for path in [
             "/zookeeper/quota/a/zookeeper_limits",
             "/zookeeper/quota/a/zookeeper_stats",
@@ -211,8 +244,9 @@ mod tests {
                 "count=2147483647,bytes=9000000000",
                 "count=-1,bytes=-1=;countHardLimit=9000000000",
             ] {
-                assert!(!is_fatal(set(path, fine, -1)), "{fine}");
+                assert!(!is_fatal(set(path, fine, ANY_VERSION)), "{fine}");
             }
+
             for fatal in [
                 "count=2147483648,bytes=-1",
                 "bytes=9000000000,count=1",
@@ -220,10 +254,10 @@ mod tests {
                 "a=1,b=2,c=3",
                 "",
             ] {
-                assert!(is_fatal(set(path, fatal, -1)), "{fatal}");
+                assert!(is_fatal(set(path, fatal, ANY_VERSION)), "{fatal}");
             }
         }
-        assert!(!is_fatal(set("/a/zookeeper_limits", "", -1)));
+        assert!(!is_fatal(set("/a/zookeeper_limits", "", ANY_VERSION)));
     }
 
     #[test]
@@ -231,23 +265,30 @@ mod tests {
         let mut server = Server::new();
         let parent = "/zookeeper/quota/a";
         let limits = "/zookeeper/quota/a/zookeeper_limits";
-        let statistics = "/zookeeper/quota/a/zookeeper_stats";
+        let stats_path = "/zookeeper/quota/a/zookeeper_stats";
         server.ok(&create(parent));
-        server.ok(&create(statistics));
-        server.ok(&set(statistics, "nonsense", -1));
+        server.ok(&create(stats_path));
+        server.ok(&set(stats_path, "nonsense", ANY_VERSION));
+
         server.settings.spares_java = true;
         server.fails(&create_quota(limits), Code::BadArguments);
-        server.fails(&set(statistics, "count", -1), Code::BadArguments);
+        server.fails(&set(stats_path, "count", ANY_VERSION), Code::BadArguments);
+
         server.settings.spares_java = false;
-        server.ok(&set(statistics, "count=3000000000,bytes=0", -1));
+        server.ok(&set(stats_path, "count=3000000000,bytes=0", ANY_VERSION));
         server.settings.spares_java = true;
         server.fails(&create_quota(limits), Code::BadArguments);
-        server.ok(&set(statistics, "count=0,bytes=0", -1));
+
+        server.ok(&set(stats_path, "count=0,bytes=0", ANY_VERSION));
         server.ok(&create_quota(limits));
         server.fails(&create("/zookeeper/quota/zookeeper_limits"), Code::BadArguments);
+
         server.settings.spares_java = false;
         server.ok(&create("/zookeeper/quota/zookeeper_limits"));
         server.settings.spares_java = true;
-        server.fails(&delete("/zookeeper/quota/zookeeper_limits", -1), Code::BadArguments);
+        server.fails(
+            &delete("/zookeeper/quota/zookeeper_limits", ANY_VERSION),
+            Code::BadArguments,
+        );
     }
 }

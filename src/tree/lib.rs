@@ -30,7 +30,8 @@
 //!
 //! [`tree::Tree::readable`], `exists` and `read_acl` find a node and check READ. A [`node_ref::NodeRef`] is a
 //! consistent view of one node. A watch is registered in the same turn as its read, so no change can happen in between.
-//! Very long child lists are read in steps ([`listing`]). A [`read_view`] keeps one state readable while the tree changes.
+//! Very long child lists are read in steps ([`listing`]). A [`read_view`] keeps one state readable while the tree
+//! changes.
 //!
 //! # Snapshots and housekeeping
 //!
@@ -40,6 +41,20 @@
 //!
 //! A new node's hashes can be computed in advance on another thread ([`node_hashes`]). [`reaper`] searches, in steps,
 //! for containers and TTL nodes that are due for deletion.
+//!
+//! # State
+//!
+//! A [`tree::Tree`] consists of four types with private fields. The header of each one's file states its invariant.
+//!
+//! | Type | Owns |
+//! |---|---|
+//! | `NodeStore` | The nodes with their index, ACLs, owners, sizes and digest, and the reads that take several turns |
+//! | `Quotas` | The paths that have a quota |
+//! | `SessionTable` | The open sessions, and how each was last resumed |
+//! | `History` | The last zxid, the gaps before it, and the latest comparison of digests |
+//!
+//! `Applier` borrows the first three for one transaction. Preparing only reads the tree, and keeps its own changes in a
+//! `PendingState`.
 //!
 //! # Invariants
 //!
@@ -57,6 +72,7 @@ extern crate std;
 // Types that describe requests and transactions.
 pub mod acl;
 mod aliases;
+mod built_in;
 pub mod code;
 mod options;
 pub mod owner;
@@ -81,12 +97,15 @@ mod descendants;
 pub mod digest;
 pub mod effects;
 mod gaps;
+mod history;
 mod memory;
 pub mod node_hashes;
 pub mod node_ref;
 mod prefetch;
 pub mod quota;
 pub mod reaper;
+mod session_table;
+mod store;
 pub mod tree;
 
 // Reading and loading the tree incrementally.

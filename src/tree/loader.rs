@@ -13,14 +13,17 @@ use alloc::string::String;
 use ids::{SessionId, Zxid};
 
 use crate::acl::AclList;
-use crate::acl_table;
+use crate::built_in::is_built_in;
 use crate::gaps::{self, Gaps};
 use crate::hash::NumberMap;
+use crate::history::History;
 use crate::node_hashes::{NodeHasher, NodeHashes};
-use crate::path;
+use crate::session_table::SessionTable;
 use crate::stat::StatPersisted;
-use crate::tree::{NewNode, Tree, TreeOptions};
+use crate::store::{NewData, NewNode, NodeStore};
+use crate::tree::{Tree, TreeOptions};
 use crate::znode::{NodeId, ROOT};
+use crate::{acl_table, path, prefetch};
 
 /// Why the items do not form a valid tree.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -53,10 +56,12 @@ pub enum SnapshotSource {
 /// Builds a [`Tree`] from snapshot items.
 #[derive(Debug)]
 pub struct TreeLoader {
-    tree: Tree,
+    store: NodeStore,
+    sessions: SessionTable,
+    gaps: Gaps,
     source: SnapshotSource,
     /// Maps the snapshot's ACL keys to ids in the tree's ACL table.
-    acl_numbers: NumberMap<i64, u32>,
+    acl_ids: NumberMap<i64, u32>,
     /// Caches the last parent, because siblings are usually consecutive.
     last_parent_path: String,
     last_parent: NodeId,
@@ -64,6 +69,9 @@ pub struct TreeLoader {
 
 /// ZooKeeper's key for a null ACL list.
 const OPEN_KEY: i64 = -1;
+
+/// The most nodes to reserve room for, because the expected count is untrusted. The index grows further if needed.
+const RESERVED_NODES_MAX: usize = 1 << 26;
 
 impl TreeLoader {
     /// Creates a loader for a Ringkeeper snapshot. `nodes` is the expected node count, or 0 if unknown.
@@ -73,14 +81,15 @@ impl TreeLoader {
 
     /// Creates a loader for a snapshot from `source`.
     pub fn with_source(source: SnapshotSource, seed: u64, options: TreeOptions, nodes: usize) -> TreeLoader {
-        let mut tree = Tree::new(seed, options);
-        // The count is untrusted, so cap the reservation. The index grows further if needed.
-        tree.index.reserve(nodes.min(1 << 26));
-        let acl_numbers = NumberMap::from_iter([(OPEN_KEY, acl_table::OPEN)]);
+        let mut store = NodeStore::new(seed, options);
+        store.reserve(nodes.min(RESERVED_NODES_MAX));
+
         TreeLoader {
-            tree,
+            store,
+            sessions: SessionTable::new(),
+            gaps: Gaps::default(),
             source,
-            acl_numbers,
+            acl_ids: NumberMap::from_iter([(OPEN_KEY, acl_table::OPEN)]),
             last_parent_path: String::from(path::ROOT),
             last_parent: ROOT,
         }
@@ -88,29 +97,29 @@ impl TreeLoader {
 
     /// Adds a session.
     pub fn session(&mut self, id: SessionId, timeout_ms: i32) {
-        self.tree.sessions.insert(id.to_i64(), timeout_ms);
+        self.sessions.open(id, timeout_ms);
     }
 
     /// Adds an ACL list under `key`.
     pub fn acl(&mut self, key: i64, list: &AclList) {
         if key == gaps::ACL_KEY {
-            self.tree.gaps = Gaps::from_acl(list);
+            self.gaps = Gaps::from_acl(list);
             return;
         }
-        let number = self.tree.acls.intern(list);
-        if let Some(old) = self.acl_numbers.insert(key, number) {
-            self.tree.acls.release(old);
+        let id = self.store.acls_mut().intern(list);
+        if let Some(old) = self.acl_ids.insert(key, id) {
+            self.store.acls_mut().release(old);
         }
     }
 
     /// Returns a hasher for precomputing node hashes for this tree.
     pub fn hasher(&self) -> NodeHasher {
-        self.tree.hasher()
+        self.store.hasher()
     }
 
-    /// See [`Tree::warm_up`].
+    /// Loads the index slots of the `upcoming` nodes into the CPU cache, like [`Tree::warm_up`].
     pub fn warm_up(&self, upcoming: impl Iterator<Item = NodeHashes>) {
-        self.tree.warm_up(upcoming);
+        prefetch::index_slots(self.store.nodes(), upcoming);
     }
 
     /// Adds a node. The root's path is "" or "/".
@@ -124,13 +133,8 @@ impl TreeLoader {
         acl_key: i64,
         stat: StatPersisted,
     ) -> Result<(), LoadError> {
-        self.hashed_node(
-            node_path,
-            data,
-            acl_key,
-            stat,
-            self.hasher().node(node_path, data, &stat),
-        )
+        let hashes = self.hasher().node(node_path, data, &stat);
+        self.hashed_node(node_path, data, acl_key, stat, hashes)
     }
 
     /// Adds a node with precomputed hashes.
@@ -145,57 +149,57 @@ impl TreeLoader {
         stat: StatPersisted,
         hashes: NodeHashes,
     ) -> Result<(), LoadError> {
-        let acl = self.acl_number(acl_key)?;
+        let acl = self.acl_id(acl_key)?;
+        let data = NewData::copied(data);
         let node_path = if node_path.is_empty() { path::ROOT } else { node_path };
         if is_built_in(node_path) {
             self.replace_built_in(node_path, data, acl, stat);
             return Ok(());
         }
+
         // Older ZooKeeper servers accepted paths that are now invalid, so check only what the tree relies on.
         let is_rooted = node_path.starts_with('/') && !node_path.ends_with('/');
         if !is_rooted {
             return Err(LoadError::BadPath(node_path.into()));
         }
+
         let parent = self.parent_of(node_path)?;
-        if self.tree.find_hashed(node_path, hashes.path_hash).is_some() {
+        if self.store.nodes().find_hashed(node_path, hashes.path_hash).is_some() {
             return Err(LoadError::Twice(node_path.into()));
         }
-        let acl = self.tree.acls.share(acl);
-        self.tree.attach(
-            parent,
-            NewNode {
-                path: node_path,
-                hashes,
-                data,
-                shared: None,
-                acl,
-                stat,
-            },
-        );
+
+        let acl = self.store.acls_mut().share(acl);
+        let node = NewNode {
+            path: node_path,
+            hashes,
+            data,
+            acl,
+            stat,
+        };
+        self.store.attach(parent, node);
         Ok(())
     }
 
     /// Maps an ACL key to its id. A list missing from a leader's snapshot gets a placeholder, until a replayed create
     /// or setACL supplies it.
-    fn acl_number(&mut self, key: i64) -> Result<u32, LoadError> {
-        match self.acl_numbers.get(&key) {
-            Some(number) => Ok(*number),
+    fn acl_id(&mut self, key: i64) -> Result<u32, LoadError> {
+        match self.acl_ids.get(&key) {
+            Some(id) => Ok(*id),
             None if self.source == SnapshotSource::Own => Err(LoadError::NoAcl(key)),
             None => {
-                let number = self.tree.acls.intern(&AclList::missing());
-                self.acl_numbers.insert(key, number);
-                Ok(number)
+                let id = self.store.acls_mut().intern(&AclList::missing());
+                self.acl_ids.insert(key, id);
+                Ok(id)
             }
         }
     }
 
     fn parent_of(&mut self, node_path: &str) -> Result<NodeId, LoadError> {
-        let (parent_path, _) = path::split(node_path);
+        let parent_path = path::parent(node_path);
         if parent_path != self.last_parent_path {
-            let parent = self
-                .tree
-                .find(parent_path)
-                .ok_or_else(|| LoadError::NoParent(node_path.into()))?;
+            let Some(parent) = self.store.nodes().find(parent_path) else {
+                return Err(LoadError::NoParent(node_path.into()));
+            };
             self.last_parent = parent;
             self.last_parent_path.clear();
             self.last_parent_path.push_str(parent_path);
@@ -204,30 +208,26 @@ impl TreeLoader {
     }
 
     /// Overwrites a built-in node, which exists before loading starts.
-    fn replace_built_in(&mut self, node_path: &str, data: Option<&[u8]>, acl: u32, stat: StatPersisted) {
-        let id = self.tree.find(node_path).expect("built-in nodes are never deleted");
-        let list = self.tree.acls.list(acl).clone();
-        self.tree.replace_acl(id, &list);
-        self.tree.change(id, |tree| {
-            tree.replace_data(id, node_path, (data, None), None);
-            tree.slab[id].set_stat(&stat);
-        });
+    fn replace_built_in(&mut self, node_path: &str, data: NewData<'_>, acl: u32, stat: StatPersisted) {
+        let id = self
+            .store
+            .nodes()
+            .find(node_path)
+            .expect("built-in nodes are never deleted");
+        let list = self.store.acls().list(acl).clone();
+        self.store.replace_acl(id, &list);
+        self.store
+            .change_data(id, node_path, data, None, |node| node.set_stat(&stat));
     }
 
     /// Returns the tree, with `zxid` as its last zxid.
     pub fn finish(mut self, zxid: Zxid) -> Tree {
-        for number in self.acl_numbers.into_values() {
-            self.tree.acls.release(number);
+        for id in self.acl_ids.into_values() {
+            self.store.acls_mut().release(id);
         }
-        self.tree.last_zxid = zxid;
-        self.tree.loaded_zxid = zxid;
-        self.tree.quota_rebuild();
-        self.tree
+        let history = History::new(zxid, self.gaps);
+        Tree::from_snapshot(self.store, self.sessions, history)
     }
-}
-
-fn is_built_in(node_path: &str) -> bool {
-    crate::tree::SPECIAL_PATHS.contains(&node_path)
 }
 
 // Names from earlier releases.

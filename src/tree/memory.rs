@@ -1,6 +1,7 @@
 //! Estimates the memory of a tree's znodes and ACLs, and of watches.
 //!
-//! The estimate depends only on the contents, so a delete always lowers it. The resident memory of the process may not fall.
+//! The estimate depends only on the contents, so a delete always lowers it. The resident memory of the process may not
+//! fall.
 
 use crate::acl::Acl;
 use crate::znode::Node;
@@ -14,18 +15,22 @@ pub(crate) const WATCH_BYTES: u64 = 44;
 /// The record of a watched path, with its entry in the table.
 const WATCHED_PATH_BYTES: u64 = 44;
 
+/// Returns the memory of a watched path, without its registrations.
 pub(crate) fn of_watched_path(path: &str) -> u64 {
     WATCHED_PATH_BYTES + allocated(path.len())
 }
 
+/// Returns the memory of a node, without its ACL.
 pub(crate) fn of_node(node: &Node) -> u64 {
     of_node_with(node.name_bytes().len(), node.data_len())
 }
 
+/// Returns the memory of a node whose name and data have these lengths.
 pub(crate) fn of_node_with(name_len: usize, data_len: usize) -> u64 {
     NODE_BYTES + allocated(name_len + data_len)
 }
 
+/// Returns the memory of an interned ACL list.
 pub(crate) fn of_acl(list: &[Acl]) -> u64 {
     let texts = list
         .iter()
@@ -35,6 +40,8 @@ pub(crate) fn of_acl(list: &[Acl]) -> u64 {
 
 /// Rounds up as the allocator does, which has four sizes between two powers of two.
 fn allocated(len: usize) -> u64 {
-    let mask = (1 << ((len | 64).ilog2() - 2)) - 1;
+    // Lengths below 64 bytes have the same steps as those from 64 to 128.
+    let step_bits = (len | 64).ilog2() - 2;
+    let mask = (1 << step_bits) - 1;
     (len as u64 + mask) & !mask
 }

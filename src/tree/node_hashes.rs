@@ -56,6 +56,7 @@ impl NodeHasher {
                 changed: None,
             };
         }
+
         let content_crc = digest::content_crc(node_path, data);
         NodeHashes {
             path_hash,
@@ -81,6 +82,7 @@ impl NodeHasher {
 mod tests {
     use crate::effects::Effects;
     use crate::fixture::{Server, create, delete, set};
+    use crate::request::ANY_VERSION;
 
     #[test]
     fn an_id_is_used_only_if_it_belongs_to_the_same_node() {
@@ -88,23 +90,24 @@ mod tests {
         let mut other = Server::new();
         // Freeing the slots in a different order gives equal trees with different ids.
         for (server, freed) in [(&mut server, ["/x", "/y"]), (&mut other, ["/y", "/x"])] {
-            let first = delete(freed[0], -1);
-            let second = delete(freed[1], -1);
-            for request in [create("/x"), create("/y"), first, second, create("/a"), create("/b")] {
-                server.ok(&request);
+            server.create_all(&["/x", "/y"]);
+            for path in freed {
+                server.ok(&delete(path, ANY_VERSION));
             }
+            server.create_all(&["/a", "/b"]);
         }
-        assert_eq!(server.tree.find("/a"), other.tree.find("/b"));
-        for request in [set("/a", "x", -1), create("/a/child")] {
+
+        assert_eq!(server.id_of("/a"), other.id_of("/b"));
+        for request in [set("/a", "x", ANY_VERSION), create("/a/child")] {
             let txn = server.prepare(&request);
             let hashes = server.prep.hashes();
-            assert_eq!(
-                server.tree.changed_node(hashes).map(|node| node.id),
-                server.tree.find("/a")
-            );
+            let changed = server.tree.store().changed_node(hashes).unwrap();
+            assert_eq!(changed.id, server.id_of("/a"));
             other.tree.apply_hashed(&txn, hashes, &mut Effects::new());
         }
+
         assert_eq!(other.text("/a"), "x");
-        assert_eq!((other.stat("/a").num_children, other.stat("/b").num_children), (1, 0));
+        assert_eq!(other.stat("/a").num_children, 1);
+        assert_eq!(other.stat("/b").num_children, 0);
     }
 }

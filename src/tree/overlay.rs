@@ -57,9 +57,10 @@ pub(crate) enum PendingAcl {
 }
 
 impl NodeState {
+    /// Returns the ACL that the node will have.
     pub(crate) fn acl<'a>(&'a self, tree: &'a Tree) -> &'a AclList {
         match &self.acl {
-            PendingAcl::Table(number) => tree.acls.list(*number),
+            PendingAcl::Table(id) => tree.store().acls().list(*id),
             PendingAcl::List(list) => list,
         }
     }
@@ -93,13 +94,15 @@ pub(crate) struct Overlay {
 }
 
 impl Overlay {
+    /// Returns whether no node will change.
     pub(crate) fn is_empty(&self) -> bool {
         self.latest.is_empty()
     }
 
     /// Returns whether a transaction that `tree` has not applied changes the node at `path`.
     pub(crate) fn changes(&self, tree: &Tree, path: &str) -> bool {
-        self.find(path, tree.hash_of(path))
+        let hash = tree.store().nodes().hash_of(path);
+        self.find(path, hash)
             .is_some_and(|change| change.zxid > tree.last_zxid())
     }
 
@@ -109,8 +112,9 @@ impl Overlay {
         if let Some(change) = self.find(path, hash) {
             return change.state.clone();
         }
-        let id = tree.find_hashed(path, hash)?;
-        let node = &tree.slab[id];
+
+        let id = tree.store().nodes().find_hashed(path, hash)?;
+        let node = tree.store().node(id);
         Some(NodeState {
             id: Some(id),
             stat: node.stat(),
@@ -127,7 +131,7 @@ impl Overlay {
     pub(crate) fn exists(&self, tree: &Tree, path: &str, hash: u64) -> bool {
         match self.find(path, hash) {
             Some(change) => change.state.is_some(),
-            None => tree.find_hashed(path, hash).is_some(),
+            None => tree.store().nodes().find_hashed(path, hash).is_some(),
         }
     }
 
@@ -146,23 +150,31 @@ impl Overlay {
             "transactions are prepared in order"
         );
         let owner = state.as_ref().map(|state| owners.classify(state.stat.ephemeral_owner));
-        let number = match self.latest.entry(
+
+        let entry = self.latest.entry(
             hash,
             |&number| queue.is_for(number, path, hash),
             |&number| queue.get(number).hash,
-        ) {
+        );
+        let number = match entry {
             // A transaction has one change per node, even if several of its operations touch the node.
             Entry::Occupied(latest) if queue.get(*latest.get()).zxid == zxid => {
-                queue.get_mut(*latest.get()).state = state;
-                *latest.get()
+                let number = *latest.get();
+                queue.get_mut(number).state = state;
+                number
             }
             Entry::Occupied(latest) => {
                 let latest = latest.into_mut();
                 *latest = queue.push(path, hash, zxid, Some(*latest), state);
                 *latest
             }
-            Entry::Vacant(latest) => *latest.insert(queue.push(path, hash, zxid, None, state)).get(),
+            Entry::Vacant(latest) => {
+                let number = queue.push(path, hash, zxid, None, state);
+                latest.insert(number);
+                number
+            }
         };
+
         if matches!(owner, Some(Owner::Session(_))) {
             self.owned.push_back(number);
         }
@@ -170,13 +182,12 @@ impl Overlay {
 
     /// Drops the changes up to `zxid`, which the tree has applied. Returns their number.
     pub(crate) fn expire(&mut self, zxid: Zxid) -> u64 {
-        while self
-            .owned
-            .front()
-            .is_some_and(|&number| self.queue.get(number).zxid <= zxid)
+        while let Some(&number) = self.owned.front()
+            && self.queue.get(number).zxid <= zxid
         {
             self.owned.pop_front();
         }
+
         let mut count = 0;
         for (number, change) in self.queue.iter().take_while(|(_, change)| change.zxid <= zxid) {
             // A change that was replaced or cancelled is not in the table.
@@ -185,6 +196,7 @@ impl Overlay {
             }
             count += 1;
         }
+
         self.queue.drop_oldest(count);
         count as u64
     }
@@ -201,42 +213,36 @@ impl Overlay {
             let latest = self.latest.find_entry(change.hash, |&latest| latest == number);
             let latest = latest.expect("the last transaction's changes are the latest of their nodes");
             // The previous change may have expired between two slices of the multi.
-            match change.replaces.filter(|previous| *previous >= self.queue.first) {
-                Some(previous) => *latest.into_mut() = previous,
-                None => _ = latest.remove(),
+            match change.replaces {
+                Some(previous) if previous >= self.queue.first => *latest.into_mut() = previous,
+                _ => _ = latest.remove(),
             }
         }
     }
 
     /// Returns the paths in the overlay that `session` will own. A path may be repeated.
     pub(crate) fn owned_by(&self, session: i64) -> impl Iterator<Item = &str> {
-        let is_latest = |number| {
-            self.latest
-                .find(self.queue.get(number).hash, |&latest| latest == number)
-                .is_some()
-        };
-        let is_own = move |change: &&Change| {
-            change
-                .state
-                .as_ref()
-                .is_some_and(|state| state.stat.ephemeral_owner == session)
-        };
-        let own = self
-            .owned
-            .iter()
-            .filter(move |&&number| is_own(&self.queue.get(number)) && is_latest(number));
-        own.map(|&number| self.queue.paths.get(&self.queue.get(number).path))
+        self.owned.iter().filter_map(move |&number| {
+            let change = self.queue.get(number);
+            let state = change.state.as_ref()?;
+            let will_own = state.stat.ephemeral_owner == session && self.is_latest(number);
+            will_own.then(|| self.queue.path_of(change))
+        })
+    }
+
+    /// Returns whether a change is the latest of its node, and was not cancelled.
+    fn is_latest(&self, number: ChangeNumber) -> bool {
+        let hash = self.queue.get(number).hash;
+        self.latest.find(hash, |&latest| latest == number).is_some()
     }
 
     /// Returns the paths in the overlay that start with `prefix` and will exist.
     pub(crate) fn existing(&self, prefix: &str) -> impl Iterator<Item = &str> {
-        let changes = self
-            .latest
+        self.latest
             .iter()
-            .map(|number| self.queue.get(*number))
-            .filter(|change| change.state.is_some());
-        changes
-            .map(|change| self.queue.paths.get(&change.path))
+            .map(|&number| self.queue.get(number))
+            .filter(|change| change.state.is_some())
+            .map(|change| self.queue.path_of(change))
             .filter(move |path| path.starts_with(prefix))
     }
 
@@ -272,10 +278,14 @@ impl ChangeQueue {
         &mut self.changes[number - self.first]
     }
 
+    fn path_of(&self, change: &Change) -> &str {
+        self.paths.get(&change.path)
+    }
+
     /// Returns whether a change is for the node at `path`.
     fn is_for(&self, number: ChangeNumber, path: &str, hash: u64) -> bool {
         let change = self.get(number);
-        change.hash == hash && self.paths.get(&change.path) == path
+        change.hash == hash && self.path_of(change) == path
     }
 
     fn push(
@@ -287,10 +297,11 @@ impl ChangeQueue {
         state: Option<NodeState>,
     ) -> ChangeNumber {
         let number = self.numbers().end;
+        let path = self.paths.push(path);
         self.changes.push_back(Change {
             zxid,
             hash,
-            path: self.paths.push(path),
+            path,
             replaces,
             state,
         });
@@ -351,13 +362,13 @@ mod tests {
 
     use super::*;
     use crate::fixture::{Server, create, create_as, create_with, set};
-    use crate::request::{CreateKind, Request};
+    use crate::request::{ANY_VERSION, CreateKind, NO_TTL, Request, mode};
     use crate::txn::TxnOp;
 
     #[test]
     fn a_multi_counts_each_node_once_even_if_it_fails() {
         let mut server = Server::new();
-        let ops = Vec::from([create("/a"), set("/a", "x", -1), create("/b"), create("/b")]);
+        let ops = Vec::from([create("/a"), set("/a", "x", ANY_VERSION), create("/b"), create("/b")]);
         let txn = server.prepare(&Request::Multi(ops));
         assert_eq!(server.prep.touched(), 3, "the root, /a and /b");
         assert_eq!(server.prep.applied(txn.zxid), 3);
@@ -368,18 +379,23 @@ mod tests {
     #[test]
     fn closing_a_session_adds_nothing_for_later_closes_to_search() {
         let mut server = Server::new();
-        server.ok(&create_as(CreateKind::Container, "/container", 4, -1));
-        server.ok(&create_as(CreateKind::Ttl, "/ttl", 5, 1000));
-        server.ok(&create_with("/container/applied", 1));
-        server.prepare(&create_with("/ttl/pending", 1));
+        server.ok(&create_as(CreateKind::Container, "/container", mode::CONTAINER, NO_TTL));
+        server.ok(&create_as(CreateKind::Ttl, "/ttl", mode::TTL, 1000));
+        server.ok(&create_with("/container/applied", mode::EPHEMERAL));
+        server.prepare(&create_with("/ttl/pending", mode::EPHEMERAL));
         let TxnOp::CloseSession { paths } = server.prepare(&Request::CloseSession).op else {
             panic!("not a close")
         };
+
         assert_eq!(
             paths,
             Some(Vec::from(["/container/applied".into(), "/ttl/pending".into()]))
         );
-        assert_eq!(server.prep.overlay.owned.len(), 1, "only the creation of /ttl/pending");
+        assert_eq!(
+            server.prep.overlay().owned.len(),
+            1,
+            "only the creation of /ttl/pending"
+        );
     }
 
     #[test]
@@ -387,14 +403,10 @@ mod tests {
         let mut overlay = Overlay::default();
         let put = |overlay: &mut Overlay, zxid: u64| {
             let path = format!("/{zxid:099}");
-            overlay.put(
-                OwnerRules::default(),
-                &path,
-                crate::hash::number(zxid),
-                Zxid::from_u64(zxid),
-                None,
-            );
+            let hash = crate::hash::number(zxid);
+            overlay.put(OwnerRules::default(), &path, hash, Zxid::from_u64(zxid), None);
         };
+
         for zxid in 10..1000 {
             put(&mut overlay, zxid);
             overlay.expire(Zxid::from_u64(zxid - 10));
@@ -403,11 +415,13 @@ mod tests {
                 "at most twice the ten pending paths"
             );
         }
+
         for zxid in 1000..20_000 {
             put(&mut overlay, zxid);
         }
         overlay.expire(Zxid::from_u64(20_000));
-        assert!(overlay.is_empty() && overlay.queue.changes.capacity() <= KEPT_CHANGES_MAX);
+        assert!(overlay.is_empty());
+        assert!(overlay.queue.changes.capacity() <= KEPT_CHANGES_MAX);
         assert!(overlay.queue.paths.text.capacity() <= KEPT_PATHS_MAX_BYTES);
     }
 }

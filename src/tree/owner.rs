@@ -38,19 +38,26 @@ pub struct OwnerRules {
 impl OwnerRules {
     /// Decodes a stored owner. A reserved extended feature, which is an error in ZooKeeper, is treated as a session id.
     pub fn classify(self, stored: i64) -> Owner {
-        let bits = stored as u64;
         if stored == 0 {
             Owner::None
         } else if stored == CONTAINER {
             Owner::Container
-        } else if self.extended_types && self.emulate_353 && stored < 0 {
+        } else if self.extended_types && self.has_ttl_layout(stored) {
             // In both layouts, ZooKeeper reads the TTL from the low 40 bits.
-            Owner::Ttl(stored & TTL_MAX_MS)
-        } else if self.extended_types && bits & EXTENDED_MASK == EXTENDED_MASK && bits & FEATURE_MASK == 0 {
             Owner::Ttl(stored & TTL_MAX_MS)
         } else {
             Owner::Session(stored)
         }
+    }
+
+    /// Returns whether `stored` has the layout of a TTL: that of 3.5.3 if it is emulated, or the current one.
+    #[inline]
+    fn has_ttl_layout(self, stored: i64) -> bool {
+        if self.emulate_353 && stored < 0 {
+            return true;
+        }
+        let bits = stored as u64;
+        bits & EXTENDED_MASK == EXTENDED_MASK && bits & FEATURE_MASK == 0
     }
 
     /// Encodes `ttl_ms`, which prep has validated, as an owner. The 3.5.3 layout is never written.
@@ -82,9 +89,11 @@ mod tests {
             extended_types: true,
             emulate_353: true,
         };
+
         assert_eq!(on.classify(0), Owner::None);
         assert_eq!(on.classify(CONTAINER), Owner::Container);
         assert_eq!(old.classify(CONTAINER), Owner::Container);
+
         let ttl = on.ttl_owner(5000);
         assert_eq!(ttl as u64, 0xff00_0000_0000_1388);
         assert_eq!(on.classify(ttl), Owner::Ttl(5000));

@@ -25,6 +25,7 @@ pub fn validate(path: &str) -> Result<(), InvalidPath> {
     if rest.is_empty() || is_plain(path.as_bytes()) {
         return Ok(());
     }
+
     let mut component_start = 0;
     let bytes = rest.as_bytes();
     for (at, &byte) in bytes.iter().enumerate() {
@@ -38,6 +39,7 @@ pub fn validate(path: &str) -> Result<(), InvalidPath> {
         }
     }
     check_component(&bytes[component_start..])?;
+
     if rest.is_ascii() || rest.chars().all(is_allowed) {
         Ok(())
     } else {
@@ -48,12 +50,16 @@ pub fn validate(path: &str) -> Result<(), InvalidPath> {
 /// Fast check for a path that starts with '/'. Nearly all paths pass: they are printable ASCII, and no '/' is last or
 /// followed by '/' or '.'. The code is branch-free so that it vectorises.
 fn is_plain(path: &[u8]) -> bool {
-    let is_printable = path.iter().fold(true, |is, byte| is & (0x20..0x7f).contains(byte));
+    let is_printable = path.iter().fold(true, |all, byte| all & (0x20..0x7f).contains(byte));
+
     let pairs = path.iter().zip(&path[1..]);
-    let is_odd = pairs.fold(false, |is, (&first, &second)| {
-        is | ((first == b'/') & ((second == b'/') | (second == b'.')))
+    let has_suspect_component = pairs.fold(false, |any, (&first, &second)| {
+        let is_slash_or_dot = (second == b'/') | (second == b'.');
+        any | ((first == b'/') & is_slash_or_dot)
     });
-    is_printable & !is_odd & (path.last() != Some(&b'/'))
+
+    let ends_with_slash = path.last() == Some(&b'/');
+    is_printable & !has_suspect_component & !ends_with_slash
 }
 
 fn check_component(component: &[u8]) -> Result<(), InvalidPath> {
@@ -63,9 +69,10 @@ fn check_component(component: &[u8]) -> Result<(), InvalidPath> {
     }
 }
 
-/// Java checks UTF-16 units, so every character above U+FFFF is rejected as a surrogate.
-fn is_allowed(c: char) -> bool {
-    !matches!(c, '\u{0}'..='\u{1f}' | '\u{7f}'..='\u{9f}' | '\u{d7ff}'..='\u{f8ff}' | '\u{fff0}'..) || c == '\u{d7ff}'
+/// Returns whether ZooKeeper allows a character in a path. Java checks UTF-16 units, so every character above U+FFFF is
+/// rejected as a surrogate.
+fn is_allowed(character: char) -> bool {
+    !matches!(character, '\u{0}'..='\u{1f}' | '\u{7f}'..='\u{9f}' | '\u{e000}'..='\u{f8ff}' | '\u{fff0}'..)
 }
 
 /// Splits a canonical non-root path into parent path and name: "/a/b" gives ("/a", "b"), and "/a" gives ("/", "a").
@@ -78,7 +85,17 @@ pub fn split(path: &str) -> (&str, &str) {
         .bytes()
         .rposition(|byte| byte == b'/')
         .expect("a canonical path has a slash");
-    (if slash == 0 { ROOT } else { &path[..slash] }, &path[slash + 1..])
+    let parent = if slash == 0 { ROOT } else { &path[..slash] };
+    (parent, &path[slash + 1..])
+}
+
+/// Returns the parent of a canonical non-root path.
+///
+/// # Panics
+/// If the path has no '/'.
+#[inline]
+pub(crate) fn parent(path: &str) -> &str {
+    split(path).0
 }
 
 /// Returns the parent of an unvalidated path, by ZooKeeper's rule for creates and deletes: everything before the last
@@ -126,6 +143,7 @@ mod tests {
         ] {
             assert_eq!(validate(path), Err(InvalidPath), "{path:?}");
         }
+
         for path in [
             "/\u{9f}",
             "/\u{e000}",

@@ -36,13 +36,17 @@ impl PathCursor {
         if self.id == id {
             return &self.path;
         }
+
         let parent = slab[id].parent;
-        let is_near = id != ROOT && parent != ROOT && self.id != NONE && self.id != ROOT;
-        if is_near && self.id != parent && slab[self.id].parent == parent {
-            self.path.truncate(path::split(&self.path).0.len());
+        // The root's path ends with a slash, so a step from or to it is not a plain append.
+        let can_step = id != ROOT && parent != ROOT && self.id != NONE && self.id != ROOT;
+        let is_at_sibling = can_step && self.id != parent && slab[self.id].parent == parent;
+        if is_at_sibling {
+            self.path.truncate(path::parent(&self.path).len());
             self.id = parent;
         }
-        if is_near && self.id == parent {
+
+        if can_step && self.id == parent {
             self.path.push('/');
             self.path.push_str(slab[id].name());
         } else {
@@ -56,19 +60,25 @@ impl PathCursor {
     /// Moves to the parent if the cursor is at `id`. Call this before removing the leaf `id`.
     pub(crate) fn leave(&mut self, slab: &Slab, id: NodeId) {
         if self.id == id {
-            self.path.truncate(path::split(&self.path).0.len());
+            self.path.truncate(path::parent(&self.path).len());
             self.id = slab[id].parent;
         }
     }
 
     /// Returns the node at `node_path` if it is the cursor's node or its parent.
     pub(crate) fn find(&self, slab: &Slab, node_path: &str) -> Option<NodeId> {
-        let deeper = self.path.strip_prefix(node_path)?;
-        match deeper.strip_prefix('/') {
-            _ if self.id == NONE => None,
-            None => deeper.is_empty().then_some(self.id),
-            Some(name) => (!name.contains('/')).then(|| slab[self.id].parent),
+        if self.id == NONE {
+            return None;
         }
+
+        let rest = self.path.strip_prefix(node_path)?;
+        if rest.is_empty() {
+            return Some(self.id);
+        }
+
+        let name = rest.strip_prefix('/')?;
+        let is_parent = !name.contains('/');
+        is_parent.then(|| slab[self.id].parent)
     }
 
     /// Returns whether `node_path` is the path of `id`, or `None` if the cursor is at another node.

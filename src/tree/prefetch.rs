@@ -9,8 +9,9 @@
 use core::hint::black_box;
 
 use crate::hash;
+use crate::index::short_hash;
 use crate::node_hashes::NodeHashes;
-use crate::tree::{Tree, short_hash};
+use crate::store::hierarchy::Hierarchy;
 use crate::txn::{Txn, TxnOp};
 use crate::znode::{NodeId, ROOT};
 
@@ -19,48 +20,59 @@ const PREFETCH_BATCH_LEN: usize = 32;
 
 const CACHE_LINE_BYTES: usize = 64;
 
-impl Tree {
-    /// Loads the nodes at `paths` into the CPU cache for the requests that follow. Invalid paths are harmless.
-    pub fn prefetch<'p>(&self, paths: impl Iterator<Item = &'p [u8]>) {
-        in_batches(paths, |paths| {
-            peek_all(paths, |path| peek_bytes(path));
-            let hashes = paths.iter().map(|path| short_hash(hash::bytes(self.seed, path)));
-            in_batches(hashes, |hashes| {
-                peek_all(hashes, |&hash| self.index.peek(hash) as u8);
-                self.prefetch_ids(hashes.iter().map(|&hash| self.index.guess(hash).unwrap_or(ROOT)));
-            });
-        });
-    }
+/// Loads the paths, their index slots, and the nodes that those slots refer to.
+pub(crate) fn nodes_at<'p>(nodes: &Hierarchy, paths: impl Iterator<Item = &'p [u8]>) {
+    in_batches(paths, |paths| {
+        peek_all(paths, |path| peek_bytes(path));
+        let hashes = paths.iter().map(|path| short_hash(hash::bytes(nodes.seed(), path)));
+        nodes_with_hashes(nodes, hashes);
+    });
+}
 
-    /// Loads what [`Tree::apply_hashed`] will access for `txns` into the CPU cache.
-    pub fn prefetch_txns<'t>(&self, txns: impl Iterator<Item = (&'t Txn, &'t Option<NodeHashes>)> + Clone) {
-        let unhashed = txns.clone().filter(|(_, hashes)| hashes.is_none());
-        self.prefetch(unhashed.filter_map(|(txn, _)| txn.op.path()).map(str::as_bytes));
-        let hashed = txns.filter_map(|(txn, hashes)| Some((&txn.op, hashes.as_ref()?)));
-        let created = hashed.clone().filter(|(op, _)| matches!(op, TxnOp::Create(_)));
-        self.warm_up(created.map(|(_, hashes)| *hashes));
-        self.prefetch_ids(hashed.clone().filter_map(|(_, hashes)| Some(hashes.changed?.id)));
-        in_batches(hashed.clone().filter_map(|(op, _)| op.path()), |paths| {
-            peek_all(paths, |path| peek_bytes(path.as_bytes()));
-        });
-        in_batches(hashed.filter_map(|(op, _)| data_of(op)), |values| {
-            peek_all(values, |value| peek_bytes(value))
-        });
-    }
+/// Loads the nodes that `txns` change, and the transactions' own paths and data.
+pub(crate) fn for_txns<'t>(nodes: &Hierarchy, txns: impl Iterator<Item = (&'t Txn, &'t Option<NodeHashes>)> + Clone) {
+    // A transaction without hashes finds its node by path.
+    let unhashed = txns.clone().filter(|(_, hashes)| hashes.is_none());
+    let paths = unhashed.filter_map(|(txn, _)| txn.op.path());
+    nodes_at(nodes, paths.map(str::as_bytes));
 
-    /// Loads the index slots of the `upcoming` nodes into the CPU cache. In a batch the cache misses overlap, whereas
-    /// inserting each node would wait for its own miss.
-    pub fn warm_up(&self, upcoming: impl Iterator<Item = NodeHashes>) {
-        let hashes = upcoming.map(|hashes| short_hash(hashes.path_hash));
-        in_batches(hashes, |hashes| peek_all(hashes, |&hash| self.index.peek(hash) as u8));
-    }
+    let hashed = txns.filter_map(|(txn, hashes)| Some((&txn.op, hashes.as_ref()?)));
+    let creates = hashed.clone().filter(|(op, _)| matches!(op, TxnOp::Create(_)));
+    index_slots(nodes, creates.map(|(_, hashes)| *hashes));
 
-    fn prefetch_ids(&self, ids: impl Iterator<Item = NodeId>) {
-        in_batches(ids, |ids| {
-            peek_all(ids, |&id| self.slab.get(id).map_or(0, |node| node.peek()));
-            peek_all(ids, |&id| self.slab.get(id).map_or(0, |node| peek_bytes(node.block())));
-        });
-    }
+    let changed = hashed.clone().filter_map(|(_, hashes)| hashes.changed);
+    nodes_with_ids(nodes, changed.map(|node| node.id));
+
+    let paths = hashed.clone().filter_map(|(op, _)| op.path());
+    in_batches(paths, |paths| peek_all(paths, |path| peek_bytes(path.as_bytes())));
+
+    let values = hashed.filter_map(|(op, _)| data_of(op));
+    in_batches(values, |values| peek_all(values, |value| peek_bytes(value)));
+}
+
+/// Loads the index slots into which the `upcoming` nodes will be inserted.
+pub(crate) fn index_slots(nodes: &Hierarchy, upcoming: impl Iterator<Item = NodeHashes>) {
+    let index = nodes.index();
+    let hashes = upcoming.map(|hashes| short_hash(hashes.path_hash));
+    in_batches(hashes, |hashes| peek_all(hashes, |&hash| index.peek(hash) as u8));
+}
+
+#[inline]
+fn nodes_with_hashes(nodes: &Hierarchy, hashes: impl Iterator<Item = u32>) {
+    let index = nodes.index();
+    in_batches(hashes, |hashes| {
+        peek_all(hashes, |&hash| index.peek(hash) as u8);
+        let ids = hashes.iter().map(|&hash| index.guess(hash).unwrap_or(ROOT));
+        nodes_with_ids(nodes, ids);
+    });
+}
+
+fn nodes_with_ids(nodes: &Hierarchy, ids: impl Iterator<Item = NodeId>) {
+    let slab = nodes.slab();
+    in_batches(ids, |ids| {
+        peek_all(ids, |&id| slab.get(id).map_or(0, |node| node.peek()));
+        peek_all(ids, |&id| slab.get(id).map_or(0, |node| peek_bytes(node.block())));
+    });
 }
 
 fn data_of(op: &TxnOp) -> Option<&[u8]> {
@@ -75,11 +87,11 @@ fn data_of(op: &TxnOp) -> Option<&[u8]> {
 fn in_batches<T: Copy + Default>(mut items: impl Iterator<Item = T>, mut prefetch: impl FnMut(&[T])) {
     let mut batch = [T::default(); PREFETCH_BATCH_LEN];
     loop {
-        let len = batch
-            .iter_mut()
-            .zip(&mut items)
-            .map(|(place, item)| *place = item)
-            .count();
+        let mut len = 0;
+        for (slot, item) in batch.iter_mut().zip(&mut items) {
+            *slot = item;
+            len += 1;
+        }
         if len < 2 {
             return;
         }

@@ -9,11 +9,12 @@
 //! The caller supplies the session's state. It also decides whether a reconfiguration is allowed, and computes the new
 //! configuration.
 
-pub(crate) mod create;
+mod create;
 mod growth;
 mod length;
 mod multi;
-pub(crate) mod node;
+mod node;
+mod pending;
 mod subtree;
 
 use alloc::boxed::Box;
@@ -26,19 +27,20 @@ use probe::Probe;
 
 use crate::acl::Identity;
 use crate::code::Code;
-use crate::digest;
 use crate::java::crashes_java;
 use crate::node_hashes::NodeHashes;
-use crate::overlay::{NodeState, Overlay};
+use crate::overlay::NodeState;
 use crate::path;
-use crate::prep::growth::Growth;
-use crate::prep::multi::PartialMulti;
-use crate::prep::node::PreparedNode;
 use crate::request::Request;
 use crate::scheme::Schemes;
 use crate::session::SessionState;
-use crate::tree::{SPECIAL_PATHS, Tree};
+use crate::tree::Tree;
 use crate::txn::{Txn, TxnOp};
+use multi::{PartialMulti, Progress};
+use pending::PendingState;
+
+/// ZooKeeper's default for `jute.maxbuffer`.
+const REQUEST_LEN_MAX_DEFAULT: usize = 0xf_ffff;
 
 /// Settings that affect how writes are prepared.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -58,14 +60,15 @@ pub struct PrepSettings {
     pub spares_java: bool,
     /// A write fails with SYSTEMERROR if it would grow [`Tree::memory_bytes`] beyond this.
     pub data_limit_bytes: Option<u64>,
-    /// Creating an ephemeral fails with QUOTAEXCEEDED if its session already has this many in the tree. One transaction deletes
-    /// them all, so its time and memory grow with their number.
+    /// Creating an ephemeral fails with QUOTAEXCEEDED if its session already has this many in the tree. One transaction
+    /// deletes them all, so its time and memory grow with their number.
     pub ephemerals_max: u64,
-    /// `jute.maxbuffer`. A recursive delete fails with NOTEMPTY if its request and its deletes together are longer, because
-    /// other members might not accept the transaction.
+    /// `jute.maxbuffer`. A recursive delete fails with NOTEMPTY if its request and its deletes together are longer,
+    /// because other members might not accept the transaction.
     pub request_len_max: usize,
     /// The longest transaction that the log and the other members accept. A write that would exceed it fails with
-    /// BADARGUMENTS. Expanded ACLs, sequence numbers and replaced invalid UTF-8 make a transaction longer than its request.
+    /// BADARGUMENTS. Expanded ACLs, sequence numbers and replaced invalid UTF-8 make a transaction longer than its
+    /// request.
     pub txn_len_max: usize,
 }
 
@@ -80,8 +83,8 @@ impl Default for PrepSettings {
             spares_java: false,
             data_limit_bytes: None,
             ephemerals_max: u64::MAX,
-            request_len_max: 0xf_ffff,
-            txn_len_max: 2 * 0xf_ffff,
+            request_len_max: REQUEST_LEN_MAX_DEFAULT,
+            txn_len_max: 2 * REQUEST_LEN_MAX_DEFAULT,
         }
     }
 }
@@ -107,18 +110,19 @@ pub struct PrepContext<'a> {
     pub settings: &'a PrepSettings,
 }
 
+impl PrepContext<'_> {
+    /// Checks that the ACL in `state` grants the connection one of the `wanted` permissions.
+    fn allow(&self, tree: &Tree, state: &NodeState, wanted: i32) -> Result<(), Code> {
+        let is_allowed = self.settings.schemes.allow(state.acl(tree), wanted, self.identities);
+        if is_allowed { Ok(()) } else { Err(Code::NoAuth) }
+    }
+}
+
 /// Turns requests into transactions, without waiting for earlier ones to be applied.
 #[derive(Debug, Default)]
 pub struct Prep {
-    pub(crate) overlay: Overlay,
-    growth: Growth,
-    /// The tree's digest after all prepared transactions.
-    digest: u64,
+    pending: PendingState,
     last_zxid: Zxid,
-    /// The hashes of the node that the last transaction creates or changes, if it affects a single node.
-    pub(crate) hashes: Option<NodeHashes>,
-    /// The remaining byte budget for expanding `auth` entries in the current request.
-    pub(crate) expansion_left: usize,
     /// The multi that the last slice did not finish.
     unfinished: Option<Box<PartialMulti>>,
 }
@@ -126,7 +130,8 @@ pub struct Prep {
 /// The maximum bytes to which one request's `auth` entries may expand; more gives INVALIDACL. Backpressure counts the
 /// bytes of requests, so a short request must not become a long transaction.
 pub(crate) const EXPANSION_MAX_BYTES: usize = 256 * 1024;
-/// What each create of a multi adds to that limit. It is enough for several identities, or the subject of a certificate.
+/// What each create of a multi adds to that limit. It is enough for several identities, or the subject of a
+/// certificate.
 const EXPANSION_PER_CREATE_BYTES: usize = 1024;
 
 impl Prep {
@@ -145,9 +150,9 @@ impl Prep {
             .expect("the steps cannot run out")
     }
 
-    /// Like [`prepare`](Prep::prepare), but subtracts the work of recursive deletes from `steps`, and returns `None` if none
-    /// are left. The caller must then repeat the call with the same request and context, before it prepares anything else.
-    /// Earlier transactions may be applied meanwhile.
+    /// Like [`prepare`](Prep::prepare), but subtracts the work of recursive deletes from `steps`, and returns `None` if
+    /// none are left. The caller must then repeat the call with the same request and context, before it prepares
+    /// anything else. Earlier transactions may be applied meanwhile.
     ///
     /// # Panics
     /// If the zxid of a new request is not greater than all previous ones.
@@ -161,14 +166,15 @@ impl Prep {
         if self.unfinished.is_none() {
             self.begin(tree, cx.zxid);
         }
+
         let op = match request {
-            Request::Multi(requests) => self.multi(tree, cx, requests, steps)?,
-            _ => self
-                .request(tree, cx, request)
-                .unwrap_or_else(|code| TxnOp::Error(code.to_i32())),
+            Request::Multi(requests) => self.continue_multi(tree, cx, requests, steps)?,
+            _ => prepare_request(&mut self.pending, tree, cx, request).unwrap_or_else(TxnOp::rejected),
         };
-        self.growth.commit(cx.zxid);
-        let digest = (tree.options().digest && !matches!(op, TxnOp::Error(_))).then_some(self.digest);
+        self.pending.commit(cx.zxid);
+
+        let has_digest = tree.options().digest && !op.is_error();
+        let digest = has_digest.then_some(self.pending.digest());
         Some(Txn {
             session: cx.session,
             cxid: cx.cxid,
@@ -181,166 +187,162 @@ impl Prep {
 
     /// Returns the node hashes of the last prepared transaction. Applying it to this tree or a clone can reuse them.
     pub fn hashes(&self) -> Option<NodeHashes> {
-        self.hashes
+        self.pending.hashes()
     }
 
     /// Returns the total number of node changes ever prepared.
     pub fn touched(&self) -> u64 {
-        self.overlay.touched()
+        self.pending.overlay().touched()
     }
 
     /// Drops the changes up to `zxid`, which the tree has applied, and returns their number. Call this after each
     /// `Tree::apply` or each batch.
     pub fn applied(&mut self, zxid: Zxid) -> u64 {
-        self.growth.expire(zxid);
-        self.overlay.expire(zxid)
+        self.pending.expire(zxid)
+    }
+
+    /// Returns whether a prepared transaction that `tree` has not applied changes the node at `path`, or its children.
+    pub fn changes(&self, tree: &Tree, path: &str) -> bool {
+        self.pending.overlay().changes(tree, path)
+    }
+
+    /// Returns the future states of the nodes that will change.
+    #[cfg(test)]
+    pub(crate) fn overlay(&self) -> &crate::overlay::Overlay {
+        self.pending.overlay()
     }
 
     fn begin(&mut self, tree: &Tree, zxid: Zxid) {
         assert!(zxid > self.last_zxid && zxid > tree.last_zxid(), "zxids must increase");
         self.last_zxid = zxid;
-        self.expansion_left = EXPANSION_MAX_BYTES;
-        self.hashes = None;
-        if self.overlay.is_empty() {
-            self.digest = tree.digest();
-        }
+        self.pending.begin_request(tree);
     }
 
-    fn request(&mut self, tree: &Tree, cx: &PrepContext<'_>, request: &Request<'_>) -> Result<TxnOp, Code> {
-        match request {
-            Request::Multi(_) => unreachable!("the caller prepares a multi"),
-            Request::MultiUndecodable => Err(Code::MarshallingError),
-            Request::CreateSession { timeout_ms } => Ok(TxnOp::CreateSession {
-                timeout_ms: *timeout_ms,
-            }),
-            Request::CloseSession => Ok(self.close_session(tree, cx)),
-            Request::DeleteContainer { path } => {
-                check_safe_for_java(tree, cx, request)?;
-                self.delete_container(tree, cx, path)
+    /// Begins or continues a multi. Returns `None` if `steps` run out. A failed multi is also a multi transaction,
+    /// except where ZooKeeper gives no per-operation results.
+    fn continue_multi(
+        &mut self,
+        tree: &Tree,
+        cx: &PrepContext<'_>,
+        requests: &[Request<'_>],
+        steps: &mut usize,
+    ) -> Option<TxnOp> {
+        let mut multi = match self.unfinished.take() {
+            Some(multi) => *multi,
+            None => PartialMulti::new(requests.len(), self.pending.digest()),
+        };
+
+        match multi.advance(&mut self.pending, tree, cx, requests, steps) {
+            Ok(Progress::Complete) => Some(multi.into_success()),
+            Ok(Progress::OutOfSteps) => {
+                self.unfinished = Some(Box::new(multi));
+                None
             }
-            Request::Reconfig { text: Some(text) } => self.reconfig(tree, cx, text),
-            Request::Reconfig { text: None } => Err(refuse_reconfig(cx)),
-            Request::Refused(code) => Err(*code),
-            // The server passes these only inside a multi.
-            Request::Check { .. }
-            | Request::CheckNotExists { .. }
-            | Request::CreateIfNotExists(_)
-            | Request::RemoveRecursive { .. } => Err(Code::Unimplemented),
-            Request::Create(_) | Request::Delete { .. } | Request::SetData { .. } | Request::SetAcl { .. } => {
-                check_safe_for_java(tree, cx, request)?;
-                let digest_before = self.digest;
-                let op = self.simple(tree, cx, request)?;
-                let code = if is_too_long(tree, cx, length::of_record(&op)) {
-                    Code::BadArguments
-                } else if !self.growth.fits(tree, cx.settings.data_limit_bytes) {
-                    Probe::DataLimitRejectsWrite.reach();
-                    Code::SystemError
-                } else {
-                    return Ok(op);
-                };
-                self.roll_back(cx.zxid, digest_before);
-                Err(code)
+            Err(code) => {
+                self.pending.roll_back(cx.zxid, multi.digest_before());
+                Some(multi.into_failure(code, requests))
             }
         }
-    }
-
-    /// Prepares a single-node operation, standalone or inside a multi.
-    fn simple(&mut self, tree: &Tree, cx: &PrepContext<'_>, request: &Request<'_>) -> Result<TxnOp, Code> {
-        match *request {
-            Request::Create(ref create) => self.create(tree, cx, create),
-            Request::Delete { path, version } => self.delete(tree, cx, path, version),
-            Request::SetData { path, data, version } => self.set_data(tree, cx, path, data, version),
-            Request::SetAcl { path, ref acl, version } => self.set_acl(tree, cx, path, acl.as_deref(), version),
-            Request::Check { path, version } => self.check_version(tree, cx, path, version),
-            Request::CheckNotExists { path, version } => self.check_not_exists(tree, cx, path, version),
-            _ => Err(Code::MarshallingError),
-        }
-    }
-
-    /// Cancels the changes of the request that is being prepared.
-    fn roll_back(&mut self, zxid: Zxid, digest_before: u64) {
-        self.overlay.roll_back(zxid);
-        self.growth.forget_request();
-        self.digest = digest_before;
-        self.hashes = None;
-    }
-
-    /// Closes a session and deletes its ephemerals, including those not yet applied.
-    fn close_session(&mut self, tree: &Tree, cx: &PrepContext<'_>) -> TxnOp {
-        let session = cx.session.to_i64();
-        let in_tree = tree.ephemerals_of(cx.session, "");
-        let pending = self.overlay.owned_by(session).map(String::from);
-        let mut paths: Vec<Box<str>> = in_tree.chain(pending).map(String::into_boxed_str).collect();
-        paths.sort_unstable();
-        paths.dedup();
-        // The overlay takes precedence: some of the tree's ephemerals will be deleted or have another owner by then.
-        paths.retain(|path| {
-            let state = self.overlay.state(tree, path, tree.hash_of(path));
-            state.is_some_and(|state| state.stat.ephemeral_owner == session)
-        });
-        for path in &paths {
-            let (parent_path, _) = path::split(path);
-            if let (Some(parent), Some(node)) = (self.lookup(tree, parent_path), self.lookup(tree, path)) {
-                self.record_delete(tree, cx, parent, node);
-            }
-        }
-        TxnOp::CloseSession {
-            paths: cx.settings.close_session_txn.then_some(paths),
-        }
-    }
-
-    /// Records that `node` changes to the state `after`. Returns its new digest.
-    pub(crate) fn record_change(&mut self, tree: &Tree, zxid: Zxid, node: &PreparedNode<'_>, after: NodeState) -> u64 {
-        self.subtract_digest(tree, node);
-        self.record_state(tree, zxid, node.path, node.hash, after)
-    }
-
-    /// Puts a node's new state into the overlay, and adds its digest to the pending one. Returns the node's digest.
-    pub(crate) fn record_state(&mut self, tree: &Tree, zxid: Zxid, path: &str, hash: u64, state: NodeState) -> u64 {
-        let digest = digest_of(tree, path, &state);
-        self.digest = self.digest.wrapping_add(digest);
-        self.overlay.put(
-            tree.options().owners,
-            path,
-            hash,
-            zxid,
-            Some(NodeState {
-                digest: Some(digest),
-                ..state
-            }),
-        );
-        digest
-    }
-
-    /// Subtracts a node that is changed or deleted from the pending digest.
-    pub(crate) fn subtract_digest(&mut self, tree: &Tree, node: &PreparedNode<'_>) {
-        let digest = node
-            .state
-            .digest
-            .unwrap_or_else(|| digest_of(tree, node.path, &node.state));
-        self.digest = self.digest.wrapping_sub(digest);
-    }
-
-    /// Returns whether a prepared transaction that `tree` has not applied changes the node at `path`, or its children.
-    pub fn changes(&self, tree: &Tree, path: &str) -> bool {
-        self.overlay.changes(tree, path)
-    }
-
-    /// Looks up a node's state after all prepared transactions.
-    pub(crate) fn lookup<'p>(&self, tree: &Tree, path: &'p str) -> Option<PreparedNode<'p>> {
-        let hash = tree.hash_of(path);
-        let state = self.overlay.state(tree, path, hash)?;
-        Some(PreparedNode { path, hash, state })
     }
 }
 
-fn digest_of(tree: &Tree, path: &str, state: &NodeState) -> u64 {
-    let has_digest = tree.options().digest && !digest::is_excluded(path);
-    if has_digest {
-        digest::node(state.content_crc, &state.stat)
-    } else {
-        0
+/// Prepares any request other than a multi.
+fn prepare_request(
+    pending: &mut PendingState,
+    tree: &Tree,
+    cx: &PrepContext<'_>,
+    request: &Request<'_>,
+) -> Result<TxnOp, Code> {
+    match *request {
+        Request::Multi(_) => unreachable!("the caller prepares a multi"),
+        Request::MultiUndecodable => Err(Code::MarshallingError),
+        Request::CreateSession { timeout_ms } => Ok(TxnOp::CreateSession { timeout_ms }),
+        Request::CloseSession => Ok(close_session(pending, tree, cx)),
+        Request::DeleteContainer { path } => {
+            check_safe_for_java(tree, cx, request)?;
+            node::delete_container(pending, tree, cx, path)
+        }
+        Request::Reconfig { text: Some(text) } => node::reconfig(pending, tree, cx, text),
+        Request::Reconfig { text: None } => Err(refuse_reconfig(cx)),
+        Request::Refused(code) => Err(code),
+        // The server passes these only inside a multi.
+        Request::Check { .. }
+        | Request::CheckNotExists { .. }
+        | Request::CreateIfNotExists(_)
+        | Request::RemoveRecursive { .. } => Err(Code::Unimplemented),
+        Request::Create(_) | Request::Delete { .. } | Request::SetData { .. } | Request::SetAcl { .. } => {
+            prepare_within_limits(pending, tree, cx, request)
+        }
     }
+}
+
+/// Prepares a write to one node, and cancels it if its transaction is too long or the tree would become too large.
+#[inline]
+fn prepare_within_limits(
+    pending: &mut PendingState,
+    tree: &Tree,
+    cx: &PrepContext<'_>,
+    request: &Request<'_>,
+) -> Result<TxnOp, Code> {
+    check_safe_for_java(tree, cx, request)?;
+    let digest_before = pending.digest();
+    let op = prepare_node_op(pending, tree, cx, request)?;
+
+    if is_too_long(tree, cx, length::of_record(&op)) {
+        pending.roll_back(cx.zxid, digest_before);
+        return Err(Code::BadArguments);
+    }
+    if !pending.fits_in_memory(tree, cx) {
+        Probe::DataLimitRejectsWrite.reach();
+        pending.roll_back(cx.zxid, digest_before);
+        return Err(Code::SystemError);
+    }
+    Ok(op)
+}
+
+/// Prepares a single-node operation, standalone or inside a multi.
+fn prepare_node_op(
+    pending: &mut PendingState,
+    tree: &Tree,
+    cx: &PrepContext<'_>,
+    request: &Request<'_>,
+) -> Result<TxnOp, Code> {
+    match *request {
+        Request::Create(ref request) => create::create(pending, tree, cx, request),
+        Request::Delete { path, version } => node::delete(pending, tree, cx, path, version),
+        Request::SetData { path, data, version } => node::set_data(pending, tree, cx, path, data, version),
+        Request::SetAcl { path, ref acl, version } => node::set_acl(pending, tree, cx, path, acl.as_deref(), version),
+        Request::Check { path, version } => node::check_version(pending, tree, cx, path, version),
+        Request::CheckNotExists { path, version } => node::check_not_exists(pending, tree, cx, path, version),
+        _ => Err(Code::MarshallingError),
+    }
+}
+
+/// Closes a session and deletes its ephemerals, including those not yet applied.
+fn close_session(pending: &mut PendingState, tree: &Tree, cx: &PrepContext<'_>) -> TxnOp {
+    let session = cx.session.to_i64();
+    let in_tree = tree.ephemerals_of(cx.session, "");
+    let in_overlay = pending.overlay().owned_by(session).map(String::from);
+    let mut paths: Vec<Box<str>> = in_tree.chain(in_overlay).map(String::into_boxed_str).collect();
+    paths.sort_unstable();
+    paths.dedup();
+
+    // The overlay takes precedence: some of the tree's ephemerals will be deleted or have another owner by then.
+    paths.retain(|path| {
+        let node = pending.lookup(tree, path);
+        node.is_some_and(|node| node.state.stat.ephemeral_owner == session)
+    });
+
+    for path in &paths {
+        if let Some(parent) = pending.lookup(tree, path::parent(path))
+            && let Some(node) = pending.lookup(tree, path)
+        {
+            pending.record_delete(tree, cx.zxid, &parent, &node);
+        }
+    }
+
+    let paths = cx.settings.close_session_txn.then_some(paths);
+    TxnOp::CloseSession { paths }
 }
 
 /// Returns whether a transaction whose record has `record_len` bytes exceeds the limit.
@@ -349,21 +351,21 @@ fn is_too_long(tree: &Tree, cx: &PrepContext<'_>, record_len: usize) -> bool {
     length::HEADER_LEN + record_len + digest_len > cx.settings.txn_len_max
 }
 
+/// Rejects a write that would crash a Java member, if the ensemble may contain one.
 fn check_safe_for_java(tree: &Tree, cx: &PrepContext<'_>, request: &Request<'_>) -> Result<(), Code> {
     let is_fatal = cx.settings.spares_java && crashes_java(tree, request).is_some();
     if is_fatal { Err(Code::BadArguments) } else { Ok(()) }
 }
 
+/// Returns the code with which a standalone server rejects a reconfiguration.
 fn refuse_reconfig(cx: &PrepContext<'_>) -> Code {
     if !cx.settings.reconfig_enabled {
         return Code::ReconfigDisabled;
     }
-    cx.standing.check().err().unwrap_or(Code::Unimplemented)
-}
-
-/// Returns whether `path` is a built-in node, which cannot be deleted.
-pub(crate) fn is_special(path: &str) -> bool {
-    SPECIAL_PATHS.contains(&path)
+    match cx.standing.check() {
+        Ok(()) => Code::Unimplemented,
+        Err(code) => code,
+    }
 }
 
 #[cfg(test)]

@@ -10,19 +10,12 @@
 //! ZooKeeper crashes on unparsable text. Here, unparsable limits mean no limits, and unparsable usage means zero.
 
 pub(crate) mod paths;
+pub(crate) mod usage;
 
-use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
-use alloc::vec::Vec;
 use core::fmt::Write;
-
-use probe::Probe;
-
-use crate::code::Code;
-use crate::tree::Tree;
-use crate::znode::NONE;
 
 /// The root of the quota nodes.
 pub const ROOT: &str = crate::path::QUOTA_ROOT;
@@ -35,6 +28,12 @@ const COUNT: &str = "count";
 const BYTES: &str = "bytes";
 const COUNT_HARD: &str = "countHardLimit";
 const BYTES_HARD: &str = "byteHardLimit";
+
+/// The value of a key that is missing or empty.
+const NO_LIMIT: i64 = -1;
+
+/// The characters between two pairs.
+const SEPARATORS: [char; 2] = [',', ';'];
 
 /// The text of a limits or stats node: key=value pairs. Four keys have a meaning, but all are preserved.
 ///
@@ -49,27 +48,28 @@ impl<'a> QuotaText<'a> {
     /// Parses the text as Java's `StatsTrack` does. Returns `None` where that throws.
     pub fn parse(text: &'a [u8]) -> Option<QuotaText<'a>> {
         let text = core::str::from_utf8(text).ok()?;
-        let mut parsed = QuotaText::default();
-        let mut pairs = text.split([',', ';']);
+
         // Consecutive separators act as one. A leading separator yields an empty pair, which is invalid.
-        if text.starts_with([',', ';']) && !text.trim_start_matches([',', ';']).is_empty() {
+        let starts_with_empty_pair = text.starts_with(SEPARATORS) && !text.trim_start_matches(SEPARATORS).is_empty();
+        if starts_with_empty_pair {
             return None;
         }
-        pairs.try_for_each(|pair| {
-            if pair.is_empty() {
-                return Some(());
-            }
+
+        let mut parsed = QuotaText::default();
+        for pair in text.split(SEPARATORS).filter(|pair| !pair.is_empty()) {
             let mut parts = pair.trim_end_matches('=').split('=');
             let key = parts.next()?;
-            let value = parts.next()?;
-            parsed.set(key, if value.is_empty() { -1 } else { value.parse().ok()? });
-            Some(())
-        })?;
+            let value = match parts.next()? {
+                "" => NO_LIMIT,
+                digits => digits.parse().ok()?,
+            };
+            parsed.set(key, value);
+        }
         Some(parsed)
     }
 
     fn value(&self, key: &str) -> i64 {
-        self.pairs.get(key).copied().unwrap_or(-1)
+        self.pairs.get(key).copied().unwrap_or(NO_LIMIT)
     }
 
     fn set(&mut self, key: &'a str, value: i64) {
@@ -100,8 +100,8 @@ impl<'a> QuotaText<'a> {
     pub fn to_text(&self) -> String {
         let mut out = format!("count={},bytes={}", self.count(), self.bytes());
         let others = self.pairs.iter().filter(|(key, _)| **key != COUNT && **key != BYTES);
-        for (at, (key, value)) in others.enumerate() {
-            let separator = if at == 0 { "=;" } else { ";" };
+        for (index, (key, value)) in others.enumerate() {
+            let separator = if index == 0 { "=;" } else { ";" };
             write!(out, "{separator}{key}={value}").expect("writing to a String cannot fail");
         }
         out
@@ -110,19 +110,16 @@ impl<'a> QuotaText<'a> {
 
 /// Fuzz target: checks that parsed text keeps its values when it is formatted and parsed again.
 pub fn fuzz_quota_text(input: &[u8]) {
-    if let Some(text) = QuotaText::parse(input) {
-        let written = text.to_text();
-        let again = QuotaText::parse(written.as_bytes());
-        let numbers = |text: &QuotaText<'_>| {
-            [
-                text.count(),
-                text.bytes(),
-                text.count_hard_limit(),
-                text.byte_hard_limit(),
-            ]
-        };
-        // As in ZooKeeper, an odd key can make the output unparsable. If it parses, the values must match.
-        assert!(again.is_none_or(|again| numbers(&again) == numbers(&text)), "{written}");
+    let Some(text) = QuotaText::parse(input) else {
+        return;
+    };
+
+    // As in ZooKeeper, an odd key can make the output unparsable. If it parses, the values must match.
+    let written = text.to_text();
+    if let Some(again) = QuotaText::parse(written.as_bytes()) {
+        for key in [COUNT, BYTES, COUNT_HARD, BYTES_HARD] {
+            assert_eq!(again.value(key), text.value(key), "{written}");
+        }
     }
 }
 
@@ -144,142 +141,6 @@ fn quota_node(path: &str) -> Option<QuotaNode<'_>> {
     }
 }
 
-impl Tree {
-    /// Returns the paths that have a quota, in order, from `first` on.
-    pub fn quotas_from(&self, first: &str) -> impl Iterator<Item = &str> {
-        self.quotas.iter_from(first)
-    }
-
-    /// Updates quotas after a node with `bytes` of data was created at `path`.
-    pub(crate) fn quota_created(&mut self, path: &str, bytes: usize) {
-        match quota_node(path) {
-            Some(QuotaNode::Limits(covered)) => self.quotas.insert(covered),
-            Some(QuotaNode::Stats(covered)) => self.quota_recount(covered),
-            None => {}
-        }
-        self.quota_used(path, bytes as i64, 1);
-    }
-
-    /// Updates quotas after a node with `bytes` of data was deleted.
-    pub(crate) fn quota_deleted(&mut self, path: &str, bytes: usize) {
-        if let Some(QuotaNode::Limits(covered)) = quota_node(path) {
-            self.quotas.remove(covered);
-        }
-        self.quota_used(path, -(bytes as i64), -1);
-    }
-
-    /// Adjusts the usage of the deepest quota that covers `path`.
-    pub(crate) fn quota_used(&mut self, path: &str, bytes: i64, count: i64) {
-        let Some(covered) = self.quotas.deepest(path) else {
-            return;
-        };
-        let stats_path = format!("{ROOT}{covered}/{STATS}");
-        let Some(stats) = self.get(&stats_path) else {
-            return;
-        };
-        let data = stats.data();
-        let usage = data.as_ref().and_then(|data| QuotaText::parse(data.as_slice()));
-        let mut usage = usage.unwrap_or_else(|| QuotaText {
-            pairs: BTreeMap::from([(COUNT, 0), (BYTES, 0)]),
-        });
-        usage.set(COUNT, usage.count().wrapping_add(count));
-        usage.set(BYTES, usage.bytes().wrapping_add(bytes));
-        let text = usage.to_text();
-        self.quota_write(&stats_path, &text);
-    }
-
-    /// Recounts the subtree at `covered` and writes the result to its stats node, if that exists.
-    pub(crate) fn quota_recount(&mut self, covered: &str) {
-        let mut count = 0;
-        let mut bytes = 0;
-        let mut stack: Vec<_> = self.find(covered).into_iter().collect();
-        while let Some(id) = stack.pop() {
-            let node = &self.slab[id];
-            count += 1;
-            bytes += node.data_len() as i64;
-            let mut child = node.first_child();
-            while child != NONE {
-                stack.push(child);
-                child = self.slab[child].next;
-            }
-        }
-        let text = QuotaText {
-            pairs: BTreeMap::from([(COUNT, count), (BYTES, bytes)]),
-        }
-        .to_text();
-        self.quota_write(&format!("{ROOT}{covered}/{STATS}"), &text);
-    }
-
-    fn quota_write(&mut self, stats_path: &str, text: &str) {
-        if let Some(id) = self.find(stats_path) {
-            self.change(id, |tree| {
-                tree.replace_data(id, stats_path, (Some(text.as_bytes()), None), None)
-            });
-        }
-    }
-
-    /// Finds and recounts all quotas of a newly loaded tree.
-    pub(crate) fn quota_rebuild(&mut self) {
-        let mut stack: Vec<_> = self.find(ROOT).into_iter().collect();
-        let mut covered: Vec<Box<str>> = Vec::new();
-        while let Some(id) = stack.pop() {
-            let mut child = self.slab[id].first_child();
-            while child != NONE {
-                if self.slab[child].name() == LIMITS
-                    && let Some(QuotaNode::Limits(path)) = quota_node(&self.path_of(child))
-                {
-                    covered.push(path.into());
-                }
-                stack.push(child);
-                child = self.slab[child].next;
-            }
-        }
-        for path in covered {
-            self.quota_recount(&path);
-            self.quotas.insert(&path);
-        }
-    }
-
-    /// Checks hard limits for a create (`count` 1) or setData (`count` 0) that adds `bytes` at `path`. As in ZooKeeper,
-    /// it uses the applied usage plus this request, and ignores writes in flight.
-    ///
-    /// # Errors
-    /// `QuotaExceeded`.
-    pub(crate) fn quota_check(&self, path: &str, bytes: i64, count: i64) -> Result<(), Code> {
-        let Some(covered) = self.quotas.deepest(path) else {
-            return Ok(());
-        };
-        let (Some(limits), Some(stats)) = (
-            self.get(&format!("{ROOT}{covered}/{LIMITS}")),
-            self.get(&format!("{ROOT}{covered}/{STATS}")),
-        ) else {
-            return Ok(());
-        };
-        let limits = limits.data();
-        let stats = stats.data();
-        let limits = limits
-            .as_ref()
-            .and_then(|data| QuotaText::parse(data.as_slice()))
-            .unwrap_or_default();
-        let zero = || QuotaText {
-            pairs: BTreeMap::from([(COUNT, 0), (BYTES, 0)]),
-        };
-        let usage = stats
-            .as_ref()
-            .and_then(|data| QuotaText::parse(data.as_slice()))
-            .unwrap_or_else(zero);
-        let exceeds =
-            |used: i64, added: i64, limit: i64| added != 0 && limit > -1 && used.saturating_add(added) > limit;
-        if exceeds(usage.count(), count, limits.count_hard_limit())
-            || exceeds(usage.bytes(), bytes, limits.byte_hard_limit())
-        {
-            Probe::QuotaRejectsWrite.reach();
-            return Err(Code::QuotaExceeded);
-        }
-        Ok(())
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::paths::QuotaPaths;
@@ -288,16 +149,16 @@ mod tests {
     #[test]
     fn text_is_read_and_written_as_java_does() {
         let text = QuotaText::parse(b"count=-1,bytes=-1=;byteHardLimit=10;countHardLimit=4").unwrap();
-        assert_eq!(
-            (text.count(), text.count_hard_limit(), text.byte_hard_limit()),
-            (-1, 4, 10)
-        );
+        assert_eq!(text.count(), -1);
+        assert_eq!(text.count_hard_limit(), 4);
+        assert_eq!(text.byte_hard_limit(), 10);
         assert_eq!(text.to_text(), "count=-1,bytes=-1=;byteHardLimit=10;countHardLimit=4");
         assert_eq!(QuotaText::parse(b"").unwrap().to_text(), "count=-1,bytes=-1");
         assert_eq!(
             QuotaText::parse(b"bytes=7;;,count==3").unwrap().to_text(),
             "count=-1,bytes=7"
         );
+
         for bad in [
             &b"count"[..],
             b"count=",
@@ -308,6 +169,7 @@ mod tests {
         ] {
             assert_eq!(QuotaText::parse(bad), None, "{bad:?}");
         }
+
         for empty in [&b","[..], b";;"] {
             assert_eq!(QuotaText::parse(empty), Some(QuotaText::default()));
         }
@@ -334,7 +196,8 @@ mod tests {
         let text: String = (0..120_000).map(|key| format!("{key:x}=1,")).collect();
         assert!(text.len() < 0xf_ffff, "the text fits in a frame");
         let parsed = QuotaText::parse(text.as_bytes()).unwrap();
-        assert_eq!((parsed.pairs.len(), parsed.count()), (120_000, -1));
+        assert_eq!(parsed.pairs.len(), 120_000);
+        assert_eq!(parsed.count(), -1);
         fuzz_quota_text(text.as_bytes());
     }
 
@@ -346,6 +209,7 @@ mod tests {
         assert_eq!(paths.deepest("/a/b/c"), Some("/a/b"));
         assert_eq!(paths.deepest("/a/bc"), Some("/a"));
         assert_eq!(paths.deepest("/ab"), None);
+
         // A long path is hashed once, not once per ancestor.
         let deep = format!("/a{}", "/c".repeat(5_000));
         let effort = crate::tests::effort::of(|| assert_eq!(paths.deepest(&deep), Some("/a")));

@@ -13,7 +13,7 @@ use crate::acl::AclList;
 use crate::node_ref::NodeRef;
 use crate::path;
 use crate::stat::Stat;
-use crate::tree::Tree;
+use crate::store::NodeStore;
 use crate::znode::Data;
 
 /// Identifies a state of the tree. An earlier state compares as less.
@@ -37,67 +37,45 @@ pub struct ViewedNode<'t> {
     pub unchanged: Option<NodeRef<'t>>,
 }
 
-impl Tree {
-    /// Opens a view of the current state.
-    pub fn open_view(&mut self) -> ReadView {
-        ReadView(self.saved.open())
-    }
-
-    /// Promises that only paths with this prefix are read in a view from now on, so that it needs no other node saved.
-    pub fn narrow_view(&mut self, view: ReadView, prefix: &[u8]) {
-        self.saved.narrow(view.0, prefix);
-    }
-
-    /// Closes a view if it is open.
-    pub fn close_view(&mut self, view: ReadView) {
-        self.saved.close(view.0);
-    }
-
-    /// Returns whether the caller must close a view to keep the memory of all within `limit_bytes`. At the limit, this frees what
-    /// closed views have left. That must gain a quarter, or it would be repeated after every write.
-    pub fn views_exceed(&mut self, limit_bytes: usize) -> bool {
-        if self.saved.bytes() <= limit_bytes {
-            return false;
-        }
-        self.saved.sweep();
-        self.saved.bytes() > limit_bytes / 4 * 3
-    }
-
-    /// Returns the node at `node_path` in an open view.
-    pub fn get_in(&self, view: ReadView, node_path: &str) -> Option<ViewedNode<'_>> {
-        let Some(saved) = self
-            .saved
-            .get(view.0, if node_path.is_empty() { path::ROOT } else { node_path })
-        else {
-            let node = self.get(node_path)?;
-            return Some(ViewedNode {
-                stat: node.stat(),
-                data: node.data(),
-                acl: node.acl(),
-                unchanged: Some(node),
-            });
-        };
+/// Returns the node at `node_path` in an open view.
+pub(crate) fn find<'t>(store: &'t NodeStore, view: ReadView, node_path: &str) -> Option<ViewedNode<'t>> {
+    let saved_path = if node_path.is_empty() { path::ROOT } else { node_path };
+    if let Some(saved) = store.views().get(view, saved_path) {
         let node = saved.as_ref()?;
-        Some(ViewedNode {
+        return Some(ViewedNode {
             stat: node.stat,
             data: node.data.as_ref().map(Data::Shared),
             acl: &node.acl,
             unchanged: None,
-        })
+        });
     }
 
-    /// Returns the names of the children that `parent` has in an open view, but not in the current tree.
-    pub fn deleted_children(&self, view: ReadView, parent: &str) -> impl Iterator<Item = Box<str>> {
-        let prefix = format!("{}/", parent.trim_end_matches('/'));
-        let below = self
-            .saved
-            .paths_from(&prefix)
-            .map_while(move |path| Some((path, path.strip_prefix(&prefix)?)));
-        let is_deleted = move |path| self.get(path).is_none() && self.get_in(view, path).is_some();
-        below
-            .filter(move |(path, name)| !name.contains('/') && is_deleted(*path))
-            .map(|(_, name)| name.into())
-    }
+    let node = NodeRef::find(store, node_path)?;
+    Some(ViewedNode {
+        stat: node.stat(),
+        data: node.data(),
+        acl: node.acl(),
+        unchanged: Some(node),
+    })
+}
+
+/// Returns the names of the children that `parent` has in an open view, but not in the current tree.
+pub(crate) fn deleted_children(store: &NodeStore, view: ReadView, parent: &str) -> impl Iterator<Item = Box<str>> {
+    let prefix = format!("{}/", parent.trim_end_matches('/'));
+    let prefix_len = prefix.len();
+    let saved_paths = store.views().paths_from(&prefix);
+    let descendants = saved_paths.take_while(move |path| path.starts_with(&prefix));
+
+    descendants.filter_map(move |path| {
+        let name = &path[prefix_len..];
+        let is_deleted_child = !name.contains('/') && is_deleted(store, view, path);
+        is_deleted_child.then(|| name.into())
+    })
+}
+
+/// Returns whether the node at `path` exists in the view, but not in the current tree.
+fn is_deleted(store: &NodeStore, view: ReadView, path: &str) -> bool {
+    store.nodes().find(path).is_none() && find(store, view, path).is_some()
 }
 
 #[cfg(test)]

@@ -1,15 +1,17 @@
 //! Finds containers and TTL nodes that are due for deletion, in steps.
 //!
 //! For each periodic check, create a `ReaperSweep` and call `step` until it returns false. The caller sends one
-//! deleteContainer request per path, at its configured rate. It must check each node again with `is_still_due`, because the
-//! node may have been written or replaced since.
+//! deleteContainer request per path, at its configured rate. It must check each node again with `is_still_due`, because
+//! the node may have been written or replaced since.
 
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::owner::Owner;
 use crate::prep::Prep;
+use crate::store::NodeStore;
 use crate::tree::Tree;
+use crate::znode::NodeId;
 
 /// One pass over all containers and TTL nodes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -41,27 +43,16 @@ impl ReaperSweep {
     /// Examines up to `budget` nodes and appends the paths of those that are due. Returns false when the sweep is
     /// complete.
     pub fn step(&mut self, tree: &Tree, budget: usize, due: &mut Vec<String>) -> bool {
+        let store = tree.store();
         for _ in 0..budget {
-            let (next, rest) = match self.stage {
-                Stage::Containers(from) => match tree.containers.next_from(from) {
-                    Some(id) => (id, Stage::Containers(id + 1)),
-                    None => {
-                        self.stage = Stage::Ttls(0);
-                        continue;
-                    }
-                },
-                Stage::Ttls(from) => match tree.ttls.next_from(from) {
-                    Some(id) => (id, Stage::Ttls(id + 1)),
-                    None => {
-                        self.stage = Stage::Done;
-                        return false;
-                    }
-                },
-                Stage::Done => return false,
-            };
-            self.stage = rest;
-            if self.is_due(tree, next) {
-                due.push(tree.path_of(next));
+            let candidate = self.advance(store);
+            if self.stage == Stage::Done {
+                return false;
+            }
+            if let Some(id) = candidate
+                && self.is_due(store, id)
+            {
+                due.push(store.nodes().path_of(id));
             }
         }
         true
@@ -69,31 +60,46 @@ impl ReaperSweep {
 
     /// Returns whether the node at `path` is due, and will still be so after the transactions in `prep`.
     pub fn is_still_due(&self, tree: &Tree, prep: &Prep, path: &str) -> bool {
-        !prep.changes(tree, path) && tree.get(path).is_some_and(|node| self.is_due(tree, node.id))
+        if prep.changes(tree, path) {
+            return false;
+        }
+        let store = tree.store();
+        store.nodes().find(path).is_some_and(|id| self.is_due(store, id))
     }
 
-    fn is_due(&self, tree: &Tree, id: u32) -> bool {
-        let node = &tree.slab[id];
-        let age_ms = self.now_ms.saturating_sub(node.mtime);
-        node.child_count() == 0
-            && match tree.options.owners.classify(node.owner) {
-                // The container once had children, or has been unused for too long.
-                Owner::Container => node.cversion() > 0 || (self.never_used_ms > 0 && age_ms > self.never_used_ms),
-                Owner::Ttl(ttl_ms) => ttl_ms != 0 && age_ms > ttl_ms,
-                Owner::None | Owner::Session(_) => false,
+    /// Returns the next node of the current set. At the end of the set, moves to the next stage and returns `None`.
+    fn advance(&mut self, store: &NodeStore) -> Option<NodeId> {
+        match self.stage {
+            Stage::Containers(from) => {
+                let next = store.owned().containers().next_from(from);
+                self.stage = next.map_or(Stage::Ttls(0), |id| Stage::Containers(id + 1));
+                next
             }
+            Stage::Ttls(from) => {
+                let next = store.owned().ttls().next_from(from);
+                self.stage = next.map_or(Stage::Done, |id| Stage::Ttls(id + 1));
+                next
+            }
+            Stage::Done => None,
+        }
     }
-}
 
-impl Tree {
-    /// Returns the number of containers.
-    pub fn container_count(&self) -> usize {
-        self.containers.len()
-    }
+    fn is_due(&self, store: &NodeStore, id: NodeId) -> bool {
+        let node = store.node(id);
+        if node.child_count() > 0 {
+            return false;
+        }
 
-    /// Returns the number of TTL nodes.
-    pub fn ttl_count(&self) -> usize {
-        self.ttls.len()
+        let age_ms = self.now_ms.saturating_sub(node.mtime);
+        match store.options().owners.classify(node.owner) {
+            Owner::Container => {
+                let had_children = node.cversion() > 0;
+                let is_unused_for_too_long = self.never_used_ms > 0 && age_ms > self.never_used_ms;
+                had_children || is_unused_for_too_long
+            }
+            Owner::Ttl(ttl_ms) => ttl_ms != 0 && age_ms > ttl_ms,
+            Owner::None | Owner::Session(_) => false,
+        }
     }
 }
 

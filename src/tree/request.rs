@@ -11,6 +11,38 @@ use crate::acl::AclEntry;
 use crate::code::Code;
 use ids::SessionId;
 
+/// The expected version that matches every version.
+pub(crate) const ANY_VERSION: i32 = -1;
+
+/// The TTL of a create whose opcode has no such field.
+pub(crate) const NO_TTL: i64 = -1;
+
+/// The values of a create's flags (ZooKeeper's `CreateMode`). Despite their name, they are not bits.
+pub(crate) mod mode {
+    use core::ops::RangeInclusive;
+
+    pub(crate) const PERSISTENT: i32 = 0;
+    pub(crate) const EPHEMERAL: i32 = 1;
+    pub(crate) const SEQUENTIAL: i32 = 2;
+    pub(crate) const EPHEMERAL_SEQUENTIAL: i32 = 3;
+    pub(crate) const CONTAINER: i32 = 4;
+    pub(crate) const TTL: i32 = 5;
+    pub(crate) const TTL_SEQUENTIAL: i32 = 6;
+
+    /// The valid modes.
+    pub(crate) const ALL: RangeInclusive<i32> = PERSISTENT..=TTL_SEQUENTIAL;
+
+    /// Returns whether the mode asks for a node that the session owns.
+    pub(crate) fn is_ephemeral(flags: i32) -> bool {
+        matches!(flags, EPHEMERAL | EPHEMERAL_SEQUENTIAL)
+    }
+
+    /// Returns whether the mode appends the parent's counter to the name.
+    pub(crate) fn is_sequential(flags: i32) -> bool {
+        matches!(flags, SEQUENTIAL | EPHEMERAL_SEQUENTIAL | TTL_SEQUENTIAL)
+    }
+}
+
 /// A request that consumes a zxid, whether it succeeds or not.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Request<'a> {
@@ -119,13 +151,14 @@ pub struct Create<'a> {
 }
 
 impl Create<'_> {
+    /// Returns whether the flags request a sequential suffix.
     pub(crate) fn is_sequential(&self) -> bool {
-        matches!(self.flags, 2 | 3 | 6)
+        mode::is_sequential(self.flags)
     }
 
     /// Returns whether the opcode and flags request an ephemeral node.
     pub fn is_ephemeral(&self) -> bool {
-        matches!(self.flags, 1 | 3) && matches!(self.kind, CreateKind::Create | CreateKind::Create2)
+        mode::is_ephemeral(self.flags) && matches!(self.kind, CreateKind::Create | CreateKind::Create2)
     }
 }
 

@@ -15,7 +15,7 @@ use core::net::Ipv6Addr;
 use crate::acl::{Acl, AclEntry, AclList, Identity, perms};
 use crate::code::Code;
 use crate::tree::Tree;
-use crate::x500;
+use crate::{acl_table, x500};
 
 /// Which schemes are enabled, and whether ACLs are enforced.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -58,32 +58,39 @@ impl Schemes {
         }
     }
 
-    /// Returns whether `acl` grants any of the `wanted` permissions to any identity in `who`.
-    pub fn allow(&self, acl: &[Acl], wanted: i32, who: &[Identity]) -> bool {
+    /// Returns whether `acl` grants any of the `wanted` permissions to any identity in `identities`.
+    pub fn allow(&self, acl: &[Acl], wanted: i32, identities: &[Identity]) -> bool {
         if self.skip_acl || acl.is_empty() {
             return true;
         }
         // Check `world:anyone` first. It is the common case and needs no identities.
         let grants = |entry: &&Acl| entry.perms & wanted != 0;
         acl.iter().filter(grants).any(Acl::is_anyone)
-            || who.iter().any(|identity| &*identity.scheme == "super")
-            || acl.iter().filter(grants).any(|entry| self.matches_any(entry, who))
+            || identities.iter().any(|identity| &*identity.scheme == "super")
+            || acl
+                .iter()
+                .filter(grants)
+                .any(|entry| self.matches_any(entry, identities))
     }
 
-    fn matches_any(&self, entry: &Acl, who: &[Identity]) -> bool {
+    /// Returns whether `entry` applies to any of the `identities`.
+    fn matches_any(&self, entry: &Acl, identities: &[Identity]) -> bool {
         let Some(provider) = self.provider(&entry.scheme) else {
             return false;
         };
-        who.iter()
-            .filter(|identity| identity.scheme == entry.scheme)
-            .any(|identity| match provider {
-                Provider::Digest | Provider::X509 => identity.id == entry.id,
-                Provider::Ip => ip_matches(&identity.id, &entry.id),
-                Provider::Sasl => {
-                    let is_for_all = self.any_sasl_user.as_ref().is_some_and(|any| **any == *entry.id);
-                    is_for_all || identity.id == entry.id || &*identity.id == "super"
-                }
-            })
+        let mut same_scheme = identities.iter().filter(|identity| identity.scheme == entry.scheme);
+        same_scheme.any(|identity| self.id_matches(provider, &identity.id, &entry.id))
+    }
+
+    fn id_matches(&self, provider: Provider, identity: &str, entry: &str) -> bool {
+        match provider {
+            Provider::Digest | Provider::X509 => identity == entry,
+            Provider::Ip => ip_matches(identity, entry),
+            Provider::Sasl => {
+                let is_for_all = self.any_sasl_user.as_deref() == Some(entry);
+                is_for_all || identity == entry || identity == "super"
+            }
+        }
     }
 
     /// Returns whether the `auth` scheme expands to `identity`. An IP address does not qualify, as it involves no
@@ -104,61 +111,58 @@ impl Schemes {
     pub fn fix_up(
         &self,
         tree: &Tree,
-        sent: Option<&[AclEntry<'_>]>,
-        who: &[Identity],
+        requested: Option<&[AclEntry<'_>]>,
+        identities: &[Identity],
         expansion_left: &mut usize,
     ) -> Result<AclList, Code> {
-        let sent = sent.unwrap_or_default();
-        if sent.is_empty() {
+        let requested = requested.unwrap_or_default();
+        if requested.is_empty() {
             return Err(Code::InvalidAcl);
         }
+
+        let acls = tree.store().acls();
         if let [
             AclEntry {
                 perms: perms::ALL,
                 scheme: Some("world"),
                 id: Some("anyone"),
             },
-        ] = sent
+        ] = requested
         {
-            return Ok(tree.acls.list(crate::acl_table::OPEN).clone());
+            return Ok(acls.list(acl_table::OPEN).clone());
         }
-        let unique = without_duplicates(sent)?;
+
+        let unique = without_duplicates(requested)?;
         let mut fixed: Vec<Acl> = Vec::with_capacity(unique.len());
         for entry in unique {
-            self.fix_up_entry(entry, who, &mut fixed, expansion_left)?;
+            self.fix_up_entry(entry, identities, &mut fixed, expansion_left)?;
         }
+
         // If the list is unchanged and already interned, reuse it.
-        match tree.acls.find(sent) {
+        match acls.find(requested) {
             Some(known) if **known == *fixed => Ok(known.clone()),
             _ => Ok(AclList::from(fixed)),
         }
     }
 
+    /// Validates one entry, and appends what it stands for to `fixed`.
     fn fix_up_entry(
         &self,
         entry: &AclEntry<'_>,
-        who: &[Identity],
+        identities: &[Identity],
         fixed: &mut Vec<Acl>,
         expansion_left: &mut usize,
     ) -> Result<(), Code> {
         let scheme = entry.scheme.ok_or(Code::InvalidAcl)?;
         if scheme == "auth" {
-            let before = fixed.len();
-            for identity in who.iter().filter(|identity| self.is_authenticated(identity)) {
-                let bytes = identity.scheme.len() + identity.id.len() + size_of::<Acl>();
-                *expansion_left = expansion_left.checked_sub(bytes).ok_or(Code::InvalidAcl)?;
-                fixed.push(Acl::new(entry.perms, &identity.scheme, &identity.id));
-            }
-            return if fixed.len() > before {
-                Ok(())
-            } else {
-                Err(Code::InvalidAcl)
-            };
+            return self.expand_auth(entry.perms, identities, fixed, expansion_left);
         }
+
         let provider = self.provider(scheme);
         if provider.is_none() && scheme != "world" {
             return Err(Code::InvalidAcl);
         }
+
         let id = entry.id.ok_or(Code::MarshallingError)?;
         let is_valid = match provider {
             Some(Provider::Digest) => is_digest_id(id),
@@ -174,6 +178,27 @@ impl Schemes {
         Ok(())
     }
 
+    /// Appends an entry with `perms` for each authenticated identity. There must be at least one.
+    fn expand_auth(
+        &self,
+        perms: i32,
+        identities: &[Identity],
+        fixed: &mut Vec<Acl>,
+        expansion_left: &mut usize,
+    ) -> Result<(), Code> {
+        let len_before = fixed.len();
+        for identity in identities.iter().filter(|identity| self.is_authenticated(identity)) {
+            let bytes = identity.scheme.len() + identity.id.len() + size_of::<Acl>();
+            *expansion_left = expansion_left.checked_sub(bytes).ok_or(Code::InvalidAcl)?;
+            fixed.push(Acl::new(perms, &identity.scheme, &identity.id));
+        }
+
+        if fixed.len() == len_before {
+            return Err(Code::InvalidAcl);
+        }
+        Ok(())
+    }
+
     /// Returns the user name that whoAmI reports for an identity. It is empty if the scheme has no provider.
     pub fn user_name<'i>(&self, identity: &'i Identity) -> &'i str {
         match self.provider(&identity.scheme) {
@@ -186,21 +211,12 @@ impl Schemes {
 
 /// Removes duplicates, keeping the first of each. ZooKeeper compares each entry with all kept ones by permissions,
 /// scheme and id, in that order, and fails if it reaches a null in the new entry.
-fn without_duplicates<'s, 'a>(sent: &'s [AclEntry<'a>]) -> Result<Vec<&'s AclEntry<'a>>, Code> {
+fn without_duplicates<'s, 'a>(requested: &'s [AclEntry<'a>]) -> Result<Vec<&'s AclEntry<'a>>, Code> {
     // A frame can hold tens of thousands of entries, so a quadratic search would stall the server.
     let mut kept = BTreeSet::new();
-    let mut unique = Vec::with_capacity(sent.len());
-    for entry in sent {
-        let first_compared = match entry {
-            AclEntry { scheme: None, .. } => Some(AclEntry { id: None, ..*entry }),
-            AclEntry { id: None, .. } => Some(*entry),
-            _ => None,
-        };
-        let neighbour = first_compared.and_then(|first| kept.range(first..).next().copied());
-        let meets_null = neighbour.is_some_and(|other: AclEntry<'_>| {
-            other.perms == entry.perms && (entry.scheme.is_none() || other.scheme == entry.scheme)
-        });
-        if meets_null {
+    let mut unique = Vec::with_capacity(requested.len());
+    for entry in requested {
+        if compares_null(&kept, entry) {
             return Err(Code::MarshallingError);
         }
         if kept.insert(*entry) {
@@ -208,6 +224,21 @@ fn without_duplicates<'s, 'a>(sent: &'s [AclEntry<'a>]) -> Result<Vec<&'s AclEnt
         }
     }
     Ok(unique)
+}
+
+/// Returns whether ZooKeeper reaches a null in `entry` when it compares it with the `kept` entries. It does so if one
+/// of them has the same fields before that null.
+fn compares_null<'a>(kept: &BTreeSet<AclEntry<'a>>, entry: &AclEntry<'a>) -> bool {
+    if entry.scheme.is_some() && entry.id.is_some() {
+        return false;
+    }
+
+    // A null sorts first, so if there is such an entry, it is the next one in the set.
+    let lowest = AclEntry { id: None, ..*entry };
+    let Some(next) = kept.range(lowest..).next() else {
+        return false;
+    };
+    next.perms == entry.perms && (entry.scheme.is_none() || next.scheme == entry.scheme)
 }
 
 /// Returns whether `id` has exactly two parts under Java's `split(":")`, which drops trailing empty parts.
@@ -235,16 +266,17 @@ fn address(text: &str) -> Option<Address> {
     if let Some(v4) = address_v4(text) {
         return Some(Address {
             bits: u128::from(v4),
-            bit_len: 32,
+            bit_len: u32::BITS,
         });
     }
     if text.contains('.') {
         return None; // IPv4 notation inside an IPv6 address is not accepted.
     }
+
     let v6: Ipv6Addr = text.parse().ok()?;
     Some(Address {
         bits: v6.to_bits(),
-        bit_len: 128,
+        bit_len: Ipv6Addr::BITS,
     })
 }
 
@@ -265,72 +297,71 @@ fn java_int(text: &str) -> Option<i32> {
 
 /// Parses an `ip` entry into its address and prefix length.
 fn ip_entry(id: &str) -> Option<(Address, u32)> {
-    let (text, bits) = match id.split_once('/') {
-        Some((text, bits)) => (text, Some(bits)),
-        None => (id, None),
+    let Some((text, prefix_len)) = id.split_once('/') else {
+        let address = address(id)?;
+        return Some((address, address.bit_len));
     };
+
     let address = address(text)?;
-    let bits = match bits {
-        Some(bits) => u32::try_from(java_int(bits)?)
-            .ok()
-            .filter(|&bits| bits <= address.bit_len)?,
-        None => address.bit_len,
-    };
-    Some((address, bits))
+    let prefix_len = u32::try_from(java_int(prefix_len)?).ok()?;
+    (prefix_len <= address.bit_len).then_some((address, prefix_len))
 }
 
+/// Returns whether the address `identity` is in the network that `entry` describes.
 fn ip_matches(identity: &str, entry: &str) -> bool {
-    let (Some((entry, bits)), Some(own)) = (ip_entry(entry), address(identity)) else {
+    let Some((network, prefix_len)) = ip_entry(entry) else {
         return false;
     };
-    let differing = (entry.bits ^ own.bits).checked_shr(entry.bit_len - bits).unwrap_or(0);
-    entry.bit_len == own.bit_len && differing == 0
+    let Some(client) = address(identity) else {
+        return false;
+    };
+
+    let host_len = network.bit_len - prefix_len;
+    let differing_prefix_bits = (network.bits ^ client.bits).checked_shr(host_len).unwrap_or(0);
+    network.bit_len == client.bit_len && differing_prefix_bits == 0
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fixture::acl_entry;
     use crate::tree::TreeOptions;
 
-    fn entry<'a>(perms: i32, scheme: &'a str, id: &'a str) -> AclEntry<'a> {
+    fn null_id(perms: i32, scheme: &str) -> AclEntry<'_> {
         AclEntry {
             perms,
             scheme: Some(scheme),
-            id: Some(id),
+            id: None,
         }
     }
 
-    fn fix(sent: &[AclEntry<'_>], who: &[Identity]) -> Result<Vec<Acl>, Code> {
+    fn fix(requested: &[AclEntry<'_>], identities: &[Identity]) -> Result<Vec<Acl>, Code> {
         let tree = Tree::new(1, TreeOptions::default());
         Schemes::default()
-            .fix_up(&tree, Some(sent), who, &mut 4096)
+            .fix_up(&tree, Some(requested), identities, &mut 4096)
             .map(|list| list.to_vec())
     }
 
     #[test]
     fn fix_up_drops_duplicates_and_expands_auth() {
-        let who = [
+        let identities = [
             Identity::new("ip", "127.0.0.1"),
             Identity::new("digest", "a:h"),
             Identity::new("super", ""),
         ];
-        let world = entry(1, "world", "anyone");
+        let world = acl_entry(perms::READ, "world", "anyone");
+
         assert_eq!(
-            fix(&[world, world], &who),
-            Ok(Vec::from([Acl::new(1, "world", "anyone")]))
+            fix(&[world, world], &identities),
+            Ok(Vec::from([Acl::new(perms::READ, "world", "anyone")]))
         );
-        let auth = AclEntry {
-            perms: 31,
-            scheme: Some("auth"),
-            id: None,
-        };
+
+        let auth = null_id(perms::ALL, "auth");
+        let explicit = acl_entry(perms::ALL, "digest", "a:h");
+        let fixed = fix(&[auth, explicit], &identities).unwrap();
+        assert_eq!(fixed.len(), 2, "duplicates created by expansion are kept");
         assert_eq!(
-            fix(&[auth, entry(31, "digest", "a:h")], &who).unwrap().len(),
-            2,
-            "duplicates created by expansion are kept"
-        );
-        assert_eq!(
-            fix(&[auth], &who[..1]),
+            fix(&[auth], &identities[..1]),
             Err(Code::InvalidAcl),
             "an IP address is not an authenticated identity"
         );
@@ -339,98 +370,76 @@ mod tests {
     /// Regression: each 16-byte `auth` entry expanded to all identities, so a 1 MB request grew to gigabytes.
     #[test]
     fn auth_expands_within_its_budget_only() {
-        let who = [Identity::new("digest", &alloc::format!("{}:h", "u".repeat(1000)))];
-        let auth = |perms| AclEntry {
-            perms,
-            scheme: Some("auth"),
-            id: None,
-        };
-        assert_eq!(fix(&[auth(1), auth(2), auth(3)], &who).unwrap().len(), 3);
-        assert_eq!(fix(&[auth(1), auth(2), auth(3), auth(4)], &who), Err(Code::InvalidAcl));
+        let identities = [Identity::new("digest", &alloc::format!("{}:h", "u".repeat(1000)))];
+        let auth = |perms| null_id(perms, "auth");
+        assert_eq!(fix(&[auth(1), auth(2), auth(3)], &identities).unwrap().len(), 3);
+        assert_eq!(
+            fix(&[auth(1), auth(2), auth(3), auth(4)], &identities),
+            Err(Code::InvalidAcl)
+        );
     }
 
     /// Regression: each entry was compared with all previous ones, so one request stalled the server for many seconds.
     #[test]
     fn many_entries_are_deduplicated_without_quadratic_time() {
         let ids: Vec<_> = (0..40_000).map(|id| alloc::format!("{id}:x")).collect();
-        let mut sent: Vec<_> = ids.iter().map(|id| entry(1, "digest", id)).collect();
-        sent.extend_from_within(..100);
-        assert_eq!(fix(&sent, &[]).unwrap().len(), ids.len());
+        let mut requested: Vec<_> = ids.iter().map(|id| acl_entry(perms::READ, "digest", id)).collect();
+        requested.extend_from_within(..100);
+        assert_eq!(fix(&requested, &[]).unwrap().len(), ids.len());
     }
 
     #[test]
     fn fix_up_rejects_unknown_schemes_and_invalid_ids() {
         for bad in [
-            entry(1, "world", "me"),
-            entry(1, "super", "x"),
-            entry(1, "sasl", "a@b@c"),
-            entry(1, "x509", "x"),
-            entry(1, "key", "x"),
-            entry(1, "digest", "a"),
+            acl_entry(perms::READ, "world", "me"),
+            acl_entry(perms::READ, "super", "x"),
+            acl_entry(perms::READ, "sasl", "a@b@c"),
+            acl_entry(perms::READ, "x509", "x"),
+            acl_entry(perms::READ, "key", "x"),
+            acl_entry(perms::READ, "digest", "a"),
         ] {
             assert_eq!(fix(&[bad], &[]), Err(Code::InvalidAcl), "{bad:?}");
         }
+
         assert_eq!(fix(&[], &[]), Err(Code::InvalidAcl));
-        assert_eq!(
-            fix(
-                &[AclEntry {
-                    perms: 1,
-                    scheme: None,
-                    id: Some("x")
-                }],
-                &[]
-            ),
-            Err(Code::InvalidAcl)
-        );
-        assert_eq!(
-            fix(
-                &[AclEntry {
-                    perms: 1,
-                    scheme: Some("digest"),
-                    id: None
-                }],
-                &[]
-            ),
-            Err(Code::MarshallingError)
-        );
-        assert_eq!(
-            fix(
-                &[AclEntry {
-                    perms: 1,
-                    scheme: Some("key"),
-                    id: None
-                }],
-                &[]
-            ),
-            Err(Code::InvalidAcl)
-        );
+        let null_scheme = AclEntry {
+            perms: perms::READ,
+            scheme: None,
+            id: Some("x"),
+        };
+
+        assert_eq!(fix(&[null_scheme], &[]), Err(Code::InvalidAcl));
+        assert_eq!(fix(&[null_id(perms::READ, "digest")], &[]), Err(Code::MarshallingError));
+        assert_eq!(fix(&[null_id(perms::READ, "key")], &[]), Err(Code::InvalidAcl));
     }
 
     #[test]
     fn a_null_fails_when_it_is_compared() {
-        let [scheme, id] = [None, Some("digest")].map(|scheme| AclEntry {
-            perms: 1,
-            scheme,
-            id: None,
-        });
-        let known = entry(1, "digest", "a:b");
-        let marshalling = Err(Code::MarshallingError);
-        assert_eq!(fix(&[known, scheme], &[]), marshalling);
-        assert_eq!(fix(&[scheme, scheme], &[]), marshalling);
-        assert_eq!(fix(&[scheme, known], &[]), Err(Code::InvalidAcl));
-        assert_eq!(
-            fix(&[AclEntry { perms: 2, ..known }, scheme], &[]),
-            Err(Code::InvalidAcl)
-        );
+        let no_id = null_id(perms::READ, "digest");
+        let no_scheme = AclEntry { scheme: None, ..no_id };
+        let valid = acl_entry(perms::READ, "digest", "a:b");
+        let other_perms = acl_entry(perms::WRITE, "digest", "a:b");
+        let unknown_scheme = acl_entry(perms::READ, "nosuch", "x");
+
+        assert_eq!(fix(&[valid, no_scheme], &[]), Err(Code::MarshallingError));
+        assert_eq!(fix(&[no_scheme, no_scheme], &[]), Err(Code::MarshallingError));
+        assert_eq!(fix(&[no_scheme, valid], &[]), Err(Code::InvalidAcl));
+        assert_eq!(fix(&[other_perms, no_scheme], &[]), Err(Code::InvalidAcl));
+
         // The null is detected before the unknown scheme.
-        assert_eq!(fix(&[entry(1, "nosuch", "x"), known, id], &[]), marshalling);
-        assert_eq!(fix(&[entry(1, "nosuch", "x"), id], &[]), Err(Code::InvalidAcl));
+        assert_eq!(fix(&[unknown_scheme, valid, no_id], &[]), Err(Code::MarshallingError));
+        assert_eq!(fix(&[unknown_scheme, no_id], &[]), Err(Code::InvalidAcl));
     }
 
     #[test]
     fn digest_ids_have_two_parts() {
-        assert!(is_digest_id("a:b") && is_digest_id(":b") && is_digest_id("a:b::"));
-        assert!(!is_digest_id("a") && !is_digest_id("a:") && !is_digest_id("a:b:c") && !is_digest_id(":"));
+        assert!(is_digest_id("a:b"));
+        assert!(is_digest_id(":b"));
+        assert!(is_digest_id("a:b::"));
+        assert!(!is_digest_id("a"));
+        assert!(!is_digest_id("a:"));
+        assert!(!is_digest_id("a:b:c"));
+        assert!(!is_digest_id(":"));
     }
 
     /// Regression: these identities, forwarded by Java members, matched no entry, so clients lost access under a
@@ -439,24 +448,33 @@ mod tests {
     fn sasl_and_x509_identities_match_entries() {
         let alice = "CN=alice,O=x";
         let bob = "bob/host@REALM";
-        let who = [
+        let identities = [
             Identity::new("ip", "::1"),
             Identity::new("x509", alice),
             Identity::new("sasl", bob),
         ];
-        let auth = fix(&[entry(31, "auth", "")], &who);
-        assert_eq!(
-            auth,
-            Ok(Vec::from([Acl::new(31, "x509", alice), Acl::new(31, "sasl", bob)]))
-        );
-        let allows = |scheme, id, who: &[Identity]| Schemes::default().allow(&[Acl::new(1, scheme, id)], 1, who);
-        assert!(allows("x509", alice, &who) && !allows("x509", "O=x,CN=alice", &who) && !allows("x509", bob, &who));
-        assert!(allows("sasl", bob, &who) && !allows("sasl", "bob", &who) && !allows("digest", bob, &who));
+        let auth = fix(&[acl_entry(perms::ALL, "auth", "")], &identities);
+
+        let expected = Vec::from([Acl::new(perms::ALL, "x509", alice), Acl::new(perms::ALL, "sasl", bob)]);
+        assert_eq!(auth, Ok(expected));
+
+        let allows = |scheme, id, identities: &[Identity]| {
+            let acl = [Acl::new(perms::READ, scheme, id)];
+            Schemes::default().allow(&acl, perms::READ, identities)
+        };
+        assert!(allows("x509", alice, &identities));
+        assert!(!allows("x509", "O=x,CN=alice", &identities));
+        assert!(!allows("x509", bob, &identities));
+        assert!(allows("sasl", bob, &identities));
+        assert!(!allows("sasl", "bob", &identities));
+        assert!(!allows("digest", bob, &identities));
         assert!(allows("sasl", bob, &[Identity::new("sasl", "super")]));
+
         let for_all = Schemes {
             any_sasl_user: Some("staff".into()),
             ..Schemes::default()
         };
+
         for (id, scheme, is_allowed) in [
             ("staff", "sasl", true),
             ("eve", "sasl", false),
@@ -469,21 +487,32 @@ mod tests {
                 "{id}, {scheme}"
             );
         }
+
         assert!(!allows("x509", alice, &[Identity::new("x509", "super")]));
         for good in ["", "bob", "a/b/c", "bob@R", "a/b@", "@"] {
-            assert!(fix(&[entry(1, "sasl", good)], &[]).is_ok(), "{good}");
+            assert!(fix(&[acl_entry(perms::READ, "sasl", good)], &[]).is_ok(), "{good}");
         }
+
         for bad in ["a@b@c", "a/b/c@R", "a@b/c"] {
-            assert_eq!(fix(&[entry(1, "sasl", bad)], &[]), Err(Code::InvalidAcl), "{bad}");
+            assert_eq!(
+                fix(&[acl_entry(perms::READ, "sasl", bad)], &[]),
+                Err(Code::InvalidAcl),
+                "{bad}"
+            );
         }
     }
 
     #[test]
     fn addresses_match_by_leading_bits_within_their_family() {
-        assert!(ip_matches("10.1.2.3", "10.1.0.0/16") && !ip_matches("10.2.2.3", "10.1.0.0/16"));
-        assert!(ip_matches("10.1.2.3", "0.0.0.0/0") && !ip_matches("::1", "0.0.0.0/0"));
-        assert!(ip_matches("0:0:0:0:0:0:0:1", "::1") && ip_matches("fe80::1", "fe80::/10"));
-        assert!(ip_matches("1.2.3.4", "1.2.3.4") && !ip_matches("1.2.3.5", "1.2.3.4"));
+        assert!(ip_matches("10.1.2.3", "10.1.0.0/16"));
+        assert!(!ip_matches("10.2.2.3", "10.1.0.0/16"));
+        assert!(ip_matches("10.1.2.3", "0.0.0.0/0"));
+        assert!(!ip_matches("::1", "0.0.0.0/0"));
+        assert!(ip_matches("0:0:0:0:0:0:0:1", "::1"));
+        assert!(ip_matches("fe80::1", "fe80::/10"));
+        assert!(ip_matches("1.2.3.4", "1.2.3.4"));
+        assert!(!ip_matches("1.2.3.5", "1.2.3.4"));
+
         for bad in [
             "1.2.3",
             "1.2.3.4.5",
@@ -504,22 +533,22 @@ mod tests {
         let schemes = Schemes::default();
         let acl = [Acl::new(perms::ADMIN, "digest", "a:h")];
         let admin = [Identity::new("digest", "a:h")];
-        assert!(schemes.allow(&acl, perms::READ | perms::ADMIN, &admin) && !schemes.allow(&acl, perms::READ, &admin));
+        assert!(schemes.allow(&acl, perms::READ | perms::ADMIN, &admin));
+        assert!(!schemes.allow(&acl, perms::READ, &admin));
         assert!(schemes.allow(&acl, perms::READ, &[Identity::new("super", "")]));
-        assert!(schemes.allow(&[], perms::READ, &[]) && !schemes.allow(&acl, perms::ADMIN, &[]));
-        assert!(
-            Schemes {
-                skip_acl: true,
-                ..schemes.clone()
-            }
-            .allow(&acl, perms::READ, &[])
-        );
-        assert!(
-            !Schemes {
-                digest: false,
-                ..schemes
-            }
-            .allow(&acl, perms::ADMIN, &admin)
-        );
+        assert!(schemes.allow(&[], perms::READ, &[]));
+        assert!(!schemes.allow(&acl, perms::ADMIN, &[]));
+
+        let skipping = Schemes {
+            skip_acl: true,
+            ..Schemes::default()
+        };
+        assert!(skipping.allow(&acl, perms::READ, &[]));
+
+        let without_digest = Schemes {
+            digest: false,
+            ..Schemes::default()
+        };
+        assert!(!without_digest.allow(&acl, perms::ADMIN, &admin));
     }
 }

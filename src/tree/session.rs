@@ -59,6 +59,7 @@ impl SessionState {
     }
 }
 
+/// The end of a bucket's list.
 const NONE: u32 = u32::MAX;
 
 #[derive(Clone, Copy, Debug)]
@@ -70,6 +71,16 @@ struct Slot {
     expiry: i64,
     prev: u32,
     next: u32,
+}
+
+impl Slot {
+    /// Returns the session and its expiry time, unless it is closing.
+    fn open_session(&self) -> Option<(SessionId, Millis)> {
+        if self.is_closing {
+            return None;
+        }
+        Some((SessionId::new(self.id), Millis::new(self.expiry)))
+    }
 }
 
 /// All sessions of a server, by expiry.
@@ -101,30 +112,21 @@ impl SessionTracker {
 
     /// Starts tracking a new or restored session, with its full timeout from `now`. A known session is renewed.
     pub fn track(&mut self, id: SessionId, timeout_ms: i32, now: Millis) {
-        if !self.by_id.contains_key(&id.to_i64()) {
-            let slot = Slot {
-                id: id.to_i64(),
-                timeout_ms,
-                is_closing: false,
-                expiry: 0,
-                prev: NONE,
-                next: NONE,
-            };
-            let at = match self.free.pop() {
-                Some(at) => {
-                    self.slots[at as usize] = slot;
-                    at
-                }
-                None => {
-                    self.slots.push(slot);
-                    u32::try_from(self.slots.len() - 1).expect("the slot index fits in u32")
-                }
-            };
-            self.by_id.insert(id.to_i64(), at);
-            self.link(at, self.expiry_after(timeout_ms, now));
+        if self.by_id.contains_key(&id.to_i64()) {
+            self.renew(id, timeout_ms, now);
             return;
         }
-        self.renew(id, timeout_ms, now);
+
+        let at = self.insert_slot(Slot {
+            id: id.to_i64(),
+            timeout_ms,
+            is_closing: false,
+            expiry: 0,
+            prev: NONE,
+            next: NONE,
+        });
+        self.by_id.insert(id.to_i64(), at);
+        self.link(at, self.expiry_after(timeout_ms, now));
     }
 
     /// Extends a session's expiry. Returns false if it is closing or unknown, in which case the caller drops the frame.
@@ -214,29 +216,23 @@ impl SessionTracker {
         self.by_id.is_empty()
     }
 
-    /// Returns each bucket's expiry time and sessions, in time order.
-    #[cfg(test)]
-    fn buckets(&self) -> impl Iterator<Item = (Millis, impl Iterator<Item = SessionId>)> {
-        self.buckets.iter().map(move |(&expiry, &head)| {
-            let follow = move |&at: &u32| Some(self.slots[at as usize].next).filter(|&next| next != NONE);
-            let chain = core::iter::successors(Some(head), follow);
-            (
-                Millis::new(expiry),
-                chain.map(|at| SessionId::new(self.slots[at as usize].id)),
-            )
-        })
-    }
-
     /// Returns each slot from `first` on, with its open session and that session's expiry time. A session never changes
     /// its slot.
     pub fn slots_from(&self, first: u32) -> impl Iterator<Item = (u32, Option<(SessionId, Millis)>)> {
         (first..).map_while(|at| {
             let slot = self.slots.get(at as usize)?;
-            Some((
-                at,
-                (!slot.is_closing).then(|| (SessionId::new(slot.id), Millis::new(slot.expiry))),
-            ))
+            Some((at, slot.open_session()))
         })
+    }
+
+    /// Stores a session in a free slot or a new one, and returns the slot's index.
+    fn insert_slot(&mut self, slot: Slot) -> u32 {
+        if let Some(at) = self.free.pop() {
+            self.slots[at as usize] = slot;
+            return at;
+        }
+        self.slots.push(slot);
+        u32::try_from(self.slots.len() - 1).expect("the slot index fits in u32")
     }
 
     fn open_slot(&self, id: SessionId) -> Option<u32> {
@@ -246,7 +242,9 @@ impl SessionTracker {
 
     /// Returns the end of the tick in which the timeout elapses.
     fn expiry_after(&self, timeout_ms: i32, now: Millis) -> i64 {
-        (now.plus(i64::from(timeout_ms)).to_i64().div_euclid(self.tick_ms) + 1).saturating_mul(self.tick_ms)
+        let deadline_ms = now.plus(i64::from(timeout_ms)).to_i64();
+        let next_tick = deadline_ms.div_euclid(self.tick_ms) + 1;
+        next_tick.saturating_mul(self.tick_ms)
     }
 
     fn reschedule(&mut self, at: u32, now: Millis) {
@@ -258,6 +256,7 @@ impl SessionTracker {
         }
     }
 
+    /// Puts a session at the front of the bucket for `expiry`.
     fn link(&mut self, at: u32, expiry: i64) {
         let head = self.buckets.insert(expiry, at).unwrap_or(NONE);
         if head != NONE {
@@ -269,6 +268,7 @@ impl SessionTracker {
         slot.next = head;
     }
 
+    /// Takes a session out of its bucket, and removes the bucket if that leaves it empty.
     fn unlink(&mut self, at: u32) {
         let Slot { expiry, prev, next, .. } = self.slots[at as usize];
         if next != NONE {
@@ -298,12 +298,15 @@ pub fn first_session_id(server_id: u8, now_ms: u64) -> SessionId {
 /// id.
 pub fn password(id: SessionId) -> [u8; 16] {
     const SUPER_SECRET: u64 = 0xb341_5c00;
+    // The generator of `java.util.Random`.
+    const INCREMENT: u64 = 0xb;
     const MULTIPLIER: u64 = 0x5_deec_e66d;
     const MASK: u64 = (1 << 48) - 1;
+
     let mut state = ((id.to_i64() as u64 ^ SUPER_SECRET) ^ MULTIPLIER) & MASK;
     let mut out = [0; 16];
     for word in out.chunks_exact_mut(4) {
-        state = (state.wrapping_mul(MULTIPLIER).wrapping_add(0xb)) & MASK;
+        state = (state.wrapping_mul(MULTIPLIER).wrapping_add(INCREMENT)) & MASK;
         word.copy_from_slice(&((state >> 16) as u32).to_le_bytes());
     }
     out
@@ -322,6 +325,22 @@ mod tests {
         Millis::new(ms)
     }
 
+    /// Returns each bucket's expiry time and session ids, in time order.
+    fn buckets(tracker: &SessionTracker) -> Vec<(i64, Vec<i64>)> {
+        let mut buckets = Vec::new();
+        for (&expiry, &head) in &tracker.buckets {
+            let mut ids = Vec::new();
+            let mut next = head;
+            while next != NONE {
+                let slot = &tracker.slots[next as usize];
+                ids.push(slot.id);
+                next = slot.next;
+            }
+            buckets.push((expiry, ids));
+        }
+        buckets
+    }
+
     #[test]
     fn a_session_lives_its_timeout_and_at_most_a_tick_more() {
         let mut tracker = SessionTracker::new(2000);
@@ -332,15 +351,20 @@ mod tests {
             tracker.touch(id, at(2000)),
             "4000 + 2000 is in the tick that ends at 8000"
         );
+
         let mut due = Vec::new();
         tracker.expire(at(7999), &mut due);
         assert!(due.is_empty());
+
         tracker.expire(at(8000), &mut due);
         assert_eq!(due, [id]);
         assert_eq!(tracker.state(id), SessionState::Closing);
-        assert!(!tracker.touch(id, at(8001)) && !tracker.renew(id, 1, at(8001)));
+        assert!(!tracker.touch(id, at(8001)));
+        assert!(!tracker.renew(id, 1, at(8001)));
+
         tracker.remove(id);
-        assert_eq!((tracker.state(id), tracker.len()), (SessionState::Unknown, 0));
+        assert_eq!(tracker.state(id), SessionState::Unknown);
+        assert_eq!(tracker.len(), 0);
     }
 
     #[test]
@@ -352,15 +376,13 @@ mod tests {
         tracker.set_closing(SessionId::new(3));
         tracker.set_closing(SessionId::new(5));
         tracker.renew(SessionId::new(1), 100, at(0));
-        let buckets: Vec<(i64, Vec<i64>)> = tracker
-            .buckets()
-            .map(|(time, ids)| (time.to_i64(), ids.map(SessionId::to_i64).collect()))
-            .collect();
-        assert_eq!(buckets, [(10, Vec::from([4, 2])), (110, Vec::from([1]))]);
+
+        assert_eq!(buckets(&tracker), [(10, Vec::from([4, 2])), (110, Vec::from([1]))]);
         tracker.remove(SessionId::new(4));
         tracker.remove(SessionId::new(2));
         tracker.remove(SessionId::new(1));
-        assert_eq!((tracker.next_expiry(), tracker.len()), (None, 2));
+        assert_eq!(tracker.next_expiry(), None);
+        assert_eq!(tracker.len(), 2);
     }
 
     #[test]
@@ -371,8 +393,11 @@ mod tests {
             .chunks_exact(4)
             .map(|word| i32::from_le_bytes(word.try_into().unwrap()))
             .collect();
+
         assert_eq!(words, [-1_170_105_035, 234_785_527, -1_360_544_799, 205_897_768]);
-        assert!(is_password(id, &password(id)) && !is_password(id, &[0; 16]) && !is_password(id, &[]));
+        assert!(is_password(id, &password(id)));
+        assert!(!is_password(id, &[0; 16]));
+        assert!(!is_password(id, &[]));
         assert!(!is_password(SessionId::NONE, &password(SessionId::NONE)));
     }
 

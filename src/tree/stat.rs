@@ -75,8 +75,8 @@ impl StatPersisted {
         out
     }
 
-    /// Converts to the stat that clients see. `shown_owner` is the session of an ephemeral, or else 0.
-    pub fn to_stat(&self, shown_owner: i64, data_length: usize, child_count: u32) -> Stat {
+    /// Converts to the stat that clients see. `visible_owner` is the session of an ephemeral, or else 0.
+    pub fn to_stat(&self, visible_owner: i64, data_length: usize, child_count: u32) -> Stat {
         Stat {
             czxid: self.czxid,
             mzxid: self.mzxid,
@@ -85,7 +85,7 @@ impl StatPersisted {
             version: self.version,
             cversion: self.cversion.wrapping_mul(2).wrapping_sub(child_count as i32),
             aversion: self.aversion,
-            ephemeral_owner: shown_owner,
+            ephemeral_owner: visible_owner,
             data_length: i32::try_from(data_length).expect("data fits in a frame, which is at most 2 GiB"),
             num_children: child_count as i32,
             pzxid: self.pzxid,
@@ -108,6 +108,7 @@ mod tests {
             7,
             "three creates, three deletes, one create"
         );
+
         let fresh_root = StatPersisted::default();
         assert_eq!(
             fresh_root.to_stat(0, 0, 1).cversion,

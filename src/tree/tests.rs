@@ -7,12 +7,15 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use std::format;
 
+use crate::acl::AclList;
 use crate::fixture::{Server, create, delete, set};
 use crate::loader::TreeLoader;
 use crate::path_cursor::DEEP_PATH_LEN;
+use crate::request::ANY_VERSION;
 use crate::snapshot::SnapshotItem;
+use crate::stat::StatPersisted;
 use crate::tree::{Tree, TreeOptions};
-use crate::watch::Watch;
+use crate::watch::{Watch, WatcherId};
 
 /// Per-thread counters that measure the tree's work without timing it.
 pub(crate) mod effort {
@@ -33,10 +36,12 @@ pub(crate) mod effort {
         pub(crate) hashed: u64,
     }
 
+    /// Counts one access to the slab.
     pub(crate) fn visit() {
         VISITED.set(VISITED.get() + 1);
     }
 
+    /// Counts that `bytes` bytes are hashed.
     pub(crate) fn hash(bytes: usize) {
         HASHED.set(HASHED.get() + bytes as u64);
     }
@@ -66,34 +71,72 @@ fn chain() -> Vec<String> {
 }
 
 /// Runs `work` for each path, and asserts that it stays within the access and hashing limits.
-fn measure<'p>(what: &str, paths: impl Iterator<Item = &'p String>, mut work: impl FnMut(&'p str)) {
+fn measure<'p>(operation: &str, paths: impl Iterator<Item = &'p String>, mut work: impl FnMut(&'p str)) {
     for path in paths {
         let effort = effort::of(|| work(path));
+
+        let depth = path.len() / 2;
+        let hashed_max = HASHED_PER_BYTE_MAX * path.len() as u64 + HASHED_MAX;
         assert!(
             effort.visited <= VISITED_MAX,
-            "{what} at depth {}: {effort:?}",
-            path.len() / 2
+            "{operation} at depth {depth}: {effort:?}"
         );
-        assert!(
-            effort.hashed <= HASHED_PER_BYTE_MAX * path.len() as u64 + HASHED_MAX,
-            "{what} at depth {}: {effort:?}",
-            path.len() / 2
-        );
+        assert!(effort.hashed <= hashed_max, "{operation} at depth {depth}: {effort:?}");
     }
 }
 
-fn emit(tree: &mut Tree, mut out: impl FnMut(SnapshotItem<'_>)) {
-    tree.begin_snapshot();
-    while !tree.snapshot_step(128, &mut out).done {}
+/// The budget of each step of a snapshot.
+const STEP_BUDGET: usize = 128;
+
+/// The ACL lists and nodes that a snapshot has emitted.
+#[derive(Default)]
+struct Emitted {
+    lists: Vec<(i64, AclList)>,
+    nodes: Vec<EmittedNode>,
+}
+
+struct EmittedNode {
+    path: String,
+    data: Vec<u8>,
+    acl_key: i64,
+    stat: StatPersisted,
+}
+
+impl Emitted {
+    /// Runs the snapshot in progress to its end.
+    fn finish_snapshot(&mut self, tree: &mut Tree) {
+        while tree.is_snapshotting() {
+            tree.snapshot_step(STEP_BUDGET, |item| self.push(item));
+        }
+    }
+
+    fn push(&mut self, item: SnapshotItem<'_>) {
+        match item {
+            SnapshotItem::Acl { key, list } => self.lists.push((key, list.clone())),
+            SnapshotItem::Node {
+                path,
+                data,
+                acl_key,
+                stat,
+            } => {
+                let data = data.unwrap().as_slice().into();
+                self.nodes.push(EmittedNode {
+                    path: path.into(),
+                    data,
+                    acl_key,
+                    stat,
+                });
+            }
+            SnapshotItem::Session { .. } => {}
+        }
+    }
 }
 
 #[test]
 fn a_node_costs_the_same_at_any_depth() {
     let mut server = Server::new();
     let paths = chain();
-    server
-        .watches
-        .add(crate::watch::WatcherId(1), "/a", Watch::PersistentRecursive);
+    server.watches.add(WatcherId(1), "/a", Watch::PersistentRecursive);
     measure("a create", paths.iter(), |path| _ = server.ok(&create(path)));
     assert_eq!(
         server.notifications.len(),
@@ -102,51 +145,38 @@ fn a_node_costs_the_same_at_any_depth() {
     );
     assert_eq!(server.tree.get(&paths[9]).unwrap().descendant_count(), LEVELS - 10);
 
-    let mut items: Vec<(String, Vec<u8>, i64, _)> = Vec::new();
-    let mut lists = Vec::new();
-    let tree = &mut server.tree;
+    let mut emitted = Emitted::default();
     let effort = effort::of(|| {
-        emit(tree, |item| match item {
-            SnapshotItem::Acl { key, list } => lists.push((key, list.clone())),
-            SnapshotItem::Node {
-                path,
-                data,
-                acl_key,
-                stat,
-            } => {
-                items.push((path.into(), data.unwrap().as_slice().into(), acl_key, stat));
-            }
-            SnapshotItem::Session { .. } => {}
-        });
+        server.tree.begin_snapshot();
+        emitted.finish_snapshot(&mut server.tree);
     });
-    // The tree may change between steps, so each step walks to the root once.
-    let climbs = (LEVELS / 128 + 1) * LEVELS;
-    assert!(
-        effort.visited < VISITED_MAX * LEVELS as u64 + 2 * climbs as u64,
-        "a snapshot: {effort:?}"
-    );
 
-    let mut loader = TreeLoader::new(1, TreeOptions::default(), items.len());
-    for (key, list) in lists.iter() {
+    // The tree may change between steps, so each step walks to the root once.
+    let climbs = (LEVELS / STEP_BUDGET + 1) * LEVELS;
+    let visited_max = VISITED_MAX * LEVELS as u64 + 2 * climbs as u64;
+    assert!(effort.visited < visited_max, "a snapshot: {effort:?}");
+
+    let mut loader = TreeLoader::new(1, TreeOptions::default(), emitted.nodes.len());
+    for (key, list) in &emitted.lists {
         loader.acl(*key, list);
     }
-    for (path, data, acl_key, stat) in &items {
-        let effort = effort::of(|| loader.node(path, Some(data), *acl_key, *stat).unwrap());
-        assert!(
-            effort.visited <= VISITED_MAX,
-            "loading at depth {}: {effort:?}",
-            path.len() / 2
-        );
+
+    for node in &emitted.nodes {
+        let data = Some(&node.data[..]);
+        let effort = effort::of(|| loader.node(&node.path, data, node.acl_key, node.stat).unwrap());
+        let depth = node.path.len() / 2;
+        assert!(effort.visited <= VISITED_MAX, "loading at depth {depth}: {effort:?}");
     }
+
     let loaded = loader.finish(server.zxid);
-    assert_eq!(
-        (loaded.digest(), loaded.node_count()),
-        (server.tree.digest(), LEVELS + 4)
-    );
+    assert_eq!(loaded.digest(), server.tree.digest());
+    assert_eq!(loaded.node_count(), LEVELS + 4);
     loaded.check();
 
     server.tree = loaded;
-    measure("a delete", paths.iter().rev(), |path| _ = server.ok(&delete(path, -1)));
+    measure("a delete", paths.iter().rev(), |path| {
+        server.ok(&delete(path, ANY_VERSION));
+    });
     assert_eq!(server.tree.get("/").unwrap().descendant_count(), 3);
     server.tree.check();
 }
@@ -155,25 +185,17 @@ fn a_node_costs_the_same_at_any_depth() {
 fn a_change_during_a_snapshot_builds_ancestor_paths_once() {
     let mut server = Server::new();
     let paths = chain();
-    for path in paths.iter() {
-        _ = server.ok(&create(path));
-    }
+    server.create_all(&paths);
     server.tree.begin_snapshot();
-    let effort = effort::of(|| _ = server.ok(&set(&paths[LEVELS - 1], "new", -1)));
+    let effort = effort::of(|| _ = server.ok(&set(&paths[LEVELS - 1], "new", ANY_VERSION)));
     assert!(
         effort.visited < 16 * LEVELS as u64,
         "saving the old images of all ancestors: {effort:?}"
     );
-    let mut seen: Vec<String> = Vec::new();
-    while !server
-        .tree
-        .snapshot_step(128, |item| {
-            if let SnapshotItem::Node { path, .. } = item {
-                seen.push(path.into());
-            }
-        })
-        .done
-    {}
+
+    let mut emitted = Emitted::default();
+    emitted.finish_snapshot(&mut server.tree);
+    let seen: Vec<String> = emitted.nodes.into_iter().map(|node| node.path).collect();
     assert_eq!(seen[..2], ["/", "/a"].map(String::from));
     assert_eq!(seen[1..=LEVELS], paths);
     assert_eq!(seen.len(), LEVELS + 4);
@@ -185,17 +207,24 @@ fn descendant_counts_are_correct_after_scattered_changes() {
     for top in ["/a", "/b"] {
         server.ok(&create(top));
         for name in 0..5 {
-            _ = server.ok(&create(&format!("{top}/{name}")));
+            server.ok(&create(&format!("{top}/{name}")));
         }
     }
-    for (step, path) in ["/a/1/x", "/b/1/x", "/b/1/x/y", "/b/1/x/y/z", "/a/1/x/y", "/c", "/b/2/x"]
-        .into_iter()
-        .enumerate()
-    {
+
+    let mut descendants = 3 + 12;
+    assert_eq!(
+        server.tree.get("/").unwrap().descendant_count(),
+        descendants,
+        "built in and created"
+    );
+
+    for path in ["/a/1/x", "/b/1/x", "/b/1/x/y", "/b/1/x/y/z", "/a/1/x/y", "/c", "/b/2/x"] {
         server.ok(&create(path));
-        assert_eq!(server.tree.get("/").unwrap().descendant_count(), 3 + 12 + step + 1);
+        descendants += 1;
+        assert_eq!(server.tree.get("/").unwrap().descendant_count(), descendants);
         server.tree.check();
     }
+
     for path in [
         "/b/1/x/y/z",
         "/b/1/x/y",
@@ -206,7 +235,7 @@ fn descendant_counts_are_correct_after_scattered_changes() {
         "/b/2",
         "/c",
     ] {
-        server.ok(&delete(path, -1));
+        server.ok(&delete(path, ANY_VERSION));
         server.tree.check();
     }
 }

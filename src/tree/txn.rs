@@ -15,7 +15,7 @@ use ids::{SessionId, Xid, Zxid};
 use crate::acl::AclList;
 use crate::code::Code;
 use crate::owner::{self, OwnerRules};
-use crate::request::CreateKind;
+use crate::request::{ANY_VERSION, CreateKind};
 use crate::stat::StatPersisted;
 
 /// One entry of the history: header, record, and the digest of the tree after it.
@@ -38,8 +38,8 @@ pub struct Txn {
 impl Txn {
     /// Returns whether this is a *fence*, which logs that the session has been resumed on a new connection.
     pub fn is_fence(&self) -> bool {
-        self.cxid.to_i32() & !(FENCE_MEMBER_BITS | FENCE_MOVE_BIT) == i32::MIN
-            && self.op == TxnOp::Error(Code::SessionMoved.to_i32())
+        let has_fence_cxid = self.cxid.to_i32() & !(FENCE_MEMBER_BITS | FENCE_MOVE_BIT) == i32::MIN;
+        has_fence_cxid && self.op == TxnOp::Error(Code::SessionMoved.to_i32())
     }
 }
 
@@ -101,22 +101,6 @@ pub enum TxnOp {
     Multi(Vec<TxnOp>),
 }
 
-impl TxnOp {
-    /// Copies large data, which will stay in the tree, into memory allocated by the calling thread. The allocator does
-    /// not reuse memory of a thread that has exited.
-    pub fn adopt_large_data(&mut self) {
-        let data = match self {
-            TxnOp::Create(create) => &mut create.data,
-            TxnOp::SetData(set) | TxnOp::Reconfig(set) => &mut set.data,
-            TxnOp::Multi(ops) => return ops.iter_mut().for_each(TxnOp::adopt_large_data),
-            _ => return,
-        };
-        if let Some(data) = data.as_mut().filter(|data| data.len() >= LARGE_DATA_BYTES) {
-            *data = Bytes::copy_from_slice(data);
-        }
-    }
-}
-
 /// Record of the four creates.
 #[derive(Clone, PartialEq, Debug)]
 pub struct CreateTxn {
@@ -169,11 +153,36 @@ pub struct SetDataTxn {
 }
 
 impl TxnOp {
+    /// Returns the operation of a write that has failed with `code`.
+    pub(crate) fn rejected(code: Code) -> TxnOp {
+        TxnOp::Error(code.to_i32())
+    }
+
+    /// Returns whether this is the operation of a failed write.
+    pub(crate) fn is_error(&self) -> bool {
+        matches!(self, TxnOp::Error(_))
+    }
+
+    /// Copies large data, which will stay in the tree, into memory allocated by the calling thread. The allocator does
+    /// not reuse memory of a thread that has exited.
+    pub fn adopt_large_data(&mut self) {
+        match self {
+            TxnOp::Create(create) => copy_if_large(&mut create.data),
+            TxnOp::SetData(set) | TxnOp::Reconfig(set) => copy_if_large(&mut set.data),
+            TxnOp::Multi(ops) => {
+                for op in ops {
+                    op.adopt_large_data();
+                }
+            }
+            _ => {}
+        }
+    }
+
     /// Returns an operation of a multi that changes nothing. No member evaluates a check that is in the log.
     pub(crate) fn no_change(path: &str) -> TxnOp {
         TxnOp::Check {
             path: path.into(),
-            version: -1,
+            version: ANY_VERSION,
         }
     }
 
@@ -190,7 +199,7 @@ impl TxnOp {
         }
     }
 
-    /// The type number in the transaction's header.
+    /// Returns the type number in the transaction's header.
     pub const fn to_wire(&self) -> i32 {
         match self {
             TxnOp::Error(_) => -1,
@@ -223,6 +232,15 @@ pub fn data_for_txn(frame: Option<&Bytes>, data: &[u8]) -> Bytes {
     }
 }
 
+fn copy_if_large(data: &mut Option<Bytes>) {
+    if let Some(data) = data
+        && data.len() >= LARGE_DATA_BYTES
+    {
+        *data = Bytes::copy_from_slice(data);
+    }
+}
+
+/// Returns whether `part` points into the memory of `whole`.
 fn is_within(part: &[u8], whole: &[u8]) -> bool {
     let part = part.as_ptr_range();
     let whole = whole.as_ptr_range();
@@ -236,15 +254,11 @@ mod tests {
     #[test]
     fn large_data_is_copied_inside_a_multi() {
         let create = |data: &Bytes| {
-            let kind = CreateKind::Create;
-            let acl = AclList::open();
-            let path = "/a".into();
-            let data = Some(data.clone());
             TxnOp::Create(CreateTxn {
-                kind,
-                path,
-                data,
-                acl,
+                kind: CreateKind::Create,
+                path: "/a".into(),
+                data: Some(data.clone()),
+                acl: AclList::open(),
                 ephemeral: false,
                 parent_cversion: 1,
                 ttl: 0,
@@ -254,15 +268,19 @@ mod tests {
         let small = Bytes::from_static(b"small");
         let mut multi = TxnOp::Multi(alloc::vec![create(&large), create(&small)]);
         let before = multi.clone();
+
         multi.adopt_large_data();
         assert_eq!(multi, before);
-        let TxnOp::Multi(ops) = multi else { unreachable!() };
-        let at = |op: &TxnOp| match op {
-            TxnOp::Create(create) => create.data.as_ref().unwrap().as_ptr(),
-            _ => unreachable!(),
+        let TxnOp::Multi(ops) = multi else {
+            panic!("expected Multi")
         };
-        assert_ne!(at(&ops[0]), large.as_ptr());
-        assert_eq!(at(&ops[1]), small.as_ptr());
+        let address_of = |op: &TxnOp| match op {
+            TxnOp::Create(create) => create.data.as_ref().unwrap().as_ptr(),
+            other => panic!("{other:?}"),
+        };
+
+        assert_ne!(address_of(&ops[0]), large.as_ptr());
+        assert_eq!(address_of(&ops[1]), small.as_ptr());
     }
 
     #[test]
@@ -270,10 +288,11 @@ mod tests {
         let frame = Bytes::from(alloc::vec![7; 10_000]);
         let small = data_for_txn(Some(&frame), &frame[10..20]);
         assert_eq!(small.as_ptr(), frame[10..].as_ptr());
+
         let large = data_for_txn(Some(&frame), &frame[..LARGE_DATA_BYTES]);
         assert_ne!(large.as_ptr(), frame.as_ptr());
-        let stranger = data_for_txn(Some(&frame), b"elsewhere");
-        assert_eq!(&stranger[..], b"elsewhere");
+        let outside_frame = data_for_txn(Some(&frame), b"elsewhere");
+        assert_eq!(&outside_frame[..], b"elsewhere");
         assert!(data_for_txn(Some(&frame), &[]).is_empty());
     }
 }

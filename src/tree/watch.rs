@@ -1,6 +1,6 @@
 //! The registry of one-shot and persistent watches.
 //!
-//! Reads and addWatch register watches, and `watch_fire` triggers them. checkWatches looks them up. removeWatches and
+//! Reads and addWatch register watches, and `fire` triggers them. checkWatches looks them up. removeWatches and
 //! closing a connection remove them.
 //!
 //! Invariant: there is at most one registration per watcher, path and list, and it holds a set of modes. Each
@@ -9,6 +9,7 @@
 //!
 //! ZooKeeper's *data* table corresponds to the lists `Data` and `Recursive` together, and its *child* table to `Child`.
 
+mod fire;
 mod report;
 
 use alloc::boxed::Box;
@@ -96,33 +97,36 @@ impl WatcherType {
 
 /// One of the three registration lists of a path.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum RegistrationList {
+enum RegistrationList {
     Data,
     Child,
     Recursive,
 }
 
-pub(crate) const LISTS: usize = 3;
+const LISTS: usize = 3;
 
 /// Mode bit of a one-shot watch, which is removed when it fires.
-pub(crate) const STANDARD: u8 = 1;
+const STANDARD: u8 = 1;
 /// Mode bit of a watch that remains after it fires.
-pub(crate) const PERSISTENT: u8 = 2;
+const PERSISTENT: u8 = 2;
 const ALL: u8 = STANDARD | PERSISTENT;
 
-pub(crate) const NONE: u32 = u32::MAX;
+/// The end of a list of registrations.
+const NONE: u32 = u32::MAX;
 
 /// One watcher on one path in one list.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Registration {
-    pub(crate) path: u32,
-    pub(crate) watcher: u32,
-    pub(crate) path_prev: u32,
-    pub(crate) path_next: u32,
-    pub(crate) own_prev: u32,
-    pub(crate) own_next: u32,
-    pub(crate) list: RegistrationList,
-    pub(crate) modes: u8,
+struct Registration {
+    path: u32,
+    watcher: u32,
+    /// The neighbours in the path's list.
+    path_prev: u32,
+    path_next: u32,
+    /// The neighbours among the watcher's registrations.
+    watcher_prev: u32,
+    watcher_next: u32,
+    list: RegistrationList,
+    modes: u8,
 }
 
 impl Default for Registration {
@@ -132,8 +136,8 @@ impl Default for Registration {
             watcher: NONE,
             path_prev: NONE,
             path_next: NONE,
-            own_prev: NONE,
-            own_next: NONE,
+            watcher_prev: NONE,
+            watcher_next: NONE,
             list: RegistrationList::Data,
             modes: 0,
         }
@@ -142,11 +146,12 @@ impl Default for Registration {
 
 /// A watched path.
 #[derive(Debug)]
-pub(crate) struct WatchedPath {
-    pub(crate) path: Box<str>,
-    pub(crate) heads: [u32; LISTS],
+struct WatchedPath {
+    path: Box<str>,
+    /// The first registration in each list.
+    heads: [u32; LISTS],
     /// The number of distinct watchers in the `Data` and `Recursive` lists.
-    pub(crate) data_watchers: u32,
+    data_watchers: u32,
 }
 
 impl Default for WatchedPath {
@@ -159,22 +164,24 @@ impl Default for WatchedPath {
     }
 }
 
+/// The state of one watching connection.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Watcher {
-    pub(crate) head: u32,
+struct Watcher {
+    /// Its first registration.
+    head: u32,
     /// The number of distinct paths that it watches in the `Data` and `Recursive` lists.
-    pub(crate) data_paths: u32,
-    /// Whether reports include it. As in ZooKeeper, they still do after its last data watch has fired, but not after it has
-    /// removed that watch.
-    pub(crate) is_reported: bool,
+    data_paths: u32,
+    /// Whether reports include it. As in ZooKeeper, they still do after its last data watch has fired, but not after it
+    /// has removed that watch.
+    is_reported: bool,
     /// The last trigger that notified it, so that each trigger notifies it only once.
-    pub(crate) last_trigger: u64,
+    last_trigger: u64,
     /// Its watches are fired only by [`Watches::replay`].
-    pub(crate) is_paused: bool,
+    is_paused: bool,
     /// The memory of its registrations and of their paths, as if it shared no path.
-    pub(crate) bytes: u64,
+    bytes: u64,
     /// The memory of the events that the caller keeps for it instead of watches.
-    pub(crate) withheld_bytes: u64,
+    withheld_bytes: u64,
 }
 
 impl Watcher {
@@ -192,19 +199,21 @@ impl Watcher {
 /// All watches of a server, or of one of its cores.
 #[derive(Debug)]
 pub struct Watches {
-    pub(crate) paths: Arena<WatchedPath>,
-    pub(crate) registrations: Arena<Registration>,
-    pub(crate) watchers: Vec<Watcher>,
+    paths: Arena<WatchedPath>,
+    registrations: Arena<Registration>,
+    watchers: Vec<Watcher>,
     by_path: ShardedTable,
+    /// The registrations by watcher, path and list.
     by_key: ShardedTable,
     seed: u64,
     /// Registrations per list.
-    pub(crate) counts: [usize; LISTS],
-    pub(crate) totals: WatchTotals,
-    pub(crate) trigger: u64,
-    pub(crate) visits: u64,
+    counts: [usize; LISTS],
+    totals: WatchTotals,
+    /// The number of the latest trigger.
+    trigger: u64,
+    visits: u64,
     /// The memory of all registrations, paths and withheld events.
-    pub(crate) bytes: u64,
+    bytes: u64,
 }
 
 /// Totals of the data table, as reported by the `wchs` command.
@@ -255,11 +264,14 @@ impl Watches {
         let Some(at) = self.find_path(path) else {
             return false;
         };
-        let has = |&(list, modes): &(RegistrationList, u8)| {
-            let found = self.find(watcher, at, list);
-            found.is_some_and(|registration| self.registrations[registration].modes & modes != 0)
-        };
-        kind.lists_and_modes().iter().any(has)
+        for &(list, modes) in kind.lists_and_modes() {
+            if let Some(registration) = self.find(watcher, at, list)
+                && self.registrations[registration].modes & modes != 0
+            {
+                return true;
+            }
+        }
+        false
     }
 
     /// Removes the watcher's watches of this kind from `path`. Returns false if there were none.
@@ -267,6 +279,7 @@ impl Watches {
         if !self.contains(watcher, path, kind) {
             return false;
         }
+
         let at = self.find_path(path).expect("the path was just found to have a watch");
         let data_paths_before = self.watchers[watcher.0 as usize].data_paths;
         for &(list, modes) in kind.lists_and_modes() {
@@ -274,6 +287,7 @@ impl Watches {
                 self.clear_modes(registration, modes);
             }
         }
+
         if data_paths_before > 0 && self.watchers[watcher.0 as usize].data_paths == 0 {
             self.stop_reporting(watcher);
         }
@@ -303,8 +317,8 @@ impl Watches {
         true
     }
 
-    /// Sets whether [`Watches::fire`] ignores the watcher, so that it can catch up with [`Watches::replay`]. Removing the
-    /// watcher ends the pause.
+    /// Sets whether [`Watches::fire`] ignores the watcher, so that it can catch up with [`Watches::replay`]. Removing
+    /// the watcher ends the pause.
     pub fn set_paused(&mut self, watcher: WatcherId, is_paused: bool) {
         self.watcher_or_new(watcher).is_paused = is_paused;
     }
@@ -336,20 +350,20 @@ impl Watches {
         self.totals
     }
 
-    pub(crate) fn find_path(&self, path: &str) -> Option<u32> {
+    fn find_path(&self, path: &str) -> Option<u32> {
         self.find_path_hashed(path, hash::bytes(self.seed, path.as_bytes()))
     }
 
     /// Returns the hashes of `path` and its ancestors, for [`Watches::find_path_hashed`].
-    pub(crate) fn prefix_hashes<'p>(&self, path: &'p str) -> PrefixHashes<'p> {
+    fn prefix_hashes<'p>(&self, path: &'p str) -> PrefixHashes<'p> {
         PrefixHashes::new(self.seed, path.as_bytes())
     }
 
-    pub(crate) fn find_path_hashed(&self, path: &str, hash: u64) -> Option<u32> {
+    fn find_path_hashed(&self, path: &str, hash: u64) -> Option<u32> {
         self.by_path.find(hash, |at| *self.paths[at].path == *path)
     }
 
-    pub(crate) fn watcher_or_new(&mut self, watcher: WatcherId) -> &mut Watcher {
+    fn watcher_or_new(&mut self, watcher: WatcherId) -> &mut Watcher {
         let slot = watcher.0 as usize;
         if slot >= self.watchers.len() {
             self.watchers.resize(slot + 1, Watcher::IDLE);
@@ -367,6 +381,7 @@ impl Watches {
             path: path.into(),
             ..WatchedPath::default()
         });
+
         let paths = &self.paths;
         let seed = self.seed;
         self.by_path
@@ -374,45 +389,29 @@ impl Watches {
         at
     }
 
-    pub(crate) fn find(&self, watcher: WatcherId, path: u32, list: RegistrationList) -> Option<u32> {
+    /// Returns the slot of the watcher's registration in one list of a path.
+    fn find(&self, watcher: WatcherId, path: u32, list: RegistrationList) -> Option<u32> {
         self.by_key.find(key_hash(watcher.0, path, list), |at| {
             let other = &self.registrations[at];
             other.watcher == watcher.0 && other.path == path && other.list == list
         })
     }
 
+    /// Adds `mode` to the watcher's registration in one list of a path, which is created if necessary.
     fn register(&mut self, watcher: WatcherId, path: u32, list: RegistrationList, mode: u8) {
         if let Some(at) = self.find(watcher, path, list) {
             self.registrations[at].modes |= mode;
             return;
         }
+
         let path_bytes = memory::of_watched_path(&self.paths[path].path);
         self.watcher_or_new(watcher).bytes += WATCH_BYTES + path_bytes;
         self.bytes += WATCH_BYTES;
         if !self.is_counted_elsewhere(watcher, path, list) {
             self.count_data_pair(watcher, path);
         }
-        let slot = watcher.0 as usize;
-        let path_next = core::mem::replace(&mut self.paths[path].heads[list as usize], NONE);
-        let own_next = self.watchers[slot].head;
-        let at = self.registrations.insert(Registration {
-            path,
-            watcher: watcher.0,
-            path_prev: NONE,
-            path_next,
-            own_prev: NONE,
-            own_next,
-            list,
-            modes: mode,
-        });
-        self.paths[path].heads[list as usize] = at;
-        self.watchers[slot].head = at;
-        if path_next != NONE {
-            self.registrations[path_next].path_prev = at;
-        }
-        if own_next != NONE {
-            self.registrations[own_next].own_prev = at;
-        }
+
+        let at = self.link(watcher, path, list, mode);
         let registrations = &self.registrations;
         self.by_key.insert(key_hash(watcher.0, path, list), at, |other| {
             let other = &registrations[other];
@@ -421,8 +420,54 @@ impl Watches {
         self.counts[list as usize] += 1;
     }
 
+    /// Stores a new registration at the front of its path's list and its watcher's list. Returns its slot.
+    fn link(&mut self, watcher: WatcherId, path: u32, list: RegistrationList, modes: u8) -> u32 {
+        let path_head = &mut self.paths[path].heads[list as usize];
+        let watcher_head = &mut self.watchers[watcher.0 as usize].head;
+        let at = self.registrations.insert(Registration {
+            path,
+            watcher: watcher.0,
+            path_prev: NONE,
+            path_next: *path_head,
+            watcher_prev: NONE,
+            watcher_next: *watcher_head,
+            list,
+            modes,
+        });
+
+        if *path_head != NONE {
+            self.registrations[*path_head].path_prev = at;
+        }
+        *path_head = at;
+
+        if *watcher_head != NONE {
+            self.registrations[*watcher_head].watcher_prev = at;
+        }
+        *watcher_head = at;
+        at
+    }
+
+    /// Takes a removed registration out of its path's list and its watcher's list.
+    fn unlink(&mut self, removed: &Registration) {
+        match removed.path_prev {
+            NONE => self.paths[removed.path].heads[removed.list as usize] = removed.path_next,
+            prev => self.registrations[prev].path_next = removed.path_next,
+        }
+        if removed.path_next != NONE {
+            self.registrations[removed.path_next].path_prev = removed.path_prev;
+        }
+
+        match removed.watcher_prev {
+            NONE => self.watchers[removed.watcher as usize].head = removed.watcher_next,
+            prev => self.registrations[prev].watcher_next = removed.watcher_next,
+        }
+        if removed.watcher_next != NONE {
+            self.registrations[removed.watcher_next].watcher_prev = removed.watcher_prev;
+        }
+    }
+
     /// Clears `modes` from a registration, and removes the registration if none remain.
-    pub(crate) fn clear_modes(&mut self, at: u32, modes: u8) {
+    fn clear_modes(&mut self, at: u32, modes: u8) {
         self.registrations[at].modes &= !modes;
         if self.registrations[at].modes == 0 {
             self.unregister(at);
@@ -430,29 +475,18 @@ impl Watches {
     }
 
     fn unregister(&mut self, at: u32) {
-        let gone = self.registrations.remove(at);
+        let removed = self.registrations.remove(at);
         let Registration {
             path, watcher, list, ..
-        } = gone;
-        match gone.path_prev {
-            NONE => self.paths[path].heads[list as usize] = gone.path_next,
-            prev => self.registrations[prev].path_next = gone.path_next,
-        }
-        if gone.path_next != NONE {
-            self.registrations[gone.path_next].path_prev = gone.path_prev;
-        }
-        match gone.own_prev {
-            NONE => self.watchers[watcher as usize].head = gone.own_next,
-            prev => self.registrations[prev].own_next = gone.own_next,
-        }
-        if gone.own_next != NONE {
-            self.registrations[gone.own_next].own_prev = gone.own_prev;
-        }
+        } = removed;
+        self.unlink(&removed);
         self.by_key.remove(key_hash(watcher, path, list), at);
         self.counts[list as usize] -= 1;
         if !self.is_counted_elsewhere(WatcherId(watcher), path, list) {
             self.discount_data_pair(watcher, path);
         }
+
+        // Release the memory, and the path if this was its last registration.
         let path_bytes = memory::of_watched_path(&self.paths[path].path);
         self.watchers[watcher as usize].bytes -= WATCH_BYTES + path_bytes;
         self.bytes -= WATCH_BYTES;
@@ -474,13 +508,19 @@ impl Watches {
         self.counts[other as usize] > 0 && self.find(watcher, path, other).is_some()
     }
 
+    /// Counts a new pair of watcher and path in the data table.
     fn count_data_pair(&mut self, watcher: WatcherId, path: u32) {
         let entry = &mut self.paths[path];
         let state = &mut self.watchers[watcher.0 as usize];
+        if entry.data_watchers == 0 {
+            self.totals.paths += 1;
+        }
+        if !state.is_reported {
+            state.is_reported = true;
+            self.totals.connections += 1;
+        }
+
         self.totals.watches += 1;
-        self.totals.paths += usize::from(entry.data_watchers == 0);
-        self.totals.connections += usize::from(!state.is_reported);
-        state.is_reported = true;
         entry.data_watchers += 1;
         state.data_paths += 1;
     }
@@ -491,16 +531,23 @@ impl Watches {
         entry.data_watchers -= 1;
         state.data_paths -= 1;
         self.totals.watches -= 1;
-        self.totals.paths -= usize::from(entry.data_watchers == 0);
+        if entry.data_watchers == 0 {
+            self.totals.paths -= 1;
+        }
     }
 
     fn stop_reporting(&mut self, watcher: WatcherId) {
-        self.totals.connections -= usize::from(core::mem::take(&mut self.watchers[watcher.0 as usize].is_reported));
+        let state = &mut self.watchers[watcher.0 as usize];
+        if state.is_reported {
+            state.is_reported = false;
+            self.totals.connections -= 1;
+        }
     }
 }
 
 fn key_hash(watcher: u32, path: u32, list: RegistrationList) -> u64 {
-    hash::number(hash::number((u64::from(watcher) << 32) | u64::from(path)) ^ list as u64)
+    let pair = (u64::from(watcher) << 32) | u64::from(path);
+    hash::number(hash::number(pair) ^ list as u64)
 }
 
 #[cfg(test)]

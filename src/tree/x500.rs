@@ -42,7 +42,7 @@ const ESCAPABLE: &str = ",=\n+<>#;\\\" ";
 /// Returns whether `text` is a valid name. The empty string is valid.
 pub fn is_name(text: &str) -> bool {
     let mut rest = text.chars().peekable();
-    text.is_empty() || is_sequence(&mut rest).is_some()
+    text.is_empty() || sequence(&mut rest).is_some()
 }
 
 /// Fuzz target: checks that a valid name stays valid when another part is prepended.
@@ -54,10 +54,10 @@ pub fn fuzz_x500_name(input: &[u8]) {
 }
 
 /// Parses all remaining parts. Returns `None` if one is invalid.
-fn is_sequence(rest: &mut Peekable<Chars<'_>>) -> Option<()> {
+fn sequence(rest: &mut Peekable<Chars<'_>>) -> Option<()> {
     loop {
         attribute_type(rest)?;
-        while rest.next_if(|next| matches!(next, ' ' | '\n')).is_some() {}
+        skip_blanks(rest);
         match rest.peek() {
             Some('#') => hex_value(rest)?,
             Some('"') => quoted_value(rest)?,
@@ -67,6 +67,12 @@ fn is_sequence(rest: &mut Peekable<Chars<'_>>) -> Option<()> {
             None => return Some(()),
             Some(separator) => debug_assert!(ends_value(separator), "a value ends at a separator"),
         }
+    }
+}
+
+fn skip_blanks(rest: &mut Peekable<Chars<'_>>) {
+    while let Some(' ' | '\n') = rest.peek() {
+        rest.next();
     }
 }
 
@@ -83,6 +89,7 @@ fn attribute_type(rest: &mut Peekable<Chars<'_>>) -> Option<()> {
             next => name.push(next),
         }
     }
+
     let name = name.trim_matches(|c: char| c <= ' ');
     let is_known = TYPES.iter().any(|known| known.eq_ignore_ascii_case(name));
     let number = match name.get(..4) {
@@ -92,17 +99,22 @@ fn attribute_type(rest: &mut Peekable<Chars<'_>>) -> Option<()> {
     (is_known || is_object_id(number)).then_some(())
 }
 
+/// Returns whether `text` has two or more numbers separated by dots, of which the first two are valid arcs.
 fn is_object_id(text: &str) -> bool {
-    let mut numbers = text.split('.');
-    let is_number = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
-    let small = |part: Option<&str>| {
-        part.filter(|part| is_number(part))
-            .map(|part| part.parse().unwrap_or(u64::MAX))
-    };
-    let (Some(first), Some(second)) = (small(numbers.next()), small(numbers.next())) else {
+    let mut arcs = text.split('.').map(arc);
+    let (Some(Some(first)), Some(Some(second))) = (arcs.next(), arcs.next()) else {
         return false;
     };
-    (first == 2 || (first < 2 && second < 40)) && numbers.all(is_number)
+
+    // X.660 has the roots 0 to 2, and allows at most 40 arcs below 0 and 1.
+    let has_valid_root = first == 2 || (first < 2 && second < 40);
+    has_valid_root && arcs.all(|arc| arc.is_some())
+}
+
+/// Parses one number of an object id. It may have any length, so the result saturates.
+fn arc(text: &str) -> Option<u64> {
+    let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+    is_number.then(|| text.parse().unwrap_or(u64::MAX))
 }
 
 /// Parses a hex value, which must be exactly one DER value.
@@ -115,16 +127,26 @@ fn hex_value(rest: &mut Peekable<Chars<'_>>) -> Option<()> {
     is_der(&der).then_some(())
 }
 
+/// Returns whether `der` is a tag, a length, and a value of exactly that length.
 fn is_der(der: &[u8]) -> bool {
-    let [_, len, rest @ ..] = der else { return false };
-    let count = usize::from(len & 0x7f);
-    if len & 0x80 == 0 {
-        return rest.len() == count;
+    /// Set in the first byte of a length if its other bits are the number of bytes that hold the length.
+    const LONG_FORM: u8 = 0x80;
+
+    let [_tag, first, rest @ ..] = der else { return false };
+    if first & LONG_FORM == 0 {
+        return rest.len() == usize::from(*first);
     }
-    let Some((len, value)) = rest.split_at_checked(count) else {
+
+    let len_size = usize::from(first & !LONG_FORM);
+    if !(1..=4).contains(&len_size) {
+        return false;
+    }
+
+    let Some((len_bytes, value)) = rest.split_at_checked(len_size) else {
         return false;
     };
-    (1..=4).contains(&count) && value.len() == len.iter().fold(0, |sum, byte| sum << 8 | usize::from(*byte))
+    let len = len_bytes.iter().fold(0, |len, &byte| len << 8 | usize::from(byte));
+    value.len() == len
 }
 
 fn hex_pair(high: char, rest: &mut Peekable<Chars<'_>>) -> Option<u8> {
@@ -142,6 +164,7 @@ fn escaped(rest: &mut Peekable<Chars<'_>>, may_be: &str) -> Option<()> {
     may_be.contains(next).then_some(())
 }
 
+/// Parses a value in quotes, after which only blanks may follow.
 fn quoted_value(rest: &mut Peekable<Chars<'_>>) -> Option<()> {
     rest.next();
     loop {
@@ -151,10 +174,11 @@ fn quoted_value(rest: &mut Peekable<Chars<'_>>) -> Option<()> {
             _ => {}
         }
     }
-    while rest.next_if(|next| matches!(next, ' ' | '\n')).is_some() {}
+    skip_blanks(rest);
     rest.peek().is_none_or(|next| ends_value(*next)).then_some(())
 }
 
+/// Parses a value without quotes, up to the next separator.
 fn plain_value(rest: &mut Peekable<Chars<'_>>) -> Option<()> {
     while let Some(next) = rest.next_if(|next| !ends_value(*next)) {
         match next {
@@ -184,6 +208,7 @@ mod tests {
         ] {
             assert!(is_name(good), "{good}");
         }
+
         for bad in [
             "alice",
             "E=a",

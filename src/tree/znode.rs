@@ -25,6 +25,7 @@ pub(crate) const NONE: NodeId = u32::MAX;
 /// The root's id. The root is always the first node created.
 pub(crate) const ROOT: NodeId = 0;
 
+// The bits of `Node::meta`: four flags, and the length of the name below them.
 const NULL_DATA: u32 = 1 << 31;
 const LARGE: u32 = 1 << 30;
 const NO_DIGEST: u32 = 1 << 29;
@@ -40,9 +41,15 @@ pub enum Data<'t> {
     Shared(&'t Bytes),
 }
 
-impl Data<'_> {
+impl<'t> Data<'t> {
     /// Returns the bytes.
     pub fn as_slice(&self) -> &[u8] {
+        self.into_slice()
+    }
+
+    /// Returns the bytes for as long as the tree is borrowed.
+    #[inline]
+    pub(crate) fn into_slice(self) -> &'t [u8] {
         match self {
             Data::Slice(bytes) => bytes,
             Data::Shared(bytes) => bytes,
@@ -122,8 +129,10 @@ impl Node {
             name.len() <= NAME_LEN as usize,
             "a name fits in a frame, which is smaller than 256 MiB"
         );
+
         let mut node = Node::free(NONE);
         node.meta = name.len() as u32 | NULL_DATA;
+
         // Allocate the block at its final size.
         let small = data.filter(|data| data.len() < LARGE_DATA_BYTES).unwrap_or_default();
         node.block = [name.as_bytes(), small].concat().into();
@@ -140,14 +149,18 @@ impl Node {
         self.mtime = stat.mtime;
         self.version = stat.version;
         self.owner = stat.ephemeral_owner;
-        if stat.pzxid != self.pzxid() || stat.cversion != self.cversion() || stat.aversion != self.aversion() {
-            let inner = self.extra_mut();
-            inner.pzxid = stat.pzxid;
-            inner.cversion = stat.cversion;
-            inner.aversion = stat.aversion;
+
+        let changes_extra =
+            stat.pzxid != self.pzxid() || stat.cversion != self.cversion() || stat.aversion != self.aversion();
+        if changes_extra {
+            let extra = self.extra_mut();
+            extra.pzxid = stat.pzxid;
+            extra.cversion = stat.cversion;
+            extra.aversion = stat.aversion;
         }
     }
 
+    /// Returns the stored stat, with the default values of the extra fields if the node has none.
     pub(crate) fn stat(&self) -> StatPersisted {
         StatPersisted {
             czxid: self.czxid,
@@ -172,6 +185,7 @@ impl Node {
         &self.block
     }
 
+    /// Returns whether this is the placeholder in a free slot.
     pub(crate) fn is_free(&self) -> bool {
         self.meta & FREE != 0
     }
@@ -180,27 +194,31 @@ impl Node {
         (self.meta & NAME_LEN) as usize
     }
 
+    /// Returns the last component of the node's path, without validating it as UTF-8.
     pub(crate) fn name_bytes(&self) -> &[u8] {
         &self.block[..self.name_len()]
     }
 
+    /// Returns the last component of the node's path, which is empty for the root.
     pub(crate) fn name(&self) -> &str {
         core::str::from_utf8(self.name_bytes()).expect("the name was copied from a str")
     }
 
+    /// Returns the data, or `None` if it is null.
     pub(crate) fn data(&self) -> Option<Data<'_>> {
         if self.meta & NULL_DATA != 0 {
             return None;
         }
         match &self.extra {
-            Some(inner) if self.meta & LARGE != 0 => Some(Data::Shared(
-                inner.large.as_ref().expect("the LARGE flag implies large data"),
-            )),
+            Some(extra) if self.meta & LARGE != 0 => {
+                let large = extra.large.as_ref().expect("the LARGE flag implies large data");
+                Some(Data::Shared(large))
+            }
             _ => Some(Data::Slice(&self.block[self.name_len()..])),
         }
     }
 
-    /// Length of the data, 0 for null.
+    /// Returns the length of the data, which is 0 for null.
     pub(crate) fn data_len(&self) -> usize {
         self.data().map_or(0, |data| data.as_slice().len())
     }
@@ -212,6 +230,7 @@ impl Node {
             self.extra_mut().large = None;
         }
         self.meta &= !(NULL_DATA | LARGE);
+
         let in_block = match data {
             None => {
                 self.meta |= NULL_DATA;
@@ -225,10 +244,12 @@ impl Node {
             }
             Some(data) => data,
         };
+
         if self.block.len() == name_len + in_block.len() {
             self.block[name_len..].copy_from_slice(in_block);
             return;
         }
+
         let mut block = Vec::with_capacity(name_len + in_block.len());
         block.extend_from_slice(&self.block[..name_len]);
         block.extend_from_slice(in_block);
@@ -240,6 +261,7 @@ impl Node {
         self.meta & NO_DIGEST != 0
     }
 
+    /// Excludes the node from the tree digest.
     pub(crate) fn set_outside_digest(&mut self) {
         self.meta |= NO_DIGEST;
     }
@@ -260,28 +282,34 @@ impl Node {
         })
     }
 
+    /// Returns the zxid of the last creation or deletion of a child, or else of the node's own creation.
     pub(crate) fn pzxid(&self) -> i64 {
-        self.extra.as_ref().map_or(self.czxid, |inner| inner.pzxid)
+        self.extra.as_ref().map_or(self.czxid, |extra| extra.pzxid)
     }
 
+    /// Returns the number of children ever created.
     pub(crate) fn cversion(&self) -> i32 {
-        self.extra.as_ref().map_or(0, |inner| inner.cversion)
+        self.extra.as_ref().map_or(0, |extra| extra.cversion)
     }
 
+    /// Returns the number of ACL changes.
     pub(crate) fn aversion(&self) -> i32 {
-        self.extra.as_ref().map_or(0, |inner| inner.aversion)
+        self.extra.as_ref().map_or(0, |extra| extra.aversion)
     }
 
+    /// Returns the current number of children.
     pub(crate) fn child_count(&self) -> u32 {
-        self.extra.as_ref().map_or(0, |inner| inner.child_count)
+        self.extra.as_ref().map_or(0, |extra| extra.child_count)
     }
 
+    /// Returns the number of descendants, without the changes that are still pending.
     pub(crate) fn descendants(&self) -> u32 {
-        self.extra.as_ref().map_or(0, |inner| inner.descendants)
+        self.extra.as_ref().map_or(0, |extra| extra.descendants)
     }
 
+    /// Returns the newest child, or `NONE`.
     pub(crate) fn first_child(&self) -> NodeId {
-        self.extra.as_ref().map_or(NONE, |inner| inner.first_child)
+        self.extra.as_ref().map_or(NONE, |extra| extra.first_child)
     }
 }
 
@@ -318,13 +346,18 @@ mod tests {
         assert!(node.data().is_none());
         node.set_data(Some(b""), None);
         assert_eq!(node.data().unwrap().as_slice(), b"");
+
         node.set_data(Some(b"xy"), None);
-        assert_eq!((node.data().unwrap().as_slice(), node.name()), (&b"xy"[..], "n"));
+        assert_eq!(node.data().unwrap().as_slice(), &b"xy"[..]);
+        assert_eq!(node.name(), "n");
+
         let large = Bytes::from(alloc::vec![1; LARGE_DATA_BYTES]);
         node.set_data(Some(&large), Some(&large));
         assert!(matches!(node.data(), Some(Data::Shared(kept)) if kept.as_ptr() == large.as_ptr()));
         assert_eq!(node.name(), "n");
+
         node.set_data(None, None);
-        assert!(node.data().is_none() && node.data_len() == 0);
+        assert!(node.data().is_none());
+        assert_eq!(node.data_len(), 0);
     }
 }

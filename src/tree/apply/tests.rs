@@ -1,7 +1,7 @@
 //! Tests of each transaction's effect on nodes, parents and sessions.
 
 use alloc::borrow::ToOwned;
-use alloc::format;
+
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -9,13 +9,38 @@ use bytes::Bytes;
 use ids::{SessionId, Xid, Zxid};
 
 use super::*;
-use crate::acl::Acl;
-use crate::fixture::{READ_ONLY, Server, create, create_as, create_data, create_with, delete, set, set_acl};
+use crate::acl::{Acl, perms};
+use crate::fixture::{READ_ONLY, Server, create, create_as, create_data, create_with, delete, set, set_acl, set_null};
 use crate::loader::TreeLoader;
+use crate::model::reference::child_path;
 use crate::owner::OwnerRules;
-use crate::request::Request;
+use crate::request::{ANY_VERSION, NO_TTL, mode};
+
 use crate::stat::StatPersisted;
-use crate::tree::TreeOptions;
+use crate::tree::{Tree, TreeOptions};
+
+/// The length of the header of a log or snapshot file.
+const FILE_HEADER_LEN: usize = 16;
+/// The length of a log entry's checksum and length.
+const ENTRY_HEAD_LEN: usize = 12;
+/// The length of a digest with its version.
+const DIGEST_LEN: usize = 12;
+
+/// The record types in a ZooKeeper log.
+mod record {
+    pub(super) const CLOSE_SESSION: i32 = -11;
+    pub(super) const CREATE_SESSION: i32 = -10;
+    pub(super) const ERROR: i32 = -1;
+    pub(super) const CREATE: i32 = 1;
+    pub(super) const DELETE: i32 = 2;
+    pub(super) const SET_DATA: i32 = 5;
+    pub(super) const SET_ACL: i32 = 7;
+    pub(super) const CHECK: i32 = 13;
+    pub(super) const MULTI: i32 = 14;
+    pub(super) const CREATE2: i32 = 15;
+    pub(super) const CREATE_CONTAINER: i32 = 19;
+    pub(super) const CREATE_TTL: i32 = 21;
+}
 
 /// A minimal jute decoder, sufficient for a ZooKeeper log file.
 struct Jute<'a>(&'a [u8]);
@@ -44,12 +69,23 @@ impl<'a> Jute<'a> {
         core::str::from_utf8(self.buffer().unwrap()).unwrap()
     }
 
-    fn acl(&mut self) -> AclList {
+    fn vector<T>(&mut self, item: impl Fn(&mut Self) -> T) -> Vec<T> {
         let count = self.int();
-        let entries: Vec<Acl> = (0..count)
-            .map(|_| Acl::new(self.int(), self.text(), self.text()))
-            .collect();
+        (0..count).map(|_| item(self)).collect()
+    }
+
+    fn acl(&mut self) -> AclList {
+        let entries = self.vector(|jute| Acl::new(jute.int(), jute.text(), jute.text()));
         AclList::from(entries)
+    }
+
+    fn digest(&mut self) -> Option<u64> {
+        if self.0.len() < DIGEST_LEN {
+            return None;
+        }
+        let version = self.int();
+        assert_eq!(version, crate::digest::VERSION);
+        Some(self.long() as u64)
     }
 
     fn stat(&mut self) -> StatPersisted {
@@ -68,30 +104,34 @@ impl<'a> Jute<'a> {
 
     fn op(&mut self, kind: i32) -> TxnOp {
         match kind {
-            -11 => TxnOp::CloseSession {
-                paths: Some((0..self.int()).map(|_| self.text().into()).collect()),
-            },
-            -10 => TxnOp::CreateSession { timeout_ms: self.int() },
-            -1 => TxnOp::Error(self.int()),
-            1 | 15 | 19 | 21 => self.create(kind),
-            2 => TxnOp::Delete {
+            record::CLOSE_SESSION => {
+                let paths = self.vector(|jute| jute.text().into());
+                TxnOp::CloseSession { paths: Some(paths) }
+            }
+            record::CREATE_SESSION => TxnOp::CreateSession { timeout_ms: self.int() },
+            record::ERROR => TxnOp::Error(self.int()),
+            record::CREATE => self.create(CreateKind::Create),
+            record::CREATE2 => self.create(CreateKind::Create2),
+            record::CREATE_CONTAINER => self.create(CreateKind::Container),
+            record::CREATE_TTL => self.create(CreateKind::Ttl),
+            record::DELETE => TxnOp::Delete {
                 path: self.text().into(),
             },
-            5 => TxnOp::SetData(SetDataTxn {
+            record::SET_DATA => TxnOp::SetData(SetDataTxn {
                 path: self.text().into(),
                 data: self.buffer().map(Bytes::copy_from_slice),
                 version: self.int(),
             }),
-            7 => TxnOp::SetAcl {
+            record::SET_ACL => TxnOp::SetAcl {
                 path: self.text().into(),
                 acl: self.acl(),
                 version: self.int(),
             },
-            13 => TxnOp::Check {
+            record::CHECK => TxnOp::Check {
                 path: self.text().into(),
                 version: self.int(),
             },
-            14 => TxnOp::Multi((0..self.int()).map(|_| self.sub_op()).collect()),
+            record::MULTI => TxnOp::Multi(self.vector(Jute::sub_op)),
             other => panic!("type {other}"),
         }
     }
@@ -101,19 +141,16 @@ impl<'a> Jute<'a> {
         Jute(self.buffer().unwrap()).op(kind)
     }
 
-    fn create(&mut self, kind: i32) -> TxnOp {
+    fn create(&mut self, kind: CreateKind) -> TxnOp {
         let path = self.text().into();
         let data = self.buffer().map(Bytes::copy_from_slice);
         let acl = self.acl();
-        let ephemeral = matches!(kind, 1 | 15) && self.take(1) == [1];
-        let parent_cversion = self.int();
-        let ttl = if kind == 21 { self.long() } else { -1 };
-        let kind = match kind {
-            1 => CreateKind::Create,
-            15 => CreateKind::Create2,
-            19 => CreateKind::Container,
-            _ => CreateKind::Ttl,
+        let ephemeral = match kind {
+            CreateKind::Create | CreateKind::Create2 => self.take(1) == [1],
+            CreateKind::Container | CreateKind::Ttl => false,
         };
+        let parent_cversion = self.int();
+        let ttl = if kind == CreateKind::Ttl { self.long() } else { NO_TTL };
         TxnOp::Create(CreateTxn {
             kind,
             path,
@@ -132,10 +169,7 @@ impl<'a> Jute<'a> {
         let time = self.long();
         let kind = self.int();
         let op = self.op(kind);
-        let digest = (self.0.len() >= 12).then(|| {
-            assert_eq!(self.int(), crate::digest::VERSION);
-            self.long() as u64
-        });
+        let digest = self.digest();
         Txn {
             session,
             cxid,
@@ -156,9 +190,10 @@ fn unhex(text: &str) -> Vec<u8> {
 /// Returns the transactions of a log file written by ZooKeeper.
 fn java_log() -> Vec<Txn> {
     let bytes = unhex(include_str!("../testdata/java_380_log.hex"));
-    let mut log = Jute(&bytes[16..]);
+    let mut log = Jute(&bytes[FILE_HEADER_LEN..]);
     let mut txns = Vec::new();
-    while log.0.len() >= 12 {
+
+    while log.0.len() >= ENTRY_HEAD_LEN {
         let _adler = log.long();
         let Some(entry) = log.buffer().filter(|entry| !entry.is_empty()) else {
             break;
@@ -187,13 +222,11 @@ fn dump(tree: &Tree) -> Vec<(String, Option<Vec<u8>>, AclList, StatPersisted)> {
         let data = node.data().map(|data| data.as_slice().to_owned());
         nodes.push((node.path(), data, node.acl().clone(), node.stat_persisted()));
         for name in node.children() {
-            let parent = node.path();
-            stack.push(
-                tree.get(&format!("{}/{name}", if parent == "/" { "" } else { &parent }))
-                    .unwrap(),
-            );
+            let child = child_path(&node.path(), name);
+            stack.push(tree.get(&child).unwrap());
         }
     }
+
     nodes.sort_by(|a, b| a.0.cmp(&b.0));
     nodes
 }
@@ -203,6 +236,7 @@ fn every_digest_of_a_java_log_is_reproduced() {
     let mut tree = Tree::new(3, options());
     let txns = java_log();
     assert_eq!(txns.len(), 16);
+
     for txn in &txns {
         let mut effects = Effects::new();
         tree.apply(txn, &mut effects);
@@ -216,11 +250,12 @@ fn every_digest_of_a_java_log_is_reproduced() {
 #[test]
 fn replaying_a_java_log_makes_the_tree_of_the_java_snapshot() {
     let bytes = unhex(include_str!("../testdata/java_380_snapshot.hex"));
-    let mut body = Jute(&bytes[16..]);
+    let mut body = Jute(&bytes[FILE_HEADER_LEN..]);
     let mut loader = TreeLoader::new(5, options(), 0);
     for _ in 0..body.int() {
         loader.session(SessionId::new(body.long()), body.int());
     }
+
     for _ in 0..body.int() {
         loader.acl(body.long(), &body.acl());
     }
@@ -233,6 +268,7 @@ fn replaying_a_java_log_makes_the_tree_of_the_java_snapshot() {
         let acl = body.long();
         loader.node(path, data, acl, body.stat()).unwrap();
     }
+
     let loaded = loader.finish(Zxid::from_wire(0x1_0000_0010));
     loaded.check();
 
@@ -240,22 +276,22 @@ fn replaying_a_java_log_makes_the_tree_of_the_java_snapshot() {
     for txn in &java_log() {
         replayed.apply(txn, &mut Effects::without_changes());
     }
+
     // Each Java server writes the ensemble's configuration into this node by itself.
     let dump = |tree: &Tree| {
         let mut nodes = dump(tree);
         nodes.retain(|node| node.0 != "/zookeeper/config");
         nodes
     };
+
     assert_eq!(dump(&loaded), dump(&replayed));
     assert_eq!(loaded.digest(), replayed.digest());
     assert_eq!(
         loaded.sessions().collect::<Vec<_>>(),
         replayed.sessions().collect::<Vec<_>>()
     );
-    assert_eq!(
-        (loaded.container_count(), loaded.ttl_count()),
-        (replayed.container_count(), replayed.ttl_count())
-    );
+    assert_eq!(loaded.container_count(), replayed.container_count());
+    assert_eq!(loaded.ttl_count(), replayed.ttl_count());
 }
 
 #[test]
@@ -266,6 +302,7 @@ fn replaying_twice_changes_nothing() {
         tree.apply(txn, &mut Effects::without_changes());
     }
     let once = dump(&tree);
+
     // Replay the last three, as after a fuzzy snapshot. Records assign state and increment nothing.
     for txn in &txns[13..] {
         tree.apply(txn, &mut Effects::without_changes());
@@ -277,22 +314,17 @@ fn replaying_twice_changes_nothing() {
 #[test]
 fn empty_tree_matches_zookeeper() {
     let tree = Tree::new(1, TreeOptions::default());
-    assert_eq!(
-        (tree.node_count(), tree.approximate_data_size(), tree.digest()),
-        (4, 44, 0x51c6_d660)
-    );
+    assert_eq!(tree.node_count(), 4);
+    assert_eq!(tree.approximate_data_size(), 44);
+    assert_eq!(tree.digest(), 0x51c6_d660);
     assert_eq!(tree.get("/").unwrap().stat().cversion, -1);
     assert_eq!(tree.get("").unwrap().stat().num_children, 1);
     assert_eq!(tree.get("/zookeeper").unwrap().stat().cversion, -2);
+
     let config = tree.get("/zookeeper/config").unwrap();
-    assert_eq!(
-        (
-            config.stat().aversion,
-            config.acl()[0].perms,
-            config.data().unwrap().as_slice()
-        ),
-        (-1, 1, &b""[..])
-    );
+    assert_eq!(config.stat().aversion, -1);
+    assert_eq!(config.acl()[0].perms, perms::READ);
+    assert_eq!(config.data().unwrap().as_slice(), &b""[..]);
     assert_eq!(tree.get("/").unwrap().descendant_count(), 3);
     tree.check();
 }
@@ -300,44 +332,40 @@ fn empty_tree_matches_zookeeper() {
 #[test]
 fn stats_follow_the_rules() {
     let mut server = Server::new();
-    server.ok(&create("/p"));
+    server.create_all(&["/p", "/p/a", "/p/b", "/p/c"]);
     for name in ["/p/a", "/p/b", "/p/c"] {
-        server.ok(&create(name));
-    }
-    for name in ["/p/a", "/p/b", "/p/c"] {
-        server.ok(&delete(name, -1));
+        server.ok(&delete(name, ANY_VERSION));
     }
     server.ok(&create("/p/d"));
     let stat = server.stat("/p");
-    assert_eq!(
-        (stat.cversion, stat.num_children, stat.pzxid),
-        (7, 1, server.zxid.to_wire())
-    );
-    assert_eq!(
-        (stat.mzxid, stat.version),
-        (1, 0),
-        "child changes do not modify the node's mzxid or version"
-    );
-    let Request::Create(mut sequential) = create_with("/p/s-", 2) else {
-        unreachable!()
+
+    assert_eq!(stat.cversion, 7);
+    assert_eq!(stat.num_children, 1);
+    assert_eq!(stat.pzxid, server.zxid.to_wire());
+    assert_eq!(stat.mzxid, 1, "child changes do not modify the node's mzxid");
+    assert_eq!(stat.version, 0, "child changes do not modify the node's version");
+
+    let sequential = create_as(CreateKind::Create2, "/p/s-", mode::SEQUENTIAL, NO_TTL);
+    let OpResult::Created { path, stat, .. } = server.ok(&sequential) else {
+        panic!("expected Created")
     };
-    sequential.kind = CreateKind::Create2;
-    let OpResult::Created { path, stat, .. } = server.ok(&Request::Create(sequential)) else {
-        panic!()
-    };
-    assert_eq!((path, stat.czxid), ("/p/s-0000000004", server.zxid.to_wire()));
+    assert_eq!(path, "/p/s-0000000004");
+    assert_eq!(stat.czxid, server.zxid.to_wire());
 
     server.ok(&set("/p/d", "longer", 0));
     let stat = server.stat("/p/d");
-    assert_eq!(
-        (stat.version, stat.data_length, stat.mzxid),
-        (1, 6, server.zxid.to_wire())
-    );
-    assert_eq!((stat.mtime, stat.ctime), (server.time, server.time - 2));
+    assert_eq!(stat.version, 1);
+    assert_eq!(stat.data_length, 6);
+    assert_eq!(stat.mzxid, server.zxid.to_wire());
+    assert_eq!(stat.mtime, server.time);
+    assert_eq!(stat.ctime, server.time - 2);
     assert_eq!(stat.pzxid, stat.czxid);
+
     server.ok(&set_acl("/p/d", &[READ_ONLY], 0));
     let after = server.stat("/p/d");
-    assert_eq!((after.aversion, after.mzxid, after.version), (1, stat.mzxid, 1));
+    assert_eq!(after.aversion, 1);
+    assert_eq!(after.mzxid, stat.mzxid);
+    assert_eq!(after.version, 1);
     server.tree.check();
 }
 
@@ -348,11 +376,8 @@ fn null_and_empty_data_are_distinct() {
     server.ok(&create_data("/empty", Some(b"")));
     assert!(server.tree.get("/null").unwrap().data().is_none());
     assert_eq!(server.text("/empty"), "");
-    server.ok(&Request::SetData {
-        path: Some("/empty"),
-        data: None,
-        version: -1,
-    });
+
+    server.ok(&set_null("/empty"));
     assert!(server.tree.get("/empty").unwrap().data().is_none());
     assert_eq!(server.stat("/empty").data_length, 0);
     server.tree.check();
@@ -361,62 +386,59 @@ fn null_and_empty_data_are_distinct() {
 #[test]
 fn stat_reports_only_sessions_as_owners() {
     let mut server = Server::new();
-    server.ok(&create_with("/e", 1));
-    server.ok(&create_as(CreateKind::Container, "/c", 0, -1));
-    server.ok(&create_as(CreateKind::Ttl, "/t", 5, 1000));
+    server.ok(&create_with("/e", mode::EPHEMERAL));
+    server.ok(&create_as(CreateKind::Container, "/c", mode::PERSISTENT, NO_TTL));
+    server.ok(&create_as(CreateKind::Ttl, "/t", mode::TTL, 1000));
     assert_eq!(server.stat("/e").ephemeral_owner, server.session.to_i64());
-    assert_eq!(
-        (server.stat("/c").ephemeral_owner, server.stat("/t").ephemeral_owner),
-        (0, 0)
-    );
+    assert_eq!(server.stat("/c").ephemeral_owner, 0);
+    assert_eq!(server.stat("/t").ephemeral_owner, 0);
     assert_eq!(
         server.tree.get("/t").unwrap().stat_persisted().ephemeral_owner as u64,
         0xff00_0000_0000_03e8
     );
-    let own = |prefix: &str| server.tree.ephemerals_of(server.session, prefix).collect::<Vec<_>>();
-    assert_eq!(
-        (own("/"), own("/e"), own("/x")),
-        (vec_of(&["/e"]), vec_of(&["/e"]), Vec::new())
-    );
-    assert_eq!(
-        (
-            server.tree.ephemeral_count(),
-            server.tree.container_count(),
-            server.tree.ttl_count()
-        ),
-        (1, 1, 1)
-    );
+
+    let ephemerals = |prefix: &str| server.tree.ephemerals_of(server.session, prefix).collect::<Vec<_>>();
+    assert_eq!(ephemerals("/"), ["/e"]);
+    assert_eq!(ephemerals("/e"), ["/e"]);
+    assert!(ephemerals("/x").is_empty());
+    assert_eq!(server.tree.ephemeral_count(), 1);
+    assert_eq!(server.tree.container_count(), 1);
+    assert_eq!(server.tree.ttl_count(), 1);
 }
 
 #[test]
 fn a_prefix_that_java_trims_to_nothing_or_the_root_means_all() {
     let mut server = Server::new();
-    server.ok(&create_with("/e", 1));
+    server.ok(&create_with("/e", mode::EPHEMERAL));
     let count = |prefix| server.tree.ephemerals_with_prefix(server.session, prefix).count();
+
     for all in [None, Some(""), Some(" \t"), Some("/"), Some("\u{1}/\u{1f}"), Some("/e")] {
         assert_eq!(count(all), 1, "{all:?}");
     }
+
     for none in [Some("\u{a0}"), Some("/\u{3000}"), Some(" /e"), Some("/x")] {
         assert_eq!(count(none), 0, "{none:?}");
     }
 }
 
-fn vec_of(texts: &[&str]) -> Vec<String> {
-    texts.iter().map(|&text| text.into()).collect()
-}
-
 #[test]
 fn large_values_are_shared_and_counted() {
     let mut server = Server::new();
+    let empty_size = 44;
     let large = alloc::vec![b'l'; 100_000];
     server.ok(&create_data("/large", Some(&large)));
     let first = match server.tree.get("/large").unwrap().data() {
         Some(crate::Data::Shared(bytes)) => bytes.clone(),
         other => panic!("{other:?}"),
     };
+
     assert_eq!(&first[..], &large[..]);
-    assert_eq!(server.tree.approximate_data_size(), 44 + 6 + 100_000);
-    server.ok(&set("/large", "small", -1));
+    assert_eq!(
+        server.tree.approximate_data_size(),
+        empty_size + "/large".len() as u64 + 100_000
+    );
+
+    server.ok(&set("/large", "small", ANY_VERSION));
     assert_eq!(server.text("/large"), "small");
     assert_eq!(&first[..], &large[..], "a reader keeps the old value");
     server.tree.check();
@@ -436,6 +458,7 @@ fn a_replayed_delete_removes_children_from_later_txns() {
         op: TxnOp::Delete { path: "/a".into() },
         digest: None,
     };
+
     assert_eq!(server.tree.apply(&txn, &mut Effects::new()), OpResult::Deleted);
     assert_eq!(server.tree.node_count(), 4);
     server.tree.check();
@@ -452,7 +475,7 @@ fn inapplicable_txns_never_panic() {
             acl: AclList::open(),
             ephemeral: false,
             parent_cversion: 9,
-            ttl: -1,
+            ttl: NO_TTL,
         })
     };
     let ops = [
@@ -492,6 +515,7 @@ fn inapplicable_txns_never_panic() {
         tree.apply(&txn, &mut Effects::new());
         tree.check();
     }
+
     assert_eq!(tree.node_count(), 4);
     assert_eq!(
         tree.get("/").unwrap().stat_persisted().cversion,

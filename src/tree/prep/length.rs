@@ -2,7 +2,7 @@
 //!
 //! Invariant: the lengths are exactly those of `codec::txn::encode`. A test in that crate compares them.
 
-use crate::acl::AclList;
+use crate::acl::{Acl, AclList};
 use crate::request::CreateKind;
 use crate::txn::{CreateTxn, TxnOp};
 
@@ -43,11 +43,8 @@ fn of_create(create: &CreateTxn) -> usize {
 }
 
 fn of_acl(acl: &AclList) -> usize {
-    INT_LEN
-        + acl
-            .iter()
-            .map(|entry| INT_LEN + of_text(&entry.scheme) + of_text(&entry.id))
-            .sum::<usize>()
+    let of_entry = |entry: &Acl| INT_LEN + of_text(&entry.scheme) + of_text(&entry.id);
+    INT_LEN + acl.iter().map(of_entry).sum::<usize>()
 }
 
 fn of_data(data: Option<&[u8]>) -> usize {

@@ -1,18 +1,24 @@
 //! Prepares a multi atomically. It can be interrupted only within a recursive delete.
 //!
-//! Invariant: a failed multi has one operation for each requested one. A successful one also has the deletes of each subtree,
-//! followed by the check that stands for its recursive delete.
+//! Invariant: a failed multi has one operation for each requested one. A successful one also has the deletes of each
+//! subtree, followed by the check that stands for its recursive delete.
 
-use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use super::create::effective_kind_in_multi;
-use super::subtree::SubtreeDeletes;
-use super::{EXPANSION_PER_CREATE_BYTES, Prep, PrepContext, check_safe_for_java, is_too_long, length};
+use super::create::{create_in_multi, kind_in_multi};
+use super::pending::PendingState;
+use super::subtree::{Subtree, SubtreeDeletes};
+use super::{PrepContext, check_safe_for_java, is_too_long, length, prepare_node_op};
 use crate::code::Code;
-use crate::request::{Create, CreateKind, Request};
+use crate::request::{Create, Request};
 use crate::tree::Tree;
 use crate::txn::TxnOp;
+
+/// How far a slice has come with a multi.
+pub(super) enum Progress {
+    Complete,
+    OutOfSteps,
+}
 
 /// A multi that is being prepared.
 #[derive(Debug, Default)]
@@ -27,136 +33,76 @@ pub(super) struct PartialMulti {
     last_growing: usize,
     /// The encoded length of `ops` and `subtrees`.
     ops_len: usize,
+    /// The pending digest before the multi, which a failure restores.
     digest_before: u64,
 }
 
-impl Prep {
-    /// Begins or continues a multi. Returns `None` if `steps` run out. A failed multi is also a multi transaction, except where
-    /// ZooKeeper gives no per-operation results.
-    pub(super) fn multi(
-        &mut self,
-        tree: &Tree,
-        cx: &PrepContext<'_>,
-        requests: &[Request<'_>],
-        steps: &mut usize,
-    ) -> Option<TxnOp> {
-        let mut multi = match self.unfinished.take() {
-            Some(multi) => *multi,
-            None => PartialMulti {
-                ops: Vec::with_capacity(requests.len()),
-                digest_before: self.digest,
-                ..PartialMulti::default()
-            },
-        };
-        match self.multi_ops(tree, cx, requests, &mut multi, steps) {
-            Ok(true) => Some(multi.into_success()),
-            Ok(false) => {
-                self.unfinished = Some(Box::new(multi));
-                None
-            }
-            Err(code) => {
-                self.roll_back(cx.zxid, multi.digest_before);
-                Some(multi.into_failure(code, requests))
-            }
+impl PartialMulti {
+    /// Starts a multi of `request_count` requests.
+    pub(super) fn new(request_count: usize, digest_before: u64) -> PartialMulti {
+        PartialMulti {
+            ops: Vec::with_capacity(request_count),
+            digest_before,
+            ..PartialMulti::default()
         }
     }
 
-    /// Prepares the next requests until one fails. Returns whether all are prepared.
-    fn multi_ops(
+    /// Returns the pending digest before the multi.
+    pub(super) fn digest_before(&self) -> u64 {
+        self.digest_before
+    }
+
+    /// Prepares the next requests, until all are prepared or `steps` run out.
+    ///
+    /// # Errors
+    /// The code of the first request that fails. The caller must roll back `pending`.
+    pub(super) fn advance(
         &mut self,
+        pending: &mut PendingState,
         tree: &Tree,
         cx: &PrepContext<'_>,
         requests: &[Request<'_>],
-        multi: &mut PartialMulti,
         steps: &mut usize,
-    ) -> Result<bool, Code> {
-        while let Some(request) = requests.get(multi.ops.len()) {
-            if !is_multi_op(request) {
-                return Err(Code::MarshallingError);
-            }
-            check_safe_for_java(tree, cx, request)?;
-            let growth_before = self.growth.of_request();
-            let op = match *request {
-                Request::Create(ref create) => self.create_in_multi(tree, cx, create)?,
-                Request::CreateIfNotExists(ref create) => {
-                    self.create_if_not_exists(tree, cx, create, requests.len() > 1)?
-                }
-                Request::RemoveRecursive {
-                    path: Some(path),
-                    limit,
-                } => {
-                    let begin = || SubtreeDeletes::new(self, cx, only_root(requests).unwrap_or_default(), steps);
-                    let deleting = multi.deleting.get_or_insert_with(begin);
-                    let Some(deletes) = deleting.advance(self, tree, cx, (path, limit), steps)? else {
-                        return Ok(false);
-                    };
-                    multi.ops_len += deletes.iter().map(length::in_multi).sum::<usize>();
-                    multi.subtrees.push((multi.ops.len(), deletes));
-                    TxnOp::no_change(path)
-                }
-                _ => self.simple(tree, cx, request)?,
+    ) -> Result<Progress, Code> {
+        while self.ops.len() < requests.len() {
+            let growth_before = pending.request_growth_bytes();
+            let Some(op) = self.prepare_next(pending, tree, cx, requests, steps)? else {
+                return Ok(Progress::OutOfSteps);
             };
-            multi.ops_len += length::in_multi(&op);
-            // A failed multi keeps its earlier operations, and has an error for each of the others. No operation is shorter.
-            let rest_len = (requests.len() - multi.ops.len() - 1) * length::in_multi(&TxnOp::Error(0));
-            if is_too_long(tree, cx, length::INT_LEN + multi.ops_len + rest_len) {
+
+            self.ops_len += length::in_multi(&op);
+            if is_too_long(tree, cx, self.record_len_min(requests.len())) {
                 return Err(Code::BadArguments);
             }
-            if let (Some(deleting), TxnOp::Create(create)) = (&mut multi.deleting, &op) {
+
+            if let Some(deleting) = &mut self.deleting
+                && let TxnOp::Create(create) = &op
+            {
                 deleting.on_created(&create.path);
             }
-            if self.growth.of_request() > growth_before {
-                multi.last_growing = multi.ops.len();
+            if pending.request_growth_bytes() > growth_before {
+                self.last_growing = self.ops.len();
             }
-            multi.ops.push(op);
+            self.ops.push(op);
         }
-        if !self.growth.fits(tree, cx.settings.data_limit_bytes) {
-            multi.ops.truncate(multi.last_growing);
+
+        if !pending.fits_in_memory(tree, cx) {
+            self.ops.truncate(self.last_growing);
             return Err(Code::SystemError);
         }
-        Ok(true)
+        Ok(Progress::Complete)
     }
 
-    fn create_in_multi(&mut self, tree: &Tree, cx: &PrepContext<'_>, create: &Create<'_>) -> Result<TxnOp, Code> {
-        let mut effective = create.clone();
-        (effective.kind, effective.ttl) = effective_kind_in_multi(create).ok_or(Code::MarshallingError)?;
-        if effective.kind == CreateKind::Create2 && cx.settings.create2_in_multi_as_create {
-            effective.kind = CreateKind::Create;
-        }
-        self.expansion_left += EXPANSION_PER_CREATE_BYTES;
-        self.create(tree, cx, &effective)
-    }
-
-    /// ClickHouse sends all ancestors of a path in one batch, including those that it would not touch without this operation.
-    /// In a batch, an existing node therefore needs no CREATE on its parent, unlike in Keeper. `exists` reveals as much.
-    fn create_if_not_exists(
-        &mut self,
-        tree: &Tree,
-        cx: &PrepContext<'_>,
-        create: &Create<'_>,
-        is_batched: bool,
-    ) -> Result<TxnOp, Code> {
-        let path = create
-            .path
-            .filter(|_| !create.is_sequential())
-            .ok_or(Code::BadArguments)?;
-        match self.create_in_multi(tree, cx, create) {
-            Err(Code::NodeExists) => Ok(TxnOp::no_change(path)),
-            Err(Code::NoAuth) if is_batched && self.lookup(tree, path).is_some() => Ok(TxnOp::no_change(path)),
-            created => created,
-        }
-    }
-}
-
-impl PartialMulti {
-    fn into_success(self) -> TxnOp {
+    /// Returns the operation of a complete multi, with the deletes of each subtree before the check of its request.
+    pub(super) fn into_success(self) -> TxnOp {
         if self.subtrees.is_empty() {
             return TxnOp::Multi(self.ops);
         }
+
         let mut ops = Vec::new();
         let mut subtrees = self.subtrees.into_iter().peekable();
-        for (at, op) in self.ops.into_iter().enumerate() {
-            if let Some((_, deletes)) = subtrees.next_if(|(request, _)| *request == at) {
+        for (index, op) in self.ops.into_iter().enumerate() {
+            if let Some((_, deletes)) = subtrees.next_if(|(request, _)| *request == index) {
                 ops.extend(deletes);
             }
             ops.push(op);
@@ -164,34 +110,111 @@ impl PartialMulti {
         TxnOp::Multi(ops)
     }
 
-    fn into_failure(mut self, code: Code, requests: &[Request<'_>]) -> TxnOp {
-        if code == Code::MarshallingError || !requests.iter().all(is_multi_op) {
-            return TxnOp::Error(Code::MarshallingError.to_i32());
+    /// Returns the operation of a multi whose next request has failed with `code`.
+    pub(super) fn into_failure(self, code: Code, requests: &[Request<'_>]) -> TxnOp {
+        let is_undecodable = code == Code::MarshallingError || !requests.iter().all(is_multi_op);
+        if is_undecodable {
+            return TxnOp::rejected(Code::MarshallingError);
         }
-        self.ops.push(TxnOp::Error(code.to_i32()));
-        self.ops
-            .resize_with(requests.len(), || TxnOp::Error(Code::RuntimeInconsistency.to_i32()));
-        TxnOp::Multi(self.ops)
+
+        let mut ops = self.ops;
+        ops.push(TxnOp::rejected(code));
+        ops.resize_with(requests.len(), || TxnOp::rejected(Code::RuntimeInconsistency));
+        TxnOp::Multi(ops)
+    }
+
+    /// Prepares the first request that has no operation yet. Returns `None` if `steps` run out.
+    #[inline]
+    fn prepare_next(
+        &mut self,
+        pending: &mut PendingState,
+        tree: &Tree,
+        cx: &PrepContext<'_>,
+        requests: &[Request<'_>],
+        steps: &mut usize,
+    ) -> Result<Option<TxnOp>, Code> {
+        let request = &requests[self.ops.len()];
+        if !is_multi_op(request) {
+            return Err(Code::MarshallingError);
+        }
+        check_safe_for_java(tree, cx, request)?;
+
+        let op = match *request {
+            Request::Create(ref create) => create_in_multi(pending, tree, cx, create)?,
+            Request::CreateIfNotExists(ref create) => {
+                let is_batched = requests.len() > 1;
+                create_if_not_exists(pending, tree, cx, create, is_batched)?
+            }
+            Request::RemoveRecursive {
+                path: Some(root),
+                limit,
+            } => {
+                let deleting = self.deleting.get_or_insert_with(|| {
+                    let prefix = only_root(requests).unwrap_or_default();
+                    SubtreeDeletes::new(pending, cx, prefix, steps)
+                });
+                let Some(deletes) = deleting.advance(pending, tree, cx, Subtree { root, limit }, steps)? else {
+                    return Ok(None);
+                };
+
+                self.ops_len += deletes.iter().map(length::in_multi).sum::<usize>();
+                self.subtrees.push((self.ops.len(), deletes));
+                TxnOp::no_change(root)
+            }
+            _ => prepare_node_op(pending, tree, cx, request)?,
+        };
+        Ok(Some(op))
+    }
+
+    /// Returns the least length that the multi's record can have, when `ops_len` includes the operation to push next.
+    ///
+    /// A failed multi keeps its earlier operations, and has an error for each of the others. No operation is shorter.
+    fn record_len_min(&self, request_count: usize) -> usize {
+        let later_count = request_count - self.ops.len() - 1;
+        let error_len = length::in_multi(&TxnOp::Error(0));
+        length::INT_LEN + self.ops_len + later_count * error_len
+    }
+}
+
+/// Prepares a create that succeeds without a change if the node exists.
+///
+/// ClickHouse sends all ancestors of a path in one batch, including those that it would not touch without this
+/// operation. In a batch, an existing node therefore needs no CREATE on its parent, unlike in Keeper. `exists` reveals
+/// as much.
+fn create_if_not_exists(
+    pending: &mut PendingState,
+    tree: &Tree,
+    cx: &PrepContext<'_>,
+    create: &Create<'_>,
+    is_batched: bool,
+) -> Result<TxnOp, Code> {
+    if create.is_sequential() {
+        return Err(Code::BadArguments);
+    }
+    let path = create.path.ok_or(Code::BadArguments)?;
+
+    match create_in_multi(pending, tree, cx, create) {
+        Err(Code::NodeExists) => Ok(TxnOp::no_change(path)),
+        Err(Code::NoAuth) if is_batched && pending.exists(tree, path) => Ok(TxnOp::no_change(path)),
+        created => created,
     }
 }
 
 /// Returns the path of the recursive delete, unless there are several.
 fn only_root<'a>(requests: &[Request<'a>]) -> Option<&'a str> {
-    let mut roots = requests.iter().filter_map(|it| {
-        if let Request::RemoveRecursive { path, .. } = it {
-            *path
-        } else {
-            None
-        }
+    let mut roots = requests.iter().filter_map(|request| match request {
+        Request::RemoveRecursive { path, .. } => *path,
+        _ => None,
     });
-    roots.next().filter(|_| roots.next().is_none())
+    let first = roots.next()?;
+    if roots.next().is_some() { None } else { Some(first) }
 }
 
 /// Returns whether `request` is allowed in a multi. A create must also have valid flags.
 fn is_multi_op(request: &Request<'_>) -> bool {
     match request {
         Request::Create(create) | Request::CreateIfNotExists(create) => {
-            create.path.is_some() && effective_kind_in_multi(create).is_some()
+            create.path.is_some() && kind_in_multi(create).is_some()
         }
         Request::Delete { path, .. }
         | Request::SetData { path, .. }

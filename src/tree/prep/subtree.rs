@@ -3,8 +3,8 @@
 //! The subtree is partly in the tree and partly in the overlay, which has no child lists. Its nodes in the overlay are
 //! therefore found at the start, and deleted first, in descending order of their paths.
 //!
-//! Invariant: when a node is visited, all of its remaining descendants are in the tree. Transactions that are applied between
-//! two steps cannot change that.
+//! Invariant: when a node is visited, all of its remaining descendants are in the tree. Transactions that are applied
+//! between two steps cannot change that.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
@@ -13,11 +13,13 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::node::valid;
-use super::{Prep, PrepContext, check_safe_for_java, is_special};
+use super::pending::{PendingState, PreparedNode};
+use super::{PrepContext, check_safe_for_java};
 use crate::acl::perms;
+use crate::built_in::is_built_in;
 use crate::code::Code;
-use crate::request::Request;
+use crate::path;
+use crate::request::{ANY_VERSION, Request};
 use crate::tree::Tree;
 use crate::txn::TxnOp;
 
@@ -26,11 +28,19 @@ const DELETE_BYTES: usize = 12;
 /// The number of nodes in the overlay whose scan counts as one step.
 const SCANNED_PER_STEP: usize = 64;
 
+/// The target of one recursive delete.
+#[derive(Clone, Copy)]
+pub(super) struct Subtree<'a> {
+    pub(super) root: &'a str,
+    /// The most nodes to delete, including the root.
+    pub(super) limit: u32,
+}
+
 /// The recursive deletes of one multi, which are prepared one after another.
 #[derive(Debug)]
 pub(super) struct SubtreeDeletes {
     /// The nodes that may be only in the overlay. It is scanned once, however many recursive deletes the multi has.
-    pending: BTreeSet<Box<str>>,
+    in_overlay: BTreeSet<Box<str>>,
     /// The nodes of the current subtree that are found but not deleted yet. The last one is visited next.
     found: Vec<Box<str>>,
     deleted: Vec<TxnOp>,
@@ -40,125 +50,140 @@ pub(super) struct SubtreeDeletes {
 
 impl SubtreeDeletes {
     /// Prepares for subtrees whose paths all start with `prefix`.
-    pub(super) fn new(prep: &Prep, cx: &PrepContext<'_>, prefix: &str, steps: &mut usize) -> SubtreeDeletes {
-        let pending: BTreeSet<_> = prep.overlay.existing(prefix).map(Box::from).collect();
-        *steps = steps.saturating_sub(pending.len() + prep.overlay.len() / SCANNED_PER_STEP);
-        let bytes_left = cx
-            .settings
-            .request_len_max
-            .saturating_sub(cx.frame.map_or(0, Bytes::len));
+    pub(super) fn new(pending: &PendingState, cx: &PrepContext<'_>, prefix: &str, steps: &mut usize) -> SubtreeDeletes {
+        let overlay = pending.overlay();
+        let in_overlay: BTreeSet<_> = overlay.existing(prefix).map(Box::from).collect();
+        *steps = steps.saturating_sub(in_overlay.len() + overlay.len() / SCANNED_PER_STEP);
+
+        let request_len = cx.frame.map_or(0, Bytes::len);
         SubtreeDeletes {
-            pending,
+            in_overlay,
             found: Vec::new(),
             deleted: Vec::new(),
             nodes_left: 0,
-            bytes_left,
+            bytes_left: cx.settings.request_len_max.saturating_sub(request_len),
         }
     }
 
-    /// Called when the multi creates a node.
+    /// Records that the multi has created a node, which a later recursive delete must find.
     pub(super) fn on_created(&mut self, path: &str) {
-        self.pending.insert(path.into());
+        self.in_overlay.insert(path.into());
     }
 
-    /// Begins or continues to delete at most `limit` nodes at and below `root`. Returns the deletes, unless `steps` run out.
+    /// Begins or continues to delete a subtree. Returns the deletes, unless `steps` run out.
     pub(super) fn advance(
         &mut self,
-        prep: &mut Prep,
+        pending: &mut PendingState,
         tree: &Tree,
         cx: &PrepContext<'_>,
-        (root, limit): (&str, u32),
+        subtree: Subtree<'_>,
         steps: &mut usize,
     ) -> Result<Option<Vec<TxnOp>>, Code> {
         if self.found.is_empty() {
-            self.nodes_left = limit;
-            self.begin(prep, tree, cx, root, steps)?;
+            self.nodes_left = subtree.limit;
+            self.begin(pending, tree, cx, subtree.root, steps)?;
         }
-        while let Some(path) = self.found.pop_if(|_| *steps > 0) {
+
+        while *steps > 0
+            && let Some(path) = self.found.pop()
+        {
             *steps -= 1;
-            self.visit(prep, tree, cx, path, steps)?;
+            self.visit(pending, tree, cx, path, steps)?;
         }
-        Ok(self.found.is_empty().then(|| core::mem::take(&mut self.deleted)))
+
+        if !self.found.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(core::mem::take(&mut self.deleted)))
     }
 
     /// Finds the root and its descendants in the overlay.
     fn begin(
         &mut self,
-        prep: &Prep,
+        pending: &PendingState,
         tree: &Tree,
         cx: &PrepContext<'_>,
         root: &str,
         steps: &mut usize,
     ) -> Result<(), Code> {
         cx.standing.check()?;
-        let root = valid(Some(root).filter(|root| !is_special(root)))?;
-        let exists = |path: &str| prep.overlay.exists(tree, path, tree.hash_of(path));
-        if !exists(root) {
+        if is_built_in(root) || path::validate(root).is_err() {
+            return Err(Code::BadArguments);
+        }
+        if !pending.exists(tree, root) {
             return Ok(());
         }
-        let parent = prep
-            .lookup(tree, crate::path::split(root).0)
-            .expect("a node has a parent");
+
+        let parent = parent_of(pending, tree, root);
         cx.allow(tree, &parent.state, perms::DELETE)?;
         self.add(root.into(), steps)?;
+
         // At most as many descendants are already deleted as the overlay has nodes.
-        self.check_room(
-            root,
-            tree.get(root)
-                .map_or(0, |it| it.descendant_count().saturating_sub(prep.overlay.len())),
-        )?;
+        let applied_descendants = tree.get(root).map_or(0, |node| node.descendant_count());
+        let descendants_min = applied_descendants.saturating_sub(pending.overlay().len());
+        self.check_room(root, descendants_min)?;
+
         // "0" is the character after "/".
-        let below = Box::from(format!("{root}/"))..Box::from(format!("{root}0"));
-        let pending: Vec<_> = self
-            .pending
-            .extract_if(below, |_| true)
-            .filter(|path| exists(path))
-            .collect();
-        pending.into_iter().try_for_each(|path| self.add(path, steps))
+        let below_root = Box::from(format!("{root}/"))..Box::from(format!("{root}0"));
+        let descendants: Vec<_> = self.in_overlay.extract_if(below_root, |_| true).collect();
+        for path in descendants {
+            if pending.exists(tree, &path) {
+                self.add(path, steps)?;
+            }
+        }
+        Ok(())
     }
 
     /// Deletes a node, or finds its children if it has any.
     fn visit(
         &mut self,
-        prep: &mut Prep,
+        pending: &mut PendingState,
         tree: &Tree,
         cx: &PrepContext<'_>,
         path: Box<str>,
         steps: &mut usize,
     ) -> Result<(), Code> {
-        let node = prep.lookup(tree, &path).expect("a node is found once");
+        let node = pending.lookup(tree, &path).expect("a node is found once");
         cx.allow(tree, &node.state, perms::DELETE)?;
-        let child_count = node.state.child_count;
-        if child_count == 0 {
-            check_safe_for_java(
-                tree,
-                cx,
-                &Request::Delete {
-                    path: Some(&path),
-                    version: -1,
-                },
-            )?;
-            let parent = prep
-                .lookup(tree, crate::path::split(&path).0)
-                .expect("a node has a parent");
-            prep.record_delete(tree, cx, parent, node);
-            self.deleted.push(TxnOp::Delete { path });
-            return Ok(());
+        if node.state.child_count > 0 {
+            return self.find_children(pending, tree, &path, node.state.child_count, steps);
         }
-        self.check_room(&path, child_count as usize)?;
-        self.found.push(path.clone());
-        let names = tree.get(&path).expect("its children are in the tree").children();
-        let before = self.nodes_left;
-        for child in names.map(|name| format!("{path}/{name}")) {
-            if prep.overlay.exists(tree, &child, tree.hash_of(&child)) {
+
+        let delete = Request::Delete {
+            path: Some(&path),
+            version: ANY_VERSION,
+        };
+        check_safe_for_java(tree, cx, &delete)?;
+
+        let parent = parent_of(pending, tree, &path);
+        pending.record_delete(tree, cx.zxid, &parent, &node);
+        self.deleted.push(TxnOp::Delete { path });
+        Ok(())
+    }
+
+    /// Adds the `child_count` children of the node at `path`, which is visited again after them.
+    fn find_children(
+        &mut self,
+        pending: &PendingState,
+        tree: &Tree,
+        path: &str,
+        child_count: u32,
+        steps: &mut usize,
+    ) -> Result<(), Code> {
+        self.check_room(path, child_count as usize)?;
+        self.found.push(path.into());
+
+        let nodes_left_before = self.nodes_left;
+        let node = tree.get(path).expect("its children are in the tree");
+        for name in node.children() {
+            let child = format!("{path}/{name}");
+            if pending.exists(tree, &child) {
                 self.add(child.into(), steps)?;
             }
         }
-        assert_eq!(
-            before - self.nodes_left,
-            child_count,
-            "the tree has all remaining children"
-        );
+
+        let added = nodes_left_before - self.nodes_left;
+        assert_eq!(added, child_count, "the tree has all remaining children");
         Ok(())
     }
 
@@ -172,13 +197,16 @@ impl SubtreeDeletes {
     fn add(&mut self, path: Box<str>, steps: &mut usize) -> Result<(), Code> {
         *steps = steps.saturating_sub(1);
         self.nodes_left = self.nodes_left.checked_sub(1).ok_or(Code::NotEmpty)?;
-        self.bytes_left = self
-            .bytes_left
-            .checked_sub(DELETE_BYTES + path.len())
-            .ok_or(Code::NotEmpty)?;
+        let delete_len = DELETE_BYTES + path.len();
+        self.bytes_left = self.bytes_left.checked_sub(delete_len).ok_or(Code::NotEmpty)?;
         self.found.push(path);
         Ok(())
     }
+}
+
+/// Looks up the parent of a node that exists.
+fn parent_of<'p>(pending: &PendingState, tree: &Tree, path: &'p str) -> PreparedNode<'p> {
+    pending.lookup(tree, path::parent(path)).expect("a node has a parent")
 }
 
 #[cfg(test)]

@@ -1,4 +1,6 @@
 //! The set of paths that have a quota.
+//!
+//! Invariant: the hash table and the sorted set contain the same paths.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
@@ -21,14 +23,23 @@ impl QuotaPaths {
         hash::bytes(0, path.as_bytes())
     }
 
+    /// Returns whether no path has a quota.
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.covered.is_empty()
+    }
+
+    /// Adds a path, unless it is present.
     pub(super) fn insert(&mut self, path: &str) {
+        let hash = Self::hash(path);
         let entry = self
             .covered
-            .entry(Self::hash(path), |it| **it == *path, |covered| Self::hash(covered));
+            .entry(hash, |covered| **covered == *path, |covered| Self::hash(covered));
         entry.or_insert_with(|| path.into());
         self.sorted.insert(path.into());
     }
 
+    /// Removes a path, if it is present.
     pub(super) fn remove(&mut self, path: &str) {
         if let Ok(covered) = self.covered.find_entry(Self::hash(path), |covered| **covered == *path) {
             covered.remove();
@@ -36,7 +47,8 @@ impl QuotaPaths {
         }
     }
 
-    pub(super) fn iter_from(&self, first: &str) -> impl Iterator<Item = &str> {
+    /// Returns the paths in order, from `first` on.
+    pub(crate) fn iter_from(&self, first: &str) -> impl Iterator<Item = &str> {
         self.sorted
             .range::<str, _>((Bound::Included(first), Bound::Unbounded))
             .map(|path| &**path)
@@ -47,17 +59,16 @@ impl QuotaPaths {
         if self.covered.is_empty() {
             return None;
         }
-        let mut at = path;
+
         let hashes = PrefixHashes::new(0, path.as_bytes());
-        while !at.is_empty() {
-            if self
-                .covered
-                .find(hashes.hash(at.len()), |covered| **covered == *at)
-                .is_some()
-            {
-                return Some(at);
+        let mut ancestor = path;
+        while !ancestor.is_empty() {
+            let hash = hashes.hash(ancestor.len());
+            if self.covered.find(hash, |covered| **covered == *ancestor).is_some() {
+                return Some(ancestor);
             }
-            at = &at[..at.rfind('/')?];
+            let last_slash = ancestor.rfind('/')?;
+            ancestor = &ancestor[..last_slash];
         }
         None
     }

@@ -1,7 +1,7 @@
 //! The earlier states of nodes that open read views need. Views are numbered in the order in which they were opened.
 //!
-//! Invariant: a state with the number `n` is that before the node's first change after view `n` was opened. A view therefore
-//! sees the first state whose number is not below its own, or else the current one.
+//! Invariant: a state with the number `n` is that before the node's first change after view `n` was opened. A view
+//! therefore sees the first state whose number is not below its own, or else the current one.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -10,7 +10,9 @@ use core::ops::Bound;
 
 use bytes::Bytes;
 
+use super::ReadView;
 use crate::acl::AclList;
+use crate::memory;
 use crate::stat::Stat;
 use crate::znode::Data;
 
@@ -25,13 +27,22 @@ pub(crate) struct SavedNode {
     pub(super) acl: AclList,
 }
 
-/// The open views, and the saved states. `None` means that the node did not exist.
+/// One earlier state of a node.
+#[derive(Clone, Debug)]
+struct SavedState {
+    /// The number of the newest view at the time when the state was saved.
+    view: u64,
+    /// `None` if the node did not exist.
+    node: Option<SavedNode>,
+}
+
+/// The open views, and the saved states.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct SavedNodes {
     /// Each view, with a prefix of all paths that it reads.
     open: BTreeMap<u64, Box<[u8]>>,
     newest: u64,
-    by_path: BTreeMap<Box<str>, Vec<(u64, Option<SavedNode>)>>,
+    by_path: BTreeMap<Box<str>, Vec<SavedState>>,
     bytes: usize,
     /// The bytes that the last sweep kept. The next waits until they have doubled, so that its cost is amortized.
     kept_bytes: usize,
@@ -40,6 +51,7 @@ pub(crate) struct SavedNodes {
 }
 
 impl SavedNode {
+    /// Copies a node. Large data is shared instead.
     pub(crate) fn new(stat: Stat, data: Option<Data<'_>>, acl: &AclList) -> SavedNode {
         let data = data.map(|data| match data {
             Data::Slice(bytes) => Bytes::copy_from_slice(bytes),
@@ -54,76 +66,91 @@ impl SavedNode {
 }
 
 impl SavedNodes {
+    /// Returns whether any view is open. Otherwise nothing needs to be saved.
     #[inline]
     pub(crate) fn has_views(&self) -> bool {
         !self.open.is_empty()
     }
 
-    /// Whether an open view reads the node at `path` from the current tree.
+    /// Returns whether an open view reads the node at `path` from the current tree.
     pub(crate) fn needs(&self, path: &str) -> bool {
-        let newest = self
+        let newest_reader = self
             .open
             .iter()
             .rfind(|(_, prefix)| path.as_bytes().starts_with(prefix));
-        newest.is_some_and(|(view, _)| self.get(*view, path).is_none())
+        match newest_reader {
+            Some((&view, _)) => self.get(ReadView(view), path).is_none(),
+            None => false,
+        }
     }
 
+    /// Saves the state of a node that is about to change. `None` means that it does not exist yet.
     pub(crate) fn save(&mut self, path: &str, node: Option<SavedNode>) {
         self.bytes += memory_of(path, node.as_ref());
-        self.by_path
-            .entry(path.into())
-            .or_insert_with(|| Vec::with_capacity(1))
-            .push((self.newest, node));
+        let states = self.by_path.entry(path.into()).or_insert_with(|| Vec::with_capacity(1));
+        states.push(SavedState {
+            view: self.newest,
+            node,
+        });
     }
 
-    pub(super) fn open(&mut self) -> u64 {
+    /// Opens a view that may read any path.
+    pub(crate) fn open(&mut self) -> ReadView {
         self.newest += 1;
         self.open.insert(self.newest, Box::default());
-        self.newest
+        ReadView(self.newest)
     }
 
-    pub(super) fn narrow(&mut self, view: u64, prefix: &[u8]) {
-        self.open.entry(view).and_modify(|own| *own = prefix.into());
+    /// Restricts an open view to the paths that start with `prefix`.
+    pub(crate) fn narrow(&mut self, view: ReadView, prefix: &[u8]) {
+        if let Some(old_prefix) = self.open.get_mut(&view.0) {
+            *old_prefix = prefix.into();
+        }
         self.may_have_unseen = true;
     }
 
-    pub(super) fn close(&mut self, view: u64) {
-        self.may_have_unseen |= self.open.remove(&view).is_some();
-        if self.open.is_empty() || self.bytes > 2 * self.kept_bytes {
+    /// Closes a view if it is open, and frees unneeded states if a sweep is due.
+    pub(crate) fn close(&mut self, view: ReadView) {
+        if self.open.remove(&view.0).is_some() {
+            self.may_have_unseen = true;
+        }
+
+        let has_doubled = self.bytes > 2 * self.kept_bytes;
+        if self.open.is_empty() || has_doubled {
             self.sweep();
         }
     }
 
+    /// Returns whether the saved states need more than `limit_bytes`, even after a sweep. The sweep must gain a
+    /// quarter, or it would be repeated after every write.
+    #[inline]
+    pub(crate) fn exceed(&mut self, limit_bytes: usize) -> bool {
+        if self.bytes <= limit_bytes {
+            return false;
+        }
+        self.sweep();
+        self.bytes > limit_bytes / 4 * 3
+    }
+
     /// Frees the states that no open view sees.
-    pub(super) fn sweep(&mut self) {
-        if !core::mem::take(&mut self.may_have_unseen) {
+    fn sweep(&mut self) {
+        if !self.may_have_unseen {
             return;
         }
+        self.may_have_unseen = false;
+
         self.by_path.retain(|path, states| {
-            let mut first_view = 0;
-            states.retain(|(number, node)| {
-                let is_seen = self
-                    .open
-                    .range(first_view..=*number)
-                    .any(|(_, prefix)| path.as_bytes().starts_with(prefix));
-                self.bytes -= if is_seen { 0 } else { memory_of(path, node.as_ref()) };
-                first_view = number + 1;
-                is_seen
-            });
+            self.bytes -= drop_unseen(&self.open, path, states);
             !states.is_empty()
         });
         self.kept_bytes = self.bytes;
     }
 
-    pub(super) fn bytes(&self) -> usize {
-        self.bytes
-    }
-
-    pub(super) fn get(&self, view: u64, path: &str) -> Option<&Option<SavedNode>> {
+    /// Returns the saved state that `view` sees at `path`, or `None` if it sees the current one.
+    pub(super) fn get(&self, view: ReadView, path: &str) -> Option<&Option<SavedNode>> {
         let states = self.by_path.get(path)?;
-        states
-            .get(states.partition_point(|(number, _)| *number < view))
-            .map(|(_, node)| node)
+        let first_seen = states.partition_point(|state| state.view < view.0);
+        states.get(first_seen).map(|state| &state.node)
     }
 
     /// Returns the paths that have a saved state, in order.
@@ -134,8 +161,29 @@ impl SavedNodes {
     }
 }
 
+/// Drops the states of the node at `path` that none of the `open` views sees. Returns the memory that this frees.
+fn drop_unseen(open: &BTreeMap<u64, Box<[u8]>>, path: &str, states: &mut Vec<SavedState>) -> usize {
+    let mut freed_bytes = 0;
+    let mut first_view = 0;
+    states.retain(|state| {
+        let mut views = open.range(first_view..=state.view);
+        first_view = state.view + 1;
+
+        let is_seen = views.any(|(_, prefix)| path.as_bytes().starts_with(prefix));
+        if !is_seen {
+            freed_bytes += memory_of(path, state.node.as_ref());
+        }
+        is_seen
+    });
+    freed_bytes
+}
+
+/// Estimates the memory of one saved state.
 fn memory_of(path: &str, node: Option<&SavedNode>) -> usize {
-    let content =
-        |node: &SavedNode| node.data.as_ref().map_or(0, Bytes::len) + crate::memory::of_acl(&node.acl) as usize;
-    STATE_BYTES + path.len() + node.map_or(0, content)
+    let mut bytes = STATE_BYTES + path.len();
+    if let Some(node) = node {
+        bytes += node.data.as_ref().map_or(0, Bytes::len);
+        bytes += memory::of_acl(&node.acl) as usize;
+    }
+    bytes
 }

@@ -1,6 +1,6 @@
 //! Reports the memory of watches, and lists those of the data table slot by slot, so that a listing can pause.
 
-use crate::watch::{RegistrationList, WatcherId, Watches};
+use super::{RegistrationList, WatcherId, Watches};
 
 impl Watches {
     /// Returns the estimated memory of all watches.
@@ -29,19 +29,21 @@ impl Watches {
             .is_some_and(|state| state.is_reported)
     }
 
-    /// Returns each slot from `first` on, with its watch if that is in the data table. A watch never changes its slot. A
-    /// watcher's recursive watch and its other watches on the same path have separate slots.
+    /// Returns each slot from `first` on, with its watch if that is in the data table. A watch never changes its slot.
+    /// A watcher's recursive watch and its other watches on the same path have separate slots.
     pub fn slots_from(&self, first: u32) -> impl Iterator<Item = (u32, Option<(WatcherId, &str)>)> {
-        (first..self.registrations.bound()).map(|at| {
-            let slot = self
-                .registrations
-                .get(at)
-                .filter(|slot| slot.modes != 0 && slot.list != RegistrationList::Child);
-            (
-                at,
-                slot.map(|slot| (WatcherId(slot.watcher), &*self.paths[slot.path].path)),
-            )
-        })
+        (first..self.registrations.bound()).map(|slot| (slot, self.data_watch_in(slot)))
+    }
+
+    /// Returns the watcher and the path of the registration in `slot`, if it is in the data table.
+    fn data_watch_in(&self, slot: u32) -> Option<(WatcherId, &str)> {
+        let registration = self.registrations.get(slot)?;
+        let is_free = registration.modes == 0;
+        if is_free || registration.list == RegistrationList::Child {
+            return None;
+        }
+        let path = &self.paths[registration.path].path;
+        Some((WatcherId(registration.watcher), path))
     }
 }
 
@@ -58,13 +60,18 @@ mod tests {
         watches.add(first, "/shared", Watch::Data);
         watches.add(second, "/shared", Watch::Persistent);
         watches.set_withheld_bytes(second, 1000);
-        assert_eq!(
-            [first, second].map(|watcher| watches.memory_bytes_of(watcher)),
-            [104, 2 * 104 + 1000]
-        );
-        assert_eq!(watches.memory_bytes(), 3 * 44 + 60 + 1000);
+
+        let path_bytes = 60;
+        let registration_bytes = 44;
+        let watch_bytes = registration_bytes + path_bytes;
+        assert_eq!(watches.memory_bytes_of(first), watch_bytes);
+        assert_eq!(watches.memory_bytes_of(second), 2 * watch_bytes + 1000);
+        assert_eq!(watches.memory_bytes(), 3 * registration_bytes + path_bytes + 1000);
+
         watches.remove_watcher(second);
-        assert_eq!((watches.memory_bytes(), watches.memory_bytes_of(second)), (104, 0));
+        assert_eq!(watches.memory_bytes(), watch_bytes);
+        assert_eq!(watches.memory_bytes_of(second), 0);
+
         watches.remove_watcher(first);
         assert_eq!(watches.memory_bytes(), 0);
     }

@@ -46,6 +46,7 @@ impl ChunkUsage {
 }
 
 impl Slab {
+    /// Creates a slab without allocating.
     pub(crate) fn new() -> Slab {
         Slab {
             chunks: Vec::new(),
@@ -66,30 +67,36 @@ impl Slab {
         self.bound
     }
 
+    /// Stores a node in a free slot, and returns its id.
     pub(crate) fn insert(&mut self, node: Node) -> NodeId {
         assert!(!node.is_free());
         let chunk = self.open_chunk();
         let mut usage = self.usage[chunk];
+
         let mut id = usage.first_free;
         if id == NONE {
             id = u32::try_from(chunk * CHUNK_NODES + usage.used).unwrap_or(NONE);
             assert!(id < NONE, "node ids are exhausted");
             usage.used += 1;
         }
+
         let slot = self.slot_mut(id);
         assert!(slot.is_free(), "slot {id} is in use");
         usage.first_free = slot.parent;
         *slot = node;
+
         usage.count += 1;
         if usage.count == CHUNK_NODES {
             self.open.pop();
         }
+
         self.usage[chunk] = usage;
         self.bound = self.bound.max(id + 1);
         self.count += 1;
         id
     }
 
+    /// Frees a node's slot, and returns the node.
     pub(crate) fn remove(&mut self, id: NodeId) -> Node {
         let chunk = id as usize / CHUNK_NODES;
         let mut usage = self.usage[chunk];
@@ -98,6 +105,7 @@ impl Slab {
         if usage.count == CHUNK_NODES {
             self.open.push(chunk);
         }
+
         usage.first_free = id;
         usage.count -= 1;
         // A chunk that was never full stays, or one node that comes and goes would allocate it each time.
@@ -110,7 +118,14 @@ impl Slab {
         node
     }
 
-    /// The node, or `None` for a free slot.
+    /// Returns the ids of the children of `parent`, newest first.
+    pub(crate) fn children(&self, parent: NodeId) -> impl Iterator<Item = NodeId> {
+        let unless_none = |id: NodeId| (id != NONE).then_some(id);
+        let first = unless_none(self[parent].first_child());
+        core::iter::successors(first, move |&child| unless_none(self[child].next))
+    }
+
+    /// Returns the node, or `None` for a free slot.
     pub(crate) fn get(&self, id: NodeId) -> Option<&Node> {
         let slots = self.chunks.get(id as usize / CHUNK_NODES)?.as_ref()?;
         let node = &slots[id as usize % CHUNK_NODES];
@@ -187,7 +202,8 @@ mod tests {
         let ids = fill(&mut slab, CHUNK_NODES + 2);
         slab.remove(ids[5]);
         slab.remove(ids[7]);
-        assert!(slab.get(ids[5]).is_none() && slab.get(NONE).is_none());
+        assert!(slab.get(ids[5]).is_none());
+        assert!(slab.get(NONE).is_none());
         assert_eq!(fill(&mut slab, 3), [ids[7], ids[5], slab.id_bound() - 1]);
         assert_eq!(slab.len() as usize, CHUNK_NODES + 3);
     }
@@ -202,6 +218,7 @@ mod tests {
         }
         assert_eq!(slab.chunks.iter().flatten().count(), 1);
         assert!(slab.get(ids[3 * CHUNK_NODES]).is_none());
+
         let mut again = fill(&mut slab, ids.len() - 1);
         again.sort_unstable();
         assert_eq!(again, ids[1..]);

@@ -6,7 +6,7 @@ use alloc::string::String;
 use proptest::prelude::*;
 
 use super::*;
-use crate::fixture::{READ_ONLY, Server, check, create, delete, set, set_acl};
+use crate::fixture::{READ_ONLY, Server, check, create, delete, multi, set, set_acl};
 
 fn remove(path: &str, limit: u32) -> Request<'_> {
     Request::RemoveRecursive {
@@ -17,9 +17,7 @@ fn remove(path: &str, limit: u32) -> Request<'_> {
 
 fn with_nodes(paths: &[&str]) -> Server {
     let mut server = Server::new();
-    for path in paths.iter() {
-        _ = server.ok(&create(path));
-    }
+    server.create_all(paths);
     server
 }
 
@@ -28,12 +26,9 @@ fn failure(server: &mut Server, requests: &[Request<'_>]) -> Option<(usize, i32)
     let txn = server.prepare(&Request::Multi(requests.into()));
     server.apply(txn.clone());
     let TxnOp::Multi(ops) = txn.op else { panic!("{txn:?}") };
-    ops.iter().enumerate().find_map(|(at, op)| {
-        if let TxnOp::Error(code) = op {
-            Some((at, *code))
-        } else {
-            None
-        }
+    ops.iter().enumerate().find_map(|(index, op)| match op {
+        TxnOp::Error(code) => Some((index, *code)),
+        _ => None,
     })
 }
 
@@ -51,7 +46,7 @@ fn all_subtrees_of_a_multi_share_the_limit_on_bytes() {
 fn the_parent_and_every_node_must_allow_it() {
     for locked in ["/a", "/a/b", "/a/b/c"] {
         let mut server = with_nodes(&["/a", "/a/b", "/a/b/c", "/a/b/d"]);
-        server.ok(&set_acl(locked, &[READ_ONLY], -1));
+        server.ok(&set_acl(locked, &[READ_ONLY], ANY_VERSION));
         assert_eq!(
             failure(&mut server, &[remove("/a/b", 9)]),
             Some((0, Code::NoAuth.to_i32()))
@@ -76,17 +71,24 @@ fn built_in_nodes_and_those_that_would_crash_zookeeper_stay() {
 /// Regression: each recursive delete scanned the overlay, so one multi could occupy the leader until sessions expired.
 #[test]
 fn many_subtrees_take_linear_work() {
-    let paths: Vec<_> = (0..2000)
+    const SUBTREES: usize = 2000;
+    // Each subtree has two creates, two deletes, and the check that stands for its recursive delete.
+    const OPS: usize = 5 * SUBTREES;
+
+    let paths: Vec<_> = (0..SUBTREES)
         .map(|number| (format!("/{number}"), format!("/{number}/child")))
         .collect();
-    let multi = paths
-        .iter()
-        .flat_map(|(root, child)| [create(root), create(child), remove(root, 2)])
-        .collect();
+    let mut requests = Vec::new();
+    for (root, child) in &paths {
+        requests.extend([create(root), create(child), remove(root, 2)]);
+    }
+
     let mut server = Server::new();
     server.zxid = server.zxid.next().unwrap();
-    let txn = server.prepare_slice(&Request::Multi(multi), 5 * paths.len()).unwrap();
-    assert!(matches!(txn.op, TxnOp::Multi(ops) if ops.len() == 5 * paths.len()));
+
+    let txn = server.prepare_slice(&Request::Multi(requests), OPS).unwrap();
+
+    assert!(matches!(txn.op, TxnOp::Multi(ops) if ops.len() == OPS));
 }
 
 proptest! {
@@ -94,32 +96,45 @@ proptest! {
     #[test]
     fn the_result_is_the_same_whenever_earlier_writes_are_applied(
         writes in proptest::collection::vec((0..5, "(/a-?){1,4}"), 0..120),
-        (applied, per_slice) in (0..120_usize, 0..30_usize),
-        (limit, fails_later) in (0..20_u32, any::<bool>()),
+        applied in 0..120_usize,
+        per_slice in 0..30_usize,
+        limit in 0..20_u32,
+        fails_later in any::<bool>(),
     ) {
         let mut server = Server::new();
         let mut serial = Server::new();
         let mut pending = VecDeque::new();
         for (kind, path) in &writes as &[(i32, String)] {
-            let request = match kind { 0 => delete(path, -1), 1 => set(path, "x", -1), _ => create(path) };
+            let request = match kind {
+                0 => delete(path, ANY_VERSION),
+                1 => set(path, "x", ANY_VERSION),
+                _ => create(path),
+            };
             pending.push_back(server.prepare(&request));
             serial.run(&request);
         }
+
         let mut apply = |server: &mut Server, count: usize| {
-            for txn in pending.drain(..count.min(pending.len())) { _ = server.apply(txn); }
+            for txn in pending.drain(..count.min(pending.len())) {
+                server.apply(txn);
+            }
         };
         apply(&mut server, applied);
-        let multi = Request::Multi([remove("/a", limit), check("/", fails_later.into())].into());
+
+        // The root has version 0.
+        let root_version = if fails_later { 1 } else { 0 };
+        let request = multi([remove("/a", limit), check("/", root_version)]);
         server.zxid = server.zxid.next().unwrap();
         let mut slices = 1;
         let txn = loop {
-            match server.prepare_slice(&multi, 1) {
+            match server.prepare_slice(&request, 1) {
                 Some(txn) => break txn,
                 None => apply(&mut server, per_slice),
             }
             slices += 1;
         };
-        let next = server.prepare(&set("/", "", -1));
+
+        let next = server.prepare(&set("/", "", ANY_VERSION));
         apply(&mut server, usize::MAX);
         server.apply(txn);
         server.apply(next);

@@ -3,17 +3,15 @@
 use super::*;
 
 /// Returns a server with a node /q whose next sequential child gets the number `cversion`.
-fn at(cversion: i32) -> Server {
+fn with_counter(cversion: i32) -> Server {
     let mut server = Server::new();
     server.ok(&create("/q"));
-    let id = server.tree.find("/q").unwrap();
-    server
-        .tree
-        .change(id, |tree| tree.slab[id].extra_mut().cversion = cversion);
+    server.change_stat("/q", |node| node.extra_mut().cversion = cversion);
     server
 }
 
-fn names(results: Vec<OpResult<'_>>) -> Vec<String> {
+/// Returns the sequential suffixes of the nodes that were created as /q/s.
+fn suffixes(results: Vec<OpResult<'_>>) -> Vec<String> {
     let name = |result| match result {
         OpResult::Created { path, .. } => String::from(path.strip_prefix("/q/s").unwrap()),
         other => panic!("{other:?}"),
@@ -21,54 +19,60 @@ fn names(results: Vec<OpResult<'_>>) -> Vec<String> {
     results.into_iter().map(name).collect()
 }
 
-const NAMES: [&str; 5] = ["2147483646", "2147483647", "-2147483648", "-2147483647", "-2147483646"];
+const WRAPPING_SUFFIXES: [&str; 5] = ["2147483646", "2147483647", "-2147483648", "-2147483647", "-2147483646"];
 
 /// Regression: the third create was rejected, because it got the same name as the second.
 #[test]
 fn pipelined_sequential_creates_wrap_past_the_maximum() {
-    let mut server = at(i32::MAX - 1);
-    let several = Request::Multi((0..5).map(|_| create_with("/q/s", 2)).collect());
+    let mut server = with_counter(i32::MAX - 1);
+    let several = Request::Multi((0..5).map(|_| create_with("/q/s", mode::SEQUENTIAL)).collect());
     let OpResult::Multi(results) = server.ok(&several) else {
-        panic!()
+        panic!("expected Multi")
     };
-    assert_eq!(names(results), NAMES);
+    assert_eq!(suffixes(results), WRAPPING_SUFFIXES);
+
     // With nothing outstanding, the tree's saturated counter is used, and that name is taken.
-    server.fails(&create_with("/q/s", 2), Code::NodeExists);
+    server.fails(&create_with("/q/s", mode::SEQUENTIAL), Code::NodeExists);
     let OpResult::Multi(results) = server.run(&several) else {
-        panic!()
+        panic!("expected Multi")
     };
     assert_eq!(results[0].header_code(), Code::NodeExists.to_i32());
 
-    let mut server = at(i32::MAX - 1);
-    let txns: Vec<Txn> = (0..5).map(|_| server.prepare(&create_with("/q/s", 2))).collect();
+    let mut server = with_counter(i32::MAX - 1);
+    let txns: Vec<Txn> = (0..5)
+        .map(|_| server.prepare(&create_with("/q/s", mode::SEQUENTIAL)))
+        .collect();
     let results = txns.into_iter().map(|txn| server.apply(txn)).collect();
-    assert_eq!(names(results), NAMES);
+    assert_eq!(suffixes(results), WRAPPING_SUFFIXES);
     server.tree.check();
 }
 
 /// Other pending writes to the parent do not reset the wrapped counter.
 #[test]
 fn other_changes_of_the_parent_keep_the_number() {
-    let mut server = at(i32::MAX);
+    let mut server = with_counter(i32::MAX);
     let requests = [
-        create_with("/q/s", 2),
-        set("/q", "x", -1),
-        delete("/q/s2147483647", -1),
-        set_acl("/q", &[OPEN], -1),
-        create_with("/q/s", 2),
+        create_with("/q/s", mode::SEQUENTIAL),
+        set("/q", "x", ANY_VERSION),
+        delete("/q/s2147483647", ANY_VERSION),
+        set_acl("/q", &[OPEN], ANY_VERSION),
+        create_with("/q/s", mode::SEQUENTIAL),
     ];
     let txns: Vec<Txn> = requests.iter().map(|request| server.prepare(request)).collect();
     let mut results: Vec<OpResult<'_>> = txns.into_iter().map(|txn| server.apply(txn)).collect();
-    assert_eq!(names(results.split_off(4)), ["-2147483648"]);
+
+    assert_eq!(suffixes(results.split_off(4)), ["-2147483648"]);
     server.tree.check();
 }
 
 #[test]
 fn negative_suffixes_count_up_through_zero() {
-    let mut server = at(-3);
-    let results = (0..5).map(|_| server.ok(&create_with("/q/s", 2))).collect();
+    let mut server = with_counter(-3);
+    let results = (0..5)
+        .map(|_| server.ok(&create_with("/q/s", mode::SEQUENTIAL)))
+        .collect();
     assert_eq!(
-        names(results),
+        suffixes(results),
         ["-000000003", "-000000002", "-000000001", "0000000000", "0000000001"]
     );
 }
@@ -77,17 +81,18 @@ fn negative_suffixes_count_up_through_zero() {
 #[test]
 fn versions_wrap_and_minus_one_matches_any() {
     for (from, to) in [(i32::MAX, i32::MIN), (i32::MIN, i32::MIN + 1), (-2, -1), (-1, 0)] {
-        let mut server = at(0);
-        let id = server.tree.find("/q").unwrap();
-        server.tree.change(id, |tree| {
-            tree.slab[id].version = from;
-            tree.slab[id].extra_mut().aversion = from;
+        let mut server = with_counter(0);
+        server.change_stat("/q", |node| {
+            node.version = from;
+            node.extra_mut().aversion = from;
         });
         server.fails(&set("/q", "x", 7), Code::BadVersion);
         server.fails(&set_acl("/q", &[OPEN], 7), Code::BadVersion);
-        server.ok(&Request::Multi(Vec::from([check("/q", from), set("/q", "x", from)])));
+
+        server.ok(&multi([check("/q", from), set("/q", "x", from)]));
         server.ok(&set_acl("/q", &[OPEN], from));
         let stat = server.stat("/q");
-        assert_eq!((stat.version, stat.aversion), (to, to));
+        assert_eq!(stat.version, to);
+        assert_eq!(stat.aversion, to);
     }
 }

@@ -1,0 +1,75 @@
+//! A tree's position in the history of transactions.
+//!
+//! Invariant: `last_zxid` never decreases, and no applied transaction is inside a gap.
+
+use ids::{Epoch, Zxid};
+
+use crate::digest::DigestCheck;
+use crate::gaps::Gaps;
+use crate::session_table::SessionTable;
+
+/// Which transactions a tree has applied, and whether its digest matched theirs.
+#[derive(Clone, Debug)]
+pub(crate) struct History {
+    last_zxid: Zxid,
+    gaps: Gaps,
+    digest_check: DigestCheck,
+}
+
+impl History {
+    /// Creates the history of a tree that has applied everything up to `last_zxid`.
+    pub(crate) fn new(last_zxid: Zxid, gaps: Gaps) -> History {
+        History {
+            last_zxid,
+            gaps,
+            digest_check: DigestCheck::default(),
+        }
+    }
+
+    /// Returns the zxid of the last applied transaction.
+    #[inline]
+    pub(crate) fn last_zxid(&self) -> Zxid {
+        self.last_zxid
+    }
+
+    /// Returns the ranges of zxids that were passed over.
+    pub(crate) fn gaps(&self) -> &Gaps {
+        &self.gaps
+    }
+
+    /// Returns the result of the latest comparison with a transaction's digest.
+    #[inline]
+    pub(crate) fn digest_check(&self) -> DigestCheck {
+        self.digest_check
+    }
+
+    /// Moves on to the transaction `next`, which is about to be applied. The first one of an epoch leaves a gap.
+    #[inline]
+    pub(crate) fn advance(&mut self, next: Zxid, sessions: &SessionTable) {
+        if next.epoch() > self.last_zxid.epoch() {
+            self.record_gap(next, sessions);
+        }
+        self.last_zxid = self.last_zxid.max(next);
+    }
+
+    /// Records how the tree's digest after the transaction `zxid` differs from the one in that transaction.
+    #[inline]
+    pub(crate) fn record_digest_difference(&mut self, zxid: Zxid, difference: u64) {
+        self.digest_check.record(zxid, difference);
+    }
+
+    /// Returns whether `seen` was passed over. All transactions of the epochs before `current` must have been applied.
+    pub(crate) fn has_lost(&self, seen: Zxid, current: Epoch) -> bool {
+        self.gaps.contain(seen, self.last_zxid, current)
+    }
+
+    #[cold]
+    fn record_gap(&mut self, next: Zxid, sessions: &SessionTable) {
+        if sessions.is_empty() {
+            // Only the client of an open session can have seen a lost zxid.
+            self.gaps = Gaps::default();
+        } else {
+            self.gaps.record(self.last_zxid, next);
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! Tests of quota usage and hard limits.
+
+use super::*;
+
+/// Creates the quota nodes for `covered`, and any missing nodes above them.
+fn with_quota(server: &mut Server, covered: &str, limits: &str) {
+    let mut path = String::from(crate::quota::ROOT);
+    for name in covered[1..].split('/') {
+        path.push('/');
+        path.push_str(name);
+        server.run(&create(&path));
+    }
+
+    let limits_path = alloc::format!("{path}/zookeeper_limits");
+    let stats_path = alloc::format!("{path}/zookeeper_stats");
+    server.ok(&create_data(&limits_path, Some(limits.as_bytes())));
+    server.ok(&create_data(&stats_path, Some(b"count=0,bytes=0")));
+}
+
+#[test]
+fn quota_usage_is_updated_without_transactions() {
+    let mut server = Server::new();
+    server.ok(&create_data("/a", Some(b"12345")));
+    with_quota(&mut server, "/a", "count=-1,bytes=-1");
+    let stats = "/zookeeper/quota/a/zookeeper_stats";
+    assert_eq!(server.text(stats), "count=1,bytes=5");
+
+    let before = server.stat(stats);
+    server.ok(&create_data("/a/b", Some(b"123")));
+    server.ok(&set("/a/b", "1", ANY_VERSION));
+    server.ok(&set("/a", "", ANY_VERSION));
+    assert_eq!(server.text(stats), "count=2,bytes=1");
+
+    let after = server.stat(stats);
+    assert_eq!(after.mzxid, before.mzxid);
+    assert_eq!(after.version, before.version);
+    assert_eq!(after.mtime, before.mtime);
+
+    with_quota(&mut server, "/a/b", "count=-1,bytes=-1");
+    server.ok(&create_data("/a/b/c", Some(b"22")));
+    assert_eq!(server.text("/zookeeper/quota/a/b/zookeeper_stats"), "count=2,bytes=3");
+    assert_eq!(
+        server.text(stats),
+        "count=2,bytes=1",
+        "only the deepest quota is updated"
+    );
+
+    server.ok(&delete("/zookeeper/quota/a/b/zookeeper_limits", ANY_VERSION));
+    server.ok(&delete("/a/b/c", ANY_VERSION));
+    assert_eq!(server.text(stats), "count=1,bytes=-1");
+    server.tree.check();
+}
+
+#[test]
+fn hard_limits_refuse_only_when_enforced() {
+    let mut server = Server::new();
+    server.ok(&create_data("/a", None));
+    with_quota(&mut server, "/a", "count=1,bytes=-1=;byteHardLimit=10;countHardLimit=3");
+    server.ok(&create_data("/a/1", Some(b"1234567890A")));
+    server.settings.enforce_quota = true;
+    server.fails(&set("/a/1", "12345678901", 99), Code::BadVersion);
+    server.fails(&set("/a/1", "123456789012", 99), Code::QuotaExceeded);
+
+    server.ok(&set("/a/1", "", ANY_VERSION));
+    server.ok(&create_data("/a/2", None));
+    server.fails(&create_data("/a/3", None), Code::QuotaExceeded);
+
+    let result = server.run(&multi([set("/a/1", "12345", ANY_VERSION), create_data("/a/3", None)]));
+    assert_eq!(multi_codes(&result), wire_codes([Code::Ok, Code::QuotaExceeded]));
+    server.ok(&delete("/a/2", ANY_VERSION));
+    server.fails(&create_data("/a/3", Some(b"12345678901")), Code::QuotaExceeded);
+    server.ok(&create_data("/a/3", Some(b"1234567890")));
+}
+
+/// In ZooKeeper, each of these either crashes the server permanently or makes every write in the subtree fail.
+#[test]
+fn odd_quota_nodes_do_no_harm() {
+    let mut server = Server::new();
+    server.settings.enforce_quota = true;
+    server.ok(&create("/zookeeper/quota/zookeeper_limits"));
+    server.ok(&create("/zookeeper/quota/zookeeper_stats"));
+    server.ok(&create("/zookeeper/f"));
+    server.ok(&create("/zookeeper/f/zookeeper_limits"));
+    server.ok(&delete("/zookeeper/f/zookeeper_limits", ANY_VERSION));
+    server.ok(&create("/a"));
+    with_quota(&mut server, "/a", "no limits at all");
+    server.ok(&set_null("/zookeeper/quota/a/zookeeper_stats"));
+    server.ok(&create_data("/a/1", Some(b"12")));
+
+    assert_eq!(server.text("/zookeeper/quota/a/zookeeper_stats"), "count=1,bytes=2");
+    server.ok(&set("/zookeeper/quota/a/zookeeper_stats", "nonsense", ANY_VERSION));
+    server.ok(&delete("/a/1", ANY_VERSION));
+    assert_eq!(server.text("/zookeeper/quota/a/zookeeper_stats"), "count=-1,bytes=-2");
+
+    server.ok(&set_null("/zookeeper/quota/a/zookeeper_limits"));
+    server.ok(&create("/a/2"));
+    server.tree.check();
+}

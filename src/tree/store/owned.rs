@@ -1,0 +1,114 @@
+//! The nodes that the server deletes by itself: ephemerals, containers and TTL nodes.
+//!
+//! Invariant: a node is in the set that its owner field selects. An ephemeral is also in its session's set, and no
+//! session has an empty set.
+
+use ids::SessionId;
+
+use crate::hash::{NumberMap, NumberSet};
+use crate::idset::IdSet;
+use crate::owner::Owner;
+use crate::znode::NodeId;
+
+/// An ephemeral counts once for each this many bytes of its path. Closing its session copies the path several times.
+const EPHEMERAL_PATH_UNIT_BYTES: usize = 128;
+
+/// The nodes that have an owner, by its kind.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct OwnedNodes {
+    by_session: NumberMap<i64, SessionEphemerals>,
+    /// The nodes in `by_session`, in an order in which a scan can resume.
+    ephemerals: IdSet,
+    containers: IdSet,
+    ttls: IdSet,
+}
+
+/// The ephemerals of one session.
+#[derive(Clone, Debug, Default)]
+struct SessionEphemerals {
+    ids: NumberSet<NodeId>,
+    /// The sum of [`ephemeral_weight`].
+    weight: u64,
+}
+
+impl OwnedNodes {
+    /// Returns the ephemerals of all sessions.
+    pub(crate) fn ephemerals(&self) -> &IdSet {
+        &self.ephemerals
+    }
+
+    /// Returns the container nodes.
+    pub(crate) fn containers(&self) -> &IdSet {
+        &self.containers
+    }
+
+    /// Returns the nodes that have a TTL.
+    pub(crate) fn ttls(&self) -> &IdSet {
+        &self.ttls
+    }
+
+    /// Returns each session that owns ephemerals, with their ids.
+    pub(crate) fn by_session(&self) -> impl Iterator<Item = (SessionId, &NumberSet<NodeId>)> {
+        self.by_session
+            .iter()
+            .map(|(&session, owned)| (SessionId::new(session), &owned.ids))
+    }
+
+    /// Returns the ephemerals of one session.
+    pub(crate) fn of_session(&self, session: SessionId) -> impl Iterator<Item = NodeId> {
+        let owned = self.by_session.get(&session.to_i64());
+        owned.into_iter().flat_map(|owned| &owned.ids).copied()
+    }
+
+    /// Returns the total [`ephemeral_weight`] of a session's ephemerals.
+    pub(crate) fn weight_of(&self, session: SessionId) -> u64 {
+        self.by_session.get(&session.to_i64()).map_or(0, |owned| owned.weight)
+    }
+
+    /// Adds a new node to the set for `owner`, if there is one.
+    #[inline]
+    pub(super) fn insert(&mut self, owner: Owner, id: NodeId, node_path: &str) {
+        match owner {
+            Owner::None => {}
+            Owner::Session(session) => {
+                let owned = self.by_session.entry(session).or_default();
+                owned.ids.insert(id);
+                owned.weight += ephemeral_weight(node_path);
+                self.ephemerals.insert(id);
+            }
+            Owner::Container => _ = self.containers.insert(id),
+            Owner::Ttl(_) => _ = self.ttls.insert(id),
+        }
+    }
+
+    /// Undoes [`OwnedNodes::insert`].
+    #[inline]
+    pub(super) fn remove(&mut self, owner: Owner, id: NodeId, node_path: &str) {
+        match owner {
+            Owner::None => {}
+            Owner::Session(session) => self.remove_ephemeral(session, id, node_path),
+            Owner::Container => _ = self.containers.remove(id),
+            Owner::Ttl(_) => _ = self.ttls.remove(id),
+        }
+    }
+
+    fn remove_ephemeral(&mut self, session: i64, id: NodeId, node_path: &str) {
+        let owned = self
+            .by_session
+            .get_mut(&session)
+            .expect("an ephemeral is in its session's set");
+        let was_present = owned.ids.remove(&id);
+        assert!(was_present, "an ephemeral is in its session's set");
+        owned.weight -= ephemeral_weight(node_path);
+
+        if owned.ids.is_empty() {
+            self.by_session.remove(&session);
+        }
+        self.ephemerals.remove(id);
+    }
+}
+
+/// Returns how much an ephemeral counts towards the limit of its session.
+pub(crate) fn ephemeral_weight(node_path: &str) -> u64 {
+    node_path.len().div_ceil(EPHEMERAL_PATH_UNIT_BYTES) as u64
+}

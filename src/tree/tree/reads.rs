@@ -1,0 +1,149 @@
+//! The reads of a tree that are answered within one turn, with their permission checks, and prefetching for them.
+
+use alloc::borrow::Cow;
+use alloc::format;
+use alloc::string::String;
+
+use ids::SessionId;
+
+use super::Tree;
+use crate::acl::{Acl, Identity, perms};
+use crate::code::Code;
+use crate::node_hashes::NodeHashes;
+use crate::node_ref::NodeRef;
+use crate::prefetch;
+use crate::scheme::Schemes;
+use crate::stat::Stat;
+use crate::txn::Txn;
+
+impl Tree {
+    /// Returns the node at `node_path`, without checking permissions.
+    pub fn get(&self, node_path: &str) -> Option<NodeRef<'_>> {
+        NodeRef::find(&self.store, node_path)
+    }
+
+    /// Finds a node and checks READ, for exists, getData, getChildren and getAllChildrenNumber. The path is not
+    /// validated.
+    ///
+    /// # Errors
+    /// `NoNode` or `NoAuth`, checked in that order.
+    pub fn readable(&self, path: &str, identities: &[Identity], schemes: &Schemes) -> Result<NodeRef<'_>, Code> {
+        let node = self.get(path).ok_or(Code::NoNode)?;
+        if schemes.allow(node.acl(), perms::READ, identities) {
+            Ok(node)
+        } else {
+            Err(Code::NoAuth)
+        }
+    }
+
+    /// Returns the result of exists. Unlike other reads, it rejects a path that contains NUL instead of reporting
+    /// `NoNode`.
+    ///
+    /// # Errors
+    /// `BadArguments`, `NoNode` (a watch is still registered) or `NoAuth`.
+    pub fn exists(&self, path: &str, identities: &[Identity], schemes: &Schemes) -> Result<Stat, Code> {
+        if path.bytes().any(|byte| byte == 0) {
+            return Err(Code::BadArguments);
+        }
+        self.readable(path, identities, schemes).map(|node| node.stat())
+    }
+
+    /// Returns the result of getACL, which requires READ or ADMIN. Without ADMIN, digest hashes are masked.
+    ///
+    /// # Errors
+    /// `NoNode` or `NoAuth`, checked in that order.
+    pub fn read_acl(
+        &self,
+        path: &str,
+        identities: &[Identity],
+        schemes: &Schemes,
+    ) -> Result<(Cow<'_, [Acl]>, Stat), Code> {
+        let node = self.get(path).ok_or(Code::NoNode)?;
+        let acl: &[Acl] = node.acl();
+        if !schemes.allow(acl, perms::READ | perms::ADMIN, identities) {
+            return Err(Code::NoAuth);
+        }
+
+        let visible = if schemes.allow(acl, perms::ADMIN, identities) {
+            Cow::Borrowed(acl)
+        } else {
+            Cow::Owned(acl.iter().map(masked).collect())
+        };
+        Ok((visible, node.stat()))
+    }
+
+    /// Returns the result of getAllChildrenNumber for a readable path.
+    pub fn all_children_number(&self, path: &str) -> Option<usize> {
+        let count = self.get(path)?.descendant_count();
+        // ZooKeeper stores the root under both "" and "/", so the count for "" includes "/".
+        Some(if path.is_empty() { count + 1 } else { count })
+    }
+
+    /// Returns the result of getEphemerals. A null, blank or "/" prefix matches all. As in Java's `String.trim`, blank
+    /// includes control characters but not non-ASCII spaces.
+    pub fn ephemerals_with_prefix(&self, session: SessionId, prefix: Option<&str>) -> impl Iterator<Item = String> {
+        let prefix = prefix.unwrap_or_default();
+        let trimmed = prefix.trim_matches(|character| character <= ' ');
+        let matches_all = matches!(trimmed, "" | "/");
+        self.ephemerals_of(session, if matches_all { "" } else { prefix })
+    }
+
+    /// Returns the paths of the ephemerals of `session` that start with `prefix` (compared as strings, not by
+    /// component).
+    pub fn ephemerals_of(&self, session: SessionId, prefix: &str) -> impl Iterator<Item = String> {
+        let ids = self.store.owned().of_session(session);
+        let paths = ids.map(|id| self.store.nodes().path_of(id));
+        paths.filter(move |node_path| node_path.starts_with(prefix))
+    }
+
+    /// Returns how many ephemerals `session` has, in the units of [`PrepSettings::ephemerals_max`].
+    ///
+    /// [`PrepSettings::ephemerals_max`]: crate::prep::PrepSettings::ephemerals_max
+    pub fn weighted_ephemerals_of(&self, session: SessionId) -> u64 {
+        self.store.owned().weight_of(session)
+    }
+
+    /// Returns each session that owns ephemerals, with their paths.
+    pub fn ephemeral_owners(&self) -> impl Iterator<Item = (SessionId, impl Iterator<Item = String>)> {
+        let nodes = self.store.nodes();
+        self.store.owned().by_session().map(move |(session, ids)| {
+            let paths = ids.iter().map(move |&id| nodes.path_of(id));
+            (session, paths)
+        })
+    }
+
+    /// Returns the slot, owner and path of each ephemeral from slot `first` on. A node never changes its slot.
+    pub fn ephemerals_from(&self, first: u32) -> impl Iterator<Item = (u32, SessionId, String)> {
+        self.store.owned().ephemerals().iter_from(first).map(|id| {
+            let owner = SessionId::new(self.store.node(id).owner);
+            (id, owner, self.store.nodes().path_of(id))
+        })
+    }
+
+    /// Loads the nodes at `paths` into the CPU cache for the requests that follow. Invalid paths are harmless.
+    #[inline]
+    pub fn prefetch<'p>(&self, paths: impl Iterator<Item = &'p [u8]>) {
+        prefetch::nodes_at(self.store.nodes(), paths);
+    }
+
+    /// Loads what [`Tree::apply_hashed`] will access for `txns` into the CPU cache.
+    #[inline]
+    pub fn prefetch_txns<'t>(&self, txns: impl Iterator<Item = (&'t Txn, &'t Option<NodeHashes>)> + Clone) {
+        prefetch::for_txns(self.store.nodes(), txns);
+    }
+
+    /// Loads the index slots of the `upcoming` nodes into the CPU cache. In a batch the cache misses overlap, whereas
+    /// inserting each node would wait for its own miss.
+    #[inline]
+    pub fn warm_up(&self, upcoming: impl Iterator<Item = NodeHashes>) {
+        prefetch::index_slots(self.store.nodes(), upcoming);
+    }
+}
+
+/// Masks the hash in a digest entry: `bob:hash` becomes `bob:x`.
+fn masked(entry: &Acl) -> Acl {
+    match entry.id.split_once(':') {
+        Some((user, _)) if &*entry.scheme == "digest" => Acl::new(entry.perms, "digest", &format!("{user}:x")),
+        _ => entry.clone(),
+    }
+}
