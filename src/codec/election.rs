@@ -15,14 +15,15 @@ const HAS_DATA: i32 = 1;
 /// The id sent by an observer that has no server id. Java assigns such an observer an id, but we reject it.
 const NO_SID: i64 = i64::MAX;
 
-/// The state that marks a notification as a heartbeat. Ringkeeper releases without heartbeats on the election port ignore
-/// notifications with an unknown state. Heartbeats are not addressed to ZooKeeper, which parses the configuration in such
-/// a notification before it discards it.
+/// The state that marks a notification as a heartbeat. Ringkeeper releases without heartbeats on the election port
+/// ignore notifications with an unknown state. Heartbeats are not addressed to ZooKeeper, which parses the
+/// configuration in such a notification before it discards it.
 const HEARTBEAT_STATE: i32 = 0x524b_4842;
 
-/// Appends the heartbeat of a member that serves under `leader` in `epoch`. `stall` identifies the sender's stall. The
-/// configuration makes the message a well-formed notification for any receiver.
-pub fn encode_heartbeat((leader, epoch): (Sid, Epoch), stall: Millis, config: &str, out: &mut Vec<u8>) {
+/// Appends the heartbeat of a member that serves in `term`: under that leader, in that epoch. `stall` identifies the
+/// sender's stall. The configuration makes the message a well-formed notification for any receiver.
+pub fn encode_heartbeat(term: (Sid, Epoch), stall: Millis, config: &str, out: &mut Vec<u8>) {
+    let (leader, epoch) = term;
     let wire = wire::Notification {
         state: HEARTBEAT_STATE,
         leader: leader.to_u64().cast_signed(),
@@ -39,19 +40,23 @@ pub fn encode_heartbeat((leader, epoch): (Sid, Epoch), stall: Millis, config: &s
 
 /// Returns the leader, the epoch and the stall of a heartbeat, or `None` for any other notification.
 pub fn to_heartbeat(wire: &wire::Notification<'_>) -> Option<((Sid, Epoch), Millis)> {
-    let term = (
-        Sid::new(wire.leader.try_into().ok()?),
-        Epoch::new(wire.epoch.try_into().ok()?),
-    );
-    (wire.state == HEARTBEAT_STATE).then_some((term, Millis::new(wire.zxid)))
+    if wire.state != HEARTBEAT_STATE {
+        return None;
+    }
+
+    let leader = Sid::new(wire.leader.try_into().ok()?);
+    let epoch = Epoch::new(wire.epoch.try_into().ok()?);
+    let stall = Millis::new(wire.zxid);
+    Some(((leader, epoch), stall))
 }
 
 /// Returns the sender's id and election addresses, or `None` if the id is not a valid server id.
 pub fn to_introduction(wire: wire::InitialMessage) -> Option<(Sid, Vec<DialAddress>)> {
-    let sid = u64::try_from(wire.sid)
-        .ok()
-        .filter(|_| wire.sid != NO_SID)
-        .map(Sid::new)?;
+    if wire.sid == NO_SID {
+        return None;
+    }
+
+    let sid = Sid::new(u64::try_from(wire.sid).ok()?);
     let address = |wire: wire::ElectionAddress| DialAddress {
         host: wire.host,
         port: wire.port,
@@ -67,21 +72,17 @@ pub fn to_introduction(wire: wire::InitialMessage) -> Option<(Sid, Vec<DialAddre
 /// # Panics
 /// If the member has no address, which no valid configuration allows.
 pub fn encode_introduction(me: Sid, member: &MemberSpec, out: &mut Vec<u8>) {
-    let has_many = member.addresses.len() > 1;
-    let addresses = member.addresses.iter();
-    let addresses = addresses.map(|at| wire::ElectionAddress {
-        host: at.host.clone(),
-        port: at.election_port,
+    let addresses = member.addresses.iter().map(|address| wire::ElectionAddress {
+        host: address.host.clone(),
+        port: address.election_port,
     });
-    let sid = i64::try_from(me.to_u64()).expect("sids are not negative on the wire");
-    wire::encode_initial(
-        &wire::InitialMessage {
-            sid,
-            addresses: addresses.collect(),
-        },
-        has_many,
-        out,
-    );
+    let message = wire::InitialMessage {
+        sid: i64::try_from(me.to_u64()).expect("sids are not negative on the wire"),
+        addresses: addresses.collect(),
+    };
+
+    let has_many = member.addresses.len() > 1;
+    wire::encode_initial(&message, has_many, out);
 }
 
 /// Converts a received notification. Returns `None` if the sender's state is unknown; Java ignores those too.
@@ -97,12 +98,18 @@ pub fn to_notification(wire: &wire::Notification<'_>) -> Option<Notification> {
         version: wire.version,
         config: wire.config.as_deref().map(Into::into),
         is_ringkeeper: wire.capabilities.is_some(),
-        holds: match wire.ensemble {
-            Some(id) => HeldData::DataOf(EnsembleId::new(id.cast_unsigned())),
-            None if wire.capabilities.is_some_and(|bits| bits & HAS_DATA != 0) => HeldData::Data,
-            None => HeldData::Nothing,
-        },
+        holds: held_data(wire),
     })
+}
+
+/// Returns what the sender of a notification reports about its data.
+fn held_data(wire: &wire::Notification<'_>) -> HeldData {
+    let has_data = wire.capabilities.is_some_and(|bits| bits & HAS_DATA != 0);
+    match wire.ensemble {
+        Some(id) => HeldData::DataOf(EnsembleId::new(id.cast_unsigned())),
+        None if has_data => HeldData::Data,
+        None => HeldData::Nothing,
+    }
 }
 
 /// Appends a notification with its length prefix.
@@ -166,7 +173,7 @@ mod tests {
             is_ringkeeper: true,
             holds,
         };
-        let javas = Notification {
+        let from_java = Notification {
             vote: Vote::NONE,
             state: PeerState::Leading,
             is_ringkeeper: false,
@@ -180,7 +187,8 @@ mod tests {
             holds: HeldData::DataOf(EnsembleId::new(u64::MAX)),
             ..ours.clone()
         };
-        for notification in [ours, javas, with_data, named] {
+
+        for notification in [ours, from_java, with_data, named] {
             let body = sent(&notification);
             assert_eq!(
                 to_notification(&wire::decode_notification(&body).unwrap()),
@@ -196,31 +204,30 @@ mod tests {
         let stall = Millis::new(99);
         encode_heartbeat(term, stall, "version=0", &mut out);
         let wire = wire::decode_notification(&out[HEADER_LEN..]).unwrap();
-        assert_eq!(
-            (to_heartbeat(&wire), to_notification(&wire)),
-            (Some((term, stall)), None)
-        );
-        assert_eq!(
-            to_heartbeat(&wire::Notification {
-                state: PeerState::Leading.to_wire(),
-                ..wire
-            }),
-            None
-        );
+        assert_eq!(to_heartbeat(&wire), Some((term, stall)));
+        assert_eq!(to_notification(&wire), None);
+
+        let vote = wire::Notification {
+            state: PeerState::Leading.to_wire(),
+            ..wire
+        };
+        assert_eq!(to_heartbeat(&vote), None);
     }
 
     #[test]
     fn the_initial_message_has_the_election_addresses() {
         let many = ("server.4=a:1:2|[::1]:3:5", -65535i64, &[("::1", 5), ("a", 2)][..]);
-        for (line, version, expected) in [many, ("server.4=a:1:2", -65536, &[("a", 2)])] {
+        let one = ("server.4=a:1:2", -65536, &[("a", 2)][..]);
+        for (line, version, expected) in [many, one] {
             let config = EnsembleConfig::parse(line).unwrap();
             let me = Sid::new(4);
-            let member = config.member(Sid::new(4)).unwrap();
+            let member = config.member(me).unwrap();
             let mut out = Vec::new();
             encode_introduction(me, member, &mut out);
             assert_eq!(out[..8], version.to_be_bytes());
+
             let Ok(wire::Initial::Whole { message, .. }) = wire::split_initial(&out) else {
-                panic!("whole")
+                panic!("the message is incomplete")
             };
             let expected = expected.iter().map(|(host, port)| DialAddress {
                 host: (*host).into(),
@@ -233,19 +240,17 @@ mod tests {
     #[test]
     fn invalid_server_ids_are_rejected() {
         for sid in [-1, i64::MIN, i64::MAX] {
-            assert_eq!(
-                to_introduction(wire::InitialMessage {
-                    sid,
-                    addresses: Vec::new()
-                }),
-                None
-            );
+            let message = wire::InitialMessage {
+                sid,
+                addresses: Vec::new(),
+            };
+            assert_eq!(to_introduction(message), None);
         }
     }
 
     #[test]
     fn unknown_states_are_ignored() {
-        let odd = wire::Notification {
+        let unknown = wire::Notification {
             state: 4,
             leader: 1,
             zxid: 0,
@@ -256,7 +261,8 @@ mod tests {
             capabilities: None,
             ensemble: None,
         };
-        assert_eq!(to_notification(&odd), None);
-        assert!(to_notification(&wire::Notification { state: 3, ..odd }).is_some());
+
+        assert_eq!(to_notification(&unknown), None);
+        assert!(to_notification(&wire::Notification { state: 3, ..unknown }).is_some());
     }
 }

@@ -61,22 +61,29 @@ pub struct ImportedState {
 /// # Errors
 /// If the snapshot is damaged.
 pub fn read_one(path: &Path, options: TreeOptions, went_on: Zxid) -> Result<ImportedState, UnreadableData> {
+    let zxid = zxid_of_contents(path).map_err(|problem| unreadable(path, problem))?;
+    let (tree, recorded) = load(path, zxid, options).map_err(|problem| unreadable(path, problem))?;
+
+    let replay = Replay::new(tree, recorded, zxid, Vec::new());
+    let mut state = replay.finish(path, [zxid.epoch(); 2]);
+    state.went_on = Some(went_on.max(zxid));
+    Ok(state)
+}
+
+/// Returns the zxid of an uncompressed snapshot: that of its digest, or else the newest in its nodes.
+fn zxid_of_contents(path: &Path) -> Result<Zxid, FileError> {
     let mut newest = 0;
-    let source = open(path, "").map_err(|error| unreadable(path, error))?;
-    let noted = read_snapshot(source, |item| {
+    let recorded = read_snapshot(open(path, "")?, |item| {
         if let Item::Node { stat, .. } = item {
             newest = newest.max(stat.czxid).max(stat.mzxid).max(stat.pzxid);
         }
         Ok(())
-    });
-    let noted = noted.map_err(|problem| unreadable(path, problem))?;
-    let zxid = noted.map_or(Zxid::from_wire(newest), |noted| noted.zxid);
-    let (tree, noted) = load(path, zxid, options).map_err(|problem| unreadable(path, problem))?;
-    let replay = Replay::new(tree, noted, zxid, Vec::new());
-    Ok(ImportedState {
-        went_on: Some(went_on.max(zxid)),
-        ..replay.finish(path, [zxid.epoch(); 2])
-    })
+    })?;
+
+    match recorded {
+        Some(recorded) => Ok(recorded.zxid),
+        None => Ok(Zxid::from_wire(newest)),
+    }
 }
 
 /// Why ZooKeeper's files cannot be loaded.
@@ -103,11 +110,7 @@ pub fn files(dir: &Path, kind: &str) -> io::Result<Vec<(u64, PathBuf)>> {
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        let mut parts = name.split('.');
-        if parts.next() == Some(kind)
-            && let Some(zxid) = parts.next().and_then(|zxid| u64::from_str_radix(zxid, 16).ok())
-            && matches!(parts.next(), None | Some("gz" | "snappy"))
-        {
+        if let Some(zxid) = zxid_in_name(&name, kind) {
             files.push((zxid, path));
         }
     }
@@ -115,12 +118,23 @@ pub fn files(dir: &Path, kind: &str) -> io::Result<Vec<(u64, PathBuf)>> {
     Ok(files)
 }
 
+/// Parses a file name of the form `kind.zxid`, which may end with `.gz` or `.snappy`.
+fn zxid_in_name(name: &str, kind: &str) -> Option<u64> {
+    let mut parts = name.split('.');
+    if parts.next() != Some(kind) {
+        return None;
+    }
+
+    let zxid = u64::from_str_radix(parts.next()?, 16).ok()?;
+    let has_known_ending = matches!(parts.next(), None | Some("gz" | "snappy"));
+    has_known_ending.then_some(zxid)
+}
+
 /// Returns whether the directory contains ZooKeeper snapshots or logs.
 pub fn has_files(dir: &Path) -> bool {
     let dir = version_dir(dir);
-    [SNAPSHOT, LOG]
-        .iter()
-        .any(|kind| files(&dir, kind).is_ok_and(|files| !files.is_empty()))
+    let has_kind = |kind| files(&dir, kind).is_ok_and(|files| !files.is_empty());
+    has_kind(SNAPSHOT) || has_kind(LOG)
 }
 
 /// Reads ZooKeeper's data in `data_dir` and its log in `log_dir`, up to the transaction `upto`.
@@ -136,22 +150,30 @@ pub fn read(
     let data_dir = version_dir(data_dir);
     let log_dir = version_dir(log_dir);
     let list = |dir: &Path, kind| files(dir, kind).map_err(|error| unreadable(dir, error));
+
     let snapshots = list(&data_dir, SNAPSHOT)?;
-    let (state, warnings) = newest_state(&snapshots, options, upto);
-    let Some((path, tree, noted)) = state else {
+    let (snapshot, warnings) = newest_snapshot(&snapshots, options, upto);
+    let Some(snapshot) = snapshot else {
         return Err(no_snapshot(&data_dir, &warnings));
     };
     let epochs = epochs(&data_dir)?;
-    let mut replay = Replay::new(tree, noted, upto, warnings);
-    replay.logs(&list(&log_dir, LOG)?)?;
-    Ok(replay.finish(path, epochs))
+
+    let logs = list(&log_dir, LOG)?;
+    let mut replay = Replay::new(snapshot.tree, snapshot.recorded, upto, warnings);
+    replay.logs(&logs)?;
+    Ok(replay.finish(snapshot.path, epochs))
 }
 
-/// A snapshot's file, its tree and its recorded digest.
-type LoadedSnapshot<'f> = (&'f Path, Tree, Option<RecordedDigest>);
+/// A snapshot that has been read.
+struct LoadedSnapshot<'f> {
+    path: &'f Path,
+    tree: Tree,
+    /// The digest that ZooKeeper stored in the file.
+    recorded: Option<RecordedDigest>,
+}
 
 /// Loads the newest readable snapshot up to `upto`. Also returns a warning for each damaged one that is newer.
-fn newest_state(
+fn newest_snapshot(
     snapshots: &[(u64, PathBuf)],
     options: TreeOptions,
     upto: Zxid,
@@ -160,29 +182,28 @@ fn newest_state(
     for (zxid, path) in snapshots.iter().rev().filter(|(zxid, _)| *zxid <= upto.to_u64()) {
         match load(path, Zxid::from_u64(*zxid), options) {
             // The snapshot is fuzzy: it was taken while the tree changed, and holds parts of later transactions.
-            Ok((_, Some(noted))) if noted.zxid > upto => {}
-            Ok((tree, noted)) => return (Some((path, tree, noted)), warnings),
+            Ok((_, Some(recorded))) if recorded.zxid > upto => {}
+            Ok((tree, recorded)) => return (Some(LoadedSnapshot { path, tree, recorded }), warnings),
             Err(problem) => warnings.push(format!("{}: {problem}; this snapshot is skipped", path.display())),
         }
     }
     (None, warnings)
 }
 
+/// Logs why the snapshots were skipped, and returns the error for a directory without a readable one.
 fn no_snapshot(data_dir: &Path, warnings: &[String]) -> UnreadableData {
-    for warning in warnings.iter() {
+    for warning in warnings {
         tracing::warn!("{warning}");
     }
-    unreadable(
-        data_dir,
-        io::Error::other("found no readable snapshot. Check that this is the right directory"),
-    )
+    let error = io::Error::other("found no readable snapshot. Check that this is the right directory");
+    unreadable(data_dir, error)
 }
 
+/// Reads the accepted and the current epoch.
 fn epochs(data_dir: &Path) -> Result<[Epoch; 2], UnreadableData> {
-    Ok([
-        epoch(&data_dir.join(ACCEPTED_EPOCH))?,
-        epoch(&data_dir.join(CURRENT_EPOCH))?,
-    ])
+    let accepted = epoch(&data_dir.join(ACCEPTED_EPOCH))?;
+    let current = epoch(&data_dir.join(CURRENT_EPOCH))?;
+    Ok([accepted, current])
 }
 
 fn unreadable(path: &Path, problem: impl Into<FileError>) -> UnreadableData {
@@ -199,10 +220,10 @@ fn epoch(path: &Path) -> Result<Epoch, UnreadableData> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Epoch::new(0)),
         text => text.map_err(|error| unreadable(path, error))?,
     };
-    let number = text
-        .trim()
-        .parse()
-        .map_err(|_| unreadable(path, io::Error::other(format!("{text:?} is not a valid epoch"))))?;
+    let Ok(number) = text.trim().parse() else {
+        let error = io::Error::other(format!("{text:?} is not a valid epoch"));
+        return Err(unreadable(path, error));
+    };
     Ok(Epoch::new(number))
 }
 
@@ -230,7 +251,8 @@ pub fn load(path: &Path, zxid: Zxid, options: TreeOptions) -> Result<(Tree, Opti
         .into_iter()
         .find(|ending| name.ends_with(ending))
         .unwrap_or_default();
-    let noted = read_snapshot(open(path, ending)?, |item| {
+
+    let recorded = read_snapshot(open(path, ending)?, |item| {
         match item {
             Item::Session { id, timeout_ms } => loader.session(id, timeout_ms),
             Item::Acl { key, list } => loader.acl(key, &list),
@@ -246,8 +268,10 @@ pub fn load(path: &Path, zxid: Zxid, options: TreeOptions) -> Result<(Tree, Opti
         }
         Ok(())
     })?;
+
     // A digest with an older zxid describes a state before the snapshot.
-    Ok((loader.finish(zxid), noted.filter(|noted| noted.zxid >= zxid)))
+    let recorded = recorded.filter(|recorded| recorded.zxid >= zxid);
+    Ok((loader.finish(zxid), recorded))
 }
 
 #[cfg(test)]
@@ -259,6 +283,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join(ACCEPTED_EPOCH);
         assert_eq!(epoch(&path).unwrap(), Epoch::new(0), "the file does not exist");
+
         fs::write(&path, "7").unwrap();
         assert_eq!(epoch(&path).unwrap(), Epoch::new(7));
         for damaged in ["", "7x", "-1"] {

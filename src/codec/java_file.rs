@@ -11,7 +11,7 @@
 //!
 //! Invariant: memory use is bounded by the file's actual size, whatever its length fields claim.
 //!
-//! File names, directories and the choice of files are handled by `log::recovery::import`.
+//! File names, directories and the choice of files are handled by `java_dir`.
 
 use std::io::{self, Read, Write};
 
@@ -37,6 +37,8 @@ const LAST_LEN: usize = 8;
 /// Length of the section with the last zxid, including its seal.
 pub const LAST_ZXID_SECTION_LEN: usize = LAST_LEN + SEAL_LEN;
 const DIGEST_VERSION: i32 = 2;
+/// Length of an entry's checksum and length.
+const ENTRY_HEAD_LEN: usize = 12;
 const ENTRY_END: u8 = b'B';
 /// A longer entry indicates corruption, because ZooKeeper accepts none this long.
 const ENTRY_LEN_MAX: usize = 128 << 20;
@@ -134,6 +136,7 @@ pub fn read_snapshot(
     let mut decoder = Decoder::new();
     let mut chunk = vec![0; CHUNK_LEN];
     sum.write(&read_header(&mut source, SNAPSHOT_MAGIC)?);
+
     let mut tail = loop {
         let len = source.read(&mut chunk)?;
         if len == 0 {
@@ -143,6 +146,7 @@ pub fn read_snapshot(
         while let Some(item) = decoder.next_item().map_err(FileError::Body)? {
             take(item)?;
         }
+
         // The last chunk also contains the first bytes after the body.
         let rest = if decoder.is_done() { decoder.rest() } else { &[] };
         sum.write(&chunk[..len - rest.len()]);
@@ -150,27 +154,40 @@ pub fn read_snapshot(
             break rest.to_vec();
         }
     };
+
     source.take(CHUNK_LEN as u64).read_to_end(&mut tail)?;
-    let at = HEADER_LEN as u64 + decoder.decoded_bytes();
-    let mut reader = Reader::new(&tail);
-    check_seal(&mut reader, &mut sum, at)?;
-    let rest = reader.rest();
+    let body_end = HEADER_LEN as u64 + decoder.decoded_bytes();
+    read_trailer(&tail, sum, body_end)
+}
+
+/// Checks the seals after a snapshot's body, which ends at the offset `body_end`. Returns the digest between them.
+fn read_trailer(tail: &[u8], mut sum: Adler32, body_end: u64) -> Result<Option<RecordedDigest>, FileError> {
+    let mut reader = Reader::new(tail);
+    check_seal(&mut reader, &mut sum, body_end)?;
+
     // ZooKeeper 3.9 may omit the digest section and still write the last-zxid section.
-    if rest.len() < DIGEST_LEN + SEAL_LEN || rest.len() == LAST_LEN + SEAL_LEN {
+    let rest = reader.rest();
+    if rest.len() < DIGEST_LEN + SEAL_LEN || rest.len() == LAST_ZXID_SECTION_LEN {
         return Ok(None);
     }
+
     sum.write(&rest[..DIGEST_LEN]);
     let zxid = reader.i64()?;
     let version = reader.i32()?;
     let digest = reader.i64()?;
-    check_seal(&mut reader, &mut sum, at + (SEAL_LEN + DIGEST_LEN) as u64)?;
-    let is_known = version == DIGEST_VERSION && zxid != 0;
-    Ok(is_known.then(|| RecordedDigest {
+    let digest_end = body_end + (SEAL_LEN + DIGEST_LEN) as u64;
+    check_seal(&mut reader, &mut sum, digest_end)?;
+
+    if version != DIGEST_VERSION || zxid == 0 {
+        return Ok(None);
+    }
+    Ok(Some(RecordedDigest {
         zxid: Zxid::from_wire(zxid),
         digest: digest.cast_unsigned(),
     }))
 }
 
+/// Reads a seal, and checks that it holds the checksum of everything before it.
 fn check_seal(reader: &mut Reader<'_>, sum: &mut Adler32, offset_bytes: u64) -> Result<(), FileError> {
     let seal = reader.rest().get(..SEAL_LEN).ok_or(FileError::Truncated)?;
     let expected = i64::from(sum.finish());
@@ -214,8 +231,8 @@ impl<W: Write> SnapshotFile<W> {
     ///
     /// # Errors
     /// The write fails.
-    pub fn finish(mut self, noted: Option<RecordedDigest>) -> io::Result<W> {
-        self.end_body(noted)?;
+    pub fn finish(mut self, recorded: Option<RecordedDigest>) -> io::Result<W> {
+        self.end_body(recorded)?;
         Ok(self.target)
     }
 
@@ -224,21 +241,22 @@ impl<W: Write> SnapshotFile<W> {
     ///
     /// # Errors
     /// The write fails.
-    pub fn finish_with_zxid(mut self, noted: Option<RecordedDigest>, last: Zxid) -> io::Result<W> {
-        self.end_body(noted)?;
+    pub fn finish_with_zxid(mut self, recorded: Option<RecordedDigest>, last: Zxid) -> io::Result<W> {
+        self.end_body(recorded)?;
         self.write(&last.to_wire().to_be_bytes())?;
         self.seal()?;
         Ok(self.target)
     }
 
-    fn end_body(&mut self, noted: Option<RecordedDigest>) -> io::Result<()> {
+    fn end_body(&mut self, recorded: Option<RecordedDigest>) -> io::Result<()> {
         self.seal()?;
-        let Some(noted) = noted else { return Ok(()) };
+        let Some(recorded) = recorded else { return Ok(()) };
+
         let mut section = Vec::new();
         let mut writer = Writer::new(&mut section);
-        writer.i64(noted.zxid.to_wire());
+        writer.i64(recorded.zxid.to_wire());
         writer.i32(DIGEST_VERSION);
-        writer.i64(noted.digest.cast_signed());
+        writer.i64(recorded.digest.cast_signed());
         self.write(&section)?;
         self.seal()
     }
@@ -270,12 +288,16 @@ pub fn log_header() -> [u8; HEADER_LEN] {
 
 /// Appends a log entry with its checksum, length and end marker.
 pub fn push_log_entry(entry: &[u8], out: &mut Vec<u8>) {
+    let mut writer = Writer::new(out);
+    writer.i64(entry_checksum(entry));
+    writer.buffer(Some(entry));
+    writer.u8(ENTRY_END);
+}
+
+fn entry_checksum(entry: &[u8]) -> i64 {
     let mut sum = Adler32::new();
     sum.write(entry);
-    let mut writer = Writer::new(out);
-    writer.i64(i64::from(sum.finish()));
-    writer.buffer(Some(entry));
-    out.push(ENTRY_END);
+    i64::from(sum.finish())
 }
 
 /// Reads a ZooKeeper log file entry by entry.
@@ -313,8 +335,11 @@ impl<R: Read> LogFile<R> {
     /// # Errors
     /// A completely written entry is corrupt.
     pub fn next_entry(&mut self) -> Result<Option<&[u8]>, FileError> {
-        let mut head = Vec::with_capacity(12);
-        self.source.by_ref().take(12).read_to_end(&mut head)?;
+        let mut head = Vec::with_capacity(ENTRY_HEAD_LEN);
+        self.source
+            .by_ref()
+            .take(ENTRY_HEAD_LEN as u64)
+            .read_to_end(&mut head)?;
         let mut reader = Reader::new(&head);
         let (Ok(sum), Ok(len)) = (reader.i64(), reader.i32()) else {
             self.is_torn = head.iter().any(|&byte| byte != 0);
@@ -323,18 +348,23 @@ impl<R: Read> LogFile<R> {
         if len == 0 {
             return Ok(None);
         }
+
         let offset_bytes = self.offset_bytes;
-        let len = usize::try_from(len).ok().filter(|&len| len <= ENTRY_LEN_MAX);
-        let len = len.ok_or(FileError::Checksum { offset_bytes })?;
+        let len = match usize::try_from(len) {
+            Ok(len) if len <= ENTRY_LEN_MAX => len,
+            _ => return Err(FileError::Checksum { offset_bytes }),
+        };
+
         self.entry.clear();
         self.source.by_ref().take(len as u64 + 1).read_to_end(&mut self.entry)?;
-        if self.entry.len() <= len || self.entry.pop() != Some(ENTRY_END) {
+        let is_complete = self.entry.get(len) == Some(&ENTRY_END);
+        if !is_complete {
             self.is_torn = true;
             return Ok(None);
         }
-        let mut found = Adler32::new();
-        found.write(&self.entry);
-        if i64::from(found.finish()) != sum {
+        self.entry.truncate(len);
+
+        if entry_checksum(&self.entry) != sum {
             return Err(FileError::Checksum { offset_bytes });
         }
         self.offset_bytes += (head.len() + len + 1) as u64;
@@ -367,21 +397,25 @@ mod tests {
 
     fn read(file: &[u8]) -> Result<(usize, Option<RecordedDigest>), FileError> {
         let mut nodes = 0;
-        let noted = read_snapshot(file, |item| {
-            nodes += usize::from(matches!(item, Item::Node { .. }));
+        let recorded = read_snapshot(file, |item| {
+            if let Item::Node { .. } = item {
+                nodes += 1;
+            }
             Ok(())
         })?;
-        Ok((nodes, noted))
+        Ok((nodes, recorded))
     }
 
     #[test]
     fn captured_snapshots_load_and_corruption_is_detected() {
         for file in testdata::snapshots() {
-            let (nodes, noted) = read(&file).unwrap();
+            let (nodes, recorded) = read(&file).unwrap();
+            assert!(nodes > 5, "{recorded:?}");
             assert!(
-                nodes > 5 && noted.is_some_and(|noted| noted.zxid == Zxid::from_wire(0x1_0000_0010)),
-                "{noted:?}"
+                recorded.is_some_and(|recorded| recorded.zxid == Zxid::from_wire(0x1_0000_0010)),
+                "{recorded:?}"
             );
+
             for at in [17, 200, file.len() / 2] {
                 let mut damaged = file.clone();
                 damaged[at] ^= 1;
@@ -394,9 +428,12 @@ mod tests {
     /// ZooKeeper 3.4 and 3.5 write snapshots this way.
     #[test]
     fn a_snapshot_may_end_with_its_first_seal() {
-        for (file, behind) in testdata::snapshots().iter().zip([33, 54]) {
-            let (nodes, noted) = read(&file[..file.len() - behind]).unwrap();
-            assert!(nodes > 5 && noted.is_none());
+        let digest_section_len = DIGEST_LEN + SEAL_LEN;
+        let trailer_lens = [digest_section_len, digest_section_len + LAST_ZXID_SECTION_LEN];
+        for (file, trailer_len) in testdata::snapshots().iter().zip(trailer_lens) {
+            let (nodes, recorded) = read(&file[..file.len() - trailer_len]).unwrap();
+            assert!(nodes > 5);
+            assert!(recorded.is_none());
         }
     }
 
@@ -412,8 +449,9 @@ mod tests {
             (entries, log.is_torn)
         };
         let all = testdata::log_entries();
+
         assert_eq!(entries(&file), (all.clone(), false));
-        let len: usize = HEADER_LEN + all.iter().map(|entry| entry.len() + 13).sum::<usize>();
+        let len: usize = HEADER_LEN + all.iter().map(|entry| ENTRY_HEAD_LEN + entry.len() + 1).sum::<usize>();
         for cut in [1, 5, all[all.len() - 1].len()] {
             assert_eq!(
                 entries(&file[..len - cut]),
@@ -421,6 +459,7 @@ mod tests {
                 "{cut} bytes are missing"
             );
         }
+
         let mut damaged = file.clone();
         damaged[40] ^= 1;
         assert!(matches!(

@@ -15,13 +15,16 @@ const RECONFIG: i32 = 16;
 /// Returns the configuration in `entry`, if it is a reconfig transaction.
 pub fn read_config(entry: &[u8]) -> Option<EnsembleConfig> {
     // This runs for every proposal and almost none is a reconfig, so check the type before decoding.
-    if entry.get(TYPE_AT..)?.first_chunk() != Some(&RECONFIG.to_be_bytes()) {
+    let txn_type = i32::from_be_bytes(*entry.get(TYPE_AT..)?.first_chunk()?);
+    if txn_type != RECONFIG {
         return None;
     }
+
     let TxnOp::Reconfig(set) = txn::decode(entry, None).ok()?.op else {
         return None;
     };
-    EnsembleConfig::parse(str::from_utf8(set.data.as_deref()?).ok()?).ok()
+    let text = str::from_utf8(set.data.as_deref()?).ok()?;
+    EnsembleConfig::parse(text).ok()
 }
 
 #[cfg(test)]
@@ -35,6 +38,7 @@ mod tests {
             .into_iter()
             .find(|(name, _)| *name == "q15_PROPOSAL_reconfig")
             .unwrap();
+
         // Skip the packet's type, zxid and data length.
         let entry = &packet[16..];
         let config = read_config(entry).unwrap();

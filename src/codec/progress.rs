@@ -13,7 +13,7 @@ pub struct ProgressReader {
     file: File,
     path: PathBuf,
     len: u64,
-    read: u64,
+    read_bytes: u64,
     last_logged: Instant,
 }
 
@@ -28,7 +28,7 @@ impl ProgressReader {
             len: file.metadata()?.len(),
             file,
             path: path.to_owned(),
-            read: 0,
+            read_bytes: 0,
             last_logged: Instant::now(),
         })
     }
@@ -37,10 +37,10 @@ impl ProgressReader {
 impl Read for ProgressReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let len = self.file.read(buffer)?;
-        self.read += len as u64;
+        self.read_bytes += len as u64;
         if self.last_logged.elapsed() >= LOG_INTERVAL {
             self.last_logged = Instant::now();
-            let percent = (self.read * 100).checked_div(self.len).unwrap_or(100).min(100);
+            let percent = (self.read_bytes * 100).checked_div(self.len).unwrap_or(100).min(100);
             tracing::info!("reading {}: {percent} %", self.path.display());
         }
         Ok(len)

@@ -1,12 +1,10 @@
 //! Converts a client's write request to the tree's request type.
 //!
-//! A frame is first decoded to `net::record::Request`, which owns any strings that were not valid UTF-8. [`to_tree`]
+//! A frame is first decoded to `proto::record::Request`, which owns any strings that were not valid UTF-8. [`to_tree`]
 //! borrows from that.
 //!
 //! Invariant: nothing is validated here. Flags, nulls and versions reach `prep` as they were sent, including values
 //! that make ZooKeeper fail to decode a multi.
-
-use std::borrow::Cow;
 
 use proto::error::DecodeError;
 use proto::jute::{Record, decode};
@@ -42,11 +40,11 @@ pub fn to_tree<'r>(request: &'r wire::Request<'_>) -> Option<Request<'r>> {
     })
 }
 
-/// Decodes one of ClickHouse Keeper's writes as a multi, and passes it to `act`.
-pub fn with_keeper_write<R>(op: KeeperOp, body: &[u8], act: impl FnOnce(&Request<'_>) -> R) -> R {
+/// Decodes one of ClickHouse Keeper's writes as a multi, and passes it to `handle`.
+pub fn with_keeper_write<R>(op: KeeperOp, body: &[u8], handle: impl FnOnce(&Request<'_>) -> R) -> R {
     match WriteOp::decode_all(op, body) {
-        Ok(writes) => act(&Request::Multi(writes.iter().map(keeper_op).collect())),
-        Err(_) => act(&Request::MultiUndecodable),
+        Ok(writes) => handle(&Request::Multi(writes.iter().map(keeper_op).collect())),
+        Err(_) => handle(&Request::MultiUndecodable),
     }
 }
 
@@ -70,21 +68,13 @@ fn create<'r>(kind: CreateKind, request: &'r CreateRequest<'_>) -> Create<'r> {
 }
 
 fn create_ttl<'r>(request: &'r CreateTtlRequest<'_>) -> Create<'r> {
-    let CreateTtlRequest {
-        path,
-        data,
-        acl,
-        flags,
-        ttl_ms,
-    } = request;
-    let kind = CreateKind::Ttl;
     Create {
-        kind,
-        path: path.as_deref(),
-        data: *data,
-        acl: entries(acl),
-        flags: *flags,
-        ttl: *ttl_ms,
+        kind: CreateKind::Ttl,
+        path: request.path.as_deref(),
+        data: request.data,
+        acl: entries(&request.acl),
+        flags: request.flags,
+        ttl: request.ttl_ms,
     }
 }
 
@@ -134,13 +124,10 @@ fn keeper_op<'r>(op: &'r WriteOp<'_>) -> Request<'r> {
 }
 
 fn entries<'r>(acl: &'r Option<Vec<wire::Acl<'_>>>) -> Option<Vec<AclEntry<'r>>> {
-    fn text<'r>(text: &'r Option<Cow<'_, str>>) -> Option<&'r str> {
-        text.as_deref()
-    }
     let entry = |acl: &'r wire::Acl<'_>| AclEntry {
         perms: acl.perms,
-        scheme: text(&acl.id.scheme),
-        id: text(&acl.id.id),
+        scheme: acl.id.scheme.as_deref(),
+        id: acl.id.id.as_deref(),
     };
     acl.as_ref().map(|entries| entries.iter().map(entry).collect())
 }
@@ -182,18 +169,23 @@ mod tests {
         let Some(Request::Create(create)) = to_tree(&wire) else {
             panic!("no create")
         };
-        assert_eq!(
-            (create.kind, create.path, create.flags, create.ttl),
-            (CreateKind::Ttl, None, 99, 9)
-        );
+
+        assert_eq!(create.kind, CreateKind::Ttl);
+        assert_eq!(create.path, None);
+        assert_eq!(create.flags, 99);
+        assert_eq!(create.ttl, 9);
         assert_eq!(create.acl, None);
+
         let wire = wire::Request::Create2(request(5));
         let Some(Request::Create(create)) = to_tree(&wire) else {
             panic!("no create")
         };
-        assert_eq!((create.kind, create.flags, create.ttl), (CreateKind::Create2, 5, -1));
+        assert_eq!(create.kind, CreateKind::Create2);
+        assert_eq!(create.flags, 5);
+        assert_eq!(create.ttl, NO_TTL);
+
         let anyone = AclEntry {
-            perms: 31,
+            perms: tree::acl::perms::ALL,
             scheme: Some("world"),
             id: Some("anyone"),
         };

@@ -46,17 +46,21 @@ impl<R: Read> Snappy<R> {
         if head.is_empty() {
             return Ok(false);
         }
+
         let head: [u8; 4] = head.try_into().map_err(|_| io::ErrorKind::UnexpectedEof)?;
         let len = u32::from_be_bytes(head) as usize;
-        let mut compressed = Vec::new();
         if len > BLOCK_LEN_MAX {
             return Err(damaged("a compressed block is too long"));
         }
+
+        let mut compressed = Vec::new();
         self.source.by_ref().take(len as u64).read_to_end(&mut compressed)?;
         if compressed.len() < len {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        if snap::raw::decompress_len(&compressed).map_err(io::Error::other)? > BLOCK_LEN_MAX {
+
+        let decompressed_len = snap::raw::decompress_len(&compressed).map_err(io::Error::other)?;
+        if decompressed_len > BLOCK_LEN_MAX {
             return Err(damaged("a decompressed block is too long"));
         }
         self.block = self.raw.decompress_vec(&compressed).map_err(io::Error::other)?;
@@ -124,6 +128,7 @@ mod tests {
             read(b"ZKSN and some more bytes").unwrap_err().kind(),
             io::ErrorKind::InvalidData
         );
+
         let mut long = compressed(&[]);
         long.extend_from_slice(&u32::MAX.to_be_bytes());
         assert_eq!(read(&long).unwrap_err().kind(), io::ErrorKind::InvalidData);

@@ -123,15 +123,15 @@ impl Encoder {
 }
 
 fn encode_stat(stat: &StatPersisted, writer: &mut Writer<'_>) {
-    for value in [stat.czxid, stat.mzxid, stat.ctime, stat.mtime] {
-        writer.i64(value);
-    }
-    for value in [stat.version, stat.cversion, stat.aversion] {
-        writer.i32(value);
-    }
-    for value in [stat.ephemeral_owner, stat.pzxid] {
-        writer.i64(value);
-    }
+    writer.i64(stat.czxid);
+    writer.i64(stat.mzxid);
+    writer.i64(stat.ctime);
+    writer.i64(stat.mtime);
+    writer.i32(stat.version);
+    writer.i32(stat.cversion);
+    writer.i32(stat.aversion);
+    writer.i64(stat.ephemeral_owner);
+    writer.i64(stat.pzxid);
 }
 
 fn decode_stat(reader: &mut Reader<'_>) -> Result<StatPersisted, DecodeError> {
@@ -213,7 +213,8 @@ pub fn check_signature(bytes: &[u8]) -> Result<Option<usize>, SnapshotError> {
     if !SIGNATURE.starts_with(seen) {
         return Err(SnapshotError::Unsigned);
     }
-    Ok((seen.len() == SIGNATURE.len()).then_some(SIGNATURE.len()))
+    let is_complete = seen.len() == SIGNATURE.len();
+    Ok(is_complete.then_some(SIGNATURE.len()))
 }
 
 /// The part of the body that the decoder expects next.
@@ -275,6 +276,7 @@ impl Decoder {
         if self.buffer.len() < self.wanted_len {
             return Ok(None);
         }
+
         let pending = &self.buffer[self.head..];
         let mut reader = Reader::new(pending);
         let offset_bytes = self.decoded_bytes();
@@ -300,7 +302,7 @@ impl Decoder {
         }
     }
 
-    /// Whether `End` has been reached.
+    /// Returns whether `End` has been reached.
     pub fn is_done(&self) -> bool {
         self.section == Section::Done
     }
@@ -319,16 +321,15 @@ impl Decoder {
 /// Decodes one item. Also returns the section that comes next.
 fn decode_item<'a>(section: Section, reader: &mut Reader<'a>) -> Result<(Option<Item<'a>>, Section), DecodeError> {
     // A count is not an item, so continue with the first item. If the count is zero, continue with the next section.
-    let section = match section {
-        Section::SessionCount => Section::Sessions {
-            left: reader.count()?.unwrap_or(0),
-        },
-        Section::AclCount => Section::Acls {
-            left: reader.count()?.unwrap_or(0),
-        },
-        section => section,
-    };
     match section {
+        Section::SessionCount => {
+            let left = reader.count()?.unwrap_or(0);
+            decode_item(Section::Sessions { left }, reader)
+        }
+        Section::AclCount => {
+            let left = reader.count()?.unwrap_or(0);
+            decode_item(Section::Acls { left }, reader)
+        }
         Section::Sessions { left: 0 } => decode_item(Section::AclCount, reader),
         Section::Acls { left: 0 } => decode_item(Section::Nodes, reader),
         Section::Sessions { left } => {
@@ -345,22 +346,21 @@ fn decode_item<'a>(section: Section, reader: &mut Reader<'a>) -> Result<(Option<
             };
             Ok((Some(item), Section::Acls { left: left - 1 }))
         }
-        Section::Nodes => match reader.string()?.ok_or(DecodeError::Null)? {
-            path if path == END_PATH => Ok((Some(Item::End), Section::Done)),
-            path => {
-                let data = reader.buffer()?;
-                let acl_key = reader.i64()?;
-                let item = Item::Node {
-                    path,
-                    data,
-                    acl_key,
-                    stat: decode_stat(reader)?,
-                };
-                Ok((Some(item), Section::Nodes))
+        Section::Nodes => {
+            let path = reader.string()?.ok_or(DecodeError::Null)?;
+            if path == END_PATH {
+                return Ok((Some(Item::End), Section::Done));
             }
-        },
+
+            let item = Item::Node {
+                path,
+                data: reader.buffer()?,
+                acl_key: reader.i64()?,
+                stat: decode_stat(reader)?,
+            };
+            Ok((Some(item), Section::Nodes))
+        }
         Section::Done => Ok((None, Section::Done)),
-        Section::SessionCount | Section::AclCount => unreachable!("counts were replaced above"),
     }
 }
 
@@ -369,35 +369,10 @@ fn decode_item<'a>(section: Section, reader: &mut Reader<'a>) -> Result<(Option<
 /// # Panics
 /// If they do not, which is a bug.
 pub fn fuzz_snapshot(bytes: &[u8]) {
-    /// Re-encodes the decoded items, because they borrow from the decoder and cannot be collected.
-    fn items(bytes: &[u8], step: usize) -> (Vec<u8>, Option<SnapshotError>) {
-        let mut decoder = Decoder::new();
-        let mut seen = Encoder::new(0);
-        for piece in bytes.chunks(step) {
-            decoder.push(piece);
-            loop {
-                match decoder.next_item() {
-                    Ok(None) => break,
-                    Ok(Some(Item::Session { id, timeout_ms })) => seen.session(id, timeout_ms),
-                    Ok(Some(Item::Acl { key, list })) => seen.acl(key, &list),
-                    Ok(Some(Item::Node {
-                        path,
-                        data,
-                        acl_key,
-                        stat,
-                    })) => seen.node(&path, data, acl_key, &stat),
-                    Ok(Some(Item::End)) => seen.end(),
-                    Err(error) => {
-                        seen.end_acl_table();
-                        return (seen.out, Some(error));
-                    }
-                }
-            }
-        }
-        seen.end_acl_table();
-        (seen.out, None)
-    }
-    assert_eq!(items(bytes, bytes.len().max(1)), items(bytes, 7));
+    let at_once = reencode(bytes, bytes.len().max(1));
+    let in_pieces = reencode(bytes, 7);
+    assert_eq!(at_once, in_pieces);
+
     // The loader parses the ACL list with this key, which stores the gaps in the zxids.
     let mut decoder = Decoder::new();
     let mut loader = tree::loader::TreeLoader::new(0, Default::default(), 0);
@@ -407,9 +382,46 @@ pub fn fuzz_snapshot(bytes: &[u8]) {
             loader.acl(i64::MIN, &list);
         }
     }
+
     if let Ok(Some(len)) = check_signature(bytes) {
         assert!(bytes.starts_with(SIGNATURE) && len == SIGNATURE.len());
     }
+}
+
+/// Decodes `bytes` in pieces, up to the first error. Returns the items encoded again, because they borrow from the
+/// decoder and cannot be collected.
+fn reencode(bytes: &[u8], piece_len: usize) -> (Vec<u8>, Result<(), SnapshotError>) {
+    let mut decoder = Decoder::new();
+    let mut encoder = Encoder::new(0);
+    let mut result = Ok(());
+    for piece in bytes.chunks(piece_len) {
+        decoder.push(piece);
+        result = copy_items(&mut decoder, &mut encoder);
+        if result.is_err() {
+            break;
+        }
+    }
+
+    encoder.end_acl_table();
+    (encoder.out, result)
+}
+
+/// Passes all items that are complete from `decoder` to `encoder`.
+fn copy_items(decoder: &mut Decoder, encoder: &mut Encoder) -> Result<(), SnapshotError> {
+    while let Some(item) = decoder.next_item()? {
+        match item {
+            Item::Session { id, timeout_ms } => encoder.session(id, timeout_ms),
+            Item::Acl { key, list } => encoder.acl(key, &list),
+            Item::Node {
+                path,
+                data,
+                acl_key,
+                stat,
+            } => encoder.node(&path, data, acl_key, &stat),
+            Item::End => encoder.end(),
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ fn bytes(hex: &str) -> Vec<u8> {
         .collect()
 }
 
-/// Loads quorum packets by name from the test data of `net`.
+/// Loads quorum packets by name from the test data of `proto`.
 macro_rules! packets {
     ($($file:literal),* $(,)?) => {
         [$(($file, bytes(include_str!(concat!("../../net/proto/testdata/", $file, ".hex"))))),*]
@@ -111,7 +111,7 @@ fn packet_data(hex: &str) -> Vec<u8> {
     reader.buffer().unwrap().unwrap().to_vec()
 }
 
-/// A log file.
+/// Returns a log file written by 3.8.0, with the transactions of [`entries`].
 pub fn log_files() -> [Vec<u8>; 1] {
     captured!["d01_txnlog_380_log.100000001"].map(bytes)
 }

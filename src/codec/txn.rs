@@ -104,11 +104,11 @@ fn encode_op(op: &TxnOp, writer: &mut Writer<'_>) {
     }
 }
 
-/// `None` is the old format, which has no record at all.
+/// Appends the ephemeral paths of a closeSession. `None` is the old format, which has no record at all.
 fn encode_paths(paths: Option<&[Box<str>]>, writer: &mut Writer<'_>) {
     let Some(paths) = paths else { return };
     writer.count(Some(paths.len()));
-    for path in paths.iter() {
+    for path in paths {
         writer.string(Some(path));
     }
 }
@@ -135,10 +135,12 @@ fn encode_multi(ops: &[TxnOp], writer: &mut Writer<'_>) {
     for op in ops {
         assert!(!matches!(op, TxnOp::Multi(_)), "a multi cannot contain a multi");
         writer.i32(op.to_wire());
+
         let length_at = writer.position();
         writer.i32(0);
         encode_op(op, writer);
-        let length = i32::try_from(writer.position() - length_at - 4).expect("an operation is smaller than its frame");
+        let record_at = length_at + size_of::<i32>();
+        let length = i32::try_from(writer.position() - record_at).expect("an operation is smaller than its frame");
         writer.patch_i32(length_at, length);
     }
 }
@@ -189,13 +191,16 @@ fn decode_sub_op(raw: i32, reader: &mut Reader<'_>, frame: Option<&Bytes>) -> Re
 /// digest. It cannot be mistaken for a list of two paths, because such a list is longer than 12 bytes.
 fn decode_paths(reader: &mut Reader<'_>) -> Result<Option<Vec<Box<str>>>, DecodeError> {
     let rest = reader.rest();
-    if rest.is_empty() || (rest.len() == DIGEST_LEN && rest.starts_with(&DIGEST_VERSION.to_be_bytes())) {
+    let is_only_digest = rest.len() == DIGEST_LEN && rest.starts_with(&DIGEST_VERSION.to_be_bytes());
+    if rest.is_empty() || is_only_digest {
         return Ok(None);
     }
+
     let mut paths = Vec::new();
     for _ in 0..reader.count()?.unwrap_or(0) {
         paths.push(string(reader)?);
     }
+
     // The root is never ephemeral, and a list with an empty path could be mistaken for a digest.
     paths.retain(|path| !path.is_empty());
     Ok(Some(paths))
@@ -205,7 +210,12 @@ fn decode_create(kind: CreateKind, reader: &mut Reader<'_>, frame: Option<&Bytes
     let path = string(reader)?;
     let data = reader.buffer()?.map(|data| data_for_txn(frame, data));
     let acl = decode_acl(reader)?;
-    let ephemeral = has_ephemeral_field(kind) && reader.bool()?;
+    let ephemeral = if has_ephemeral_field(kind) {
+        reader.bool()?
+    } else {
+        false
+    };
+
     let parent_cversion = match reader.i32() {
         // The record ends early: CreateTxnV0, written before 3.4.
         Err(DecodeError::Short { .. }) if kind == CreateKind::Create => PARENT_CVERSION_UNKNOWN,
@@ -233,7 +243,7 @@ fn decode_set_data(reader: &mut Reader<'_>, frame: Option<&Bytes>) -> Result<Set
     })
 }
 
-/// Each operation has its own length, so extra bytes after an error code are skipped.
+/// Decodes the operations of a multi. Each has its own length, so extra bytes after an error code are skipped.
 fn decode_multi(reader: &mut Reader<'_>, frame: Option<&Bytes>) -> Result<TxnOp, DecodeError> {
     let mut ops = Vec::new();
     for _ in 0..reader.count()?.unwrap_or(0) {
@@ -259,22 +269,23 @@ pub(super) fn decode_acl(reader: &mut Reader<'_>) -> Result<AclList, DecodeError
         reader.take(open_bytes.len())?;
         return Ok(open.clone());
     }
+
     let Some(entries) = Option::<Vec<wire::Acl<'_>>>::decode(reader)? else {
         return Ok(AclList::open());
     };
-    let entry = |acl: wire::Acl<'_>| match (acl.id.scheme, acl.id.id) {
-        (Some(scheme), Some(id)) => Ok(Acl {
-            perms: acl.perms,
-            scheme: scheme.into(),
-            id: id.into(),
-        }),
-        _ => Err(DecodeError::Null),
-    };
-    entries
-        .into_iter()
-        .map(entry)
-        .collect::<Result<Vec<Acl>, DecodeError>>()
-        .map(AclList::from)
+    let entries: Result<Vec<Acl>, DecodeError> = entries.into_iter().map(to_acl).collect();
+    entries.map(AclList::from)
+}
+
+/// Converts an entry of a stored list, which must have no nulls.
+fn to_acl(entry: wire::Acl<'_>) -> Result<Acl, DecodeError> {
+    let scheme = entry.id.scheme.ok_or(DecodeError::Null)?;
+    let id = entry.id.id.ok_or(DecodeError::Null)?;
+    Ok(Acl {
+        perms: entry.perms,
+        scheme: scheme.into(),
+        id: id.into(),
+    })
 }
 
 fn string(reader: &mut Reader<'_>) -> Result<Box<str>, DecodeError> {

@@ -22,30 +22,32 @@ const ENTRY_END: u8 = b'B';
 pub(super) struct Replay {
     pub tree: Tree,
     /// The last digest that ZooKeeper has recorded, as long as nothing has changed since.
-    pub noted: Option<RecordedDigest>,
+    pub recorded: Option<RecordedDigest>,
     /// The highest zxid that was read, also if the snapshot already had it.
     pub last_logged: Zxid,
     /// Evidence that acknowledged transactions are missing.
-    pub doubts: Vec<String>,
+    pub evidence: Vec<String>,
     /// The last transaction to apply.
     upto: Zxid,
-    txns: u64,
+    txn_count: u64,
     warnings: Vec<String>,
 }
 
+/// Opens a log file for buffered reading, and logs the progress if that takes long.
 pub(super) fn open_log(path: &Path) -> io::Result<impl Read> {
     Ok(BufReader::with_capacity(BUFFER_BYTES, ProgressReader::open(path)?))
 }
 
 impl Replay {
-    pub fn new(tree: Tree, noted: Option<RecordedDigest>, upto: Zxid, warnings: Vec<String>) -> Replay {
+    /// Starts from a snapshot's `tree` and `recorded` digest, with the `warnings` from choosing that snapshot.
+    pub fn new(tree: Tree, recorded: Option<RecordedDigest>, upto: Zxid, warnings: Vec<String>) -> Replay {
         Replay {
             tree,
-            noted,
+            recorded,
             last_logged: Zxid::ZERO,
-            doubts: Vec::new(),
+            evidence: Vec::new(),
             upto,
-            txns: 0,
+            txn_count: 0,
             warnings,
         }
     }
@@ -58,6 +60,7 @@ impl Replay {
             .iter()
             .rposition(|(zxid, _)| *zxid <= base.to_u64().saturating_add(1))
             .unwrap_or(0);
+
         for (number, (_, path)) in files.iter().enumerate().skip(first) {
             let is_last = number + 1 == files.len();
             self.log(path, base, is_last)
@@ -66,104 +69,136 @@ impl Replay {
         Ok(())
     }
 
+    /// Applies the transactions of one file that come after `base`, the snapshot's zxid.
     fn log(&mut self, path: &Path, base: Zxid, is_last: bool) -> Result<(), FileError> {
         let mut log = match LogFile::open(open_log(path)?) {
             // The server was killed before it had written the header.
             Err(FileError::Truncated) if is_last => return Ok(()),
             log => log?,
         };
+
         let name = path.display();
         while let Some(entry) = log.next_entry()? {
             let txn = txn::decode(entry, None)?;
             if txn.zxid > self.upto {
                 return Ok(());
             }
+
             self.last_logged = self.last_logged.max(txn.zxid);
             if txn.zxid <= base {
                 continue;
             }
+
             let last = self.tree.last_zxid();
-            let expected = if txn.zxid.epoch() == last.epoch() {
-                u64::from(last.counter()) + 1
-            } else {
-                1
-            };
-            if txn.zxid > last && u64::from(txn.zxid.counter()) > expected {
-                self.doubts.push(format!(
-                    "transactions between {last} and {} are missing before {name}",
-                    txn.zxid
+            if skips_txns(last, txn.zxid) {
+                let next = txn.zxid;
+                self.evidence.push(format!(
+                    "transactions between {last} and {next} are missing before {name}"
                 ));
             }
             self.apply(&txn);
         }
-        if is_damaged_at(path, log.end())? {
-            self.doubts
-                .push(format!("{name} is damaged at byte {}, before its end", log.end()));
+
+        let end = log.end();
+        if is_damaged_at(path, end)? {
+            self.evidence
+                .push(format!("{name} is damaged at byte {end}, before its end"));
         } else if log.is_torn {
-            self.warnings.push(format!(
-                "{name} ends with a partly written transaction, which is left out"
-            ));
+            let warning = format!("{name} ends with a partly written transaction, which is left out");
+            self.warnings.push(warning);
         }
         Ok(())
     }
 
     fn apply(&mut self, txn: &Txn) {
         self.tree.apply(txn, &mut Effects::without_changes());
-        self.txns += 1;
-        match (txn.digest, &txn.op, self.noted) {
-            // A snapshot may hold parts of what comes later: until then only its own digest counts.
-            (_, _, Some(noted)) if txn.zxid < noted.zxid => {}
-            (Some(digest), ..) => self.noted = Some(RecordedDigest { zxid: txn.zxid, digest }),
-            (None, TxnOp::Error(_), _) => {}
-            (None, ..) => self.noted = None,
+        self.txn_count += 1;
+
+        // A snapshot may hold parts of later transactions. Until the replay has passed them, only its own digest is
+        // valid.
+        if self.recorded.is_some_and(|recorded| txn.zxid < recorded.zxid) {
+            return;
+        }
+
+        let is_error = matches!(txn.op, TxnOp::Error(_));
+        match txn.digest {
+            Some(digest) => self.recorded = Some(RecordedDigest { zxid: txn.zxid, digest }),
+            None if is_error => {}
+            None => self.recorded = None,
         }
     }
 
-    /// Returns the result, with all remaining doubts as warnings.
+    /// Returns the result, with all remaining evidence as warnings. `epochs` are the accepted and the current epoch.
     pub fn finish(self, snapshot: &Path, epochs: [Epoch; 2]) -> ImportedState {
-        let Replay {
-            tree,
-            noted,
-            txns,
-            mut warnings,
-            doubts,
-            ..
-        } = self;
-        warnings.extend(doubts);
+        let tree = self.tree;
+        let mut warnings = self.warnings;
+        warnings.extend(self.evidence);
         if tree.lacks_acls() {
-            let text = "the ACL of some nodes is in a missing transaction: only a super user can access them, and must set a new ACL";
+            let text = "the ACL of some nodes is in a missing transaction: only a super user can access them, and must \
+                        set a new ACL";
             warnings.push(text.to_owned());
         }
+
         let reached = tree.last_zxid();
-        let is_digest_right = noted
-            .filter(|noted| noted.zxid <= reached)
-            .map(|noted| noted.digest == tree.digest());
+        let is_digest_right = match self.recorded {
+            Some(recorded) if recorded.zxid <= reached => Some(recorded.digest == tree.digest()),
+            _ => None,
+        };
+
         // A member that was killed may not have saved its epochs.
-        let epochs = epochs.map(|epoch| epoch.max(reached.epoch()));
-        let epochs = [epochs[0].max(epochs[1]), epochs[1]];
+        let [saved_accepted, saved_current] = epochs;
+        let current = saved_current.max(reached.epoch());
+        let accepted = saved_accepted.max(current);
         ImportedState {
             tree,
             snapshot: snapshot.to_owned(),
-            txns,
+            txns: self.txn_count,
             is_digest_right,
             warnings,
-            epochs,
+            epochs: [accepted, current],
             went_on: None,
             went_on_at_ms: None,
         }
     }
 }
 
+/// Returns whether there must be transactions between `last` and `next`. The first of an epoch has counter 1.
+fn skips_txns(last: Zxid, next: Zxid) -> bool {
+    let expected_counter = if next.epoch() == last.epoch() {
+        u64::from(last.counter()) + 1
+    } else {
+        1
+    };
+    next > last && u64::from(next.counter()) > expected_counter
+}
+
 /// Distinguishes damage from the normal end of a log, which is at most one partly written entry followed by zeros.
 fn is_damaged_at(path: &Path, end: u64) -> io::Result<bool> {
     let mut file = BufReader::with_capacity(BUFFER_BYTES, File::open(path)?);
     file.seek(SeekFrom::Start(end))?;
+
     let mut head = Vec::new();
     file.by_ref().take(ENTRY_HEAD_LEN as u64).read_to_end(&mut head)?;
-    let Ok([.., a, b, c, d]) = <[u8; ENTRY_HEAD_LEN]>::try_from(head) else {
+    let Some(claimed_len) = entry_len(&head) else {
         return Ok(false);
     };
-    let claimed = u64::from(u32::from_be_bytes([a, b, c, d]));
+
+    let Some(last_nonzero) = last_nonzero_offset(&mut file)? else {
+        return Ok(false);
+    };
+    if last_nonzero >= u64::from(claimed_len) {
+        return Ok(true);
+    }
+
+    // A damaged length can cover the entries that follow. `LogFile` has bounded it.
+    let mut covered = Vec::new();
+    file.seek(SeekFrom::Start(end + ENTRY_HEAD_LEN as u64))?;
+    file.take(last_nonzero + 1).read_to_end(&mut covered)?;
+    Ok((0..covered.len()).any(|start| starts_with_entry(&covered[start..])))
+}
+
+/// Reads `file` to its end. Returns how far the last byte other than zero is from the initial position.
+fn last_nonzero_offset(file: &mut impl BufRead) -> io::Result<Option<u64>> {
     let zeros = vec![0; BUFFER_BYTES];
     let mut offset = 0;
     let mut last = None;
@@ -171,30 +206,42 @@ fn is_damaged_at(path: &Path, end: u64) -> io::Result<bool> {
         let chunk = file.fill_buf()?;
         let len = chunk.len();
         if len == 0 {
-            break;
+            return Ok(last);
         }
-        if chunk != &zeros[..len] {
-            last = chunk.iter().rposition(|byte| *byte != 0).map(|at| offset + at as u64);
+
+        // Most of a preallocated file is zeros, and comparing slices is faster than searching.
+        if chunk != &zeros[..len]
+            && let Some(position) = chunk.iter().rposition(|byte| *byte != 0)
+        {
+            last = Some(offset + position as u64);
         }
         offset += len as u64;
         file.consume(len);
     }
-    let Some(last) = last.filter(|last| *last < claimed) else {
-        return Ok(last.is_some());
-    };
-    // A damaged length can cover the entries that follow. `LogFile` has bounded it.
-    let mut covered = Vec::new();
-    file.seek(SeekFrom::Start(end + ENTRY_HEAD_LEN as u64))?;
-    file.take(last + 1).read_to_end(&mut covered)?;
-    Ok((0..covered.len()).any(|at| starts_with_entry(&covered[at..])))
 }
 
-/// Whether `bytes` begin with a complete entry that has a valid checksum.
+/// Returns the length field of the entry at the start of `bytes`, or `None` if its head is incomplete.
+fn entry_len(bytes: &[u8]) -> Option<u32> {
+    let head = bytes.first_chunk::<ENTRY_HEAD_LEN>()?;
+    head.last_chunk().copied().map(u32::from_be_bytes)
+}
+
+/// Returns whether `bytes` begin with a complete entry that has a valid checksum.
 fn starts_with_entry(bytes: &[u8]) -> bool {
-    let [0, 0, 0, 0, _, _, _, _, a, b, c, d, rest @ ..] = bytes else {
+    let Some(len) = entry_len(bytes) else {
         return false;
     };
-    rest.get(u32::from_be_bytes([*a, *b, *c, *d]) as usize) == Some(&ENTRY_END)
-        && LogFile::open(log_header().as_slice().chain(bytes))
-            .is_ok_and(|mut log| matches!(log.next_entry(), Ok(Some(_))))
+
+    // The checksum has 32 bits, and is stored in 64.
+    let may_have_checksum = bytes.starts_with(&[0; 4]);
+    let has_end_marker = bytes[ENTRY_HEAD_LEN..].get(len as usize) == Some(&ENTRY_END);
+    if !may_have_checksum || !has_end_marker {
+        return false;
+    }
+
+    let header = log_header();
+    let Ok(mut log) = LogFile::open(header.as_slice().chain(bytes)) else {
+        return false;
+    };
+    matches!(log.next_entry(), Ok(Some(_)))
 }

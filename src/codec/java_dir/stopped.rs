@@ -14,9 +14,10 @@ use tree::tree::{Tree, TreeOptions};
 
 use super::replay::{Replay, open_log};
 use super::{
-    CURRENT_EPOCH, ImportedState, LOG, SNAPSHOT, UnreadableData, epochs, files, newest_state, unreadable, version_dir,
+    CURRENT_EPOCH, ImportedState, LOG, SNAPSHOT, UnreadableData, epochs, files, newest_snapshot, unreadable,
+    version_dir,
 };
-use crate::java_file::{FileError, LogFile};
+use crate::java_file::{FileError, LogFile, RecordedDigest};
 use crate::txn;
 
 /// Where ZooKeeper's log is expected.
@@ -47,52 +48,91 @@ pub fn read_stopped(
     let log_dir = version_dir(log.path);
     let snapshots = files(&data_dir, SNAPSHOT).map_err(|error| unreadable(&data_dir, error))?;
     let logs = files(&log_dir, LOG).map_err(|error| unreadable(&log_dir, error))?;
-    let (state, warnings) = newest_state(&snapshots, options, Zxid::MAX);
-    let (snapshot, mut replay) = match state {
-        Some((path, tree, noted)) => (path, Replay::new(tree, noted, Zxid::MAX, warnings)),
+
+    let (loaded, warnings) = newest_snapshot(&snapshots, options, Zxid::MAX);
+    let mut evidence = Vec::new();
+    let (snapshot_path, mut replay) = match loaded {
+        Some(snapshot) => {
+            let replay = Replay::new(snapshot.tree, snapshot.recorded, Zxid::MAX, warnings);
+            (snapshot.path, replay)
+        }
         // ZooKeeper 3.4 writes its first snapshot only after tens of thousands of transactions.
-        None if !logs.is_empty() => (
-            Path::new(""),
-            Replay::new(Tree::new(random::bits(), options), None, Zxid::MAX, warnings),
-        ),
+        None if let Some(&(first_zxid, _)) = logs.first() => {
+            if let Some(problem) = without_snapshot(&data_dir, Zxid::from_u64(first_zxid)) {
+                evidence.push(problem);
+            }
+            let empty = Tree::new(random::bits(), options);
+            (Path::new(""), Replay::new(empty, None, Zxid::MAX, warnings))
+        }
         None => return Err(super::no_snapshot(&data_dir, &warnings)),
     };
-    let mut doubts = Vec::new();
-    if snapshot.as_os_str().is_empty() {
-        doubts.extend(without_snapshot(&data_dir, Zxid::from_u64(logs[0].0)));
-    }
+
     let newest_write = newest_write(&replay.tree);
-    doubts.extend(newest_write.and_then(|write| contradiction(&logs, write)));
+    if let Some(write) = newest_write
+        && let Some(problem) = contradiction(&logs, write)
+    {
+        evidence.push(problem);
+    }
+
     // The log is written before the tree changes, so it reaches everything that any snapshot has seen.
-    let named = snapshots.iter().map(|(zxid, _)| Zxid::from_u64(*zxid));
-    let seen = named
-        .chain(replay.noted.map(|noted| noted.zxid))
-        .chain(newest_write.map(|(zxid, _)| zxid));
-    let seen = seen.filter(|zxid| zxid.counter() > 0).max().unwrap_or(Zxid::ZERO);
+    let seen = highest_seen(&snapshots, replay.recorded, newest_write);
     replay.logs(&logs)?;
-    doubts.extend(if logs.is_empty() {
+    let missing_end = if logs.is_empty() {
         no_log(log, seen)
     } else {
         short_log(&logs, replay.last_logged, seen)?
-    });
-    doubts.append(&mut replay.doubts);
-    let mut found = replay.finish(snapshot, epochs(&data_dir)?);
-    if found.is_digest_right == Some(false) {
-        doubts.push("the result does not have the digest that ZooKeeper recorded".to_owned());
+    };
+    if let Some(problem) = missing_end {
+        evidence.push(problem);
     }
-    if let (Some(doubt), false) = (doubts.first(), allow_incomplete) {
-        for warning in found.warnings.iter() {
-            tracing::warn!("{warning}");
-        }
-        let advice = "Acknowledged writes may be missing. Check that DIR is ZooKeeper's dataDir and that --log is its \
-                      dataLogDir, or import another member's files. To import the data as it is, add --allow-incomplete";
-        return Err(unreadable(&log_dir, io::Error::other(format!("{doubt}. {advice}"))));
+    evidence.append(&mut replay.evidence);
+
+    let mut state = replay.finish(snapshot_path, epochs(&data_dir)?);
+    if state.is_digest_right == Some(false) {
+        evidence.push("the result does not have the digest that ZooKeeper recorded".to_owned());
     }
-    found.warnings.append(&mut doubts);
-    Ok(found)
+
+    if !allow_incomplete && let Some(problem) = evidence.first() {
+        return Err(incomplete(&log_dir, problem, &state.warnings));
+    }
+    state.warnings.append(&mut evidence);
+    Ok(state)
 }
 
-/// A log without a snapshot is complete only if it begins with the first transaction ever.
+/// The zxid and the time of a transaction, which together identify it even across ensembles.
+#[derive(Clone, Copy)]
+struct Stamp {
+    zxid: Zxid,
+    time: i64,
+}
+
+/// Logs the `warnings`, and returns the error that refuses an import because of `problem`.
+fn incomplete(log_dir: &Path, problem: &str, warnings: &[String]) -> UnreadableData {
+    for warning in warnings {
+        tracing::warn!("{warning}");
+    }
+
+    let advice = "Acknowledged writes may be missing. Check that DIR is ZooKeeper's dataDir and that --log is its \
+                  dataLogDir, or import another member's files. To import the data as it is, add --allow-incomplete";
+    unreadable(log_dir, io::Error::other(format!("{problem}. {advice}")))
+}
+
+/// Returns the highest zxid in the names of the snapshots, and in the loaded one's digest and nodes.
+fn highest_seen(snapshots: &[(u64, PathBuf)], recorded: Option<RecordedDigest>, newest_write: Option<Stamp>) -> Zxid {
+    let mut seen: Vec<Zxid> = snapshots.iter().map(|(zxid, _)| Zxid::from_u64(*zxid)).collect();
+    if let Some(recorded) = recorded {
+        seen.push(recorded.zxid);
+    }
+    if let Some(write) = newest_write {
+        seen.push(write.zxid);
+    }
+
+    // No transaction has counter 0.
+    seen.retain(|zxid| zxid.counter() > 0);
+    seen.into_iter().max().unwrap_or(Zxid::ZERO)
+}
+
+/// Checks a log without a snapshot, which is complete only if it begins with the first transaction ever.
 fn without_snapshot(data_dir: &Path, first: Zxid) -> Option<String> {
     let dir = data_dir.display();
     match (first.epoch().to_u32(), first.counter()) {
@@ -108,7 +148,7 @@ fn without_snapshot(data_dir: &Path, first: Zxid) -> Option<String> {
 }
 
 /// Returns the zxid and the time of the newest create or setData in a tree.
-fn newest_write(tree: &Tree) -> Option<(Zxid, i64)> {
+fn newest_write(tree: &Tree) -> Option<Stamp> {
     let mut newest = (0, 0);
     let mut levels = vec![tree.get("/")?.children()];
     let mut path = vec![""];
@@ -118,52 +158,66 @@ fn newest_write(tree: &Tree) -> Option<(Zxid, i64)> {
             path.pop();
             continue;
         };
+
         // The servers change their own nodes without transactions.
         if path.len() == 1 && name == "zookeeper" {
             continue;
         }
+
         path.push(name);
         let node = tree.get(&path.join("/"))?;
-        newest = newest.max((node.stat().mzxid, node.stat().mtime));
+        let stat = node.stat();
+        newest = newest.max((stat.mzxid, stat.mtime));
         levels.push(node.children());
     }
-    (newest.0 > 0).then(|| (Zxid::from_wire(newest.0), newest.1))
+
+    let (mzxid, time) = newest;
+    let zxid = Zxid::from_wire(mzxid);
+    (mzxid > 0).then_some(Stamp { zxid, time })
 }
 
 /// Detects the log of another server, also without digests: its transaction with the same zxid has another time.
-fn contradiction(logs: &[(u64, PathBuf)], (zxid, time): (Zxid, i64)) -> Option<String> {
+fn contradiction(logs: &[(u64, PathBuf)], write: Stamp) -> Option<String> {
+    let zxid = write.zxid;
     let (_, path) = logs.iter().rfind(|(first, _)| *first <= zxid.to_u64())?;
+
     // Damage here does not matter if the snapshot covers it, and is reported by the replay otherwise.
-    let logged = last_up_to(path, zxid).ok()??;
-    (logged.0 == zxid && logged.1 != time).then(|| {
-        format!(
-            "{} belongs to other data: its transaction {zxid} is not the snapshot's",
-            path.display()
-        )
-    })
+    let Ok(Some(logged)) = last_up_to(path, zxid) else {
+        return None;
+    };
+    if logged.zxid != zxid || logged.time == write.time {
+        return None;
+    }
+
+    let name = path.display();
+    Some(format!(
+        "{name} belongs to other data: its transaction {zxid} is not the snapshot's"
+    ))
 }
 
-/// A missing log is expected only of a ZooKeeper that has never processed a transaction.
+/// Checks a missing log, which is expected only of a ZooKeeper that has never processed a transaction.
 fn no_log(log: LogDir<'_>, seen: Zxid) -> Option<String> {
-    let other = log
-        .also_searched
-        .map_or_else(String::new, |dir| format!(" or in {}", dir.display()));
+    let other = match log.also_searched {
+        Some(dir) => format!(" or in {}", dir.display()),
+        None => String::new(),
+    };
     let text = format!("there is no transaction log here{other}");
     match seen {
         Zxid::ZERO if log.is_unused => None,
         Zxid::ZERO => Some(text),
-        _ => Some(format!(
-            "{text}, and the snapshot ends at zxid {seen}. {}",
-            after_snapshot_sync(seen)
-        )),
+        _ => {
+            let advice = after_snapshot_sync(seen);
+            Some(format!("{text}, and the snapshot ends at zxid {seen}. {advice}"))
+        }
     }
 }
 
+/// Returns the advice for a log that ends before the snapshot, which has seen the zxid `seen`.
 fn after_snapshot_sync(seen: Zxid) -> String {
     format!(
-        "This is normal for a member that has received a snapshot from its leader and no write since. If ZooKeeper's srvr command \
-         last reported zxid {seen}, the data is complete and --allow-incomplete is safe; or start ZooKeeper, make one write, and \
-         stop it again"
+        "This is normal for a member that has received a snapshot from its leader and no write since. If ZooKeeper's \
+         srvr command last reported zxid {seen}, the data is complete and --allow-incomplete is safe; or start \
+         ZooKeeper, make one write, and stop it again"
     )
 }
 
@@ -174,31 +228,37 @@ fn short_log(logs: &[(u64, PathBuf)], mut last: Zxid, seen: Zxid) -> Result<Opti
         if last > Zxid::ZERO {
             break;
         }
-        last = last_up_to(path, Zxid::MAX)
-            .map_err(|problem| unreadable(path, problem))?
-            .map_or(last, |txn| txn.0);
+        let last_in_file = last_up_to(path, Zxid::MAX).map_err(|problem| unreadable(path, problem))?;
+        if let Some(txn) = last_in_file {
+            last = txn.zxid;
+        }
     }
-    Ok((last < seen).then(|| {
-        format!(
-            "the log ends at zxid {last}, but a snapshot has seen {seen}. {}",
-            after_snapshot_sync(seen)
-        )
-    }))
+
+    if last >= seen {
+        return Ok(None);
+    }
+    let advice = after_snapshot_sync(seen);
+    let problem = format!("the log ends at zxid {last}, but a snapshot has seen {seen}. {advice}");
+    Ok(Some(problem))
 }
 
 /// Returns the zxid and the time of a file's last transaction up to `upto`.
-fn last_up_to(path: &Path, upto: Zxid) -> Result<Option<(Zxid, i64)>, FileError> {
+fn last_up_to(path: &Path, upto: Zxid) -> Result<Option<Stamp>, FileError> {
     let mut log = match LogFile::open(open_log(path)?) {
         Err(FileError::Truncated) => return Ok(None),
         log => log?,
     };
+
     let mut last = None;
     while let Some(entry) = log.next_entry()? {
         let txn = txn::decode(entry, None)?;
         if txn.zxid > upto {
             break;
         }
-        last = Some((txn.zxid, txn.time));
+        last = Some(Stamp {
+            zxid: txn.zxid,
+            time: txn.time,
+        });
     }
     Ok(last)
 }

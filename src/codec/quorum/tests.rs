@@ -1,13 +1,15 @@
 //! Tests with captured packets in both directions, and with invalid packets.
 
-use proto::quorum::{Decoder, Limits};
+use ids::Epoch;
+use zab::message::Hello;
+use zab::origin::{DataOrigin, EnsembleId};
 
 use super::Direction::{FromLeader, FromLearner};
 use super::*;
 use crate::testdata;
 
 fn raw(bytes: &[u8]) -> RawPacket {
-    let decoded = Decoder::new(Limits::from_settings(0xf_ffff, None)).decode(bytes);
+    let decoded = Decoder::new(Limits::from_settings(proto::frame::LEN_MAX_DEFAULT, None)).decode(bytes);
     let (packet, len) = decoded.unwrap().unwrap();
     assert_eq!(len, bytes.len());
     packet
@@ -19,14 +21,23 @@ fn encoded(packet: &PeerPacket) -> Vec<u8> {
     out
 }
 
-fn captured(name: &str) -> PeerPacket {
-    let of = |packets: Vec<(&str, Vec<u8>)>, direction| {
-        let found = packets.into_iter().find(|(packet, _)| packet.starts_with(name));
-        found.map(|(_, bytes)| from_raw(raw(&bytes), direction).unwrap())
-    };
-    of(testdata::from_leader(), FromLeader)
-        .or_else(|| of(testdata::from_learner(), FromLearner))
-        .unwrap()
+/// Decodes the captured packet whose name starts with `prefix`.
+fn captured(prefix: &str) -> PeerPacket {
+    for (packets, direction) in [
+        (testdata::from_leader(), FromLeader),
+        (testdata::from_learner(), FromLearner),
+    ] {
+        if let Some((_, bytes)) = packets.iter().find(|(name, _)| name.starts_with(prefix)) {
+            return from_raw(raw(bytes), direction).unwrap();
+        }
+    }
+    panic!("no capture starts with {prefix}")
+}
+
+#[track_caller]
+fn assert_round_trips(packet: PeerPacket, direction: Direction) {
+    let received = raw(&encoded(&packet));
+    assert_eq!(from_raw(received, direction), Ok(packet));
 }
 
 fn bare(kind: i32) -> RawPacket {
@@ -51,6 +62,7 @@ fn captured_packets_encode_to_their_own_bytes() {
         (testdata::from_leader(), FromLeader),
         (testdata::from_learner(), FromLearner),
     ];
+
     for (packets, direction) in both {
         for (name, bytes) in packets {
             assert_eq!(encoded(&from_raw(raw(&bytes), direction).unwrap()), bytes, "{name}");
@@ -60,72 +72,81 @@ fn captured_packets_encode_to_their_own_bytes() {
 
 #[test]
 fn captured_packets_decode_to_the_expected_values() {
-    let zxid = |raw| Zxid::from_wire(raw);
     let hello = |name| match captured(name) {
         PeerPacket::Zab(Packet::Hello(hello)) => hello,
         other => panic!("{other:?}"),
     };
     let observer = hello("q01");
-    assert_eq!(
-        (observer.sid, observer.is_observer, observer.is_ringkeeper),
-        (Sid::new(5), true, false)
-    );
-    assert_eq!((hello("j01").sid, hello("j01").is_observer), (Sid::new(2), false));
+    assert_eq!(observer.sid, Sid::new(5));
+    assert!(observer.is_observer);
+    assert!(!observer.is_ringkeeper);
+    assert_eq!(hello("j01").sid, Sid::new(2));
+    assert!(!hello("j01").is_observer);
+
     let leader = Packet::LeaderInfo {
         epoch: Epoch::new(1),
         is_ringkeeper: false,
     };
     assert_eq!(captured("q02"), PeerPacket::Zab(leader));
+
     let ack = Packet::AckEpoch {
         last: Zxid::ZERO,
         current_epoch: Some(Epoch::new(0)),
     };
     assert_eq!(captured("j02"), PeerPacket::Zab(ack));
+
     let PeerPacket::Zab(Packet::NewLeader {
         epoch,
         config: Some(config),
     }) = captured("q06")
     else {
-        panic!()
+        panic!("expected NewLeader")
     };
-    assert!(epoch == Epoch::new(1) && config.starts_with("server.1=") && config.ends_with("version=0"));
+
+    assert_eq!(epoch, Epoch::new(1));
+    assert!(config.starts_with("server.1="));
+    assert!(config.ends_with("version=0"));
+
     let session = SessionId::new(0x0200_001a_5be1_0000);
     let pong = PeerPacket::Pong {
-        last: zxid(0x6_0000_0002),
+        last: Zxid::from_wire(0x6_0000_0002),
         touched: vec![(session, 10_000)],
     };
     assert_eq!(captured("j06"), pong);
-    assert_eq!(
-        captured("j08"),
-        PeerPacket::Revalidate {
-            session,
-            timeout_ms: 10_000,
-            moved_after: None
-        }
-    );
+    let expected = PeerPacket::Revalidate {
+        session,
+        timeout_ms: 10_000,
+        moved_after: None,
+    };
+    assert_eq!(captured("j08"), expected);
+
     let designated = Sid::new(4);
     let commit = Packet::CommitAndActivate {
-        zxid: zxid(0x1_0000_0002),
+        zxid: Zxid::from_wire(0x1_0000_0002),
         designated,
     };
     assert_eq!(captured("q16"), PeerPacket::Zab(commit));
+
     let PeerPacket::Request(create) = captured("j1_REQUEST_type_1_") else {
-        panic!()
+        panic!("expected Request")
     };
-    assert_eq!((create.session, create.cxid, create.opcode), (session, Xid::new(1), 1));
+    assert_eq!(create.session, session);
+    assert_eq!(create.cxid, Xid::new(1));
+    assert_eq!(create.opcode, 1);
     assert_eq!(create.identities, Some([Identity::new("ip", "127.0.0.1")].into()));
 }
 
 #[test]
 fn ringkeeper_members_recognise_each_other() {
     let PeerPacket::Zab(Packet::Hello(hello)) = captured("j01") else {
-        panic!()
+        panic!("expected Hello")
     };
-    let ours = PeerPacket::Zab(Packet::Hello(Hello {
+    let ours = Hello {
         is_ringkeeper: true,
-        ..hello.clone()
-    }));
-    assert_eq!(from_raw(raw(&encoded(&ours)), FromLearner), Ok(ours));
+        ..hello
+    };
+    assert_round_trips(PeerPacket::Zab(Packet::Hello(ours.clone())), FromLearner);
+
     let id = EnsembleId::new(u64::MAX - 7);
     for origin in [
         None,
@@ -133,44 +154,38 @@ fn ringkeeper_members_recognise_each_other() {
         Some(DataOrigin::Tentative(id)),
         Some(DataOrigin::Decided(id)),
     ] {
-        let keeper = PeerPacket::Zab(Packet::Hello(Hello {
-            is_ringkeeper: true,
-            origin,
-            ..hello.clone()
-        }));
-        assert_eq!(from_raw(raw(&encoded(&keeper)), FromLearner), Ok(keeper));
+        let hello = Hello { origin, ..ours.clone() };
+        assert_round_trips(PeerPacket::Zab(Packet::Hello(hello)), FromLearner);
     }
-    let leader = PeerPacket::Zab(Packet::LeaderInfo {
+
+    let leader = Packet::LeaderInfo {
         epoch: Epoch::new(7),
         is_ringkeeper: true,
-    });
-    assert_eq!(from_raw(raw(&encoded(&leader)), FromLeader), Ok(leader));
+    };
+    assert_round_trips(PeerPacket::Zab(leader), FromLeader);
 }
 
 #[test]
 fn extension_packets_round_trip() {
     let successor = Sid::new(3);
     let session = SessionId::new(0x0200_001a_5be1_0000);
+    let ensemble = |origin| PeerPacket::Zab(Packet::Ensemble { origin });
     let from_leader = [
         PeerPacket::Zab(Packet::Pause),
         PeerPacket::Zab(Packet::HandOver { successor }),
-        PeerPacket::Zab(Packet::Ensemble {
-            origin: DataOrigin::Unknown,
-        }),
-        PeerPacket::Zab(Packet::Ensemble {
-            origin: DataOrigin::Tentative(EnsembleId::new(9)),
-        }),
-        PeerPacket::Zab(Packet::Ensemble {
-            origin: DataOrigin::Decided(EnsembleId::new(u64::MAX)),
-        }),
+        ensemble(DataOrigin::Unknown),
+        ensemble(DataOrigin::Tentative(EnsembleId::new(9))),
+        ensemble(DataOrigin::Decided(EnsembleId::new(u64::MAX))),
         PeerPacket::Dismiss { session },
         PeerPacket::DigestQuery,
         PeerPacket::Diverged,
         PeerPacket::Probe(successor),
     ];
+
     for packet in from_leader {
-        assert_eq!(from_raw(raw(&encoded(&packet)), FromLeader), Ok(packet));
+        assert_round_trips(packet, FromLeader);
     }
+
     let check = DigestCheck {
         zxid: Zxid::from_u64(9),
         difference: u64::MAX,
@@ -180,13 +195,14 @@ fn extension_packets_round_trip() {
         target: successor,
         is_reached,
     };
+
     for packet in [
         PeerPacket::Zab(Packet::Paused),
         PeerPacket::DigestReport(check),
         probed(true),
         probed(false),
     ] {
-        assert_eq!(from_raw(raw(&encoded(&packet)), FromLearner), Ok(packet));
+        assert_round_trips(packet, FromLearner);
     }
 }
 
@@ -198,13 +214,15 @@ fn a_priority_is_one_number_from_a_learner() {
         data: Some(Bytes::from_static(data)),
         identities: None,
     };
+
     for (priority, data) in [
         (Priority::new(100), &[0, 0, 0, 100][..]),
         (Priority::DRAINING, &[255; 4]),
     ] {
         assert_eq!(raw(&encoded(&PeerPacket::Priority(priority))), with(data));
         assert_eq!(from_raw(with(data), FromLearner), Ok(PeerPacket::Priority(priority)));
-        assert!(from_raw(with(data), FromLeader).is_err() && from_raw(with(&data[1..]), FromLearner).is_err());
+        assert!(from_raw(with(data), FromLeader).is_err());
+        assert!(from_raw(with(&data[1..]), FromLearner).is_err());
     }
 }
 
@@ -217,10 +235,9 @@ fn a_leader_announces_its_extensions_to_ringkeeper_learners() {
             is_ringkeeper,
         }))
     };
-    assert_eq!(
-        announced_capabilities(&raw(&leader(true))),
-        Some(Capabilities(8 | 16 | 32 | 64 | 128))
-    );
+    let extensions = Capabilities(0b1111_1000);
+
+    assert_eq!(announced_capabilities(&raw(&leader(true))), Some(extensions));
     assert_eq!(announced_capabilities(&raw(&leader(false))), None);
     let earlier_build = RawPacket {
         data: Some(Bytes::from_static(b"\0\x01\0\0RNGK\0\0\0\0")),
@@ -231,13 +248,13 @@ fn a_leader_announces_its_extensions_to_ringkeeper_learners() {
 
 #[test]
 fn a_missing_current_epoch_round_trips() {
-    let again = PeerPacket::Zab(Packet::AckEpoch {
+    let ack = PeerPacket::Zab(Packet::AckEpoch {
         last: Zxid::from_wire(9),
         current_epoch: None,
     });
-    let bytes = encoded(&again);
+    let bytes = encoded(&ack);
     assert_eq!(bytes[16..20], [0xff; 4]);
-    assert_eq!(from_raw(raw(&bytes), FromLearner), Ok(again));
+    assert_eq!(from_raw(raw(&bytes), FromLearner), Ok(ack));
 }
 
 /// ZooKeeper's leader drops a learner whose reply to PING has null data.
@@ -264,6 +281,7 @@ fn packets_from_the_wrong_side_are_rejected() {
             "{name}: {outcome:?}"
         );
     }
+
     for (name, bytes) in testdata::from_learner() {
         let outcome = from_raw(raw(&bytes), FromLeader);
         let both_send = ["PING", "REVALIDATE"].iter().any(|word| name.contains(word));
@@ -272,6 +290,7 @@ fn packets_from_the_wrong_side_are_rejected() {
             "{name}: {outcome:?}"
         );
     }
+
     for unknown in [0, 20, -1, i32::MIN] {
         assert_eq!(from_raw(bare(unknown), FromLeader), Err(PacketError::Unknown(unknown)));
     }
@@ -279,36 +298,38 @@ fn packets_from_the_wrong_side_are_rejected() {
 
 #[test]
 fn errors_name_the_invalid_packet() {
-    let line = |raw, direction| from_raw(raw, direction).unwrap_err().to_string();
-    assert_eq!(line(bare(kind::PROPOSAL), FromLeader), "PROPOSAL without data");
+    let error_text = |raw, direction| from_raw(raw, direction).unwrap_err().to_string();
+    assert_eq!(error_text(bare(kind::PROPOSAL), FromLeader), "PROPOSAL without data");
     assert_eq!(
-        line(bare(kind::FOLLOWER_INFO), FromLearner),
+        error_text(bare(kind::FOLLOWER_INFO), FromLearner),
         "FOLLOWERINFO without data"
     );
     assert_eq!(
-        line(with_data(kind::ACK_EPOCH, &[1]), FromLearner),
+        error_text(with_data(kind::ACK_EPOCH, &[1]), FromLearner),
         "ACKEPOCH with malformed data"
     );
     assert_eq!(
-        line(with_data(kind::INFORM, &[0; 31]), FromLeader),
+        error_text(with_data(kind::INFORM, &[0; 31]), FromLeader),
         "INFORM with malformed data"
     );
+
     let other = "PROPOSAL for zxid 0x500000001 that contains transaction 0x0";
-    assert_eq!(line(with_data(kind::PROPOSAL, &[0; 32]), FromLeader), other);
+    assert_eq!(error_text(with_data(kind::PROPOSAL, &[0; 32]), FromLeader), other);
     let old = "FOLLOWERINFO with protocol version 0x1; the minimum is 0x10000";
-    assert_eq!(line(with_data(kind::FOLLOWER_INFO, &[0; 8]), FromLearner), old);
+    assert_eq!(error_text(with_data(kind::FOLLOWER_INFO, &[0; 8]), FromLearner), old);
     assert_eq!(
-        line(bare(kind::REQUEST), FromLeader),
+        error_text(bare(kind::REQUEST), FromLeader),
         "REQUEST from the wrong side of the connection"
     );
+
     let text = "NEWLEADER with a configuration that is not UTF-8";
-    assert_eq!(line(with_data(kind::NEW_LEADER, b"\xff\xff"), FromLeader), text);
+    assert_eq!(error_text(with_data(kind::NEW_LEADER, b"\xff\xff"), FromLeader), text);
 }
 
 #[test]
 fn a_large_payload_is_left_for_the_caller() {
     let PeerPacket::Request(request) = captured("j1_REQUEST_type_1_") else {
-        panic!()
+        panic!("expected Request")
     };
     let body = Bytes::from(vec![7; 10_000]);
     let request = PeerPacket::Request(ForwardedRequest {
@@ -316,9 +337,13 @@ fn a_large_payload_is_left_for_the_caller() {
         ..request
     });
     let mut out = b"before".to_vec();
-    let behind = encode_around(&request, 10_000, &mut out).unwrap();
-    assert_eq!(behind.payload.as_ptr(), body.as_ptr(), "not a copy");
-    assert_eq!([&out[6..], &behind.payload, &behind.tail].concat(), encoded(&request));
+    let remainder = encode_around(&request, 10_000, &mut out).unwrap();
+
+    assert_eq!(remainder.payload.as_ptr(), body.as_ptr(), "not a copy");
+    assert_eq!(
+        [&out[6..], &remainder.payload, &remainder.tail].concat(),
+        encoded(&request)
+    );
     assert_eq!(encode_around(&request, 10_001, &mut out), None);
     assert_eq!(encode_around(&captured("q17"), 1, &mut out).unwrap().tail, [0xff; 4]);
 }

@@ -10,37 +10,25 @@ const FILE_HEADER_LEN: usize = 16;
 fn encode_again(bytes: &[u8], step: usize) -> (Vec<u8>, Vec<u8>) {
     let mut decoder = Decoder::new();
     let mut rest = Vec::new();
-    let mut encoder = Encoder::new(count(bytes));
+    let mut encoder = Encoder::new(session_count(bytes));
     for piece in bytes.chunks(step) {
         if decoder.is_done() {
             rest.extend_from_slice(piece);
             continue;
         }
         decoder.push(piece);
-        while let Some(item) = decoder.next_item().unwrap() {
-            match item {
-                Item::Session { id, timeout_ms } => encoder.session(id, timeout_ms),
-                Item::Acl { key, list } => encoder.acl(key, &list),
-                Item::Node {
-                    path,
-                    data,
-                    acl_key,
-                    stat,
-                } => encoder.node(&path, data, acl_key, &stat),
-                Item::End => rest.extend_from_slice(decoder.rest()),
-            }
-            if decoder.is_done() {
-                break;
-            }
+        copy_items(&mut decoder, &mut encoder).unwrap();
+        if decoder.is_done() {
+            rest.extend_from_slice(decoder.rest());
         }
     }
+
     assert!(decoder.is_done());
-    encoder.end();
     (encoder.bytes().to_vec(), rest)
 }
 
 /// Returns the session count at the start of a body.
-fn count(body: &[u8]) -> usize {
+fn session_count(body: &[u8]) -> usize {
     i32::from_be_bytes(body[..4].try_into().unwrap()).try_into().unwrap()
 }
 
@@ -69,6 +57,7 @@ fn what_follows_the_body_is_left_alone() {
                 break;
             }
         }
+
         assert_eq!(decoder.decoded_bytes(), body.len() as u64);
         assert!(rest.starts_with(decoder.rest()));
     }
@@ -79,11 +68,13 @@ fn a_stream_is_signed() {
     let mut encoder = Encoder::new(0);
     encoder.sign();
     let signed = [encoder.bytes(), b"more"].concat();
-    let signature = &signed[4..];
-    for len in 0..14 {
+    let signature = &signed[size_of::<i32>()..];
+    let signature_len = 14;
+
+    for len in 0..signature_len {
         assert_eq!(check_signature(&signature[..len]), Ok(None));
     }
-    assert_eq!(check_signature(signature), Ok(Some(14)));
+    assert_eq!(check_signature(signature), Ok(Some(signature_len)));
     assert_eq!(check_signature(b"\0\0\0\x0aBenWasThere"), Err(SnapshotError::Unsigned));
     assert_eq!(check_signature(&[1]), Err(SnapshotError::Unsigned));
 }
@@ -111,13 +102,12 @@ fn a_null_path_is_an_error_with_its_offset() {
         decoder.push(&[byte]);
         outcome = decoder.next_item().map(|item| item.map(|_| ()));
     }
-    assert_eq!(
-        outcome,
-        Err(SnapshotError::Damaged {
-            offset_bytes: damaged_at,
-            source: DecodeError::Null
-        })
-    );
+
+    let expected = SnapshotError::Damaged {
+        offset_bytes: damaged_at,
+        source: DecodeError::Null,
+    };
+    assert_eq!(outcome, Err(expected));
 }
 
 #[test]

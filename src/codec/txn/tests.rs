@@ -2,6 +2,13 @@
 
 use super::*;
 use crate::testdata;
+use tree::acl::{AclEntry, Identity, perms};
+use tree::code::Code;
+use tree::owner::OwnerRules;
+use tree::prep::{Prep, PrepContext, PrepSettings};
+use tree::request::{Create, Request};
+use tree::session::SessionState;
+use tree::tree::{Tree, TreeOptions};
 
 fn encoded(txn: &Txn) -> Vec<u8> {
     let mut out = Vec::new();
@@ -18,6 +25,10 @@ fn txn(op: TxnOp, digest: Option<u64>) -> Txn {
         op,
         digest,
     }
+}
+
+fn error(code: Code) -> TxnOp {
+    TxnOp::Error(code.to_i32())
 }
 
 fn create(kind: CreateKind) -> CreateTxn {
@@ -66,24 +77,28 @@ fn captured_records_decode_to_the_expected_operations() {
         TxnOp::Create(create) => create.clone(),
         other => panic!("{other:?}"),
     };
+
     assert_eq!(created(1).acl, AclList::open());
     assert!(created(2).ephemeral);
     assert_eq!(&*created(3).path, "/t/seq-0000000001");
     assert_eq!(created(4).kind, CreateKind::Container);
-    assert_eq!((created(5).kind, created(5).ttl), (CreateKind::Ttl, 600_000));
+    assert_eq!(created(5).kind, CreateKind::Ttl);
+    assert_eq!(created(5).ttl, 600_000);
     assert_eq!(created(6).data, None, "null is not empty");
     assert_eq!(created(8).kind, CreateKind::Create2);
-    assert_eq!(ops[11], TxnOp::Error(-101));
+    assert_eq!(ops[11], error(Code::NoNode));
+
     let TxnOp::Multi(failed) = &ops[13] else {
         panic!("{:?}", ops[13])
     };
-    assert_eq!(failed[1..], [TxnOp::Error(-103), TxnOp::Error(-2)]);
     assert_eq!(
-        ops[15],
-        TxnOp::CloseSession {
-            paths: Some(vec!["/t/m2".into(), "/t/eph".into()])
-        }
+        failed[1..],
+        [error(Code::BadVersion), error(Code::RuntimeInconsistency)]
     );
+    let expected = TxnOp::CloseSession {
+        paths: Some(vec!["/t/m2".into(), "/t/eph".into()]),
+    };
+    assert_eq!(ops[15], expected);
 }
 
 #[test]
@@ -110,7 +125,7 @@ fn every_record_round_trips() {
         version: 1,
     };
     let ops = [
-        TxnOp::Error(-125),
+        error(Code::QuotaExceeded),
         TxnOp::CreateSession { timeout_ms: 4000 },
         TxnOp::CloseSession { paths: None },
         TxnOp::CloseSession { paths: Some(vec![]) },
@@ -127,7 +142,7 @@ fn every_record_round_trips() {
         TxnOp::Reconfig(set()),
         TxnOp::SetAcl {
             path: path(),
-            acl: AclList::anyone(1),
+            acl: AclList::anyone(perms::READ),
             version: 2,
         },
         TxnOp::Multi(vec![]),
@@ -137,10 +152,11 @@ fn every_record_round_trips() {
                 version: 3,
             },
             TxnOp::Create(create(CreateKind::Ttl)),
-            TxnOp::Error(-2),
+            error(Code::RuntimeInconsistency),
             TxnOp::DeleteContainer { path: path() },
         ]),
     ];
+
     for op in ops {
         for digest in [None, Some(0), Some(u64::MAX)] {
             let txn = txn(op.clone(), digest);
@@ -155,13 +171,12 @@ fn a_create_of_an_ancient_log_has_no_parent_cversion() {
     let TxnOp::Create(ancient) = decode(&whole[..whole.len() - 4], None).unwrap().op else {
         panic!("no create")
     };
-    assert_eq!(
-        ancient,
-        CreateTxn {
-            parent_cversion: -1,
-            ..create(CreateKind::Create)
-        }
-    );
+    let expected = CreateTxn {
+        parent_cversion: PARENT_CVERSION_UNKNOWN,
+        ..create(CreateKind::Create)
+    };
+    assert_eq!(ancient, expected);
+
     let whole = encoded(&txn(TxnOp::Create(create(CreateKind::Create2)), None));
     assert!(
         decode(&whole[..whole.len() - 4], None).is_err(),
@@ -175,22 +190,26 @@ fn a_check_alone_and_a_multi_within_a_multi_are_refused() {
         path: "/a".into(),
         version: 1,
     };
-    assert_eq!(decode(&encoded(&txn(check, None)), None), Err(DecodeError::Tag(13)));
+    assert_eq!(
+        decode(&encoded(&txn(check, None)), None),
+        Err(DecodeError::Tag(OpCode::Check.to_wire()))
+    );
+
     let mut entry = encoded(&txn(TxnOp::Multi(vec![]), None));
     let count_at = entry.len() - 4;
     Writer::new(&mut entry).patch_i32(count_at, 1);
     let mut writer = Writer::new(&mut entry);
-    writer.i32(14);
+    writer.i32(OpCode::Multi.to_wire());
     writer.buffer(Some(&[0; 4]));
-    assert_eq!(decode(&entry, None), Err(DecodeError::Tag(14)));
+    assert_eq!(decode(&entry, None), Err(DecodeError::Tag(OpCode::Multi.to_wire())));
 }
 
 #[test]
 fn a_digest_of_another_version_is_ignored() {
-    let mut entry = encoded(&txn(TxnOp::Error(-101), Some(5)));
+    let mut entry = encoded(&txn(error(Code::NoNode), Some(5)));
     let version_at = entry.len() - DIGEST_LEN;
     Writer::new(&mut entry).patch_i32(version_at, 3);
-    assert_eq!(decode(&entry, None), Ok(txn(TxnOp::Error(-101), None)));
+    assert_eq!(decode(&entry, None), Ok(txn(error(Code::NoNode), None)));
 }
 
 #[test]
@@ -217,94 +236,98 @@ fn corrupt_entries_do_not_panic() {
     }
 }
 
-/// The `tree` crate computes the length of a transaction without this crate.
-#[test]
-fn prep_accepts_a_write_exactly_if_its_encoding_is_within_the_limit() {
-    use tree::acl::{AclEntry, Identity};
-    use tree::owner::OwnerRules;
-    use tree::prep::{Prep, PrepContext, PrepSettings};
-    use tree::request::{Create, Request};
-    use tree::session::SessionState;
-    use tree::tree::{Tree, TreeOptions};
+/// Returns a create, a setACL and a multi whose transactions are longer than their requests.
+fn growing_requests() -> [Request<'static>; 3] {
+    const ANY_VERSION: i32 = -1;
+    const NO_TTL: i64 = -1;
+    const SEQUENTIAL: i32 = 2;
+    const CONTAINER: i32 = 4;
+    const WITH_TTL: i32 = 5;
 
-    let acl = || {
-        Some(vec![AclEntry {
-            perms: 31,
-            scheme: Some("auth"),
-            id: None,
-        }])
+    let creator = AclEntry {
+        perms: perms::ALL,
+        scheme: Some("auth"),
+        id: None,
     };
     let create = |kind, path, flags, ttl| {
         Request::Create(Create {
             kind,
             path: Some(path),
             data: Some(b"data"),
-            acl: acl(),
+            acl: Some(vec![creator]),
             flags,
             ttl,
         })
     };
+
+    let set_acl = Request::SetAcl {
+        path: Some("/"),
+        acl: Some(vec![creator]),
+        version: ANY_VERSION,
+    };
     let multi = Request::Multi(vec![
-        create(CreateKind::Container, "/a", 4, -1),
-        create(CreateKind::Create2, "/a/", 2, -1),
-        create(CreateKind::Ttl, "/b", 5, 1000),
+        create(CreateKind::Container, "/a", CONTAINER, NO_TTL),
+        create(CreateKind::Create2, "/a/", SEQUENTIAL, NO_TTL),
+        create(CreateKind::Ttl, "/b", WITH_TTL, 1000),
         Request::SetData {
             path: Some("/b"),
             data: None,
-            version: -1,
+            version: ANY_VERSION,
         },
         Request::Check {
             path: Some("/b"),
-            version: -1,
+            version: ANY_VERSION,
         },
         Request::Delete {
             path: Some("/b"),
-            version: -1,
+            version: ANY_VERSION,
         },
         Request::RemoveRecursive {
             path: Some("/a"),
             limit: 9,
         },
     ]);
-    let set_acl = Request::SetAcl {
-        path: Some("/"),
-        acl: acl(),
-        version: -1,
+    [create(CreateKind::Create, "/a", SEQUENTIAL, NO_TTL), set_acl, multi]
+}
+
+/// Prepares `request` as the first transaction of `tree`, with a limit on its length.
+fn prepare(tree: &Tree, request: &Request<'_>, txn_len_max: usize) -> Txn {
+    let settings = PrepSettings {
+        txn_len_max,
+        ..PrepSettings::default()
     };
-    for request in [create(CreateKind::Create, "/a", 2, -1), set_acl, multi] {
+    let cx = PrepContext {
+        session: SessionId::new(1),
+        standing: SessionState::Open,
+        cxid: Xid::new(1),
+        zxid: Zxid::from_wire(1),
+        time: 0,
+        identities: &[Identity::new("digest", "user:hash")],
+        frame: None,
+        settings: &settings,
+    };
+    Prep::new().prepare(tree, &cx, request)
+}
+
+/// The `tree` crate computes the length of a transaction without this crate.
+#[test]
+fn prep_accepts_a_write_exactly_if_its_encoding_is_within_the_limit() {
+    let owners = OwnerRules {
+        extended_types: true,
+        emulate_353: false,
+    };
+
+    for request in growing_requests() {
         for digest in [false, true] {
-            let tree = Tree::new(
-                7,
-                TreeOptions {
-                    owners: OwnerRules {
-                        extended_types: true,
-                        emulate_353: false,
-                    },
-                    digest,
-                },
-            );
-            let prepare = |txn_len_max| {
-                let cx = PrepContext {
-                    session: SessionId::new(1),
-                    standing: SessionState::Open,
-                    cxid: Xid::new(1),
-                    zxid: Zxid::from_wire(1),
-                    time: 0,
-                    identities: &[Identity::new("digest", "user:hash")],
-                    frame: None,
-                    settings: &PrepSettings {
-                        txn_len_max,
-                        ..PrepSettings::default()
-                    },
-                };
-                Prep::new().prepare(&tree, &cx, &request)
-            };
-            let unlimited = prepare(usize::MAX);
+            let tree = Tree::new(7, TreeOptions { owners, digest });
+            let unlimited = prepare(&tree, &request, usize::MAX);
             let len = encoded(&unlimited).len();
-            assert_eq!(prepare(len), unlimited);
+
+            assert_eq!(prepare(&tree, &request, len), unlimited);
             for limit in len / 2..len {
+                let rejection = prepare(&tree, &request, limit);
                 assert!(
-                    encoded(&prepare(limit)).len() <= limit,
+                    encoded(&rejection).len() <= limit,
                     "a rejection must fit into {limit} bytes too"
                 );
             }
