@@ -30,6 +30,8 @@ pub const ADDRESSES_LEN_MAX: usize = 2048;
 const VERSION_ONE: i64 = -65536;
 /// Protocol version of an initial message that may have several addresses.
 const VERSION_MANY: i64 = -65535;
+/// Length of an initial message's first field: its version, or the sid of a server before 3.5.
+const FIRST_FIELD_LEN: usize = 8;
 /// Bytes of an initial message before its addresses: version, sid, length.
 const INITIAL_HEADER_LEN: usize = 20;
 /// Length of a notification that ends after the round.
@@ -101,43 +103,51 @@ pub enum Initial {
 pub fn split_initial(received: &[u8]) -> Result<Initial, InitialError> {
     let mut reader = Reader::new(received);
     let Ok(first) = reader.i64() else {
-        return Ok(Initial::Partial { total_len: 8 });
+        return Ok(Initial::Partial {
+            total_len: FIRST_FIELD_LEN,
+        });
     };
-    if first >= 0 {
+
+    let is_bare_sid = first >= 0;
+    if is_bare_sid {
+        let message = InitialMessage {
+            sid: first,
+            addresses: Vec::new(),
+        };
         return Ok(Initial::Whole {
-            message: InitialMessage {
-                sid: first,
-                addresses: Vec::new(),
-            },
-            len: 8,
+            message,
+            len: FIRST_FIELD_LEN,
         });
     }
     if !matches!(first, VERSION_ONE | VERSION_MANY) {
         return Err(InitialError::Version(first));
     }
+
     let (Ok(sid), Ok(raw)) = (reader.i64(), reader.i32()) else {
         return Ok(Initial::Partial {
             total_len: INITIAL_HEADER_LEN,
         });
     };
-    let text_len = usize::try_from(raw)
-        .ok()
-        .filter(|len| (1..=ADDRESSES_LEN_MAX).contains(len));
-    let text_len = text_len.ok_or(InitialError::AddressesLen(raw))?;
+
+    let text_len = match usize::try_from(raw) {
+        Ok(len @ 1..=ADDRESSES_LEN_MAX) => len,
+        _ => return Err(InitialError::AddressesLen(raw)),
+    };
+
     let len = INITIAL_HEADER_LEN + text_len;
     let Ok(text) = reader.take(text_len) else {
         return Ok(Initial::Partial { total_len: len });
     };
-    let text = str::from_utf8(text).map_err(|_| InitialError::Address)?;
-    let addresses = text
-        .split('|')
-        .map(address)
-        .collect::<Option<_>>()
-        .ok_or(InitialError::Address)?;
-    Ok(Initial::Whole {
-        message: InitialMessage { sid, addresses },
-        len,
-    })
+
+    let addresses = addresses(text).ok_or(InitialError::Address)?;
+    let message = InitialMessage { sid, addresses };
+    Ok(Initial::Whole { message, len })
+}
+
+/// Parses addresses that are separated by `|`.
+fn addresses(text: &[u8]) -> Option<Vec<ElectionAddress>> {
+    let text = str::from_utf8(text).ok()?;
+    text.split('|').map(address).collect()
 }
 
 /// Parses `host:port`, or `[host]:port` if the host contains colons.
@@ -146,12 +156,26 @@ fn address(text: &str) -> Option<ElectionAddress> {
         Some(inner) => inner.split_once("]:")?,
         None => text.split_once(':')?,
     };
-    let is_number = !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit());
-    let port = port.parse().ok().filter(|_| is_number)?;
-    (!host.is_empty()).then(|| ElectionAddress {
+
+    // Rust's parser would also accept a plus sign.
+    let is_number = port.bytes().all(|byte| byte.is_ascii_digit());
+    if host.is_empty() || !is_number {
+        return None;
+    }
+
+    Some(ElectionAddress {
         host: host.into(),
-        port,
+        port: port.parse().ok()?,
     })
+}
+
+fn format_address(address: &ElectionAddress) -> String {
+    let ElectionAddress { host, port } = address;
+    if host.contains(':') {
+        format!("[{host}]:{port}")
+    } else {
+        format!("{host}:{port}")
+    }
 }
 
 /// Appends an initial message. `has_many` means that multi-address is enabled, so there may be several addresses. The
@@ -160,17 +184,14 @@ fn address(text: &str) -> Option<ElectionAddress> {
 /// # Panics
 /// If there is no address or the addresses are too long. Configuration checks rule that out.
 pub fn encode_initial(message: &InitialMessage, has_many: bool, out: &mut Vec<u8>) {
-    let mut text = String::new();
-    for (at, ElectionAddress { host, port }) in message.addresses.iter().enumerate() {
-        let separator = if at == 0 { "" } else { "|" };
-        let (open, close) = if host.contains(':') { ("[", "]") } else { ("", "") };
-        text.push_str(&format!("{separator}{open}{host}{close}:{port}"));
-    }
+    let addresses: Vec<String> = message.addresses.iter().map(format_address).collect();
+    let text = addresses.join("|");
     assert!(
         (1..=ADDRESSES_LEN_MAX).contains(&text.len()),
         "{} bytes of addresses",
         text.len()
     );
+
     let mut writer = Writer::new(out);
     writer.i64(if has_many { VERSION_MANY } else { VERSION_ONE });
     writer.i64(message.sid);
@@ -225,6 +246,7 @@ pub fn decode_notification(body: &[u8]) -> Result<Notification<'_>, DecodeError>
     let leader = reader.i64()?;
     let zxid = reader.i64()?;
     let round = reader.i64()?;
+
     // The oldest servers send no epoch, so take it from the zxid.
     let epoch = if body.len() == LEN_WITHOUT_EPOCH {
         zxid >> 32
@@ -233,35 +255,44 @@ pub fn decode_notification(body: &[u8]) -> Result<Notification<'_>, DecodeError>
     };
     let has_version = !matches!(body.len(), LEN_WITHOUT_EPOCH | LEN_WITHOUT_VERSION);
     let version = if has_version { reader.i32()? } else { 0 };
-    let mut config = None;
-    let mut capabilities = None;
-    let mut ensemble = None;
-    if version >= VERSION_WITH_CONFIG {
-        let raw = reader.i32()?;
-        let text = reader.take(usize::try_from(raw).map_err(|_| DecodeError::Length(raw))?)?;
-        config = Some(String::from_utf8_lossy(text));
-        capabilities = trailer(&mut reader);
-        let is_named = capabilities.is_some_and(|capabilities| capabilities & NAMES_ENSEMBLE != 0);
-        ensemble = reader.i64().ok().filter(|_| is_named);
-    }
-    Ok(Notification {
+
+    let mut notification = Notification {
         state,
         leader,
         zxid,
         round,
         epoch,
         version,
-        config,
-        capabilities,
-        ensemble,
-    })
+        config: None,
+        capabilities: None,
+        ensemble: None,
+    };
+    if version < VERSION_WITH_CONFIG {
+        return Ok(notification);
+    }
+
+    let raw_len = reader.i32()?;
+    let config_len = usize::try_from(raw_len).map_err(|_| DecodeError::Length(raw_len))?;
+    notification.config = Some(String::from_utf8_lossy(reader.take(config_len)?));
+
+    notification.capabilities = trailer(&mut reader);
+    if notification.capabilities.is_some_and(names_ensemble) {
+        notification.ensemble = reader.i64().ok();
+    }
+    Ok(notification)
+}
+
+fn names_ensemble(capabilities: i32) -> bool {
+    capabilities & NAMES_ENSEMBLE != 0
 }
 
 /// Reads the capabilities that a Ringkeeper server sends after the configuration. Other trailing bytes are ignored, as
 /// in Java.
 fn trailer(reader: &mut Reader<'_>) -> Option<i32> {
-    let is_ours = reader.i32().ok()? == MAGIC;
-    reader.i32().ok().filter(|_| is_ours)
+    if reader.i32() != Ok(MAGIC) {
+        return None;
+    }
+    reader.i32().ok()
 }
 
 /// Appends a notification with its length prefix. From version 2 on, a missing configuration is encoded as an empty
@@ -271,20 +302,24 @@ fn trailer(reader: &mut Reader<'_>) -> Option<i32> {
 /// If the result exceeds `NOTIFICATION_LEN_MAX`. Configurations are shorter than that.
 pub fn encode_notification(notification: &Notification<'_>, out: &mut Vec<u8>) {
     let mut writer = Writer::new(out);
-    let at = writer.position();
+    let length_at = writer.position();
     writer.i32(0);
+
     writer.i32(notification.state);
     writer.i64(notification.leader);
     writer.i64(notification.zxid);
     writer.i64(notification.round);
     writer.i64(notification.epoch);
     writer.i32(notification.version);
+
     if notification.version >= VERSION_WITH_CONFIG {
         writer.string(Some(notification.config.as_deref().unwrap_or_default()));
         if let Some(capabilities) = notification.capabilities {
             writer.i32(MAGIC);
             writer.i32(capabilities);
-            if let Some(ensemble) = notification.ensemble.filter(|_| capabilities & NAMES_ENSEMBLE != 0) {
+            if names_ensemble(capabilities)
+                && let Some(ensemble) = notification.ensemble
+            {
                 writer.i64(ensemble);
             }
         }
@@ -292,9 +327,10 @@ pub fn encode_notification(notification: &Notification<'_>, out: &mut Vec<u8>) {
         // Pad, because the receiver ignores the version of a 40-byte notification.
         writer.i32(0);
     }
-    let len = writer.position() - at - frame::HEADER_LEN;
+
+    let len = writer.position() - length_at - frame::HEADER_LEN;
     assert!(len <= NOTIFICATION_LEN_MAX, "a notification of {len} bytes");
-    writer.patch_i32(at, len as i32);
+    writer.patch_i32(length_at, len as i32);
 }
 
 /// Fuzz target: parses `bytes` as a single notification, and as a stream of an initial message followed by
@@ -310,333 +346,34 @@ pub fn fuzz_election(bytes: &[u8]) {
     if !message.addresses.is_empty() {
         let mut again = Vec::new();
         encode_initial(&message, true, &mut again);
-        assert_eq!(
-            split_initial(&again),
-            Ok(Initial::Whole {
-                message,
-                len: again.len()
-            })
-        );
+        let len = again.len();
+        assert_eq!(split_initial(&again), Ok(Initial::Whole { message, len }));
     }
+
     let mut rest = &bytes[len..];
     while let Ok(Split::Frame { body_len }) = split_notification(rest) {
-        let (frame, behind) = rest.split_at(frame::HEADER_LEN + body_len);
+        let (frame, after) = rest.split_at(frame::HEADER_LEN + body_len);
         fuzz_body(&frame[frame::HEADER_LEN..]);
-        rest = behind;
+        rest = after;
     }
 }
 
 fn fuzz_body(body: &[u8]) {
     // Invalid UTF-8 grows when it is replaced, so only re-encode bodies that are well below the limit.
-    let Some(notification) = decode_notification(body)
-        .ok()
-        .filter(|_| body.len() < NOTIFICATION_LEN_MAX / 4)
-    else {
+    if body.len() >= NOTIFICATION_LEN_MAX / 4 {
+        return;
+    }
+    let Ok(notification) = decode_notification(body) else {
         return;
     };
+
     let mut again = Vec::new();
     encode_notification(&notification, &mut again);
-    assert_eq!(
-        split_notification(&again),
-        Ok(Split::Frame {
-            body_len: again.len() - frame::HEADER_LEN
-        })
-    );
-    assert_eq!(
-        decode_notification(&again[frame::HEADER_LEN..]).as_ref(),
-        Ok(&notification)
-    );
+
+    let body = &again[frame::HEADER_LEN..];
+    assert_eq!(split_notification(&again), Ok(Split::Frame { body_len: body.len() }));
+    assert_eq!(decode_notification(body).as_ref(), Ok(&notification));
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Loads one line of hex captured from a ZooKeeper 3.8.0 ensemble with servers 1 to 6, where 5 is an observer.
-    /// Servers 1, 5 and 6 were simulated by a script. The election ports are 32031 to 32036.
-    macro_rules! captured {
-        ($file:literal) => {
-            bytes(include_str!(concat!("testdata/", $file, ".hex")))
-        };
-    }
-
-    fn bytes(hex: &str) -> Vec<u8> {
-        let digits = hex.trim().as_bytes();
-        digits
-            .chunks(2)
-            .map(|pair| u8::from_str_radix(str::from_utf8(pair).unwrap(), 16).unwrap())
-            .collect()
-    }
-
-    fn at(host: &str, port: u16) -> ElectionAddress {
-        ElectionAddress {
-            host: host.into(),
-            port,
-        }
-    }
-
-    fn initial(sid: i64, addresses: &[ElectionAddress]) -> InitialMessage {
-        InitialMessage {
-            sid,
-            addresses: addresses.to_vec(),
-        }
-    }
-
-    fn encoded_initial(message: &InitialMessage, has_many: bool) -> Vec<u8> {
-        let mut out = Vec::new();
-        encode_initial(message, has_many, &mut out);
-        out
-    }
-
-    fn encoded(notification: &Notification<'_>) -> Vec<u8> {
-        let mut out = Vec::new();
-        encode_notification(notification, &mut out);
-        out
-    }
-
-    /// The configuration that all six servers sent.
-    fn config_of_six() -> String {
-        let line = |sid| {
-            let role = if sid == 5 { "observer" } else { "participant" };
-            format!("server.{sid}=127.0.0.1:3202{sid}:3203{sid}:{role}\n")
-        };
-        (1..=6).map(line).collect::<String>() + "version=0"
-    }
-
-    fn notification() -> Notification<'static> {
-        let config = Some("version=0".into());
-        Notification {
-            state: 0,
-            leader: 3,
-            zxid: 0x2_0000_0007,
-            round: 4,
-            epoch: 2,
-            version: 2,
-            config,
-            capabilities: None,
-            ensemble: None,
-        }
-    }
-
-    /// Encodes the body of a notification, truncated or zero-padded to `len` bytes.
-    fn resized(notification: &Notification<'_>, len: usize) -> Vec<u8> {
-        let mut body = encoded(notification).split_off(frame::HEADER_LEN);
-        body.resize(len, 0);
-        body
-    }
-
-    #[test]
-    fn captured_initial_messages_round_trip() {
-        // Server 5 (with one address and with two), and server 2 dialling back after server 1 connected to it.
-        let five = initial(5, &[at("127.0.0.1", 32035)]);
-        let five_twice = initial(5, &[at("127.0.0.1", 32035), at("127.0.0.2", 32035)]);
-        let two = initial(2, &[at("127.0.0.1", 32032)]);
-        for (bytes, message, has_many) in [
-            (captured!("e01_initial_v1_sid5"), five, false),
-            (captured!("e02_initial_v2_sid5_two_addrs"), five_twice, true),
-            (captured!("e06_initial_v1_dialback_from_sid2"), two, false),
-        ] {
-            assert_eq!(encoded_initial(&message, has_many), bytes);
-            let len = bytes.len();
-            assert_eq!(
-                split_initial(&[&bytes[..], b"more"].concat()),
-                Ok(Initial::Whole { message, len })
-            );
-            for cut in 0..len {
-                let Ok(Initial::Partial { total_len }) = split_initial(&bytes[..cut]) else {
-                    panic!("truncated at {cut}")
-                };
-                assert!(cut < total_len && total_len <= len);
-            }
-        }
-    }
-
-    #[test]
-    fn captured_notifications_round_trip() {
-        // An observer is looking for a leader. A follower and the leader (server 4) respond.
-        let min = i64::MIN;
-        let looking = Notification {
-            state: 0,
-            leader: min,
-            zxid: min,
-            round: 1,
-            epoch: min,
-            version: 2,
-            config: Some("version=0".into()),
-            capabilities: None,
-            ensemble: None,
-        };
-        let following = Notification {
-            state: 1,
-            leader: 4,
-            zxid: 0,
-            epoch: 1,
-            config: Some(config_of_six().into()),
-            ..looking.clone()
-        };
-        let leading = Notification {
-            state: 2,
-            ..following.clone()
-        };
-        for (bytes, expected) in [
-            (captured!("e03_notification_looking_from_observer"), looking),
-            (captured!("e04_notification_following_reply"), following),
-            (captured!("e05_notification_leading_reply"), leading),
-        ] {
-            let body = &bytes[frame::HEADER_LEN..];
-            assert_eq!(split_notification(&bytes), Ok(Split::Frame { body_len: body.len() }));
-            assert_eq!(decode_notification(body), Ok(expected.clone()));
-            assert_eq!(encoded(&expected), bytes);
-        }
-    }
-
-    #[test]
-    fn a_first_number_that_is_not_negative_is_the_sid_of_an_old_server() {
-        let bytes = [&7i64.to_be_bytes()[..], &[0; 4]].concat();
-        assert_eq!(
-            split_initial(&bytes),
-            Ok(Initial::Whole {
-                message: initial(7, &[]),
-                len: 8
-            })
-        );
-    }
-
-    #[test]
-    fn invalid_initial_messages_are_rejected() {
-        let with = |len: i32, text: &[u8]| {
-            let header = [&VERSION_MANY.to_be_bytes()[..], &1i64.to_be_bytes(), &len.to_be_bytes()].concat();
-            split_initial(&[&header[..], text].concat())
-        };
-        assert_eq!(split_initial(&(-1i64).to_be_bytes()), Err(InitialError::Version(-1)));
-        for len in [i32::MIN, -1, 0, 2049, i32::MAX] {
-            assert_eq!(
-                with(len, b""),
-                Err(InitialError::AddressesLen(len)),
-                "rejected before the addresses arrive"
-            );
-        }
-        for text in [
-            "a", "a:", ":1", "a:x", "a:1:2", "a:65536", "a:+1", "[::1]", "[::1:1", "a:1|", "\u{0}",
-        ] {
-            assert_eq!(
-                with(text.len() as i32, text.as_bytes()),
-                Err(InitialError::Address),
-                "{text}"
-            );
-        }
-        assert_eq!(with(3, b"\xff:1"), Err(InitialError::Address));
-        let addresses = [at("::1", 5), at("b", 6)];
-        assert_eq!(
-            with(11, b"[::1]:5|b:6"),
-            Ok(Initial::Whole {
-                message: initial(1, &addresses),
-                len: 31
-            })
-        );
-        assert!(encoded_initial(&initial(1, &addresses), true).ends_with(b"[::1]:5|b:6"));
-    }
-
-    #[test]
-    fn every_length_is_treated_as_java_does() {
-        let new = notification();
-        let old = Notification {
-            version: 1,
-            config: None,
-            ..new.clone()
-        };
-        for len in 0..28 {
-            assert!(decode_notification(&resized(&new, len)).is_err(), "{len}");
-        }
-        let bare = Notification {
-            version: 0,
-            config: None,
-            ..new.clone()
-        };
-        assert_eq!(
-            decode_notification(&resized(&new, 28)).unwrap(),
-            bare,
-            "the epoch comes from the zxid"
-        );
-        for len in 29..40 {
-            assert!(decode_notification(&resized(&new, len)).is_err(), "{len}");
-        }
-        assert_eq!(
-            decode_notification(&resized(&new, 40)).unwrap(),
-            bare,
-            "the version is ignored"
-        );
-        for len in 41..44 {
-            assert!(decode_notification(&resized(&new, len)).is_err(), "{len}");
-            assert_eq!(decode_notification(&resized(&old, len)).unwrap(), old, "{len}");
-        }
-        let empty = Notification {
-            config: Some("".into()),
-            ..new.clone()
-        };
-        assert_eq!(decode_notification(&resized(&empty, 44)).unwrap(), empty);
-        assert!(
-            decode_notification(&resized(&new, 44)).is_err(),
-            "the configuration is truncated"
-        );
-        assert_eq!(decode_notification(&resized(&old, 99)).unwrap(), old);
-        assert_eq!(
-            decode_notification(&resized(&new, 99)).unwrap(),
-            new,
-            "what follows is ignored"
-        );
-    }
-
-    #[test]
-    fn a_configuration_longer_than_the_message_is_refused() {
-        for len in [-1, 10, i32::MAX, i32::MIN] {
-            let mut body = resized(&notification(), 53);
-            body[40..44].copy_from_slice(&len.to_be_bytes());
-            assert!(decode_notification(&body).is_err(), "{len}");
-        }
-    }
-
-    #[test]
-    fn later_versions_decode_like_version_2() {
-        let later = Notification {
-            version: 9,
-            ..notification()
-        };
-        assert_eq!(decode_notification(&resized(&later, 53)).unwrap(), later);
-    }
-
-    #[test]
-    fn capabilities_are_sent_in_a_trailer_that_java_ignores() {
-        let named = Notification {
-            capabilities: Some(3),
-            ensemble: Some(-7),
-            ..notification()
-        };
-        assert_eq!(decode_notification(&encoded(&named)[4..]).unwrap(), named);
-        let ours = Notification {
-            capabilities: Some(1),
-            ..notification()
-        };
-        let bytes = encoded(&ours);
-        assert_eq!(decode_notification(&bytes[4..]).unwrap(), ours);
-        assert_eq!(bytes.len(), encoded(&notification()).len() + 8);
-        let cut = decode_notification(&bytes[4..bytes.len() - 1]).unwrap();
-        assert_eq!(cut, notification(), "a partial trailer is ignored");
-    }
-
-    #[test]
-    fn lengths_range_from_1_byte_to_512_kib() {
-        let split = |len: i32| split_notification(&len.to_be_bytes());
-        assert_eq!(split(524_288), Ok(Split::Partial { total_len: 524_292 }));
-        assert!(split(524_289).is_err() && split(0).is_err() && split(-1).is_err());
-    }
-
-    #[test]
-    fn the_fuzz_target_accepts_the_captures() {
-        let hello = captured!("e06_initial_v1_dialback_from_sid2");
-        let reply = captured!("e05_notification_leading_reply");
-        fuzz_election(&[hello, reply.clone(), reply.clone()].concat());
-        fuzz_election(&reply[4..]);
-        fuzz_election(&[&7i64.to_be_bytes()[..], &reply].concat());
-    }
-}
+mod tests;

@@ -47,23 +47,27 @@ pub fn split(received: &[u8], len_max_bytes: usize) -> Result<Split, FrameError>
         return Ok(Split::Partial { total_len: HEADER_LEN });
     };
     let raw = i32::from_be_bytes(*header);
-    let body_len = usize::try_from(raw).ok().filter(|len| *len <= len_max_bytes);
-    match body_len {
-        None => Err(FrameError { raw, len_max_bytes }),
-        Some(body_len) if rest.len() < body_len => Ok(Split::Partial {
+    let body_len = match usize::try_from(raw) {
+        Ok(len) if len <= len_max_bytes => len,
+        _ => return Err(FrameError { raw, len_max_bytes }),
+    };
+
+    if rest.len() < body_len {
+        return Ok(Split::Partial {
             total_len: HEADER_LEN + body_len,
-        }),
-        Some(body_len) => Ok(Split::Frame { body_len }),
+        });
     }
+    Ok(Split::Frame { body_len })
 }
 
 /// Returns the first four bytes if they could be a four-letter command, that is, if they are all lower-case ASCII
 /// letters or digits. The server decides which commands exist.
 pub fn command_word(received: &[u8]) -> Option<[u8; 4]> {
     let word = *received.first_chunk::<4>()?;
-    word.iter()
-        .all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit())
-        .then_some(word)
+    let is_word = word
+        .iter()
+        .all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit());
+    is_word.then_some(word)
 }
 
 /// Fuzz target: splits `bytes` into frames, as a connection would.
@@ -75,8 +79,7 @@ pub fn fuzz_frame(bytes: &[u8]) {
     let mut rest = bytes;
     while let Ok(Split::Frame { body_len }) = split(rest, LEN_MAX_DEFAULT) {
         assert!(body_len <= LEN_MAX_DEFAULT);
-        let (_, behind) = rest.split_at(HEADER_LEN + body_len);
-        rest = behind;
+        rest = &rest[HEADER_LEN + body_len..];
     }
 }
 
@@ -86,16 +89,14 @@ mod tests {
 
     #[test]
     fn the_limit_itself_is_allowed() {
-        let at = |len: i32| split(&len.to_be_bytes(), LEN_MAX_DEFAULT);
-        assert_eq!(at(1_048_575), Ok(Split::Partial { total_len: 1_048_579 }));
-        assert_eq!(
-            at(1_048_576),
-            Err(FrameError {
-                raw: 1_048_576,
-                len_max_bytes: LEN_MAX_DEFAULT
-            })
-        );
-        assert!(at(-1).is_err());
+        let split_len = |len: i32| split(&len.to_be_bytes(), LEN_MAX_DEFAULT);
+        assert_eq!(split_len(1_048_575), Ok(Split::Partial { total_len: 1_048_579 }));
+        let expected = FrameError {
+            raw: 1_048_576,
+            len_max_bytes: LEN_MAX_DEFAULT,
+        };
+        assert_eq!(split_len(1_048_576), Err(expected));
+        assert!(split_len(-1).is_err());
     }
 
     #[test]

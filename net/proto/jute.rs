@@ -12,6 +12,9 @@ use std::borrow::Cow;
 
 use crate::error::DecodeError;
 
+/// The length or count that stands for null.
+const NULL: i32 = -1;
+
 /// A type with a jute encoding. A decoded value may borrow from the input for `'a`.
 pub trait Record<'a>: Sized {
     /// The minimum encoded length in bytes. It limits how much is reserved for a vector's count.
@@ -127,7 +130,7 @@ impl<'a> Reader<'a> {
     /// `Short`, or `Length` if the value is below -1.
     pub fn count(&mut self) -> Result<Option<usize>, DecodeError> {
         match self.i32()? {
-            -1 => Ok(None),
+            NULL => Ok(None),
             raw => usize::try_from(raw).map(Some).map_err(|_| DecodeError::Length(raw)),
         }
     }
@@ -149,9 +152,14 @@ impl<'a> Reader<'a> {
     /// # Errors
     /// `Short` or `Length`.
     pub fn string(&mut self) -> Result<Option<Cow<'a, str>>, DecodeError> {
-        let text =
-            |bytes| str::from_utf8(bytes).map_or_else(|_| Cow::Owned(decode_lossy_like_java(bytes)), Cow::Borrowed);
-        Ok(self.buffer()?.map(text))
+        let Some(bytes) = self.buffer()? else {
+            return Ok(None);
+        };
+        let text = match str::from_utf8(bytes) {
+            Ok(text) => Cow::Borrowed(text),
+            Err(_) => Cow::Owned(decode_lossy_like_java(bytes)),
+        };
+        Ok(Some(text))
     }
 }
 
@@ -165,6 +173,7 @@ fn decode_lossy_like_java(bytes: &[u8]) -> String {
         let broken = &rest[chunk.valid().len()..];
         let broken_len = match broken {
             [] => 0,
+            // A complete surrogate, and one without its last byte.
             [0xed, 0xa0..=0xbf, 0x80..=0xbf, ..] => 3,
             [0xed, 0xa0..=0xbf, ..] => 2,
             _ => chunk.invalid().len(),
@@ -228,9 +237,11 @@ impl<'o> Writer<'o> {
     /// If `count` exceeds `i32::MAX`. Nothing that arrived in a frame or fits in a reply is that large.
     #[inline]
     pub fn count(&mut self, count: Option<usize>) {
-        self.i32(count.map_or(-1, |count| {
-            i32::try_from(count).expect("a length on the wire is below 2 GiB")
-        }));
+        let raw = match count {
+            Some(count) => i32::try_from(count).expect("a length on the wire is below 2 GiB"),
+            None => NULL,
+        };
+        self.i32(raw);
     }
 
     /// Writes a `buffer`.
@@ -256,9 +267,11 @@ impl<'o> Writer<'o> {
 
 impl Record<'_> for i32 {
     const LEN_MIN: usize = 4;
+
     fn decode(reader: &mut Reader<'_>) -> Result<i32, DecodeError> {
         reader.i32()
     }
+
     #[inline]
     fn encode(&self, writer: &mut Writer<'_>) {
         writer.i32(*self);
@@ -267,9 +280,11 @@ impl Record<'_> for i32 {
 
 impl Record<'_> for i64 {
     const LEN_MIN: usize = 8;
+
     fn decode(reader: &mut Reader<'_>) -> Result<i64, DecodeError> {
         reader.i64()
     }
+
     #[inline]
     fn encode(&self, writer: &mut Writer<'_>) {
         writer.i64(*self);
@@ -278,9 +293,11 @@ impl Record<'_> for i64 {
 
 impl Record<'_> for bool {
     const LEN_MIN: usize = 1;
+
     fn decode(reader: &mut Reader<'_>) -> Result<bool, DecodeError> {
         reader.bool()
     }
+
     fn encode(&self, writer: &mut Writer<'_>) {
         writer.bool(*self);
     }
@@ -289,9 +306,11 @@ impl Record<'_> for bool {
 /// A `buffer`; `None` is null, which is not the same as empty.
 impl<'a> Record<'a> for Option<&'a [u8]> {
     const LEN_MIN: usize = 4;
+
     fn decode(reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         reader.buffer()
     }
+
     fn encode(&self, writer: &mut Writer<'_>) {
         writer.buffer(*self);
     }
@@ -300,9 +319,11 @@ impl<'a> Record<'a> for Option<&'a [u8]> {
 /// A `ustring` that may be null.
 impl<'a> Record<'a> for Option<Cow<'a, str>> {
     const LEN_MIN: usize = 4;
+
     fn decode(reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         reader.string()
     }
+
     fn encode(&self, writer: &mut Writer<'_>) {
         writer.string(self.as_deref());
     }
@@ -311,9 +332,11 @@ impl<'a> Record<'a> for Option<Cow<'a, str>> {
 /// A `ustring`; null is refused.
 impl<'a> Record<'a> for Cow<'a, str> {
     const LEN_MIN: usize = 4;
+
     fn decode(reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         reader.string()?.ok_or(DecodeError::Null)
     }
+
     fn encode(&self, writer: &mut Writer<'_>) {
         writer.string(Some(self));
     }
@@ -323,9 +346,10 @@ impl<'a> Record<'a> for Cow<'a, str> {
 /// runs.
 impl<'a, T: Record<'a>> Record<'a> for Option<Vec<T>> {
     const LEN_MIN: usize = 4;
+
     fn decode(reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         let count = match reader.i32()? {
-            -1 => return Ok(None),
+            NULL => return Ok(None),
             raw => usize::try_from(raw).unwrap_or(0),
         };
         // A huge count is not rejected here. The loop below fails when the bytes run out.
@@ -335,6 +359,7 @@ impl<'a, T: Record<'a>> Record<'a> for Option<Vec<T>> {
         }
         Ok(Some(items))
     }
+
     fn encode(&self, writer: &mut Writer<'_>) {
         match self {
             None => writer.count(None),
@@ -346,9 +371,11 @@ impl<'a, T: Record<'a>> Record<'a> for Option<Vec<T>> {
 /// A `vector`; null is refused.
 impl<'a, T: Record<'a>> Record<'a> for Vec<T> {
     const LEN_MIN: usize = 4;
+
     fn decode(reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         Option::<Vec<T>>::decode(reader)?.ok_or(DecodeError::Null)
     }
+
     fn encode(&self, writer: &mut Writer<'_>) {
         writer.count(Some(self.len()));
         for item in self {
@@ -431,13 +458,11 @@ mod tests {
     #[test]
     fn a_length_beyond_the_bytes_is_short() {
         let bytes = [0, 0, 0, 9, b'a'];
-        assert_eq!(
-            decode::<Cow<'_, str>>(&bytes),
-            Err(DecodeError::Short {
-                needed_bytes: 9,
-                left_bytes: 1
-            })
-        );
+        let expected = DecodeError::Short {
+            needed_bytes: 9,
+            left_bytes: 1,
+        };
+        assert_eq!(decode::<Cow<'_, str>>(&bytes), Err(expected));
     }
 
     #[test]

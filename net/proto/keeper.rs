@@ -21,14 +21,34 @@ pub const FLAGS_PATH: &str = "/keeper/feature_flags";
 /// The znode that clients from before the flags read instead.
 const VERSION_PATH: &str = "/keeper/api_version";
 
-/// The data of those znodes, by the extensions that it announces. Flag 0 is the highest bit.
-const ANNOUNCEMENTS: [(&str, Extensions, &[u8]); 3] = [
-    (FLAGS_PATH, Extensions::All, &[0b1111_1000, 0]),
-    (FLAGS_PATH, Extensions::Reads, &[0b1100_0000, 0]),
-    (VERSION_PATH, Extensions::Reads, b"2"),
+/// The data with which one of those znodes announces a set of extensions.
+struct Announcement {
+    path: &'static str,
+    extensions: Extensions,
+    data: &'static [u8],
+}
+
+/// All announcements, the larger sets first. Flag 0 is the highest bit.
+const ANNOUNCEMENTS: [Announcement; 3] = [
+    Announcement {
+        path: FLAGS_PATH,
+        extensions: Extensions::All,
+        data: &[0b1111_1000, 0],
+    },
+    Announcement {
+        path: FLAGS_PATH,
+        extensions: Extensions::Reads,
+        data: &[0b1100_0000, 0],
+    },
+    Announcement {
+        path: VERSION_PATH,
+        extensions: Extensions::Reads,
+        data: b"2",
+    },
 ];
 
-/// The longest multiRead request. ClickHouse sends one for each block of 65,409 rows, whose paths may then have 1,000 bytes.
+/// The longest multiRead request. ClickHouse sends one for each block of 65,409 rows, whose paths may then have 1,000
+/// bytes.
 const MULTI_READ_LEN_MAX: usize = 64 << 20;
 
 /// A set of extensions. Each includes those before it.
@@ -90,29 +110,29 @@ impl Extensions {
     /// Returns the part of these extensions that the znode at `path` announces, and its data.
     pub fn announcement(self, path: &str) -> Option<(Extensions, &'static [u8])> {
         let found = ANNOUNCEMENTS
-            .into_iter()
-            .find(|(at, announced, _)| *announced <= self && *at == path);
-        found.map(|(_, announced, data)| (announced, data))
+            .iter()
+            .find(|announcement| announcement.extensions <= self && announcement.path == path)?;
+        Some((found.extensions, found.data))
     }
 
     /// Returns what the reply to a discovery announces. An ordinary znode, which has a czxid, announces nothing.
     pub fn announced_by(record: &[u8]) -> Extensions {
-        let data = decode::<GetDataResponse<'_>>(record)
-            .ok()
-            .filter(|it| it.stat.czxid == 0)
-            .and_then(|it| it.data);
+        let data = match decode::<GetDataResponse<'_>>(record) {
+            Ok(response) if response.stat.czxid == 0 => response.data,
+            _ => return Extensions::Off,
+        };
+
         let found = ANNOUNCEMENTS
-            .into_iter()
-            .find(|(_, _, announcement)| Some(*announcement) == data);
-        found.map_or(Extensions::Off, |(_, announced, _)| announced)
+            .iter()
+            .find(|announcement| Some(announcement.data) == data);
+        found.map_or(Extensions::Off, |announcement| announcement.extensions)
     }
 
-    /// Returns the length limit for the frame that `received` starts with. It is `usual`, unless that may be a multiRead.
+    /// Returns the length limit for the frame that `received` starts with. It is `usual`, unless that may be a
+    /// multiRead.
     #[inline]
     pub fn frame_len_max(self, received: &[u8], usual: usize) -> usize {
-        let header = || decode::<RequestHeader>(received.get(HEADER_LEN..)?).ok();
-        let may_be_long = self != Extensions::Off && header().is_none_or(|it| it.op == OpCode::MultiRead.to_wire());
-        if may_be_long {
+        if self != Extensions::Off && may_be_multi_read(received) {
             usual.max(MULTI_READ_LEN_MAX)
         } else {
             usual
@@ -160,15 +180,26 @@ impl FirstRequest {
     }
 }
 
+/// Returns whether the frame that `received` starts with is a multiRead, or is still too short to tell.
+#[inline]
+fn may_be_multi_read(received: &[u8]) -> bool {
+    let body = received.get(HEADER_LEN..).unwrap_or_default();
+    match decode::<RequestHeader>(body) {
+        Ok(header) => header.op == OpCode::MultiRead.to_wire(),
+        Err(_) => true,
+    }
+}
+
 /// Fuzz target: decodes `bytes` as each request, and translates their second half as its reply.
 pub fn fuzz_keeper(bytes: &[u8]) {
-    _ = (ProxyExtensions::of_client(bytes), ProxyExtensions::of_member(bytes));
+    _ = ProxyExtensions::of_client(bytes);
+    _ = ProxyExtensions::of_member(bytes);
+    _ = Extensions::announced_by(bytes);
+    _ = FirstRequest::new(1, Some(OpCode::GetData), bytes);
+
     let mut reader = Reader::new(bytes);
     while let Ok(Some(_)) = ReadOp::next(&mut reader, Extensions::All) {}
-    _ = (
-        Extensions::announced_by(bytes),
-        FirstRequest::new(1, Some(OpCode::GetData), bytes),
-    );
+
     for op in [
         KeeperOp::CheckNotExists,
         KeeperOp::CreateIfNotExists,

@@ -1,7 +1,7 @@
 //! ZooKeeper's wire formats for the client, election and quorum ports. This crate does no I/O and needs no runtime.
 //!
-//! Invariant: whatever a peer sends, decoding ends in a record or an error. It never panics, and allocates memory only in
-//! proportion to the bytes that have arrived.
+//! Invariant: whatever a peer sends, decoding ends in a record or an error. It never panics, and allocates memory only
+//! in proportion to the bytes that have arrived.
 
 pub mod election;
 pub mod error;

@@ -187,7 +187,7 @@ impl OpCode {
         )
     }
 
-    /// ZooKeeper's name of the operation, as in its logs and metrics.
+    /// Returns ZooKeeper's name of the operation, as in its logs and metrics.
     pub const fn name(self) -> &'static str {
         match self {
             OpCode::CloseSession => "closeSession",

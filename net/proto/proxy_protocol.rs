@@ -59,30 +59,37 @@ impl Header {
     /// # Errors
     /// As soon as the bytes cannot be the start of a header.
     pub fn decode(received: &[u8]) -> Result<Option<(Header, usize)>, HeaderError> {
-        if !received.iter().zip(SIGNATURE).all(|(byte, expected)| byte == expected) {
+        let may_have_signature = received.iter().zip(SIGNATURE).all(|(byte, expected)| byte == expected);
+        if !may_have_signature {
             return Err(HeaderError::Signature);
         }
+
         let Some(&[.., command, family, high, low]) = received.first_chunk::<FIXED_LEN>() else {
             return Ok(None);
         };
-        let is_known = matches!(family, FAMILY_UNKNOWN | FAMILY_TCP4 | FAMILY_TCP6);
-        if command != COMMAND_LOCAL && !(command == COMMAND_PROXY && is_known) {
+        let is_supported = match command {
+            COMMAND_LOCAL => true,
+            COMMAND_PROXY => matches!(family, FAMILY_UNKNOWN | FAMILY_TCP4 | FAMILY_TCP6),
+            _ => false,
+        };
+        if !is_supported {
             return Err(HeaderError::Unsupported(command, family));
         }
+
         let len = FIXED_LEN + usize::from(u16::from_be_bytes([high, low]));
         let Some(body) = received.get(FIXED_LEN..len) else {
             return Ok(None);
         };
-        if command == COMMAND_LOCAL || family == FAMILY_UNKNOWN {
-            return Ok(Some((
-                Header {
-                    addresses: None,
-                    subject: None,
-                },
-                len,
-            )));
-        }
-        let header = decode_body(family, &mut Reader::new(body)).ok_or(HeaderError::Malformed)?;
+
+        let names_no_client = command == COMMAND_LOCAL || family == FAMILY_UNKNOWN;
+        let header = if names_no_client {
+            Header {
+                addresses: None,
+                subject: None,
+            }
+        } else {
+            decode_body(family, &mut Reader::new(body)).ok_or(HeaderError::Malformed)?
+        };
         Ok(Some((header, len)))
     }
 
@@ -94,23 +101,31 @@ impl Header {
         let Some((client, server)) = self.addresses else {
             return [SIGNATURE, &[COMMAND_LOCAL, FAMILY_UNKNOWN, 0, 0][..]].concat();
         };
-        let (family, mut body) = match (client.ip(), server.ip()) {
-            (IpAddr::V4(client), IpAddr::V4(server)) => (FAMILY_TCP4, [client.octets(), server.octets()].concat()),
-            (client, server) => (
-                FAMILY_TCP6,
-                [as_ipv6(client).octets(), as_ipv6(server).octets()].concat(),
-            ),
+
+        let mut body = Vec::new();
+        let family = if let (IpAddr::V4(client), IpAddr::V4(server)) = (client.ip(), server.ip()) {
+            body.extend(client.octets());
+            body.extend(server.octets());
+            FAMILY_TCP4
+        } else {
+            body.extend(as_ipv6(client.ip()).octets());
+            body.extend(as_ipv6(server.ip()).octets());
+            FAMILY_TCP6
         };
-        body.extend([client.port(), server.port()].into_iter().flat_map(u16::to_be_bytes));
+        body.extend(client.port().to_be_bytes());
+        body.extend(server.port().to_be_bytes());
+
         if let Some(subject) = &self.subject {
             assert!(subject.len() <= SUBJECT_LEN_MAX, "a subject of {} bytes", subject.len());
+            let value = [SUBJECT_MARKER, subject.as_bytes()].concat();
             body.push(SUBJECT_TYPE);
-            body.extend(with_length(&[SUBJECT_MARKER, subject.as_bytes()].concat()));
+            body.extend(with_length(&value));
         }
         [SIGNATURE, &[COMMAND_PROXY, family][..], &with_length(&body)].concat()
     }
 }
 
+/// Decodes the addresses and the optional fields. Returns `None` if they are malformed.
 fn decode_body(family: u8, reader: &mut Reader<'_>) -> Option<Header> {
     let mut address = || match family {
         FAMILY_TCP4 => array(reader).map(|octets| IpAddr::V4(Ipv4Addr::from(octets))),
@@ -120,22 +135,21 @@ fn decode_body(family: u8, reader: &mut Reader<'_>) -> Option<Header> {
     let server = address()?;
     let client = SocketAddr::new(client, u16::from_be_bytes(array(reader)?));
     let server = SocketAddr::new(server, u16::from_be_bytes(array(reader)?));
+
     let mut subject = None;
     while let Ok(field_type) = reader.u8() {
         let len = u16::from_be_bytes(array(reader)?);
         let value = reader.take(len.into()).ok()?;
-        if let Some(text) = value
-            .strip_prefix(SUBJECT_MARKER)
-            .filter(|_| field_type == SUBJECT_TYPE)
+        if field_type == SUBJECT_TYPE
+            && let Some(text) = value.strip_prefix(SUBJECT_MARKER)
         {
-            subject = Some(
-                str::from_utf8(text)
-                    .ok()
-                    .filter(|text| text.len() <= SUBJECT_LEN_MAX)?
-                    .to_owned(),
-            );
+            if text.len() > SUBJECT_LEN_MAX {
+                return None;
+            }
+            subject = Some(str::from_utf8(text).ok()?.to_owned());
         }
     }
+
     Some(Header {
         addresses: Some((client, server)),
         subject,
@@ -146,14 +160,10 @@ fn array<const N: usize>(reader: &mut Reader<'_>) -> Option<[u8; N]> {
     reader.take(N).ok()?.try_into().ok()
 }
 
+/// Prefixes `bytes` with their length in 16 bits.
 fn with_length(bytes: &[u8]) -> Vec<u8> {
-    [
-        &u16::try_from(bytes.len())
-            .expect("the subject's length is bounded")
-            .to_be_bytes(),
-        bytes,
-    ]
-    .concat()
+    let len = u16::try_from(bytes.len()).expect("the subject's length is bounded");
+    [&len.to_be_bytes(), bytes].concat()
 }
 
 fn as_ipv6(address: IpAddr) -> Ipv6Addr {

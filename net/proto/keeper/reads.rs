@@ -49,14 +49,12 @@ impl<'a> ReadOp<'a> {
     /// # Errors
     /// If the bytes are neither a read that `extensions` allow nor the end marker.
     pub fn next(reader: &mut Reader<'a>, extensions: Extensions) -> Result<Option<ReadOp<'a>>, DecodeError> {
-        let MultiHeader {
-            op: opcode,
-            done: false,
-            ..
-        } = MultiHeader::decode(reader)?
-        else {
+        let header = MultiHeader::decode(reader)?;
+        if header.done {
             return Ok(None);
-        };
+        }
+
+        let opcode = header.op;
         let GetDataRequest { path, .. } = GetDataRequest::decode(reader)?;
         let kind = match extensions.interpret(opcode) {
             (Some(OpCode::GetData), _) => ReadKind::Data,
@@ -77,15 +75,17 @@ impl<'a> ReadOp<'a> {
 
     /// Appends the header of the result. Unless `err` is 0, that completes the result.
     pub fn encode_header(&self, err: i32, writer: &mut Writer<'_>) {
-        match self.extensions {
-            Extensions::Off if err != 0 => MultiResult::Error(err).encode(writer),
-            _ => MultiHeader {
-                op: self.opcode,
-                done: false,
-                err,
-            }
-            .encode(writer),
+        if self.extensions == Extensions::Off && err != 0 {
+            MultiResult::Error(err).encode(writer);
+            return;
         }
+
+        let header = MultiHeader {
+            op: self.opcode,
+            done: false,
+            err,
+        };
+        header.encode(writer);
     }
 }
 

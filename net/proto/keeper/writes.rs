@@ -8,8 +8,8 @@
 //! | CreateIfNotExists | A create, or a check if the node exists |
 //! | RemoveRecursive | A delete for each node, and then a check |
 //!
-//! Invariant: apart from deletes, the transaction has one operation for each requested one, in order. It does not show what was
-//! requested, so the client's member or the proxy, which have the request, translate the reply.
+//! Invariant: apart from deletes, the transaction has one operation for each requested one, in order. It does not show
+//! what was requested, so the client's member or the proxy, which have the request, translate the reply.
 
 use std::borrow::Cow;
 
@@ -45,17 +45,19 @@ impl<'a> WriteOp<'a> {
     /// If `op` is not a write, or `body` is not its record.
     pub fn decode_all(op: KeeperOp, body: &'a [u8]) -> Result<Vec<WriteOp<'a>>, DecodeError> {
         let mut reader = Reader::new(body);
-        let mut writes = Vec::new();
         if op != KeeperOp::Multi {
-            return Ok(vec![WriteOp::decode(op.to_wire(), &mut reader)?]);
+            let write = WriteOp::decode(op.to_wire(), &mut reader)?;
+            return Ok(vec![write]);
         }
+
+        let mut writes = Vec::new();
         while let MultiHeader { op, done: false, .. } = MultiHeader::decode(&mut reader)? {
             writes.push(WriteOp::decode(op, &mut reader)?);
         }
         Ok(writes)
     }
 
-    /// Whether this is an ordinary delete.
+    /// Returns whether this is an ordinary delete.
     pub fn is_delete(&self) -> bool {
         matches!(self, WriteOp::Ordinary(MultiOp::Delete(_)))
     }
@@ -68,7 +70,10 @@ impl<'a> WriteOp<'a> {
                 path: reader.string()?,
                 limit: reader.i32()?.cast_unsigned(),
             },
-            _ => WriteOp::Ordinary(MultiOp::decode(opcode, reader)?.ok_or(DecodeError::Tag(opcode))?),
+            _ => {
+                let op = MultiOp::decode(opcode, reader)?.ok_or(DecodeError::Tag(opcode))?;
+                WriteOp::Ordinary(op)
+            }
         })
     }
 
@@ -81,12 +86,12 @@ impl<'a> WriteOp<'a> {
             WriteOp::RemoveRecursive { .. } => KeeperOp::RemoveRecursive,
         };
         if is_in_multi {
-            MultiHeader {
+            let header = MultiHeader {
                 op: op.to_wire(),
                 done: false,
                 err: 0,
-            }
-            .encode(writer);
+            };
+            header.encode(writer);
         }
         if let WriteOp::CreateIfNotExists(create) = self {
             writer.string(create.path.as_deref());
@@ -94,8 +99,8 @@ impl<'a> WriteOp<'a> {
     }
 }
 
-/// Returns the record or the error code that answers the write in `body`. `record` is ZooKeeper's reply for its transaction.
-/// Returns `None` if the two do not belong together.
+/// Returns the record or the error code that answers the write in `body`. `record` is ZooKeeper's reply for its
+/// transaction. Returns `None` if the two do not belong together.
 pub fn translate_reply(op: KeeperOp, body: &[u8], record: &[u8]) -> Option<Result<Vec<u8>, i32>> {
     let writes = WriteOp::decode_all(op, body).ok()?;
     let MultiResponse { results } = decode(record).ok()?;
@@ -103,19 +108,18 @@ pub fn translate_reply(op: KeeperOp, body: &[u8], record: &[u8]) -> Option<Resul
     if let Some(MultiResult::Error(code)) = results.first() {
         return Some(if is_multi { Ok(record.to_vec()) } else { Err(*code) });
     }
+
+    // Deletes may have been added for subtrees, so only the other results match the writes one by one.
     let mut others = results.iter().filter(|result| **result != MultiResult::Delete);
     let mut translated = Vec::new();
     let writer = &mut Writer::new(&mut translated);
     for write in &writes {
-        write.encode_result(
-            if write.is_delete() {
-                &MultiResult::Delete
-            } else {
-                others.next()?
-            },
-            is_multi,
-            writer,
-        );
+        let logged = if write.is_delete() {
+            &MultiResult::Delete
+        } else {
+            others.next()?
+        };
+        write.encode_result(logged, is_multi, writer);
     }
     if is_multi {
         encode_multi_end(writer);

@@ -16,6 +16,9 @@ use crate::jute::Reader;
 /// Length of the header: type, zxid and data length.
 const HEAD_LEN: usize = 16;
 
+/// Length of a type, a length or a count.
+const INT_LEN: usize = 4;
+
 /// Maximum number of identities per request. A client gains one per `auth` packet.
 const IDENTITIES_MAX: usize = 16 * 1024;
 
@@ -121,7 +124,8 @@ impl Decoder {
             return Ok(None);
         };
         let data = self.data.clone().map(|range| Bytes::copy_from_slice(&received[range]));
-        Ok(Some((self.finish(received, data), packet_len)))
+        let packet = self.finish(received, data);
+        Ok(Some((packet, packet_len)))
     }
 
     /// Like [`Decoder::decode`], but the data points into `received` and keeps all of it in memory.
@@ -133,7 +137,8 @@ impl Decoder {
             return Ok(None);
         };
         let data = self.data.clone().map(|range| received.slice(range));
-        Ok(Some((self.finish(received, data), packet_len)))
+        let packet = self.finish(received, data);
+        Ok(Some((packet, packet_len)))
     }
 
     /// Resumes parsing where the last call stopped. Returns the packet's length once it is complete.
@@ -151,15 +156,16 @@ impl Decoder {
 
     fn take_head(&mut self, received: &[u8]) -> Result<(), FramingError> {
         self.kind = int_at(received, 0);
-        let len = self.length("data", int_at(received, HEAD_LEN - 4), self.limits.data_len_max)?;
+        let raw_len = int_at(received, HEAD_LEN - INT_LEN);
+        let len = self.length("data", raw_len, self.limits.data_len_max)?;
         self.data = len.map(|len| HEAD_LEN..HEAD_LEN + len);
-        self.advance(Stage::IdentityCount, HEAD_LEN + len.unwrap_or(0), 4);
+        self.advance(Stage::IdentityCount, HEAD_LEN + len.unwrap_or(0), INT_LEN);
         Ok(())
     }
 
     fn take_identity_count(&mut self, received: &[u8]) -> Result<(), FramingError> {
         let count = self.length("identities", int_at(received, self.at), IDENTITIES_MAX)?;
-        let first_at = self.at + 4;
+        let first_at = self.at + INT_LEN;
         self.identities = count.map(|count| (first_at, count));
         self.advance_to_strings(first_at, count.unwrap_or(0) * 2);
         Ok(())
@@ -170,15 +176,16 @@ impl Decoder {
         let len_left_max = self.limits.data_len_max.saturating_sub(self.at - first_at);
         let len = self.length("identities", int_at(received, self.at), len_left_max)?;
         let len = len.ok_or(FramingError::NullIdentity { kind: self.kind })?;
-        self.advance_to_strings(self.at + 4 + len, left - 1);
+        self.advance_to_strings(self.at + INT_LEN + len, left - 1);
         Ok(())
     }
 
     fn advance_to_strings(&mut self, at: usize, left: usize) {
         // Every remaining string has at least a length field, so wait for all of those at once.
-        self.advance(Stage::Strings { left }, at, 4 * left);
+        self.advance(Stage::Strings { left }, at, INT_LEN * left);
     }
 
+    /// Moves to `stage`, which starts at the offset `at` and needs at least `len` bytes.
     fn advance(&mut self, stage: Stage, at: usize, len: usize) {
         self.stage = stage;
         self.at = at;
@@ -201,7 +208,7 @@ impl Decoder {
 
     /// Builds the packet, which is complete in `received`, and resets the decoder for the next one.
     fn finish(&mut self, received: &[u8], data: Option<Bytes>) -> RawPacket {
-        let zxid = i64::from_be_bytes(*received[4..].first_chunk().expect("the header was parsed"));
+        let zxid = i64::from_be_bytes(*received[INT_LEN..].first_chunk().expect("the header was parsed"));
         let packet = RawPacket {
             kind: self.kind,
             zxid,
@@ -255,8 +262,10 @@ pub fn fuzz_quorum(bytes: &[u8]) {
             end = (end + 3).min(bytes.len());
         };
         assert_eq!(packet, piecewise);
+
         let Ok(Some((packet, packet_len))) = packet else { return };
         super::payload::fuzz_payload(&packet);
+
         let mut again = Vec::new();
         encode(&packet, &mut again);
         // Invalid UTF-8 grows when it is replaced, possibly beyond the limit.

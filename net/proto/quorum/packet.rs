@@ -124,10 +124,8 @@ pub fn encode(packet: &RawPacket, out: &mut Vec<u8>) {
     encode_head(packet.kind, packet.zxid, packet.data.as_ref().map(Bytes::len), out);
     out.extend_from_slice(packet.data.as_deref().unwrap_or_default());
     let identities = packet.identities.as_deref();
-    encode_tail(
-        identities.map(|list| list.iter().map(|(scheme, id)| (&**scheme, &**id))),
-        out,
-    );
+    let pairs = identities.map(|list| list.iter().map(|(scheme, id)| (&**scheme, &**id)));
+    encode_tail(pairs, out);
 }
 
 /// Appends the fields that precede the data. `data_len` is `None` for null data. The caller then sends `data_len`
@@ -145,8 +143,13 @@ pub fn encode_head(kind: i32, zxid: i64, data_len: Option<usize>, out: &mut Vec<
 /// Appends the fields that follow the data.
 pub fn encode_tail<'i>(identities: Option<impl ExactSizeIterator<Item = (&'i str, &'i str)>>, out: &mut Vec<u8>) {
     let mut writer = Writer::new(out);
-    writer.count(identities.as_ref().map(ExactSizeIterator::len));
-    for (scheme, id) in identities.into_iter().flatten() {
+    let Some(identities) = identities else {
+        writer.count(None);
+        return;
+    };
+
+    writer.count(Some(identities.len()));
+    for (scheme, id) in identities {
         writer.string(Some(scheme));
         writer.string(Some(id));
     }

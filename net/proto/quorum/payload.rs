@@ -67,17 +67,21 @@ impl Capabilities {
     /// The member understands PROBE, and expects connections that close without a packet.
     pub const PROBES: u32 = 128;
 
-    /// Whether all of these bits are set.
+    /// Returns whether all of these bits are set.
     pub const fn has(self, bits: u32) -> bool {
         self.0 & bits == bits
     }
 
     fn read(reader: &mut Reader<'_>) -> Result<Option<Capabilities>, DecodeError> {
-        if reader.rest().len() < TRAILER_LEN || !reader.rest().starts_with(&TRAILER_MAGIC.to_be_bytes()) {
+        let rest = reader.rest();
+        let has_trailer = rest.len() >= TRAILER_LEN && rest.starts_with(&TRAILER_MAGIC.to_be_bytes());
+        if !has_trailer {
             return Ok(None);
         }
-        reader.i32()?;
-        Ok(Some(Capabilities(reader.i32()?.cast_unsigned())))
+
+        let _magic = reader.i32()?;
+        let bits = reader.i32()?.cast_unsigned();
+        Ok(Some(Capabilities(bits)))
     }
 
     fn write(self, writer: &mut Writer<'_>) {
@@ -115,9 +119,10 @@ impl LearnerInfo {
             reader.i32()?
         };
         let config_version = if reader.rest().is_empty() { 0 } else { reader.i64()? };
+
         let capabilities = Capabilities::read(&mut reader)?;
         let is_named = capabilities.is_some_and(|capabilities| capabilities.has(Capabilities::NAMES_ENSEMBLE));
-        let ensemble = reader.i64().ok().filter(|_| is_named);
+        let ensemble = if is_named { reader.i64().ok() } else { None };
         Ok(LearnerInfo {
             sid,
             protocol_version,
@@ -135,7 +140,9 @@ impl LearnerInfo {
         writer.i64(self.config_version);
         if let Some(capabilities) = self.capabilities {
             capabilities.write(&mut writer);
-            if let Some(ensemble) = self.ensemble.filter(|_| capabilities.has(Capabilities::NAMES_ENSEMBLE)) {
+            if capabilities.has(Capabilities::NAMES_ENSEMBLE)
+                && let Some(ensemble) = self.ensemble
+            {
                 writer.i64(ensemble);
             }
         }
@@ -295,7 +302,7 @@ pub fn encode_request_head(session: i64, cxid: i32, opcode: i32, out: &mut Vec<u
 /// If the data is truncated.
 pub fn decode_designated(data: &Bytes) -> Result<(i64, Bytes), DecodeError> {
     let sid = Reader::new(data).i64()?;
-    Ok((sid, data.slice(8..)))
+    Ok((sid, data.slice(size_of::<i64>()..)))
 }
 
 /// Decodes whether the ensemble id is decided, and the id. Returns `None` if the ensemble has no id yet.
@@ -325,29 +332,31 @@ pub(super) fn fuzz_payload(packet: &RawPacket) {
         info.encode(&mut out);
         assert_eq!(LearnerInfo::decode(&out), Ok(info));
     }
+
     out.clear();
     if let Ok(info) = LeaderInfo::decode(data) {
         info.encode(&mut out);
         assert_eq!(LeaderInfo::decode(&out), Ok(info));
     }
+
     out.clear();
     if let Ok(touched) = decode_touched(data) {
-        for (session, timeout_ms) in touched.iter() {
-            encode_touched(*session, *timeout_ms, &mut out);
+        for (session, timeout_ms) in touched {
+            encode_touched(session, timeout_ms, &mut out);
         }
         assert_eq!(out, **data);
     }
+
     out.clear();
     if let Ok(request) = RequestData::decode(data) {
         encode_request_head(request.session, request.cxid, request.opcode, &mut out);
         out.extend_from_slice(&request.body);
         assert_eq!(out, **data);
     }
-    let _ = (
-        decode_epoch(data),
-        decode_revalidate(data),
-        decode_revalidated(data),
-        decode_designated(data),
-    );
-    let _ = decode_ensemble(data);
+
+    _ = decode_epoch(data);
+    _ = decode_revalidate(data);
+    _ = decode_revalidated(data);
+    _ = decode_designated(data);
+    _ = decode_ensemble(data);
 }

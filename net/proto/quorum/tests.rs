@@ -7,7 +7,7 @@ use super::*;
 use crate::quorum::testdata::{packet, packets};
 
 fn limits() -> Limits {
-    Limits::from_settings(0xf_ffff, None)
+    Limits::from_settings(crate::frame::LEN_MAX_DEFAULT, None)
 }
 
 fn decoded(bytes: &[u8]) -> RawPacket {
@@ -16,6 +16,13 @@ fn decoded(bytes: &[u8]) -> RawPacket {
     packet
 }
 
+fn encoded(packet: &RawPacket) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    encode(packet, &mut bytes);
+    bytes
+}
+
+/// Returns the data of the captured packet whose name begins with `name`.
 fn data(name: &str) -> Bytes {
     decoded(&packet(name)).data.unwrap()
 }
@@ -26,9 +33,7 @@ fn captured_packets_encode_to_their_own_bytes() {
         let packet = decoded(&bytes);
         let word = name.split('_').nth(1).unwrap();
         assert_eq!(kind::name(packet.kind), Some(word), "{name}");
-        let mut again = Vec::new();
-        encode(&packet, &mut again);
-        assert_eq!(again, bytes, "{name}");
+        assert_eq!(encoded(&packet), bytes, "{name}");
     }
 }
 
@@ -47,6 +52,7 @@ fn packets_are_reassembled_from_any_split() {
                 seen.push(packet);
             }
         }
+
         assert!(buffer.is_empty());
         assert_eq!(seen, expected, "in pieces of {step}");
     }
@@ -54,25 +60,23 @@ fn packets_are_reassembled_from_any_split() {
 
 #[test]
 fn needed_len_is_updated_as_soon_as_a_length_is_read() {
-    let mut bytes = Vec::new();
     let data = Some(Bytes::from(vec![7; 100_000]));
-    encode(
-        &RawPacket {
-            kind: kind::PROPOSAL,
-            zxid: 5,
-            data,
-            identities: None,
-        },
-        &mut bytes,
-    );
+    let bytes = encoded(&RawPacket {
+        kind: kind::PROPOSAL,
+        zxid: 5,
+        data,
+        identities: None,
+    });
     let mut decoder = Decoder::new(limits());
-    assert_eq!((decoder.decode(&bytes[..15]), decoder.needed_len()), (Ok(None), 16));
-    assert_eq!(
-        (decoder.decode(&bytes[..16]), decoder.needed_len()),
-        (Ok(None), bytes.len())
-    );
+
+    assert_eq!(decoder.decode(&bytes[..15]), Ok(None));
+    assert_eq!(decoder.needed_len(), 16);
+    assert_eq!(decoder.decode(&bytes[..16]), Ok(None));
+    assert_eq!(decoder.needed_len(), bytes.len());
+
     let (shared, len) = decoder.decode_shared(&Bytes::from(bytes.clone())).unwrap().unwrap();
-    assert_eq!((shared, len), (decoded(&bytes), bytes.len()));
+    assert_eq!(shared, decoded(&bytes));
+    assert_eq!(len, bytes.len());
     assert_eq!(decoder.needed_len(), 16, "the decoder is ready for the next packet");
 }
 
@@ -82,18 +86,18 @@ fn lengths_are_checked_immediately() {
     assert_eq!(limits.data_len_max, 1124);
     let head = |len: i32| [&packet("q13")[..12], &len.to_be_bytes()].concat();
     assert_eq!(Decoder::new(limits).decode(&head(1124)), Ok(None));
+
     for len in [1125, -2, i32::MIN, i32::MAX] {
         let error = Decoder::new(limits).decode(&head(len)).unwrap_err();
-        assert_eq!(
-            error,
-            FramingError::Length {
-                of: "data",
-                kind: kind::COMMIT,
-                raw: len,
-                max: 1124
-            }
-        );
+        let expected = FramingError::Length {
+            of: "data",
+            kind: kind::COMMIT,
+            raw: len,
+            max: 1124,
+        };
+        assert_eq!(error, expected);
     }
+
     for count in [-2, i32::MAX, 16 * 1024 + 1] {
         let bytes = [head(-1), count.to_be_bytes().to_vec()].concat();
         assert!(Decoder::new(limits).decode(&bytes).is_err(), "{count} identities");
@@ -105,18 +109,14 @@ fn the_limit_applies_to_all_identities_together() {
     let limits = Limits::from_settings(100, Some(0));
     let with_ids = |count: usize| {
         let identities = vec![("digest".into(), "x".repeat(100).into()); count];
-        let mut bytes = Vec::new();
-        encode(
-            &RawPacket {
-                kind: kind::REQUEST,
-                zxid: -1,
-                data: None,
-                identities: Some(identities),
-            },
-            &mut bytes,
-        );
-        bytes
+        encoded(&RawPacket {
+            kind: kind::REQUEST,
+            zxid: -1,
+            data: None,
+            identities: Some(identities),
+        })
     };
+
     assert!(Decoder::new(limits).decode(&with_ids(9)).unwrap().is_some());
     assert!(Decoder::new(limits).decode(&with_ids(10)).is_err());
     let null = [&packet("q13")[..16], &1i32.to_be_bytes(), &[0xff; 8]].concat();
@@ -128,34 +128,39 @@ fn the_limit_applies_to_all_identities_together() {
 
 #[test]
 fn learner_info_has_a_sid_and_optional_capabilities() {
-    let sid = 2;
-    let protocol_version = PROTOCOL_VERSION;
     let java = LearnerInfo {
-        sid,
-        protocol_version,
+        sid: 2,
+        protocol_version: PROTOCOL_VERSION,
         config_version: 0,
         capabilities: None,
         ensemble: None,
     };
     let hello = data("j01");
+
     assert_eq!(LearnerInfo::decode(&hello), Ok(java));
     let ours = LearnerInfo {
-        capabilities: Some(Capabilities(5)),
+        capabilities: Some(Capabilities(Capabilities::KEEPS_ENSEMBLE | Capabilities::IS_DECIDED)),
         ..java
     };
     let mut bytes = Vec::new();
     ours.encode(&mut bytes);
+
     assert_eq!(bytes.len(), 28);
     assert_eq!(bytes[..20], hello, "the part that ZooKeeper reads");
     assert_eq!(LearnerInfo::decode(&bytes), Ok(ours));
+
     let named = LearnerInfo {
-        capabilities: Some(Capabilities(7)),
+        capabilities: Some(Capabilities(
+            Capabilities::KEEPS_ENSEMBLE | Capabilities::IS_DECIDED | Capabilities::NAMES_ENSEMBLE,
+        )),
         ensemble: Some(-9),
         ..java
     };
     let mut longer = Vec::new();
     named.encode(&mut longer);
-    assert_eq!((longer.len(), LearnerInfo::decode(&longer)), (36, Ok(named)));
+
+    assert_eq!(longer.len(), 36);
+    assert_eq!(LearnerInfo::decode(&longer), Ok(named));
     bytes[20] = b'X';
     assert_eq!(LearnerInfo::decode(&bytes), Ok(java), "an unknown trailer is ignored");
 }
@@ -166,7 +171,9 @@ fn short_learner_info_from_old_learners_decodes() {
     let old = |len: usize| LearnerInfo::decode(&full[..len]).map(|info| (info.sid, info.protocol_version));
     assert_eq!(old(8), Ok((5, 1)));
     assert_eq!(old(12), Ok((5, PROTOCOL_VERSION)));
-    assert!(old(7).is_err() && old(10).is_err() && old(19).is_err());
+    assert!(old(7).is_err());
+    assert!(old(10).is_err());
+    assert!(old(19).is_err());
 }
 
 #[test]
@@ -176,13 +183,16 @@ fn leader_info_has_capabilities_after_the_version() {
         capabilities: None,
     };
     assert_eq!(LeaderInfo::decode(&data("q02")), Ok(java));
+
     let ours = LeaderInfo {
         capabilities: Some(Capabilities(0)),
         ..java
     };
     let mut bytes = Vec::new();
     ours.encode(&mut bytes);
-    assert_eq!((bytes.len(), LeaderInfo::decode(&bytes)), (12, Ok(ours)));
+
+    assert_eq!(bytes.len(), 12);
+    assert_eq!(LeaderInfo::decode(&bytes), Ok(ours));
 }
 
 #[test]
@@ -203,8 +213,10 @@ fn captured_payloads_decode_to_the_expected_values() {
         Ok((0x0500_1122_3344_0000, true))
     );
     assert_eq!(payload::decode_designated(&data("q16")), Ok((4, Bytes::new())));
+
     let (leader, entry) = payload::decode_designated(&data("q17")).unwrap();
-    assert_eq!((leader, entry), (4, data("q15")));
+    assert_eq!(leader, 4);
+    assert_eq!(entry, data("q15"));
 }
 
 #[test]
@@ -219,11 +231,9 @@ fn captured_requests_hold_the_clients_own_bytes() {
         let raw = decoded(&packet(name));
         assert_eq!(raw.identities, identities, "{name}");
         let request = RequestData::decode(&raw.data.unwrap()).unwrap();
-        assert_eq!(
-            (request.session, request.opcode, request.cxid),
-            (0x0200_001a_5be1_0000, opcode, cxid),
-            "{name}"
-        );
+        assert_eq!(request.session, 0x0200_001a_5be1_0000, "{name}");
+        assert_eq!(request.opcode, opcode, "{name}");
+        assert_eq!(request.cxid, cxid, "{name}");
         assert_eq!(request.body.len(), body_len, "{name}");
     }
 }

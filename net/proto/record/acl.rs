@@ -54,7 +54,7 @@ records! {
 }
 
 impl<'a> Acl<'a> {
-    /// An entry for `id` in `scheme`.
+    /// Creates an entry that grants `perms` to `id` in `scheme`.
     pub fn new(perms: i32, scheme: &'a str, id: &'a str) -> Acl<'a> {
         Acl {
             perms,
@@ -67,6 +67,7 @@ impl<'a> Acl<'a> {
 
     /// Returns the entry that grants all permissions to `world:anyone`.
     pub fn open() -> Acl<'static> {
-        Acl::new(31, "world", "anyone")
+        const ALL_PERMISSIONS: i32 = 31;
+        Acl::new(ALL_PERMISSIONS, "world", "anyone")
     }
 }

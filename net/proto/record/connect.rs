@@ -48,7 +48,7 @@ impl<'a> Record<'a> for ConnectRequest<'a> {
         writer.i32(self.timeout_ms);
         writer.i64(self.session_id);
         writer.buffer(self.password);
-        for read_only in self.read_only {
+        if let Some(read_only) = self.read_only {
             writer.bool(read_only);
         }
     }
@@ -100,12 +100,13 @@ impl<'a> Record<'a> for ConnectResponse<'a> {
         writer.i32(self.timeout_ms);
         writer.i64(self.session_id);
         writer.buffer(self.password);
-        for read_only in self.read_only {
+        if let Some(read_only) = self.read_only {
             writer.bool(read_only);
         }
     }
 }
 
+/// Reads the readOnly byte, if the frame has one.
 fn trailing_bool(reader: &mut Reader<'_>) -> Result<Option<bool>, DecodeError> {
     if reader.rest().is_empty() {
         Ok(None)
@@ -120,15 +121,20 @@ fn trailing_bool(reader: &mut Reader<'_>) -> Result<Option<bool>, DecodeError> {
 /// # Panics
 /// If a check fails, which is a bug.
 pub fn fuzz_connect(bytes: &[u8]) {
+    let check_len = |encoded_len: usize, read_only: Option<bool>| match read_only {
+        Some(_) => assert!(encoded_len <= bytes.len()),
+        None => assert_eq!(encoded_len, bytes.len()),
+    };
+
     if let Ok(request) = decode::<ConnectRequest<'_>>(bytes) {
         let again = encode(&request);
         assert_eq!(decode(&again), Ok(request));
-        assert!(again.len() == bytes.len() || request.read_only.is_some() && again.len() < bytes.len());
+        check_len(again.len(), request.read_only);
     }
     if let Ok(response) = decode::<ConnectResponse<'_>>(bytes) {
         let again = encode(&response);
         assert_eq!(decode(&again), Ok(response));
-        assert!(again.len() == bytes.len() || response.read_only.is_some() && again.len() < bytes.len());
+        check_len(again.len(), response.read_only);
     }
 }
 
@@ -151,7 +157,8 @@ mod tests {
     fn old_clients_frames_are_a_byte_shorter() {
         let new = encode(&request(Some(false)));
         let old = encode(&request(None));
-        assert_eq!((new.len(), old.len()), (45, 44));
+        assert_eq!(new.len(), 45);
+        assert_eq!(old.len(), 44);
         assert_eq!(decode(&new), Ok(request(Some(false))));
         assert_eq!(decode(&old), Ok(request(None)));
     }
@@ -159,15 +166,13 @@ mod tests {
     #[test]
     fn a_refusal_is_all_zeros() {
         let bytes = encode(&ConnectResponse::refused(Some(false)));
-        assert_eq!(bytes.len(), 37);
-        assert!(
-            bytes
-                .iter()
-                .enumerate()
-                .all(|(at, byte)| *byte == if at == 19 { 16 } else { 0 })
-        );
+        // Only the password's length, which ends at offset 19, is not zero.
+        let mut expected = [0; 37];
+        expected[19] = 16;
+        assert_eq!(bytes, expected);
         assert_eq!(encode(&ConnectResponse::refused(None)).len(), 36);
     }
+
     /// Smoke test of the fuzz target: truncates and extends every kind of handshake and flips each of its bits.
     #[test]
     fn corrupt_handshakes_do_not_panic() {

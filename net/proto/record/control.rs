@@ -19,7 +19,9 @@ pub const NO_MEMBER: i64 = -1;
 /// Defines an enum, and derives its encoder and decoder from the tags and fields.
 macro_rules! tagged {
     ($(#[$doc:meta])* $name:ident {
-        $($(#[$variant_doc:meta])* $variant:ident = $tag:literal { $($(#[$field_doc:meta])* $field:ident: $type:ty,)* })*
+        $($(#[$variant_doc:meta])* $variant:ident = $tag:literal {
+            $($(#[$field_doc:meta])* $field:ident: $type:ty,)*
+        })*
     }) => {
         $(#[$doc])*
         #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,6 +61,7 @@ tagged! {
             /// The session whose connection is listed, or 0 for the busiest connections.
             session: i64,
         }
+
         /// Makes the leader hand over.
         TransferLeader = 2 {
             /// The member that should lead, or [`NO_MEMBER`] to let the leader choose.
@@ -70,6 +73,7 @@ tagged! {
             /// Only checks the request.
             is_dry_run: bool,
         }
+
         /// Ends a session as if it had expired.
         CloseSession = 3 {
             /// The session.
@@ -88,6 +92,7 @@ tagged! {
             /// The message for the operator.
             reason: String,
         }
+
         /// A member's state.
         Status = 1 {
             /// The member's id.
@@ -107,6 +112,7 @@ tagged! {
             /// The number of connections that did not fit into the reply.
             unlisted_count: i64,
         }
+
         /// The leader hands over, unless it is the successor.
         TransferLeader = 2 {
             /// The current leader.
@@ -118,6 +124,7 @@ tagged! {
             /// The members that run ZooKeeper, which disconnect their clients when the leader changes.
             zookeeper_members: Vec<i64>,
         }
+
         /// The session is being closed.
         CloseSession = 3 {
             /// The number of its ephemeral znodes.
@@ -125,6 +132,7 @@ tagged! {
             /// As many of their paths as fit into the reply.
             ephemerals: Vec<String>,
         }
+
         /// Another member has not replied in time, and may have executed the request.
         Unknown = 4 {
             /// The message for the operator.
@@ -143,6 +151,7 @@ tagged! {
             /// The client.
             caller: ControlCaller,
         }
+
         /// Its result.
         Reply = 2 {
             /// The reply for the client.
@@ -224,8 +233,10 @@ impl ControlEnvelope {
 
     /// Takes as many of `items` as fit into the reply, each with its length and one number.
     pub fn fit(&self, items: impl Iterator<Item = String>) -> impl Iterator<Item = String> {
-        items.scan(usize::try_from(self.list_len_max).unwrap_or(0), |left_bytes, item| {
-            *left_bytes = left_bytes.checked_sub(size_of::<i32>() + size_of::<i64>() + item.len())?;
+        let mut left_bytes = usize::try_from(self.list_len_max).unwrap_or(0);
+        items.map_while(move |item| {
+            let encoded_len = size_of::<i32>() + size_of::<i64>() + item.len();
+            left_bytes = left_bytes.checked_sub(encoded_len)?;
             Some(item)
         })
     }

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     error::DecodeError,
-    jute::{Reader, Record, Writer},
+    jute::{self, Reader, Record, Writer},
     opcode::OpCode,
 };
 
@@ -98,29 +98,37 @@ impl<'a> Record<'a> for MultiRequest<'a> {
     fn decode(reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         let mut ops = Vec::new();
         // ZooKeeper's decoder accepts reads if the multi has no writes. They fail later, when they are prepared.
-        let mut read = None;
-        loop {
-            let header = MultiHeader::decode(reader)?;
-            if header.done {
-                return read.map_or(Ok(MultiRequest { ops }), |read| Err(DecodeError::Tag(read)));
-            }
-            match MultiOp::decode(header.op, reader)? {
+        let mut read_op = None;
+        while let MultiHeader {
+            op: opcode,
+            done: false,
+            ..
+        } = MultiHeader::decode(reader)?
+        {
+            match MultiOp::decode(opcode, reader)? {
                 Some(op) => {
                     op.check()?;
                     ops.push(op);
-                    read.map_or(Ok(()), |read| Err(DecodeError::Tag(read)))?;
+                    if read_op.is_some() {
+                        break;
+                    }
                 }
                 None if ops.is_empty() => {
-                    MultiReadOp::decode(header.op, reader)?.ok_or(DecodeError::Tag(header.op))?;
-                    read = Some(header.op);
+                    MultiReadOp::decode(opcode, reader)?.ok_or(DecodeError::Tag(opcode))?;
+                    read_op = Some(opcode);
                 }
-                None => return Err(DecodeError::Tag(header.op)),
+                None => return Err(DecodeError::Tag(opcode)),
             }
+        }
+
+        match read_op {
+            Some(opcode) => Err(DecodeError::Tag(opcode)),
+            None => Ok(MultiRequest { ops }),
         }
     }
 
     fn encode(&self, writer: &mut Writer<'_>) {
-        for op in self.ops.iter() {
+        for op in &self.ops {
             op.encode(writer);
         }
         MultiHeader::END.encode(writer);
@@ -160,9 +168,8 @@ impl<'a> MultiReadOp<'a> {
         if header.done {
             return Ok(None);
         }
-        MultiReadOp::decode(header.op, reader)?
-            .ok_or(DecodeError::Tag(header.op))
-            .map(Some)
+        let op = MultiReadOp::decode(header.op, reader)?.ok_or(DecodeError::Tag(header.op))?;
+        Ok(Some(op))
     }
 }
 
@@ -185,7 +192,7 @@ impl<'a> Record<'a> for MultiReadRequest<'a> {
     }
 
     fn encode(&self, writer: &mut Writer<'_>) {
-        for op in self.ops.iter() {
+        for op in &self.ops {
             op.encode(writer);
         }
         MultiHeader::END.encode(writer);
@@ -244,13 +251,17 @@ impl<'a> MultiResult<'a> {
 
     /// Appends the result, its header included.
     pub fn encode(&self, writer: &mut Writer<'_>) {
-        let err = if let MultiResult::Error(err) = self { *err } else { 0 };
-        MultiHeader {
+        let err = match self {
+            MultiResult::Error(err) => *err,
+            _ => 0,
+        };
+        let header = MultiHeader {
             op: self.op().to_wire(),
             done: false,
             err,
-        }
-        .encode(writer);
+        };
+        header.encode(writer);
+
         match self {
             MultiResult::Create(response) => response.encode(writer),
             MultiResult::Create2(response) => response.encode(writer),
@@ -285,7 +296,7 @@ impl<'a> Record<'a> for MultiResponse<'a> {
     }
 
     fn encode(&self, writer: &mut Writer<'_>) {
-        for result in self.results.iter() {
+        for result in &self.results {
             result.encode(writer);
         }
         encode_multi_end(writer);
@@ -302,14 +313,14 @@ pub fn encode_multi_end(writer: &mut Writer<'_>) {
 /// # Panics
 /// If they do not, which is a bug.
 pub fn fuzz_multi(bytes: &[u8]) {
-    if let Ok(request) = crate::jute::decode::<MultiRequest<'_>>(bytes) {
-        assert_eq!(crate::jute::decode(&crate::jute::encode(&request)), Ok(request));
+    if let Ok(request) = jute::decode::<MultiRequest<'_>>(bytes) {
+        assert_eq!(jute::decode(&jute::encode(&request)), Ok(request));
     }
-    if let Ok(request) = crate::jute::decode::<MultiReadRequest<'_>>(bytes) {
-        assert_eq!(crate::jute::decode(&crate::jute::encode(&request)), Ok(request));
+    if let Ok(request) = jute::decode::<MultiReadRequest<'_>>(bytes) {
+        assert_eq!(jute::decode(&jute::encode(&request)), Ok(request));
     }
-    if let Ok(response) = crate::jute::decode::<MultiResponse<'_>>(bytes) {
-        assert_eq!(crate::jute::decode(&crate::jute::encode(&response)), Ok(response));
+    if let Ok(response) = jute::decode::<MultiResponse<'_>>(bytes) {
+        assert_eq!(jute::decode(&jute::encode(&response)), Ok(response));
     }
 }
 
@@ -352,10 +363,17 @@ mod tests {
         let reads = encode(&MultiReadRequest {
             ops: vec![read(), read()],
         });
+
         assert_eq!(decode::<MultiRequest<'_>>(&writes).unwrap().ops.len(), 2);
         assert_eq!(decode::<MultiReadRequest<'_>>(&reads).unwrap().ops.len(), 2);
-        assert_eq!(decode::<MultiRequest<'_>>(&reads), Err(DecodeError::Tag(4)));
-        assert_eq!(decode::<MultiReadRequest<'_>>(&writes), Err(DecodeError::Tag(2)));
+        assert_eq!(
+            decode::<MultiRequest<'_>>(&reads),
+            Err(DecodeError::Tag(OpCode::GetData.to_wire()))
+        );
+        assert_eq!(
+            decode::<MultiReadRequest<'_>>(&writes),
+            Err(DecodeError::Tag(OpCode::Delete.to_wire()))
+        );
     }
 
     fn create(flags: i32, acl: Option<Vec<Acl<'static>>>) -> MultiOp<'static> {
@@ -402,37 +420,35 @@ mod tests {
 
     #[test]
     fn other_operations_are_refused() {
-        let mut bytes = Vec::new();
-        MultiHeader {
-            op: OpCode::SetAcl.to_wire(),
+        let set_acl = OpCode::SetAcl.to_wire();
+        let bytes = encode(&MultiHeader {
+            op: set_acl,
             done: false,
             err: -1,
-        }
-        .encode(&mut Writer::new(&mut bytes));
-        assert_eq!(decode::<MultiRequest<'_>>(&bytes), Err(DecodeError::Tag(7)));
+        });
+        assert_eq!(decode::<MultiRequest<'_>>(&bytes), Err(DecodeError::Tag(set_acl)));
     }
 
     #[test]
     fn a_missing_end_marker_is_an_error() {
         let bytes = encode(&MultiRequest { ops: vec![delete()] });
         assert!(matches!(
-            decode::<MultiRequest<'_>>(&bytes[..bytes.len() - 9]),
+            decode::<MultiRequest<'_>>(&bytes[..bytes.len() - MultiHeader::LEN_MIN]),
             Err(DecodeError::Short { .. })
         ));
     }
 
     #[test]
     fn an_error_result_carries_its_code_twice() {
-        let bytes = encode(&MultiResponse {
-            results: vec![MultiResult::Error(-101)],
-        });
-        let code = (-101i32).to_be_bytes();
+        let no_node: i32 = -101;
+        let response = MultiResponse {
+            results: vec![MultiResult::Error(no_node)],
+        };
+
+        let bytes = encode(&response);
+
+        let code = no_node.to_be_bytes();
         assert_eq!(bytes[..13], [&[0xff; 4][..], &[0], &code, &code].concat());
-        assert_eq!(
-            decode(&bytes),
-            Ok(MultiResponse {
-                results: vec![MultiResult::Error(-101)]
-            })
-        );
+        assert_eq!(decode(&bytes), Ok(response));
     }
 }

@@ -69,18 +69,14 @@ records! {
 impl ProxyHello {
     /// Encodes `request`, followed by this extension.
     pub fn append_to(&self, request: ConnectRequest<'_>) -> Vec<u8> {
-        extended(
-            &ConnectRequest {
-                read_only: request.read_only.or(Some(false)),
-                ..request
-            },
-            self,
-        )
+        let read_only = Some(request.read_only.unwrap_or(false));
+        extended(&ConnectRequest { read_only, ..request }, self)
     }
 
     /// Returns the extension of the ConnectRequest in `frame`, if it has one.
     pub fn find(frame: &[u8]) -> Option<ProxyHello> {
-        ProxyHello::decode(&mut after_marker::<ConnectRequest<'_>>(frame)?).ok()
+        let mut reader = after_marker::<ConnectRequest<'_>>(frame)?;
+        ProxyHello::decode(&mut reader).ok()
     }
 }
 
@@ -88,27 +84,22 @@ impl ProxyMove {
     /// Returns the record that follows the hello in `frame`, if there is one.
     pub fn find(frame: &[u8]) -> Option<ProxyMove> {
         let mut reader = after_marker::<ConnectRequest<'_>>(frame)?;
-        ProxyHello::decode(&mut reader)
-            .and_then(|_| ProxyMove::decode(&mut reader))
-            .ok()
+        ProxyHello::decode(&mut reader).ok()?;
+        ProxyMove::decode(&mut reader).ok()
     }
 }
 
 impl ProxyWelcome {
     /// Encodes `response`, followed by this extension.
     pub fn append_to(&self, response: ConnectResponse<'_>) -> Vec<u8> {
-        extended(
-            &ConnectResponse {
-                read_only: response.read_only.or(Some(false)),
-                ..response
-            },
-            self,
-        )
+        let read_only = Some(response.read_only.unwrap_or(false));
+        extended(&ConnectResponse { read_only, ..response }, self)
     }
 
     /// Returns the extension of the ConnectResponse in `frame`, if it has one.
     pub fn find(frame: &[u8]) -> Option<ProxyWelcome> {
-        ProxyWelcome::decode(&mut after_marker::<ConnectResponse<'_>>(frame)?).ok()
+        let mut reader = after_marker::<ConnectResponse<'_>>(frame)?;
+        ProxyWelcome::decode(&mut reader).ok()
     }
 }
 
@@ -127,9 +118,8 @@ impl ProxyEnsemble {
     /// Returns the record that follows the welcome in `frame`. ZooKeeper and older members send none.
     pub fn find(frame: &[u8]) -> Option<ProxyEnsemble> {
         let mut reader = after_marker::<ConnectResponse<'_>>(frame)?;
-        ProxyWelcome::decode(&mut reader)
-            .and_then(|_| ProxyEnsemble::decode(&mut reader))
-            .ok()
+        ProxyWelcome::decode(&mut reader).ok()?;
+        ProxyEnsemble::decode(&mut reader).ok()
     }
 }
 
@@ -137,9 +127,8 @@ impl ProxyLimit {
     /// Returns the record that follows the ensemble in `frame`. ZooKeeper and older members send none.
     pub fn find(frame: &[u8]) -> Option<ProxyLimit> {
         let mut reader = after_marker::<ConnectResponse<'_>>(frame)?;
-        ProxyWelcome::decode(&mut reader)
-            .and_then(|_| ProxyEnsemble::decode(&mut reader))
-            .ok()?;
+        ProxyWelcome::decode(&mut reader).ok()?;
+        ProxyEnsemble::decode(&mut reader).ok()?;
         ProxyLimit::decode(&mut reader).ok()
     }
 }
@@ -152,7 +141,10 @@ pub fn fuzz_resume(bytes: &[u8]) {
     if let (Some(hello), Ok(request)) = (ProxyHello::find(bytes), decode(bytes)) {
         assert_eq!(ProxyHello::find(&hello.append_to(request)), Some(hello));
         let moved = ProxyMove::find(bytes);
-        let frame = [hello.append_to(request), moved.as_ref().map(encode).unwrap_or_default()].concat();
+        let mut frame = hello.append_to(request);
+        if let Some(moved) = &moved {
+            frame.extend(encode(moved));
+        }
         assert_eq!(ProxyMove::find(&frame), moved);
     }
     if let (Some(welcome), Ok(response)) = (ProxyWelcome::find(bytes), decode(bytes)) {
@@ -160,11 +152,11 @@ pub fn fuzz_resume(bytes: &[u8]) {
         if let Some(ensemble) = ProxyEnsemble::find(bytes) {
             let mut frame = ensemble.append_to(welcome.append_to(response));
             let limit = ProxyLimit::find(bytes);
-            frame.extend(limit.iter().flat_map(encode));
-            assert_eq!(
-                (ProxyEnsemble::find(&frame), ProxyLimit::find(&frame)),
-                (Some(ensemble), limit)
-            );
+            if let Some(limit) = &limit {
+                frame.extend(encode(limit));
+            }
+            assert_eq!(ProxyEnsemble::find(&frame), Some(ensemble));
+            assert_eq!(ProxyLimit::find(&frame), limit);
         }
     }
     if let Ok(request) = decode::<ResumeRequest<'_>>(bytes) {
@@ -172,6 +164,8 @@ pub fn fuzz_resume(bytes: &[u8]) {
     }
 }
 
+/// Encodes a handshake record, the marker and an extension.
+///
 /// The handshake record must have its optional last byte, or the marker's first byte would be taken for it.
 fn extended<'a>(handshake: &impl Record<'a>, extension: &impl Record<'a>) -> Vec<u8> {
     let mut frame = encode(handshake);
@@ -181,10 +175,12 @@ fn extended<'a>(handshake: &impl Record<'a>, extension: &impl Record<'a>) -> Vec
     frame
 }
 
+/// Returns a reader of the extension records in `frame`, if the marker follows its handshake record.
 pub(crate) fn after_marker<'a, Handshake: Record<'a>>(frame: &'a [u8]) -> Option<Reader<'a>> {
     let mut reader = Reader::new(frame);
     Handshake::decode(&mut reader).ok()?;
-    (reader.i32() == Ok(MAGIC)).then_some(reader)
+    let marker = reader.i32().ok()?;
+    (marker == MAGIC).then_some(reader)
 }
 
 #[cfg(test)]
@@ -203,13 +199,12 @@ mod tests {
         };
         let hello = ProxyHello { is_health_check: true };
         let frame = hello.append_to(old);
-        assert_eq!(
-            decode(&frame),
-            Ok(ConnectRequest {
-                read_only: Some(false),
-                ..old
-            })
-        );
+
+        let expected = ConnectRequest {
+            read_only: Some(false),
+            ..old
+        };
+        assert_eq!(decode(&frame), Ok(expected));
         assert_eq!(ProxyHello::find(&frame), Some(hello));
         assert_eq!(ProxyHello::find(&[encode(&old), vec![0; 16]].concat()), None);
 
@@ -219,6 +214,7 @@ mod tests {
             proxy_protocol_port: 2183,
         };
         let frame = welcome.append_to(ConnectResponse::refused(Some(true)));
+
         assert_eq!(decode(&frame), Ok(ConnectResponse::refused(Some(true))));
         assert_eq!(ProxyWelcome::find(&frame), Some(welcome));
         assert_eq!(ProxyWelcome::find(&frame[..frame.len() - 1]), None);

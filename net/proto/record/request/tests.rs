@@ -20,10 +20,11 @@ fn create(path: &str) -> CreateRequest<'_> {
 
 /// Returns one request of each type, plus variants in which null has a meaning.
 fn samples() -> Vec<Request<'static>> {
+    [write_samples(), read_samples(), connection_samples()].concat()
+}
+
+fn write_samples() -> Vec<Request<'static>> {
     let path = text("/a");
-    let watch = true;
-    let watches = || Some(vec![Some(text("/a")), None]);
-    let none = || Some(vec![]);
     vec![
         Request::CloseSession,
         Request::Create(create("/a")),
@@ -48,14 +49,6 @@ fn samples() -> Vec<Request<'static>> {
             path: Some(path.clone()),
             version: -1,
         }),
-        Request::Exists(ExistsRequest {
-            path: path.clone(),
-            watch,
-        }),
-        Request::GetData(GetDataRequest {
-            path: path.clone(),
-            watch,
-        }),
         Request::SetData(SetDataRequest {
             path: Some(path.clone()),
             data: Some(b"x"),
@@ -66,12 +59,34 @@ fn samples() -> Vec<Request<'static>> {
             data: None,
             version: i32::MIN,
         }),
-        Request::GetAcl(GetAclRequest { path: path.clone() }),
         Request::SetAcl(SetAclRequest {
             path: Some(path.clone()),
             acl: Some(vec![Acl::open()]),
             version: 0,
         }),
+        Request::Multi(MultiRequest { ops: vec![] }),
+        Request::Reconfig(ReconfigRequest {
+            joining_servers: Some(text("server.1=a:1:2;3")),
+            leaving_servers: None,
+            new_members: None,
+            cur_config_id: -1,
+        }),
+    ]
+}
+
+fn read_samples() -> Vec<Request<'static>> {
+    let path = text("/a");
+    let watch = true;
+    vec![
+        Request::Exists(ExistsRequest {
+            path: path.clone(),
+            watch,
+        }),
+        Request::GetData(GetDataRequest {
+            path: path.clone(),
+            watch,
+        }),
+        Request::GetAcl(GetAclRequest { path: path.clone() }),
         Request::GetChildren(GetChildrenRequest {
             path: path.clone(),
             watch: false,
@@ -83,15 +98,17 @@ fn samples() -> Vec<Request<'static>> {
         Request::GetAllChildrenNumber(GetAllChildrenNumberRequest { path: path.clone() }),
         Request::GetEphemerals(GetEphemeralsRequest { prefix_path: None }),
         Request::Sync(SyncRequest { path: None }),
-        Request::Ping,
-        Request::Multi(MultiRequest { ops: vec![] }),
         Request::MultiRead(MultiReadRequest { ops: vec![] }),
-        Request::Reconfig(ReconfigRequest {
-            joining_servers: Some(text("server.1=a:1:2;3")),
-            leaving_servers: None,
-            new_members: None,
-            cur_config_id: -1,
-        }),
+    ]
+}
+
+/// Returns the requests that concern a connection's watches, identities and liveness.
+fn connection_samples() -> Vec<Request<'static>> {
+    let path = text("/a");
+    let watches = || Some(vec![Some(text("/a")), None]);
+    let none = || Some(vec![]);
+    vec![
+        Request::Ping,
         Request::CheckWatches(CheckWatchesRequest {
             path: None,
             watcher_type: 3,
@@ -163,6 +180,7 @@ fn captured_requests_encode_to_their_own_bytes() {
         ),
         (OpCode::CloseSession, b"", Request::CloseSession),
     ];
+
     for (op, bytes, request) in captured {
         assert_eq!(Request::decode(op, bytes), Some(Ok(request.clone())));
         assert_eq!(body(&request), bytes);
@@ -172,18 +190,11 @@ fn captured_requests_encode_to_their_own_bytes() {
 #[test]
 fn samples_cover_every_client_request() {
     for op in OpCode::ALL {
-        assert_eq!(
-            op.is_client_request(),
-            samples().iter().any(|sample| sample.op() == op),
-            "{}",
-            op.name()
-        );
-        assert_eq!(
-            op.is_client_request(),
-            Request::decode(op, &[]).is_some(),
-            "{}",
-            op.name()
-        );
+        let has_sample = samples().iter().any(|sample| sample.op() == op);
+        let has_decoder = Request::decode(op, &[]).is_some();
+
+        assert_eq!(op.is_client_request(), has_sample, "{}", op.name());
+        assert_eq!(op.is_client_request(), has_decoder, "{}", op.name());
     }
 }
 
