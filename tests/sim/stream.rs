@@ -271,7 +271,7 @@ impl Streams {
         let Some(side) = entry.open_side_of(node) else { return };
         entry.ends[side as usize].is_open = false;
         entry.is_dialing &= side != Side::Dialer;
-        self.tidy(conn);
+        self.retire_if_finished(conn);
     }
 
     /// Resets the connection. Data in flight is lost, and the peer is notified unless the link is cut.
@@ -282,7 +282,7 @@ impl Streams {
         entry.is_dialing &= side != Side::Dialer;
         entry.flows[side as usize].clear();
         self.reset_other(network, conn, side);
-        self.tidy(conn);
+        self.retire_if_finished(conn);
     }
 
     /// Closes the connections of a process that has ended. If the machine loses power (`goes_off`), peers are not
@@ -302,7 +302,7 @@ impl Streams {
                 entry.ends[side as usize].is_open = false;
                 entry.is_dialing &= side != Side::Dialer;
                 entry.flows[side as usize].truncate(&mut self.random);
-                self.tidy(conn);
+                self.retire_if_finished(conn);
             } else if self.random.chance(50) {
                 self.abort(network, node, conn);
             } else {
@@ -458,15 +458,15 @@ impl Streams {
         let reads = host.held_len < WINDOW;
         if network.is_cut(from, to) || host.is_off || !reads || (is_back_cut && flow.is_window_full()) {
             // The kernel's retransmission timeout is usually longer than a run, but sometimes only a few seconds.
-            let patience = self
+            let give_up_after = self
                 .random
                 .chance(40)
                 .then(|| 3 * SECOND + self.random.bits() % (17 * SECOND));
             let stall = flow.stall();
-            if let Some(patience) = patience.filter(|_| !flow.is_empty()) {
+            if let Some(give_up_after) = give_up_after.filter(|_| !flow.is_empty()) {
                 self.outcome
                     .later
-                    .push((patience, StreamEvent::GiveUp(conn, side, stall)));
+                    .push((give_up_after, StreamEvent::GiveUp(conn, side, stall)));
             }
             return;
         }
@@ -475,7 +475,7 @@ impl Streams {
             if entry.ends[side as usize].is_open {
                 self.reset_other(network, conn, side.other());
             }
-            self.tidy(conn);
+            self.retire_if_finished(conn);
             return;
         }
         let (bytes, is_end) = flow.take(now, is_back_cut, &mut self.random);
@@ -518,10 +518,10 @@ impl Streams {
         entry.is_dialing &= side != Side::Dialer;
         entry.flows[side as usize].clear();
         self.outcome.notices.push((end.node, conn, StreamNotice::Closed(why)));
-        self.tidy(conn);
+        self.retire_if_finished(conn);
     }
 
-    fn tidy(&mut self, conn: StreamId) {
+    fn retire_if_finished(&mut self, conn: StreamId) {
         let entry = &self.conns[conn.0 as usize];
         let is_over = entry.ends.iter().all(|end| !end.is_open);
         if is_over && !entry.is_dialing && entry.flows.iter().all(Flow::is_empty) {

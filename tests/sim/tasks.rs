@@ -49,14 +49,14 @@ impl<T> Tasks<T> {
     /// Polls until no future can make progress, and returns the outputs of those that completed.
     pub fn run(&mut self) -> Vec<T> {
         let mut results = Vec::new();
-        let mut went_on = true;
-        while went_on {
-            went_on = false;
+        let mut has_polled = true;
+        while has_polled {
+            has_polled = false;
             let mut index = 0;
             while index < self.tasks.len() {
                 let task = &mut self.tasks[index];
                 if task.woken.0.swap(false, Ordering::Relaxed) {
-                    went_on = true;
+                    has_polled = true;
                     if let Poll::Ready(result) = task.future.as_mut().poll(&mut Context::from_waker(&task.waker)) {
                         results.push(result);
                         self.tasks.remove(index);

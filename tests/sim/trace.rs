@@ -70,9 +70,9 @@ impl Trace {
         if self.lines.len() == LINES_MAX {
             self.lines.pop_front();
         }
-        let who = node.map_or_else(|| "  *".to_owned(), |node| format!("{:>3}", format!("n{node}")));
+        let source = node.map_or_else(|| "  *".to_owned(), |node| format!("{:>3}", format!("n{node}")));
         self.lines
-            .push_back(format!("{:>7}.{:03} {who}  {}", at / MILLI, at % MILLI, line()));
+            .push_back(format!("{:>7}.{:03} {source}  {}", at / MILLI, at % MILLI, line()));
     }
 
     /// Returns whether lines of this level of detail are recorded.
@@ -167,24 +167,24 @@ mod tests {
 
     #[test]
     fn the_fingerprint_depends_on_event_order() {
-        let story = |events: [u64; 2]| {
-            let mut story = Trace::new(Detail::Nothing);
+        let trace = |events: [u64; 2]| {
+            let mut trace = Trace::new(Detail::Nothing);
             for event in events.iter() {
-                story.mark(1, event);
+                trace.mark(1, event);
             }
-            story.fingerprint()
+            trace.fingerprint()
         };
-        assert_eq!(story([1, 2]), story([1, 2]));
-        assert_ne!(story([1, 2]), story([2, 1]));
+        assert_eq!(trace([1, 2]), trace([1, 2]));
+        assert_ne!(trace([1, 2]), trace([2, 1]));
     }
 
     #[test]
     fn lines_are_formatted_only_when_recorded() {
-        let mut story = Trace::new(Detail::Notes);
-        story.note(Detail::Messages, 1, None, || {
+        let mut trace = Trace::new(Detail::Notes);
+        trace.note(Detail::Messages, 1, None, || {
             unreachable!("this level of detail is not recorded")
         });
-        story.note(Detail::Notes, 12_345, Some(3), || "votes".to_owned());
-        assert_eq!(story.to_string(), "     12.345  n3  votes\n");
+        trace.note(Detail::Notes, 12_345, Some(3), || "votes".to_owned());
+        assert_eq!(trace.to_string(), "     12.345  n3  votes\n");
     }
 }

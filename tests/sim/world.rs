@@ -234,20 +234,20 @@ enum CheckerInput<N: Node> {
 
 impl<N: Node> World<N> {
     /// Creates a world at time zero. The nodes boot within the first few milliseconds.
-    pub fn new(frame: WorldConfig<N::Setup>) -> Self {
-        let mut root = Random::new(frame.seed);
+    pub fn new(config: WorldConfig<N::Setup>) -> Self {
+        let mut root = Random::new(config.seed);
         let mut split = || Random::new(root.bits());
         let mut random = split();
         let mut schedule = Schedule::new(split());
-        let network = Network::new(frame.nodes, frame.quality, split());
-        let streams = Streams::new(frame.nodes, split());
-        for (index, planned) in frame.plan.faults.iter().enumerate() {
+        let network = Network::new(config.nodes, config.quality, split());
+        let streams = Streams::new(config.nodes, split());
+        for (index, planned) in config.plan.faults.iter().enumerate() {
             schedule.after(planned.begin, ScheduledEvent::FaultBegins(index));
             if !planned.fault.is_instant() {
                 schedule.after(planned.end, ScheduledEvent::FaultEnds(index));
             }
         }
-        let slots = (0..frame.nodes)
+        let machines = (0..config.nodes)
             .map(|node| {
                 schedule.after(random.bits() % (5 * MILLI), ScheduledEvent::Boot(node));
                 let drift_ppm = random.below(401) as i64 - 200;
@@ -271,18 +271,18 @@ impl<N: Node> World<N> {
                 }
             })
             .collect();
-        let mut fault_times: Vec<Micros> = frame.plan.faults.iter().map(|planned| planned.begin).collect();
+        let mut fault_times: Vec<Micros> = config.plan.faults.iter().map(|planned| planned.begin).collect();
         fault_times.sort_unstable();
         Self {
             fault_times,
-            setup: frame.setup,
+            setup: config.setup,
             schedule,
             network,
             streams,
-            machines: slots,
-            has_struck: vec![false; frame.plan.faults.len()],
-            plan: frame.plan,
-            trace: Trace::new(frame.detail),
+            machines: machines,
+            has_struck: vec![false; config.plan.faults.len()],
+            plan: config.plan,
+            trace: Trace::new(config.detail),
             random,
             outputs: Vec::new(),
             reports: VecDeque::new(),
@@ -293,21 +293,25 @@ impl<N: Node> World<N> {
     ///
     /// # Errors
     /// If the checker finds a violation, or is not done within `bound` after the last fault.
-    pub fn run(&mut self, judge: &mut impl Checker<N>, bound: Micros) -> Result<(), String> {
+    pub fn run(&mut self, checker: &mut impl Checker<N>, bound: Micros) -> Result<(), String> {
         let quiet_from = self.plan.quiet_from;
-        while let Some(happening) = self.schedule.pop(quiet_from + bound) {
-            self.dispatch(happening);
-            self.conclude(judge)?;
-            if self.schedule.now() >= quiet_from && judge.is_done() {
+        while let Some(event) = self.schedule.pop(quiet_from + bound) {
+            self.dispatch(event);
+            self.conclude(checker)?;
+            if self.schedule.now() >= quiet_from && checker.is_done() {
                 return Ok(());
             }
         }
-        if judge.is_done() { Ok(()) } else { Err(judge.missing()) }
+        if checker.is_done() {
+            Ok(())
+        } else {
+            Err(checker.missing())
+        }
     }
 
     /// Delivers what the last event has caused at the same instant, and passes all reports to the checker.
     fn conclude(&mut self, checker: &mut impl Checker<N>) -> Result<(), String> {
-        self.settle();
+        self.deliver_stream_effects();
         while let Some((node, input)) = self.reports.pop_front() {
             match input {
                 CheckerInput::Report(report) => checker.on_report(self.schedule.now(), node, report)?,
@@ -339,8 +343,8 @@ impl<N: Node> World<N> {
         self.schedule.now()
     }
 
-    fn dispatch(&mut self, happening: ScheduledEvent<N::Datagram>) {
-        match happening {
+    fn dispatch(&mut self, event: ScheduledEvent<N::Datagram>) {
+        match event {
             ScheduledEvent::Boot(node) => self.boot(node),
             ScheduledEvent::Timer { node, process, token } => {
                 if self.machines[node].process == process {
@@ -365,7 +369,7 @@ impl<N: Node> World<N> {
     }
 
     /// Schedules the streams' events and delivers their notices, until none are left.
-    fn settle(&mut self) {
+    fn deliver_stream_effects(&mut self) {
         loop {
             let outcome = self.streams.outcome();
             if outcome.later.is_empty() && outcome.notices.is_empty() {
@@ -375,8 +379,8 @@ impl<N: Node> World<N> {
             for (delay, event) in outcome.later {
                 self.schedule.after(delay, ScheduledEvent::Stream(event));
             }
-            for (node, conn, told) in outcome.notices {
-                let event = match told {
+            for (node, conn, notice) in outcome.notices {
+                let event = match notice {
                     StreamNotice::Accepted { from, port } => Event::Accepted { conn, from, port },
                     StreamNotice::Opened => Event::Opened { conn },
                     StreamNotice::Bytes(bytes) => Event::Bytes { conn, bytes },
@@ -390,15 +394,15 @@ impl<N: Node> World<N> {
 
     /// Delivers an event to a node, or queues it if the node is paused.
     fn deliver(&mut self, node: NodeId, event: Event<N::Datagram>) {
-        let slot = &mut self.machines[node];
-        if slot.node.is_none() {
+        let machine = &mut self.machines[node];
+        if machine.node.is_none() {
             return;
         }
-        if slot.paused > 0 {
+        if machine.paused > 0 {
             if let Event::Bytes { bytes, .. } = &event {
                 self.streams.host_mut(node).held_len += bytes.len();
             }
-            slot.held.push_back(event);
+            machine.held.push_back(event);
             return;
         }
         self.turn(node, event);
@@ -428,35 +432,35 @@ impl<N: Node> World<N> {
     /// Runs one turn of a node and applies its outputs.
     fn in_context(&mut self, node: NodeId, turn: impl FnOnce(&mut Option<N>, &N::Setup, &mut Context<'_, N>)) {
         assert!(self.outputs.is_empty(), "turns must not be nested");
-        let slot = &mut self.machines[node];
+        let machine = &mut self.machines[node];
         let now = self.schedule.now();
         let mut context = Context {
             id: node,
             world_time: now,
-            steady: slot.clock.steady(now),
-            wall_ms: slot.clock.wall_ms(now),
-            random: &mut slot.random,
-            disk: &slot.disk,
+            steady: machine.clock.steady(now),
+            wall_ms: machine.clock.wall_ms(now),
+            random: &mut machine.random,
+            disk: &machine.disk,
             streams: &self.streams,
             subnets: self.network.subnets(),
             outputs: &mut self.outputs,
-            remedy: &mut slot.remedy,
+            remedy: &mut machine.remedy,
             wants_notes: self.trace.wants(Detail::Notes),
             is_quiet: now >= self.plan.quiet_from,
             fault_times: &self.fault_times,
             dialed: 0,
         };
-        turn(&mut slot.node, &self.setup, &mut context);
-        self.carry_out(node);
+        turn(&mut machine.node, &self.setup, &mut context);
+        self.apply_outputs(node);
     }
 
     fn boot(&mut self, node: NodeId) {
-        let slot = &mut self.machines[node];
-        if slot.node.is_some() || slot.down > 0 {
+        let machine = &mut self.machines[node];
+        if machine.node.is_some() || machine.down > 0 {
             return;
         }
-        slot.process += 1;
-        let process = slot.process;
+        machine.process += 1;
+        let process = machine.process;
         *self.streams.host_mut(node) = Host {
             process: Some(process),
             ..Host::default()
@@ -468,22 +472,22 @@ impl<N: Node> World<N> {
         });
         self.in_context(node, |place, setup, context| *place = Some(N::boot(setup, context)));
         for fault in self.machines[node].faults.clone().iter() {
-            self.tell_process(node, fault, true);
+            self.notify_process(node, fault, true);
         }
     }
 
     /// Applies the outputs of a node's turn, and triggers a planned crash if it is due.
-    fn carry_out(&mut self, node: NodeId) {
+    fn apply_outputs(&mut self, node: NodeId) {
         let mut outputs = std::mem::take(&mut self.outputs);
         let mut crash = None;
         // Notes do not count, because they depend on the detail of the trace.
         let is_note = |output: &Output<N>| matches!(output, Output::Note(_));
-        if let Some((fault, words)) = self.machines[node].mid_turn.filter(|_| !outputs.iter().all(is_note)) {
+        if let Some((fault, output_count)) = self.machines[node].mid_turn.filter(|_| !outputs.iter().all(is_note)) {
             // Keep all reports, because the changes in memory, and possibly on disk, have already happened.
             let mut place = 0;
             outputs.retain(|output| {
                 place += usize::from(!is_note(output));
-                place <= words || matches!(output, Output::Report(_))
+                place <= output_count || matches!(output, Output::Report(_))
             });
             crash = Some(fault);
         }
@@ -493,14 +497,14 @@ impl<N: Node> World<N> {
             if is_observed && let Some((conn, traffic)) = Traffic::of_output(&output) {
                 self.reports.push_back((node, CheckerInput::Traffic(conn, traffic)));
             }
-            exits |= self.carry_out_one(node, output);
+            exits |= self.apply_output(node, output);
         }
         self.outputs = outputs;
         self.schedule_disk_operations(node);
-        let slot = &self.machines[node];
-        if let Some((fault, _)) = slot
+        let machine = &self.machines[node];
+        if let Some((fault, _)) = machine
             .at_operation
-            .filter(|(_, operation)| slot.disk.operations() >= *operation)
+            .filter(|(_, operation)| machine.disk.operations() >= *operation)
         {
             crash = Some(fault);
         }
@@ -521,7 +525,7 @@ impl<N: Node> World<N> {
     }
 
     /// Applies one output. Returns true if the node asks to exit.
-    fn carry_out_one(&mut self, node: NodeId, output: Output<N>) -> bool {
+    fn apply_output(&mut self, node: NodeId, output: Output<N>) -> bool {
         let now = self.schedule.now();
         match output {
             Output::Timer { delay, token } => {

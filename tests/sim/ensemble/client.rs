@@ -74,7 +74,7 @@ const ORDINARY_USERS: usize = USERS.len() - 1;
 /// A simulated client process.
 pub struct Client {
     setup: Setup,
-    habits: Habits,
+    behaviour: Behaviour,
     requests: Requests,
     link: Option<Link>,
     /// The handshake for the next connection. It has the session, and the last zxid that the client has seen.
@@ -96,7 +96,7 @@ pub struct Client {
 }
 
 /// What distinguishes a client from the others.
-struct Habits {
+struct Behaviour {
     user: User,
     outstanding_max: usize,
     /// Whether it only syncs and reads.
@@ -115,14 +115,14 @@ enum Xids {
     Reuse,
 }
 
-impl Habits {
-    fn draw(setup: &Setup, context: &mut Context<'_, Process>) -> Habits {
+impl Behaviour {
+    fn draw(setup: &Setup, context: &mut Context<'_, Process>) -> Behaviour {
         let is_first = context.id() == setup.servers;
         let random = context.random();
         let has_operators = setup.operator.is_some() || setup.workload.control_percent > 0;
         let is_operator = has_operators && (is_first || random.chance(60));
         let is_reader = !is_first && random.chance(READER_PERCENT);
-        Habits {
+        Behaviour {
             user: if is_operator { User::Super } else { random.pick(&USERS) },
             outstanding_max: if is_reader || random.chance(setup.workload.eager_percent) {
                 OUTSTANDING_MAX.1
@@ -142,7 +142,7 @@ impl Client {
         context.timer(1 + context.steady() % (100 * MILLI), STEP);
         Client {
             setup: setup.clone(),
-            habits: Habits::draw(setup, context),
+            behaviour: Behaviour::draw(setup, context),
             requests: Requests::new(setup, Random::new(context.random().bits())),
             link: None,
             handshake: Handshake::default(),
@@ -206,15 +206,15 @@ impl Client {
         let workload = &self.setup.workload;
         let link = self.link.as_ref().expect("the client is connected");
         let timeout = self.handshake.timeout_ms as Micros * MILLI;
-        let patience = timeout * 2 / 3;
+        let read_timeout = timeout * 2 / 3;
         let is_idle = link.outstanding().is_empty();
-        if now > link.received_at + patience && !is_idle {
+        if now > link.received_at + read_timeout && !is_idle {
             return self.hang_up(context);
         }
         if self.is_closing() {
             return;
         }
-        let must_ping = now > link.sent_at + patience / 3;
+        let must_ping = now > link.sent_at + read_timeout / 3;
         if context.is_quiet() && self.quiet_replies >= REPLIES_TO_FINISH {
             if is_idle && !self.is_finished {
                 self.send(last_write(), context);
@@ -282,11 +282,11 @@ impl Client {
             let user = if self.is_authenticated {
                 context.random().pick(&USERS[..ORDINARY_USERS])
             } else {
-                self.habits.user
+                self.behaviour.user
             };
             self.authenticate(user, context);
         }
-        if outstanding >= self.habits.outstanding_max || !context.random().chance(70) {
+        if outstanding >= self.behaviour.outstanding_max || !context.random().chance(70) {
             return false;
         }
         let control_percent = if context.is_quiet() {
@@ -307,10 +307,10 @@ impl Client {
 
     fn send_burst(&mut self, context: &mut Context<'_, Process>) {
         // A reader spreads its requests, so that it still sends some late in a server's pause.
-        let burst_max = if self.habits.is_reader {
+        let burst_max = if self.behaviour.is_reader {
             2
         } else {
-            self.habits.outstanding_max / 2
+            self.behaviour.outstanding_max / 2
         };
         for _ in 0..1 + context.random().below(burst_max) {
             let request = self.choose_request(context);
@@ -332,7 +332,7 @@ impl Client {
     fn choose_request(&mut self, context: &mut Context<'_, Process>) -> Request {
         let may_reconfigure = self.setup.operator.is_some() && !context.is_quiet();
         let random = context.random();
-        if self.habits.is_reader {
+        if self.behaviour.is_reader {
             self.requests.choose_of(random.pick(&[Kind::Sync, Kind::Read]))
         } else if random.chance(self.setup.workload.audit_percent) {
             self.watches
@@ -410,7 +410,7 @@ impl Client {
         let link = self.link.take().expect("the client has a connection");
         context.note(|| format!("c{} is over", link.conn.0));
         self.handshake.seen = self.handshake.seen.max(link.seen);
-        self.next_xid = match self.habits.xids {
+        self.next_xid = match self.behaviour.xids {
             Xids::Continue => self.next_xid.max(link.next_xid),
             Xids::Restart => 1,
             Xids::Reuse => (link.next_xid - link.outstanding().len() as i32).max(1),
@@ -469,7 +469,7 @@ impl Client {
             link.next_xid = self.next_xid;
         }
         if context.random().chance(self.setup.workload.early_auth_percent) {
-            self.authenticate(self.habits.user, context);
+            self.authenticate(self.behaviour.user, context);
             if context.random().chance(SECOND_USER_PERCENT) {
                 self.authenticate(context.random().pick(&USERS[..ORDINARY_USERS]), context);
             }
@@ -483,7 +483,7 @@ impl Client {
             self.send(request, context);
         }
         if !self.is_authenticated && !self.is_proxied && context.random().chance(50) {
-            self.authenticate(self.habits.user, context);
+            self.authenticate(self.behaviour.user, context);
         }
         if context.random().chance(SYNC_PERCENT) {
             self.send(Request::one("/", Action::Sync), context);

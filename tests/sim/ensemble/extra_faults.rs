@@ -14,10 +14,10 @@ use crate::schedule::{MILLI, Micros, SECOND};
 const SCRUB_PAUSE: Micros = 300 * MILLI;
 
 /// Delays the servers that are not members yet, so that they start without data while the others are running.
-pub fn delay_joiners(random: &mut Random, plan: &mut FaultPlan, draw: &RunParams) {
-    let servers = draw.setup.servers;
-    for node in servers - draw.joiners..servers {
-        let end = 1 + random.bits() % draw.span;
+pub fn delay_joiners(random: &mut Random, plan: &mut FaultPlan, params: &RunParams) {
+    let servers = params.setup.servers;
+    for node in servers - params.joiners..servers {
+        let end = 1 + random.bits() % params.span;
         let fault = Fault::Crash {
             node,
             how: Crash::Wiped,
@@ -28,10 +28,10 @@ pub fn delay_joiners(random: &mut Random, plan: &mut FaultPlan, draw: &RunParams
 }
 
 /// Cuts the power of all servers after the other faults, so that each must recover from what those have left on its disk.
-pub fn restart_all(random: &mut Random, plan: &mut FaultPlan, draw: &RunParams) {
+pub fn restart_all(random: &mut Random, plan: &mut FaultPlan, params: &RunParams) {
     let begin = plan.quiet_from + random.bits() % (600 * MILLI);
     let end = begin + 10 * MILLI;
-    for node in 0..draw.setup.servers {
+    for node in 0..params.setup.servers {
         let fault = Fault::Crash {
             node,
             how: Crash::Power,
@@ -43,15 +43,15 @@ pub fn restart_all(random: &mut Random, plan: &mut FaultPlan, draw: &RunParams) 
 }
 
 /// Wipes one voter or observer after the other faults, when all other members are in sync and remain so.
-pub fn wipe(random: &mut Random, plan: &mut FaultPlan, draw: &RunParams) {
-    let servers = draw.setup.servers;
-    let is_voter = draw.observers == 0 || random.chance(60);
+pub fn wipe(random: &mut Random, plan: &mut FaultPlan, params: &RunParams) {
+    let servers = params.setup.servers;
+    let is_voter = params.observers == 0 || random.chance(60);
     // With weights, one member alone may be a quorum.
-    if is_voter && (servers - draw.observers < 3 || draw.has_groups) {
+    if is_voter && (servers - params.observers < 3 || params.has_groups) {
         return;
     }
     let node = if is_voter {
-        random.below(servers - draw.observers)
+        random.below(servers - params.observers)
     } else {
         servers - 1
     };
@@ -126,11 +126,11 @@ impl DamageStyle {
     }
 
     /// Adds the faults. Unless they are harmless, the other members must be a quorum.
-    pub fn plan(self, random: &mut Random, plan: &mut FaultPlan, draw: &RunParams) {
-        let node = random.below(draw.setup.servers);
-        let voters = draw.setup.servers - draw.observers;
+    pub fn plan(self, random: &mut Random, plan: &mut FaultPlan, params: &RunParams) {
+        let node = random.below(params.setup.servers);
+        let voters = params.setup.servers - params.observers;
         let has_wipe = plan.has(|fault| matches!(fault, Fault::Crash { how: Crash::Wiped, .. }));
-        let is_needed = node < voters && (voters < 3 || draw.has_groups);
+        let is_needed = node < voters && (voters < 3 || params.has_groups);
         if has_wipe || (is_needed && self != DamageStyle::Harmless) {
             return;
         }
@@ -151,8 +151,8 @@ impl DamageStyle {
         for _ in 0..count {
             // Late in the run, so that there are snapshots and old segments.
             let begin = match self {
-                DamageStyle::Late => draw.span - 1,
-                _ => draw.span / 3 + random.bits() % (draw.span / 2),
+                DamageStyle::Late => params.span - 1,
+                _ => params.span / 3 + random.bits() % (params.span / 2),
             };
             let (damage, is_down) = match self {
                 DamageStyle::Mixed if random.chance(70) => (Damage::draw(random, true), true),
@@ -161,7 +161,7 @@ impl DamageStyle {
                 DamageStyle::Harmless => (Damage::draw_harmless(random), true),
             };
             plan.faults
-                .extend(is_down.then(|| kill(begin - MILLI, begin + 1 + random.bits() % (draw.span / 6))));
+                .extend(is_down.then(|| kill(begin - MILLI, begin + 1 + random.bits() % (params.span / 6))));
             plan.faults.push(PlannedFault {
                 begin,
                 end: begin + 1,
@@ -169,12 +169,12 @@ impl DamageStyle {
             });
             if self == DamageStyle::Mixed && random.chance(25) {
                 // It cannot heal for a while, and may restart meanwhile.
-                let restarts_at = begin + draw.span / 6 + SECOND / 2;
+                let restarts_at = begin + params.span / 6 + SECOND / 2;
                 plan.faults
                     .extend(random.chance(50).then(|| kill(restarts_at, restarts_at + MILLI)));
                 let fault = Fault::Partition {
                     one: 1 << node,
-                    other: ((1 << draw.setup.servers) - 1) & !(1 << node),
+                    other: ((1 << params.setup.servers) - 1) & !(1 << node),
                 };
                 plan.quiet_from = plan.quiet_from.max(begin + 5 * SECOND / 2);
                 plan.faults.push(PlannedFault {
@@ -193,14 +193,14 @@ impl DamageStyle {
 }
 
 /// Corrupts the trees of some members in memory. They can reload them, so any number may be affected at once.
-pub fn corrupt_trees(random: &mut Random, plan: &mut FaultPlan, draw: &RunParams) {
-    for _ in 0..2 * draw.setup.servers {
+pub fn corrupt_trees(random: &mut Random, plan: &mut FaultPlan, params: &RunParams) {
+    for _ in 0..2 * params.setup.servers {
         let fault = Fault::CorruptTree {
-            node: random.below(draw.setup.servers),
+            node: random.below(params.setup.servers),
         };
         plan.faults.push(PlannedFault {
-            begin: random.bits() % draw.span,
-            end: draw.span,
+            begin: random.bits() % params.span,
+            end: params.span,
             fault,
         });
     }
@@ -208,12 +208,12 @@ pub fn corrupt_trees(random: &mut Random, plan: &mut FaultPlan, draw: &RunParams
 
 /// Repeatedly wipes the observers and crashes them while they receive a snapshot. This is safe, because no commit
 /// depends on an observer.
-pub fn replace_observers(random: &mut Random, plan: &mut FaultPlan, draw: &RunParams) {
-    let servers = draw.setup.servers;
-    for node in servers - draw.observers..servers {
+pub fn replace_observers(random: &mut Random, plan: &mut FaultPlan, params: &RunParams) {
+    let servers = params.setup.servers;
+    for node in servers - params.observers..servers {
         // Start late enough that the leader must send a snapshot instead of its log.
-        let mut begin = draw.span / 4 + random.bits() % (draw.span / 4);
-        while begin + SECOND < draw.span {
+        let mut begin = params.span / 4 + random.bits() % (params.span / 4);
+        while begin + SECOND < params.span {
             let mut crash = |after, len, how, when| {
                 let begin = begin + after;
                 let fault = Fault::Crash { node, how, when };

@@ -18,7 +18,7 @@ thread_local! {
     static HAS_HEALED: Cell<bool> = const { Cell::new(false) };
     static LINES: Cell<u32> = const { Cell::new(0) };
     static ERRORS: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
-    static CAUGHT: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+    static CAPTURED: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
     /// Building a subscriber costs far more than a server's turn, so all turns share one.
     static CAPTURING: Dispatch = tracing_subscriber::fmt()
         .with_writer(|| CaptureWriter)
@@ -62,7 +62,7 @@ pub fn take_healed() -> bool {
 /// Runs `act` and returns the lines that it logged.
 pub fn capture(act: impl FnOnce()) -> Vec<String> {
     CAPTURING.with(|capturing| tracing::dispatcher::with_default(capturing, act));
-    String::from_utf8_lossy(&CAUGHT.take())
+    String::from_utf8_lossy(&CAPTURED.take())
         .lines()
         .map(|line| line.trim().to_owned())
         .collect()
@@ -72,7 +72,7 @@ struct CaptureWriter;
 
 impl io::Write for CaptureWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        CAUGHT.with_borrow_mut(|caught| caught.extend_from_slice(bytes));
+        CAPTURED.with_borrow_mut(|captured| captured.extend_from_slice(bytes));
         Ok(bytes.len())
     }
 

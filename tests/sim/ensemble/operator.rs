@@ -97,10 +97,10 @@ impl Operator {
 
     /// Decides the configuration and data directory of a server that starts on `disk`.
     pub fn start(&mut self, node: NodeId, disk: &SimDisk, random: &mut Random) -> Start {
-        let me = Sid::new(node as u64 + 1);
+        let sid = Sid::new(node as u64 + 1);
         let file = self.files.get(&node).cloned();
-        let was_removed = file.as_ref().is_some_and(|list| list.member(me).is_none());
-        let is_replaced = was_removed && self.may_replace(node, me) && random.chance(self.replace_percent);
+        let was_removed = file.as_ref().is_some_and(|list| list.member(sid).is_none());
+        let is_replaced = was_removed && self.may_replace(node, sid) && random.chance(self.replace_percent);
         if is_replaced {
             self.replaced[node] += 1;
             self.received.remove(&node);
@@ -111,10 +111,10 @@ impl Operator {
             Some(saved) if !was_removed => saved,
             Some(_) => {
                 self.edited_at.insert(node, self.current.version());
-                self.list_for(node, me)
+                self.list_for(node, sid)
             }
             None => {
-                self.first.insert(node, self.list_for(node, me));
+                self.first.insert(node, self.list_for(node, sid));
                 Arc::clone(&self.first[&node])
             }
         };
@@ -147,11 +147,11 @@ impl Operator {
         true
     }
 
-    fn may_replace(&self, node: NodeId, me: Sid) -> bool {
+    fn may_replace(&self, node: NodeId, sid: Sid) -> bool {
         let version = self.current.version();
-        let counts = |config: &EnsembleConfig| config.member(me).is_some();
+        let counts = |config: &EnsembleConfig| config.member(sid).is_some();
         let knows = |other| other == node || self.files.get(&other).map_or(0, |file| file.version()) == version;
-        let is_connected = self.learners.iter().any(|learners| learners.contains(&me));
+        let is_connected = self.learners.iter().any(|learners| learners.contains(&sid));
         !is_connected
             && !counts(&self.current)
             && !self.proposed.iter().any(counts)
@@ -159,8 +159,8 @@ impl Operator {
     }
 
     /// Returns the current configuration, with this server added if it is not a member.
-    fn list_for(&self, node: NodeId, me: Sid) -> Arc<EnsembleConfig> {
-        if self.current.member(me).is_some() {
+    fn list_for(&self, node: NodeId, sid: Sid) -> Arc<EnsembleConfig> {
+        if self.current.member(sid).is_some() {
             return Arc::new(self.current.with_version(0));
         }
         let joining = line(node, "participant");

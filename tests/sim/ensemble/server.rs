@@ -42,14 +42,14 @@ const INSPECTION_INTERVAL: Micros = 200 * MILLI;
 pub struct Server {
     program: Program,
     stop: Stop,
-    watch: Watch,
+    tap: ServerTap,
     sync_break_percent: usize,
 }
 
 /// Follows the server's files, and its connections to its leaders.
-struct Watch {
+struct ServerTap {
     monitor: Rc<ServerMonitor>,
-    taps: BTreeMap<StreamId, QuorumTap>,
+    quorum_taps: BTreeMap<StreamId, QuorumTap>,
     files: FileReader,
     /// The disk's steps at the last reading, and the result.
     last_read: Option<(u64, OnDisk)>,
@@ -103,9 +103,9 @@ impl Server {
             }
         };
         let monitor = Rc::new(ServerMonitor::new(Rc::clone(program.machine()), setup));
-        let watch = Watch {
+        let tap = ServerTap {
             monitor,
-            taps: BTreeMap::new(),
+            quorum_taps: BTreeMap::new(),
             files: FileReader::new(&data_dir),
             last_read: None,
             is_scrubbed: setup.deployment.timing().scrub_pause.is_some() && !setup.is_scripted,
@@ -117,7 +117,7 @@ impl Server {
         let mut server = Server {
             program,
             stop,
-            watch,
+            tap,
             sync_break_percent: setup.sync_break_percent,
         };
         server.run(context);
@@ -150,25 +150,25 @@ impl Server {
     }
 
     /// Calls `look` with the replica's tree. Returns `None` if recovery has not finished.
-    pub fn inspect<R>(&self, look: impl FnOnce(&Tree) -> R) -> Option<R> {
-        self.watch.monitor.tree().map(|tree| look(&tree.borrow()))
+    pub fn inspect<R>(&self, inspect: impl FnOnce(&Tree) -> R) -> Option<R> {
+        self.tap.monitor.tree().map(|tree| inspect(&tree.borrow()))
     }
 
     /// Returns whether the server has found its data damaged, and has not healed.
     pub fn is_damaged(&self) -> bool {
-        self.watch.monitor.is_damaged()
+        self.tap.monitor.is_damaged()
     }
 
     /// Returns whether the server acts as the leader.
     pub fn leads(&self) -> bool {
-        self.watch.monitor.leads()
+        self.tap.monitor.leads()
     }
 
     /// Handles an event.
     pub fn on_event(&mut self, event: Event<()>, context: &mut Context<'_, Process>) {
         let mut joining = None;
         if let Event::Bytes { conn, bytes } = &event
-            && let Some(tap) = self.watch.taps.get_mut(conn)
+            && let Some(tap) = self.tap.quorum_taps.get_mut(conn)
         {
             tap.on_leader_bytes(bytes);
             joining = Some(*conn).filter(|_| !tap.has_adopted && !context.is_quiet());
@@ -194,18 +194,18 @@ impl Server {
     pub fn on_fault(&mut self, fault: &Fault, begins: bool, context: &mut Context<'_, Process>) {
         match fault {
             Fault::Stop { .. } => _ = self.stop.set(StopReason::Signal("SIGTERM")),
-            Fault::Damage { .. } => self.watch.inspect_at = Some(0),
-            Fault::CorruptTree { .. } => self.watch.monitor.set_tree_corrupt(begins),
+            Fault::Damage { .. } => self.tap.inspect_at = Some(0),
+            Fault::CorruptTree { .. } => self.tap.monitor.set_tree_corrupt(begins),
             _ => {}
         }
         self.program.on_fault(fault, begins, context);
     }
 
     fn run(&mut self, context: &mut Context<'_, Process>) {
-        server::monitor::set(Some(Rc::clone(&self.watch.monitor) as _));
-        server::executor::turn::inspector::set(Some(Rc::clone(&self.watch.monitor) as _));
-        self.program.run(&mut self.watch, context);
-        if self.watch.has_unusual_files && context.random().chance(RESTART_PERCENT) {
+        server::monitor::set(Some(Rc::clone(&self.tap.monitor) as _));
+        server::executor::turn::inspector::set(Some(Rc::clone(&self.tap.monitor) as _));
+        self.program.run(&mut self.tap, context);
+        if self.tap.has_unusual_files && context.random().chance(RESTART_PERCENT) {
             context.exit("killed, so that it recovers from these files");
         }
     }
@@ -224,7 +224,7 @@ async fn serve(config: Config, added: AddedSettings, plan: Plan, stop: Stop) -> 
         .map_err(|error| with_cause(&error))
 }
 
-impl Watch {
+impl ServerTap {
     fn read_files(&mut self, context: &mut Context<'_, Process>) {
         let steps = context.disk().steps();
         if self.last_read.is_some_and(|(read_at, _)| read_at == steps) {
@@ -284,7 +284,7 @@ impl Watch {
     }
 }
 
-impl Tap for Watch {
+impl Tap for ServerTap {
     fn after_threads(&mut self, context: &mut Context<'_, Process>) {
         self.read_files(context);
         self.has_unusual_files = context.disk().take_has_failed();
@@ -295,12 +295,12 @@ impl Tap for Watch {
 
     fn on_dial(&mut self, stream: StreamId, node: NodeId, port: u16) {
         if [QUORUM_PORT, QUORUM_PORT + PORT_SHIFT].contains(&port) {
-            self.taps.insert(stream, QuorumTap::new(node));
+            self.quorum_taps.insert(stream, QuorumTap::new(node));
         }
     }
 
     fn on_send(&mut self, stream: StreamId, bytes: Vec<u8>, context: &mut Context<'_, Process>) -> Vec<u8> {
-        if let Some(tap) = self.taps.get_mut(&stream) {
+        if let Some(tap) = self.quorum_taps.get_mut(&stream) {
             for promise in tap.on_learner_bytes(&bytes) {
                 context.report(Report::Check(promise));
             }
@@ -314,6 +314,6 @@ impl Tap for Watch {
     }
 
     fn on_close(&mut self, stream: StreamId) {
-        self.taps.remove(&stream);
+        self.quorum_taps.remove(&stream);
     }
 }

@@ -166,7 +166,7 @@ impl EnsembleTrial {
             Profile::Rolling => &[3, 3, 3, 3, 3, 3, 3, 3, 4, 5],
             _ => &[1, 1, 1, 2, 3, 3, 3, 3, 3, 3, 3, 4, 5, 5, 5, 5, 7],
         });
-        let observes = match self.profile {
+        let observer_percent = match self.profile {
             Profile::Elections => 60,
             Profile::Wipes | Profile::Lasting => 0,
             Profile::Rolling => 10,
@@ -174,7 +174,7 @@ impl EnsembleTrial {
         };
         (
             voters,
-            if random.chance(observes) {
+            if random.chance(observer_percent) {
                 1 + random.below(2)
             } else {
                 0
@@ -183,27 +183,27 @@ impl EnsembleTrial {
     }
 
     /// Draws the faults of a run with these parameters.
-    pub fn draw_plan(&self, random: &mut Random, draw: &RunParams) -> FaultPlan {
-        let servers = draw.setup.servers;
+    pub fn draw_plan(&self, random: &mut Random, params: &RunParams) -> FaultPlan {
+        let servers = params.setup.servers;
         let wipes_max = if self.profile == Profile::Wipes { servers } else { 0 };
-        let shape = PlanLimits {
+        let limits = PlanLimits {
             servers,
-            nodes: draw.nodes,
-            span: draw.span,
+            nodes: params.nodes,
+            span: params.span,
             faults_max: 12,
             wipes_max,
         };
-        let mut plan = FaultPlan::draw_for_ensemble(random, self.profile, &shape);
+        let mut plan = FaultPlan::draw_for_ensemble(random, self.profile, &limits);
         if self.profile == Profile::Elections {
-            replace_observers(random, &mut plan, draw);
+            replace_observers(random, &mut plan, params);
         }
-        delay_joiners(random, &mut plan, draw);
+        delay_joiners(random, &mut plan, params);
         let is_rough = matches!(self.profile, Profile::Disks | Profile::Crashes | Profile::Chaos);
         if (is_rough || self.profile == Profile::Elections) && random.chance(35) {
-            restart_all(random, &mut plan, draw);
+            restart_all(random, &mut plan, params);
         }
         if is_rough && random.chance(10) {
-            wipe(random, &mut plan, draw);
+            wipe(random, &mut plan, params);
         }
         let has_fixed_end = matches!(
             self.profile,
@@ -242,16 +242,16 @@ fn config_text(random: &mut Random, voters: usize, members: usize, may_have_grou
 impl Trial for EnsembleTrial {
     fn plan(&self, seed: u64) -> FaultPlan {
         let mut random = Random::new(seed);
-        let draw = self.draw(&mut random);
-        if let Some(run) = DirectedRun::of(self.profile, seed, &draw) {
-            return run.plan(&mut random, &draw);
+        let params = self.draw(&mut random);
+        if let Some(run) = DirectedRun::of(self.profile, seed, &params) {
+            return run.plan(&mut random, &params);
         }
-        let mut plan = self.draw_plan(&mut random, &draw);
+        let mut plan = self.draw_plan(&mut random, &params);
         if let Some(style) = DamageStyle::of(self.profile, seed) {
-            style.plan(&mut random, &mut plan, &draw);
+            style.plan(&mut random, &mut plan, &params);
         }
         if matches!(self.profile, Profile::Failovers | Profile::Elections | Profile::Chaos) && random.chance(30) {
-            corrupt_trees(&mut random, &mut plan, &draw);
+            corrupt_trees(&mut random, &mut plan, &params);
         }
         plan
     }

@@ -114,13 +114,13 @@ impl Visitor {
             let Received::Granted(handshake) = received else {
                 continue;
             };
-            let (server, asked) = self.dialed.remove(&conn).expect("a handshake is answered once");
+            let (server, requested) = self.dialed.remove(&conn).expect("a handshake is answered once");
             self.sessions.push(KnownSession {
                 conn,
                 server,
                 handshake,
             });
-            if asked.session != 0 && context.random().chance(50) {
+            if requested.session != 0 && context.random().chance(50) {
                 // The resume is the last contact.
             } else if !self.leaks.is_empty() && context.random().chance(40) {
                 leak_watches(link, self.leaks.pop().expect("it is not empty"), context);

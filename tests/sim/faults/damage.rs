@@ -109,13 +109,13 @@ impl Damage {
             Damage::WrongSnapshots(offset) => {
                 return files(disk, "snapshot")
                     .into_iter()
-                    .map(|path| flip(disk, within(disk, path, offset)))
+                    .map(|path| flip(disk, select_byte(disk, path, offset)))
                     .collect();
             }
-            Damage::WrongByte(file, offset) => old_file(disk, file).map(|path| within(disk, path, offset)),
+            Damage::WrongByte(file, offset) => old_file(disk, file).map(|path| select_byte(disk, path, offset)),
             Damage::WrongRecentByte(batch, offset) => recent_byte(disk, batch, offset),
-            Damage::WrongEarlierByte(offset) => recent_segment(disk).map(|path| within(disk, path, offset)),
-            Damage::WrongNewestSnapshot(offset) => redundant_snapshot(disk).map(|path| within(disk, path, offset)),
+            Damage::WrongEarlierByte(offset) => recent_segment(disk).map(|path| select_byte(disk, path, offset)),
+            Damage::WrongNewestSnapshot(offset) => redundant_snapshot(disk).map(|path| select_byte(disk, path, offset)),
             Damage::WrongSlot(is_second) => redundant_slot(disk, is_second),
         };
         Vec::from_iter(changed.map(|byte| flip(disk, byte)))
@@ -132,7 +132,7 @@ pub fn has_adopted_epoch(disk: &MemDisk) -> bool {
 }
 
 /// Selects a byte of a file. Much of a file is padding, so that is usually the next one which is not zero.
-fn within(disk: &MemDisk, path: PathBuf, choice: u32) -> (PathBuf, usize) {
+fn select_byte(disk: &MemDisk, path: PathBuf, choice: u32) -> (PathBuf, usize) {
     let bytes = disk.bytes(&path).expect("the file was just listed");
     let offset = choice as usize % bytes.len();
     let next = bytes[offset..]

@@ -101,64 +101,64 @@ pub fn some_of<const N: usize>(mut weights: [u32; N], random: &mut Random) -> [u
 
 impl FaultPlan {
     /// Generates a random plan for `profile`, in which some faults are aimed at the leader of an ensemble.
-    pub fn draw_for_ensemble(random: &mut Random, profile: Profile, shape: &PlanLimits) -> Self {
-        let mut plan = FaultPlan::draw(random, profile, shape);
-        plan.faults.extend(aim_at_leader(random, profile, shape));
+    pub fn draw_for_ensemble(random: &mut Random, profile: Profile, limits: &PlanLimits) -> Self {
+        let mut plan = FaultPlan::draw(random, profile, limits);
+        plan.faults.extend(aim_at_leader(random, profile, limits));
         if matches!(profile, Profile::Partitions | Profile::Failovers | Profile::Chaos) && random.chance(20) {
-            plan.faults.extend(move_far_away(random, shape));
+            plan.faults.extend(move_far_away(random, limits));
         }
         if profile == Profile::Disks && random.chance(15) {
-            plan.faults.extend(fill_disks(random, shape));
+            plan.faults.extend(fill_disks(random, limits));
         }
         plan.faults.sort_by_key(|planned| planned.begin);
         plan
     }
 
     /// Generates a random plan for `profile`.
-    pub fn draw(random: &mut Random, profile: Profile, shape: &PlanLimits) -> Self {
+    pub fn draw(random: &mut Random, profile: Profile, limits: &PlanLimits) -> Self {
         let in_rounds = match profile {
-            Profile::Elections => Some(elections::draw(random, shape)),
-            Profile::Failovers => Some(failovers::draw(random, shape)),
-            Profile::Isolation => Some(isolation::draw(random, shape)),
-            Profile::Wipes => Some(wipes::draw(random, shape)),
-            Profile::Rolling => Some(rolling::draw(random, shape)),
-            Profile::Lasting => Some(lasting::draw(random, shape)),
+            Profile::Elections => Some(elections::draw(random, limits)),
+            Profile::Failovers => Some(failovers::draw(random, limits)),
+            Profile::Isolation => Some(isolation::draw(random, limits)),
+            Profile::Wipes => Some(wipes::draw(random, limits)),
+            Profile::Rolling => Some(rolling::draw(random, limits)),
+            Profile::Lasting => Some(lasting::draw(random, limits)),
             _ => None,
         };
         if let Some(mut faults) = in_rounds {
             faults.sort_by_key(|planned| planned.begin);
             return Self {
                 faults,
-                quiet_from: shape.span,
+                quiet_from: limits.span,
             };
         }
         let weights = weights(profile);
         if weights.iter().sum::<u32>() == 0 {
             return Self {
                 faults: Vec::new(),
-                quiet_from: shape.span,
+                quiet_from: limits.span,
             };
         }
         let weights = some_of(weights, random);
-        let count = 1 + random.below(shape.faults_max);
-        let mut wipes = shape.wipes_max;
+        let count = 1 + random.below(limits.faults_max);
+        let mut wipes = limits.wipes_max;
         let mut faults = Vec::new();
         for _ in 0..count {
             let kind = KINDS[random.weighted(&weights)];
-            let fault = draw(random, kind, shape, &mut wipes);
-            let begin = random.bits() % shape.span;
+            let fault = draw(random, kind, limits, &mut wipes);
+            let begin = random.bits() % limits.span;
             // Most faults are short, so that many combinations occur. A few may last for the whole fault phase.
             let waits_for_call = matches!(fault, Fault::FailingCall { .. });
             let longest = if waits_for_call || random.chance(15) {
-                shape.span
+                limits.span
             } else {
-                shape.span / 5
+                limits.span / 5
             };
-            let end = (begin + 1 + random.bits() % longest).min(shape.span);
+            let end = (begin + 1 + random.bits() % longest).min(limits.span);
             if let Fault::Crash { node, .. } = fault {
                 match random.below(10) {
-                    0 | 1 => faults.extend(outage(random, shape, begin, end)),
-                    2 | 3 => faults.extend(crash_loop(random, shape, node, end)),
+                    0 | 1 => faults.extend(outage(random, limits, begin, end)),
+                    2 | 3 => faults.extend(crash_loop(random, limits, node, end)),
                     _ => {}
                 }
             }
@@ -170,7 +170,7 @@ impl FaultPlan {
             | Fault::FailingSync { node, .. } = fault
                 && random.chance(30)
             {
-                faults.extend(later_power_failure(random, shape, node, end));
+                faults.extend(later_power_failure(random, limits, node, end));
             }
             if let Fault::NewAddress { node } = fault
                 && random.chance(60)
@@ -188,55 +188,55 @@ impl FaultPlan {
         faults.sort_by_key(|planned| planned.begin);
         Self {
             faults,
-            quiet_from: shape.span,
+            quiet_from: limits.span,
         }
     }
 }
 
-fn aim_at_leader(random: &mut Random, profile: Profile, shape: &PlanLimits) -> Vec<PlannedFault> {
+fn aim_at_leader(random: &mut Random, profile: Profile, limits: &PlanLimits) -> Vec<PlannedFault> {
     let (losses_max, slow_percent) = match profile {
         Profile::Members => (3, 10),
         Profile::Crashes | Profile::Partitions | Profile::Elections => (2, 10),
         Profile::Disks | Profile::Chaos => (1, 30),
-        Profile::Clocks => return (0..random.below(3)).map(|_| leader::stall(random, shape)).collect(),
+        Profile::Clocks => return (0..random.below(3)).map(|_| leader::stall(random, limits)).collect(),
         _ => return Vec::new(),
     };
     let mut faults = Vec::new();
-    if shape.span > 2 * SECOND && random.chance(15) {
-        faults.extend(leader::lose_segments(random, shape));
+    if limits.span > 2 * SECOND && random.chance(15) {
+        faults.extend(leader::lose_segments(random, limits));
     } else {
         for _ in 0..random.below(losses_max + 1) {
-            faults.extend(leader::lose_proposals(random, shape));
+            faults.extend(leader::lose_proposals(random, limits));
         }
     }
     if random.chance(slow_percent) {
-        faults.extend(leader::outrun_disk(random, shape));
+        faults.extend(leader::outrun_disk(random, limits));
     } else if random.chance(slow_percent) {
-        faults.extend(leader::rejoin_early(random, shape));
+        faults.extend(leader::rejoin_early(random, limits));
     }
     if profile == Profile::Members {
         faults.extend(
             random
                 .chance(50)
-                .then(|| leader::favour_learner(random, shape))
+                .then(|| leader::favour_learner(random, limits))
                 .into_iter()
                 .flatten(),
         );
     }
-    faults.extend(random.chance(25).then(|| leader::delay_learner(random, shape)));
+    faults.extend(random.chance(25).then(|| leader::delay_learner(random, limits)));
     faults
 }
 
-fn draw(random: &mut Random, kind: Kind, shape: &PlanLimits, wipes: &mut usize) -> Fault {
-    let server = random.below(shape.servers);
+fn draw(random: &mut Random, kind: Kind, limits: &PlanLimits, wipes: &mut usize) -> Fault {
+    let server = random.below(limits.servers);
     // Clients also crash and pause, but less often, because that only affects their own state.
     let anyone = if random.chance(15) {
-        random.below(shape.nodes)
+        random.below(limits.nodes)
     } else {
         server
     };
     match kind {
-        Kind::Crash if anyone < shape.servers => crash(random, anyone, wipes),
+        Kind::Crash if anyone < limits.servers => crash(random, anyone, wipes),
         Kind::Crash => Fault::Crash {
             node: anyone,
             how: Crash::Process,
@@ -249,24 +249,24 @@ fn draw(random: &mut Random, kind: Kind, shape: &PlanLimits, wipes: &mut usize) 
         },
         Kind::Stop => Fault::Stop { node: server },
         Kind::NoDns if random.chance(50) => {
-            let (node, target) = pair(random, shape.servers);
+            let (node, target) = pair(random, limits.servers);
             Fault::StaleDns { node, target }
         }
         Kind::NoDns => Fault::NoDns { node: server },
         Kind::NewAddress => Fault::NewAddress { node: server },
         Kind::OneWay => {
-            let (from, to) = sets(random, shape.nodes);
+            let (from, to) = sets(random, limits.nodes);
             Fault::OneWay { from, to }
         }
         Kind::Partition => {
-            let (one, other) = sets(random, shape.nodes);
+            let (one, other) = sets(random, limits.nodes);
             Fault::Partition { one, other }
         }
         Kind::Loss => Fault::Loss {
             percent: 5 + random.below(60),
         },
         Kind::SlowLink => {
-            let (from, to) = pair(random, shape.nodes);
+            let (from, to) = pair(random, limits.nodes);
             Fault::SlowLink {
                 from,
                 to,
@@ -274,7 +274,7 @@ fn draw(random: &mut Random, kind: Kind, shape: &PlanLimits, wipes: &mut usize) 
             }
         }
         Kind::Break => {
-            let (one, other) = pair(random, shape.nodes);
+            let (one, other) = pair(random, limits.nodes);
             Fault::Break { one, other }
         }
         Kind::SlowDisk => Fault::SlowDisk {
@@ -330,8 +330,8 @@ fn crash(random: &mut Random, node: NodeId, wipes: &mut usize) -> Fault {
 }
 
 /// Plans a simultaneous power failure for a random subset of the servers.
-fn outage(random: &mut Random, shape: &PlanLimits, begin: Micros, end: Micros) -> Vec<PlannedFault> {
-    let hit: Vec<NodeId> = (0..shape.servers).filter(|_| random.chance(50)).collect();
+fn outage(random: &mut Random, limits: &PlanLimits, begin: Micros, end: Micros) -> Vec<PlannedFault> {
+    let hit: Vec<NodeId> = (0..limits.servers).filter(|_| random.chance(50)).collect();
     let fault = |node| Fault::Crash {
         node,
         how: Crash::Power,
@@ -347,44 +347,44 @@ fn outage(random: &mut Random, shape: &PlanLimits, begin: Micros, end: Micros) -
 }
 
 /// Plans that one server's packets to the others are slightly late, so that a client's next connection overtakes its last writes.
-fn move_far_away(random: &mut Random, shape: &PlanLimits) -> Vec<PlannedFault> {
-    let from = random.below(shape.servers);
+fn move_far_away(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault> {
+    let from = random.below(limits.servers);
     let extra_us = (4 * MILLI) << random.below(4);
     let planned = |to| PlannedFault {
         begin: 0,
-        end: shape.span,
+        end: limits.span,
         fault: Fault::SlowLink { from, to, extra_us },
     };
-    (0..shape.servers).filter(|to| *to != from).map(planned).collect()
+    (0..limits.servers).filter(|to| *to != from).map(planned).collect()
 }
 
 /// Plans that all disks are full for long, so that no other member can take over the writes.
-fn fill_disks(random: &mut Random, shape: &PlanLimits) -> Vec<PlannedFault> {
-    let begin = shape.span / 8 + random.bits() % (shape.span / 4);
-    (0..shape.servers)
+fn fill_disks(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault> {
+    let begin = limits.span / 8 + random.bits() % (limits.span / 4);
+    (0..limits.servers)
         .map(|node| PlannedFault {
             begin,
-            end: shape.span,
+            end: limits.span,
             fault: Fault::FullDisk { node },
         })
         .collect()
 }
 
 /// Plans a power failure for a server that may have restarted with unsynced data in the page cache.
-fn later_power_failure(random: &mut Random, shape: &PlanLimits, node: NodeId, from: Micros) -> Option<PlannedFault> {
-    let begin = from + random.bits() % (shape.span / 3);
-    let end = begin + 1 + shape.span / 50;
+fn later_power_failure(random: &mut Random, limits: &PlanLimits, node: NodeId, from: Micros) -> Option<PlannedFault> {
+    let begin = from + random.bits() % (limits.span / 3);
+    let end = begin + 1 + limits.span / 50;
     let fault = Fault::Crash {
         node,
         how: Crash::Power,
         when: CrashPoint::Now,
     };
-    (node < shape.servers && end <= shape.span).then_some(PlannedFault { begin, end, fault })
+    (node < limits.servers && end <= limits.span).then_some(PlannedFault { begin, end, fault })
 }
 
 /// Plans a crash loop, in which a process is killed repeatedly, soon after each start.
-fn crash_loop(random: &mut Random, shape: &PlanLimits, node: NodeId, from: Micros) -> Vec<PlannedFault> {
-    let period = shape.span / 80 + random.bits() % (shape.span / 10);
+fn crash_loop(random: &mut Random, limits: &PlanLimits, node: NodeId, from: Micros) -> Vec<PlannedFault> {
+    let period = limits.span / 80 + random.bits() % (limits.span / 10);
     let begins = (0..2 + random.below(6) as u64).map(|round| from + period * round);
     let fault = Fault::Crash {
         node,
@@ -398,7 +398,7 @@ fn crash_loop(random: &mut Random, shape: &PlanLimits, node: NodeId, from: Micro
     };
     begins
         .map(planned)
-        .filter(|planned| planned.end <= shape.span)
+        .filter(|planned| planned.end <= limits.span)
         .collect()
 }
 
@@ -433,7 +433,7 @@ mod tests {
     use super::*;
     use crate::schedule::SECOND;
 
-    const SHAPE: PlanLimits = PlanLimits {
+    const LIMITS: PlanLimits = PlanLimits {
         servers: 5,
         nodes: 8,
         span: 10 * SECOND,
@@ -445,10 +445,10 @@ mod tests {
     fn every_fault_ends_by_quiet_from() {
         for profile in Profile::ALL {
             for seed in 0..200 {
-                let plan = FaultPlan::draw_for_ensemble(&mut Random::new(seed), profile, &SHAPE);
+                let plan = FaultPlan::draw_for_ensemble(&mut Random::new(seed), profile, &LIMITS);
                 assert_eq!(
                     plan,
-                    FaultPlan::draw_for_ensemble(&mut Random::new(seed), profile, &SHAPE)
+                    FaultPlan::draw_for_ensemble(&mut Random::new(seed), profile, &LIMITS)
                 );
                 assert_eq!(plan.faults.is_empty(), profile == Profile::Calm);
                 let wiped = |planned: &&PlannedFault| matches!(planned.fault, Fault::Crash { how: Crash::Wiped, .. });

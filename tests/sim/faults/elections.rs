@@ -18,21 +18,21 @@ const ROUND: (Micros, Micros) = (150 * MILLI, 700 * MILLI);
 const OPERATIONS: usize = 10;
 
 /// Generates the faults of all rounds.
-pub(super) fn draw(random: &mut Random, shape: &PlanLimits) -> Vec<PlannedFault> {
+pub(super) fn draw(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault> {
     let mut faults = Vec::new();
     let mut begin = random.bits() % ROUND.1;
-    while begin < shape.span {
-        let end = (begin + ROUND.0 + random.bits() % ROUND.1).min(shape.span);
+    while begin < limits.span {
+        let end = (begin + ROUND.0 + random.bits() % ROUND.1).min(limits.span);
         if end - begin > 10 * MILLI {
-            round(random, shape, begin, end, &mut faults);
+            round(random, limits, begin, end, &mut faults);
         }
         begin = end;
     }
     faults
 }
 
-fn round(random: &mut Random, shape: &PlanLimits, begin: Micros, end: Micros, faults: &mut Vec<PlannedFault>) {
-    let mut members: Vec<NodeId> = (0..shape.servers).collect();
+fn round(random: &mut Random, limits: &PlanLimits, begin: Micros, end: Micros, faults: &mut Vec<PlannedFault>) {
+    let mut members: Vec<NodeId> = (0..limits.servers).collect();
     for place in (1..members.len()).rev() {
         members.swap(place, random.below(place + 1));
     }
@@ -80,11 +80,11 @@ fn round(random: &mut Random, shape: &PlanLimits, begin: Micros, end: Micros, fa
                 when: CrashPoint::Aimed(random.below(OPERATIONS) as u64),
             };
             let from = begin + random.bits() % (len / 2);
-            plan(from, (from + len / 4 + random.bits() % len).min(shape.span), fault);
+            plan(from, (from + len / 4 + random.bits() % len).min(limits.span), fault);
         }
     }
-    let one = random.below(shape.servers);
-    let other = random.below(shape.servers);
+    let one = random.below(limits.servers);
+    let other = random.below(limits.servers);
     if one != other && random.chance(40) {
         // Make one member learn of commits slightly later than the others, without noticing.
         plan(

@@ -16,15 +16,15 @@ const ROUND: (Micros, Micros) = (500 * MILLI, 500 * MILLI);
 const LOSS_MAX: Micros = 80 * MILLI;
 
 /// Generates the faults of all rounds.
-pub(super) fn draw(random: &mut Random, shape: &PlanLimits) -> Vec<PlannedFault> {
+pub(super) fn draw(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault> {
     let mut faults = Vec::new();
     // The first election favours the highest id, and each later one the highest of the others.
-    let mut failing = shape.servers - 1;
+    let mut failing = limits.servers - 1;
     let mut begin = 300 * MILLI;
-    while begin + ROUND.0 <= shape.span {
-        let end = (begin + ROUND.0 + random.bits() % ROUND.1).min(shape.span);
-        round(random, shape, failing, (begin, end), &mut faults);
-        failing = shape.servers - 1 - random.below(shape.servers.min(2));
+    while begin + ROUND.0 <= limits.span {
+        let end = (begin + ROUND.0 + random.bits() % ROUND.1).min(limits.span);
+        round(random, limits, failing, (begin, end), &mut faults);
+        failing = limits.servers - 1 - random.below(limits.servers.min(2));
         begin = end;
     }
     faults
@@ -32,7 +32,7 @@ pub(super) fn draw(random: &mut Random, shape: &PlanLimits) -> Vec<PlannedFault>
 
 fn round(
     random: &mut Random,
-    shape: &PlanLimits,
+    limits: &PlanLimits,
     failing: usize,
     span: (Micros, Micros),
     faults: &mut Vec<PlannedFault>,
@@ -40,7 +40,7 @@ fn round(
     let (begin, end) = span;
     let fails_at = begin + (end - begin) / 2;
     let mut plan = |begin, end, fault| faults.push(PlannedFault { begin, end, fault });
-    let late = random.below(shape.servers);
+    let late = random.below(limits.servers);
     let has_slow_link = random.chance(60) && late != failing;
     if has_slow_link {
         let extra_us = (50 + random.bits() % 200) * MILLI;
@@ -62,7 +62,7 @@ fn round(
                 extra_us,
             },
         );
-        for client in shape.servers..shape.nodes {
+        for client in limits.servers..limits.nodes {
             plan(
                 fails_at - random.bits() % extra_us,
                 end,
@@ -74,7 +74,7 @@ fn round(
         }
     }
     if !has_slow_link || random.chance(40) {
-        for node in (0..shape.servers).filter(|node| *node != late) {
+        for node in (0..limits.servers).filter(|node| *node != late) {
             plan(
                 begin,
                 end,
@@ -92,11 +92,11 @@ fn round(
             end,
             Fault::Break {
                 one: failing,
-                other: random.below(shape.servers),
+                other: random.below(limits.servers),
             },
         );
     }
-    for node in (0..shape.servers).filter(|node| *node != failing) {
+    for node in (0..limits.servers).filter(|node| *node != failing) {
         // The requests that this member forwards are lost, and it must repeat them.
         if random.chance(50) {
             plan(
@@ -118,13 +118,13 @@ fn round(
         }
     }
     // The next leader hands over before one of its learners has begun the term.
-    if shape.servers > 3 && random.chance(40) {
+    if limits.servers > 3 && random.chance(40) {
         for fault in [LeaderFault::Stop, LeaderFault::StallOther(late)] {
             plan(
                 fails_at + MILLI,
                 end,
                 Fault::OnLeader {
-                    servers: shape.servers,
+                    servers: limits.servers,
                     fault,
                 },
             );
@@ -133,7 +133,7 @@ fn round(
     let fault = match random.below(6) {
         // The leader cannot commit its proposals in time for a handover.
         4 => {
-            for node in (0..shape.servers).filter(|node| *node != failing) {
+            for node in (0..limits.servers).filter(|node| *node != failing) {
                 plan(
                     fails_at - (fails_at - begin) / 4,
                     end,

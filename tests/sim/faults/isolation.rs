@@ -17,18 +17,18 @@ const PAUSE: (Micros, Micros) = (450 * MILLI, 400 * MILLI);
 const REST: Micros = 500 * MILLI;
 
 /// Generates the faults of all rounds.
-pub(super) fn draw(random: &mut Random, shape: &PlanLimits) -> Vec<PlannedFault> {
+pub(super) fn draw(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault> {
     let mut faults = Vec::new();
-    let servers: NodeSet = (1 << shape.servers) - 1;
+    let servers: NodeSet = (1 << limits.servers) - 1;
     let mut begin = REST;
     // The first election favours the highest id, and each later one the highest of the others.
-    for node in (0..shape.servers).rev().take(2).cycle() {
-        if begin + CUT.0 > shape.span {
+    for node in (0..limits.servers).rev().take(2).cycle() {
+        if begin + CUT.0 > limits.span {
             break;
         }
-        let end = (begin + CUT.0 + random.bits() % CUT.1).min(shape.span);
+        let end = (begin + CUT.0 + random.bits() % CUT.1).min(limits.span);
         // Sometimes a learner stays with it, and forwards syncs to it.
-        let one = (1 << node) | NodeSet::from(shape.servers > 3 && random.chance(30));
+        let one = (1 << node) | NodeSet::from(limits.servers > 3 && random.chance(30));
         faults.push(PlannedFault {
             begin,
             end,

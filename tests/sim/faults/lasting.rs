@@ -14,8 +14,8 @@ pub const BEGUN_BY: Micros = 1500 * MILLI;
 const FROZEN_DISK: u64 = 1_000_000;
 
 /// Generates the faults. They affect at least one member or link.
-pub(super) fn draw(random: &mut Random, shape: &PlanLimits) -> Vec<PlannedFault> {
-    let mut members: Vec<NodeId> = (0..shape.servers).collect();
+pub(super) fn draw(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault> {
+    let mut members: Vec<NodeId> = (0..limits.servers).collect();
     for place in (1..members.len()).rev() {
         members.swap(place, random.below(place + 1));
     }
@@ -27,7 +27,7 @@ pub(super) fn draw(random: &mut Random, shape: &PlanLimits) -> Vec<PlannedFault>
     });
     let mut faults = Vec::new();
     for &victim in victims {
-        faults.extend(harm(random, victim, shape));
+        faults.extend(disable(random, victim, limits));
     }
     // The first healthy member keeps all its links.
     let cut_percent = if victims.is_empty() { 100 } else { random.pick(&[0, 50]) };
@@ -36,8 +36,8 @@ pub(super) fn draw(random: &mut Random, shape: &PlanLimits) -> Vec<PlannedFault>
             if random.chance(cut_percent) {
                 let fault = cut(random, 1 << one, 1 << other);
                 faults.push(PlannedFault {
-                    begin: draw_begin(random, shape),
-                    end: shape.span,
+                    begin: draw_begin(random, limits),
+                    end: limits.span,
                     fault,
                 });
             }
@@ -47,19 +47,19 @@ pub(super) fn draw(random: &mut Random, shape: &PlanLimits) -> Vec<PlannedFault>
 }
 
 /// Draws the time at which a fault begins. The runs of Paxos are shorter than [`BEGUN_BY`].
-fn draw_begin(random: &mut Random, shape: &PlanLimits) -> Micros {
-    random.bits() % BEGUN_BY.min(shape.span / 2)
+fn draw_begin(random: &mut Random, limits: &PlanLimits) -> Micros {
+    random.bits() % BEGUN_BY.min(limits.span / 2)
 }
 
 /// Makes a member useless in one of many ways.
-fn harm(random: &mut Random, node: NodeId, shape: &PlanLimits) -> Vec<PlannedFault> {
-    let others = (0..shape.servers).filter(|other| *other != node);
+fn disable(random: &mut Random, node: NodeId, limits: &PlanLimits) -> Vec<PlannedFault> {
+    let others = (0..limits.servers).filter(|other| *other != node);
     let crash = |how| Fault::Crash {
         node,
         how,
         when: CrashPoint::Now,
     };
-    let begin = draw_begin(random, shape);
+    let begin = draw_begin(random, limits);
     let faults = match random.below(10) {
         0 => vec![crash(random.pick(&[Crash::Process, Crash::Power]))],
         1 => vec![Fault::Pause { node }],
@@ -78,7 +78,7 @@ fn harm(random: &mut Random, node: NodeId, shape: &PlanLimits) -> Vec<PlannedFau
             })
             .collect(),
         5 => {
-            let begins = (begin..shape.span.saturating_sub(SECOND)).step_by(SECOND as usize);
+            let begins = (begin..limits.span.saturating_sub(SECOND)).step_by(SECOND as usize);
             let killed = |begin| PlannedFault {
                 begin,
                 end: begin + SECOND / 2,
@@ -93,7 +93,7 @@ fn harm(random: &mut Random, node: NodeId, shape: &PlanLimits) -> Vec<PlannedFau
         .into_iter()
         .map(|fault| PlannedFault {
             begin,
-            end: shape.span,
+            end: limits.span,
             fault,
         })
         .collect()

@@ -96,23 +96,23 @@ impl LeaderFault {
 }
 
 /// Generates the faults with which a leader loses its last proposals.
-pub(super) fn lose_proposals(random: &mut Random, shape: &PlanLimits) -> Vec<PlannedFault> {
+pub(super) fn lose_proposals(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault> {
     let on_leader = |fault| Fault::OnLeader {
-        servers: shape.servers,
+        servers: limits.servers,
         fault,
     };
     let mut faults = Vec::new();
     let mut plan = |begin, end: Micros, fault| {
         faults.push(PlannedFault {
             begin,
-            end: end.min(shape.span),
+            end: end.min(limits.span),
             fault,
         })
     };
-    let begin = shape.span / 8 + random.bits() % (shape.span * 3 / 4);
+    let begin = limits.span / 8 + random.bits() % (limits.span * 3 / 4);
     let fails_at = begin + MUTED.0 + random.bits() % MUTED.1;
     let end = fails_at + 1 + random.bits() % DOWN_MAX;
-    let spared = random.chance(25).then(|| random.below(shape.servers));
+    let spared = random.chance(25).then(|| random.below(limits.servers));
     plan(begin, end, on_leader(LeaderFault::Muted(spared)));
     if random.chance(70) {
         plan(
@@ -142,15 +142,15 @@ pub(super) fn lose_proposals(random: &mut Random, shape: &PlanLimits) -> Vec<Pla
 }
 
 /// Generates the faults with which a leader loses many proposals, and meets a fault when it drops their segments.
-pub(super) fn lose_segments(random: &mut Random, shape: &PlanLimits) -> Vec<PlannedFault> {
-    let begin = shape.span / 8 + random.bits() % (shape.span / 8);
+pub(super) fn lose_segments(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault> {
+    let begin = limits.span / 8 + random.bits() % (limits.span / 8);
     let count = random.below(TRUNCATION_OPERATIONS) as u64;
     let calls = random.pick(&[Calls::Removals, Calls::Removals, Calls::Opens]);
     let in_truncation = random.pick(&[
         LeaderFault::FailingTruncation(calls),
         LeaderFault::CrashInTruncation(count),
     ]);
-    disturb_truncation(shape.servers, begin..shape.span, in_truncation)
+    disturb_truncation(limits.servers, begin..limits.span, in_truncation)
 }
 
 /// Generates the faults with which a leader loses its proposals from the start of `within`, and then meets `in_truncation`.
@@ -179,11 +179,11 @@ pub fn disturb_truncation(servers: usize, within: Range<Micros>, in_truncation: 
 }
 
 /// Generates the faults with which a leader crashes while slow disks delay its commits, and one learner is ahead of the others.
-pub(super) fn favour_learner(random: &mut Random, shape: &PlanLimits) -> Vec<PlannedFault> {
-    let begin = shape.span / 8 + random.bits() % (shape.span / 4);
-    let isolated_at = begin + shape.span / 8;
-    let mut faults = favour_last_server(random, shape.servers, isolated_at..shape.span);
-    for node in 0..shape.servers {
+pub(super) fn favour_learner(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault> {
+    let begin = limits.span / 8 + random.bits() % (limits.span / 4);
+    let isolated_at = begin + limits.span / 8;
+    let mut faults = favour_last_server(random, limits.servers, isolated_at..limits.span);
+    for node in 0..limits.servers {
         faults.push(PlannedFault {
             begin,
             end: isolated_at,
@@ -215,50 +215,50 @@ pub fn favour_last_server(random: &mut Random, servers: usize, within: Range<Mic
 }
 
 /// Generates a slow link, on which a learner falls behind the commits.
-pub(super) fn delay_learner(random: &mut Random, shape: &PlanLimits) -> PlannedFault {
-    let begin = shape.span / 8 + random.bits() % (shape.span / 4);
-    let fault = LeaderFault::SlowLink(random.below(shape.servers), (50 + random.bits() % 150) * MILLI);
+pub(super) fn delay_learner(random: &mut Random, limits: &PlanLimits) -> PlannedFault {
+    let begin = limits.span / 8 + random.bits() % (limits.span / 4);
+    let fault = LeaderFault::SlowLink(random.below(limits.servers), (50 + random.bits() % 150) * MILLI);
     PlannedFault {
         begin,
-        end: begin + shape.span / 2,
+        end: begin + limits.span / 2,
         fault: Fault::OnLeader {
-            servers: shape.servers,
+            servers: limits.servers,
             fault,
         },
     }
 }
 
 /// Generates the faults with which a follower falls behind, and catches up while the leader's disk is slow.
-pub(super) fn outrun_disk(random: &mut Random, shape: &PlanLimits) -> Vec<PlannedFault> {
-    let begin = random.bits() % (shape.span / 2);
-    let returns_at = begin + 1 + random.bits() % (shape.span / 4);
+pub(super) fn outrun_disk(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault> {
+    let begin = random.bits() % (limits.span / 2);
+    let returns_at = begin + 1 + random.bits() % (limits.span / 4);
     let slow = Fault::OnLeader {
-        servers: shape.servers,
+        servers: limits.servers,
         fault: LeaderFault::SlowDisk(32 << random.below(5)),
     };
     vec![
         PlannedFault {
             begin,
-            end: returns_at + shape.span / 5,
+            end: returns_at + limits.span / 5,
             fault: slow,
         },
         PlannedFault {
             begin,
             end: returns_at,
             fault: Fault::Pause {
-                node: random.below(shape.servers),
+                node: random.below(limits.servers),
             },
         },
     ]
 }
 
 /// Generates the faults with which learners rejoin their leader while its proposals wait for slow disks.
-pub(super) fn rejoin_early(random: &mut Random, shape: &PlanLimits) -> Vec<PlannedFault> {
-    let begin = random.bits() % (shape.span / 2);
-    let end = begin + shape.span / 3;
-    let spared = random.below(shape.servers);
+pub(super) fn rejoin_early(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault> {
+    let begin = random.bits() % (limits.span / 2);
+    let end = begin + limits.span / 3;
+    let spared = random.below(limits.servers);
     let mut faults = Vec::new();
-    for node in (0..shape.servers).filter(|node| *node != spared) {
+    for node in (0..limits.servers).filter(|node| *node != spared) {
         faults.push(PlannedFault {
             begin,
             end,
@@ -270,7 +270,7 @@ pub(super) fn rejoin_early(random: &mut Random, shape: &PlanLimits) -> Vec<Plann
     }
     for _ in 0..3 {
         let fault = Fault::OnLeader {
-            servers: shape.servers,
+            servers: limits.servers,
             fault: LeaderFault::Break(spared),
         };
         faults.push(PlannedFault {
@@ -283,15 +283,15 @@ pub(super) fn rejoin_early(random: &mut Random, shape: &PlanLimits) -> Vec<Plann
 }
 
 /// Generates a stall that the leader survives.
-pub(super) fn stall(random: &mut Random, shape: &PlanLimits) -> PlannedFault {
-    let begin = shape.span / 8 + random.bits() % (shape.span / 2);
-    let end = (begin + STALL.0 + random.bits() % STALL.1).min(shape.span);
+pub(super) fn stall(random: &mut Random, limits: &PlanLimits) -> PlannedFault {
+    let begin = limits.span / 8 + random.bits() % (limits.span / 2);
+    let end = (begin + STALL.0 + random.bits() % STALL.1).min(limits.span);
     let fault = LeaderFault::Stall(random.pick(&["replica", "link"]));
     PlannedFault {
         begin,
         end,
         fault: Fault::OnLeader {
-            servers: shape.servers,
+            servers: limits.servers,
             fault,
         },
     }

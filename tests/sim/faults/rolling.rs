@@ -8,9 +8,9 @@ use super::{Crash, CrashPoint, Fault, PlanLimits, PlannedFault};
 use crate::schedule::Micros;
 
 /// Generates the faults of all rounds.
-pub(super) fn draw(random: &mut Random, shape: &PlanLimits) -> Vec<PlannedFault> {
+pub(super) fn draw(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault> {
     let mut waiting = Vec::new();
-    for node in 0..shape.servers {
+    for node in 0..limits.servers {
         let how = if random.chance(25) {
             Crash::Power
         } else {
@@ -24,7 +24,7 @@ pub(super) fn draw(random: &mut Random, shape: &PlanLimits) -> Vec<PlannedFault>
         waiting.extend([Fault::Crash { node, how, when }, Fault::Pause { node }]);
     }
     let rounds = waiting.len() as Micros;
-    let half = shape.span / rounds / 2;
+    let half = limits.span / rounds / 2;
     let plan = |round| {
         let begin = (2 * round + 1) * half;
         let end = begin + half / 8 + random.bits() % (half - half / 8);

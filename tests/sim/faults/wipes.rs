@@ -11,25 +11,25 @@ use crate::schedule::{MILLI, Micros};
 const TOGETHER: Micros = 150 * MILLI;
 
 /// Generates one outage, which follows an initial period without faults.
-pub(super) fn draw(random: &mut Random, shape: &PlanLimits) -> Vec<PlannedFault> {
-    let mut members: Vec<NodeId> = (0..shape.servers).collect();
+pub(super) fn draw(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault> {
+    let mut members: Vec<NodeId> = (0..limits.servers).collect();
     for place in (1..members.len()).rev() {
         members.swap(place, random.below(place + 1));
     }
     let majority = members.len() / 2 + 1;
     let wiped = (majority + random.below(members.len() / 2 + 1))
         .min(members.len() - 1)
-        .min(shape.wipes_max);
-    let outage = shape.span / 4 + random.bits() % (shape.span / 8);
+        .min(limits.wipes_max);
+    let outage = limits.span / 4 + random.bits() % (limits.span / 8);
     let planned = |(place, node): (usize, NodeId)| {
         let how = if place < wiped { Crash::Wiped } else { Crash::Power };
         let begin = outage + random.bits() % (5 * MILLI);
         let away = match random.below(10) {
-            0 => shape.span,
+            0 => limits.span,
             1..6 => random.bits() % TOGETHER,
-            _ => random.bits() % (shape.span / 2),
+            _ => random.bits() % (limits.span / 2),
         };
-        let end = (begin + 10 * MILLI + away).min(shape.span);
+        let end = (begin + 10 * MILLI + away).min(limits.span);
         PlannedFault {
             begin,
             end,

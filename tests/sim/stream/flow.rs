@@ -108,9 +108,9 @@ impl Flow {
     /// Ends a stall. Returns true if a pump must be scheduled; that pump may stall the flow again.
     pub(super) fn resume(&mut self) -> bool {
         let was_stalled = self.stalled.take().is_some();
-        let goes_on = was_stalled && !self.chunks.is_empty() && !self.is_pumping;
-        self.is_pumping |= goes_on;
-        goes_on
+        let needs_pump = was_stalled && !self.chunks.is_empty() && !self.is_pumping;
+        self.is_pumping |= needs_pump;
+        needs_pump
     }
 
     /// Returns whether the sender must wait for an acknowledgement.

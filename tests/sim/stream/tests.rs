@@ -44,7 +44,7 @@ impl Pair {
                 self.schedule.after(delay, event);
             }
             self.notices
-                .extend(outcome.notices.into_iter().map(|(node, _, told)| (node, told)));
+                .extend(outcome.notices.into_iter().map(|(node, _, notices)| (node, notices)));
             let Some(event) = self.schedule.pop(until) else { return };
             self.streams.on_event(&mut self.network, self.schedule.now(), event);
         }
@@ -62,13 +62,13 @@ impl Pair {
             .partition(|(to, _)| *to == node);
         self.notices = others;
         let ours: Vec<(NodeId, StreamNotice)> = ours;
-        ours.into_iter().map(|(_, told)| told).collect()
+        ours.into_iter().map(|(_, notices)| notices).collect()
     }
 }
 
-fn bytes(told: &[StreamNotice]) -> Vec<u8> {
-    let pieces = told.iter().filter_map(|told| {
-        if let StreamNotice::Bytes(bytes) = told {
+fn bytes(notices: &[StreamNotice]) -> Vec<u8> {
+    let pieces = notices.iter().filter_map(|notices| {
+        if let StreamNotice::Bytes(bytes) = notices {
             Some(&bytes[..])
         } else {
             None
@@ -89,10 +89,10 @@ fn bytes_arrive_in_order_and_in_any_pieces() {
         let now = pair.schedule.now();
         pair.streams.close(&mut pair.network, now, 0, conn);
         pair.run(2 * SECOND);
-        let told = pair.take_notices(1);
-        assert_eq!(bytes(&told), sent);
-        assert_eq!(told.last(), Some(&StreamNotice::Closed(CloseCause::Eof)));
-        piece_counts.insert(told.len());
+        let notices = pair.take_notices(1);
+        assert_eq!(bytes(&notices), sent);
+        assert_eq!(notices.last(), Some(&StreamNotice::Closed(CloseCause::Eof)));
+        piece_counts.insert(notices.len());
     }
     assert!(piece_counts.len() > 5, "pieces: {piece_counts:?}");
 }
@@ -152,11 +152,11 @@ fn a_broken_connection_ends_in_mid_frame() {
         pair.send(0, conn, &[7; 1000]);
         pair.streams.break_between(1, 0);
         pair.run(pair.schedule.now() + 400 * MILLI);
-        let told = [pair.take_notices(0), pair.take_notices(1)];
-        let ended = told
+        let notices = [pair.take_notices(0), pair.take_notices(1)];
+        let ended = notices
             .each_ref()
-            .map(|told| told.last() == Some(&StreamNotice::Closed(CloseCause::Reset)));
-        short += usize::from((1..1000).contains(&bytes(&told[1]).len()));
+            .map(|notices| notices.last() == Some(&StreamNotice::Closed(CloseCause::Reset)));
+        short += usize::from((1..1000).contains(&bytes(&notices[1]).len()));
         apart += usize::from(ended[0] != ended[1]);
         pair.run(60 * SECOND);
         for (node, ended) in ended.into_iter().enumerate() {
@@ -197,10 +197,10 @@ fn a_process_that_ends_closes_its_connections() {
         let now = pair.schedule.now();
         pair.streams.process_ends(&mut pair.network, now, 1, false);
         pair.run(2 * SECOND);
-        let told = pair.take_notices(0);
+        let notices = pair.take_notices(0);
         assert!(
-            matches!(told[..], [StreamNotice::Closed(CloseCause::Eof | CloseCause::Reset)]),
-            "{told:?}"
+            matches!(notices[..], [StreamNotice::Closed(CloseCause::Eof | CloseCause::Reset)]),
+            "{notices:?}"
         );
     }
 }

@@ -61,19 +61,19 @@ impl<N: Node> World<N> {
             | Fault::NoDns { node }
             | Fault::StaleDns { node, .. }
             | Fault::CorruptTree { node } => {
-                self.tell_process(node, &fault, true);
+                self.notify_process(node, &fault, true);
                 self.machines[node].faults.push(fault);
             }
-            Fault::Stop { node } => self.tell_process(node, &fault, true),
+            Fault::Stop { node } => self.notify_process(node, &fault, true),
             Fault::Damage { node, damage } => {
                 let files = self.machines[node].change_files(|disk| damage.apply_or_substitute(disk, &mut self.random));
                 self.trace
                     .note(Detail::Notes, now, Some(node), || format!("damaged {files:?}"));
-                self.tell_process(node, &fault, true);
+                self.notify_process(node, &fault, true);
             }
             Fault::Disaster { servers, remedy } => {
                 for node in 0..servers {
-                    self.strike(node, remedy);
+                    self.apply_disaster(node, remedy);
                 }
             }
             Fault::OneWay { from, to } => self.network.cut(from, to),
@@ -135,7 +135,7 @@ impl<N: Node> World<N> {
                         .position(|active| *active == fault)
                         .expect("the fault has begun"),
                 );
-                self.tell_process(node, &fault, false);
+                self.notify_process(node, &fault, false);
             }
             Fault::Disaster { servers, remedy } => {
                 for node in (0..servers).filter(|node| !remedy.runs_on(*node)) {
@@ -156,15 +156,15 @@ impl<N: Node> World<N> {
                 self.machines[node].disk.mem().clear_faults()
             }
             Fault::FailingCall { node, .. } | Fault::FailingTruncation { node, .. } => {
-                let slot = &mut self.machines[node];
-                slot.in_truncation.take_if(|fault| *fault == index);
-                slot.disk.set_failing(None);
+                let machine = &mut self.machines[node];
+                machine.in_truncation.take_if(|fault| *fault == index);
+                machine.disk.set_failing(None);
             }
             Fault::FullDisk { node } => {
-                let slot = &mut self.machines[node];
-                slot.full -= 1;
-                if slot.full == 0 {
-                    slot.disk.mem().set_free(None);
+                let machine = &mut self.machines[node];
+                machine.full -= 1;
+                if machine.full == 0 {
+                    machine.disk.mem().set_free(None);
                 }
             }
             Fault::WallJump { node, by_ms } => self.machines[node].clock.jump(-by_ms),
@@ -173,7 +173,7 @@ impl<N: Node> World<N> {
         self.streams.resume();
     }
 
-    pub(super) fn tell_process(&mut self, node: NodeId, fault: &Fault, begins: bool) {
+    pub(super) fn notify_process(&mut self, node: NodeId, fault: &Fault, begins: bool) {
         self.in_context(node, |process, _, context| {
             for it in process.iter_mut() {
                 it.on_fault(fault, begins, context);
@@ -182,7 +182,7 @@ impl<N: Node> World<N> {
     }
 
     /// Applies a disaster to one server. It starts again at once if the operator runs a command on it.
-    fn strike(&mut self, node: NodeId, remedy: Remedy) {
+    fn apply_disaster(&mut self, node: NodeId, remedy: Remedy) {
         self.crash(
             node,
             if remedy == (Remedy::Recover { survivor: node }) {
@@ -200,23 +200,23 @@ impl<N: Node> World<N> {
     }
 
     fn plan_crash(&mut self, index: usize, node: NodeId, when: CrashPoint) {
-        let slot = &mut self.machines[node];
+        let machine = &mut self.machines[node];
         match when {
             CrashPoint::Now => self.trigger_crash(index),
-            CrashPoint::AtOperation(count) => slot.at_operation = Some((index, slot.disk.operations() + count)),
-            CrashPoint::MidTurn(words) => slot.mid_turn = Some((index, words)),
-            CrashPoint::Aimed(count) => slot.aimed = Some((index, count)),
-            CrashPoint::InTruncation(_) => slot.in_truncation = Some(index),
+            CrashPoint::AtOperation(count) => machine.at_operation = Some((index, machine.disk.operations() + count)),
+            CrashPoint::MidTurn(output_count) => machine.mid_turn = Some((index, output_count)),
+            CrashPoint::Aimed(count) => machine.aimed = Some((index, count)),
+            CrashPoint::InTruncation(_) => machine.in_truncation = Some(index),
         }
     }
 
     /// Arms the faults that wait for this update of a node's disk.
     pub(super) fn on_critical_update(&mut self, node: NodeId, update: Update) {
-        let slot = &mut self.machines[node];
-        if let Some((fault, count)) = slot.aimed.take() {
-            slot.at_operation = Some((fault, slot.disk.operations() + count));
+        let machine = &mut self.machines[node];
+        if let Some((fault, count)) = machine.aimed.take() {
+            machine.at_operation = Some((fault, machine.disk.operations() + count));
         }
-        let Some(index) = slot.in_truncation.take_if(|_| update == Update::Truncation) else {
+        let Some(index) = machine.in_truncation.take_if(|_| update == Update::Truncation) else {
             return;
         };
         match self.plan.faults[index].fault {
@@ -224,9 +224,9 @@ impl<N: Node> World<N> {
                 when: CrashPoint::InTruncation(count),
                 ..
             } => {
-                slot.at_operation = Some((index, slot.disk.operations() + count));
+                machine.at_operation = Some((index, machine.disk.operations() + count));
             }
-            Fault::FailingTruncation { calls, .. } => slot.disk.set_failing(Some(calls)),
+            Fault::FailingTruncation { calls, .. } => machine.disk.set_failing(Some(calls)),
             _ => unreachable!("no other fault waits for a truncation"),
         }
     }
@@ -242,17 +242,17 @@ impl<N: Node> World<N> {
     }
 
     fn crash_ends(&mut self, index: usize, node: NodeId) {
-        let slot = &mut self.machines[node];
+        let machine = &mut self.machines[node];
         if std::mem::take(&mut self.has_struck[index]) {
-            slot.down -= 1;
+            machine.down -= 1;
             self.boot(node);
             return;
         }
         // The crash was never triggered, so cancel it.
-        slot.at_operation = slot.at_operation.filter(|(fault, _)| *fault != index);
-        slot.mid_turn = slot.mid_turn.filter(|(fault, _)| *fault != index);
-        slot.aimed = slot.aimed.filter(|(fault, _)| *fault != index);
-        slot.in_truncation = slot.in_truncation.filter(|fault| *fault != index);
+        machine.at_operation = machine.at_operation.filter(|(fault, _)| *fault != index);
+        machine.mid_turn = machine.mid_turn.filter(|(fault, _)| *fault != index);
+        machine.aimed = machine.aimed.filter(|(fault, _)| *fault != index);
+        machine.in_truncation = machine.in_truncation.filter(|fault| *fault != index);
     }
 
     /// Crashes a process, and possibly its machine. Only its disk survives.
@@ -261,31 +261,31 @@ impl<N: Node> World<N> {
         self.trace.mark(now, &(node, how));
         self.trace
             .note(Detail::Notes, now, Some(node), || format!("crashed ({how:?})"));
-        let slot = &mut self.machines[node];
-        let ran = slot.node.take().is_some();
-        slot.held.clear();
-        slot.mid_turn = None;
-        slot.at_operation = None;
-        slot.aimed = None;
-        let is_changed = std::mem::take(&mut slot.are_files_changed);
+        let machine = &mut self.machines[node];
+        let was_running = machine.node.take().is_some();
+        machine.held.clear();
+        machine.mid_turn = None;
+        machine.at_operation = None;
+        machine.aimed = None;
+        let is_changed = std::mem::take(&mut machine.are_files_changed);
         match how {
             // Damage bypasses the record of operations, so a power failure would undo it after a server has found it.
-            Crash::Process if is_changed => slot.replace_disk(slot.disk.mem().copy()),
-            Crash::Process => slot.disk.on_process_death(),
-            Crash::Power => slot.replace_disk(slot.disk.mem().crash_by(self.random.bits())),
-            Crash::Wiped => slot.replace_disk(MemDisk::without_history()),
+            Crash::Process if is_changed => machine.replace_disk(machine.disk.mem().copy()),
+            Crash::Process => machine.disk.on_process_death(),
+            Crash::Power => machine.replace_disk(machine.disk.mem().crash_by(self.random.bits())),
+            Crash::Wiped => machine.replace_disk(MemDisk::without_history()),
         }
         if how != Crash::Process {
-            slot.clock.reboot(now, self.random.bits() % SECOND);
+            machine.clock.reboot(now, self.random.bits() % SECOND);
         }
         self.schedule_disk_operations(node);
         let goes_off = how != Crash::Process;
-        if ran {
+        if was_running {
             self.streams.process_ends(&mut self.network, now, node, goes_off);
         } else {
             self.streams.host_mut(node).is_off |= goes_off;
         }
-        if ran || how == Crash::Wiped {
+        if was_running || how == Crash::Wiped {
             self.reports.push_back((node, CheckerInput::Crash(how)));
         }
     }

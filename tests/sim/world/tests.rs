@@ -128,7 +128,7 @@ impl Checker<Counter> for Rising {
     }
 }
 
-fn frame(seed: u64, plan: FaultPlan, detail: Detail) -> WorldConfig<()> {
+fn config(seed: u64, plan: FaultPlan, detail: Detail) -> WorldConfig<()> {
     WorldConfig {
         seed,
         setup: (),
@@ -141,7 +141,7 @@ fn frame(seed: u64, plan: FaultPlan, detail: Detail) -> WorldConfig<()> {
 
 #[test]
 fn a_seed_replays_exactly_at_any_trace_detail() {
-    let shape = PlanLimits {
+    let limits = PlanLimits {
         servers: 2,
         nodes: 2,
         span: 2 * SECOND,
@@ -151,8 +151,8 @@ fn a_seed_replays_exactly_at_any_trace_detail() {
     let mut fingerprints = std::collections::BTreeSet::new();
     for seed in 0..40 {
         let mut runs = [Detail::Nothing, Detail::Messages].map(|detail| {
-            let plan = FaultPlan::draw(&mut Random::new(seed), Profile::Chaos, &shape);
-            let mut world = World::<Counter>::new(frame(seed, plan, detail));
+            let plan = FaultPlan::draw(&mut Random::new(seed), Profile::Chaos, &limits);
+            let mut world = World::<Counter>::new(config(seed, plan, detail));
             world
                 .run(&mut Rising::default(), 10 * SECOND)
                 .unwrap_or_else(|error| panic!("seed {seed}: {error}"));
@@ -177,18 +177,18 @@ fn with_fault(fault: Fault, detail: Detail) -> (World<Counter>, Rising) {
         faults: vec![planned],
         quiet_from: 400 * MILLI,
     };
-    let mut world = World::new(frame(9, plan, detail));
-    let mut judge = Rising::default();
-    world.run(&mut judge, 10 * SECOND).unwrap();
-    (world, judge)
+    let mut world = World::new(config(9, plan, detail));
+    let mut checker = Rising::default();
+    world.run(&mut checker, 10 * SECOND).unwrap();
+    (world, checker)
 }
 
 #[test]
 fn crashes_strike_at_an_operation_and_in_mid_turn() {
     for when in [CrashPoint::Now, CrashPoint::AtOperation(3), CrashPoint::MidTurn(1)] {
         for how in [Crash::Process, Crash::Power] {
-            let (world, judge) = with_fault(Fault::Crash { node: 1, how, when }, Detail::Notes);
-            assert_eq!(judge.crashes, 1, "{when:?}");
+            let (world, checker) = with_fault(Fault::Crash { node: 1, how, when }, Detail::Notes);
+            assert_eq!(checker.crashes, 1, "{when:?}");
             assert!(world.trace().to_string().contains("boots (2)"), "{}", world.trace());
         }
     }
@@ -196,17 +196,17 @@ fn crashes_strike_at_an_operation_and_in_mid_turn() {
 
 #[test]
 fn a_paused_node_does_nothing_and_loses_nothing() {
-    let (world, judge) = with_fault(Fault::Pause { node: 1 }, Detail::Messages);
-    assert_eq!(judge.crashes, 0);
-    let story = world.trace().to_string();
-    let paused = story.split("FAULT").nth(1).unwrap().split("over").next().unwrap();
+    let (world, checker) = with_fault(Fault::Pause { node: 1 }, Detail::Messages);
+    assert_eq!(checker.crashes, 0);
+    let trace = world.trace().to_string();
+    let paused = trace.split("FAULT").nth(1).unwrap().split("over").next().unwrap();
     assert!(paused.contains(" n0 ") && !paused.contains(" n1 "), "{paused}");
     assert!(world.node(1).unwrap().received > 0);
 }
 
 #[test]
 fn a_failed_sync_ends_the_process_and_it_comes_back() {
-    let (world, judge) = with_fault(Fault::FailingSync { node: 0, skip: 1 }, Detail::Notes);
-    assert_eq!(judge.crashes, 1);
+    let (world, checker) = with_fault(Fault::FailingSync { node: 0, skip: 1 }, Detail::Notes);
+    assert_eq!(checker.crashes, 1);
     assert!(world.trace().to_string().contains("exits"), "{}", world.trace());
 }

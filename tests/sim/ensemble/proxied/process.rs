@@ -90,7 +90,7 @@ impl Proxy {
     pub fn on_event(&mut self, event: Event<()>, context: &mut Context<'_, Process>) {
         match event {
             Event::Bytes { conn, .. } if self.silent.contains_key(&conn) => {}
-            Event::Bytes { conn, bytes } if self.wires.is_of_session(conn) => {
+            Event::Bytes { conn, bytes } if self.wires.carries_session(conn) => {
                 self.wires.receive(conn, &bytes);
                 self.deliver_frames(conn, context);
             }

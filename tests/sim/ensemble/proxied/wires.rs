@@ -83,7 +83,7 @@ impl Wires {
     }
 
     /// Returns whether `conn` is a session's connection to a member.
-    pub fn is_of_session(&self, conn: StreamId) -> bool {
+    pub fn carries_session(&self, conn: StreamId) -> bool {
         self.links.get(&conn).is_some_and(|link| link.client.is_some())
     }
 

@@ -38,21 +38,21 @@ pub struct RecipeChecker {
     servers: usize,
     finished: Vec<bool>,
     /// The first and last time of each activity, keyed by item (0 for a lock or semaphore), fencing token and node.
-    acts: BTreeMap<(i64, i64, NodeId), (Micros, Micros)>,
+    activities: BTreeMap<(i64, i64, NodeId), (Micros, Micros)>,
     /// The highest fencing token that the protected resource has seen, or that an election has reported.
     fence: i64,
     /// The attempted puts, and whether each was confirmed.
-    put: BTreeMap<i64, bool>,
+    puts: BTreeMap<i64, bool>,
     results: BTreeSet<i64>,
     done: BTreeSet<i64>,
-    /// Items that may or may not be completed, because the outcome was unknown or the worker crashed. `works` is the
+    /// Items that may or may not be completed, because the outcome was unknown or the worker crashed. `last_taken` is the
     /// item that each node took last.
     maybe_done: BTreeSet<i64>,
-    works: BTreeMap<NodeId, i64>,
+    last_taken: BTreeMap<NodeId, i64>,
     read: BTreeMap<i64, i64>,
-    places: Vec<BarrierPosition>,
+    positions: Vec<BarrierPosition>,
     /// The times of client crashes. A crashed client still counts as present at the barrier until its session expires.
-    died: Vec<Micros>,
+    crash_times: Vec<Micros>,
     /// The last generation in each client's cache.
     cached: Vec<i64>,
 }
@@ -64,27 +64,27 @@ impl RecipeChecker {
             usage,
             servers,
             finished: vec![false; usage.users],
-            acts: BTreeMap::new(),
+            activities: BTreeMap::new(),
             fence: 0,
-            put: BTreeMap::new(),
+            puts: BTreeMap::new(),
             results: BTreeSet::new(),
             done: BTreeSet::new(),
             maybe_done: BTreeSet::new(),
-            works: BTreeMap::new(),
+            last_taken: BTreeMap::new(),
             read: BTreeMap::new(),
-            places: vec![BarrierPosition::Away; usage.users],
-            died: Vec::new(),
+            positions: vec![BarrierPosition::Away; usage.users],
+            crash_times: Vec::new(),
             cached: vec![0; usage.users],
         }
     }
 
-    fn on_event(&mut self, at: Micros, node: NodeId, used: &RecipeEvent) -> Result<(), String> {
+    fn on_event(&mut self, at: Micros, node: NodeId, event: &RecipeEvent) -> Result<(), String> {
         let user = node - self.servers;
-        match *used {
-            RecipeEvent::InCriticalSection { of } => self.acts.entry((0, of, node)).or_insert((at, at)).1 = at,
+        match *event {
+            RecipeEvent::InCriticalSection { of } => self.activities.entry((0, of, node)).or_insert((at, at)).1 = at,
             RecipeEvent::Works { of, by } => {
-                self.acts.entry((of, by, node)).or_insert((at, at)).1 = at;
-                self.works.insert(node, of);
+                self.activities.entry((of, by, node)).or_insert((at, at)).1 = at;
+                self.last_taken.insert(node, of);
             }
             RecipeEvent::MaybeDone { of } => drop(self.maybe_done.insert(of)),
             RecipeEvent::Writes { of, is_sure } => {
@@ -105,9 +105,9 @@ impl RecipeChecker {
                 }
                 self.fence = self.fence.max(of);
             }
-            RecipeEvent::PutStarted { of } => drop(self.put.insert(of, false)),
+            RecipeEvent::PutStarted { of } => drop(self.puts.insert(of, false)),
             RecipeEvent::PutDone { of, result } => {
-                self.put.insert(of, true);
+                self.puts.insert(of, true);
                 if self.usage.recipe == Recipe::Counter && !self.results.insert(result) {
                     return Err(format!("counting: two increments returned {result}"));
                 }
@@ -135,7 +135,7 @@ impl RecipeChecker {
                 self.cached[user] = new;
             }
             RecipeEvent::Arrives => self.on_arrival(user),
-            RecipeEvent::Leaves => self.places[user] = BarrierPosition::Away,
+            RecipeEvent::Leaves => self.positions[user] = BarrierPosition::Away,
             RecipeEvent::Enters => self.on_entry(at, node)?,
             RecipeEvent::Finished => self.finished[user] = true,
         }
@@ -143,35 +143,35 @@ impl RecipeChecker {
     }
 
     fn on_arrival(&mut self, user: usize) {
-        self.places[user] = BarrierPosition::Waiting;
+        self.positions[user] = BarrierPosition::Waiting;
         if self
-            .places
+            .positions
             .iter()
-            .all(|place| matches!(place, BarrierPosition::Waiting | BarrierPosition::Admitted))
+            .all(|position| matches!(position, BarrierPosition::Waiting | BarrierPosition::Admitted))
         {
-            self.places.fill(BarrierPosition::Admitted);
+            self.positions.fill(BarrierPosition::Admitted);
         }
     }
 
     /// Checks that a client was admitted with its group, or joins a group that was.
     fn on_entry(&mut self, at: Micros, node: NodeId) -> Result<(), String> {
         let is_open = self
-            .places
+            .positions
             .iter()
-            .any(|place| matches!(place, BarrierPosition::Admitted | BarrierPosition::Inside));
+            .any(|position| matches!(position, BarrierPosition::Admitted | BarrierPosition::Inside));
         let away = self
-            .places
+            .positions
             .iter()
-            .filter(|place| **place == BarrierPosition::Away)
+            .filter(|position| **position == BarrierPosition::Away)
             .count();
-        self.died.retain(|died| died + SESSION_LINGER > at);
-        if !is_open && away > self.died.len() {
+        self.crash_times.retain(|crash_times| crash_times + SESSION_LINGER > at);
+        if !is_open && away > self.crash_times.len() {
             return Err(format!(
                 "barrier: n{node} passed before all clients had arrived: {:?}",
-                self.places
+                self.positions
             ));
         }
-        self.places[node - self.servers] = BarrierPosition::Inside;
+        self.positions[node - self.servers] = BarrierPosition::Inside;
         Ok(())
     }
 
@@ -181,24 +181,24 @@ impl RecipeChecker {
     /// # Errors
     /// If a guarantee is violated.
     pub fn finish(&self, counted: i64, left: usize) -> Result<(), String> {
-        let certain = self.put.values().filter(|is_done| **is_done).count();
+        let confirmed = self.puts.values().filter(|is_done| **is_done).count();
         match self.usage.recipe {
             Recipe::Lock | Recipe::Election | Recipe::Candidate | Recipe::Semaphore => self.check_exclusion(),
-            Recipe::Counter if (certain as i64..=self.put.len() as i64).contains(&counted) => Ok(()),
+            Recipe::Counter if (confirmed as i64..=self.puts.len() as i64).contains(&counted) => Ok(()),
             Recipe::Counter => Err(format!(
-                "counting: the counter is {counted} after {certain} confirmed and {} attempted increments",
-                self.put.len()
+                "counting: the counter is {counted} after {confirmed} confirmed and {} attempted increments",
+                self.puts.len()
             )),
             Recipe::Queue => {
                 self.check_exclusion()?;
                 let is_over = |of: &i64| self.done.contains(of) || self.maybe_done.contains(of);
-                let lost = self.put.iter().filter(|(of, is_put)| **is_put && !is_over(of)).count();
+                let lost = self.puts.iter().filter(|(of, is_put)| **is_put && !is_over(of)).count();
                 if lost > left {
                     return Err(format!(
                         "queue: {lost} items were not completed, but only {left} remain"
                     ));
                 }
-                let unknown = self.done.iter().find(|of| !self.put.contains_key(of));
+                let unknown = self.done.iter().find(|of| !self.puts.contains_key(of));
                 unknown.map_or(Ok(()), |of| {
                     Err(format!("queue: item {of:#x} was completed but never pushed"))
                 })
@@ -218,7 +218,7 @@ impl RecipeChecker {
     /// Checks that the number of concurrent holders of a lock, lease or item never exceeded the limit.
     fn check_exclusion(&self) -> Result<(), String> {
         let mut steps: Vec<(i64, Micros, i32, i64, NodeId)> = Vec::new();
-        for (&(thing, of, node), &(first, last)) in &self.acts {
+        for (&(thing, of, node), &(first, last)) in &self.activities {
             // Double the times, so that one activity can end as the next begins, and a single event still has a
             // duration.
             steps.push((thing, 2 * first, 1, of, node));
@@ -249,8 +249,8 @@ impl RecipeChecker {
 
 impl Checker<Process> for RecipeChecker {
     fn on_report(&mut self, at: Micros, node: NodeId, report: Report) -> Result<(), String> {
-        if let Report::Recipe(used) = report {
-            self.on_event(at, node, &used)
+        if let Report::Recipe(event) = report {
+            self.on_event(at, node, &event)
         } else {
             Ok(())
         }
@@ -258,8 +258,8 @@ impl Checker<Process> for RecipeChecker {
 
     fn on_crash(&mut self, at: Micros, node: NodeId, _: Crash) {
         if let Some(user) = node.checked_sub(self.servers) {
-            self.maybe_done.extend(self.works.remove(&node));
-            self.died.push(at);
+            self.maybe_done.extend(self.last_taken.remove(&node));
+            self.crash_times.push(at);
             self.finished[user] = false;
         }
     }

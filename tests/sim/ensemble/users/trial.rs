@@ -24,7 +24,7 @@ pub struct RecipeTrial {
 impl RecipeTrial {
     fn draw(&self, seed: u64) -> (Random, RunParams, RecipeSetup) {
         let mut random = Random::new(seed);
-        let draw = EnsembleTrial { profile: self.profile }.draw(&mut random);
+        let params = EnsembleTrial { profile: self.profile }.draw(&mut random);
         // The recipe is always drawn, so that naming it does not change the rest of the run.
         let recipe = self.recipe.unwrap_or(random.pick(&Recipe::ALL));
         let usage = RecipeSetup {
@@ -32,22 +32,22 @@ impl RecipeTrial {
             users: 2 + random.below(3),
             mistake: self.mistake,
         };
-        (random, draw, usage)
+        (random, params, usage)
     }
 }
 
 impl Trial for RecipeTrial {
     fn plan(&self, seed: u64) -> FaultPlan {
-        let (mut random, draw, usage) = self.draw(seed);
-        let servers = draw.setup.servers;
-        let shape = PlanLimits {
+        let (mut random, params, usage) = self.draw(seed);
+        let servers = params.setup.servers;
+        let limits = PlanLimits {
             servers,
             nodes: servers + usage.users,
-            span: draw.span,
+            span: params.span,
             faults_max: 12,
             wipes_max: 0,
         };
-        FaultPlan::draw_for_ensemble(&mut random, self.profile, &shape)
+        FaultPlan::draw_for_ensemble(&mut random, self.profile, &limits)
     }
 
     fn play(&self, seed: u64, plan: FaultPlan, detail: Detail) -> Outcome {

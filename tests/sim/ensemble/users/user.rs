@@ -41,23 +41,23 @@ impl User {
         };
         let servers = (0..setup.servers).map(address).collect();
         let servers = Servers::new(servers, Policy::Random, context.random().bits());
-        let wishes = SessionConfig::with_timeout(1000 + context.random().below(3000) as i32);
-        let client = Client::new(servers, wishes, now(context), context.random().bits());
-        if let Some(ClientBug::Session(flaw)) = usage.mistake {
-            client.inject_bug(flaw);
+        let config = SessionConfig::with_timeout(1000 + context.random().below(3000) as i32);
+        let client = Client::new(servers, config, now(context), context.random().bits());
+        if let Some(ClientBug::Session(bug)) = usage.mistake {
+            client.inject_bug(bug);
         }
-        let told = EventSink {
+        let sink = EventSink {
             events: Rc::new(RefCell::default()),
             is_quiet: Rc::new(Cell::new(false)),
         };
         let mut tasks = Tasks::default();
-        tasks.spawn(run_workload(usage, context.id(), client.clone(), told.clone()));
+        tasks.spawn(run_workload(usage, context.id(), client.clone(), sink.clone()));
         tasks.spawn(client.run_tasks());
         let mut user = User {
             client,
             tasks,
             conn: None,
-            sink: told,
+            sink: sink,
             alarm: None,
             timer: 0,
         };
@@ -90,15 +90,15 @@ impl User {
         loop {
             self.client.on_time(now(context));
             self.tasks.run();
-            for used in self.sink.events.take() {
-                context.report(Report::Recipe(used));
+            for event in self.sink.events.take() {
+                context.report(Report::Recipe(event));
             }
             let actions = self.client.take_actions();
             if actions.is_empty() && !self.tasks.is_woken() {
                 break;
             }
             for action in actions {
-                self.carry_out(action, context);
+                self.execute(action, context);
             }
         }
         let Some(next) = self.client.next_time() else { return };
@@ -110,7 +110,7 @@ impl User {
         }
     }
 
-    fn carry_out(&mut self, action: Action, context: &mut Context<'_, Process>) {
+    fn execute(&mut self, action: Action, context: &mut Context<'_, Process>) {
         match action {
             Action::Connect(address) => {
                 let node = node_of(&address.host).expect("all servers are nodes");
@@ -141,7 +141,7 @@ fn now(context: &Context<'_, Process>) -> Millis {
 
 impl EventSink {
     /// Records an event that is happening now.
-    pub fn record(&self, used: RecipeEvent) {
-        self.events.borrow_mut().push(used);
+    pub fn record(&self, event: RecipeEvent) {
+        self.events.borrow_mut().push(event);
     }
 }

@@ -38,31 +38,31 @@ pub struct EventSink {
 type Outcome = Result<(), ClientError>;
 
 /// Runs rounds of the recipe until the client has finished.
-pub async fn run_workload(usage: RecipeSetup, node: NodeId, client: Client, told: EventSink) {
+pub async fn run_workload(usage: RecipeSetup, node: NodeId, client: Client, sink: EventSink) {
     let mut done = 0;
     // Start from a random id, so that a restarted process does not reuse its predecessor's ids.
     let mut next = (client.random() >> 24 << 8) as i64 | node as i64;
     while done < ROUNDS_TO_FINISH {
-        let was_quiet = told.is_quiet.get();
+        let was_quiet = sink.is_quiet.get();
         // Each round uses a new id.
         next += 256;
-        match round(usage, node, next, &client, &told).await {
+        match round(usage, node, next, &client, &sink).await {
             // The checks of replies know whether a disk may be full.
             Err(ClientError::Refused { code: SYSTEM_ERROR, .. }) => {}
             Err(ClientError::Refused { code, path }) => panic!("the request for {path} failed with {code}"),
             _ => done += usize::from(was_quiet),
         }
-        sleep(&client, 100).await;
+        sleep_up_to(&client, 100).await;
     }
-    told.record(RecipeEvent::Finished);
+    sink.record(RecipeEvent::Finished);
 }
 
-async fn sleep(client: &Client, most_ms: u64) {
-    let pause_ms = client.random() % most_ms;
+async fn sleep_up_to(client: &Client, max_ms: u64) {
+    let pause_ms = client.random() % max_ms;
     client.sleep_until(client.now().plus(pause_ms.cast_signed())).await;
 }
 
-async fn round(usage: RecipeSetup, node: NodeId, id: i64, client: &Client, told: &EventSink) -> Outcome {
+async fn round(usage: RecipeSetup, node: NodeId, id: i64, client: &Client, sink: &EventSink) -> Outcome {
     let owner = format!("n{node}");
     match usage.recipe {
         Recipe::Lock | Recipe::Election => {
@@ -72,71 +72,71 @@ async fn round(usage: RecipeSetup, node: NodeId, id: i64, client: &Client, told:
                 Mode::Leader
             };
             let lock = Lock::new(client, ROOT, mode, &owner);
-            act(client, &lock.acquire(None).await?.expect("there is no deadline"), told).await;
+            use_lock(client, &lock.acquire(None).await?.expect("there is no deadline"), sink).await;
             Ok(())
         }
         Recipe::Semaphore => {
             let leases = usage.recipe.holders_max() as u32;
             let semaphore = Semaphore::new(client, ROOT, leases, Layout::Curator, &owner);
-            act(
+            use_lock(
                 client,
                 &semaphore.acquire(None).await?.expect("there is no deadline"),
-                told,
+                sink,
             )
             .await;
             Ok(())
         }
         Recipe::Counter => {
-            told.record(RecipeEvent::PutStarted { of: id });
+            sink.record(RecipeEvent::PutStarted { of: id });
             let result = Counter::new(client, &format!("{ROOT}/c"), Some(Form::Long))
                 .change(|now| Some(now + 1))
                 .await?;
-            told.record(RecipeEvent::PutDone { of: id, result });
+            sink.record(RecipeEvent::PutDone { of: id, result });
             Ok(())
         }
         Recipe::Queue if node.is_multiple_of(2) => {
-            told.record(RecipeEvent::PutStarted { of: id });
+            sink.record(RecipeEvent::PutStarted { of: id });
             Queue::new(client, ROOT, &owner)
                 .push(&[id.to_string().as_bytes()], PRIORITY)
                 .await?;
-            told.record(RecipeEvent::PutDone { of: id, result: 0 });
+            sink.record(RecipeEvent::PutDone { of: id, result: 0 });
             Ok(())
         }
-        Recipe::Queue => work(&mut Queue::new(client, ROOT, &owner), client, told).await,
+        Recipe::Queue => work_on_item(&mut Queue::new(client, ROOT, &owner), client, sink).await,
         Recipe::Topic if node.is_multiple_of(2) => {
-            told.record(RecipeEvent::PutStarted { of: id });
+            sink.record(RecipeEvent::PutStarted { of: id });
             Topic::new(client, ROOT, Retention::default())
                 .publish(id.to_string().as_bytes())
                 .await?;
-            told.record(RecipeEvent::PutDone { of: id, result: 0 });
+            sink.record(RecipeEvent::PutDone { of: id, result: 0 });
             Ok(())
         }
-        Recipe::Topic => read(client, told).await,
-        Recipe::Cache => follow_cache(usage, client, told).await,
-        Recipe::Candidate => run_for_election(&Election::join(client, ROOT, &owner)?, client, told).await,
+        Recipe::Topic => read(client, sink).await,
+        Recipe::Cache => follow_cache(usage, client, sink).await,
+        Recipe::Candidate => run_for_election(&Election::join(client, ROOT, &owner)?, client, sink).await,
         Recipe::Barrier => {
             let barrier = DoubleBarrier::new(client, ROOT, usage.users as u32, &owner);
-            told.record(RecipeEvent::Arrives);
+            sink.record(RecipeEvent::Arrives);
             // Use a deadline, because clients that have finished no longer arrive.
-            let give_up = client.now().plus(5_000);
-            if let Some(place) = barrier.enter(Some(give_up)).await? {
-                told.record(RecipeEvent::Enters);
-                sleep(client, 50).await;
+            let deadline = client.now().plus(5_000);
+            if let Some(place) = barrier.enter(Some(deadline)).await? {
+                sink.record(RecipeEvent::Enters);
+                sleep_up_to(client, 50).await;
                 barrier.leave(&place).await?;
             }
-            told.record(RecipeEvent::Leaves);
+            sink.record(RecipeEvent::Leaves);
             Ok(())
         }
     }
 }
 
 /// Stays in the critical section while the lock is certainly held, and then sends a write that may arrive late.
-async fn act(client: &Client, held: &Ephemerals, told: &EventSink) {
+async fn use_lock(client: &Client, held: &Ephemerals, sink: &EventSink) {
     let of = held.token();
     let acts = async {
         for _ in 0..1 + client.random() % 4 {
-            told.record(RecipeEvent::InCriticalSection { of });
-            sleep(client, 60).await;
+            sink.record(RecipeEvent::InCriticalSection { of });
+            sleep_up_to(client, 60).await;
         }
     };
     let ended = async {
@@ -148,16 +148,16 @@ async fn act(client: &Client, held: &Ephemerals, told: &EventSink) {
         client.session() == Some(held.session()) && client.lives_until().is_some_and(|until| client.now() < until);
     if client.random().is_multiple_of(4) {
         // Simulate a write that is delayed on its way to the resource, or a process that is paused at this point.
-        sleep(client, if told.is_quiet.get() { 100 } else { 8_000 }).await;
-        told.record(RecipeEvent::Writes { of, is_sure: false });
+        sleep_up_to(client, if sink.is_quiet.get() { 100 } else { 8_000 }).await;
+        sink.record(RecipeEvent::Writes { of, is_sure: false });
     } else if is_sure {
-        told.record(RecipeEvent::Writes { of, is_sure });
+        sink.record(RecipeEvent::Writes { of, is_sure });
     }
     held.remove().await;
 }
 
 /// Takes a queue item, works on it, and either completes it or puts it back.
-async fn work(queue: &mut Queue, client: &Client, told: &EventSink) -> Outcome {
+async fn work_on_item(queue: &mut Queue, client: &Client, sink: &EventSink) -> Outcome {
     let Some(item) = queue.take(Some(client.now().plus(2_000))).await? else {
         return Ok(());
     };
@@ -167,9 +167,9 @@ async fn work(queue: &mut Queue, client: &Client, told: &EventSink) -> Outcome {
         .expect("all items are numbers");
     let by = item.taken.token();
     let works = async {
-        told.record(RecipeEvent::Works { of, by });
-        sleep(client, 100).await;
-        told.record(RecipeEvent::Works { of, by });
+        sink.record(RecipeEvent::Works { of, by });
+        sleep_up_to(client, 100).await;
+        sink.record(RecipeEvent::Works { of, by });
     };
     let ended = async {
         let _ = item.taken.until_at_risk(0).await;
@@ -179,9 +179,9 @@ async fn work(queue: &mut Queue, client: &Client, told: &EventSink) -> Outcome {
         item.put_back().await;
     } else {
         match item.done().await {
-            Ok(true) => told.record(RecipeEvent::Done { of }),
+            Ok(true) => sink.record(RecipeEvent::Done { of }),
             Ok(false) => {}
-            Err(ClientError::ConnectionLoss) => told.record(RecipeEvent::MaybeDone { of }),
+            Err(ClientError::ConnectionLoss) => sink.record(RecipeEvent::MaybeDone { of }),
             Err(error) => return Err(error),
         }
     }
@@ -189,7 +189,7 @@ async fn work(queue: &mut Queue, client: &Client, told: &EventSink) -> Outcome {
 }
 
 /// Reads all messages of the topic from the beginning.
-async fn read(client: &Client, told: &EventSink) -> Outcome {
+async fn read(client: &Client, sink: &EventSink) -> Outcome {
     let topic = Topic::new(client, ROOT, Retention::default());
     let mut offset = 0;
     while let Some(message) = topic.read(offset, Some(client.now().plus(200))).await? {
@@ -197,7 +197,7 @@ async fn read(client: &Client, told: &EventSink) -> Outcome {
             .ok()
             .and_then(|text| text.parse().ok())
             .expect("a number");
-        told.record(RecipeEvent::Reads {
+        sink.record(RecipeEvent::Reads {
             offset: message.offset,
             of,
         });
@@ -239,7 +239,7 @@ async fn follow_cache(usage: RecipeSetup, client: &Client, sink: &EventSink) -> 
                 generations: cache::generations(&read),
             });
         }
-        sleep(client, 300).await;
+        sleep_up_to(client, 300).await;
     }
     Ok(())
 }
@@ -252,7 +252,7 @@ async fn run_for_election(election: &Election, client: &Client, sink: &EventSink
             assert_eq!(election.leader().map(|leader| leader.token), Some(of));
             sink.record(RecipeEvent::InCriticalSection { of });
             sink.record(RecipeEvent::Writes { of, is_sure: true });
-            sleep(client, 100).await;
+            sleep_up_to(client, 100).await;
         }
     };
     let observe = async {
