@@ -5,7 +5,8 @@
 //! Invariant: every fault has ended by `quiet_from`, so any later failure is a bug in the code under test. The plan
 //! does not depend on the run, so one fault can be removed without changing the others (`FaultPlan::without`).
 //!
-//! A few faults are not planned, because they follow an event: a process breaks a connection, or is killed after it has healed.
+//! A few faults are not planned, because they follow an event: a process breaks a connection, or is killed after it has
+//! healed.
 //!
 //! Membership changes are not faults. Clients request them like any other operation.
 
@@ -23,7 +24,7 @@ mod wipes;
 use std::fmt;
 
 use crate::disk::Calls;
-use crate::network::{NodeId, NodeSet, contains};
+use crate::network::{NodeId, NodeSet, contains, first_nodes, only};
 use crate::schedule::{MILLI, Micros};
 
 use damage::Damage;
@@ -273,7 +274,8 @@ pub enum Fault {
         /// The number of writes that succeed first.
         skip: usize,
     },
-    /// The next call of one kind on one kind of file fails. The log has so many calls that other faults rarely hit these.
+    /// The next call of one kind on one kind of file fails. The log has so many calls that other faults rarely hit
+    /// these.
     FailingCall {
         /// The node.
         node: NodeId,
@@ -309,6 +311,28 @@ pub enum Fault {
 }
 
 impl Fault {
+    /// Returns the crash of `node` that happens as soon as the fault begins.
+    pub fn crash(node: NodeId, how: Crash) -> Fault {
+        Self::Crash {
+            node,
+            how,
+            when: CrashPoint::Now,
+        }
+    }
+
+    /// Returns the partition that cuts `nodes` off from the other servers, but not from the clients.
+    pub fn isolate(nodes: NodeSet, servers: usize) -> Fault {
+        Self::Partition {
+            one: nodes,
+            other: first_nodes(servers) & !nodes,
+        }
+    }
+
+    /// Returns whether the fault is a crash that wipes a disk.
+    pub fn is_wipe(&self) -> bool {
+        matches!(self, Self::Crash { how: Crash::Wiped, .. })
+    }
+
     /// Returns the nodes whose disks the fault makes fail.
     pub fn failing_disks(&self) -> NodeSet {
         match self {
@@ -316,11 +340,11 @@ impl Fault {
             | Self::FailingWrite { node, .. }
             | Self::FailingCall { node, .. }
             | Self::FailingTruncation { node, .. }
-            | Self::FullDisk { node } => 1 << node,
+            | Self::FullDisk { node } => only(*node),
             Self::OnLeader {
                 servers,
                 fault: LeaderFault::FailingTruncation(_),
-            } => (1 << servers) - 1,
+            } => first_nodes(*servers),
             _ => 0,
         }
     }
@@ -334,18 +358,14 @@ impl Fault {
     }
 }
 
+/// Displays a set of nodes as `{n0 n2}`.
 struct Nodes(NodeSet);
 
 impl fmt::Display for Nodes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("{")?;
-        for (place, node) in (0..NodeSet::BITS as usize)
-            .filter(|&node| contains(self.0, node))
-            .enumerate()
-        {
-            write!(f, "{}n{node}", if place > 0 { " " } else { "" })?;
-        }
-        f.write_str("}")
+        let nodes = (0..NodeSet::BITS as usize).filter(|&node| contains(self.0, node));
+        let names: Vec<String> = nodes.map(|node| format!("n{node}")).collect();
+        write!(f, "{{{}}}", names.join(" "))
     }
 }
 
@@ -413,6 +433,13 @@ pub struct PlannedFault {
     pub fault: Fault,
 }
 
+impl PlannedFault {
+    /// Plans `fault` for the time from `begin` to `end`.
+    pub fn new(begin: Micros, end: Micros, fault: Fault) -> Self {
+        Self { begin, end, fault }
+    }
+}
+
 impl fmt::Display for PlannedFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ms = |at: Micros| format!("{}.{:03}", at / MILLI, at % MILLI);
@@ -430,15 +457,23 @@ pub struct FaultPlan {
 }
 
 impl FaultPlan {
+    /// Creates a plan of `faults`, which may be in any order, and which all end by `quiet_from`.
+    pub fn new(mut faults: Vec<PlannedFault>, quiet_from: Micros) -> Self {
+        faults.sort_by_key(|planned| planned.begin);
+        Self { faults, quiet_from }
+    }
+
+    /// Adds `fault` for the time from `begin` to `end`, after all other faults. `quiet_from` is unchanged.
+    pub fn add(&mut self, begin: Micros, end: Micros, fault: Fault) {
+        self.faults.push(PlannedFault::new(begin, end, fault));
+    }
+
     /// Adds the faults of `next`, which begins when all faults of this plan have been over for `pause`.
     pub fn append(&mut self, pause: Micros, next: FaultPlan) {
         let start = self.quiet_from + pause;
-        let delay = |planned: PlannedFault| PlannedFault {
-            begin: planned.begin + start,
-            end: planned.end + start,
-            ..planned
-        };
-        self.faults.extend(next.faults.into_iter().map(delay));
+        for planned in next.faults {
+            self.add(start + planned.begin, start + planned.end, planned.fault);
+        }
         self.quiet_from = start + next.quiet_from;
     }
 
@@ -453,6 +488,9 @@ impl FaultPlan {
 
 impl fmt::Display for FaultPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.faults.iter().try_for_each(|planned| writeln!(f, "{planned}"))
+        for planned in &self.faults {
+            writeln!(f, "{planned}")?;
+        }
+        Ok(())
     }
 }

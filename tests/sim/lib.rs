@@ -14,6 +14,7 @@
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "not part of the product")]
 
 pub mod check;
+mod choice;
 pub mod disk;
 pub mod ensemble;
 pub mod faults;

@@ -20,6 +20,21 @@ pub fn contains(set: NodeSet, node: NodeId) -> bool {
     set & (1 << node) != 0
 }
 
+/// Returns the set that contains only `node`.
+pub fn only(node: NodeId) -> NodeSet {
+    1 << node
+}
+
+/// Returns the set of the first `count` nodes. The servers are always the first nodes.
+pub fn first_nodes(count: usize) -> NodeSet {
+    (1 << count) - 1
+}
+
+/// Returns the set of these nodes.
+pub fn set_of(nodes: impl IntoIterator<Item = NodeId>) -> NodeSet {
+    nodes.into_iter().fold(0, |set, node| set | only(node))
+}
+
 /// The behaviour of the network in the absence of faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NetworkQuality {
@@ -104,40 +119,43 @@ impl Network {
         }
     }
 
-    fn pair(&self, from: NodeId, to: NodeId) -> usize {
+    /// Returns the index of one direction in `cuts` and `extra_us`.
+    fn direction(&self, from: NodeId, to: NodeId) -> usize {
         assert!(from < self.nodes && to < self.nodes, "no link from {from} to {to}");
         from * self.nodes + to
     }
 
-    fn pairs(&self, from: NodeSet, to: NodeSet) -> impl Iterator<Item = (NodeId, NodeId)> + use<> {
-        let nodes = self.nodes;
-        let sources = (0..nodes).filter(move |&node| contains(from, node));
-        sources.flat_map(move |source| {
-            (0..nodes)
-                .filter(move |&node| contains(to, node))
-                .map(move |to| (source, to))
-        })
+    /// Returns the index of each direction from one of the `senders` to another node among the `receivers`.
+    fn directions(&self, senders: NodeSet, receivers: NodeSet) -> Vec<usize> {
+        let mut directions = Vec::new();
+        for from in 0..self.nodes {
+            for to in 0..self.nodes {
+                if from != to && contains(senders, from) && contains(receivers, to) {
+                    directions.push(self.direction(from, to));
+                }
+            }
+        }
+        directions
     }
 
     /// Cuts every direction from a node in `from` to a node in `to`. A node can always reach itself.
     pub fn cut(&mut self, from: NodeSet, to: NodeSet) {
-        for (from, to) in self.pairs(from, to).filter(|(from, to)| from != to) {
-            let pair = self.pair(from, to);
-            self.cuts[pair] += 1;
+        for direction in self.directions(from, to) {
+            self.cuts[direction] += 1;
         }
     }
 
     /// Reverts one earlier `cut` with the same arguments.
     pub fn heal(&mut self, from: NodeSet, to: NodeSet) {
-        for (from, to) in self.pairs(from, to).filter(|(from, to)| from != to) {
-            let pair = self.pair(from, to);
-            self.cuts[pair] = self.cuts[pair].checked_sub(1).expect("the direction was cut before");
+        for direction in self.directions(from, to) {
+            let cuts = &mut self.cuts[direction];
+            *cuts = cuts.checked_sub(1).expect("the direction was cut before");
         }
     }
 
     /// Returns whether packets from `from` to `to` are currently dropped.
     pub fn is_cut(&self, from: NodeId, to: NodeId) -> bool {
-        self.cuts[self.pair(from, to)] > 0
+        self.cuts[self.direction(from, to)] > 0
     }
 
     /// Returns the subnet of each node.
@@ -152,8 +170,8 @@ impl Network {
 
     /// Sets the additional latency of one direction.
     pub fn set_extra(&mut self, from: NodeId, to: NodeId, extra_us: Micros) {
-        let pair = self.pair(from, to);
-        self.extra_us[pair] = extra_us;
+        let direction = self.direction(from, to);
+        self.extra_us[direction] = extra_us;
     }
 
     /// Sets the additional percentage of datagrams that are lost.
@@ -172,7 +190,7 @@ impl Network {
         } else {
             1
         };
-        self.quality.latency_min_us + jitter * spike + self.extra_us[self.pair(from, to)]
+        self.quality.latency_min_us + jitter * spike + self.extra_us[self.direction(from, to)]
     }
 
     /// Draws the delay of each copy of a datagram that is sent now. Zero, one or two copies arrive.
@@ -183,13 +201,14 @@ impl Network {
         if from == to {
             return [Some(self.latency(from, to)), None];
         }
-        let loss = (self.quality.loss_percent + self.extra_loss_percent).min(100);
-        let first = (!self.random.chance(loss)).then(|| self.latency(from, to));
-        let second = self
-            .random
-            .chance(self.quality.duplicate_percent)
-            .then(|| self.latency(from, to));
-        [first, second]
+
+        let loss_percent = (self.quality.loss_percent + self.extra_loss_percent).min(100);
+        let is_lost = self.random.chance(loss_percent);
+        let original = if is_lost { None } else { Some(self.latency(from, to)) };
+
+        let is_duplicated = self.random.chance(self.quality.duplicate_percent);
+        let duplicate = is_duplicated.then(|| self.latency(from, to));
+        [original, duplicate]
     }
 }
 
@@ -202,11 +221,17 @@ mod tests {
         let mut network = Network::new(3, NetworkQuality::LOCAL, Random::new(1));
         network.cut(0b001, 0b111);
         network.cut(0b011, 0b100);
-        assert!(network.is_cut(0, 1) && !network.is_cut(1, 0) && network.is_cut(1, 2));
+        assert!(network.is_cut(0, 1));
+        assert!(!network.is_cut(1, 0));
+        assert!(network.is_cut(1, 2));
+
         network.heal(0b001, 0b111);
-        assert!(!network.is_cut(0, 1) && network.is_cut(0, 2));
+        assert!(!network.is_cut(0, 1));
+        assert!(network.is_cut(0, 2));
+
         network.heal(0b011, 0b100);
-        assert!(!network.is_cut(0, 2) && !network.is_cut(0, 0));
+        assert!(!network.is_cut(0, 2));
+        assert!(!network.is_cut(0, 0));
     }
 
     #[test]
@@ -218,7 +243,8 @@ mod tests {
         for count in 0..3 {
             assert!(arrived.contains(&count), "no datagram arrived {count} times");
         }
-        network.cut(1, 2);
+
+        network.cut(only(0), only(1));
         assert_eq!(network.datagram_delays(0, 1), [None, None]);
     }
 }

@@ -1,8 +1,8 @@
 //! Damage to a server's snapshots, log and epochs.
 //!
-//! Invariant: a server can detect the damage, or does not need the damaged part. The last batches of a log are therefore only
-//! lost with all of it: damage there looks like a write that a crash has interrupted. A member that has never joined an
-//! ensemble is spared, because it leaves damage to the operator: its data may exist nowhere else.
+//! Invariant: a server can detect the damage, or does not need the damaged part. The last batches of a log are
+//! therefore only lost with all of it: damage there looks like a write that a crash has interrupted. A member that has
+//! never joined an ensemble is spared, because it leaves damage to the operator: its data may exist nowhere else.
 
 use std::path::{Path, PathBuf};
 
@@ -18,6 +18,9 @@ const TAIL_BATCHES: usize = 2;
 const RECENT_BATCHES: usize = 20;
 /// The number of segments at the end of a log that may hold its last batch. The very last one can still be empty.
 const TAIL_SEGMENTS: usize = 2;
+
+/// One in this many damaged bytes may be padding.
+const ANY_BYTE_PERIOD: u32 = 5;
 
 /// A kind of damage. The numbers select a file and an offset, among those that exist at the time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -49,7 +52,8 @@ pub enum Damage {
 impl Damage {
     /// Draws damage that a running server must survive, or any damage if the server `is_down`.
     pub fn draw(random: &mut Random, is_down: bool) -> Damage {
-        match random.weighted(&[6, 2, 1, 2, 1, is_down.into()]) {
+        let deleted_log_weight = if is_down { 1 } else { 0 };
+        match random.weighted(&[6, 2, 1, 2, 1, deleted_log_weight]) {
             0 => Damage::draw_scrubbable(random),
             1 => Damage::DeletedFile(random.bits() as u16),
             2 => Damage::DeletedRecentSegment,
@@ -81,18 +85,24 @@ impl Damage {
         }
     }
 
-    /// Returns whether it is of that kind.
+    /// Returns whether a server that is down recovers all its data despite this damage.
     pub fn is_harmless(self) -> bool {
         matches!(self, Damage::WrongSlot(_) | Damage::WrongNewestSnapshot(_))
     }
 
     /// Damages `disk`, in another way if it has no such file. Returns the same as [`apply`](Damage::apply).
     pub fn apply_or_substitute(self, disk: &MemDisk, random: &mut Random) -> Vec<PathBuf> {
-        match self.apply(disk) {
-            changed if !changed.is_empty() => changed,
-            _ if self.is_harmless() => Damage::WrongSlot(random.chance(50)).apply(disk),
-            _ => Damage::WrongRecentByte(random.bits() as u16, random.bits() as u32).apply(disk),
+        let changed = self.apply(disk);
+        if !changed.is_empty() {
+            return changed;
         }
+
+        let substitute = if self.is_harmless() {
+            Damage::WrongSlot(random.chance(50))
+        } else {
+            Damage::WrongRecentByte(random.bits() as u16, random.bits() as u32)
+        };
+        substitute.apply(disk)
     }
 
     /// Damages `disk`. Returns the files that were changed or deleted, of which there may be none.
@@ -100,25 +110,20 @@ impl Damage {
         if !has_adopted_epoch(disk) {
             return Vec::new();
         }
-        let changed = match self {
-            Damage::DeletedLog => return delete(disk, files(disk, "segment")),
-            Damage::DeletedFile(file) => return delete(disk, Vec::from_iter(old_file(disk, file))),
-            Damage::DeletedRecentSegment => return delete(disk, Vec::from_iter(recent_segment(disk))),
-            Damage::ShortenedFile(file) => return shorten(disk, old_file(disk, file), |len| len / 2),
-            Damage::ShortenedRecentSegment => return shorten(disk, recent_segment(disk), |len| len - BLOCK),
-            Damage::WrongSnapshots(offset) => {
-                return files(disk, "snapshot")
-                    .into_iter()
-                    .map(|path| flip(disk, select_byte(disk, path, offset)))
-                    .collect();
-            }
-            Damage::WrongByte(file, offset) => old_file(disk, file).map(|path| select_byte(disk, path, offset)),
-            Damage::WrongRecentByte(batch, offset) => recent_byte(disk, batch, offset),
-            Damage::WrongEarlierByte(offset) => recent_segment(disk).map(|path| select_byte(disk, path, offset)),
-            Damage::WrongNewestSnapshot(offset) => redundant_snapshot(disk).map(|path| select_byte(disk, path, offset)),
-            Damage::WrongSlot(is_second) => redundant_slot(disk, is_second),
-        };
-        Vec::from_iter(changed.map(|byte| flip(disk, byte)))
+
+        match self {
+            Damage::DeletedLog => delete(disk, files(disk, "segment")),
+            Damage::DeletedFile(file) => delete(disk, old_file(disk, file)),
+            Damage::DeletedRecentSegment => delete(disk, recent_segment(disk)),
+            Damage::ShortenedFile(file) => shorten(disk, old_file(disk, file), |len| len / 2),
+            Damage::ShortenedRecentSegment => shorten(disk, recent_segment(disk), |len| len - BLOCK),
+            Damage::WrongSnapshots(offset) => flip_in_each(disk, files(disk, "snapshot"), offset),
+            Damage::WrongByte(file, offset) => flip_in_each(disk, old_file(disk, file), offset),
+            Damage::WrongEarlierByte(offset) => flip_in_each(disk, recent_segment(disk), offset),
+            Damage::WrongNewestSnapshot(offset) => flip_in_each(disk, redundant_snapshot(disk), offset),
+            Damage::WrongRecentByte(batch, offset) => flip_at(disk, recent_byte(disk, batch, offset)),
+            Damage::WrongSlot(is_second) => flip_at(disk, redundant_slot(disk, is_second)),
+        }
     }
 }
 
@@ -132,19 +137,37 @@ pub fn has_adopted_epoch(disk: &MemDisk) -> bool {
 }
 
 /// Selects a byte of a file. Much of a file is padding, so that is usually the next one which is not zero.
-fn select_byte(disk: &MemDisk, path: PathBuf, choice: u32) -> (PathBuf, usize) {
-    let bytes = disk.bytes(&path).expect("the file was just listed");
+fn select_byte(disk: &MemDisk, path: &Path, choice: u32) -> usize {
+    let bytes = disk.bytes(path).expect("the file was just listed");
     let offset = choice as usize % bytes.len();
-    let next = bytes[offset..]
-        .iter()
-        .position(|byte| *byte != 0)
-        .filter(|_| !choice.is_multiple_of(5));
-    (path, offset + next.unwrap_or(0))
+    if choice.is_multiple_of(ANY_BYTE_PERIOD) {
+        return offset;
+    }
+
+    let padding_len = bytes[offset..].iter().position(|byte| *byte != 0);
+    offset + padding_len.unwrap_or(0)
 }
 
-fn flip(disk: &MemDisk, (path, offset): (PathBuf, usize)) -> PathBuf {
-    disk.corrupt(&path, |bytes| bytes[offset] ^= 0x55);
-    path
+/// Changes the byte that `choice` selects in each file, and returns the files.
+fn flip_in_each(disk: &MemDisk, paths: impl IntoIterator<Item = PathBuf>, choice: u32) -> Vec<PathBuf> {
+    let paths = Vec::from_iter(paths);
+    for path in &paths {
+        flip(disk, path, select_byte(disk, path, choice));
+    }
+    paths
+}
+
+/// Changes the byte at this path and offset, if there is one, and returns its file.
+fn flip_at(disk: &MemDisk, byte: Option<(PathBuf, usize)>) -> Vec<PathBuf> {
+    let Some((path, offset)) = byte else {
+        return Vec::new();
+    };
+    flip(disk, &path, offset);
+    vec![path]
+}
+
+fn flip(disk: &MemDisk, path: &Path, offset: usize) {
+    disk.corrupt(path, |bytes| bytes[offset] ^= 0x55);
 }
 
 fn shorten(disk: &MemDisk, path: Option<PathBuf>, new_len: impl Fn(usize) -> usize) -> Vec<PathBuf> {
@@ -154,7 +177,8 @@ fn shorten(disk: &MemDisk, path: Option<PathBuf>, new_len: impl Fn(usize) -> usi
     Vec::from_iter(path)
 }
 
-fn delete(disk: &MemDisk, paths: Vec<PathBuf>) -> Vec<PathBuf> {
+fn delete(disk: &MemDisk, paths: impl IntoIterator<Item = PathBuf>) -> Vec<PathBuf> {
+    let paths = Vec::from_iter(paths);
     for path in &paths {
         disk.remove_unrecorded(path);
     }
@@ -177,8 +201,13 @@ fn recent_segment(disk: &MemDisk) -> Option<PathBuf> {
         Some((path, batches))
     };
     let mut in_use = files(disk, "segment").into_iter().rev().filter_map(with_batches);
-    in_use.next().filter(|(_, batches)| *batches > TAIL_BATCHES)?;
-    in_use.next().map(|(path, _)| path)
+    let (_, newest_batches) = in_use.next()?;
+    if newest_batches <= TAIL_BATCHES {
+        return None;
+    }
+
+    let (previous, _) = in_use.next()?;
+    Some(previous)
 }
 
 /// Selects the newest snapshot, if its directory has an older one. The log is kept from the oldest one on.
@@ -198,10 +227,8 @@ fn recent_byte(disk: &MemDisk, batch: u16, offset: u32) -> Option<(PathBuf, usiz
     })?;
     let candidates = &batches[..batches.len().saturating_sub(TAIL_BATCHES)];
     // Only recent batches are not covered by a snapshot.
-    let batch = candidates
-        .iter()
-        .rev()
-        .nth(usize::from(batch) % candidates.len().clamp(1, RECENT_BATCHES))?;
+    let age = usize::from(batch) % candidates.len().clamp(1, RECENT_BATCHES);
+    let batch = candidates.iter().rev().nth(age)?;
     Some((path, batch.start + offset as usize % batch.len()))
 }
 
@@ -213,14 +240,14 @@ fn redundant_slot(disk: &MemDisk, is_second: bool) -> Option<(PathBuf, usize)> {
     let bytes = disk.bytes(&path)?;
     let (first, second) = bytes.split_at_checked(BLOCK)?;
     let is_redundant = files::read_epochs(first)? == files::read_epochs(second)?;
-    is_redundant.then_some((path, usize::from(is_second) * BLOCK + files::SLOT_VALUE_AT + 1))
+    let slot_start = if is_second { BLOCK } else { 0 };
+    is_redundant.then_some((path, slot_start + files::SLOT_VALUE_AT + 1))
 }
 
 /// Returns the files that are named `<stem>.<number>`, in order, except for those that a member has set aside.
 fn files(disk: &MemDisk, stem: &str) -> Vec<PathBuf> {
     let is_in_use = |path: &Path| !path.iter().any(|part| part == "damaged" || part == "history-empty");
-    disk.paths()
-        .into_iter()
-        .filter(|path| path.file_stem().is_some_and(|it| it == stem) && is_in_use(path))
-        .collect()
+    let mut paths = disk.paths();
+    paths.retain(|path| path.file_stem() == Some(stem.as_ref()) && is_in_use(path));
+    paths
 }

@@ -7,7 +7,7 @@ use super::{
     rolling, wipes,
 };
 use crate::disk::Calls;
-use crate::network::{NodeId, NodeSet};
+use crate::network::{NodeId, NodeSet, first_nodes, only};
 use crate::schedule::{MILLI, Micros, SECOND};
 
 /// The limits within which a plan is generated.
@@ -92,8 +92,10 @@ fn weights(profile: Profile) -> [u32; 16] {
 pub fn some_of<const N: usize>(mut weights: [u32; N], random: &mut Random) -> [u32; N] {
     if random.chance(50) {
         let kept = random.weighted(&weights);
-        for kind in (0..N).filter(|&kind| kind != kept && random.chance(50)) {
-            weights[kind] = 0;
+        for (kind, weight) in weights.iter_mut().enumerate() {
+            if kind != kept && random.chance(50) {
+                *weight = 0;
+            }
         }
     }
     weights
@@ -116,83 +118,84 @@ impl FaultPlan {
 
     /// Generates a random plan for `profile`.
     pub fn draw(random: &mut Random, profile: Profile, limits: &PlanLimits) -> Self {
-        let in_rounds = match profile {
-            Profile::Elections => Some(elections::draw(random, limits)),
-            Profile::Failovers => Some(failovers::draw(random, limits)),
-            Profile::Isolation => Some(isolation::draw(random, limits)),
-            Profile::Wipes => Some(wipes::draw(random, limits)),
-            Profile::Rolling => Some(rolling::draw(random, limits)),
-            Profile::Lasting => Some(lasting::draw(random, limits)),
-            _ => None,
+        let faults = match profile {
+            Profile::Calm => Vec::new(),
+            Profile::Elections => elections::draw(random, limits),
+            Profile::Failovers => failovers::draw(random, limits),
+            Profile::Isolation => isolation::draw(random, limits),
+            Profile::Wipes => wipes::draw(random, limits),
+            Profile::Rolling => rolling::draw(random, limits),
+            Profile::Lasting => lasting::draw(random, limits),
+            Profile::Crashes
+            | Profile::Partitions
+            | Profile::Disks
+            | Profile::Clocks
+            | Profile::Members
+            | Profile::Chaos => draw_mix(random, weights(profile), limits),
         };
-        if let Some(mut faults) = in_rounds {
-            faults.sort_by_key(|planned| planned.begin);
-            return Self {
-                faults,
-                quiet_from: limits.span,
-            };
-        }
-        let weights = weights(profile);
-        if weights.iter().sum::<u32>() == 0 {
-            return Self {
-                faults: Vec::new(),
-                quiet_from: limits.span,
-            };
-        }
-        let weights = some_of(weights, random);
-        let count = 1 + random.below(limits.faults_max);
-        let mut wipes = limits.wipes_max;
-        let mut faults = Vec::new();
-        for _ in 0..count {
-            let kind = KINDS[random.weighted(&weights)];
-            let fault = draw(random, kind, limits, &mut wipes);
-            let begin = random.bits() % limits.span;
-            // Most faults are short, so that many combinations occur. A few may last for the whole fault phase.
-            let waits_for_call = matches!(fault, Fault::FailingCall { .. });
-            let longest = if waits_for_call || random.chance(15) {
-                limits.span
-            } else {
-                limits.span / 5
-            };
-            let end = (begin + 1 + random.bits() % longest).min(limits.span);
-            if let Fault::Crash { node, .. } = fault {
-                match random.below(10) {
-                    0 | 1 => faults.extend(outage(random, limits, begin, end)),
-                    2 | 3 => faults.extend(crash_loop(random, limits, node, end)),
-                    _ => {}
-                }
-            }
-            if let Fault::Crash {
-                node,
-                how: Crash::Process,
-                ..
-            }
-            | Fault::FailingSync { node, .. } = fault
-                && random.chance(30)
-            {
-                faults.extend(later_power_failure(random, limits, node, end));
-            }
-            if let Fault::NewAddress { node } = fault
-                && random.chance(60)
-            {
-                // A container gets its new address when it restarts.
-                let fault = Fault::Crash {
-                    node,
-                    how: Crash::Process,
-                    when: CrashPoint::Now,
-                };
-                faults.push(PlannedFault { begin, end, fault });
-            }
-            faults.push(PlannedFault { begin, end, fault });
-        }
-        faults.sort_by_key(|planned| planned.begin);
-        Self {
-            faults,
-            quiet_from: limits.span,
-        }
+        FaultPlan::new(faults, limits.span)
     }
 }
 
+/// Draws faults at independent times, whose kinds have these relative frequencies.
+fn draw_mix(random: &mut Random, weights: [u32; KINDS.len()], limits: &PlanLimits) -> Vec<PlannedFault> {
+    let weights = some_of(weights, random);
+    let count = 1 + random.below(limits.faults_max);
+    let mut wipes_left = limits.wipes_max;
+
+    let mut faults = Vec::new();
+    for _ in 0..count {
+        let kind = KINDS[random.weighted(&weights)];
+        let fault = draw_fault(random, kind, limits, &mut wipes_left);
+        let planned = draw_time(random, fault, limits.span);
+        faults.extend(draw_related(random, &planned, limits));
+        faults.push(planned);
+    }
+    faults
+}
+
+/// Places `fault` within the fault phase. Most faults are short, so that many combinations occur. A few may last for
+/// the whole phase.
+fn draw_time(random: &mut Random, fault: Fault, span: Micros) -> PlannedFault {
+    let begin = random.bits() % span;
+    let waits_for_call = matches!(fault, Fault::FailingCall { .. });
+    let longest = if waits_for_call || random.chance(15) {
+        span
+    } else {
+        span / 5
+    };
+    let end = (begin + 1 + random.bits() % longest).min(span);
+    PlannedFault::new(begin, end, fault)
+}
+
+/// Draws the crashes that accompany or follow a fault.
+fn draw_related(random: &mut Random, planned: &PlannedFault, limits: &PlanLimits) -> Vec<PlannedFault> {
+    let PlannedFault { begin, end, .. } = *planned;
+    let mut related = Vec::new();
+    match planned.fault {
+        Fault::Crash { node, how, .. } => {
+            match random.below(10) {
+                0 | 1 => related.extend(outage(random, limits, begin, end)),
+                2 | 3 => related.extend(crash_loop(random, limits, node, end)),
+                _ => {}
+            }
+            if how == Crash::Process && random.chance(30) {
+                related.extend(later_power_failure(random, limits, node, end));
+            }
+        }
+        Fault::FailingSync { node, .. } if random.chance(30) => {
+            related.extend(later_power_failure(random, limits, node, end));
+        }
+        // A container gets its new address when it restarts.
+        Fault::NewAddress { node } if random.chance(60) => {
+            related.push(PlannedFault::new(begin, end, Fault::crash(node, Crash::Process)));
+        }
+        _ => {}
+    }
+    related
+}
+
+/// Draws the faults of `profile` that hit whichever member leads when they begin.
 fn aim_at_leader(random: &mut Random, profile: Profile, limits: &PlanLimits) -> Vec<PlannedFault> {
     let (losses_max, slow_percent) = match profile {
         Profile::Members => (3, 10),
@@ -201,6 +204,7 @@ fn aim_at_leader(random: &mut Random, profile: Profile, limits: &PlanLimits) -> 
         Profile::Clocks => return (0..random.below(3)).map(|_| leader::stall(random, limits)).collect(),
         _ => return Vec::new(),
     };
+
     let mut faults = Vec::new();
     if limits.span > 2 * SECOND && random.chance(15) {
         faults.extend(leader::lose_segments(random, limits));
@@ -209,40 +213,36 @@ fn aim_at_leader(random: &mut Random, profile: Profile, limits: &PlanLimits) -> 
             faults.extend(leader::lose_proposals(random, limits));
         }
     }
+
     if random.chance(slow_percent) {
         faults.extend(leader::outrun_disk(random, limits));
     } else if random.chance(slow_percent) {
         faults.extend(leader::rejoin_early(random, limits));
     }
-    if profile == Profile::Members {
-        faults.extend(
-            random
-                .chance(50)
-                .then(|| leader::favour_learner(random, limits))
-                .into_iter()
-                .flatten(),
-        );
+    if profile == Profile::Members && random.chance(50) {
+        faults.extend(leader::favour_learner(random, limits));
     }
-    faults.extend(random.chance(25).then(|| leader::delay_learner(random, limits)));
+
+    if random.chance(25) {
+        faults.push(leader::delay_learner(random, limits));
+    }
     faults
 }
 
-fn draw(random: &mut Random, kind: Kind, limits: &PlanLimits, wipes: &mut usize) -> Fault {
+/// Draws one fault of this kind, with its target.
+fn draw_fault(random: &mut Random, kind: Kind, limits: &PlanLimits, wipes_left: &mut usize) -> Fault {
     let server = random.below(limits.servers);
     // Clients also crash and pause, but less often, because that only affects their own state.
-    let anyone = if random.chance(15) {
+    let any_node = if random.chance(15) {
         random.below(limits.nodes)
     } else {
         server
     };
+
     match kind {
-        Kind::Crash if anyone < limits.servers => crash(random, anyone, wipes),
-        Kind::Crash => Fault::Crash {
-            node: anyone,
-            how: Crash::Process,
-            when: CrashPoint::Now,
-        },
-        Kind::Pause => Fault::Pause { node: anyone },
+        Kind::Crash if any_node < limits.servers => server_crash(random, any_node, wipes_left),
+        Kind::Crash => Fault::crash(any_node, Crash::Process),
+        Kind::Pause => Fault::Pause { node: any_node },
         Kind::Stall => Fault::Stall {
             node: server,
             role: random.pick(&THREADS),
@@ -267,11 +267,8 @@ fn draw(random: &mut Random, kind: Kind, limits: &PlanLimits, wipes: &mut usize)
         },
         Kind::SlowLink => {
             let (from, to) = pair(random, limits.nodes);
-            Fault::SlowLink {
-                from,
-                to,
-                extra_us: MILLI << random.below(9),
-            }
+            let extra_us = MILLI << random.below(9);
+            Fault::SlowLink { from, to, extra_us }
         }
         Kind::Break => {
             let (one, other) = pair(random, limits.nodes);
@@ -281,46 +278,51 @@ fn draw(random: &mut Random, kind: Kind, limits: &PlanLimits, wipes: &mut usize)
             node: server,
             times: 4 << random.below(9),
         },
-        Kind::FailingDisk if random.chance(50) => Fault::FailingCall {
-            node: server,
-            calls: random.pick(&Calls::ALL),
-        },
-        Kind::FailingDisk if random.chance(60) => Fault::FailingSync {
-            node: server,
-            skip: random.below(10),
-        },
-        Kind::FailingDisk => Fault::FailingWrite {
-            node: server,
-            skip: random.below(10),
-        },
+        Kind::FailingDisk => disk_failure(random, server),
         Kind::FullDisk => Fault::FullDisk { node: server },
-        Kind::WallJump => {
-            let size = 1_i64 << random.below(32);
-            Fault::WallJump {
-                node: anyone,
-                by_ms: if random.chance(50) { size } else { -size },
-            }
-        }
-        Kind::Drift => {
-            // A poor oscillator is off by 200 ppm. A virtual machine's clock can temporarily be far worse.
-            let most: i64 = if random.chance(30) { 100_000 } else { 500 };
-            Fault::Drift {
-                node: anyone,
-                ppm: random.below(2 * most as usize) as i64 - most,
-            }
-        }
+        Kind::WallJump => wall_jump(random, any_node),
+        Kind::Drift => drift(random, any_node),
     }
 }
 
-fn crash(random: &mut Random, node: NodeId, wipes: &mut usize) -> Fault {
+fn disk_failure(random: &mut Random, node: NodeId) -> Fault {
+    if random.chance(50) {
+        let calls = random.pick(&Calls::ALL);
+        return Fault::FailingCall { node, calls };
+    }
+
+    let is_sync = random.chance(60);
+    let skip = random.below(10);
+    if is_sync {
+        Fault::FailingSync { node, skip }
+    } else {
+        Fault::FailingWrite { node, skip }
+    }
+}
+
+fn wall_jump(random: &mut Random, node: NodeId) -> Fault {
+    let size = 1_i64 << random.below(32);
+    let by_ms = if random.chance(50) { size } else { -size };
+    Fault::WallJump { node, by_ms }
+}
+
+fn drift(random: &mut Random, node: NodeId) -> Fault {
+    // A poor oscillator is off by 200 ppm. A virtual machine's clock can temporarily be far worse.
+    let ppm_max: i64 = if random.chance(30) { 100_000 } else { 500 };
+    let ppm = random.below(2 * ppm_max as usize) as i64 - ppm_max;
+    Fault::Drift { node, ppm }
+}
+
+fn server_crash(random: &mut Random, node: NodeId, wipes_left: &mut usize) -> Fault {
     let how = match random.below(10) {
-        0 | 1 if *wipes > 0 => {
-            *wipes -= 1;
+        0 | 1 if *wipes_left > 0 => {
+            *wipes_left -= 1;
             Crash::Wiped
         }
         0..6 => Crash::Power,
         _ => Crash::Process,
     };
+
     let when = match random.below(4) {
         0 => CrashPoint::Now,
         1 => CrashPoint::MidTurn(random.below(4)),
@@ -331,93 +333,76 @@ fn crash(random: &mut Random, node: NodeId, wipes: &mut usize) -> Fault {
 
 /// Plans a simultaneous power failure for a random subset of the servers.
 fn outage(random: &mut Random, limits: &PlanLimits, begin: Micros, end: Micros) -> Vec<PlannedFault> {
-    let hit: Vec<NodeId> = (0..limits.servers).filter(|_| random.chance(50)).collect();
-    let fault = |node| Fault::Crash {
-        node,
-        how: Crash::Power,
-        when: CrashPoint::Now,
-    };
-    hit.into_iter()
-        .map(|node| PlannedFault {
-            begin,
-            end,
-            fault: fault(node),
-        })
-        .collect()
+    let mut faults = Vec::new();
+    for node in 0..limits.servers {
+        if random.chance(50) {
+            faults.push(PlannedFault::new(begin, end, Fault::crash(node, Crash::Power)));
+        }
+    }
+    faults
 }
 
-/// Plans that one server's packets to the others are slightly late, so that a client's next connection overtakes its last writes.
+/// Plans that one server's packets to the others are slightly late, so that a client's next connection overtakes its
+/// last writes.
 fn move_far_away(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault> {
     let from = random.below(limits.servers);
     let extra_us = (4 * MILLI) << random.below(4);
-    let planned = |to| PlannedFault {
-        begin: 0,
-        end: limits.span,
-        fault: Fault::SlowLink { from, to, extra_us },
-    };
-    (0..limits.servers).filter(|to| *to != from).map(planned).collect()
+    let slow_link = |to| PlannedFault::new(0, limits.span, Fault::SlowLink { from, to, extra_us });
+    (0..limits.servers).filter(|to| *to != from).map(slow_link).collect()
 }
 
 /// Plans that all disks are full for long, so that no other member can take over the writes.
 fn fill_disks(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault> {
     let begin = limits.span / 8 + random.bits() % (limits.span / 4);
-    (0..limits.servers)
-        .map(|node| PlannedFault {
-            begin,
-            end: limits.span,
-            fault: Fault::FullDisk { node },
-        })
-        .collect()
+    let full_disk = |node| PlannedFault::new(begin, limits.span, Fault::FullDisk { node });
+    (0..limits.servers).map(full_disk).collect()
 }
 
 /// Plans a power failure for a server that may have restarted with unsynced data in the page cache.
 fn later_power_failure(random: &mut Random, limits: &PlanLimits, node: NodeId, from: Micros) -> Option<PlannedFault> {
     let begin = from + random.bits() % (limits.span / 3);
     let end = begin + 1 + limits.span / 50;
-    let fault = Fault::Crash {
-        node,
-        how: Crash::Power,
-        when: CrashPoint::Now,
-    };
-    (node < limits.servers && end <= limits.span).then_some(PlannedFault { begin, end, fault })
+    if node >= limits.servers || end > limits.span {
+        return None;
+    }
+    Some(PlannedFault::new(begin, end, Fault::crash(node, Crash::Power)))
 }
 
 /// Plans a crash loop, in which a process is killed repeatedly, soon after each start.
 fn crash_loop(random: &mut Random, limits: &PlanLimits, node: NodeId, from: Micros) -> Vec<PlannedFault> {
     let period = limits.span / 80 + random.bits() % (limits.span / 10);
-    let begins = (0..2 + random.below(6) as u64).map(|round| from + period * round);
-    let fault = Fault::Crash {
-        node,
-        how: Crash::Process,
-        when: CrashPoint::Now,
-    };
-    let planned = |begin| PlannedFault {
-        begin,
-        end: begin + 1 + period / 8,
-        fault: fault.clone(),
-    };
-    begins
-        .map(planned)
-        .filter(|planned| planned.end <= limits.span)
-        .collect()
+    let rounds = 2 + random.below(6) as u64;
+
+    let mut faults = Vec::new();
+    for round in 0..rounds {
+        let begin = from + period * round;
+        let end = begin + 1 + period / 8;
+        if end <= limits.span {
+            faults.push(PlannedFault::new(begin, end, Fault::crash(node, Crash::Process)));
+        }
+    }
+    faults
 }
 
+/// Picks two different nodes, unless there is only one.
 fn pair(random: &mut Random, nodes: usize) -> (NodeId, NodeId) {
     if nodes == 1 {
         return (0, 0);
     }
     let one = random.below(nodes);
-    (one, (one + 1 + random.below(nodes - 1)) % nodes)
+    let distance = 1 + random.below(nodes - 1);
+    (one, (one + distance) % nodes)
 }
 
 /// Picks two disjoint sets of nodes: one node against the rest, or a random split. Some nodes may be in neither set.
 fn sets(random: &mut Random, nodes: usize) -> (NodeSet, NodeSet) {
-    let all: NodeSet = (1 << nodes) - 1;
-    let mut one: NodeSet = if random.chance(40) {
-        1 << random.below(nodes)
+    let all = first_nodes(nodes);
+    let mut one = if random.chance(40) {
+        only(random.below(nodes))
     } else {
         random.bits() & all
     };
+
     let mut other = all & !one;
     if random.chance(30) {
         other &= random.bits();
@@ -446,18 +431,15 @@ mod tests {
         for profile in Profile::ALL {
             for seed in 0..200 {
                 let plan = FaultPlan::draw_for_ensemble(&mut Random::new(seed), profile, &LIMITS);
-                assert_eq!(
-                    plan,
-                    FaultPlan::draw_for_ensemble(&mut Random::new(seed), profile, &LIMITS)
-                );
+                let redrawn = FaultPlan::draw_for_ensemble(&mut Random::new(seed), profile, &LIMITS);
+
+                assert_eq!(plan, redrawn);
                 assert_eq!(plan.faults.is_empty(), profile == Profile::Calm);
-                let wiped = |planned: &&PlannedFault| matches!(planned.fault, Fault::Crash { how: Crash::Wiped, .. });
-                assert!(plan.faults.iter().filter(wiped).count() <= 1);
+                let wipes = plan.faults.iter().filter(|planned| planned.fault.is_wipe()).count();
+                assert!(wipes <= LIMITS.wipes_max);
                 for planned in &plan.faults {
-                    assert!(
-                        planned.begin < planned.end && planned.end <= plan.quiet_from,
-                        "{planned}"
-                    );
+                    assert!(planned.begin < planned.end, "{planned}");
+                    assert!(planned.end <= plan.quiet_from, "{planned}");
                 }
             }
         }

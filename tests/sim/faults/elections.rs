@@ -7,97 +7,112 @@
 
 use support::random::Random;
 
-use super::{Crash, CrashPoint, Fault, PlanLimits, PlannedFault};
-use crate::network::{NodeId, NodeSet};
+use super::{Crash, CrashPoint, Fault, FaultPlan, PlanLimits, PlannedFault};
+use crate::choice::{RandomDuration, shuffled_nodes};
+use crate::network::{NodeId, set_of};
 use crate::schedule::{MILLI, Micros};
 
-/// The duration of a round: the minimum and the random spread. An election alone takes about 100 ms.
-const ROUND: (Micros, Micros) = (150 * MILLI, 700 * MILLI);
+/// The duration of a round. An election alone takes about 100 ms.
+const ROUND: RandomDuration = RandomDuration {
+    min: 150 * MILLI,
+    spread: 700 * MILLI,
+};
+/// The end of the fault phase cuts the last round short. It has no faults unless it is longer than this.
+const LAST_ROUND_MIN: Micros = 10 * MILLI;
 
 /// An aimed crash happens within this many disk operations of the start of a critical disk update.
 const OPERATIONS: usize = 10;
 
 /// Generates the faults of all rounds.
 pub(super) fn draw(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault> {
-    let mut faults = Vec::new();
-    let mut begin = random.bits() % ROUND.1;
+    let mut plan = FaultPlan::default();
+    let mut begin = random.bits() % ROUND.spread;
     while begin < limits.span {
-        let end = (begin + ROUND.0 + random.bits() % ROUND.1).min(limits.span);
-        if end - begin > 10 * MILLI {
-            round(random, limits, begin, end, &mut faults);
+        let end = (begin + ROUND.draw(random)).min(limits.span);
+        if end - begin > LAST_ROUND_MIN {
+            Round { limits, begin, end }.draw(random, &mut plan);
         }
         begin = end;
     }
-    faults
+    plan.faults
 }
 
-fn round(random: &mut Random, limits: &PlanLimits, begin: Micros, end: Micros, faults: &mut Vec<PlannedFault>) {
-    let mut members: Vec<NodeId> = (0..limits.servers).collect();
-    for place in (1..members.len()).rev() {
-        members.swap(place, random.below(place + 1));
-    }
-    let absent_len = (members.len() - 1) / 2;
-    let (absent, present) = members.split_at(if random.chance(80) { absent_len } else { 0 });
-    let mut plan = |begin, end, fault| faults.push(PlannedFault { begin, end, fault });
-    let set = |members: &[NodeId]| members.iter().fold(0, |set: NodeSet, member| set | 1 << member);
-    match random.below(4) {
-        _ if absent.is_empty() => {}
-        0 | 1 => plan(
-            begin,
-            end,
-            Fault::Partition {
-                one: set(present),
-                other: set(absent),
-            },
-        ),
-        2 => {
-            for &node in absent.iter() {
-                plan(begin, end, Fault::Pause { node });
+/// A time in which one set of members is connected.
+struct Round<'a> {
+    limits: &'a PlanLimits,
+    begin: Micros,
+    end: Micros,
+}
+
+impl Round<'_> {
+    fn draw(&self, random: &mut Random, plan: &mut FaultPlan) {
+        let members = shuffled_nodes(random, self.limits.servers);
+        let minority = (members.len() - 1) / 2;
+        let absent_len = if random.chance(80) { minority } else { 0 };
+        let (absent, present) = members.split_at(absent_len);
+
+        self.disconnect(random, absent, present, plan);
+        for &node in present {
+            if random.chance(40) {
+                self.aim_crash(random, node, plan);
             }
         }
-        _ => {
-            let fault = |node| Fault::Crash {
-                node,
-                how: Crash::Power,
-                when: CrashPoint::Now,
-            };
-            for &node in absent.iter() {
-                plan(begin, end, fault(node));
+        self.disturb_link(random, plan);
+    }
+
+    /// Makes the `absent` members unreachable, through a partition, a pause or a power failure.
+    fn disconnect(&self, random: &mut Random, absent: &[NodeId], present: &[NodeId], plan: &mut FaultPlan) {
+        match random.below(4) {
+            _ if absent.is_empty() => {}
+            0 | 1 => {
+                let one = set_of(present.iter().copied());
+                let other = set_of(absent.iter().copied());
+                plan.add(self.begin, self.end, Fault::Partition { one, other });
+            }
+            2 => {
+                for &node in absent {
+                    plan.add(self.begin, self.end, Fault::Pause { node });
+                }
+            }
+            _ => {
+                for &node in absent {
+                    plan.add(self.begin, self.end, Fault::crash(node, Crash::Power));
+                }
             }
         }
     }
-    let len = end - begin;
-    for &node in present {
+
+    /// Crashes `node` during its next critical disk update.
+    fn aim_crash(&self, random: &mut Random, node: NodeId, plan: &mut FaultPlan) {
+        let how = if random.chance(70) {
+            Crash::Power
+        } else {
+            Crash::Process
+        };
+        let when = CrashPoint::Aimed(random.below(OPERATIONS) as u64);
+
+        let len = self.end - self.begin;
+        let begin = self.begin + random.bits() % (len / 2);
+        let end = (begin + len / 4 + random.bits() % len).min(self.limits.span);
+        plan.add(begin, end, Fault::Crash { node, how, when });
+    }
+
+    /// Sometimes slows down or breaks the link between two members.
+    fn disturb_link(&self, random: &mut Random, plan: &mut FaultPlan) {
+        let from = random.below(self.limits.servers);
+        let to = random.below(self.limits.servers);
+        if from == to {
+            return;
+        }
+
         if random.chance(40) {
-            let how = if random.chance(70) {
-                Crash::Power
-            } else {
-                Crash::Process
-            };
-            let fault = Fault::Crash {
-                node,
-                how,
-                when: CrashPoint::Aimed(random.below(OPERATIONS) as u64),
-            };
-            let from = begin + random.bits() % (len / 2);
-            plan(from, (from + len / 4 + random.bits() % len).min(limits.span), fault);
+            // Make one member learn of commits slightly later than the others, without noticing.
+            let extra_us = MILLI << random.below(8);
+            plan.add(self.begin, self.end, Fault::SlowLink { from, to, extra_us });
         }
-    }
-    let one = random.below(limits.servers);
-    let other = random.below(limits.servers);
-    if one != other && random.chance(40) {
-        // Make one member learn of commits slightly later than the others, without noticing.
-        plan(
-            begin,
-            end,
-            Fault::SlowLink {
-                from: one,
-                to: other,
-                extra_us: MILLI << random.below(8),
-            },
-        );
-    }
-    if one != other && random.chance(30) {
-        plan(begin + len / 2, end, Fault::Break { one, other });
+        if random.chance(30) {
+            let middle = self.begin + (self.end - self.begin) / 2;
+            plan.add(middle, self.end, Fault::Break { one: from, other: to });
+        }
     }
 }

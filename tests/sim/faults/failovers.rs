@@ -7,155 +7,167 @@
 use support::random::Random;
 
 use super::leader::LeaderFault;
-use super::{Crash, CrashPoint, Fault, PlanLimits, PlannedFault};
+use super::{Crash, Fault, FaultPlan, PlanLimits, PlannedFault};
+use crate::choice::RandomDuration;
+use crate::network::{NodeId, only};
 use crate::schedule::{MILLI, Micros};
 
-/// The duration of a round: the minimum and the random spread.
-const ROUND: (Micros, Micros) = (500 * MILLI, 500 * MILLI);
+/// The time before the first round, in which a leader is elected.
+const WARM_UP: Micros = 300 * MILLI;
+/// The duration of a round.
+const ROUND: RandomDuration = RandomDuration {
+    min: 500 * MILLI,
+    spread: 500 * MILLI,
+};
 /// The longest time for which a member's requests do not arrive around a failure.
 const LOSS_MAX: Micros = 80 * MILLI;
+/// Disks that are slower by this factor keep a leader from committing its proposals in time for a handover.
+const NO_HANDOVER_SLOWNESS: u64 = 4096;
 
 /// Generates the faults of all rounds.
 pub(super) fn draw(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault> {
-    let mut faults = Vec::new();
+    let mut plan = FaultPlan::default();
     // The first election favours the highest id, and each later one the highest of the others.
     let mut failing = limits.servers - 1;
-    let mut begin = 300 * MILLI;
-    while begin + ROUND.0 <= limits.span {
-        let end = (begin + ROUND.0 + random.bits() % ROUND.1).min(limits.span);
-        round(random, limits, failing, (begin, end), &mut faults);
+    let mut begin = WARM_UP;
+    while begin + ROUND.min <= limits.span {
+        let end = (begin + ROUND.draw(random)).min(limits.span);
+        let round = Round {
+            limits,
+            failing,
+            late: random.below(limits.servers),
+            begin,
+            fails_at: begin + (end - begin) / 2,
+            end,
+        };
+        round.draw(random, &mut plan);
+
         failing = limits.servers - 1 - random.below(limits.servers.min(2));
         begin = end;
     }
-    faults
+    plan.faults
 }
 
-fn round(
-    random: &mut Random,
-    limits: &PlanLimits,
-    failing: usize,
-    span: (Micros, Micros),
-    faults: &mut Vec<PlannedFault>,
-) {
-    let (begin, end) = span;
-    let fails_at = begin + (end - begin) / 2;
-    let mut plan = |begin, end, fault| faults.push(PlannedFault { begin, end, fault });
-    let late = random.below(limits.servers);
-    let has_slow_link = random.chance(60) && late != failing;
-    if has_slow_link {
-        let extra_us = (50 + random.bits() % 200) * MILLI;
-        plan(
-            begin,
-            fails_at,
-            Fault::SlowLink {
-                from: late,
-                to: failing,
-                extra_us,
-            },
-        );
-        plan(
-            begin,
-            fails_at,
-            Fault::SlowLink {
-                from: failing,
-                to: late,
-                extra_us,
-            },
-        );
-        for client in limits.servers..limits.nodes {
-            plan(
-                fails_at - random.bits() % extra_us,
-                end,
-                Fault::OneWay {
-                    from: 1 << client,
-                    to: 1 << late,
-                },
-            );
+/// A time in the middle of which one member fails.
+struct Round<'a> {
+    limits: &'a PlanLimits,
+    /// The member that fails.
+    failing: NodeId,
+    /// The member that may hear late from the failing member and from the clients. Its disk stays fast.
+    late: NodeId,
+    begin: Micros,
+    fails_at: Micros,
+    end: Micros,
+}
+
+impl Round<'_> {
+    fn draw(&self, random: &mut Random, plan: &mut FaultPlan) {
+        let has_slow_link = random.chance(60) && self.late != self.failing;
+        if has_slow_link {
+            self.delay_late_member(random, plan);
         }
-    }
-    if !has_slow_link || random.chance(40) {
-        for node in (0..limits.servers).filter(|node| *node != late) {
-            plan(
-                begin,
-                end,
-                Fault::SlowDisk {
-                    node,
-                    times: 8 << random.below(5),
-                },
-            );
+        if !has_slow_link || random.chance(40) {
+            self.slow_down_disks(random, plan);
         }
-    }
-    // A follower rejoins the same leader.
-    if random.chance(50) {
-        plan(
-            begin + random.bits() % (fails_at - begin),
-            end,
-            Fault::Break {
-                one: failing,
-                other: random.below(limits.servers),
-            },
-        );
-    }
-    for node in (0..limits.servers).filter(|node| *node != failing) {
-        // The requests that this member forwards are lost, and it must repeat them.
         if random.chance(50) {
-            plan(
-                fails_at - 1 - random.bits() % LOSS_MAX,
-                fails_at + MILLI,
-                Fault::OneWay {
-                    from: 1 << node,
-                    to: 1 << failing,
-                },
-            );
+            self.force_rejoin(random, plan);
         }
+
+        for node in self.servers_except(self.failing) {
+            self.disturb_forwarding(random, node, plan);
+        }
+        if self.limits.servers > 3 && random.chance(40) {
+            self.stop_next_leader(plan);
+        }
+        self.fail(random, plan);
+    }
+
+    fn servers_except(&self, excluded: NodeId) -> impl Iterator<Item = NodeId> {
+        (0..self.limits.servers).filter(move |node| *node != excluded)
+    }
+
+    /// Slows down the link between the late and the failing member, and holds up the clients' packets to the late one.
+    fn delay_late_member(&self, random: &mut Random, plan: &mut FaultPlan) {
+        let extra_us = (50 + random.bits() % 200) * MILLI;
+        for (from, to) in [(self.late, self.failing), (self.failing, self.late)] {
+            plan.add(self.begin, self.fails_at, Fault::SlowLink { from, to, extra_us });
+        }
+
+        for client in self.limits.servers..self.limits.nodes {
+            let begin = self.fails_at - random.bits() % extra_us;
+            let cut = Fault::OneWay {
+                from: only(client),
+                to: only(self.late),
+            };
+            plan.add(begin, self.end, cut);
+        }
+    }
+
+    fn slow_down_disks(&self, random: &mut Random, plan: &mut FaultPlan) {
+        for node in self.servers_except(self.late) {
+            let times = 8 << random.below(5);
+            plan.add(self.begin, self.end, Fault::SlowDisk { node, times });
+        }
+    }
+
+    /// Breaks a link before the failure, so that a follower rejoins the same leader.
+    fn force_rejoin(&self, random: &mut Random, plan: &mut FaultPlan) {
+        let begin = self.begin + random.bits() % (self.fails_at - self.begin);
+        let fault = Fault::Break {
+            one: self.failing,
+            other: random.below(self.limits.servers),
+        };
+        plan.add(begin, self.end, fault);
+    }
+
+    /// Disturbs the requests that `node` forwards around the failure.
+    fn disturb_forwarding(&self, random: &mut Random, node: NodeId, plan: &mut FaultPlan) {
+        // The requests are lost, and it must repeat them.
+        if random.chance(50) {
+            let begin = self.fails_at - 1 - random.bits() % LOSS_MAX;
+            let cut = Fault::OneWay {
+                from: only(node),
+                to: only(self.failing),
+            };
+            plan.add(begin, self.fails_at + MILLI, cut);
+        }
+
         // Its frontends pass on requests before they learn of the failure.
         if random.chance(30) {
-            plan(
-                fails_at - MILLI,
-                fails_at + random.bits() % LOSS_MAX,
-                Fault::Stall { node, role: "replica" },
-            );
+            let end = self.fails_at + random.bits() % LOSS_MAX;
+            plan.add(self.fails_at - MILLI, end, Fault::Stall { node, role: "replica" });
         }
     }
-    // The next leader hands over before one of its learners has begun the term.
-    if limits.servers > 3 && random.chance(40) {
-        for fault in [LeaderFault::Stop, LeaderFault::StallOther(late)] {
-            plan(
-                fails_at + MILLI,
-                end,
-                Fault::OnLeader {
-                    servers: limits.servers,
-                    fault,
-                },
-            );
+
+    /// Makes the next leader hand over before one of its learners has begun the term.
+    fn stop_next_leader(&self, plan: &mut FaultPlan) {
+        for fault in [LeaderFault::Stop, LeaderFault::StallOther(self.late)] {
+            plan.add(self.fails_at + MILLI, self.end, fault.among(self.limits.servers));
         }
     }
-    let fault = match random.below(6) {
-        // The leader cannot commit its proposals in time for a handover.
-        4 => {
-            for node in (0..limits.servers).filter(|node| *node != failing) {
-                plan(
-                    fails_at - (fails_at - begin) / 4,
-                    end,
-                    Fault::SlowDisk { node, times: 4096 },
-                );
+
+    /// Adds the failure itself.
+    fn fail(&self, random: &mut Random, plan: &mut FaultPlan) {
+        let fault = match random.below(6) {
+            0 if self.late != self.failing => Fault::Break {
+                one: self.failing,
+                other: self.late,
+            },
+            1 => Fault::crash(self.failing, Crash::Power),
+            4 => {
+                self.prevent_handover(plan);
+                Fault::Stop { node: self.failing }
             }
-            Fault::Stop { node: failing }
+            _ => Fault::crash(self.failing, Crash::Process),
+        };
+        plan.add(self.fails_at, self.end, fault);
+    }
+
+    fn prevent_handover(&self, plan: &mut FaultPlan) {
+        let begin = self.fails_at - (self.fails_at - self.begin) / 4;
+        let times = NO_HANDOVER_SLOWNESS;
+        for node in self.servers_except(self.failing) {
+            plan.add(begin, self.end, Fault::SlowDisk { node, times });
         }
-        0 if late != failing => Fault::Break {
-            one: failing,
-            other: late,
-        },
-        1 => Fault::Crash {
-            node: failing,
-            how: Crash::Power,
-            when: CrashPoint::Now,
-        },
-        _ => Fault::Crash {
-            node: failing,
-            how: Crash::Process,
-            when: CrashPoint::Now,
-        },
-    };
-    plan(fails_at, end, fault);
+    }
 }

@@ -7,43 +7,44 @@
 use support::random::Random;
 
 use super::{Fault, PlanLimits, PlannedFault};
-use crate::network::NodeSet;
+use crate::choice::RandomDuration;
+use crate::network::only;
 use crate::schedule::{MILLI, Micros};
 
-/// The duration of a cut and of the pause at its start: the minimum and the random spread.
-const CUT: (Micros, Micros) = (900 * MILLI, 300 * MILLI);
-const PAUSE: (Micros, Micros) = (450 * MILLI, 400 * MILLI);
+/// The duration of a cut.
+const CUT: RandomDuration = RandomDuration {
+    min: 900 * MILLI,
+    spread: 300 * MILLI,
+};
+/// The duration of the pause at the start of a cut.
+const PAUSE: RandomDuration = RandomDuration {
+    min: 450 * MILLI,
+    spread: 400 * MILLI,
+};
 /// The time before each cut, in which members join and clients connect.
 const REST: Micros = 500 * MILLI;
 
 /// Generates the faults of all rounds.
 pub(super) fn draw(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault> {
     let mut faults = Vec::new();
-    let servers: NodeSet = (1 << limits.servers) - 1;
     let mut begin = REST;
     // The first election favours the highest id, and each later one the highest of the others.
     for node in (0..limits.servers).rev().take(2).cycle() {
-        if begin + CUT.0 > limits.span {
+        if begin + CUT.min > limits.span {
             break;
         }
-        let end = (begin + CUT.0 + random.bits() % CUT.1).min(limits.span);
+        let end = (begin + CUT.draw(random)).min(limits.span);
+
+        let mut isolated = only(node);
         // Sometimes a learner stays with it, and forwards syncs to it.
-        let one = (1 << node) | NodeSet::from(limits.servers > 3 && random.chance(30));
-        faults.push(PlannedFault {
-            begin,
-            end,
-            fault: Fault::Partition {
-                one,
-                other: servers & !one,
-            },
-        });
+        if limits.servers > 3 && random.chance(30) {
+            isolated |= only(0);
+        }
+        faults.push(PlannedFault::new(begin, end, Fault::isolate(isolated, limits.servers)));
+
         if random.chance(70) {
-            let end = begin + PAUSE.0 + random.bits() % PAUSE.1;
-            faults.push(PlannedFault {
-                begin,
-                end,
-                fault: Fault::Pause { node },
-            });
+            let resumes_at = begin + PAUSE.draw(random);
+            faults.push(PlannedFault::new(begin, resumes_at, Fault::Pause { node }));
         }
         begin = end + REST;
     }

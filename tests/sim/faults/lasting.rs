@@ -4,8 +4,9 @@
 
 use support::random::Random;
 
-use super::{Crash, CrashPoint, Fault, PlanLimits, PlannedFault};
-use crate::network::{NodeId, NodeSet};
+use super::{Crash, Fault, PlanLimits, PlannedFault};
+use crate::choice::shuffled_nodes;
+use crate::network::{NodeId, NodeSet, only, set_of};
 use crate::schedule::{MILLI, Micros, SECOND};
 
 /// The time by which every fault has begun.
@@ -15,31 +16,27 @@ const FROZEN_DISK: u64 = 1_000_000;
 
 /// Generates the faults. They affect at least one member or link.
 pub(super) fn draw(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault> {
-    let mut members: Vec<NodeId> = (0..limits.servers).collect();
-    for place in (1..members.len()).rev() {
-        members.swap(place, random.below(place + 1));
-    }
+    let members = shuffled_nodes(random, limits.servers);
     let minority = (members.len() - 1) / 2;
-    let (victims, healthy) = members.split_at(if random.chance(70) {
+    let victim_count = if random.chance(70) {
         minority
     } else {
         random.below(minority + 1)
-    });
+    };
+    let (victims, healthy) = members.split_at(victim_count);
+
     let mut faults = Vec::new();
     for &victim in victims {
         faults.extend(disable(random, victim, limits));
     }
     // The first healthy member keeps all its links.
     let cut_percent = if victims.is_empty() { 100 } else { random.pick(&[0, 50]) };
-    for (place, &one) in healthy.iter().enumerate().skip(1) {
-        for &other in &healthy[place + 1..] {
+    for (index, &one) in healthy.iter().enumerate().skip(1) {
+        for &other in &healthy[index + 1..] {
             if random.chance(cut_percent) {
-                let fault = cut(random, 1 << one, 1 << other);
-                faults.push(PlannedFault {
-                    begin: draw_begin(random, limits),
-                    end: limits.span,
-                    fault,
-                });
+                let fault = cut(random, only(one), only(other));
+                let begin = draw_begin(random, limits);
+                faults.push(PlannedFault::new(begin, limits.span, fault));
             }
         }
     }
@@ -54,14 +51,9 @@ fn draw_begin(random: &mut Random, limits: &PlanLimits) -> Micros {
 /// Makes a member useless in one of many ways.
 fn disable(random: &mut Random, node: NodeId, limits: &PlanLimits) -> Vec<PlannedFault> {
     let others = (0..limits.servers).filter(|other| *other != node);
-    let crash = |how| Fault::Crash {
-        node,
-        how,
-        when: CrashPoint::Now,
-    };
     let begin = draw_begin(random, limits);
     let faults = match random.below(10) {
-        0 => vec![crash(random.pick(&[Crash::Process, Crash::Power]))],
+        0 => vec![Fault::crash(node, random.pick(&[Crash::Process, Crash::Power]))],
         1 => vec![Fault::Pause { node }],
         2 => vec![Fault::Stall {
             node,
@@ -77,26 +69,20 @@ fn disable(random: &mut Random, node: NodeId, limits: &PlanLimits) -> Vec<Planne
                 target: node,
             })
             .collect(),
-        5 => {
-            let begins = (begin..limits.span.saturating_sub(SECOND)).step_by(SECOND as usize);
-            let killed = |begin| PlannedFault {
-                begin,
-                end: begin + SECOND / 2,
-                fault: crash(Crash::Process),
-            };
-            return begins.map(killed).collect();
-        }
-        6 => others.map(|other| cut(random, 1 << node, 1 << other)).collect(),
-        _ => vec![cut(random, 1 << node, others.fold(0, |set, other| set | 1 << other))],
+        5 => return kill_every_second(node, begin, limits.span),
+        6 => others.map(|other| cut(random, only(node), only(other))).collect(),
+        _ => vec![cut(random, only(node), set_of(others))],
     };
-    faults
-        .into_iter()
-        .map(|fault| PlannedFault {
-            begin,
-            end: limits.span,
-            fault,
-        })
-        .collect()
+
+    let until_end = |fault| PlannedFault::new(begin, limits.span, fault);
+    faults.into_iter().map(until_end).collect()
+}
+
+/// Kills a member once a second from `begin` to `end`. It stays down for half of that time.
+fn kill_every_second(node: NodeId, begin: Micros, end: Micros) -> Vec<PlannedFault> {
+    let times = (begin..end.saturating_sub(SECOND)).step_by(SECOND as usize);
+    let kill = |at| PlannedFault::new(at, at + SECOND / 2, Fault::crash(node, Crash::Process));
+    times.map(kill).collect()
 }
 
 /// Cuts one direction between two sets of nodes, or both.

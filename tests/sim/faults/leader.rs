@@ -7,21 +7,27 @@ use std::ops::Range;
 use support::random::Random;
 
 use super::{Crash, CrashPoint, Fault, PlanLimits, PlannedFault};
+use crate::choice::RandomDuration;
 use crate::disk::Calls;
-use crate::network::NodeId;
+use crate::network::{NodeId, first_nodes, only};
 use crate::schedule::{MILLI, Micros, SECOND};
 
-/// The time for which a leader's packets are lost before it crashes: the minimum and the random spread. The others do not
-/// suspect it within that time.
-const MUTED: (Micros, Micros) = (30 * MILLI, 220 * MILLI);
+/// The time for which a leader's packets are lost before it crashes. The others do not suspect it within that time.
+const MUTED: RandomDuration = RandomDuration {
+    min: 30 * MILLI,
+    spread: 220 * MILLI,
+};
 /// The longest time for which it then stays down.
 const DOWN_MAX: Micros = 700 * MILLI;
 /// The time after its return within which a fault may hit its truncation.
 const TRUNCATION_TIME: Micros = SECOND;
 /// A power failure hits a truncation within this many disk operations.
 const TRUNCATION_OPERATIONS: usize = 24;
-/// The duration of a stall that outlasts the shortest sessions, but not `syncLimit`: the minimum and the random spread.
-const STALL: (Micros, Micros) = (400 * MILLI, 550 * MILLI);
+/// The duration of a stall that outlasts the shortest sessions, but not `syncLimit`.
+const STALL: RandomDuration = RandomDuration {
+    min: 400 * MILLI,
+    spread: 550 * MILLI,
+};
 
 /// What happens to the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -56,25 +62,24 @@ impl LeaderFault {
         matches!(self, LeaderFault::Stop | LeaderFault::StallOther(_))
     }
 
+    /// Returns the fault that hits whichever of the first `servers` nodes leads when it begins.
+    pub fn among(self, servers: usize) -> Fault {
+        Fault::OnLeader { servers, fault: self }
+    }
+
     /// Returns the fault for this leader, which is one of the first `servers` nodes.
     pub fn aim(self, leader: NodeId, servers: usize) -> Fault {
+        let others = first_nodes(servers) & !only(leader);
         match self {
-            LeaderFault::Muted(spared) => {
-                let spared = spared.map_or(0, |node| 1 << node) | 1 << leader;
-                Fault::OneWay {
-                    from: 1 << leader,
-                    to: ((1 << servers) - 1) & !spared,
-                }
-            }
+            LeaderFault::Muted(spared) => Fault::OneWay {
+                from: only(leader),
+                to: others & !spared.map_or(0, only),
+            },
             LeaderFault::Isolated(spared) => Fault::Partition {
-                one: 1 << leader,
-                other: ((1 << servers) - 1) & !(1 << leader | 1 << spared),
+                one: only(leader),
+                other: others & !only(spared),
             },
-            LeaderFault::Crash(how) => Fault::Crash {
-                node: leader,
-                how,
-                when: CrashPoint::Now,
-            },
+            LeaderFault::Crash(how) => Fault::crash(leader, how),
             LeaderFault::CrashInTruncation(count) => Fault::Crash {
                 node: leader,
                 how: Crash::Power,
@@ -97,48 +102,45 @@ impl LeaderFault {
 
 /// Generates the faults with which a leader loses its last proposals.
 pub(super) fn lose_proposals(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault> {
-    let on_leader = |fault| Fault::OnLeader {
-        servers: limits.servers,
-        fault,
-    };
-    let mut faults = Vec::new();
-    let mut plan = |begin, end: Micros, fault| {
-        faults.push(PlannedFault {
-            begin,
-            end: end.min(limits.span),
-            fault,
-        })
-    };
     let begin = limits.span / 8 + random.bits() % (limits.span * 3 / 4);
-    let fails_at = begin + MUTED.0 + random.bits() % MUTED.1;
-    let end = fails_at + 1 + random.bits() % DOWN_MAX;
-    let spared = random.chance(25).then(|| random.below(limits.servers));
-    plan(begin, end, on_leader(LeaderFault::Muted(spared)));
+    let fails_at = begin + MUTED.draw(random);
+    let returns_at = fails_at + 1 + random.bits() % DOWN_MAX;
+    let end = returns_at.min(limits.span);
+
+    let spared = if random.chance(25) {
+        Some(random.below(limits.servers))
+    } else {
+        None
+    };
+    let muted = LeaderFault::Muted(spared).among(limits.servers);
+    let mut faults = vec![PlannedFault::new(begin, end, muted)];
+
     if random.chance(70) {
-        plan(
-            fails_at,
-            end,
-            on_leader(LeaderFault::Crash(random.pick(&[Crash::Process, Crash::Power]))),
-        );
+        let how = random.pick(&[Crash::Process, Crash::Power]);
+        let crash = LeaderFault::Crash(how).among(limits.servers);
+        faults.push(PlannedFault::new(fails_at, end, crash));
     }
-    if random.chance(30) {
-        let count = random.below(TRUNCATION_OPERATIONS) as u64;
-        plan(
-            begin,
-            end + TRUNCATION_TIME,
-            on_leader(LeaderFault::CrashInTruncation(count)),
-        );
-    } else if random.chance(30) {
-        let other = random.pick(&[Calls::Opens, Calls::Allocations, Calls::DirectorySyncs]);
-        let calls = random.pick(&[Calls::Removals, other]);
-        plan(
-            begin,
-            end + TRUNCATION_TIME,
-            on_leader(LeaderFault::FailingTruncation(calls)),
-        );
+    if let Some(fault) = draw_truncation_fault(random) {
+        let truncated_by = (returns_at + TRUNCATION_TIME).min(limits.span);
+        faults.push(PlannedFault::new(begin, truncated_by, fault.among(limits.servers)));
     }
+
     faults.retain(|planned| planned.begin < planned.end);
     faults
+}
+
+/// Draws the fault that hits a leader's next truncation, in about half of the cases.
+fn draw_truncation_fault(random: &mut Random) -> Option<LeaderFault> {
+    if random.chance(30) {
+        let count = random.below(TRUNCATION_OPERATIONS) as u64;
+        Some(LeaderFault::CrashInTruncation(count))
+    } else if random.chance(30) {
+        let rarer_calls = random.pick(&[Calls::Opens, Calls::Allocations, Calls::DirectorySyncs]);
+        let calls = random.pick(&[Calls::Removals, rarer_calls]);
+        Some(LeaderFault::FailingTruncation(calls))
+    } else {
+        None
+    }
 }
 
 /// Generates the faults with which a leader loses many proposals, and meets a fault when it drops their segments.
@@ -153,42 +155,28 @@ pub(super) fn lose_segments(random: &mut Random, limits: &PlanLimits) -> Vec<Pla
     disturb_truncation(limits.servers, begin..limits.span, in_truncation)
 }
 
-/// Generates the faults with which a leader loses its proposals from the start of `within`, and then meets `in_truncation`.
+/// Generates the faults with which a leader loses its proposals from the start of `within`, and then meets
+/// `in_truncation`.
 pub fn disturb_truncation(servers: usize, within: Range<Micros>, in_truncation: LeaderFault) -> Vec<PlannedFault> {
-    let on_leader = |fault| Fault::OnLeader { servers, fault };
     let begin = within.start;
-    let fails_at = begin + MUTED.0 + MUTED.1;
+    let fails_at = begin + MUTED.min + MUTED.spread;
     let end = fails_at + DOWN_MAX;
     vec![
-        PlannedFault {
-            begin,
-            end,
-            fault: on_leader(LeaderFault::Muted(None)),
-        },
-        PlannedFault {
-            begin: fails_at,
-            end,
-            fault: on_leader(LeaderFault::Crash(Crash::Process)),
-        },
-        PlannedFault {
-            begin,
-            end: within.end,
-            fault: on_leader(in_truncation),
-        },
+        PlannedFault::new(begin, end, LeaderFault::Muted(None).among(servers)),
+        PlannedFault::new(fails_at, end, LeaderFault::Crash(Crash::Process).among(servers)),
+        PlannedFault::new(begin, within.end, in_truncation.among(servers)),
     ]
 }
 
-/// Generates the faults with which a leader crashes while slow disks delay its commits, and one learner is ahead of the others.
+/// Generates the faults with which a leader crashes while slow disks delay its commits, and one learner is ahead of the
+/// others.
 pub(super) fn favour_learner(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault> {
     let begin = limits.span / 8 + random.bits() % (limits.span / 4);
     let isolated_at = begin + limits.span / 8;
     let mut faults = favour_last_server(random, limits.servers, isolated_at..limits.span);
     for node in 0..limits.servers {
-        faults.push(PlannedFault {
-            begin,
-            end: isolated_at,
-            fault: Fault::SlowDisk { node, times: 512 },
-        });
+        let slow_disk = Fault::SlowDisk { node, times: 512 };
+        faults.push(PlannedFault::new(begin, isolated_at, slow_disk));
     }
     faults
 }
@@ -197,58 +185,32 @@ pub(super) fn favour_learner(random: &mut Random, limits: &PlanLimits) -> Vec<Pl
 ///
 /// Clients try to add that server just before a fault.
 pub fn favour_last_server(random: &mut Random, servers: usize, within: Range<Micros>) -> Vec<PlannedFault> {
-    let on_leader = |fault| Fault::OnLeader { servers, fault };
-    let fails_at = within.start + MUTED.0 + random.bits() % MUTED.1;
+    let fails_at = within.start + MUTED.draw(random);
     let end = (fails_at + 1 + random.bits() % DOWN_MAX).min(within.end);
     vec![
-        PlannedFault {
-            begin: within.start,
-            end,
-            fault: on_leader(LeaderFault::Isolated(servers - 1)),
-        },
-        PlannedFault {
-            begin: fails_at,
-            end,
-            fault: on_leader(LeaderFault::Crash(Crash::Process)),
-        },
+        PlannedFault::new(within.start, end, LeaderFault::Isolated(servers - 1).among(servers)),
+        PlannedFault::new(fails_at, end, LeaderFault::Crash(Crash::Process).among(servers)),
     ]
 }
 
 /// Generates a slow link, on which a learner falls behind the commits.
 pub(super) fn delay_learner(random: &mut Random, limits: &PlanLimits) -> PlannedFault {
     let begin = limits.span / 8 + random.bits() % (limits.span / 4);
-    let fault = LeaderFault::SlowLink(random.below(limits.servers), (50 + random.bits() % 150) * MILLI);
-    PlannedFault {
-        begin,
-        end: begin + limits.span / 2,
-        fault: Fault::OnLeader {
-            servers: limits.servers,
-            fault,
-        },
-    }
+    let learner = random.below(limits.servers);
+    let extra_us = (50 + random.bits() % 150) * MILLI;
+    let fault = LeaderFault::SlowLink(learner, extra_us).among(limits.servers);
+    PlannedFault::new(begin, begin + limits.span / 2, fault)
 }
 
 /// Generates the faults with which a follower falls behind, and catches up while the leader's disk is slow.
 pub(super) fn outrun_disk(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault> {
     let begin = random.bits() % (limits.span / 2);
     let returns_at = begin + 1 + random.bits() % (limits.span / 4);
-    let slow = Fault::OnLeader {
-        servers: limits.servers,
-        fault: LeaderFault::SlowDisk(32 << random.below(5)),
-    };
+    let slow_disk = LeaderFault::SlowDisk(32 << random.below(5)).among(limits.servers);
+    let follower = random.below(limits.servers);
     vec![
-        PlannedFault {
-            begin,
-            end: returns_at + limits.span / 5,
-            fault: slow,
-        },
-        PlannedFault {
-            begin,
-            end: returns_at,
-            fault: Fault::Pause {
-                node: random.below(limits.servers),
-            },
-        },
+        PlannedFault::new(begin, returns_at + limits.span / 5, slow_disk),
+        PlannedFault::new(begin, returns_at, Fault::Pause { node: follower }),
     ]
 }
 
@@ -259,25 +221,14 @@ pub(super) fn rejoin_early(random: &mut Random, limits: &PlanLimits) -> Vec<Plan
     let spared = random.below(limits.servers);
     let mut faults = Vec::new();
     for node in (0..limits.servers).filter(|node| *node != spared) {
-        faults.push(PlannedFault {
-            begin,
-            end,
-            fault: Fault::SlowDisk {
-                node,
-                times: 256 << random.below(3),
-            },
-        });
+        let times = 256 << random.below(3);
+        faults.push(PlannedFault::new(begin, end, Fault::SlowDisk { node, times }));
     }
+
     for _ in 0..3 {
-        let fault = Fault::OnLeader {
-            servers: limits.servers,
-            fault: LeaderFault::Break(spared),
-        };
-        faults.push(PlannedFault {
-            begin: begin + random.bits() % (end - begin),
-            end,
-            fault,
-        });
+        let breaks_at = begin + random.bits() % (end - begin);
+        let fault = LeaderFault::Break(spared).among(limits.servers);
+        faults.push(PlannedFault::new(breaks_at, end, fault));
     }
     faults
 }
@@ -285,14 +236,7 @@ pub(super) fn rejoin_early(random: &mut Random, limits: &PlanLimits) -> Vec<Plan
 /// Generates a stall that the leader survives.
 pub(super) fn stall(random: &mut Random, limits: &PlanLimits) -> PlannedFault {
     let begin = limits.span / 8 + random.bits() % (limits.span / 2);
-    let end = (begin + STALL.0 + random.bits() % STALL.1).min(limits.span);
-    let fault = LeaderFault::Stall(random.pick(&["replica", "link"]));
-    PlannedFault {
-        begin,
-        end,
-        fault: Fault::OnLeader {
-            servers: limits.servers,
-            fault,
-        },
-    }
+    let end = (begin + STALL.draw(random)).min(limits.span);
+    let role = random.pick(&["replica", "link"]);
+    PlannedFault::new(begin, end, LeaderFault::Stall(role).among(limits.servers))
 }

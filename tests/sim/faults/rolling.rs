@@ -5,6 +5,7 @@
 use support::random::Random;
 
 use super::{Crash, CrashPoint, Fault, PlanLimits, PlannedFault};
+use crate::choice::RandomDuration;
 use crate::schedule::Micros;
 
 /// Generates the faults of all rounds.
@@ -23,16 +24,20 @@ pub(super) fn draw(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault
         };
         waiting.extend([Fault::Crash { node, how, when }, Fault::Pause { node }]);
     }
+
     let rounds = waiting.len() as Micros;
-    let half = limits.span / rounds / 2;
-    let plan = |round| {
-        let begin = (2 * round + 1) * half;
-        let end = begin + half / 8 + random.bits() % (half - half / 8);
-        PlannedFault {
-            begin,
-            end,
-            fault: waiting.swap_remove(random.below(waiting.len())),
-        }
+    let half_round = limits.span / rounds / 2;
+    let duration = RandomDuration {
+        min: half_round / 8,
+        spread: half_round - half_round / 8,
     };
-    (0..rounds).map(plan).collect()
+
+    let mut faults = Vec::new();
+    for round in 0..rounds {
+        let begin = (2 * round + 1) * half_round;
+        let end = begin + duration.draw(random);
+        let fault = waiting.swap_remove(random.below(waiting.len()));
+        faults.push(PlannedFault::new(begin, end, fault));
+    }
+    faults
 }

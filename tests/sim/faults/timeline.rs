@@ -3,10 +3,11 @@
 use super::leader::LeaderFault;
 use super::{Fault, FaultPlan, PlannedFault};
 use crate::disk;
-use crate::network::{NodeSet, contains};
+use crate::network::{NodeSet, contains, first_nodes, set_of};
 use crate::schedule::{MILLI, Micros};
 
-/// How long the effects of a fault outlast it: TCP retransmits within 600 ms, and members notice a dead link within a second.
+/// How long the effects of a fault outlast it: TCP retransmits within 600 ms, and members notice a dead link within a
+/// second.
 const AFTERMATH: Micros = 1200 * MILLI;
 
 impl FaultPlan {
@@ -15,7 +16,7 @@ impl FaultPlan {
         self.disturbed_until(nodes, to) <= from
     }
 
-    /// Returns the same, apart from the faults that are `ignored`.
+    /// Returns whether these nodes feel no fault from `from` to `to`, apart from the faults that are `ignored`.
     pub fn is_undisturbed_but(
         &self,
         ignored: impl Fn(&Fault) -> bool,
@@ -33,35 +34,37 @@ impl FaultPlan {
 
     /// Returns until when these nodes feel the faults that have begun by `now`.
     pub fn disturbed_until(&self, nodes: NodeSet, now: Micros) -> Micros {
-        let felt = self
-            .faults
-            .iter()
-            .filter(|planned| planned.begin <= now && planned.fault.disturbs(nodes));
+        let felt = self.begun_by(now).filter(|planned| planned.fault.disturbs(nodes));
         felt.map(PlannedFault::felt_until).max().unwrap_or(0)
     }
 
     /// Returns the servers whose files have been damaged by `now`, so that they may lose data.
     pub fn damaged_disks(&self, now: Micros) -> NodeSet {
-        let begun = self.faults.iter().filter(|planned| planned.begin <= now);
-        begun.fold(0, |nodes, planned| match planned.fault {
-            Fault::Damage { node, damage } if !damage.is_harmless() => nodes | 1 << node,
-            _ => nodes,
-        })
+        let damaged = self.begun_by(now).filter_map(|planned| match planned.fault {
+            Fault::Damage { node, damage } if !damage.is_harmless() => Some(node),
+            _ => None,
+        });
+        set_of(damaged)
     }
 
     /// Returns the servers whose disks may have failed by `now`.
     pub fn failed_disks(&self, now: Micros) -> NodeSet {
-        let begun = self.faults.iter().filter(|planned| planned.begin <= now);
-        begun.fold(0, |nodes, planned| nodes | planned.fault.failing_disks())
+        self.begun_by(now)
+            .fold(0, |nodes, planned| nodes | planned.fault.failing_disks())
     }
 
     /// Returns whether any fault is of the kind that `matches` selects.
     pub fn has(&self, matches: impl Fn(&Fault) -> bool) -> bool {
         self.faults.iter().any(|planned| matches(&planned.fault))
     }
+
+    fn begun_by(&self, now: Micros) -> impl Iterator<Item = &PlannedFault> {
+        self.faults.iter().filter(move |planned| planned.begin <= now)
+    }
 }
 
 impl PlannedFault {
+    /// Returns the time at which the last effects of the fault are over.
     fn felt_until(&self) -> Micros {
         match self.fault {
             Fault::SlowDisk { .. }
@@ -93,18 +96,13 @@ impl Fault {
             | Self::FailingCall { node, .. }
             | Self::FailingTruncation { node, .. }
             | Self::FullDisk { node } => contains(nodes, node),
-            Self::StaleDns {
-                node: one,
-                target: other,
-            }
-            | Self::SlowLink {
-                from: one, to: other, ..
-            }
-            | Self::Break { one, other } => contains(nodes, one) && contains(nodes, other),
+            Self::StaleDns { node, target } => contains(nodes, node) && contains(nodes, target),
+            Self::SlowLink { from, to, .. } => contains(nodes, from) && contains(nodes, to),
+            Self::Break { one, other } => contains(nodes, one) && contains(nodes, other),
             Self::OneWay { from: one, to: other } | Self::Partition { one, other } => {
                 one & nodes != 0 && other & nodes != 0
             }
-            Self::OnLeader { servers, .. } => nodes & ((1 << servers) - 1) != 0,
+            Self::OnLeader { servers, .. } => nodes & first_nodes(servers) != 0,
             Self::Disaster { .. } => true,
             Self::Loss { .. } | Self::WallJump { .. } | Self::Drift { .. } => false,
         }
