@@ -2,8 +2,8 @@
 //!
 //! `dial` sends a `Syn`. If the target listens, it gets `Accepted`, and the dialer gets `Opened` when the `SynAck`
 //! arrives. Otherwise the connection is refused or times out. `send` queues bytes, and each `Pump` event delivers one
-//! piece, split at an arbitrary point. When one side closes or shuts down, the other side gets `Closed`, unless the link is
-//! cut. After an orderly end, that side can still send until it closes too.
+//! piece, split at an arbitrary point. When one side closes or shuts down, the other side gets `Closed`, unless the
+//! link is cut. After an orderly end, that side can still send until it closes too.
 //!
 //! `on_event` and the nodes' calls update the connections. The resulting future events and immediate notices accumulate
 //! in `outcome`, where the world collects them.
@@ -13,6 +13,7 @@
 //!
 //! Adaptive windows and individual packets are not modelled. A piece is whatever arrives at one time.
 
+mod conn;
 mod flow;
 #[cfg(test)]
 mod tests;
@@ -21,9 +22,12 @@ use std::collections::BTreeSet;
 
 use support::random::Random;
 
+use crate::choice::RandomDuration;
+use crate::faults::Crash;
 use crate::network::{Network, NodeId};
 use crate::schedule::{MILLI, Micros, SECOND};
-use flow::Flow;
+use conn::{Conn, Conns, End};
+use flow::Piece;
 
 /// A connection's id. Both sides use the same id, and it is never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -50,8 +54,18 @@ pub const WINDOW: usize = 4 * 1024;
 pub const UNANSWERED_PORT: u16 = 0;
 /// The bandwidth of a link in bytes per microsecond (10 Gbit/s).
 const BANDWIDTH: u64 = 1250;
-/// The minimum retransmission delay. The maximum is three times this.
-const RESEND: Micros = 200 * MILLI;
+/// The delay of a retransmission.
+const RESEND: RandomDuration = RandomDuration {
+    min: 200 * MILLI,
+    spread: 400 * MILLI,
+};
+/// The percentage of stalls in which the sender's kernel gives up. Otherwise its timeout is longer than the run.
+const GIVE_UP_PERCENT: usize = 40;
+/// The time after which that kernel gives up.
+const GIVE_UP: RandomDuration = RandomDuration {
+    min: 3 * SECOND,
+    spread: 17 * SECOND,
+};
 
 /// A scheduled event of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,6 +103,8 @@ pub enum Side {
 }
 
 impl Side {
+    const BOTH: [Side; 2] = [Side::Dialer, Side::Acceptor];
+
     fn other(self) -> Self {
         match self {
             Self::Dialer => Self::Acceptor,
@@ -133,7 +149,7 @@ pub struct Host {
 /// All connections, and the machines at their ends.
 #[derive(Debug)]
 pub struct Streams {
-    conns: Vec<Conn>,
+    conns: Conns,
     /// The connections that have an open side or data in flight.
     live: BTreeSet<StreamId>,
     hosts: Vec<Host>,
@@ -150,22 +166,14 @@ pub struct Outcome {
     pub notices: Vec<(NodeId, StreamId, StreamNotice)>,
 }
 
-#[derive(Debug)]
-struct Conn {
-    ends: [End; 2],
-    /// The flow from the dialer and the flow from the acceptor.
-    flows: [Flow; 2],
-    port: u16,
-    is_dialing: bool,
-    /// A middlebox has broken the connection, so further data is discarded.
-    is_broken: bool,
-}
+impl Outcome {
+    fn schedule(&mut self, delay: Micros, event: StreamEvent) {
+        self.later.push((delay, event));
+    }
 
-#[derive(Clone, Copy, Debug)]
-struct End {
-    node: NodeId,
-    process: u32,
-    is_open: bool,
+    fn notify(&mut self, node: NodeId, conn: StreamId, notice: StreamNotice) {
+        self.notices.push((node, conn, notice));
+    }
 }
 
 impl Streams {
@@ -173,7 +181,7 @@ impl Streams {
     pub fn new(nodes: usize, random: Random) -> Self {
         let hosts = vec![Host::default(); nodes];
         Self {
-            conns: Vec::new(),
+            conns: Conns::default(),
             live: BTreeSet::new(),
             hosts,
             random,
@@ -193,115 +201,95 @@ impl Streams {
 
     /// Returns the id that the next connection will get.
     pub fn next_conn(&self) -> StreamId {
-        StreamId(self.conns.len() as u64)
+        self.conns.next_id()
     }
 
     /// Returns the number of bytes that `node` has sent and that have not arrived. This is zero once the connection has
     /// ended.
     pub fn unsent_len(&self, node: NodeId, conn: StreamId) -> usize {
-        let Some(entry) = self.conns.get(conn.0 as usize) else {
+        let Some(entry) = self.conns.get(conn) else {
             return 0;
         };
-        entry
-            .side_of(node)
-            .map_or(0, |side| entry.flows[side as usize].unsent_len())
+        match entry.side_of(node) {
+            Some(side) => entry.flows[side].unsent_len(),
+            None => 0,
+        }
     }
 
     /// Starts to connect. The dialer gets `Opened` or `Closed` within `timeout`.
     pub fn dial(&mut self, network: &mut Network, from: NodeId, to: NodeId, port: u16, timeout: Micros) -> StreamId {
         assert_ne!(from, to, "a node cannot connect to itself");
-        let conn = self.next_conn();
         let process = self.hosts[from].process.expect("the dialing node is running");
-        let ends = [
-            End {
-                node: from,
-                process,
-                is_open: true,
-            },
-            // The accepting process is determined when the SYN arrives.
-            End {
-                node: to,
-                process: 0,
-                is_open: false,
-            },
-        ];
-        let flows = [Flow::default(), Flow::default()];
-        self.conns.push(Conn {
-            ends,
-            flows,
-            port,
-            is_dialing: true,
-            is_broken: false,
-        });
+        let conn = self.conns.add(Conn::dialed(from, process, to, port));
         self.live.insert(conn);
+
         let latency = network.latency(from, to);
-        self.outcome.later.push((latency, StreamEvent::Syn(conn)));
-        self.outcome.later.push((timeout, StreamEvent::DialTimeout(conn)));
+        self.outcome.schedule(latency, StreamEvent::Syn(conn));
+        self.outcome.schedule(timeout, StreamEvent::DialTimeout(conn));
         conn
     }
 
     /// Sends bytes. They are discarded if the connection has ended.
     pub fn send(&mut self, network: &mut Network, now: Micros, node: NodeId, conn: StreamId, bytes: Vec<u8>) {
-        let entry = &mut self.conns[conn.0 as usize];
+        let entry = &mut self.conns[conn];
         let Some(side) = entry.open_side_of(node) else { return };
         assert!(side == Side::Acceptor || !entry.is_dialing, "{conn:?} is not open yet");
         if bytes.is_empty() || entry.is_broken {
             return;
         }
-        let latency = network.latency(node, entry.ends[side.other() as usize].node);
-        if let Some(at) = entry.flows[side as usize].push(bytes, now + latency) {
-            self.outcome.later.push((at - now, StreamEvent::Pump(conn, side)));
+
+        let latency = network.latency(node, entry.ends[side.other()].node);
+        if let Some(at) = entry.flows[side].push(bytes, now + latency) {
+            self.outcome.schedule(at - now, StreamEvent::Pump(conn, side));
         }
     }
 
     /// Ends this side's direction after the data already sent.
     pub fn shut_down(&mut self, network: &mut Network, now: Micros, node: NodeId, conn: StreamId) {
-        let entry = &mut self.conns[conn.0 as usize];
+        let entry = &mut self.conns[conn];
         let Some(side) = entry.open_side_of(node) else { return };
-        let latency = network.latency(node, entry.ends[side.other() as usize].node);
-        if let Some(at) = entry.flows[side as usize].push_end(now + latency) {
-            self.outcome.later.push((at - now, StreamEvent::Pump(conn, side)));
+        let latency = network.latency(node, entry.ends[side.other()].node);
+        if let Some(at) = entry.flows[side].push_end(now + latency) {
+            self.outcome.schedule(at - now, StreamEvent::Pump(conn, side));
         }
     }
 
     /// Closes this side after the data already sent. Data that arrives later is not read, and causes a reset.
     pub fn close(&mut self, network: &mut Network, now: Micros, node: NodeId, conn: StreamId) {
         self.shut_down(network, now, node, conn);
-        let entry = &mut self.conns[conn.0 as usize];
+        let entry = &mut self.conns[conn];
         let Some(side) = entry.open_side_of(node) else { return };
-        entry.ends[side as usize].is_open = false;
-        entry.is_dialing &= side != Side::Dialer;
+        entry.close(side);
         self.retire_if_finished(conn);
     }
 
     /// Resets the connection. Data in flight is lost, and the peer is notified unless the link is cut.
     pub fn abort(&mut self, network: &mut Network, node: NodeId, conn: StreamId) {
-        let entry = &mut self.conns[conn.0 as usize];
+        let entry = &mut self.conns[conn];
         let Some(side) = entry.open_side_of(node) else { return };
-        entry.ends[side as usize].is_open = false;
-        entry.is_dialing &= side != Side::Dialer;
-        entry.flows[side as usize].clear();
+        entry.close(side);
+        entry.flows[side].clear();
         self.reset_other(network, conn, side);
         self.retire_if_finished(conn);
     }
 
-    /// Closes the connections of a process that has ended. If the machine loses power (`goes_off`), peers are not
+    /// Closes the connections of a process that has ended. If the machine loses power, peers are not
     /// notified and part of the data in flight is lost.
-    pub fn process_ends(&mut self, network: &mut Network, now: Micros, node: NodeId, goes_off: bool) {
+    pub fn process_ends(&mut self, network: &mut Network, now: Micros, node: NodeId, how: Crash) {
+        let goes_off = how != Crash::Process;
         let host = &mut self.hosts[node];
         host.process = None;
         host.is_off = goes_off;
         host.ports.clear();
         host.held_len = 0;
         for conn in self.live.clone() {
-            let Some(side) = self.conns[conn.0 as usize].open_side_of(node) else {
+            let Some(side) = self.conns[conn].open_side_of(node) else {
                 continue;
             };
             if goes_off {
-                let entry = &mut self.conns[conn.0 as usize];
-                entry.ends[side as usize].is_open = false;
-                entry.is_dialing &= side != Side::Dialer;
-                entry.flows[side as usize].truncate(&mut self.random);
+                let entry = &mut self.conns[conn];
+                entry.close(side);
+                entry.flows[side].truncate(&mut self.random);
                 self.retire_if_finished(conn);
             } else if self.random.chance(50) {
                 self.abort(network, node, conn);
@@ -315,20 +303,20 @@ impl Streams {
     /// independently, sometimes much later.
     pub fn break_between(&mut self, one: NodeId, other: NodeId) {
         for conn in self.live.clone() {
-            let entry = &mut self.conns[conn.0 as usize];
-            let nodes = entry.ends.map(|end| end.node);
-            if entry.is_dialing || (nodes != [one, other] && nodes != [other, one]) {
+            let entry = &mut self.conns[conn];
+            let nodes = Side::BOTH.map(|side| entry.ends[side].node);
+            let is_between = nodes == [one, other] || nodes == [other, one];
+            if entry.is_dialing || !is_between {
                 continue;
             }
             entry.is_broken = true;
-            for side in [Side::Dialer, Side::Acceptor] {
-                entry.flows[side as usize].truncate(&mut self.random);
-                let late = self.random.chance(20);
-                let most = if late { 30 * SECOND } else { 300 * MILLI };
-                let delay = self.random.bits() % most;
-                self.outcome
-                    .later
-                    .push((delay, StreamEvent::End(conn, side, CloseCause::Reset, Via::Middlebox)));
+            for side in Side::BOTH {
+                entry.flows[side].truncate(&mut self.random);
+                let is_late = self.random.chance(20);
+                let delay_max = if is_late { 30 * SECOND } else { 300 * MILLI };
+                let delay = self.random.bits() % delay_max;
+                let reset = StreamEvent::End(conn, side, CloseCause::Reset, Via::Middlebox);
+                self.outcome.schedule(delay, reset);
             }
         }
     }
@@ -336,23 +324,24 @@ impl Streams {
     /// Resumes stalled flows after a retransmission delay. Called when links are healed or a process reads again.
     pub fn resume(&mut self) {
         for &conn in &self.live {
-            for side in [Side::Dialer, Side::Acceptor] {
-                if self.conns[conn.0 as usize].flows[side as usize].resume() {
-                    let delay = RESEND + self.random.bits() % (2 * RESEND);
-                    self.outcome.later.push((delay, StreamEvent::Pump(conn, side)));
+            for side in Side::BOTH {
+                if self.conns[conn].flows[side].resume() {
+                    let delay = RESEND.draw(&mut self.random);
+                    self.outcome.schedule(delay, StreamEvent::Pump(conn, side));
                 }
             }
         }
     }
 
-    /// Lets the data arrive that has waited for room at `node`. Its kernel announces that room, so no retransmission is needed.
+    /// Lets the data arrive that has waited for room at `node`. Its kernel announces that room, so no retransmission is
+    /// needed.
     pub fn open_windows(&mut self, node: NodeId) {
         self.host_mut(node).held_len = 0;
         for &conn in &self.live {
-            let Conn { ends, flows, .. } = &mut self.conns[conn.0 as usize];
-            for side in [Side::Dialer, Side::Acceptor] {
-                if ends[side.other() as usize].node == node && flows[side as usize].resume() {
-                    self.outcome.later.push((0, StreamEvent::Pump(conn, side)));
+            let Conn { ends, flows, .. } = &mut self.conns[conn];
+            for side in Side::BOTH {
+                if ends[side.other()].node == node && flows[side].resume() {
+                    self.outcome.schedule(0, StreamEvent::Pump(conn, side));
                 }
             }
         }
@@ -364,13 +353,13 @@ impl Streams {
             StreamEvent::Syn(conn) => self.on_syn(network, conn),
             StreamEvent::SynAck(conn) => self.on_syn_ack(network, conn),
             StreamEvent::DialTimeout(conn) => {
-                if self.conns[conn.0 as usize].is_dialing {
+                if self.conns[conn].is_dialing {
                     self.end(conn, Side::Dialer, CloseCause::TimedOut);
                 }
             }
             StreamEvent::Pump(conn, side) => self.on_pump(network, now, conn, side),
             StreamEvent::GiveUp(conn, side, stall) => {
-                if self.conns[conn.0 as usize].flows[side as usize].is_stalled(stall) {
+                if self.conns[conn].flows[side].is_stalled(stall) {
                     self.end(conn, side, CloseCause::TimedOut);
                 }
             }
@@ -385,16 +374,16 @@ impl Streams {
 
     /// Returns the nodes of a connection, starting with the one at `side`.
     fn nodes_from(&self, conn: StreamId, side: Side) -> [NodeId; 2] {
-        let ends = &self.conns[conn.0 as usize].ends;
-        [ends[side as usize].node, ends[side.other() as usize].node]
+        let ends = &self.conns[conn].ends;
+        [ends[side].node, ends[side.other()].node]
     }
 
     fn resend_delay(&mut self) -> Micros {
-        RESEND + self.random.bits() % (2 * RESEND)
+        RESEND.draw(&mut self.random)
     }
 
     fn on_syn(&mut self, network: &mut Network, conn: StreamId) {
-        let entry = &self.conns[conn.0 as usize];
+        let entry = &self.conns[conn];
         if !entry.is_dialing {
             return;
         }
@@ -402,98 +391,113 @@ impl Streams {
         let [from, to] = self.nodes_from(conn, Side::Dialer);
         if network.is_cut(from, to) || self.hosts[to].is_off || port == UNANSWERED_PORT {
             let delay = self.resend_delay();
-            self.outcome.later.push((delay, StreamEvent::Syn(conn)));
+            self.outcome.schedule(delay, StreamEvent::Syn(conn));
             return;
         }
+
         let latency = network.latency(to, from);
         let host = &self.hosts[to];
-        let Some(process) = host.process.filter(|_| host.ports.contains(&port)) else {
+        let listener = if host.ports.contains(&port) { host.process } else { None };
+        let Some(process) = listener else {
             let event = StreamEvent::End(conn, Side::Dialer, CloseCause::Refused, Via::Wire);
-            self.outcome.later.push((latency, event));
+            self.outcome.schedule(latency, event);
             return;
         };
-        self.conns[conn.0 as usize].ends[1] = End {
+
+        self.conns[conn].ends[Side::Acceptor] = End {
             node: to,
             process,
             is_open: true,
         };
-        self.outcome
-            .notices
-            .push((to, conn, StreamNotice::Accepted { from, port }));
-        self.outcome.later.push((latency, StreamEvent::SynAck(conn)));
+        self.outcome.notify(to, conn, StreamNotice::Accepted { from, port });
+        self.outcome.schedule(latency, StreamEvent::SynAck(conn));
     }
 
     fn on_syn_ack(&mut self, network: &mut Network, conn: StreamId) {
         let [from, to] = self.nodes_from(conn, Side::Dialer);
         if network.is_cut(to, from) {
             let delay = self.resend_delay();
-            self.outcome.later.push((delay, StreamEvent::SynAck(conn)));
+            self.outcome.schedule(delay, StreamEvent::SynAck(conn));
             return;
         }
-        let entry = &mut self.conns[conn.0 as usize];
-        if std::mem::take(&mut entry.is_dialing) {
-            self.outcome.notices.push((from, conn, StreamNotice::Opened));
-        } else if !entry.ends[0].is_open && !self.hosts[from].is_off {
+
+        let entry = &mut self.conns[conn];
+        if entry.is_dialing {
+            entry.is_dialing = false;
+            self.outcome.notify(from, conn, StreamNotice::Opened);
+        } else if !entry.ends[Side::Dialer].is_open && !self.hosts[from].is_off {
             // The dialer has closed its side in the meantime, so its kernel sends a reset.
             self.reset_other(network, conn, Side::Dialer);
         }
     }
 
+    /// Delivers the next piece from `side`, unless its flow must wait or the receiver is gone.
     fn on_pump(&mut self, network: &mut Network, now: Micros, conn: StreamId, side: Side) {
         let [from, to] = self.nodes_from(conn, side);
-        let is_back_cut = network.is_cut(to, from);
-        let target = self.conns[conn.0 as usize].ends[side.other() as usize];
-        let host = &self.hosts[to];
-        let entry = &mut self.conns[conn.0 as usize];
-        let is_early = entry.is_dialing;
-        let flow = &mut entry.flows[side as usize];
+        let entry = &mut self.conns[conn];
+        let flow = &mut entry.flows[side];
         flow.pumped();
-        if is_early {
+        if entry.is_dialing {
             // The acceptor's first bytes have overtaken its SYN-ACK.
             if let Some(at) = flow.schedule(now + MILLI) {
-                self.outcome.later.push((at - now, StreamEvent::Pump(conn, side)));
+                self.outcome.schedule(at - now, StreamEvent::Pump(conn, side));
             }
             return;
         }
-        let reads = host.held_len < WINDOW;
-        if network.is_cut(from, to) || host.is_off || !reads || (is_back_cut && flow.is_window_full()) {
-            // The kernel's retransmission timeout is usually longer than a run, but sometimes only a few seconds.
-            let give_up_after = self
-                .random
-                .chance(40)
-                .then(|| 3 * SECOND + self.random.bits() % (17 * SECOND));
-            let stall = flow.stall();
-            if let Some(give_up_after) = give_up_after.filter(|_| !flow.is_empty()) {
-                self.outcome
-                    .later
-                    .push((give_up_after, StreamEvent::GiveUp(conn, side, stall)));
-            }
+
+        let host = &self.hosts[to];
+        let are_acks_lost = network.is_cut(to, from);
+        let is_unreachable = network.is_cut(from, to) || host.is_off;
+        let is_window_full = host.held_len >= WINDOW || (are_acks_lost && flow.is_window_full());
+        if is_unreachable || is_window_full {
+            self.stall(conn, side);
             return;
         }
-        if !target.is_open || host.process != Some(target.process) {
+
+        let receiver = entry.ends[side.other()];
+        if !receiver.is_open || host.process != Some(receiver.process) {
             flow.clear();
-            if entry.ends[side as usize].is_open {
+            if entry.ends[side].is_open {
                 self.reset_other(network, conn, side.other());
             }
             self.retire_if_finished(conn);
             return;
         }
-        let (bytes, is_end) = flow.take(now, is_back_cut, &mut self.random);
+
+        self.deliver_piece(now, conn, side, are_acks_lost);
+    }
+
+    /// Stalls the flow from `side`. The sender's kernel may give up if the stall lasts.
+    fn stall(&mut self, conn: StreamId, side: Side) {
+        let flow = &mut self.conns[conn].flows[side];
+        let stall = flow.stall();
+        if self.random.chance(GIVE_UP_PERCENT) {
+            let delay = GIVE_UP.draw(&mut self.random);
+            if !flow.is_empty() {
+                self.outcome.schedule(delay, StreamEvent::GiveUp(conn, side, stall));
+            }
+        }
+    }
+
+    fn deliver_piece(&mut self, now: Micros, conn: StreamId, side: Side, are_acks_lost: bool) {
+        let [from, to] = self.nodes_from(conn, side);
+        let entry = &mut self.conns[conn];
+        let flow = &mut entry.flows[side];
+        let piece = flow.take(now, are_acks_lost, &mut self.random);
         let was_drained = flow.unsent_len() == 0 && flow.take_was_full();
         if let Some(at) = flow.schedule(now) {
-            self.outcome.later.push((at - now, StreamEvent::Pump(conn, side)));
+            self.outcome.schedule(at - now, StreamEvent::Pump(conn, side));
         }
-        let source_is_open = entry.ends[side as usize].is_open;
-        if !bytes.is_empty() {
-            self.outcome.notices.push((to, conn, StreamNotice::Bytes(bytes)));
+
+        let is_end = matches!(piece, Piece::End);
+        if let Piece::Bytes(bytes) = piece {
+            self.outcome.notify(to, conn, StreamNotice::Bytes(bytes));
         }
-        if was_drained && source_is_open {
-            self.outcome.notices.push((from, conn, StreamNotice::Drained));
+        if was_drained && entry.ends[side].is_open {
+            self.outcome.notify(from, conn, StreamNotice::Drained);
         }
         if is_end {
-            self.outcome
-                .notices
-                .push((to, conn, StreamNotice::Closed(CloseCause::Eof)));
+            self.outcome.notify(to, conn, StreamNotice::Closed(CloseCause::Eof));
         }
     }
 
@@ -501,44 +505,28 @@ impl Streams {
     fn reset_other(&mut self, network: &mut Network, conn: StreamId, side: Side) {
         let [from, to] = self.nodes_from(conn, side);
         let latency = network.latency(from, to);
-        self.outcome.later.push((
-            latency,
-            StreamEvent::End(conn, side.other(), CloseCause::Reset, Via::Wire),
-        ));
+        let reset = StreamEvent::End(conn, side.other(), CloseCause::Reset, Via::Wire);
+        self.outcome.schedule(latency, reset);
     }
 
     /// Notifies a side that the connection has ended. Its undelivered data is discarded.
     fn end(&mut self, conn: StreamId, side: Side, why: CloseCause) {
-        let entry = &mut self.conns[conn.0 as usize];
-        let end = &mut entry.ends[side as usize];
+        let entry = &mut self.conns[conn];
+        let end = entry.ends[side];
         if !end.is_open {
             return;
         }
-        end.is_open = false;
-        entry.is_dialing &= side != Side::Dialer;
-        entry.flows[side as usize].clear();
-        self.outcome.notices.push((end.node, conn, StreamNotice::Closed(why)));
+
+        entry.close(side);
+        entry.flows[side].clear();
+        self.outcome.notify(end.node, conn, StreamNotice::Closed(why));
         self.retire_if_finished(conn);
     }
 
+    /// Removes a connection from `live` once both sides are closed and nothing is in flight.
     fn retire_if_finished(&mut self, conn: StreamId) {
-        let entry = &self.conns[conn.0 as usize];
-        let is_over = entry.ends.iter().all(|end| !end.is_open);
-        if is_over && !entry.is_dialing && entry.flows.iter().all(Flow::is_empty) {
+        if self.conns[conn].is_finished() {
             self.live.remove(&conn);
         }
-    }
-}
-
-impl Conn {
-    fn side_of(&self, node: NodeId) -> Option<Side> {
-        [Side::Dialer, Side::Acceptor]
-            .into_iter()
-            .find(|&side| self.ends[side as usize].node == node)
-    }
-
-    fn open_side_of(&self, node: NodeId) -> Option<Side> {
-        let is_open = |side: &Side| self.ends[*side as usize].node == node && self.ends[*side as usize].is_open;
-        [Side::Dialer, Side::Acceptor].into_iter().find(is_open)
     }
 }

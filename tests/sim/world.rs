@@ -9,11 +9,13 @@
 //! The world knows no protocol and checks nothing itself. A `Checker` evaluates what the nodes report.
 
 mod context;
+mod crash;
 mod inject;
 mod script;
 #[cfg(test)]
 mod tests;
 mod traffic;
+mod turn;
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -26,13 +28,20 @@ use crate::disk::SimDisk;
 use crate::faults::{Crash, Fault, FaultPlan, Remedy};
 use crate::network::{Network, NetworkQuality, NodeId};
 use crate::schedule::{MILLI, Micros, SECOND, Schedule};
-use crate::stream::{CloseCause, Host, StreamEvent, StreamId, StreamNotice, Streams};
+use crate::stream::{CloseCause, StreamEvent, StreamId, StreamNotice, Streams};
 use crate::time::Clock;
 use crate::trace::{Detail, Trace};
 
 use context::Output;
 pub use context::{Context, Update};
 pub use traffic::Traffic;
+
+/// The latest time at which a node first boots.
+const FIRST_BOOT_MAX: Micros = 5 * MILLI;
+/// The longest time for which a machine has been up when the run starts.
+const UPTIME_MAX: Micros = 1000 * SECOND;
+/// The largest drift of a clock without a fault, in either direction.
+const DRIFT_PPM_MAX: usize = 200;
 
 /// A program that runs on a simulated machine, such as a server or a client.
 pub trait Node: Sized {
@@ -49,8 +58,9 @@ pub trait Node: Sized {
     /// Handles an event. A node may still receive events for a connection that it has just closed.
     fn on_event(&mut self, event: Event<Self::Datagram>, context: &mut Context<'_, Self>);
 
-    /// Begins or ends a fault that only the process can model: a stall, a signal or a failure of name lookups. The process
-    /// may be paused, so it must act only on a later event. A new process is told of the faults that have begun.
+    /// Begins or ends a fault that only the process can model: a stall, a signal or a failure of name lookups. The
+    /// process may be paused, so it must act only on a later event. A new process is told of the faults that have
+    /// begun.
     fn on_fault(&mut self, _fault: &Fault, _begins: bool, _context: &mut Context<'_, Self>) {}
 
     /// Returns whether the node acts as a leader, so that faults can be aimed at it.
@@ -105,7 +115,8 @@ pub enum Event<M> {
         /// The connection.
         conn: StreamId,
     },
-    /// A connection has ended, or could not be established. After [`CloseCause::Eof`], the node can still send, and must close it.
+    /// A connection has ended, or could not be established. After [`CloseCause::Eof`], the node can still send, and
+    /// must close it.
     Closed {
         /// The connection.
         conn: StreamId,
@@ -197,12 +208,47 @@ struct Machine<N: Node> {
     are_files_changed: bool,
     clock: Clock,
     random: Random,
-    /// Pending crashes, each as the index of the fault and the disk operation or output count that triggers it.
-    at_operation: Option<(usize, u64)>,
-    mid_turn: Option<(usize, usize)>,
-    aimed: Option<(usize, u64)>,
+    /// The crash that happens once the disk has started `count` operations in total.
+    at_operation: Option<PendingCrash>,
+    /// The crash that happens in the next turn that has outputs, after `count` of them.
+    mid_turn: Option<PendingCrash>,
+    /// The crash that happens `count` disk operations into the next critical update.
+    aimed: Option<PendingCrash>,
     /// The index of the fault that waits for a truncation.
     in_truncation: Option<usize>,
+}
+
+/// A planned crash that has begun, and waits for its exact moment.
+#[derive(Clone, Copy)]
+struct PendingCrash {
+    /// The index of its fault in the plan.
+    fault: usize,
+    /// The number of disk operations or outputs that triggers it.
+    count: u64,
+}
+
+impl<N: Node> Machine<N> {
+    /// Creates a machine with an empty disk, on which no process runs yet.
+    fn new(disk_random: Random, clock: Clock, random: Random) -> Self {
+        Machine {
+            node: None,
+            process: 0,
+            down: 0,
+            paused: 0,
+            full: 0,
+            faults: Vec::new(),
+            remedy: None,
+            held: VecDeque::new(),
+            disk: SimDisk::new(MemDisk::without_history(), disk_random),
+            are_files_changed: false,
+            clock,
+            random,
+            at_operation: None,
+            mid_turn: None,
+            aimed: None,
+            in_truncation: None,
+        }
+    }
 }
 
 /// A set of simulated machines with their network, disks, clocks and faults.
@@ -247,30 +293,15 @@ impl<N: Node> World<N> {
                 schedule.after(planned.end, ScheduledEvent::FaultEnds(index));
             }
         }
-        let machines = (0..config.nodes)
-            .map(|node| {
-                schedule.after(random.bits() % (5 * MILLI), ScheduledEvent::Boot(node));
-                let drift_ppm = random.below(401) as i64 - 200;
-                Machine {
-                    node: None,
-                    process: 0,
-                    down: 0,
-                    paused: 0,
-                    full: 0,
-                    faults: Vec::new(),
-                    remedy: None,
-                    held: VecDeque::new(),
-                    disk: SimDisk::new(MemDisk::without_history(), split()),
-                    are_files_changed: false,
-                    clock: Clock::new(0, random.bits() % (1000 * SECOND), drift_ppm),
-                    random: split(),
-                    at_operation: None,
-                    mid_turn: None,
-                    aimed: None,
-                    in_truncation: None,
-                }
-            })
-            .collect();
+
+        let mut machines = Vec::new();
+        for node in 0..config.nodes {
+            schedule.after(random.bits() % FIRST_BOOT_MAX, ScheduledEvent::Boot(node));
+            let drift_ppm = random.below(2 * DRIFT_PPM_MAX + 1) as i64 - DRIFT_PPM_MAX as i64;
+            let clock = Clock::new(0, random.bits() % UPTIME_MAX, drift_ppm);
+            machines.push(Machine::new(split(), clock, split()));
+        }
+
         let mut fault_times: Vec<Micros> = config.plan.faults.iter().map(|planned| planned.begin).collect();
         fault_times.sort_unstable();
         Self {
@@ -279,7 +310,7 @@ impl<N: Node> World<N> {
             schedule,
             network,
             streams,
-            machines: machines,
+            machines,
             has_struck: vec![false; config.plan.faults.len()],
             plan: config.plan,
             trace: Trace::new(config.detail),
@@ -302,6 +333,7 @@ impl<N: Node> World<N> {
                 return Ok(());
             }
         }
+
         if checker.is_done() {
             Ok(())
         } else {
@@ -390,218 +422,5 @@ impl<N: Node> World<N> {
                 self.deliver(node, event);
             }
         }
-    }
-
-    /// Delivers an event to a node, or queues it if the node is paused.
-    fn deliver(&mut self, node: NodeId, event: Event<N::Datagram>) {
-        let machine = &mut self.machines[node];
-        if machine.node.is_none() {
-            return;
-        }
-        if machine.paused > 0 {
-            if let Event::Bytes { bytes, .. } = &event {
-                self.streams.host_mut(node).held_len += bytes.len();
-            }
-            machine.held.push_back(event);
-            return;
-        }
-        self.turn(node, event);
-    }
-
-    fn turn(&mut self, node: NodeId, event: Event<N::Datagram>) {
-        let now = self.schedule.now();
-        self.trace.mark(now, &(node, &event));
-        self.trace.note(Detail::Messages, now, Some(node), || describe(&event));
-        if self.is_observed(node)
-            && let Some((conn, traffic)) = Traffic::of_event(&event)
-        {
-            self.reports.push_back((node, CheckerInput::Traffic(conn, traffic)));
-        }
-        self.in_context(node, |process, _, context| {
-            process
-                .as_mut()
-                .expect("events are only delivered to running nodes")
-                .on_event(event, context);
-        });
-    }
-
-    fn is_observed(&self, node: NodeId) -> bool {
-        self.node(node).is_some_and(N::is_observed)
-    }
-
-    /// Runs one turn of a node and applies its outputs.
-    fn in_context(&mut self, node: NodeId, turn: impl FnOnce(&mut Option<N>, &N::Setup, &mut Context<'_, N>)) {
-        assert!(self.outputs.is_empty(), "turns must not be nested");
-        let machine = &mut self.machines[node];
-        let now = self.schedule.now();
-        let mut context = Context {
-            id: node,
-            world_time: now,
-            steady: machine.clock.steady(now),
-            wall_ms: machine.clock.wall_ms(now),
-            random: &mut machine.random,
-            disk: &machine.disk,
-            streams: &self.streams,
-            subnets: self.network.subnets(),
-            outputs: &mut self.outputs,
-            remedy: &mut machine.remedy,
-            wants_notes: self.trace.wants(Detail::Notes),
-            is_quiet: now >= self.plan.quiet_from,
-            fault_times: &self.fault_times,
-            dialed: 0,
-        };
-        turn(&mut machine.node, &self.setup, &mut context);
-        self.apply_outputs(node);
-    }
-
-    fn boot(&mut self, node: NodeId) {
-        let machine = &mut self.machines[node];
-        if machine.node.is_some() || machine.down > 0 {
-            return;
-        }
-        machine.process += 1;
-        let process = machine.process;
-        *self.streams.host_mut(node) = Host {
-            process: Some(process),
-            ..Host::default()
-        };
-        self.streams.resume();
-        self.trace.mark(self.schedule.now(), &(node, process));
-        self.trace.note(Detail::Notes, self.schedule.now(), Some(node), || {
-            format!("boots ({process})")
-        });
-        self.in_context(node, |place, setup, context| *place = Some(N::boot(setup, context)));
-        for fault in self.machines[node].faults.clone().iter() {
-            self.notify_process(node, fault, true);
-        }
-    }
-
-    /// Applies the outputs of a node's turn, and triggers a planned crash if it is due.
-    fn apply_outputs(&mut self, node: NodeId) {
-        let mut outputs = std::mem::take(&mut self.outputs);
-        let mut crash = None;
-        // Notes do not count, because they depend on the detail of the trace.
-        let is_note = |output: &Output<N>| matches!(output, Output::Note(_));
-        if let Some((fault, output_count)) = self.machines[node].mid_turn.filter(|_| !outputs.iter().all(is_note)) {
-            // Keep all reports, because the changes in memory, and possibly on disk, have already happened.
-            let mut place = 0;
-            outputs.retain(|output| {
-                place += usize::from(!is_note(output));
-                place <= output_count || matches!(output, Output::Report(_))
-            });
-            crash = Some(fault);
-        }
-        let mut exits = false;
-        let is_observed = self.is_observed(node);
-        for output in outputs.drain(..) {
-            if is_observed && let Some((conn, traffic)) = Traffic::of_output(&output) {
-                self.reports.push_back((node, CheckerInput::Traffic(conn, traffic)));
-            }
-            exits |= self.apply_output(node, output);
-        }
-        self.outputs = outputs;
-        self.schedule_disk_operations(node);
-        let machine = &self.machines[node];
-        if let Some((fault, _)) = machine
-            .at_operation
-            .filter(|(_, operation)| machine.disk.operations() >= *operation)
-        {
-            crash = Some(fault);
-        }
-        if let Some(fault) = crash {
-            self.trigger_crash(fault);
-        } else if exits {
-            self.crash(node, Crash::Process);
-            // A supervisor restarts the process.
-            let pause = 500 * MILLI + self.random.bits() % SECOND;
-            self.schedule.after(pause, ScheduledEvent::Boot(node));
-        }
-    }
-
-    fn schedule_disk_operations(&mut self, node: NodeId) {
-        for (op_id, latency) in self.machines[node].disk.take_begun() {
-            self.schedule.after(latency, ScheduledEvent::Disk { node, op_id });
-        }
-    }
-
-    /// Applies one output. Returns true if the node asks to exit.
-    fn apply_output(&mut self, node: NodeId, output: Output<N>) -> bool {
-        let now = self.schedule.now();
-        match output {
-            Output::Timer { delay, token } => {
-                let delay = self.machines[node].clock.true_time(delay);
-                self.schedule.after(
-                    delay,
-                    ScheduledEvent::Timer {
-                        node,
-                        process: self.machines[node].process,
-                        token,
-                    },
-                );
-            }
-            Output::Datagram { to, message } => {
-                let [first, second] = self.network.datagram_delays(node, to);
-                if let Some(delay) = second {
-                    self.schedule.after(
-                        delay,
-                        ScheduledEvent::Datagram {
-                            from: node,
-                            to,
-                            message: message.clone(),
-                        },
-                    );
-                }
-                if let Some(delay) = first {
-                    self.schedule.after(
-                        delay,
-                        ScheduledEvent::Datagram {
-                            from: node,
-                            to,
-                            message,
-                        },
-                    );
-                }
-            }
-            Output::Listen { port } => {
-                self.streams.host_mut(node).ports.insert(port);
-            }
-            Output::StopListening { port } => _ = self.streams.host_mut(node).ports.remove(&port),
-            Output::Dial {
-                conn,
-                to,
-                port,
-                timeout,
-            } => {
-                let timeout = self.machines[node].clock.true_time(timeout);
-                let dialed = self.streams.dial(&mut self.network, node, to, port, timeout);
-                assert_eq!(dialed, conn, "connections are numbered in the order of dialing");
-            }
-            Output::Send { conn, bytes } => self.streams.send(&mut self.network, now, node, conn, bytes),
-            Output::ShutDown { conn } => self.streams.shut_down(&mut self.network, now, node, conn),
-            Output::Close { conn } => self.streams.close(&mut self.network, now, node, conn),
-            Output::Abort { conn } => self.streams.abort(&mut self.network, node, conn),
-            Output::Report(report) => {
-                self.trace.mark(now, &(node, &report));
-                self.trace
-                    .note(Detail::Notes, now, Some(node), || format!("{report:?}"));
-                self.reports.push_back((node, CheckerInput::Report(report)));
-            }
-            Output::CriticalUpdate(update) => self.on_critical_update(node, update),
-            Output::Note(line) => self.trace.note(Detail::Notes, now, Some(node), || line),
-            Output::Exit { why } => {
-                self.trace
-                    .note(Detail::Notes, now, Some(node), || format!("exits: {why}"));
-                return true;
-            }
-        }
-        false
-    }
-}
-
-fn describe<M: Debug>(event: &Event<M>) -> String {
-    match event {
-        Event::Datagram { from, message } => format!("<- n{from}  {message:?}"),
-        Event::Bytes { conn, bytes } => format!("<- c{}  {} bytes", conn.0, bytes.len()),
-        other => format!("{other:?}"),
     }
 }

@@ -13,6 +13,21 @@ use support::random::Random;
 use super::{BANDWIDTH, WINDOW};
 use crate::schedule::Micros;
 
+/// The percentage of pieces that are only a part of a chunk.
+const SPLIT_PERCENT: usize = 15;
+/// The percentage of pieces that are all chunks that are due.
+const MERGE_PERCENT: usize = 15;
+
+/// What one pump delivers.
+pub(super) enum Piece {
+    /// The data was discarded after the pump was scheduled.
+    Nothing,
+    /// At least one byte.
+    Bytes(Vec<u8>),
+    /// The end of the stream.
+    End,
+}
+
 /// The data in flight in one direction of a connection.
 #[derive(Debug, Default)]
 pub(super) struct Flow {
@@ -67,9 +82,11 @@ impl Flow {
 
     /// Queues the end marker, unless that has been done. Returns the time of a pump if one must be scheduled.
     pub(super) fn push_end(&mut self, at: Micros) -> Option<Micros> {
-        if std::mem::replace(&mut self.is_shut_down, true) {
+        if self.is_shut_down {
             return None;
         }
+        self.is_shut_down = true;
+
         self.last_at = self.last_at.max(at);
         self.chunks.push_back(Chunk {
             at: self.last_at,
@@ -123,36 +140,41 @@ impl Flow {
         std::mem::take(&mut self.was_full)
     }
 
-    /// Removes the next piece, which is randomly one chunk, part of one, or all chunks that are due. The flag is true
-    /// at the end of the stream.
-    pub(super) fn take(&mut self, now: Micros, is_unacked: bool, random: &mut Random) -> (Vec<u8>, bool) {
+    /// Removes the next piece, which is randomly one chunk, part of one, or all chunks that are due.
+    ///
+    /// A piece that `is_unacked` counts against the window.
+    pub(super) fn take(&mut self, now: Micros, is_unacked: bool, random: &mut Random) -> Piece {
         let Some(front) = self.chunks.front_mut() else {
-            return (Vec::new(), false);
+            return Piece::Nothing;
         };
         if front.bytes.is_empty() {
             self.chunks.pop_front();
-            return (Vec::new(), true);
+            return Piece::End;
         }
+
         let choice = random.below(100);
-        let bytes = if choice < 15 && front.bytes.len() > 1 {
+        let bytes = if choice < SPLIT_PERCENT && front.bytes.len() > 1 {
             let rest = front.bytes.split_off(1 + random.below(front.bytes.len() - 1));
             std::mem::replace(&mut front.bytes, rest)
         } else {
             let mut bytes = self.chunks.pop_front().expect("the queue is not empty").bytes;
-            while choice < 30
-                && let Some(next) = self
-                    .chunks
-                    .front()
-                    .filter(|next| next.at <= now && !next.bytes.is_empty())
-            {
-                bytes.extend_from_slice(&next.bytes);
-                self.chunks.pop_front();
+            if choice < SPLIT_PERCENT + MERGE_PERCENT {
+                self.append_due_chunks(now, &mut bytes);
             }
             bytes
         };
+
         self.len -= bytes.len();
         self.unacked = if is_unacked { self.unacked + bytes.len() } else { 0 };
-        (bytes, false)
+        Piece::Bytes(bytes)
+    }
+
+    /// Moves the data that is due by `now` to `bytes`. The end marker stays.
+    fn append_due_chunks(&mut self, now: Micros, bytes: &mut Vec<u8>) {
+        let is_due = |chunk: &mut Chunk| chunk.at <= now && !chunk.bytes.is_empty();
+        while let Some(chunk) = self.chunks.pop_front_if(is_due) {
+            bytes.extend_from_slice(&chunk.bytes);
+        }
     }
 
     /// Discards all data in flight.

@@ -1,8 +1,11 @@
 //! Tests how simulated connections deliver data and how they end.
 
 use super::*;
-use crate::network::NetworkQuality;
+use crate::network::{NetworkQuality, only};
 use crate::schedule::Schedule;
+
+/// The port on which both machines listen.
+const PORT: u16 = 2888;
 
 /// Two machines and the connections between them.
 struct Pair {
@@ -17,7 +20,7 @@ impl Pair {
         let mut streams = Streams::new(2, Random::new(seed));
         for node in 0..2 {
             streams.host_mut(node).process = Some(1);
-            streams.host_mut(node).ports.insert(2888);
+            streams.host_mut(node).ports.insert(PORT);
         }
         let network = Network::new(2, NetworkQuality::LOCAL, Random::new(seed + 1));
         Self {
@@ -28,23 +31,26 @@ impl Pair {
         }
     }
 
+    /// Returns two machines with an open connection from node 0 to node 1.
     fn opened(seed: u64) -> (Self, StreamId) {
         let mut pair = Self::new(seed);
-        let conn = pair.streams.dial(&mut pair.network, 0, 1, 2888, SECOND);
+        let conn = pair.streams.dial(&mut pair.network, 0, 1, PORT, SECOND);
         pair.run(SECOND / 2);
         assert_eq!(pair.take_notices(0), [StreamNotice::Opened]);
-        assert_eq!(pair.take_notices(1), [StreamNotice::Accepted { from: 0, port: 2888 }]);
+        assert_eq!(pair.take_notices(1), [StreamNotice::Accepted { from: 0, port: PORT }]);
         (pair, conn)
     }
 
+    /// Handles all events that are due by `until`, and collects the notices.
     fn run(&mut self, until: Micros) {
         loop {
             let outcome = std::mem::take(self.streams.outcome());
             for (delay, event) in outcome.later {
                 self.schedule.after(delay, event);
             }
-            self.notices
-                .extend(outcome.notices.into_iter().map(|(node, _, notices)| (node, notices)));
+            for (node, _, notice) in outcome.notices {
+                self.notices.push((node, notice));
+            }
             let Some(event) = self.schedule.pop(until) else { return };
             self.streams.on_event(&mut self.network, self.schedule.now(), event);
         }
@@ -57,24 +63,20 @@ impl Pair {
 
     /// Takes the notices that `node` has received since the last call.
     fn take_notices(&mut self, node: NodeId) -> Vec<StreamNotice> {
-        let (ours, others) = std::mem::take(&mut self.notices)
-            .into_iter()
-            .partition(|(to, _)| *to == node);
-        self.notices = others;
-        let ours: Vec<(NodeId, StreamNotice)> = ours;
-        ours.into_iter().map(|(_, notices)| notices).collect()
+        let received = self.notices.extract_if(.., |(to, _)| *to == node);
+        received.map(|(_, notice)| notice).collect()
     }
 }
 
+/// Returns all data that `notices` deliver.
 fn bytes(notices: &[StreamNotice]) -> Vec<u8> {
-    let pieces = notices.iter().filter_map(|notices| {
-        if let StreamNotice::Bytes(bytes) = notices {
-            Some(&bytes[..])
-        } else {
-            None
+    let mut bytes = Vec::new();
+    for notice in notices {
+        if let StreamNotice::Bytes(piece) = notice {
+            bytes.extend_from_slice(piece);
         }
-    });
-    pieces.collect::<Vec<_>>().concat()
+    }
+    bytes
 }
 
 #[test]
@@ -104,6 +106,7 @@ fn a_half_closed_connection_still_carries_the_other_direction() {
     pair.streams.shut_down(&mut pair.network, now, 0, conn);
     pair.run(SECOND);
     assert_eq!(pair.take_notices(1), [StreamNotice::Closed(CloseCause::Eof)]);
+
     pair.send(1, conn, b"reply");
     pair.run(2 * SECOND);
     assert_eq!(bytes(&pair.take_notices(0)), b"reply");
@@ -112,7 +115,8 @@ fn a_half_closed_connection_still_carries_the_other_direction() {
 #[test]
 fn a_closed_port_refuses_connections() {
     let mut pair = Pair::new(1);
-    pair.streams.dial(&mut pair.network, 0, 1, 99, SECOND);
+    let closed_port = 99;
+    pair.streams.dial(&mut pair.network, 0, 1, closed_port, SECOND);
     pair.run(SECOND);
     assert_eq!(pair.take_notices(0), [StreamNotice::Closed(CloseCause::Refused)]);
 }
@@ -120,10 +124,11 @@ fn a_closed_port_refuses_connections() {
 #[test]
 fn connecting_to_a_powered_off_machine_times_out() {
     let mut pair = Pair::new(1);
-    pair.streams.process_ends(&mut pair.network, 0, 1, true);
-    pair.streams.dial(&mut pair.network, 0, 1, 2888, SECOND);
+    pair.streams.process_ends(&mut pair.network, 0, 1, Crash::Power);
+    pair.streams.dial(&mut pair.network, 0, 1, PORT, SECOND);
     pair.run(SECOND - 1);
     assert_eq!(pair.take_notices(0), []);
+
     pair.run(SECOND);
     assert_eq!(pair.take_notices(0), [StreamNotice::Closed(CloseCause::TimedOut)]);
 }
@@ -131,13 +136,14 @@ fn connecting_to_a_powered_off_machine_times_out() {
 #[test]
 fn a_cut_wire_stalls_one_direction_until_it_is_healed() {
     let (mut pair, conn) = Pair::opened(4);
-    pair.network.cut(0b01, 0b10);
+    pair.network.cut(only(0), only(1));
     pair.send(0, conn, b"late");
     pair.send(1, conn, b"prompt");
     pair.run(2 * SECOND);
     assert_eq!(pair.take_notices(1), []);
     assert_eq!(bytes(&pair.take_notices(0)), b"prompt");
-    pair.network.heal(0b01, 0b10);
+
+    pair.network.heal(only(0), only(1));
     pair.streams.resume();
     pair.run(3 * SECOND);
     assert_eq!(bytes(&pair.take_notices(1)), b"late");
@@ -145,42 +151,50 @@ fn a_cut_wire_stalls_one_direction_until_it_is_healed() {
 
 #[test]
 fn a_broken_connection_ends_in_mid_frame() {
-    let mut short = 0;
-    let mut apart = 0;
+    const FRAME_LEN: usize = 1000;
+    let is_reset = |notices: &[StreamNotice]| notices.last() == Some(&StreamNotice::Closed(CloseCause::Reset));
+    let mut partial_frames = 0;
+    let mut half_open = 0;
+
     for seed in 0..50 {
         let (mut pair, conn) = Pair::opened(seed);
-        pair.send(0, conn, &[7; 1000]);
+        pair.send(0, conn, &[7; FRAME_LEN]);
         pair.streams.break_between(1, 0);
         pair.run(pair.schedule.now() + 400 * MILLI);
-        let notices = [pair.take_notices(0), pair.take_notices(1)];
-        let ended = notices
-            .each_ref()
-            .map(|notices| notices.last() == Some(&StreamNotice::Closed(CloseCause::Reset)));
-        short += usize::from((1..1000).contains(&bytes(&notices[1]).len()));
-        apart += usize::from(ended[0] != ended[1]);
+
+        let sender = pair.take_notices(0);
+        let receiver = pair.take_notices(1);
+        if (1..FRAME_LEN).contains(&bytes(&receiver).len()) {
+            partial_frames += 1;
+        }
+        if is_reset(&sender) != is_reset(&receiver) {
+            half_open += 1;
+        }
+
         pair.run(60 * SECOND);
-        for (node, ended) in ended.into_iter().enumerate() {
+        for (node, early_notices) in [(0, sender), (1, receiver)] {
+            let has_no_late_notice = pair.take_notices(node).is_empty();
             assert_eq!(
-                pair.take_notices(node).is_empty(),
-                ended,
+                has_no_late_notice,
+                is_reset(&early_notices),
                 "each side is notified exactly once"
             );
         }
     }
-    assert!(
-        short > 20 && apart > 5,
-        "{short} ended in the middle of a frame, {apart} stayed half open"
-    );
+
+    assert!(partial_frames > 20, "{partial_frames} ended in the middle of a frame");
+    assert!(half_open > 5, "{half_open} stayed half open");
 }
 
 #[test]
 fn a_power_failure_is_silent_until_the_machine_is_back() {
     let (mut pair, conn) = Pair::opened(3);
     let now = pair.schedule.now();
-    pair.streams.process_ends(&mut pair.network, now, 1, true);
+    pair.streams.process_ends(&mut pair.network, now, 1, Crash::Power);
     pair.send(0, conn, b"hello?");
     pair.run(2 * SECOND);
     assert_eq!(pair.take_notices(0), []);
+
     *pair.streams.host_mut(1) = Host {
         process: Some(2),
         ..Host::default()
@@ -195,7 +209,7 @@ fn a_process_that_ends_closes_its_connections() {
     for seed in 0..20 {
         let (mut pair, _) = Pair::opened(seed);
         let now = pair.schedule.now();
-        pair.streams.process_ends(&mut pair.network, now, 1, false);
+        pair.streams.process_ends(&mut pair.network, now, 1, Crash::Process);
         pair.run(2 * SECOND);
         let notices = pair.take_notices(0);
         assert!(
@@ -212,6 +226,7 @@ fn a_stopped_reader_blocks_the_sender() {
     pair.send(0, conn, &[1; WINDOW]);
     pair.run(SECOND);
     assert_eq!(pair.streams.unsent_len(0, conn), WINDOW);
+
     pair.streams.host_mut(1).held_len = 0;
     pair.streams.resume();
     pair.run(2 * SECOND);

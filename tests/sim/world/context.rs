@@ -200,7 +200,8 @@ impl<N: Node> Context<'_, N> {
         self.is_quiet
     }
 
-    /// Returns the time until the next planned fault begins. Only workloads may use this, to have requests in flight then.
+    /// Returns the time until the next planned fault begins. Only workloads may use this, to have requests in flight
+    /// then.
     pub fn time_to_next_fault(&self) -> Option<Micros> {
         let next = self.fault_times.partition_point(|at| *at <= self.world_time);
         self.fault_times.get(next).map(|at| at - self.world_time)

@@ -3,7 +3,7 @@
 use storage::MemDisk;
 
 use super::{Checker, Context, Node, NodeId, World};
-use crate::faults::{Fault, PlannedFault};
+use crate::faults::Fault;
 use crate::schedule::Micros;
 
 impl<N: Node> World<N> {
@@ -17,17 +17,14 @@ impl<N: Node> World<N> {
             return Ok(false);
         };
         self.dispatch(event);
-        self.conclude(checker).map(|()| true)
+        self.conclude(checker)?;
+        Ok(true)
     }
 
     /// Begins a fault now. Returns the index with which [`World::end_fault`] ends it.
     pub fn begin_fault(&mut self, fault: Fault) -> usize {
         let index = self.plan.faults.len();
-        self.plan.faults.push(PlannedFault {
-            begin: self.now(),
-            end: Micros::MAX,
-            fault,
-        });
+        self.plan.add(self.now(), Micros::MAX, fault);
         self.has_struck.push(false);
         self.fault_begins(index);
         index
@@ -42,7 +39,9 @@ impl<N: Node> World<N> {
     pub fn act<T>(&mut self, node: NodeId, act: impl FnOnce(&mut N, &mut Context<'_, N>) -> T) -> T {
         let mut result = None;
         self.in_context(node, |process, _, context| {
-            result = process.as_mut().map(|process| act(process, context))
+            if let Some(process) = process {
+                result = Some(act(process, context));
+            }
         });
         result.expect("the process is running")
     }

@@ -46,7 +46,9 @@ impl Counter {
                     context.report(self.count.into());
                     let neighbour = 1 - context.id();
                     context.datagram(neighbour, self.count);
-                    if let Some(conn) = self.conn.filter(|_| self.is_open) {
+                    if self.is_open
+                        && let Some(conn) = self.conn
+                    {
                         context.send(conn, vec![self.count; 40]);
                     }
                 }
@@ -90,7 +92,10 @@ impl Node for Counter {
             Event::Disk => self.run(context),
             Event::Bytes { bytes, .. } => self.received += bytes.len() as u64,
             Event::Opened { .. } => self.is_open = true,
-            Event::Closed { .. } => (self.conn, self.is_open) = (None, false),
+            Event::Closed { .. } => {
+                self.conn = None;
+                self.is_open = false;
+            }
             Event::Datagram { .. } | Event::Accepted { .. } | Event::Drained { .. } => {}
         }
     }
@@ -148,35 +153,33 @@ fn a_seed_replays_exactly_at_any_trace_detail() {
         faults_max: 12,
         wipes_max: 0,
     };
+
     let mut fingerprints = std::collections::BTreeSet::new();
     for seed in 0..40 {
-        let mut runs = [Detail::Nothing, Detail::Messages].map(|detail| {
+        let run = |detail| {
             let plan = FaultPlan::draw(&mut Random::new(seed), Profile::Chaos, &limits);
             let mut world = World::<Counter>::new(config(seed, plan, detail));
-            world
-                .run(&mut Rising::default(), 10 * SECOND)
-                .unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+            if let Err(error) = world.run(&mut Rising::default(), 10 * SECOND) {
+                panic!("seed {seed}: {error}");
+            }
             world.into_trace()
-        });
-        assert_eq!(runs[0].fingerprint(), runs[1].fingerprint(), "seed {seed}");
-        assert_eq!(runs[0].tail(9).count(), 0);
-        assert_eq!(runs[1].tail(9).count(), 9);
-        fingerprints.insert(runs[0].fingerprint());
-        runs.reverse();
+        };
+
+        let silent = run(Detail::Nothing);
+        let detailed = run(Detail::Messages);
+
+        assert_eq!(silent.fingerprint(), detailed.fingerprint(), "seed {seed}");
+        assert_eq!(silent.tail(9).count(), 0);
+        assert_eq!(detailed.tail(9).count(), 9);
+        fingerprints.insert(silent.fingerprint());
     }
     assert_eq!(fingerprints.len(), 40);
 }
 
+/// Runs two counters to their end, with `fault` in between.
 fn with_fault(fault: Fault, detail: Detail) -> (World<Counter>, Rising) {
-    let planned = PlannedFault {
-        begin: 100 * MILLI,
-        end: 400 * MILLI,
-        fault,
-    };
-    let plan = FaultPlan {
-        faults: vec![planned],
-        quiet_from: 400 * MILLI,
-    };
+    let end = 400 * MILLI;
+    let plan = FaultPlan::new(vec![PlannedFault::new(100 * MILLI, end, fault)], end);
     let mut world = World::new(config(9, plan, detail));
     let mut checker = Rising::default();
     world.run(&mut checker, 10 * SECOND).unwrap();
@@ -199,8 +202,10 @@ fn a_paused_node_does_nothing_and_loses_nothing() {
     let (world, checker) = with_fault(Fault::Pause { node: 1 }, Detail::Messages);
     assert_eq!(checker.crashes, 0);
     let trace = world.trace().to_string();
-    let paused = trace.split("FAULT").nth(1).unwrap().split("over").next().unwrap();
-    assert!(paused.contains(" n0 ") && !paused.contains(" n1 "), "{paused}");
+    let (_, from_pause) = trace.split_once("FAULT").unwrap();
+    let during_pause = from_pause.split("over").next().unwrap();
+    assert!(during_pause.contains(" n0 "), "{during_pause}");
+    assert!(!during_pause.contains(" n1 "), "{during_pause}");
     assert!(world.node(1).unwrap().received > 0);
 }
 

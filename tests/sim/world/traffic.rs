@@ -1,4 +1,5 @@
-//! What a checker sees of a node's connections. It needs no help from the node, so it also works for production clients.
+//! What a checker sees of a node's connections. It needs no help from the node, so it also works for production
+//! clients.
 
 use super::{Event, Node, NodeId, Output, StreamId};
 
@@ -20,6 +21,7 @@ pub enum Traffic {
 }
 
 impl Traffic {
+    /// Returns the traffic that a node's output causes, with its connection.
     pub(super) fn of_output<N: Node>(output: &Output<N>) -> Option<(StreamId, Traffic)> {
         match output {
             Output::Dial { conn, to, .. } => Some((*conn, Traffic::Dialed(*to))),
@@ -30,6 +32,7 @@ impl Traffic {
         }
     }
 
+    /// Returns the traffic that an event delivers to a node, with its connection.
     pub(super) fn of_event<M>(event: &Event<M>) -> Option<(StreamId, Traffic)> {
         match event {
             Event::Bytes { conn, bytes } => Some((*conn, Traffic::Received(bytes.clone()))),

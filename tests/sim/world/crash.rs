@@ -1,0 +1,132 @@
+//! Crashes: waiting for the exact moment of a planned one, and deciding what survives it.
+
+use storage::MemDisk;
+
+use super::{CheckerInput, Node, NodeId, PendingCrash, Update, World};
+use crate::faults::{Crash, CrashPoint, Fault, Remedy};
+use crate::schedule::SECOND;
+
+impl<N: Node> World<N> {
+    /// Begins the planned crash with the index `fault`. It happens at once, or waits for the moment `when`.
+    pub(super) fn crash_begins(&mut self, fault: usize, node: NodeId, when: CrashPoint) {
+        let machine = &mut self.machines[node];
+        match when {
+            CrashPoint::Now => self.trigger_crash(fault),
+            CrashPoint::AtOperation(count) => machine.crash_after_operations(fault, count),
+            CrashPoint::MidTurn(count) => {
+                let count = count as u64;
+                machine.mid_turn = Some(PendingCrash { fault, count });
+            }
+            CrashPoint::Aimed(count) => machine.aimed = Some(PendingCrash { fault, count }),
+            CrashPoint::InTruncation(_) => machine.in_truncation = Some(fault),
+        }
+    }
+
+    /// Ends the planned crash with this index. The node restarts if it has crashed, and is spared otherwise.
+    pub(super) fn crash_ends(&mut self, index: usize, node: NodeId) {
+        let machine = &mut self.machines[node];
+        if self.has_struck[index] {
+            self.has_struck[index] = false;
+            machine.down -= 1;
+            self.boot(node);
+            return;
+        }
+
+        machine.at_operation.take_if(|crash| crash.fault == index);
+        machine.mid_turn.take_if(|crash| crash.fault == index);
+        machine.aimed.take_if(|crash| crash.fault == index);
+        machine.in_truncation.take_if(|fault| *fault == index);
+    }
+
+    /// Arms the faults that wait for this update of a node's disk.
+    pub(super) fn on_critical_update(&mut self, node: NodeId, update: Update) {
+        let machine = &mut self.machines[node];
+        if let Some(crash) = machine.aimed.take() {
+            machine.crash_after_operations(crash.fault, crash.count);
+        }
+
+        if update == Update::Truncation
+            && let Some(index) = machine.in_truncation.take()
+        {
+            match self.plan.faults[index].fault {
+                Fault::Crash {
+                    when: CrashPoint::InTruncation(count),
+                    ..
+                } => machine.crash_after_operations(index, count),
+                Fault::FailingTruncation { calls, .. } => machine.disk.set_failing(Some(calls)),
+                _ => unreachable!("no other fault waits for a truncation"),
+            }
+        }
+    }
+
+    /// Triggers the planned crash with this index.
+    pub(super) fn trigger_crash(&mut self, index: usize) {
+        let Fault::Crash { node, how, .. } = self.plan.faults[index].fault else {
+            unreachable!("only crash faults are triggered this way")
+        };
+        self.machines[node].down += 1;
+        self.has_struck[index] = true;
+        self.crash(node, how);
+    }
+
+    /// Crashes all servers. Those on which the operator runs a command start again at once.
+    pub(super) fn disaster_begins(&mut self, servers: usize, remedy: Remedy) {
+        for node in 0..servers {
+            let keeps_disk = remedy == Remedy::Recover { survivor: node };
+            self.crash(node, if keeps_disk { Crash::Power } else { Crash::Wiped });
+
+            if remedy.runs_on(node) {
+                self.machines[node].remedy = Some(remedy);
+                self.boot(node);
+            } else {
+                self.machines[node].down += 1;
+            }
+        }
+    }
+
+    /// Starts the servers that have stayed down since a disaster.
+    pub(super) fn disaster_ends(&mut self, servers: usize, remedy: Remedy) {
+        for node in (0..servers).filter(|node| !remedy.runs_on(*node)) {
+            self.machines[node].down -= 1;
+            self.boot(node);
+        }
+    }
+
+    /// Crashes a process, and possibly its machine. Only its disk survives.
+    pub(super) fn crash(&mut self, node: NodeId, how: Crash) {
+        let now = self.schedule.now();
+        self.trace.mark(now, &(node, how));
+        self.note(node, || format!("crashed ({how:?})"));
+
+        let machine = &mut self.machines[node];
+        let was_running = machine.node.take().is_some();
+        machine.held.clear();
+        machine.mid_turn = None;
+        machine.at_operation = None;
+        machine.aimed = None;
+
+        let are_files_changed = std::mem::take(&mut machine.are_files_changed);
+        match how {
+            // Damage bypasses the record of operations, so a power failure would undo it after a server has found it.
+            Crash::Process if are_files_changed => machine.replace_disk(machine.disk.mem().copy()),
+            Crash::Process => machine.disk.on_process_death(),
+            Crash::Power => machine.replace_disk(machine.disk.mem().crash_by(self.random.bits())),
+            Crash::Wiped => machine.replace_disk(MemDisk::without_history()),
+        }
+
+        let loses_power = how != Crash::Process;
+        if loses_power {
+            machine.clock.reboot(now, self.random.bits() % SECOND);
+        }
+        self.schedule_disk_operations(node);
+
+        if was_running {
+            self.streams.process_ends(&mut self.network, now, node, how);
+        } else if loses_power {
+            self.streams.host_mut(node).is_off = true;
+        }
+        if was_running || how == Crash::Wiped {
+            self.reports.push_back((node, CheckerInput::Crash(how)));
+        }
+    }
+}
