@@ -1,10 +1,11 @@
-//! The simulated disk: the in-memory disk of `storage`, on which every operation takes time and can be interrupted by a crash.
+//! The simulated disk: the in-memory disk of `storage`, on which every operation takes time and can be interrupted by a
+//! crash.
 //!
 //! Any number of operations are in flight, and each has its own latency, so they complete out of order. A change takes
 //! effect at the start or at the end of its operation. A sync takes effect only at its end.
 //!
-//! Invariant: an operation completes even if its future is dropped. A write to a log segment also outlives its process, as
-//! one through io_uring does. Only a power failure cancels it.
+//! Invariant: an operation completes even if its future is dropped. A write to a log segment also outlives its process,
+//! as one through io_uring does. Only a power failure cancels it.
 
 mod calls;
 
@@ -23,13 +24,18 @@ use storage::mem::{Call, MemFile, block_on};
 use storage::scrub::ScrubTarget;
 use support::random::Random;
 
+use crate::choice::RandomDuration;
 use crate::schedule::{Micros, SECOND};
 pub use calls::{Calls, FileKind};
 
-/// The normal latency of an operation that makes data durable, in microseconds: the minimum and the random spread.
-const SYNC_US: (Micros, Micros) = (60, 240);
-/// The normal latency of any other operation: the minimum and the random spread.
-const OTHER_US: (Micros, Micros) = (4, 16);
+/// The normal latency of an operation that makes data durable.
+const SYNC_LATENCY: RandomDuration = RandomDuration { min: 60, spread: 240 };
+/// The normal latency of any other operation.
+const OTHER_LATENCY: RandomDuration = RandomDuration { min: 4, spread: 16 };
+/// The percentage of operations that hit a latency spike, as during a disk's internal maintenance.
+const SPIKE_PERCENT: usize = 1;
+/// The factor by which a spike multiplies the latency.
+const SPIKE_FACTOR: u64 = 50;
 
 /// The maximum latency of any operation. A kernel gives up on a disk that hangs for longer.
 pub const LATENCY_MAX: Micros = 3 * SECOND;
@@ -91,6 +97,7 @@ impl SimDisk {
             begun: Vec::new(),
             waiter: None,
         };
+
         Self {
             mem,
             queue: Rc::new(RefCell::new(queue)),
@@ -119,7 +126,7 @@ impl SimDisk {
         self.failing.set(calls);
     }
 
-    /// Returns whether that call has failed since the last time that this method was called.
+    /// Returns whether the call that [`SimDisk::set_failing`] selected has failed, and clears that flag.
     pub fn take_has_failed(&self) -> bool {
         self.has_failed.take()
     }
@@ -163,14 +170,12 @@ impl SimDisk {
                 queue.in_flight.insert(id, operation);
             } else if operation.segment_write.is_some() {
                 let latency = queue.random.bits() % ORPHAN_MAX;
-                queue.start(
-                    Operation {
-                        complete: Box::new(|| ()),
-                        is_orphan: true,
-                        ..operation
-                    },
-                    latency,
-                );
+                let orphan = Operation {
+                    complete: Box::new(|| ()),
+                    is_orphan: true,
+                    ..operation
+                };
+                queue.start(orphan, latency);
             }
         }
     }
@@ -190,6 +195,7 @@ impl SimDisk {
         if let Some(write) = operation.segment_write {
             write();
         }
+
         (operation.complete)();
         if let Some(waiter) = queue.waiter.take() {
             waiter.wake();
@@ -198,7 +204,7 @@ impl SimDisk {
     }
 
     /// Runs an operation whose `effect` comes at its end.
-    async fn at_end<T: 'static>(&self, latency: (Micros, Micros), effect: impl FnOnce(&MemDisk) -> T + 'static) -> T {
+    async fn at_end<T: 'static>(&self, latency: RandomDuration, effect: impl FnOnce(&MemDisk) -> T + 'static) -> T {
         self.submit(latency, None, effect).await
     }
 
@@ -206,9 +212,9 @@ impl SimDisk {
     async fn at_any_time<T: 'static>(&self, effect: impl FnOnce(&MemDisk) -> T + 'static) -> T {
         if self.is_early() {
             let result = effect(&self.mem);
-            self.at_end(OTHER_US, |_| result).await
+            self.at_end(OTHER_LATENCY, |_| result).await
         } else {
-            self.at_end(OTHER_US, effect).await
+            self.at_end(OTHER_LATENCY, effect).await
         }
     }
 
@@ -230,13 +236,15 @@ impl SimDisk {
         }
     }
 
+    /// Draws whether an operation takes effect at its start.
     fn is_early(&self) -> bool {
         self.queue.borrow_mut().random.chance(50)
     }
 
+    /// Starts an operation, and waits for it. When it completes, `segment_write` runs first and `effect` second.
     async fn submit<T: 'static>(
         &self,
-        latency: (Micros, Micros),
+        latency: RandomDuration,
         segment_write: Option<Box<dyn FnOnce()>>,
         effect: impl FnOnce(&MemDisk) -> T + 'static,
     ) -> T {
@@ -252,18 +260,15 @@ impl SimDisk {
                 completion.borrow_mut().set(result);
             }
         };
-        {
-            let queue = &mut *self.queue.borrow_mut();
-            let latency = queue.draw_latency(latency);
-            queue.start(
-                Operation {
-                    complete: Box::new(complete),
-                    segment_write,
-                    is_orphan: false,
-                },
-                latency,
-            );
-        }
+
+        let operation = Operation {
+            complete: Box::new(complete),
+            segment_write,
+            is_orphan: false,
+        };
+        let latency = self.queue.borrow_mut().draw_latency(latency);
+        self.queue.borrow_mut().start(operation, latency);
+
         poll_fn(|context| {
             let completion = &mut *completion.borrow_mut();
             completion.waker = Some(context.waker().clone());
@@ -274,11 +279,15 @@ impl SimDisk {
 }
 
 impl Queue {
-    fn draw_latency(&mut self, (least, spread): (Micros, Micros)) -> Micros {
-        let time = least + self.random.bits() % spread;
-        // One operation in a hundred hits a latency spike, as during a disk's internal maintenance.
-        let spike = if self.random.chance(1) { 50 } else { 1 };
-        (time * self.base_slowness.max(self.slowness * spike)).min(LATENCY_MAX)
+    fn draw_latency(&mut self, normal: RandomDuration) -> Micros {
+        let latency = normal.draw(&mut self.random);
+        let spike = if self.random.chance(SPIKE_PERCENT) {
+            SPIKE_FACTOR
+        } else {
+            1
+        };
+        let slowness = self.base_slowness.max(self.slowness * spike);
+        (latency * slowness).min(LATENCY_MAX)
     }
 
     fn start(&mut self, operation: Operation, latency: Micros) {
@@ -327,16 +336,16 @@ impl Disk for SimDisk {
     async fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let from = from.to_owned();
         let to = to.to_owned();
-        self.at_any_time(self.exposed(Call::Rename, FileKind::Other, move |mem| {
+        let effect = self.exposed(Call::Rename, FileKind::Other, move |mem| {
             block_on(mem.rename(&from, &to))
-        }))
-        .await
+        });
+        self.at_any_time(effect).await
     }
 
     async fn remove(&self, path: &Path) -> io::Result<()> {
         let path = path.to_owned();
-        self.at_any_time(self.exposed(Call::Remove, FileKind::Other, move |mem| block_on(mem.remove(&path))))
-            .await
+        let effect = self.exposed(Call::Remove, FileKind::Other, move |mem| block_on(mem.remove(&path)));
+        self.at_any_time(effect).await
     }
 
     async fn remove_dir(&self, dir: &Path) -> io::Result<()> {
@@ -346,11 +355,8 @@ impl Disk for SimDisk {
 
     async fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         let dir = dir.to_owned();
-        self.at_end(
-            SYNC_US,
-            self.exposed(Call::SyncDir, FileKind::Other, move |mem| block_on(mem.sync_dir(&dir))),
-        )
-        .await
+        let effect = self.exposed(Call::SyncDir, FileKind::Other, move |mem| block_on(mem.sync_dir(&dir)));
+        self.at_end(SYNC_LATENCY, effect).await
     }
 
     fn free(&self, dir: &Path) -> Option<FreeSpace> {
@@ -380,7 +386,7 @@ impl Disk for SimDisk {
     async fn write_text(&self, path: &Path, text: &str) -> io::Result<()> {
         let path = path.to_owned();
         let text = text.to_owned();
-        self.at_end(SYNC_US, move |mem| block_on(mem.write_text(&path, &text)))
+        self.at_end(SYNC_LATENCY, move |mem| block_on(mem.write_text(&path, &text)))
             .await
     }
 
@@ -407,21 +413,23 @@ impl SimFile {
         });
         let mem = self.disk.mem.clone();
         let write = move || *result.borrow_mut() = effect(&mem);
+
+        // Only a write to a segment can take effect late, and so outlive its process.
         let mut segment_write: Option<Box<dyn FnOnce()>> = None;
         if self.kind == FileKind::Segment && !self.disk.is_early() {
             segment_write = Some(Box::new(write));
         } else {
             write();
         }
+
         let file = Rc::clone(&self.file);
         let sync = self.disk.exposed(Call::Sync, self.kind, move |_| block_on(file.sync()));
         let end = move |mem: &MemDisk| {
             written.replace(Ok(()))?;
             if is_durable { sync(mem) } else { Ok(()) }
         };
-        self.disk
-            .submit(if is_durable { SYNC_US } else { OTHER_US }, segment_write, end)
-            .await
+        let latency = if is_durable { SYNC_LATENCY } else { OTHER_LATENCY };
+        self.disk.submit(latency, segment_write, end).await
     }
 }
 
@@ -442,22 +450,15 @@ impl DiskFile for SimFile {
 
     async fn allocate(&self, len: u64) -> io::Result<()> {
         let file = Rc::clone(&self.file);
-        self.disk
-            .at_any_time(
-                self.disk
-                    .exposed(Call::Allocate, self.kind, move |_| block_on(file.allocate(len))),
-            )
-            .await
+        let allocate = move |_: &MemDisk| block_on(file.allocate(len));
+        let effect = self.disk.exposed(Call::Allocate, self.kind, allocate);
+        self.disk.at_any_time(effect).await
     }
 
     async fn sync(&self) -> io::Result<()> {
         let file = Rc::clone(&self.file);
-        self.disk
-            .at_end(
-                SYNC_US,
-                self.disk.exposed(Call::Sync, self.kind, move |_| block_on(file.sync())),
-            )
-            .await
+        let effect = self.disk.exposed(Call::Sync, self.kind, move |_| block_on(file.sync()));
+        self.disk.at_end(SYNC_LATENCY, effect).await
     }
 
     async fn close(self) -> io::Result<()> {
@@ -477,20 +478,16 @@ mod tests {
     fn with_file(name: &str, seed: u64) -> (SimDisk, SimFile) {
         let disk = SimDisk::new(MemDisk::without_history(), Random::new(seed));
         block_on(disk.mem.create_dir("/log".as_ref())).unwrap();
-        let file = block_on(
-            disk.mem
-                .open(&Path::new("/log").join(name), OpenMode::Fresh, Strategy::default()),
-        )
-        .unwrap();
+        let path = Path::new("/log").join(name);
+        let file = block_on(disk.mem.open(&path, OpenMode::Fresh, Strategy::default())).unwrap();
         block_on(file.allocate(BLOCK as u64)).unwrap();
-        (
-            disk.clone(),
-            SimFile {
-                disk,
-                file: Rc::new(file),
-                kind: FileKind::of(name.as_ref()),
-            },
-        )
+
+        let file = SimFile {
+            disk: disk.clone(),
+            file: Rc::new(file),
+            kind: FileKind::of(name.as_ref()),
+        };
+        (disk, file)
     }
 
     #[test]
@@ -498,9 +495,14 @@ mod tests {
         let (disk, file) = with_file("epochs", 1);
         let mut first = Box::pin(file.sync());
         let mut second = Box::pin(file.sync());
-        assert!(block_on(poll_once(&mut first)).is_none() && block_on(poll_once(&mut second)).is_none());
-        disk.finish(disk.take_begun()[1].0);
-        assert!(block_on(poll_once(&mut first)).is_none() && block_on(poll_once(&mut second)).is_some());
+        assert!(block_on(poll_once(&mut first)).is_none());
+        assert!(block_on(poll_once(&mut second)).is_none());
+
+        let (second_id, _) = disk.take_begun()[1];
+        disk.finish(second_id);
+
+        assert!(block_on(poll_once(&mut first)).is_none());
+        assert!(block_on(poll_once(&mut second)).is_some());
     }
 
     #[test]
@@ -509,6 +511,7 @@ mod tests {
             let (disk, file) = with_file("segment.1", seed);
             let is_written = || disk.mem.bytes("/log/segment.1".as_ref()).unwrap()[0] == 1;
             block_on(poll_once(file.write(vec![1; BLOCK], BLOCK, 0)));
+
             disk.on_process_death();
             let is_pending = !is_written();
             assert_eq!(block_on(poll_once(disk.wait_for_orphans())).is_none(), is_pending);

@@ -1,8 +1,10 @@
 //! Reads a server's files as `storage/DESIGN.md` describes them, to tell what a power failure would leave.
 //!
-//! It shares no code with the server. It reads only the end of the log, and each snapshot once. [`integrity`] looks for damage.
+//! It shares no code with the server. It reads only the end of the log, and each snapshot once. [`integrity`] looks for
+//! damage.
 
 pub mod integrity;
+mod layout;
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -12,13 +14,10 @@ use storage::MemDisk;
 use storage::disk::BLOCK;
 
 use crate::model::Zxid;
+use layout::{batch, epochs, mirror, record, segment, slot, snapshot};
 
-/// The offset of a register's value in its slot, and the length of a slot.
+/// The offset of a register's value in its slot.
 pub const SLOT_VALUE_AT: usize = 32;
-const SLOT_LEN: usize = 512;
-const BATCH_HEADER_LEN: usize = 64;
-const RECORD_HEADER_LEN: usize = 16;
-const SNAPSHOT_FOOTER_LEN: usize = 16;
 
 /// The contents of the register `epochs`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -61,10 +60,26 @@ pub struct OnDisk {
 pub struct FileReader {
     base: String,
     register: PathBuf,
-    /// How far a segment has been read: its salt and index, the offset, and the last zxid before that.
-    cursor: Option<((u64, u64), usize, Zxid)>,
+    cursor: Option<Cursor>,
     /// The paths of the snapshots that were found intact.
     verified: BTreeSet<String>,
+}
+
+/// How far a segment has been read.
+#[derive(Clone, Copy)]
+struct Cursor {
+    segment: SegmentId,
+    offset: usize,
+    /// The last zxid before that offset.
+    last: Zxid,
+}
+
+/// The ends of a generation's durable history.
+struct DurableHistory {
+    /// The newest snapshot.
+    snapshot: Zxid,
+    /// The last transaction. The log adds to the snapshot only if it begins early enough.
+    last: Zxid,
 }
 
 impl FileReader {
@@ -92,30 +107,30 @@ impl FileReader {
         let mut broken_snapshot = None;
         disk.visit_durable(|path, bytes| match self.name_of(path) {
             "epochs" => {
-                let mut slots: Vec<_> = read_slots(bytes).collect();
-                slots.sort_by_key(|(number, _)| *number);
-                epochs = slots.last().map_or(Epochs::default(), |(_, epochs)| *epochs);
-                fallback = slots
-                    .iter()
-                    .rev()
-                    .nth(1)
-                    .map_or(Epochs::default(), |(_, epochs)| *epochs);
+                let mut slots: Vec<Slot> = read_slots(bytes).collect();
+                slots.sort_by_key(|slot| slot.number);
+                epochs = slots.pop().unwrap_or_default().epochs;
+                fallback = slots.pop().unwrap_or_default().epochs;
             }
             "committed-members" => members_version = read_members_version(bytes).unwrap_or(0),
-            name => broken_snapshot = broken_snapshot.or(self.verify_once(name, bytes)),
+            name => {
+                let broken = self.verify_once(name, bytes);
+                broken_snapshot = broken_snapshot.or(broken);
+            }
         });
-        let (snapshot, last) = self.last_durable(disk, epochs.generation);
+
+        let DurableHistory { snapshot, last } = self.durable_history(disk, epochs.generation);
         let durable = Stored { epochs, last };
-        let written = disk
-            .bytes(&self.register)
-            .and_then(|bytes| read_epochs(&bytes))
-            .unwrap_or(epochs);
+
+        let register = disk.bytes(&self.register);
+        let written = register.and_then(|bytes| read_epochs(&bytes)).unwrap_or(epochs);
         let is_same_state = written.generation == epochs.generation;
         let last = if is_same_state {
             durable.last
         } else {
-            self.last_durable(disk, written.generation).1
+            self.durable_history(disk, written.generation).last
         };
+
         let registered = Stored { epochs: written, last };
         OnDisk {
             durable,
@@ -157,8 +172,7 @@ impl FileReader {
         is_of_generation.then_some(name)
     }
 
-    /// Returns the zxid of a generation's newest durable snapshot, and the last one that its log adds if that begins early enough.
-    fn last_durable(&mut self, disk: &MemDisk, generation: u64) -> (Zxid, Zxid) {
+    fn durable_history(&mut self, disk: &MemDisk, generation: u64) -> DurableHistory {
         let mut snapshot = 0;
         let mut log_begins = Zxid::MAX;
         let mut newest = None;
@@ -168,39 +182,59 @@ impl FileReader {
             };
             if let Some(zxid) = complete_snapshot(name, bytes) {
                 snapshot = snapshot.max(zxid);
-            } else if let Some(segment) = Segment::open(bytes).filter(|_| name.starts_with("segment.")) {
+            } else if name.starts_with("segment.")
+                && let Some(segment) = Segment::open(bytes)
+            {
                 log_begins = log_begins.min(segment.previous_zxid());
                 newest = Some(segment.id());
             }
         });
+
         let mut last = snapshot;
-        if let Some(newest) = newest.filter(|_| log_begins <= snapshot) {
+        if log_begins <= snapshot
+            && let Some(newest) = newest
+        {
             disk.visit_durable(|_, bytes| {
                 if let Some(segment) = Segment::open(bytes).filter(|segment| segment.id() == newest) {
                     last = last.max(self.last_in(segment));
                 }
             });
         }
-        (snapshot, last)
+        DurableHistory { snapshot, last }
     }
 
+    /// Returns the last zxid in the intact batches of `segment`. It continues where the previous call stopped.
     fn last_in(&mut self, segment: Segment<'_>) -> Zxid {
-        let start = (segment.id(), BLOCK, segment.previous_zxid());
-        let (id, mut offset, mut last) = self.cursor.filter(|cursor| cursor.0 == segment.id()).unwrap_or(start);
-        while let Some(batch) = segment.batch_at(offset)
-            && let Some(zxid) = last_record(&segment.0[batch.clone()], last)
+        let mut cursor = match self.cursor {
+            Some(cursor) if cursor.segment == segment.id() => cursor,
+            _ => Cursor {
+                segment: segment.id(),
+                offset: BLOCK,
+                last: segment.previous_zxid(),
+            },
+        };
+
+        while let Some(batch) = segment.batch_at(cursor.offset)
+            && let Some(zxid) = last_record(&segment.0[batch.clone()], cursor.last)
         {
-            offset = batch.end;
-            last = zxid;
+            cursor.offset = batch.end;
+            cursor.last = zxid;
         }
-        self.cursor = Some((id, offset, last));
-        last
+        self.cursor = Some(cursor);
+        cursor.last
     }
 }
 
 /// A log segment that is in use.
 #[derive(Clone, Copy)]
 pub struct Segment<'a>(&'a [u8]);
+
+/// Identifies a segment among those of all logs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct SegmentId {
+    salt: u64,
+    index: u64,
+}
 
 impl<'a> Segment<'a> {
     /// Returns `None` unless `bytes` start with a segment's header.
@@ -213,57 +247,80 @@ impl<'a> Segment<'a> {
         std::iter::successors(self.batch_at(BLOCK), move |batch| self.batch_at(batch.end))
     }
 
-    /// Returns its salt and its index.
-    fn id(self) -> (u64, u64) {
-        (u64_at(self.0, 32), u64_at(self.0, 16))
+    fn id(self) -> SegmentId {
+        SegmentId {
+            salt: u64_at(self.0, segment::SALT),
+            index: u64_at(self.0, segment::INDEX),
+        }
     }
 
     fn planned_len(self) -> u64 {
-        u64_at(self.0, 24)
+        u64_at(self.0, segment::FILE_LEN)
     }
 
     fn previous_zxid(self) -> Zxid {
-        u64_at(self.0, 40)
+        u64_at(self.0, segment::PREVIOUS_ZXID)
     }
 
+    /// Returns the position of the batch at `offset`, if one of this segment starts there.
     fn batch_at(self, offset: usize) -> Option<Range<usize>> {
-        let header = self.0.get(offset..offset + BATCH_HEADER_LEN)?;
-        let is_own = header.starts_with(b"RKB1") && (u64_at(header, 8), u64_at(header, 16)) == self.id();
-        let end = offset + BATCH_HEADER_LEN + u32_at(header, 48) as usize;
-        (is_own && end <= self.0.len()).then_some(offset..end)
+        let header = self.0.get(offset..offset + batch::HEADER_LEN)?;
+        let owner = SegmentId {
+            salt: u64_at(header, batch::SALT),
+            index: u64_at(header, batch::SEGMENT_INDEX),
+        };
+        if !header.starts_with(b"RKB1") || owner != self.id() {
+            return None;
+        }
+
+        let end = offset + batch::HEADER_LEN + u32_at(header, batch::RECORDS_LEN) as usize;
+        (end <= self.0.len()).then_some(offset..end)
     }
+}
+
+/// A valid slot of the register `epochs`.
+#[derive(Default)]
+struct Slot {
+    /// The slot with the higher number is the newer one.
+    number: u64,
+    epochs: Epochs,
 }
 
 /// Returns the value of the newest valid slot in a register's bytes.
 pub fn read_epochs(register: &[u8]) -> Option<Epochs> {
-    read_slots(register)
-        .max_by_key(|(number, _)| *number)
-        .map(|(_, epochs)| epochs)
+    let newest = read_slots(register).max_by_key(|slot| slot.number)?;
+    Some(newest.epochs)
 }
 
-/// Returns the number and the value of each valid slot.
-fn read_slots(register: &[u8]) -> impl Iterator<Item = (u64, Epochs)> {
-    let slots = register.chunks(BLOCK).filter_map(|block| block.get(..SLOT_LEN));
-    let is_valid = |slot: &&[u8]| {
-        let mut checksum = crc32fast::Hasher::new();
-        checksum.update(&slot[8..12]);
-        checksum.update(&slot[16..]);
-        slot.starts_with(b"ringslot") && checksum.finalize() == u32_at(slot, 12)
+fn read_slots(register: &[u8]) -> impl Iterator<Item = Slot> {
+    register.chunks(BLOCK).filter_map(read_slot)
+}
+
+/// Returns the slot at the start of `block`, if it is valid.
+fn read_slot(block: &[u8]) -> Option<Slot> {
+    let bytes = block.get(..slot::LEN)?;
+    let mut checksum = crc32fast::Hasher::new();
+    checksum.update(&bytes[slot::VERSION..slot::CRC]);
+    checksum.update(&bytes[slot::NUMBER..]);
+    if !bytes.starts_with(b"ringslot") || checksum.finalize() != u32_at(bytes, slot::CRC) {
+        return None;
+    }
+
+    let value = &bytes[SLOT_VALUE_AT..];
+    let epochs = Epochs {
+        accepted: u32_at(value, epochs::ACCEPTED),
+        current: u32_at(value, epochs::CURRENT),
+        generation: u64_at(value, epochs::GENERATION),
     };
-    slots.filter(is_valid).map(|slot| {
-        let value = &slot[SLOT_VALUE_AT..];
-        let epochs = Epochs {
-            accepted: u32_at(value, 1),
-            current: u32_at(value, 5),
-            generation: u64_at(value, 9),
-        };
-        (u64_at(slot, 16), epochs)
-    })
+    let number = u64_at(bytes, slot::NUMBER);
+    Some(Slot { number, epochs })
 }
 
 fn read_members_version(file: &[u8]) -> Option<Zxid> {
-    let text = file.get(24..24 + u64_at(file.get(..24)?, 16) as usize)?;
-    let (_, version) = str::from_utf8(text).ok()?.rsplit_once("version=")?;
+    let (header, value) = file.split_at_checked(mirror::HEADER_LEN)?;
+    let len = u64_at(header, mirror::VALUE_LEN) as usize;
+    let text = str::from_utf8(value.get(..len)?).ok()?;
+    let (_, version) = text.rsplit_once("version=")?;
     Zxid::from_str_radix(version.trim(), 16).ok()
 }
 
@@ -271,29 +328,31 @@ fn zxid_in_name(snapshot: &str) -> Option<Zxid> {
     Zxid::from_str_radix(snapshot.strip_prefix("snapshot.")?, 16).ok()
 }
 
+/// Returns the zxid of a file, if it has the name of a snapshot and ends with its footer.
 fn complete_snapshot(name: &str, bytes: &[u8]) -> Option<Zxid> {
     let zxid = zxid_in_name(name)?;
-    bytes
-        .last_chunk::<SNAPSHOT_FOOTER_LEN>()?
-        .starts_with(b"ringfoot")
-        .then_some(zxid)
+    let footer = bytes.last_chunk::<{ snapshot::FOOTER_LEN }>()?;
+    footer.starts_with(b"ringfoot").then_some(zxid)
 }
 
 /// Returns the last zxid of a batch, or `before` if it is empty. Returns `None` if it is torn.
 fn last_record(batch: &[u8], before: Zxid) -> Option<Zxid> {
-    let mut records = &batch[BATCH_HEADER_LEN..];
-    let mut chain = u32_at(batch, 40);
+    let mut records = &batch[batch::HEADER_LEN..];
+    let mut chain = u32_at(batch, batch::PREVIOUS_CRC);
     let mut last = before;
-    for _ in 0..u32_at(batch, 52) {
-        let len = u32_at(records.get(..RECORD_HEADER_LEN)?, 0) as usize;
+    for _ in 0..u32_at(batch, batch::RECORD_COUNT) {
+        let header = records.get(..record::HEADER_LEN)?;
+        let len = u32_at(header, record::PAYLOAD_LEN) as usize;
+        last = u64_at(header, record::ZXID);
+
         let mut checksum = crc32fast::Hasher::new_with_initial(chain);
-        checksum.update(&records[..4]);
-        checksum.update(records.get(8..RECORD_HEADER_LEN + len)?);
+        checksum.update(&header[..record::CRC]);
+        checksum.update(records.get(record::ZXID..record::HEADER_LEN + len)?);
         chain = checksum.finalize();
-        last = u64_at(records, 8);
-        records = records.get(RECORD_HEADER_LEN + len.next_multiple_of(8)..)?;
+
+        records = records.get(record::HEADER_LEN + len.next_multiple_of(record::ALIGNMENT)..)?;
     }
-    (chain == u32_at(batch, 44)).then_some(last)
+    (chain == u32_at(batch, batch::LAST_CRC)).then_some(last)
 }
 
 fn u32_at(bytes: &[u8], at: usize) -> u32 {

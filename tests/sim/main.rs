@@ -1,6 +1,7 @@
 //! The simulator's command line. README.md describes the protocols, the profiles and the injected bugs.
 //!
-//! A run is identified by its protocol, profile, seed and source commit: the same four always give the same fingerprint.
+//! A run is identified by its protocol, profile, seed and source commit: the same four always give the same
+//! fingerprint.
 
 use std::cmp::Reverse;
 use std::fmt::Debug;
@@ -26,6 +27,9 @@ use sim::paxos::trial::PaxosTrial;
 use sim::run::{Failure, Range, Summary, Trial, play, run_seeds, shrink};
 use sim::trace::{Detail, TAIL_LINES};
 
+/// The exit status after invalid options.
+const USAGE_ERROR: u8 = 2;
+
 const DETAILS: [(&str, Detail); 3] = [
     ("none", Detail::Nothing),
     ("notes", Detail::Notes),
@@ -50,7 +54,7 @@ struct Options {
     #[arg(long, default_value = "zab")]
     protocol: Protocol,
     /// The faults to inject. --protocol overload always uses calm, and --bug TrustsStaleList uses members
-    #[arg(long, default_value = "chaos", value_parser = |name: &str| choose(name, Profile::ALL.map(|it| (it.name(), it))))]
+    #[arg(long, default_value = "chaos", value_parser = parse_profile)]
     profile: Profile,
     /// The first or only seed
     #[arg(long, default_value_t = 1)]
@@ -61,7 +65,8 @@ struct Options {
     /// Continue after a failure, and print one line for each
     #[arg(long, requires = "seeds")]
     keep_going: bool,
-    /// Run --seeds new seeds for each combination of a profile and a protocol but Paxos, and fail if a probe is not reached
+    /// Run --seeds new seeds for each combination of a profile and a protocol but Paxos, and fail if a probe is not
+    /// reached
     #[arg(long, requires = "seeds", conflicts_with_all = ["protocol", "profile", "recipe", "bug"])]
     sweep: bool,
     /// Print how often each probe was reached
@@ -123,24 +128,28 @@ impl Protocol {
 fn main() -> ExitCode {
     let options = Options::parse();
     let prints_probes = options.probes || options.sweep;
-    let result = options.check().and_then(|()| {
-        if options.sweep {
-            options.run_all()
-        } else {
-            options.run()
-        }
-    });
+    let result = options.execute();
+
     if prints_probes {
         print_probes();
     }
     if output::stdout::is_output_lost() {
         return ExitCode::FAILURE;
     }
-    result.unwrap_or_else(|problem| {
-        errln!("error: {problem}");
+
+    result.unwrap_or_else(|error| {
+        errln!("error: {error}");
         output::logging::flush();
-        ExitCode::from(2)
+        ExitCode::from(USAGE_ERROR)
     })
+}
+
+fn exit_code(has_passed: bool) -> ExitCode {
+    if has_passed {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    }
 }
 
 fn print_probes() {
@@ -152,18 +161,28 @@ fn print_probes() {
 }
 
 impl Options {
+    /// Runs what the options select. An error describes invalid options.
+    fn execute(self) -> Result<ExitCode, String> {
+        self.check()?;
+        if self.sweep { self.run_all() } else { self.run() }
+    }
+
     /// Rejects options that would have no effect.
     fn check(&self) -> Result<(), String> {
-        let problem = match self.protocol {
-            _ if self.seed.checked_add(self.seeds.unwrap_or(1)).is_none() => "the last seed must fit in 64 bits",
-            _ if self.recipe.is_some() && self.protocol != Protocol::Recipes => "--recipe requires --protocol recipes",
-            Protocol::Disaster | Protocol::Overload if self.bug.is_some() => "this --protocol has no --bug",
-            Protocol::Disaster if !self.protocol.has(self.profile) => {
-                "--protocol disaster does not have this profile; try chaos"
-            }
-            _ => return Ok(()),
-        };
-        Err(problem.to_owned())
+        if self.seed.checked_add(self.seeds.unwrap_or(1)).is_none() {
+            return Err("the last seed must fit in 64 bits".to_owned());
+        }
+        if self.recipe.is_some() && self.protocol != Protocol::Recipes {
+            return Err("--recipe requires --protocol recipes".to_owned());
+        }
+
+        if self.bug.is_some() && matches!(self.protocol, Protocol::Disaster | Protocol::Overload) {
+            return Err("this --protocol has no --bug".to_owned());
+        }
+        if self.protocol == Protocol::Disaster && !self.protocol.has(self.profile) {
+            return Err("--protocol disaster does not have this profile; try chaos".to_owned());
+        }
+        Ok(())
     }
 
     /// Runs every combination of protocol and profile with the next seeds.
@@ -171,10 +190,11 @@ impl Options {
         let mut has_passed = true;
         let mut seed = self.seed;
         for profile in Profile::ALL {
-            for &protocol in Protocol::value_variants()
-                .iter()
-                .filter(|it| **it != Protocol::Paxos && it.has(profile))
-            {
+            for &protocol in Protocol::value_variants() {
+                if protocol == Protocol::Paxos || !protocol.has(profile) {
+                    continue;
+                }
+
                 let seeds = self.seeds.map(|seeds| seeds.div_ceil(protocol.cost(profile)));
                 let options = Options {
                     protocol,
@@ -189,51 +209,60 @@ impl Options {
                 seed += seeds.unwrap_or(1);
             }
         }
+
         outln!("the seeds from {} to {} have run", self.seed, seed - 1);
         for probe in Probe::ALL.iter().filter(|probe| probe.count() == 0) {
             outln!("FAILED, no seed has reached the probe {probe:?}");
             has_passed = false;
         }
-        Ok(if has_passed {
-            ExitCode::SUCCESS
-        } else {
-            ExitCode::FAILURE
-        })
+        Ok(exit_code(has_passed))
     }
 
-    fn run(self) -> Result<ExitCode, String> {
+    /// Runs the selected protocol with the selected profile.
+    fn run(mut self) -> Result<ExitCode, String> {
         let Options { profile, recipe, .. } = self;
-        Ok(match self.protocol {
-            Protocol::Zab => {
-                match self.bug([ServerBug::ForgedConfirmation, ServerBug::TrustsStaleList].map(with_name))? {
-                    None => self.play(&EnsembleTrial { profile }),
-                    Some(bug) => {
-                        let profile = if bug == ServerBug::TrustsStaleList {
-                            Profile::Members
-                        } else {
-                            profile
-                        };
-                        Options { profile, ..self }.play(&ServerBugTrial { profile, bug })
-                    }
-                }
-            }
+        let exit_code = match self.protocol {
+            Protocol::Zab => self.run_zab()?,
             Protocol::Disaster => self.play(&DisasterTrial { profile }),
-            Protocol::Recipes => self.play(&RecipeTrial {
-                recipe,
-                profile,
-                mistake: self.bug(CLIENT_BUGS)?,
-            }),
-            Protocol::Proxy => self.play(&ProxyTrial::new(profile, self.bug(ProxyBug::ALL.map(with_name))?)),
-            Protocol::Keeper => self.play(&KeeperTrial::new(profile, self.bug(ProxyBug::KEEPER.map(with_name))?)),
-            Protocol::Overload => Options {
-                profile: Profile::Calm,
-                ..self
+            Protocol::Recipes => {
+                let mistake = self.bug(CLIENT_BUGS)?;
+                self.play(&RecipeTrial {
+                    recipe,
+                    profile,
+                    mistake,
+                })
             }
-            .play(&OverloadTrial),
-            Protocol::Paxos => self.play(&PaxosTrial {
-                profile,
-                bug: self.bug(Bug::ALL.map(with_name))?.unwrap_or_default(),
-            }),
+            Protocol::Proxy => {
+                let bug = self.bug(ProxyBug::ALL.map(with_name))?;
+                self.play(&ProxyTrial::new(profile, bug))
+            }
+            Protocol::Keeper => {
+                let bug = self.bug(ProxyBug::KEEPER.map(with_name))?;
+                self.play(&KeeperTrial::new(profile, bug))
+            }
+            Protocol::Overload => {
+                self.profile = Profile::Calm;
+                self.play(&OverloadTrial)
+            }
+            Protocol::Paxos => {
+                let bug = self.bug(Bug::ALL.map(with_name))?.unwrap_or_default();
+                self.play(&PaxosTrial { profile, bug })
+            }
+        };
+        Ok(exit_code)
+    }
+
+    fn run_zab(mut self) -> Result<ExitCode, String> {
+        let bugs = [ServerBug::ForgedConfirmation, ServerBug::TrustsStaleList];
+        let bug = self.bug(bugs.map(with_name))?;
+        if bug == Some(ServerBug::TrustsStaleList) {
+            self.profile = Profile::Members;
+        }
+
+        let profile = self.profile;
+        Ok(match bug {
+            None => self.play(&EnsembleTrial { profile }),
+            Some(bug) => self.play(&ServerBugTrial { profile, bug }),
         })
     }
 
@@ -246,8 +275,10 @@ impl Options {
     }
 
     fn play(&self, trial: &impl Trial) -> ExitCode {
-        self.seeds
-            .map_or_else(|| self.play_one(trial), |seeds| self.play_range(trial, seeds))
+        match self.seeds {
+            None => self.play_one(trial),
+            Some(seeds) => self.play_range(trial, seeds),
+        }
     }
 
     /// Runs one seed and prints its trace.
@@ -257,18 +288,15 @@ impl Options {
         outln!("faults of seed {seed}, {}:\n{plan}", self.profile.name());
         let outcome = play(trial, seed, plan, self.detail);
         outln!("{}", outcome.trace);
-        let verdict = outcome
-            .result
-            .as_ref()
-            .map_or_else(|what| format!("FAILED, {what}"), |()| "passed".to_owned());
+
+        let verdict = match &outcome.result {
+            Ok(()) => "passed".to_owned(),
+            Err(violation) => format!("FAILED, {violation}"),
+        };
         let events = outcome.trace.events();
         let fingerprint = outcome.trace.fingerprint();
         outln!("seed {seed}: {verdict}; {events} events, fingerprint {fingerprint:016x}");
-        if outcome.result.is_ok() {
-            ExitCode::SUCCESS
-        } else {
-            ExitCode::FAILURE
-        }
+        exit_code(outcome.result.is_ok())
     }
 
     /// Runs a range of seeds and reports the failures.
@@ -280,6 +308,7 @@ impl Options {
             jobs: self.jobs,
             keeps_going: self.keep_going,
         };
+
         let Summary {
             played,
             events,
@@ -292,6 +321,7 @@ impl Options {
         outln!(
             "{options}: {played} seeds, {events} events in {seconds:.1} s, {rate:.0} seeds/s, fingerprint {fingerprint:016x}"
         );
+
         for (seed, message) in &failures {
             if self.keep_going {
                 outln!("FAILED, {options} --seed {seed}: {message}");
@@ -299,13 +329,10 @@ impl Options {
                 self.report(&shrink(trial, *seed));
             }
         }
-        if failures.is_empty() {
-            ExitCode::SUCCESS
-        } else {
-            ExitCode::FAILURE
-        }
+        exit_code(failures.is_empty())
     }
 
+    /// Prints a failure with the end of its trace, its shrunk plan, and the command that replays it.
     fn report(&self, failure: &Failure) {
         let Failure {
             seed,
@@ -319,6 +346,7 @@ impl Options {
                 outln!("{line}");
             }
         }
+
         outln!("\nFAILED: {message}");
         outln!(
             "reproduced with {} faults ({dropped} others were not needed):\n{plan}",
@@ -333,8 +361,12 @@ impl Options {
     /// Returns the arguments that select the runs, apart from their seeds.
     fn to_arguments(&self) -> String {
         let mut arguments = format!("--protocol {:?} --profile {}", self.protocol, self.profile.name()).to_lowercase();
-        arguments.extend(self.bug.as_ref().map(|bug| format!(" --bug {bug}")));
-        arguments.extend(self.recipe.map(|recipe| format!(" --recipe {recipe:?}")));
+        if let Some(bug) = &self.bug {
+            arguments += &format!(" --bug {bug}");
+        }
+        if let Some(recipe) = self.recipe {
+            arguments += &format!(" --recipe {recipe:?}");
+        }
         arguments
     }
 }
@@ -342,10 +374,14 @@ impl Options {
 /// Returns the value called `name`, or an error that lists the names.
 fn choose<T: Copy, const N: usize>(name: &str, choices: [(impl AsRef<str>, T); N]) -> Result<T, String> {
     let names = choices.each_ref().map(|(name, _)| name.as_ref());
-    let index = names.iter().position(|known| *known == name);
-    index
-        .map(|index| choices[index].1)
-        .ok_or_else(|| format!("expected one of {}", names.join(", ")))
+    match names.iter().position(|known| *known == name) {
+        Some(index) => Ok(choices[index].1),
+        None => Err(format!("expected one of {}", names.join(", "))),
+    }
+}
+
+fn parse_profile(name: &str) -> Result<Profile, String> {
+    choose(name, Profile::ALL.map(|profile| (profile.name(), profile)))
 }
 
 /// Pairs a variant with its name in the source code.

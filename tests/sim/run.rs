@@ -6,6 +6,7 @@
 //! Invariant: the result does not depend on the number of parallel jobs. A panic in a node is treated like any other
 //! failure.
 
+use std::any::Any;
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
@@ -94,8 +95,11 @@ pub fn run_seeds(trial: &impl Trial, range: &Range) -> Summary {
         let summary = &mut *summary.lock().expect("adding cannot panic");
         summary.events += trace.events();
         summary.fingerprint = summary.fingerprint.wrapping_add(trace.fingerprint());
-        summary.failures.extend(result.err().map(|message| (seed, message)));
+        if let Err(message) = result {
+            summary.failures.insert(seed, message);
+        }
     };
+
     thread::scope(|scope| {
         for _ in 0..range.jobs.max(1) {
             scope.spawn(work);
@@ -120,31 +124,43 @@ pub fn assert_passes(trial: &impl Trial, seeds: impl IntoIterator<Item = u64>) {
 
 /// Runs `seeds` on this thread until one fails, and returns it with the violation.
 pub fn first_failure(trial: &impl Trial, seeds: impl IntoIterator<Item = u64>) -> Option<(u64, String)> {
-    seeds
-        .into_iter()
-        .find_map(|seed| Some((seed, play(trial, seed, trial.plan(seed), Detail::Nothing).result.err()?)))
+    for seed in seeds {
+        let outcome = play(trial, seed, trial.plan(seed), Detail::Nothing);
+        if let Err(message) = outcome.result {
+            return Some((seed, message));
+        }
+    }
+    None
 }
 
 /// Runs one seed, and converts a panic into an error.
 pub fn play(trial: &impl Trial, seed: u64, plan: FaultPlan, detail: Detail) -> Outcome {
-    catch_unwind(AssertUnwindSafe(|| trial.play(seed, plan, detail))).unwrap_or_else(|panic| {
-        let text = panic.downcast_ref::<String>().map(String::as_str);
-        let text = text
-            .or_else(|| panic.downcast_ref::<&str>().copied())
-            .unwrap_or("no message");
-        Outcome {
-            result: Err(format!("panicked: {text}")),
+    match catch_unwind(AssertUnwindSafe(|| trial.play(seed, plan, detail))) {
+        Ok(outcome) => outcome,
+        Err(panic) => Outcome {
+            result: Err(format!("panicked: {}", panic_message(&*panic))),
             trace: Trace::of_panicked_run(),
-        }
-    })
+        },
+    }
+}
+
+fn panic_message(panic: &(dyn Any + Send)) -> &str {
+    match panic.downcast_ref::<String>() {
+        Some(message) => message,
+        None => panic.downcast_ref::<&str>().copied().unwrap_or("no message"),
+    }
 }
 
 /// Removes as many faults as possible while a failed seed still fails the same check.
 pub fn shrink(trial: &impl Trial, seed: u64) -> Failure {
     let mut plan = trial.plan(seed);
     let planned = plan.faults.len();
-    let failed_check = |plan| Some(check_of(&play(trial, seed, plan, Detail::Nothing).result.err()?).to_owned());
+    let failed_check = |plan| {
+        let message = play(trial, seed, plan, Detail::Nothing).result.err()?;
+        Some(check_of(&message).to_owned())
+    };
     let check = failed_check(plan.clone());
+
     let mut plays = 0;
     let mut index = plan.faults.len();
     while index > 0 && plays < SHRINK_PLAYS_MAX {
@@ -157,6 +173,7 @@ pub fn shrink(trial: &impl Trial, seed: u64) -> Failure {
             index = plan.faults.len();
         }
     }
+
     let Outcome { result, trace } = play(trial, seed, plan.clone(), Detail::Messages);
     let message = result.expect_err("a run is deterministic, so it fails again");
     Failure {
@@ -169,7 +186,7 @@ pub fn shrink(trial: &impl Trial, seed: u64) -> Failure {
 }
 
 /// Returns the name of the check with which a message starts.
-fn check_of(message: &str) -> &str {
+pub(crate) fn check_of(message: &str) -> &str {
     let message = message.strip_prefix("panicked: ").unwrap_or(message);
     message.split(':').next().unwrap_or_default()
 }

@@ -31,9 +31,18 @@ pub struct Schedule<E> {
 
 #[derive(Debug)]
 struct Entry<E> {
-    /// The sort key: time, random tie-breaker, insertion order.
-    key: (Micros, u16, u64),
+    key: Key,
     event: E,
+}
+
+/// The position of an event in the queue. The fields are compared in this order.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Key {
+    at: Micros,
+    /// A random number that orders simultaneous events.
+    tie_breaker: u16,
+    /// The order of insertion.
+    serial: u64,
 }
 
 impl<E> PartialEq for Entry<E> {
@@ -75,29 +84,25 @@ impl<E> Schedule<E> {
     /// Schedules `event` to happen after `delay`.
     pub fn after(&mut self, delay: Micros, event: E) {
         self.serial += 1;
-        let draw = (self.random.bits() >> 48) as u16;
-        let at = self.now.saturating_add(delay);
-        self.queue.push(Reverse(Entry {
-            key: (at, draw, self.serial),
-            event,
-        }));
+        let key = Key {
+            at: self.now.saturating_add(delay),
+            tie_breaker: (self.random.bits() >> 48) as u16,
+            serial: self.serial,
+        };
+        self.queue.push(Reverse(Entry { key, event }));
     }
 
     /// Returns the next event that is due by `until`, and advances the clock to it. If there is none, advances the
     /// clock to `until`.
     pub fn pop(&mut self, until: Micros) -> Option<E> {
-        if self.queue.peek().is_none_or(|Reverse(entry)| entry.key.0 > until) {
+        if self.queue.peek().is_none_or(|Reverse(entry)| entry.key.at > until) {
             self.now = self.now.max(until);
             return None;
         }
         let Reverse(entry) = self.queue.pop().expect("the queue is not empty");
-        assert!(
-            entry.key.0 >= self.now,
-            "time went backwards from {} to {}",
-            self.now,
-            entry.key.0
-        );
-        self.now = entry.key.0;
+        let at = entry.key.at;
+        assert!(at >= self.now, "time went backwards from {} to {at}", self.now);
+        self.now = at;
         Some(entry.event)
     }
 }

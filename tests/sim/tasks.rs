@@ -20,6 +20,17 @@ struct Task<T> {
     waker: Waker,
 }
 
+impl<T> Task<T> {
+    fn poll_if_woken(&mut self) -> Poll<T> {
+        let was_woken = self.woken.0.swap(false, Ordering::Relaxed);
+        if !was_woken {
+            return Poll::Pending;
+        }
+        self.future.as_mut().poll(&mut Context::from_waker(&self.waker))
+    }
+}
+
+/// Records that a task was woken.
 struct Flag(AtomicBool);
 
 impl Wake for Flag {
@@ -49,24 +60,24 @@ impl<T> Tasks<T> {
     /// Polls until no future can make progress, and returns the outputs of those that completed.
     pub fn run(&mut self) -> Vec<T> {
         let mut results = Vec::new();
-        let mut has_polled = true;
-        while has_polled {
-            has_polled = false;
-            let mut index = 0;
-            while index < self.tasks.len() {
-                let task = &mut self.tasks[index];
-                if task.woken.0.swap(false, Ordering::Relaxed) {
-                    has_polled = true;
-                    if let Poll::Ready(result) = task.future.as_mut().poll(&mut Context::from_waker(&task.waker)) {
-                        results.push(result);
-                        self.tasks.remove(index);
-                        continue;
-                    }
-                }
-                index += 1;
-            }
+        while self.is_woken() {
+            self.poll_woken(&mut results);
         }
         results
+    }
+
+    /// Polls each woken future once, and moves the outputs of those that complete to `results`.
+    fn poll_woken(&mut self, results: &mut Vec<T>) {
+        let mut index = 0;
+        while index < self.tasks.len() {
+            match self.tasks[index].poll_if_woken() {
+                Poll::Ready(result) => {
+                    results.push(result);
+                    self.tasks.remove(index);
+                }
+                Poll::Pending => index += 1,
+            }
+        }
     }
 
     /// Returns whether any future has been woken.

@@ -3,7 +3,7 @@
 //! Invariant: the monotonic clock never goes backwards or jumps. It counts from boot, so its values are meaningless on
 //! another node or after a reboot.
 
-use crate::schedule::Micros;
+use crate::schedule::{MILLI, Micros};
 
 /// The wall clock at the start of every run, in milliseconds since 1970. A date in 2023 gives values of realistic size.
 const WALL_START_MS: i64 = 1_700_000_000_000;
@@ -15,9 +15,10 @@ const MILLION: i128 = 1_000_000;
 pub struct Clock {
     /// How much faster than true time the clocks run, in parts per million. Negative if they are slower.
     drift_ppm: i64,
-    /// A true time (`.0`) and the monotonic clock's value at that time (`.1`). It is set at boot and when the drift
-    /// changes.
-    base: (Micros, Micros),
+    /// The true time of the last boot or change of drift.
+    base_time: Micros,
+    /// The value of the monotonic clock at `base_time`.
+    base_uptime: Micros,
     /// The sum of all wall clock jumps.
     wall_offset_ms: i64,
 }
@@ -27,26 +28,27 @@ impl Clock {
     pub fn new(now: Micros, uptime: Micros, drift_ppm: i64) -> Self {
         Self {
             drift_ppm,
-            base: (now, uptime),
+            base_time: now,
+            base_uptime: uptime,
             wall_offset_ms: 0,
         }
     }
 
     /// Returns the monotonic clock in microseconds.
     pub fn steady(&self, now: Micros) -> Micros {
-        self.base.1 + scale(now - self.base.0, MILLION + i128::from(self.drift_ppm), MILLION)
+        self.base_uptime + scale(now - self.base_time, self.rate_ppm(), MILLION)
     }
 
     /// Returns the wall clock in milliseconds since 1970.
     pub fn wall_ms(&self, now: Micros) -> i64 {
-        let passed = scale(now, MILLION + i128::from(self.drift_ppm), MILLION) / 1000;
-        WALL_START_MS + passed as i64 + self.wall_offset_ms
+        let passed_ms = scale(now, self.rate_ppm(), MILLION) / MILLI;
+        WALL_START_MS + passed_ms as i64 + self.wall_offset_ms
     }
 
     /// Converts a delay on this clock to true time. The result is at least one microsecond, so that time advances even
     /// if a timer is set repeatedly.
     pub fn true_time(&self, delay: Micros) -> Micros {
-        scale(delay, MILLION, MILLION + i128::from(self.drift_ppm)).max(1)
+        scale(delay, MILLION, self.rate_ppm()).max(1)
     }
 
     /// Makes the wall clock jump.
@@ -56,16 +58,24 @@ impl Clock {
 
     /// Changes the drift, without a jump in the monotonic clock.
     pub fn set_drift(&mut self, now: Micros, ppm: i64) {
-        self.base = (now, self.steady(now));
+        self.base_uptime = self.steady(now);
+        self.base_time = now;
         self.drift_ppm = ppm;
     }
 
     /// Reboots the machine. The monotonic clock restarts at `uptime`, and the wall clock is unaffected.
     pub fn reboot(&mut self, now: Micros, uptime: Micros) {
-        self.base = (now, uptime);
+        self.base_time = now;
+        self.base_uptime = uptime;
+    }
+
+    /// Returns the microseconds that pass on these clocks in a million true ones.
+    fn rate_ppm(&self) -> i128 {
+        MILLION + i128::from(self.drift_ppm)
     }
 }
 
+/// Returns `value * times / by`, without an overflow in between.
 fn scale(value: Micros, times: i128, by: i128) -> Micros {
     Micros::try_from(i128::from(value) * times / by).expect("drift is small and runs are short")
 }

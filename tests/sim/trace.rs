@@ -70,9 +70,13 @@ impl Trace {
         if self.lines.len() == LINES_MAX {
             self.lines.pop_front();
         }
-        let source = node.map_or_else(|| "  *".to_owned(), |node| format!("{:>3}", format!("n{node}")));
-        self.lines
-            .push_back(format!("{:>7}.{:03} {source}  {}", at / MILLI, at % MILLI, line()));
+
+        let source = match node {
+            Some(node) => format!("n{node}"),
+            None => "*".to_owned(),
+        };
+        let line = format!("{:>7}.{:03} {source:>3}  {}", at / MILLI, at % MILLI, line());
+        self.lines.push_back(line);
     }
 
     /// Returns whether lines of this level of detail are recorded.
@@ -120,7 +124,10 @@ impl Drop for Trace {
 
 impl fmt::Display for Trace {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.lines.iter().try_for_each(|line| writeln!(f, "{line}"))
+        for line in &self.lines {
+            writeln!(f, "{line}")?;
+        }
+        Ok(())
     }
 }
 
@@ -132,10 +139,13 @@ pub struct Fingerprint(u64);
 impl Hasher for Fingerprint {
     fn write(&mut self, bytes: &[u8]) {
         let (words, rest) = bytes.as_chunks();
-        for word in words.iter() {
+        for word in words {
             self.write_u64(u64::from_le_bytes(*word));
         }
-        self.write_u64(rest.iter().fold(1, |word, byte| word << 8 | u64::from(*byte)));
+
+        // The leading 1 distinguishes remainders that differ only in their length.
+        let last_word = rest.iter().fold(1, |word, byte| word << 8 | u64::from(*byte));
+        self.write_u64(last_word);
     }
 
     fn write_u8(&mut self, value: u8) {
@@ -167,15 +177,16 @@ mod tests {
 
     #[test]
     fn the_fingerprint_depends_on_event_order() {
-        let trace = |events: [u64; 2]| {
+        let fingerprint = |events: [u64; 2]| {
             let mut trace = Trace::new(Detail::Nothing);
             for event in events.iter() {
                 trace.mark(1, event);
             }
             trace.fingerprint()
         };
-        assert_eq!(trace([1, 2]), trace([1, 2]));
-        assert_ne!(trace([1, 2]), trace([2, 1]));
+
+        assert_eq!(fingerprint([1, 2]), fingerprint([1, 2]));
+        assert_ne!(fingerprint([1, 2]), fingerprint([2, 1]));
     }
 
     #[test]

@@ -52,7 +52,8 @@ impl Calls {
         Calls::DirectorySyncs,
     ];
 
-    /// Handles a `call` that is about to take effect on `mem`, and makes it fail if it is the target. Returns the remaining target.
+    /// Handles a `call` that is about to take effect on `mem`, and makes it fail if it is the target. Returns the
+    /// remaining target.
     pub(super) fn on_call(self, call: Call, file: FileKind, mem: &MemDisk) -> Option<Calls> {
         let is_target = match self {
             Calls::Writes(kind, skip @ 1..) if call == Call::Write && kind == file => {
@@ -66,17 +67,20 @@ impl Calls {
             Calls::Removals => call == Call::Remove,
             Calls::DirectorySyncs => call == Call::SyncDir,
         };
-        if is_target {
-            mem.fail(call, 0, 1, io::ErrorKind::Other);
+        if !is_target {
+            return Some(self);
         }
-        (!is_target).then_some(self)
+
+        mem.fail(call, 0, 1, io::ErrorKind::Other);
+        None
     }
 }
 
 impl FileKind {
     /// Returns the kind of the file at `path`.
     pub(super) fn of(path: &Path) -> FileKind {
-        match path.file_name().and_then(|name| name.to_str()?.split('.').next()) {
+        let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+        match name.split('.').next() {
             Some("segment") => FileKind::Segment,
             Some("snapshot") => FileKind::Snapshot,
             _ => FileKind::Other,

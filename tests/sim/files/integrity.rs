@@ -5,13 +5,12 @@
 use storage::MemDisk;
 use storage::disk::BLOCK;
 
+use super::layout::{chunk, snapshot};
 use super::{FileReader, Segment, complete_snapshot, last_record, u32_at};
 use crate::model::Zxid;
 
 /// `autopurge.snapRetainCount`.
 const RETAINED_SNAPSHOTS: usize = 3;
-const CHUNK_LEN: usize = 256 << 10;
-const CHUNK_HEADER_LEN: usize = 16;
 
 /// What recovery needs to know of a segment.
 struct SegmentState {
@@ -20,24 +19,25 @@ struct SegmentState {
 }
 
 impl FileReader {
-    /// Returns the first file that the server should have removed: one of an earlier generation, or a snapshot too many.
+    /// Returns the first file that the server should have removed: one of an earlier generation, or a snapshot too
+    /// many.
     pub fn first_superfluous(&self, disk: &MemDisk, generation: u64) -> Option<String> {
         let paths = disk.paths();
         let names = |generation| paths.iter().filter_map(move |path| self.name_in(path, generation));
         let is_state = |name: &&str| is_snapshot(name) || name.starts_with("segment.");
-        let snapshots = names(generation).filter(|name| is_snapshot(name));
-        let oldest_snapshot = snapshots
-            .clone()
-            .min()
-            .filter(|_| snapshots.count() > RETAINED_SNAPSHOTS);
-        (0..generation)
-            .flat_map(names)
-            .find(is_state)
-            .or(oldest_snapshot)
-            .map(str::to_owned)
+        if let Some(outdated) = (0..generation).flat_map(names).find(is_state) {
+            return Some(outdated.to_owned());
+        }
+
+        let snapshots: Vec<&str> = names(generation).filter(|name| is_snapshot(name)).collect();
+        if snapshots.len() <= RETAINED_SNAPSHOTS {
+            return None;
+        }
+        snapshots.into_iter().min().map(str::to_owned)
     }
 
-    /// Returns whether a snapshot of this generation is damaged, or a part of the log that the newest snapshot does not cover.
+    /// Returns whether a snapshot of this generation is damaged, or a part of the log that the newest snapshot does not
+    /// cover.
     pub fn needs_repair(&self, disk: &MemDisk, generation: u64) -> bool {
         let mut newest = 0;
         let mut segments = Vec::new();
@@ -51,14 +51,16 @@ impl FileReader {
                     return true;
                 };
                 newest = newest.max(zxid);
-            } else if let Some(segment) = Segment::open(&bytes).filter(|_| name.starts_with("segment.")) {
-                let previous_zxid = segment.previous_zxid();
+            } else if name.starts_with("segment.")
+                && let Some(segment) = Segment::open(&bytes)
+            {
                 segments.push(SegmentState {
-                    previous_zxid,
+                    previous_zxid: segment.previous_zxid(),
                     is_intact: is_intact(segment),
                 });
             }
         }
+
         let Some(first) = segments.iter().rposition(|segment| segment.previous_zxid <= newest) else {
             return false;
         };
@@ -74,31 +76,35 @@ pub(super) fn is_snapshot(name: &str) -> bool {
 /// Returns the zxid of a snapshot, if its header and its chunks have the right checksums.
 pub(super) fn intact_snapshot(name: &str, bytes: &[u8]) -> Option<Zxid> {
     let zxid = complete_snapshot(name, bytes)?;
-    let mut chain = crc32fast::hash(bytes.get(16..32)?);
-    if chain != u32_at(bytes, 12) {
+    let mut chain = crc32fast::hash(bytes.get(snapshot::CHECKED)?);
+    if chain != u32_at(bytes, snapshot::CRC) {
         return None;
     }
-    for chunk in bytes.get(BLOCK..)?.chunks(CHUNK_LEN) {
-        let len = u32_at(chunk.get(..CHUNK_HEADER_LEN)?, 4) as usize;
+
+    for chunk in bytes.get(BLOCK..)?.chunks(chunk::LEN) {
+        let header = chunk.get(..chunk::HEADER_LEN)?;
+        let len = u32_at(header, chunk::PAYLOAD_LEN) as usize;
         let mut checksum = crc32fast::Hasher::new_with_initial(chain);
-        checksum.update(chunk.get(4..CHUNK_HEADER_LEN + len)?);
+        checksum.update(chunk.get(chunk::PAYLOAD_LEN..chunk::HEADER_LEN + len)?);
         chain = checksum.finalize();
-        if chain != u32_at(chunk, 0) {
+
+        if chain != u32_at(header, chunk::CRC) {
             return None;
         }
-        if u32_at(chunk, 12) == 1 {
+        if u32_at(header, chunk::FLAGS) == chunk::IS_LAST {
             return Some(zxid);
         }
     }
     None
 }
 
-/// The last batch may still be on its way to the disk.
+/// Returns whether a segment has its full length and no torn batch. Its last batch is exempt, because it may still be
+/// on its way to the disk.
 fn is_intact(segment: Segment<'_>) -> bool {
     let mut batches: Vec<_> = segment.batches().collect();
     batches.pop();
-    segment.0.len() as u64 >= segment.planned_len()
-        && batches
-            .into_iter()
-            .all(|batch| last_record(&segment.0[batch], 0).is_some())
+
+    let has_full_length = segment.0.len() as u64 >= segment.planned_len();
+    let is_whole = |batch| last_record(&segment.0[batch], 0).is_some();
+    has_full_length && batches.into_iter().all(is_whole)
 }

@@ -1,0 +1,75 @@
+//! The byte offsets of fields in a server's files, and the lengths of their headers, from `storage/DESIGN.md`.
+
+/// The header of a log segment.
+pub(super) mod segment {
+    pub const INDEX: usize = 16;
+    pub const FILE_LEN: usize = 24;
+    pub const SALT: usize = 32;
+    pub const PREVIOUS_ZXID: usize = 40;
+}
+
+/// The header of a batch of records.
+pub(super) mod batch {
+    pub const SALT: usize = 8;
+    pub const SEGMENT_INDEX: usize = 16;
+    /// The checksum of the last record before the batch.
+    pub const PREVIOUS_CRC: usize = 40;
+    /// The checksum of the last record in the batch.
+    pub const LAST_CRC: usize = 44;
+    pub const RECORDS_LEN: usize = 48;
+    pub const RECORD_COUNT: usize = 52;
+    pub const HEADER_LEN: usize = 64;
+}
+
+/// A record of the log.
+pub(super) mod record {
+    pub const PAYLOAD_LEN: usize = 0;
+    pub const CRC: usize = 4;
+    pub const ZXID: usize = 8;
+    pub const HEADER_LEN: usize = 16;
+    /// A payload is padded to a multiple of this length.
+    pub const ALIGNMENT: usize = 8;
+}
+
+/// The header and the footer of a snapshot.
+pub(super) mod snapshot {
+    use std::ops::Range;
+
+    pub const CRC: usize = 12;
+    /// The part of the header that its checksum covers.
+    pub const CHECKED: Range<usize> = 16..32;
+    pub const FOOTER_LEN: usize = 16;
+}
+
+/// A chunk of a snapshot.
+pub(super) mod chunk {
+    pub const CRC: usize = 0;
+    pub const PAYLOAD_LEN: usize = 4;
+    pub const FLAGS: usize = 12;
+    pub const HEADER_LEN: usize = 16;
+    /// The length of every chunk but the last, with its header.
+    pub const LEN: usize = 256 << 10;
+    /// The value of the flags in the last chunk.
+    pub const IS_LAST: u32 = 1;
+}
+
+/// A slot of a register.
+pub(super) mod slot {
+    pub const VERSION: usize = 8;
+    pub const CRC: usize = 12;
+    pub const NUMBER: usize = 16;
+    pub const LEN: usize = 512;
+}
+
+/// The value of the register `epochs`.
+pub(super) mod epochs {
+    pub const ACCEPTED: usize = 1;
+    pub const CURRENT: usize = 5;
+    pub const GENERATION: usize = 9;
+}
+
+/// The first copy in a mirrored file.
+pub(super) mod mirror {
+    pub const VALUE_LEN: usize = 16;
+    pub const HEADER_LEN: usize = 24;
+}
