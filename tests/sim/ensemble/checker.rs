@@ -8,8 +8,9 @@ use crate::check::Checks;
 use crate::check::event::CheckEvent;
 use crate::check::rules::Rules;
 use crate::faults::damage::has_adopted_epoch;
-use crate::faults::{Crash, Fault, PlannedFault, Profile, Remedy};
-use crate::network::NodeId;
+use crate::faults::{Crash, Fault, Profile, Remedy};
+use crate::network::{NodeId, set_of};
+use crate::run::check_of;
 use crate::schedule::{MILLI, Micros, SECOND};
 use crate::stream::StreamId;
 use crate::world::{Checker, Traffic, World, WorldConfig};
@@ -27,11 +28,13 @@ pub struct EnsembleChecker<C = ()> {
     quiet_from: Micros,
     /// Whether a majority loses its disks. The ensemble may then wait for an operator.
     has_wipes: bool,
-    /// When the operator runs `recover`, and when a member last adopted an epoch.
+    /// When the operator runs `recover`.
     recovered_at: Option<Micros>,
+    /// When a member last adopted an epoch.
     adopted_at: Micros,
-    /// The clients that report when they have finished, and those that have.
+    /// The clients that report when they have finished.
     clients: BTreeSet<NodeId>,
+    /// The clients that have done so.
     finished: BTreeSet<NodeId>,
     /// The protocol's own checker.
     pub added: C,
@@ -41,30 +44,15 @@ impl<C: Checker<Process>> EnsembleChecker<C> {
     /// Creates the checker of a run under `profile`.
     pub fn new(config: &WorldConfig<Setup>, profile: Profile, added: C) -> EnsembleChecker<C> {
         let WorldConfig { setup, plan, .. } = config;
-        let clients_end = setup
-            .proxies
-            .as_ref()
-            .map_or(config.nodes, |proxies| proxies.nodes.start);
-        let sends_random_requests =
-            |node: &NodeId| setup.usage.is_none() && setup.burst.is_none() && setup.visitor != Some(*node);
-        let is_recovery = |planned: &&PlannedFault| {
-            matches!(
-                planned.fault,
-                Fault::Disaster {
-                    remedy: Remedy::Recover { .. },
-                    ..
-                }
-            )
-        };
+        let recovery = plan.faults.iter().find(|planned| is_recovery(&planned.fault));
         EnsembleChecker {
             checks: Checks::new(rules(config, profile)),
             servers: setup.servers,
             quiet_from: plan.quiet_from,
-            has_wipes: profile == Profile::Wipes
-                && plan.has(|fault| matches!(fault, Fault::Crash { how: Crash::Wiped, .. })),
-            recovered_at: plan.faults.iter().find(is_recovery).map(|planned| planned.begin),
+            has_wipes: profile == Profile::Wipes && plan.has(Fault::is_wipe),
+            recovered_at: recovery.map(|planned| planned.begin),
             adopted_at: 0,
-            clients: (setup.servers..clients_end).filter(sends_random_requests).collect(),
+            clients: random_clients(config),
             finished: BTreeSet::new(),
             added,
         }
@@ -78,14 +66,18 @@ impl<C: Checker<Process>> EnsembleChecker<C> {
         match world.run(self, BOUND) {
             Ok(()) if self.has_wipes => {}
             Ok(()) => self.check_end(world)?,
-            Err(failure)
-                if failure.starts_with("liveness")
-                    && (self.lacks_intact_quorum(world) || self.needs_operator(world)) => {}
+            Err(failure) if check_of(&failure) == "liveness" && self.may_stay_unavailable(world) => {}
             Err(failure) => return Err(failure),
         }
         self.checks.finish(world.now())
     }
 
+    /// Returns whether the ensemble is right to wait for an operator, so that the run cannot finish.
+    fn may_stay_unavailable(&self, world: &mut World<Process>) -> bool {
+        self.lacks_intact_quorum(world) || self.needs_operator(world)
+    }
+
+    /// Checks that a leader was elected in time, and passes each server's final tree to the checks.
     fn check_end(&mut self, world: &World<Process>) -> Result<(), String> {
         let leaderless = self.checks.roles().leaderless_longest(self.quiet_from, world.now());
         if leaderless > LEADER_BOUND {
@@ -94,6 +86,7 @@ impl<C: Checker<Process>> EnsembleChecker<C> {
                 leaderless / MILLI
             ));
         }
+
         for node in 0..self.servers {
             let server = world
                 .node(node)
@@ -110,21 +103,25 @@ impl<C: Checker<Process>> EnsembleChecker<C> {
         Ok(())
     }
 
-    /// Returns whether the intact members with data are no quorum, because one is damaged, or because the first term after
-    /// `recover` has failed. The ensemble must then wait, as a member that has never joined looks like one whose disk was wiped.
+    /// Returns whether the intact members with data are no quorum, because one is damaged, or because the first term
+    /// after `recover` has failed. The ensemble must then wait, as a member that has never joined looks like one whose
+    /// disk was wiped.
     fn lacks_intact_quorum(&self, world: &mut World<Process>) -> bool {
         let members = convert::members(&world.setup_mut().config);
-        let is_damaged = |node: &NodeId| {
-            world
-                .node(*node)
-                .and_then(Process::server)
-                .is_some_and(Server::is_damaged)
-        };
-        let (damaged, mut intact): (Vec<_>, Vec<_>) = (0..self.servers).partition(is_damaged);
-        intact.retain(|node| world.with_files(*node, has_adopted_epoch));
+        let mut damaged_count = 0;
+        let mut intact = Vec::new();
+        for node in 0..self.servers {
+            let server = world.node(node).and_then(Process::server);
+            if server.is_some_and(Server::is_damaged) {
+                damaged_count += 1;
+            } else if world.with_files(node, has_adopted_epoch) {
+                intact.push(node);
+            }
+        }
+
         let has_begun_again = self.recovered_at.is_some_and(|at| self.adopted_at > at);
-        (damaged.len() == 1 || has_begun_again)
-            && !members.has_quorum(intact.iter().fold(0, |set, node| set | 1 << node))
+        let has_cause = damaged_count == 1 || has_begun_again;
+        has_cause && !members.has_quorum(set_of(intact))
     }
 
     /// Returns whether the ensemble waits for an operator to edit a member list. That is so in two cases:
@@ -141,18 +138,20 @@ impl<C: Checker<Process>> EnsembleChecker<C> {
         if !has_leader && (operator.has_edited_too_early() || operator.has_joiner_ahead(last_stored)) {
             return true;
         }
-        let mut idle = (0..self.servers)
-            .filter(|node| self.checks.roles().current(*node).epoch().is_none())
-            .peekable();
-        self.finished == self.clients && idle.peek().is_some() && idle.all(|node| operator.may_have_missed_move(node))
+
+        let is_idle = |node: &NodeId| self.checks.roles().current(*node).epoch().is_none();
+        let idle: Vec<NodeId> = (0..self.servers).filter(is_idle).collect();
+        let have_all_missed_move = idle.iter().all(|&node| operator.may_have_missed_move(node));
+        self.finished == self.clients && !idle.is_empty() && have_all_missed_move
     }
 
     fn are_members_in_sync(&self) -> bool {
         let history = self.checks.history();
         let roles = self.checks.roles();
-        let members = || 0..self.servers;
-        members().all(|member| roles.current(member).epoch().is_some() && history.applied_by(member) == history.last())
-            && members().any(|member| roles.current(member).leads())
+        let is_in_sync =
+            |member| roles.current(member).epoch().is_some() && history.applied_by(member) == history.last();
+        let leads = |member| roles.current(member).leads();
+        (0..self.servers).all(is_in_sync) && (0..self.servers).any(leads)
     }
 }
 
@@ -195,12 +194,9 @@ impl<C: Checker<Process>> Checker<Process> for EnsembleChecker<C> {
             return self.added.missing();
         }
         let unfinished: Vec<_> = self.clients.difference(&self.finished).collect();
-        let describe = |member| {
-            (
-                self.checks.roles().current(member),
-                self.checks.history().applied_by(member),
-            )
-        };
+        let roles = self.checks.roles();
+        let history = self.checks.history();
+        let describe = |member| (roles.current(member), history.applied_by(member));
         let members: Vec<_> = (0..self.servers).map(describe).collect();
         format!("liveness: the clients {unfinished:?} did not finish in time; servers: {members:x?}")
     }
@@ -221,12 +217,37 @@ impl Checker<Process> for () {
     }
 }
 
-fn rules(
-    WorldConfig {
+fn is_recovery(fault: &Fault) -> bool {
+    matches!(
+        fault,
+        Fault::Disaster {
+            remedy: Remedy::Recover { .. },
+            ..
+        }
+    )
+}
+
+/// Returns the clients that send random requests, and that a run waits for.
+fn random_clients(config: &WorldConfig<Setup>) -> BTreeSet<NodeId> {
+    let setup = &config.setup;
+    if setup.usage.is_some() || setup.burst.is_some() {
+        return BTreeSet::new();
+    }
+
+    let end = match &setup.proxies {
+        Some(proxies) => proxies.nodes.start,
+        None => config.nodes,
+    };
+    (setup.servers..end)
+        .filter(|node| setup.visitor != Some(*node))
+        .collect()
+}
+
+/// Describes a run to the checks.
+fn rules(config: &WorldConfig<Setup>, profile: Profile) -> Rules {
+    let WorldConfig {
         setup, plan, quality, ..
-    }: &WorldConfig<Setup>,
-    profile: Profile,
-) -> Rules {
+    } = config;
     let deployment = &setup.deployment;
     Rules {
         servers: setup.servers,

@@ -48,6 +48,7 @@ pub fn txn(txn: &Txn, is_opaque: bool) -> event::Txn {
         TxnOp::Multi(ops) => change(ops),
         op => change(std::slice::from_ref(op)),
     };
+
     let stamp = Stamp {
         zxid: txn.zxid.to_u64(),
         time: txn.time,
@@ -92,10 +93,10 @@ pub fn contents(tree: &Tree) -> Rc<Contents> {
         ..Contents::default()
     };
     for (session, timeout_ms) in tree.sessions() {
-        contents
-            .sessions
-            .insert(session.to_i64() as Session, (timeout_ms, Vec::new()));
+        let session = session.to_i64() as Session;
+        contents.sessions.insert(session, (timeout_ms, Vec::new()));
     }
+
     for (owner, paths) in tree.ephemeral_owners() {
         let (_, ephemerals) = contents.sessions.entry(owner.to_i64() as Session).or_default();
         ephemerals.extend(paths.map(Path::from));
@@ -105,24 +106,26 @@ pub fn contents(tree: &Tree) -> Rc<Contents> {
     while let Some(path) = waiting.pop() {
         let znode = tree.get(&path).expect("a child exists");
         waiting.extend(znode.children().map(|name| join(&path, name)));
-        let mode = match tree.options().owners.classify(znode.stat_persisted().ephemeral_owner) {
-            Owner::None => Mode::Persistent,
-            Owner::Session(_) => Mode::Ephemeral,
-            Owner::Container => Mode::Container,
-            Owner::Ttl(ms) => Mode::Ttl { ms },
+
+        let owner = tree.options().owners.classify(znode.stat_persisted().ephemeral_owner);
+        let stored = StoredZnode {
+            data: znode.data().map_or(Data(None), |data| Data::of(data.as_slice())),
+            acl: acl(znode.acl()),
+            mode: mode(owner),
+            stat: stat(znode.stat()),
         };
-        let data = znode.data().map_or(Data(None), |data| Data::of(data.as_slice()));
-        contents.znodes.insert(
-            path,
-            StoredZnode {
-                data,
-                acl: acl(znode.acl()),
-                mode,
-                stat: stat(znode.stat()),
-            },
-        );
+        contents.znodes.insert(path, stored);
     }
     Rc::new(contents)
+}
+
+fn mode(owner: Owner) -> Mode {
+    match owner {
+        Owner::None => Mode::Persistent,
+        Owner::Session(_) => Mode::Ephemeral,
+        Owner::Container => Mode::Container,
+        Owner::Ttl(ms) => Mode::Ttl { ms },
+    }
 }
 
 fn change(ops: &[TxnOp]) -> Change {
@@ -164,10 +167,10 @@ fn edit(op: &TxnOp) -> Option<Edit> {
 }
 
 fn acl(list: &AclList) -> Acl {
-    Acl(list
+    let entries = list
         .iter()
-        .map(|entry| AclEntry::new(entry.perms, &entry.scheme, &entry.id))
-        .collect())
+        .map(|entry| AclEntry::new(entry.perms, &entry.scheme, &entry.id));
+    Acl(entries.collect())
 }
 
 fn stat(stat: tree::stat::Stat) -> Stat {

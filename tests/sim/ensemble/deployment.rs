@@ -81,27 +81,7 @@ impl Deployment {
     /// Draws a deployment.
     pub fn draw(random: &mut Random) -> Deployment {
         let segment_kib = 64 << random.below(3);
-        // Some runs let a leader sync only one learner at a time, so that observers must retry.
-        let (snap_syncs, diff_syncs) = if random.chance(25) { (1, 1) } else { (10, 100) };
-        // A value near the limit causes frequent handovers. A term must outlast a recipe's round, or none ever completes.
-        let first_counter = if random.chance(25) {
-            ROLL_OVER_AT - 20 - random.below(300) as u32
-        } else {
-            0
-        };
-        let drawn = [
-            format!("leader.maxTimeToWaitForEpoch={}", random.pick(&[300, 2000])),
-            format!("connectToLearnerMasterLimit={}", random.pick(&[3, 10])),
-            format!("leader.maxConcurrentSnapSyncs={snap_syncs}"),
-            format!("leader.maxConcurrentDiffSyncs={diff_syncs}"),
-            format!("observer.reconnectDelayMs={}", random.pick(&[0, 0, 100])),
-            format!("globalOutstandingLimit={}", random.pick(&[1000, 1000, 20, 3])),
-            format!("snapCount={}", random.pick(&[20, 60, 200, 1000])),
-            format!("testingonly.initialZxid={first_counter}"),
-            format!("ringkeeper.scrub.pauseMs={}", random.pick(&[0, 0, 300, 2000])),
-            format!("superDigest={}", User::Super.digest()),
-        ];
-        let settings = SETTINGS.map(str::to_owned).into_iter().chain(drawn).collect();
+        let settings = draw_settings(random);
         let limits = FixedLimits {
             // Keep little history in memory, so that large values evict the rest.
             history_bytes: segment_kib as usize * 1024 / 16,
@@ -115,6 +95,7 @@ impl Deployment {
             // At most, a slice has two units of work, or one child of a listing.
             slice_halvings: random.pick(&[0, 0, 5, 7, 9]),
         };
+
         let layout = LAYOUTS[random.weighted(&LAYOUT_WEIGHTS)];
         let send_buffer_len = WINDOW * random.pick(&[1, 4, 16]);
         Deployment {
@@ -146,6 +127,7 @@ impl Deployment {
             multi_reads: self.number("multiRead.maxOps"),
             multi_read_bytes: self.number("multiRead.maxResponseBytes"),
         };
+
         ServiceSettings {
             limits,
             skips_acl: self.value("skipACL") == Some("yes"),
@@ -184,6 +166,7 @@ impl Deployment {
         self.number("snapCount").map_or(usize::MAX, |count| count as usize)
     }
 
+    /// Returns the value of the last line that sets `key`.
     fn value(&self, key: &str) -> Option<&str> {
         self.settings
             .iter()
@@ -201,62 +184,96 @@ impl Deployment {
     /// # Panics
     /// If a real server could not start with it.
     pub fn load(&self, node: NodeId, members: &EnsembleConfig, data_dir: &Path) -> (Config, AddedSettings, Plan) {
-        let mut text = format!("dataDir={}\nclientPort={CLIENT_PORT}\n", data_dir.display());
-        text += "jute.maxbuffer.extrasize=1048576\nringkeeper.connectionMemoryMb=64\n";
-        text += &format!("standaloneEnabled={}\n", self.is_standalone);
-        text.extend(
-            self.priorities
-                .get(node)
-                .map(|priority| format!("ringkeeper.leaderPriority={priority}\n")),
-        );
-        let list = members.to_text();
-        let lines = list
-            .lines()
-            .filter(|line| !line.starts_with("version=") && !self.is_standalone);
-        let (properties, own): (Vec<_>, Vec<_>) = self
-            .settings
-            .iter()
-            .map(String::as_str)
-            .partition(|line| line.starts_with("-D"));
-        for line in lines.chain(own) {
-            text.extend([line, "\n"]);
-        }
-        let request_len_max = format!("-Djute.maxbuffer={}", self.request_len_max);
-        let defines: Vec<_> = properties
-            .into_iter()
-            .chain([&*request_len_max])
-            .map(|it| Define::parse(&it[2..]))
-            .collect();
-        let loaded = config::load_texts("/conf/zoo.cfg".as_ref(), &text, &(node + 1).to_string(), &defines);
+        let text = self.config_text(node, members, data_dir);
+        let my_id = (node + 1).to_string();
+        let loaded = config::load_texts("/conf/zoo.cfg".as_ref(), &text, &my_id, &self.defines());
         let LoadedConfig {
             mut config, effective, ..
         } = loaded.unwrap_or_else(|error| panic!("n{node} cannot start with its configuration: {error}"));
+
         let mut added = AddedSettings::new(&effective);
         added.data_limit_bytes.get_or_insert(self.data_limit_bytes);
         // A real server takes the version from the name of its dynamic configuration file.
-        for membership in config.membership.iter_mut() {
+        if let Some(membership) = &mut config.membership {
             membership.version = members.version();
         }
         config.local.storage.segment_size_kib = self.segment_kib;
-        // A standalone server has no link role.
-        let links: &[&str] = if self.is_standalone {
-            &["/link=1", "/link=2", "+link"]
-        } else {
-            &[]
-        };
-        let layout = links
-            .iter()
-            .fold(self.layout.to_owned(), |layout, link| layout.replace(link, ""));
-        let layout = layout.parse().expect("the layout is valid");
+
+        let plan = self.plan_threads(&config);
+        (config, added, plan)
+    }
+
+    /// Returns the `zoo.cfg` of `node`.
+    fn config_text(&self, node: NodeId, members: &EnsembleConfig, data_dir: &Path) -> String {
+        let mut lines = vec![
+            format!("dataDir={}", data_dir.display()),
+            format!("clientPort={CLIENT_PORT}"),
+            "jute.maxbuffer.extrasize=1048576".to_owned(),
+            "ringkeeper.connectionMemoryMb=64".to_owned(),
+            format!("standaloneEnabled={}", self.is_standalone),
+        ];
+        if let Some(priority) = self.priorities.get(node) {
+            lines.push(format!("ringkeeper.leaderPriority={priority}"));
+        }
+
+        if !self.is_standalone {
+            let list = members.to_text();
+            let member_lines = list.lines().filter(|line| !line.starts_with("version="));
+            lines.extend(member_lines.map(str::to_owned));
+        }
+        lines.extend(self.settings.iter().filter(|line| !line.starts_with("-D")).cloned());
+        lines.join("\n") + "\n"
+    }
+
+    /// Returns the properties on the servers' command line.
+    fn defines(&self) -> Vec<Define> {
+        let properties = self.settings.iter().filter_map(|line| line.strip_prefix("-D"));
+        let mut defines: Vec<Define> = properties.map(Define::parse).collect();
+        defines.push(Define::parse(&format!("jute.maxbuffer={}", self.request_len_max)));
+        defines
+    }
+
+    fn plan_threads(&self, config: &Config) -> Plan {
+        let mut layout = self.layout.to_owned();
+        if self.is_standalone {
+            // A standalone server has no link role.
+            for link in ["/link=1", "/link=2", "+link"] {
+                layout = layout.replace(link, "");
+            }
+        }
+
         let options = PlanOptions {
             has_peers: config.membership.is_some(),
-            layout,
+            layout: layout.parse().expect("the layout is valid"),
             ..PlanOptions::default()
         };
-        (
-            config,
-            added,
-            tuning::plan(&tuning::Machine::uniform(8), &options).expect("the machine has enough CPUs"),
-        )
+        tuning::plan(&tuning::Machine::uniform(8), &options).expect("the machine has enough CPUs")
     }
+}
+
+/// Returns [`SETTINGS`], followed by the settings that differ between runs.
+fn draw_settings(random: &mut Random) -> Vec<String> {
+    // Some runs let a leader sync only one learner at a time, so that observers must retry.
+    let (snap_syncs, diff_syncs) = if random.chance(25) { (1, 1) } else { (10, 100) };
+    // A value near the limit causes frequent handovers. A term must outlast a recipe's round, or none ever completes.
+    let first_counter = if random.chance(25) {
+        ROLL_OVER_AT - 20 - random.below(300) as u32
+    } else {
+        0
+    };
+
+    let mut settings = SETTINGS.map(str::to_owned).to_vec();
+    settings.extend([
+        format!("leader.maxTimeToWaitForEpoch={}", random.pick(&[300, 2000])),
+        format!("connectToLearnerMasterLimit={}", random.pick(&[3, 10])),
+        format!("leader.maxConcurrentSnapSyncs={snap_syncs}"),
+        format!("leader.maxConcurrentDiffSyncs={diff_syncs}"),
+        format!("observer.reconnectDelayMs={}", random.pick(&[0, 0, 100])),
+        format!("globalOutstandingLimit={}", random.pick(&[1000, 1000, 20, 3])),
+        format!("snapCount={}", random.pick(&[20, 60, 200, 1000])),
+        format!("testingonly.initialZxid={first_counter}"),
+        format!("ringkeeper.scrub.pauseMs={}", random.pick(&[0, 0, 300, 2000])),
+        format!("superDigest={}", User::Super.digest()),
+    ]);
+    settings
 }

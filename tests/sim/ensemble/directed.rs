@@ -1,7 +1,7 @@
 //! Directed runs: some seeds have one sequence of faults and a workload that suits it, and nothing else.
 //!
-//! Each reaches a branch that independent choices reach about once in 20,000 seeds. The seed still chooses the members, the
-//! requests and the timing.
+//! Each reaches a branch that independent choices reach about once in 20,000 seeds. The seed still chooses the members,
+//! the requests and the timing.
 
 use support::random::Random;
 
@@ -20,7 +20,8 @@ const JOINER_AHEAD_PERCENT: usize = 35;
 const WARM_UP: Micros = 700 * MILLI;
 /// The time in which a leader fails, is replaced and returns.
 const ROUND: Micros = 1300 * MILLI;
-/// The number of leaders that lose proposals. A member has only a few KiB in flight, which seldom reach into the next segment.
+/// The number of leaders that lose proposals. A member has only a few KiB in flight, which seldom reach into the next
+/// segment.
 const LOSSES: u64 = 5;
 /// A session timeout that outlasts an election.
 const TIMEOUT_MIN_MS: i32 = 3000;
@@ -51,18 +52,15 @@ impl DirectedRun {
 
     /// Draws all faults of the run.
     pub fn plan(self, random: &mut Random, params: &RunParams) -> FaultPlan {
-        let mut plan = match self {
+        let plan = match self {
             DirectedRun::LostSegments => fail_truncations(random, params),
             DirectedRun::JoinerAhead => {
-                let faults = leader::favour_last_server(random, params.setup.servers, WARM_UP..WARM_UP + ROUND);
-                FaultPlan {
-                    faults,
-                    quiet_from: WARM_UP + ROUND,
-                }
+                let quiet_from = WARM_UP + ROUND;
+                let faults = leader::favour_last_server(random, params.setup.servers, WARM_UP..quiet_from);
+                FaultPlan { faults, quiet_from }
             }
         };
-        plan.faults.sort_by_key(|planned| planned.begin);
-        plan
+        FaultPlan::new(plan.faults, plan.quiet_from)
     }
 
     /// Lets clients stay connected and pipeline writes, and lets the leader propose them all.
@@ -98,6 +96,7 @@ impl DirectedRun {
     }
 }
 
+/// Plans that one leader after another loses proposals and cannot remove their segments, and that all servers restart.
 fn fail_truncations(random: &mut Random, params: &RunParams) -> FaultPlan {
     let mut plan = FaultPlan {
         faults: Vec::new(),
@@ -106,8 +105,8 @@ fn fail_truncations(random: &mut Random, params: &RunParams) -> FaultPlan {
     for round in 0..LOSSES {
         let within = WARM_UP + round * ROUND..plan.quiet_from;
         let in_truncation = LeaderFault::FailingTruncation(Calls::Removals);
-        plan.faults
-            .extend(leader::disturb_truncation(params.setup.servers, within, in_truncation));
+        let faults = leader::disturb_truncation(params.setup.servers, within, in_truncation);
+        plan.faults.extend(faults);
     }
     restart_all(random, &mut plan, params);
     plan

@@ -1,7 +1,7 @@
 //! Runs in which most members are lost for good, and the operator uses `recover` or `restore`.
 //!
-//! The profile's faults occur before the disaster, and again after the ensemble is back. Clients run throughout, so some
-//! of them have seen writes that are lost.
+//! The profile's faults occur before the disaster, and again after the ensemble is back. Clients run throughout, so
+//! some of them have seen writes that are lost.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use super::remedy::Backup;
 use super::trial::{EnsembleTrial, RunParams};
 use super::voters;
 use crate::faults::{Fault, FaultPlan, PlanLimits, PlannedFault, Profile, Remedy};
-use crate::network::NetworkQuality;
+use crate::network::{NetworkQuality, only};
 use crate::run::{Outcome, Trial};
 use crate::schedule::{MILLI, Micros, SECOND};
 use crate::trace::Detail;
@@ -24,8 +24,8 @@ const CALM: Micros = 1500 * MILLI;
 const OUTAGE: Micros = 10 * SECOND;
 /// The longest time for which the survivor is cut off before the disaster.
 const LAG_MAX: Micros = SECOND;
-/// How much later the wall clocks are at a second restore. Restores are ordered only if there was at most one election per
-/// second between them. A run has those of many days in a few seconds, because its zxid counter overflows early.
+/// How much later the wall clocks are at a second restore. Restores are ordered only if there was at most one election
+/// per second between them. A run has those of many days in a few seconds, because its zxid counter overflows early.
 const RETRY_MS: i64 = 600_000;
 
 /// Runs ensembles through a disaster, with the faults of one profile.
@@ -69,54 +69,39 @@ impl Trial for DisasterTrial {
         };
         let mut plan = FaultPlan::default();
         plan.append(CALM, FaultPlan::draw_for_ensemble(&mut random, self.profile, &limits));
+
         let survivor = random.below(servers);
         let end = plan.quiet_from;
-        let fault = Fault::Partition {
-            one: 1 << survivor,
-            other: ((1 << servers) - 1) & !(1 << survivor),
-        };
-        plan.faults.push(PlannedFault {
-            begin: end - 1 - random.bits() % LAG_MAX,
-            end,
-            fault,
-        });
+        let cut_off_at = end - 1 - random.bits() % LAG_MAX;
+        plan.add(cut_off_at, end, Fault::isolate(only(survivor), servers));
+
         let remedy = if random.chance(60) {
             Remedy::Recover { survivor }
         } else {
             Remedy::Restore
         };
-        let disaster = || {
-            let fault = PlannedFault {
-                begin: 0,
-                end: OUTAGE,
-                fault: Fault::Disaster { servers, remedy },
-            };
-            FaultPlan {
-                faults: vec![fault],
-                quiet_from: OUTAGE,
-            }
-        };
-        plan.append(MILLI, disaster());
+        plan.append(MILLI, disaster(servers, remedy));
         plan.append(CALM, FaultPlan::draw_for_ensemble(&mut random, self.profile, &limits));
+
         if remedy == Remedy::Restore && random.chance(50) {
-            let mut again = disaster();
-            let later = |node| PlannedFault {
-                begin: 0,
-                end: OUTAGE,
-                fault: Fault::WallJump { node, by_ms: RETRY_MS },
-            };
-            again.faults.extend((0..servers).map(later));
+            let mut again = disaster(servers, remedy);
+            for node in 0..servers {
+                again.add(0, OUTAGE, Fault::WallJump { node, by_ms: RETRY_MS });
+            }
             plan.append(CALM, again);
         }
         plan
     }
 
     fn play(&self, seed: u64, plan: FaultPlan, detail: Detail) -> Outcome {
-        EnsembleTrial { profile: Profile::Calm }.play_with(
-            DisasterTrial::draw(&mut Random::new(seed)),
-            seed,
-            plan,
-            detail,
-        )
+        let params = DisasterTrial::draw(&mut Random::new(seed));
+        let ensemble = EnsembleTrial { profile: Profile::Calm };
+        ensemble.play_with(params, seed, plan, detail)
     }
+}
+
+/// Returns the plan that consists of one disaster.
+fn disaster(servers: usize, remedy: Remedy) -> FaultPlan {
+    let fault = PlannedFault::new(0, OUTAGE, Fault::Disaster { servers, remedy });
+    FaultPlan::new(vec![fault], OUTAGE)
 }

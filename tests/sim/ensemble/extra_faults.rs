@@ -5,9 +5,10 @@ use support::random::Random;
 use super::Setup;
 use super::trial::RunParams;
 use crate::check::housekeeping::SCRUB_TIME;
+use crate::choice::pick_weighted;
 use crate::faults::damage::Damage;
-use crate::faults::{Crash, CrashPoint, Fault, FaultPlan, PlannedFault, Profile};
-use crate::network::NodeSet;
+use crate::faults::{Crash, CrashPoint, Fault, FaultPlan, Profile};
+use crate::network::{NodeId, NodeSet, only};
 use crate::schedule::{MILLI, Micros, SECOND};
 
 /// The pause between two passes of the scrubber, if a run tests it.
@@ -18,26 +19,17 @@ pub fn delay_joiners(random: &mut Random, plan: &mut FaultPlan, params: &RunPara
     let servers = params.setup.servers;
     for node in servers - params.joiners..servers {
         let end = 1 + random.bits() % params.span;
-        let fault = Fault::Crash {
-            node,
-            how: Crash::Wiped,
-            when: CrashPoint::Now,
-        };
-        plan.faults.push(PlannedFault { begin: 0, end, fault });
+        plan.add(0, end, Fault::crash(node, Crash::Wiped));
     }
 }
 
-/// Cuts the power of all servers after the other faults, so that each must recover from what those have left on its disk.
+/// Cuts the power of all servers after the other faults, so that each must recover from what those have left on its
+/// disk.
 pub fn restart_all(random: &mut Random, plan: &mut FaultPlan, params: &RunParams) {
     let begin = plan.quiet_from + random.bits() % (600 * MILLI);
     let end = begin + 10 * MILLI;
     for node in 0..params.setup.servers {
-        let fault = Fault::Crash {
-            node,
-            how: Crash::Power,
-            when: CrashPoint::Now,
-        };
-        plan.faults.push(PlannedFault { begin, end, fault });
+        plan.add(begin, end, Fault::crash(node, Crash::Power));
     }
     plan.quiet_from = end;
 }
@@ -50,6 +42,7 @@ pub fn wipe(random: &mut Random, plan: &mut FaultPlan, params: &RunParams) {
     if is_voter && (servers - params.observers < 3 || params.has_groups) {
         return;
     }
+
     let node = if is_voter {
         random.below(servers - params.observers)
     } else {
@@ -57,15 +50,7 @@ pub fn wipe(random: &mut Random, plan: &mut FaultPlan, params: &RunParams) {
     };
     let begin = plan.quiet_from + 4 * SECOND;
     let end = begin + 1500 * MILLI;
-    plan.faults.push(PlannedFault {
-        begin,
-        end,
-        fault: Fault::Crash {
-            node,
-            how: Crash::Wiped,
-            when: CrashPoint::Now,
-        },
-    });
+    plan.add(begin, end, Fault::crash(node, Crash::Wiped));
     plan.quiet_from = end;
 }
 
@@ -91,13 +76,17 @@ impl DamageStyle {
             _ => 0,
         };
         let random = &mut Random::new(seed.rotate_left(32));
+        if !random.chance(percent) {
+            return None;
+        }
+
         let styles = [
-            DamageStyle::Mixed,
-            DamageStyle::Scrubbed,
-            DamageStyle::Late,
-            DamageStyle::Harmless,
+            (DamageStyle::Mixed, 6),
+            (DamageStyle::Scrubbed, 1),
+            (DamageStyle::Late, 4),
+            (DamageStyle::Harmless, 2),
         ];
-        random.chance(percent).then(|| styles[random.weighted(&[6, 1, 4, 2])])
+        Some(pick_weighted(random, styles))
     }
 
     /// Lets the servers have the files that this style needs.
@@ -129,80 +118,75 @@ impl DamageStyle {
     pub fn plan(self, random: &mut Random, plan: &mut FaultPlan, params: &RunParams) {
         let node = random.below(params.setup.servers);
         let voters = params.setup.servers - params.observers;
-        let has_wipe = plan.has(|fault| matches!(fault, Fault::Crash { how: Crash::Wiped, .. }));
+        let has_wipe = plan.has(Fault::is_wipe);
         let is_needed = node < voters && (voters < 3 || params.has_groups);
         if has_wipe || (is_needed && self != DamageStyle::Harmless) {
             return;
         }
-        let kill = |begin, end| PlannedFault {
-            begin,
-            end,
-            fault: Fault::Crash {
-                node,
-                how: Crash::Process,
-                when: CrashPoint::Now,
-            },
-        };
+
         let count = if self == DamageStyle::Harmless {
             1
         } else {
             random.pick(&[1, 1, 1, 2, 3])
         };
         for _ in 0..count {
-            // Late in the run, so that there are snapshots and old segments.
-            let begin = match self {
-                DamageStyle::Late => params.span - 1,
-                _ => params.span / 3 + random.bits() % (params.span / 2),
-            };
-            let (damage, is_down) = match self {
-                DamageStyle::Mixed if random.chance(70) => (Damage::draw(random, true), true),
-                DamageStyle::Mixed => (Damage::draw(random, false), false),
-                DamageStyle::Scrubbed | DamageStyle::Late => (Damage::draw_scrubbable(random), false),
-                DamageStyle::Harmless => (Damage::draw_harmless(random), true),
-            };
-            plan.faults
-                .extend(is_down.then(|| kill(begin - MILLI, begin + 1 + random.bits() % (params.span / 6))));
-            plan.faults.push(PlannedFault {
-                begin,
-                end: begin + 1,
-                fault: Fault::Damage { node, damage },
-            });
-            if self == DamageStyle::Mixed && random.chance(25) {
-                // It cannot heal for a while, and may restart meanwhile.
-                let restarts_at = begin + params.span / 6 + SECOND / 2;
-                plan.faults
-                    .extend(random.chance(50).then(|| kill(restarts_at, restarts_at + MILLI)));
-                let fault = Fault::Partition {
-                    one: 1 << node,
-                    other: ((1 << params.setup.servers) - 1) & !(1 << node),
-                };
-                plan.quiet_from = plan.quiet_from.max(begin + 5 * SECOND / 2);
-                plan.faults.push(PlannedFault {
-                    begin,
-                    end: plan.quiet_from,
-                    fault,
-                });
-            }
+            self.damage_once(random, node, plan, params);
         }
+
         if self == DamageStyle::Scrubbed {
-            let begin = plan.disturbed_until(NodeSet::MAX, Micros::MAX) + SCRUB_TIME + 2 * SCRUB_PAUSE + SECOND / 2;
+            let repaired_by = plan.disturbed_until(NodeSet::MAX, Micros::MAX) + SCRUB_TIME + 2 * SCRUB_PAUSE;
+            let begin = repaired_by + SECOND / 2;
             plan.quiet_from = plan.quiet_from.max(begin + 100 * MILLI);
-            plan.faults.push(kill(begin, plan.quiet_from));
+            plan.add(begin, plan.quiet_from, Fault::crash(node, Crash::Process));
         }
     }
+
+    fn damage_once(self, random: &mut Random, node: NodeId, plan: &mut FaultPlan, params: &RunParams) {
+        // Late in the run, so that there are snapshots and old segments.
+        let begin = match self {
+            DamageStyle::Late => params.span - 1,
+            _ => params.span / 3 + random.bits() % (params.span / 2),
+        };
+        let is_down = match self {
+            DamageStyle::Mixed => random.chance(70),
+            DamageStyle::Scrubbed | DamageStyle::Late => false,
+            DamageStyle::Harmless => true,
+        };
+
+        let damage = match self {
+            DamageStyle::Mixed => Damage::draw(random, is_down),
+            DamageStyle::Scrubbed | DamageStyle::Late => Damage::draw_scrubbable(random),
+            DamageStyle::Harmless => Damage::draw_harmless(random),
+        };
+
+        if is_down {
+            let restarts_at = begin + 1 + random.bits() % (params.span / 6);
+            plan.add(begin - MILLI, restarts_at, Fault::crash(node, Crash::Process));
+        }
+        plan.add(begin, begin + 1, Fault::Damage { node, damage });
+        if self == DamageStyle::Mixed && random.chance(25) {
+            delay_healing(random, node, begin, plan, params);
+        }
+    }
+}
+
+/// Cuts a damaged server off from `begin` on, so that it cannot heal for a while. It may restart meanwhile.
+fn delay_healing(random: &mut Random, node: NodeId, begin: Micros, plan: &mut FaultPlan, params: &RunParams) {
+    if random.chance(50) {
+        let restarts_at = begin + params.span / 6 + SECOND / 2;
+        plan.add(restarts_at, restarts_at + MILLI, Fault::crash(node, Crash::Process));
+    }
+
+    plan.quiet_from = plan.quiet_from.max(begin + 5 * SECOND / 2);
+    plan.add(begin, plan.quiet_from, Fault::isolate(only(node), params.setup.servers));
 }
 
 /// Corrupts the trees of some members in memory. They can reload them, so any number may be affected at once.
 pub fn corrupt_trees(random: &mut Random, plan: &mut FaultPlan, params: &RunParams) {
     for _ in 0..2 * params.setup.servers {
-        let fault = Fault::CorruptTree {
-            node: random.below(params.setup.servers),
-        };
-        plan.faults.push(PlannedFault {
-            begin: random.bits() % params.span,
-            end: params.span,
-            fault,
-        });
+        let node = random.below(params.setup.servers);
+        let begin = random.bits() % params.span;
+        plan.add(begin, params.span, Fault::CorruptTree { node });
     }
 }
 
@@ -214,22 +198,16 @@ pub fn replace_observers(random: &mut Random, plan: &mut FaultPlan, params: &Run
         // Start late enough that the leader must send a snapshot instead of its log.
         let mut begin = params.span / 4 + random.bits() % (params.span / 4);
         while begin + SECOND < params.span {
-            let mut crash = |after, len, how, when| {
-                let begin = begin + after;
-                let fault = Fault::Crash { node, how, when };
-                plan.faults.push(PlannedFault {
-                    begin,
-                    end: begin + len,
-                    fault,
-                });
+            plan.add(begin, begin + 10 * MILLI, Fault::crash(node, Crash::Wiped));
+
+            let when = CrashPoint::Aimed(random.below(40) as u64);
+            let crash = Fault::Crash {
+                node,
+                how: Crash::Power,
+                when,
             };
-            crash(0, 10 * MILLI, Crash::Wiped, CrashPoint::Now);
-            crash(
-                20 * MILLI,
-                500 * MILLI,
-                Crash::Power,
-                CrashPoint::Aimed(random.below(40) as u64),
-            );
+            plan.add(begin + 20 * MILLI, begin + 520 * MILLI, crash);
+
             begin += 600 * MILLI + random.bits() % SECOND;
         }
     }

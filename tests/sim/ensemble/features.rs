@@ -12,35 +12,46 @@ const ONLY_CLOSES: [u32; 3] = [0, 0, 1];
 
 /// Draws the limits and the pace of the servers, which apply with and without proxies.
 pub fn draw_limits(random: &mut Random, setup: &mut Setup) {
-    let percent = limit_percent(setup.workload.focus);
-    let deployment = &mut setup.deployment;
+    draw_service_limits(random, setup.workload.focus, &mut setup.deployment);
+    draw_pace(random, setup);
+}
+
+/// Draws the limits and the options that clients can observe.
+fn draw_service_limits(random: &mut Random, focus: Focus, deployment: &mut Deployment) {
+    let percent = limit_percent(focus);
     if random.chance(80) {
         deployment.set("enforceQuota=true");
     }
     if random.chance(percent) {
         deployment.set(&format!("ringkeeper.maxEphemeralsPerSession={}", 1 + random.below(4)));
     }
+
     if random.chance(percent) {
         deployment.set(&format!("multiRead.maxOps={}", random.pick(&[2, 3, 20])));
     }
     if random.chance(percent) {
-        deployment.set(&format!(
-            "multiRead.maxResponseBytes={}",
-            random.pick(&[100, 300, 6000])
-        ));
+        let bytes = random.pick(&[100, 300, 6000]);
+        deployment.set(&format!("multiRead.maxResponseBytes={bytes}"));
     }
+
     if random.chance(percent + 10) {
         deployment.data_limit_bytes = random.pick(&[3_000, 6_000, 20_000]);
     }
     if random.chance(15) {
         deployment.set(&format!("request_throttle_max_requests={}", random.pick(&[2, 10])));
     }
-    if random.chance(10) && setup.workload.focus != Focus::Access {
+
+    if random.chance(10) && focus != Focus::Access {
         deployment.set("skipACL=yes");
     }
     if random.chance(20) {
         deployment.set("closeSessionTxn.enabled=false");
     }
+}
+
+/// Draws how fast the servers commit, synchronize learners and do sliced work.
+fn draw_pace(random: &mut Random, setup: &mut Setup) {
+    let deployment = &mut setup.deployment;
     // A learner that is slightly behind gets its transactions from memory, from the log, or in a snapshot.
     deployment.limits.history_bytes = random.pick(&[2 << 10, 2 << 10, 8 << 10, 64 << 10]);
     deployment.limits.short_log_bytes = random.pick(&[0, 4 << 10, 4 << 20, 4 << 20]);
@@ -69,18 +80,20 @@ pub fn draw(random: &mut Random, profile: Profile, setup: &mut Setup, nodes: usi
     if random.chance(33) && !keeps_leader {
         (workload.control_percent, workload.control_weights) = random.pick(&[(3, [2, 1, 1]), (20, ONLY_CLOSES)]);
     }
-    if random.chance(if matches!(workload.focus, Focus::Sessions | Focus::Limits) {
-        35
-    } else {
-        15
-    }) {
+
+    let stresses_sessions = matches!(workload.focus, Focus::Sessions | Focus::Limits);
+    let local_session_percent = if stresses_sessions { 35 } else { 15 };
+    if random.chance(local_session_percent) {
         deployment.set("localSessionsEnabled=true");
         deployment.set("localSessionsUpgradingEnabled=true");
     }
     if random.chance(50) {
         deployment.set("readonlymode.enabled=true");
     }
-    if (random.chance(70) || matches!(workload.focus, Focus::Limits | Focus::Sessions)) && nodes - setup.servers > 2 {
+
+    let clients = nodes - setup.servers;
+    let wants_visitor = random.chance(70) || stresses_sessions;
+    if wants_visitor && clients > 2 {
         setup.visitor = Some(nodes - 1);
     }
     // A session that is closed has requests in flight only if they race with the operator's.
@@ -88,7 +101,8 @@ pub fn draw(random: &mut Random, profile: Profile, setup: &mut Setup, nodes: usi
         workload.are_in_step = true;
         setup.preemption_percent = random.pick(&[3, 10, 30]);
     }
-    draw_client_limits(random, limit_percent(workload.focus), nodes - setup.servers, deployment);
+
+    draw_client_limits(random, limit_percent(workload.focus), clients, deployment);
     if random.chance(40) && !keeps_leader && profile != Profile::Calm {
         setup.sync_break_percent = random.pick(&[5, 20]);
     }
@@ -98,12 +112,15 @@ pub fn draw(random: &mut Random, profile: Profile, setup: &mut Setup, nodes: usi
     } else {
         50
     };
+
     if random.chance(priority_percent) && !deployment.is_standalone && profile != Profile::Lasting {
         deployment.priorities = (0..setup.servers).map(|_| random.pick(&[0, 1, 1, 2, 100])).collect();
         deployment.limits.priority_wait_ms = random.pick(&[1, 50, 300, 1000]);
     }
 }
 
+/// Draws limits on connections, sessions and watches.
+///
 /// A visitor reaches these limits, and so does a client if the server still has a connection that it has given up.
 fn draw_client_limits(random: &mut Random, percent: usize, clients: usize, deployment: &mut Deployment) {
     if random.chance(percent) {

@@ -52,13 +52,11 @@ impl Forger {
                 port: QUORUM_PORT,
                 ..
             } => {
-                self.learners.insert(
-                    *conn,
-                    LearnerStream {
-                        packets: Packets::new(),
-                        echoed: None,
-                    },
-                );
+                let learner = LearnerStream {
+                    packets: Packets::new(),
+                    echoed: None,
+                };
+                self.learners.insert(*conn, learner);
             }
             Event::Closed { conn, .. } => _ = self.learners.remove(conn),
             Event::Bytes { conn, bytes } => match self.learners.get_mut(conn) {
@@ -67,8 +65,13 @@ impl Forger {
             },
             _ => {}
         }
+
         self.server.on_event(event, context);
-        for (conn, learner) in self.learners.iter().filter(|_| may_be_sync) {
+        if !may_be_sync {
+            return;
+        }
+
+        for (conn, learner) in &self.learners {
             if let Some(bytes) = learner.forge() {
                 self.server.on_event(Event::Bytes { conn: *conn, bytes }, context);
             }
@@ -81,24 +84,28 @@ impl LearnerStream {
         self.packets.received.extend_from_slice(bytes);
         while let Some(packet) = self.packets.next() {
             if packet.kind == kind::PING {
-                let round = (packet.zxid as u64).checked_sub(ROUND_MARK);
-                self.echoed = round.or(self.echoed).or(Some(0));
+                match (packet.zxid as u64).checked_sub(ROUND_MARK) {
+                    Some(round) => self.echoed = Some(round),
+                    None => self.echoed = self.echoed.or(Some(0)),
+                }
             }
         }
     }
 
     /// Returns answers to the next rounds, unless they would be inserted into a partly received packet.
     fn forge(&self) -> Option<Vec<u8>> {
-        let echoed = self.echoed.filter(|_| self.packets.received.is_empty())?;
+        let echoed = self.echoed?;
+        if !self.packets.received.is_empty() {
+            return None;
+        }
+
         let mut bytes = Vec::new();
         for round in echoed + 1..=echoed + GUESSES {
-            encode(
-                &PeerPacket::Pong {
-                    last: Zxid::from_u64(ROUND_MARK | round),
-                    touched: Vec::new(),
-                },
-                &mut bytes,
-            );
+            let pong = PeerPacket::Pong {
+                last: Zxid::from_u64(ROUND_MARK | round),
+                touched: Vec::new(),
+            };
+            encode(&pong, &mut bytes);
         }
         Some(bytes)
     }

@@ -31,19 +31,16 @@ impl KeeperTrial {
         }
     }
 
+    /// Switches the extensions on in the setup of `seed`.
     fn extend(&self, seed: u64, setup: &mut Setup) {
         if !seed.is_multiple_of(READS_ONLY_PERIOD) {
             setup.deployment.set("ringkeeper.keeperExtensions=all");
         }
         // The proxies then stream long replies. They close the client's connection if the member fails during one.
-        if let Some(proxies) = setup
-            .proxies
-            .as_mut()
-            .filter(|_| seed.is_multiple_of(4) && !self.proxied.is_seamless())
-        {
-            proxies
-                .flags
-                .extend(["--max-request-bytes=12KiB", "--max-reply-bytes=12KiB"].map(str::to_owned));
+        let has_small_frames = seed.is_multiple_of(4) && !self.proxied.is_seamless();
+        if has_small_frames && let Some(proxies) = &mut setup.proxies {
+            proxies.flags.push("--max-request-bytes=12KiB".to_owned());
+            proxies.flags.push("--max-reply-bytes=12KiB".to_owned());
         }
         setup.workload.use_extensions();
     }
@@ -60,9 +57,8 @@ impl Trial for KeeperTrial {
 
     fn play(&self, seed: u64, plan: FaultPlan, detail: Detail) -> Outcome {
         if seed.is_multiple_of(2) {
-            return self
-                .proxied
-                .play_with(|setup| self.extend(seed, setup), seed, plan, detail);
+            let extend = |setup: &mut Setup| self.extend(seed, setup);
+            return self.proxied.play_with(extend, seed, plan, detail);
         }
         let mut params = self.direct.draw(&mut Random::new(seed));
         self.extend(seed, &mut params.setup);

@@ -1,4 +1,5 @@
-//! Counts the lines that servers and proxies log, collects their errors, and captures all lines for the trace if one is recorded.
+//! Counts the lines that servers and proxies log, collects their errors, and captures all lines for the trace if one is
+//! recorded.
 
 use std::cell::{Cell, RefCell};
 use std::fmt::Debug;

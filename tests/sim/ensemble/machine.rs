@@ -1,4 +1,5 @@
-//! The machine on which a server or a proxy runs: the [`Environment`] and the [`Host`] that replace the operating system.
+//! The machine on which a server or a proxy runs: the [`Environment`] and the [`Host`] that replace the operating
+//! system.
 //!
 //! The server's code calls the machine while [`threads`] runs it. What it does to the outside is queued as [`Output`]s,
 //! which the [program](super::program) passes to the world at the end of the event.
@@ -154,6 +155,7 @@ impl Machine {
     }
 }
 
+/// Clears the thread's machine and its monitors when the machine's code stops running, even after a panic.
 struct LeaveOnDrop;
 
 impl Drop for LeaveOnDrop {
@@ -215,10 +217,10 @@ impl Environment for Machine {
     }
 
     fn resolve(&self, host: &str) -> io::Result<Vec<IpAddr>> {
-        let node = node_of(host).filter(|_| self.dns_faults.get() == 0);
-        Ok(vec![self.address_of(node.ok_or_else(|| {
-            io::Error::other("Temporary failure in name resolution")
-        })?)])
+        match node_of(host) {
+            Some(node) if self.dns_faults.get() == 0 => Ok(vec![self.address_of(node)]),
+            _ => Err(io::Error::other("Temporary failure in name resolution")),
+        }
     }
 
     fn start_executor(&self, name: &str, main: MainFuture) {
@@ -244,11 +246,11 @@ impl Host for SimHost {
         current(|machine| machine.disk.clone())
     }
 
-    /// The operator keeps the configuration files.
+    /// Passes the new list to the operator, which keeps the configuration files.
     fn rewrite_config(file: &Path, list: &str, _client: ClientPort) -> io::Result<PathBuf> {
         let list = EnsembleConfig::parse(list).expect("the server writes a valid list");
         current(|machine| {
-            for operator in machine.operator.iter() {
+            if let Some(operator) = &machine.operator {
                 operator.borrow_mut().on_saved(machine.node, &list);
             }
         });

@@ -4,8 +4,9 @@
 //!
 //! - Servers: [`server`] is the process, which runs as a [`program`] on a [`machine`] as its [`deployment`] says.
 //!   [`log_capture`] captures its log output.
-//! - Clients: [`client`] sends random requests, and [`visitor`] opens sessions that end badly. [`users`] has clients that use
-//!   recipes, and [`overload`] those that cause bursts of work. [`remote`] only carries the connections of a script.
+//! - Clients: [`client`] sends random requests, and [`visitor`] opens sessions that end badly. [`users`] has clients
+//!   that use recipes, and [`overload`] those that cause bursts of work. [`remote`] only carries the connections of a
+//!   script.
 //! - Proxies: [`proxied`] puts proxies between clients and servers.
 //! - Setup: [`trial`] derives the ensemble from a seed, with its optional [`features`] and its [`extra_faults`], and
 //!   [`operator`] manages member lists. [`disaster`] loses most members, and [`remedy`] brings the ensemble back.
@@ -113,7 +114,8 @@ pub struct Setup {
     pub unit_cost: Micros,
     /// The percentage of steps before which an executor waits for a CPU, while its mailboxes fill.
     pub preemption_percent: usize,
-    /// Whether snapshots, the synchronization of learners and all other sliced work take long, so that transactions are committed meanwhile.
+    /// Whether snapshots, the synchronization of learners and all other sliced work take long, so that transactions are
+    /// committed meanwhile.
     pub has_slow_work: bool,
     /// The proxies through which clients connect, if any.
     pub proxies: Option<ProxySetup>,
@@ -207,19 +209,19 @@ impl Node for Process {
     type Report = Report;
 
     fn boot(setup: &Setup, context: &mut Context<'_, Self>) -> Self {
-        if context.id() < setup.servers && setup.bug == Some(ServerBug::ForgedConfirmation) {
+        let node = context.id();
+        let is_server = node < setup.servers;
+        if is_server && setup.bug == Some(ServerBug::ForgedConfirmation) {
             Process::Forger(Box::new(Forger::boot(setup, context)))
-        } else if context.id() < setup.servers {
+        } else if is_server {
             Process::Server(Box::new(Server::boot(setup, context)))
-        } else if let Some(proxies) = setup
-            .proxies
-            .as_ref()
-            .filter(|proxies| proxies.nodes.contains(&context.id()))
+        } else if let Some(proxies) = &setup.proxies
+            && proxies.nodes.contains(&node)
         {
             Process::Proxy(Box::new(Proxy::boot(setup, proxies, context)))
         } else if setup.is_scripted {
             Process::Remote(Box::default())
-        } else if setup.visitor == Some(context.id()) {
+        } else if setup.visitor == Some(node) {
             Process::Visitor(Box::new(Visitor::boot(setup, context)))
         } else if let Some(burst) = setup.burst {
             Process::Crowd(Box::new(Crowd::boot(burst, setup.servers, context)))
@@ -237,6 +239,7 @@ impl Node for Process {
         {
             context.close(conn);
         }
+
         match self {
             Process::Server(server) => server.on_event(event, context),
             Process::Forger(forger) => forger.on_event(event, context),
@@ -275,7 +278,7 @@ pub fn line(node: NodeId, role: &str) -> String {
     shifted_line(node, role, 0)
 }
 
-/// Returns that line with `shift` added to the quorum port and the election port.
+/// Returns a server's [`line()`] with `shift` added to the quorum port and the election port.
 pub fn shifted_line(node: NodeId, role: &str, shift: u16) -> String {
     let quorum_port = QUORUM_PORT + shift;
     let election_port = ELECTION_PORT + shift;

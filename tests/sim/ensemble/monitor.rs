@@ -1,7 +1,10 @@
 //! Turns what a server decides into reports for the checker, and checks each turn of its executors.
 //!
-//! Invariants: every tree of the server has the digest that the leader predicted for its zxid, the log receives no entry
-//! after `End`, and no turn does more than [`TURN_UNITS_MAX`] of work. No simulated request is large enough to need that.
+//! Invariants: every tree of the server has the digest that the leader predicted for its zxid, the log receives no
+//! entry after `End`, and no turn does more than [`TURN_UNITS_MAX`] of work. No simulated request is large enough to
+//! need that.
+
+mod hooks;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,25 +16,20 @@ use runtime::clock::Now;
 use runtime::work::SLICE_UNITS;
 use server::executor::turn::Roles;
 use server::executor::turn::inspector::Inspector;
-use server::mailbox::messages::{ConnId, ReplyTo, ToFrontend, ToLog, ToReplica};
-use server::monitor::Monitor;
+use server::mailbox::messages::ConnId;
 use server::replica::Replica;
 use server::replica::member::Member;
-use status::roles::Mode;
 use tree::tree::Tree;
 use tree::txn::Txn;
-use zab::outbox::Epochs;
 
 use super::machine::{Machine, Output};
 use super::operator::SharedOperator;
 use super::remedy::Backup;
 use super::{Report, Setup, convert};
 use crate::check::event::{Adoption, CheckEvent, Position};
-use crate::files::{self, Stored};
 use crate::model::Zxid;
 use crate::network::contains;
 use crate::schedule::Micros;
-use crate::world::Update;
 
 /// The most work in one turn: a slice for each of two members' connections, for held requests, for expired sessions and
 /// for commits, and one more for the last items of these slices.
@@ -74,7 +72,7 @@ struct State {
     applied: Zxid,
     digests: BTreeMap<Zxid, u64>,
     /// The requests to the replica that it has not answered.
-    reply_to: BTreeSet<RequestKey>,
+    unanswered: BTreeSet<RequestKey>,
     is_serving: bool,
     is_looking: bool,
     /// What was committed after the last turn, if the member was catching up then.
@@ -85,8 +83,8 @@ struct State {
     epoch: u32,
     /// The one that it had stored after its last turn.
     stored_epoch: u32,
-    /// The last epoch that this process led, and the last zxid that it proposed.
-    led: Option<(u32, Zxid)>,
+    /// The last term that this process led.
+    led: Option<Term>,
     /// This turn's commands for the log. A new leader can propose before it tells its frontends that it leads.
     commands: Vec<LogCommand>,
     divergence: Divergence,
@@ -99,6 +97,13 @@ struct State {
     may_trees_differ: bool,
     /// Whether the member has freed its tree, and has no other yet.
     is_tree_discarded: bool,
+}
+
+/// A term that a server has led.
+#[derive(Clone, Copy)]
+struct Term {
+    epoch: u32,
+    last_proposed: Zxid,
 }
 
 /// Identifies a request by its frontend, the slot and generation of its connection, and its number there.
@@ -163,7 +168,7 @@ impl ServerMonitor {
     /// Returns whether the server acts as the leader.
     pub fn leads(&self) -> bool {
         let state = self.state.borrow();
-        state.is_serving && state.led.is_some_and(|(epoch, _)| epoch == state.epoch)
+        state.is_serving && state.has_led(state.epoch)
     }
 
     /// Begins or ends [`Fault::CorruptTree`](crate::faults::Fault::CorruptTree).
@@ -176,8 +181,8 @@ impl ServerMonitor {
     }
 
     fn report_proposal(&self, txn: &Txn, state: &mut State) {
-        let Some((_, last)) = &mut state.led else { return };
-        let prev = std::mem::replace(last, txn.zxid.to_u64());
+        let Some(term) = &mut state.led else { return };
+        let prev = std::mem::replace(&mut term.last_proposed, txn.zxid.to_u64());
         let txn = Rc::new(convert::txn(txn, self.is_scripted));
         self.report(CheckEvent::Proposed {
             txn,
@@ -191,14 +196,13 @@ impl ServerMonitor {
             match command {
                 LogCommand::Entry(zxid, entry) => self.report_entry(zxid, &entry, state, member),
                 LogCommand::AdoptEpoch { epoch, is_state_new } => {
-                    let last = member.peer().history().last().to_u64();
-                    let members = convert::members(member.peer().config());
-                    self.report(CheckEvent::AdoptsEpoch(Adoption {
+                    let adoption = Adoption {
                         epoch,
-                        last,
+                        last: member.peer().history().last().to_u64(),
                         is_state_new,
-                        members,
-                    }));
+                        members: convert::members(member.peer().config()),
+                    };
+                    self.report(CheckEvent::AdoptsEpoch(adoption));
                 }
                 LogCommand::Truncate(last) => self.report(CheckEvent::Truncates(last)),
             }
@@ -206,13 +210,12 @@ impl ServerMonitor {
     }
 
     fn report_entry(&self, zxid: ids::Zxid, entry: &Bytes, state: &mut State, member: &Member) {
-        let is_own = state.led.is_some_and(|(epoch, _)| zxid.epoch().to_u32() == epoch);
+        let is_own = state.has_led(zxid.epoch().to_u32());
         if is_own {
-            self.report_proposal(
-                &codec::txn::decode(entry, Some(entry)).expect("the entry is valid"),
-                state,
-            );
+            let txn = codec::txn::decode(entry, Some(entry)).expect("the entry is valid");
+            self.report_proposal(&txn, state);
         }
+
         let Some(list) = codec::members::read_config(entry) else {
             return;
         };
@@ -221,7 +224,7 @@ impl ServerMonitor {
             zxid: zxid.to_u64(),
             committed: committed.version(),
         });
-        if let Some(operator) = self.operator.as_ref().filter(|_| is_own) {
+        if is_own && let Some(operator) = &self.operator {
             operator.borrow_mut().on_proposed(list, Arc::clone(committed));
         }
     }
@@ -231,7 +234,8 @@ impl ServerMonitor {
         let was_looking = std::mem::replace(&mut state.is_looking, peer.is_looking());
         // The checks do not learn when a script damages files.
         let has_unknown_files = self.is_scripted && self.may_be_damaged;
-        if peer.is_looking() && !was_looking && !peer.is_damaged() && !has_unknown_files {
+        let begins_election = peer.is_looking() && !was_looking;
+        if begins_election && !peer.is_damaged() && !has_unknown_files {
             self.report(CheckEvent::Votes {
                 last: peer.history().last().to_u64(),
             });
@@ -241,16 +245,18 @@ impl ServerMonitor {
     /// Reports what a learner takes for committed while it catches up. It applies that, but no client sees it yet.
     fn report_catching_up(&self, state: &mut State, member: &Member) {
         let peer = member.peer();
-        let history = member.peer().history();
+        let history = peer.history();
         assert!(
             history.before() <= history.durable(),
             "durability: an entry is neither in memory nor on disk"
         );
+
         let is_catching_up = !state.is_serving && peer.state_name().ends_with("synchronization");
-        let before = std::mem::replace(&mut state.caught_up_to, is_catching_up.then_some(history.committed()));
-        let has_advanced = is_catching_up && before.is_some_and(|before| before < history.committed());
-        if has_advanced && history.committed().epoch() == peer.epochs().accepted {
-            self.report(CheckEvent::CatchesUp(history.committed().to_u64()));
+        let committed = history.committed();
+        let has_advanced = is_catching_up && state.caught_up_to.is_some_and(|before| before < committed);
+        state.caught_up_to = is_catching_up.then_some(committed);
+        if has_advanced && committed.epoch() == peer.epochs().accepted {
+            self.report(CheckEvent::CatchesUp(committed.to_u64()));
         }
     }
 
@@ -261,6 +267,7 @@ impl ServerMonitor {
         if state.is_serving {
             self.backup.offer(&replica.tree().borrow());
         }
+
         if let Some(member) = replica.member() {
             self.report_log_commands(&mut state, member);
             self.report_vote(&mut state, member);
@@ -268,9 +275,9 @@ impl ServerMonitor {
         }
         state.applied = state.position.zxid;
         if self.has_slow_work && is_copying(replica) {
-            self.machine
-                .delay_step(self.machine.random_below(COPY_DELAY_MAX) as Micros);
+            self.delay_step(COPY_DELAY_MAX);
         }
+
         let Some(member) = replica.member() else { return };
         self.delay_rejoin(&mut state, member);
         state.check_leaves(member);
@@ -279,9 +286,18 @@ impl ServerMonitor {
             !takes_part || !state.is_tree_discarded,
             "a member votes or keeps clients without a tree"
         );
-        for operator in self.operator.iter() {
+        if let Some(operator) = &self.operator {
             operator.borrow_mut().on_turn(self.machine.node, member);
         }
+
+        let is_damaged = member.peer().is_damaged();
+        drop(state);
+        self.inject_wrong_tree(replica, is_damaged);
+    }
+
+    /// Notifies the replica that its tree is wrong when a planned fault is due, and follows its healing.
+    fn inject_wrong_tree(&self, replica: &mut Replica, is_damaged: bool) {
+        let mut state = self.state.borrow_mut();
         match state.divergence {
             Divergence::Planned if state.is_serving => {
                 state.divergence = Divergence::Happened;
@@ -289,7 +305,7 @@ impl ServerMonitor {
                 drop(state);
                 replica.replace_diverged_tree(Now::read());
             }
-            Divergence::Happened if !member.peer().is_damaged() => state.divergence = Divergence::Healed,
+            Divergence::Happened if !is_damaged => state.divergence = Divergence::Healed,
             _ if state.is_tree_corrupt && self.reaches_corrupt_znode(replica) => {
                 state.is_tree_corrupt = false;
                 state.turns_to_leave = Some(TURNS_TO_LEAVE);
@@ -300,14 +316,20 @@ impl ServerMonitor {
         }
     }
 
-    /// Delays a learner with waiting clients once it has adopted the next epoch, so that its leader's next packets arrive together.
+    /// Delays a learner with waiting clients once it has adopted the next epoch, so that its leader's next packets
+    /// arrive together.
     fn delay_rejoin(&self, state: &mut State, member: &Member) {
         let epoch = member.peer().epochs().current.to_u32();
         let is_new = std::mem::replace(&mut state.stored_epoch, epoch) != epoch;
         if is_new && state.is_suspended && self.rejoins_slowly {
-            self.machine
-                .delay_step(self.machine.random_below(REJOIN_DELAY_MAX) as Micros);
+            self.delay_step(REJOIN_DELAY_MAX);
         }
+    }
+
+    /// Makes the running step take a random time longer.
+    fn delay_step(&self, delay_max: usize) {
+        let delay = self.machine.random_below(delay_max) as Micros;
+        self.machine.delay_step(delay);
     }
 
     /// Decides whether a snapshot, for the disk or for a learner, reaches the corrupt znode in this turn.
@@ -323,6 +345,11 @@ fn is_copying(replica: &Replica) -> bool {
 }
 
 impl State {
+    /// Returns whether `epoch` is that of the last term that this process led.
+    fn has_led(&self, epoch: u32) -> bool {
+        self.led.is_some_and(|term| term.epoch == epoch)
+    }
+
     fn check_log_is_open(&self) {
         assert!(
             !self.has_log_ended,
@@ -330,8 +357,10 @@ impl State {
         );
     }
 
+    /// Counts down the turns in which a member with a wrong tree must end its term.
     fn check_leaves(&mut self, member: &Member) {
-        let turns = self.turns_to_leave.filter(|_| member.peer().leader().is_some());
+        let is_in_term = member.peer().leader().is_some();
+        let turns = if is_in_term { self.turns_to_leave } else { None };
         assert!(
             turns != Some(0),
             "identical trees: a member stays in its term with a tree that it knows to be wrong"
@@ -346,6 +375,7 @@ impl State {
         if zxid == 0 && !self.digests.contains_key(&0) {
             return;
         }
+
         let predicted = *self
             .digests
             .get(&zxid)
@@ -354,181 +384,6 @@ impl State {
             predicted == digest || self.may_trees_differ,
             "identical history: {zxid:#x} produced tree digest {digest:x}, but the leader predicted {predicted:x}"
         );
-    }
-}
-
-impl Monitor for ServerMonitor {
-    fn on_loaded(&self, tree: &Tree, epochs: Epochs, generation: u64, is_damaged: bool) {
-        let member = self.machine.node;
-        self.on_tree_replaced(tree);
-        if is_damaged {
-            assert!(
-                self.may_be_damaged,
-                "promises: n{member} found its data damaged, although nothing damaged it"
-            );
-            self.state.borrow_mut().divergence = Divergence::Happened;
-            return self.report(CheckEvent::FoundDamage);
-        }
-        let zxid = tree.last_zxid().to_u64();
-        let epochs = files::Epochs {
-            accepted: epochs.accepted.to_u32(),
-            current: epochs.current.to_u32(),
-            generation,
-        };
-        self.report(CheckEvent::Recovered(Stored { epochs, last: zxid }));
-        if self.is_standalone {
-            let state = &mut *self.state.borrow_mut();
-            state.is_serving = true;
-            state.led = Some((epochs.current, zxid));
-            self.report(CheckEvent::ReusesZxids(zxid));
-            self.report(CheckEvent::Serving {
-                position: state.position,
-                epoch: epochs.current,
-                leads: true,
-            });
-        }
-        if zxid > 0 && self.machine.random_below(100) < self.divergence_percent {
-            self.state.borrow_mut().divergence = Divergence::Planned;
-        }
-    }
-
-    fn on_request(&self, message: &ToReplica) {
-        let ReplyTo { origin, request_id } = match message {
-            ToReplica::Write(write) => write.reply_to,
-            ToReplica::Open { reply_to, .. } | ToReplica::Close { reply_to, .. } | ToReplica::Sync { reply_to, .. } => {
-                *reply_to
-            }
-            _ => return,
-        };
-        self.state
-            .borrow_mut()
-            .reply_to
-            .insert(key_of(origin.frontend, origin.conn, request_id));
-    }
-
-    fn on_reply(&self, frontend: u16, message: &ToFrontend) {
-        let reply_to = &mut self.state.borrow_mut().reply_to;
-        match message {
-            ToFrontend::Committed(batch) => {
-                for ReplyTo { origin, request_id } in batch.iter().filter_map(|committed| committed.reply_to) {
-                    reply_to.remove(&key_of(origin.frontend, origin.conn, request_id));
-                }
-            }
-            ToFrontend::Refused(conn, request_id, _)
-            | ToFrontend::Dropped(conn, request_id)
-            | ToFrontend::Closed(conn, request_id)
-            | ToFrontend::Synced(conn, request_id) => {
-                let was_outstanding = reply_to.remove(&key_of(frontend, *conn, *request_id));
-                assert!(
-                    was_outstanding,
-                    "the replica answered request {request_id} of {conn:?}, which is not outstanding"
-                );
-            }
-            _ => {}
-        }
-    }
-
-    fn on_applied(&self, txn: &Txn, tree: &Tree) {
-        assert_eq!(
-            tree.last_zxid(),
-            txn.zxid,
-            "identical history: a frontend's tree is at another transaction"
-        );
-        self.state.borrow().check_digest(tree);
-    }
-
-    fn on_appended(&self, txn: &Txn) {
-        let state = &mut *self.state.borrow_mut();
-        state.check_log_is_open();
-        self.report_proposal(txn, state);
-    }
-
-    fn on_log_command(&self, command: &ToLog) {
-        let state = &mut *self.state.borrow_mut();
-        match command {
-            ToLog::Entry { zxid, bytes } => {
-                state.check_log_is_open();
-                return state.commands.push(LogCommand::Entry(*zxid, bytes.clone()));
-            }
-            ToLog::End => return state.has_log_ended = true,
-            ToLog::Save { epochs, adopt } if epochs.current == epochs.accepted => {
-                state.epoch = epochs.current.to_u32();
-                state.commands.push(LogCommand::AdoptEpoch {
-                    epoch: state.epoch,
-                    is_state_new: *adopt,
-                });
-            }
-            ToLog::Truncate { last, .. } => state.commands.push(LogCommand::Truncate(last.to_u64())),
-            ToLog::Save { .. } | ToLog::BeginState { .. } | ToLog::EndState { .. } | ToLog::Reload => {}
-            _ => return,
-        }
-        let update = if let ToLog::Truncate { .. } = command {
-            Update::Truncation
-        } else {
-            Update::Other
-        };
-        self.machine.output(Output::CriticalUpdate(update));
-    }
-
-    fn on_announced(&self, txn: &Txn) {
-        let state = &mut *self.state.borrow_mut();
-        // The transaction of a rejected request has no digest, and changes nothing.
-        let position = Position {
-            zxid: txn.zxid.to_u64(),
-            digest: txn.digest.unwrap_or(state.position.digest),
-        };
-        state.position = position;
-        state.digests.insert(position.zxid, position.digest);
-        let is_committed = state.is_serving || state.is_suspended;
-        self.report(CheckEvent::Applied {
-            position,
-            payload: convert::payload(txn),
-            is_committed,
-        });
-    }
-
-    fn on_broadcast(&self, message: &ToFrontend) {
-        let state = &mut *self.state.borrow_mut();
-        let (mode, is_suspended) = match message {
-            ToFrontend::SetMode { mode, .. } => (*mode, false),
-            ToFrontend::Suspend => (Mode::Idle, true),
-            ToFrontend::Discard => return state.is_tree_discarded = true,
-            _ => return,
-        };
-        assert!(
-            mode == Mode::Idle || !state.is_tree_discarded,
-            "a member serves as {mode:?} without a tree"
-        );
-        assert!(
-            mode != Mode::ReadOnly || state.divergence != Divergence::Happened,
-            "read-only: a damaged member serves"
-        );
-        state.is_serving = !matches!(mode, Mode::Idle | Mode::ReadOnly);
-        state.is_suspended = is_suspended;
-        let position = state.position;
-        let epoch = state.epoch;
-        let leads = mode == Mode::Leader;
-        if leads {
-            state.led = Some((epoch, position.zxid));
-        }
-        self.report(if state.is_serving {
-            CheckEvent::Serving { position, epoch, leads }
-        } else {
-            CheckEvent::Idle
-        });
-    }
-
-    fn on_tree_replaced(&self, tree: &Tree) {
-        let position = convert::position(tree);
-        let state = &mut *self.state.borrow_mut();
-        state.position = position;
-        state.applied = position.zxid;
-        state.is_tree_discarded = false;
-        state.digests.insert(position.zxid, position.digest);
-        self.report(CheckEvent::Loaded(position));
-        if !self.is_scripted {
-            self.report(CheckEvent::Contents(convert::contents(tree)));
-        }
     }
 }
 

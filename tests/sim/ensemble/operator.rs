@@ -97,7 +97,7 @@ impl Operator {
 
     /// Decides the configuration and data directory of a server that starts on `disk`.
     pub fn start(&mut self, node: NodeId, disk: &SimDisk, random: &mut Random) -> Start {
-        let sid = Sid::new(node as u64 + 1);
+        let sid = sid_of(node);
         let file = self.files.get(&node).cloned();
         let was_removed = file.as_ref().is_some_and(|list| list.member(sid).is_none());
         let is_replaced = was_removed && self.may_replace(node, sid) && random.chance(self.replace_percent);
@@ -105,8 +105,10 @@ impl Operator {
             self.replaced[node] += 1;
             self.received.remove(&node);
         }
+
         let data_dir = PathBuf::from(format!("/data{}", self.replaced[node]));
-        let config = match file.filter(|_| !is_replaced) {
+        let file = if is_replaced { None } else { file };
+        let config = match file {
             Some(_) if random.chance(self.stale_percent) => Arc::clone(&self.first[&node]),
             Some(saved) if !was_removed => saved,
             Some(_) => {
@@ -118,13 +120,14 @@ impl Operator {
                 Arc::clone(&self.first[&node])
             }
         };
+
         self.files.insert(node, Arc::clone(&config));
         if self.trusts_configuration {
-            _ = block_on(
-                disk.mem()
-                    .remove(&DataPaths::within(&data_dir, &data_dir).base.join("committed-members")),
-            );
+            let committed_members = DataPaths::within(&data_dir, &data_dir).base.join("committed-members");
+            // The file may not exist yet.
+            _ = block_on(disk.mem().remove(&committed_members));
         }
+
         Start {
             config,
             data_dir,
@@ -132,30 +135,36 @@ impl Operator {
         }
     }
 
-    /// Follows the advice of a server whose data and configuration have no member's address in common, and writes the list of
-    /// the data into its configuration. Returns whether that is what the `error` asks for.
+    /// Follows the advice of a server whose data and configuration have no member's address in common, and writes the
+    /// list of the data into its configuration. Returns whether that is what the `error` asks for.
     pub fn on_exit(&mut self, node: NodeId, error: &str) -> bool {
-        let listed = error
-            .split_once("at other addresses than the configuration (")
-            .and_then(|(_, rest)| rest.split_once(')'));
-        let Some((list, _)) = listed.filter(|_| self.has_moved) else {
+        if !self.has_moved {
+            return false;
+        }
+        let Some((_, rest)) = error.split_once("at other addresses than the configuration (") else {
             return false;
         };
+        let Some((list, _)) = rest.split_once(')') else {
+            return false;
+        };
+
         let list = Arc::new(EnsembleConfig::parse(&list.replace(' ', "\n")).expect("the error has a valid list"));
         self.first.insert(node, Arc::clone(&list));
         self.files.insert(node, list);
         true
     }
 
+    /// Returns whether the disk of a removed server can be replaced without breaking this module's invariant.
     fn may_replace(&self, node: NodeId, sid: Sid) -> bool {
-        let version = self.current.version();
-        let counts = |config: &EnsembleConfig| config.member(sid).is_some();
-        let knows = |other| other == node || self.files.get(&other).map_or(0, |file| file.version()) == version;
+        let includes_server = |config: &EnsembleConfig| config.member(sid).is_some();
+        let may_be_member = includes_server(&self.current) || self.proposed.iter().any(includes_server);
         let is_connected = self.learners.iter().any(|learners| learners.contains(&sid));
-        !is_connected
-            && !counts(&self.current)
-            && !self.proposed.iter().any(counts)
-            && (0..self.replaced.len()).all(knows)
+
+        let stored_version = |server| self.files.get(&server).map_or(0, |file| file.version());
+        let mut others = (0..self.replaced.len()).filter(|&server| server != node);
+        let have_others_stored = others.all(|server| stored_version(server) == self.current.version());
+
+        !may_be_member && !is_connected && have_others_stored
     }
 
     /// Returns the current configuration, with this server added if it is not a member.
@@ -183,19 +192,22 @@ impl Operator {
     /// Checks the configurations with which a server votes. If the proposed one was never committed, the one before it
     /// is still in effect, and the server must require a quorum of that.
     fn check_electorate(&self, node: NodeId, electorate: &Electorate) {
-        let proposed = electorate
-            .versions()
-            .1
-            .filter(|version| self.received.get(&node) != Some(version));
-        let Some(base) = proposed.and_then(|version| self.bases.get(&version)) else {
+        let (_, Some(proposed)) = electorate.versions() else {
             return;
         };
+        if self.received.get(&node) == Some(&proposed) {
+            return;
+        }
+        let Some(base) = self.bases.get(&proposed) else {
+            return;
+        };
+
         let committed = electorate.committed();
-        let is_edited = self.edited_at.get(&node) == Some(&base.version())
-            && self
-                .files
-                .get(&node)
-                .is_some_and(|file| file.is_same_membership(committed));
+        let votes_with_file = self
+            .files
+            .get(&node)
+            .is_some_and(|file| file.is_same_membership(committed));
+        let is_edited = self.edited_at.get(&node) == Some(&base.version()) && votes_with_file;
         assert!(
             is_edited || committed.version() >= base.version() || committed.is_same_membership(base),
             "member lists: n{node} votes with the versions {:x?}, but the list in effect may be {:x}",
@@ -211,47 +223,51 @@ impl Operator {
     pub fn on_turn(&mut self, node: NodeId, member: &Member) {
         let peer = member.peer();
         self.learners[node] = peer.handlers().map(|(_, handler)| handler.sid).collect();
-        if peer.config().version() > self.current.version() {
-            self.proposed
-                .retain(|proposed| proposed.version() > peer.config().version());
+        let version = peer.config().version();
+        if version > self.current.version() {
+            self.proposed.retain(|proposed| proposed.version() > version);
             self.current = Arc::clone(peer.config());
         }
+
+        let (_, proposed) = peer.electorate().versions();
         if peer.is_looking() {
             self.check_electorate(node, peer.electorate());
-        } else if peer.electorate().versions().1 == Some(self.current.version()) && is_learning(member) {
+        } else if proposed == Some(self.current.version()) && is_learning(member) {
             self.received.insert(node, self.current.version());
         }
     }
 
-    /// Returns whether a server may have missed a change of ports, and so cannot find the others without an edit of its list.
+    /// Returns whether a server may have missed a change of ports, and so cannot find the others without an edit of its
+    /// list.
     pub fn may_have_missed_move(&self, node: NodeId) -> bool {
-        self.has_moved
-            && self
-                .files
-                .get(&node)
-                .is_some_and(|file| file.version() < self.current.version())
+        let Some(file) = self.files.get(&node) else {
+            return false;
+        };
+        self.has_moved && file.version() < self.current.version()
     }
 
-    /// Returns whether a server still has the list with which it was added again, and a voter has missed a change before that.
+    /// Returns whether a server still has the list with which it was added again, and a voter has missed a change
+    /// before that.
     pub fn has_edited_too_early(&self) -> bool {
-        let voters = || {
-            self.files
-                .iter()
-                .filter(|(node, _)| self.current.voters().contains(&Sid::new(**node as u64 + 1)))
-        };
-        self.edited_at.iter().any(|(node, version)| {
-            self.files[node].version() == 0 && voters().any(|(_, file)| (1..*version).contains(&file.version()))
+        self.edited_at.iter().any(|(node, &version)| {
+            let has_edited_list = self.files[node].version() == 0;
+            has_edited_list && self.has_voter_before(version)
+        })
+    }
+
+    /// Returns whether a voter has saved a configuration that is older than `version`.
+    fn has_voter_before(&self, version: u64) -> bool {
+        self.files.iter().any(|(&node, file)| {
+            let is_voter = self.current.voters().contains(&sid_of(node));
+            is_voter && (1..version).contains(&file.version())
         })
     }
 
     /// Returns whether a voter that only an uncommitted reconfig adds has a longer log than all others.
     pub fn has_joiner_ahead(&self, last_stored: impl Fn(NodeId) -> u64) -> bool {
         let longest_log = |config: &EnsembleConfig| {
-            config
-                .voters()
-                .iter()
-                .map(|sid| last_stored(sid.to_u64() as usize - 1))
-                .max()
+            let nodes = config.voters().iter().map(|sid| sid.to_u64() as usize - 1);
+            nodes.map(&last_stored).max()
         };
         self.proposed
             .iter()
@@ -264,6 +280,11 @@ impl Operator {
     }
 }
 
+fn sid_of(node: NodeId) -> Sid {
+    Sid::new(node as u64 + 1)
+}
+
+/// Returns whether a member is a follower or an observer that does not serve yet.
 fn is_learning(member: &Member) -> bool {
     let state = member.peer().state_name();
     state.ends_with("synchronization") && !state.starts_with("leading")

@@ -1,9 +1,10 @@
 //! Runs a healthy ensemble under bursts of work: many sessions expire together, and many clients restore their watches.
 //!
-//! Work is made expensive, so that a burst takes several times as long as a member may be silent. No faults are injected.
+//! Work is made expensive, so that a burst takes several times as long as a member may be silent. No faults are
+//! injected.
 //!
-//! Invariant: no member stops serving, and every member closes all sessions in the end. The [monitor](super::monitor) checks the
-//! length of each turn.
+//! Invariant: no member stops serving, and every member closes all sessions in the end. The [monitor](super::monitor)
+//! checks the length of each turn.
 
 pub mod crowd;
 
@@ -11,7 +12,7 @@ use std::sync::Arc;
 
 use support::random::Random;
 
-use super::trial::{EnsembleTrial, RunParams};
+use super::trial::EnsembleTrial;
 use super::{Process, Report, voters};
 use crate::check::event::{Change, CheckEvent};
 use crate::faults::{FaultPlan, Profile};
@@ -39,22 +40,26 @@ impl Trial for OverloadTrial {
     fn play(&self, seed: u64, plan: FaultPlan, detail: Detail) -> Outcome {
         let mut random = Random::new(seed);
         let mut params = EnsembleTrial { profile: Profile::Calm }.draw(&mut random);
-        let burst = match seed % 2 {
-            0 => Burst::Expiry {
+        let burst = if seed.is_multiple_of(2) {
+            Burst::Expiry {
                 sessions: 100 + random.below(50),
                 ephemerals: 200 + random.below(100),
-            },
-            _ => Burst::Rewatch {
+            }
+        } else {
+            Burst::Rewatch {
                 sessions: 40 + random.below(20),
                 watches: random.pick(&[1000, 7000]),
                 server: random.below(SERVERS),
-            },
+            }
         };
+
+        params.nodes = SERVERS + 1;
         let setup = &mut params.setup;
         setup.servers = SERVERS;
         setup.config = Arc::new(voters(SERVERS));
         setup.unit_cost = UNIT_COST;
         setup.burst = Some(burst);
+
         let deployment = &mut setup.deployment;
         deployment.set("testingonly.initialZxid=0");
         deployment.set("snapCount=1000");
@@ -62,15 +67,13 @@ impl Trial for OverloadTrial {
         // The watches of a client are restored in one request.
         deployment.request_len_max = 128 << 10;
         deployment.segment_kib = 1024;
+
         let added = OverloadChecker {
             open: burst.sessions(),
             has_begun: false,
         };
-        let params = RunParams {
-            nodes: SERVERS + 1,
-            ..params
-        };
-        let (mut world, mut checker) = params.start(Profile::Calm, (seed, plan, detail), added);
+
+        let (mut world, mut checker) = params.start(Profile::Calm, seed, plan, detail, added);
         Outcome {
             result: checker.run(&mut world),
             trace: world.into_trace(),
@@ -90,7 +93,9 @@ impl Checker<Process> for OverloadChecker {
         match report {
             Report::Check(CheckEvent::Proposed { txn, .. }) => {
                 self.has_begun = true;
-                self.open -= usize::from(matches!(txn.change, Change::CloseSession { .. }));
+                if matches!(txn.change, Change::CloseSession { .. }) {
+                    self.open -= 1;
+                }
             }
             Report::Check(CheckEvent::Idle | CheckEvent::Serving { .. }) if self.has_begun => {
                 return Err(format!(

@@ -19,8 +19,11 @@ use crate::check::event::CheckEvent;
 use crate::faults::Fault;
 use crate::network::NodeId;
 use crate::schedule::Micros;
-use crate::stream::{StreamId, UNANSWERED_PORT};
+use crate::stream::{CloseCause, StreamId, UNANSWERED_PORT};
 use crate::world::{Context, Event};
+
+/// The token of a timer that only gives the process a turn. The program's own timers have their time as their token.
+pub const WAKE_UP: u64 = u64::MAX;
 
 /// Sees what a program does on the network.
 pub trait Tap {
@@ -55,15 +58,17 @@ impl Program {
         context: &mut Context<'_, Process>,
         main: impl Future<Output = String> + 'static,
     ) -> Self {
-        let machine = Machine::new(
-            context.id(),
-            setup,
-            context.disk().clone(),
-            Random::new(context.random().bits()),
-        );
+        let random = Random::new(context.random().bits());
+        let machine = Machine::new(context.id(), setup, context.disk().clone(), random);
+
         let exit = Rc::new(RefCell::new(None));
-        let why = Rc::clone(&exit);
-        machine.start_executor("main", Box::pin(async move { drop(why.replace(Some(main.await))) }));
+        let exit_of_main = Rc::clone(&exit);
+        let main = async move {
+            let why = main.await;
+            *exit_of_main.borrow_mut() = Some(why);
+        };
+        machine.start_executor("main", Box::pin(main));
+
         Program {
             machine,
             threads: Threads::new(setup),
@@ -82,16 +87,14 @@ impl Program {
 
     /// Begins or ends a stall or a failure of name lookups. It takes effect at the next event.
     pub fn on_fault(&mut self, fault: &Fault, begins: bool, context: &mut Context<'_, Process>) {
+        let change = if begins { 1 } else { -1 };
         match fault {
             Fault::Stall { role, .. } => self.threads.set_stalled(role, begins),
-            Fault::NoDns { .. } => self
-                .machine
-                .dns_faults
-                .update(|count| count + if begins { 1 } else { -1 }),
-            Fault::StaleDns { target, .. } => *self.stale.entry(*target).or_default() += if begins { 1 } else { -1 },
+            Fault::NoDns { .. } => self.machine.dns_faults.update(|count| count + change),
+            Fault::StaleDns { target, .. } => *self.stale.entry(*target).or_default() += change,
             _ => {}
         }
-        context.timer(0, Micros::MAX);
+        context.timer(0, WAKE_UP);
     }
 
     /// Passes an event to the sockets, without running the threads.
@@ -100,8 +103,9 @@ impl Program {
         match event {
             Event::Timer { token } => _ = self.timer.take_if(|timer| *timer == token),
             Event::Accepted { conn, from, port } => {
-                let [from, own] = [from, context.id()].map(|node| address_of(node, context.subnets()[node]));
-                match sockets.on_accepted(from, conn, SocketAddr::new(own, port)) {
+                let address = |node| address_of(node, context.subnets()[node]);
+                let local = SocketAddr::new(address(context.id()), port);
+                match sockets.on_accepted(address(from), conn, local) {
                     Some(socket) => {
                         self.streams.insert(socket, conn);
                         self.sockets.insert(conn, socket);
@@ -110,17 +114,17 @@ impl Program {
                 }
             }
             Event::Opened { conn } => {
-                for id in self.sockets.get(&conn) {
+                if let Some(id) = self.sockets.get(&conn) {
                     sockets.on_opened(*id);
                 }
             }
             Event::Bytes { conn, bytes } => {
-                for id in self.sockets.get(&conn) {
+                if let Some(id) = self.sockets.get(&conn) {
                     sockets.on_bytes(*id, &bytes);
                 }
             }
             Event::Closed { conn, why } => {
-                for id in self.sockets.get(&conn) {
+                if let Some(id) = self.sockets.get(&conn) {
                     sockets.on_closed(*id, why);
                 }
             }
@@ -128,18 +132,52 @@ impl Program {
             // The disk wakes its task itself.
             Event::Drained { .. } | Event::Disk => {}
         }
-        sockets.on_progress(|socket| {
-            self.streams
-                .get(&socket)
-                .map_or(0, |stream| context.unsent_len(*stream))
+
+        sockets.on_progress(|socket| match self.streams.get(&socket) {
+            Some(stream) => context.unsent_len(*stream),
+            None => 0,
         });
+    }
+
+    /// Resets a connection at both ends, as a fault of the network would. The threads do not run yet.
+    pub fn reset(&mut self, conn: StreamId, context: &mut Context<'_, Process>) {
+        context.abort(conn);
+        let why = CloseCause::Reset;
+        self.deliver(Event::Closed { conn, why }, context);
     }
 
     /// Runs the threads, and passes their outputs to the world.
     pub fn run(&mut self, tap: &mut impl Tap, context: &mut Context<'_, Process>) {
         let now = context.steady();
+        let next = self.run_threads(context);
+        tap.after_threads(context);
+        report_log(context);
+
+        for output in self.machine.take_outputs() {
+            match output {
+                Output::Socket(operation) => self.execute(operation, tap, context),
+                Output::Report(report) => context.report(report),
+                Output::CriticalUpdate(update) => context.begin_critical_update(update),
+            }
+        }
+
+        if let Some(why) = self.exit.take() {
+            context.report(Report::Exits(why.clone()));
+            context.exit(why);
+        } else if let Some(next) = next
+            && self.timer.is_none_or(|timer| next < timer)
+        {
+            self.timer = Some(next);
+            context.timer(next - now, next);
+        }
+    }
+
+    /// Runs the threads until all are idle or busy. Returns when one can run next.
+    fn run_threads(&mut self, context: &mut Context<'_, Process>) -> Option<Micros> {
+        let now = context.steady();
         self.machine.set_clocks(now, context.wall_ms());
         self.machine.set_subnets(context.subnets());
+
         let mut next = None;
         let mut run = || next = self.machine.enter(|| self.threads.run(&self.machine, now));
         if context.wants_notes() {
@@ -149,37 +187,22 @@ impl Program {
         } else {
             run();
         }
-        tap.after_threads(context);
-        let lines = log_capture::take_line_count();
-        if lines > 0 {
-            context.report(Report::Check(CheckEvent::Logged(lines)));
-        }
-        for text in log_capture::take_errors() {
-            context.report(Report::Check(CheckEvent::LoggedError(text)));
-        }
-        for output in self.machine.take_outputs() {
-            match output {
-                Output::Socket(operation) => self.execute(operation, tap, context),
-                Output::Report(report) => context.report(report),
-                Output::CriticalUpdate(update) => context.begin_critical_update(update),
-            }
-        }
-        if let Some(why) = self.exit.take() {
-            context.report(Report::Exits(why.clone()));
-            context.exit(why);
-        } else if let Some(next) = next.filter(|&next| self.timer.is_none_or(|timer| next < timer)) {
-            self.timer = Some(next);
-            context.timer(next - now, next);
-        }
+        next
     }
 
     fn execute(&mut self, operation: SocketOp, tap: &mut impl Tap, context: &mut Context<'_, Process>) {
         match operation {
-            SocketOp::Listen(port, true) => context.listen(port),
-            SocketOp::Listen(port, false) => context.stop_listening(port),
-            SocketOp::Dial(socket, node, port, timeout) => {
+            SocketOp::Listen(port) => context.listen(port),
+            SocketOp::StopListening(port) => context.stop_listening(port),
+            SocketOp::Dial {
+                socket,
+                node,
+                port,
+                timeout,
+            } => {
                 let is_stale = self.stale.get(&node).is_some_and(|faults| *faults > 0);
-                let stream = context.dial(node, if is_stale { UNANSWERED_PORT } else { port }, timeout);
+                let reached_port = if is_stale { UNANSWERED_PORT } else { port };
+                let stream = context.dial(node, reached_port, timeout);
                 self.streams.insert(socket, stream);
                 self.sockets.insert(stream, socket);
                 tap.on_dial(stream, node, port);
@@ -192,12 +215,12 @@ impl Program {
             }
             SocketOp::ShutDown(socket) => context.shut_down(self.streams[&socket]),
             SocketOp::Close(socket) => {
-                for stream in self.forget(socket, tap) {
+                if let Some(stream) = self.forget(socket, tap) {
                     context.close(stream);
                 }
             }
             SocketOp::Abort(socket) => {
-                for stream in self.forget(socket, tap) {
+                if let Some(stream) = self.forget(socket, tap) {
                     context.abort(stream);
                 }
             }
@@ -209,6 +232,17 @@ impl Program {
         self.sockets.remove(&stream);
         tap.on_close(stream);
         Some(stream)
+    }
+}
+
+/// Reports how many lines the threads have logged, and each error among them.
+fn report_log(context: &mut Context<'_, Process>) {
+    let lines = log_capture::take_line_count();
+    if lines > 0 {
+        context.report(Report::Check(CheckEvent::Logged(lines)));
+    }
+    for text in log_capture::take_errors() {
+        context.report(Report::Check(CheckEvent::LoggedError(text)));
     }
 }
 

@@ -1,7 +1,7 @@
 //! Runs the production proxy between simulated clients and the servers.
 //!
-//! [`process`] starts a proxy, and [`wires`] follows its frames. [`trial`] derives a run from a seed, and [`bugs`] injects bugs
-//! that the checks must find.
+//! [`process`] starts a proxy, and [`wires`] follows its frames. [`trial`] derives a run from a seed, and [`bugs`]
+//! injects bugs that the checks must find.
 //!
 //! Invariant: nothing here reimplements a part of the proxy. The checks of direct connections apply as well.
 
@@ -31,7 +31,8 @@ pub struct ProxySetup {
     pub has_header_port: bool,
     /// The percentage of client connections that bypass the proxies.
     pub direct_percent: usize,
-    /// The percentage of notifications at which the connection to the server breaks. The rates for other frames are proportional.
+    /// The percentage of notifications at which the connection to the server breaks. The rates for other frames are
+    /// proportional.
     pub break_percent: usize,
     /// Whether clients must notice no fault. Connections then break only where a move is certain to succeed.
     pub is_seamless: bool,

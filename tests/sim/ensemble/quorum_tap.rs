@@ -22,8 +22,8 @@ pub struct QuorumTap {
     epoch: Option<u32>,
     /// The epoch that the learner had promised when it connected.
     accepted: u32,
-    /// Whether the learner has hidden its history, so that the leader cannot count its promise. A repeated promise is never
-    /// counted, and is left out.
+    /// Whether the learner has hidden its history, so that the leader cannot count its promise. A repeated promise is
+    /// never counted, and is left out.
     pub has_abstained: bool,
     /// Whether the learner has acknowledged anything, which it first does for the epoch.
     pub has_adopted: bool,
@@ -37,6 +37,7 @@ pub(super) struct Packets {
 }
 
 impl Packets {
+    /// Creates the state for the start of a stream.
     pub(super) fn new() -> Packets {
         Packets {
             decoder: Decoder::new(LIMITS),
@@ -44,11 +45,10 @@ impl Packets {
         }
     }
 
+    /// Removes and returns the next packet, if it is complete.
     pub(super) fn next(&mut self) -> Option<RawPacket> {
-        let (packet, len) = self
-            .decoder
-            .decode(&self.received)
-            .expect("members send valid packets")?;
+        let decoded = self.decoder.decode(&self.received);
+        let (packet, len) = decoded.expect("members send valid packets")?;
         self.received.drain(..len);
         Some(packet)
     }
@@ -75,7 +75,7 @@ impl QuorumTap {
         packets.received.extend_from_slice(bytes);
         while let Some(packet) = packets.next() {
             match packet.kind {
-                kind::LEADER_INFO => self.epoch = Some((packet.zxid >> 32) as u32),
+                kind::LEADER_INFO => self.epoch = Some(epoch_of(packet.zxid)),
                 kind::PROPOSAL => self.proposed = packet.zxid,
                 kind::SNAP => {
                     self.from_leader = None;
@@ -95,17 +95,18 @@ impl QuorumTap {
         let mut promises = Vec::new();
         while let Some(packet) = self.from_learner.next() {
             match packet.kind {
-                kind::FOLLOWER_INFO | kind::OBSERVER_INFO => self.accepted = (packet.zxid >> 32) as u32,
+                kind::FOLLOWER_INFO | kind::OBSERVER_INFO => self.accepted = epoch_of(packet.zxid),
                 kind::ACK_EPOCH => {
                     let epoch = self.epoch.expect("the leader has announced its epoch");
                     self.has_abstained = packet.zxid == 0 && epoch > self.accepted;
                     let is_new = packet.data.is_some_and(|current| *current != NO_EPOCH);
-                    promises.push(CheckEvent::Promised(Promise {
+                    let promise = Promise {
                         epoch,
                         leader: self.leader,
                         last: packet.zxid as Zxid,
                         is_new,
-                    }));
+                    };
+                    promises.push(CheckEvent::Promised(promise));
                 }
                 kind::ACK => {
                     let is_for_epoch = packet.zxid as u32 == 0;
@@ -124,4 +125,8 @@ impl QuorumTap {
         }
         promises
     }
+}
+
+fn epoch_of(zxid: i64) -> u32 {
+    (zxid >> 32) as u32
 }

@@ -47,11 +47,10 @@ impl Backup {
     /// Offers the tree of a member that serves clients.
     pub fn offer(&self, tree: &Tree) {
         let state = &mut *self.0.borrow_mut();
-        if state.updates_left > 0 && tree.last_zxid() > state.tree.as_ref().map(Tree::last_zxid).unwrap_or_default() {
-            *state = BackupState {
-                tree: Some(tree.clone()),
-                updates_left: state.updates_left - 1,
-            };
+        let saved = state.tree.as_ref().map(Tree::last_zxid).unwrap_or_default();
+        if state.updates_left > 0 && tree.last_zxid() > saved {
+            state.tree = Some(tree.clone());
+            state.updates_left -= 1;
         }
     }
 }
@@ -82,14 +81,11 @@ async fn recover_survivor(config: &Config) -> Result<ids::Zxid, RunError> {
 }
 
 async fn restore(config: &Config, backup: &Backup) -> Result<ids::Zxid, RunError> {
-    let mut tree = backup
-        .0
-        .borrow()
-        .tree
-        .clone()
-        .expect("harness: the ensemble served before the disaster");
+    let saved = backup.0.borrow().tree.clone();
+    let mut tree = saved.expect("harness: the ensemble served before the disaster");
     // The member may have been writing a snapshot of its own.
     tree.cancel_snapshot();
+
     let disk = SimHost::disk();
     let paths = DataPaths::new(config);
     let last = tree.last_zxid();

@@ -1,7 +1,7 @@
 //! A server process: the production server, started by the same function as the binary, as a [`Program`].
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -28,12 +28,13 @@ use crate::faults::Fault;
 use crate::files::{FileReader, OnDisk};
 use crate::network::{NodeId, contains};
 use crate::schedule::{MILLI, Micros};
-use crate::stream::{CloseCause, StreamId};
+use crate::stream::StreamId;
 use crate::world::{Context, Event};
 
 /// The reason for the exit of a server that was asked to stop.
 pub const STOPPED: &str = "stopped";
-/// The percentage of servers that are killed after a failed call or after healing, so that they must recover from what that leaves.
+/// The percentage of servers that are killed after a failed call or after healing, so that they must recover from what
+/// that leaves.
 const RESTART_PERCENT: usize = 50;
 /// How often the files are counted, and searched for damage while they have some.
 const INSPECTION_INTERVAL: Micros = 200 * MILLI;
@@ -51,8 +52,10 @@ struct ServerTap {
     monitor: Rc<ServerMonitor>,
     quorum_taps: BTreeMap<StreamId, QuorumTap>,
     files: FileReader,
-    /// The disk's steps at the last reading, and the result.
-    last_read: Option<(u64, OnDisk)>,
+    /// The state of the files at the last reading.
+    on_disk: Option<OnDisk>,
+    /// The disk's steps at that reading.
+    read_at_step: Option<u64>,
     /// Whether the scrubber runs, and must repair the files.
     is_scrubbed: bool,
     /// When the files are next searched for damage, while they may have some.
@@ -68,56 +71,29 @@ struct ServerTap {
 impl Server {
     /// Starts the server process. After a disaster, the operator's command runs first, as a process of its own.
     pub fn boot(setup: &Setup, context: &mut Context<'_, Process>) -> Server {
-        let Start {
-            config: members,
-            data_dir,
-            ..
-        } = Server::prepare(setup, context);
+        let start = Server::prepare(setup, context);
         context.note(|| format!("has the settings {}", setup.deployment.settings.join(" ")));
-        let (config, added, plan) = setup.deployment.load(context.id(), &members, &data_dir);
+        let (config, added, plan) = setup.deployment.load(context.id(), &start.config, &start.data_dir);
         if setup.deployment.volume_bytes.is_some() {
             context.disk().mem().set_capacity(setup.deployment.volume_bytes);
         }
         context.disk().set_base_slowness(setup.deployment.disk_slowness);
+
         let stop = Stop::default();
-        let may_fail = contains(setup.may_fail, context.id());
         let program = match context.take_remedy() {
             Some(remedy) => Program::new(setup, context, remedy::apply(remedy, config, setup.backup.clone())),
             None => {
                 let served = serve(config, added, plan, stop.clone());
-                let node = context.id();
-                let operator = setup.operator.clone();
-                let may_be_damaged = contains(setup.damaged, node);
-                Program::new(setup, context, async move {
-                    let Err(error) = served.await else {
-                        return STOPPED.to_owned();
-                    };
-                    let is_handled = operator.is_some_and(|operator| operator.borrow_mut().on_exit(node, &error));
-                    // Like ZooKeeper, a member gives up if it cannot resolve its own name for `electionPortBindRetry` seconds.
-                    let lacks_address = error.contains("cannot resolve the host name");
-                    let needs_restart_to_heal = may_be_damaged && error.contains("cannot reload the state from disk");
-                    let is_expected = may_fail || is_handled || lacks_address || needs_restart_to_heal;
-                    assert!(is_expected, "exits: a server with a healthy disk failed: {error}");
-                    error
-                })
+                let main = check_exit(served, context.id(), setup.clone());
+                Program::new(setup, context, main)
             }
         };
+
         let monitor = Rc::new(ServerMonitor::new(Rc::clone(program.machine()), setup));
-        let tap = ServerTap {
-            monitor,
-            quorum_taps: BTreeMap::new(),
-            files: FileReader::new(&data_dir),
-            last_read: None,
-            is_scrubbed: setup.deployment.timing().scrub_pause.is_some() && !setup.is_scripted,
-            inspect_at: Some(0),
-            count_at: 0,
-            superfluous: None,
-            has_unusual_files: false,
-        };
         let mut server = Server {
             program,
             stop,
-            tap,
+            tap: ServerTap::new(monitor, &start.data_dir, setup),
             sync_break_percent: setup.sync_break_percent,
         };
         server.run(context);
@@ -133,23 +109,19 @@ impl Server {
                 is_replaced: false,
             };
         };
+
         let member = context.id();
         let disk = context.disk().clone();
         let start = operator.borrow_mut().start(member, &disk, context.random());
         if start.is_replaced {
             context.report(Report::Check(CheckEvent::Wiped));
         }
-        context.note(|| {
-            format!(
-                "starts in {} with {:?}",
-                start.data_dir.display(),
-                start.config.to_text()
-            )
-        });
+        let data_dir = start.data_dir.display();
+        context.note(|| format!("starts in {data_dir} with {:?}", start.config.to_text()));
         start
     }
 
-    /// Calls `look` with the replica's tree. Returns `None` if recovery has not finished.
+    /// Calls `inspect` with the replica's tree. Returns `None` if recovery has not finished.
     pub fn inspect<R>(&self, inspect: impl FnOnce(&Tree) -> R) -> Option<R> {
         self.tap.monitor.tree().map(|tree| inspect(&tree.borrow()))
     }
@@ -171,21 +143,19 @@ impl Server {
             && let Some(tap) = self.tap.quorum_taps.get_mut(conn)
         {
             tap.on_leader_bytes(bytes);
-            joining = Some(*conn).filter(|_| !tap.has_adopted && !context.is_quiet());
+            if !tap.has_adopted && !context.is_quiet() {
+                joining = Some(*conn);
+            }
         }
         self.program.deliver(event, context);
         self.run(context);
-        // A planned fault would rarely hit these moments.
-        if let Some(conn) = joining.filter(|_| context.random().chance(self.sync_break_percent)) {
+
+        // Break a connection while the learner joins its leader. A planned fault would rarely hit these moments.
+        if let Some(conn) = joining
+            && context.random().chance(self.sync_break_percent)
+        {
             context.note(|| format!("FAULT the connection c{} breaks", conn.0));
-            context.abort(conn);
-            self.program.deliver(
-                Event::Closed {
-                    conn,
-                    why: CloseCause::Reset,
-                },
-                context,
-            );
+            self.program.reset(conn, context);
             self.run(context);
         }
     }
@@ -211,13 +181,35 @@ impl Server {
     }
 }
 
+/// Waits until the server on `node` exits, and returns the reason.
+///
+/// # Panics
+/// If it fails although no fault of the run explains that.
+async fn check_exit(served: impl Future<Output = Result<(), String>>, node: NodeId, setup: Setup) -> String {
+    let Err(error) = served.await else {
+        return STOPPED.to_owned();
+    };
+
+    let is_handled = match &setup.operator {
+        Some(operator) => operator.borrow_mut().on_exit(node, &error),
+        None => false,
+    };
+    // Like ZooKeeper, a member gives up if it cannot resolve its own name for `electionPortBindRetry` seconds.
+    let lacks_address = error.contains("cannot resolve the host name");
+    let needs_restart_to_heal = contains(setup.damaged, node) && error.contains("cannot reload the state from disk");
+    let is_expected = contains(setup.may_fail, node) || is_handled || lacks_address || needs_restart_to_heal;
+    assert!(is_expected, "exits: a server with a healthy disk failed: {error}");
+    error
+}
+
+/// Runs the server until it stops. An error has the text that an operator would read.
 async fn serve(config: Config, added: AddedSettings, plan: Plan, stop: Stop) -> Result<(), String> {
     // A real server creates the directory when it locks it.
-    SimHost::disk()
-        .create_dir(&DataPaths::new(&config).base)
-        .await
-        .map_err(|error| error.to_string())?;
-    SimHost::disk().wait_for_orphans().await;
+    let disk = SimHost::disk();
+    let paths = DataPaths::new(&config);
+    disk.create_dir(&paths.base).await.map_err(|error| error.to_string())?;
+    disk.wait_for_orphans().await;
+
     let context = ExecutorContext::new(config, added, &plan, stop).map_err(|error| with_cause(&error))?;
     run_executors::<SimHost>(&plan, context, &ThreadDump::default())
         .await
@@ -225,58 +217,79 @@ async fn serve(config: Config, added: AddedSettings, plan: Plan, stop: Stop) -> 
 }
 
 impl ServerTap {
+    fn new(monitor: Rc<ServerMonitor>, data_dir: &Path, setup: &Setup) -> ServerTap {
+        ServerTap {
+            monitor,
+            quorum_taps: BTreeMap::new(),
+            files: FileReader::new(data_dir),
+            on_disk: None,
+            read_at_step: None,
+            is_scrubbed: setup.deployment.timing().scrub_pause.is_some() && !setup.is_scripted,
+            inspect_at: Some(0),
+            count_at: 0,
+            superfluous: None,
+            has_unusual_files: false,
+        }
+    }
+
+    /// Reads the files if they may have changed, and reports their state if it has.
     fn read_files(&mut self, context: &mut Context<'_, Process>) {
         let steps = context.disk().steps();
-        if self.last_read.is_some_and(|(read_at, _)| read_at == steps) {
+        if self.read_at_step == Some(steps) {
             return;
         }
+        self.read_at_step = Some(steps);
+
         if self.monitor.tree().is_none() {
             self.files.rewind();
         }
         let on_disk = self.files.read(context.disk().mem());
-        if self
-            .last_read
-            .replace((steps, on_disk))
-            .is_none_or(|(_, before)| before != on_disk)
-        {
+        if self.on_disk != Some(on_disk) {
+            self.on_disk = Some(on_disk);
             context.report(Report::Check(CheckEvent::OnDisk(on_disk)));
         }
     }
 
+    /// Returns the durable generation at the last reading.
+    fn generation(&self) -> u64 {
+        let on_disk = self.on_disk.expect("the files are read before they are examined");
+        on_disk.durable.epochs.generation
+    }
+
+    /// Searches the files for damage if that is due, and reports the result.
     fn inspect_files(&mut self, context: &mut Context<'_, Process>) {
         let now = context.world_time();
         let is_due = self.is_scrubbed && self.inspect_at.is_some_and(|at| now >= at);
-        let Some((_, on_disk)) = self.last_read.filter(|_| is_due) else {
+        if !is_due {
             return;
-        };
-        let needs_repair = self
-            .files
-            .needs_repair(context.disk().mem(), on_disk.durable.epochs.generation);
+        }
+
+        let needs_repair = self.files.needs_repair(context.disk().mem(), self.generation());
         self.inspect_at = needs_repair.then_some(now + INSPECTION_INTERVAL);
         context.report(Report::Check(CheckEvent::Needs(Chore::Repair, needs_repair)));
     }
 
+    /// Reports whether damage remains, if the scrubber has just logged that it is healed.
     fn check_healed(&mut self, context: &mut Context<'_, Process>) {
-        let has_healed = log_capture::take_healed() && self.is_scrubbed;
-        let Some((_, on_disk)) = self.last_read.filter(|_| has_healed) else {
+        let has_healed = log_capture::take_healed();
+        if !has_healed || !self.is_scrubbed {
             return;
-        };
-        let needs_repair = self
-            .files
-            .needs_repair(context.disk().mem(), on_disk.durable.epochs.generation);
+        }
+
+        let needs_repair = self.files.needs_repair(context.disk().mem(), self.generation());
         context.report(Report::Check(CheckEvent::Healed { needs_repair }));
         self.has_unusual_files = true;
     }
 
+    /// Looks for files that the server should have removed if that is due, and reports the result.
     fn count_files(&mut self, context: &mut Context<'_, Process>) {
         let now = context.world_time();
-        let Some((_, on_disk)) = self.last_read.filter(|_| now >= self.count_at) else {
+        if now < self.count_at {
             return;
-        };
+        }
         self.count_at = now + INSPECTION_INTERVAL;
-        let superfluous = self
-            .files
-            .first_superfluous(context.disk().mem(), on_disk.durable.epochs.generation);
+
+        let superfluous = self.files.first_superfluous(context.disk().mem(), self.generation());
         // With frequent snapshots, every count may find one that is about to be removed.
         let needs_purge = superfluous.is_some() && superfluous == self.superfluous;
         self.superfluous = superfluous;

@@ -15,6 +15,7 @@ use super::extra_faults::{DamageStyle, corrupt_trees, delay_joiners, replace_obs
 use super::operator::Operator;
 use super::{Process, ServerBug, Setup, features, line, log_capture};
 use crate::check::progress::STEADY;
+use crate::choice::RandomDuration;
 use crate::faults::leader::LeaderFault;
 use crate::faults::{Fault, FaultPlan, PlanLimits, Profile};
 use crate::network::NetworkQuality;
@@ -23,15 +24,22 @@ use crate::schedule::{MILLI, Micros, SECOND};
 use crate::trace::Detail;
 use crate::world::{Checker, World, WorldConfig};
 
-/// The duration of the fault phase: the minimum and the random spread.
-const SPAN: (Micros, Micros) = (1500 * MILLI, 4500 * MILLI);
+/// The duration of the fault phase.
+const SPAN: RandomDuration = RandomDuration {
+    min: 1500 * MILLI,
+    spread: 4500 * MILLI,
+};
 /// The duration of the fault phase when a majority is wiped. It is longer, so that some members return after the others
 /// have settled.
-const SPAN_OF_WIPES: (Micros, Micros) = (8 * SECOND, 6 * SECOND);
+const SPAN_OF_WIPES: RandomDuration = RandomDuration {
+    min: 8 * SECOND,
+    spread: 6 * SECOND,
+};
 /// The duration of the fault phase for each member, when the members fail in turn.
 const SPAN_PER_MEMBER: Micros = 5 * SECOND;
 
-/// The percentage of runs in which the clients go on after the last fault, and for how long. Most limits on time apply only then.
+/// The percentage of runs in which the clients go on after the last fault, and for how long. Most limits on time apply
+/// only then.
 const CALM_END_PERCENT: usize = 25;
 const CALM_END: Micros = 3500 * MILLI;
 
@@ -75,7 +83,9 @@ impl RunParams {
     pub fn start<C: Checker<Process>>(
         self,
         profile: Profile,
-        (seed, plan, detail): (u64, FaultPlan, Detail),
+        seed: u64,
+        plan: FaultPlan,
+        detail: Detail,
         added: C,
     ) -> (World<Process>, EnsembleChecker<C>) {
         log_capture::install();
@@ -89,6 +99,7 @@ impl RunParams {
         if profile != Profile::Wipes {
             setup.may_fail = plan.failed_disks(Micros::MAX);
         }
+
         let config = WorldConfig {
             seed,
             setup,
@@ -111,19 +122,23 @@ impl EnsembleTrial {
         let members = voters + observers;
         let servers = members + joiners;
         let clients = 2 + random.below(3);
-        let may_have_groups = !matches!(
+
+        let needs_majorities = matches!(
             self.profile,
             Profile::Members | Profile::Wipes | Profile::Rolling | Profile::Lasting
-        ) && voters >= 3;
+        );
+        let may_have_groups = !needs_majorities && voters >= 3;
         let text = config_text(random, voters, members, may_have_groups);
         let config = Arc::new(EnsembleConfig::parse(&text).expect("the generated configuration is valid"));
         let operator = is_dynamic.then(|| Rc::new(RefCell::new(Operator::new(servers, Arc::clone(&config)))));
+
         let mut deployment = Deployment::draw(random);
         deployment.is_standalone = servers == 1 && random.chance(STANDALONE_PERCENT);
         if let Some(operator) = &operator {
             operator.borrow_mut().stale_percent = random.pick(&[50, 50, 100]);
             deployment.set("reconfigEnabled=true");
         }
+
         if self.profile == Profile::Lasting {
             deployment.set("testingonly.initialZxid=0");
         }
@@ -133,27 +148,41 @@ impl EnsembleTrial {
             workload,
             ..Setup::new(servers, config, deployment)
         };
-        let (least, spread) = match self.profile {
-            Profile::Wipes => SPAN_OF_WIPES,
-            Profile::Rolling => (servers as Micros * SPAN_PER_MEMBER, SECOND),
-            Profile::Lasting => (STEADY.end, 1),
-            _ => SPAN,
-        };
-        let span = least + random.bits() % spread;
-        let quality =
-            if !matches!(self.profile, Profile::Calm | Profile::Rolling | Profile::Lasting) && random.chance(25) {
-                NetworkQuality::ROUGH
-            } else {
-                NetworkQuality::LOCAL
-            };
+
         RunParams {
             setup,
             nodes: servers + clients,
             observers,
             joiners,
             has_groups: text.contains("group"),
-            span,
-            quality,
+            span: self.draw_span(random, servers),
+            quality: self.draw_quality(random),
+        }
+    }
+
+    /// Draws the duration of the fault phase.
+    fn draw_span(&self, random: &mut Random, servers: usize) -> Micros {
+        let span = match self.profile {
+            Profile::Wipes => SPAN_OF_WIPES,
+            Profile::Rolling => RandomDuration {
+                min: servers as Micros * SPAN_PER_MEMBER,
+                spread: SECOND,
+            },
+            Profile::Lasting => RandomDuration {
+                min: STEADY.end,
+                spread: 1,
+            },
+            _ => SPAN,
+        };
+        span.draw(random)
+    }
+
+    fn draw_quality(&self, random: &mut Random) -> NetworkQuality {
+        let may_be_rough = !matches!(self.profile, Profile::Calm | Profile::Rolling | Profile::Lasting);
+        if may_be_rough && random.chance(25) {
+            NetworkQuality::ROUGH
+        } else {
+            NetworkQuality::LOCAL
         }
     }
 
@@ -166,20 +195,20 @@ impl EnsembleTrial {
             Profile::Rolling => &[3, 3, 3, 3, 3, 3, 3, 3, 4, 5],
             _ => &[1, 1, 1, 2, 3, 3, 3, 3, 3, 3, 3, 4, 5, 5, 5, 5, 7],
         });
+
         let observer_percent = match self.profile {
             Profile::Elections => 60,
             Profile::Wipes | Profile::Lasting => 0,
             Profile::Rolling => 10,
             _ => 25,
         };
-        (
-            voters,
-            if random.chance(observer_percent) {
-                1 + random.below(2)
-            } else {
-                0
-            },
-        )
+
+        let observers = if random.chance(observer_percent) {
+            1 + random.below(2)
+        } else {
+            0
+        };
+        (voters, observers)
     }
 
     /// Draws the faults of a run with these parameters.
@@ -193,6 +222,7 @@ impl EnsembleTrial {
             faults_max: 12,
             wipes_max,
         };
+
         let mut plan = FaultPlan::draw_for_ensemble(random, self.profile, &limits);
         if self.profile == Profile::Elections {
             replace_observers(random, &mut plan, params);
@@ -202,6 +232,7 @@ impl EnsembleTrial {
         if (is_rough || self.profile == Profile::Elections) && random.chance(35) {
             restart_all(random, &mut plan, params);
         }
+
         if is_rough && random.chance(10) {
             wipe(random, &mut plan, params);
         }
@@ -209,6 +240,7 @@ impl EnsembleTrial {
             self.profile,
             Profile::Calm | Profile::Wipes | Profile::Rolling | Profile::Lasting
         );
+
         if !has_fixed_end && random.chance(CALM_END_PERCENT) {
             plan.quiet_from += CALM_END;
         }
@@ -220,9 +252,11 @@ impl EnsembleTrial {
 fn config_text(random: &mut Random, voters: usize, members: usize, may_have_groups: bool) -> String {
     let mut text = String::new();
     for node in 0..members {
-        text += &line(node, if node < voters { "participant" } else { "observer" });
+        let role = if node < voters { "participant" } else { "observer" };
+        text += &line(node, role);
         text.push('\n');
     }
+
     if may_have_groups && random.chance(12) {
         let groups = if voters >= 5 { 1 + 2 * random.below(2) } else { 1 };
         for group in 0..groups {
@@ -233,7 +267,9 @@ fn config_text(random: &mut Random, voters: usize, members: usize, may_have_grou
             text += &format!("group.{}={}\n", group + 1, members.join(":"));
         }
         for node in 0..voters {
-            text += &format!("weight.{}={}\n", node + 1, if node == 0 { 1 } else { random.below(3) });
+            // The first voter always has a weight, so that there is a quorum.
+            let weight = if node == 0 { 1 } else { random.below(3) };
+            text += &format!("weight.{}={weight}\n", node + 1);
         }
     }
     text + "version=0"
@@ -250,6 +286,7 @@ impl Trial for EnsembleTrial {
         if let Some(style) = DamageStyle::of(self.profile, seed) {
             style.plan(&mut random, &mut plan, &params);
         }
+
         if matches!(self.profile, Profile::Failovers | Profile::Elections | Profile::Chaos) && random.chance(30) {
             corrupt_trees(&mut random, &mut plan, &params);
         }
@@ -284,7 +321,7 @@ impl EnsembleTrial {
             Some(run) => run.prepare(&mut params.setup),
             None => self.draw_features(&mut params, seed, &plan),
         }
-        let (mut world, mut checker) = params.start(self.profile, (seed, plan, detail), ());
+        let (mut world, mut checker) = params.start(self.profile, seed, plan, detail, ());
         Outcome {
             result: checker.run(&mut world),
             trace: world.into_trace(),
@@ -292,7 +329,7 @@ impl EnsembleTrial {
     }
 
     fn draw_features(&self, params: &mut RunParams, seed: u64, plan: &FaultPlan) {
-        // Only there does a member have time to heal before the next one fails.
+        // Only in `rolling` does a member have time to heal before the next one fails.
         params.setup.divergence_percent = if self.profile == Profile::Rolling { 50 } else { 0 };
         params.setup.damaged = plan.damaged_disks(Micros::MAX);
         let random = &mut Random::new(!seed);
@@ -304,6 +341,7 @@ impl EnsembleTrial {
         if let Some(style) = style {
             style.prepare(random, &mut params.setup);
         }
+
         if plan.has(needs_large_writes) && random.chance(70) {
             params.setup.deployment.segment_kib = 64;
             params.setup.workload.large_writer_percent = 100;

@@ -1,7 +1,7 @@
 //! A client whose sessions are short and end badly. It has several connections at once, and accepts read-only servers.
 //!
-//! Each visit opens a session, resumes an earlier one that may have ended, or tries to take one that is not its own. It sends a few requests, and ends in one of several ways.
-//! No run waits for the visitor, and it stops with the faults.
+//! Each visit opens a session, resumes an earlier one that may have ended, or tries to take one that is not its own. It
+//! sends a few requests, and ends in one of several ways. No run waits for the visitor, and it stops with the faults.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -28,7 +28,8 @@ const VISITS_MAX: usize = 6;
 const ACTIVE_PERCENT: usize = 30;
 /// The percentage of visits that send no handshake.
 const SILENT_PERCENT: usize = 5;
-/// The percentage of visits that resume the session of an earlier one, and the number of latest ones among which they choose.
+/// The percentage of visits that resume the session of an earlier one, and the number of latest ones among which they
+/// choose.
 const RESUME_PERCENT: usize = 40;
 const RECENT_SESSIONS: usize = 3;
 /// The percentage of faults shortly before which a visit begins, and the longest time before them.
@@ -50,8 +51,9 @@ pub struct Visitor {
     roster: Roster,
     requests: Requests,
     visits: VecDeque<Link>,
-    /// The open visits that it keeps in use, and the server of the last visit.
+    /// The open visits that it keeps in use.
     active: BTreeSet<StreamId>,
+    /// The server of the last visit.
     server: NodeId,
     /// The server of each visit that has not been answered, and its handshake.
     dialed: BTreeMap<StreamId, (NodeId, Handshake)>,
@@ -76,6 +78,7 @@ impl Visitor {
             Some(limit) if context.random().chance(40) => vec![limit * 2 / 3],
             Some(limit) => vec![2 * limit; LEAKS],
         };
+
         Visitor {
             servers: setup.servers,
             request_len_max: setup.deployment.request_len_max,
@@ -98,7 +101,10 @@ impl Visitor {
             Event::Opened { conn } if context.random().chance(SILENT_PERCENT) => {
                 self.visits.retain(|link| link.conn != conn);
             }
-            Event::Opened { conn } => context.send(conn, self.dialed[&conn].1.encode()),
+            Event::Opened { conn } => {
+                let (_, handshake) = &self.dialed[&conn];
+                context.send(conn, handshake.encode());
+            }
             Event::Bytes { conn, bytes } => self.on_bytes(conn, &bytes, context),
             Event::Closed { conn, .. } => self.visits.retain(|link| link.conn != conn),
             _ => {}
@@ -123,7 +129,8 @@ impl Visitor {
             if requested.session != 0 && context.random().chance(50) {
                 // The resume is the last contact.
             } else if !self.leaks.is_empty() && context.random().chance(40) {
-                leak_watches(link, self.leaks.pop().expect("it is not empty"), context);
+                let bytes = self.leaks.pop().expect("it is not empty");
+                leak_watches(link, bytes, context);
             } else if context.random().chance(ACTIVE_PERCENT) {
                 self.active.insert(conn);
             } else {
@@ -132,17 +139,26 @@ impl Visitor {
         }
     }
 
+    /// Ends the oldest visits, reads on the active ones, and begins a new one. After the faults, it only ends all
+    /// visits.
     fn visit_next(&mut self, context: &mut Context<'_, Process>) {
         let kept = if context.is_quiet() { 0 } else { VISITS_MAX - 1 };
-        for link in self.visits.drain(..self.visits.len().saturating_sub(kept)) {
+        let excess = self.visits.len().saturating_sub(kept);
+        for link in self.visits.drain(..excess) {
             context.abort(link.conn);
         }
         if context.is_quiet() {
             return;
         }
+
         for link in self.visits.iter_mut().filter(|link| self.active.contains(&link.conn)) {
             link.send(self.requests.choose_of(Kind::Read), context);
         }
+        self.begin_visit(context);
+        schedule_next_visit(context);
+    }
+
+    fn begin_visit(&mut self, context: &mut Context<'_, Process>) {
         if context.random().chance(50) {
             self.server = context.random().below(self.servers);
         }
@@ -150,23 +166,16 @@ impl Visitor {
         if !self.sessions.is_empty() && context.random().chance(RESUME_PERCENT) {
             handshake = self.return_to_session(handshake, context);
         }
+
         let node = self.server;
         let conn = context.dial(node, CLIENT_PORT, SECOND);
         context.note(|| format!("c{} goes to n{node}", conn.0));
         self.dialed.insert(conn, (node, handshake));
         self.visits.push_back(Link::new(conn, context.steady()));
-        let mut pause = 1 + context.random().bits() % PAUSE_MAX;
-        if let Some(time) = context
-            .time_to_next_fault()
-            .filter(|time| (RUSH_LEAD_MAX..pause).contains(time))
-            && context.random().chance(RUSH_PERCENT)
-        {
-            pause = time - context.random().bits() % RUSH_LEAD_MAX;
-        }
-        context.timer(pause, 0);
     }
 
-    /// Leaves the connection of a recent session. Returns the handshake that resumes it with the other terms of `fresh`.
+    /// Leaves the connection of a recent session. Returns the handshake that resumes it with the other terms of
+    /// `fresh`.
     fn return_to_session(&mut self, fresh: Handshake, context: &mut Context<'_, Process>) -> Handshake {
         let age = context.random().below(self.sessions.len().min(RECENT_SESSIONS));
         let KnownSession {
@@ -178,6 +187,7 @@ impl Visitor {
             self.visits.remove(index);
             context.abort(conn);
         }
+
         if context.random().chance(70) {
             self.server = server;
         }
@@ -188,6 +198,8 @@ impl Visitor {
         }
     }
 
+    /// Chooses a handshake for a new session, for another client's, or for one that does not exist. The password is a
+    /// guess.
     fn choose_handshake(&self, random: &mut Random) -> Handshake {
         let session = match random.weighted(&[7, 2, 1]) {
             0 => 0,
@@ -203,6 +215,18 @@ impl Visitor {
             accepts_read_only: Some(random.chance(70)),
         }
     }
+}
+
+/// Sets the timer for the next visit, which is sometimes just before the next fault.
+fn schedule_next_visit(context: &mut Context<'_, Process>) {
+    let mut pause = 1 + context.random().bits() % PAUSE_MAX;
+    if let Some(time) = context.time_to_next_fault()
+        && (RUSH_LEAD_MAX..pause).contains(&time)
+        && context.random().chance(RUSH_PERCENT)
+    {
+        pause = time - context.random().bits() % RUSH_LEAD_MAX;
+    }
+    context.timer(pause, 0);
 }
 
 /// Sends all requests of a visit at once.
@@ -226,23 +250,19 @@ fn use_session(link: &mut Link, requests: &mut Requests, request_len_max: usize,
 /// Sets watches that need about `bytes` of memory.
 fn leak_watches(link: &mut Link, bytes: usize, context: &mut Context<'_, Process>) {
     for number in 0..bytes / LONG_PATH_LEN {
-        link.send(
-            Request::one(&format!("/{number:x<LONG_PATH_LEN$}"), Action::Exists { watch: true }),
-            context,
-        );
+        let path = format!("/{number:x<LONG_PATH_LEN$}");
+        link.send(Request::one(&path, Action::Exists { watch: true }), context);
     }
 }
 
 /// Returns a write whose frame has `len` bytes after its length.
 fn write_of_len(len: usize) -> Request {
     let write = |data_len| {
-        Request::one(
-            "/p0",
-            Action::SetData {
-                data: Data::of(&vec![b'x'; data_len]),
-                version: ANY_VERSION,
-            },
-        )
+        let action = Action::SetData {
+            data: Data::of(&vec![b'x'; data_len]),
+            version: ANY_VERSION,
+        };
+        Request::one("/p0", action)
     };
     let overhead = encode(0, &write(0)).len() - size_of::<i32>();
     write(len - overhead)

@@ -76,7 +76,12 @@ impl Link {
             Request::SetWatches { .. } => SET_WATCHES_XID,
             _ => self.next_xid,
         };
-        self.next_xid += i32::from(xid > 0);
+
+        // The reserved xids are negative.
+        if xid > 0 {
+            self.next_xid += 1;
+        }
+
         self.sent_at = context.steady();
         context.note(|| format!("c{} sends {xid}: {:.300}", self.conn.0, format!("{request:x?}")));
         context.send(self.conn, encode(xid, &request));
@@ -95,11 +100,11 @@ impl Link {
     pub fn receive(&mut self, context: &mut Context<'_, Process>) -> Option<Received> {
         let frame = wire::next_frame(&mut self.received)?;
         self.received_at = context.steady();
-        let is_handshake = !std::mem::replace(&mut self.is_established, true);
-        let received = if is_handshake {
-            self.on_handshake(&frame, context)
-        } else {
+        let received = if self.is_established {
             self.on_frame(&frame, context)
+        } else {
+            self.is_established = true;
+            self.on_handshake(&frame, context)
         };
         // The checks report an invalid frame.
         Some(received.unwrap_or(Received::Other))
@@ -113,6 +118,7 @@ impl Link {
                 self.conn.0, response.session_id, response.timeout_ms
             )
         });
+
         if response.session_id == 0 {
             return Some(Received::Expired);
         }
@@ -126,7 +132,12 @@ impl Link {
 
     fn on_frame(&mut self, frame: &[u8], context: &mut Context<'_, Process>) -> Option<Received> {
         let (ReplyHeader { xid, zxid, err }, body) = wire::split(frame)?;
-        let event = decode_event(body).filter(|_| xid == NOTIFICATION_XID);
+        let event = if xid == NOTIFICATION_XID {
+            decode_event(body)
+        } else {
+            None
+        };
+
         context.note(|| match &event {
             Some((kind, path)) => format!("c{} receives {kind:?} of {path} at {zxid:#x}", self.conn.0),
             None => format!("c{} receives {xid} at {zxid:#x}, with the error {err}", self.conn.0),
@@ -139,7 +150,8 @@ impl Link {
                 let request = self.outstanding.pop_front()?;
                 // Only the results of a multiRead depend on the dialect, and no client needs them.
                 let results = decode_results(&request, Dialect::ZooKeeper, err, body)?;
-                Some(Received::Reply(request, Box::new(results.into_iter().next()?)))
+                let first = results.into_iter().next()?;
+                Some(Received::Reply(request, Box::new(first)))
             }
         }
     }

@@ -1,6 +1,9 @@
 //! Chooses random requests: every operation, with right and wrong versions, paths and ACLs.
 //!
-//! Invariant: all data but the empty and the null one is unique, so that a transaction tells which request has caused it.
+//! Invariant: all data but the empty and the null one is unique, so that a transaction tells which request has caused
+//! it.
+
+mod fields;
 
 use std::collections::BTreeMap;
 
@@ -9,13 +12,14 @@ use support::random::Random;
 use support::wire::code::{NO_NODE, NODE_EXISTS};
 
 use super::workload::{Focus, Workload};
+use crate::choice::pick_weighted;
 use crate::ensemble::Setup;
-use crate::model::acl::{self, Acl, AclEntry, User};
+use crate::model::acl::Acl;
 use crate::model::limits::{QUOTA_LIMITS, QUOTA_ROOT, QUOTA_USAGE, quota_path};
 use crate::model::request::{
     ANY_VERSION, Action, Create, Dialect, ListForm, Mode, Op, OpResult, Output, Request, WatchSelector,
 };
-use crate::model::{Data, Path, ancestry, join, split};
+use crate::model::{Data, Path, ancestry, split};
 
 /// The root of the nested znodes.
 pub const NESTED: &str = "/t";
@@ -23,8 +27,6 @@ pub const NESTED: &str = "/t";
 pub const BRANCH: &str = "/t/a";
 /// The root of the znodes that may have a quota.
 const LIMITED: &str = "/q";
-/// The names of the znodes below those.
-const NAMES: [&str; 2] = ["a", "b"];
 
 /// The kinds of requests in their order, each with its default frequency.
 pub const KINDS: [(Kind, u32); 17] = [
@@ -51,8 +53,8 @@ pub const KINDS: [(Kind, u32); 17] = [
 const OPS_MAX: usize = 4;
 /// The number of reads in a multiRead that a server answers in one slice of the normal size.
 const SLICE_READS: usize = 256;
-/// The maximum length of a small value and of a large one. A request has at most two large values, which just fit.
-const DATA_LEN_MAX: (usize, usize) = (200, 5_000);
+/// The most large values in a request. That many just fit.
+const LARGE_VALUES_MAX: usize = 2;
 
 /// A kind of request.
 #[derive(Clone, Copy, Debug)]
@@ -79,6 +81,55 @@ pub enum Kind {
     Sync,
     Ping,
     Close,
+}
+
+/// A kind of operation in a multi.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum MultiOp {
+    Create,
+    SetData,
+    Delete,
+    Check,
+    CreateSequential,
+}
+
+/// The operations of a multi, each with its frequency.
+const MULTI_OPS: [(MultiOp, u32); 5] = [
+    (MultiOp::Create, 3),
+    (MultiOp::SetData, 6),
+    (MultiOp::Delete, 3),
+    (MultiOp::Check, 2),
+    (MultiOp::CreateSequential, 1),
+];
+
+/// What a client does with a quota.
+#[derive(Clone, Copy)]
+enum QuotaCommand {
+    Set,
+    Change,
+    Remove,
+    List,
+}
+
+/// The quota commands, each with its frequency.
+const QUOTA_COMMANDS: [(QuotaCommand, u32); 4] = [
+    (QuotaCommand::Set, 6),
+    (QuotaCommand::Change, 1),
+    (QuotaCommand::Remove, 1),
+    (QuotaCommand::List, 4),
+];
+
+/// How a multiRead is made from a few random reads.
+#[derive(Clone, Copy)]
+enum ReadShape {
+    /// Each read occurs once.
+    Short,
+    /// They are repeated a few times.
+    Repeated,
+    /// They follow a whole slice of other reads.
+    Padded,
+    /// They are repeated so often that the reply may exceed `jute.maxbuffer`.
+    Huge,
 }
 
 /// Chooses the requests of one client process.
@@ -120,11 +171,17 @@ impl Requests {
 
     /// Remembers which znodes exist and their versions, so that most requests can succeed.
     pub fn on_result(&mut self, Op { path, action }: &Op, result: &OpResult) {
+        let is_delete = matches!(action, Action::Delete { .. } | Action::RemoveRecursive { .. });
+        if (is_delete && result.is_ok()) || matches!(result, Err(NO_NODE)) {
+            self.stats.remove(path);
+            return;
+        }
+        let is_system_znode = &**path == "/" || path.starts_with("/zookeeper") || path.starts_with("/keeper");
+        if is_system_znode {
+            return;
+        }
+
         match (action, result) {
-            (Action::Delete { .. } | Action::RemoveRecursive { .. }, Ok(_)) | (_, Err(NO_NODE)) => {
-                _ = self.stats.remove(path)
-            }
-            _ if &**path == "/" || path.starts_with("/zookeeper") || path.starts_with("/keeper") => {}
             (
                 Action::Create(create),
                 Ok(Output {
@@ -136,8 +193,12 @@ impl Requests {
                     self.last_ephemeral = Some(created.clone());
                 }
             }
-            (_, Ok(Output { stat: Some(stat), .. })) => _ = self.stats.insert(path.clone(), *stat),
-            (Action::Create(_), Err(NODE_EXISTS)) => _ = self.stats.entry(path.clone()).or_default(),
+            (_, Ok(Output { stat: Some(stat), .. })) => {
+                self.stats.insert(path.clone(), *stat);
+            }
+            (Action::Create(_), Err(NODE_EXISTS)) => {
+                self.stats.entry(path.clone()).or_default();
+            }
             _ => {}
         }
     }
@@ -150,7 +211,7 @@ impl Requests {
 
     /// Chooses a request of one kind.
     pub fn choose_of(&mut self, kind: Kind) -> Request {
-        self.large_values_left = if self.writes_large_values { 2 } else { 0 };
+        self.large_values_left = if self.writes_large_values { LARGE_VALUES_MAX } else { 0 };
         let path = match self.nearby_path() {
             Some(path) => path,
             None if matches!(kind, Kind::Create | Kind::CreateWithAncestors) => self.any_path(),
@@ -158,86 +219,88 @@ impl Requests {
         };
         self.last_path = Some(path.clone());
         let watch = self.random.chance(self.workload.watch_percent);
-        Request::One(match kind {
-            Kind::Create => self.create(&path),
-            Kind::CreateWithAncestors => return self.create_with_ancestors(&path),
-            Kind::CreateSequential => self.create_sequential(),
-            Kind::SetData => self.set_data(&path),
-            Kind::SetAcl => self.set_acl(&path),
-            Kind::Delete => self.delete(&path),
-            Kind::Multi => return self.multi(&path),
-            Kind::Replace => return self.replace(&path),
-            Kind::Quota => return self.quota(),
-            Kind::Read if self.random.chance(30) => Op::new(&path, Action::Exists { watch }),
-            Kind::Read => Op::new(&path, Action::GetData { watch }),
-            Kind::List => Op::new(
-                self.or_root(&path),
-                Action::GetChildren {
-                    watch,
-                    form: self.list_form(),
-                },
-            ),
-            Kind::Inspect => return self.inspect(&path),
-            Kind::MultiRead => return self.multi_read(),
-            Kind::ChangeWatches => self.change_watches(&path),
-            Kind::Ping => return Request::Ping,
-            Kind::Close if self.random.chance(60) => return Request::Close,
-            Kind::Sync | Kind::Close => Op::new("/", Action::Sync),
-        })
+
+        match kind {
+            Kind::Create => Request::One(self.create(&path)),
+            Kind::CreateWithAncestors => self.create_with_ancestors(&path),
+            Kind::CreateSequential => Request::One(self.create_sequential()),
+            Kind::SetData => Request::One(self.set_data(&path)),
+            Kind::SetAcl => Request::One(self.set_acl(&path)),
+            Kind::Delete => Request::One(self.delete(&path)),
+            Kind::Multi => self.multi(&path),
+            Kind::Replace => self.replace(&path),
+            Kind::Quota => self.quota(),
+            Kind::Read if self.random.chance(30) => Request::one(&path, Action::Exists { watch }),
+            Kind::Read => Request::one(&path, Action::GetData { watch }),
+            Kind::List => {
+                let path = self.or_root(&path);
+                let form = self.list_form();
+                Request::one(path, Action::GetChildren { watch, form })
+            }
+            Kind::Inspect => self.inspect(&path),
+            Kind::MultiRead => self.multi_read(),
+            Kind::ChangeWatches => Request::One(self.change_watches(&path)),
+            Kind::Ping => Request::Ping,
+            Kind::Close if self.random.chance(60) => Request::Close,
+            Kind::Sync | Kind::Close => Request::one("/", Action::Sync),
+        }
     }
 
-    /// Creates a znode and its ancestors, as ClickHouse does. Without its extensions, some ancestors are assumed to exist.
+    /// Creates a znode and its ancestors, as ClickHouse does. Without its extensions, some ancestors are assumed to
+    /// exist.
     fn create_with_ancestors(&mut self, path: &str) -> Request {
         let mut paths: Vec<&str> = ancestry(path).filter(|path| *path != "/").collect();
         if self.dialect != Dialect::All {
             paths.truncate(1 + self.random.below(paths.len()));
         }
-        let create = |path: &str| {
+
+        let mut ops = Vec::new();
+        for path in paths.into_iter().rev() {
             let create = self.new_znode(path);
-            Op::new(path, self.as_extension(create, 100))
-        };
-        Request::Multi(paths.into_iter().rev().map(create).collect())
+            ops.push(Op::new(path, self.as_extension(create, 100)));
+        }
+        Request::Multi(ops)
     }
 
-    /// Operations on the same znode are frequent, because they depend on each other.
-    fn multi(&mut self, first: &Path) -> Request {
+    /// Chooses a multi. Operations on the `shared` znode are frequent, because they depend on each other.
+    fn multi(&mut self, shared: &Path) -> Request {
         let count = 1 + self.random.below(OPS_MAX);
-        let choose_op = |_| {
-            let kind = self.random.weighted(&[3, 6, 3, 2, 1]);
-            let path = match kind {
-                _ if self.random.chance(40) => first.clone(),
-                0 => self.any_path(),
-                _ => self.path(),
-            };
-            let checks_absence = self.dialect == Dialect::All && self.random.chance(50);
-            match kind {
-                0 => self.create(&path),
-                1 => self.set_data(&path),
-                2 => self.delete(&path),
-                3 if checks_absence => Op::new(
-                    &path,
-                    Action::CheckNotExists {
-                        version: self.version(&path),
-                    },
-                ),
-                3 => Op::new(
-                    &path,
-                    Action::Check {
-                        version: self.version(&path),
-                    },
-                ),
-                _ => self.create_sequential(),
-            }
-        };
-        Request::Multi((0..count).map(choose_op).collect())
+        Request::Multi((0..count).map(|_| self.multi_op(shared)).collect())
     }
 
-    fn replace(&mut self, any: &Path) -> Request {
-        let path = self.last_ephemeral.take().unwrap_or_else(|| any.clone());
-        Request::Multi(vec![
-            Op::new(&path, Action::Delete { version: ANY_VERSION }),
-            self.create(&path),
-        ])
+    fn multi_op(&mut self, shared: &Path) -> Op {
+        let kind = pick_weighted(&mut self.random, MULTI_OPS);
+        let path = if self.random.chance(40) {
+            shared.clone()
+        } else if kind == MultiOp::Create {
+            self.any_path()
+        } else {
+            self.path()
+        };
+        let checks_absence = self.dialect == Dialect::All && self.random.chance(50);
+
+        match kind {
+            MultiOp::Create => self.create(&path),
+            MultiOp::SetData => self.set_data(&path),
+            MultiOp::Delete => self.delete(&path),
+            MultiOp::Check => {
+                let version = self.version(&path);
+                let action = if checks_absence {
+                    Action::CheckNotExists { version }
+                } else {
+                    Action::Check { version }
+                };
+                Op::new(&path, action)
+            }
+            MultiOp::CreateSequential => self.create_sequential(),
+        }
+    }
+
+    /// Deletes the last ephemeral, or else the `fallback`, and creates it again.
+    fn replace(&mut self, fallback: &Path) -> Request {
+        let path = self.last_ephemeral.take().unwrap_or_else(|| fallback.clone());
+        let delete = Op::new(&path, Action::Delete { version: ANY_VERSION });
+        Request::Multi(vec![delete, self.create(&path)])
     }
 
     /// Does what `setquota`, `delquota` and `listquota` do.
@@ -247,46 +310,29 @@ impl Requests {
         // A soft quota only causes a warning.
         let soft = self.random.pick(&[-1, 1]);
         let limits = format!("count={soft},bytes={soft}=;byteHardLimit={bytes};countHardLimit={count}");
-        let paths = [
-            format!("{QUOTA_ROOT}{LIMITED}").into(),
-            quota_path(LIMITED, QUOTA_LIMITS),
-            quota_path(LIMITED, QUOTA_USAGE),
-        ];
-        let create = |(path, text): (Path, &str)| {
-            let data = Data::of(text.as_bytes());
-            let create = Create {
-                mode: Mode::Persistent,
-                is_sequential: false,
-                returns_stat: false,
-                data,
-                acl: Acl::open(),
-            };
-            Op {
-                path,
-                action: Action::Create(create),
-            }
-        };
-        let delete = |path| Op {
-            path,
-            action: Action::Delete { version: ANY_VERSION },
-        };
-        match self.random.weighted(&[6, 1, 1, 4]) {
-            0 => Request::Multi(
-                paths
-                    .into_iter()
-                    .zip(["", &limits, "count=0,bytes=0"])
-                    .map(create)
-                    .collect(),
-            ),
-            1 => Request::one(
-                &paths[1],
-                Action::SetData {
+
+        let parent_path = format!("{QUOTA_ROOT}{LIMITED}");
+        let limits_path = quota_path(LIMITED, QUOTA_LIMITS);
+        let usage_path = quota_path(LIMITED, QUOTA_USAGE);
+        let delete = |path: &str| Op::new(path, Action::Delete { version: ANY_VERSION });
+
+        match pick_weighted(&mut self.random, QUOTA_COMMANDS) {
+            QuotaCommand::Set => Request::Multi(vec![
+                create_plain(&parent_path, ""),
+                create_plain(&limits_path, &limits),
+                create_plain(&usage_path, "count=0,bytes=0"),
+            ]),
+            QuotaCommand::Change => {
+                let action = Action::SetData {
                     data: Data::of(limits.as_bytes()),
                     version: ANY_VERSION,
-                },
-            ),
-            2 => Request::Multi(paths.into_iter().rev().map(delete).collect()),
-            _ => Request::one(&paths[2], Action::GetData { watch: false }),
+                };
+                Request::one(&limits_path, action)
+            }
+            QuotaCommand::Remove => {
+                Request::Multi(vec![delete(&usage_path), delete(&limits_path), delete(&parent_path)])
+            }
+            QuotaCommand::List => Request::one(&usage_path, Action::GetData { watch: false }),
         }
     }
 
@@ -299,49 +345,51 @@ impl Requests {
         }
     }
 
-    /// Some take several turns. With Keeper's extensions, some exceed `jute.maxbuffer`, and their reply may be streamed.
+    /// Chooses a multiRead. Some take several turns. With Keeper's extensions, some exceed `jute.maxbuffer`, and their
+    /// reply may be streamed.
     fn multi_read(&mut self) -> Request {
-        let has_extensions = self.dialect != Dialect::ZooKeeper;
         let count = 1 + self.random.below(OPS_MAX);
-        let choose_op = |_| {
-            let action = match self.random.below(if has_extensions { 5 } else { 3 }) {
-                0 | 1 => Action::GetData { watch: false },
-                2 => Action::GetChildren {
-                    watch: false,
-                    form: ListForm::Names,
-                },
-                3 => Action::Exists { watch: false },
-                _ => Action::GetChildren {
-                    watch: false,
-                    form: self.list_form(),
-                },
-            };
-            let path = self.path();
-            let lists = matches!(action, Action::GetChildren { .. });
-            Op::new(
-                if lists && self.random.chance(50) {
-                    split(&path).0
-                } else {
-                    &path
-                },
-                action,
-            )
-        };
-        let ops: Vec<Op> = (0..count).map(choose_op).collect();
-        let padding = std::iter::repeat_n(Op::new("/-", Action::GetData { watch: false }), self.slice_reads);
-        let repeated = |times: usize| ops.iter().cycle().take(times * count).cloned().collect();
+        let ops: Vec<Op> = (0..count).map(|_| self.read_op()).collect();
+
         let short_weight = if self.workload.focus == Focus::Scans { 2 } else { 20 };
-        Request::MultiRead(
-            match self
-                .random
-                .weighted(&[short_weight, 8, 8, u32::from(has_extensions && !self.has_slow_work)])
-            {
-                0 => repeated(1),
-                1 => repeated(self.random.pick(&[4, 12])),
-                2 => padding.chain(ops.iter().cloned()).collect(),
-                _ => repeated(self.random.pick(&[60, 60, 200])),
-            },
-        )
+        let may_be_huge = self.dialect != Dialect::ZooKeeper && !self.has_slow_work;
+        let shapes = [
+            (ReadShape::Short, short_weight),
+            (ReadShape::Repeated, 8),
+            (ReadShape::Padded, 8),
+            (ReadShape::Huge, if may_be_huge { 1 } else { 0 }),
+        ];
+
+        let repeated = |times: usize| ops.iter().cycle().take(times * count).cloned().collect();
+        let ops = match pick_weighted(&mut self.random, shapes) {
+            ReadShape::Short => ops,
+            ReadShape::Repeated => repeated(self.random.pick(&[4, 12])),
+            ReadShape::Padded => {
+                let padding = Op::new("/-", Action::GetData { watch: false });
+                std::iter::repeat_n(padding, self.slice_reads).chain(ops).collect()
+            }
+            ReadShape::Huge => repeated(self.random.pick(&[60, 60, 200])),
+        };
+        Request::MultiRead(ops)
+    }
+
+    /// Chooses one read of a multiRead. The last two kinds need Keeper's extensions.
+    fn read_op(&mut self) -> Op {
+        let kinds = if self.dialect == Dialect::ZooKeeper { 3 } else { 5 };
+        let list = |form| Action::GetChildren { watch: false, form };
+        let action = match self.random.below(kinds) {
+            0 | 1 => Action::GetData { watch: false },
+            2 => list(ListForm::Names),
+            3 => Action::Exists { watch: false },
+            _ => list(self.list_form()),
+        };
+
+        let path = self.path();
+        if matches!(action, Action::GetChildren { .. }) && self.random.chance(50) {
+            let (parent, _) = split(&path);
+            return Op::new(parent, action);
+        }
+        Op::new(&path, action)
     }
 }
 
@@ -349,7 +397,8 @@ impl Requests {
 impl Requests {
     fn create(&mut self, path: &str) -> Op {
         let create = self.new_znode(path);
-        Op::new(&self.maybe_invalid(path), self.as_extension(create, 30))
+        let path = self.maybe_invalid(path);
+        Op::new(&path, self.as_extension(create, 30))
     }
 
     fn create_sequential(&mut self) -> Op {
@@ -358,10 +407,8 @@ impl Requests {
         if create.mode == Mode::Container || self.random.chance(50) {
             create.mode = Mode::Ephemeral;
         }
-        Op::new(
-            self.random.pick(&["/s", "/s", "/p0/s", "/q/s", "/q/"]),
-            Action::Create(create),
-        )
+        let prefix = self.random.pick(&["/s", "/s", "/p0/s", "/q/s", "/q/"]);
+        Op::new(prefix, Action::Create(create))
     }
 
     fn set_data(&mut self, path: &str) -> Op {
@@ -393,7 +440,8 @@ impl Requests {
                 version: self.version(path),
             }
         };
-        Op::new(if self.random.chance(1) { "/zookeeper" } else { path }, action)
+        let path = if self.random.chance(1) { "/zookeeper" } else { path };
+        Op::new(path, action)
     }
 
     fn change_watches(&mut self, path: &str) -> Op {
@@ -409,163 +457,14 @@ impl Requests {
     }
 }
 
-/// The fields of operations.
-impl Requests {
-    /// Chooses a znode that probably exists.
-    fn path(&mut self) -> Path {
-        let any = self.any_path();
-        let known = self
-            .stats
-            .range(any.clone()..)
-            .chain(&self.stats)
-            .map(|(path, _)| path.clone())
-            .next();
-        known.filter(|_| self.random.chance(70)).unwrap_or(any)
-    }
-
-    /// Chooses the previous request's znode, its parent or its child, in some cases.
-    fn nearby_path(&mut self) -> Option<Path> {
-        let last = self
-            .last_path
-            .take()
-            .filter(|_| self.random.chance(self.workload.locality_percent))?;
-        let depth = last.matches('/').count();
-        Some(match self.random.below(4) {
-            0 if depth > 1 => split(&last).0.into(),
-            1 if depth < 3 => join(&last, self.random.pick(&NAMES)),
-            _ => last,
-        })
-    }
-
-    fn any_path(&mut self) -> Path {
-        let (root, depth_max) = match self.random.weighted(&self.workload.path_weights) {
-            0 => return format!("/p{}", self.random.below(self.workload.flat_paths)).into(),
-            1 => (NESTED, 3),
-            _ => (LIMITED, 2),
-        };
-        let depth = self.random.weighted(&[2, 4, 3, 1][..=depth_max]);
-        let path: Path = (0..depth).fold(root.into(), |parent, _| join(&parent, self.random.pick(&NAMES)));
-        // This is a sibling, although its path starts with that of the other znode.
-        if self.random.chance(8) {
-            format!("{path}x").into()
-        } else {
-            path
-        }
-    }
-
-    fn or_root<'p>(&mut self, path: &'p str) -> &'p str {
-        if self.random.chance(30) { "/" } else { path }
-    }
-
-    fn maybe_invalid(&mut self, path: &str) -> String {
-        if self.random.chance(1) {
-            format!("{path}/")
-        } else {
-            path.to_owned()
-        }
-    }
-
-    fn new_znode(&mut self, path: &str) -> Create {
-        // Few inner znodes are ephemeral, or their subtrees would stay small.
-        let is_inner = [NESTED, BRANCH, LIMITED].contains(&path);
-        let mode = match self.random.weighted(&[12, if is_inner { 1 } else { 8 }, 2, 2]) {
-            0 => Mode::Persistent,
-            1 => Mode::Ephemeral,
-            2 => Mode::Container,
-            _ => Mode::Ttl {
-                ms: 1 + self.random.below(800) as i64,
-            },
-        };
-        let returns_stat = self.random.chance(40);
-        Create {
-            mode,
-            is_sequential: false,
-            returns_stat,
-            data: self.data(),
-            acl: self.acl(self.workload.acl_percent),
-        }
-    }
-
-    /// Uses `CreateIfNotExists` in `percent` of the cases in which that is possible.
-    fn as_extension(&mut self, mut create: Create, percent: usize) -> Action {
-        if self.dialect != Dialect::All || !self.random.chance(percent) {
-            return Action::Create(create);
-        }
-        if create.mode != Mode::Ephemeral {
-            create.mode = Mode::Persistent;
-        }
-        Action::CreateIfNotExists(create)
-    }
-
-    fn data(&mut self) -> Data {
-        let is_large = self.large_values_left > 0;
-        self.large_values_left -= usize::from(is_large);
-        let mut bytes = format!("{:016x}", self.random.bits()).into_bytes();
-        match self.random.below(40) {
-            0 => return Data(None),
-            1 => bytes.clear(),
-            _ => bytes.resize(
-                bytes.len()
-                    + self
-                        .random
-                        .below(if is_large { DATA_LEN_MAX.1 } else { DATA_LEN_MAX.0 }),
-                bytes[0],
-            ),
-        }
-        Data(Some(bytes.into()))
-    }
-
-    fn version(&mut self, path: &str) -> i32 {
-        self.choose_version(self.stats.get(path).map(|stat| stat.version))
-    }
-
-    fn choose_version(&mut self, known: Option<i32>) -> i32 {
-        match self.random.weighted(&[6, 3, 1]) {
-            0 => ANY_VERSION,
-            1 => known.unwrap_or(0),
-            _ => self.random.below(4) as i32,
-        }
-    }
-
-    /// Chooses a list that is not the open one in `percent` of the cases. A few of those are invalid.
-    fn acl(&mut self, percent: usize) -> Acl {
-        if !self.random.chance(percent) {
-            return Acl::open();
-        }
-        let one = 1 << self.random.below(5);
-        let user = self.random.pick(&[User::Alice, User::Alice, User::Bob]);
-        let entries = match self.random.weighted(&[8, 4, 4, 2, 4, 1, 1, 1]) {
-            0 => vec![AclEntry::user(acl::ALL, user)],
-            1 => vec![AclEntry::anyone(acl::ALL & !one)],
-            2 => vec![AclEntry::anyone(one), AclEntry::user(acl::ALL & !one, user)],
-            3 => vec![
-                AclEntry::user(acl::READ, User::Bob),
-                AclEntry::user(acl::ALL, User::Alice),
-            ],
-            4 => vec![AclEntry::new(acl::ALL, "auth", "")],
-            5 => vec![AclEntry::anyone(acl::ALL); 2],
-            6 => vec![AclEntry::new(
-                acl::ALL,
-                self.random.pick(&["world", "digest", "none"]),
-                "absent",
-            )],
-            _ => Vec::new(),
-        };
-        Acl(entries.into())
-    }
-
-    fn list_form(&mut self) -> ListForm {
-        let forms = [
-            ListForm::Names,
-            ListForm::WithStat,
-            ListForm::All,
-            ListForm::Persistent,
-            ListForm::Ephemeral,
-        ];
-        self.random.pick(if self.dialect == Dialect::ZooKeeper {
-            &forms[..2]
-        } else {
-            &forms
-        })
-    }
+/// Returns the create of a persistent znode with this text and the open ACL.
+fn create_plain(path: &str, text: &str) -> Op {
+    let create = Create {
+        mode: Mode::Persistent,
+        is_sequential: false,
+        returns_stat: false,
+        data: Data::of(text.as_bytes()),
+        acl: Acl::open(),
+    };
+    Op::new(path, Action::Create(create))
 }

@@ -41,23 +41,32 @@ impl Watches {
 
     /// Returns the request that restores the watches for a client that has `seen` this zxid, if there are any.
     pub fn restore(&self, seen: Zxid) -> Option<Request> {
-        let watches: Vec<_> = self.held.iter().cloned().collect();
-        (!watches.is_empty()).then_some(Request::SetWatches {
+        if self.held.is_empty() {
+            return None;
+        }
+        Some(Request::SetWatches {
             after: seen as i64,
-            watches,
+            watches: self.held.iter().cloned().collect(),
         })
     }
 
     /// Chooses a request that shows at once whether the server has lost a watch, or has kept one for too long.
     pub fn choose_audit(&self, random: &mut Random) -> Option<Request> {
-        let held = self.held.iter().nth(random.below(self.held.len().max(1)));
-        let (kind, path) = if random.chance(25) { self.ended.as_ref()? } else { held? };
+        let index = random.below(self.held.len().max(1));
+        let watch = if random.chance(25) {
+            self.ended.as_ref()
+        } else {
+            self.held.iter().nth(index)
+        };
+        let (kind, path) = watch?;
+
         let selector = match kind {
             WatchKind::Data | WatchKind::Exist => WatchSelector::Data,
             WatchKind::Child => WatchSelector::Children,
             WatchKind::Persistent => WatchSelector::Persistent,
             WatchKind::Recursive => WatchSelector::Recursive,
         };
+
         let action = if random.chance(15) {
             Action::RemoveWatches(selector)
         } else {

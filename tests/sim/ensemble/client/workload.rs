@@ -7,6 +7,7 @@ use proto::record::{ControlRequest, NO_MEMBER};
 use support::random::Random;
 
 use super::requests::{KINDS, Kind};
+use crate::choice::pick_weighted;
 use crate::ensemble::{PORT_SHIFT, line, shifted_line};
 use crate::faults::{Profile, some_of};
 use crate::model::Session;
@@ -15,6 +16,8 @@ use crate::schedule::{MILLI, Micros};
 
 /// The number of most recently opened sessions among which one is chosen.
 const RECENT_SESSIONS: usize = 4;
+/// The lowest weight of the requests on which a run concentrates.
+const FREQUENT_WEIGHT: u32 = 12;
 /// Each focus with its relative frequency.
 const FOCUSES: [(Focus, u32); 6] = [
     (Focus::Everything, 2),
@@ -78,7 +81,8 @@ pub struct Workload {
     pub roster: Roster,
 }
 
-/// A part of the service. Many bugs need several of its requests and settings together, which independent choices rarely give.
+/// A part of the service. Many bugs need several of its requests and settings together, which independent choices
+/// rarely give.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Focus {
     /// No part in particular.
@@ -133,7 +137,7 @@ impl Default for Workload {
 impl Workload {
     /// Draws the workload of a run under `profile`.
     pub fn draw(random: &mut Random, profile: Profile) -> Workload {
-        let all = Workload::default();
+        let defaults = Workload::default();
         let mut workload = Workload {
             think_time_max: random.pick(&[20, 60, 60, 150]) * MILLI,
             reconnect_percent: random.pick(&[0, 0, 1, 4]),
@@ -142,17 +146,21 @@ impl Workload {
             locality_percent: random.pick(&[0, 20, 50]),
             nap_permille: random.pick(&[0, 3, 10]),
             late_auth_percent: random.pick(&[0, 3, 20]),
-            request_weights: some_of(all.request_weights, random),
-            path_weights: some_of(all.path_weights, random),
+            request_weights: some_of(defaults.request_weights, random),
+            path_weights: some_of(defaults.path_weights, random),
             flat_paths: random.pick(&[3, 8, 20]),
             watch_percent: random.pick(&[10, 30, 70]),
             acl_percent: random.pick(&[0, 10, 40]),
             large_writer_percent: random.pick(&[0, 30, 30, 100]),
-            ..all
+            ..defaults
         };
+
         // Without creates, there would be nothing to work on.
-        workload.request_weights[0] = KINDS[0].1;
-        workload.concentrate(FOCUSES[random.weighted(&FOCUSES.map(|(_, weight)| weight))].0, random);
+        let create = Kind::Create as usize;
+        workload.request_weights[create] = defaults.request_weights[create];
+        let focus = pick_weighted(random, FOCUSES);
+        workload.concentrate(focus, random);
+
         match profile {
             Profile::Elections => workload.reconnect_percent = random.pick(&[1, 4, 8, 15]),
             // Busy clients, with timeouts that outlast an election.
@@ -230,25 +238,30 @@ impl Workload {
                 &[Kind::Quota, Kind::MultiRead, Kind::Multi, Kind::SetData, Kind::Delete]
             }
         };
+
         for kind in frequent {
-            self.request_weights[*kind as usize] = self.request_weights[*kind as usize].max(12);
+            let weight = &mut self.request_weights[*kind as usize];
+            *weight = FREQUENT_WEIGHT.max(*weight);
         }
-        if focus == Focus::Access {
-            self.acl_percent = 45;
-            self.early_auth_percent = 40;
-            self.late_auth_percent = random.pick(&[5, 20]);
-            self.request_weights[Kind::SetAcl as usize] = 10;
-        } else if focus == Focus::Scans {
-            self.request_weights[Kind::MultiRead as usize] = 30;
-        } else if focus == Focus::Sessions {
-            self.request_weights[Kind::Close as usize] = 3;
+
+        match focus {
+            Focus::Access => {
+                self.acl_percent = 45;
+                self.early_auth_percent = 40;
+                self.late_auth_percent = random.pick(&[5, 20]);
+                self.request_weights[Kind::SetAcl as usize] = 10;
+            }
+            Focus::Scans => self.request_weights[Kind::MultiRead as usize] = 30,
+            Focus::Sessions => self.request_weights[Kind::Close as usize] = 3,
+            Focus::Everything | Focus::Watches | Focus::Limits => {}
         }
     }
 
     /// Lets connections use Keeper's extensions, most of which are for nested znodes.
     pub fn use_extensions(&mut self) {
         self.uses_extensions = true;
-        self.path_weights[1] = 12;
+        let [_flat, nested, _limited] = &mut self.path_weights;
+        *nested = 12;
     }
 
     /// Chooses the request of `transfer-leader --to`, `drain` or `close-session`.
@@ -260,6 +273,7 @@ impl Workload {
             unchecked: Vec::new(),
             is_dry_run: false,
         };
+
         let request = match random.weighted(&self.control_weights) {
             0 => transfer(member, Vec::new()),
             1 => transfer(NO_MEMBER, vec![member]),
@@ -282,10 +296,10 @@ impl Roster {
     pub fn choose(&self, random: &mut Random) -> Session {
         let sessions = self.0.borrow();
         if sessions.is_empty() {
-            1
-        } else {
-            random.pick(&sessions[sessions.len().saturating_sub(RECENT_SESSIONS)..])
+            return 1;
         }
+        let recent = &sessions[sessions.len().saturating_sub(RECENT_SESSIONS)..];
+        random.pick(recent)
     }
 }
 
@@ -312,13 +326,16 @@ pub fn choose_reconfig(servers: usize, random: &mut Random) -> Request {
             leaving: Some(leaving),
         };
     }
+
     let role = if random.chance(25) { "observer" } else { "participant" };
     // Only one server ever moves. Two that have missed each other's move could never meet again.
     let shift = if node == 0 && random.chance(50) { PORT_SHIFT } else { 0 };
-    let earlier = (0..node)
-        .filter(|_| changes_several)
-        .map(|node| line(node, "participant"));
-    let joining: Vec<String> = earlier.chain([shifted_line(node, role, shift)]).collect();
+    let mut joining = Vec::new();
+    if changes_several {
+        joining.extend((0..node).map(|earlier| line(earlier, "participant")));
+    }
+    joining.push(shifted_line(node, role, shift));
+
     let leaving = random.chance(15).then(|| (node + 2).to_string());
     Request::Reconfig {
         joining: Some(joining.join(",")),

@@ -3,7 +3,8 @@
 //! A socket buffers the bytes that have arrived until the server reads them. It accepts writes until its send buffer is
 //! full of bytes that have not arrived.
 //!
-//! Each direction of a connection ends on its own. A listener accepts connections only while its address is the machine's.
+//! Each direction of a connection ends on its own. A listener accepts connections only while its address is the
+//! machine's.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, IoSlice};
@@ -28,10 +29,21 @@ pub struct SocketId(u64);
 
 /// An operation that the network must execute.
 pub enum SocketOp {
-    /// Starts or stops accepting connections on a port.
-    Listen(u16, bool),
-    /// Connects to a port of a node, with a timeout.
-    Dial(SocketId, NodeId, u16, Micros),
+    /// Starts to accept connections on a port.
+    Listen(u16),
+    /// Stops accepting connections on a port.
+    StopListening(u16),
+    /// Starts to connect.
+    Dial {
+        /// The new socket.
+        socket: SocketId,
+        /// The node to connect to.
+        node: NodeId,
+        /// Its port.
+        port: u16,
+        /// The connect timeout.
+        timeout: Micros,
+    },
     /// Sends bytes.
     Send(SocketId, Vec<u8>),
     /// Ends this direction after the bytes that were sent.
@@ -60,8 +72,9 @@ struct Socket {
     local: SocketAddr,
     peer: SocketAddr,
     state: State,
-    /// Whether this side has sent the end of its direction, and whether it has received that of the other.
+    /// Whether this side has sent the end of its direction.
     has_sent_end: bool,
+    /// Whether it has received the end of the other direction.
     has_received_end: bool,
     received: VecDeque<u8>,
     /// The bytes that were written and have not arrived.
@@ -84,14 +97,25 @@ enum State {
 impl Socket {
     fn set_state(&mut self, state: State) {
         self.state = state;
-        [self.reader.take(), self.writer.take()]
-            .into_iter()
-            .flatten()
-            .for_each(Waker::wake);
+        wake(&mut self.reader);
+        wake(&mut self.writer);
+    }
+
+    /// Returns whether dropping the socket ends the connection in order. As in Linux, unread bytes cause a reset.
+    fn closes_gracefully(&self) -> bool {
+        self.state != State::Connecting && self.received.is_empty() && !self.resets_on_drop
+    }
+}
+
+/// Wakes the waiting task, if there is one.
+fn wake(waiter: &mut Option<Waker>) {
+    if let Some(waker) = waiter.take() {
+        waker.wake();
     }
 }
 
 impl Sockets {
+    /// Creates the state of a process without sockets. Each will have a send buffer of this size.
     pub(super) fn new(send_buffer_len: usize) -> Sockets {
         Sockets {
             send_buffer_len,
@@ -107,13 +131,13 @@ impl Sockets {
         let id = self.add(local, SocketAddr::new(from, dynamic_port(stream.0)), State::Open);
         let backlog = self.listeners.get_mut(&bound)?;
         backlog.sockets.push_back(id);
-        backlog.waker.take().into_iter().for_each(Waker::wake);
+        wake(&mut backlog.waker);
         Some(id)
     }
 
     /// Handles an outgoing connection that has been established.
     pub fn on_opened(&mut self, id: SocketId) {
-        for socket in self.streams.get_mut(&id) {
+        if let Some(socket) = self.streams.get_mut(&id) {
             socket.set_state(State::Open);
         }
     }
@@ -124,7 +148,7 @@ impl Sockets {
             return;
         };
         socket.received.extend(bytes);
-        socket.reader.take().into_iter().for_each(Waker::wake);
+        wake(&mut socket.reader);
     }
 
     /// Handles the end of a connection.
@@ -132,23 +156,22 @@ impl Sockets {
         let Some(socket) = self.streams.get_mut(&id) else {
             return;
         };
-        socket.has_received_end |= why == CloseCause::Eof;
-        socket.set_state(if why == CloseCause::Eof {
-            socket.state
+        if why == CloseCause::Eof {
+            socket.has_received_end = true;
+            wake(&mut socket.reader);
+            wake(&mut socket.writer);
         } else {
-            State::Ended(why)
-        });
+            socket.set_state(State::Ended(why));
+        }
     }
 
     /// Updates the send buffers from the number of bytes that each socket has in flight.
     pub fn on_progress(&mut self, unsent_len: impl Fn(SocketId) -> usize) {
         for (id, socket) in self.streams.iter_mut().filter(|(_, socket)| socket.unsent_len > 0) {
             socket.unsent_len = unsent_len(*id);
-            socket
-                .writer
-                .take_if(|_| socket.unsent_len < self.send_buffer_len)
-                .into_iter()
-                .for_each(Waker::wake);
+            if socket.unsent_len < self.send_buffer_len {
+                wake(&mut socket.writer);
+            }
         }
     }
 
@@ -196,6 +219,7 @@ fn error_of(why: CloseCause) -> io::Error {
     })
 }
 
+/// Opens a listening socket. It fails as `bind` does, if the address is in use or is not the machine's.
 pub(super) fn listen(machine: &Machine, address: SocketAddr) -> io::Result<Box<dyn SimulatedListener>> {
     let listeners = &mut machine.sockets.borrow_mut().listeners;
     if !address.ip().is_unspecified() && address.ip() != machine.address_of(machine.node) {
@@ -205,10 +229,11 @@ pub(super) fn listen(machine: &Machine, address: SocketAddr) -> io::Result<Box<d
         return Err(io::ErrorKind::AddrInUse.into());
     }
     listeners.insert(address, Backlog::default());
-    machine.output(Output::Socket(SocketOp::Listen(address.port(), true)));
+    machine.output(Output::Socket(SocketOp::Listen(address.port())));
     Ok(Box::new(Listener(address)))
 }
 
+/// Starts to connect to another machine. An address that the machine no longer has gets no answer.
 pub(super) fn connect(machine: &Machine, to: SocketAddr, timeout: Duration) -> io::Result<Box<dyn SimulatedStream>> {
     let node = node_at(to.ip())
         .filter(|&node| node != machine.node)
@@ -221,12 +246,14 @@ pub(super) fn connect(machine: &Machine, to: SocketAddr, timeout: Duration) -> i
     } else {
         UNANSWERED_PORT
     };
-    machine.output(Output::Socket(SocketOp::Dial(
-        id,
+
+    let dial = SocketOp::Dial {
+        socket: id,
         node,
         port,
-        timeout.as_micros() as Micros,
-    )));
+        timeout: timeout.as_micros() as Micros,
+    };
+    machine.output(Output::Socket(dial));
     Ok(Box::new(Stream(id)))
 }
 
@@ -242,10 +269,10 @@ impl SimulatedListener for Listener {
                 .get_mut(&self.0)
                 .expect("it exists as long as its handle");
             backlog.waker = backlog.sockets.is_empty().then(|| cx.waker().clone());
-            backlog
-                .sockets
-                .pop_front()
-                .map_or(Poll::Pending, |id| Poll::Ready(Box::new(Stream(id)) as _))
+            match backlog.sockets.pop_front() {
+                Some(id) => Poll::Ready(Box::new(Stream(id)) as _),
+                None => Poll::Pending,
+            }
         })
     }
 
@@ -260,7 +287,7 @@ impl Drop for Listener {
             let sockets = &mut *machine.sockets.borrow_mut();
             let backlog = sockets.listeners.remove(&self.0).unwrap_or_default();
             if sockets.listeners.keys().all(|bound| bound.port() != self.0.port()) {
-                machine.output(Output::Socket(SocketOp::Listen(self.0.port(), false)));
+                machine.output(Output::Socket(SocketOp::StopListening(self.0.port())));
             }
             for id in backlog.sockets {
                 sockets.streams.remove(&id);
@@ -274,6 +301,7 @@ impl Drop for Listener {
 struct Stream(SocketId);
 
 impl Stream {
+    /// Calls `act` with the socket, its machine, and the size of its send buffer.
     fn with<T>(&self, act: impl FnOnce(&mut Socket, &Machine, usize) -> T) -> T {
         current(|machine| {
             let sockets = &mut *machine.sockets.borrow_mut();
@@ -317,14 +345,17 @@ impl SimulatedStream for Stream {
             State::Ended(why) => Poll::Ready(Err(error_of(why))),
             State::Open if socket.has_sent_end => Poll::Ready(Err(io::ErrorKind::BrokenPipe.into())),
             State::Open if socket.unsent_len >= send_buffer_len => {
-                socket.writer = waker.cloned().or(socket.writer.take());
+                if let Some(waker) = waker {
+                    socket.writer = Some(waker.clone());
+                }
                 Poll::Pending
             }
             State::Open => {
                 let mut bytes = Vec::new();
                 let room = send_buffer_len - socket.unsent_len;
-                for slice in slices.iter() {
-                    bytes.extend_from_slice(&slice[..slice.len().min(room - bytes.len())]);
+                for slice in slices {
+                    let len = slice.len().min(room - bytes.len());
+                    bytes.extend_from_slice(&slice[..len]);
                 }
                 let len = bytes.len();
                 socket.unsent_len += len;
@@ -337,20 +368,20 @@ impl SimulatedStream for Stream {
     fn shutdown(&self, reads_on: bool) {
         with_current(|machine| {
             let sockets = &mut *machine.sockets.borrow_mut();
-            let Some(socket) = sockets
-                .streams
-                .get_mut(&self.0)
-                .filter(|socket| socket.state == State::Open)
-            else {
+            let Some(socket) = sockets.streams.get_mut(&self.0) else {
                 return;
             };
-            socket.has_sent_end = true;
-            socket.set_state(if reads_on { State::Open } else { State::ShutDown });
-            let operation = if reads_on {
-                SocketOp::ShutDown(self.0)
+            if socket.state != State::Open {
+                return;
+            }
+
+            let (state, operation) = if reads_on {
+                (State::Open, SocketOp::ShutDown(self.0))
             } else {
-                SocketOp::Close(self.0)
+                (State::ShutDown, SocketOp::Close(self.0))
             };
+            socket.has_sent_end = true;
+            socket.set_state(state);
             machine.output(Output::Socket(operation));
         });
     }
@@ -373,18 +404,14 @@ impl SimulatedStream for Stream {
 }
 
 impl Drop for Stream {
-    /// As in Linux, closing a socket with unread bytes resets the connection.
     fn drop(&mut self) {
         with_current(|machine| {
             let socket = machine.sockets.borrow_mut().streams.remove(&self.0);
-            let is_graceful = socket.is_some_and(|socket| {
-                socket.state != State::Connecting && socket.received.is_empty() && !socket.resets_on_drop
-            });
-            machine.output(Output::Socket(if is_graceful {
-                SocketOp::Close(self.0)
-            } else {
-                SocketOp::Abort(self.0)
-            }));
+            let operation = match socket {
+                Some(socket) if socket.closes_gracefully() => SocketOp::Close(self.0),
+                _ => SocketOp::Abort(self.0),
+            };
+            machine.output(Output::Socket(operation));
         });
     }
 }

@@ -74,6 +74,10 @@ impl Thread {
         let free = self.clock.saturating_sub(LEAD_MAX);
         Some(if wanted <= self.clock { free } else { wanted })
     }
+
+    fn wait_for_cpu(&mut self, machine: &Machine) {
+        self.clock += machine.random_below(PREEMPTION_MAX) as Micros;
+    }
 }
 
 impl Threads {
@@ -90,11 +94,7 @@ impl Threads {
     pub fn run(&mut self, machine: &Machine, now: Micros) -> Option<Micros> {
         loop {
             self.adopt(machine, now);
-            if let Some(call) = self
-                .pools
-                .values_mut()
-                .find_map(|calls| calls.pop_front_if(|call| call.due <= now))
-            {
+            if let Some(call) = self.take_due_call(now) {
                 machine.begin_step(now);
                 (call.run)();
                 continue;
@@ -104,24 +104,38 @@ impl Threads {
                 let calls = self.pools.values().filter_map(|calls| Some(calls.front()?.due));
                 return calls.chain(next_step).min();
             }
+
             let index = self.ready[machine.random_below(self.ready.len())];
-            let thread = &mut self.executors[index];
-            thread.clock = thread.clock.max(now);
-            // This comes before the step, so that messages can also cross while an idle executor wakes up.
-            if self.preemption_percent > 0 && machine.random_below(100) < self.preemption_percent {
-                thread.clock += machine.random_below(PREEMPTION_MAX) as Micros;
-                continue;
-            }
-            machine.begin_step(thread.clock);
-            thread.executor.step();
-            thread.clock = machine.steady() + STEP_COST;
-            if self.has_slow_work && thread.executor.is_woken() && machine.random_below(100) < SLOW_STEP_PERCENT {
-                thread.clock += machine.random_below(PREEMPTION_MAX) as Micros;
-            }
-            thread.deadline = thread.executor.next_deadline().map(micros_of);
-            if thread.executor.has_ended() {
-                self.executors.remove(index);
-            }
+            self.step(index, machine, now);
+        }
+    }
+
+    fn take_due_call(&mut self, now: Micros) -> Option<Call> {
+        let mut pools = self.pools.values_mut();
+        pools.find_map(|calls| calls.pop_front_if(|call| call.due <= now))
+    }
+
+    /// Lets the executor with this index take one step, unless it must wait for a CPU first.
+    fn step(&mut self, index: usize, machine: &Machine, now: Micros) {
+        let thread = &mut self.executors[index];
+        thread.clock = thread.clock.max(now);
+        // This comes before the step, so that messages can also cross while an idle executor wakes up.
+        if self.preemption_percent > 0 && machine.random_below(100) < self.preemption_percent {
+            thread.wait_for_cpu(machine);
+            return;
+        }
+
+        machine.begin_step(thread.clock);
+        thread.executor.step();
+        thread.clock = machine.steady() + STEP_COST;
+
+        let is_in_slow_work = self.has_slow_work && thread.executor.is_woken();
+        if is_in_slow_work && machine.random_below(100) < SLOW_STEP_PERCENT {
+            thread.wait_for_cpu(machine);
+        }
+        thread.deadline = thread.executor.next_deadline().map(micros_of);
+        if thread.executor.has_ended() {
+            self.executors.remove(index);
         }
     }
 
@@ -134,6 +148,7 @@ impl Threads {
         }
     }
 
+    /// Takes over the executors and the calls that the server has just started.
     fn adopt(&mut self, machine: &Machine, now: Micros) {
         for submitted in machine.submitted.take() {
             match submitted {
@@ -148,8 +163,8 @@ impl Threads {
                 Submitted::Call(pool, run) => {
                     let has_fault = machine.dns_faults.get() > 0 && LOOKUP_POOLS.contains(&pool);
                     let is_slow = has_fault && machine.random_below(2) == 0;
-                    let due =
-                        now + machine.random_below(if is_slow { SLOW_LOOKUP_MAX } else { CALL_DELAY_MAX }) as Micros;
+                    let delay_max = if is_slow { SLOW_LOOKUP_MAX } else { CALL_DELAY_MAX };
+                    let due = now + machine.random_below(delay_max) as Micros;
                     self.pools.entry(pool).or_default().push_back(Call { due, run });
                 }
             }
@@ -159,12 +174,18 @@ impl Threads {
     /// Collects the executors that can take a step at the time `now`. Returns when the first of the others can.
     fn find_ready(&mut self, now: Micros) -> Option<Micros> {
         self.ready.clear();
-        let mut first = None;
+        let mut first: Option<Micros> = None;
         for (index, thread) in self.executors.iter().enumerate() {
             match thread.next_step(&self.stalled) {
                 Some(at) if at <= now => self.ready.push(index),
-                // A busy executor continues when its work is done, and not as soon as it may, which would take more events.
-                Some(at) => first = Some(at.max(thread.clock).min(first.unwrap_or(Micros::MAX))),
+                // A busy executor continues when its work is done, and not as soon as it may, which would take more
+                // events.
+                Some(at) => {
+                    let at = at.max(thread.clock);
+                    if first.is_none_or(|first| at < first) {
+                        first = Some(at);
+                    }
+                }
                 None => {}
             }
         }

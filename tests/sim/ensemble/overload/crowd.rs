@@ -23,6 +23,10 @@ use crate::world::{Context, Event};
 const START: Micros = 4 * SECOND;
 const TIMEOUT_MS: i32 = 4000;
 const PING_INTERVAL: Micros = 500 * MILLI;
+/// The token of the timer that opens the sessions.
+const START_TIMER: u64 = 0;
+/// The token of the timer for the next pings.
+const PING_TIMER: u64 = 1;
 /// The number of creates in one multi, which must fit in a log record.
 const MULTI_LEN: usize = 100;
 
@@ -109,7 +113,7 @@ pub struct Crowd {
 impl Crowd {
     /// Starts the process.
     pub fn boot(burst: Burst, servers: usize, context: &mut Context<'_, Process>) -> Crowd {
-        context.timer(START, 0);
+        context.timer(START, START_TIMER);
         Crowd {
             burst,
             servers,
@@ -125,26 +129,29 @@ impl Crowd {
     /// If a server closes a connection or rejects a request.
     pub fn on_event(&mut self, event: Event<()>, context: &mut Context<'_, Process>) {
         match event {
-            Event::Timer { token: 0 } => {
-                let servers = (0..self.burst.sessions()).map(|number| self.burst.server(number, self.servers));
-                let dial = |server| (context.dial(server, CLIENT_PORT, SECOND), Connection::default());
-                self.connections = servers.map(dial).collect();
-                context.timer(PING_INTERVAL, 1);
+            Event::Timer { token: START_TIMER } => {
+                for number in 0..self.burst.sessions() {
+                    let server = self.burst.server(number, self.servers);
+                    let conn = context.dial(server, CLIENT_PORT, SECOND);
+                    self.connections.insert(conn, Connection::default());
+                }
+                context.timer(PING_INTERVAL, PING_TIMER);
             }
             Event::Timer { .. } => {
-                for (conn, _) in self.connections.iter().filter(|(_, connection)| connection.has_session) {
-                    context.send(*conn, encode(PING_XID, &Request::Ping));
+                for (&conn, connection) in &self.connections {
+                    if connection.has_session {
+                        context.send(conn, encode(PING_XID, &Request::Ping));
+                    }
                 }
-                context.timer(PING_INTERVAL, 1);
+                context.timer(PING_INTERVAL, PING_TIMER);
             }
-            Event::Opened { conn } => context.send(
-                conn,
-                Handshake {
+            Event::Opened { conn } => {
+                let handshake = Handshake {
                     timeout_ms: TIMEOUT_MS,
                     ..Handshake::default()
-                }
-                .encode(),
-            ),
+                };
+                context.send(conn, handshake.encode());
+            }
             Event::Bytes { conn, bytes } => self.on_bytes(conn, &bytes, context),
             Event::Closed { conn, why } => {
                 assert!(
@@ -162,22 +169,37 @@ impl Crowd {
         };
         connection.received.extend(bytes);
         while let Some(frame) = wire::next_frame(&mut connection.received) {
-            if std::mem::replace(&mut connection.has_session, true) {
+            if connection.has_session {
                 let (header, _) = wire::split::<ReplyHeader>(&frame).expect("a reply has a header");
                 assert_eq!(header.err, 0, "overload: a request failed");
-                self.unanswered -= usize::from(header.xid > 0);
+                // Pings have a negative xid, and are not counted.
+                if header.xid > 0 {
+                    self.unanswered -= 1;
+                }
             } else {
+                connection.has_session = true;
                 self.unanswered -= 1;
             }
         }
         if self.unanswered > 0 {
             return;
         }
-        if std::mem::replace(&mut self.has_sent_requests, true) {
-            return std::mem::take(&mut self.connections)
-                .into_keys()
-                .for_each(|conn| context.abort(conn));
+
+        if self.has_sent_requests {
+            self.drop_connections(context);
+        } else {
+            self.send_requests(context);
         }
+    }
+
+    fn drop_connections(&mut self, context: &mut Context<'_, Process>) {
+        for conn in std::mem::take(&mut self.connections).into_keys() {
+            context.abort(conn);
+        }
+    }
+
+    fn send_requests(&mut self, context: &mut Context<'_, Process>) {
+        self.has_sent_requests = true;
         for &conn in self.connections.keys() {
             for (xid, request) in (1..).zip(self.burst.requests(conn)) {
                 context.send(conn, encode(xid, &request));

@@ -60,7 +60,7 @@ pub struct Tamperer {
     bug: Option<ProxyBug>,
     /// The zxid of the last notification.
     notified: i64,
-    /// Oldest first.
+    /// The requests without a delivered reply, oldest first. Only [`ProxyBug::RepeatsReads`] records them.
     unanswered: Vec<Unanswered>,
 }
 
@@ -83,7 +83,7 @@ impl Tamperer {
 
     /// Returns what the member receives instead of a handshake.
     pub fn on_handshake(&mut self, frame: Vec<u8>) -> Vec<u8> {
-        for request in self.unanswered.iter_mut() {
+        for request in &mut self.unanswered {
             request.is_sent = false;
         }
         match (self.bug, ProxyHello::find(&frame), decode(&frame)) {
@@ -101,11 +101,16 @@ impl Tamperer {
             return Some(frame);
         };
         if header.op == RESUME_OP {
-            return Some(self.alter_resume(bug, decode(body).expect("the proxy sends a valid request")));
+            let resume = decode(body).expect("the proxy sends a valid request");
+            return Some(self.alter_resume(bug, resume));
         }
+
         match bug {
             ProxyBug::SkipsSync if header.op == OpCode::Sync.to_wire() && header.xid < 0 => Some(no_op(header.xid)),
-            ProxyBug::RepeatsReads if header.xid > 0 && self.note_sent(header.xid) => Some(no_op(header.xid)),
+            ProxyBug::RepeatsReads if header.xid > 0 => {
+                let has_reply = self.note_sent(header.xid);
+                Some(if has_reply { no_op(header.xid) } else { frame })
+            }
             ProxyBug::ForgetsAuth if header.xid == xid::AUTH && is_moving => None,
             ProxyBug::RemovesPartly if header.op == REMOVE_RECURSIVE => {
                 // The record has the layout of a delete. A `version` of -1 is the limit `u32::MAX`.
@@ -127,18 +132,23 @@ impl Tamperer {
         if header.xid == PROBE_XID && self.bug == Some(ProxyBug::BackdatesAuth) {
             return Some(encode(&ReplyHeader { zxid: 0, ..header }));
         }
+
         if header.xid == xid::NOTIFICATION {
             self.notified = header.zxid;
         }
         let Some(at) = self.unanswered.iter().position(|request| request.xid == header.xid) else {
             return Some(frame);
         };
+
         if at > 0 {
             self.unanswered[at].withheld = Some(frame);
             return None;
         }
-        let reply = self.unanswered.remove(at).withheld.unwrap_or(frame);
-        Some([&header.xid.to_be_bytes(), &reply[size_of::<i32>()..]].concat())
+
+        // A withheld reply has the xid of the earlier connection.
+        let mut reply = self.unanswered.remove(at).withheld.unwrap_or(frame);
+        reply[..size_of::<i32>()].copy_from_slice(&header.xid.to_be_bytes());
+        Some(reply)
     }
 
     /// Records a request that is sent, or sent again under a new xid. Returns whether its reply is withheld.
@@ -170,14 +180,11 @@ impl Tamperer {
 
 /// Returns a request that has a reply and no effect.
 fn no_op(xid: i32) -> Vec<u8> {
-    request(
-        xid,
-        OpCode::Exists.to_wire(),
-        &ExistsRequest {
-            path: "/".into(),
-            watch: false,
-        },
-    )
+    let exists = ExistsRequest {
+        path: "/".into(),
+        watch: false,
+    };
+    request(xid, OpCode::Exists.to_wire(), &exists)
 }
 
 fn request<'a>(xid: i32, op: i32, record: &impl Record<'a>) -> Vec<u8> {

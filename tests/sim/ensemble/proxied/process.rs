@@ -16,21 +16,23 @@ use proxy::service;
 use super::ProxySetup;
 use super::bugs::ProxyBug;
 use super::wires::{FrameKind, Wires};
-use crate::ensemble::program::Program;
+use crate::ensemble::program::{Program, WAKE_UP};
 use crate::ensemble::{CLIENT_PORT, Process, Setup, host, machine};
 use crate::faults::Fault;
 use crate::schedule::{MILLI, Micros, SECOND};
-use crate::stream::{CloseCause, StreamId};
+use crate::stream::StreamId;
 use crate::world::{Context, Event};
 
 /// How often the totals are collected.
 const STATS_INTERVAL: Duration = Duration::from_millis(500);
-/// The longest time for which a connection delivers nothing before it breaks. A seamless move must still have time after that.
+/// The longest time for which a connection delivers nothing before it breaks.
 const SILENCE_MAX: Micros = 300 * MILLI;
+/// The same in a seamless run, in which the move must still have time afterwards.
 const SEAMLESS_SILENCE_MAX: Micros = 50 * MILLI;
 /// The time by which a proxy has its health connections. Before that, it takes every break for a deliberate close.
 const STARTED_BY: Micros = SECOND;
-/// The time between two seamless breaks. The proxy avoids the member after each, and needs another one that has the history.
+/// The time between two seamless breaks. The proxy avoids the member after each, and needs another one that has the
+/// history.
 const SEAMLESS_PAUSE: Micros = 400 * MILLI;
 /// The longest time for which a member is out in `rolling`. A proxy need not hide a break on another member meanwhile.
 const OUTAGE_MAX: Micros = 1400 * MILLI;
@@ -53,23 +55,15 @@ impl Proxy {
     /// Starts the proxy process.
     pub fn boot(setup: &Setup, proxies: &ProxySetup, context: &mut Context<'_, Process>) -> Proxy {
         let stats = Rc::default();
-        let program = Program::new(setup, context, serve(configure(setup, proxies), Rc::clone(&stats)));
-        let wires = Wires::new(proxies);
-        let ProxySetup {
-            break_percent,
-            is_seamless,
-            bug,
-            ..
-        } = *proxies;
-        let spared_until = if is_seamless { STARTED_BY } else { 0 };
+        let main = serve(configure(setup, proxies), Rc::clone(&stats));
         let mut proxy = Proxy {
-            program,
-            wires,
-            break_percent,
-            is_seamless,
-            spared_until,
+            program: Program::new(setup, context, main),
+            wires: Wires::new(proxies),
+            break_percent: proxies.break_percent,
+            is_seamless: proxies.is_seamless,
+            spared_until: if proxies.is_seamless { STARTED_BY } else { 0 },
             silent: BTreeMap::new(),
-            bug,
+            bug: proxies.bug,
             stats,
         };
         proxy.program.run(&mut proxy.wires, context);
@@ -100,15 +94,20 @@ impl Proxy {
             }
             event => self.program.deliver(event, context),
         }
+        self.break_silent_connections(context);
+        self.program.run(&mut self.wires, context);
+    }
+
+    /// Breaks the connections whose silence is over.
+    fn break_silent_connections(&mut self, context: &mut Context<'_, Process>) {
         let now = context.world_time();
-        let is_due = |(conn, breaks_at): (&StreamId, &Micros)| (now >= *breaks_at).then_some(*conn);
-        let due: Vec<StreamId> = self.silent.iter().filter_map(is_due).collect();
+        let due = self.silent.iter().filter(|(_, breaks_at)| now >= **breaks_at);
+        let due: Vec<StreamId> = due.map(|(conn, _)| *conn).collect();
         for conn in due {
             // A paused process may still have frames of it to read, which must not arrive after a gap.
             self.silent.insert(conn, Micros::MAX);
             self.break_connection(conn, context);
         }
-        self.program.run(&mut self.wires, context);
     }
 
     /// Delivers a member's complete frames. At some, the connection breaks or falls silent.
@@ -123,28 +122,35 @@ impl Proxy {
             }
             // The member still gets requests, so the move must find many results and events.
             if breaks && matches!(kind, FrameKind::Reply | FrameKind::Event) && context.random().chance(50) {
-                let silence = context.random().bits()
-                    % if self.is_seamless {
-                        SEAMLESS_SILENCE_MAX
-                    } else {
-                        SILENCE_MAX
-                    };
-                context.note(|| format!("FAULT the connection c{} falls silent", conn.0));
-                context.timer(silence + MILLI, Micros::MAX);
-                self.silent.insert(conn, context.world_time() + silence);
+                self.fall_silent(conn, context);
                 return;
             }
             self.program.deliver(Event::Bytes { conn, bytes }, context);
             if breaks {
-                return self.break_connection(conn, context);
+                self.break_connection(conn, context);
+                return;
             }
         }
     }
 
-    /// Breaks a session's connection. So do the member's health connections, so that the session moves.
+    /// Drops the frames of a connection for a while, after which it breaks.
+    fn fall_silent(&mut self, conn: StreamId, context: &mut Context<'_, Process>) {
+        let silence_max = if self.is_seamless {
+            SEAMLESS_SILENCE_MAX
+        } else {
+            SILENCE_MAX
+        };
+        let silence = context.random().bits() % silence_max;
+        context.note(|| format!("FAULT the connection c{} falls silent", conn.0));
+        context.timer(silence + MILLI, WAKE_UP);
+        self.silent.insert(conn, context.world_time() + silence);
+    }
+
+    /// Breaks a session's connection, and the health connections to its member too, so that the session moves.
     fn break_connection(&mut self, conn: StreamId, context: &mut Context<'_, Process>) {
         context.note(|| format!("FAULT the connection c{} breaks", conn.0));
-        let broken = [self.wires.health_links_beside(conn), vec![conn]].concat();
+        let mut broken = self.wires.health_links_beside(conn);
+        broken.push(conn);
         self.program.run(&mut self.wires, context);
         self.reset(broken, context);
     }
@@ -164,41 +170,32 @@ impl Proxy {
 
     fn reset(&mut self, connections: Vec<StreamId>, context: &mut Context<'_, Process>) {
         for conn in connections {
-            context.abort(conn);
-            self.program.deliver(
-                Event::Closed {
-                    conn,
-                    why: CloseCause::Reset,
-                },
-                context,
-            );
+            self.program.reset(conn, context);
         }
     }
 }
 
 /// Parses the proxy's flags with the real parser.
 fn configure(setup: &Setup, proxies: &ProxySetup) -> Config {
-    let members = setup
-        .config
-        .members()
-        .keys()
-        .map(|sid| format!("--server={}:{CLIENT_PORT}", host(sid.to_u64() as usize - 1)));
     // The header tells the tap which client a connection is for. It is removed for a port that does not expect it.
-    let header = format!(
-        "--proxy-protocol={}",
-        if proxies.has_header_port { "auto" } else { "always" }
-    );
-    let words = [header, format!("--listen=0.0.0.0:{CLIENT_PORT}")]
-        .into_iter()
-        .chain(members)
-        .chain(proxies.flags.clone());
-    let matches = Flags::augment_args(Command::new("proxy").no_binary_name(true)).try_get_matches_from(words);
-    let flags = matches
-        .and_then(|matches| Flags::from_arg_matches(&matches))
-        .expect("the flags are valid");
+    let header_mode = if proxies.has_header_port { "auto" } else { "always" };
+    let mut arguments = vec![
+        format!("--proxy-protocol={header_mode}"),
+        format!("--listen=0.0.0.0:{CLIENT_PORT}"),
+    ];
+    for sid in setup.config.members().keys() {
+        let node = sid.to_u64() as usize - 1;
+        arguments.push(format!("--server={}:{CLIENT_PORT}", host(node)));
+    }
+    arguments.extend_from_slice(&proxies.flags);
+
+    let command = Flags::augment_args(Command::new("proxy").no_binary_name(true));
+    let matches = command.try_get_matches_from(arguments).expect("the flags are valid");
+    let flags = Flags::from_arg_matches(&matches).expect("the flags are valid");
     Config::load(flags, None).expect("the settings are valid")
 }
 
+/// Runs the proxy's threads, and keeps their latest totals in `stats`. It never returns.
 async fn serve(config: Config, stats: Rc<RefCell<Vec<Stats>>>) -> String {
     let (proxy, threads) = service::Proxy::new(config, usize::MAX);
     for thread in threads {

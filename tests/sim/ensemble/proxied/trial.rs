@@ -12,7 +12,7 @@ use crate::ensemble::client::workload::Focus;
 use crate::ensemble::trial::{EnsembleTrial, RunParams};
 use crate::ensemble::{Process, Setup, features};
 use crate::faults::{Crash, CrashPoint, Fault, FaultPlan, PlannedFault, Profile};
-use crate::network::NodeId;
+use crate::network::{NodeId, only};
 use crate::run::{Outcome, Trial};
 use crate::schedule::{MILLI, SECOND};
 use crate::trace::Detail;
@@ -67,62 +67,20 @@ impl ProxyTrial {
             is_seamless: self.is_seamless(),
             bug: self.bug,
         };
+
         let setup = &mut params.setup;
-        let flags = &mut proxies.flags;
-        let mut ring_bytes = RING_BYTES_MAX;
         if proxies.has_header_port {
-            setup
-                .deployment
-                .set(&format!("ringkeeper.proxyProtocolPort={HEADER_PORT}"));
-            setup.deployment.set("ringkeeper.proxyProtocolSenders=10.0.0.0/16");
+            let deployment = &mut setup.deployment;
+            deployment.set(&format!("ringkeeper.proxyProtocolPort={HEADER_PORT}"));
+            deployment.set("ringkeeper.proxyProtocolSenders=10.0.0.0/16");
         }
+
         if self.is_seamless() {
-            // The shortest session timeout for which the default settings are made.
-            setup.workload.timeout_min_ms = 4000;
-            setup.workload.nap_permille = 0;
-            // A failure right after the reply to such an auth packet closes the connection.
-            setup.workload.late_auth_percent = 0;
-            setup.deployment.set("testingonly.initialZxid=0");
+            self.draw_seamless(random, setup, &mut proxies);
         } else {
-            setup.workload.timeout_min_ms = setup.workload.timeout_min_ms.max(random.pick(&[400, 2000, 4000]));
-            let (interval_ms, timeout_ms) = random.pick(&[(100, 700), (40, 150)]);
-            flags.extend([
-                format!("--check-interval-ms={interval_ms}"),
-                format!("--check-timeout-ms={timeout_ms}"),
-            ]);
-            if random.chance(50) || self.bug == Some(ProxyBug::RepeatsReads) {
-                flags.push(PIPELINE_WRITES.to_owned());
-            }
-            ring_bytes = random.pick(&[0, 4 << 10, 8 << 10, RING_BYTES_MAX, RING_BYTES_MAX, RING_BYTES_MAX]);
-            proxies.break_percent = random.pick(&[0, 3, 10, 10, 20, 20]);
-            setup.preemption_percent = random.pick(&[0, 0, 10]);
-            setup.workload.late_auth_percent = setup.workload.late_auth_percent.max(random.pick(&[0, 5, 20]));
-            if self.bug == Some(ProxyBug::BackdatesAuth) {
-                // It shows only in a replay after a late auth packet.
-                ring_bytes = RING_BYTES_MAX;
-                proxies.break_percent = 10;
-                setup.workload.concentrate(Focus::Access, random);
-                setup.workload.early_auth_percent = 0;
-                setup.workload.late_auth_percent = 10;
-            }
+            self.draw_rough(random, setup, &mut proxies);
         }
-        // A move can take the session from a client that has just reconnected, so seamless runs have only one of the two.
-        match self.ensemble.profile {
-            Profile::Calm => flags.push("--moves-per-second=0".to_owned()),
-            Profile::Rolling => {
-                setup.workload.reconnect_percent = 0;
-                proxies.direct_percent = 0;
-                proxies.break_percent = random.pick(&[0, 5, 10, 15]);
-                setup.workload.think_time_max = random.pick(&[60, 200, 200, 400]) * MILLI;
-            }
-            _ => {}
-        }
-        setup.deployment.limits.result_buffer_bytes_max = ring_bytes;
-        features::draw_limits(random, setup);
-        if self.is_seamless() {
-            // With the small limits of a run, a member with a slow disk may not catch up before the next one fails.
-            setup.deployment.disk_slowness = 1;
-        }
+
         if self.returns_to_leader(setup) {
             setup.deployment.is_standalone = false;
             setup.deployment.limits.result_buffer_bytes_max = RING_BYTES_MAX;
@@ -130,12 +88,69 @@ impl ProxyTrial {
             setup.workload.pipeline_writes();
             setup.workload.timeout_min_ms = 4000;
         }
+
         params.nodes += PROXIES;
         params.setup.proxies = Some(proxies.clone());
         (params, proxies)
     }
 
-    /// Returns whether the run is set up for `SkipsSync`, which shows only if a session with queued writes returns to a slow leader.
+    /// Draws the settings of a run in which the proxies must hide all faults.
+    fn draw_seamless(&self, random: &mut Random, setup: &mut Setup, proxies: &mut ProxySetup) {
+        let workload = &mut setup.workload;
+        // The shortest session timeout for which the default settings are made.
+        workload.timeout_min_ms = 4000;
+        workload.nap_permille = 0;
+        // A failure right after the reply to such an auth packet closes the connection.
+        workload.late_auth_percent = 0;
+
+        // A move can take the session from a client that has just reconnected, so a run has only one of the two.
+        if self.ensemble.profile == Profile::Calm {
+            proxies.flags.push("--moves-per-second=0".to_owned());
+        } else {
+            workload.reconnect_percent = 0;
+            proxies.direct_percent = 0;
+            proxies.break_percent = random.pick(&[0, 5, 10, 15]);
+            workload.think_time_max = random.pick(&[60, 200, 200, 400]) * MILLI;
+        }
+
+        setup.deployment.set("testingonly.initialZxid=0");
+        setup.deployment.limits.result_buffer_bytes_max = RING_BYTES_MAX;
+        features::draw_limits(random, setup);
+        // With the small limits of a run, a member with a slow disk may not catch up before the next one fails.
+        setup.deployment.disk_slowness = 1;
+    }
+
+    /// Draws the settings of a run in which clients may notice faults.
+    fn draw_rough(&self, random: &mut Random, setup: &mut Setup, proxies: &mut ProxySetup) {
+        let workload = &mut setup.workload;
+        workload.timeout_min_ms = workload.timeout_min_ms.max(random.pick(&[400, 2000, 4000]));
+
+        let (interval_ms, timeout_ms) = random.pick(&[(100, 700), (40, 150)]);
+        proxies.flags.push(format!("--check-interval-ms={interval_ms}"));
+        proxies.flags.push(format!("--check-timeout-ms={timeout_ms}"));
+        if random.chance(50) || self.bug == Some(ProxyBug::RepeatsReads) {
+            proxies.flags.push(PIPELINE_WRITES.to_owned());
+        }
+
+        let mut ring_bytes = random.pick(&[0, 4 << 10, 8 << 10, RING_BYTES_MAX, RING_BYTES_MAX, RING_BYTES_MAX]);
+        proxies.break_percent = random.pick(&[0, 3, 10, 10, 20, 20]);
+        setup.preemption_percent = random.pick(&[0, 0, 10]);
+        workload.late_auth_percent = workload.late_auth_percent.max(random.pick(&[0, 5, 20]));
+        if self.bug == Some(ProxyBug::BackdatesAuth) {
+            // It has an effect only in a replay after a late auth packet.
+            ring_bytes = RING_BYTES_MAX;
+            proxies.break_percent = 10;
+            workload.concentrate(Focus::Access, random);
+            workload.early_auth_percent = 0;
+            workload.late_auth_percent = 10;
+        }
+
+        setup.deployment.limits.result_buffer_bytes_max = ring_bytes;
+        features::draw_limits(random, setup);
+    }
+
+    /// Returns whether the run is set up for `SkipsSync`, which shows only if a session with queued writes returns to a
+    /// slow leader.
     fn returns_to_leader(&self, setup: &Setup) -> bool {
         self.bug == Some(ProxyBug::SkipsSync) && setup.servers == 1
     }
@@ -143,15 +158,13 @@ impl ProxyTrial {
     /// Adds the statistics of a run's proxies to the totals, and returns their sum.
     fn tally(&self, world: &World<Process>, proxies: &ProxySetup) -> Stats {
         let mut sum = Stats::default();
-        let stats_of = |node| {
-            if let Some(Process::Proxy(proxy)) = world.node(node) {
-                proxy.stats()
-            } else {
-                Vec::new()
+        for node in proxies.nodes.clone() {
+            let Some(Process::Proxy(proxy)) = world.node(node) else {
+                continue;
+            };
+            for stats in proxy.stats() {
+                add(&mut sum, &stats);
             }
-        };
-        for stats in proxies.nodes.clone().flat_map(stats_of) {
-            add(&mut sum, &stats);
         }
         add(&mut self.totals.lock().expect("adding cannot panic"), &sum);
         sum
@@ -165,6 +178,7 @@ fn add(sum: &mut Stats, stats: &Stats) {
     for (reason, count) in &stats.closes {
         *sum.closes.entry(*reason).or_default() += count;
     }
+
     sum.requests += stats.requests;
     sum.recovered_writes += stats.recovered_writes;
     sum.resent_requests += stats.resent_requests;
@@ -174,16 +188,19 @@ fn add(sum: &mut Stats, stats: &Stats) {
 /// Checks that the proxies have closed connections only for reasons that their settings allow.
 fn check_closes(stats: &Stats, proxies: &ProxySetup) -> Result<(), String> {
     let pipelines_writes = proxies.flags.iter().any(|flag| flag == PIPELINE_WRITES);
-    let is_impossible = |reason: &&CloseReason| match reason {
-        CloseReason::OutOfOrder => !pipelines_writes,
-        reason => **reason == CloseReason::InvalidFrame,
-    };
-    match stats.closes.keys().find(is_impossible) {
-        Some(reason) => Err(format!(
-            "kept connections: a proxy has closed a connection as {reason:?}"
-        )),
-        None => Ok(()),
+    for reason in stats.closes.keys() {
+        let is_allowed = match reason {
+            CloseReason::OutOfOrder => pipelines_writes,
+            CloseReason::InvalidFrame => false,
+            _ => true,
+        };
+        if !is_allowed {
+            return Err(format!(
+                "kept connections: a proxy has closed a connection as {reason:?}"
+            ));
+        }
     }
+    Ok(())
 }
 
 impl Trial for ProxyTrial {
@@ -197,13 +214,10 @@ impl Trial for ProxyTrial {
                 plan.faults.push(proxy_fault(&mut random, proxy, &params));
             }
         }
+
         if self.returns_to_leader(&params.setup) {
             let fault = Fault::SlowDisk { node: 0, times: 512 };
-            plan.faults = vec![PlannedFault {
-                begin: params.span / 4,
-                end: params.span,
-                fault,
-            }];
+            plan.faults = vec![PlannedFault::new(params.span / 4, params.span, fault)];
         }
         plan.faults.sort_by_key(|planned| planned.begin);
         plan
@@ -222,13 +236,14 @@ impl ProxyTrial {
         let profile = self.ensemble.profile;
         // A plan that is being shrunk may leave a session's member untouched.
         let must_move = profile == Profile::Rolling && plan == self.plan(seed);
-        let (mut world, mut checker) = params.start(profile, (seed, plan, detail), ());
+        let (mut world, mut checker) = params.start(profile, seed, plan, detail, ());
         let mut result = checker.run(&mut world);
         let stats = self.tally(&world, &proxies);
         result = result.and(check_closes(&stats, &proxies));
         if stats.moves.is_empty() && must_move {
             result = result.and(Err("harness: no session moved".to_owned()));
         }
+
         Outcome {
             result,
             trace: world.into_trace(),
@@ -247,16 +262,13 @@ fn proxy_fault(random: &mut Random, node: NodeId, params: &RunParams) -> Planned
             when: CrashPoint::MidTurn(random.below(3)),
         },
         3 => Fault::Partition {
-            one: 1 << node,
-            other: 1 << other,
+            one: only(node),
+            other: only(other),
         },
         4 => Fault::NoDns { node },
         _ => Fault::Break { one: node, other },
     };
     let begin = random.bits() % params.span;
-    PlannedFault {
-        begin,
-        end: (begin + 1 + random.bits() % (3 * SECOND)).min(params.span),
-        fault,
-    }
+    let end = (begin + 1 + random.bits() % (3 * SECOND)).min(params.span);
+    PlannedFault::new(begin, end, fault)
 }

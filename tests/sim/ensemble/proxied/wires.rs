@@ -1,7 +1,7 @@
 //! Follows the frames between a proxy and the members, to report auth packets and gaps, and to inject bugs.
 //!
-//! The PROXY protocol header names the client of each connection. A session that is opened before its member has reported
-//! the port for that has no header, and is left alone until it moves.
+//! The PROXY protocol header names the client of each connection. A session that is opened before its member has
+//! reported the port for that has no header, and is left alone until it moves.
 
 use std::collections::BTreeMap;
 
@@ -73,12 +73,11 @@ struct Client {
 impl Wires {
     /// Creates the state for a new process.
     pub fn new(setup: &ProxySetup) -> Wires {
-        let (links, clients) = Default::default();
         Wires {
             has_header_port: setup.has_header_port,
             bug: setup.bug,
-            links,
-            clients,
+            links: BTreeMap::new(),
+            clients: BTreeMap::new(),
         }
     }
 
@@ -89,12 +88,12 @@ impl Wires {
 
     /// Returns the health connections to the member of a session's connection.
     pub fn health_links_beside(&self, conn: StreamId) -> Vec<StreamId> {
-        let member = self
-            .links
-            .get(&conn)
-            .filter(|link| link.client.is_some())
-            .map(|link| link.member);
-        let is_health = |link: &Link| Some(link.member) == member && link.client.is_none() && !link.awaits_header;
+        if !self.carries_session(conn) {
+            return Vec::new();
+        }
+
+        let member = self.links[&conn].member;
+        let is_health = |link: &Link| link.member == member && link.client.is_none() && !link.awaits_header;
         self.links
             .iter()
             .filter(|(_, link)| is_health(link))
@@ -104,64 +103,89 @@ impl Wires {
 
     /// Buffers bytes that have arrived on a session's connection.
     pub fn receive(&mut self, conn: StreamId, bytes: &[u8]) {
-        self.links
-            .entry(conn)
-            .and_modify(|link| link.received.extend_from_slice(bytes));
+        if let Some(link) = self.links.get_mut(&conn) {
+            link.received.extend_from_slice(bytes);
+        }
     }
 
     /// Returns what the proxy receives for the next complete frame.
     pub fn next_frame(&mut self, conn: StreamId, context: &mut Context<'_, Process>) -> Option<(Vec<u8>, FrameKind)> {
         let link = self.links.get_mut(&conn)?;
         let received = next_frame(&mut link.received)?;
-        let conn = link.client?;
+        let client_conn = link.client?;
+
         let header = decode::<ReplyHeader>(&received).ok();
-        if let Some(ReplyHeader {
-            xid: xid::SET_WATCHES,
-            zxid,
-            ..
-        }) = header
-            && std::mem::take(&mut link.is_in_gap)
+        if let Some(header) = &header
+            && header.xid == xid::SET_WATCHES
+            && link.is_in_gap
         {
-            report(conn, ProxyEvent::GapEnds(zxid as Zxid), context);
+            link.is_in_gap = false;
+            report(client_conn, ProxyEvent::GapEnds(header.zxid as Zxid), context);
         }
-        let kind = match header.map(|header| header.xid) {
-            Some(PROBE_XID) => FrameKind::Auth,
-            _ if link.is_moving => FrameKind::Setup,
-            Some(xid::AUTH) if link.has_had_reply => FrameKind::Auth,
-            Some(xid::NOTIFICATION) => FrameKind::Event,
-            Some(1.. | xid::PING) => FrameKind::Reply,
-            _ => FrameKind::Setup,
-        };
+
+        let kind = link.classify(header.map(|header| header.xid));
         link.has_had_reply |= kind == FrameKind::Reply;
-        let client = self.clients.get_mut(&conn)?;
+
+        let client = self.clients.get_mut(&client_conn)?;
         client.has_had_member = true;
-        Some((with_length(client.tamperer.on_member_frame(received)), kind))
+        let delivered = client.tamperer.on_member_frame(received);
+        Some((with_length(delivered), kind))
+    }
+}
+
+impl Client {
+    fn new(bug: Option<ProxyBug>) -> Client {
+        Client {
+            tamperer: Tamperer::new(bug),
+            has_had_member: false,
+            has_sent_auth: false,
+        }
     }
 }
 
 impl Link {
+    /// Returns the kind of a member's frame with this xid. A frame that is too short has none.
+    fn classify(&self, xid: Option<i32>) -> FrameKind {
+        match xid {
+            Some(PROBE_XID) => FrameKind::Auth,
+            _ if self.is_moving => FrameKind::Setup,
+            Some(xid::AUTH) if self.has_had_reply => FrameKind::Auth,
+            Some(xid::NOTIFICATION) => FrameKind::Event,
+            Some(1.. | xid::PING) => FrameKind::Reply,
+            _ => FrameKind::Setup,
+        }
+    }
+
     /// Returns what the member receives instead of a frame of the session on the client's connection `conn`.
     fn on_request(
         &mut self,
         request: Vec<u8>,
-        (conn, client): (StreamId, &mut Client),
+        conn: StreamId,
+        client: &mut Client,
         context: &mut Context<'_, Process>,
     ) -> Option<Vec<u8>> {
-        if !std::mem::replace(&mut self.has_handshake, true) {
+        if !self.has_handshake {
+            self.has_handshake = true;
             self.is_moving = client.has_had_member;
             if self.is_moving {
                 report(conn, ProxyEvent::Moves(self.member), context);
             }
             // A session that was opened without a header may have authenticated already.
-            let is_resumed = decode::<ConnectRequest<'_>>(&request).is_ok_and(|it| it.session_id != 0);
+            let is_resumed = decode::<ConnectRequest<'_>>(&request).is_ok_and(|connect| connect.session_id != 0);
             client.has_sent_auth |= is_resumed && self.has_header && !client.has_had_member;
             return Some(client.tamperer.on_handshake(request));
         }
+
         let (header, body): (RequestHeader, _) = split(&request).expect("a request has a header");
-        self.is_moving &= header.xid <= 0;
-        if header.xid == xid::AUTH && !std::mem::replace(&mut client.has_sent_auth, true) {
+        let is_from_client = header.xid > 0;
+        if is_from_client {
+            self.is_moving = false;
+        }
+        if header.xid == xid::AUTH && !client.has_sent_auth {
+            client.has_sent_auth = true;
             report(conn, ProxyEvent::AuthForwarded(self.member), context);
         }
+
         if header.op == OpCode::SetWatches.to_wire() {
             let SetWatches { relative_zxid, .. } = decode(body).expect("the proxy sends a valid request");
             report(conn, ProxyEvent::GapBegins(relative_zxid as Zxid), context);
@@ -173,16 +197,14 @@ impl Link {
 
 impl Tap for Wires {
     fn on_dial(&mut self, stream: StreamId, member: NodeId, port: u16) {
-        let awaits_header = port == HEADER_PORT || !self.has_header_port;
-        self.links.insert(
-            stream,
-            Link {
-                member,
-                has_header: port == HEADER_PORT,
-                awaits_header,
-                ..Link::default()
-            },
-        );
+        let has_header = port == HEADER_PORT;
+        let link = Link {
+            member,
+            has_header,
+            awaits_header: has_header || !self.has_header_port,
+            ..Link::default()
+        };
+        self.links.insert(stream, link);
     }
 
     fn on_send(&mut self, stream: StreamId, bytes: Vec<u8>, context: &mut Context<'_, Process>) -> Vec<u8> {
@@ -197,18 +219,21 @@ impl Tap for Wires {
             };
             link.awaits_header = false;
             link.client = header.addresses.map(|(client, _)| stream_from(client));
-            passed.extend(link.sent.drain(..len).filter(|_| self.has_header_port));
+            let header_bytes = link.sent.drain(..len);
+            if self.has_header_port {
+                passed.extend(header_bytes);
+            }
         }
+
         while let Some(request) = next_frame(&mut link.sent) {
-            let new = || Client {
-                tamperer: Tamperer::new(self.bug),
-                has_had_member: false,
-                has_sent_auth: false,
-            };
-            passed.extend(with_length(match link.client {
-                Some(conn) => link.on_request(request, (conn, self.clients.entry(conn).or_insert_with(new)), context),
+            let forwarded = match link.client {
+                Some(conn) => {
+                    let client = self.clients.entry(conn).or_insert_with(|| Client::new(self.bug));
+                    link.on_request(request, conn, client, context)
+                }
                 None => Some(request),
-            }));
+            };
+            passed.extend(with_length(forwarded));
         }
         passed
     }
@@ -220,7 +245,10 @@ impl Tap for Wires {
 
 /// Returns a frame with its length prefix, or nothing.
 fn with_length(body: Option<Vec<u8>>) -> Vec<u8> {
-    body.map(|body| frame(|writer| writer.raw(&body))).unwrap_or_default()
+    match body {
+        Some(body) => frame(|writer| writer.raw(&body)),
+        None => Vec::new(),
+    }
 }
 
 fn report(conn: StreamId, event: ProxyEvent, context: &mut Context<'_, Process>) {

@@ -24,6 +24,7 @@ pub async fn advance(client: &Client, may_hide: bool) -> Result<i64, ClientError
     if may_hide && client.random().is_multiple_of(4) {
         hide(client, &from).await?;
     }
+
     let transaction = client.transaction();
     let data = new.as_bytes();
     let mode = CreateMode::Persistent;
@@ -34,18 +35,17 @@ pub async fn advance(client: &Client, may_hide: bool) -> Result<i64, ClientError
             .delete(&replaced, None)
             .set_data(&set, data, None),
     };
-    match transaction
-        .create(&replaced, data, mode)
-        .create(&to, data, mode)
-        .commit()
-        .await
-    {
+    let transaction = transaction.create(&replaced, data, mode).create(&to, data, mode);
+
+    match transaction.commit().await {
+        Ok(_) => Ok(old + 1),
         // Another client has written it first.
         Err(error) if error.is(Code::NoNode) || error.is(Code::NodeExists) => Ok(old),
-        written => written.map(|_| old + 1),
+        Err(error) => Err(error),
     }
 }
 
+/// Makes a znode unreadable, if it exists.
 async fn hide(client: &Client, path: &str) -> Result<(), ClientError> {
     let unreadable = [Acl::new(perms::ALL & !perms::READ, "world", "anyone")];
     match client.set_acl(path, &unreadable, None).await {

@@ -5,10 +5,12 @@ use tree::tree::Tree;
 
 use super::checker::RecipeChecker;
 use super::{ClientBug, ROOT, Recipe, RecipeSetup};
+use crate::ensemble::Process;
 use crate::ensemble::trial::{EnsembleTrial, RunParams};
 use crate::faults::{FaultPlan, PlanLimits, Profile};
 use crate::run::{Outcome, Trial};
 use crate::trace::Detail;
+use crate::world::World;
 
 /// Runs ensembles with recipe clients under one fault profile.
 #[derive(Clone, Copy, Debug)]
@@ -56,30 +58,44 @@ impl Trial for RecipeTrial {
         params.setup.usage = Some(usage);
         params.nodes = servers + usage.users;
         let added = RecipeChecker::new(usage, servers);
-        let (mut world, mut checker) = params.start(self.profile, (seed, plan, detail), added);
-        let verdict = checker.run(&mut world).and_then(|()| {
-            // The server with the highest zxid has every acknowledged write.
-            let trees = (0..servers).filter_map(|node| world.node(node)?.server()?.inspect(recipe_state));
-            let (_, counted, left) = trees.max().ok_or("no server has a tree at the end")?;
-            checker.added.finish(counted, left)
+        let (mut world, mut checker) = params.start(self.profile, seed, plan, detail, added);
+        let result = checker.run(&mut world).and_then(|()| {
+            let state = newest_state(&world, servers).ok_or("no server has a tree at the end")?;
+            checker.added.finish(state.counter, state.queue_len)
         });
+
         Outcome {
-            result: verdict,
+            result,
             trace: world.into_trace(),
         }
     }
 }
 
-/// Returns a tree's last zxid, the counter's value, and the number of items in the queue.
-fn recipe_state(tree: &Tree) -> (u64, i64, usize) {
-    let data = tree
-        .get(&format!("{ROOT}/c"))
-        .and_then(|node| Some(node.data()?.as_slice().to_vec()));
-    let counted = data
-        .and_then(|data| Some(i64::from_be_bytes(data.try_into().ok()?)))
-        .unwrap_or_default();
-    let left = tree
-        .get(&format!("{ROOT}/entries"))
-        .map_or(0, |node| node.children().count());
-    (tree.last_zxid().to_u64(), counted, left)
+/// What a server's tree holds of the recipes. States are ordered by their zxid.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct RecipeState {
+    zxid: u64,
+    counter: i64,
+    queue_len: usize,
+}
+
+/// Returns the state of the server with the highest zxid, which has every acknowledged write.
+fn newest_state(world: &World<Process>, servers: usize) -> Option<RecipeState> {
+    let running = (0..servers).filter_map(|node| world.node(node)?.server());
+    running.filter_map(|server| server.inspect(recipe_state)).max()
+}
+
+fn recipe_state(tree: &Tree) -> RecipeState {
+    let queue = tree.get(&format!("{ROOT}/entries"));
+    RecipeState {
+        zxid: tree.last_zxid().to_u64(),
+        counter: counter_value(tree).unwrap_or(0),
+        queue_len: queue.map_or(0, |znode| znode.children().count()),
+    }
+}
+
+fn counter_value(tree: &Tree) -> Option<i64> {
+    let znode = tree.get(&format!("{ROOT}/c"))?;
+    let bytes = znode.data()?.as_slice().try_into().ok()?;
+    Some(i64::from_be_bytes(bytes))
 }

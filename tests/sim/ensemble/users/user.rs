@@ -1,8 +1,5 @@
 //! Drives a client session over simulated streams, as `client::sockets` does over real sockets.
 
-use std::cell::{Cell, RefCell};
-use std::rc::Rc;
-
 use client::balance::Policy;
 use client::connect_string::Address;
 use client::core::{Action, Core, SessionConfig};
@@ -11,7 +8,7 @@ use client::servers::Servers;
 use ids::Millis;
 
 use super::workload::{EventSink, run_workload};
-use super::{ClientBug, RecipeEvent, RecipeSetup};
+use super::{ClientBug, RecipeSetup};
 use crate::ensemble::{CLIENT_PORT, Process, Report, Setup, host, node_of};
 use crate::schedule::{MILLI, Micros, SECOND};
 use crate::stream::StreamId;
@@ -29,6 +26,7 @@ pub struct User {
     sink: EventSink,
     /// When the current timer fires. Timers that were set before it are ignored.
     alarm: Option<Millis>,
+    /// The token of the current timer.
     timer: u64,
 }
 
@@ -41,15 +39,14 @@ impl User {
         };
         let servers = (0..setup.servers).map(address).collect();
         let servers = Servers::new(servers, Policy::Random, context.random().bits());
-        let config = SessionConfig::with_timeout(1000 + context.random().below(3000) as i32);
+        let timeout_ms = 1000 + context.random().below(3000) as i32;
+        let config = SessionConfig::with_timeout(timeout_ms);
         let client = Client::new(servers, config, now(context), context.random().bits());
         if let Some(ClientBug::Session(bug)) = usage.mistake {
             client.inject_bug(bug);
         }
-        let sink = EventSink {
-            events: Rc::new(RefCell::default()),
-            is_quiet: Rc::new(Cell::new(false)),
-        };
+
+        let sink = EventSink::default();
         let mut tasks = Tasks::default();
         tasks.spawn(run_workload(usage, context.id(), client.clone(), sink.clone()));
         tasks.spawn(client.run_tasks());
@@ -57,7 +54,7 @@ impl User {
             client,
             tasks,
             conn: None,
-            sink: sink,
+            sink,
             alarm: None,
             timer: 0,
         };
@@ -101,6 +98,7 @@ impl User {
                 self.execute(action, context);
             }
         }
+
         let Some(next) = self.client.next_time() else { return };
         if self.alarm.is_none_or(|alarm| next < alarm) {
             self.alarm = Some(next);
@@ -137,11 +135,4 @@ impl User {
 
 fn now(context: &Context<'_, Process>) -> Millis {
     Millis::new((context.steady() / MILLI) as i64)
-}
-
-impl EventSink {
-    /// Records an event that is happening now.
-    pub fn record(&self, event: RecipeEvent) {
-        self.events.borrow_mut().push(event);
-    }
 }

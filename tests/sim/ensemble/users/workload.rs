@@ -26,13 +26,23 @@ use crate::network::NodeId;
 /// The number of rounds that a client must complete after the last fault.
 const ROUNDS_TO_FINISH: usize = 3;
 
+/// The number of low bits of an id that hold the client's node, so that no two clients use the same id.
+const NODE_BITS: u32 = 8;
+
 /// The state shared between a workload and its process.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct EventSink {
     /// The events that the process has not reported yet.
     pub events: Rc<RefCell<Vec<RecipeEvent>>>,
     /// Whether all faults have ended.
     pub is_quiet: Rc<Cell<bool>>,
+}
+
+impl EventSink {
+    /// Records an event that is happening now.
+    pub fn record(&self, event: RecipeEvent) {
+        self.events.borrow_mut().push(event);
+    }
 }
 
 type Outcome = Result<(), ClientError>;
@@ -41,16 +51,18 @@ type Outcome = Result<(), ClientError>;
 pub async fn run_workload(usage: RecipeSetup, node: NodeId, client: Client, sink: EventSink) {
     let mut done = 0;
     // Start from a random id, so that a restarted process does not reuse its predecessor's ids.
-    let mut next = (client.random() >> 24 << 8) as i64 | node as i64;
+    let first_serial = client.random() >> 24;
+    let mut id = (first_serial << NODE_BITS) as i64 | node as i64;
     while done < ROUNDS_TO_FINISH {
         let was_quiet = sink.is_quiet.get();
         // Each round uses a new id.
-        next += 256;
-        match round(usage, node, next, &client, &sink).await {
+        id += 1 << NODE_BITS;
+        match round(usage, node, id, &client, &sink).await {
             // The checks of replies know whether a disk may be full.
             Err(ClientError::Refused { code: SYSTEM_ERROR, .. }) => {}
             Err(ClientError::Refused { code, path }) => panic!("the request for {path} failed with {code}"),
-            _ => done += usize::from(was_quiet),
+            _ if was_quiet => done += 1,
+            _ => {}
         }
         sleep_up_to(&client, 100).await;
     }
@@ -62,6 +74,7 @@ async fn sleep_up_to(client: &Client, max_ms: u64) {
     client.sleep_until(client.now().plus(pause_ms.cast_signed())).await;
 }
 
+/// Uses the recipe once. With a queue or a topic, clients on even nodes produce, and the others consume.
 async fn round(usage: RecipeSetup, node: NodeId, id: i64, client: &Client, sink: &EventSink) -> Outcome {
     let owner = format!("n{node}");
     match usage.recipe {
@@ -72,18 +85,15 @@ async fn round(usage: RecipeSetup, node: NodeId, id: i64, client: &Client, sink:
                 Mode::Leader
             };
             let lock = Lock::new(client, ROOT, mode, &owner);
-            use_lock(client, &lock.acquire(None).await?.expect("there is no deadline"), sink).await;
+            let held = lock.acquire(None).await?.expect("there is no deadline");
+            use_lock(client, &held, sink).await;
             Ok(())
         }
         Recipe::Semaphore => {
             let leases = usage.recipe.holders_max() as u32;
             let semaphore = Semaphore::new(client, ROOT, leases, Layout::Curator, &owner);
-            use_lock(
-                client,
-                &semaphore.acquire(None).await?.expect("there is no deadline"),
-                sink,
-            )
-            .await;
+            let held = semaphore.acquire(None).await?.expect("there is no deadline");
+            use_lock(client, &held, sink).await;
             Ok(())
         }
         Recipe::Counter => {
@@ -113,21 +123,36 @@ async fn round(usage: RecipeSetup, node: NodeId, id: i64, client: &Client, sink:
         }
         Recipe::Topic => read(client, sink).await,
         Recipe::Cache => follow_cache(usage, client, sink).await,
-        Recipe::Candidate => run_for_election(&Election::join(client, ROOT, &owner)?, client, sink).await,
+        Recipe::Candidate => {
+            let election = Election::join(client, ROOT, &owner)?;
+            run_for_election(&election, client, sink).await
+        }
         Recipe::Barrier => {
             let barrier = DoubleBarrier::new(client, ROOT, usage.users as u32, &owner);
-            sink.record(RecipeEvent::Arrives);
-            // Use a deadline, because clients that have finished no longer arrive.
-            let deadline = client.now().plus(5_000);
-            if let Some(place) = barrier.enter(Some(deadline)).await? {
-                sink.record(RecipeEvent::Enters);
-                sleep_up_to(client, 50).await;
-                barrier.leave(&place).await?;
-            }
-            sink.record(RecipeEvent::Leaves);
-            Ok(())
+            pass_barrier(&barrier, client, sink).await
         }
     }
+}
+
+/// Waits at the barrier, and leaves it again shortly after all clients have arrived.
+async fn pass_barrier(barrier: &DoubleBarrier, client: &Client, sink: &EventSink) -> Outcome {
+    sink.record(RecipeEvent::Arrives);
+    // Use a deadline, because clients that have finished no longer arrive.
+    let deadline = client.now().plus(5_000);
+    if let Some(place) = barrier.enter(Some(deadline)).await? {
+        sink.record(RecipeEvent::Enters);
+        sleep_up_to(client, 50).await;
+        barrier.leave(&place).await?;
+    }
+    sink.record(RecipeEvent::Leaves);
+    Ok(())
+}
+
+/// Returns the id that is the data of a queue item or a message.
+fn parse_id(data: &[u8]) -> i64 {
+    String::from_utf8_lossy(data)
+        .parse()
+        .expect("all items and messages are numbers")
 }
 
 /// Stays in the critical section while the lock is certainly held, and then sends a write that may arrive late.
@@ -139,16 +164,19 @@ async fn use_lock(client: &Client, held: &Ephemerals, sink: &EventSink) {
             sleep_up_to(client, 60).await;
         }
     };
+
     let ended = async {
         // Whatever the result, the lock is no longer certainly held.
         let _ = held.until_at_risk(0).await;
     };
     future::or(pin!(ended), pin!(acts)).await;
-    let is_sure =
-        client.session() == Some(held.session()) && client.lives_until().is_some_and(|until| client.now() < until);
+
+    let is_same_session = client.session() == Some(held.session());
+    let is_sure = is_same_session && client.lives_until().is_some_and(|until| client.now() < until);
     if client.random().is_multiple_of(4) {
         // Simulate a write that is delayed on its way to the resource, or a process that is paused at this point.
-        sleep_up_to(client, if sink.is_quiet.get() { 100 } else { 8_000 }).await;
+        let delay_max_ms = if sink.is_quiet.get() { 100 } else { 8_000 };
+        sleep_up_to(client, delay_max_ms).await;
         sink.record(RecipeEvent::Writes { of, is_sure: false });
     } else if is_sure {
         sink.record(RecipeEvent::Writes { of, is_sure });
@@ -161,16 +189,14 @@ async fn work_on_item(queue: &mut Queue, client: &Client, sink: &EventSink) -> O
     let Some(item) = queue.take(Some(client.now().plus(2_000))).await? else {
         return Ok(());
     };
-    let of = std::str::from_utf8(&item.data)
-        .ok()
-        .and_then(|text| text.parse().ok())
-        .expect("all items are numbers");
+    let of = parse_id(&item.data);
     let by = item.taken.token();
     let works = async {
         sink.record(RecipeEvent::Works { of, by });
         sleep_up_to(client, 100).await;
         sink.record(RecipeEvent::Works { of, by });
     };
+
     let ended = async {
         let _ = item.taken.until_at_risk(0).await;
     };
@@ -193,13 +219,9 @@ async fn read(client: &Client, sink: &EventSink) -> Outcome {
     let topic = Topic::new(client, ROOT, Retention::default());
     let mut offset = 0;
     while let Some(message) = topic.read(offset, Some(client.now().plus(200))).await? {
-        let of = std::str::from_utf8(&message.data)
-            .ok()
-            .and_then(|text| text.parse().ok())
-            .expect("a number");
         sink.record(RecipeEvent::Reads {
             offset: message.offset,
-            of,
+            of: parse_id(&message.data),
         });
         offset = message.offset + 1;
     }
@@ -255,15 +277,17 @@ async fn run_for_election(election: &Election, client: &Client, sink: &EventSink
             sleep_up_to(client, 100).await;
         }
     };
+
     let observe = async {
         let mut leader = None;
         loop {
             leader = election.leader_changed(leader.as_ref()).await?;
-            for leader in leader.iter() {
+            if let Some(leader) = &leader {
                 sink.record(RecipeEvent::SeesLeader { of: leader.token });
             }
         }
     };
+
     future::or(election.while_leader(lead), observe)
         .await
         .expect("an election recovers from every fault");
