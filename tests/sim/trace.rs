@@ -70,9 +70,13 @@ impl Trace {
         if self.lines.len() == LINES_MAX {
             self.lines.pop_front();
         }
-        let who = node.map_or_else(|| "  *".to_owned(), |node| format!("{:>3}", format!("n{node}")));
-        self.lines
-            .push_back(format!("{:>7}.{:03} {who}  {}", at / MILLI, at % MILLI, line()));
+
+        let source = match node {
+            Some(node) => format!("n{node}"),
+            None => "*".to_owned(),
+        };
+        let line = format!("{:>7}.{:03} {source:>3}  {}", at / MILLI, at % MILLI, line());
+        self.lines.push_back(line);
     }
 
     /// Returns whether lines of this level of detail are recorded.
@@ -120,7 +124,10 @@ impl Drop for Trace {
 
 impl fmt::Display for Trace {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.lines.iter().try_for_each(|line| writeln!(f, "{line}"))
+        for line in &self.lines {
+            writeln!(f, "{line}")?;
+        }
+        Ok(())
     }
 }
 
@@ -132,10 +139,13 @@ pub struct Fingerprint(u64);
 impl Hasher for Fingerprint {
     fn write(&mut self, bytes: &[u8]) {
         let (words, rest) = bytes.as_chunks();
-        for word in words.iter() {
+        for word in words {
             self.write_u64(u64::from_le_bytes(*word));
         }
-        self.write_u64(rest.iter().fold(1, |word, byte| word << 8 | u64::from(*byte)));
+
+        // The leading 1 distinguishes remainders that differ only in their length.
+        let last_word = rest.iter().fold(1, |word, byte| word << 8 | u64::from(*byte));
+        self.write_u64(last_word);
     }
 
     fn write_u8(&mut self, value: u8) {
@@ -167,24 +177,25 @@ mod tests {
 
     #[test]
     fn the_fingerprint_depends_on_event_order() {
-        let story = |events: [u64; 2]| {
-            let mut story = Trace::new(Detail::Nothing);
+        let fingerprint = |events: [u64; 2]| {
+            let mut trace = Trace::new(Detail::Nothing);
             for event in events.iter() {
-                story.mark(1, event);
+                trace.mark(1, event);
             }
-            story.fingerprint()
+            trace.fingerprint()
         };
-        assert_eq!(story([1, 2]), story([1, 2]));
-        assert_ne!(story([1, 2]), story([2, 1]));
+
+        assert_eq!(fingerprint([1, 2]), fingerprint([1, 2]));
+        assert_ne!(fingerprint([1, 2]), fingerprint([2, 1]));
     }
 
     #[test]
     fn lines_are_formatted_only_when_recorded() {
-        let mut story = Trace::new(Detail::Notes);
-        story.note(Detail::Messages, 1, None, || {
+        let mut trace = Trace::new(Detail::Notes);
+        trace.note(Detail::Messages, 1, None, || {
             unreachable!("this level of detail is not recorded")
         });
-        story.note(Detail::Notes, 12_345, Some(3), || "votes".to_owned());
-        assert_eq!(story.to_string(), "     12.345  n3  votes\n");
+        trace.note(Detail::Notes, 12_345, Some(3), || "votes".to_owned());
+        assert_eq!(trace.to_string(), "     12.345  n3  votes\n");
     }
 }

@@ -9,11 +9,13 @@
 //! The world knows no protocol and checks nothing itself. A `Checker` evaluates what the nodes report.
 
 mod context;
+mod crash;
 mod inject;
 mod script;
 #[cfg(test)]
 mod tests;
 mod traffic;
+mod turn;
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -26,13 +28,20 @@ use crate::disk::SimDisk;
 use crate::faults::{Crash, Fault, FaultPlan, Remedy};
 use crate::network::{Network, NetworkQuality, NodeId};
 use crate::schedule::{MILLI, Micros, SECOND, Schedule};
-use crate::stream::{CloseCause, Host, StreamEvent, StreamId, StreamNotice, Streams};
+use crate::stream::{CloseCause, StreamEvent, StreamId, StreamNotice, Streams};
 use crate::time::Clock;
 use crate::trace::{Detail, Trace};
 
 use context::Output;
 pub use context::{Context, Update};
 pub use traffic::Traffic;
+
+/// The latest time at which a node first boots.
+const FIRST_BOOT_MAX: Micros = 5 * MILLI;
+/// The longest time for which a machine has been up when the run starts.
+const UPTIME_MAX: Micros = 1000 * SECOND;
+/// The largest drift of a clock without a fault, in either direction.
+const DRIFT_PPM_MAX: usize = 200;
 
 /// A program that runs on a simulated machine, such as a server or a client.
 pub trait Node: Sized {
@@ -49,8 +58,9 @@ pub trait Node: Sized {
     /// Handles an event. A node may still receive events for a connection that it has just closed.
     fn on_event(&mut self, event: Event<Self::Datagram>, context: &mut Context<'_, Self>);
 
-    /// Begins or ends a fault that only the process can model: a stall, a signal or a failure of name lookups. The process
-    /// may be paused, so it must act only on a later event. A new process is told of the faults that have begun.
+    /// Begins or ends a fault that only the process can model: a stall, a signal or a failure of name lookups. The
+    /// process may be paused, so it must act only on a later event. A new process is told of the faults that have
+    /// begun.
     fn on_fault(&mut self, _fault: &Fault, _begins: bool, _context: &mut Context<'_, Self>) {}
 
     /// Returns whether the node acts as a leader, so that faults can be aimed at it.
@@ -105,7 +115,8 @@ pub enum Event<M> {
         /// The connection.
         conn: StreamId,
     },
-    /// A connection has ended, or could not be established. After [`CloseCause::Eof`], the node can still send, and must close it.
+    /// A connection has ended, or could not be established. After [`CloseCause::Eof`], the node can still send, and
+    /// must close it.
     Closed {
         /// The connection.
         conn: StreamId,
@@ -197,12 +208,47 @@ struct Machine<N: Node> {
     are_files_changed: bool,
     clock: Clock,
     random: Random,
-    /// Pending crashes, each as the index of the fault and the disk operation or output count that triggers it.
-    at_operation: Option<(usize, u64)>,
-    mid_turn: Option<(usize, usize)>,
-    aimed: Option<(usize, u64)>,
+    /// The crash that happens once the disk has started `count` operations in total.
+    at_operation: Option<PendingCrash>,
+    /// The crash that happens in the next turn that has outputs, after `count` of them.
+    mid_turn: Option<PendingCrash>,
+    /// The crash that happens `count` disk operations into the next critical update.
+    aimed: Option<PendingCrash>,
     /// The index of the fault that waits for a truncation.
     in_truncation: Option<usize>,
+}
+
+/// A planned crash that has begun, and waits for its exact moment.
+#[derive(Clone, Copy)]
+struct PendingCrash {
+    /// The index of its fault in the plan.
+    fault: usize,
+    /// The number of disk operations or outputs that triggers it.
+    count: u64,
+}
+
+impl<N: Node> Machine<N> {
+    /// Creates a machine with an empty disk, on which no process runs yet.
+    fn new(disk_random: Random, clock: Clock, random: Random) -> Self {
+        Machine {
+            node: None,
+            process: 0,
+            down: 0,
+            paused: 0,
+            full: 0,
+            faults: Vec::new(),
+            remedy: None,
+            held: VecDeque::new(),
+            disk: SimDisk::new(MemDisk::without_history(), disk_random),
+            are_files_changed: false,
+            clock,
+            random,
+            at_operation: None,
+            mid_turn: None,
+            aimed: None,
+            in_truncation: None,
+        }
+    }
 }
 
 /// A set of simulated machines with their network, disks, clocks and faults.
@@ -234,55 +280,40 @@ enum CheckerInput<N: Node> {
 
 impl<N: Node> World<N> {
     /// Creates a world at time zero. The nodes boot within the first few milliseconds.
-    pub fn new(frame: WorldConfig<N::Setup>) -> Self {
-        let mut root = Random::new(frame.seed);
+    pub fn new(config: WorldConfig<N::Setup>) -> Self {
+        let mut root = Random::new(config.seed);
         let mut split = || Random::new(root.bits());
         let mut random = split();
         let mut schedule = Schedule::new(split());
-        let network = Network::new(frame.nodes, frame.quality, split());
-        let streams = Streams::new(frame.nodes, split());
-        for (index, planned) in frame.plan.faults.iter().enumerate() {
+        let network = Network::new(config.nodes, config.quality, split());
+        let streams = Streams::new(config.nodes, split());
+        for (index, planned) in config.plan.faults.iter().enumerate() {
             schedule.after(planned.begin, ScheduledEvent::FaultBegins(index));
             if !planned.fault.is_instant() {
                 schedule.after(planned.end, ScheduledEvent::FaultEnds(index));
             }
         }
-        let slots = (0..frame.nodes)
-            .map(|node| {
-                schedule.after(random.bits() % (5 * MILLI), ScheduledEvent::Boot(node));
-                let drift_ppm = random.below(401) as i64 - 200;
-                Machine {
-                    node: None,
-                    process: 0,
-                    down: 0,
-                    paused: 0,
-                    full: 0,
-                    faults: Vec::new(),
-                    remedy: None,
-                    held: VecDeque::new(),
-                    disk: SimDisk::new(MemDisk::without_history(), split()),
-                    are_files_changed: false,
-                    clock: Clock::new(0, random.bits() % (1000 * SECOND), drift_ppm),
-                    random: split(),
-                    at_operation: None,
-                    mid_turn: None,
-                    aimed: None,
-                    in_truncation: None,
-                }
-            })
-            .collect();
-        let mut fault_times: Vec<Micros> = frame.plan.faults.iter().map(|planned| planned.begin).collect();
+
+        let mut machines = Vec::new();
+        for node in 0..config.nodes {
+            schedule.after(random.bits() % FIRST_BOOT_MAX, ScheduledEvent::Boot(node));
+            let drift_ppm = random.below(2 * DRIFT_PPM_MAX + 1) as i64 - DRIFT_PPM_MAX as i64;
+            let clock = Clock::new(0, random.bits() % UPTIME_MAX, drift_ppm);
+            machines.push(Machine::new(split(), clock, split()));
+        }
+
+        let mut fault_times: Vec<Micros> = config.plan.faults.iter().map(|planned| planned.begin).collect();
         fault_times.sort_unstable();
         Self {
             fault_times,
-            setup: frame.setup,
+            setup: config.setup,
             schedule,
             network,
             streams,
-            machines: slots,
-            has_struck: vec![false; frame.plan.faults.len()],
-            plan: frame.plan,
-            trace: Trace::new(frame.detail),
+            machines,
+            has_struck: vec![false; config.plan.faults.len()],
+            plan: config.plan,
+            trace: Trace::new(config.detail),
             random,
             outputs: Vec::new(),
             reports: VecDeque::new(),
@@ -293,21 +324,26 @@ impl<N: Node> World<N> {
     ///
     /// # Errors
     /// If the checker finds a violation, or is not done within `bound` after the last fault.
-    pub fn run(&mut self, judge: &mut impl Checker<N>, bound: Micros) -> Result<(), String> {
+    pub fn run(&mut self, checker: &mut impl Checker<N>, bound: Micros) -> Result<(), String> {
         let quiet_from = self.plan.quiet_from;
-        while let Some(happening) = self.schedule.pop(quiet_from + bound) {
-            self.dispatch(happening);
-            self.conclude(judge)?;
-            if self.schedule.now() >= quiet_from && judge.is_done() {
+        while let Some(event) = self.schedule.pop(quiet_from + bound) {
+            self.dispatch(event);
+            self.conclude(checker)?;
+            if self.schedule.now() >= quiet_from && checker.is_done() {
                 return Ok(());
             }
         }
-        if judge.is_done() { Ok(()) } else { Err(judge.missing()) }
+
+        if checker.is_done() {
+            Ok(())
+        } else {
+            Err(checker.missing())
+        }
     }
 
     /// Delivers what the last event has caused at the same instant, and passes all reports to the checker.
     fn conclude(&mut self, checker: &mut impl Checker<N>) -> Result<(), String> {
-        self.settle();
+        self.deliver_stream_effects();
         while let Some((node, input)) = self.reports.pop_front() {
             match input {
                 CheckerInput::Report(report) => checker.on_report(self.schedule.now(), node, report)?,
@@ -339,8 +375,8 @@ impl<N: Node> World<N> {
         self.schedule.now()
     }
 
-    fn dispatch(&mut self, happening: ScheduledEvent<N::Datagram>) {
-        match happening {
+    fn dispatch(&mut self, event: ScheduledEvent<N::Datagram>) {
+        match event {
             ScheduledEvent::Boot(node) => self.boot(node),
             ScheduledEvent::Timer { node, process, token } => {
                 if self.machines[node].process == process {
@@ -365,7 +401,7 @@ impl<N: Node> World<N> {
     }
 
     /// Schedules the streams' events and delivers their notices, until none are left.
-    fn settle(&mut self) {
+    fn deliver_stream_effects(&mut self) {
         loop {
             let outcome = self.streams.outcome();
             if outcome.later.is_empty() && outcome.notices.is_empty() {
@@ -375,8 +411,8 @@ impl<N: Node> World<N> {
             for (delay, event) in outcome.later {
                 self.schedule.after(delay, ScheduledEvent::Stream(event));
             }
-            for (node, conn, told) in outcome.notices {
-                let event = match told {
+            for (node, conn, notice) in outcome.notices {
+                let event = match notice {
                     StreamNotice::Accepted { from, port } => Event::Accepted { conn, from, port },
                     StreamNotice::Opened => Event::Opened { conn },
                     StreamNotice::Bytes(bytes) => Event::Bytes { conn, bytes },
@@ -386,218 +422,5 @@ impl<N: Node> World<N> {
                 self.deliver(node, event);
             }
         }
-    }
-
-    /// Delivers an event to a node, or queues it if the node is paused.
-    fn deliver(&mut self, node: NodeId, event: Event<N::Datagram>) {
-        let slot = &mut self.machines[node];
-        if slot.node.is_none() {
-            return;
-        }
-        if slot.paused > 0 {
-            if let Event::Bytes { bytes, .. } = &event {
-                self.streams.host_mut(node).held_len += bytes.len();
-            }
-            slot.held.push_back(event);
-            return;
-        }
-        self.turn(node, event);
-    }
-
-    fn turn(&mut self, node: NodeId, event: Event<N::Datagram>) {
-        let now = self.schedule.now();
-        self.trace.mark(now, &(node, &event));
-        self.trace.note(Detail::Messages, now, Some(node), || describe(&event));
-        if self.is_observed(node)
-            && let Some((conn, traffic)) = Traffic::of_event(&event)
-        {
-            self.reports.push_back((node, CheckerInput::Traffic(conn, traffic)));
-        }
-        self.in_context(node, |process, _, context| {
-            process
-                .as_mut()
-                .expect("events are only delivered to running nodes")
-                .on_event(event, context);
-        });
-    }
-
-    fn is_observed(&self, node: NodeId) -> bool {
-        self.node(node).is_some_and(N::is_observed)
-    }
-
-    /// Runs one turn of a node and applies its outputs.
-    fn in_context(&mut self, node: NodeId, turn: impl FnOnce(&mut Option<N>, &N::Setup, &mut Context<'_, N>)) {
-        assert!(self.outputs.is_empty(), "turns must not be nested");
-        let slot = &mut self.machines[node];
-        let now = self.schedule.now();
-        let mut context = Context {
-            id: node,
-            world_time: now,
-            steady: slot.clock.steady(now),
-            wall_ms: slot.clock.wall_ms(now),
-            random: &mut slot.random,
-            disk: &slot.disk,
-            streams: &self.streams,
-            subnets: self.network.subnets(),
-            outputs: &mut self.outputs,
-            remedy: &mut slot.remedy,
-            wants_notes: self.trace.wants(Detail::Notes),
-            is_quiet: now >= self.plan.quiet_from,
-            fault_times: &self.fault_times,
-            dialed: 0,
-        };
-        turn(&mut slot.node, &self.setup, &mut context);
-        self.carry_out(node);
-    }
-
-    fn boot(&mut self, node: NodeId) {
-        let slot = &mut self.machines[node];
-        if slot.node.is_some() || slot.down > 0 {
-            return;
-        }
-        slot.process += 1;
-        let process = slot.process;
-        *self.streams.host_mut(node) = Host {
-            process: Some(process),
-            ..Host::default()
-        };
-        self.streams.resume();
-        self.trace.mark(self.schedule.now(), &(node, process));
-        self.trace.note(Detail::Notes, self.schedule.now(), Some(node), || {
-            format!("boots ({process})")
-        });
-        self.in_context(node, |place, setup, context| *place = Some(N::boot(setup, context)));
-        for fault in self.machines[node].faults.clone().iter() {
-            self.tell_process(node, fault, true);
-        }
-    }
-
-    /// Applies the outputs of a node's turn, and triggers a planned crash if it is due.
-    fn carry_out(&mut self, node: NodeId) {
-        let mut outputs = std::mem::take(&mut self.outputs);
-        let mut crash = None;
-        // Notes do not count, because they depend on the detail of the trace.
-        let is_note = |output: &Output<N>| matches!(output, Output::Note(_));
-        if let Some((fault, words)) = self.machines[node].mid_turn.filter(|_| !outputs.iter().all(is_note)) {
-            // Keep all reports, because the changes in memory, and possibly on disk, have already happened.
-            let mut place = 0;
-            outputs.retain(|output| {
-                place += usize::from(!is_note(output));
-                place <= words || matches!(output, Output::Report(_))
-            });
-            crash = Some(fault);
-        }
-        let mut exits = false;
-        let is_observed = self.is_observed(node);
-        for output in outputs.drain(..) {
-            if is_observed && let Some((conn, traffic)) = Traffic::of_output(&output) {
-                self.reports.push_back((node, CheckerInput::Traffic(conn, traffic)));
-            }
-            exits |= self.carry_out_one(node, output);
-        }
-        self.outputs = outputs;
-        self.schedule_disk_operations(node);
-        let slot = &self.machines[node];
-        if let Some((fault, _)) = slot
-            .at_operation
-            .filter(|(_, operation)| slot.disk.operations() >= *operation)
-        {
-            crash = Some(fault);
-        }
-        if let Some(fault) = crash {
-            self.trigger_crash(fault);
-        } else if exits {
-            self.crash(node, Crash::Process);
-            // A supervisor restarts the process.
-            let pause = 500 * MILLI + self.random.bits() % SECOND;
-            self.schedule.after(pause, ScheduledEvent::Boot(node));
-        }
-    }
-
-    fn schedule_disk_operations(&mut self, node: NodeId) {
-        for (op_id, latency) in self.machines[node].disk.take_begun() {
-            self.schedule.after(latency, ScheduledEvent::Disk { node, op_id });
-        }
-    }
-
-    /// Applies one output. Returns true if the node asks to exit.
-    fn carry_out_one(&mut self, node: NodeId, output: Output<N>) -> bool {
-        let now = self.schedule.now();
-        match output {
-            Output::Timer { delay, token } => {
-                let delay = self.machines[node].clock.true_time(delay);
-                self.schedule.after(
-                    delay,
-                    ScheduledEvent::Timer {
-                        node,
-                        process: self.machines[node].process,
-                        token,
-                    },
-                );
-            }
-            Output::Datagram { to, message } => {
-                let [first, second] = self.network.datagram_delays(node, to);
-                if let Some(delay) = second {
-                    self.schedule.after(
-                        delay,
-                        ScheduledEvent::Datagram {
-                            from: node,
-                            to,
-                            message: message.clone(),
-                        },
-                    );
-                }
-                if let Some(delay) = first {
-                    self.schedule.after(
-                        delay,
-                        ScheduledEvent::Datagram {
-                            from: node,
-                            to,
-                            message,
-                        },
-                    );
-                }
-            }
-            Output::Listen { port } => {
-                self.streams.host_mut(node).ports.insert(port);
-            }
-            Output::StopListening { port } => _ = self.streams.host_mut(node).ports.remove(&port),
-            Output::Dial {
-                conn,
-                to,
-                port,
-                timeout,
-            } => {
-                let timeout = self.machines[node].clock.true_time(timeout);
-                let dialed = self.streams.dial(&mut self.network, node, to, port, timeout);
-                assert_eq!(dialed, conn, "connections are numbered in the order of dialing");
-            }
-            Output::Send { conn, bytes } => self.streams.send(&mut self.network, now, node, conn, bytes),
-            Output::ShutDown { conn } => self.streams.shut_down(&mut self.network, now, node, conn),
-            Output::Close { conn } => self.streams.close(&mut self.network, now, node, conn),
-            Output::Abort { conn } => self.streams.abort(&mut self.network, node, conn),
-            Output::Report(report) => {
-                self.trace.mark(now, &(node, &report));
-                self.trace
-                    .note(Detail::Notes, now, Some(node), || format!("{report:?}"));
-                self.reports.push_back((node, CheckerInput::Report(report)));
-            }
-            Output::CriticalUpdate(update) => self.on_critical_update(node, update),
-            Output::Note(line) => self.trace.note(Detail::Notes, now, Some(node), || line),
-            Output::Exit { why } => {
-                self.trace
-                    .note(Detail::Notes, now, Some(node), || format!("exits: {why}"));
-                return true;
-            }
-        }
-        false
-    }
-}
-
-fn describe<M: Debug>(event: &Event<M>) -> String {
-    match event {
-        Event::Datagram { from, message } => format!("<- n{from}  {message:?}"),
-        Event::Bytes { conn, bytes } => format!("<- c{}  {} bytes", conn.0, bytes.len()),
-        other => format!("{other:?}"),
     }
 }

@@ -1,8 +1,5 @@
 //! Drives a client session over simulated streams, as `client::sockets` does over real sockets.
 
-use std::cell::{Cell, RefCell};
-use std::rc::Rc;
-
 use client::balance::Policy;
 use client::connect_string::Address;
 use client::core::{Action, Core, SessionConfig};
@@ -11,7 +8,7 @@ use client::servers::Servers;
 use ids::Millis;
 
 use super::workload::{EventSink, run_workload};
-use super::{ClientBug, RecipeEvent, RecipeSetup};
+use super::{ClientBug, RecipeSetup};
 use crate::ensemble::{CLIENT_PORT, Process, Report, Setup, host, node_of};
 use crate::schedule::{MILLI, Micros, SECOND};
 use crate::stream::StreamId;
@@ -29,6 +26,7 @@ pub struct User {
     sink: EventSink,
     /// When the current timer fires. Timers that were set before it are ignored.
     alarm: Option<Millis>,
+    /// The token of the current timer.
     timer: u64,
 }
 
@@ -41,23 +39,22 @@ impl User {
         };
         let servers = (0..setup.servers).map(address).collect();
         let servers = Servers::new(servers, Policy::Random, context.random().bits());
-        let wishes = SessionConfig::with_timeout(1000 + context.random().below(3000) as i32);
-        let client = Client::new(servers, wishes, now(context), context.random().bits());
-        if let Some(ClientBug::Session(flaw)) = usage.mistake {
-            client.inject_bug(flaw);
+        let timeout_ms = 1000 + context.random().below(3000) as i32;
+        let config = SessionConfig::with_timeout(timeout_ms);
+        let client = Client::new(servers, config, now(context), context.random().bits());
+        if let Some(ClientBug::Session(bug)) = usage.mistake {
+            client.inject_bug(bug);
         }
-        let told = EventSink {
-            events: Rc::new(RefCell::default()),
-            is_quiet: Rc::new(Cell::new(false)),
-        };
+
+        let sink = EventSink::default();
         let mut tasks = Tasks::default();
-        tasks.spawn(run_workload(usage, context.id(), client.clone(), told.clone()));
+        tasks.spawn(run_workload(usage, context.id(), client.clone(), sink.clone()));
         tasks.spawn(client.run_tasks());
         let mut user = User {
             client,
             tasks,
             conn: None,
-            sink: told,
+            sink,
             alarm: None,
             timer: 0,
         };
@@ -90,17 +87,18 @@ impl User {
         loop {
             self.client.on_time(now(context));
             self.tasks.run();
-            for used in self.sink.events.take() {
-                context.report(Report::Recipe(used));
+            for event in self.sink.events.take() {
+                context.report(Report::Recipe(event));
             }
             let actions = self.client.take_actions();
             if actions.is_empty() && !self.tasks.is_woken() {
                 break;
             }
             for action in actions {
-                self.carry_out(action, context);
+                self.execute(action, context);
             }
         }
+
         let Some(next) = self.client.next_time() else { return };
         if self.alarm.is_none_or(|alarm| next < alarm) {
             self.alarm = Some(next);
@@ -110,7 +108,7 @@ impl User {
         }
     }
 
-    fn carry_out(&mut self, action: Action, context: &mut Context<'_, Process>) {
+    fn execute(&mut self, action: Action, context: &mut Context<'_, Process>) {
         match action {
             Action::Connect(address) => {
                 let node = node_of(&address.host).expect("all servers are nodes");
@@ -137,11 +135,4 @@ impl User {
 
 fn now(context: &Context<'_, Process>) -> Millis {
     Millis::new((context.steady() / MILLI) as i64)
-}
-
-impl EventSink {
-    /// Records an event that is happening now.
-    pub fn record(&self, used: RecipeEvent) {
-        self.events.borrow_mut().push(used);
-    }
 }
