@@ -259,6 +259,20 @@ impl Peer {
         }
     }
 
+    /// Returns whether this member is a follower or an observer that does not serve yet.
+    pub fn is_joining_leader(&self) -> bool {
+        matches!(&self.role, Role::Learning { learner, .. } if !learner.is_serving())
+    }
+
+    /// Returns whether this member is in discovery or synchronization, as a leader or as a learner.
+    pub fn is_synchronizing(&self) -> bool {
+        match &self.role {
+            Role::Settling(_) | Role::Looking => false,
+            Role::Leading { leader, .. } => !leader.is_active(),
+            Role::Learning { learner, .. } => !learner.is_serving(),
+        }
+    }
+
     /// Allocates an id for a new link.
     pub fn new_link(&mut self) -> LinkId {
         let link = LinkId(self.next_link);

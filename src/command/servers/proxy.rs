@@ -44,9 +44,8 @@ pub struct Arguments {
 enum ServeError {
     #[error("cannot handle signals: {0}")]
     Signals(io::Error),
-    /// Holds the message of the `proxy` crate.
     #[error("{0}")]
-    Start(String),
+    Start(proxy::service::StartError),
     #[error("a thread of the proxy has failed")]
     ThreadFailed,
 }

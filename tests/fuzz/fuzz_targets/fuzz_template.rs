@@ -2,7 +2,7 @@
 
 #![cfg_attr(fuzzing, no_main)]
 
-use cli::command::config::fuzz_template;
+use ringkeeper::command::fuzz_template;
 use fuzz_support::budget;
 use libfuzzer_sys::fuzz_target;
 

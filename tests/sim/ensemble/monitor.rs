@@ -251,7 +251,7 @@ impl ServerMonitor {
             "durability: an entry is neither in memory nor on disk"
         );
 
-        let is_catching_up = !state.is_serving && peer.state_name().ends_with("synchronization");
+        let is_catching_up = !state.is_serving && peer.is_synchronizing();
         let committed = history.committed();
         let has_advanced = is_catching_up && state.caught_up_to.is_some_and(|before| before < committed);
         state.caught_up_to = is_catching_up.then_some(committed);

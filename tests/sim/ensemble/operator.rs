@@ -232,7 +232,7 @@ impl Operator {
         let (_, proposed) = peer.electorate().versions();
         if peer.is_looking() {
             self.check_electorate(node, peer.electorate());
-        } else if proposed == Some(self.current.version()) && is_learning(member) {
+        } else if proposed == Some(self.current.version()) && peer.is_joining_leader() {
             self.received.insert(node, self.current.version());
         }
     }
@@ -282,10 +282,4 @@ impl Operator {
 
 fn sid_of(node: NodeId) -> Sid {
     Sid::new(node as u64 + 1)
-}
-
-/// Returns whether a member is a follower or an observer that does not serve yet.
-fn is_learning(member: &Member) -> bool {
-    let state = member.peer().state_name();
-    state.ends_with("synchronization") && !state.starts_with("leading")
 }

@@ -33,7 +33,7 @@ const PRODUCT: [(&str, &str, &[&str]); 33] = [
     ("config", "src/config", &["proto", "tls", "sasl", "tuning"]),
     ("client", "src/client", &["proto", "sasl", "tree", "zab"]),
     ("recipe", "src/recipe", &["client"]),
-    ("cli", "src/cli", &["recipe", "tls", "output"]),
+    ("cli", "src/cli", &["recipe", "output", "user_file"]),
     ("load", "src/load", &["client", "net", "output"]),
     (
         "backup",

@@ -43,13 +43,18 @@ fn working_keys(text: &str) -> Vec<String> {
         .filter(|line| !line.trim().is_empty())
     {
         match rows.last_mut() {
-            Some(row) if line.starts_with("     ") || line.starts_with("    )") => row.push_str(line.trim_start()),
+            Some(row) if !starts_row(line) => row.push_str(line.trim_start()),
             _ => rows.push(line.trim_start().to_owned()),
         }
     }
     let works = |row: &&String| !row.contains(".not_yet(") && !row.contains(".never(");
     let name = |row: &String| row.split('"').nth(1).expect("a row begins with its name").to_owned();
     rows.iter().filter(works).map(name).collect()
+}
+
+/// Returns whether `line` is the first line of a key's entry.
+fn starts_row(line: &str) -> bool {
+    line.starts_with("    key(") || line.starts_with("    unset(")
 }
 
 /// Returns whether `text` reads the value of the key `name`.
