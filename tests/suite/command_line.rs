@@ -2,10 +2,13 @@
 //!
 //! A command that serves another subject, such as `backup` or `lock`, is tested with that subject.
 
+pub mod assertions;
 mod cli;
 mod cli_transfer;
 pub mod commands;
 mod dev;
+pub mod exit_code;
+pub mod frames;
 mod load;
 mod load_access;
 mod load_report;

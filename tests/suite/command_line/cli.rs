@@ -17,12 +17,15 @@ use support::needs;
 use support::server::{Server, Settings};
 
 use crate::clients::zkcli;
+use crate::command_line::assertions::{assert_contains, assert_refused};
 use crate::command_line::commands::binary;
+use crate::command_line::exit_code;
 use crate::{start, under_test};
 
 /// How long any command here may take. Only a hang comes close to it.
 const LIMIT: Duration = Duration::from_secs(60);
 
+/// Returns `ringkeeper cli` for this server, with an empty input.
 fn cli(server: &Server) -> Command {
     let mut command = Command::new(binary());
     command
@@ -37,22 +40,12 @@ fn run_cli(server: &Server, words: &[&str]) -> Finished {
 
 fn run_with_input(server: &Server, words: &[&str], input: &[u8]) -> Finished {
     let path = server.directory().join("input");
-    fs::write(&path, input).expect("it is ours");
-    run_with_stdin(
-        cli(server).args(words),
-        File::open(path).expect("it was written"),
-        LIMIT,
-    )
+    fs::write(&path, input).expect("the test owns the directory");
+    let input = File::open(path).expect("the file was written");
+    run_with_stdin(cli(server).args(words), input, LIMIT)
 }
 
-#[track_caller]
-fn refused(finished: &Finished, reason: &str) {
-    assert!(
-        finished.status.code() == Some(1) && finished.stderr.contains(reason),
-        "{reason}: {finished:?}"
-    );
-}
-
+/// Runs a command that must succeed, and returns its output without the final line break.
 fn stdout_of(server: &Server, words: &[&str]) -> String {
     run_cli(server, words)
         .expect_success(&words.join(" "))
@@ -69,6 +62,7 @@ fn without_zkcli_banner(golden: &str) -> String {
             || line.contains("type:None")
             || ["Welcome to ZooKeeper!", "JLine support is disabled"].contains(line)
     };
+
     golden
         .lines()
         .filter(|line| !is_own(line))
@@ -97,33 +91,21 @@ fn exit_codes_and_json_output_suit_scripts() {
     let server = start(Settings::new());
     let code = |words: &[&str]| run_cli(&server, words).status.code();
     assert_eq!(code(&["create", "/a", "one two"]), Some(0));
-    assert_eq!((code(&["get", "/none"]), code(&["nonsense"])), (Some(1), Some(127)));
+    assert_eq!(code(&["get", "/none"]), Some(exit_code::FAILURE));
+    assert_eq!(code(&["nonsense"]), Some(exit_code::NOT_FOUND));
     assert_eq!(stdout_of(&server, &["get", "/a"]), "one two");
-    let json = run(
-        Command::new(env!("CARGO_BIN_EXE_ringkeeper")).args([
-            "cli",
-            "--json",
-            "--server",
-            &server.connect_string(),
-            "get",
-            "/a",
-        ]),
-        LIMIT,
-    );
-    assert!(
-        json.stdout.starts_with(r#"{"data":"one two","path":"/a","stat":{"#),
-        "{}",
-        json.stdout
-    );
-    let mut nobody = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
-    let nobody = run(nobody.args(["cli", "--server", "127.0.0.1:1", "ls", "/"]), LIMIT);
-    assert!(
-        nobody.status.code() == Some(1) && nobody.stderr.contains("refused"),
-        "{}",
-        nobody.stderr
-    );
+
+    let mut command = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
+    command.args(["cli", "--json", "--server", &server.connect_string(), "get", "/a"]);
+    let json = run(&mut command, LIMIT).stdout;
+    assert!(json.starts_with(r#"{"data":"one two","path":"/a","stat":{"#), "{json}");
+
+    let mut command = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
+    command.args(["cli", "--server", "127.0.0.1:1", "ls", "/"]);
+    assert_refused(&run(&mut command, LIMIT), "refused");
 }
 
+/// Creates the small subtree `/a`.
 fn fill(server: &Server) {
     for words in [
         ["create", "/a", "root"],
@@ -139,42 +121,39 @@ fn fill(server: &Server) {
 fn subtrees_can_be_inspected_copied_and_moved() {
     let server = start(Settings::new());
     fill(&server);
-    assert_eq!(
-        stdout_of(&server, &["tree", "/a"]),
-        "/a  4 B\n  b  1 B\n    c  4 B\n  d  11 B"
-    );
+    let output = stdout_of(&server, &["tree", "/a"]);
+    assert_eq!(output, "/a  4 B\n  b  1 B\n    c  4 B\n  d  11 B");
+
     let used = stdout_of(&server, &["du", "/a"]);
-    assert!(
-        used.ends_with("20          4  /a") && used.contains("5          2  /a/b"),
-        "{used}"
-    );
-    assert_eq!(
-        stdout_of(&server, &["find", "-name", "?", "-size", "+3", "/a"]),
-        "/a\n/a/b/c\n/a/d"
-    );
+    assert!(used.ends_with("20          4  /a"), "{used}");
+    assert_contains(&used, "5          2  /a/b");
+
+    let output = stdout_of(&server, &["find", "-name", "?", "-size", "+3", "/a"]);
+    assert_eq!(output, "/a\n/a/b/c\n/a/d");
     assert_eq!(stdout_of(&server, &["grep", "-i", "NEED", "/"]), "/a/d: needle");
-    assert_eq!(run_cli(&server, &["grep", "absent", "/"]).status.code(), Some(1));
+
+    let no_match = run_cli(&server, &["grep", "absent", "/"]);
+    assert_eq!(no_match.status.code(), Some(exit_code::FAILURE));
+
     stdout_of(&server, &["cp", "-r", "/a", "/x/copy"]);
     assert_eq!(stdout_of(&server, &["diff", "/a", "/x/copy"]), "");
+
     stdout_of(&server, &["set", "/x/copy/d", "other"]);
     stdout_of(&server, &["deleteall", "/x/copy/b"]);
     stdout_of(&server, &["create", "/x/copy/new"]);
     let differs = run_cli(&server, &["diff", "/a", "/x/copy"]);
-    assert_eq!(
-        (differs.stdout.as_str(), differs.status.code()),
-        ("- /b/…\n~ /d  data\n+ /new\n", Some(1))
-    );
+    assert_eq!(differs.stdout, "- /b/…\n~ /d  data\n+ /new\n");
+    assert_eq!(differs.status.code(), Some(exit_code::FAILURE));
+
     let refused = run_cli(&server, &["cp", "-r", "/a", "/x/copy"]);
-    assert!(
-        refused.stderr.contains("/x/copy/d already exists with different data"),
-        "{}",
-        refused.stderr
-    );
+    assert_contains(&refused.stderr, "/x/copy/d already exists with different data");
+
     stdout_of(&server, &["cp", "-r", "-f", "/a", "/x/copy"]);
     stdout_of(&server, &["mv", "/x/copy", "/y"]);
     assert_eq!(stdout_of(&server, &["ls", "/x"]), "[]");
     assert_eq!(stdout_of(&server, &["get", "/y/d"]), "needle\nline");
     assert_eq!(stdout_of(&server, &["rm", "-r", "-n", "/y"]).lines().count(), 5);
+
     stdout_of(&server, &["rm", "-r", "/y"]);
     assert_eq!(stdout_of(&server, &["ls", "/"]), "[a, x, zookeeper]");
 }
@@ -189,22 +168,27 @@ fn subtrees_can_be_copied_to_other_ensembles_and_files() {
     stdout_of(&server, &["cp", "-r", "/a", &there]);
     assert_eq!(stdout_of(&server, &["diff", "/a", &there]), "");
     assert_eq!(stdout_of(&other, &["getAcl", "/from/here/d"]), "'world,'anyone\n: rwa");
+
     let file = server.directory().join("a.jsonl");
     let name = file.to_str().expect("a plain name");
     stdout_of(&server, &["export", "/a", name]);
-    let whole = fs::read_to_string(&file).expect("it was written");
+    let whole = fs::read_to_string(&file).expect("the file was written");
+
     // An export that was interrupted in the middle of a line can be continued.
-    fs::write(&file, &whole[..whole.len() / 2]).expect("ours");
-    assert!(run_cli(&server, &["export", "/a", name]).stderr.contains("-c"));
+    fs::write(&file, &whole[..whole.len() / 2]).expect("the test owns the directory");
+    let finished = run_cli(&server, &["export", "/a", name]);
+    assert_contains(&finished.stderr, "-c");
+
     stdout_of(&server, &["export", "-c", "/a", name]);
-    assert_eq!(fs::read_to_string(&file).expect("it was written"), whole);
+    assert_eq!(fs::read_to_string(&file).expect("the file was written"), whole);
     for _ in 0..2 {
         stdout_of(&other, &["import", name, "/again"]);
     }
     assert_eq!(stdout_of(&other, &["diff", "/again", "/from/here"]), "");
-    fs::write(&file, "{\"path\":\"/a\"}\nnonsense\n").expect("ours");
+
+    fs::write(&file, "{\"path\":\"/a\"}\nnonsense\n").expect("the test owns the directory");
     let refused = run_cli(&other, &["import", name, "/third"]);
-    assert!(refused.stderr.contains("line 2"), "{}", refused.stderr);
+    assert_contains(&refused.stderr, "line 2");
 }
 
 /// An interactive `cli` on a pseudo-terminal, which script(1) provides.
@@ -212,6 +196,7 @@ struct InteractiveCli {
     script: Child,
     keys: ChildStdin,
     screen: ChildStdout,
+    /// The output since the previous match.
     seen: String,
 }
 
@@ -227,14 +212,13 @@ impl InteractiveCli {
             .args(["-qec", &line, "/dev/null"])
             .env("NO_COLOR", "1")
             .env("TERM", "xterm")
-            .env("HOME", server.directory());
-        let mut script = script
+            .env("HOME", server.directory())
             .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .expect("every Debian has it");
-        let keys = script.stdin.take().expect("a pipe");
-        let screen = script.stdout.take().expect("a pipe");
+            .stdout(Stdio::piped());
+
+        let mut script = script.spawn().expect("script(1) is installed");
+        let keys = script.stdin.take().expect("the stream is a pipe");
+        let screen = script.stdout.take().expect("the stream is a pipe");
         InteractiveCli {
             script,
             keys,
@@ -243,17 +227,20 @@ impl InteractiveCli {
         }
     }
 
-    /// Waits until `when` appears on the screen after the previous match, then types `keys`.
-    fn type_after(&mut self, when: &str, keys: &str) {
-        let mut piece = [0; 4096];
-        while !self.seen.contains(when) {
-            let count = self.screen.read(&mut piece).expect("it is a pipe");
-            assert!(count > 0, "it ended before {when:?}: {}", self.seen);
-            self.seen += &String::from_utf8_lossy(&piece[..count]);
+    /// Waits until `text` appears on the screen after the previous match, then types `keys`.
+    fn type_after(&mut self, text: &str, keys: &str) {
+        let mut buffer = [0; 4096];
+        while !self.seen.contains(text) {
+            let len = self.screen.read(&mut buffer).expect("the stream is a pipe");
+            assert!(len > 0, "the shell ended before {text:?}: {}", self.seen);
+            self.seen += &String::from_utf8_lossy(&buffer[..len]);
         }
-        let behind = self.seen.find(when).expect("just seen") + when.len();
-        self.seen.drain(..behind);
-        self.keys.write_all(keys.as_bytes()).expect("it reads");
+
+        let match_end = self.seen.find(text).expect("the loop has found it") + text.len();
+        self.seen.drain(..match_end);
+        self.keys
+            .write_all(keys.as_bytes())
+            .expect("the command reads its input");
     }
 }
 
@@ -262,6 +249,7 @@ fn the_interactive_shell_prompts_completes_and_exits() {
     let server = start(Settings::new());
     fill(&server);
     let mut person = InteractiveCli::open(&server);
+
     // One tab completes the command, and another completes the path from the live tree.
     person.type_after("(CONNECTED) 0]", "ge\t");
     person.type_after("get ", "/a/b/\t");
@@ -271,16 +259,18 @@ fn the_interactive_shell_prompts_completes_and_exits() {
     person.type_after("(CONNECTED) 2]", "get -w /a/b\n");
     person.type_after("with blank", "");
     person.type_after("(CONNECTED) 3]", "");
+
     // Watch events are printed while the prompt is idle.
     stdout_of(&server, &["set", "/a/b", "new"]);
     person.type_after("NodeDataChanged path:/a/b", "nonsense\n");
     person.type_after("Command not found", "");
     person.type_after("run help to list the commands", "");
     person.type_after("(CONNECTED) 4]", "\x04");
-    let status = person.script.wait().expect("it is ours");
+
+    let status = person.script.wait().expect("the process is our child");
     assert_eq!(
         status.code(),
-        Some(127),
+        Some(exit_code::NOT_FOUND),
         "the exit code must be that of the last command"
     );
     assert!(
@@ -288,48 +278,38 @@ fn the_interactive_shell_prompts_completes_and_exits() {
         "NO_COLOR is honoured: {:?}",
         person.seen
     );
+
     let kept = fs::read_to_string(server.directory().join(".local/state/ringkeeper/history")).expect("lines are kept");
-    assert!(kept.contains("get -w /a/b"), "{kept}");
+    assert_contains(&kept, "get -w /a/b");
 }
 
 #[test]
 fn status_reports_the_leader_and_fails_for_a_dead_member() {
-    let mut ensemble = Ensemble::start(
-        &[under_test(), under_test(), under_test()],
-        support::ensemble::Settings::new(),
-    );
+    let kinds = [under_test(), under_test(), under_test()];
+    let mut ensemble = Ensemble::start(&kinds, support::ensemble::Settings::new());
     let leader = ensemble.wait_for_leader();
     let all: Vec<String> = ensemble.addresses().iter().map(ToString::to_string).collect();
+
     let status = |words: &[&str]| {
-        run(
-            Command::new(env!("CARGO_BIN_EXE_ringkeeper"))
-                .args(["status", "--server"])
-                .args(words),
-            LIMIT,
-        )
+        let mut command = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
+        command.args(["status", "--server"]).args(words);
+        run(&mut command, LIMIT)
     };
-    let told = status(&[&all.join(",")])
+
+    let table = status(&[&all.join(",")])
         .expect_success("an ensemble that serves")
         .stdout;
-    let line = |text: &str, at: usize| text.lines().find(|line| line.starts_with(&all[at])).map(str::to_owned);
-    assert!(
-        line(&told, leader).is_some_and(|line| line.contains("leader")),
-        "{told}"
-    );
-    assert_eq!(told.matches("follower").count(), 2, "{told}");
+    let leader_row = table.lines().find(|line| line.starts_with(&all[leader]));
+    assert!(leader_row.is_some_and(|row| row.contains("leader")), "{table}");
+    assert_eq!(table.matches("follower").count(), 2, "{table}");
+
     // The members run on one host and differ only in their client ports, which their member lists do not include.
     let known = status(&[&all[0], "--all", "--json"]);
-    assert_eq!(known.status.code(), Some(1), "{known:?}");
-    assert!(
-        known.stdout.lines().count() == 1 && known.stderr.contains("list them in --server"),
-        "{}",
-        known.stderr
-    );
+    assert_refused(&known, "list them in --server");
+    assert_eq!(known.stdout.lines().count(), 1, "{known:?}");
+
     ensemble.kill(leader);
-    let told = status(&[&all[leader]]);
-    assert!(
-        told.status.code() == Some(1) && told.stdout.contains("not responding"),
-        "{}",
-        told.stdout
-    );
+    let dead = status(&[&all[leader]]);
+    assert_eq!(dead.status.code(), Some(exit_code::FAILURE), "{dead:?}");
+    assert_contains(&dead.stdout, "not responding");
 }

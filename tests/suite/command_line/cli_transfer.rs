@@ -3,73 +3,70 @@
 //! A proxy holds back one request of the command while another client writes, so that no race depends on timing.
 
 use std::fs;
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
+use client::perms;
 use support::client::Session;
 use support::command::{Finished, run, run_with_stdin};
 use support::ensemble::dump::Dump;
 use support::server::{Server, Settings};
-use support::wire::{Writer, frame, opcode};
+use support::wire::create_mode::{EPHEMERAL, PERSISTENT};
+use support::wire::{ANY_VERSION, Writer, frame, opcode, record};
 
+use crate::command_line::assertions::{assert_contains, assert_refused};
 use crate::command_line::commands::{binary, ringkeeper};
+use crate::command_line::exit_code;
+use crate::command_line::frames::{opcode_of, read_frame, spawn_copy};
 use crate::start;
 
 /// How long a command may take. Only a hang comes close to it.
 const LIMIT: Duration = Duration::from_secs(120);
 /// More nodes than one transaction moves.
 const LARGE: usize = 520;
-const EPHEMERAL: i32 = 1;
 
 fn cli(server: &str, words: &[&str]) -> Finished {
     ringkeeper(&[&["cli", "--server", server], words].concat(), None)
 }
 
-#[track_caller]
-fn refused(finished: &Finished, reason: &str) {
-    assert!(
-        finished.status.code() == Some(1) && finished.stderr.contains(reason),
-        "{reason}: {finished:?}"
-    );
-}
-
 /// Creates `root` with the children `n000`, `n001` and so on.
 fn fill(session: &mut Session, root: &str, children: usize) {
-    for path in [root.to_owned()]
-        .into_iter()
-        .chain((0..children).map(|number| format!("{root}/n{number:03}")))
-    {
-        session.send(
-            opcode::CREATE,
-            &Writer::new()
-                .string(&path)
-                .buffer(Some(b"old"))
-                .open_acl()
-                .int(0)
-                .done(),
-        );
+    session.send(opcode::CREATE, &record::create(root, b"old", PERSISTENT));
+    for number in 0..children {
+        let path = format!("{root}/n{number:03}");
+        session.send(opcode::CREATE, &record::create(&path, b"old", PERSISTENT));
     }
     for _ in 0..=children {
-        drop(session.receive_reply().expect("the server answers"));
+        session.receive_reply().expect("the server answers");
     }
 }
 
+/// Returns the number of children of `root`, or `None` if it does not exist.
 fn count(session: &mut Session, root: &str) -> Option<usize> {
     session.children(root, false).ok().map(|children| children.len())
 }
 
-/// Runs before the held request is forwarded. Returns whether the proxy should drop the reply.
-type Hook = Box<dyn FnOnce() -> bool + Send>;
+/// What the proxy does with the reply to the request that it has held back.
+#[derive(PartialEq)]
+enum Reply {
+    Deliver,
+    /// The client's connection is closed before the request is forwarded.
+    Lose,
+}
 
-/// Starts a proxy that calls `hook` before it forwards the first request with this opcode.
-fn proxy(server: SocketAddr, op: i32, hook: impl FnOnce() -> bool + Send + 'static) -> String {
+/// Runs before the held request is forwarded.
+type Hook = Box<dyn FnOnce() -> Reply + Send>;
+
+/// Starts a proxy that calls `hook` before it forwards the first request with this opcode. Returns its address.
+fn proxy(server: SocketAddr, op: i32, hook: impl FnOnce() -> Reply + Send + 'static) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("loopback has a free port");
-    let address = listener.local_addr().expect("it is bound").to_string();
+    let address = listener.local_addr().expect("the listener is bound").to_string();
     let hook = Arc::new(Mutex::new(Some(Box::new(hook) as Hook)));
+
     thread::spawn(move || {
         for client in listener.incoming().flatten() {
             let hook = Arc::clone(&hook);
@@ -83,17 +80,18 @@ fn forward(mut client: TcpStream, server: SocketAddr, op: i32, hook: &Mutex<Opti
     let mut server = TcpStream::connect(server)?;
     server.set_nodelay(true)?;
     client.set_nodelay(true)?;
-    let mut replies = server.try_clone()?;
-    let mut back = client.try_clone()?;
-    thread::spawn(move || (io::copy(&mut replies, &mut back), back.shutdown(Shutdown::Both)));
+    spawn_copy(server.try_clone()?, client.try_clone()?);
+
     loop {
-        let mut len = [0; 4];
-        client.read_exact(&mut len)?;
-        let mut request = vec![0; u32::from_be_bytes(len) as usize];
-        client.read_exact(&mut request)?;
-        let held = (request[4..8] == op.to_be_bytes()).then(|| hook.lock().expect("no hook panics").take());
-        if held.flatten().is_some_and(|hook| hook()) {
-            client.shutdown(Shutdown::Both)?;
+        let request = read_frame(&mut client)?;
+        if opcode_of(&request) == op {
+            let hook = hook.lock().expect("no hook panics").take();
+            if let Some(hook) = hook {
+                let reply = hook();
+                if reply == Reply::Lose {
+                    client.shutdown(Shutdown::Both)?;
+                }
+            }
         }
         server.write_all(&frame(&request))?;
     }
@@ -111,10 +109,13 @@ fn overlapping_subtrees_are_refused_under_any_name() {
     let mut session = Session::open(server.address());
     fill(&mut session, "/app", 2);
     fill(&mut session, "/app/n000/n000", 0);
-    let alias = proxy(server.address(), opcode::RECONFIG, || false);
+
+    // The command sends no reconfig, so this proxy is only another address of the server.
+    let alias = proxy(server.address(), opcode::RECONFIG, || Reply::Deliver);
     let chroot = format!("{here}/app");
     let before = dump(&server);
-    for (connect, words) in [
+
+    let cases = [
         (&here, ["mv", "-r", "/app", &format!("{here}/app")]),
         (&here, ["mv", "-r", "/app", &format!("{alias}/app")]),
         (
@@ -126,18 +127,19 @@ fn overlapping_subtrees_are_refused_under_any_name() {
         (&here, ["mv", "-f", "/app/n000", "/app"]),
         (&here, ["cp", "-r", "/app", &format!("{alias}/app/n001/below")]),
         (&here, ["cp", "-rf", "/app/n000", "/app"]),
-    ] {
-        refused(&cli(connect, &words), "choose another target");
+    ];
+    for (connect, words) in cases {
+        assert_refused(&cli(connect, &words), "choose another target");
     }
-    refused(&cli(&here, &["mv", "/app/n001", "/x", "/y"]), "too many arguments");
-    refused(&cli(&here, &["mv", "/", &format!("{alias}/all")]), "cannot move /");
-    refused(&cli(&here, &["cp", "/none", "/x/y"]), "Node does not exist: /none");
+
+    assert_refused(&cli(&here, &["mv", "/app/n001", "/x", "/y"]), "too many arguments");
+    assert_refused(&cli(&here, &["mv", "/", &format!("{alias}/all")]), "cannot move /");
+    assert_refused(&cli(&here, &["cp", "/none", "/x/y"]), "Node does not exist: /none");
     assert_eq!(dump(&server).difference(&before), None);
+
     cli(&here, &["mv", "/app", &format!("{alias}/apple")]).expect_success("a sibling with a longer name");
-    assert_eq!(
-        (count(&mut session, "/app"), count(&mut session, "/apple")),
-        (None, Some(2))
-    );
+    assert_eq!(count(&mut session, "/app"), None);
+    assert_eq!(count(&mut session, "/apple"), Some(2));
 }
 
 /// The original and the copy have the same metadata in every znode.
@@ -150,60 +152,50 @@ fn a_copy_of_an_ensemble_is_another_ensemble() {
     let files = original.directory().join("exported").display().to_string();
     ringkeeper(&["export", &original.config_path().display().to_string(), &files], None).expect_success("export");
     let zoo_cfg = copy.directory().join("import.cfg");
-    fs::write(
-        &zoo_cfg,
-        format!("dataDir={}\nclientPort=1\n", copy.data_dir().display()),
-    )
-    .expect("it is ours");
+    let text = format!("dataDir={}\nclientPort=1\n", copy.data_dir().display());
+    fs::write(&zoo_cfg, text).expect("the test owns the directory");
     ringkeeper(&["import", &files], Some(&zoo_cfg)).expect_success("import");
     original.restart();
     copy.restart();
     let mut session = Session::open(original.address());
-    session.delete("/app/n001", -1).expect("it exists");
-    cli(
-        &copy.connect_string(),
-        &["mv", "/app", &format!("{}/app", original.connect_string())],
-    )
-    .expect_success("mv");
-    assert_eq!(
-        (
-            count(&mut session, "/app"),
-            count(&mut Session::open(copy.address()), "/app")
-        ),
-        (Some(2), None)
-    );
+    session.delete("/app/n001", ANY_VERSION).expect("it exists");
+
+    let target = format!("{}/app", original.connect_string());
+    cli(&copy.connect_string(), &["mv", "/app", &target]).expect_success("mv");
+    assert_eq!(count(&mut session, "/app"), Some(2));
+    assert_eq!(count(&mut Session::open(copy.address()), "/app"), None);
 }
 
 /// A write to a znode that the command has already read. Returns the path of the changed or created znode.
 type Change = fn(&mut Session, &str) -> String;
 
 fn set(session: &mut Session, path: &str) -> String {
-    session.set(path, b"new", -1).expect("it is still there");
+    session.set(path, b"new", ANY_VERSION).expect("the znode still exists");
     path.to_owned()
 }
 
 fn add_child(session: &mut Session, path: &str) -> String {
     session
-        .create(&format!("{path}/late"), b"new", 0)
+        .create(&format!("{path}/late"), b"new", PERSISTENT)
         .expect("its parent is still there")
 }
 
 fn recreate(session: &mut Session, path: &str) -> String {
-    session.delete(path, -1).expect("it is still there");
-    session.create(path, b"new", 0).expect("it was deleted")
+    session.delete(path, ANY_VERSION).expect("the znode still exists");
+    session.create(path, b"new", PERSISTENT).expect("it was deleted")
 }
 
 fn set_acl(session: &mut Session, path: &str) -> String {
     let read_only = Writer::new()
         .string(path)
-        .int(1)
-        .int(1)
+        .int(1) // The number of ACL entries.
+        .int(perms::READ)
         .string("world")
         .string("anyone")
-        .int(-1);
+        .int(ANY_VERSION);
     session
         .call(opcode::SET_ACL, &read_only.done())
-        .expect("it is still there");
+        .expect("the znode still exists");
     path.to_owned()
 }
 
@@ -212,6 +204,7 @@ fn a_concurrent_write_survives_a_move_and_fails_it() {
     let server = start(Settings::new());
     let address = server.address();
     let mut session = Session::open(server.address());
+
     // The first create starts the copy. The first multi starts the deletes, which reach `n000` last.
     let cases: [(usize, i32, Change); 9] = [
         (3, opcode::MULTI, set),
@@ -231,34 +224,27 @@ fn a_concurrent_write_survives_a_move_and_fails_it() {
         let victim = format!("{from}/n000");
         let (sender, changed) = std::sync::mpsc::channel();
         let through = proxy(address, op, move || {
-            sender.send(change(&mut Session::open(address), &victim)).is_err()
+            let path = change(&mut Session::open(address), &victim);
+            sender.send(path).expect("the test waits for the command");
+            Reply::Deliver
         });
-        refused(
-            &cli(&through, &["mv", &from, &to]),
-            &format!("another client changed {from}/n000"),
-        );
+
+        let refused = cli(&through, &["mv", &from, &to]);
+        assert_refused(&refused, &format!("another client changed {from}/n000"));
         let changed = changed.try_recv().expect("the hook has run");
         let (data, _) = session
             .get(&changed, false)
             .expect("the changed node is still in the source");
-        if op == opcode::CREATE || children < LARGE {
-            assert_eq!(
-                count(&mut session, &from),
-                Some(children),
-                "case {number}: nothing was deleted"
-            );
+        let fails_before_any_delete = op == opcode::CREATE || children < LARGE;
+        if fails_before_any_delete {
+            assert_eq!(count(&mut session, &from), Some(children), "case {number}");
         }
+
         cli(&server.connect_string(), &["mv", "-f", &from, &to]).expect_success("the advised command");
-        assert_eq!(
-            session.get(&changed.replace(&from, &to), false).map(|node| node.0),
-            Ok(data),
-            "case {number}"
-        );
-        assert_eq!(
-            (count(&mut session, &from), count(&mut session, &to)),
-            (None, Some(children)),
-            "case {number}"
-        );
+        let moved = session.get(&changed.replace(&from, &to), false);
+        assert_eq!(moved.map(|(data, _)| data), Ok(data), "case {number}");
+        assert_eq!(count(&mut session, &from), None, "case {number}");
+        assert_eq!(count(&mut session, &to), Some(children), "case {number}");
     }
 }
 
@@ -267,12 +253,12 @@ fn a_move_continues_after_a_lost_reply() {
     let server = start(Settings::new());
     let mut session = Session::open(server.address());
     fill(&mut session, "/a", LARGE);
+
     for (op, from, to) in [(opcode::MULTI, "/a", "/b"), (opcode::CREATE, "/b", "/c")] {
-        cli(&proxy(server.address(), op, || true), &["mv", from, to]).expect_success("mv");
-        assert_eq!(
-            (count(&mut session, from), count(&mut session, to)),
-            (None, Some(LARGE))
-        );
+        let through = proxy(server.address(), op, || Reply::Lose);
+        cli(&through, &["mv", from, to]).expect_success("mv");
+        assert_eq!(count(&mut session, from), None);
+        assert_eq!(count(&mut session, to), Some(LARGE));
     }
 }
 
@@ -285,19 +271,23 @@ fn a_node_that_cannot_be_copied_stops_a_move_before_any_delete() {
     let here = server.connect_string();
     let there = format!("{}/app", other.connect_string());
     fill(&mut session, "/app", LARGE);
+
     let is_refused = |session: &mut Session, reason: &str| {
-        refused(&cli(&here, &["mv", "-f", "/app", &there]), reason);
+        assert_refused(&cli(&here, &["mv", "-f", "/app", &there]), reason);
         assert_eq!(count(session, "/app"), Some(LARGE + 1), "{reason}");
-        session.delete("/app/z", -1).expect("it is still there");
+        session.delete("/app/z", ANY_VERSION).expect("the znode still exists");
     };
-    session.create("/app/z", b"", EPHEMERAL).expect("it is new");
+
+    session.create("/app/z", b"", EPHEMERAL).expect("the znode is new");
     is_refused(&mut session, "/app/z is ephemeral");
     cli(&here, &["create", "/app/z", "secret", "digest:bob:hash=:cdrwa"]).expect_success("create");
     is_refused(&mut session, "Insufficient permission : /app/z");
-    session.create("/app/z", &vec![0; 200_000], 0).expect("it is new");
+    session
+        .create("/app/z", &vec![0; 200_000], PERSISTENT)
+        .expect("the znode is new");
     is_refused(&mut session, "jute.maxbuffer");
-    session.create("/app/z", b"", 0).expect("it is new");
-    theirs.create("/app/z", b"", EPHEMERAL).expect("it is new");
+    session.create("/app/z", b"", PERSISTENT).expect("the znode is new");
+    theirs.create("/app/z", b"", EPHEMERAL).expect("the znode is new");
     is_refused(&mut session, "already exists as an ephemeral node");
 }
 
@@ -309,14 +299,11 @@ fn a_move_ends_when_the_other_ensemble_stops_answering() {
     fill(&mut session, "/app", 2);
     let through = proxy(other.address(), opcode::CREATE, move || {
         drop(other);
-        true
+        Reply::Lose
     });
     let finished = cli(&server.connect_string(), &["mv", "/app", &format!("{through}/app")]);
-    assert_eq!(
-        (finished.status.code(), count(&mut session, "/app")),
-        (Some(1), Some(2)),
-        "{finished:?}"
-    );
+    assert_eq!(finished.status.code(), Some(exit_code::FAILURE), "{finished:?}");
+    assert_eq!(count(&mut session, "/app"), Some(2), "{finished:?}");
 }
 
 /// A misspelled `acl` key used to create a znode with the open ACL.
@@ -329,7 +316,8 @@ fn import_refuses_a_bad_line_before_it_changes_anything() {
         .map(|number| format!("{{\"path\":\"/n{number}\"}}\n"))
         .collect();
     let before = dump(&server);
-    for (fields, reason) in [
+
+    let cases = [
         (r#""ACL":["world:anyone:r"]"#, r#"unknown key "ACL""#),
         (
             r#""acl":["world:anyone:r"],"acl":["world:anyone:cdrwa"]"#,
@@ -345,34 +333,31 @@ fn import_refuses_a_bad_line_before_it_changes_anything() {
         (r#""ttl_ms":"60""#, r#""ttl_ms" must be"#),
         (r#""kind":true"#, r#""kind" must be"#),
         (r#""kind":"container","ttl_ms":60"#, r#""kind" and "ttl_ms""#),
-    ] {
-        fs::write(
-            &file,
-            format!("{{\"path\":\"\"}}\n{valid}{{\"path\":\"/bad\",{fields}}}\n"),
-        )
-        .expect("it is ours");
-        refused(
-            &cli(&here, &["import", &file.display().to_string(), "/x/y"]),
-            &format!("line 152: {reason}"),
-        );
+    ];
+    for (fields, reason) in cases {
+        let text = format!("{{\"path\":\"\"}}\n{valid}{{\"path\":\"/bad\",{fields}}}\n");
+        fs::write(&file, text).expect("the test owns the directory");
+        let refused = cli(&here, &["import", &file.display().to_string(), "/x/y"]);
+        assert_refused(&refused, &format!("line 152: {reason}"));
     }
+
     let other = server.directory().join("other.jsonl");
-    for (path, reason) in [
+    let cases = [
         ("/n7", "duplicate path"),
         ("/no/parent", "/x/no does not exist"),
         ("", "must come first"),
-    ] {
-        fs::write(&other, format!("{valid}{{\"path\":\"{path}\"}}\n")).expect("it is ours");
-        refused(&cli(&here, &["import", &other.display().to_string(), "/x"]), reason);
+    ];
+    for (path, reason) in cases {
+        fs::write(&other, format!("{valid}{{\"path\":\"{path}\"}}\n")).expect("the test owns the directory");
+        assert_refused(&cli(&here, &["import", &other.display().to_string(), "/x"]), reason);
     }
+
     let mut piped = Command::new(binary());
     piped.args(["cli", "--server", &here, "import", "-", "/x/y"]);
-    refused(
-        &run_with_stdin(&mut piped, fs::File::open(&file).expect("it was written"), LIMIT),
-        "line 152",
-    );
-    refused(&run(piped.stdin(Stdio::null()), LIMIT), "contains no nodes");
-    refused(&cli(&here, &["export", "/none"]), "Node does not exist: /none");
+    let input = fs::File::open(&file).expect("the file was written");
+    assert_refused(&run_with_stdin(&mut piped, input, LIMIT), "line 152");
+    assert_refused(&run(piped.stdin(Stdio::null()), LIMIT), "contains no nodes");
+    assert_refused(&cli(&here, &["export", "/none"]), "Node does not exist: /none");
     assert_eq!(dump(&server).difference(&before), None);
 }
 
@@ -382,10 +367,10 @@ fn import_reads_a_byte_order_mark_a_comma_in_an_id_and_a_file_without_its_top_no
     let here = server.connect_string();
     let file = server.directory().join("nodes.jsonl");
     let line = r#"{"acl":["world:anyone:ra","x509:CN=bob,OU=Ops:rw"],"data":"x","path":"/a"}"#;
-    fs::write(&file, format!("\u{feff}{line}\r\n")).expect("it is ours");
+    fs::write(&file, format!("\u{feff}{line}\r\n")).expect("the test owns the directory");
     let mut piped = Command::new(binary());
     piped.args(["cli", "--server", &here, "import", "-", "/top"]);
-    run_with_stdin(&mut piped, fs::File::open(&file).expect("it was written"), LIMIT).expect_success("import");
+    run_with_stdin(&mut piped, fs::File::open(&file).expect("the file was written"), LIMIT).expect_success("import");
     assert_eq!(cli(&here, &["export", "/top"]).stdout.lines().nth(1), Some(line));
 }
 
@@ -394,14 +379,9 @@ fn import_reads_a_byte_order_mark_a_comma_in_an_id_and_a_file_without_its_top_no
 fn import_waits_for_a_slow_pipe() {
     let server = start(Settings::new());
     let script = r#"(sleep 6; echo '{"path":""}') | "$0" cli --server "$1" import - /slow"#;
-    run(
-        Command::new("sh")
-            .args(["-c", script])
-            .arg(binary())
-            .arg(server.connect_string()),
-        LIMIT,
-    )
-    .expect_success("import");
+    let mut command = Command::new("sh");
+    command.args(["-c", script]).arg(binary()).arg(server.connect_string());
+    run(&mut command, LIMIT).expect_success("import");
     assert_eq!(count(&mut Session::open(server.address()), "/slow"), Some(0));
 }
 
@@ -414,23 +394,19 @@ fn the_root_is_compared_and_overwritten_like_any_other_node() {
     let there = other.connect_string();
     let file = server.directory().join("root.jsonl");
     let line = r#"{"acl":["world:anyone:cdra"],"data":"top","path":""}"#;
-    fs::write(&file, format!("{line}\n{{\"path\":\"/a\"}}\n")).expect("it is ours");
+    fs::write(&file, format!("{line}\n{{\"path\":\"/a\"}}\n")).expect("the test owns the directory");
     let name = file.display().to_string();
-    refused(
-        &cli(&here, &["import", &name, "/"]),
-        "/ already exists with different data",
-    );
+    let refused = cli(&here, &["import", &name, "/"]);
+    assert_refused(&refused, "/ already exists with different data");
+
     cli(&here, &["import", "-f", &name, "/"]).expect_success("import");
-    refused(
-        &cli(&here, &["cp", "-r", "/", &there]),
-        "/ already exists with different data",
-    );
+    let refused = cli(&here, &["cp", "-r", "/", &there]);
+    assert_refused(&refused, "/ already exists with different data");
+
     cli(&here, &["cp", "-rf", "/", &there]).expect_success("cp");
     let exported = cli(&there, &["export", "/"]).stdout;
-    assert!(
-        exported.starts_with(line) && exported.contains(r#""path":"/a""#),
-        "{exported}"
-    );
+    assert!(exported.starts_with(line), "{exported}");
+    assert_contains(&exported, r#""path":"/a""#);
 }
 
 #[test]
@@ -440,11 +416,11 @@ fn a_refused_move_creates_no_ancestors() {
     let mut session = Session::open(server.address());
     fill(&mut session, "/kept", 1);
     set_acl(&mut session, "/kept");
-    refused(
-        &cli(&here, &["mv", "/kept/n000", "/deep/er/a"]),
-        "Insufficient permission : /kept/n000",
-    );
+
+    let refused = cli(&here, &["mv", "/kept/n000", "/deep/er/a"]);
+    assert_refused(&refused, "Insufficient permission : /kept/n000");
     assert_eq!(count(&mut session, "/deep"), None);
+
     fill(&mut session, "/free", 1);
     cli(&here, &["mv", "/free", "/deep/er/a"]).expect_success("mv");
     assert_eq!(count(&mut session, "/deep/er/a"), Some(1));

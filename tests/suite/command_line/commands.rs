@@ -13,9 +13,12 @@ use std::time::Duration;
 use support::client::Session;
 use support::command::{Finished, run};
 use support::server::{Kind, Server, Settings};
-use support::wire::{Writer, opcode};
+use support::wire::create_mode::PERSISTENT;
+use support::wire::{ANY_VERSION, code, opcode, record};
 use tempfile::TempDir;
 
+use crate::command_line::assertions::{assert_contains, assert_exit, assert_refused};
+use crate::command_line::exit_code;
 use crate::under_test;
 
 /// How long a command other than a running server may take. Only a server that starts by mistake comes close to it.
@@ -44,6 +47,12 @@ pub fn ringkeeper(words: &[&str], zoo_cfg: Option<&Path>) -> Finished {
     run(Command::new(binary()).args(words).args(zoo_cfg), LIMIT)
 }
 
+/// Like [`ringkeeper`], but with arguments that are separated by single spaces.
+pub fn ringkeeper_line(line: &str, zoo_cfg: Option<&Path>) -> Finished {
+    let words: Vec<&str> = line.split(' ').collect();
+    ringkeeper(&words, zoo_cfg)
+}
+
 /// Writes `text` to a zoo.cfg in a new temporary directory.
 fn zoo_cfg(text: &str) -> (TempDir, PathBuf) {
     let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
@@ -56,7 +65,9 @@ fn zoo_cfg(text: &str) -> (TempDir, PathBuf) {
 fn log_files(server: &Server, prefix: &str) -> Vec<PathBuf> {
     let folder = server.data_dir().join("version-2/ringkeeper/log");
     let entries = fs::read_dir(folder).expect("the server has made its log");
-    let mut paths: Vec<PathBuf> = entries.map(|entry| entry.expect("listed").path()).collect();
+    let mut paths: Vec<PathBuf> = entries
+        .map(|entry| entry.expect("the directory is readable").path())
+        .collect();
     paths.retain(|path| {
         path.file_name()
             .is_some_and(|name| name.to_string_lossy().starts_with(prefix))
@@ -72,15 +83,19 @@ fn node(number: usize) -> String {
 /// Overwrites the middle of the first segment's contents. Returns the segment's path and the damaged offset.
 pub fn damage_log(server: &Server) -> (PathBuf, u64) {
     let path = log_files(server, "segment.").remove(0);
-    let used = fs::read(&path)
-        .expect("readable")
+    let bytes = fs::read(&path).expect("the file is readable");
+    let used = bytes
         .iter()
         .rposition(|byte| *byte != 0)
         .expect("something was written");
-    let at = used as u64 / 2;
-    let file = fs::File::options().write(true).open(&path).expect("writable");
-    file.write_all_at(&DAMAGE, at).expect("writable");
-    (path, at)
+    let offset = used as u64 / 2;
+
+    let file = fs::File::options()
+        .write(true)
+        .open(&path)
+        .expect("the file is writable");
+    file.write_all_at(&DAMAGE, offset).expect("the file is writable");
+    (path, offset)
 }
 
 #[test]
@@ -88,49 +103,60 @@ fn a_damaged_log_is_refused_and_repaired_on_request() {
     let mut server = start();
     let mut session = Session::open(server.address());
     for number in 0..NODES {
-        session.create(&node(number), b"value", 0).expect("it serves");
+        session
+            .create(&node(number), b"value", PERSISTENT)
+            .expect("the server serves");
     }
+
     let seen = session.last_zxid;
     // Kill the server, because a clean shutdown might write a snapshot, and the log before a snapshot is not read.
     server.kill();
-    let (path, at) = damage_log(&server);
+    let (path, damaged_at) = damage_log(&server);
 
     let refused = ringkeeper(&["server"], Some(&server.config_path()));
-    assert_eq!(refused.status.code(), Some(1), "{}", refused.stderr);
-    let said = format!("{} at byte ", path.display());
-    let (_, rest) = refused
-        .stderr
-        .split_once(&said)
-        .unwrap_or_else(|| panic!("{said} in\n{}", refused.stderr));
-    let offset: u64 = rest
-        .split(':')
-        .next()
-        .and_then(|digits| digits.parse().ok())
-        .expect("an offset in bytes");
-    let way_out = format!("ringkeeper repair {}", server.config_path().display());
-    assert!(refused.stderr.contains(&way_out), "{way_out} in\n{}", refused.stderr);
+    let advice = format!("ringkeeper repair {}", server.config_path().display());
+    assert_refused(&refused, &advice);
+
     // The reported offset is the start of the record or batch in which the damage begins.
-    assert!(offset <= at && at - offset < 4096, "damaged at {at}, found at {offset}");
+    let location = format!("{} at byte ", path.display());
+    let offset = number_after(&refused.stderr, &location);
+    assert!(offset <= damaged_at, "damaged at {damaged_at}, found at {offset}");
+    assert!(damaged_at - offset < 4096, "damaged at {damaged_at}, found at {offset}");
 
     let repaired = ringkeeper(&["repair"], Some(&server.config_path())).expect_success("repair");
-    assert!(repaired.stdout.contains(&said), "{}", repaired.stdout);
-    let saved = log_files(&server, "cut.");
-    assert_eq!(saved.len(), 1, "{saved:?}");
-    assert!(
-        repaired.stdout.contains(&format!("saved      {}", saved[0].display())),
-        "{}",
-        repaired.stdout
-    );
-    let saved = fs::read(&saved[0]).expect("readable");
-    assert!(
-        saved.windows(DAMAGE.len()).any(|bytes| bytes == DAMAGE),
-        "the damaged bytes must be saved too"
-    );
+    assert_contains(&repaired.stdout, &location);
+    assert_damage_is_saved(&server, &repaired.stdout);
 
     let again = ringkeeper(&["repair"], Some(&server.config_path())).expect_success("a second repair");
-    assert!(again.stdout.contains("the log is not damaged"), "{}", again.stdout);
+    assert_contains(&again.stdout, "the log is not damaged");
 
     server.restart();
+    assert_only_later_nodes_are_lost(&server, seen);
+}
+
+/// Returns the number between `prefix` and the next colon in `text`.
+fn number_after(text: &str, prefix: &str) -> u64 {
+    let Some((_, rest)) = text.split_once(prefix) else {
+        panic!("{prefix} in\n{text}");
+    };
+    let digits = rest.split(':').next().unwrap_or_default();
+    digits.parse().expect("a number follows the prefix")
+}
+
+/// Checks that `repair` has saved the part of the log that it cut off, and has named that file in its `report`.
+fn assert_damage_is_saved(server: &Server, report: &str) {
+    let saved = log_files(server, "cut.");
+    assert_eq!(saved.len(), 1, "{saved:?}");
+    assert_contains(report, &format!("saved      {}", saved[0].display()));
+
+    let bytes = fs::read(&saved[0]).expect("the file is readable");
+    let has_damage = bytes.windows(DAMAGE.len()).any(|window| window == DAMAGE);
+    assert!(has_damage, "the damaged bytes must be saved too");
+}
+
+/// Checks that a repaired server has the znodes before the damage. The others are created again, and must get zxids
+/// above `seen`.
+fn assert_only_later_nodes_are_lost(server: &Server, seen: i64) {
     let mut session = Session::open(server.address());
     let kept = (0..NODES)
         .take_while(|number| session.exists(&node(*number), false).is_ok())
@@ -139,16 +165,21 @@ fn a_damaged_log_is_refused_and_repaired_on_request() {
         (NODES / 4..NODES).contains(&kept),
         "the znodes before the damage must be served: {kept} of {NODES}"
     );
+
     for number in kept..NODES {
         assert!(
             session.exists(&node(number), false).is_err(),
             "{} was written after the damaged position",
             node(number)
         );
+
         session
-            .create(&node(number), b"again", 0)
+            .create(&node(number), b"again", PERSISTENT)
             .expect("the repaired server accepts writes");
-        let made = session.exists(&node(number), false).expect("just made").czxid;
+        let made = session
+            .exists(&node(number), false)
+            .expect("the znode was just created")
+            .czxid;
         assert!(
             made > seen,
             "zxid 0x{made:x} is reused: zxids up to 0x{seen:x} were issued before the repair"
@@ -160,22 +191,23 @@ fn a_damaged_log_is_refused_and_repaired_on_request() {
 fn repair_refuses_the_directory_of_a_running_server() {
     let server = start();
     let refused = ringkeeper(&["repair"], Some(&server.config_path()));
-    assert_eq!(refused.status.code(), Some(3), "{}", refused.stderr);
-    assert!(refused.stderr.contains("is locked by process"), "{}", refused.stderr);
+    assert_exit(&refused, exit_code::DATA_DIRECTORY, "is locked by process");
     Session::open(server.address())
-        .create("/a", b"", 0)
+        .create("/a", b"", PERSISTENT)
         .expect("the server still serves");
+}
+
+#[track_caller]
+fn assert_has_line(text: &str, expected: &str) {
+    assert!(text.lines().any(|line| line == expected), "{expected} in\n{text}");
 }
 
 #[test]
 fn check_config_shows_settings_with_their_origin() {
     let (folder, path) = zoo_cfg("");
     let data_dir = folder.path().join("data");
-    fs::write(
-        &path,
-        format!("tickTime=1500\ndataDir={}\nclientPort=2181\n", data_dir.display()),
-    )
-    .expect("ours");
+    let text = format!("tickTime=1500\ndataDir={}\nclientPort=2181\n", data_dir.display());
+    fs::write(&path, text).expect("the test owns the directory");
     let shown = ringkeeper(&["check-config", "-Djute.maxbuffer=4194304"], Some(&path)).expect_success("check-config");
     let file = path.display();
     let lines = [
@@ -185,11 +217,7 @@ fn check_config_shows_settings_with_their_origin() {
         "maxClientCnxns=60  (default)".to_owned(),
     ];
     for line in lines {
-        assert!(
-            shown.stdout.lines().any(|shown| shown == line),
-            "{line} in\n{}",
-            shown.stdout
-        );
+        assert_has_line(&shown.stdout, &line);
     }
     assert!(!data_dir.exists(), "check-config must not create the data directory");
 }
@@ -200,24 +228,21 @@ fn check_config_shows_the_members_of_an_ensemble() {
     let (folder, path) = zoo_cfg("");
     let data_dir = folder.path().display();
     let text = format!("dataDir={data_dir}\nclientPort=2181\ninitLimit=10\nsyncLimit=5\n{members}");
-    fs::write(&path, text).expect("the folder is ours");
+    fs::write(&path, text).expect("the test owns the directory");
+
     let refused = ringkeeper(&["check-config"], Some(&path));
-    assert_eq!(refused.status.code(), Some(2));
-    assert!(refused.stderr.contains("myid is missing"), "{}", refused.stderr);
-    fs::write(folder.path().join("myid"), "3\n").expect("the folder is ours");
+    assert_exit(&refused, exit_code::USAGE, "myid is missing");
+    fs::write(folder.path().join("myid"), "3\n").expect("the test owns the directory");
     let shown = ringkeeper(&["check-config"], Some(&path)).expect_success("check-config");
     let file = path.display();
+
     for line in [
         format!("myid=3  ({data_dir}/myid:1)"),
         format!("initLimit=10  ({file}:3)"),
         format!("server.3=c:2888:3888:observer;2181  ({file}:7)"),
         "fastleader.maxNotificationInterval=60000  (default)".to_owned(),
     ] {
-        assert!(
-            shown.stdout.lines().any(|shown| shown == line),
-            "{line} in\n{}",
-            shown.stdout
-        );
+        assert_has_line(&shown.stdout, &line);
     }
 }
 
@@ -226,20 +251,21 @@ fn invalid_settings_are_reported_and_fail_every_command() {
     let (_folder, path) = zoo_cfg("dataDir=/nowhere\nclientPort=2181\ntickTime=soon\nringkeeper.spinn=1\n");
     for command in ["check-config", "server", "repair"] {
         let refused = ringkeeper(&[command], Some(&path));
-        assert_eq!(refused.status.code(), Some(2), "{command}: {}", refused.stderr);
+        assert_eq!(refused.status.code(), Some(exit_code::USAGE), "{command}: {refused:?}");
         assert_eq!(refused.stdout, "", "{command}");
         let file = path.display();
         let wrong_value = format!("{file}:3: tickTime: found \"soon\"; allowed: ");
-        assert!(refused.stderr.contains(&wrong_value), "{command}: {}", refused.stderr);
+        assert!(refused.stderr.contains(&wrong_value), "{command}: {refused:?}");
         let wrong_name = format!("{file}:4: ringkeeper.spinn: there is no such setting; did you mean ringkeeper.spin?");
-        assert!(refused.stderr.contains(&wrong_name), "{command}: {}", refused.stderr);
+        assert!(refused.stderr.contains(&wrong_name), "{command}: {refused:?}");
     }
+
     let missing = path.with_file_name("missing.cfg");
     for command in ["check-config", "server", "repair"] {
         let refused = ringkeeper(&[command], Some(&missing));
-        assert_eq!(refused.status.code(), Some(2), "{command}: {}", refused.stderr);
+        assert_eq!(refused.status.code(), Some(exit_code::USAGE), "{command}: {refused:?}");
         let said = format!("{}: cannot be read", missing.display());
-        assert!(refused.stderr.contains(&said), "{command}: {}", refused.stderr);
+        assert!(refused.stderr.contains(&said), "{command}: {refused:?}");
     }
 }
 
@@ -249,6 +275,7 @@ fn version_names_the_commit_of_a_checkout() {
     let rest = printed
         .strip_prefix(&format!("ringkeeper {}", env!("CARGO_PKG_VERSION")))
         .expect("it has the version");
+
     let git = |words: &[&str]| {
         Command::new("git")
             .args(["--git-dir", ".git"])
@@ -256,6 +283,7 @@ fn version_names_the_commit_of_a_checkout() {
             .current_dir(env!("CARGO_MANIFEST_DIR"))
             .output()
     };
+
     if git(&["rev-parse", "HEAD"]).is_ok_and(|output| output.status.success()) {
         let commit = rest
             .strip_prefix(" (commit ")
@@ -273,17 +301,14 @@ fn version_and_help_go_to_stdout_and_usage_errors_to_stderr() {
     assert_eq!(version.stdout, format!("ringkeeper {}\n", env!("CARGO_PKG_VERSION")));
     let help = ringkeeper(&["--help"], None).expect_success("--help");
     for word in ["server", "check-config", "repair", "Examples:"] {
-        assert!(help.stdout.contains(word), "{word} in\n{}", help.stdout);
+        assert_contains(&help.stdout, word);
     }
+
     for words in [&["serve"][..], &[], &["server", "--no-such-option"], &["check-config"]] {
         let refused = ringkeeper(words, None);
-        assert_eq!(refused.status.code(), Some(2), "{words:?}: {}", refused.stderr);
+        assert_eq!(refused.status.code(), Some(exit_code::USAGE), "{words:?}: {refused:?}");
         assert_eq!(refused.stdout, "", "{words:?}");
-        assert!(
-            refused.stderr.contains("Usage: ringkeeper"),
-            "{words:?}: {}",
-            refused.stderr
-        );
+        assert!(refused.stderr.contains("Usage: ringkeeper"), "{words:?}: {refused:?}");
     }
 }
 
@@ -292,7 +317,7 @@ fn sigterm_and_sigint_stop_the_server_cleanly_without_loss() {
     for signal in ["TERM", "INT"] {
         let mut server = start();
         let mut session = Session::open(server.address());
-        session.create("/kept", b"", 0).expect("it serves");
+        session.create("/kept", b"", PERSISTENT).expect("the server serves");
         let status = server.signal(signal);
         assert_eq!(status.code(), Some(0), "SIG{signal}\n{}", server.log_tail(20));
         server.restart();
@@ -308,26 +333,28 @@ fn sigterm_and_sigint_stop_the_server_cleanly_without_loss() {
 fn a_write_during_shutdown_gets_a_closed_connection_instead_of_an_error() {
     let mut server = start();
     let mut session = Session::open(server.address());
-    session.create("/counted", b"", 0).expect("it serves");
-    let body = Writer::new().string("/counted").buffer(Some(b"")).int(-1).done();
+    session.create("/counted", b"", PERSISTENT).expect("the server serves");
+    let body = record::set_data("/counted", b"", ANY_VERSION);
     for _ in 0..OUTSTANDING {
         session.send(opcode::SET_DATA, &body);
     }
+
     let asking = thread::spawn(move || {
         let mut answered = 0;
         while let Ok(reply) = session.receive_reply() {
-            assert_eq!(reply.err, 0, "after {answered} others");
+            assert_eq!(reply.err, code::OK, "after {answered} others");
             answered += 1;
             session.send(opcode::SET_DATA, &body);
         }
         answered
     });
     assert!(server.terminate().success(), "{}", server.log_tail(20));
+
     let answered = asking.join().expect("every answer is a success");
     server.restart();
     let (_, stat) = Session::open(server.address())
         .get("/counted", false)
-        .expect("it is there");
+        .expect("the file exists");
     assert!(stat.version >= answered, "{} of {answered} writes", stat.version);
 }
 
@@ -336,14 +363,11 @@ fn a_second_server_on_the_same_data_reports_the_locking_process() {
     let server = start();
     // The usual cause is running the same command twice. The port is in use too, but that error would be less helpful.
     let refused = ringkeeper(&["server"], Some(&server.config_path()));
-    assert_eq!(refused.status.code(), Some(3), "{}", refused.stderr);
-    let owner = server.process_id().expect("it runs");
-    assert!(
-        refused.stderr.contains(&format!("lock is locked by process {owner}:")),
-        "{}",
-        refused.stderr
-    );
+    assert_eq!(refused.status.code(), Some(exit_code::DATA_DIRECTORY), "{refused:?}");
+
+    let owner = server.process_id().expect("the process runs");
+    assert_contains(&refused.stderr, &format!("lock is locked by process {owner}:"));
     Session::open(server.address())
-        .create("/a", b"", 0)
+        .create("/a", b"", PERSISTENT)
         .expect("the first server still serves");
 }

@@ -14,7 +14,12 @@ use support::four_letter::ask;
 use support::wait::until;
 use tempfile::TempDir;
 
-use crate::command_line::commands::{binary, ringkeeper};
+use crate::command_line::assertions::{assert_contains, assert_exit};
+use crate::command_line::commands::{binary, ringkeeper, ringkeeper_line};
+use crate::command_line::exit_code;
+
+/// The name of the directory for the temporary files of `dev`. Its characters need escaping in a zoo.cfg.
+const TMPDIR: &str = "tmp \\ é";
 
 /// A `dev` process with a temporary directory of its own.
 struct Dev {
@@ -24,8 +29,10 @@ struct Dev {
 
 /// A row of the table that `dev` prints.
 struct Row {
+    /// The member's client address.
     clients: String,
     pid: String,
+    /// The URL of the member's admin page.
     page: String,
 }
 
@@ -35,11 +42,12 @@ impl Dev {
         Dev::spawn_under(&["env", "--default-signal=HUP"], words)
     }
 
+    /// Starts `dev` through the command `wrapper`.
     fn spawn_under(wrapper: &[&str], words: &[&str]) -> Dev {
         let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
-        let temporary = folder.path().join("tmp \\ é");
-        fs::create_dir(&temporary).expect("the folder is ours");
-        let output = File::create(folder.path().join("output")).expect("the folder is ours");
+        let temporary = folder.path().join(TMPDIR);
+        fs::create_dir(&temporary).expect("the test owns the directory");
+        let output = File::create(folder.path().join("output")).expect("the test owns the directory");
         let mut command = Command::new(wrapper[0]);
         command.args(&wrapper[1..]).arg(binary());
         command
@@ -48,14 +56,13 @@ impl Dev {
             .env("TMPDIR", temporary);
         command
             .stdin(Stdio::null())
-            .stdout(output.try_clone().expect("it can be duplicated"))
+            .stdout(output.try_clone().expect("the descriptor can be duplicated"))
             .stderr(output);
-        Dev {
-            process: without_host_env(&mut command).spawn().expect("it starts"),
-            folder,
-        }
+        let process = without_host_env(&mut command).spawn().expect("the process starts");
+        Dev { process, folder }
     }
 
+    /// Starts `dev`, and waits until its members serve.
     fn start(words: &[&str]) -> Dev {
         let mut dev = Dev::spawn(words);
         dev.wait_for("RINGKEEPER_CONNECT=");
@@ -63,27 +70,38 @@ impl Dev {
     }
 
     fn output(&self) -> String {
-        fs::read_to_string(self.folder.path().join("output")).expect("it is there")
+        fs::read_to_string(self.folder.path().join("output")).expect("the file exists")
     }
 
+    /// Waits until the output has `text` and ends with a complete line. Fails if `dev` exits.
     fn wait_for(&mut self, text: &str) {
         until(text, || {
-            assert_eq!(self.process.try_wait().expect("it is ours"), None, "{}", self.output());
+            assert_eq!(
+                self.process.try_wait().expect("the process is our child"),
+                None,
+                "{}",
+                self.output()
+            );
             let output = self.output();
             output.contains(text) && output.ends_with('\n')
         });
     }
 
     fn rows(&self) -> Vec<Row> {
-        let row = |line: &str| match line.split_whitespace().collect::<Vec<_>>()[..] {
-            [_, clients, pid, page] if page.starts_with("http://") => Some(Row {
-                clients: clients.into(),
-                pid: pid.into(),
-                page: page.into(),
-            }),
-            _ => None,
-        };
-        self.output().lines().filter_map(row).collect()
+        let mut rows = Vec::new();
+        for line in self.output().lines() {
+            let cells: Vec<&str> = line.split_whitespace().collect();
+            if let [_, clients, pid, page] = cells[..]
+                && page.starts_with("http://")
+            {
+                rows.push(Row {
+                    clients: clients.into(),
+                    pid: pid.into(),
+                    page: page.into(),
+                });
+            }
+        }
+        rows
     }
 
     fn signal(&self, name: &str) {
@@ -91,25 +109,31 @@ impl Dev {
     }
 
     fn wait(&mut self) -> ExitStatus {
-        until("dev exits", || self.process.try_wait().expect("it is ours").is_some());
-        self.process.wait().expect("it is ours")
+        until("dev exits", || {
+            self.process.try_wait().expect("the process is our child").is_some()
+        });
+        self.process.wait().expect("the process is our child")
     }
 
     /// Returns whether a process was started with a file in our directory. A zombie has no command line.
     fn has_members(&self) -> bool {
-        let name = self.folder.path().file_name().expect("it has one").to_string_lossy();
+        let name = self
+            .folder
+            .path()
+            .file_name()
+            .expect("the path has a name")
+            .to_string_lossy();
         let mut processes = fs::read_dir("/proc").expect("/proc is mounted").flatten();
-        processes.any(|entry| fs::read_to_string(entry.path().join("cmdline")).is_ok_and(|line| line.contains(&*name)))
+        processes.any(|process| {
+            let command_line = fs::read_to_string(process.path().join("cmdline"));
+            command_line.is_ok_and(|line| line.contains(&*name))
+        })
     }
 
     fn assert_nothing_is_left(&self) {
         assert!(!self.has_members());
-        assert_eq!(
-            fs::read_dir(self.folder.path().join("tmp \\ é"))
-                .expect("it is there")
-                .count(),
-            0
-        );
+        let files = fs::read_dir(self.folder.path().join(TMPDIR)).expect("the file exists");
+        assert_eq!(files.count(), 0);
     }
 }
 
@@ -127,42 +151,28 @@ fn signal(name: &str, pid: &str) {
 fn operator_commands_need_no_credentials() {
     let dev = Dev::start(&["--port", "0"]);
     let server = &dev.rows()[0].clients;
-    for words in [&["transfer-leader"][..], &["cli", "top"]] {
-        // A member may still be catching up.
-        until(words[0], || {
-            ringkeeper(&[words, &["--server", server]].concat(), None)
-                .status
-                .success()
-        });
+    let run = |line: &str| ringkeeper_line(&format!("{line} --server {server}"), None);
+
+    // A member may still be catching up.
+    for line in ["transfer-leader", "cli top"] {
+        until(line, || run(line).status.success());
     }
-    until("all serve", || {
-        ringkeeper(&["status", "--all", "--server", server], None)
-            .status
-            .success()
-    });
-    let list = ringkeeper(&["reconfig", "--remove", "3", "--server", server], None)
-        .expect_success("reconfig")
-        .stdout;
+    until("all serve", || run("status --all").status.success());
+
+    let list = run("reconfig --remove 3").expect_success("reconfig").stdout;
     assert_eq!(list.matches("server.").count(), 2, "{list}");
 }
 
 #[test]
 fn one_member_serves_next_to_a_taken_port_and_every_signal_cleans_up() {
     let taken = TcpListener::bind("127.0.0.1:0").expect("a port is free");
-    let port = taken.local_addr().expect("it is bound").port().to_string();
+    let port = taken.local_addr().expect("the listener is bound").port().to_string();
     for name in ["TERM", "HUP"] {
         let mut dev = Dev::start(&["--members", "1", "--port", &port]);
-        assert!(
-            dev.output().contains(&format!("port {port} is not available")),
-            "{}",
-            dev.output()
-        );
-        let address = dev.rows()[0].clients.parse().expect("it is an address");
-        assert!(
-            ask(address, "mntr")
-                .expect("it serves")
-                .contains("zk_server_state\tleader")
-        );
+        assert_contains(&dev.output(), &format!("port {port} is not available"));
+        let address = dev.rows()[0].clients.parse().expect("the text is an address");
+        let metrics = ask(address, "mntr").expect("the server serves");
+        assert_contains(&metrics, "zk_server_state\tleader");
         dev.signal(name);
         assert!(dev.wait().success(), "{}", dev.output());
         dev.assert_nothing_is_left();
@@ -177,12 +187,7 @@ fn a_property_takes_effect_or_causes_a_warning() {
     let address = dev.rows()[0].clients.parse().unwrap();
     assert!(ask(address, "conf").unwrap().contains("tickTime=500\n"));
     assert!(ask(address, "mntr").unwrap().contains("not in the whitelist"));
-    assert!(
-        dev.output()
-            .contains("warning: -Dzookeeper.admin.serverPort: has no effect"),
-        "{}",
-        dev.output()
-    );
+    assert_contains(&dev.output(), "warning: -Dzookeeper.admin.serverPort: has no effect");
 }
 
 #[test]
@@ -207,32 +212,23 @@ fn no_member_survives_sigkill() {
 #[test]
 fn a_failed_start_reports_the_log_and_cleans_up() {
     let mut dev = Dev::spawn(&["--port", "0", "-Dringkeeper.runtime=none"]);
-    assert_eq!(dev.wait().code(), Some(1));
+    assert_eq!(dev.wait().code(), Some(exit_code::FAILURE));
     let output = dev.output();
-    assert!(
-        output.contains("did not start") && output.contains("ringkeeper.runtime"),
-        "{output}"
-    );
+    assert_contains(&output, "did not start");
+    assert_contains(&output, "ringkeeper.runtime");
     dev.assert_nothing_is_left();
 }
 
 #[test]
 fn a_port_that_stays_taken_ends_the_attempts() {
     let taken = TcpListener::bind("127.0.0.1:0").expect("a port is free");
-    let port = format!(
-        "-Dringkeeper.proxyProtocolPort={}",
-        taken.local_addr().expect("it is bound").port()
-    );
-    let mut dev = Dev::spawn(&[
-        "--members",
-        "1",
-        "--port",
-        "0",
-        &port,
-        "-Dringkeeper.proxyProtocolSenders=127.0.0.1",
-    ]);
-    assert_eq!(dev.wait().code(), Some(1));
-    assert!(dev.output().contains("Address already in use"), "{}", dev.output());
+    let taken_port = taken.local_addr().expect("the listener is bound").port();
+    let port = format!("-Dringkeeper.proxyProtocolPort={taken_port}");
+    let senders = "-Dringkeeper.proxyProtocolSenders=127.0.0.1";
+
+    let mut dev = Dev::spawn(&["--members", "1", "--port", "0", &port, senders]);
+    assert_eq!(dev.wait().code(), Some(exit_code::FAILURE));
+    assert_contains(&dev.output(), "Address already in use");
     dev.assert_nothing_is_left();
 }
 
@@ -240,9 +236,6 @@ fn a_port_that_stays_taken_ends_the_attempts() {
 fn a_bad_count_is_a_usage_error() {
     for count in ["0", "10", "-1", "three", "999"] {
         let finished = ringkeeper(&["dev", "--port", "0", &format!("--members={count}")], None);
-        assert!(
-            finished.status.code() == Some(2) && finished.stderr.contains("--members"),
-            "{finished:?}"
-        );
+        assert_exit(&finished, exit_code::USAGE, "--members");
     }
 }

@@ -3,7 +3,7 @@
 //! Only lower bounds on latency are asserted, because a busy machine can make replies later but never earlier.
 
 use std::cell::RefCell;
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,7 +20,10 @@ use proto::record::{ConnectResponse, GetChildrenResponse, PASSWORD_LEN, ReplyHea
 use support::client::Session;
 use support::command::run;
 use support::server::Settings;
+use support::wire::{Reader, code, frame, opcode};
 
+use crate::command_line::assertions::{assert_contains, assert_refused};
+use crate::command_line::frames::{opcode_of, read_frame};
 use crate::start;
 
 /// How long a load may take. Only a hang comes close to it.
@@ -30,78 +33,89 @@ const LIMIT: Duration = Duration::from_secs(120);
 struct Stub {
     address: SocketAddr,
     /// The number of getData requests received.
-    gets: Arc<AtomicU64>,
+    gets: AtomicU64,
     /// The number of open connections.
-    open: Arc<AtomicU64>,
+    open: AtomicU64,
+    /// Returns how long the nth getData waits.
+    delay: Box<dyn Fn(u64) -> Duration + Send + Sync>,
+    /// Held during a delay, so that the requests of all connections wait for it.
+    busy: Mutex<()>,
 }
 
 impl Stub {
     /// Starts a stub. `delay` returns how long the nth getData waits, which also delays all later requests.
-    fn start(delay: impl Fn(u64) -> Duration + Send + Sync + 'static) -> Stub {
+    fn start(delay: impl Fn(u64) -> Duration + Send + Sync + 'static) -> Arc<Stub> {
         let listener = TcpListener::bind("127.0.0.1:0").expect("loopback has free ports");
-        let address = listener.local_addr().expect("it is bound");
-        let gets = Arc::new(AtomicU64::new(0));
-        let open = Arc::new(AtomicU64::new(0));
-        let counted = Arc::clone(&gets);
-        let delay = Arc::new(delay);
-        let turn = Arc::new(Mutex::new(()));
-        let held = Arc::clone(&open);
-        // This thread runs until the process exits. Its clients disconnect earlier.
-        thread::spawn(move || {
-            for stream in listener.incoming() {
-                let counted = Arc::clone(&counted);
-                let delay = Arc::clone(&delay);
-                let turn = Arc::clone(&turn);
-                let mut stream = stream.expect("a client");
-                let held = Arc::clone(&held);
-                held.fetch_add(1, Ordering::Relaxed);
-                thread::spawn(move || {
-                    let response = ConnectResponse {
-                        protocol_version: 0,
-                        timeout_ms: 30_000,
-                        session_id: 1,
-                        password: Some(&[0; PASSWORD_LEN]),
-                        read_only: Some(false),
-                    };
-                    let _ = receive(&mut stream).and_then(|_| send(&mut stream, &encode(&response)));
-                    while let Ok(request) = receive(&mut stream) {
-                        let int = |at: usize| i32::from_be_bytes(request[at..at + 4].try_into().expect("four bytes"));
-                        let xid = int(0);
-                        let op = int(4);
-                        let turn = turn.lock().expect("the mutex is not poisoned");
-                        if op == proto::opcode::OpCode::GetData.to_wire() {
-                            thread::sleep(delay(counted.fetch_add(1, Ordering::Relaxed)));
-                        }
-                        drop(turn);
-                        let mut reply = encode(&ReplyHeader { xid, zxid: 1, err: 0 });
-                        if op == proto::opcode::OpCode::GetChildren.to_wire() {
-                            reply.extend_from_slice(&encode(&GetChildrenResponse { children: Vec::new() }));
-                        }
-                        if send(&mut stream, &reply).is_err() {
-                            break;
-                        }
-                    }
-                    held.fetch_sub(1, Ordering::Relaxed);
-                });
-            }
+        let stub = Arc::new(Stub {
+            address: listener.local_addr().expect("the listener is bound"),
+            gets: AtomicU64::new(0),
+            open: AtomicU64::new(0),
+            delay: Box::new(delay),
+            busy: Mutex::new(()),
         });
-        Stub { address, gets, open }
+
+        // This thread runs until the process exits. Its clients disconnect earlier.
+        let acceptor = Arc::clone(&stub);
+        thread::spawn(move || acceptor.accept(&listener));
+        stub
+    }
+
+    /// Serves each connection on a thread of its own.
+    fn accept(self: Arc<Stub>, listener: &TcpListener) {
+        for stream in listener.incoming() {
+            let mut stream = stream.expect("accepting a connection succeeds");
+            let stub = Arc::clone(&self);
+            stub.open.fetch_add(1, Ordering::Relaxed);
+            thread::spawn(move || {
+                // Every connection ends with an error, when the client closes it.
+                let _ = stub.serve(&mut stream);
+                stub.open.fetch_sub(1, Ordering::Relaxed);
+            });
+        }
+    }
+
+    fn serve(&self, stream: &mut TcpStream) -> io::Result<()> {
+        let response = ConnectResponse {
+            protocol_version: 0,
+            timeout_ms: 30_000,
+            session_id: 1,
+            password: Some(&[0; PASSWORD_LEN]),
+            read_only: Some(false),
+        };
+        let _handshake = read_frame(stream)?;
+        stream.write_all(&frame(&encode(&response)))?;
+
+        loop {
+            let request = read_frame(stream)?;
+            stream.write_all(&frame(&self.answer(&request)))?;
+        }
+    }
+
+    /// Returns the reply to a request, after any delay.
+    fn answer(&self, request: &[u8]) -> Vec<u8> {
+        let xid = Reader::new(request).int().expect("a request starts with its xid");
+        let op = opcode_of(request);
+
+        let busy = self.busy.lock().expect("the mutex is not poisoned");
+        if op == opcode::GET_DATA {
+            let number = self.gets.fetch_add(1, Ordering::Relaxed);
+            thread::sleep((self.delay)(number));
+        }
+        drop(busy);
+
+        let mut reply = encode(&ReplyHeader {
+            xid,
+            zxid: 1,
+            err: code::OK,
+        });
+        if op == opcode::GET_CHILDREN {
+            reply.extend_from_slice(&encode(&GetChildrenResponse { children: Vec::new() }));
+        }
+        reply
     }
 }
 
-fn receive(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
-    let mut length = [0; 4];
-    stream.read_exact(&mut length)?;
-    let mut frame = vec![0; u32::from_be_bytes(length) as usize];
-    stream.read_exact(&mut frame)?;
-    Ok(frame)
-}
-
-fn send(stream: &mut TcpStream, message: &[u8]) -> io::Result<()> {
-    let length = u32::try_from(message.len()).expect("short").to_be_bytes();
-    stream.write_all(&[&length, message].concat())
-}
-
+/// Returns a load of reads from four sessions.
 fn load(stub: &Stub, pace: Pace, time: Duration) -> Load {
     Load {
         sessions: 4,
@@ -114,6 +128,7 @@ fn load(stub: &Stub, pace: Pace, time: Duration) -> Load {
     }
 }
 
+/// Runs [`load`], and returns its only result.
 fn gets(stub: &Stub, pace: Pace, time: Duration) -> MixResult {
     load(stub, pace, time)
         .run(&|_| {})
@@ -127,6 +142,7 @@ fn a_known_delay_is_reported_and_no_answer_is_missing() {
     let outcome = gets(&stub, Pace::Outstanding(1), Duration::from_secs(1));
     let latencies = &outcome.of(Operation::Get).latencies;
     assert_eq!(latencies.len(), stub.gets.load(Ordering::Relaxed));
+
     // Allow for the histogram's rounding error.
     assert!(latencies.min() >= 4_995_000, "{} ns", latencies.min());
     let begin = Instant::now();
@@ -147,10 +163,13 @@ fn a_stall_counts_for_the_requests_that_it_delayed() {
             Duration::ZERO
         }
     };
+
     let stub = Stub::start(stall);
     let outcome = gets(&stub, Pace::Even(1_000.0), Duration::from_secs(1));
     let latencies = &outcome.of(Operation::Get).latencies;
-    assert_eq!((latencies.len(), stub.gets.load(Ordering::Relaxed)), (1_000, 1_000));
+    assert_eq!(latencies.len(), 1_000);
+    assert_eq!(stub.gets.load(Ordering::Relaxed), 1_000);
+
     let slow = latencies.count_between(100_000_000, u64::MAX);
     assert!(
         slow >= 399,
@@ -165,12 +184,11 @@ fn the_rate_search_does_not_exceed_the_servers_capacity() {
     let stub = Stub::start(|_| Duration::from_millis(2));
     let mut load = load(&stub, Pace::Even(400.0), Duration::from_millis(500));
     load.p99_max = Some(Duration::from_millis(50));
-    let found = load.run(&|_| {}).expect("the stub answers everything");
-    assert!(
-        found
-            .first()
-            .is_none_or(|found| matches!(found.pace, Pace::Even(rate) if rate < 600.0))
-    );
+
+    let results = load.run(&|_| {}).expect("the stub answers everything");
+    if let Some(found) = results.first() {
+        assert!(matches!(found.pace, Pace::Even(rate) if rate < 600.0));
+    }
 }
 
 /// Requests that cannot be sent are queued in memory. With values this long, that would take gigabytes.
@@ -200,28 +218,24 @@ fn a_load_of_every_operation_leaves_the_tree_unchanged() {
         "--idle=5",
         &mix,
     ];
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
+
     let result = server.directory().join("result.json");
-    let command = command
-        .args(["bench", "--server", &address, "--json"])
-        .arg(&result)
-        .args(words);
-    let told = run(command, LIMIT).expect_success("a load");
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
-    let again = run(command.args(["bench", "report"]).arg(&result), LIMIT).expect_success("a report");
+    let mut bench = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
+    bench.args(["bench", "--server", &address, "--json"]);
+    bench.arg(&result).args(words);
+    let table = run(&mut bench, LIMIT).expect_success("a load").stdout;
+
+    let mut report = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
+    report.args(["bench", "report"]).arg(&result);
+    let report = run(&mut report, LIMIT).expect_success("a report").stdout;
+
     for operation in all {
-        assert!(again.stdout.contains(operation), "{}", again.stdout);
-        let row = told
-            .stdout
+        assert_contains(&report, operation);
+        let row = table
             .lines()
             .find(|line| line.split_whitespace().next() == Some(operation));
-        let figures: Vec<&str> = row.expect(&told.stdout).split_whitespace().collect();
-        assert_eq!(
-            figures[3..5],
-            ["0", "0"],
-            "no request may be refused or lost: {}",
-            told.stdout
-        );
+        let figures: Vec<&str> = row.expect(&table).split_whitespace().collect();
+        assert_eq!(figures[3..5], ["0", "0"], "no request may be refused or lost: {table}");
     }
     assert_eq!(session.children("/", false), before);
     session.close();
@@ -240,36 +254,40 @@ fn a_server_restart_is_reported_as_a_gap() {
         ..Load::of(vec![server.address()])
     };
     let parent = load.parent();
-    let is_measuring = Arc::new(Barrier::new(2));
-    let told = Arc::clone(&is_measuring);
+    let measurement_start = Arc::new(Barrier::new(2));
+    let start_for_load = Arc::clone(&measurement_start);
     let address = server.address();
+
     let loading = thread::spawn(move || {
         let progress = |progress: Progress<'_>| {
             if matches!(progress, Progress::Phase(Phase::Measuring(_))) {
-                told.wait();
+                start_for_load.wait();
             }
         };
         load.run(&progress).expect("the server comes back").remove(0)
     });
-    is_measuring.wait();
+
+    measurement_start.wait();
     server.kill();
-    let away = Duration::from_millis(300);
-    thread::sleep(away);
+    let outage = Duration::from_millis(300);
+    thread::sleep(outage);
     server.restart();
     let outcome = loading.join().expect("the load ends");
-    assert!(
-        outcome
-            .sessions
-            .iter()
-            .all(|one| one.losses >= 1 && one.expiries == 0 && one.gap.longest >= away)
-    );
-    assert!(outcome.count.gap.longest >= away);
+
+    for session in &outcome.sessions {
+        assert!(session.losses >= 1);
+        assert_eq!(session.expiries, 0);
+        assert!(session.gap.longest >= outage);
+    }
+
+    assert!(outcome.count.gap.longest >= outage);
     let lost: u64 = outcome.count.tallies.iter().map(|tally| tally.lost).sum();
     assert_eq!(
         outcome.answered() + lost,
         600,
         "every request must be answered or counted as lost"
     );
+
     let mut session = Session::open(address);
     assert!(
         session.exists(&parent, false).is_err(),
@@ -292,6 +310,7 @@ fn a_closed_loop_sends_its_queued_request_when_it_reconnects() {
         time: Duration::from_secs(1),
         ..Load::of(vec![server.borrow().address()])
     };
+
     let restart = |progress: Progress<'_>| {
         if matches!(progress, Progress::Phase(Phase::Measuring(_))) {
             server.borrow_mut().kill();
@@ -305,10 +324,6 @@ fn a_closed_loop_sends_its_queued_request_when_it_reconnects() {
 #[test]
 fn an_unreachable_server_is_an_error() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
-    let told = run(command.args(["bench", "--server", "127.0.0.1:1"]), LIMIT);
-    assert!(
-        told.status.code() == Some(1) && told.stderr.contains("127.0.0.1:1: "),
-        "{}",
-        told.stderr
-    );
+    let refused = run(command.args(["bench", "--server", "127.0.0.1:1"]), LIMIT);
+    assert_refused(&refused, "127.0.0.1:1: ");
 }

@@ -7,8 +7,11 @@ use std::time::Duration;
 use support::client::Session;
 use support::command::{Finished, run};
 use support::server::{Server, Settings, free_address};
+use support::wire::create_mode::PERSISTENT;
 
+use crate::command_line::assertions::{assert_contains, assert_refused};
 use crate::command_line::commands::binary;
+use crate::command_line::exit_code;
 use crate::start;
 
 const LIMIT: Duration = Duration::from_secs(120);
@@ -18,29 +21,23 @@ const PASSWORD: &str = "opensesame";
 fn bench(server: &Server, connect: &str, words: &str) -> Finished {
     let words = format!("bench --time=100ms --warm-up=0 --sessions=2 --nodes=2 {words}");
     let mut command = Command::new(binary());
-    run(
-        command
-            .args(words.split_whitespace())
-            .env("RINGKEEPER_CONNECT", connect)
-            .current_dir(server.directory()),
-        LIMIT,
-    )
+    command
+        .args(words.split_whitespace())
+        .env("RINGKEEPER_CONNECT", connect)
+        .current_dir(server.directory());
+    run(&mut command, LIMIT)
 }
 
 #[test]
 fn sessions_authenticate_and_reports_omit_the_credentials() {
     let logins = tempfile::NamedTempFile::new().unwrap();
-    fs::write(
-        &logins,
-        format!("Server {{ a.DigestLoginModule required user_bob=\"{PASSWORD}\"; }};"),
-    )
-    .unwrap();
-    let settings = Settings::new().line("ringkeeper.loginFile", logins.path().display());
-    let server = start(
-        settings
-            .line("enforce.auth.enabled", true)
-            .line("enforce.auth.schemes", "sasl,digest"),
-    );
+    let text = format!("Server {{ a.DigestLoginModule required user_bob=\"{PASSWORD}\"; }};");
+    fs::write(&logins, text).unwrap();
+    let settings = Settings::new()
+        .line("ringkeeper.loginFile", logins.path().display())
+        .line("enforce.auth.enabled", true)
+        .line("enforce.auth.schemes", "sasl,digest");
+    let server = start(settings);
     let connect = server.connect_string();
     fs::write(server.directory().join("auth"), format!("sasl:bob:{PASSWORD}\n")).unwrap();
 
@@ -52,20 +49,20 @@ fn sessions_authenticate_and_reports_omit_the_credentials() {
         let words = format!("{auth} --mix=set,session --json=json --html=html --hdr=hdr");
         let ended = bench(&server, &connect, &words).expect_success(auth);
         let saved = ["json", "html", "hdr"].map(|name| fs::read_to_string(server.directory().join(name)).unwrap());
-        assert!(saved[0].contains("--auth"), "{}", saved[0]);
+        assert_contains(&saved[0], "--auth");
         assert!(!format!("{ended:?}{saved:?}").contains(PASSWORD), "{auth}");
     }
-    for (auth, code, cause) in [
-        ("", 1, "requires authentication"),
-        ("--auth sasl:bob:wrong", 1, "authentication failed"),
-        ("--auth unknown:x", 1, "authentication failed"),
-        ("--auth kerberos:", 2, "does not support Kerberos"),
-    ] {
+
+    let cases = [
+        ("", exit_code::FAILURE, "requires authentication"),
+        ("--auth sasl:bob:wrong", exit_code::FAILURE, "authentication failed"),
+        ("--auth unknown:x", exit_code::FAILURE, "authentication failed"),
+        ("--auth kerberos:", exit_code::USAGE, "does not support Kerberos"),
+    ];
+    for (auth, code, cause) in cases {
         let ended = bench(&server, &connect, auth);
-        assert!(
-            ended.status.code() == Some(code) && ended.stderr.contains(cause),
-            "{auth}: {ended:?}"
-        );
+        assert_eq!(ended.status.code(), Some(code), "{auth}: {ended:?}");
+        assert!(ended.stderr.contains(cause), "{auth}: {ended:?}");
     }
 }
 
@@ -75,13 +72,10 @@ fn the_connect_string_may_have_a_chroot_and_come_from_a_file_or_the_environment(
     let chrooted = format!("{}/team", server.address());
     let nowhere = free_address().to_string();
     let missing = bench(&server, &chrooted, "");
-    assert!(
-        missing.status.code() == Some(1) && missing.stderr.contains("/team: the chroot does not"),
-        "{missing:?}"
-    );
+    assert_refused(&missing, "/team: the chroot does not");
 
     let mut session = Session::open(server.address());
-    session.create("/team", b"", 0).unwrap();
+    session.create("/team", b"", PERSISTENT).unwrap();
     bench(&server, &chrooted, "--keep").expect_success("the environment");
     bench(&server, &nowhere, &format!("--keep --server {chrooted}")).expect_success("the command line");
     let file = format!(

@@ -14,6 +14,7 @@ use support::command::run;
 use support::peers;
 use support::server::Settings;
 
+use crate::command_line::assertions::assert_contains;
 use crate::start;
 
 const LIMIT: Duration = Duration::from_secs(120);
@@ -54,13 +55,11 @@ fn a_browser_shows_tables_and_charts_without_clipping() {
     fs::write(&path, html.replace("</body>", &format!("{LAYOUT_CHECK}</body>")))
         .expect("a test's own directory is writable");
     let mut browser: Command = peers::browser(&server.directory().join("browser"));
-    let told = run(
-        browser.arg("--dump-dom").arg(format!("file://{}", path.display())),
-        LIMIT,
-    )
-    .expect_success("a browser");
+    browser.arg("--dump-dom").arg(format!("file://{}", path.display()));
+    let document = run(&mut browser, LIMIT).expect_success("a browser").stdout;
+
     // The rows are two operations for each of two runs. The charts are two percentile curves and two timelines.
-    assert!(told.stdout.contains("rows 4 charts 4 cut []"), "{}", told.stdout);
+    assert_contains(&document, "rows 4 charts 4 cut []");
 }
 
 /// Regression: the ticks were round logarithms, such as those of 32 and 316.
@@ -78,11 +77,13 @@ fn the_latency_axis_has_round_ticks() {
         host: Host::read(None, Duration::ZERO).unwrap(),
         measurements: load.run(&|_| {}).unwrap().iter().map(Measurement::from).collect(),
     };
-    for (from_us, to_us, ticks) in [
+
+    let cases = [
         (9_000, 400_000, "10 20 50 100 200"),
         (9, 400_000, "0.01 0.1 1 10 100"),
         (1_050, 1_450, "1.1 1.2 1.3 1.4"),
-    ] {
+    ];
+    for (from_us, to_us, ticks) in cases {
         for figures in report.measurements[0].operations.values_mut() {
             figures.curve_ns = vec![(0.5, from_us * 1000), (0.99, to_us * 1000)];
         }
@@ -98,41 +99,33 @@ fn the_latency_axis_has_round_ticks() {
 fn the_report_of_one_run_has_no_placeholder_and_marks_lost_connections() {
     let server = start(Settings::new());
     let path = server.directory().join("page.html");
+
     // The run ends with the interrupt, so it cannot end before the fault.
     let fault = format!("1s=kill -9 {}; sleep 5; kill -INT $PPID", server.process_id().unwrap());
     let mut bench = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
-    bench
-        .args([
-            "bench",
-            "--server",
-            &server.connect_string(),
-            "--fault",
-            &fault,
-            "--html",
-        ])
-        .arg(&path);
+    bench.args(["bench", "--server", &server.connect_string()]);
+    bench.args(["--fault", &fault]);
+    bench.arg("--html").arg(&path);
     bench.args("--sessions 1 --nodes 10 --rate 100 --warm-up 0 --time 100s --keep".split(' '));
     run(bench.arg("--disk").arg(server.directory()), LIMIT).expect_success("bench");
 
-    let mut browser = Browser::open(
-        &server.directory().join("browser"),
-        &format!("file://{}", path.display()),
-    );
-    assert_eq!(browser.value("/\\bresult\\b/.test(document.body.innerText)"), false);
-    assert_eq!(
-        browser.value("document.querySelector('svg').textContent.includes('1 connection lost')"),
-        true
-    );
+    let url = format!("file://{}", path.display());
+    let mut browser = Browser::open(&server.directory().join("browser"), &url);
+    let has_placeholder = "/\\bresult\\b/.test(document.body.innerText)";
+    assert_eq!(browser.value(has_placeholder), false);
+    let marks_the_loss = "document.querySelector('svg').textContent.includes('1 connection lost')";
+    assert_eq!(browser.value(marks_the_loss), true);
+
+    // On a phone, the main columns are visible without scrolling.
     let phone = json!({ "width": 390, "height": 800, "deviceScaleFactor": 1, "mobile": false });
     browser.call("Emulation.setDeviceMetricsOverride", phone);
     browser.wait_for("innerWidth === 390 && document.documentElement.scrollWidth <= innerWidth");
-    let visible = "[...document.querySelectorAll('th')].filter((cell) => cell.offsetWidth && cell.getBoundingClientRect().right <= 375)";
-    let columns = browser.value(&format!(
-        "{visible}.slice(0, 5).map((cell) => cell.textContent).join(' ')"
-    ));
+    let first_visible_columns = "[...document.querySelectorAll('th')]\
+        .filter((cell) => cell.offsetWidth && cell.getBoundingClientRect().right <= 375)\
+        .slice(0, 5).map((cell) => cell.textContent).join(' ')";
+    let columns = browser.value(first_visible_columns);
     assert_eq!(columns, "operation answers/s lost p50, ms p99, ms");
-    assert_eq!(
-        browser.value("/\\d µs/.test(document.body.innerText) && !/\\d us\\b/.test(document.body.innerText)"),
-        true
-    );
+
+    let uses_the_micro_sign = "/\\d µs/.test(document.body.innerText) && !/\\d us\\b/.test(document.body.innerText)";
+    assert_eq!(browser.value(uses_the_micro_sign), true);
 }

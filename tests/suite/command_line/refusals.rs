@@ -6,24 +6,25 @@ use std::path::{Path, PathBuf};
 
 use support::client::Session;
 use support::server::{Kind, Server, Settings, free_address};
+use support::wire::create_mode::PERSISTENT;
 use tempfile::TempDir;
 
+use crate::command_line::assertions::assert_refused;
 use crate::command_line::commands::ringkeeper;
+use crate::command_line::exit_code;
 
-/// Returns `folder` and every path under it, each with the result of `look` on its metadata.
-pub fn below<T>(folder: &Path, look: impl Fn(&Metadata) -> T) -> BTreeMap<PathBuf, T> {
+/// Returns `folder` and every path under it, each with the result of `describe` on its metadata.
+pub fn below<T>(folder: &Path, describe: impl Fn(&Metadata) -> T) -> BTreeMap<PathBuf, T> {
     let mut found = BTreeMap::new();
     let mut unseen = vec![folder.to_owned()];
     while let Some(path) = unseen.pop() {
-        let metadata = fs::symlink_metadata(&path).expect("it is there");
+        let metadata = fs::symlink_metadata(&path).expect("the file exists");
         if metadata.is_dir() {
-            unseen.extend(
-                fs::read_dir(&path)
-                    .expect("it is ours")
-                    .map(|entry| entry.expect("listed").path()),
-            );
+            for entry in fs::read_dir(&path).expect("the test owns the directory") {
+                unseen.push(entry.expect("the directory is readable").path());
+            }
         }
-        found.insert(path, look(&metadata));
+        found.insert(path, describe(&metadata));
     }
     found
 }
@@ -39,77 +40,79 @@ fn all_refuse(folder: &Path, zoo_cfg: &Path, said: &str) {
     let before = contents(folder);
     for command in ["check-config", "tune", "server"] {
         let refused = ringkeeper(&[command], Some(zoo_cfg));
-        assert_eq!(refused.status.code(), Some(3), "{command}: {}", refused.stderr);
-        assert!(
-            refused.stderr.contains(said),
-            "{command}: {said} in\n{}",
-            refused.stderr
+        assert_eq!(
+            refused.status.code(),
+            Some(exit_code::DATA_DIRECTORY),
+            "{command}: {refused:?}"
         );
+        assert!(refused.stderr.contains(said), "{command}: {said} in\n{refused:?}");
         assert_eq!(contents(folder), before, "{command}");
     }
+}
+
+/// Writes a zoo.cfg whose data directory is `folder` itself, and returns its path.
+fn write_zoo_cfg(folder: &Path) -> PathBuf {
+    let path = folder.join("zoo.cfg");
+    let dir = folder.display();
+    let port = free_address().port();
+    let text = format!("dataDir={dir}\nclientPort={port}\nclientPortAddress=127.0.0.1\n");
+    fs::write(&path, text).expect("the test owns the directory");
+    path
 }
 
 #[test]
 fn zookeeper_data_is_refused_by_all_and_left_unchanged() {
     let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
     let data = folder.path().join("version-2");
-    fs::create_dir(&data).expect("ours");
-    fs::write(data.join("log.1"), "").expect("ours");
-    let zoo_cfg = folder.path().join("zoo.cfg");
-    let dir = folder.path().display();
-    let port = free_address().port();
-    fs::write(
-        &zoo_cfg,
-        format!("dataDir={dir}\nclientPort={port}\nclientPortAddress=127.0.0.1\n"),
-    )
-    .expect("ours");
-    all_refuse(
-        folder.path(),
-        &zoo_cfg,
-        &format!("{} was written by ZooKeeper", data.join("log.1").display()),
-    );
+    fs::create_dir(&data).expect("the test owns the directory");
+    fs::write(data.join("log.1"), "").expect("the test owns the directory");
+    let zoo_cfg = write_zoo_cfg(folder.path());
+
+    let reason = format!("{} was written by ZooKeeper", data.join("log.1").display());
+    all_refuse(folder.path(), &zoo_cfg, &reason);
 }
 
 #[test]
 fn an_interrupted_import_is_refused_by_all() {
     let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
-    fs::create_dir_all(folder.path().join("version-2/ringkeeper.importing/snapshots")).expect("ours");
-    let zoo_cfg = folder.path().join("zoo.cfg");
-    let dir = folder.path().display();
-    let port = free_address().port();
-    fs::write(
-        &zoo_cfg,
-        format!("dataDir={dir}\nclientPort={port}\nclientPortAddress=127.0.0.1\n"),
-    )
-    .expect("ours");
+    fs::create_dir_all(folder.path().join("version-2/ringkeeper.importing/snapshots"))
+        .expect("the test owns the directory");
+    let zoo_cfg = write_zoo_cfg(folder.path());
+
     all_refuse(folder.path(), &zoo_cfg, "was interrupted");
 }
 
 #[test]
 fn mismatched_directories_are_refused_by_read_only_commands() {
-    let mut server = Server::start(
-        &Kind::Ringkeeper(env!("CARGO_BIN_EXE_ringkeeper").into()),
-        Settings::new(),
-    );
-    Session::open(server.address()).create("/a", b"", 0).expect("it serves");
+    let kind = Kind::Ringkeeper(env!("CARGO_BIN_EXE_ringkeeper").into());
+    let mut server = Server::start(&kind, Settings::new());
+    Session::open(server.address())
+        .create("/a", b"", PERSISTENT)
+        .expect("the server serves");
     let zoo_cfg = server.config_path();
+
     // The commands work next to a running server, whose directories are locked.
     for command in ["check-config", "tune"] {
         let looked = ringkeeper(&[command], Some(&zoo_cfg));
         assert!(!looked.stderr.contains("error:"), "{command}: {}", looked.stderr);
     }
+
     server.kill();
-    let text = fs::read_to_string(&zoo_cfg).expect("ours");
+    let text = fs::read_to_string(&zoo_cfg).expect("the test owns the directory");
     let elsewhere = server.directory().join("log dir");
-    fs::write(&zoo_cfg, format!("{text}dataLogDir={}\n", elsewhere.display())).expect("ours");
+    fs::write(&zoo_cfg, format!("{text}dataLogDir={}\n", elsewhere.display())).expect("the test owns the directory");
+
     for command in ["check-config", "tune"] {
         let before = contents(server.directory());
         let refused = ringkeeper(&[command], Some(&zoo_cfg));
-        assert_eq!(refused.status.code(), Some(3), "{command}: {}", refused.stderr);
+        assert_eq!(
+            refused.status.code(),
+            Some(exit_code::DATA_DIRECTORY),
+            "{command}: {refused:?}"
+        );
         assert!(
             refused.stderr.contains("but this server's data is in"),
-            "{command}: {}",
-            refused.stderr
+            "{command}: {refused:?}"
         );
         assert_eq!(contents(server.directory()), before, "{command}");
     }
@@ -121,12 +124,9 @@ fn a_repair_without_data_creates_no_directory() {
     let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
     let zoo_cfg = folder.path().join("zoo.cfg");
     let data_dir = folder.path().join("data");
-    fs::write(&zoo_cfg, format!("dataDir={}\nclientPort=2181\n", data_dir.display())).expect("ours");
+    fs::write(&zoo_cfg, format!("dataDir={}\nclientPort=2181\n", data_dir.display()))
+        .expect("the test owns the directory");
     let refused = ringkeeper(&["repair"], Some(&zoo_cfg));
-    assert!(
-        refused.status.code() == Some(1) && refused.stderr.contains("there is no data"),
-        "{}",
-        refused.stderr
-    );
+    assert_refused(&refused, "there is no data");
     assert!(!data_dir.exists());
 }

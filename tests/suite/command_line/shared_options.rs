@@ -6,19 +6,19 @@ use std::time::Duration;
 use support::command::{Finished, run};
 use support::server::free_address;
 
+use crate::command_line::assertions::{assert_contains, assert_lacks};
 use crate::command_line::commands::binary;
+use crate::command_line::exit_code;
 
 const LIMIT: Duration = Duration::from_secs(60);
 /// A file that does not exist.
 const MISSING: &str = "/nonexistent/ca.pem";
 
+/// Runs the binary with the space-separated `words`, and these environment variables.
 fn ringkeeper(words: &str, variables: &[(&str, &str)]) -> Finished {
-    run(
-        Command::new(binary())
-            .args(words.split(' '))
-            .envs(variables.iter().copied()),
-        LIMIT,
-    )
+    let mut command = Command::new(binary());
+    command.args(words.split(' ')).envs(variables.iter().copied());
+    run(&mut command, LIMIT)
 }
 
 /// Each command fails after it has parsed its options, with an error that shows how far it got.
@@ -27,7 +27,8 @@ fn durations_have_units_or_the_unit_of_their_option() {
     let nowhere = free_address();
     let bench = format!("bench --server {nowhere}");
     let proxy = format!("proxy --listen 127.0.0.1:0 --server {nowhere} --check-interval-ms");
-    for (words, expected) in [
+
+    let cases = [
         (format!("drain {nowhere} --timeout 1m30s"), "admin port"),
         (format!("drain {nowhere} --timeout 4294967295"), "admin port"),
         (format!("rebalance --server {nowhere} --timeout 500ms"), "admin port"),
@@ -63,7 +64,8 @@ fn durations_have_units_or_the_unit_of_their_option() {
             format!("backup /dev/null/backup --server {nowhere} --keep 1y --snapshot-every 90m"),
             "Not a directory",
         ),
-    ] {
+    ];
+    for (words, expected) in cases {
         let ended = ringkeeper(&words, &[]);
         assert!(ended.stderr.contains(expected), "{words}: {ended:?}");
     }
@@ -90,17 +92,24 @@ fn huge_durations_are_usage_errors() {
         ),
     ];
     for (command, names) in options {
-        for (name, value) in names
-            .split(' ')
-            .flat_map(|name| [(name, "18446744073709551615"), (name, "7000000d")])
-        {
-            let ended = ringkeeper(&format!("{command} --{name} {value}"), &[]);
-            assert!(
-                ended.status.code() == Some(2) && ended.stderr.contains("invalid value"),
-                "{name}: {ended:?}"
-            );
+        for name in names.split(' ') {
+            for value in ["18446744073709551615", "7000000d"] {
+                let ended = ringkeeper(&format!("{command} --{name} {value}"), &[]);
+                assert_eq!(ended.status.code(), Some(exit_code::USAGE), "{name}: {ended:?}");
+                assert!(ended.stderr.contains("invalid value"), "{name}: {ended:?}");
+            }
         }
     }
+}
+
+/// Returns the condition with which the completions for fish select the options of `command`.
+fn fish_condition(command: &str) -> String {
+    // `bench` has options of its own, and a subcommand.
+    if command == "bench" {
+        return "subcommand bench; and not".to_owned();
+    }
+    let words = command.replace(' ', "; and __fish_seen_subcommand_from ");
+    format!("subcommand {words}\"")
 }
 
 #[test]
@@ -133,22 +142,17 @@ fn only_commands_that_connect_show_the_tls_options() {
             .expect_success(command)
             .stdout;
         let page = read(&format!("man/man1/ringkeeper-{}.1", command.replace(' ', "-")));
-        let condition = format!(
-            "subcommand {}\"",
-            command.replace(' ', "; and __fish_seen_subcommand_from ")
-        );
-        let condition = if command == "bench" {
-            "subcommand bench; and not"
-        } else {
-            &condition
-        };
-        let is_offered = completions
+        let condition = fish_condition(command);
+        let is_completed = completions
             .lines()
-            .any(|line| line.contains(condition) && line.contains("-l tls-key"));
-        let found = [help.contains("--tls-key"), page.contains(r"tls\-key"), is_offered];
-        assert_eq!(found, [clients.contains(&command); 3], "{command}");
+            .any(|line| line.contains(&condition) && line.contains("-l tls-key"));
+
+        let connects = clients.contains(&command);
+        assert_eq!(help.contains("--tls-key"), connects, "{command}");
+        assert_eq!(page.contains(r"tls\-key"), connects, "{command}");
+        assert_eq!(is_completed, connects, "{command}");
     }
-    assert!(!ringkeeper("--help", &[]).stdout.contains("--tls"));
+    assert_lacks(&ringkeeper("--help", &[]).stdout, "--tls");
 }
 
 #[test]
@@ -159,40 +163,32 @@ fn tls_options_are_accepted_anywhere_and_used_only_by_commands_that_connect() {
         format!("bench --server {nowhere}"),
         format!("counter get /c --server {nowhere}"),
     ] {
+        let before = format!("--tls {MISSING} {command}");
         for ended in [
-            ringkeeper(
-                &format!("--tls {MISSING} {command}"),
-                &[("RINGKEEPER_TLS", "overridden")],
-            ),
-            ringkeeper(&format!("--tls {MISSING} {command} --tls-key key.pem"), &[]),
+            ringkeeper(&before, &[("RINGKEEPER_TLS", "overridden")]),
+            ringkeeper(&format!("{before} --tls-key key.pem"), &[]),
             ringkeeper(&format!("{command} --tls {MISSING}"), &[]),
             ringkeeper(&command, &[("RINGKEEPER_TLS", MISSING)]),
         ] {
-            assert!(
-                ended.status.code() == Some(2) && ended.stderr.contains(MISSING),
-                "{command}: {ended:?}"
-            );
+            assert_eq!(ended.status.code(), Some(exit_code::USAGE), "{command}: {ended:?}");
+            assert!(ended.stderr.contains(MISSING), "{command}: {ended:?}");
         }
-        assert!(
-            ringkeeper(&format!("{command} --tls-key key.pem"), &[])
-                .stderr
-                .contains("require --tls")
-        );
+
+        let key_only = ringkeeper(&format!("{command} --tls-key key.pem"), &[]);
+        assert_contains(&key_only.stderr, "require --tls");
     }
+
     for command in ["version", "completions bash"] {
         ringkeeper(command, &[("RINGKEEPER_TLS", MISSING)]).expect_success(command);
         ringkeeper(command, &[("RINGKEEPER_TLS", ""), ("RINGKEEPER_TLS_KEY", MISSING)]).expect_success(command);
         ringkeeper(&format!("--tls {MISSING} {command}"), &[]).expect_success(command);
         ringkeeper(&format!("{command} --tls {MISSING}"), &[]).expect_success(command);
     }
-    let report = ringkeeper(
-        &format!("bench report /nonexistent/result --tls {MISSING}"),
-        &[("RINGKEEPER_TLS", MISSING)],
-    );
+
+    let words = format!("bench report /nonexistent/result --tls {MISSING}");
+    let report = ringkeeper(&words, &[("RINGKEEPER_TLS", MISSING)]);
     assert!(report.stderr.starts_with("error: /nonexistent/result"), "{report:?}");
-    assert!(
-        ringkeeper(&format!("server /dev/null/zoo.cfg --tls {MISSING}"), &[])
-            .stderr
-            .contains("set secureClientPort")
-    );
+
+    let server = ringkeeper(&format!("server /dev/null/zoo.cfg --tls {MISSING}"), &[]);
+    assert_contains(&server.stderr, "set secureClientPort");
 }

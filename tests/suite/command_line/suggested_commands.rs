@@ -16,7 +16,9 @@ use support::needs;
 use support::server::free_address;
 use tempfile::TempDir;
 
+use crate::command_line::assertions::{assert_contains, assert_exit};
 use crate::command_line::commands::ringkeeper;
+use crate::command_line::exit_code;
 use crate::command_line::refusals::below;
 
 /// How long a command may take. Only a server that starts by mistake comes close to it.
@@ -37,7 +39,7 @@ pub fn install(from: &Path, to: &Path) {
 /// Installs a shell script that consists of `lines`.
 pub fn install_script(to: &Path, lines: &str) {
     let text = to.with_extension("txt");
-    fs::write(&text, format!("#!/bin/sh\n{lines}\n")).expect("the folder is ours");
+    fs::write(&text, format!("#!/bin/sh\n{lines}\n")).expect("the test owns the directory");
     install(&text, to);
 }
 
@@ -49,7 +51,7 @@ fn zoo_cfg(folder: &Path, data_dir: &Path) -> PathBuf {
         "dataDir={}\nclientPort={port}\nclientPortAddress=127.0.0.1\n",
         data_dir.display()
     );
-    fs::write(&path, text).expect("the folder is ours");
+    fs::write(&path, text).expect("the test owns the directory");
     path
 }
 
@@ -65,22 +67,16 @@ fn run_unprivileged(words: &[&str], zoo_cfg: &Path) -> Finished {
 }
 
 /// Runs a suggested command in a temporary directory.
-fn paste(command: &str) -> Finished {
+fn paste(line: &str) -> Finished {
     let tools = folder();
     let sudo = tools.path().join("sudo");
     install_script(&sudo, "exec \"$@\"");
-    let path = format!(
-        "{}:{}",
-        tools.path().display(),
-        std::env::var("PATH").expect("there is a PATH")
-    );
-    run(
-        Command::new("sh")
-            .args(["-c", command])
-            .env("PATH", path)
-            .current_dir(tools.path()),
-        LIMIT,
-    )
+    let inherited = std::env::var("PATH").expect("there is a PATH");
+    let path = format!("{}:{inherited}", tools.path().display());
+
+    let mut command = Command::new("sh");
+    command.args(["-c", line]).env("PATH", path).current_dir(tools.path());
+    run(&mut command, LIMIT)
 }
 
 /// Returns the owner and permissions of everything under `folder`.
@@ -94,30 +90,31 @@ fn the_printed_command_creates_the_directory_and_changes_nothing_else() {
     needs::root();
     let folder = folder();
     let closed = folder.path().join("closed");
-    fs::create_dir_all(closed.join("others")).expect("ours");
-    fs::set_permissions(&closed, Permissions::from_mode(0o555)).expect("ours");
+    fs::create_dir_all(closed.join("others")).expect("the test owns the directory");
+    fs::set_permissions(&closed, Permissions::from_mode(0o555)).expect("the test owns the directory");
     let data_dir = closed.join(NASTY);
     let zoo_cfg = zoo_cfg(folder.path(), &data_dir);
     let before = permissions(&closed);
 
-    let refused = run_unprivileged(&["check-config"], &zoo_cfg);
-    assert_eq!(refused.status.code(), Some(3), "{}", refused.stderr);
-    let said = run_unprivileged(&["server"], &zoo_cfg);
-    assert_eq!(said.status.code(), Some(3), "{}", said.stderr);
-    let (wrong, command) = said.stderr.rsplit_once("; to fix it: ").expect("a command");
-    assert!(wrong.contains("is not writable for user"), "{wrong}");
-    assert!(
-        refused.stderr.contains(command.trim()),
-        "check-config must suggest the same command: {}",
-        refused.stderr
-    );
+    let checked = run_unprivileged(&["check-config"], &zoo_cfg);
+    let refused = run_unprivileged(&["server"], &zoo_cfg);
+    assert_eq!(refused.status.code(), Some(exit_code::DATA_DIRECTORY), "{refused:?}");
+
+    let (problem, command) = refused
+        .stderr
+        .rsplit_once("; to fix it: ")
+        .expect("the error has a command");
+    assert_contains(problem, "is not writable for user");
+
+    // `check-config` suggests the same command.
+    assert_exit(&checked, exit_code::DATA_DIRECTORY, command.trim());
 
     paste(command).expect_success("the suggested command (needs root)");
     let mut after = permissions(&closed);
     assert!(after.remove(&data_dir).is_some(), "the data directory must exist now");
     assert_eq!(after, before);
     run_unprivileged(&["check-config"], &zoo_cfg).expect_success("check-config");
-    fs::set_permissions(&closed, Permissions::from_mode(0o755)).expect("ours");
+    fs::set_permissions(&closed, Permissions::from_mode(0o755)).expect("the test owns the directory");
 }
 
 /// The files were left by a server that once ran as another user.
@@ -127,20 +124,26 @@ fn the_printed_command_changes_the_owner_of_server_files_only() {
     let folder = folder();
     let data_dir = folder.path().join(NASTY);
     let own = data_dir.join("version-2/ringkeeper");
-    fs::create_dir_all(&own).expect("ours");
+    fs::create_dir_all(&own).expect("the test owns the directory");
     let lock = own.join("lock");
     for file in [&lock, &data_dir.join("myid")] {
-        fs::write(file, "1\n").expect("ours");
+        fs::write(file, "1\n").expect("the test owns the directory");
         let given = Command::new("chown").arg("65534").arg(file).status();
         assert!(given.is_ok_and(|status| status.success()), "it needs root");
     }
     let zoo_cfg = zoo_cfg(folder.path(), &data_dir);
-    let said = run_unprivileged(&["server"], &zoo_cfg);
-    assert_eq!(said.status.code(), Some(3), "{}", said.stderr);
-    let (_, command) = said.stderr.rsplit_once("; to fix it: ").expect("a command");
+
+    let refused = run_unprivileged(&["server"], &zoo_cfg);
+    assert_eq!(refused.status.code(), Some(exit_code::DATA_DIRECTORY), "{refused:?}");
+    let (_, command) = refused
+        .stderr
+        .rsplit_once("; to fix it: ")
+        .expect("the error has a command");
     paste(command).expect_success("the suggested command");
-    let owner = |path: &Path| fs::metadata(path).expect("it is there").uid();
-    assert_eq!((owner(&lock), owner(&data_dir.join("myid"))), (0, 65_534));
+
+    let owner = |path: &Path| fs::metadata(path).expect("the file exists").uid();
+    assert_eq!(owner(&lock), 0);
+    assert_eq!(owner(&data_dir.join("myid")), 65_534);
     run_unprivileged(&["check-config"], &zoo_cfg).expect_success("check-config");
 }
 
@@ -148,15 +151,13 @@ fn the_printed_command_changes_the_owner_of_server_files_only() {
 fn a_dangling_symlink_is_reported_with_its_target() {
     let folder = folder();
     let link = folder.path().join("data");
-    symlink("/nowhere/disk", &link).expect("ours");
+    symlink("/nowhere/disk", &link).expect("the test owns the directory");
+
     for command in ["server", "check-config"] {
-        let said = ringkeeper(&[command], Some(&zoo_cfg(folder.path(), &link)));
-        assert_eq!(said.status.code(), Some(3), "{}", said.stderr);
-        let expected = format!(
-            "{} is a link to /nowhere/disk, which does not exist; to fix it: mount",
-            link.display()
-        );
-        assert!(said.stderr.contains(&expected), "{expected} in\n{}", said.stderr);
+        let refused = ringkeeper(&[command], Some(&zoo_cfg(folder.path(), &link)));
+        let link = link.display();
+        let expected = format!("{link} is a link to /nowhere/disk, which does not exist; to fix it: mount");
+        assert_exit(&refused, exit_code::DATA_DIRECTORY, &expected);
     }
 }
 
@@ -166,50 +167,50 @@ fn a_dangling_symlink_is_reported_with_its_target() {
 fn a_profile_quotes_paths_for_shells_and_systemd() {
     let folder = folder();
     let home = folder.path().join(NASTY);
-    fs::create_dir(&home).expect("ours");
+    fs::create_dir(&home).expect("the test owns the directory");
     let program = home.join("ring keeper");
     install(Path::new(env!("CARGO_BIN_EXE_ringkeeper")), &program);
     let zoo_cfg = zoo_cfg(&home, &home.join("data"));
     let target = home.join("profile");
-    let mut tune = Command::new(&program);
-    let said = run(
-        tune.args(["tune", "-Da=$b", "--write"]).arg(&target).arg(&zoo_cfg),
-        LIMIT,
-    );
-    let said = said.expect_success("tune --write").stdout;
-    let ours = folder.path().to_str().expect("a temporary path is text");
-    let lines: Vec<&str> = said.lines().filter(|line| line.contains(ours)).collect();
-    assert_eq!(lines.len(), 4, "a directory and three files: {said}");
-    for line in lines {
-        // Print the words as the shell splits them, one per line.
-        let words = paste(&format!("set -- {}; printf '%s\\n' \"$@\"", line.replace("&&", "AND"))).stdout;
-        let is_whole = |word: &str| !word.contains(ours) || Path::new(word).starts_with(&home);
-        assert!(words.lines().all(is_whole) && words.contains(NASTY), "{line}\n{words}");
-    }
-    assert!(
-        said.lines().any(|line| line.contains("install -d -o ringkeeper ")),
-        "{said}"
-    );
-    assert!(!said.contains("chown -R"), "no files need a new owner yet: {said}");
 
-    let unit = target.join("ringkeeper.service");
-    let text = fs::read_to_string(&unit).expect("written");
+    let mut tune = Command::new(&program);
+    tune.args(["tune", "-Da=$b", "--write"]).arg(&target).arg(&zoo_cfg);
+    let advice = run(&mut tune, LIMIT).expect_success("tune --write").stdout;
+
+    let prefix = folder.path().to_str().expect("a temporary path is text");
+    let commands: Vec<&str> = advice.lines().filter(|line| line.contains(prefix)).collect();
+    assert_eq!(commands.len(), 4, "a directory and three files: {advice}");
+
+    for command in commands {
+        // Print the words as the shell splits them, one per line.
+        let script = format!("set -- {}; printf '%s\\n' \"$@\"", command.replace("&&", "AND"));
+        let words = paste(&script).stdout;
+        let is_whole = |word: &str| !word.contains(prefix) || Path::new(word).starts_with(&home);
+        assert!(words.lines().all(is_whole), "{command}\n{words}");
+        assert!(words.contains(NASTY), "{command}\n{words}");
+    }
+    assert_contains(&advice, "install -d -o ringkeeper ");
+    assert!(!advice.contains("chown -R"), "no files need a new owner yet: {advice}");
+
+    assert_unit_quotes(&target.join("ringkeeper.service"), &home);
+}
+
+/// Checks that the unit file quotes the paths under `home`, and that systemd accepts it.
+fn assert_unit_quotes(unit: &Path, home: &Path) {
+    let text = fs::read_to_string(unit).expect("tune has written the unit");
     let escaped = home.to_string_lossy().replace('%', "%%").replace('"', "\\\"");
-    assert!(
-        text.contains(&format!("RequiresMountsFor=\"{escaped}/data\"")),
-        "{text}"
-    );
-    let started = escaped.replace('$', "$$");
-    assert!(
-        text.contains(&format!(
-            " \"{started}/ring keeper\" server -Da=$$b \"{started}/zoo.cfg\"\n"
-        )),
-        "{text}"
-    );
+    assert_contains(&text, &format!("RequiresMountsFor=\"{escaped}/data\""));
+
+    // systemd expands variables only in commands.
+    let escaped = escaped.replace('$', "$$");
+    let command = format!(" \"{escaped}/ring keeper\" server -Da=$$b \"{escaped}/zoo.cfg\"\n");
+    assert_contains(&text, &command);
+
     let mut verify = needs::program("systemd-analyze");
+    verify.args(["verify", "--man=no"]).arg(unit);
     // Not every host that runs tests has systemd.
-    if let Ok(told) = without_host_env(verify.args(["verify", "--man=no"]).arg(&unit)).output() {
-        let told = String::from_utf8_lossy(&told.stderr).into_owned();
-        assert!(!told.contains("ringkeeper.service"), "{told}\n{text}");
+    if let Ok(verified) = without_host_env(&mut verify).output() {
+        let problems = String::from_utf8_lossy(&verified.stderr);
+        assert!(!problems.contains("ringkeeper.service"), "{problems}\n{text}");
     }
 }

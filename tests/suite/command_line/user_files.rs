@@ -10,45 +10,53 @@ use support::certificates::{Authority, LOOPBACK, PASSWORD};
 use support::command::{Finished, run};
 use support::server::{Settings, free_address};
 
+use crate::command_line::assertions::{assert_contains, assert_exit, assert_lacks};
 use crate::command_line::commands::{binary, ringkeeper};
+use crate::command_line::exit_code;
 use crate::start;
 
 const LIMIT: Duration = Duration::from_secs(60);
+/// The byte order mark.
 const MARK: &str = "\u{feff}";
 
 /// Runs a command in `folder`. `FILE` in its words stands for `file`.
 fn run_in(folder: &Path, words: &str, file: &str) -> Finished {
-    run(
-        Command::new(binary())
-            .args(words.replace("FILE", file).split(' '))
-            .current_dir(folder),
-        LIMIT,
-    )
+    let mut command = Command::new(binary());
+    command.args(words.replace("FILE", file).split(' ')).current_dir(folder);
+    run(&mut command, LIMIT)
 }
 
-/// Checks that the command rejects the file `name` in UTF-16 and an endless file, and also Latin-1 if `is_strict`.
-fn check_rejections(folder: &Path, words: &str, name: &str, is_strict: bool) {
+/// How a command treats a file with bytes that are not UTF-8.
+#[derive(Clone, Copy, PartialEq)]
+enum Latin1 {
+    Rejected,
+    Tolerated,
+}
+
+/// Checks that the command rejects the file `name` in UTF-16, an endless file, and Latin-1 unless that is tolerated.
+fn check_rejections(folder: &Path, words: &str, name: &str, latin1: Latin1) {
     let path = folder.join(name);
     let text = format!("{MARK}first line\n");
     let rejects = |cause: &str| {
         let ended = run_in(folder, words, name);
-        assert!(
-            ended.status.code() == Some(2) && ended.stderr.contains(cause),
+        assert_eq!(
+            ended.status.code(),
+            Some(exit_code::USAGE),
             "{words}: {cause}: {ended:?}"
         );
+        assert!(ended.stderr.contains(cause), "{words}: {cause}: {ended:?}");
         fs::remove_file(&path).expect("the file exists");
     };
-    fs::write(
-        &path,
-        text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>(),
-    )
-    .expect("it is writable");
+
+    let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    fs::write(&path, utf16).expect("the directory is writable");
     rejects("the file is UTF-16");
-    if is_strict {
-        fs::write(&path, [text.as_bytes(), b"caf\xe9\n"].concat()).expect("it is writable");
+
+    if latin1 == Latin1::Rejected {
+        fs::write(&path, [text.as_bytes(), b"caf\xe9\n"].concat()).expect("the directory is writable");
         rejects("line 2 is not UTF-8");
     }
-    std::os::unix::fs::symlink("/dev/zero", &path).expect("it is writable");
+    std::os::unix::fs::symlink("/dev/zero", &path).expect("the directory is writable");
     rejects("the file is longer than");
 }
 
@@ -60,28 +68,35 @@ fn other_encodings_and_endless_files_are_rejected_with_the_cause() {
     fs::write(folder.join("zoo.cfg"), "dataDir=.\nclientPort=2181").unwrap();
     let secure = "check-config zoo.cfg -DsecureClientPort=2281 -Dzookeeper.ssl.keyStore.location";
     let proxy = format!("proxy --server {nowhere} --secure-listen 127.0.0.1:0 --secure-key");
-    for (words, is_strict) in [
-        (format!("status --server {nowhere} --tls FILE"), false),
-        (format!("status --server {nowhere} --tls ca.pem --tls-key FILE"), false),
+    let status = format!("status --server {nowhere}");
+
+    let cases = [
+        (format!("{status} --tls FILE"), Latin1::Tolerated),
+        (format!("{status} --tls ca.pem --tls-key FILE"), Latin1::Tolerated),
         (
-            format!("status --server {nowhere} --tls ca.pem --tls-password-file FILE"),
-            true,
+            format!("{status} --tls ca.pem --tls-password-file FILE"),
+            Latin1::Rejected,
         ),
-        (format!("status --server {nowhere} --auth-file FILE"), true),
-        (format!("bench --server {nowhere} --file FILE"), true),
-        (format!("{proxy} FILE"), false),
-        (format!("{proxy} ca.key --secure-password-file FILE"), true),
-        ("proxy --config FILE".to_owned(), true),
-        (format!("{secure}=FILE"), false),
+        (format!("{status} --auth-file FILE"), Latin1::Rejected),
+        (format!("bench --server {nowhere} --file FILE"), Latin1::Rejected),
+        (format!("{proxy} FILE"), Latin1::Tolerated),
+        (format!("{proxy} ca.key --secure-password-file FILE"), Latin1::Rejected),
+        ("proxy --config FILE".to_owned(), Latin1::Rejected),
+        (format!("{secure}=FILE"), Latin1::Tolerated),
         (
             format!("{secure}=ca.key -Dzookeeper.ssl.keyStore.passwordPath=FILE"),
-            true,
+            Latin1::Rejected,
         ),
-        ("check-config zoo.cfg -Dringkeeper.loginFile=FILE".to_owned(), false),
-    ] {
-        check_rejections(folder, &words, "saved", is_strict);
+        (
+            "check-config zoo.cfg -Dringkeeper.loginFile=FILE".to_owned(),
+            Latin1::Tolerated,
+        ),
+    ];
+    for (words, latin1) in cases {
+        check_rejections(folder, &words, "saved", latin1);
     }
-    check_rejections(folder, "check-config zoo.cfg", "myid", false);
+    check_rejections(folder, "check-config zoo.cfg", "myid", Latin1::Tolerated);
+
     let reconfig = format!("reconfig --server {nowhere} --members FILE");
     for words in [
         "check-config FILE",
@@ -90,10 +105,8 @@ fn other_encodings_and_endless_files_are_rejected_with_the_cause() {
         &reconfig,
     ] {
         let ended = run_in(folder, words, "/dev/zero");
-        assert!(
-            ended.status.code() == Some(2) && ended.stderr.contains("is longer than"),
-            "{words}: {ended:?}"
-        );
+        assert_eq!(ended.status.code(), Some(exit_code::USAGE), "{words}: {ended:?}");
+        assert!(ended.stderr.contains("is longer than"), "{words}: {ended:?}");
     }
 }
 
@@ -103,11 +116,17 @@ fn a_byte_order_mark_is_ignored() {
     let secure = free_address();
     authority.issue("server", "/CN=server", LOOPBACK);
     let folder = &authority.path("");
+
+    // Saves a file as an editor on Windows does, and returns its path.
     let save = |name: &str, text: &str| {
-        fs::write(folder.join(name), format!("{MARK}{}", text.replace('\n', "\r\n"))).unwrap();
-        folder.join(name).display().to_string()
+        let path = folder.join(name);
+        fs::write(&path, format!("{MARK}{}", text.replace('\n', "\r\n"))).unwrap();
+        path.display().to_string()
     };
-    let [ca, _] = ["ca.pem", "server.pem"].map(|name| save(name, &fs::read_to_string(folder.join(name)).unwrap()));
+    let save_again = |name: &str| save(name, &fs::read_to_string(folder.join(name)).unwrap());
+
+    let ca = save_again("ca.pem");
+    save_again("server.pem");
     let logins = save("logins", "Server { a.DigestLoginModule required user_bob=\"pw\"; };\n");
     let settings = Settings::new()
         .line("secureClientPort", secure.port())
@@ -122,46 +141,29 @@ fn a_byte_order_mark_is_ignored() {
     for key in ["server.pem", "server.p12 --tls-password-file password"] {
         let words = format!("cli --server {secure} --auth-file auth --tls ca.pem --tls-key FILE whoami");
         let identities = run_in(folder, &words, key).expect_success(key).stdout;
-        assert!(
-            identities.contains("bob") && identities.contains("CN=server"),
-            "{identities}"
-        );
+        assert_contains(&identities, "bob");
+        assert_contains(&identities, "CN=server");
     }
 
-    save(
-        "load.toml",
-        &format!(
-            "server = '{}'\ntime = '100ms'\nwarm-up = 0\nnodes = 1\n",
-            server.address()
-        ),
+    let load = format!(
+        "server = '{}'\ntime = '100ms'\nwarm-up = 0\nnodes = 1\n",
+        server.address()
     );
-    save(
-        "result.json",
-        &run_in(folder, "bench --file FILE --json", "load.toml")
-            .expect_success("bench")
-            .stdout,
-    );
+    save("load.toml", &load);
+    let result = run_in(folder, "bench --file FILE --json", "load.toml").expect_success("bench");
+    save("result.json", &result.stdout);
     run_in(folder, "bench report FILE", "result.json").expect_success("report");
 
     save("myid", "7\n");
-    save(
-        "zoo.cfg",
-        "dataDir=.\nserver.7=127.0.0.1:2888:3888;2187\nserver.8=127.0.0.1:2889:3889:observer;2188\n",
-    );
+    let zoo_cfg = "dataDir=.\nserver.7=127.0.0.1:2888:3888;2187\nserver.8=127.0.0.1:2889:3889:observer;2188\n";
+    save("zoo.cfg", zoo_cfg);
     let words = "check-config -DstandaloneEnabled=false -DinitLimit=5 -DsyncLimit=2 FILE";
-    assert!(
-        run_in(folder, words, "zoo.cfg")
-            .expect_success("check-config")
-            .stdout
-            .contains("myid=7")
-    );
+    let checked = run_in(folder, words, "zoo.cfg").expect_success("check-config");
+    assert_contains(&checked.stdout, "myid=7");
 
     save("proxy.toml", "threads = 0\n");
-    assert!(
-        run_in(folder, "proxy --config FILE", "proxy.toml")
-            .stderr
-            .contains("threads: 0 is not in")
-    );
+    let refused = run_in(folder, "proxy --config FILE", "proxy.toml");
+    assert_contains(&refused.stderr, "threads: 0 is not in");
 }
 
 #[test]
@@ -177,13 +179,13 @@ fn files_of_java_may_have_latin1_comments_and_any_line_ending() {
         "logins",
         b"// caf\xe9\rServer { a.DigestLoginModule required user_amy=\"pw\" user_bob=\"\xe9\"; };\r",
     );
+
     let warnings = run_in(folder.path(), "check-config FILE", "zoo.cfg")
         .expect_success("check-config")
         .stderr;
-    assert!(
-        warnings.contains("user_bob has bytes that are not UTF-8") && !warnings.contains("user_amy"),
-        "{warnings}"
-    );
+    assert_contains(&warnings, "user_bob has bytes that are not UTF-8");
+    assert_lacks(&warnings, "user_amy");
+
     save("krb5.conf", b"# caf\xe9\r[libdefaults]\rdefault_realm = A\r");
     let realm = config::kerberos::realm::default_realm([&*folder.path().join("krb5.conf")]);
     assert_eq!(realm.unwrap().as_deref(), Some("A"));
@@ -196,19 +198,14 @@ fn a_negative_myid_is_an_error_only_in_an_ensemble() {
     fs::write(folder.path().join("myid"), "-1\n").unwrap();
     let check = |lines: &str| {
         let file = folder.path().join("zoo.cfg");
-        fs::write(
-            &file,
-            format!("dataDir={}\ninitLimit=5\nsyncLimit=2\n{lines}", folder.path().display()),
-        )
-        .unwrap();
+        let text = format!("dataDir={}\ninitLimit=5\nsyncLimit=2\n{lines}", folder.path().display());
+        fs::write(&file, text).unwrap();
         ringkeeper(&["check-config"], Some(&file))
     };
+
     let line = "server.1=127.0.0.1:2888:3888;2181";
     check("clientPort=2181").expect_success("no server list");
     check(line).expect_success("a list of one");
     let member = check(&format!("{line}\nstandaloneEnabled=false"));
-    assert!(
-        member.status.code() == Some(2) && member.stderr.contains("myid: found -1"),
-        "{member:?}"
-    );
+    assert_exit(&member, exit_code::USAGE, "myid: found -1");
 }

@@ -3,7 +3,7 @@
 //! The commands wait more than they work, so all of them run at once against each port.
 
 use std::fs::{self, File};
-use std::io::{Read, Write};
+use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::{Child, Command, Stdio};
 use std::thread;
@@ -14,6 +14,7 @@ use support::ensemble::{self, Ensemble, LIMIT};
 use support::server::{Settings, free_address};
 use tempfile::TempDir;
 
+use crate::command_line::assertions::assert_lacks;
 use crate::command_line::commands::{binary, ringkeeper};
 use crate::security::tls;
 use crate::{start, under_test};
@@ -55,7 +56,10 @@ const ADMIN_COMMANDS: &[&str] = &[
 const OTHER_COMMANDS: &str =
     "server dev check-config repair import export verify restore detach recover tune completions version help";
 
+/// How long one run of a command may take before it is repeated.
 const ATTEMPT_LIMIT: Duration = Duration::from_secs(30);
+/// The first byte of a TLS handshake record.
+const TLS_HANDSHAKE: u8 = 0x16;
 const USE_CLIENT_PORT: &str = "use the client port";
 const USE_ADMIN_PORT: &str = "use the admin port";
 
@@ -66,51 +70,51 @@ struct Running {
     folder: TempDir,
 }
 
+/// Returns the command line that points `command` at `address`, with `options` after the command's name.
+fn command_line(command: &str, address: SocketAddr, options: &str) -> String {
+    let (name, rest) = command.split_once(' ').unwrap_or((command, ""));
+    // `doctor` finds the address in its zoo.cfg.
+    let has_address = rest.contains("HOST") || name == "doctor";
+    let server = if has_address { "" } else { "--server HOST:PORT" };
+    let arguments = format!("{server} {rest}")
+        .replace("HOST", &address.ip().to_string())
+        .replace("PORT", &address.port().to_string())
+        .replace("FREE", &free_address().to_string());
+    format!("{name} {options} {arguments}")
+}
+
 impl Running {
     fn start(command: &str, address: SocketAddr, options: &str) -> Running {
         let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
-        let host = address.ip().to_string();
-        let port = address.port().to_string();
+        let host = address.ip();
+        let admin_port = address.port();
+        let client_port = free_address().port();
         let settings = format!(
-            "dataDir=.\nclientPortAddress={host}\nclientPort={}\n",
-            free_address().port()
+            "dataDir=.\nclientPortAddress={host}\nclientPort={client_port}\n\
+             admin.serverAddress={host}\nadmin.serverPort={admin_port}\n"
         );
-        let settings = format!("{settings}admin.serverAddress={host}\nadmin.serverPort={port}\n");
-        fs::write(folder.path().join("zoo.cfg"), settings).expect("the folder is ours");
-        let (name, rest) = command.split_once(' ').unwrap_or((command, ""));
-        let server = if rest.contains("HOST") || name == "doctor" {
-            ""
-        } else {
-            "--server HOST:PORT"
-        };
-        let line = format!("{name} {server} {rest}")
-            .replace("HOST", &host)
-            .replace("PORT", &port);
-        let line = line
-            .replace("FREE", &free_address().to_string())
-            .replacen(' ', &format!(" {options} "), 1);
-        let output = File::create(folder.path().join("output")).expect("the folder is ours");
+        fs::write(folder.path().join("zoo.cfg"), settings).expect("the test owns the directory");
+
+        let line = command_line(command, address, options);
+        let output = File::create(folder.path().join("output")).expect("the test owns the directory");
         let mut command = Command::new(binary());
         command
             .args(line.split_whitespace())
             .current_dir(folder.path())
-            .stdin(Stdio::null());
-        command
-            .stdout(output.try_clone().expect("it can be duplicated"))
+            .stdin(Stdio::null())
+            .stdout(output.try_clone().expect("the descriptor can be duplicated"))
             .stderr(output);
-        Running {
-            process: without_host_env(&mut command).spawn().expect("it starts"),
-            line,
-            folder,
-        }
+        let process = without_host_env(&mut command).spawn().expect("the process starts");
+        Running { line, process, folder }
     }
 
-    /// Waits until the output has all `texts`. Returns the output if the command exits without that, or hangs.
-    fn expect(&mut self, texts: [&str; 2]) -> Option<String> {
+    /// Waits until the output has all `texts`. If the command exits without that, or hangs, describes the mismatch.
+    fn mismatch(&mut self, texts: [&str; 2]) -> Option<String> {
         let deadline = Instant::now() + ATTEMPT_LIMIT;
         loop {
-            let is_over = self.process.try_wait().expect("it is ours").is_some() || Instant::now() > deadline;
-            let output = fs::read_to_string(self.folder.path().join("output")).expect("it is there");
+            let has_exited = self.process.try_wait().expect("the process is our child").is_some();
+            let is_over = has_exited || Instant::now() > deadline;
+            let output = fs::read_to_string(self.folder.path().join("output")).expect("the file exists");
             if texts.iter().all(|text| output.contains(text)) {
                 return None;
             }
@@ -128,15 +132,22 @@ impl Drop for Running {
     }
 }
 
+/// Checks that each command reports both `texts`, the cause and the next step, when it connects to `address`.
+fn check(commands: &[&str], address: SocketAddr, texts: [&str; 2]) {
+    check_with(commands, address, "", texts);
+}
+
+/// Like [`check`], with additional options for each command.
+///
 /// A probe can time out on a slow machine, so a command that reports something else is repeated.
-fn check(commands: &[&str], address: SocketAddr, options: &str, texts: [&str; 2]) {
+fn check_with(commands: &[&str], address: SocketAddr, options: &str, texts: [&str; 2]) {
     let mut all: Vec<Running> = commands
         .iter()
         .map(|command| Running::start(command, address, options))
         .collect();
     for (command, running) in commands.iter().zip(&mut all) {
         let deadline = Instant::now() + LIMIT;
-        while let Some(problem) = running.expect(texts) {
+        while let Some(problem) = running.mismatch(texts) {
             assert!(Instant::now() < deadline, "{problem}");
             *running = Running::start(command, address, options);
         }
@@ -146,14 +157,14 @@ fn check(commands: &[&str], address: SocketAddr, options: &str, texts: [&str; 2]
 /// Starts a service that sends `response` on each connection, and keeps it open until the client closes it.
 fn mock(response: &'static str) -> SocketAddr {
     let listener = TcpListener::bind(free_address()).expect("the port is free");
-    let address = listener.local_addr().expect("it is bound");
+    let address = listener.local_addr().expect("the listener is bound");
     thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
             thread::spawn(move || {
-                let _ = stream
-                    .read(&mut [0; 4096])
-                    .and_then(|_| stream.write_all(response.as_bytes()));
-                drop(std::io::copy(&mut stream, &mut std::io::sink()));
+                if stream.read(&mut [0; 4096]).is_ok() {
+                    let _ = stream.write_all(response.as_bytes());
+                }
+                let _ = io::copy(&mut stream, &mut io::sink());
             });
         }
     });
@@ -164,29 +175,34 @@ fn mock(response: &'static str) -> SocketAddr {
 /// to a TLS handshake, and then forwards to `server`.
 fn recovering_balancer(server: SocketAddr) -> SocketAddr {
     let listener = TcpListener::bind(free_address()).expect("the port is free");
-    let address = listener.local_addr().expect("it is bound");
+    let address = listener.local_addr().expect("the listener is bound");
     thread::spawn(move || {
-        let is_hello = |mut stream: &TcpStream| {
-            let mut bytes = [0; 4096];
-            stream.read(&mut bytes).is_ok() && bytes[0] == 0x16
-        };
         let mut hello = listener
             .incoming()
             .flatten()
-            .find(|stream| is_hello(stream))
-            .expect("it listens for good");
-        let _ = hello.write_all(&[0x16, 3, 3, 0, 0]);
+            .find(starts_tls_handshake)
+            .expect("the listener never ends");
+        // The response is an empty handshake record of TLS 1.2.
+        let _ = hello.write_all(&[TLS_HANDSHAKE, 3, 3, 0, 0]);
+
         for client in listener.incoming().flatten() {
             let Ok(backend) = TcpStream::connect(server) else {
                 return;
             };
             for (from, to) in [(&client, &backend), (&backend, &client)] {
-                let [mut from, mut to] = [from, to].map(|stream| stream.try_clone().expect("it can be duplicated"));
-                thread::spawn(move || drop(std::io::copy(&mut from, &mut to)));
+                let mut from = from.try_clone().expect("the descriptor can be duplicated");
+                let mut to = to.try_clone().expect("the descriptor can be duplicated");
+                thread::spawn(move || io::copy(&mut from, &mut to));
             }
         }
     });
     address
+}
+
+/// Reads the client's first bytes, and returns whether they start a TLS handshake.
+fn starts_tls_handshake(mut stream: &TcpStream) -> bool {
+    let mut bytes = [0; 4096];
+    stream.read(&mut bytes).is_ok() && bytes[0] == TLS_HANDSHAKE
 }
 
 #[test]
@@ -194,22 +210,20 @@ fn a_closed_connection_does_not_end_the_retries() {
     let server = start(Settings::new());
     let authority = tls::authority();
     let deadline = Instant::now() + LIMIT;
+
     // On a slow machine, the command can time out before the balancer has recovered.
-    while let Some(problem) =
-        Running::start("cli ls /", recovering_balancer(server.address()), "").expect(["[", "zookeeper]"])
-    {
-        assert!(
-            Instant::now() < deadline && !problem.contains("this port requires TLS"),
-            "{problem}"
-        );
+    loop {
+        let mut running = Running::start("cli ls /", recovering_balancer(server.address()), "");
+        let Some(problem) = running.mismatch(["[", "zookeeper]"]) else {
+            break;
+        };
+        assert!(Instant::now() < deadline, "{problem}");
+        assert_lacks(&problem, "this port requires TLS");
     }
+
     let option = format!("--tls {}", authority.path("ca.pem").display());
-    check(
-        &["status"],
-        server.address(),
-        &option,
-        ["probably does not use TLS", "omit --tls"],
-    );
+    let texts = ["probably does not use TLS", "omit --tls"];
+    check_with(&["status"], server.address(), &option, texts);
 }
 
 #[test]
@@ -218,26 +232,17 @@ fn status_all_gives_only_advice_that_works() {
     let (settings, secure) = tls::settings(&authority);
     let _server = start(settings);
     let secure = secure.to_string();
-    let plain = ringkeeper(&["status", "--all", "--server", &secure], None);
-    assert!(
-        plain.stdout.lines().next().is_some_and(|head| head.len() < 100) && plain.stderr.is_empty(),
-        "{plain:?}"
-    );
-    let [trusted, key] = ["ca.pem", "server.pem"].map(|name| authority.path(name).display().to_string());
-    ringkeeper(
-        &[
-            "status",
-            "--all",
-            "--server",
-            &secure,
-            "--tls",
-            &trusted,
-            "--tls-key",
-            &key,
-        ],
-        None,
-    )
-    .expect_success("status --all with TLS");
+
+    let status = ["status", "--all", "--server", &secure];
+    let plain = ringkeeper(&status, None);
+    let heading = plain.stdout.lines().next();
+    assert!(heading.is_some_and(|heading| heading.len() < 100), "{plain:?}");
+    assert_eq!(plain.stderr, "");
+
+    let trusted = authority.path("ca.pem").display().to_string();
+    let key = authority.path("server.pem").display().to_string();
+    let words = [status, ["--tls", &trusted, "--tls-key", &key]].concat();
+    ringkeeper(&words, None).expect_success("status --all with TLS");
 }
 
 #[test]
@@ -255,7 +260,8 @@ fn the_tables_have_every_command() {
         .chain(ADMIN_COMMANDS)
         .filter_map(|command| command.split(' ').next());
     let known: Vec<&str> = checked.chain(OTHER_COMMANDS.split(' ')).collect();
-    assert_eq!(names.filter(|name| !known.contains(name)).collect::<Vec<_>>(), [""; 0]);
+    let missing: Vec<&str> = names.filter(|name| !known.contains(name)).collect();
+    assert!(missing.is_empty(), "{missing:?}");
 }
 
 #[test]
@@ -265,56 +271,45 @@ fn another_port_of_the_server_is_named() {
     let provider = "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider";
     let settings = Settings::new()
         .admin_port(admin)
-        .line("metricsProvider.className", provider);
-    let server = start(
-        settings
-            .line("metricsProvider.httpHost", metrics.ip())
-            .line("metricsProvider.httpPort", metrics.port()),
-    );
-    check(CLIENT_COMMANDS, admin, "", ["is an HTTP port", USE_CLIENT_PORT]);
-    check(CLIENT_COMMANDS, metrics, "", ["is an HTTP port", USE_CLIENT_PORT]);
-    check(
-        &["drain HOST:PORT", "doctor --output - zoo.cfg"],
-        server.address(),
-        "",
-        ["is a client port", USE_ADMIN_PORT],
-    );
-    check(ADMIN_COMMANDS, metrics, "", ["the metrics port", USE_ADMIN_PORT]);
+        .line("metricsProvider.className", provider)
+        .line("metricsProvider.httpHost", metrics.ip())
+        .line("metricsProvider.httpPort", metrics.port());
+    let server = start(settings);
+
+    check(CLIENT_COMMANDS, admin, ["is an HTTP port", USE_CLIENT_PORT]);
+    check(CLIENT_COMMANDS, metrics, ["is an HTTP port", USE_CLIENT_PORT]);
+    let commands = ["drain HOST:PORT", "doctor --output - zoo.cfg"];
+    check(&commands, server.address(), ["is a client port", USE_ADMIN_PORT]);
+    check(ADMIN_COMMANDS, metrics, ["the metrics port", USE_ADMIN_PORT]);
 }
 
 #[test]
 fn the_quorum_port_and_the_election_port_are_named() {
     let ensemble = Ensemble::start(&[under_test(), under_test()], ensemble::Settings::new());
     for address in [ensemble.quorum_address(1), ensemble.election_address(1)] {
-        check(
-            CLIENT_COMMANDS,
-            address,
-            "",
-            ["quorum or election port", USE_CLIENT_PORT],
-        );
-        check(ADMIN_COMMANDS, address, "", ["quorum or election port", USE_ADMIN_PORT]);
+        check(CLIENT_COMMANDS, address, ["quorum or election port", USE_CLIENT_PORT]);
+        check(ADMIN_COMMANDS, address, ["quorum or election port", USE_ADMIN_PORT]);
     }
 }
 
 #[test]
 fn another_service_is_named() {
     let greeter = mock("220 mail.example is ready\r\n");
-    check(CLIENT_COMMANDS, greeter, "", ["another service", USE_CLIENT_PORT]);
-    check(ADMIN_COMMANDS, greeter, "", ["another service", USE_ADMIN_PORT]);
+    check(CLIENT_COMMANDS, greeter, ["another service", USE_CLIENT_PORT]);
+    check(ADMIN_COMMANDS, greeter, ["another service", USE_ADMIN_PORT]);
+
+    let zookeeper = mock("Zookeeper version: 3.9.5\n");
     check(
         &["drain 2", "backup backup"],
-        mock("Zookeeper version: 3.9.5\n"),
-        "",
+        zookeeper,
         ["of ZooKeeper", "admin address"],
     );
+
     let web = mock("HTTP/1.1 200 OK\r\ncontent-type: text/html\r\nconnection: close\r\ncontent-length: 2\r\n\r\nhi");
-    check(ADMIN_COMMANDS, web, "", ["another service", USE_ADMIN_PORT]);
-    check(
-        &["status", "cli ls /"],
-        mock(""),
-        "",
-        ["does not respond", USE_CLIENT_PORT],
-    );
+    check(ADMIN_COMMANDS, web, ["another service", USE_ADMIN_PORT]);
+
+    let silent = mock("");
+    check(&["status", "cli ls /"], silent, ["does not respond", USE_CLIENT_PORT]);
 }
 
 #[test]
@@ -323,25 +318,21 @@ fn a_missing_or_needless_tls_option_is_named() {
     let (settings, secure) = tls::settings(&authority);
     let https = free_address();
     let http = free_address();
-    let settings = settings.admin_port(https).line("admin.forceHttps", true);
-    let lines = authority.settings("ssl.quorum.", "server");
-    let _with_tls = start(lines.fold(settings, |settings, (key, value)| settings.line(&key, value)));
-    check(CLIENT_COMMANDS, secure, "", ["requires TLS", "pass --tls"]);
-    check(ADMIN_COMMANDS, https, "", ["requires TLS", "pass --tls"]);
+    let mut settings = settings.admin_port(https).line("admin.forceHttps", true);
+    for (key, value) in authority.settings("ssl.quorum.", "server") {
+        settings = settings.line(&key, value);
+    }
+    let _with_tls = start(settings);
+
+    check(CLIENT_COMMANDS, secure, ["requires TLS", "pass --tls"]);
+    check(ADMIN_COMMANDS, https, ["requires TLS", "pass --tls"]);
 
     let plain = start(Settings::new().admin_port(http));
     let option = format!("--tls {}", authority.path("ca.pem").display());
-    check(
-        CLIENT_COMMANDS,
-        plain.address(),
-        &option,
-        ["does not use TLS", "omit --tls"],
-    );
-    check(ADMIN_COMMANDS, http, &option, ["does not use TLS", "omit --tls"]);
-    check(
-        &["status", "cli ls /"],
-        https,
-        &option,
-        ["is an HTTP port", USE_CLIENT_PORT],
-    );
+    let needless = ["does not use TLS", "omit --tls"];
+    check_with(CLIENT_COMMANDS, plain.address(), &option, needless);
+    check_with(ADMIN_COMMANDS, http, &option, needless);
+
+    let wrong_port = ["is an HTTP port", USE_CLIENT_PORT];
+    check_with(&["status", "cli ls /"], https, &option, wrong_port);
 }

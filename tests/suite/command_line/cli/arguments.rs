@@ -8,8 +8,10 @@ use support::command::run;
 use support::needs;
 use support::server::Settings;
 
-use super::{LIMIT, fill, refused, run_cli, run_with_input, stdout_of};
+use super::{LIMIT, fill, run_cli, run_with_input, stdout_of};
+use crate::command_line::assertions::{assert_contains, assert_exit, assert_lacks, assert_refused};
 use crate::command_line::commands::{binary, ringkeeper};
+use crate::command_line::exit_code;
 use crate::start;
 
 fn split(line: &str) -> Vec<&str> {
@@ -22,6 +24,7 @@ fn surplus_arguments_and_missing_paths_are_errors() {
     let server = start(Settings::new());
     fill(&server);
     let before = stdout_of(&server, &["export", "/a"]);
+
     for line in [
         "delete /a/d /a/b/c",
         "deleteall /a/d /a/b",
@@ -30,8 +33,9 @@ fn surplus_arguments_and_missing_paths_are_errors() {
         "ls /a /a/b",
         "du /a /a/b",
     ] {
-        refused(&run_cli(&server, &split(line)), "too many arguments");
+        assert_refused(&run_cli(&server, &split(line)), "too many arguments");
     }
+
     for line in [
         "export",
         "diff /a",
@@ -44,12 +48,11 @@ fn surplus_arguments_and_missing_paths_are_errors() {
         "listquota",
         "delquota",
     ] {
-        refused(
-            &run_cli(&server, &split(&format!("{line} /none"))),
-            "Node does not exist: /none",
-        );
+        let refused = run_cli(&server, &split(&format!("{line} /none")));
+        assert_refused(&refused, "Node does not exist: /none");
     }
-    for (line, reason) in [
+
+    let cases = [
         ("setAcl -R /none world:anyone:r", "Node does not exist: /none"),
         ("get /a foo", "too many arguments"),
         ("stat /a e2", "too many arguments"),
@@ -60,8 +63,9 @@ fn surplus_arguments_and_missing_paths_are_errors() {
         ("deleteall / -b 1", "Nothing was deleted"),
         ("deleteall /a -b x", "-b: expected a number"),
         ("printwatches yes", "expected on or off"),
-    ] {
-        refused(&run_cli(&server, &split(line)), reason);
+    ];
+    for (line, reason) in cases {
+        assert_refused(&run_cli(&server, &split(line)), reason);
     }
     assert_eq!(stdout_of(&server, &["export", "/a"]), before);
 }
@@ -77,16 +81,15 @@ fn a_version_may_follow_the_arguments_of_delete_and_set_acl() {
         "delete /a/d /a/b/c 0",
         "set /a/d retries 0",
     ] {
-        refused(&run_cli(&server, &split(line)), "too many arguments");
+        assert_refused(&run_cli(&server, &split(line)), "too many arguments");
     }
+
     for line in ["setAcl /a/d world:anyone:ra", "delete /a/d"] {
-        refused(
-            &run_cli(&server, &split(&format!("{line} 7"))),
-            "version No is not valid",
-        );
+        let refused = run_cli(&server, &split(&format!("{line} 7")));
+        assert_refused(&refused, "version No is not valid");
         stdout_of(&server, &split(&format!("{line} 0")));
     }
-    refused(&run_cli(&server, &["get", "/a/d"]), "Node does not exist");
+    assert_refused(&run_cli(&server, &["get", "/a/d"]), "Node does not exist");
 }
 
 #[test]
@@ -98,10 +101,9 @@ fn watch_options_all_take_effect() {
     let printed = run_with_input(&server, &[], script.as_bytes())
         .expect_success("the script")
         .stdout;
-    let paths = printed
-        .lines()
-        .filter_map(|line| line.split_once(" path:")?.1.split(' ').next());
-    assert_eq!(paths.collect::<Vec<_>>(), ["/a", "/a/b"], "{printed}");
+    let events = printed.lines().filter_map(|line| line.split_once(" path:"));
+    let paths: Vec<&str> = events.filter_map(|(_, rest)| rest.split(' ').next()).collect();
+    assert_eq!(paths, ["/a", "/a/b"], "{printed}");
 }
 
 #[test]
@@ -116,11 +118,11 @@ fn rm_deletes_every_path_and_create_makes_parents() {
     ] {
         stdout_of(&server, &split(line));
     }
-    refused(
-        &run_cli(&server, &split("rm /e /none /f")),
-        "Node does not exist: /none",
-    );
+
+    let refused = run_cli(&server, &split("rm /e /none /f"));
+    assert_refused(&refused, "Node does not exist: /none");
     assert_eq!(stdout_of(&server, &split("ls /")), "[a, g, zookeeper]");
+
     stdout_of(&server, &split("rm -rf /none /a"));
     stdout_of(&server, &split("deleteall /g -b 2"));
     assert_eq!(stdout_of(&server, &split("ls /")), "[zookeeper]");
@@ -133,26 +135,25 @@ fn values_pass_through_files_and_pipes_unchanged() {
     let file = server.directory().join("value");
     let bytes = b"\xef\xbb\xbf\0\xff\r\n";
     let name = file.display().to_string();
-    fs::write(&file, bytes).expect("it is ours");
+    fs::write(&file, bytes).expect("the test owns the directory");
     stdout_of(&server, &["create", "/a", "--file", &name, "world:anyone:rw"]);
-    assert_eq!(
-        session.get("/a", false).expect("it was created").0.as_deref(),
-        Some(&bytes[..])
-    );
-    for (line, input, value) in [
+
+    let (data, _) = session.get("/a", false).expect("it was created");
+    assert_eq!(data.as_deref(), Some(&bytes[..]));
+    let cases = [
         ("set /a -f -", "one\ntwo", "one\ntwo"),
         ("set -b -f - /a", "eHl6\neHl6\n", "xyzxyz"),
         ("set /a -", "unused", "-"),
         ("set /a -- --json", "", "--json"),
-    ] {
+    ];
+    for (line, input, value) in cases {
         run_with_input(&server, &split(line), input.as_bytes()).expect_success(line);
         assert_eq!(run_cli(&server, &split("get -n /a")).stdout, value);
     }
-    refused(
-        &run_cli(&server, &["set", "/a", "x", "-f", &name]),
-        "too many arguments",
-    );
-    refused(&run_cli(&server, &["set", "/a"]), "set needs data");
+
+    let refused = run_cli(&server, &["set", "/a", "x", "-f", &name]);
+    assert_refused(&refused, "too many arguments");
+    assert_refused(&run_cli(&server, &["set", "/a"]), "set needs data");
 }
 
 #[test]
@@ -166,18 +167,16 @@ fn common_options_may_follow_the_command() {
         "[\"--json\",\"zookeeper\"]\n"
     );
     assert_eq!(output(format!("cli find -name --json --server {here}")), "/--json\n");
-    assert!(output(format!("cli -timeout 20s -server {here} whoami --auth digest:bob:pw")).contains("digest: bob"));
+
+    let identities = output(format!("cli -timeout 20s -server {here} whoami --auth digest:bob:pw"));
+    assert_contains(&identities, "digest: bob");
+
     for line in ["rm --help", "rm -h", "rm /a --help"] {
-        assert!(
-            output(format!("cli {line} --server {here}")).starts_with("rm [-r]"),
-            "{line}"
-        );
+        let help = output(format!("cli {line} --server {here}"));
+        assert!(help.starts_with("rm [-r]"), "{line}");
     }
     let finished = ringkeeper(&split("cli ls / --server"), None);
-    assert!(
-        finished.status.code() == Some(2) && finished.stderr.contains("a value is required"),
-        "{finished:?}"
-    );
+    assert_exit(&finished, exit_code::USAGE, "a value is required");
 }
 
 #[test]
@@ -191,18 +190,36 @@ fn every_command_prints_json_lines() {
             .map(|text| serde_json::from_str(text).unwrap_or_else(|_| panic!("{line}: {text}")))
             .collect()
     };
+
     let leaf = json!({ "path": "/a/b/c", "bytes": 4, "children": 0, "kind": "persistent" });
-    assert_eq!((&lines("tree /a")[2], &lines("find -name c /a")[0]), (&leaf, &leaf));
+    assert_eq!(lines("tree /a")[2], leaf);
+    assert_eq!(lines("find -name c /a")[0], leaf);
     assert_eq!(lines("du -d 0 /a"), [json!({ "path": "/a", "bytes": 20, "nodes": 4 })]);
     assert_eq!(lines("grep need /a"), [json!({ "path": "/a/d", "line": "needle" })]);
     assert_eq!(
         lines("cp -r /a /b"),
         [json!({ "created": 4, "replaced": 0, "unchanged": 0 })]
     );
+
     stdout_of(&server, &split("setquota -n 9 /b"));
-    let others = "ls -R -s /a,diff /a /a/b,whoami,sync /,config -s,version,listquota /b,delquota /a,printwatches,help,\
-                  setAcl -R -s /a world:anyone:cdrwa,getAllChildrenNumber /a,top -n 2 -d 100ms -p,rm -rn /a,rm -r /a";
-    for line in others.split(',') {
+    let others = [
+        "ls -R -s /a",
+        "diff /a /a/b",
+        "whoami",
+        "sync /",
+        "config -s",
+        "version",
+        "listquota /b",
+        "delquota /a",
+        "printwatches",
+        "help",
+        "setAcl -R -s /a world:anyone:cdrwa",
+        "getAllChildrenNumber /a",
+        "top -n 2 -d 100ms -p",
+        "rm -rn /a",
+        "rm -r /a",
+    ];
+    for line in others {
         assert!(!lines(line).is_empty(), "{line}");
     }
 }
@@ -212,22 +229,14 @@ fn every_command_prints_json_lines() {
 fn no_stored_escape_sequence_reaches_a_terminal() {
     let server = start(Settings::new());
     let text = "\x1b]0;title\x07\u{9b}31m";
-    stdout_of(
-        &server,
-        &[
-            "create",
-            "/a",
-            text,
-            &format!("world:anyone:cdrwa,digest:{text}:hash:r"),
-        ],
-    );
+    let acl = format!("world:anyone:cdrwa,digest:{text}:hash:r");
+    stdout_of(&server, &["create", "/a", text, &acl]);
+
     let commands = "get /a\nget -n /a\ngrep title /a\ngetAcl /a\nexport /a\nwhoami\nhistory\n";
     let script = server.directory().join("script");
-    fs::write(
-        &script,
-        format!("addauth digest {text}:pw\n{commands}get /{text}\n{text}\nsync /\n"),
-    )
-    .expect("it is ours");
+    let lines = format!("addauth digest {text}:pw\n{commands}get /{text}\n{text}\nsync /\n");
+    fs::write(&script, lines).expect("the test owns the directory");
+
     for option in ["", "--json"] {
         let program = binary();
         let here = server.connect_string();
@@ -240,9 +249,7 @@ fn no_stored_escape_sequence_reaches_a_terminal() {
             .expect_success("cli")
             .stdout;
         assert!(screen.matches("0;title").count() >= 7, "{screen:?}");
-        assert!(
-            !screen.contains("\x1b]") && !screen.contains(['\x07', '\u{9b}']),
-            "{screen:?}"
-        );
+        assert_lacks(&screen, "\x1b]");
+        assert!(!screen.contains(['\x07', '\u{9b}']), "{screen:?}");
     }
 }

@@ -14,11 +14,14 @@ use support::client::Session;
 use support::command::Finished;
 use support::ensemble::{Ensemble, Settings};
 use support::server::Kind;
+use support::wire::create_mode::EPHEMERAL;
 
-use crate::command_line::commands::ringkeeper;
+use crate::command_line::assertions::{assert_contains, assert_refused};
+use crate::command_line::commands::ringkeeper_line;
 use crate::under_test;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_ringkeeper");
+/// The opcode of Ringkeeper's control requests.
 const CONTROL_OP: i32 = 0x524b_0002;
 /// The digest of `super:secret`.
 const SUPER_DIGEST: &str = "super:lK75jTNcA+U9vtVEw5vB51mj/w4=";
@@ -42,29 +45,26 @@ fn three(settings: Settings) -> Ensemble {
 
 /// Runs a command line against `server`, without credentials.
 fn anonymous(server: impl ToString, line: &str) -> Finished {
-    let server = server.to_string();
-    ringkeeper(&line.split(' ').chain(["--server", &server]).collect::<Vec<_>>(), None)
+    ringkeeper_line(&format!("{line} --server {}", server.to_string()), None)
 }
 
 /// Runs a command line as the super user, until it has a result that is not [`TRANSIENT`].
 fn operate(ensemble: &Ensemble, server: SocketAddr, line: &str) -> Finished {
     ensemble.wait_for(line, |_| {
         let finished = anonymous(server, &format!("{line} --auth digest:super:secret"));
-        (!TRANSIENT.iter().any(|cause| finished.stderr.contains(cause))).then_some(finished)
+        let is_transient = TRANSIENT.iter().any(|cause| finished.stderr.contains(cause));
+        (!is_transient).then_some(finished)
     })
 }
 
 /// Moves leadership to the member with this index, through the member `via`.
 fn transfer(ensemble: &Ensemble, via: usize, to: usize) -> Finished {
     ensemble.wait_for_agreement();
-    operate(
-        ensemble,
-        ensemble.address(via),
-        &format!("transfer-leader --to {}", to + 1),
-    )
-    .expect_success("a transfer")
+    let line = format!("transfer-leader --to {}", to + 1);
+    operate(ensemble, ensemble.address(via), &line).expect_success("a transfer")
 }
 
+/// Returns the command line that closes `session`.
 fn close_line(session: &Session) -> String {
     format!("cli close-session {:#x}", session.id())
 }
@@ -73,70 +73,57 @@ fn json(finished: &Finished) -> Value {
     serde_json::from_str(&finished.stdout).unwrap_or_else(|_| panic!("{finished:?}"))
 }
 
-#[track_caller]
-fn assert_fails(finished: &Finished, reason: &str) {
-    assert!(
-        finished.status.code() == Some(1) && finished.stderr.contains(reason),
-        "{reason}: {finished:?}"
-    );
-}
-
 /// Checks that the member has closed the session's connection, and reports the session as expired.
 #[track_caller]
 fn assert_expired(ensemble: &Ensemble, index: usize, mut session: Session) {
     assert!(session.connection().closes());
-    assert_eq!(
-        ensemble
-            .wait_for("a handshake", |_| session.reattach(ensemble.address(index)).ok())
-            .id(),
-        0
-    );
+    let resumed = ensemble.wait_for("a handshake", |_| session.reattach(ensemble.address(index)).ok());
+    assert_eq!(resumed.id(), 0, "an expired session gets the id 0");
 }
 
 #[test]
 fn zookeeper_members_are_named_and_their_sessions_can_be_closed() {
     let mut ensemble = Ensemble::start(&[under_test(), under_test(), Kind::ZooKeeper395], settings());
+    let java_index = 2;
     let ours = ensemble.address(0);
-    let java = ensemble.address(2);
+    let java = ensemble.address(java_index);
     let unsupported = "the server runs ZooKeeper or an older version of Ringkeeper";
-    for leader in [2, 0] {
+
+    for leader in [java_index, 0] {
         ensemble.make_leader(leader);
         ensemble.wait_for_agreement();
         for owner in 0..3 {
             let mut session = ensemble.session(owner);
             session
-                .create("/ephemeral", b"", 1)
+                .create("/ephemeral", b"", EPHEMERAL)
                 .expect("the previous one was deleted");
-            assert_fails(&operate(&ensemble, java, &close_line(&session)), unsupported);
+            assert_refused(&operate(&ensemble, java, &close_line(&session)), unsupported);
             operate(&ensemble, ours, &close_line(&session)).expect_success("close-session");
             assert_expired(&ensemble, owner, session);
         }
-        assert_fails(&operate(&ensemble, java, "transfer-leader"), unsupported);
+
+        assert_refused(&operate(&ensemble, java, "transfer-leader"), unsupported);
         transfer(&ensemble, 0, leader);
-        if leader == 2 {
-            assert_fails(
-                &operate(&ensemble, ours, "transfer-leader --to 1"),
-                "the leader, member 3, runs ZooKeeper",
-            );
-            assert_fails(
-                &operate(&ensemble, ours, "cli top"),
-                "cannot relay this request; pass member 2 with --server",
-            );
+        if leader == java_index {
+            let refused = operate(&ensemble, ours, "transfer-leader --to 1");
+            assert_refused(&refused, "the leader, member 3, runs ZooKeeper");
+            let refused = operate(&ensemble, ours, "cli top");
+            assert_refused(&refused, "cannot relay this request; pass member 2 with --server");
         }
+
         let all = format!("{ours},{},{java}", ensemble.address(1));
         let top = ensemble.wait_for("top", |_| {
-            Some(anonymous(&all, "cli top --json")).filter(|top| top.stderr.matches("cannot ask").count() == 1)
+            let top = anonymous(&all, "cli top --json");
+            let lacks_one_member = top.stderr.matches("cannot ask").count() == 1;
+            lacks_one_member.then_some(top)
         });
-        assert_fails(&top, &format!("cannot ask member 3 ({java}): {unsupported}"));
+        assert_refused(&top, &format!("cannot ask member 3 ({java}): {unsupported}"));
         assert_eq!(json(&top)["servers"].as_array().unwrap().len(), 3, "{top:?}");
     }
-    assert_fails(
-        &operate(&ensemble, ours, "transfer-leader --to 3"),
-        "member 3 runs ZooKeeper",
-    );
+
+    let refused = operate(&ensemble, ours, "transfer-leader --to 3");
+    assert_refused(&refused, "member 3 runs ZooKeeper");
     let moved = operate(&ensemble, ours, "transfer-leader").expect_success("a transfer");
-    assert!(
-        moved.stdout.contains("to member 2") && moved.stderr.contains("member 3 runs ZooKeeper"),
-        "{moved:?}"
-    );
+    assert_contains(&moved.stdout, "to member 2");
+    assert_contains(&moved.stderr, "member 3 runs ZooKeeper");
 }

@@ -10,12 +10,14 @@ use support::server::{Server, Settings};
 use support::wait::until;
 
 use super::scripts::{spawn, terminate};
-use super::{cli, refused, run_cli, run_with_input, stdout_of};
+use super::{cli, run_cli, run_with_input, stdout_of};
+use crate::command_line::assertions::{assert_contains, assert_lacks, assert_refused};
 use crate::start;
 
 const BOB: &str = "digest:bob:pw";
 /// The ACL that gives all permissions to [`BOB`].
 const BOB_ONLY: &str = "digest:bob:ikIaKsbtGweaHnb/jKn7OHqbunM=:cdrwa";
+/// An exported znode whose ACL every server rejects.
 const INVALID: &str = r#"{"path":"/zz","acl":["unknown:x:r"]}"#;
 
 /// Returns the export of a parent and its child.
@@ -29,8 +31,10 @@ fn import(server: &Server, arguments: &[&str], lines: &str) -> Finished {
     run_with_input(server, &[&["import", "-"], arguments].concat(), lines.as_bytes())
 }
 
+/// Returns whether the ACL of `path` is exactly [`BOB_ONLY`].
 fn has_final_acl(server: &Server, path: &str) -> bool {
-    stdout_of(server, &["getAcl", path, "--json", "--auth", BOB]).contains(&format!("[\"{BOB_ONLY}\"]"))
+    let acl = stdout_of(server, &["getAcl", path, "--json", "--auth", BOB]);
+    acl.contains(&format!("[\"{BOB_ONLY}\"]"))
 }
 
 /// The new ACL used to be set first, so a failed write left the old value readable under it.
@@ -40,14 +44,11 @@ fn a_failed_overwrite_keeps_the_old_value_under_the_old_acl() {
     let alice = "digest:alice:pw";
     stdout_of(&server, &["create", "/t", "old", "auth::cdrwa", "--auth", alice]);
     stdout_of(&server, &["setquota", "-B", "4", "/t", "--auth", alice]);
-    refused(
-        &import(&server, &["/t", "-f", "--auth", alice], &secrets(BOB_ONLY)),
-        "Quota",
-    );
-    refused(
-        &run_cli(&server, &["get", "/t", "--auth", BOB]),
-        "Insufficient permission",
-    );
+
+    let refused = import(&server, &["/t", "-f", "--auth", alice], &secrets(BOB_ONLY));
+    assert_refused(&refused, "Quota");
+    let refused = run_cli(&server, &["get", "/t", "--auth", BOB]);
+    assert_refused(&refused, "Insufficient permission");
     assert_eq!(stdout_of(&server, &["get", "/t", "--auth", alice]), "old");
 }
 
@@ -56,60 +57,49 @@ fn a_failed_overwrite_keeps_the_old_value_under_the_old_acl() {
 fn a_failed_copy_has_its_final_acls_and_can_be_completed() {
     let server = start(Settings::new());
     let lines = secrets(BOB_ONLY);
-    refused(
-        &import(&server, &["/t"], &format!("{lines}{INVALID}")),
-        "have their final ACLs",
-    );
-    refused(&run_cli(&server, &["get", "/t"]), "Insufficient permission");
+    let refused = import(&server, &["/t"], &format!("{lines}{INVALID}"));
+    assert_refused(&refused, "have their final ACLs");
+    assert_refused(&run_cli(&server, &["get", "/t"]), "Insufficient permission");
     assert!(has_final_acl(&server, "/t"));
     import(&server, &["/t", "--auth", BOB], &format!("{lines}{{\"path\":\"/zz\"}}")).expect_success("import");
+
     // The source fails after the first batch was written.
     let children: String = (0..120)
         .map(|number| format!("{{\"path\":\"/n{number}\"}}\n"))
         .collect();
-    import(
-        &server,
-        &["/s"],
-        &format!("{lines}{children}{{\"path\":\"/z\",\"acl\":[\"digest:eve:h=:r\"]}}"),
-    )
-    .expect_success("import");
-    refused(
-        &run_cli(&server, &["cp", "-r", "/s", "/u", "--auth", BOB]),
-        "have their final ACLs",
-    );
+    let unreadable = r#"{"path":"/z","acl":["digest:eve:h=:r"]}"#;
+    import(&server, &["/s"], &format!("{lines}{children}{unreadable}")).expect_success("import");
+
+    let refused = run_cli(&server, &["cp", "-r", "/s", "/u", "--auth", BOB]);
+    assert_refused(&refused, "have their final ACLs");
     assert!(has_final_acl(&server, "/u"));
+
     // Nothing is staged if the top node is rejected, and its data is not written under the old ACL.
     stdout_of(&server, &["create", "/open", "old"]);
     let finished = import(&server, &["/open", "-f"], &secrets("unknown:x:r"));
-    refused(&finished, "Acl is not valid");
-    assert!(!finished.stderr.contains("protected parents"), "{finished:?}");
+    assert_refused(&finished, "Acl is not valid");
+    assert_lacks(&finished.stderr, "protected parents");
     assert_eq!(stdout_of(&server, &["get", "/open"]), "old");
+
     import(&server, &["/open", "-f"], &lines).expect_success("import -f");
-    assert_eq!(
-        stdout_of(&server, &["export", "/open", "--auth", BOB]),
-        lines.trim_end()
-    );
+    let output = stdout_of(&server, &["export", "/open", "--auth", BOB]);
+    assert_eq!(output, lines.trim_end());
 }
 
 /// Starts an import that takes minutes to advance a counter, and waits until its top node exists.
 fn start_slow_import(server: &Server, target: &str) -> Child {
     let mut child = spawn(cli(server).args(["import", "-", target]));
     let lines = secrets(BOB_ONLY).replacen('{', "{\"next_sequence\":9000000,", 1);
-    child
-        .stdin
-        .take()
-        .expect("a pipe")
-        .write_all(lines.as_bytes())
-        .expect("it reads");
+    let mut input = child.stdin.take().expect("the stream is a pipe");
+    input.write_all(lines.as_bytes()).expect("the command reads its input");
+    drop(input);
+
     let mut session = Session::open(server.address());
     until("the top node exists", || {
-        session
-            .children("/", false)
-            .expect("it is open")
-            .iter()
-            .any(|name| *name == target[1..])
+        let names = session.children("/", false).expect("the root is readable");
+        names.iter().any(|name| *name == target[1..])
     });
-    refused(&run_cli(server, &["get", target]), "Insufficient permission");
+    assert_refused(&run_cli(server, &["get", target]), "Insufficient permission");
     child
 }
 
@@ -119,60 +109,63 @@ fn an_interrupted_copy_grants_nothing_and_its_entries_do_not_spread() {
     let child = start_slow_import(&server, "/terminated");
     let signalled = Instant::now();
     let printed = terminate(child);
+
     // On a stalled machine, the command reaches its time limits first.
     if signalled.elapsed() < Duration::from_millis(1_500) {
-        assert!(
-            printed.contains("have their final ACLs") && has_final_acl(&server, "/terminated"),
-            "{printed}"
-        );
+        assert_contains(&printed, "have their final ACLs");
+        assert!(has_final_acl(&server, "/terminated"), "{printed}");
     }
+
     let mut child = start_slow_import(&server, "/killed");
-    child.kill().and_then(|()| child.wait()).expect("it is ours");
-    refused(&run_cli(&server, &["get", "/killed"]), "Insufficient permission");
+    child.kill().unwrap();
+    child.wait().unwrap();
+    assert_refused(&run_cli(&server, &["get", "/killed"]), "Insufficient permission");
     assert!(!has_final_acl(&server, "/killed"));
-    assert!(!stdout_of(&server, &["export", "/killed", "--auth", BOB]).contains("ringkeeper-copy"));
+
+    let exported = stdout_of(&server, &["export", "/killed", "--auth", BOB]);
+    assert_lacks(&exported, "ringkeeper-copy");
     stdout_of(&server, &["cp", "-r", "/killed", "/copied", "--auth", BOB]);
     import(&server, &["/killed", "--auth", BOB], &secrets(BOB_ONLY)).expect_success("import");
-    assert!(has_final_acl(&server, "/copied") && has_final_acl(&server, "/killed"));
+    assert!(has_final_acl(&server, "/copied"));
+    assert!(has_final_acl(&server, "/killed"));
 }
 
 #[test]
 fn the_password_of_a_copy_is_in_no_identity_and_no_final_acl() {
     let server = start(Settings::new());
     let file = server.directory().join("auth.jsonl");
-    std::fs::write(&file, secrets("auth::cdrwa")).expect("it is ours");
+    std::fs::write(&file, secrets("auth::cdrwa")).expect("the test owns the directory");
     let script = format!(
         "import {0} /none\naddauth digest bob:pw\nimport {0} /a\ncreate /b x auth::cdrwa\nwhoami\n",
         file.display()
     );
     let finished = run_with_input(&server, &[], script.as_bytes()).expect_success("the script");
-    assert!(
-        finished.stderr.contains("Acl is not valid : /none") && !finished.stdout.contains("ringkeeper-copy"),
-        "{finished:?}"
-    );
-    assert!(["/a", "/a/k", "/b"].iter().all(|path| has_final_acl(&server, path)));
+    assert_contains(&finished.stderr, "Acl is not valid : /none");
+    assert_lacks(&finished.stdout, "ringkeeper-copy");
+
+    for path in ["/a", "/a/k", "/b"] {
+        assert!(has_final_acl(&server, path), "{path}");
+    }
 }
 
 #[test]
 fn children_are_copied_below_an_existing_read_only_parent() {
     let server = start(Settings::new());
     let other = start(Settings::new().property("zookeeper.DigestAuthenticationProvider.digestAlg", "SHA-256"));
-    for (source, acl, options) in [
+    let cases = [
         ("/same", "world:anyone:ra", "-r"),
         ("/open", "world:anyone:cdrwa", "-rf"),
-    ] {
+    ];
+    for (source, acl, options) in cases {
         stdout_of(&server, &["create", "-p", &format!("{source}/child")]);
         stdout_of(&server, &["set", source, "x"]);
         stdout_of(&server, &["setAcl", source, acl]);
         stdout_of(&other, &["create", source, "x", "world:anyone:ra"]);
-        stdout_of(
-            &server,
-            &["cp", options, source, &format!("{}{source}", other.connect_string())],
-        );
-        assert_eq!(
-            stdout_of(&other, &["export", source]),
-            stdout_of(&server, &["export", source])
-        );
+
+        let target = format!("{}{source}", other.connect_string());
+        stdout_of(&server, &["cp", options, source, &target]);
+        let copied = stdout_of(&other, &["export", source]);
+        assert_eq!(copied, stdout_of(&server, &["export", source]));
     }
 }
 

@@ -1,4 +1,4 @@
-//! A script runs completely or says where it stopped, and every input and every wait ends.
+//! A script runs completely or reports where it stopped, and every input and every wait ends.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Read, Write};
@@ -8,8 +8,12 @@ use support::client::Session;
 use support::command::{run, run_with_stdin};
 use support::server::Settings;
 use support::wait::until;
+use support::wire::ANY_VERSION;
+use support::wire::create_mode::PERSISTENT;
 
-use super::{LIMIT, cli, refused, run_cli, run_with_input, stdout_of};
+use super::{LIMIT, cli, run_cli, run_with_input, stdout_of};
+use crate::command_line::assertions::{assert_exit, assert_lacks, assert_refused};
+use crate::command_line::exit_code;
 use crate::start;
 
 /// A Latin-1 byte used to end a script with exit code 0, and a no-break space cut a value.
@@ -17,23 +21,21 @@ use crate::start;
 fn a_script_is_read_as_utf8_or_refused_with_its_line() {
     let server = start(Settings::new());
     let script = |text: &[u8]| run_with_input(&server, &[], text);
-    refused(
-        &script(b"create /one\ncreate /two M\xfcnchen\ncreate /three\n"),
-        "line 2: byte 14 (0xfc) is not valid UTF-8",
-    );
+    let refused = script(b"create /one\ncreate /two M\xfcnchen\ncreate /three\n");
+    assert_refused(&refused, "line 2: byte 14 (0xfc) is not valid UTF-8");
+
     for mark in ["\u{feff}", ""] {
         for bytes in [u16::to_le_bytes, u16::to_be_bytes] {
             let text: Vec<u8> = format!("{mark}create /wide\n").encode_utf16().flat_map(bytes).collect();
-            refused(&script(&text), "line 1: the text is UTF-16");
+            assert_refused(&script(&text), "line 1: the text is UTF-16");
         }
     }
+
     assert_eq!(stdout_of(&server, &["ls", "/"]), "[one, zookeeper]");
     let text = "\u{feff}create /a 5\u{a0}km\u{3000}\r\n# old line ends\rget /a\rget /a";
-    assert_eq!(
-        script(text.as_bytes()).expect_success("the script").stdout,
-        "5\u{a0}km\u{3000}\n".repeat(2)
-    );
-    refused(&script(b"set /a -f -\n"), "standard input is the script itself");
+    let finished = script(text.as_bytes()).expect_success("the script");
+    assert_eq!(finished.stdout, "5\u{a0}km\u{3000}\n".repeat(2));
+    assert_refused(&script(b"set /a -f -\n"), "standard input is the script itself");
 }
 
 #[test]
@@ -41,18 +43,13 @@ fn comments_are_skipped_and_values_may_start_with_a_hash() {
     let server = start(Settings::new());
     let text = "#!/bin/false\n  # it's a note\ncreate /a #fff\nget /a\nset /a #\nget /a\nset /a '# x'\nget /a\n";
     let finished = run_with_input(&server, &[], text.as_bytes()).expect_success("the script");
-    assert_eq!(
-        (&*finished.stdout, &*finished.stderr),
-        ("#fff\n#\n# x\n", "Created /a\n")
-    );
-    refused(
-        &run_with_input(&server, &[], b"get /none\n# the exit code stays\n"),
-        "/none",
-    );
-    refused(
-        &run_with_input(&server, &[], b"create /h # world:anyone:r\nset /h x\n"),
-        "Insufficient permission",
-    );
+    assert_eq!(finished.stdout, "#fff\n#\n# x\n");
+    assert_eq!(finished.stderr, "Created /a\n");
+
+    let refused = run_with_input(&server, &[], b"get /none\n# the exit code stays\n");
+    assert_refused(&refused, "/none");
+    let refused = run_with_input(&server, &[], b"create /h # world:anyone:r\nset /h x\n");
+    assert_refused(&refused, "Insufficient permission");
 }
 
 #[test]
@@ -60,10 +57,7 @@ fn stop_on_error_ends_a_script_at_its_first_failure() {
     let server = start(Settings::new());
     let text = b"create /one\r\n\r\n# a note\r\nunknown\r\ncreate /two\r\n";
     let finished = run_with_input(&server, &["--stop-on-error"], text);
-    assert!(
-        finished.status.code() == Some(127) && finished.stderr.contains("stopped at line 4"),
-        "{finished:?}"
-    );
+    assert_exit(&finished, exit_code::NOT_FOUND, "stopped at line 4");
     assert_eq!(stdout_of(&server, &["ls", "/"]), "[one, zookeeper]");
     run_with_input(&server, &[], text).expect_success("by default, only the last command counts");
 }
@@ -72,39 +66,34 @@ fn stop_on_error_ends_a_script_at_its_first_failure() {
 fn endless_input_and_extreme_arguments_end_with_an_answer() {
     let server = start(Settings::new());
     let endless = |words: &[&str]| {
-        run_with_stdin(
-            cli(&server).args(words),
-            File::open("/dev/zero").expect("it exists"),
-            LIMIT,
-        )
+        let zeros = File::open("/dev/zero").expect("it exists");
+        run_with_stdin(cli(&server).args(words), zeros, LIMIT)
     };
+
     for words in [
         &[][..],
         &["import", "-", "/a"],
         &["create", "/a", "-f", "-"],
         &["reconfig", "-file", "/dev/zero"],
     ] {
-        refused(&endless(words), "longer than the limit of 96 MiB");
+        assert_refused(&endless(words), "longer than the limit of 96 MiB");
     }
+
     let name = format!("/{}", "a".repeat(200));
     stdout_of(&server, &["create", &name]);
-    assert_eq!(
-        stdout_of(&server, &["find", "-name", &format!("{}b", "*a".repeat(40))]),
-        ""
-    );
-    assert_eq!(stdout_of(&server, &["find", "-name", &"*a".repeat(40)]), name);
-    refused(
-        &run_cli(&server, &["find", "-name", &"*".repeat(1_001)]),
-        "longer than 1000 characters",
-    );
-    refused(
-        &run_cli(&server, &["top", "-d", &i64::MAX.to_string()]),
-        "-d: expected a duration",
-    );
+    let many_stars = "*a".repeat(40);
+    assert_eq!(stdout_of(&server, &["find", "-name", &format!("{many_stars}b")]), "");
+    assert_eq!(stdout_of(&server, &["find", "-name", &many_stars]), name);
+
+    let refused = run_cli(&server, &["find", "-name", &"*".repeat(1_001)]);
+    assert_refused(&refused, "longer than 1000 characters");
+    let refused = run_cli(&server, &["top", "-d", &i64::MAX.to_string()]);
+    assert_refused(&refused, "-d: expected a duration");
+
     // The history of a long script is bounded.
     let long = format!("printwatches{}off\n", " ".repeat(9 << 20)).repeat(2);
     let finished = run_with_input(&server, &[], format!("{long}version\nredo 2\nredo 0\n").as_bytes());
-    refused(&finished, "redo: expected a command number");
+    assert_refused(&finished, "redo: expected a command number");
     assert_eq!(finished.stdout.lines().count(), 2);
 }
 
@@ -114,39 +103,40 @@ fn an_oversized_value_is_refused_with_its_path_and_the_setting() {
     let large = "x".repeat(20_000);
     stdout_of(&server, &["create", "/old"]);
     let line = |path| format!("{{\"path\":\"{path}\",\"data\":\"{large}\"}}\n");
-    for (words, input, path) in [
+
+    let cases = [
         (&["create", "/new", &large][..], String::new(), "/new"),
         (&["set", "/old", &large], String::new(), "/old"),
         (&["import", "-", "/old"], line("/big"), "/old/big"),
         (&["import", "-f", "-", "/old"], line(""), "/old"),
-    ] {
+    ];
+    for (words, input, path) in cases {
         let finished = run_with_input(&server, words, input.as_bytes());
-        refused(&finished, "jute.maxbuffer");
-        refused(&finished, path);
+        assert_refused(&finished, "jute.maxbuffer");
+        assert_refused(&finished, path);
     }
 }
 
+/// Starts a command with pipes for its input and both outputs.
 pub(super) fn spawn(command: &mut Command) -> Child {
     command
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
-        .expect("it was built")
+        .expect("the binary runs")
 }
 
 /// Sends SIGTERM, checks the exit code, and returns what the command has written to stderr.
 pub(super) fn terminate(mut child: Child) -> String {
-    run(
-        Command::new("sh").args(["-c", &format!("kill -TERM {}", child.id())]),
-        LIMIT,
-    )
-    .expect_success("kill");
+    let mut command = Command::new("sh");
+    command.args(["-c", &format!("kill -TERM {}", child.id())]);
+    run(&mut command, LIMIT).expect_success("kill");
     until("the command has ended", || {
-        child.try_wait().expect("it is ours").is_some()
+        child.try_wait().expect("the process is our child").is_some()
     });
-    let finished = child.wait_with_output().expect("it is ours");
-    assert_eq!(finished.status.code(), Some(130), "{finished:?}");
+    let finished = child.wait_with_output().expect("the process is our child");
+    assert_eq!(finished.status.code(), Some(exit_code::INTERRUPTED), "{finished:?}");
     String::from_utf8_lossy(&finished.stderr).into_owned()
 }
 
@@ -157,18 +147,20 @@ fn sigterm_ends_a_script_and_a_blocked_command() {
     let mut session = Session::open(server.address());
     for (marker, rest) in [("/idle", ""), ("/busy", "watch /\ncreate /after\n")] {
         let mut child = spawn(&mut cli(&server));
-        let mut input = child.stdin.take().expect("a pipe");
-        input
-            .write_all(format!("create {marker}\n{rest}").as_bytes())
-            .expect("it reads");
+        let mut input = child.stdin.take().expect("the stream is a pipe");
+        let script = format!("create {marker}\n{rest}");
+        input.write_all(script.as_bytes()).expect("the command reads its input");
         until("the script runs", || session.exists(marker, false).is_ok());
         terminate(child);
     }
+
     assert!(session.exists("/after", false).is_err());
     // The value is larger than a pipe's buffer, and only its first byte is read.
-    session.create("/large", &vec![b'x'; 1_000_000], 0).expect("it is new");
+    session
+        .create("/large", &vec![b'x'; 1_000_000], PERSISTENT)
+        .expect("the znode is new");
     let mut child = spawn(cli(&server).args(["get", "/large"]));
-    let mut output = child.stdout.take().expect("a pipe");
+    let mut output = child.stdout.take().expect("the stream is a pipe");
     output.read_exact(&mut [0]).expect("it prints");
     terminate(child);
 }
@@ -182,19 +174,22 @@ fn watch_follows_the_root_by_default_and_starts_quietly() {
     let mut command = cli(&server);
     command
         .args(["watch", "--session-timeout", "40000"])
-        .stdout(File::create(&printed).expect("it is ours"))
+        .stdout(File::create(&printed).expect("the test owns the directory"))
         .stderr(Stdio::piped());
-    let child = command.spawn().expect("it was built");
+    let child = command.spawn().expect("the binary runs");
     until("a change is printed", || {
-        session.set("/", b"x", -1).expect("the root exists");
-        fs::read_to_string(&printed).expect("it is ours").contains("set      /")
+        session.set("/", b"x", ANY_VERSION).expect("the root exists");
+        fs::read_to_string(&printed)
+            .expect("the test owns the directory")
+            .contains("set      /")
     });
-    assert!(!terminate(child).contains("connection lost"));
+    assert_lacks(&terminate(child), "connection lost");
+
     let mut child = spawn(cli(&server).args(["watch", "/none"]));
     let mut note = String::new();
-    let mut notes = BufReader::new(child.stderr.take().expect("a pipe"));
+    let mut notes = BufReader::new(child.stderr.take().expect("the stream is a pipe"));
     while !note.contains("/none does not exist yet") {
-        assert!(notes.read_line(&mut note).expect("it is text") > 0, "{note}");
+        assert!(notes.read_line(&mut note).expect("the text is UTF-8") > 0, "{note}");
     }
     terminate(child);
 }

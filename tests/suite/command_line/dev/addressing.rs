@@ -10,38 +10,30 @@ use support::server::{Settings, free_address};
 use support::wait::until;
 
 use super::{Dev, signal};
+use crate::command_line::assertions::{assert_contains, assert_refused};
 use crate::command_line::commands::{binary, ringkeeper};
 use crate::start;
 
 /// Runs a command in the folder of `dev`, with `connect` as `RINGKEEPER_CONNECT`.
 pub(super) fn command(dev: &Dev, connect: &str, words: &str) -> Finished {
     let mut command = Command::new(binary());
-    run(
-        command
-            .args(words.split(' '))
-            .env("RINGKEEPER_CONNECT", connect)
-            .current_dir(&dev.folder),
-        LIMIT,
-    )
+    command
+        .args(words.split(' '))
+        .env("RINGKEEPER_CONNECT", connect)
+        .current_dir(&dev.folder);
+    run(&mut command, LIMIT)
 }
 
+/// Returns the server ids of the members that are draining.
 fn draining(dev: &Dev) -> Vec<usize> {
-    let is_draining = |address: &str| {
-        ask(address.parse().expect("it is an address"), "srvr").is_ok_and(|text| text.contains("draining"))
-    };
-    (1..)
-        .zip(dev.rows())
-        .filter(|(_, row)| is_draining(&row.clients))
-        .map(|(id, _)| id)
-        .collect()
-}
-
-#[track_caller]
-fn assert_fails(finished: &Finished, reason: &str) {
-    assert!(
-        finished.status.code() == Some(1) && finished.stderr.contains(reason),
-        "{finished:?}"
-    );
+    let mut ids = Vec::new();
+    for (index, row) in dev.rows().iter().enumerate() {
+        let address = row.clients.parse().expect("the text is an address");
+        if ask(address, "srvr").is_ok_and(|report| report.contains("draining")) {
+            ids.push(index + 1);
+        }
+    }
+    ids
 }
 
 #[test]
@@ -51,27 +43,26 @@ fn one_connect_string_and_an_id_select_a_member() {
     let connect = &dev.rows()[1].clients;
     let output = |connect: &str, words: &str| command(&dev, connect, words).expect_success(words).stdout;
     let status = output(connect, "status --member 3 --json");
-    assert!(
-        status.lines().count() == 1 && status.contains(&rows[2].clients),
-        "{status}"
-    );
+    assert_eq!(status.lines().count(), 1, "{status}");
+    assert_contains(&status, &rows[2].clients);
+
     output(connect, "rebalance --all --dry-run");
     output(connect, "backup --member 3 backup");
     output("not valid", &format!("backup --server {connect} backup"));
 
-    assert!(output(&format!("{},{connect}/app", free_address()), "drain 1").ends_with("member 1 is drained\n"));
+    // One server that responds is enough, and a chroot is ignored.
+    let report = output(&format!("{},{connect}/app", free_address()), "drain 1");
+    assert!(report.ends_with("member 1 is drained\n"));
     assert_eq!(draining(&dev), [1]);
-    output(
-        "not valid",
-        &format!("drain --undo --member 1 --server {}", rows[0].clients),
-    );
+    let undo = format!("drain --undo --member 1 --server {}", rows[0].clients);
+    output("not valid", &undo);
     assert!(draining(&dev).is_empty());
+
+    // The admin address may be a URL, or a host and a port.
     output(connect, &format!("drain {}", rows[0].page));
     assert_eq!(draining(&dev), [1]);
-    output(
-        "not valid",
-        &format!("drain --undo {}", rows[0].page["http:".len()..].trim_matches('/')),
-    );
+    let admin = rows[0].page["http:".len()..].trim_matches('/');
+    output("not valid", &format!("drain --undo {admin}"));
 
     for words in [
         "drain 7",
@@ -80,19 +71,14 @@ fn one_connect_string_and_an_id_select_a_member() {
         "reconfig --remove 3 --remove 7",
         "reconfig --remove 7 --dry-run",
     ] {
-        assert_fails(&command(&dev, connect, words), "the members are 1, 2, 3");
+        assert_refused(&command(&dev, connect, words), "the members are 1, 2, 3");
     }
-    assert!(
-        command(&dev, connect, "cli reconfig -remove 7")
-            .expect_success("cli")
-            .stderr
-            .contains("no member 7")
-    );
-    assert_fails(&command(&dev, connect, &format!("drain {connect}")), "pass `2 --server");
-    assert_fails(
-        &command(&dev, connect, &format!("drain {} --server {connect}", rows[0].page)),
-        "not a server id",
-    );
+    let removed = command(&dev, connect, "cli reconfig -remove 7").expect_success("cli");
+    assert_contains(&removed.stderr, "no member 7");
+
+    assert_refused(&command(&dev, connect, &format!("drain {connect}")), "pass `2 --server");
+    let refused = command(&dev, connect, &format!("drain {} --server {connect}", rows[0].page));
+    assert_refused(&refused, "not a server id");
     assert!(draining(&dev).is_empty());
 }
 
@@ -105,13 +91,13 @@ fn a_member_of_another_ensemble_is_not_drained() {
     until("the port is free", || {
         std::net::TcpListener::bind(&rows[0].clients).is_ok()
     });
-    let other = Dev::start(&["--members", "1", "--port", rows[0].clients.rsplit(':').next().unwrap()]);
-    assert_fails(
-        &command(&dev, &rows[1].clients, "drain 1 --force"),
-        "list its client address in --server",
-    );
+
+    let port = rows[0].clients.rsplit(':').next().unwrap();
+    let other = Dev::start(&["--members", "1", "--port", port]);
+    let refused = command(&dev, &rows[1].clients, "drain 1 --force");
+    assert_refused(&refused, "list its client address in --server");
     let both = format!("{},{}", other.rows()[0].clients, rows[1].clients);
-    assert_fails(&command(&dev, &both, "drain 1 --force"), "different ensembles");
+    assert_refused(&command(&dev, &both, "drain 1 --force"), "different ensembles");
     assert!(draining(&other).is_empty());
 }
 
@@ -120,9 +106,10 @@ fn a_member_of_another_ensemble_is_not_drained() {
 fn another_server_at_the_admin_address_is_not_used() {
     let admin = free_address();
     let folder = tempfile::tempdir().unwrap();
-    let [owner, other] = [(); 2].map(|()| start(Settings::new().admin_port(admin)));
+    let owner = start(Settings::new().admin_port(admin));
+    let other = start(Settings::new().admin_port(admin));
     let back_up = |server: &str| ringkeeper(&["backup", "--server", server], Some(folder.path()));
-    assert_fails(&back_up(&other.connect_string()), "another server responds there");
+    assert_refused(&back_up(&other.connect_string()), "another server responds there");
     back_up(&owner.connect_string()).expect_success("backup");
 }
 
@@ -134,13 +121,11 @@ fn a_member_list_is_a_properties_file() {
             .expect_success(words)
             .stdout
     };
+
     let line = output("cli config").lines().next().unwrap().to_owned();
     let escaped = line.replace(':', "\\:").replace('=', " \\\n  ");
-    fs::write(
-        dev.folder.path().join("list"),
-        [b"# caf\xe9, bar\r", escaped.as_bytes()].concat(),
-    )
-    .unwrap();
+    let bytes = [b"# caf\xe9, bar\r", escaped.as_bytes()].concat();
+    fs::write(dev.folder.path().join("list"), bytes).unwrap();
     for words in ["reconfig --members list", "cli reconfig -file list"] {
         assert!(output(words).contains(&line));
     }

@@ -24,6 +24,7 @@ fn listings_are_printed_as_json() {
     let folder = dev.folder.path();
     let output = |words: &str| command(&dev, server, words).expect_success(words).stdout;
     let list = |words: &str| parse(&output(&format!("{words} --json")));
+
     for words in [
         "queue push /q a --priority 7",
         "cli create /g",
@@ -32,21 +33,23 @@ fn listings_are_printed_as_json() {
     ] {
         output(words);
     }
+
     assert_eq!(
         list("queue list /q"),
         [json!({ "priority": 7, "number": 0, "taken": false })]
     );
     assert_eq!(list("group list /g"), [json!({ "name": "amy", "data": "\"" })]);
     assert_eq!(list("verify backup")[0]["snapshots"], 1);
+
     std::os::unix::fs::symlink(binary(), folder.join("ringkeeper")).unwrap();
     assert_eq!(
         list("elect /e --id amy -- ./ringkeeper elect /e --show"),
         [json!({ "id": "amy", "leads": true })]
     );
+
     fs::write(folder.join("zoo.cfg"), "tickTime=700\ndataDir=data\nclientPort=2181").unwrap();
-    assert!(
-        list("check-config zoo.cfg").contains(&json!({ "key": "tickTime", "value": "700", "origin": "zoo.cfg:1" }))
-    );
+    let tick_time = json!({ "key": "tickTime", "value": "700", "origin": "zoo.cfg:1" });
+    assert!(list("check-config zoo.cfg").contains(&tick_time));
 
     let mut watch = Command::new(binary());
     let changes = folder.join("changes");

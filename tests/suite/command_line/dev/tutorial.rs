@@ -9,6 +9,7 @@ use support::transcript::Transcript;
 use support::wait::until;
 
 use super::{Dev, Row, signal};
+use crate::command_line::assertions::assert_contains;
 use crate::command_line::commands::{binary, ringkeeper};
 
 const PAGE: &str = include_str!("../../../../docs/getting-started/tutorial.md");
@@ -28,15 +29,13 @@ impl Worker {
         python.args(["-c", &program]).env("RINGKEEPER_CONNECT", servers);
         python
             .stdin(Stdio::null())
-            .stdout(File::create(&output).expect("the folder is ours"));
-        Worker {
-            process: python.spawn().expect("it starts"),
-            output,
-        }
+            .stdout(File::create(&output).expect("the test owns the directory"));
+        let process = python.spawn().expect("the process starts");
+        Worker { process, output }
     }
 
     fn output(&self) -> String {
-        fs::read_to_string(&self.output).expect("it is there")
+        fs::read_to_string(&self.output).expect("the file exists")
     }
 
     /// Waits for a write that starts after this call.
@@ -90,49 +89,47 @@ fn the_tutorial_works() {
     // Step 3 runs the program.
     let mut worker = Worker::start(&servers, transcript.directory().join("output"));
     worker.wait_for_a_write();
-    transcript.check_next(
-        "python3 worker.py",
-        &worker.output().split_inclusive('\n').take(4).collect::<String>(),
-    );
+    let first_lines: String = worker.output().split_inclusive('\n').take(4).collect();
+    transcript.check_next("python3 worker.py", &first_lines);
     transcript.repeat_next();
     transcript.run_next();
     until("the watch fires", || worker.output().contains("greeting is goodbye"));
 
     // Step 4 kills the leader, which the program does not notice.
     transcript.run_next();
-    assert!(
-        ringkeeper(&["status", "--server", &rows[2].clients], None)
-            .stdout
-            .contains("leader")
-    );
+    let status = ringkeeper(&["status", "--server", &rows[2].clients], None);
+    assert_contains(&status.stdout, "leader");
+
     transcript.run_next();
     dev.wait_for("member 3 has exited");
     worker.wait_for_a_write();
     assert_eq!(worker.states(), ["session is CONNECTED"]);
+
     transcript.run_next();
     dev.wait_for("member 3 is restarted");
     transcript.repeat_next();
 
     // Step 5 opens the web page.
     let address = rows[1].page.trim_start_matches("http://").trim_end_matches('/');
-    let (status, page) = support::http::get(address.parse().expect("it is an address"), "/");
-    assert!(status == 200 && page.contains(">Tree<"), "{page}");
+    let (status, page) = support::http::get(address.parse().expect("the text is an address"), "/");
+    assert_eq!(status, 200, "{page}");
+    assert_contains(&page, ">Tree<");
 
     // Step 6 kills the program's own member.
     transcript.run_next();
     dev.wait_for("member 1 has exited");
     worker.wait_for_a_write();
-    assert!(
-        PAGE.contains(&format!("```text\n{}\n```", worker.states()[1..].join("\n"))),
-        "{}",
-        worker.output()
-    );
+    let later_states = worker.states()[1..].join("\n");
+    let block = format!("```text\n{later_states}\n```");
+    assert!(PAGE.contains(&block), "{}", worker.output());
+
     transcript.run_next();
     signal("INT", &worker.process.id().to_string());
     until("the program exits", || {
-        worker.process.try_wait().expect("it is ours").is_some()
+        worker.process.try_wait().expect("the process is our child").is_some()
     });
-    assert!(worker.process.wait().expect("it is ours").success());
+    assert!(worker.process.wait().expect("the process is our child").success());
+
     transcript.repeat_next();
     dev.signal("INT");
     assert!(dev.wait().success(), "{}", dev.output());

@@ -3,8 +3,14 @@
 use support::ensemble::Ensemble;
 use support::wire::Writer;
 
-use super::{CONTROL_OP, anonymous, assert_expired, assert_fails, close_line, operate, settings, three, transfer};
+use super::{CONTROL_OP, anonymous, assert_expired, close_line, operate, settings, three, transfer};
+use crate::command_line::assertions::{assert_contains, assert_lacks, assert_refused};
 use crate::under_test;
+
+/// The first field of a control request that moves leadership.
+const TRANSFER_LEADER: i32 = 2;
+/// The first field of a control request that closes a session.
+const CLOSE_SESSION: i32 = 3;
 
 #[test]
 fn a_follower_that_skips_acls_cannot_grant_a_change() {
@@ -13,21 +19,20 @@ fn a_follower_that_skips_acls_cannot_grant_a_change() {
     for index in 0..3 {
         ensemble.spawn(index);
     }
+
     transfer(&ensemble, 1, 2);
     ensemble.wait_for_agreement();
     let mut session = ensemble.session(1);
     for line in [&*close_line(&session), "transfer-leader --to 2"] {
-        assert_fails(
-            &anonymous(ensemble.address(0), line),
-            "no permission to write /zookeeper/config at member 3",
-        );
+        let refused = anonymous(ensemble.address(0), line);
+        assert_refused(&refused, "no permission to write /zookeeper/config at member 3");
     }
+
     session.sync();
     operate(&ensemble, ensemble.address(0), &close_line(&session)).expect_success("close-session");
     let target = format!("operation=closeSession\ttarget={:#x}", session.id());
-    ensemble
-        .member(2)
-        .wait_for_log(&format!("user=127.0.0.1,super\tip=127.0.0.1\t{target}\tresult=success"));
+    let entry = format!("user=127.0.0.1,super\tip=127.0.0.1\t{target}\tresult=success");
+    ensemble.member(2).wait_for_log(&entry);
 }
 
 #[test]
@@ -38,15 +43,13 @@ fn a_change_without_a_reply_is_audited_as_unknown_and_by_the_member_that_execute
     let victim = ensemble.session(via);
     let mut operator = ensemble.session(via);
     let target = format!("operation=closeSession\ttarget={:#x}", victim.id());
+
+    let close = Writer::new().int(CLOSE_SESSION).long(victim.id()).byte(0).done();
     ensemble.stop(leader);
-    let reply = operator
-        .call(CONTROL_OP, &Writer::new().int(3).long(victim.id()).byte(0).done())
-        .unwrap();
+    let reply = operator.call(CONTROL_OP, &close).unwrap();
     ensemble.cont(leader);
-    assert!(
-        String::from_utf8_lossy(&reply).contains("may still execute"),
-        "{reply:?}"
-    );
+    assert_contains(&String::from_utf8_lossy(&reply), "may still execute");
+
     ensemble.member(via).wait_for_log(&format!("{target}\tresult=unknown"));
     ensemble
         .member(leader)
@@ -55,19 +58,21 @@ fn a_change_without_a_reply_is_audited_as_unknown_and_by_the_member_that_execute
 
     // An audit line is written before the reply is sent.
     transfer(&ensemble, via, leader);
-    assert!(
-        !ensemble.logs().contains("operation=transferLeader"),
-        "{}",
-        ensemble.logs()
-    );
+    assert_lacks(&ensemble.logs(), "operation=transferLeader");
 
     let id = via as i64 + 1;
-    let unchecked = Writer::new().int(2).long(id).int(0).int(1).long(id).byte(1).done();
+    let unchecked = Writer::new()
+        .int(TRANSFER_LEADER)
+        .long(id) // The successor.
+        .int(0) // No member is draining.
+        .int(1) // One member is unchecked.
+        .long(id)
+        .byte(1) // This is a dry run.
+        .done();
     ensemble.wait_for("a refusal", |_| {
         let reply = ensemble.session(via).call(CONTROL_OP, &unchecked).unwrap();
-        String::from_utf8_lossy(&reply)
-            .contains("did not report whether it is draining")
-            .then_some(())
+        let reply = String::from_utf8_lossy(&reply);
+        reply.contains("did not report whether it is draining").then_some(())
     });
 }
 
@@ -77,9 +82,7 @@ fn identities_that_do_not_fit_into_a_packet_are_not_relayed() {
     let line = format!("cli top --auth digest:{}:s", "x".repeat(4050));
     let server = ensemble.address(ensemble.wait_for_agreement());
     ensemble.wait_for("a refusal", |_| {
-        anonymous(server, &line)
-            .stderr
-            .contains("too large for another")
-            .then_some(())
+        let finished = anonymous(server, &line);
+        finished.stderr.contains("too large for another").then_some(())
     });
 }

@@ -11,21 +11,43 @@ use support::four_letter::ask;
 use support::proxy::Proxy;
 use support::server;
 use support::transcript::Transcript;
+use support::wire::create_mode::EPHEMERAL_SEQUENTIAL;
 
-use super::{BINARY, anonymous, assert_fails, json, operate, settings, three, transfer};
+use super::{BINARY, anonymous, json, operate, settings, three, transfer};
+use crate::command_line::assertions::assert_refused;
 use crate::command_line::commands::ringkeeper;
 use crate::{start, under_test};
 
 /// Writes and reads one znode on one connection, and checks that each write takes effect exactly once.
 fn write_and_read(mut session: Session, rounds: &AtomicU64, is_done: impl Fn() -> bool) {
     let path = session
-        .create("/client-", b"", 3)
-        .expect("an ephemeral sequential znode");
-    for version in (0..).take_while(|_| !is_done()) {
+        .create("/client-", b"", EPHEMERAL_SEQUENTIAL)
+        .expect("the root exists");
+    let mut version = 0;
+
+    while !is_done() {
         session.set(&path, b"x", version).expect("no write fails");
+        version += 1;
         session.sync();
-        assert_eq!(session.get(&path, false).expect("no read fails").1.version, version + 1);
+        let (_, stat) = session.get(&path, false).expect("no read fails");
+        assert_eq!(stat.version, version);
         rounds.fetch_add(1, Relaxed);
+    }
+}
+
+/// Moves leadership six times. Before each transfer, every client completes another round.
+fn transfer_repeatedly(ensemble: &Ensemble, rounds: &[AtomicU64]) {
+    // The command is sent to the old leader, the new one and the third member in turn.
+    for offset in [0, 1, 2, 0, 1, 2] {
+        for count in rounds {
+            let before = count.load(Relaxed);
+            ensemble.wait_for("progress", |_| (count.load(Relaxed) > before).then_some(()));
+        }
+
+        let old = ensemble.wait_for_agreement();
+        let new = (old + 1) % 3;
+        transfer(ensemble, (old + offset) % 3, new);
+        assert_eq!(ensemble.wait_for_agreement(), new);
     }
 }
 
@@ -34,20 +56,9 @@ fn leadership_moves_through_any_member_without_a_failed_request() {
     let ensemble = three(settings());
     let rounds: [AtomicU64; 6] = Default::default();
     let sessions: Vec<Session> = (0..rounds.len()).map(|client| ensemble.session(client % 3)).collect();
+
     thread::scope(|scope| {
-        let operator = Arc::new(scope.spawn(|| {
-            // The command is sent to the old leader, the new one and the third member in turn.
-            for offset in [0, 1, 2, 0, 1, 2] {
-                for count in &rounds {
-                    let before = count.load(Relaxed);
-                    ensemble.wait_for("progress", |_| (count.load(Relaxed) > before).then_some(()));
-                }
-                let old = ensemble.wait_for_agreement();
-                let new = (old + 1) % 3;
-                transfer(&ensemble, (old + offset) % 3, new);
-                assert_eq!(ensemble.wait_for_agreement(), new);
-            }
-        }));
+        let operator = Arc::new(scope.spawn(|| transfer_repeatedly(&ensemble, &rounds)));
         for (session, count) in sessions.into_iter().zip(&rounds) {
             let operator = Arc::clone(&operator);
             scope.spawn(move || write_and_read(session, count, || operator.is_finished()));
@@ -67,26 +78,26 @@ fn a_transfer_that_cannot_succeed_is_refused_with_the_reason() {
     transfer(&ensemble, 0, 0);
     ensemble.wait_for_agreement();
     let observer = ensemble.address(3);
-    let refused = |ensemble: &Ensemble, options: &str, reason: &str| {
+
+    let assert_impossible = |ensemble: &Ensemble, options: &str, reason: &str| {
         for dry_run in ["", " --dry-run"] {
-            assert_fails(
-                &operate(ensemble, observer, &format!("transfer-leader{options}{dry_run}")),
-                reason,
-            );
+            let line = format!("transfer-leader{options}{dry_run}");
+            assert_refused(&operate(ensemble, observer, &line), reason);
         }
     };
-    assert_fails(
-        &anonymous(observer, "transfer-leader --to 2"),
-        "no permission to write /zookeeper/config",
-    );
+
+    let refused = anonymous(observer, "transfer-leader --to 2");
+    assert_refused(&refused, "no permission to write /zookeeper/config");
     ensemble
         .member(3)
         .wait_for_log("operation=transferLeader\ttarget=2\tresult=failure");
-    refused(&ensemble, " --to 9", "there is no member 9; the members are 1, 2, 3, 4");
+    assert_impossible(&ensemble, " --to 9", "there is no member 9; the members are 1, 2, 3, 4");
+
     ensemble
         .member(3)
         .wait_for_log("operation=transferLeader\ttarget=9\tresult=failure");
-    refused(&ensemble, " --to 4", "member 4 is an observer");
+    assert_impossible(&ensemble, " --to 4", "member 4 is an observer");
+
     transfer(&ensemble, 3, 1);
     let line = "user=127.0.0.1,super\tip=127.0.0.1\toperation=transferLeader\ttarget=2\tresult=success";
     for index in [0, 3] {
@@ -96,25 +107,24 @@ fn a_transfer_that_cannot_succeed_is_refused_with_the_reason() {
     ensemble.wait_for_agreement();
 
     ringkeeper(&["drain", "--force", &ensemble.admin_address(1).to_string()], None).expect_success("drain");
-    refused(&ensemble, " --to 2", "member 2 is draining");
+    assert_impossible(&ensemble, " --to 2", "member 2 is draining");
     ensemble.stop(2);
     let frozen = anonymous(observer, "transfer-leader --to 3 --auth digest:super:secret");
-    assert_fails(&frozen, "member 3 is lagging");
+    assert_refused(&frozen, "member 3 is lagging");
+
     ensemble.kill(2);
-    refused(&ensemble, " --to 3", "member 3 is down");
-    refused(&ensemble, "", "no other member can lead (member 2 is draining");
+    assert_impossible(&ensemble, " --to 3", "member 3 is down");
+    assert_impossible(&ensemble, "", "no other member can lead (member 2 is draining");
     assert_eq!(ensemble.wait_for_leader(), 0);
 
     ensemble.kill(1);
     ensemble.wait_for("the loss of the quorum", |ensemble| {
         ensemble.mode(0).is_none().then_some(())
     });
-    assert_fails(&anonymous(ensemble.address(0), "transfer-leader"), "has no leader");
+    assert_refused(&anonymous(ensemble.address(0), "transfer-leader"), "has no leader");
     let standalone = start(server::Settings::new());
-    assert_fails(
-        &anonymous(standalone.address(), "transfer-leader"),
-        "the server is standalone",
-    );
+    let refused = anonymous(standalone.address(), "transfer-leader");
+    assert_refused(&refused, "the server is standalone");
 }
 
 #[test]
@@ -125,6 +135,7 @@ fn priorities_are_shown_and_decide_transfers_and_drains() {
         ensemble.change_settings(index, |own| own.line("ringkeeper.leaderPriority", priority));
         ensemble.spawn(index);
     }
+
     transfer(&ensemble, 1, 2);
     ensemble.wait_for_agreement();
     let via = ensemble.address(1);
@@ -143,20 +154,18 @@ fn priorities_are_shown_and_decide_transfers_and_drains() {
         "`ringkeeper drain`",
         "ringkeeper.leaderPriority",
     ] {
-        assert_fails(&refused, part);
+        assert_refused(&refused, part);
     }
+
     ringkeeper(&["drain", "--force", &ensemble.admin_address(2).to_string()], None).expect_success("drain");
     let report = "zk_member_3_leader_priority\t-1\n";
     ensemble.wait_for(report, |_| {
-        ask(ensemble.address(0), "mntr")
-            .ok()
-            .filter(|text| text.contains(report))
+        let metrics = ask(ensemble.address(0), "mntr").ok()?;
+        metrics.contains(report).then_some(())
     });
     ensemble.wait_for_agreement();
-    assert_fails(
-        &operate(&ensemble, via, "transfer-leader --to 2"),
-        "member 2 would hand over to member 1",
-    );
+    let refused = operate(&ensemble, via, "transfer-leader --to 2");
+    assert_refused(&refused, "member 2 would hand over to member 1");
 }
 
 #[test]

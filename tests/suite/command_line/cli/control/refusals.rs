@@ -1,11 +1,13 @@
 //! What commands report when a running member refuses them.
 
+use std::net::SocketAddr;
 use std::thread;
 
 use support::ensemble::Ensemble;
 use support::server::{self, free_address};
 
-use super::{anonymous, assert_fails, settings, three};
+use super::{anonymous, settings, three};
+use crate::command_line::assertions::{assert_lacks, assert_refused};
 use crate::command_line::commands::ringkeeper;
 use crate::{start, under_test};
 
@@ -20,17 +22,22 @@ fn a_member_that_is_draining_or_has_no_leader_is_reported_as_such() {
     alone.wait_for("the client port", |alone| {
         std::net::TcpStream::connect(alone.address(0)).ok()
     });
+
+    let assert_reported = |address: SocketAddr, line: &str, reason: &str| {
+        let finished = anonymous(address, line);
+        assert_refused(&finished, &format!("{address} refuses clients because {reason}"));
+        assert_lacks(&finished.stderr, "no server responds");
+    };
+
+    let cases = [
+        (alone.address(0), "it has no leader"),
+        (drained.address(), "it is draining"),
+    ];
+
     thread::scope(|scope| {
-        for (address, reason) in [
-            (alone.address(0), "it has no leader"),
-            (drained.address(), "it is draining"),
-        ] {
+        for (address, reason) in cases {
             for line in ["cli ls /", "counter get /n"] {
-                scope.spawn(move || {
-                    let finished = anonymous(address, line);
-                    assert_fails(&finished, &format!("{address} refuses clients because {reason}"));
-                    assert!(!finished.stderr.contains("no server responds"), "{finished:?}");
-                });
+                scope.spawn(move || assert_reported(address, line, reason));
             }
         }
     });
@@ -42,7 +49,7 @@ fn a_wrong_password_is_named_as_a_cause() {
     let ensemble = three(settings().line("reconfigEnabled", true));
     for line in ["transfer-leader", "cli close-session 0x1", "reconfig --remove 3"] {
         let finished = anonymous(ensemble.address(0), &format!("{line} --auth digest:super:mistyped"));
-        assert_fails(&finished, "the credentials are missing, wrong or insufficient");
+        assert_refused(&finished, "the credentials are missing, wrong or insufficient");
     }
 }
 
@@ -51,9 +58,7 @@ fn a_wrong_password_is_named_as_a_cause() {
 fn rejected_credentials_are_reported_by_reads_and_writes() {
     let server = start(server::Settings::new());
     for line in ["cli ls /", "cli create /a", "cli set /a b", "cli delete /a"] {
-        assert_fails(
-            &anonymous(server.address(), &format!("{line} --auth unknown:a:b")),
-            "rejected the credentials",
-        );
+        let refused = anonymous(server.address(), &format!("{line} --auth unknown:a:b"));
+        assert_refused(&refused, "rejected the credentials");
     }
 }

@@ -8,7 +8,8 @@ use support::ensemble::LIMIT;
 use support::four_letter::ask;
 use support::server::Settings;
 
-use super::{SUPER_DIGEST, anonymous, assert_fails, json, operate, settings, three};
+use super::{SUPER_DIGEST, anonymous, json, operate, settings, three};
+use crate::command_line::assertions::{assert_contains, assert_refused};
 use crate::start;
 
 fn rows<'v>(top: &'v Value, table: &str) -> &'v [Value] {
@@ -17,11 +18,12 @@ fn rows<'v>(top: &'v Value, table: &str) -> &'v [Value] {
 
 #[test]
 fn session_ids_need_write_permission_or_cons() {
-    for (whitelist, options, is_shown) in [
+    let cases = [
         ("srvr", "", false),
         ("srvr", " --auth digest:super:secret", true),
         ("srvr,cons", "", true),
-    ] {
+    ];
+    for (whitelist, options, is_shown) in cases {
         let settings = Settings::new().line("4lw.commands.whitelist", whitelist);
         let server = start(settings.property("zookeeper.DigestAuthenticationProvider.superDigest", SUPER_DIGEST));
         let session = Session::open(server.address());
@@ -34,22 +36,19 @@ fn session_ids_need_write_permission_or_cons() {
         let both = format!("{},localhost:{}", server.address(), server.address().port());
         let top = json(&anonymous(both, &format!("cli top --json{options}")));
         assert_eq!(rows(&top, "servers").len(), 1, "{top}");
-        assert!(
-            rows(&top, "clients")
-                .iter()
-                .all(|client| client["session"].is_null() != is_shown),
-            "{top}"
-        );
+        for client in rows(&top, "clients") {
+            assert_eq!(client["session"].is_null(), !is_shown, "{top}");
+        }
     }
 }
 
 #[test]
 fn a_new_busy_client_is_listed_although_the_list_is_cut() {
-    let server = start(
-        Settings::new()
-            .property("jute.maxbuffer", 2048)
-            .property("zookeeper.skipACL", "yes"),
-    );
+    let settings = Settings::new()
+        .property("jute.maxbuffer", 2048)
+        .property("zookeeper.skipACL", "yes");
+    let server = start(settings);
+
     let busy = |count: usize| {
         let mut session = Session::open(server.address());
         for _ in 0..count {
@@ -57,14 +56,19 @@ fn a_new_busy_client_is_listed_although_the_list_is_cut() {
         }
         session
     };
+
     let mut old: Vec<Session> = (0..20).map(|_| busy(100)).collect();
     let deadline = Instant::now() + LIMIT;
+
     // The rates of the old clients fall as their connections age.
     loop {
-        old.iter_mut().for_each(Session::sync);
+        for session in &mut old {
+            session.sync();
+        }
         let new = busy(90);
         let top = anonymous(server.address(), "cli top").expect_success("top").stdout;
-        assert!(top.contains("busiest connections, and left out"), "{top}");
+        assert_contains(&top, "busiest connections, and left out");
+
         if top.contains(&format!("{:#x}", new.id())) {
             break;
         }
@@ -75,19 +79,17 @@ fn a_new_busy_client_is_listed_although_the_list_is_cut() {
 
 #[test]
 fn each_server_is_listed_once_with_its_true_mode() {
-    let mut ensemble = three(
-        settings()
-            .line("reconfigEnabled", true)
-            .line("readonlymode.enabled", true),
-    );
+    let settings = settings()
+        .line("reconfigEnabled", true)
+        .line("readonlymode.enabled", true);
+    let mut ensemble = three(settings);
     let leader = ensemble.wait_for_agreement();
     let removed = (leader + 1) % 3;
     let kept = (leader + 2) % 3;
     let server = ensemble.address(removed);
-    let top = json(&anonymous(
-        format!("{server},localhost:{}", server.port()),
-        "cli top --json",
-    ));
+
+    let two_names = format!("{server},localhost:{}", server.port());
+    let top = json(&anonymous(two_names, "cli top --json"));
     assert_eq!(rows(&top, "servers").len(), 3, "{top}");
 
     operate(&ensemble, server, &format!("reconfig --remove {}", removed + 1)).expect_success("reconfig");
@@ -99,5 +101,5 @@ fn each_server_is_listed_once_with_its_true_mode() {
     ensemble.wait_for("read-only mode", |_| {
         ask(server, "srvr").ok().filter(|text| text.contains("Mode: read-only"))
     });
-    assert_fails(&anonymous(server, "cli top"), "it has no leader");
+    assert_refused(&anonymous(server, "cli top"), "it has no leader");
 }
