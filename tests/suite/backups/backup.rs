@@ -16,9 +16,12 @@ use support::ensemble::dump::Dump;
 use support::ensemble::{self, Ensemble};
 use support::server::{Kind, Server, Settings, free_address};
 use support::wait::until;
+use support::wire::create_mode::PERSISTENT;
+use support::wire::{ALL_PERMISSIONS, ANY_VERSION, Writer, opcode};
 
 use tempfile::TempDir;
 
+use crate::command_line::assertions::{assert_contains, assert_failed, assert_lacks};
 use crate::command_line::commands::{binary, ringkeeper};
 use crate::durability::saved::{fill, long_session};
 use crate::under_test;
@@ -27,45 +30,50 @@ const EXTENDED_TYPES: &str = "zookeeper.extendedTypesEnabled";
 /// Longer than any test. The expiry of an abandoned session would change the zxid and the tree that a test compares.
 const SESSION_TIMEOUT_MS: i32 = 3_600_000;
 
+/// Starts a server with extended node types and sessions that never expire. Returns it with its admin address.
 pub fn start(kind: &Kind) -> (Server, SocketAddr) {
     let admin = free_address();
-    let settings = Settings::new().property("zookeeper.admin.serverAddress", admin.ip());
-    let settings = settings
+    let settings = Settings::new()
+        .property("zookeeper.admin.serverAddress", admin.ip())
         .line("admin.enableServer", true)
-        .line("admin.serverPort", admin.port());
-    let settings = settings
+        .line("admin.serverPort", admin.port())
         .line("minSessionTimeout", SESSION_TIMEOUT_MS)
-        .line("maxSessionTimeout", SESSION_TIMEOUT_MS);
-    (Server::start(kind, settings.property(EXTENDED_TYPES, true)), admin)
+        .line("maxSessionTimeout", SESSION_TIMEOUT_MS)
+        .property(EXTENDED_TYPES, true);
+    (Server::start(kind, settings), admin)
 }
 
 fn dump(server: &Server) -> Dump {
     Dump::of(&mut Session::open(server.address())).expect("the tree is readable")
 }
 
+/// Runs `backup` once, from the server with the admin address `admin` into `dir`.
 pub fn backup(admin: SocketAddr, dir: &Path) -> Finished {
     ringkeeper(&["backup", "--server", &admin.to_string()], Some(dir))
 }
 
+/// Returns the server's last zxid as `srvr` prints it, which is in hexadecimal with `0x`.
 pub fn zxid(server: &Server) -> String {
-    let report = support::four_letter::ask(server.address(), "srvr").expect("it serves");
+    let report = support::four_letter::ask(server.address(), "srvr").expect("the server serves");
     let zxid = report
         .lines()
         .find_map(|line| line.strip_prefix("Zxid: "))
-        .expect("it has one");
+        .expect("the report has a zxid");
     zxid.to_owned()
 }
 
 /// Returns every file and directory under `dir`, sorted.
 pub fn paths_below(dir: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(dir)
-        .into_iter()
-        .flatten()
-        .flatten()
-        .map(|entry| entry.path());
-    let mut paths: Vec<PathBuf> = entries
-        .flat_map(|path| [paths_below(&path), vec![path]].concat())
-        .collect();
+    let Ok(entries) = fs::read_dir(dir) else {
+        return Vec::new();
+    };
+    let mut paths = Vec::new();
+
+    for entry in entries.flatten() {
+        let path = entry.path();
+        paths.extend(paths_below(&path));
+        paths.push(path);
+    }
     paths.sort();
     paths
 }
@@ -75,28 +83,25 @@ pub fn restore_elsewhere(backups: &Path, at: &str, lines: &str) -> Finished {
     let folder = TempDir::new().expect("a temporary directory can be made");
     let data = folder.path().join("data");
     let zoo_cfg = folder.path().join("zoo.cfg");
-    fs::create_dir(&data).expect("it is ours");
-    fs::write(data.join("myid"), "1").expect("it is ours");
-    fs::write(&zoo_cfg, format!("dataDir={}\nclientPort=1\n{lines}", data.display())).expect("it is ours");
+    fs::create_dir(&data).expect("the test owns the directory");
+    fs::write(data.join("myid"), "1").expect("the test owns the directory");
+    fs::write(&zoo_cfg, format!("dataDir={}\nclientPort=1\n{lines}", data.display()))
+        .expect("the test owns the directory");
     ringkeeper(&["restore", "--at", at, &backups.display().to_string()], Some(&zoo_cfg))
 }
 
 /// Runs a `cli` command on a backup.
 pub fn cli_on_backup(backups: &Path, words: &str) -> Finished {
     let dir = backups.display().to_string();
-    ringkeeper(
-        &["cli", "--backup", &dir]
-            .into_iter()
-            .chain(words.split(' '))
-            .collect::<Vec<_>>(),
-        None,
-    )
+    let mut arguments = vec!["cli", "--backup", &dir];
+    arguments.extend(words.split(' '));
+    ringkeeper(&arguments, None)
 }
 
 /// Deletes the server's data, restores the backup's state at `at`, and returns the resulting tree.
 pub fn restore(server: &mut Server, backups: &Path, at: &str) -> Dump {
     server.kill();
-    fs::remove_dir_all(server.data_dir().join("version-2")).expect("it is ours");
+    fs::remove_dir_all(server.data_dir().join("version-2")).expect("the test owns the directory");
     let define = format!("-D{EXTENDED_TYPES}=true");
     let backups = backups.display().to_string();
     ringkeeper(&["restore", &define, "--at", at, &backups], Some(&server.config_path())).expect_success("restore");
@@ -110,46 +115,51 @@ fn each_state_of_a_backup_can_be_restored() {
     let backups = server.directory().join("backups");
     let mut session = long_session(server.address());
     fill(&mut session);
+
     let first = backup(admin, &backups).expect_success("a backup");
-    assert!(first.stdout.contains("snapshot   zxid"), "{}", first.stdout);
-    session.create("/later", b"1", 0).expect("it serves");
+    assert_contains(&first.stdout, "snapshot   zxid");
+
+    // The second backup fetches only the log.
+    session.create("/later", b"1", PERSISTENT).expect("the server serves");
     let before = dump(&server);
     let at = zxid(&server);
-    session.set("/later", b"2", 0).expect("it serves");
-    let second = backup(admin, &backups).expect_success("a backup");
-    assert!(
-        !second.stdout.contains("snapshot") && second.stderr.is_empty(),
-        "{}{}",
-        second.stdout,
-        second.stderr
-    );
-    let newest = dump(&server);
-    let look = |words: &str| cli_on_backup(&backups, words);
-    assert_eq!(look("get /later").stdout, "2\n");
-    assert_eq!(look(&format!("get /later @{at}")).stdout, "1\n");
-    assert_eq!(look(&format!("diff / @{at} @newest")).stdout, "~ /later  data\n");
-    assert!(
-        look("set /later 3").stderr.contains("read-only"),
-        "{}",
-        look("set /later 3").stderr
-    );
-    let proof = ringkeeper(&["verify"], Some(&backups)).expect_success("verify");
-    assert!(proof.stdout.contains("digests, all match"), "{}", proof.stdout);
+    session.set("/later", b"2", 0).expect("the server serves");
 
+    let second = backup(admin, &backups).expect_success("a backup");
+    assert_lacks(&second.stdout, "snapshot");
+    assert_eq!(second.stderr, "");
+    let newest = dump(&server);
+
+    // Both states can be read, but not changed.
+    let cli = |words: &str| cli_on_backup(&backups, words);
+    assert_eq!(cli("get /later").stdout, "2\n");
+    assert_eq!(cli(&format!("get /later @{at}")).stdout, "1\n");
+    assert_eq!(cli(&format!("diff / @{at} @newest")).stdout, "~ /later  data\n");
+    assert_contains(&cli("set /later 3").stderr, "read-only");
+    let verified = ringkeeper(&["verify"], Some(&backups)).expect_success("verify");
+    assert_contains(&verified.stdout, "digests, all match");
+
+    // A restore of the earlier state starts another history.
     assert_eq!(restore(&mut server, &backups, &at).difference(&before), None);
     Session::open(server.address())
-        .create("/another-history", b"", 0)
+        .create("/another-history", b"", PERSISTENT)
         .expect("the restored server accepts writes");
     assert!(
         zxid(&server).len() > at.len(),
         "a zxid that a client may have seen must not be reused"
     );
-    let other = dump(&server);
+
+    let new_history = dump(&server);
     let third = backup(admin, &backups).expect_success("a backup");
-    assert!(third.stderr.contains("a new timeline begins"), "{}", third.stderr);
-    assert_eq!(restore(&mut server, &backups, "newest").difference(&other), None);
-    let last = newest.difference(&restore(&mut server, &backups, &reached_zxid(&second)));
-    assert_eq!(last, None, "the previous timeline must still be restorable");
+    assert_contains(&third.stderr, "a new timeline begins");
+    assert_eq!(restore(&mut server, &backups, "newest").difference(&new_history), None);
+
+    let old_history = restore(&mut server, &backups, &reached_zxid(&second));
+    assert_eq!(
+        newest.difference(&old_history),
+        None,
+        "the previous timeline must still be restorable"
+    );
 }
 
 /// Returns the zxid that the command reports having reached.
@@ -165,23 +175,24 @@ fn reached_zxid(finished: &Finished) -> String {
 pub struct Following(Child);
 
 impl Following {
+    /// Starts to follow `servers`, a comma-separated list of admin addresses, into `dir`.
     pub fn start(servers: impl ToString, dir: &Path) -> Following {
         let mut command = Command::new(binary());
         command
             .args(["backup", "--follow", "--server", &servers.to_string()])
-            .arg(dir);
-        Following(
-            without_host_env(&mut command)
-                .stderr(Stdio::null())
-                .spawn()
-                .expect("it is there"),
-        )
+            .arg(dir)
+            .stderr(Stdio::null());
+        let child = without_host_env(&mut command).spawn().expect("the binary runs");
+        Following(child)
     }
 }
 
 impl Drop for Following {
     fn drop(&mut self) {
-        self.0.kill().and_then(|()| self.0.wait()).expect("it is ours");
+        self.0
+            .kill()
+            .and_then(|()| self.0.wait())
+            .expect("the process is our child");
     }
 }
 
@@ -189,30 +200,32 @@ impl Drop for Following {
 #[test]
 fn an_ensemble_is_restored_member_by_member() {
     let kinds = [under_test(), under_test(), under_test()];
-    let mut ensemble = Ensemble::start(
-        &kinds,
-        ensemble::Settings::new().admin_port().property(EXTENDED_TYPES, true),
-    );
+    let settings = ensemble::Settings::new().admin_port().property(EXTENDED_TYPES, true);
+    let mut ensemble = Ensemble::start(&kinds, settings);
     let backups = TempDir::new().expect("a temporary directory can be made");
     let operators = ensemble.admin_address(0);
     let following = Following::start(operators, backups.path());
+
     // A state from before the first snapshot could not be restored.
     until("the backup has a snapshot", || {
         cli_on_backup(backups.path(), "ls /").status.success()
     });
+
     // A timeline that ends at zxid 0 is not continued, so the backup needs a transaction before its source is killed.
     let mut session = long_session(ensemble.address(1));
-    session.create("/first", b"", 0).expect("it serves");
+    session.create("/first", b"", PERSISTENT).expect("the server serves");
     until("the backup has a transaction", || {
         cli_on_backup(backups.path(), "ls /first").status.success()
     });
     fill(&mut session);
     drop(session);
+
+    // Kill the source member, and then the backup process.
     ensemble.kill(0);
     ensemble.wait_for_leader();
     ensemble
         .session(1)
-        .create("/without-the-first", b"", 0)
+        .create("/without-the-first", b"", PERSISTENT)
         .expect("two are a quorum");
     ensemble.restart(0);
     ensemble.wait_until_all_serve();
@@ -220,7 +233,10 @@ fn an_ensemble_is_restored_member_by_member() {
     let at = zxid(ensemble.member(0));
     drop(following);
     let following = Following::start(operators, backups.path());
-    ensemble.session(2).create("/later", b"", 0).expect("it serves");
+    ensemble
+        .session(2)
+        .create("/later", b"", PERSISTENT)
+        .expect("the server serves");
     ensemble.check_equal();
     until("the backup has everything", || {
         // The zxid is read each time, because it advances whenever one of the abandoned sessions expires.
@@ -230,30 +246,39 @@ fn an_ensemble_is_restored_member_by_member() {
         proof.status.success() && proof.stdout.contains(&format!(" to {last}\n"))
     });
 
-    for index in 0..ensemble.size() {
-        ensemble.kill(index);
-    }
-    for index in 0..ensemble.size() {
-        let member = ensemble.member(index);
-        fs::remove_dir_all(member.data_dir().join("version-2")).expect("it is ours");
-        let define = format!("-D{EXTENDED_TYPES}=true");
-        let dir = backups.path().display().to_string();
-        let words = ["restore", &define, "--at", &at, &dir];
-        ringkeeper(&words, Some(&member.config_path())).expect_success("restore");
-        ensemble.spawn(index);
-    }
+    restore_members(&mut ensemble, backups.path(), &at);
     ensemble.wait_until_all_serve();
+
     // Before its first write, the restored ensemble's zxid is below the backup's. This used to make `backup` reject the
     // ensemble.
     drop(following);
     let continued = backup(operators, backups.path()).expect_success("a backup of the restored ensemble");
-    assert!(!continued.stderr.contains("shares no node"), "{}", continued.stderr);
+    assert_lacks(&continued.stderr, "shares no node");
     assert_eq!(reached_zxid(&continued), at);
     assert_eq!(ensemble.check_equal().difference(&before), None);
+
     ensemble
         .session(0)
-        .create("/later", b"", 0)
+        .create("/later", b"", PERSISTENT)
         .expect("the restored ensemble accepts writes");
+}
+
+/// Kills all members, and starts each again with the backup's state at `at` instead of its data.
+fn restore_members(ensemble: &mut Ensemble, backups: &Path, at: &str) {
+    for index in 0..ensemble.size() {
+        ensemble.kill(index);
+    }
+
+    let define = format!("-D{EXTENDED_TYPES}=true");
+    let backups = backups.display().to_string();
+    let words = ["restore", &define, "--at", at, &backups];
+
+    for index in 0..ensemble.size() {
+        let member = ensemble.member(index);
+        fs::remove_dir_all(member.data_dir().join("version-2")).expect("the test owns the directory");
+        ringkeeper(&words, Some(&member.config_path())).expect_success("restore");
+        ensemble.spawn(index);
+    }
 }
 
 /// ZooKeeper can use a timeline as its data directory, and its own snapshots can be backed up.
@@ -264,17 +289,18 @@ fn zookeeper_can_be_backed_up_and_can_start_from_a_backup() {
     fill(&mut long_session(server.address()));
     backup(admin, &backups).expect_success("a backup");
     Session::open(server.address())
-        .create("/later", b"", 0)
-        .expect("it serves");
+        .create("/later", b"", PERSISTENT)
+        .expect("the server serves");
     backup(admin, &backups).expect_success("a backup");
     let before = dump(&server);
+
     server.kill();
-    fs::remove_dir_all(server.data_dir().join("version-2")).expect("it is ours");
+    fs::remove_dir_all(server.data_dir().join("version-2")).expect("the test owns the directory");
     let timeline = fs::read_dir(&backups)
-        .expect("there")
+        .expect("the backup exists")
         .flatten()
         .find(|entry| entry.path().is_dir())
-        .expect("one");
+        .expect("the backup has a timeline");
     fs::rename(timeline.path().join("version-2"), server.data_dir().join("version-2")).expect("on one file system");
     server.set_kind(&Kind::ZooKeeper395);
     server.restart();
@@ -282,7 +308,7 @@ fn zookeeper_can_be_backed_up_and_can_start_from_a_backup() {
 
     let java = server.directory().join("java");
     let copied = backup(admin, &java).expect_success("a backup of ZooKeeper's");
-    assert!(copied.stdout.contains("snapshot"), "{}", copied.stdout);
+    assert_contains(&copied.stdout, "snapshot");
     ringkeeper(&["verify"], Some(&java)).expect_success("verify");
     server.kill();
     server.set_kind(&under_test());
@@ -293,38 +319,32 @@ fn zookeeper_can_be_backed_up_and_can_start_from_a_backup() {
 fn a_backup_requires_all_permissions_on_the_root() {
     let (server, admin) = start(&under_test());
     let backups = server.directory().join("backups");
-    let body = support::wire::Writer::new()
+    let only_user = Writer::new()
         .string("/")
-        .int(1)
-        .int(31)
+        .int(1) // The number of ACL entries.
+        .int(ALL_PERMISSIONS)
         .string("digest")
-        .string("user:tpUq/4Pn5A64fVZyQ0gOJ8ZWqkY=");
+        .string("user:tpUq/4Pn5A64fVZyQ0gOJ8ZWqkY=")
+        .int(ANY_VERSION)
+        .done();
     Session::open(server.address())
-        .call(support::wire::opcode::SET_ACL, &body.int(-1).done())
-        .expect("it is open");
-    let refused = backup(admin, &backups);
-    assert!(
-        !refused.status.success() && refused.stderr.contains("--auth digest:"),
-        "{}",
-        refused.stderr
-    );
+        .call(opcode::SET_ACL, &only_user)
+        .expect("the root has the open ACL");
+
+    assert_failed(&backup(admin, &backups), "--auth digest:");
+
     let address = admin.to_string();
-    for (auth, is_right) in [("digest:user:wrong", false), ("digest:user:password", true)] {
-        let done = ringkeeper(&["backup", "--auth", auth, "--server", &address], Some(&backups));
-        assert_eq!(done.status.success(), is_right, "{auth}: {}", done.stderr);
-        let file = server.directory().join("backup.auth");
-        fs::write(&file, format!("{auth}\n")).expect("it is ours");
-        let done = ringkeeper(
-            &[
-                "backup",
-                "--auth-file",
-                &file.display().to_string(),
-                "--server",
-                &address,
-            ],
-            Some(&backups),
-        );
-        assert_eq!(done.status.success(), is_right, "{auth} in a file: {}", done.stderr);
+    let back_up_with =
+        |option: &str, value: &str| ringkeeper(&["backup", option, value, "--server", &address], Some(&backups));
+    let file = server.directory().join("backup.auth");
+
+    for (auth, is_accepted) in [("digest:user:wrong", false), ("digest:user:password", true)] {
+        let finished = back_up_with("--auth", auth);
+        assert_eq!(finished.status.success(), is_accepted, "{auth}: {finished:?}");
+
+        fs::write(&file, format!("{auth}\n")).expect("the test owns the directory");
+        let finished = back_up_with("--auth-file", &file.display().to_string());
+        assert_eq!(finished.status.success(), is_accepted, "{auth} in a file: {finished:?}");
     }
 }
 
@@ -342,7 +362,7 @@ fn a_time_that_the_backup_does_not_cover_is_refused() {
     let (mut server, admin) = start(&under_test());
     let backups = server.directory().join("backups");
     let mut session = long_session(server.address());
-    session.create("/a", b"1", 0).expect("it serves");
+    session.create("/a", b"1", PERSISTENT).expect("the server serves");
     backup(admin, &backups).expect_success("a backup");
     let idle = now();
     let last = reached_zxid(&backup(admin, &backups).expect_success("a backup"));
@@ -351,20 +371,15 @@ fn a_time_that_the_backup_does_not_cover_is_refused() {
         "1\n",
         "the server confirmed that nothing happened"
     );
-    session.set("/a", b"2", -1).expect("it serves");
+
+    session.set("/a", b"2", ANY_VERSION).expect("the server serves");
     let missed = now();
     let check_refused = |reason: &str| {
-        for refused in [
-            cli_on_backup(&backups, &format!("get /a @{missed}")),
-            restore_elsewhere(&backups, &missed, ""),
-        ] {
-            let is_explained = refused.stderr.contains(reason) && refused.stderr.contains(&format!("--at {last} "));
-            assert!(
-                !refused.status.success() && is_explained,
-                "{}{}",
-                refused.stdout,
-                refused.stderr
-            );
+        let read = cli_on_backup(&backups, &format!("get /a @{missed}"));
+        let restored = restore_elsewhere(&backups, &missed, "");
+        for refused in [read, restored] {
+            assert_failed(&refused, reason);
+            assert_contains(&refused.stderr, &format!("--at {last} "));
         }
     };
     check_refused("after the end of the backup");
@@ -374,11 +389,7 @@ fn a_time_that_the_backup_does_not_cover_is_refused() {
     check_refused("in a gap");
     assert_eq!(cli_on_backup(&backups, &format!("get /a @{idle}")).stdout, "1\n");
     let between = restore_elsewhere(&backups, "0xffff", "");
-    assert!(
-        !between.status.success() && between.stderr.contains("in a gap"),
-        "{}",
-        between.stderr
-    );
+    assert_failed(&between, "in a gap");
 }
 
 /// Each member used to compute the age from the start of its own restore, and so got a different state.
@@ -386,7 +397,9 @@ fn a_time_that_the_backup_does_not_cover_is_refused() {
 fn an_age_is_refused_for_a_member_and_translated_to_a_zxid() {
     let (server, admin) = start(&under_test());
     let backups = server.directory().join("backups");
-    long_session(server.address()).create("/a", b"", 0).expect("it serves");
+    long_session(server.address())
+        .create("/a", b"", PERSISTENT)
+        .expect("the server serves");
     let _following = Following::start(admin, &backups);
     until("the backup covers two seconds ago", || {
         restore_elsewhere(&backups, "2s", "").status.success()
@@ -403,9 +416,13 @@ fn an_age_is_refused_for_a_member_and_translated_to_a_zxid() {
     restore_elsewhere(&backups, &zxid(&server), &members).expect_success("restore");
 }
 
+/// Checks that only the owner has access to the files and directories under `backups`.
 fn assert_private(backups: &Path) {
     for path in paths_below(backups) {
-        let mode = fs::metadata(&path).expect("it was listed").permissions().mode();
+        let mode = fs::metadata(&path)
+            .expect("the listed file exists")
+            .permissions()
+            .mode();
         assert_eq!(mode & 0o077, 0, "{} has mode {mode:o}", path.display());
     }
 }
@@ -414,7 +431,9 @@ fn assert_private(backups: &Path) {
 #[test]
 fn a_backup_is_private_whatever_the_umask() {
     let (server, admin) = start(&under_test());
-    Session::open(server.address()).create("/a", b"", 0).expect("it serves");
+    Session::open(server.address())
+        .create("/a", b"", PERSISTENT)
+        .expect("the server serves");
     let parent = server.directory().join("parent");
     let mut command = Command::new("sh");
     command
@@ -444,37 +463,29 @@ fn a_backup_without_a_manifest_is_verified_restored_and_continued() {
     let mut server = Server::prepare(&under_test(), Settings::new().admin_port(admin));
     let backups = unpack_saved_backup(server.directory());
     let verified = ringkeeper(&["verify"], Some(&backups)).expect_success("verify");
-    assert!(verified.stdout.contains("zxid 0x19 to 0x105\n"), "{}", verified.stdout);
-    assert!(
-        restore_elsewhere(&backups, "newest", "")
-            .expect_success("restore")
-            .stdout
-            .contains("nodes      245\n")
-    );
+    assert_contains(&verified.stdout, "zxid 0x19 to 0x105\n");
+
+    let restored = restore_elsewhere(&backups, "newest", "").expect_success("restore");
+    assert_contains(&restored.stdout, "nodes      245\n");
     assert_eq!(cli_on_backup(&backups, "get /step @0x19").stdout, "one\n");
-    assert_eq!(
-        cli_on_backup(&backups, "get /step @2026-12-25T20:49:58Z").stdout,
-        "two\n"
-    );
+
+    let output = cli_on_backup(&backups, "get /step @2026-12-25T20:49:58Z").stdout;
+    assert_eq!(output, "two\n");
 
     server.restart();
     long_session(server.address())
-        .set("/step", b"four", -1)
-        .expect("it serves");
+        .set("/step", b"four", ANY_VERSION)
+        .expect("the server serves");
+
     // The saved snapshots keep their dates, so the default interval would make a new one due.
     let words = ["backup", "--snapshot-every", "1000y", "--server", &admin.to_string()];
     let continued = ringkeeper(&words, Some(&backups)).expect_success("a backup");
-    assert!(
-        !continued.stdout.contains("snapshot") && continued.stderr.is_empty(),
-        "{}",
-        continued.stderr
-    );
+    assert_lacks(&continued.stdout, "snapshot");
+    assert_eq!(continued.stderr, "");
+
     let verified = ringkeeper(&["verify"], Some(&backups)).expect_success("verify");
-    assert!(
-        verified.stdout.contains("zxid 0x19 to 0x107\n") && verified.stderr.is_empty(),
-        "{}",
-        verified.stderr
-    );
+    assert_contains(&verified.stdout, "zxid 0x19 to 0x107\n");
+    assert_eq!(verified.stderr, "");
     assert_private(&backups);
     let before = dump(&server);
     assert_eq!(restore(&mut server, &backups, "newest").difference(&before), None);
@@ -485,10 +496,12 @@ fn a_backup_without_a_manifest_is_verified_restored_and_continued() {
 fn a_backup_of_an_empty_server_is_continued() {
     let (server, admin) = start(&under_test());
     let backups = server.directory().join("backups");
-    assert_eq!(reached_zxid(&backup(admin, &backups).expect_success("a backup")), "0x0");
+    let empty = backup(admin, &backups).expect_success("a backup");
+    assert_eq!(reached_zxid(&empty), "0x0");
+
     Session::open(server.address())
-        .create("/a", b"1", 0)
-        .expect("it serves");
+        .create("/a", b"1", PERSISTENT)
+        .expect("the server serves");
     assert_eq!(backup(admin, &backups).expect_success("a backup").stderr, "");
     assert_eq!(cli_on_backup(&backups, "get /a").stdout, "1\n");
 }

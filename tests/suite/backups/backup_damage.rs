@@ -4,20 +4,28 @@ use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::{Duration, SystemTime};
 
+use backup::store::BackupStore;
 use support::command::Finished;
 use support::server::Server;
 use support::wait::until;
+use support::wire::ANY_VERSION;
+use support::wire::create_mode::PERSISTENT;
 use tempfile::TempDir;
 
 use crate::backups::backup::{
     Following, backup, cli_on_backup, paths_below, restore, restore_elsewhere, start, unpack_saved_backup, zxid,
 };
-use crate::command_line::commands::ringkeeper;
+use crate::command_line::assertions::{assert_contains, assert_failed, assert_lacks};
+use crate::command_line::commands::{binary, ringkeeper, ringkeeper_line};
+use crate::command_line::exit_code;
 use crate::durability::saved::long_session;
 use crate::under_test;
 
 const PAGE_LEN: usize = 4096;
+/// The start of a timeline's name, which begins with its date.
+const TIMELINE_PREFIX: &str = "20";
 
 #[derive(Clone, Copy, PartialEq, Debug)]
 enum Damage {
@@ -37,23 +45,27 @@ impl Damage {
 
     /// Damages a file, and returns what it then contains.
     fn apply(self, path: &Path) -> Option<Vec<u8>> {
-        let mut bytes = fs::read(path).expect("it was listed");
+        let mut bytes = fs::read(path).expect("the listed file exists");
         let middle = bytes.len() / 2;
         match self {
-            Damage::Missing => return fs::remove_file(path).map(|()| None).expect("it is ours"),
+            Damage::Missing => {
+                fs::remove_file(path).expect("the test owns the directory");
+                return None;
+            }
             Damage::Truncated => bytes.truncate(middle),
             Damage::ZeroedPage => {
-                for byte in bytes.iter_mut().skip(middle / PAGE_LEN * PAGE_LEN).take(PAGE_LEN) {
-                    *byte = 0;
-                }
+                let start = middle / PAGE_LEN * PAGE_LEN;
+                let end = bytes.len().min(start + PAGE_LEN);
+                bytes[start..end].fill(0);
             }
             Damage::FlippedBit => {
-                for byte in bytes.iter_mut().skip(middle).take(1) {
-                    *byte ^= 4;
+                // A lock file can be empty.
+                if let Some(byte) = bytes.get_mut(middle) {
+                    *byte ^= 0b100;
                 }
             }
         }
-        fs::write(path, &bytes).expect("it is ours");
+        fs::write(path, &bytes).expect("the test owns the directory");
         Some(bytes)
     }
 }
@@ -73,27 +85,25 @@ impl Fixture {
         let backups = server.directory().join("backups");
         let write_and_back_up = |server: &Server, prefix: &str, snapshot_every: &str| {
             let mut session = long_session(server.address());
-            for n in 0..30 {
-                _ = session
-                    .create(&format!("/{prefix}{n}"), &[b'x'; 500], 0)
-                    .expect("it serves")
+            for number in 0..30 {
+                session
+                    .create(&format!("/{prefix}{number}"), &[b'x'; 500], PERSISTENT)
+                    .expect("the server serves");
             }
-            let words = [
-                "backup",
-                "--snapshot-every",
-                snapshot_every,
-                "--server",
-                &admin.to_string(),
-            ];
-            ringkeeper(&words, Some(&backups)).expect_success("a backup");
+            let line = format!("backup --snapshot-every {snapshot_every} --server {admin}");
+            ringkeeper_line(&line, Some(&backups)).expect_success("a backup");
         };
+
         write_and_back_up(&server, "old", "1d");
         restore(&mut server, &backups, "newest");
         for (prefix, snapshot_every) in [("a", "1d"), ("b", "1d"), ("c", "0s"), ("d", "1d")] {
             write_and_back_up(&server, prefix, snapshot_every);
         }
+
         let full = summary(&restore_elsewhere(&backups, "newest", "").expect_success("restore"));
-        assert!(full.contains(&format!("reached    zxid {}", zxid(&server))), "{full:?}");
+        let reached = format!("reached    zxid {}", zxid(&server));
+        assert!(full.contains(&reached), "{full:?}");
+
         Fixture {
             server,
             admin,
@@ -102,6 +112,7 @@ impl Fixture {
         }
     }
 
+    /// Returns a copy of the backup, which a test may damage.
     fn copy(&self) -> TempDir {
         let copy = TempDir::new().expect("a temporary directory can be made");
         let status = Command::new("cp")
@@ -113,12 +124,10 @@ impl Fixture {
         copy
     }
 
+    /// Checks that the newest state in `backups` is the full one.
     fn assert_restores(&self, backups: &Path, case: &str) {
-        assert_eq!(
-            summary(&restore_elsewhere(backups, "newest", "").expect_success(case)),
-            self.full,
-            "{case}"
-        );
+        let restored = restore_elsewhere(backups, "newest", "").expect_success(case);
+        assert_eq!(summary(&restored), self.full, "{case}");
     }
 }
 
@@ -134,12 +143,14 @@ fn summary(restored: &Finished) -> Vec<String> {
 
 /// Returns the paths under `dir` whose name starts with `prefix`, oldest first.
 fn named(dir: &Path, prefix: &str) -> Vec<PathBuf> {
-    let is_named = |path: &PathBuf| {
+    let mut paths = paths_below(dir);
+    paths.retain(|path| {
         path.file_name()
             .is_some_and(|name| name.to_string_lossy().starts_with(prefix))
-    };
-    let mut paths: Vec<PathBuf> = paths_below(dir).into_iter().filter(is_named).collect();
+    });
     paths.retain(|path| !path.starts_with(dir.join("damaged")));
+
+    // The zxids in the names have no leading zeros, so a shorter name is older.
     paths.sort_by_key(|path| (path.parent().map(Path::to_owned), path.as_os_str().len()));
     paths
 }
@@ -147,27 +158,38 @@ fn named(dir: &Path, prefix: &str) -> Vec<PathBuf> {
 /// Checks the error, and that the restore which it suggests works.
 fn assert_explained(failed: &Finished, path: &Path, case: &str) {
     let text = &failed.stderr;
-    assert_eq!(failed.status.code(), Some(1), "{case}: {}{text}", failed.stdout);
-    assert!(
-        text.contains(&format!("{}: ", path.display())) && text.contains("Replace it from"),
-        "{case}: {text}"
+    assert_eq!(
+        failed.status.code(),
+        Some(exit_code::FAILURE),
+        "{case}: {}{text}",
+        failed.stdout
     );
+    assert!(text.contains(&format!("{}: ", path.display())), "{case}: {text}");
+    assert!(text.contains("Replace it from"), "{case}: {text}");
+
     if let Some((_, advice)) = text.split_once("`ringkeeper restore --at ") {
         let words: Vec<&str> = advice.split(' ').collect();
-        let restored = restore_elsewhere(Path::new(words[1]), words[0], "").expect_success(case);
-        assert!(
-            restored.stdout.contains(&format!("reached    zxid {}\n", words[0])),
-            "{case}: {}",
-            restored.stdout
-        );
+        let zxid = words[0];
+        let backups = Path::new(words[1]);
+        let restored = restore_elsewhere(backups, zxid, "").expect_success(case);
+        let reached = format!("reached    zxid {zxid}\n");
+        assert!(restored.stdout.contains(&reached), "{case}: {}", restored.stdout);
     }
 }
 
+/// Checks that some file under `backups` still contains exactly `bytes`.
 fn assert_kept(backups: &Path, bytes: &[u8], case: &str) {
     let is_kept = paths_below(backups)
         .iter()
         .any(|path| fs::read(path).is_ok_and(|found| found == bytes));
     assert!(is_kept, "{case}: the damaged file was changed or removed");
+}
+
+/// Prunes everything that the newest state does not need, with a time limit that lies in the future.
+fn prune_old_states(backups: &Path) {
+    let store = BackupStore::open(backups).expect("no backup runs");
+    let in_an_hour = SystemTime::now() + Duration::from_secs(3600);
+    store.prune(in_an_hour).expect("nothing is damaged");
 }
 
 /// `verify` and `restore` used to succeed with only part of the data, and the next `backup` truncated the damaged log.
@@ -178,61 +200,63 @@ fn each_file_survives_each_kind_of_damage_or_is_named() {
         .into_iter()
         .filter(|path| path.is_file())
         .collect();
-    assert_eq!(
-        (
-            named(&fixture.backups, "snapshot.").len(),
-            named(&fixture.backups, "log.").len()
-        ),
-        (3, 3)
-    );
-    for (file, damage) in files.iter().flat_map(|file| Damage::ALL.map(|damage| (file, damage))) {
-        let copy = fixture.copy();
-        let file = file.strip_prefix(&fixture.backups).expect("it is below");
-        let backups = copy.path();
-        let path = copy.path().join(file);
-        let case = format!("{} {damage:?}", file.display());
-        let has_data = !file.ends_with("lock") && !file.ends_with("in-manifest");
-        let damaged = damage.apply(&path).filter(|_| has_data);
-        let verified = ringkeeper(&["verify"], Some(backups));
-        if has_data {
-            assert_explained(&verified, &path, &case);
-        } else {
-            verified.expect_success(&case);
-        }
-        let restored = restore_elsewhere(backups, "newest", "");
-        if restored.status.success() {
-            assert_eq!(summary(&restored), fixture.full, "{case}");
-        } else {
-            assert_explained(&restored, &path, &case);
-        }
+    assert_eq!(named(&fixture.backups, "snapshot.").len(), 3);
+    assert_eq!(named(&fixture.backups, "log.").len(), 3);
 
-        let continued = backup(fixture.admin, backups);
-        assert!(
-            restored.status.success() || continued.stderr.contains(&*path.to_string_lossy()),
-            "{case}"
-        );
-        assert!(
-            restored.status.success() || !continued.status.success(),
-            "{case}: damage is an error"
-        );
-        for bytes in damaged.iter() {
-            assert_kept(backups, bytes, &case);
+    for file in &files {
+        let file = file.strip_prefix(&fixture.backups).expect("the file is in the backup");
+        for damage in Damage::ALL {
+            check_damaged_copy(&fixture, file, damage);
         }
+    }
+}
+
+/// Damages `file` in a copy of the backup, and checks how `verify`, `restore` and `backup` treat that copy.
+fn check_damaged_copy(fixture: &Fixture, file: &Path, damage: Damage) {
+    let copy = fixture.copy();
+    let backups = copy.path();
+    let path = backups.join(file);
+    let case = format!("{} {damage:?}", file.display());
+    let has_data = !file.ends_with("lock") && !file.ends_with("in-manifest");
+    let damaged = damage.apply(&path);
+
+    let verified = ringkeeper(&["verify"], Some(backups));
+    if has_data {
+        assert_explained(&verified, &path, &case);
+    } else {
+        verified.expect_success(&case);
+    }
+
+    let restored = restore_elsewhere(backups, "newest", "");
+    if restored.status.success() {
+        assert_eq!(summary(&restored), fixture.full, "{case}");
+    } else {
+        assert_explained(&restored, &path, &case);
+    }
+
+    let continued = backup(fixture.admin, backups);
+    if !restored.status.success() {
+        assert!(continued.stderr.contains(&*path.to_string_lossy()), "{case}");
+        assert!(!continued.status.success(), "{case}: damage is an error");
+    }
+
+    if has_data && let Some(bytes) = &damaged {
+        assert_kept(backups, bytes, &case);
+    }
+    fixture.assert_restores(backups, &case);
+
+    // Damage that the backup has reported is also repaired, as the server still has the whole log.
+    let verified = ringkeeper(&["verify"], Some(backups));
+    if !continued.status.success() {
+        assert!(verified.status.success(), "{case}: {}", verified.stderr);
+    }
+
+    // Older damaged files can be set aside as advised, and the newest state remains.
+    if let Some((_, advice)) = verified.stderr.split_once("`ringkeeper backup --set-aside ") {
+        let name = advice.split(' ').next().expect("the advice names a file");
+        ringkeeper(&["backup", "--set-aside", name], Some(backups)).expect_success(&case);
+        ringkeeper(&["verify"], Some(backups)).expect_success(&case);
         fixture.assert_restores(backups, &case);
-        // Damage that the backup has reported is also repaired, as the server still has the whole log.
-        let verified = ringkeeper(&["verify"], Some(backups));
-        assert!(
-            continued.status.success() || verified.status.success(),
-            "{case}: {}",
-            verified.stderr
-        );
-        // Older damaged files can be set aside as advised, and the newest state remains.
-        if let Some((_, advice)) = verified.stderr.split_once("`ringkeeper backup --set-aside ") {
-            let what = advice.split(' ').next().expect("it names something");
-            ringkeeper(&["backup", "--set-aside", what], Some(backups)).expect_success(&case);
-            ringkeeper(&["verify"], Some(backups)).expect_success(&case);
-            fixture.assert_restores(backups, &case);
-        }
     }
 }
 
@@ -240,18 +264,22 @@ fn each_file_survives_each_kind_of_damage_or_is_named() {
 fn a_missing_timeline_is_an_error_until_it_is_set_aside() {
     let fixture = Fixture::new();
     for index in 0..2 {
+        let is_current = index == 1;
         let copy = fixture.copy();
         let backups = copy.path();
-        let timeline = named(copy.path(), "20").remove(index);
-        fs::remove_dir_all(&timeline).expect("it is ours");
+        let timeline = named(backups, TIMELINE_PREFIX).remove(index);
+        fs::remove_dir_all(&timeline).expect("the test owns the directory");
+
         assert_explained(&ringkeeper(&["verify"], Some(backups)), &timeline, "verify");
-        if index == 1 {
+        if is_current {
             assert_explained(&restore_elsewhere(backups, "newest", ""), &timeline, "restore");
         }
-        assert_eq!(backup(fixture.admin, backups).status.success(), index == 0);
+
+        let continued = backup(fixture.admin, backups);
+        assert_eq!(continued.status.success(), !is_current);
         fixture.assert_restores(backups, "after a backup");
         assert_explained(&ringkeeper(&["verify"], Some(backups)), &timeline, "after a backup");
-        let name = timeline.file_name().expect("it has one").to_string_lossy();
+        let name = timeline.file_name().expect("the path has a name").to_string_lossy();
         ringkeeper(&["backup", "--set-aside", &name], Some(backups)).expect_success("setting it aside");
         ringkeeper(&["verify"], Some(backups)).expect_success("verify");
     }
@@ -261,7 +289,7 @@ fn a_missing_timeline_is_an_error_until_it_is_set_aside() {
 fn a_repair_without_a_server_does_not_hide_the_loss() {
     let mut fixture = Fixture::new();
     fixture.server.kill();
-    let log = named(&fixture.backups, "log.").pop().expect("there is one");
+    let log = named(&fixture.backups, "log.").pop().expect("the backup has a log");
     let damaged = Damage::ZeroedPage.apply(&log).expect("it exists");
     assert!(!backup(fixture.admin, &fixture.backups).status.success());
     assert_kept(&fixture.backups, &damaged, "without a server");
@@ -269,7 +297,7 @@ fn a_repair_without_a_server_does_not_hide_the_loss() {
     assert_explained(&ringkeeper(&["verify"], Some(&fixture.backups)), &log, "verify");
 
     let manifest = fixture.backups.join("manifest");
-    fs::remove_file(&manifest).expect("it is ours");
+    fs::remove_file(&manifest).expect("the test owns the directory");
     assert!(!backup(fixture.admin, &fixture.backups).status.success());
     assert_explained(&restore_elsewhere(&fixture.backups, "newest", ""), &manifest, "restore");
     assert_explained(&ringkeeper(&["verify"], Some(&fixture.backups)), &manifest, "verify");
@@ -283,41 +311,44 @@ fn a_log_that_is_removed_under_a_following_backup_is_fetched_again() {
     let fixture = Fixture::new();
     let _following = Following::start(fixture.admin, &fixture.backups);
     let mut session = long_session(fixture.server.address());
+
     for path in ["/before", "/after"] {
-        session.create(path, b"", 0).expect("it serves");
+        session.create(path, b"", PERSISTENT).expect("the server serves");
         until("the backup has the node", || {
             cli_on_backup(&fixture.backups, &format!("get {path}")).status.success()
         });
-        fs::remove_file(named(&fixture.backups, "log.").pop().expect("there is one")).expect("it is ours");
+        let log = named(&fixture.backups, "log.").pop().expect("the backup has a log");
+        fs::remove_file(log).expect("the test owns the directory");
     }
     let second = backup(fixture.admin, &fixture.backups);
-    assert!(second.stderr.contains("another backup"), "{}", second.stderr);
+    assert_contains(&second.stderr, "another backup");
 }
 
 #[test]
 fn pruning_keeps_old_files_while_those_that_replace_them_are_damaged() {
     let fixture = Fixture::new();
-    let prune = |backups: &Path| {
-        ringkeeper(
-            &["backup", "--keep", "0s", "--server", &fixture.admin.to_string()],
-            Some(backups),
-        )
-    };
+    let line = format!("backup --keep 0s --server {}", fixture.admin);
+    let prune = |backups: &Path| ringkeeper_line(&line, Some(backups));
     let copy = fixture.copy();
     until("the old files are pruned", || {
         prune(copy.path()).expect_success("a backup");
         named(copy.path(), "snapshot.").len() == 1
     });
     assert_eq!(named(copy.path(), "log.").len(), 1);
+
     ringkeeper(&["verify"], Some(copy.path())).expect_success("verify");
     fixture.assert_restores(copy.path(), "pruned");
 
     // This simulates a following backup, which checked the files before they were damaged.
-    let store = backup::store::BackupStore::open(&fixture.backups).expect("no backup runs");
+    let store = BackupStore::open(&fixture.backups).expect("no backup runs");
     let before = paths_below(&fixture.backups);
-    Damage::FlippedBit.apply(&named(&fixture.backups, "snapshot.").pop().expect("there is one"));
-    assert!(store.prune(std::time::SystemTime::now()).is_err());
+    let snapshot = named(&fixture.backups, "snapshot.")
+        .pop()
+        .expect("the backup has a snapshot");
+    Damage::FlippedBit.apply(&snapshot);
+    assert!(store.prune(SystemTime::now()).is_err());
     assert_eq!(paths_below(&fixture.backups), before);
+
     drop(store);
     prune(&fixture.backups);
     fixture.assert_restores(&fixture.backups, "pruned with a damaged snapshot");
@@ -336,15 +367,12 @@ fn damage_within_a_backup_without_a_manifest_is_found() {
         let folder = TempDir::new().expect("a temporary directory can be made");
         let backups = unpack_saved_backup(folder.path());
         damage.apply(&named(&backups, name)[0]);
-        for failed in [
-            ringkeeper(&["verify"], Some(&backups)),
-            restore_elsewhere(&backups, at, ""),
-        ] {
-            assert!(
-                !failed.status.success() && failed.stderr.contains("log"),
-                "{name} {damage:?}: {}",
-                failed.stdout
-            );
+
+        let verified = ringkeeper(&["verify"], Some(&backups));
+        let restored = restore_elsewhere(&backups, at, "");
+        for failed in [verified, restored] {
+            assert!(!failed.status.success(), "{name} {damage:?}: {failed:?}");
+            assert!(failed.stderr.contains("log"), "{name} {damage:?}: {failed:?}");
         }
     }
 }
@@ -352,32 +380,26 @@ fn damage_within_a_backup_without_a_manifest_is_found() {
 /// `verify` used to stop at the oldest damage, and advised restoring the state before it.
 #[test]
 fn damage_in_an_old_file_leaves_the_later_states_of_its_timeline() {
-    for (name, later) in [
+    let cases = [
         ("log.19", "0x70"),
         ("log.5b", "0xba"),
         ("snapshot.19", "0x70"),
         ("snapshot.70", "0x19"),
-    ] {
+    ];
+    for (name, later) in cases {
         let folder = TempDir::new().expect("a temporary directory can be made");
         let backups = unpack_saved_backup(folder.path());
         let path = named(&backups, name).remove(0);
         Damage::ZeroedPage.apply(&path);
         let verified = ringkeeper(&["verify"], Some(&backups));
         let range = format!("zxid {later} to 0x105\n");
-        assert!(
-            !verified.status.success() && verified.stdout.contains(&range),
-            "{name}: {}",
-            verified.stdout
-        );
-        assert!(!verified.stderr.contains("restore --at"), "{}", verified.stderr);
+        assert!(!verified.status.success(), "{name}: {}", verified.stdout);
+        assert!(verified.stdout.contains(&range), "{name}: {}", verified.stdout);
+        assert_lacks(&verified.stderr, "restore --at");
+
         ringkeeper(&["backup", "--set-aside", &path.to_string_lossy()], Some(&backups)).expect_success(name);
-        assert!(
-            ringkeeper(&["verify"], Some(&backups))
-                .expect_success(name)
-                .stdout
-                .contains(&range),
-            "{name}"
-        );
+        let verified = ringkeeper(&["verify"], Some(&backups)).expect_success(name);
+        assert!(verified.stdout.contains(&range), "{name}");
     }
 }
 
@@ -386,25 +408,20 @@ fn damage_in_an_old_file_leaves_the_later_states_of_its_timeline() {
 fn a_server_that_lost_its_data_does_not_replace_the_backup() {
     let mut fixture = Fixture::new();
     fixture.server.kill();
-    fs::remove_dir_all(fixture.server.data_dir().join("version-2")).expect("it is ours");
+    fs::remove_dir_all(fixture.server.data_dir().join("version-2")).expect("the test owns the directory");
     fixture.server.restart();
     let refused = backup(fixture.admin, &fixture.backups);
-    assert!(
-        !refused.status.success() && refused.stderr.contains("--allow-older"),
-        "{}",
-        refused.stderr
-    );
+    assert_failed(&refused, "--allow-older");
     fixture.assert_restores(&fixture.backups, "refused");
 
     let words = ["backup", "--allow-older", "--server", &fixture.admin.to_string()];
     ringkeeper(&words, Some(&fixture.backups)).expect_success("a backup");
     let restored = restore_elsewhere(&fixture.backups, "newest", "").expect_success("restore");
-    assert!(restored.stderr.contains("an older one reaches"), "{}", restored.stderr);
-    let store = backup::store::BackupStore::open(&fixture.backups).expect("no backup runs");
-    store
-        .prune(std::time::SystemTime::now() + std::time::Duration::from_secs(3600))
-        .expect("nothing is damaged");
-    fixture.assert_restores(&named(&fixture.backups, "20")[1], "pruned");
+    assert_contains(&restored.stderr, "an older one reaches");
+
+    prune_old_states(&fixture.backups);
+    let real_timeline = &named(&fixture.backups, TIMELINE_PREFIX)[1];
+    fixture.assert_restores(real_timeline, "pruned");
 }
 
 /// Once the wiped server's zxid had overtaken the backup's, `--keep` removed the real data, and `restore` did not warn.
@@ -412,98 +429,77 @@ fn a_server_that_lost_its_data_does_not_replace_the_backup() {
 fn a_wiped_server_with_a_higher_zxid_does_not_replace_the_backup() {
     let (mut server, admin) = start(&under_test());
     let backups = server.directory().join("backups");
-    let prune = || {
-        let store = backup::store::BackupStore::open(&backups).expect("no backup runs");
-        store
-            .prune(std::time::SystemTime::now() + std::time::Duration::from_secs(3600))
-            .expect("nothing is damaged");
+    let restore_warns = || {
+        let restored = restore_elsewhere(&backups, "newest", "").expect_success("restore");
+        restored.stderr.contains("shares no node")
     };
-    let warns = || {
-        restore_elsewhere(&backups, "newest", "")
-            .expect_success("restore")
-            .stderr
-            .contains("shares no node")
-    };
+
     // The real node is only in the log.
     backup(admin, &backups).expect_success("a backup");
     long_session(server.address())
-        .create("/a", b"real", 0)
-        .expect("it serves");
+        .create("/a", b"real", PERSISTENT)
+        .expect("the server serves");
     backup(admin, &backups).expect_success("a backup");
-    let real = named(&backups, "20").remove(0);
+    let real = named(&backups, TIMELINE_PREFIX).remove(0);
     let at = zxid(&server);
+
+    // The server loses its data, and then gets more transactions than it had before.
     server.kill();
-    fs::remove_dir_all(server.data_dir().join("version-2")).expect("it is ours");
+    fs::remove_dir_all(server.data_dir().join("version-2")).expect("the test owns the directory");
     server.restart();
     let mut session = long_session(server.address());
-    for path in ["/a", "/b", "/c"].iter() {
-        _ = session.create(path, b"", 0).expect("it serves");
+    for path in ["/a", "/b", "/c"] {
+        session.create(path, b"", PERSISTENT).expect("the server serves");
     }
+
     let taken = backup(admin, &backups).expect_success("a backup");
-    prune();
+    prune_old_states(&backups);
     assert_eq!(cli_on_backup(&real, "get /a").stdout, "real\n");
-    assert!(taken.stderr.contains("shares no node") && warns(), "{}", taken.stderr);
+    assert_contains(&taken.stderr, "shares no node");
+    assert!(restore_warns());
 
-    fs::remove_file(backups.join("manifest")).expect("it is ours");
+    // A rebuilt manifest has the histories too.
+    fs::remove_file(backups.join("manifest")).expect("the test owns the directory");
     backup(admin, &backups);
-    prune();
-    assert!(real.exists() && warns(), "a rebuilt manifest has the histories too");
+    prune_old_states(&backups);
+    assert!(real.exists());
+    assert!(restore_warns());
 
+    // The restored server continues the first history.
     restore(&mut server, &real, &at);
     backup(admin, &backups).expect_success("a backup");
-    prune();
-    assert!(
-        !real.exists() && !warns(),
-        "the restored server continues the first history"
-    );
+    prune_old_states(&backups);
+    assert!(!real.exists());
+    assert!(!restore_warns());
 }
 
 /// A snapshot that did not fit used to block both the log and pruning.
 #[test]
 fn a_snapshot_that_cannot_be_written_stops_neither_the_log_nor_pruning() {
     let fixture = Fixture::new();
-    let run = |options: &[&str]| {
+    let admin = fixture.admin.to_string();
+    let words = ["backup", "--snapshot-every", "0s", "--server", &admin];
+
+    let back_up_with_small_files = |options: &[&str]| {
         // Files are limited to 32 KiB, which is less than a snapshot.
         let mut command = Command::new("sh");
-        command
-            .args(["-c", "trap '' XFSZ; ulimit -f 64; exec \"$@\"", "-"])
-            .arg(crate::command_line::commands::binary());
-        command
-            .args([
-                "backup",
-                "--snapshot-every",
-                "0s",
-                "--server",
-                &fixture.admin.to_string(),
-            ])
-            .args(options);
-        support::command::run(command.arg(&fixture.backups), std::time::Duration::from_secs(60))
+        command.args(["-c", "trap '' XFSZ; ulimit -f 64; exec \"$@\"", "-"]);
+        command.arg(binary()).args(words).args(options).arg(&fixture.backups);
+        support::command::run(&mut command, Duration::from_secs(60))
     };
-    let words = [
-        "backup",
-        "--snapshot-every",
-        "0s",
-        "--server",
-        &fixture.admin.to_string(),
-    ];
+
     let mut session = long_session(fixture.server.address());
-    session.create("/new", b"", 0).expect("it serves");
+    session.create("/new", b"", PERSISTENT).expect("the server serves");
     ringkeeper(&words, Some(&fixture.backups)).expect_success("a backup that starts a short log");
-    session.set("/new", b"1", -1).expect("it serves");
-    let failed = run(&[]);
-    assert_eq!(
-        cli_on_backup(&fixture.backups, "get /new").stdout,
-        "1\n",
-        "{}",
-        failed.stderr
-    );
-    assert!(
-        !failed.status.success() && failed.stderr.contains(&*fixture.backups.to_string_lossy()),
-        "{}",
-        failed.stderr
-    );
+    session.set("/new", b"1", ANY_VERSION).expect("the server serves");
+
+    let failed = back_up_with_small_files(&[]);
+    let read = cli_on_backup(&fixture.backups, "get /new");
+    assert_eq!(read.stdout, "1\n", "{}", failed.stderr);
+    assert_failed(&failed, &fixture.backups.to_string_lossy());
+
     until("the old files are pruned", || {
-        assert!(!run(&["--keep", "0s"]).status.success());
+        assert!(!back_up_with_small_files(&["--keep", "0s"]).status.success());
         named(&fixture.backups, "snapshot.").len() == 1
     });
     ringkeeper(&["verify"], Some(&fixture.backups)).expect_success("verify");
@@ -515,8 +511,9 @@ fn a_snapshot_that_cannot_be_written_stops_neither_the_log_nor_pruning() {
 fn only_a_file_of_this_backup_can_be_set_aside() {
     let folder = TempDir::new().expect("a temporary directory can be made");
     let backups = unpack_saved_backup(folder.path());
-    let timeline = named(&backups, "20").remove(0);
-    let name = timeline.file_name().expect("it has one").to_string_lossy();
+    let timeline = named(&backups, TIMELINE_PREFIX).remove(0);
+    let name = timeline.file_name().expect("the path has a name").to_string_lossy();
+
     let files = || {
         [
             named(folder.path(), "log."),
@@ -524,19 +521,24 @@ fn only_a_file_of_this_backup_can_be_set_aside() {
             named(&timeline, "lock"),
         ]
     };
+
     let before = files();
     let typo = folder.path().join("typo");
-    let unknown = ["log.30", "log.19.bad", "log.1"].map(|file| format!("{name}/version-2/{file}"));
-    let foreign = [format!("copy/{name}"), format!("{}/damaged/{name}", backups.display())];
-    let cases = unknown.iter().chain(&foreign).map(|what| (what.as_str(), &backups));
-    for (what, dir) in cases.chain([(&*name, &typo), (&*name, &timeline)]) {
-        let refused = ringkeeper(&["backup", "--set-aside", what], Some(dir));
-        assert!(
-            !refused.status.success() && files() == before && !typo.exists(),
-            "{what}: {}",
-            refused.stdout
-        );
+    let assert_not_set_aside = |name: &str, dir: &Path| {
+        let refused = ringkeeper(&["backup", "--set-aside", name], Some(dir));
+        assert!(!refused.status.success(), "{name}: {}", refused.stdout);
+        assert_eq!(files(), before, "{name}: {}", refused.stdout);
+        assert!(!typo.exists(), "{name}: {}", refused.stdout);
+    };
+
+    for unknown in ["log.30", "log.19.bad", "log.1"] {
+        assert_not_set_aside(&format!("{name}/version-2/{unknown}"), &backups);
     }
+    assert_not_set_aside(&format!("copy/{name}"), &backups);
+    assert_not_set_aside(&format!("{}/damaged/{name}", backups.display()), &backups);
+    assert_not_set_aside(&name, &typo);
+    assert_not_set_aside(&name, &timeline);
+
     // `verify` names a log that was lost before there was a manifest.
     let lost = named(&backups, "log.5b").remove(0);
     Damage::Missing.apply(&lost);
@@ -552,10 +554,6 @@ fn a_snapshot_that_the_newest_state_needs_is_not_set_aside() {
     Damage::ZeroedPage.apply(&named(&backups, "log.5b")[0]);
     let snapshot = named(&backups, "snapshot.ba").remove(0);
     let refused = ringkeeper(&["backup", "--set-aside", &snapshot.to_string_lossy()], Some(&backups));
-    assert!(
-        !refused.status.success() && refused.stderr.contains("needs that file"),
-        "{}",
-        refused.stdout
-    );
+    assert_failed(&refused, "needs that file");
     restore_elsewhere(&backups, "newest", "").expect_success("restore");
 }

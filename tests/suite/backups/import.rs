@@ -7,13 +7,26 @@ use std::path::{Path, PathBuf};
 use support::client::Session;
 use support::command::Finished;
 use support::server::{Kind, Server, Settings};
+use support::wire::create_mode::PERSISTENT;
 use tempfile::TempDir;
 
+use crate::command_line::assertions::{assert_contains, assert_failed, assert_lacks};
 use crate::command_line::commands::ringkeeper;
 use crate::under_test;
 
 /// Nodes that ZooKeeper creates between two starts. Each start begins a snapshot and a log file.
 const NODES: usize = 20;
+/// The root, `/zookeeper` and its two children.
+const SYSTEM_NODES: usize = 4;
+/// The offset of a log file's second entry, which follows the header and a createSession.
+const SECOND_ENTRY: u64 = 16 + 49;
+
+/// Whether ZooKeeper records a digest of its tree with each transaction.
+#[derive(Clone, Copy, PartialEq)]
+enum Digests {
+    On,
+    Off,
+}
 
 /// A stopped ZooKeeper with a `dataLogDir`.
 struct Stopped {
@@ -21,21 +34,32 @@ struct Stopped {
     log: TempDir,
 }
 
-fn stopped_zookeeper(starts: usize, has_digests: bool) -> Stopped {
+impl Stopped {
+    fn snapshots(&self) -> Vec<PathBuf> {
+        files(&self.server.data_dir(), "snapshot")
+    }
+
+    fn logs(&self) -> Vec<PathBuf> {
+        files(self.log.path(), "log")
+    }
+}
+
+/// Starts and kills ZooKeeper `starts` times, and creates [`NODES`] znodes each time.
+fn stopped_zookeeper(starts: usize, digests: Digests) -> Stopped {
     let log = TempDir::new().expect("a temporary directory can be made");
     let settings = Settings::new()
         .line("dataLogDir", log.path().display())
-        .line("preAllocSize", 16);
-    let mut server = Server::prepare(&Kind::ZooKeeper395, settings.line("digest.enabled", has_digests));
+        .line("preAllocSize", 16)
+        .line("digest.enabled", digests == Digests::On);
+    let mut server = Server::prepare(&Kind::ZooKeeper395, settings);
+
     for start in 0..starts {
         server.restart();
         let mut session = Session::open(server.address());
         for number in 0..NODES {
-            drop(
-                session
-                    .create(&format!("/{start}-{number}"), b"x", 0)
-                    .expect("it serves"),
-            )
+            session
+                .create(&format!("/{start}-{number}"), b"x", PERSISTENT)
+                .expect("the server serves");
         }
         server.kill();
     }
@@ -44,65 +68,63 @@ fn stopped_zookeeper(starts: usize, has_digests: bool) -> Stopped {
 
 /// Lists the files of one kind, oldest first.
 fn files(dir: &Path, kind: &str) -> Vec<PathBuf> {
-    let files = codec::java_dir::files(&dir.join("version-2"), kind);
-    files
-        .expect("ZooKeeper has made it")
-        .into_iter()
-        .map(|(_, path)| path)
-        .collect()
+    let files = codec::java_dir::files(&dir.join("version-2"), kind).expect("ZooKeeper has made the directory");
+    files.into_iter().map(|(_, path)| path).collect()
 }
 
-/// Copies these files into one directory, changes it, and imports it for a new server.
-fn import(files: &[&[PathBuf]], change: impl FnOnce(&Path), options: &[&str]) -> Finished {
+/// Copies these files into one directory, and imports it for a new server.
+fn import(files: &[&[PathBuf]], options: &[&str]) -> Finished {
+    import_changed(files, |_| {}, options)
+}
+
+/// Like [`import`], but lets `change` modify the directory first.
+fn import_changed(files: &[&[PathBuf]], change: impl FnOnce(&Path), options: &[&str]) -> Finished {
     let dir = TempDir::new().expect("a temporary directory can be made");
     let source = dir.path().join("source");
-    let zoo_cfg = dir.path().join("zoo.cfg");
-    fs::create_dir(&source).expect("it is ours");
+    fs::create_dir(&source).expect("the test owns the directory");
     for file in files.concat() {
-        fs::copy(&file, source.join(file.file_name().expect("it has a name"))).expect("it is ours");
+        let name = file.file_name().expect("it has a name");
+        fs::copy(&file, source.join(name)).expect("the test owns the directory");
     }
+
     change(&source);
-    fs::write(
-        &zoo_cfg,
-        format!("dataDir={}/new\nclientPort=1\n", dir.path().display()),
-    )
-    .expect("it is ours");
-    ringkeeper(
-        &[&["import", &source.display().to_string()], options].concat(),
-        Some(&zoo_cfg),
-    )
+    import_directory(&source.display().to_string(), options)
 }
 
-#[track_caller]
-fn refused(finished: &Finished, reason: &str) {
-    assert!(
-        !finished.status.success() && finished.stderr.contains(reason),
-        "{reason}: {finished:?}"
-    );
+/// Imports the directory `source` for a new server.
+fn import_directory(source: &str, options: &[&str]) -> Finished {
+    let dir = TempDir::new().expect("a temporary directory can be made");
+    let zoo_cfg = dir.path().join("zoo.cfg");
+    let text = format!("dataDir={}/new\nclientPort=1\n", dir.path().display());
+    fs::write(&zoo_cfg, text).expect("the test owns the directory");
+
+    let words = [&["import", source], options].concat();
+    ringkeeper(&words, Some(&zoo_cfg))
 }
 
 /// `import` used to look for the log only next to the snapshots. It imported none of the znodes, and exited with 0.
 #[test]
 fn the_log_is_found_in_the_configured_data_log_dir() {
-    let Stopped { mut server, log } = stopped_zookeeper(1, true);
+    let Stopped { mut server, log } = stopped_zookeeper(1, Digests::On);
     let data_dir = server.data_dir().display().to_string();
     let snapshots = files(&server.data_dir(), "snapshot");
-    refused(&import(&[&snapshots], |_| {}, &[]), "there is no transaction log");
-    import(&[&snapshots], |_| {}, &["--allow-incomplete"]).expect_success("the loss was accepted");
+    assert_failed(&import(&[&snapshots], &[]), "there is no transaction log");
+    import(&[&snapshots], &["--allow-incomplete"]).expect_success("the loss was accepted");
 
+    // With a log in both directories, the command cannot choose.
     let stale = server.data_dir().join("version-2/log.1");
-    fs::copy(&files(log.path(), "log")[0], &stale).expect("it is ours");
-    refused(
-        &ringkeeper(&["import", &data_dir], Some(&server.config_path())),
-        "Name the one",
-    );
-    fs::remove_file(stale).expect("it is ours");
+    fs::copy(&files(log.path(), "log")[0], &stale).expect("the test owns the directory");
+    let ambiguous = ringkeeper(&["import", &data_dir], Some(&server.config_path()));
+    assert_failed(&ambiguous, "Name the one");
+    fs::remove_file(stale).expect("the test owns the directory");
 
     ringkeeper(&["import", &data_dir], Some(&server.config_path())).expect_success("import");
     server.set_kind(&under_test());
     server.restart();
-    let names = Session::open(server.address()).children("/", false).expect("it serves");
-    assert_eq!(names.len(), NODES + 1);
+    let names = Session::open(server.address())
+        .children("/", false)
+        .expect("the server serves");
+    assert_eq!(names.len(), NODES + 1, "the root also has /zookeeper");
 }
 
 /// Regression: an export was refused because it has no log. That is right only after ZooKeeper has run on it.
@@ -110,148 +132,151 @@ fn the_log_is_found_in_the_configured_data_log_dir() {
 fn an_export_needs_no_log_until_zookeeper_has_used_it() {
     let mut ours = crate::start(Settings::new());
     Session::open(ours.address())
-        .create("/exported", b"x", 0)
-        .expect("it serves");
+        .create("/exported", b"x", PERSISTENT)
+        .expect("the server serves");
     ours.terminate();
-    let Stopped { mut server, log } = stopped_zookeeper(0, true);
+
+    let Stopped { mut server, log } = stopped_zookeeper(0, Digests::On);
     let exported = server.data_dir().display().to_string();
-    ringkeeper(&["export", &ours.config_path().display().to_string(), &exported], None).expect_success("export");
-    let import = |options: &[&str]| {
-        let dir = TempDir::new().expect("a temporary directory can be made");
-        let zoo_cfg = dir.path().join("zoo.cfg");
-        fs::write(
-            &zoo_cfg,
-            format!("dataDir={}/new\nclientPort=1\n", dir.path().display()),
-        )
-        .expect("it is ours");
-        ringkeeper(&[&["import", &exported], options].concat(), Some(&zoo_cfg))
-    };
-    let done = import(&[]).expect_success("a new export");
-    assert!(
-        done.stdout.contains("nodes      5\n") && !done.stderr.contains("no transaction log"),
-        "{done:?}"
-    );
+    let zoo_cfg = ours.config_path().display().to_string();
+    ringkeeper(&["export", &zoo_cfg, &exported], None).expect_success("export");
+
+    let imported = import_directory(&exported, &[]).expect_success("a new export");
+    assert_contains(&imported.stdout, "nodes      5\n");
+    assert_lacks(&imported.stderr, "no transaction log");
 
     server.restart();
     Session::open(server.address())
-        .create("/later", b"x", 0)
-        .expect("it serves");
+        .create("/later", b"x", PERSISTENT)
+        .expect("the server serves");
     server.kill();
-    refused(&import(&[]), "there is no transaction log");
-    let done = import(&["--log", &log.path().display().to_string()]).expect_success("with the log");
-    assert!(done.stdout.contains("nodes      6\n"), "{done:?}");
+    assert_failed(&import_directory(&exported, &[]), "there is no transaction log");
+
+    let log_dir = log.path().display().to_string();
+    let imported = import_directory(&exported, &["--log", &log_dir]).expect_success("with the log");
+    assert_contains(&imported.stdout, "nodes      6\n");
 }
 
 /// Its snapshot is the same as that of a ZooKeeper whose log volume is not mounted.
 #[test]
 fn a_zookeeper_that_was_never_written_to_needs_no_log() {
-    let Stopped { mut server, log } = stopped_zookeeper(0, true);
+    let Stopped { mut server, log } = stopped_zookeeper(0, Digests::On);
     server.restart();
     server.kill();
     let data_dir = server.data_dir().display().to_string();
     let version_dir = log.path().join("version-2");
     fs::remove_dir(&version_dir).expect("ZooKeeper has left it empty");
     for _ in 0..2 {
-        refused(
-            &ringkeeper(&["import", &data_dir], Some(&server.config_path())),
-            &format!("or in {}", log.path().display()),
-        );
+        let refused = ringkeeper(&["import", &data_dir], Some(&server.config_path()));
+        assert_failed(&refused, &format!("or in {}", log.path().display()));
     }
+
     let _ = fs::remove_dir_all(&version_dir);
-    fs::create_dir(&version_dir).expect("it is ours");
+    fs::create_dir(&version_dir).expect("the test owns the directory");
     ringkeeper(&["import", &data_dir], Some(&server.config_path())).expect_success("import");
 }
 
 /// Without digests, as before ZooKeeper 3.6, only the files themselves can reveal what is missing.
 #[test]
 fn an_incomplete_or_foreign_log_is_refused() {
-    let ours = stopped_zookeeper(3, false);
-    let other = stopped_zookeeper(3, true);
-    let [(snapshots, logs), (other_snapshots, other_logs)] = [&ours, &other].map(|stopped| {
-        (
-            files(&stopped.server.data_dir(), "snapshot"),
-            files(stopped.log.path(), "log"),
-        )
-    });
-    assert_eq!((snapshots.len(), logs.len()), (3, 3));
-    for whole in [
-        &[&snapshots[..], &logs][..],
-        &[&snapshots[2..], &logs[2..]],
-        &[&logs],
-        &[&other_logs],
-    ] {
-        let done = import(whole, |_| {}, &[]).expect_success("complete data");
-        assert!(
-            done.stdout.contains(&format!("nodes      {}\n", 3 * NODES + 4)),
-            "{done:?}"
-        );
-    }
-    for (files, reason) in [
-        (&[&snapshots[..1], &logs[..1], &logs[2..]][..], "are missing before"),
-        (&[&snapshots[..1], &logs[1..]], "are missing before"),
-        (&[&snapshots, &logs[..1]], "the log ends at zxid"),
-        (&[&logs[1..]], "has no readable snapshot"),
-        (&[&snapshots, &other_logs], "belongs to other data"),
-        (&[&snapshots[2..], &other_logs[2..]], "does not have the digest"),
-        (&[&other_snapshots, &logs], "belongs to other data"),
-    ] {
-        refused(&import(files, |_| {}, &[]), reason);
-    }
-    // The second entry of the last log begins after the header and a createSession.
-    let last = logs[2].file_name().expect("it has a name");
-    let second = 16 + 49;
+    const STARTS: usize = 3;
+
+    let ours = stopped_zookeeper(STARTS, Digests::Off);
+    let foreign = stopped_zookeeper(STARTS, Digests::On);
+    let snapshots = ours.snapshots();
+    let logs = ours.logs();
+    let foreign_snapshots = foreign.snapshots();
+    let foreign_logs = foreign.logs();
+    assert_eq!(snapshots.len(), STARTS);
+    assert_eq!(logs.len(), STARTS);
+
+    let assert_complete = |files: &[&[PathBuf]]| {
+        let imported = import(files, &[]).expect_success("complete data");
+        let nodes = STARTS * NODES + SYSTEM_NODES;
+        assert_contains(&imported.stdout, &format!("nodes      {nodes}\n"));
+    };
+    assert_complete(&[&snapshots, &logs]);
+    assert_complete(&[&snapshots[2..], &logs[2..]]);
+    assert_complete(&[&logs]);
+    assert_complete(&[&foreign_logs]);
+
+    let assert_incomplete = |files: &[&[PathBuf]], reason: &str| assert_failed(&import(files, &[]), reason);
+    assert_incomplete(&[&snapshots[..1], &logs[..1], &logs[2..]], "are missing before");
+    assert_incomplete(&[&snapshots[..1], &logs[1..]], "are missing before");
+    assert_incomplete(&[&snapshots, &logs[..1]], "the log ends at zxid");
+    assert_incomplete(&[&logs[1..]], "has no readable snapshot");
+    assert_incomplete(&[&snapshots, &foreign_logs], "belongs to other data");
+    assert_incomplete(&[&snapshots[2..], &foreign_logs[2..]], "does not have the digest");
+    assert_incomplete(&[&foreign_snapshots, &logs], "belongs to other data");
+
+    check_last_log(&snapshots, &logs);
+}
+
+/// Checks that `import` refuses a last log file that is damaged or missing, and accepts one with a torn write.
+fn check_last_log(snapshots: &[PathBuf], logs: &[PathBuf]) {
+    let last = logs.last().and_then(|path| path.file_name()).expect("there is a log");
     let open = |dir: &Path| {
         fs::File::options()
             .write(true)
             .open(dir.join(last))
             .expect("it was copied")
     };
-    for (offset, bytes) in [(second, &[0; 512][..]), (second + 30, &[0; 512]), (second + 9, &[1])] {
-        let damage = |dir: &Path| open(dir).write_all_at(bytes, offset).expect("it is ours");
-        refused(&import(&[&snapshots, &logs], damage, &[]), "is damaged at byte 65");
+    let inside_the_entry = SECOND_ENTRY + 30;
+    let inside_its_length = SECOND_ENTRY + 9;
+
+    let damages: [(u64, &[u8]); 3] = [
+        (SECOND_ENTRY, &[0; 512]),
+        (inside_the_entry, &[0; 512]),
+        (inside_its_length, &[1]),
+    ];
+    for (offset, bytes) in damages {
+        let damage = |dir: &Path| {
+            open(dir).write_all_at(bytes, offset).expect("the file is writable");
+        };
+        let refused = import_changed(&[snapshots, logs], damage, &[]);
+        assert_failed(&refused, &format!("is damaged at byte {SECOND_ENTRY}"));
     }
-    let ends_like_an_entry = |dir: &Path| {
-        open(dir).set_len(second + 30).expect("it is ours");
-        open(dir).write_all_at(b"BBB\0\0", second + 30).expect("it is ours");
+
+    let tear = |dir: &Path| {
+        open(dir).set_len(inside_the_entry).expect("the file is writable");
     };
-    import(&[&snapshots, &logs], ends_like_an_entry, &[])
+
+    let end_like_an_entry = |dir: &Path| {
+        tear(dir);
+        open(dir)
+            .write_all_at(b"BBB\0\0", inside_the_entry)
+            .expect("the test owns the directory");
+    };
+    import_changed(&[snapshots, logs], end_like_an_entry, &[])
         .expect_success("a torn write whose last byte is the end mark");
-    refused(
-        &import(&[&snapshots, &logs[..1]], |_| {}, &[]),
-        "has received a snapshot from its leader",
-    );
-    let torn = import(
-        &[&snapshots, &logs],
-        |dir| open(dir).set_len(second + 30).expect("it is ours"),
-        &[],
-    );
-    assert!(
-        torn.expect_success("a write that was never acknowledged")
-            .stderr
-            .contains("partly written")
-    );
+
+    let without_later_logs = import(&[snapshots, &logs[..1]], &[]);
+    assert_failed(&without_later_logs, "has received a snapshot from its leader");
+
+    let torn = import_changed(&[snapshots, logs], tear, &[]).expect_success("a write that was never acknowledged");
+    assert_contains(&torn.stderr, "partly written");
 }
 
-/// The log is from a real ZooKeeper 3.4.14, which had not yet written a snapshot. The expected values are what that server returned.
+/// The log is from a real ZooKeeper 3.4.14, which had not yet written a snapshot. The expected values are what that
+/// server returned.
 #[test]
 fn a_young_3_4_directory_has_a_log_and_no_snapshot() {
     let log = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/testdata/zookeeper-3.4.14");
     let mut server = Server::prepare(&under_test(), Settings::new());
     let zoo_cfg = server.directory().join("import.cfg");
-    fs::write(
-        &zoo_cfg,
-        format!("dataDir={}\nclientPort=1\n", server.data_dir().display()),
-    )
-    .expect("it is ours");
+    let text = format!("dataDir={}\nclientPort=1\n", server.data_dir().display());
+    fs::write(&zoo_cfg, text).expect("the test owns the directory");
     ringkeeper(&["import", &log.display().to_string()], Some(&zoo_cfg)).expect_success("import");
     server.restart();
     let mut session = Session::open(server.address());
     let (data, stat) = session.get("/app", false).expect("it was imported");
     assert_eq!(data.as_deref(), Some(&b"two"[..]));
-    assert_eq!(
-        (stat.czxid, stat.mzxid, stat.pzxid, stat.version, stat.cversion),
-        (2, 3, 14, 1, 7)
-    );
+    assert_eq!(stat.czxid, 2);
+    assert_eq!(stat.mzxid, 3);
+    assert_eq!(stat.pzxid, 14);
+    assert_eq!(stat.version, 1);
+    assert_eq!(stat.cversion, 7);
+
     let mut children = session.children("/app", false).expect("it was imported");
     children.sort();
     assert_eq!(children, ["job-0000000001", "job-0000000004", "multi"]);

@@ -10,11 +10,14 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use rustix::process::Signal;
 use support::client::Session;
 use support::command::{Finished, run};
 use support::disk::SmallDisk;
 use support::needs;
 use support::server::{Server, Settings, free_address};
+use support::wire::ANY_VERSION;
+use support::wire::create_mode::PERSISTENT;
 use tempfile::TempDir;
 
 use crate::command_line::commands::{binary, ringkeeper};
@@ -47,50 +50,59 @@ const VALUE_LEN: usize = 100_000;
 fn with_fault(words: &[&str], call: &str, fault: &str, nth: usize) -> Option<Finished> {
     let trace = tempfile::NamedTempFile::new().expect("a temporary file can be made");
     let mut command = needs::program("strace");
+
     // Only the main thread writes to files. The runtime's helper thread writes to an eventfd, which cannot fail on a
     // full disk, and an injected error would kill it.
     let is_main_thread_only = call == "write" && fault.starts_with("error");
-    command.args((!is_main_thread_only).then_some("-f"));
-    command.args([
-        "-qq",
-        "-e",
-        &format!("trace={call}"),
-        "-e",
-        &format!("inject={call}:{fault}:when={nth}"),
-        "-o",
-    ]);
-    let finished = run(command.arg(trace.path()).arg(binary()).args(words), LIMIT);
-    let was_hit = finished.status.signal() == Some(9)
-        || fs::read_to_string(trace.path()).is_ok_and(|trace| trace.contains("(INJECTED)"));
-    was_hit.then_some(finished)
+    if !is_main_thread_only {
+        command.arg("-f");
+    }
+
+    command.arg("-qq");
+    command.args(["-e", &format!("trace={call}")]);
+    command.args(["-e", &format!("inject={call}:{fault}:when={nth}")]);
+    command.arg("-o").arg(trace.path());
+    command.arg(binary()).args(words);
+    let finished = run(&mut command, LIMIT);
+
+    let was_killed = finished.status.signal() == Some(Signal::KILL.as_raw());
+    let has_failed_call = fs::read_to_string(trace.path()).is_ok_and(|trace| trace.contains("(INJECTED)"));
+    (was_killed || has_failed_call).then_some(finished)
 }
 
 /// Interrupts a command at each step and runs it again. `prepare` returns its arguments, and `check` inspects the
 /// result of the second run.
 fn at_each_step(mut prepare: impl FnMut() -> Vec<String>, mut check: impl FnMut(&str)) {
     let mut steps = 0;
-    for (call, fault) in CALLS.iter().flat_map(|call| FAULTS.map(|fault| (*call, fault))) {
-        for nth in 1..CALLS_MAX {
-            let words = prepare();
-            let words: Vec<&str> = words.iter().map(String::as_str).collect();
-            let Some(finished) = with_fault(&words, call, fault, nth) else {
-                break;
-            };
-            let again = ringkeeper(&words, None);
-            let at = format!("{fault} at {call} {nth}:\n{}\nthen\n{}", finished.stderr, again.stderr);
-            // The first run may have been interrupted after it finished its work.
-            let refusals =
-                ["data", "ZooKeeper files"].map(|what| format!("already contains {what}: nothing was changed"));
-            let is_done = again.status.success() || refusals.iter().any(|refusal| again.stderr.contains(refusal));
-            assert!(is_done, "{at}");
-            check(&at);
-            steps += 1;
+    for call in CALLS {
+        for fault in FAULTS {
+            for nth in 1..CALLS_MAX {
+                let words = prepare();
+                let words: Vec<&str> = words.iter().map(String::as_str).collect();
+                let Some(first) = with_fault(&words, call, fault, nth) else {
+                    break;
+                };
+
+                let second = ringkeeper(&words, None);
+                let case = format!("{fault} at {call} {nth}:\n{}\nthen\n{}", first.stderr, second.stderr);
+                assert!(second.status.success() || was_already_done(&second), "{case}");
+                check(&case);
+                steps += 1;
+            }
         }
     }
     assert!(
         steps > 10,
         "only {steps} calls were found: does the binary use other system calls?"
     );
+}
+
+/// Returns whether a command refused to run because an earlier run was interrupted only after it had finished its work.
+fn was_already_done(refused: &Finished) -> bool {
+    refused.stderr.contains("already contains data: nothing was changed")
+        || refused
+            .stderr
+            .contains("already contains ZooKeeper files: nothing was changed")
 }
 
 /// A server with an admin port, some data, and a backup of that data.
@@ -100,15 +112,18 @@ struct Source {
     backups: PathBuf,
 }
 
+/// Starts a server with this many values of [`VALUE_LEN`] bytes, and backs it up.
 fn source(values: usize) -> Source {
     let operators = free_address();
     let server = Server::start(&under_test(), Settings::new().admin_port(operators));
     let mut session = Session::open(server.address());
+
     for number in 0..values {
         session
-            .create(&format!("/n{number}"), &vec![number as u8; VALUE_LEN], 0)
-            .expect("it serves");
+            .create(&format!("/n{number}"), &vec![number as u8; VALUE_LEN], PERSISTENT)
+            .expect("the server serves");
     }
+
     let backups = server.directory().join("backups");
     let source = Source {
         server,
@@ -146,14 +161,16 @@ fn contents(zoo_cfg: &str) -> Vec<u8> {
         .lines()
         .find_map(|line| line.strip_prefix("snapshot   "))
         .expect("the output has the snapshot's path");
-    fs::read(path).expect("it is there")
+    fs::read(path).expect("the file exists")
 }
 
 /// Returns the znodes of a snapshot, from `/zookeeper` on. The rest has the last zxid, which differs between restores.
 fn znodes(snapshot: &[u8]) -> &[u8] {
     let find = |bytes: &[u8], text: &[u8]| bytes.windows(text.len()).position(|window| window == text);
-    let rest = &snapshot[find(snapshot, b"/zookeeper").expect("every tree has it")..];
-    &rest[..find(rest, b"\0\0\0\x01/").expect("this path ends the znodes")]
+    let start = find(snapshot, b"/zookeeper").expect("every tree has it");
+    let rest = &snapshot[start..];
+    let len = find(rest, b"\0\0\0\x01/").expect("this path ends the znodes");
+    &rest[..len]
 }
 
 fn text(path: &Path) -> String {
@@ -171,14 +188,18 @@ fn a_restore_that_is_interrupted_begins_again() {
             source.new_config(folder.path()),
         ]
     };
+
     let zoo_cfg = text(&folder.path().join("zoo.cfg"));
     let words = prepare();
     ringkeeper(&[&words[0], &words[1], &words[2]], None).expect_success("restore");
     let whole = contents(&zoo_cfg);
     assert!(znodes(&whole).len() > 3 * VALUE_LEN);
-    at_each_step(prepare, |at| {
+
+    at_each_step(prepare, |case| {
         let found = contents(&zoo_cfg);
-        assert!(found.len() == whole.len() && znodes(&found) == znodes(&whole), "{at}");
+        assert_eq!(found.len(), whole.len(), "{case}");
+        // `assert_eq!` would print all the bytes.
+        assert!(znodes(&found) == znodes(&whole), "{case}");
     });
 }
 
@@ -194,16 +215,15 @@ fn an_export_that_is_interrupted_begins_again() {
         let _ = fs::remove_dir_all(&target);
         vec!["export".to_owned(), zoo_cfg.clone(), text(&target)]
     };
-    at_each_step(prepare, |at| {
-        let files = fs::read_dir(target.join("version-2"))
-            .expect("it was made")
-            .flatten()
-            .map(|entry| entry.path());
-        let snapshots: Vec<PathBuf> = files.filter(|path| text(path).contains("/snapshot.")).collect();
-        assert!(
-            snapshots.len() == 1 && fs::read(&snapshots[0]).expect("readable") == whole,
-            "{at}"
-        );
+
+    at_each_step(prepare, |case| {
+        let entries = fs::read_dir(target.join("version-2")).expect("the export has made the directory");
+        let mut snapshots: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
+        snapshots.retain(|path| text(path).contains("/snapshot."));
+        assert_eq!(snapshots.len(), 1, "{case}");
+
+        let exported = fs::read(&snapshots[0]).expect("the file is readable");
+        assert!(exported == whole, "{case}");
     });
 }
 
@@ -213,46 +233,41 @@ fn a_backup_that_is_interrupted_continues() {
     let backups = TempDir::new().expect("a temporary directory can be made");
     let mut session = Session::open(source.server.address());
     let mut rounds = 0;
-    let words = || {
-        vec![
-            "backup".to_owned(),
-            "--server".to_owned(),
-            source.admin.clone(),
-            text(backups.path()),
-        ]
-    };
+
     // Alternate between a first backup and one that continues an existing backup.
     let prepare = || {
         rounds += 1;
         if rounds % 2 == 0 {
-            fs::remove_dir_all(backups.path()).expect("it is ours");
-            fs::create_dir(backups.path()).expect("it was ours");
+            fs::remove_dir_all(backups.path()).expect("the test owns the directory");
+            fs::create_dir(backups.path()).expect("the test owns the directory");
         }
         session
-            .set("/n0", format!("{rounds}").as_bytes(), -1)
-            .expect("it serves");
-        words()
+            .set("/n0", format!("{rounds}").as_bytes(), ANY_VERSION)
+            .expect("the server serves");
+        let words = ["backup", "--server", &source.admin, &text(backups.path())];
+        words.map(str::to_owned).to_vec()
     };
-    at_each_step(prepare, |at| {
-        let proof = ringkeeper(&["verify"], Some(backups.path()));
-        assert!(
-            proof.status.success() && proof.stdout.matches("timeline ").count() == 1,
-            "{at}\n{}",
-            proof.stderr
-        );
+
+    at_each_step(prepare, |case| {
+        let verified = ringkeeper(&["verify"], Some(backups.path()));
+        assert!(verified.status.success(), "{case}\n{}", verified.stderr);
+        assert_eq!(verified.stdout.matches("timeline ").count(), 1, "{case}\n{verified:?}");
     });
-    let reached = |words: &[&str], dir: &Path| {
-        let finished = ringkeeper(words, Some(dir)).expect_success("the command");
-        finished
-            .stdout
-            .lines()
-            .rfind(|line| line.contains("zxid"))
-            .expect("the output has the zxid")
-            .to_owned()
-    };
-    let last = reached(&["backup", "--server", &source.admin], backups.path());
-    let last = last.rsplit(' ').next().expect("a zxid");
-    assert!(reached(&["verify"], backups.path()).ends_with(last));
+
+    let continued = ringkeeper(&["backup", "--server", &source.admin], Some(backups.path())).expect_success("backup");
+    let reached = last_zxid_line(&continued)
+        .rsplit(' ')
+        .next()
+        .expect("the line ends with a zxid");
+    let verified = ringkeeper(&["verify"], Some(backups.path())).expect_success("verify");
+    assert!(last_zxid_line(&verified).ends_with(reached));
+}
+
+fn last_zxid_line(finished: &Finished) -> &str {
+    let mut lines = finished.stdout.lines();
+    lines
+        .rfind(|line| line.contains("zxid"))
+        .expect("the output has a zxid")
 }
 
 /// The disk grows by 1 MiB per attempt until the restore fits.
@@ -263,30 +278,26 @@ fn a_restore_without_enough_space_leaves_no_usable_partial_state() {
     let zoo_cfg = source.new_config(folder.path());
     let data = folder.path().join("data");
     let mut refused = 0;
+
     for len_mib in 1.. {
-        fs::create_dir_all(&data).expect("ours");
+        fs::create_dir_all(&data).expect("the test owns the directory");
         let disk = SmallDisk::mount(&data, len_mib);
-        let restore = |words: &[&str]| {
+        let run_on_disk = |words: &[&str]| {
             let mut command = Command::new(binary());
             run(&mut disk.inside(command.args(words)), LIMIT)
         };
-        let words = ["restore", &text(&source.backups), &zoo_cfg];
-        let finished = restore(&words);
-        if finished.status.success() {
+
+        let restored = run_on_disk(&["restore", &text(&source.backups), &zoo_cfg]);
+        if restored.status.success() {
             break;
         }
         refused += 1;
-        assert!(
-            finished.stderr.contains("no space") || finished.stderr.contains("No space left"),
-            "{}",
-            finished.stderr
-        );
-        let started = restore(&["server", &zoo_cfg]);
-        assert!(
-            started.stderr.contains("run `ringkeeper ") || started.stderr.contains("no space"),
-            "a server must not start on a partial restore: {}",
-            started.stderr
-        );
+        let names_the_cause = restored.stderr.contains("no space") || restored.stderr.contains("No space left");
+        assert!(names_the_cause, "{}", restored.stderr);
+
+        let error = run_on_disk(&["server", &zoo_cfg]).stderr;
+        let is_refused = error.contains("run `ringkeeper ") || error.contains("no space");
+        assert!(is_refused, "a server must not start on a partial restore: {error}");
     }
     assert!(refused > 2, "the data fit into {refused} MiB");
 }

@@ -4,7 +4,9 @@ use support::client::Session;
 use support::ensemble::dump::Dump;
 use support::ensemble::{self, Ensemble};
 use support::server::{Kind, Server, Settings};
+use support::wire::create_mode::PERSISTENT;
 
+use crate::command_line::assertions::assert_contains;
 use crate::command_line::commands::ringkeeper;
 use crate::durability::saved::{fill, long_session};
 use crate::under_test;
@@ -15,18 +17,17 @@ fn dump(server: &Server) -> Dump {
     Dump::of(&mut Session::open(server.address())).expect("the tree is readable")
 }
 
-/// Imports the server's own data directory, and checks what the command reports about the digest.
-fn import(server: &Server, has_digest: bool) {
+/// What `import` reports about data that has a digest.
+const DIGEST_MATCHES: &str = "matches the recorded digest";
+/// What `import` reports about data that has no digest.
+const NO_DIGEST: &str = "none was recorded";
+
+/// Imports the server's own data directory, and returns the command's report.
+fn import(server: &Server) -> String {
     let data_dir = server.data_dir().display().to_string();
     let define = format!("-D{EXTENDED_TYPES}=true");
-    let done = ringkeeper(&["import", &define, &data_dir], Some(&server.config_path()));
-    let digest = if has_digest {
-        "matches the recorded digest"
-    } else {
-        "none was recorded"
-    };
-    assert!(done.stdout.contains(digest), "{}{}", done.stdout, done.stderr);
-    assert!(done.status.success(), "{}", done.stderr);
+    let imported = ringkeeper(&["import", &define, &data_dir], Some(&server.config_path()));
+    imported.expect_success("import").stdout
 }
 
 /// With these settings off, the files look like those of ZooKeeper 3.4: no digests, and no list of deleted znodes in a
@@ -37,46 +38,58 @@ const AS_3_4: [&str; 3] = [
     "closeSessionTxn.enabled",
 ];
 
-fn round_trip(java: &Kind, compression: &str, absent: &[&str]) {
-    let settings = Settings::new().property(EXTENDED_TYPES, true).line("snapCount", 100);
-    let settings = settings.property("zookeeper.snapshot.compression.method", compression);
-    let off = |settings: Settings, name: &&str| settings.property(&format!("zookeeper.{name}"), false);
-    let mut server = Server::start(java, absent.iter().fold(settings, off));
+/// Moves a tree from ZooKeeper to Ringkeeper and back. ZooKeeper runs with the settings in `disabled` turned off.
+fn round_trip(java: &Kind, compression: &str, disabled: &[&str]) {
+    let mut settings = Settings::new()
+        .property(EXTENDED_TYPES, true)
+        .line("snapCount", 100)
+        .property("zookeeper.snapshot.compression.method", compression);
+    for name in disabled {
+        settings = settings.property(&format!("zookeeper.{name}"), false);
+    }
+
+    let mut server = Server::start(java, settings);
     fill(&mut long_session(server.address()));
+
     // ZooKeeper takes a snapshot when it starts.
     server.kill();
     server.restart();
     Session::open(server.address())
-        .create("/behind-the-snapshot", b"", 0)
-        .expect("it serves");
+        .create("/behind-the-snapshot", b"", PERSISTENT)
+        .expect("the server serves");
     let before = dump(&server);
     server.kill();
 
+    // Ringkeeper starts only after the import.
     server.set_kind(&under_test());
     let refused = server.try_restart().expect_err("it must not start with an empty tree");
     let command = format!("ringkeeper import {} ", server.data_dir().display());
     assert!(server.log().contains(&command), "{refused}\n{}", server.log());
-    import(&server, absent.is_empty());
+
+    let digest = if disabled.is_empty() { DIGEST_MATCHES } else { NO_DIGEST };
+    assert_contains(&import(&server), digest);
     server.restart();
     assert_eq!(dump(&server).difference(&before), None, "{java}, {compression}");
+
     Session::open(server.address())
-        .create("/ours", b"", 0)
+        .create("/ours", b"", PERSISTENT)
         .expect("the server accepts writes");
     let before = dump(&server);
     server.kill();
 
+    // ZooKeeper starts from the export.
     let zoo_cfg = server.config_path().display().to_string();
     let target = server.directory().join("back");
     let define = format!("-D{EXTENDED_TYPES}=true");
-    let done = ringkeeper(&["export", &define, &zoo_cfg], Some(&target));
-    assert!(done.status.success(), "{}", done.stderr);
-    std::fs::remove_dir_all(server.data_dir().join("version-2")).expect("it is ours");
+    ringkeeper(&["export", &define, &zoo_cfg], Some(&target)).expect_success("export");
+    std::fs::remove_dir_all(server.data_dir().join("version-2")).expect("the test owns the directory");
     std::fs::rename(target.join("version-2"), server.data_dir().join("version-2")).expect("on one file system");
     server.set_kind(java);
     server.restart();
     assert_eq!(dump(&server).difference(&before), None, "{java}, after the export");
+
     Session::open(server.address())
-        .create("/java-again", b"", 0)
+        .create("/java-again", b"", PERSISTENT)
         .expect("the server accepts writes");
 }
 
@@ -98,15 +111,17 @@ fn each_member_imports_its_own_data() {
     for index in 0..ensemble.size() {
         ensemble.kill(index);
     }
+
     for index in 0..ensemble.size() {
-        import(ensemble.member(index), true);
+        assert_contains(&import(ensemble.member(index)), DIGEST_MATCHES);
         ensemble.set_kind(index, &under_test());
         ensemble.spawn(index);
     }
+
     ensemble.wait_until_all_serve();
     assert_eq!(ensemble.check_equal().difference(&before), None);
     ensemble
         .session(0)
-        .create("/ours", b"", 0)
+        .create("/ours", b"", PERSISTENT)
         .expect("the ensemble accepts writes");
 }

@@ -12,12 +12,16 @@ use support::ensemble::{self, Ensemble};
 use support::needs;
 use support::sandbox::{IoUring, Sandbox};
 use support::server::{Kind, Server, Settings, free_address};
+use support::wire::create_mode::PERSISTENT;
 use tempfile::TempDir;
 
+use crate::command_line::assertions::{assert_contains, assert_exit};
 use crate::command_line::commands::{binary, damage_log};
+use crate::command_line::exit_code;
 
 const LIMIT: Duration = Duration::from_secs(120);
 
+/// Returns the settings of a server that runs as an unprivileged user.
 fn settings() -> Settings {
     Settings::new()
         .property(support::driver::SETTING, "auto")
@@ -34,10 +38,9 @@ fn sudo(server: &Server, words: &str) -> Finished {
 #[track_caller]
 fn assert_keeps_the_owner(server: &Server, words: &str) {
     sudo(server, words).expect_success(words);
-    let found = run(
-        Command::new("find").arg(server.data_dir()).args(["-user", "root"]),
-        LIMIT,
-    );
+    let mut command = Command::new("find");
+    command.arg(server.data_dir()).args(["-user", "root"]);
+    let found = run(&mut command, LIMIT);
     assert_eq!(found.expect_success("find").stdout, "", "after {words}");
 }
 
@@ -49,7 +52,7 @@ fn private_dir() -> TempDir {
 }
 
 fn remove(dir: &Path) {
-    fs::remove_dir_all(dir).expect("the directory is ours");
+    fs::remove_dir_all(dir).expect("the test owns the directory");
 }
 
 #[test]
@@ -60,8 +63,11 @@ fn files_written_by_root_belong_to_the_owner_of_the_data() {
     let private = folder.path().display();
     let version_dir = server.data_dir().join("version-2");
     let mut session = Session::open(server.address());
+
     for number in 0..100 {
-        drop(session.create(&format!("/{number}"), b"value", 0).expect("it serves"));
+        session
+            .create(&format!("/{number}"), b"value", PERSISTENT)
+            .expect("the server serves");
     }
     sudo(&server, &format!("backup --server {admin} {private}/backup")).expect_success("backup");
     server.kill();
@@ -78,27 +84,22 @@ fn files_written_by_root_belong_to_the_owner_of_the_data() {
     let uid = version_dir.metadata().expect("it exists").uid();
     remove(&version_dir);
     let mut install = Command::new("install");
-    run(
-        install
-            .args(["-d", "-o", &uid.to_string()])
-            .arg(version_dir.join("ringkeeper")),
-        LIMIT,
-    )
-    .expect_success("install");
-    let assert_refused = || {
+    install
+        .args(["-d", "-o", &uid.to_string()])
+        .arg(version_dir.join("ringkeeper"));
+    run(&mut install, LIMIT).expect_success("install");
+
+    let assert_chown_is_advised = || {
         let refused = sudo(&server, &restore);
-        assert_eq!(refused.status.code(), Some(3), "{refused:?}");
-        assert!(
-            refused
-                .stderr
-                .contains(&format!("sudo chown {uid} {}\n", version_dir.display())),
-            "{refused:?}"
-        );
+        let advice = format!("sudo chown {uid} {}\n", version_dir.display());
+        assert_exit(&refused, exit_code::DATA_DIRECTORY, &advice);
     };
-    assert_refused();
+
+    assert_chown_is_advised();
     // Only the owner of dataDir reveals the server's user.
     remove(&version_dir.join("ringkeeper"));
-    assert_refused();
+    assert_chown_is_advised();
+
     chown(&version_dir, Some(uid), None).expect("the tests run as root");
     assert_keeps_the_owner(&server, &restore);
     server.restart();
@@ -106,43 +107,35 @@ fn files_written_by_root_belong_to_the_owner_of_the_data() {
 
     // Nothing reveals the server's user.
     let zoo_cfg = folder.path().join("zoo.cfg");
-    fs::write(
-        &zoo_cfg,
-        format!("dataDir={private}/new\nclientPort={}\n", free_address().port()),
-    )
-    .unwrap();
+    let text = format!("dataDir={private}/new\nclientPort={}\n", free_address().port());
+    fs::write(&zoo_cfg, text).unwrap();
     let restored = sudo(&server, &format!("restore {private}/backup {private}/zoo.cfg")).expect_success("restore");
-    assert!(
-        restored.stderr.contains(&format!("sudo chown -R USER {private}/new\n")),
-        "{restored:?}"
-    );
+    assert_contains(&restored.stderr, &format!("sudo chown -R USER {private}/new\n"));
 }
 
 #[test]
 fn recover_keeps_the_owner_and_a_server_that_runs_as_root_warns() {
     needs::root();
-    let slow = ensemble::Settings::new().line("ringkeeper.suspectAfterMs", 60_000);
-    let mut ensemble = Ensemble::start(&vec![Kind::Ringkeeper(binary()); 3], slow);
+    let settings = ensemble::Settings::new().line("ringkeeper.suspectAfterMs", 60_000);
+    let mut ensemble = Ensemble::start(&vec![Kind::Ringkeeper(binary()); 3], settings);
+
     // A survivor needs data, and opening a session is a write.
     let _session = ensemble.session(0);
+
     // A member can reply before its own log has the write, so it must not be killed.
     for index in 0..3 {
         ensemble.terminate(index);
     }
-    run(
-        Command::new("chown")
-            .args(["-R", "65534"])
-            .arg(ensemble.member(0).directory()),
-        LIMIT,
-    )
-    .expect_success("chown");
+
+    let mut command = Command::new("chown");
+    command.args(["-R", "65534"]).arg(ensemble.member(0).directory());
+    run(&mut command, LIMIT).expect_success("chown");
     assert_keeps_the_owner(ensemble.member(0), "recover --yes CFG");
 
     ensemble.spawn(0);
     let version_dir = ensemble.member(0).data_dir().join("version-2");
-    ensemble
-        .member(0)
-        .wait_for_log(&format!("sudo chown -R 65534 {}", version_dir.display()));
+    let advice = format!("sudo chown -R 65534 {}", version_dir.display());
+    ensemble.member(0).wait_for_log(&advice);
 }
 
 #[test]
@@ -154,10 +147,7 @@ fn root_can_work_on_a_copy_that_its_owner_cannot_reach() {
     let zoo_cfg = folder.path().join("zoo.cfg");
     run(Command::new("cp").arg("-a").arg(server.data_dir()).arg(&copy), LIMIT).expect_success("cp");
     let text = format!("dataDir={}\nclientPort={}\n", copy.display(), free_address().port());
-    fs::write(&zoo_cfg, text).expect("the folder is ours");
+    fs::write(&zoo_cfg, text).expect("the test owns the directory");
     let detached = sudo(&server, &format!("detach {}", zoo_cfg.display())).expect_success("detach");
-    assert!(
-        detached.stderr.contains("new files will belong to root"),
-        "{detached:?}"
-    );
+    assert_contains(&detached.stderr, "new files will belong to root");
 }

@@ -4,18 +4,26 @@ mod copies;
 mod late;
 
 use std::fs;
-use std::net::TcpListener;
+use std::net::{TcpListener, TcpStream};
+use std::ops::Range;
 use std::path::Path;
 
 use support::client::Session;
 use support::ensemble::{Ensemble, Settings};
 use support::server::{Kind, Server};
+use support::wire::ANY_VERSION;
+use support::wire::create_mode::PERSISTENT;
 use tempfile::TempDir;
 
+use crate::command_line::assertions::assert_contains;
 use crate::command_line::commands::ringkeeper;
+use crate::command_line::exit_code;
 use crate::under_test;
 
-const EXIT_DATA_DIRECTORY: i32 = 3;
+/// The `jute.maxbuffer` of [`settings`], for the commands that work on the members' data.
+const MAX_BUFFER: &str = "-Djute.maxbuffer=65536";
+/// The zxid of the 16th transaction of the first epoch.
+const EARLY_ZXID: u64 = 0x1_0000_0010;
 
 fn ours() -> [Kind; 3] {
     [under_test(), under_test(), under_test()]
@@ -29,6 +37,26 @@ fn settings() -> Settings {
         .line("ringkeeper.log.segmentSizeKb", 2048)
 }
 
+fn spawn_all(ensemble: &mut Ensemble) {
+    for index in 0..ensemble.size() {
+        ensemble.spawn(index);
+    }
+}
+
+/// Starts the third member first, so that it takes part in the first election.
+fn spawn_in_reverse(ensemble: &mut Ensemble) {
+    for index in (0..ensemble.size()).rev() {
+        ensemble.spawn(index);
+    }
+}
+
+fn kill_all(ensemble: &mut Ensemble) {
+    for index in 0..ensemble.size() {
+        ensemble.kill(index);
+    }
+}
+
+/// Backs up the first member into a new directory.
 fn backup(ensemble: &Ensemble) -> TempDir {
     let dir = TempDir::new().expect("a temporary directory can be made");
     ensemble.session(0).sync();
@@ -40,14 +68,21 @@ fn backup(ensemble: &Ensemble) -> TempDir {
 /// Returns a stopped ensemble that has `/before` and `/after`, and a backup that has only the first.
 fn stopped_with_backup(kinds: &[Kind]) -> (Ensemble, TempDir) {
     let mut ensemble = Ensemble::start(kinds, settings());
-    ensemble.session(0).create("/before", b"", 0).expect("it serves");
+    ensemble
+        .session(0)
+        .create("/before", b"", PERSISTENT)
+        .expect("the server serves");
     let backup = backup(&ensemble);
     write_and_stop(&mut ensemble, "/after");
     (ensemble, backup)
 }
 
+/// Creates `path`, checks that every member has it, and stops the members cleanly.
 fn write_and_stop(ensemble: &mut Ensemble, path: &str) {
-    ensemble.session(0).create(path, b"", 0).expect("it serves");
+    ensemble
+        .session(0)
+        .create(path, b"", PERSISTENT)
+        .expect("the server serves");
     assert!((0..3).all(|index| has(ensemble, index, path)));
     for index in 0..3 {
         ensemble.terminate(index);
@@ -57,32 +92,42 @@ fn write_and_stop(ensemble: &mut Ensemble, path: &str) {
 fn remove_data(server: &Server) {
     let dir = server.data_dir().join("version-2");
     if dir.exists() {
-        fs::remove_dir_all(dir).expect("it is ours");
+        fs::remove_dir_all(dir).expect("the test owns the directory");
     }
 }
 
+/// Replaces the data of a stopped server with the newest state of `backup`.
 fn restore(server: &Server, backup: &Path) {
     remove_data(server);
-    let words = ["restore", "-Djute.maxbuffer=65536", &backup.display().to_string()];
+    let words = ["restore", MAX_BUFFER, &backup.display().to_string()];
     ringkeeper(&words, Some(&server.config_path())).expect_success("restore");
 }
 
+fn restore_members(ensemble: &Ensemble, members: Range<usize>, backup: &TempDir) {
+    for index in members {
+        restore(ensemble.member(index), backup.path());
+    }
+}
+
+/// Returns whether the member `index` has the znode `path` after a sync.
 fn has(ensemble: &Ensemble, index: usize, path: &str) -> bool {
     let mut session = ensemble.session(index);
     session.sync();
     session.exists(path, false).is_ok()
 }
 
+/// Returns the member list in `/zookeeper/config`.
 fn members(session: &mut Session) -> String {
     let (data, _) = session.get("/zookeeper/config", false).expect("every tree has it");
-    String::from_utf8(data.unwrap_or_default()).expect("it is text")
+    String::from_utf8(data.unwrap_or_default()).expect("the text is UTF-8")
 }
 
-/// Waits until a member stops with `message`. Fails at once if it serves instead.
+/// Waits until a member refuses its data directory with `message`. Fails at once if it serves instead.
 fn expect_stop(ensemble: &mut Ensemble, index: usize, message: &str) {
-    expect_exit(ensemble, index, message, EXIT_DATA_DIRECTORY);
+    expect_exit(ensemble, index, message, exit_code::DATA_DIRECTORY);
 }
 
+/// Waits until a member logs `message` and exits with `code`. Fails at once if it serves instead.
 fn expect_exit(ensemble: &mut Ensemble, index: usize, message: &str, code: i32) {
     ensemble.wait_for(message, |ensemble| {
         assert_eq!(ensemble.mode(index), None, "member {index} serves\n{}", ensemble.logs());
@@ -106,38 +151,33 @@ fn configured(settings: Settings) -> Ensemble {
 #[test]
 fn an_old_member_does_not_undo_a_restore() {
     let (mut ensemble, backup) = stopped_with_backup(&ours());
-    for index in 0..2 {
-        restore(ensemble.member(index), backup.path());
-    }
-    for index in (0..3).rev() {
-        ensemble.spawn(index);
-    }
+    restore_members(&ensemble, 0..2, &backup);
+    spawn_in_reverse(&mut ensemble);
     expect_stop(&mut ensemble, 2, "the data of this member is not from that restore");
-    assert!((0..2).all(|index| has(&ensemble, index, "/before") && !has(&ensemble, index, "/after")));
+    for index in 0..2 {
+        assert!(has(&ensemble, index, "/before"));
+        assert!(!has(&ensemble, index, "/after"));
+    }
 
     // The third member joins once it is restored too, although the others have written since.
-    ensemble.session(0).create("/restored", b"", 0).expect("it serves");
+    ensemble
+        .session(0)
+        .create("/restored", b"", PERSISTENT)
+        .expect("the server serves");
     restore(ensemble.member(2), backup.path());
     ensemble.restart(2);
-    assert!(has(&ensemble, 2, "/restored") && !has(&ensemble, 2, "/after"));
+    assert!(has(&ensemble, 2, "/restored"));
+    assert!(!has(&ensemble, 2, "/after"));
 }
 
 #[test]
 fn a_second_restore_of_one_state_is_another_ensemble() {
     let (mut ensemble, backup) = stopped_with_backup(&ours());
-    for index in 0..3 {
-        restore(ensemble.member(index), backup.path());
-    }
-    for index in 0..3 {
-        ensemble.spawn(index);
-    }
+    restore_members(&ensemble, 0..3, &backup);
+    spawn_all(&mut ensemble);
     write_and_stop(&mut ensemble, "/first-restore");
-    for index in 0..2 {
-        restore(ensemble.member(index), backup.path());
-    }
-    for index in (0..3).rev() {
-        ensemble.spawn(index);
-    }
+    restore_members(&ensemble, 0..2, &backup);
+    spawn_in_reverse(&mut ensemble);
     expect_stop(&mut ensemble, 2, "the data of this member is not from that restore");
     assert!(!has(&ensemble, 0, "/first-restore"));
 }
@@ -147,9 +187,7 @@ fn one_restored_member_stops_next_to_two_old_ones() {
     for others in [under_test(), Kind::ZooKeeper395] {
         let (mut ensemble, backup) = stopped_with_backup(&[under_test(), others.clone(), others]);
         restore(ensemble.member(0), backup.path());
-        for index in 0..3 {
-            ensemble.spawn(index);
-        }
+        spawn_all(&mut ensemble);
         expect_stop(&mut ensemble, 0, "Joining it could undo the restore");
         assert!(has(&ensemble, 1, "/after"));
         remove_data(ensemble.member(0));
@@ -161,19 +199,12 @@ fn one_restored_member_stops_next_to_two_old_ones() {
 #[test]
 fn a_member_restored_to_another_state_stops() {
     let (mut ensemble, older) = stopped_with_backup(&ours());
-    for index in 0..3 {
-        ensemble.spawn(index);
-    }
+    spawn_all(&mut ensemble);
     let newer = backup(&ensemble);
-    for index in 0..3 {
-        ensemble.kill(index);
-    }
-    for (index, backup) in [&older, &older, &newer].into_iter().enumerate() {
-        restore(ensemble.member(index), backup.path());
-    }
-    for index in (0..3).rev() {
-        ensemble.spawn(index);
-    }
+    kill_all(&mut ensemble);
+    restore_members(&ensemble, 0..2, &older);
+    restore(ensemble.member(2), newer.path());
+    spawn_in_reverse(&mut ensemble);
     expect_stop(&mut ensemble, 2, "restore each to the same zxid");
     assert!(!has(&ensemble, 0, "/after"));
 }
@@ -181,88 +212,81 @@ fn a_member_restored_to_another_state_stops() {
 #[test]
 fn an_old_zookeeper_member_is_not_admitted_until_its_data_is_removed() {
     let (mut ensemble, backup) = stopped_with_backup(&[under_test(), under_test(), Kind::ZooKeeper395]);
-    for index in 0..2 {
-        restore(ensemble.member(index), backup.path());
-    }
+    restore_members(&ensemble, 0..2, &backup);
+    let exclusions = |ensemble: &Ensemble| {
+        let count = |index| ensemble.member(index).log().matches("is not admitted").count();
+        count(0) + count(1)
+    };
+
     // The first round is the restored members' first election, and the second a later one.
     for round in 1..=2 {
-        let exclusions = |ensemble: &Ensemble| -> usize {
-            (0..2)
-                .map(|index| ensemble.member(index).log().matches("is not admitted").count())
-                .sum()
-        };
         let before = exclusions(&ensemble);
         for index in [2, 0] {
             ensemble.spawn(index);
         }
+
         ensemble.wait_for("ZooKeeper's start", |ensemble| {
-            std::net::TcpStream::connect(ensemble.election_address(2))
-                .ok()
-                .map(drop)
+            TcpStream::connect(ensemble.election_address(2)).ok().map(drop)
         });
         ensemble.spawn(1);
         ensemble.wait_for("an exclusion", |ensemble| {
             assert_eq!(ensemble.mode(2), None, "round {round}\n{}", ensemble.logs());
             (exclusions(ensemble) > before).then_some(())
         });
-        assert!(has(&ensemble, 0, "/before") && !has(&ensemble, 0, "/after"));
-        for index in 0..3 {
-            ensemble.kill(index);
-        }
+        assert!(has(&ensemble, 0, "/before"));
+        assert!(!has(&ensemble, 0, "/after"));
+        kill_all(&mut ensemble);
     }
+
     ensemble.wipe(2);
-    for index in 0..3 {
-        ensemble.spawn(index);
-    }
-    assert!(has(&ensemble, 2, "/before") && !has(&ensemble, 2, "/after"));
+    spawn_all(&mut ensemble);
+    assert!(has(&ensemble, 2, "/before"));
+    assert!(!has(&ensemble, 2, "/after"));
 }
 
 /// Listens on the ports of a stopped ensemble, to detect whether a copy connects to them.
 struct Tripwire(Vec<TcpListener>);
 
 impl Tripwire {
+    /// Kills the members of `original`, and listens on their election and quorum ports.
     fn replace(original: &mut Ensemble) -> Tripwire {
-        for index in 0..3 {
-            original.kill(index);
+        kill_all(original);
+
+        let mut listeners = Vec::new();
+        for index in 0..original.size() {
+            for address in [original.election_address(index), original.quorum_address(index)] {
+                // The kernel may keep the port of a killed server for a moment.
+                let listener = original.wait_for("a free port", |_| TcpListener::bind(address).ok());
+                listener.set_nonblocking(true).expect("it is a socket");
+                listeners.push(listener);
+            }
         }
-        let addresses = (0..3).flat_map(|index| [original.election_address(index), original.quorum_address(index)]);
-        let listen = |address| {
-            // The kernel may keep the port of a killed server for a moment.
-            let listener = original.wait_for("a free port", |_| TcpListener::bind(address).ok());
-            listener.set_nonblocking(true).expect("it is a socket");
-            listener
-        };
-        Tripwire(addresses.map(listen).collect())
+        Tripwire(listeners)
     }
 
     fn check(&self) {
-        assert!(
-            self.0.iter().all(|listener| listener.accept().is_err()),
-            "the copy connected to the original"
-        );
+        for listener in &self.0 {
+            assert!(listener.accept().is_err(), "the copy connected to the original");
+        }
     }
 
     /// Starts the copy twice, and checks that it has the data and only its own members.
     fn check_independent(&self, copy: &mut Ensemble) {
         for _ in 0..2 {
-            for index in 0..3 {
-                copy.spawn(index);
-            }
+            spawn_all(copy);
             copy.wait_for("three serving members", |copy| {
                 self.check();
                 (0..3).all(|index| copy.mode(index).is_some()).then_some(())
             });
+
             for index in 0..3 {
                 assert!(has(copy, index, "/before"));
-                let text = members(&mut copy.session(index));
-                assert!(
-                    (0..3).all(|other| text.contains(&copy.quorum_address(other).to_string())),
-                    "{text}"
-                );
+                let listed = members(&mut copy.session(index));
+                for other in 0..3 {
+                    assert_contains(&listed, &copy.quorum_address(other).to_string());
+                }
             }
-            for index in 0..3 {
-                copy.kill(index);
-            }
+            kill_all(copy);
         }
         self.check();
     }
@@ -272,10 +296,13 @@ impl Tripwire {
 fn reconfigurable(kinds: &[Kind]) -> Ensemble {
     let ensemble = Ensemble::start(kinds, settings().line("reconfigEnabled", true).line("snapCount", 100));
     let mut session = ensemble.session(0);
-    session.create("/before", b"", 0).expect("it serves");
+    session.create("/before", b"", PERSISTENT).expect("the server serves");
     ensemble.wait_for("a snapshot", |ensemble| {
-        session.set("/before", &[0; 1000], -1).expect("it serves");
-        (copies::newest_snapshot(&ensemble.member(0).data_dir()) > 0x1_0000_0010).then_some(())
+        session
+            .set("/before", &[0; 1000], ANY_VERSION)
+            .expect("the server serves");
+        let snapshot_zxid = copies::newest_snapshot(&ensemble.member(0).data_dir());
+        (snapshot_zxid > EARLY_ZXID).then_some(())
     });
     ensemble
 }
@@ -287,9 +314,7 @@ fn a_restored_ensemble_knows_only_its_own_members() {
     let backup = backup(&original);
     let tripwire = Tripwire::replace(&mut original);
     let mut copy = configured(settings().line("reconfigEnabled", true));
-    for index in 0..3 {
-        restore(copy.member(index), backup.path());
-    }
+    restore_members(&copy, 0..3, &backup);
     tripwire.check_independent(&mut copy);
 }
 
@@ -312,73 +337,72 @@ fn a_standalone_server_restored_from_an_ensemble_lists_no_members() {
 fn a_standalone_server_restored_from_an_ensemble_continues_above_later_elections() {
     let (mut ensemble, backup) = stopped_with_backup(&ours());
     for round in 0..2 {
-        for index in 0..3 {
-            ensemble.spawn(index);
-        }
+        spawn_all(&mut ensemble);
         write_and_stop(&mut ensemble, &format!("/round-{round}"));
     }
-    for index in 0..3 {
-        ensemble.spawn(index);
-    }
-    let seen = ensemble.session(0).set("/before", b"", -1).expect("it serves").mzxid;
+
+    spawn_all(&mut ensemble);
+    let seen = ensemble
+        .session(0)
+        .set("/before", b"", ANY_VERSION)
+        .expect("the server serves")
+        .mzxid;
+
     let mut server = crate::start(support::server::Settings::new().logged());
     server.kill();
     restore(&server, backup.path());
     server.restart();
+
     let zxid = Session::open(server.address())
-        .set("/before", b"", -1)
-        .expect("it serves")
+        .set("/before", b"", ANY_VERSION)
+        .expect("the server serves")
         .mzxid;
     assert!(zxid > seen, "{zxid:#x} after {seen:#x}");
+
     let log = server.wait_for_log("unused range");
-    assert!(
-        log.lines()
-            .any(|line| line.contains("INFO") && line.contains("unused range")),
-        "{log}"
-    );
+    let is_notice = |line: &str| line.contains("INFO") && line.contains("unused range");
+    assert!(log.lines().any(is_notice), "{log}");
 }
 
 #[test]
 fn a_second_restore_continues_above_the_first_if_that_was_backed_up() {
     let (mut ensemble, backup) = stopped_with_backup(&ours());
-    for index in 0..3 {
-        restore(ensemble.member(index), backup.path());
-    }
-    for index in 0..3 {
-        ensemble.spawn(index);
-    }
-    let verified = ringkeeper(&["verify"], Some(backup.path()))
-        .expect_success("verify")
-        .stdout;
+    restore_members(&ensemble, 0..3, &backup);
+    spawn_all(&mut ensemble);
+    let verified = ringkeeper(&["verify"], Some(backup.path())).expect_success("verify");
     let at = verified
+        .stdout
         .split_whitespace()
         .rfind(|word| word.starts_with("0x"))
         .expect("it names the last zxid");
-    let seen = ensemble.session(0).set("/before", b"", -1).expect("it serves").mzxid;
+
+    // The first restored ensemble writes, and is backed up.
+    let seen = ensemble
+        .session(0)
+        .set("/before", b"", ANY_VERSION)
+        .expect("the server serves")
+        .mzxid;
     let words = ["backup", "--server", &ensemble.admin_address(0).to_string()];
     ringkeeper(&words, Some(backup.path())).expect_success("backup");
+
+    // The same state is restored again.
+    kill_all(&mut ensemble);
+    let backup_dir = backup.path().display().to_string();
+    let words = ["restore", MAX_BUFFER, "--at", at, &backup_dir];
+
     for index in 0..3 {
-        ensemble.kill(index);
+        let member = ensemble.member(index);
+        remove_data(member);
+        ringkeeper(&words, Some(&member.config_path())).expect_success("restore");
     }
-    for server in (0..3).map(|index| ensemble.member(index)) {
-        remove_data(server);
-        let words = [
-            "restore",
-            "-Djute.maxbuffer=65536",
-            "--at",
-            at,
-            &backup.path().display().to_string(),
-        ];
-        ringkeeper(&words, Some(&server.config_path())).expect_success("restore");
-    }
-    for index in 0..3 {
-        ensemble.spawn(index);
-    }
+    spawn_all(&mut ensemble);
+
     let stat = ensemble
         .session(0)
         .set("/before", b"", 0)
-        .expect("it has its first version again");
-    assert!(stat.mzxid >> 32 > seen >> 32, "{:#x} after {seen:#x}", stat.mzxid);
+        .expect("the znode has its first version again");
+    let epoch = |zxid: i64| zxid >> 32;
+    assert!(epoch(stat.mzxid) > epoch(seen), "{:#x} after {seen:#x}", stat.mzxid);
 }
 
 #[test]
@@ -386,13 +410,11 @@ fn a_zookeeper_directory_imported_at_other_addresses_stays_away_from_its_ensembl
     let mut original = reconfigurable(&[Kind::ZooKeeper395, under_test(), under_test()]);
     let tripwire = Tripwire::replace(&mut original);
     let mut copy = configured(settings().line("reconfigEnabled", true));
+
+    let source = original.member(0).data_dir().display().to_string();
     for index in 0..3 {
-        let words = [
-            "import",
-            "-Djute.maxbuffer=65536",
-            &original.member(0).data_dir().display().to_string(),
-        ];
-        ringkeeper(&words, Some(&copy.member(index).config_path())).expect_success("import");
+        let zoo_cfg = copy.member(index).config_path();
+        ringkeeper(&["import", MAX_BUFFER, &source], Some(&zoo_cfg)).expect_success("import");
     }
     tripwire.check_independent(&mut copy);
 }
@@ -401,12 +423,10 @@ fn a_zookeeper_directory_imported_at_other_addresses_stays_away_from_its_ensembl
 fn an_imported_member_joins_its_running_ensemble() {
     let mut ensemble = reconfigurable(&[Kind::ZooKeeper395, under_test(), under_test()]);
     ensemble.terminate(0);
-    let words = [
-        "import",
-        "-Djute.maxbuffer=65536",
-        &ensemble.member(0).data_dir().display().to_string(),
-    ];
-    ringkeeper(&words, Some(&ensemble.member(0).config_path())).expect_success("import");
+
+    let source = ensemble.member(0).data_dir().display().to_string();
+    let zoo_cfg = ensemble.member(0).config_path();
+    ringkeeper(&["import", MAX_BUFFER, &source], Some(&zoo_cfg)).expect_success("import");
     ensemble.set_kind(0, &under_test());
     ensemble.restart(0);
     assert!(has(&ensemble, 0, "/before"));

@@ -4,23 +4,28 @@ use std::fs;
 
 use support::ensemble::Ensemble;
 use support::server::Kind;
+use support::wire::create_mode::PERSISTENT;
 
-use super::{expect_stop, has, ours, remove_data, restore, stopped_with_backup};
+use super::{expect_stop, has, ours, remove_data, restore_members, stopped_with_backup};
 use crate::under_test;
 
+/// The warning of a member whose restored state is behind the leader's.
 const ADVANCED: &str = "is being advanced to the leader's later state";
+/// Limits the attempts to make a certain member the leader.
 const ELECTIONS_MAX: usize = 5;
 
 /// Restores all members, and writes `/restored` on the first two. The third has not started.
 fn running_without_the_third() -> Ensemble {
     let (mut ensemble, backup) = stopped_with_backup(&ours());
-    for index in 0..3 {
-        restore(ensemble.member(index), backup.path());
-    }
+    restore_members(&ensemble, 0..3, &backup);
     for index in 0..2 {
         ensemble.spawn(index);
     }
-    ensemble.session(0).create("/restored", b"", 0).expect("it serves");
+
+    ensemble
+        .session(0)
+        .create("/restored", b"", PERSISTENT)
+        .expect("the server serves");
     ensemble
 }
 
@@ -32,7 +37,9 @@ fn a_late_member_warns_that_its_restored_state_is_advanced() {
     assert!(has(&ensemble, 2, "/restored"));
     ensemble.member(2).wait_for_log(ADVANCED);
     let warns = |index| ensemble.member(index).log().contains(ADVANCED);
-    assert_eq!([0, 1, 2].map(warns), [false, false, true], "{}", ensemble.logs());
+    assert!(!warns(0), "{}", ensemble.logs());
+    assert!(!warns(1), "{}", ensemble.logs());
+    assert!(warns(2), "{}", ensemble.logs());
 }
 
 /// The ensemble used to have no leader, with no log line that explained why.
@@ -43,15 +50,13 @@ fn a_late_member_does_not_complete_a_quorum_and_the_log_has_the_next_step() {
     ensemble.spawn(2);
     ensemble.wait_for("the reason in both logs", |ensemble| {
         assert_eq!(ensemble.mode(2), None, "{}", ensemble.logs());
-        let explains = |line: &str| line.contains("Start the other members") && line.contains("late=3");
-        [0, 2]
-            .iter()
-            .all(|&index| ensemble.member(index).log().lines().any(explains))
-            .then_some(())
+        let is_advice = |line: &str| line.contains("Start the other members") && line.contains("late=3");
+        let has_advice = |index| ensemble.member(index).log().lines().any(is_advice);
+        (has_advice(0) && has_advice(2)).then_some(())
     });
     ensemble.kill(2);
     remove_data(ensemble.member(2));
-    fs::write(ensemble.member(2).data_dir().join("initialize"), "").expect("it is ours");
+    fs::write(ensemble.member(2).data_dir().join("initialize"), "").expect("the test owns the directory");
     ensemble.restart(2);
     assert!(has(&ensemble, 2, "/restored"));
 }
@@ -61,14 +66,17 @@ fn a_late_member_does_not_complete_a_quorum_and_the_log_has_the_next_step() {
 #[test]
 fn a_late_member_under_a_zookeeper_leader_gets_the_safe_advice_first() {
     let (mut ensemble, backup) = stopped_with_backup(&[under_test(), under_test(), Kind::ZooKeeper395]);
-    for index in 0..2 {
-        restore(ensemble.member(index), backup.path());
-    }
+    restore_members(&ensemble, 0..2, &backup);
     ensemble.wipe(2);
     for index in [0, 2] {
         ensemble.spawn(index);
     }
-    ensemble.session(0).create("/restored", b"", 0).expect("it serves");
+
+    ensemble
+        .session(0)
+        .create("/restored", b"", PERSISTENT)
+        .expect("the server serves");
+
     // The higher server id wins an election, unless the end of a session has reached only the other member.
     for _ in 0..ELECTIONS_MAX {
         if ensemble.wait_for_leader() == 2 {
@@ -77,9 +85,11 @@ fn a_late_member_under_a_zookeeper_leader_gets_the_safe_advice_first() {
         ensemble.kill(0);
         ensemble.restart(0);
     }
+
     assert_eq!(ensemble.wait_for_leader(), 2);
     ensemble.spawn(1);
     expect_stop(&mut ensemble, 1, "undo the restore");
+
     let log = ensemble.member(1).log();
     let steps = [
         "is a ZooKeeper server",
@@ -87,8 +97,10 @@ fn a_late_member_under_a_zookeeper_leader_gets_the_safe_advice_first() {
         "restore each",
         "discards all later writes",
     ];
-    let places = steps.map(|step| log.find(step));
-    assert!(places[0].is_some() && places.is_sorted(), "{log}");
+    let positions = steps.map(|step| log.find(step));
+    assert!(positions[0].is_some(), "{log}");
+    assert!(positions.is_sorted(), "{log}");
+
     remove_data(ensemble.member(1));
     ensemble.restart(1);
     assert!(has(&ensemble, 1, "/restored"));
