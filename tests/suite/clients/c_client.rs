@@ -11,8 +11,8 @@ use crate::start;
 #[test]
 fn the_c_client_works_unchanged() {
     let server = start(Settings::new().line("extendedTypesEnabled", true));
-    let suite = peers::compile_c("c_suite.c", server.directory());
-    let mut suite = Command::new(suite);
+    let program = peers::compile_c("c_suite.c", server.directory());
+    let mut suite = Command::new(program);
     suite.arg(server.connect_string());
     let finished = command::run(&mut suite, Duration::from_secs(600)).expect_success("the C client");
     print!("{}", finished.stdout);

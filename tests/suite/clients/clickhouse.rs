@@ -13,7 +13,8 @@ use support::client::Session;
 use support::ensemble::{self, Ensemble, LIMIT};
 use support::proxy::Proxy;
 use support::server::Settings;
-use support::wire::{Writer, opcode};
+use support::wire::create_mode::PERSISTENT;
+use support::wire::{ANY_VERSION, Writer, opcode};
 use support::{command, four_letter, needs, peers};
 
 use crate::command_line::commands::binary;
@@ -24,6 +25,8 @@ const SETTING: &str = "ringkeeper.keeperExtensions";
 const SESSION_TIMEOUT: &str = ",to=110000,";
 /// Keeps the proxy from moving a session unless its member has closed the connection.
 const PROXY_OPTIONS: [&str; 2] = ["--check-timeout-ms=60000", "--moves-per-second=0"];
+/// The bit of an ACL entry that allows reading.
+const READ_PERMISSION: i32 = 1;
 
 #[test]
 fn without_extensions_the_session_of_a_follower_outlives_the_leader() {
@@ -61,20 +64,20 @@ fn a_multi_read_may_exceed_the_limits_of_the_proxy() {
 
 #[test]
 fn a_table_that_is_too_large_for_a_recursive_delete_is_dropped() {
-    let server = start(
-        Settings::new()
-            .property(SETTING, "all")
-            .property("jute.maxbuffer", 65_536),
-    );
+    let settings = Settings::new()
+        .property(SETTING, "all")
+        .property("jute.maxbuffer", 65_536);
+    let server = start(settings);
     let mut clickhouse = ClickHouse::start(server.address(), &["s3_queue"]);
     clickhouse.run_until(Some("S3Queue DROP"));
+
     // These paths exceed the limit together, but not in ClickHouse's own batches of 100 deletes.
     let mut session = Session::open(server.address());
     for file in 0..200 {
-        session
-            .create(&format!("/clickhouse/queues/queue/processed/{file:0400}"), b"", 0)
-            .unwrap();
+        let path = format!("/clickhouse/queues/queue/processed/{file:0400}");
+        session.create(&path, b"", PERSISTENT).unwrap();
     }
+
     clickhouse.start_statement();
     clickhouse.finish_statement("S3Queue DROP");
     let requests = clickhouse.finish();
@@ -82,10 +85,9 @@ fn a_table_that_is_too_large_for_a_recursive_delete_is_dropped() {
         requests["S3Queue DROP"] > 100,
         "ClickHouse did not walk the tree: {requests:?}"
     );
-    assert_eq!(
-        Session::open(server.address()).children("/clickhouse/queues", false),
-        Ok(Vec::new())
-    );
+
+    let queues = Session::open(server.address()).children("/clickhouse/queues", false);
+    assert_eq!(queues, Ok(Vec::new()));
 }
 
 /// ClickHouse sends a `CreateIfNotExists` for each ancestor of its znodes, including `/clickhouse`.
@@ -94,14 +96,14 @@ fn clickhouse_needs_no_permission_to_create_existing_ancestors() {
     for extensions in ["off", "all"] {
         let server = start(Settings::new().property(SETTING, extensions));
         let mut session = Session::open(server.address());
-        session.create("/clickhouse", b"", 0).unwrap();
+        session.create("/clickhouse", b"", PERSISTENT).unwrap();
         let read_only = Writer::new()
             .string("/")
-            .int(1)
-            .int(1)
+            .int(1) // The number of ACL entries.
+            .int(READ_PERMISSION)
             .string("world")
             .string("anyone")
-            .int(-1);
+            .int(ANY_VERSION);
         session.call(opcode::SET_ACL, &read_only.done()).unwrap();
         ClickHouse::start(server.address(), &["s3_queue"]).finish();
     }
@@ -132,9 +134,14 @@ fn kill_the_leader_during(statement: &str, extensions: &str, route: Route) {
         .property("ringkeeper.suspectAfterMs", 60_000);
     let mut ensemble = Ensemble::start(&vec![under_test(); 3], settings.property(SETTING, extensions));
     let leader = ensemble.wait_for_agreement();
-    let proxy = (route == Route::ProxyToLeader).then(|| proxy_that_prefers(&ensemble, leader));
-    let member = if proxy.is_some() { leader } else { (leader + 1) % 3 };
-    let address = proxy.as_ref().map_or(ensemble.address(member), Proxy::address);
+    let (member, proxy) = match route {
+        Route::Follower => ((leader + 1) % 3, None),
+        Route::ProxyToLeader => (leader, Some(proxy_that_prefers(&ensemble, leader))),
+    };
+    let address = match &proxy {
+        Some(proxy) => proxy.address(),
+        None => ensemble.address(member),
+    };
     let mut clickhouse = ClickHouse::start(address, &["s3_queue", "keeper_map"]);
 
     clickhouse.run_until(Some(statement));
@@ -143,13 +150,17 @@ fn kill_the_leader_during(statement: &str, extensions: &str, route: Route) {
     for other in others {
         ensemble.stop(other);
     }
+
     clickhouse.start_statement();
     ensemble.wait_for("waiting request", |ensemble| {
         has_waiting_request(ensemble.address(member)).then_some(())
     });
     ensemble.kill(leader);
-    for other in others.into_iter().filter(|other| *other != leader) {
-        ensemble.cont(other);
+
+    for other in others {
+        if other != leader {
+            ensemble.cont(other);
+        }
     }
     clickhouse.finish_statement(statement);
 
@@ -158,6 +169,7 @@ fn kill_the_leader_during(statement: &str, extensions: &str, route: Route) {
         // There are at least 100 rows or files. ClickHouse's background threads add a few requests.
         assert_eq!(requests[name] < 100, is_batched, "{name}: {requests:?}");
     };
+
     for name in [
         "KeeperMap INSERT",
         "KeeperMap SELECT",
@@ -173,29 +185,30 @@ fn kill_the_leader_during(statement: &str, extensions: &str, route: Route) {
 fn proxy_that_prefers(ensemble: &Ensemble, member: usize) -> Proxy {
     let [first, second, third] = [0, 1, 2].map(|offset| ensemble.address((member + offset) % 3));
     let members = format!("--server={first}=1000,{second},{third}");
-    let proxy = Proxy::spawn(
-        Command::new(binary()),
-        &[[members.as_str(), "--policy=round-robin"], PROXY_OPTIONS].concat(),
-    );
+    let options = [[members.as_str(), "--policy=round-robin"], PROXY_OPTIONS].concat();
+    let proxy = Proxy::spawn(Command::new(binary()), &options);
     proxy.wait_for("all members are in step", |proxy| {
         proxy.sum("member_status", "in_step") == 3
     });
     proxy
 }
 
+/// Returns whether `member` has an unanswered request of ClickHouse.
 fn has_waiting_request(member: SocketAddr) -> bool {
     let connections = four_letter::ask(member, "cons").expect("the member serves");
-    let connection = connections.lines().find(|line| line.contains(SESSION_TIMEOUT));
-    !connection
-        .expect("ClickHouse is connected to this member")
-        .contains("(queued=0,")
+    let connection = connections
+        .lines()
+        .find(|line| line.contains(SESSION_TIMEOUT))
+        .expect("ClickHouse is connected to this member");
+    !connection.contains("(queued=0,")
 }
 
 /// Reads one table with a request above `jute.maxbuffer`, and one with a reply above 64 MiB.
 fn read_large_tables(address: SocketAddr) {
     let requests = ClickHouse::start(address, &["many_rows", "long_rows"]).finish();
     // One request lists the keys, and one reads the rows.
-    assert_eq!([requests["many_rows SELECT"], requests["long_rows SELECT"]], [2, 2]);
+    assert_eq!(requests["many_rows SELECT"], 2);
+    assert_eq!(requests["long_rows SELECT"], 2);
 }
 
 fn script() -> Command {
@@ -231,20 +244,28 @@ impl ClickHouse {
 
     /// Runs the statements before the one named `end`, or all of them.
     fn run_until(&mut self, end: Option<&str>) {
-        while let Some(name) = self.next_line().filter(|name| Some(name.as_str()) != end) {
+        while let Some(name) = self.next_line() {
+            if end == Some(name.as_str()) {
+                return;
+            }
             self.start_statement();
             self.finish_statement(&name);
         }
     }
 
+    /// Lets the script run the statement that it has announced, by sending an empty line.
     fn start_statement(&mut self) {
         writeln!(self.child.stdin.as_mut().expect("stdin is piped")).expect("the script is running");
     }
 
+    /// Waits for the statement's result, which starts with its number of requests.
     fn finish_statement(&mut self, name: &str) {
-        let count = self.next_line().and_then(|line| line.split_once(' ')?.0.parse().ok());
-        self.requests
-            .insert(name.to_owned(), count.unwrap_or_else(|| panic!("{name} failed")));
+        let line = self.next_line().unwrap_or_default();
+        let count = line.split_once(' ').and_then(|(count, _)| count.parse().ok());
+        let Some(count) = count else {
+            panic!("{name} failed");
+        };
+        self.requests.insert(name.to_owned(), count);
     }
 
     /// Runs the remaining statements, and returns the number of requests of each statement.
@@ -263,6 +284,7 @@ impl ClickHouse {
 impl Drop for ClickHouse {
     fn drop(&mut self) {
         // The script may already have exited.
-        let _ = (self.child.kill(), self.child.wait());
+        let _ = self.child.kill();
+        let _ = self.child.wait();
     }
 }

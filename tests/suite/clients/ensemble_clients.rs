@@ -15,12 +15,10 @@ use crate::under_test;
 /// How long a client's suite may take. Only a hang comes close to it.
 const LIMIT: Duration = Duration::from_secs(900);
 
+/// Starts three members, and waits until each grants sessions.
 fn start() -> Ensemble {
-    let kind = under_test();
-    let ensemble = Ensemble::start(
-        &[kind.clone(), kind.clone(), kind],
-        Settings::new().line("extendedTypesEnabled", true),
-    );
+    let settings = Settings::new().line("extendedTypesEnabled", true);
+    let ensemble = Ensemble::start(&[under_test(), under_test(), under_test()], settings);
     ensemble.wait_for_leader();
     for index in 0..ensemble.size() {
         ensemble.session(index).close();
@@ -28,13 +26,15 @@ fn start() -> Ensemble {
     ensemble
 }
 
+/// Runs the command that `suite` returns for the address of each member, and prints its output.
 fn through_each(client: &str, mut suite: impl FnMut(&str) -> Command) {
     let ensemble = start();
     for index in 0..ensemble.size() {
         let mode = ensemble.mode(index);
         println!("{client} through member {index}, {mode:?}");
         let mut command = suite(&ensemble.address(index).to_string());
-        print!("{}", command::run(&mut command, LIMIT).expect_success(client).stdout);
+        let finished = command::run(&mut command, LIMIT).expect_success(client);
+        print!("{}", finished.stdout);
     }
 }
 
@@ -68,37 +68,38 @@ fn curator_works_through_every_member() {
     });
 }
 
+/// Passes `script` to zkCli on the member `index`, and returns its output.
+fn run_zkcli(ensemble: &Ensemble, index: usize, script: &str) -> String {
+    let mut command = peers::java(128, None);
+    command.arg("org.apache.zookeeper.ZooKeeperMain");
+    command.arg("-server").arg(ensemble.address(index).to_string());
+    command
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::null());
+    let mut child = command.spawn().expect("java was found before");
+
+    let mut input = child.stdin.take().expect("stdin is piped");
+    input.write_all(script.as_bytes()).expect("zkCli reads its input");
+    drop(input);
+
+    let output = child.wait_with_output().expect("the child is ours to wait for");
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
 #[test]
 fn zkcli_sees_the_same_data_through_every_member() {
     let ensemble = start();
-    let run = |index: usize, lines: &str| {
-        let mut command = peers::java(128, None);
-        command
-            .arg("org.apache.zookeeper.ZooKeeperMain")
-            .arg("-server")
-            .arg(ensemble.address(index).to_string());
-        let mut child = command
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::null())
-            .spawn()
-            .expect("java was found before");
-        let mut input = child.stdin.take().expect("stdin is piped");
-        input.write_all(lines.as_bytes()).expect("zkCli reads its input");
-        drop(input);
-        let output = child.wait_with_output().expect("the child is ours to wait for");
-        String::from_utf8_lossy(&output.stdout).into_owned()
-    };
-    run(
-        0,
-        "create /cli first\ncreate /cli/below second\nsetAcl /cli/below world:anyone:cdrwa\nquit\n",
-    );
+    let writes = "create /cli first\ncreate /cli/below second\nsetAcl /cli/below world:anyone:cdrwa\nquit\n";
+    run_zkcli(&ensemble, 0, writes);
+
+    let reads = "sync /cli\nget /cli\nls /cli\nget /cli/below\nconfig\nquit\n";
     for index in 0..ensemble.size() {
-        let told = run(index, "sync /cli\nget /cli\nls /cli\nget /cli/below\nconfig\nquit\n");
+        let output = run_zkcli(&ensemble, index, reads);
         for expected in ["first", "[below]", "second", "server.1=", "version=0"] {
             assert!(
-                told.lines().any(|line| line.contains(expected)),
-                "member {index}: {expected} is missing in\n{told}"
+                output.contains(expected),
+                "member {index}: {expected} is missing in\n{output}"
             );
         }
     }

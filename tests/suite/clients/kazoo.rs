@@ -6,6 +6,7 @@ use support::kerberos::Realm;
 use support::server::{Kind, Settings};
 use support::{command, peers};
 
+use crate::command_line::assertions::assert_contains;
 use crate::{start, under_test};
 
 /// The programs that the manual shows.
@@ -29,38 +30,26 @@ fn kazoos_security_tests_pass() {
     realm.keytab("zookeeper/127.0.0.1", "server.keytab");
     realm.keytab("client", "client.keytab");
     let Kind::Ringkeeper(server) = under_test() else { return };
-    let search = std::env::var("PATH").expect("there is one");
+    let search_path = std::env::var("PATH").expect("PATH is set");
+
     let mut suite = peers::system_python();
     // Python finds the plugin in the working directory.
     suite.current_dir(peers::sources());
-    suite.args([
-        "-m",
-        "pytest",
-        "-q",
-        "-p",
-        "no:cacheprovider",
-        "-p",
-        "kazoo_ordering",
-        "--pyargs",
-    ]);
+    suite.args(["-m", "pytest", "-q"]);
+    suite.args(["-p", "no:cacheprovider", "-p", "kazoo_ordering"]);
+    suite.arg("--pyargs");
     suite.args(["kazoo.tests.test_sasl", "kazoo.tests.test_client::TestSSLClient"]);
     suite
-        .env("PATH", format!("{}:{search}", peers::sources().display()))
-        .env("RINGKEEPER", server);
-    suite
+        .env("PATH", format!("{}:{search_path}", peers::sources().display()))
+        .env("RINGKEEPER", server)
         .env("ZOOKEEPER_VERSION", "3.9.5")
-        .env("ZOOKEEPER_PATH", "/nowhere");
-    // Use ports below those of the other tests.
-    suite
+        .env("ZOOKEEPER_PATH", "/nowhere")
+        // Use ports below those of the other tests.
         .env("ZOOKEEPER_PORT_OFFSET", "11000")
         .env("KRB5_TEST_ENV", realm.path(""));
+
     let finished = command::run(realm.inside(&mut suite, "client.keytab"), Duration::from_secs(600));
-    assert!(
-        finished.stdout.contains("7 passed"),
-        "{}{}",
-        finished.stdout,
-        finished.stderr
-    );
+    assert_contains(&finished.stdout, "7 passed");
 }
 
 #[test]

@@ -17,12 +17,18 @@ const KILLS: usize = 20;
 /// Limits a test that kills leaders until the elections have had certain outcomes. Each is likely at every attempt.
 const KILLS_MAX: usize = 100;
 
-/// Starts an ensemble in which only kills cause elections, however busy the host is.
-fn start(kinds: &[Kind], observers: usize) -> Ensemble {
-    let settings = Settings::new()
+/// The leaders before and after a kill.
+#[derive(Debug, PartialEq)]
+struct Election {
+    killed: usize,
+    successor: usize,
+}
+
+/// Returns settings with which only kills cause elections, however busy the host is.
+fn settings() -> Settings {
+    Settings::new()
         .line("syncLimit", 120)
-        .property("ringkeeper.suspectAfterMs", 60_000);
-    Ensemble::start(kinds, settings.observers(observers))
+        .property("ringkeeper.suspectAfterMs", 60_000)
 }
 
 /// Restarts the killed leader, after checking that the clients of `member` work under its successor. Returns the
@@ -30,10 +36,12 @@ fn start(kinds: &[Kind], observers: usize) -> Ensemble {
 fn recover(ensemble: &mut Ensemble, killed: usize, member: usize, clients: &mut Libraries) -> usize {
     let leader = ensemble.wait_for_leader();
     let marker = clients.write_marker(ensemble, leader);
+
     // The clients' member may be suspended, so that it cannot win the election.
     if !ensemble.is_running(member) {
         ensemble.cont(member);
     }
+
     clients.expect_progress(ensemble, &marker);
     ensemble.restart(killed);
     assert_eq!(
@@ -45,16 +53,17 @@ fn recover(ensemble: &mut Ensemble, killed: usize, member: usize, clients: &mut 
     leader
 }
 
-/// Kills leaders under the clients of `member`, until `is_done` accepts the list of old and new leaders.
+/// Kills leaders under the clients of `member`, until `is_done` accepts the list of elections.
 ///
 /// The member wins an election whenever it has the newest zxid. Its clients must stay connected through that election
 /// too. They are then replaced, because their member is the next to be killed. No connection outlives a
 /// ZooKeeper leader, so that is killed without clients too.
-fn kill_leaders_until(ensemble: &mut Ensemble, member: usize, is_done: impl Fn(&[(usize, usize)]) -> bool) {
+fn kill_leaders_until(ensemble: &mut Ensemble, member: usize, is_done: impl Fn(&[Election]) -> bool) {
     let programs = Programs::compile();
     let mut elections = Vec::new();
     let ends_connections =
         |ensemble: &Ensemble, leader| leader == member || *ensemble.member(leader).kind() == Kind::ZooKeeper395;
+
     while !is_done(&elections) {
         let mut leader = ensemble.wait_for_agreement();
         while ends_connections(ensemble, leader) {
@@ -63,15 +72,20 @@ fn kill_leaders_until(ensemble: &mut Ensemble, member: usize, is_done: impl Fn(&
             ensemble.restart(leader);
             leader = ensemble.wait_for_agreement();
         }
+
         let mut clients = Libraries::start(&programs, ensemble, ensemble.address(member));
         while !ends_connections(ensemble, leader) && !is_done(&elections) {
             assert!(
                 elections.len() < KILLS_MAX,
                 "the elections lack a required outcome: {elections:?}"
             );
+
             ensemble.kill(leader);
             let successor = recover(ensemble, leader, member, &mut clients);
-            elections.push((leader, successor));
+            elections.push(Election {
+                killed: leader,
+                successor,
+            });
             leader = successor;
         }
         clients.finish(ensemble);
@@ -82,51 +96,50 @@ fn kill_leaders_until(ensemble: &mut Ensemble, member: usize, is_done: impl Fn(&
 /// The follower is suspended during each election, so it never leads, and it always misses writes of the new epoch.
 #[test]
 fn the_same_clients_of_a_follower_go_through_twenty_leader_kills() {
-    let mut ensemble = start(&vec![under_test(); 5], 0);
+    let mut ensemble = Ensemble::start(&vec![under_test(); 5], settings());
     let mut leader = ensemble.wait_for_agreement();
-    let follower = usize::from(leader == 0);
+    let follower = if leader == 0 { 1 } else { 0 };
     let programs = Programs::compile();
     let mut clients = Libraries::start(&programs, &ensemble, ensemble.address(follower));
+
     for _ in 0..KILLS {
         // The leader stops first. Otherwise it would complete every write that the follower has forwarded.
         ensemble.stop(leader);
         ensemble.stop(follower);
         ensemble.kill(leader);
         leader = recover(&mut ensemble, leader, follower, &mut clients);
-        assert_eq!(
-            ensemble.wait_for("role", |ensemble| ensemble.mode(follower)),
-            Mode::Follower
-        );
+        let mode = ensemble.wait_for("role", |ensemble| ensemble.mode(follower));
+        assert_eq!(mode, Mode::Follower);
     }
     clients.finish(&ensemble);
 }
 
 #[test]
 fn clients_of_a_follower_that_votes_go_through_twenty_leader_kills() {
-    let mut ensemble = start(&vec![under_test(); 3], 0);
+    let mut ensemble = Ensemble::start(&vec![under_test(); 3], settings());
     kill_leaders_until(&mut ensemble, 0, |elections| elections.len() == KILLS);
 }
 
 /// The member with the highest id wins unless it is behind.
 #[test]
 fn clients_stay_connected_when_their_member_becomes_the_leader() {
-    let mut ensemble = start(&vec![under_test(); 3], 0);
-    kill_leaders_until(&mut ensemble, 2, |elections| elections.iter().any(|(_, new)| *new == 2));
+    let mut ensemble = Ensemble::start(&vec![under_test(); 3], settings());
+    let member = 2;
+    let has_won = |elections: &[Election]| elections.iter().any(|election| election.successor == member);
+    kill_leaders_until(&mut ensemble, member, has_won);
 }
 
 #[test]
 fn clients_stay_connected_when_a_reloaded_priority_moves_leadership() {
-    let ensemble = start(&vec![under_test(); 3], 0);
+    let ensemble = Ensemble::start(&vec![under_test(); 3], settings());
     let leader = ensemble.wait_for_agreement();
     let preferred = (leader + 1) % 3;
     let programs = Programs::compile();
     let mut clients = Libraries::start(&programs, &ensemble, ensemble.address(leader));
+
     let path = ensemble.member(preferred).config_path();
-    fs::write(
-        &path,
-        fs::read_to_string(&path).unwrap() + "\nringkeeper.leaderPriority=2\n",
-    )
-    .unwrap();
+    let text = fs::read_to_string(&path).unwrap();
+    fs::write(&path, format!("{text}\nringkeeper.leaderPriority=2\n")).unwrap();
     ensemble.member(preferred).send_signal("HUP");
     ensemble.wait_for("the preferred leader", |ensemble| {
         (ensemble.leader() == Some(preferred)).then_some(())
@@ -138,12 +151,17 @@ fn clients_stay_connected_when_a_reloaded_priority_moves_leadership() {
 
 #[test]
 fn clients_of_an_observer_stay_connected() {
-    let mut ensemble = start(&vec![under_test(); 4], 1);
-    kill_leaders_until(&mut ensemble, 3, |elections| elections.len() == 5);
+    let mut ensemble = Ensemble::start(&vec![under_test(); 4], settings().observers(1));
+    let observer = 3;
+    kill_leaders_until(&mut ensemble, observer, |elections| elections.len() == 5);
 }
 
 #[test]
 fn clients_stay_connected_when_the_new_leader_is_java() {
-    let mut ensemble = start(&[under_test(), under_test(), Kind::ZooKeeper395], 0);
-    kill_leaders_until(&mut ensemble, 0, |elections| elections.contains(&(1, 2)));
+    let mut ensemble = Ensemble::start(&[under_test(), under_test(), Kind::ZooKeeper395], settings());
+    let to_java = Election {
+        killed: 1,
+        successor: 2,
+    };
+    kill_leaders_until(&mut ensemble, 0, |elections| elections.contains(&to_java));
 }

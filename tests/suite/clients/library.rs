@@ -28,7 +28,8 @@ use support::server::{Server, Settings, free_address};
 use support::wait::{until, value};
 use support::wire::code;
 
-use crate::command_line::commands::ringkeeper;
+use crate::command_line::assertions::assert_refused;
+use crate::command_line::commands::ringkeeper_line;
 use crate::start;
 
 /// A timeout that only a hang reaches.
@@ -36,7 +37,7 @@ const LIMIT: Duration = Duration::from_secs(100);
 
 fn config(servers: &str) -> Config {
     Config::new(servers)
-        .expect("it is well formed")
+        .expect("the connect string is valid")
         .session_timeout(LIMIT)
         .connect_timeout(LIMIT)
 }
@@ -64,36 +65,49 @@ fn the_examples_run_and_the_docs_show_them() {
     let mut session = Session::open(server.address());
     assert_eq!(session.children("/shop/orders", false).unwrap(), ["shipped"]);
     assert_eq!(session.children("/billing", false).unwrap().len(), 2);
-    for example in [
+
+    let page = include_str!("../../../docs/applications/rust.md");
+    let examples = [
         include_str!("../../../docs/examples/znodes.rs"),
         include_str!("../../../docs/examples/lock.rs"),
-    ] {
+    ];
+    for example in examples {
         let (_header, code) = example.split_once("\n\n").unwrap();
-        assert!(
-            include_str!("../../../docs/applications/rust.md").contains(code),
-            "the page lacks this example:\n{code}"
-        );
+        assert!(page.contains(code), "the page lacks this example:\n{code}");
     }
 }
 
 /// There are more tasks than the client has room for requests.
 #[test]
 fn tokio_tasks_on_several_threads_share_one_client() {
+    const THREADS: i32 = 3;
+    const TASKS_PER_THREAD: i32 = 1_100;
+
     let server = start(Settings::new());
     let client = connect(&server);
     create(&client, "/all", CreateMode::Persistent).unwrap();
+
     let many_tasks = || {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let write =
             |client: Client| async move { client.create_znode("/all/", b"", CreateMode::EphemeralSequential).await };
-        let tasks: Vec<_> = (0..1_100).map(|_| runtime.spawn(write(client.clone()))).collect();
+        let tasks: Vec<_> = (0..TASKS_PER_THREAD)
+            .map(|_| runtime.spawn(write(client.clone())))
+            .collect();
         for task in tasks {
-            drop(runtime.block_on(task).unwrap().unwrap());
+            runtime.block_on(task).unwrap().unwrap();
         }
     };
-    thread::scope(|scope| (0..3).for_each(|_| drop(scope.spawn(many_tasks))));
+
+    thread::scope(|scope| {
+        for _ in 0..THREADS {
+            scope.spawn(many_tasks);
+        }
+    });
     let mut session = Session::open(server.address());
-    assert_eq!(session.exists("/all", false).unwrap().num_children, 3_300);
+    let stat = session.exists("/all", false).unwrap();
+    assert_eq!(stat.num_children, THREADS * TASKS_PER_THREAD);
+
     drop(client);
     until("dropping the last handle has closed the session", || {
         session.exists("/all", false).unwrap().num_children == 0
@@ -105,31 +119,27 @@ fn each_client_has_its_own_tls_credentials_and_acl() {
     let authority = crate::security::tls::authority();
     let (settings, secure) = crate::security::tls::settings(&authority);
     let server = start(settings);
+
     let with_tls = |user: &str| {
-        let tls = ::tls::files::client(
-            &authority.path("ca.pem"),
-            Some(&authority.path(&format!("{user}.pem"))),
-            None,
-        );
-        config(&format!("localhost:{}", secure.port())).tls(tls.unwrap())
+        let key = authority.path(&format!("{user}.pem"));
+        let tls = ::tls::files::client(&authority.path("ca.pem"), Some(&key), None).unwrap();
+        config(&format!("localhost:{}", secure.port())).tls(tls)
     };
     let plain = config(&server.connect_string()).credentials("digest", "carol:secret");
     assert!(!format!("{plain:?}").contains("secret"));
-    let own =
-        |config: Config| block_on(Client::connect(config.default_acl([Acl::new(perms::ALL, "auth", "")]))).unwrap();
-    let clients = [with_tls("alice"), with_tls("bob"), plain].map(own);
+
+    let users = ["alice", "bob", "carol"];
+    let clients = [with_tls("alice"), with_tls("bob"), plain].map(|config| {
+        let creator_only = Acl::new(perms::ALL, "auth", "");
+        block_on(Client::connect(config.default_acl([creator_only]))).unwrap()
+    });
+
     for (index, client) in clients.iter().enumerate() {
         let path = create(client, &format!("/{index}"), CreateMode::Persistent).unwrap();
         let (acl, _) = block_on(client.get_acl(&path)).unwrap().unwrap();
-        assert!(
-            acl[0]
-                .id
-                .id
-                .as_ref()
-                .unwrap()
-                .contains(["alice", "bob", "carol"][index]),
-            "{acl:?}"
-        );
+        let identity = acl[0].id.id.as_ref().unwrap();
+        assert!(identity.contains(users[index]), "{acl:?}");
+
         let other = &clients[(index + 1) % clients.len()];
         let error = block_on(other.get(&path, false)).unwrap_err();
         assert_eq!(error.code(), code::NO_AUTH);
@@ -152,11 +162,10 @@ fn no_path_leaves_the_chroot() {
         create(&app, "/", CreateMode::PersistentSequential).unwrap(),
         "/0000000000"
     );
+
     for path in ["x", "/../x", ""] {
-        assert!(
-            create(&app, path, CreateMode::Persistent).is_err() && app.chroot(path).is_err(),
-            "{path:?}"
-        );
+        assert!(create(&app, path, CreateMode::Persistent).is_err(), "{path:?}");
+        assert!(app.chroot(path).is_err(), "{path:?}");
     }
     assert_eq!(block_on(root.children("/a", false)).unwrap().unwrap(), ["app"]);
 
@@ -183,10 +192,12 @@ fn a_failed_transaction_names_its_operation_and_changes_nothing() {
         Err(ClientError::refused(code::NO_NODE, "/missing"))
     );
     assert_eq!(block_on(client.exists("/a", false)), Ok(None));
+
     let with_ttl = |mode: CreateMode| block_on(client.create_znode("/t", b"", CreateOptions::from(mode).ttl(LIMIT)));
     assert!(with_ttl(CreateMode::Ephemeral).unwrap_err().is(Code::BadArguments));
     assert_eq!(with_ttl(CreateMode::Persistent).unwrap(), "/t");
     assert!(block_on(client.delete("/t", Some(1))).unwrap_err().is(Code::BadVersion));
+
     block_on(client.delete("/t", Some(0))).unwrap();
     block_on(client.close());
     assert_eq!(
@@ -197,15 +208,12 @@ fn a_failed_transaction_names_its_operation_and_changes_nothing() {
 
 #[test]
 fn connecting_ends_with_the_cause_if_no_server_responds() {
-    assert!(matches!(
-        Config::new("one:two"),
-        Err(ClientError::InvalidConnectString(_))
-    ));
+    let malformed = Config::new("one:two");
+    assert!(matches!(malformed, Err(ClientError::InvalidConnectString(_))));
+
     let config = config(&free_address().to_string()).connect_timeout(Duration::from_millis(100));
-    assert!(matches!(
-        block_on(Client::connect(config)),
-        Err(ClientError::Unreachable { .. })
-    ));
+    let connected = block_on(Client::connect(config));
+    assert!(matches!(connected, Err(ClientError::Unreachable { .. })));
 }
 
 #[test]
@@ -218,15 +226,19 @@ fn a_watcher_reports_a_gap_and_continues_after_a_restart() {
     drop(watch());
     // Nor must the removal of a watch of another kind.
     drop(block_on(client.watch("/w", WatchScope::Subtree)).unwrap());
+
+    // Returns `None` for a gap.
     let mut next = || match block_on(watcher.next()).unwrap() {
         WatchEvent::Changed(event) => Some(event.change),
         WatchEvent::Resync => None,
     };
+
     create(&client, "/w", CreateMode::Persistent).unwrap();
     assert_eq!(next(), Some(Change::Created));
     server.kill();
     server.restart();
     assert_eq!(next(), None);
+
     block_on(client.set_data("/w", b"1", None)).unwrap();
     assert_eq!(next(), Some(Change::Data));
 
@@ -242,20 +254,10 @@ fn a_frozen_server_in_the_list_is_passed_over() {
     let server = start(Settings::new());
     let frozen = TcpListener::bind("127.0.0.1:0").unwrap();
     let servers = format!("{},{}", frozen.local_addr().unwrap(), server.address());
+
+    let line = format!("counter add /n 1 --session-timeout 100s --server {servers}");
     for count in 1..=8 {
-        let added = ringkeeper(
-            &[
-                "counter",
-                "add",
-                "/n",
-                "1",
-                "--session-timeout",
-                "100s",
-                "--server",
-                &servers,
-            ],
-            None,
-        );
+        let added = ringkeeper_line(&line, None);
         assert_eq!(added.expect_success("counter add").stdout, format!("{count}\n"));
     }
 }
@@ -266,19 +268,16 @@ fn a_write_above_the_size_limit_fails_with_the_cause() {
     let server = start(Settings::new().property("jute.maxbuffer", 4_096));
     let large = format!("key={}", "x".repeat(5_000));
     let address = server.connect_string();
+
     for [command, action] in [["queue", "push"], ["topic", "publish"], ["config", "set"]] {
         let run = |value: &str| {
-            ringkeeper(
-                &[command, action, &format!("/{command}"), value, "--server", &address],
+            ringkeeper_line(
+                &format!("{command} {action} /{command} {value} --server {address}"),
                 None,
             )
         };
         let refused = run(&large);
-        assert!(
-            refused.status.code() == Some(1) && refused.stderr.contains("jute.maxbuffer"),
-            "{}",
-            refused.stderr
-        );
+        assert_refused(&refused, "jute.maxbuffer");
         run("key=small").expect_success(command);
     }
 }

@@ -6,17 +6,20 @@
 use std::env;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
-use std::time::Duration;
+use std::process::{Child, ExitStatus, Stdio};
+use std::thread;
+use std::time::{Duration, Instant};
 
 use support::server::{Server, Settings};
 use support::{command, peers};
 
+use crate::command_line::assertions::{assert_contains, assert_exit};
 use crate::start;
 
 /// How long a run may take. Only a hang comes close to it.
 const LIMIT: Duration = Duration::from_secs(300);
 
+/// Returns the path of a file in `tests/testdata`.
 pub fn testdata(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/testdata").join(name)
 }
@@ -36,27 +39,43 @@ pub fn normalized(output: &str) -> String {
     let mut lines = Vec::new();
     let mut events = Vec::new();
     for line in output.lines().map(str::trim_end) {
-        let moved = line.strip_prefix("WATCHER::").is_some() || line.is_empty();
         if line.starts_with("WatchedEvent ") {
             // Whether zkCli prints its Closed event depends on a race.
             if !line.contains("state:Closed") {
                 events.push(line.to_owned());
             }
-        } else if !moved && !line.starts_with("SLF4J") && !line.starts_with("Connecting to ") {
-            let dated = ["ctime = ", "mtime = "].iter().find(|start| line.starts_with(**start));
-            lines.push(dated.map_or_else(|| line.to_owned(), |start| format!("{start}<date>")));
+        } else if !is_noise(line) {
+            lines.push(without_date(line));
         }
     }
+
     // The order of the identities from whoami is unspecified.
     let is_identity = |line: &String| line.starts_with("digest: ") || line.starts_with("ip: ");
-    lines
-        .chunk_by_mut(|a, b| is_identity(a) && is_identity(b))
-        .for_each(<[_]>::sort);
+    for identities in lines.chunk_by_mut(|line, next| is_identity(line) && is_identity(next)) {
+        identities.sort();
+    }
+
     lines.push("--- notifications".to_owned());
     lines.extend(events);
     lines.join("\n") + "\n"
 }
 
+/// Returns whether a line only surrounds a notification, comes from the logging library, or names this server.
+fn is_noise(line: &str) -> bool {
+    let prefixes = ["WATCHER::", "SLF4J", "Connecting to "];
+    line.is_empty() || prefixes.iter().any(|prefix| line.starts_with(prefix))
+}
+
+fn without_date(line: &str) -> String {
+    for field in ["ctime = ", "mtime = "] {
+        if line.starts_with(field) {
+            return format!("{field}<date>");
+        }
+    }
+    line.to_owned()
+}
+
+/// Compares `output` with the golden file `name`, or rewrites that file if `RINGKEEPER_BLESS` is set.
 fn compare(name: &str, output: &str) {
     let path = testdata(name);
     let got = normalized(output);
@@ -64,11 +83,29 @@ fn compare(name: &str, output: &str) {
         fs::write(&path, &got).expect("testdata is writable");
         return;
     }
+
     let expected = fs::read_to_string(&path).expect("the golden file is in the repository");
     for (number, (expected, got)) in expected.lines().zip(got.lines()).enumerate() {
         assert_eq!(got, expected, "{name}:{} differs; full output:\n{output}", number + 1);
     }
     assert_eq!(got, expected, "{name} has a different length");
+}
+
+/// Waits for zkCli to exit. If it hangs, kills it and fails with the contents of its `output` file.
+fn wait_for_exit(child: &mut Child, output: &Path) -> ExitStatus {
+    let deadline = Instant::now() + LIMIT;
+    loop {
+        if let Some(status) = child.try_wait().expect("the child is ours") {
+            return status;
+        }
+        if Instant::now() > deadline {
+            child.kill().expect("the child is ours");
+            child.wait().expect("the child is ours");
+            let printed = fs::read_to_string(output).unwrap_or_default();
+            panic!("zkCli hangs; it printed\n{printed}");
+        }
+        thread::sleep(Duration::from_millis(10));
+    }
 }
 
 #[test]
@@ -81,26 +118,13 @@ fn zkcli_prints_the_same_as_against_zookeeper() {
     let err = server.directory().join("err");
     let create = |path: &Path| File::create(path).expect("our own directory is writable");
     let mut child = zkcli(&server)
-        .stdin(File::open(&script).expect("just copied"))
+        .stdin(File::open(&script).expect("the script was just copied"))
         .stdout(create(&out))
         .stderr(create(&err))
         .spawn()
         .expect("java is installed");
-    let deadline = std::time::Instant::now() + LIMIT;
-    let status = loop {
-        if let Some(status) = child.try_wait().expect("the child is ours") {
-            break status;
-        }
-        if std::time::Instant::now() > deadline {
-            child.kill().expect("the child is ours");
-            child.wait().expect("the child is ours");
-            panic!(
-                "zkCli hangs; it printed\n{}",
-                fs::read_to_string(&out).unwrap_or_default()
-            );
-        }
-        std::thread::sleep(Duration::from_millis(10));
-    };
+
+    let status = wait_for_exit(&mut child, &out);
     assert!(status.success(), "zkCli ended with {status}");
     compare("zkcli.out.txt", &fs::read_to_string(&out).expect("zkCli prints text"));
     compare("zkcli.err.txt", &fs::read_to_string(&err).expect("zkCli prints text"));
@@ -113,7 +137,6 @@ fn one_command_ends_with_its_exit_code() {
     assert_eq!(run(&["create", "/x", "1"]).status.code(), Some(0));
     assert!(run(&["get", "/x"]).stdout.ends_with("\n1\n"));
     let missing = run(&["get", "/y"]);
-    assert_eq!(missing.status.code(), Some(1));
-    assert!(missing.stderr.contains("Node does not exist: /y"), "{}", missing.stderr);
-    assert!(run(&["version"]).stdout.contains("ZooKeeper CLI version: 3.9.5"));
+    assert_exit(&missing, 1, "Node does not exist: /y");
+    assert_contains(&run(&["version"]).stdout, "ZooKeeper CLI version: 3.9.5");
 }

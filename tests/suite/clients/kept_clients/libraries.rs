@@ -30,11 +30,9 @@ use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 
 use support::ensemble::{Ensemble, LIMIT};
+use support::wire::create_mode::PERSISTENT_SEQUENTIAL;
 use support::{command, peers};
 use tempfile::TempDir;
-
-/// The flag of `create` for a sequential znode.
-const SEQUENTIAL: i32 = 2;
 
 /// The compiled programs.
 pub struct Programs {
@@ -44,6 +42,7 @@ pub struct Programs {
 }
 
 impl Programs {
+    /// Compiles the Java and the C program. The Python program needs no preparation.
     pub fn compile() -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory can be made");
         let classes = peers::compile_java("CuratorKept.java");
@@ -69,41 +68,33 @@ impl Libraries {
     pub fn start(programs: &Programs, ensemble: &Ensemble, address: SocketAddr) -> Self {
         let mut session = ensemble.session(0);
         let root = session
-            .create("/kept-", b"", SEQUENTIAL)
+            .create("/kept-", b"", PERSISTENT_SEQUENTIAL)
             .expect("a sequential znode can be created");
         session.close();
+
         let mut curator = peers::java(128, Some(&programs.classes));
-        let mut kazoo = peers::python();
         curator.arg("CuratorKept");
+        let mut kazoo = peers::python();
         kazoo.arg(peers::sources().join("kazoo_kept.py"));
-        let start = |(name, mut command): (&'static str, Command)| {
+        let c_client = Command::new(&programs.c_program);
+
+        let mut clients = Vec::new();
+        for (name, mut command) in [("curator", curator), ("kazoo", kazoo), ("c", c_client)] {
             command.arg(address.to_string()).arg(format!("{root}/{name}"));
-            let mut client = Client::spawn(
-                name,
-                &mut command,
-                programs.directory.path().join(format!("{name}.log")),
-            );
+            let log = programs.directory.path().join(format!("{name}.log"));
+            let mut client = Client::spawn(name, &mut command, log);
             client.send(&root);
             client.expect_line(ensemble, "ok");
-            client
-        };
-        let clients = [
-            ("curator", curator),
-            ("kazoo", kazoo),
-            ("c", Command::new(&programs.c_program)),
-        ]
-        .map(start);
-        Self {
-            root,
-            clients: clients.into(),
+            clients.push(client);
         }
+        Self { root, clients }
     }
 
     /// Creates and changes a new znode through the member `through`, and returns its path.
     pub fn write_marker(&self, ensemble: &Ensemble, through: usize) -> String {
         let mut session = ensemble.session(through);
         let path = session
-            .create(&format!("{}/marker-", self.root), b"", SEQUENTIAL)
+            .create(&format!("{}/marker-", self.root), b"", PERSISTENT_SEQUENTIAL)
             .expect("the root exists");
         session
             .set(&path, b"changed", 0)
@@ -114,7 +105,7 @@ impl Libraries {
 
     /// Checks that every program sees `marker` after a sync, and completes new rounds.
     pub fn expect_progress(&mut self, ensemble: &Ensemble, marker: &str) {
-        for client in self.clients.iter_mut() {
+        for client in &mut self.clients {
             client.send(marker);
         }
         for client in &self.clients {
@@ -126,7 +117,9 @@ impl Libraries {
     pub fn finish(self, ensemble: &Ensemble) {
         for mut client in self.clients.into_iter().rev() {
             drop(client.child.stdin.take());
-            println!("{}: {}", client.name, client.expect_line(ensemble, "checked"));
+            let summary = client.expect_line(ensemble, "checked");
+            println!("{}: {summary}", client.name);
+
             let status = client.child.wait().expect("the child is ours to wait for");
             assert!(
                 status.success(),
@@ -159,12 +152,15 @@ impl Client {
             .unwrap_or_else(|error| panic!("cannot start {program:?}: {error}"));
         let output = BufReader::new(child.stdout.take().expect("stdout is piped"));
         let (sender, lines) = channel();
+
         thread::spawn(move || {
-            output
-                .lines()
-                .map_while(Result::ok)
-                .try_for_each(|line| sender.send(line))
+            for line in output.lines().map_while(Result::ok) {
+                if sender.send(line).is_err() {
+                    break;
+                }
+            }
         });
+
         Self {
             name,
             child,
@@ -178,6 +174,7 @@ impl Client {
         let _ = writeln!(self.child.stdin.as_mut().expect("the input is open"), "{line}");
     }
 
+    /// Returns the program's next line, which must start with `prefix`.
     fn expect_line(&self, ensemble: &Ensemble, prefix: &str) -> String {
         match self.lines.recv_timeout(LIMIT) {
             Ok(line) if line.starts_with(prefix) => line,

@@ -1,4 +1,5 @@
-//! A participant of a double barrier counts once, also while the server still has a session that its client has given up.
+//! A participant of a double barrier counts once, also while the server still has a session that its client has
+//! given up.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -36,23 +37,26 @@ fn abandon_session(server: &mut Server, client: &Client) {
     server.restart();
 }
 
-/// Regression: it created a second znode, and so passed a barrier for two on its own.
+/// Regression: the participant created a second znode, and so passed a barrier for two on its own.
 #[test]
 fn a_waiting_participant_replaces_the_znode_of_its_previous_session() {
     let mut server = start(Settings::new());
     let client = connect(&server);
     let barrier = DoubleBarrier::new(&client, PATH, 2, "test");
     let mut entering = pin!(barrier.enter(None));
+
     let mut wait_for_arrival = |server: &Server| {
         let mut observer = Session::open(server.address());
         until("the current session has a znode", || {
             assert!(block_on(poll_once(&mut entering)).is_none(), "it has passed alone");
-            client
-                .session()
-                .is_some_and(|session| owners(&mut observer).contains(&session))
+            let Some(session) = client.session() else {
+                return false;
+            };
+            owners(&mut observer).contains(&session)
         });
         assert_eq!(owners(&mut observer).len(), 1);
     };
+
     wait_for_arrival(&server);
     abandon_session(&mut server, &client);
     wait_for_arrival(&server);
@@ -62,7 +66,7 @@ fn a_waiting_participant_replaces_the_znode_of_its_previous_session() {
     assert!(block_on(entering).unwrap().is_some());
 }
 
-/// Regression: its znode stayed, so its next call passed a barrier for two on its own.
+/// Regression: the participant's znode stayed, so its next call passed a barrier for two on its own.
 #[test]
 fn a_cancelled_participant_withdraws() {
     let server = start(Settings::new());
@@ -70,7 +74,8 @@ fn a_cancelled_participant_withdraws() {
     let mut observer = Session::open(server.address());
     let mut entering = Box::pin(barrier.enter(None));
     until("it has arrived", || {
-        block_on(poll_once(&mut entering)).is_none() && owners(&mut observer).len() == 1
+        let is_waiting = block_on(poll_once(&mut entering)).is_none();
+        is_waiting && owners(&mut observer).len() == 1
     });
     drop(entering);
     until("it has withdrawn", || owners(&mut observer).is_empty());

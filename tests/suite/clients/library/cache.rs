@@ -1,6 +1,6 @@
 //! The cache of a subtree. `shared_config` counts its requests, and the simulator checks it under faults.
 
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -18,14 +18,17 @@ use support::wire::frame;
 use support::wire::opcode::{ADD_WATCH, GET_CHILDREN};
 
 use super::{config, connect, create, finishes};
+use crate::command_line::frames::{opcode_of, read_frame};
 use crate::start;
 
+/// Waits for the cache's next changes. Each is a path after `+` (created), `~` (updated) or `-` (deleted).
 fn next_changes(cache: &Cache) -> Vec<String> {
     let describe = |change| match change {
         ZnodeChange::Created(path, _) => format!("+{path}"),
         ZnodeChange::Updated(path, _) => format!("~{path}"),
         ZnodeChange::Deleted(path, _) => format!("-{path}"),
     };
+
     finishes(cache.changed())
         .expect("the cache runs")
         .into_iter()
@@ -33,12 +36,15 @@ fn next_changes(cache: &Cache) -> Vec<String> {
         .collect()
 }
 
-fn set_readable(client: &Client, path: &str, is_readable: bool) {
-    let allowed = if is_readable {
-        perms::ALL
-    } else {
-        perms::ALL & !perms::READ
-    };
+fn allow_reading(client: &Client, path: &str) {
+    set_permissions(client, path, perms::ALL);
+}
+
+fn deny_reading(client: &Client, path: &str) {
+    set_permissions(client, path, perms::ALL & !perms::READ);
+}
+
+fn set_permissions(client: &Client, path: &str, allowed: i32) {
     block_on(client.set_acl(path, &[Acl::new(allowed, "world", "anyone")], None)).expect("the znode exists");
 }
 
@@ -59,37 +65,47 @@ struct Relay {
 }
 
 const LISTED_NAME: &str = "listed";
+/// The length of the longest reply that the client accepts.
+const REPLY_LEN_MAX: usize = 64 << 20;
 
 impl Relay {
+    /// Returns a client whose connections to `server` pass through this relay.
     fn connect(self: &Arc<Relay>, server: &Server) -> Client {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
-        let address = listener.local_addr().expect("it is bound").to_string();
+        let address = listener.local_addr().expect("the listener is bound").to_string();
         let relay = self.clone();
         let upstream = server.address();
+
         thread::spawn(move || {
-            for near in listener.incoming().map_while(Result::ok) {
-                let _ = TcpStream::connect(upstream).and_then(|far| relay.join(near, far));
+            for client in listener.incoming().map_while(Result::ok) {
+                if let Ok(server) = TcpStream::connect(upstream) {
+                    let _ = relay.join(client, server);
+                }
             }
         });
         block_on(Client::connect(config(&address))).expect("the server runs")
     }
 
-    fn join(self: &Arc<Relay>, near: TcpStream, far: TcpStream) -> io::Result<()> {
+    /// Starts one thread for each direction of a connection.
+    fn join(self: &Arc<Relay>, client: TcpStream, server: TcpStream) -> io::Result<()> {
         self.connections.fetch_add(1, Ordering::SeqCst);
+
         let relay = self.clone();
-        let from = near.try_clone()?;
-        let to = far.try_clone()?;
-        thread::spawn(move || pass_frames(from, to, |request| relay.on_request(request)));
+        let from_client = client.try_clone()?;
+        let to_server = server.try_clone()?;
+        thread::spawn(move || pass_frames(from_client, to_server, |request| relay.on_request(request)));
+
         let relay = self.clone();
-        thread::spawn(move || pass_frames(far, near, |reply| relay.on_reply(reply)));
+        thread::spawn(move || pass_frames(server, client, |reply| relay.on_reply(reply)));
         Ok(())
     }
 
     fn on_request(&self, request: &mut [u8]) {
-        if request[4..8] == GET_CHILDREN.to_be_bytes() {
+        let opcode = opcode_of(request);
+        if opcode == GET_CHILDREN {
             self.lists.fetch_add(1, Ordering::SeqCst);
         }
-        if request[4..8] == ADD_WATCH.to_be_bytes() && self.rejects_add_watch.load(Ordering::SeqCst) {
+        if opcode == ADD_WATCH && self.rejects_add_watch.load(Ordering::SeqCst) {
             // The last byte belongs to the mode, and an unknown mode gets MARSHALLINGERROR.
             request[request.len() - 1] = 99;
         }
@@ -100,22 +116,20 @@ impl Relay {
             .windows(LISTED_NAME.len())
             .any(|bytes| bytes == LISTED_NAME.as_bytes());
         if has_name && self.has_oversized_lists.load(Ordering::SeqCst) {
-            reply.extend_from_slice(&vec![0; 64 << 20]);
+            reply.resize(reply.len() + REPLY_LEN_MAX, 0);
         }
     }
 }
 
+/// Copies frames until either stream fails, and lets `change` modify each.
 fn pass_frames(mut from: TcpStream, mut to: TcpStream, change: impl Fn(&mut Vec<u8>)) -> io::Result<()> {
     to.set_nodelay(true)?;
-    let mut pass = || {
-        let mut len = [0; 4];
-        from.read_exact(&mut len)?;
-        let mut message = vec![0; u32::from_be_bytes(len) as usize];
-        from.read_exact(&mut message)?;
+    while let Ok(mut message) = read_frame(&mut from) {
         change(&mut message);
-        to.write_all(&frame(&message))
-    };
-    while pass().is_ok() {}
+        if to.write_all(&frame(&message)).is_err() {
+            break;
+        }
+    }
     to.shutdown(Shutdown::Both)
 }
 
@@ -127,36 +141,37 @@ fn a_transaction_is_reported_as_a_whole_and_within_the_depth() {
     for path in ["/c", "/c/set", "/c/gone", "/c/set/old"] {
         create(&client, path, mode).unwrap();
     }
-    let [all, one] = [Depth::All, Depth::One].map(|depth| finishes(Cache::start(&client, "/c", depth)).unwrap());
-    assert!(block_on(poll_once(all.changed())).is_none() && one.get("set/old").is_none());
-    let before = all.snapshot();
+
+    let deep = finishes(Cache::start(&client, "/c", Depth::All)).unwrap();
+    let shallow = finishes(Cache::start(&client, "/c", Depth::One)).unwrap();
+    assert!(block_on(poll_once(deep.changed())).is_none());
+    assert!(shallow.get("set/old").is_none());
+
+    let before = deep.snapshot();
     let transaction = client
         .transaction()
         .delete("/c/gone", None)
-        .set_data("/c/set", b"1", None);
-    block_on(
-        transaction
-            .create("/c/set/new", b"", mode)
-            .create("/cousin", b"", mode)
-            .commit(),
-    )
-    .unwrap();
-    assert_eq!(next_changes(&all), ["-gone", "~set", "+set/new"]);
-    assert_eq!(next_changes(&one), ["-gone", "~set"]);
-    assert_eq!(
-        all.snapshot().view().diff(before.view()).len(),
-        3,
-        "a snapshot does not change"
-    );
+        .set_data("/c/set", b"1", None)
+        .create("/c/set/new", b"", mode)
+        .create("/cousin", b"", mode);
+    block_on(transaction.commit()).unwrap();
+    assert_eq!(next_changes(&deep), ["-gone", "~set", "+set/new"]);
+    assert_eq!(next_changes(&shallow), ["-gone", "~set"]);
+
+    let changes = deep.snapshot().view().diff(before.view()).len();
+    assert_eq!(changes, 3, "a snapshot does not change");
+
+    // Changes of one znode that were not fetched are reported as one.
     for count in 0..20 {
         block_on(client.set_data("/c/set", &[count], None)).unwrap();
-        block_on(one.sync()).unwrap();
-        assert_eq!(one.get("set").unwrap().data, [count]);
+        block_on(shallow.sync()).unwrap();
+        assert_eq!(shallow.get("set").unwrap().data, [count]);
     }
-    finishes(all.sync()).unwrap();
-    assert_eq!(next_changes(&all), ["~set"]);
+
+    finishes(deep.sync()).unwrap();
+    assert_eq!(next_changes(&deep), ["~set"]);
     block_on(client.close());
-    assert_eq!(finishes(all.changed()), Err(ClientError::SessionExpired));
+    assert_eq!(finishes(deep.changed()), Err(ClientError::SessionExpired));
     assert!(finishes(Cache::start(&client, "/c", Depth::All)).is_err());
 }
 
@@ -176,14 +191,14 @@ fn an_unreadable_znode_is_named_and_does_not_stop_the_cache() {
     let server = start(Settings::new());
     let client = connect(&server);
     block_on(client.ensure("/c/secret", CreateMode::Persistent)).unwrap();
-    block_on(client.set_acl("/c/secret", &[Acl::new(perms::WRITE, "world", "anyone")], None)).unwrap();
+    set_permissions(&client, "/c/secret", perms::WRITE);
     let denied = ClientError::refused(Code::NoAuth.to_i32(), "/c/secret");
-    assert_eq!(
-        finishes(Cache::start(&client, "/c/secret", Depth::All)).unwrap_err(),
-        denied
-    );
+
+    let error = finishes(Cache::start(&client, "/c/secret", Depth::All)).unwrap_err();
+    assert_eq!(error, denied);
     let cache = finishes(Cache::start(&client, "/c", Depth::All)).unwrap();
     assert_eq!(recipe::config::from_snapshot(&cache.snapshot()), Err(denied));
+
     create(&client, "/c/open", CreateMode::Persistent).unwrap();
     assert_eq!(next_changes(&cache), ["+open"]);
     block_on(client.remove("/c/secret")).unwrap();
@@ -200,10 +215,11 @@ fn sync_notices_that_an_unreadable_znode_was_deleted() {
     for path in ["/c", "/c/a", "/c/b", "/c/secret", "/c/secret/below"] {
         create(&client, path, CreateMode::Persistent).unwrap();
     }
-    set_readable(&client, "/c/secret", false);
+
+    deny_reading(&client, "/c/secret");
     let caches = [Depth::All, Depth::One].map(|depth| finishes(Cache::start(&client, "/c", depth)).unwrap());
     for name in ["a", "b"] {
-        set_readable(&client, &format!("/c/{name}"), false);
+        deny_reading(&client, &format!("/c/{name}"));
         block_on(client.remove(&format!("/c/{name}"))).unwrap();
         for cache in &caches {
             finishes(cache.sync()).unwrap();
@@ -211,7 +227,8 @@ fn sync_notices_that_an_unreadable_znode_was_deleted() {
             assert_eq!(next_changes(cache), [format!("-{name}")]);
         }
     }
-    set_readable(&client, "/c/secret", true);
+
+    allow_reading(&client, "/c/secret");
     block_on(client.set_data("/c/secret", b"", None)).unwrap();
     assert_eq!(next_changes(&caches[0]), ["+secret", "+secret/below"]);
 }
@@ -226,23 +243,21 @@ fn a_znode_that_is_created_unreadable_is_noticed() {
     block_on(client.ensure("/c/leaf", mode)).unwrap();
     writer.set_default_acl(vec![Acl::new(perms::ADMIN, "world", "anyone")]);
     let cache = finishes(Cache::start(&client, "/c", Depth::All)).unwrap();
-    block_on(
-        writer
-            .transaction()
-            .set_data("/c/leaf", b"1", None)
-            .create("/c/leaf/new", b"", mode)
-            .commit(),
-    )
-    .unwrap();
+
+    let transaction = writer
+        .transaction()
+        .set_data("/c/leaf", b"1", None)
+        .create("/c/leaf/new", b"", mode);
+    block_on(transaction.commit()).unwrap();
     assert_eq!(next_changes(&cache), ["~leaf"]);
     assert_eq!(cache.snapshot().check_access(), denied("/c/leaf/new"));
 
-    set_readable(&writer, "/c/leaf/new", true);
+    allow_reading(&writer, "/c/leaf/new");
     finishes(cache.sync()).unwrap();
     assert_eq!(next_changes(&cache), ["+leaf/new"]);
     let cache = finishes(Cache::start(&client, "/c", Depth::All)).unwrap();
     create(&writer, "/c/silent", mode).unwrap();
-    set_readable(&writer, "/c/silent", true);
+    allow_reading(&writer, "/c/silent");
     until("the cache finds it without any event", || cache.get("silent").is_some());
 }
 
@@ -253,18 +268,21 @@ fn a_cache_is_empty_while_its_root_is_unreadable_and_then_recovers() {
     let client = connect(&server);
     block_on(client.ensure("/c/a", CreateMode::Persistent)).unwrap();
     let cache = finishes(Cache::start(&client, "/c", Depth::All)).unwrap();
-    set_readable(&client, "/c", false);
+    deny_reading(&client, "/c");
     server.kill();
     server.restart();
     assert_eq!(finishes(cache.changed()).map(drop), denied("/c"));
+
     block_on(client.set_data("/c/a", b"new", None)).unwrap();
     assert!(
         block_on(poll_once(cache.changed())).is_none(),
         "no znode is reported as deleted"
     );
     assert_eq!(finishes(cache.sync()), denied("/c"));
-    assert_eq!((cache.get("a"), cache.snapshot().check_access()), (None, denied("/c")));
-    set_readable(&client, "/c", true);
+    assert_eq!(cache.get("a"), None);
+    assert_eq!(cache.snapshot().check_access(), denied("/c"));
+
+    allow_reading(&client, "/c");
     finishes(cache.sync()).unwrap();
     assert_eq!(cache.get("a").unwrap().data, b"new");
     assert_eq!(next_changes(&cache), ["~a"]);
@@ -277,14 +295,16 @@ fn changes_below_an_unreadable_znode_do_not_each_cause_a_full_read() {
     let client = relay.connect(&server);
     let writer = connect(&server);
     block_on(writer.ensure("/c/secret", CreateMode::Persistent)).unwrap();
-    set_readable(&writer, "/c/secret", false);
+    deny_reading(&writer, "/c/secret");
     let _cache = finishes(Cache::start(&client, "/c", Depth::All)).unwrap();
     relay.lists.store(0, Ordering::SeqCst);
+
     for number in 0..50 {
         create(&writer, &format!("/c/secret/{number}"), CreateMode::Persistent).unwrap();
         // The reply follows the event.
         block_on(client.sync("/")).unwrap();
     }
+
     // A periodic count can cause a full read.
     assert!(relay.lists.load(Ordering::SeqCst) < 10);
 }
@@ -302,25 +322,22 @@ fn an_oversized_child_list_does_not_close_the_connection() {
     let cache = finishes(Cache::start(&client, "/c", Depth::One)).unwrap();
     relay.has_oversized_lists.store(true, Ordering::SeqCst);
     let error = finishes(Cache::start(&client, "/c", Depth::One)).unwrap_err();
-    assert!(
-        error
-            .to_string()
-            .starts_with("/c: the reply exceeds the client's limit of 64 MiB"),
-        "{error}"
-    );
+    let cause = "/c: the reply exceeds the client's limit of 64 MiB";
+    assert!(error.to_string().starts_with(cause), "{error}");
 
     // An unreadable znode causes a full read.
     client.set_default_acl(vec![Acl::new(perms::WRITE, "world", "anyone")]);
     create(&client, "/c/secret", CreateMode::Persistent).unwrap();
     assert_eq!(finishes(cache.sync()), Err(error.clone()));
     assert_eq!(finishes(cache.changed()).map(drop), Err(error));
+
     relay.has_oversized_lists.store(false, Ordering::SeqCst);
     until("the cache has recovered", || finishes(cache.sync()).is_ok());
     assert_eq!(cache.snapshot().check_access(), denied("/c/secret"));
     assert_eq!(relay.connections.load(Ordering::SeqCst), 1);
 }
 
-/// Regression: they failed with "the reply cannot be decoded".
+/// Regression: both recipes failed with "the reply cannot be decoded".
 #[test]
 fn caches_and_queues_work_on_a_server_that_rejects_persistent_watches() {
     let mut server = start(Settings::new());
@@ -334,13 +351,16 @@ fn caches_and_queues_work_on_a_server_that_rejects_persistent_watches() {
     finishes(earlier.sync()).unwrap();
     let later = finishes(Cache::start(&client, "/c", Depth::All)).unwrap();
     create(&client, "/c/a", CreateMode::Persistent).unwrap();
-    assert_eq!([&earlier, &later].map(next_changes), [["+a"]; 2]);
+    assert_eq!(next_changes(&earlier), ["+a"]);
+    assert_eq!(next_changes(&later), ["+a"]);
+
     // A withheld event uses up its watch.
-    set_readable(&client, "/c/a", false);
+    deny_reading(&client, "/c/a");
     block_on(client.set_data("/c/a", b"hidden", None)).unwrap();
-    set_readable(&client, "/c/a", true);
+    allow_reading(&client, "/c/a");
     finishes(later.sync()).unwrap();
     assert_eq!(later.get("a").unwrap().data, b"hidden");
+
     let mut queue = Queue::new(&client, "/queue", "");
     block_on(queue.push(&[b""], 0)).unwrap();
     assert!(finishes(queue.take(None)).unwrap().is_some());

@@ -11,14 +11,18 @@ use support::server::Settings;
 use support::wire::code;
 
 use super::{config, connect, create, finishes};
-use crate::command_line::commands::ringkeeper;
+use crate::command_line::assertions::{assert_contains, assert_lacks};
+use crate::command_line::commands::{ringkeeper, ringkeeper_line};
 use crate::start;
 
+/// Creates a znode, and its missing parents as persistent znodes.
 fn with_parents(client: &Client, path: &str, mode: CreateMode) -> Result<String, ClientError> {
-    block_on(client.create_znode(path, b"", CreateOptions::from(mode).parents(CreateMode::Persistent)))
+    let options = CreateOptions::from(mode).parents(CreateMode::Persistent);
+    block_on(client.create_znode(path, b"", options))
 }
 
-/// Regression: a read of an invalid path reported a missing znode, and the empty path reached the root outside a chroot.
+/// Regression: a read of an invalid path reported a missing znode, and the empty path reached the root outside a
+/// chroot.
 #[test]
 fn every_operation_rejects_an_invalid_path() {
     let server = start(Settings::new());
@@ -44,17 +48,17 @@ fn every_operation_rejects_an_invalid_path() {
                 errors.iter().all(|error| error.as_ref() == Some(&expected)),
                 "{path:?}: {errors:?}"
             );
-            assert!(expected.to_string().contains(if path.is_empty() {
+
+            let reason = if path.is_empty() {
                 "path is empty"
             } else {
                 "start with a slash"
-            }));
+            };
+            assert_contains(&expected.to_string(), reason);
         }
-        assert!(
-            block_on(client.ensure("/t//u", CreateMode::Persistent))
-                .unwrap_err()
-                .is(Code::BadArguments)
-        );
+
+        let error = block_on(client.ensure("/t//u", CreateMode::Persistent)).unwrap_err();
+        assert!(error.is(Code::BadArguments));
     }
     assert_eq!(block_on(root.children("/", false)).unwrap().unwrap(), ["zookeeper"]);
 }
@@ -63,32 +67,28 @@ fn every_operation_rejects_an_invalid_path() {
 fn missing_parents_are_created_on_request() {
     let server = start(Settings::new());
     let root = connect(&server);
-    let at = |chroot| root.chroot(chroot).unwrap();
+    let create_in = |chroot, path, mode| with_parents(&root.chroot(chroot).unwrap(), path, mode).unwrap();
+
+    assert_eq!(create_in("/a/app", "/x/y", CreateMode::Ephemeral), "/x/y");
+    assert_eq!(create_in("/b/app", "/", CreateMode::Persistent), "/");
     assert_eq!(
-        with_parents(&at("/a/app"), "/x/y", CreateMode::Ephemeral).unwrap(),
-        "/x/y"
-    );
-    assert_eq!(with_parents(&at("/b/app"), "/", CreateMode::Persistent).unwrap(), "/");
-    assert_eq!(
-        with_parents(&at("/c/app"), "/", CreateMode::PersistentSequential).unwrap(),
+        create_in("/c/app", "/", CreateMode::PersistentSequential),
         "/0000000000"
     );
-    assert!(
-        with_parents(&root, "/a/app/x/y", CreateMode::Persistent)
-            .unwrap_err()
-            .is(Code::NodeExists)
-    );
+    let error = with_parents(&root, "/a/app/x/y", CreateMode::Persistent).unwrap_err();
+    assert!(error.is(Code::NodeExists));
 
     let options = |parents| CreateOptions::from(CreateMode::Persistent).parents(parents);
-    assert!(
-        block_on(root.create_znode("/d/e", b"", options(CreateMode::Ephemeral)))
-            .unwrap_err()
-            .is(Code::BadArguments)
-    );
-    let many = (0..8).fold(root.transaction(), |all, n| {
-        all.create(&format!("/{n}/x"), b"", options(CreateMode::Container))
-    });
+    let error = block_on(root.create_znode("/d/e", b"", options(CreateMode::Ephemeral))).unwrap_err();
+    assert!(error.is(Code::BadArguments));
+
+    let mut many = root.transaction();
+    for number in 0..8 {
+        many = many.create(&format!("/{number}/x"), b"", options(CreateMode::Container));
+    }
     assert_eq!(block_on(many.commit()).unwrap().len(), 8);
+
+    // The transaction itself deletes the parent, so no retry can succeed.
     let hopeless = root
         .transaction()
         .delete("/b/app", None)
@@ -108,24 +108,27 @@ fn a_recursive_delete_removes_exactly_its_subtree() {
     for parent in ["/app/wide", &long] {
         block_on(root.ensure(parent, CreateMode::Persistent)).unwrap();
         for _ in 0..5 {
-            let fifty = (0..50).fold(root.transaction(), |all, _| {
-                all.create(&format!("{parent}/"), b"", CreateMode::PersistentSequential)
-            });
-            block_on(fifty.commit()).unwrap();
+            let mut batch = root.transaction();
+            for _ in 0..50 {
+                batch = batch.create(&format!("{parent}/"), b"", CreateMode::PersistentSequential);
+            }
+            block_on(batch.commit()).unwrap();
         }
     }
+
     with_parents(&root, "/apple/kept", CreateMode::Persistent).unwrap();
     for client in [root.clone(), root.chroot("/zookeeper").unwrap()] {
-        assert!(
-            block_on(client.delete_recursive("/"))
-                .unwrap_err()
-                .is(Code::BadArguments)
-        );
+        let error = block_on(client.delete_recursive("/")).unwrap_err();
+        assert!(error.is(Code::BadArguments));
     }
+
     let changes = root.change_count();
-    assert_eq!(block_on(root.chroot("/app").unwrap().delete_recursive("/")), Ok(503));
+    let app = root.chroot("/app").unwrap();
+    let deleted = block_on(app.delete_recursive("/"));
+    assert_eq!(deleted, Ok(503), "/app and two parents with 250 children each");
     assert_eq!(root.change_count(), changes, "the connection stayed open");
     assert_eq!(block_on(root.delete_recursive("/app")), Ok(0));
+
     block_on(root.set_acl("/apple", &[Acl::new(perms::READ, "world", "anyone")], None)).unwrap();
     assert_eq!(
         block_on(root.delete_recursive("/apple")),
@@ -139,7 +142,10 @@ fn a_recursive_delete_handles_concurrent_changes_but_not_forever() {
     let client = connect(&server);
     let other = connect(&server);
     let add = || with_parents(&other, "/t/", CreateMode::PersistentSequential).unwrap();
-    let mut second = [add(), add()].into_iter().nth(1);
+    add();
+
+    // The second child is replaced after the first batch.
+    let mut second = Some(add());
     let replace_once = |_| {
         if let Some(path) = second.take() {
             block_on(other.delete(&path, None)).unwrap();
@@ -147,12 +153,11 @@ fn a_recursive_delete_handles_concurrent_changes_but_not_forever() {
         }
     };
     assert_eq!(block_on(client.delete_in_batches("/t", 1, replace_once)), Ok(3));
+
+    // A child is added after every batch.
     add();
-    assert!(
-        block_on(client.delete_in_batches("/t", 1, |_| drop(add())))
-            .unwrap_err()
-            .is(Code::NotEmpty)
-    );
+    let error = block_on(client.delete_in_batches("/t", 1, |_| drop(add()))).unwrap_err();
+    assert!(error.is(Code::NotEmpty));
 }
 
 /// Regression: after the connect timeout, `next` failed at once on every call.
@@ -163,15 +168,15 @@ fn a_watcher_outlasts_the_connect_timeout_unless_its_policy_gives_up() {
     let client = block_on(Client::connect(config(&server.connect_string()).retry_policy(brief))).unwrap();
     // This handle has a short connect timeout, which the first connection did not have to meet.
     let with_default_policy = client.retrying().with_retry_policy(RetryPolicy::default());
-    let [mut limited, mut unlimited] =
-        [&client, &with_default_policy].map(|client| block_on(client.watch("/w", WatchScope::Znode)).unwrap());
+    let mut limited = block_on(client.watch("/w", WatchScope::Znode)).unwrap();
+    let mut unlimited = block_on(with_default_policy.watch("/w", WatchScope::Znode)).unwrap();
     let mut states = client.states();
+
     server.kill();
     assert!(matches!(finishes(limited.next()), Err(ClientError::Unreachable { .. })));
-    assert!(matches!(
-        finishes(with_default_policy.get("/w", false)),
-        Err(ClientError::Unreachable { .. })
-    ));
+    let read = finishes(with_default_policy.get("/w", false));
+    assert!(matches!(read, Err(ClientError::Unreachable { .. })));
+
     {
         let mut next = pin!(unlimited.next());
         assert_eq!(block_on(poll_once(&mut next)), None);
@@ -179,10 +184,15 @@ fn a_watcher_outlasts_the_connect_timeout_unless_its_policy_gives_up() {
         assert_eq!(finishes(next), Ok(WatchEvent::Resync));
     }
     assert_eq!(finishes(limited.next()), Ok(WatchEvent::Resync));
+
     create(&client, "/w", CreateMode::Persistent).unwrap();
     assert!(matches!(finishes(unlimited.next()), Ok(WatchEvent::Changed(_))));
 
-    drop((client, with_default_policy, limited, unlimited));
+    drop(client);
+    drop(with_default_policy);
+    drop(limited);
+    drop(unlimited);
+
     let seen: Vec<State> = std::iter::from_fn(|| finishes(states.recv())).collect();
     assert_eq!(seen[..2], [State::Connected { is_read_only: false }, State::Suspended]);
     assert_eq!(
@@ -200,16 +210,13 @@ fn commands_log_the_clients_events_only_on_request() {
             "cli --server {} --auth digest:a:secret --log-level {level} ls /",
             server.address()
         );
-        ringkeeper(&line.split(' ').collect::<Vec<_>>(), None)
-            .expect_success("ls")
-            .stderr
+        ringkeeper_line(&line, None).expect_success("ls").stderr
     };
     assert_eq!(log("info"), "");
+
     let events = log("ringkeeper::client=debug");
-    assert!(
-        events.contains("connected session=0x") && !events.contains("secret"),
-        "{events}"
-    );
+    assert_contains(&events, "connected session=0x");
+    assert_lacks(&events, "secret");
 }
 
 /// These commands build paths from their argument, which must stay valid for the root.

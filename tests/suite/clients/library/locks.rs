@@ -10,6 +10,7 @@ use recipe::{Lock, Mode, Semaphore};
 use support::client::Session;
 use support::server::Settings;
 use support::wait::until;
+use support::wire::ANY_VERSION;
 
 use super::{config, connect, finishes};
 use crate::backups::backup::zxid;
@@ -19,12 +20,15 @@ fn lock(client: &Client) -> Lock {
     Lock::new(client, "/lock", Mode::Exclusive, "test")
 }
 
-/// It only has to compile.
+/// This function only has to compile.
 #[expect(dead_code)]
 fn the_futures_of_all_recipes_can_be_sent_to_other_threads(
     client: Client,
-    (mut queue, mut topic, mut counter): (recipe::queue::Queue, recipe::topic::Topic, recipe::counter::Counter),
-    (semaphore, barrier): (Semaphore, recipe::barrier::DoubleBarrier),
+    mut queue: recipe::queue::Queue,
+    mut topic: recipe::topic::Topic,
+    mut counter: recipe::counter::Counter,
+    semaphore: Semaphore,
+    barrier: recipe::barrier::DoubleBarrier,
 ) {
     tokio::spawn(async move {
         let guard = lock(&client).lock().await?;
@@ -56,18 +60,18 @@ fn a_guard_excludes_others_until_it_is_dropped_and_tokens_grow() {
     let one = connect(&server);
     let other = connect(&server);
     let first = block_on(lock(&one).lock()).unwrap();
-    assert!(first.is_held() && block_on(poll_once(first.lost())).is_none());
+    assert!(first.is_held());
+    assert!(block_on(poll_once(first.lost())).is_none());
     assert!(block_on(lock(&other).try_lock_for(Duration::ZERO)).unwrap().is_none());
+
     let token = first.token();
     let znode = first.znode().to_owned();
     drop(first);
     let second = block_on(lock(&other).lock()).unwrap();
     assert!(second.token() > token);
-    assert!(
-        block_on(one.transaction().check(&znode, None).commit())
-            .unwrap_err()
-            .is(Code::NoNode)
-    );
+
+    let fenced_write = one.transaction().check(&znode, None);
+    assert!(block_on(fenced_write.commit()).unwrap_err().is(Code::NoNode));
     block_on(second.release()).unwrap();
     assert_eq!(block_on(other.children("/lock", false)), Ok(Some(Vec::new())));
 }
@@ -77,7 +81,9 @@ fn a_lock_is_lost_with_its_znode_or_its_client() {
     let server = start(Settings::new());
     let client = connect(&server);
     let guard = block_on(lock(&client).lock()).unwrap();
-    Session::open(server.address()).delete(guard.znode(), -1).unwrap();
+    Session::open(server.address())
+        .delete(guard.znode(), ANY_VERSION)
+        .unwrap();
     finishes(guard.lost());
     assert!(!guard.is_held());
     assert_eq!(
@@ -89,7 +95,9 @@ fn a_lock_is_lost_with_its_znode_or_its_client() {
     // The server may pass the lock on before its reply arrives, so a frozen server must not keep the guard valid.
     server.send_signal("STOP");
     let mut closing = pin!(client.close());
-    assert!(block_on(poll_once(&mut closing)).is_none() && !guard.is_held());
+    assert!(block_on(poll_once(&mut closing)).is_none());
+    assert!(!guard.is_held());
+
     server.send_signal("CONT");
     block_on(closing);
     finishes(guard.lost());
@@ -99,10 +107,11 @@ fn a_lock_is_lost_with_its_znode_or_its_client() {
 #[test]
 fn a_lock_is_renewed_without_its_holders_help_until_the_server_is_gone() {
     let mut server = start(Settings::new());
-    let client = block_on(Client::connect(
-        config(&server.connect_string()).session_timeout(Duration::from_secs(8)),
-    ));
-    let guard = block_on(lock(&client.unwrap()).lock()).unwrap();
+    let config = config(&server.connect_string()).session_timeout(Duration::from_secs(8));
+    let client = block_on(Client::connect(config)).unwrap();
+    let guard = block_on(lock(&client).lock()).unwrap();
+    drop(client);
+
     // Only a renewal is a transaction here, and this thread polls no future.
     let acquired = zxid(&server);
     until("the lock is renewed", || zxid(&server) != acquired);
@@ -140,22 +149,21 @@ fn a_cancelled_acquire_removes_its_znodes() {
     let holder = connect(&server);
     let client = connect(&server);
     let count = |paths: &[&str]| -> usize {
-        paths
-            .iter()
-            .map(|path| block_on(client.children(path, false)).unwrap().unwrap().len())
-            .sum()
+        let children = |path: &&str| block_on(client.children(path, false)).unwrap().unwrap();
+        paths.iter().map(|path| children(path).len()).sum()
     };
+
     let semaphore = |client| Semaphore::new(client, "/semaphore", 1, Layout::Curator, "test");
     let waiting_lock = lock(&client);
     let waiting_semaphore = semaphore(&client);
+
     let check = || {
         cancel_at_each_step(&client, || waiting_lock.lock(), || count(&["/lock"]));
-        cancel_at_each_step(
-            &client,
-            || waiting_semaphore.lock(),
-            || count(&["/semaphore/locks", "/semaphore/leases"]),
-        );
+        let semaphore_znodes = || count(&["/semaphore/locks", "/semaphore/leases"]);
+        cancel_at_each_step(&client, || waiting_semaphore.lock(), semaphore_znodes);
     };
+
+    // Cancel first while another client holds both, and then while both are free.
     let guards = [
         block_on(lock(&holder).lock()).unwrap(),
         block_on(semaphore(&holder).lock()).unwrap(),

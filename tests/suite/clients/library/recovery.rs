@@ -1,8 +1,8 @@
 //! Elections, registrations and waits that recover by themselves.
 
 use std::fs;
-use std::io::{self, Read, Write};
-use std::net::{Ipv4Addr, TcpListener, TcpStream};
+use std::io::{self, Write};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::pin::Pin;
 use std::thread;
 use std::time::Duration;
@@ -21,8 +21,14 @@ use support::wait::{until, value};
 use support::wire::{code, frame};
 
 use super::{config, connect, finishes};
+use crate::command_line::assertions::assert_contains;
+use crate::command_line::frames::read_frame;
 use crate::start;
 
+/// The position of the error code in a reply, after the xid and the zxid.
+const ERROR_CODE_OFFSET: usize = 12;
+
+/// A recipe's wait, without its result.
 type Wait<'a> = Pin<Box<dyn Future<Output = Result<(), ClientError>> + 'a>>;
 
 #[test]
@@ -34,18 +40,24 @@ fn a_deposed_leader_rejoins_and_all_candidates_report_the_leader() {
     let one = Election::join(&client, "/e", "one").unwrap();
     let first = finishes(one.elected()).unwrap();
     assert_eq!(leader(&one), "one");
+
     let two = Election::join(&client, "/e", "two").unwrap();
     assert_eq!(finishes(two.leader_changed(None)).unwrap().unwrap().owner, "one");
-    assert!(one.is_leader() && !two.is_leader());
+    assert!(one.is_leader());
+    assert!(!two.is_leader());
 
     block_on(client.remove(first.znode())).unwrap();
     finishes(first.lost());
     assert_ne!(leader(&one), "one");
+
     let second = finishes(two.elected()).unwrap();
     until("the old leader knows the new one", || leader(&one) == "two");
     drop(two);
     let third = finishes(one.elected()).unwrap();
-    assert!(!first.is_held() && !second.is_held() && third.token() > second.token());
+    assert!(!first.is_held());
+    assert!(!second.is_held());
+    assert!(third.token() > second.token());
+
     block_on(client.close());
     assert!(finishes(one.elected()).is_err());
 }
@@ -56,11 +68,13 @@ fn a_registration_lasts_until_it_is_dropped_and_spares_its_successor() {
     let client = connect(&server);
     let other = connect(&server);
     let register = |client| finishes(Registration::start(client, "/s/one", b"")).unwrap();
+
     let owner = || {
         block_on(other.exists("/s/one", false))
             .unwrap()
             .map(|stat| stat.ephemeral_owner)
     };
+
     let registration = register(&client);
     block_on(other.remove("/s/one")).unwrap();
     until("it is registered again", || owner() == client.session());
@@ -72,9 +86,11 @@ fn a_registration_lasts_until_it_is_dropped_and_spares_its_successor() {
     let before = block_on(other.exists("/s/one", false));
     finishes(old.deregister());
     assert_eq!(block_on(other.exists("/s/one", false)), before);
+
     let updated = finishes(Registration::start(&other, "/s/one", b"updated")).unwrap();
     finishes(new.deregister());
     assert_eq!(block_on(other.get("/s/one", false)).unwrap().unwrap().data, b"updated");
+
     finishes(updated.deregister());
     assert_eq!(owner(), None);
 }
@@ -89,6 +105,7 @@ fn recipes_continue_on_a_server_that_was_set_up_again() {
     for _ in 0..200 {
         finishes(client.set_data("/", b"", None)).unwrap();
     }
+
     finishes(client.ensure("/c/old", CreateMode::Persistent)).unwrap();
     let cache = finishes(Cache::start(&client, "/c", Depth::All)).unwrap();
     let _registration = finishes(Registration::start(&client, "/c/member", b"")).unwrap();
@@ -97,6 +114,7 @@ fn recipes_continue_on_a_server_that_was_set_up_again() {
     let mut topic = Topic::new(&client, "/topic", Retention::default());
     finishes(topic.publish(b"old")).unwrap();
     let mut message = Box::pin(topic.read(1, None));
+
     // Each round lets the reader complete a request.
     for _ in 0..10 {
         assert!(block_on(poll_once(&mut message)).is_none());
@@ -109,12 +127,9 @@ fn recipes_continue_on_a_server_that_was_set_up_again() {
     server.restart();
     let rival = Election::join(&connect(&server), "/e", "new").unwrap();
     finishes(term.lost());
-    assert!(
-        finishes(message)
-            .unwrap_err()
-            .to_string()
-            .contains("has gone back from offset 1 to 0")
-    );
+
+    let error = finishes(message).unwrap_err();
+    assert_contains(&error.to_string(), "has gone back from offset 1 to 0");
     until("the cache has the new tree", || {
         cache.get("old").is_none() && cache.get("member").is_some()
     });
@@ -123,7 +138,7 @@ fn recipes_continue_on_a_server_that_was_set_up_again() {
     });
 }
 
-/// Regression: they all ended with `Unreachable`.
+/// Regression: all these waits ended with `Unreachable`.
 #[test]
 fn waits_without_a_deadline_outlast_the_connect_timeout() {
     let mut server = start(Settings::new());
@@ -139,14 +154,11 @@ fn waits_without_a_deadline_outlast_the_connect_timeout() {
     });
     let lock = Lock::new(client, "/lock", Mode::Exclusive, "");
     assert!(finishes(lock.try_lock_for(Duration::ZERO)).is_err());
+
+    let semaphore = || Semaphore::new(client, "/semaphore", 1, Layout::Kazoo, "");
     let mut waits: [Wait<'_>; 8] = [
         Box::pin(async { lock.lock().await.map(drop) }),
-        Box::pin(async {
-            Semaphore::new(client, "/semaphore", 1, Layout::Kazoo, "")
-                .lock()
-                .await
-                .map(drop)
-        }),
+        Box::pin(async { semaphore().lock().await.map(drop) }),
         Box::pin(async { barrier::wait(client, "/barrier", None).await.map(drop) }),
         Box::pin(async { DoubleBarrier::new(client, "/double", 1, "").enter(None).await.map(drop) }),
         Box::pin(async { Queue::new(client, "/queue", "").take(None).await.map(drop) }),
@@ -156,15 +168,20 @@ fn waits_without_a_deadline_outlast_the_connect_timeout() {
     ];
     let mut registered = Box::pin(group::keep_registered(client, "/member", b"", |_| {}));
     assert_eq!(block_on(poll_once(&mut registered)), None);
-    assert_eq!(
-        waits.each_mut().map(|wait| block_on(poll_once(wait))),
-        [const { None }; 8]
-    );
+
+    for (index, wait) in waits.iter_mut().enumerate() {
+        assert_eq!(block_on(poll_once(wait)), None, "wait {index}");
+    }
+
     server.restart();
-    assert_eq!(waits.map(finishes), [const { Ok(()) }; 8]);
+    for (index, wait) in waits.into_iter().enumerate() {
+        assert_eq!(finishes(wait), Ok(()), "wait {index}");
+    }
+
     let mut session = Session::open(server.address());
     until("it is registered", || {
-        block_on(poll_once(&mut registered)).is_none() && session.exists("/member", false).is_ok()
+        let is_running = block_on(poll_once(&mut registered)).is_none();
+        is_running && session.exists("/member", false).is_ok()
     });
 }
 
@@ -176,6 +193,7 @@ fn background_recipes_end_with_the_cause_when_the_retry_policy_gives_up() {
     let registration = finishes(Registration::start(&client, "/member", b"")).unwrap();
     let election = Election::join(&client, "/e", "one").unwrap();
     let term = finishes(election.elected()).unwrap();
+
     server.kill();
     finishes(term.lost());
     for error in [
@@ -187,31 +205,34 @@ fn background_recipes_end_with_the_cause_when_the_retry_policy_gives_up() {
     }
 }
 
+/// Starts a relay for one connection that turns each refusal by an ACL into one for overload. Returns its address.
+fn throttling_relay(upstream: SocketAddr) -> String {
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port is free");
+    let address = listener.local_addr().expect("the listener is bound").to_string();
+    thread::spawn(move || -> io::Result<()> {
+        let (mut client, _) = listener.accept()?;
+        let mut server = TcpStream::connect(upstream)?;
+        let mut from_client = client.try_clone()?;
+        let mut to_server = server.try_clone()?;
+        thread::spawn(move || io::copy(&mut from_client, &mut to_server));
+
+        loop {
+            let mut reply = read_frame(&mut server)?;
+            let error = &mut reply[ERROR_CODE_OFFSET..];
+            if *error == code::NO_AUTH.to_be_bytes() {
+                error.copy_from_slice(&Code::ThrottledOp.to_i32().to_be_bytes());
+            }
+            client.write_all(&frame(&reply))?;
+        }
+    });
+    address
+}
+
 /// Regression: the znodes stayed for as long as the session, and blocked every contender.
 #[test]
 fn a_release_that_the_server_throttles_is_repeated() {
     let server = start(Settings::new());
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-    let upstream = server.address();
-    let address = listener.local_addr().unwrap().to_string();
-    // The relay turns each refusal by an ACL into one for overload.
-    thread::spawn(move || -> io::Result<()> {
-        let mut near = listener.accept()?.0;
-        let mut far = TcpStream::connect(upstream)?;
-        let mut from = near.try_clone()?;
-        let mut to = far.try_clone()?;
-        thread::spawn(move || io::copy(&mut from, &mut to));
-        loop {
-            let mut len = [0; 4];
-            far.read_exact(&mut len)?;
-            let mut reply = vec![0; u32::from_be_bytes(len) as usize];
-            far.read_exact(&mut reply)?;
-            if reply[12..] == code::NO_AUTH.to_be_bytes() {
-                reply[12..].copy_from_slice(&Code::ThrottledOp.to_i32().to_be_bytes());
-            }
-            near.write_all(&frame(&reply))?;
-        }
-    });
+    let address = throttling_relay(server.address());
     let client = block_on(Client::connect(config(&address))).unwrap();
     let other = connect(&server);
     let allow = |perms| block_on(other.set_acl("/lock", &[Acl::new(perms, "world", "anyone")], None)).unwrap();

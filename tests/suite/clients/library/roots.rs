@@ -34,84 +34,134 @@ const RECIPES: [&str; 13] = [
     "services",
 ];
 
+/// Uses each operation of the named recipe once at `path`, and returns the first error.
 fn use_recipe(recipe: &str, client: &Client, path: &str) -> Result<(), ClientError> {
     match recipe {
-        "lock" => {
-            let lock = Lock::new(client, path, Mode::Exclusive, "me");
-            let guard = finishes(lock.lock())?;
-            assert!(finishes(lock.try_lock_for(Duration::from_millis(50)))?.is_none());
-            assert_eq!(block_on(election::candidates(client, path))?, ["me"]);
-            finishes(guard.release())?;
-        }
-        "election" => drop(finishes(Election::join(client, path, "me")?.elected())?),
-        "semaphore" => drop(finishes(Semaphore::new(client, path, 1, Layout::Curator, "me").lock())?),
-        "stripes" => assert_eq!(finishes(stripes::stripe(client, path, 1, "key"))?, "/0"),
-        "barrier" => {
-            finishes(barrier::close(client, path))?;
-            assert_eq!(finishes(barrier::wait(client, path, Some(client.now())))?, None);
-            finishes(barrier::open(client, path))?;
-            finishes(barrier::wait(client, path, None))?;
-        }
-        "double barrier" => {
-            let barrier = DoubleBarrier::new(client, path, 1, "me");
-            finishes(barrier.leave(&finishes(barrier.enter(None))?.expect("there is no deadline")))?;
-        }
-        "counter" => assert_eq!(
-            finishes(Counter::new(client, path, None).change(|count| Some(count + 1)))?,
-            1
-        ),
-        "queue" => {
-            let mut queue = Queue::new(client, path, "me");
-            finishes(queue.push(&[b"item"], 0))?;
-            assert!(finishes(
-                finishes(queue.take(None))?.expect("there is no deadline").done()
-            )?);
-        }
-        "topic" => {
-            let mut topic = Topic::new(client, path, Retention::default());
-            finishes(topic.publish(b"message"))?;
-            assert!(finishes(topic.read(0, None))?.is_some());
-            finishes(
-                finishes(topic.subscribe("me", None))?
-                    .expect("there is no deadline")
-                    .confirm(1),
-            )?;
-        }
-        "config" => {
-            finishes(config::write(client, path, &[("db.url".into(), "x".into())], &[]))?;
-            assert_eq!(block_on(config::read(client, path, true))?["db.url"], "x");
-            finishes(config::write(client, path, &[], &["db.url".into()]))?;
-            assert_eq!(block_on(View::read(client, path, Depth::All, false))?, View::default());
-        }
-        "cache" => {
-            let cache = finishes(Cache::start(client, path, Depth::All))?;
-            block_on(client.ensure("/a/b", CreateMode::Persistent))?;
-            while cache.get("a/b").is_none() {
-                finishes(cache.changed())?;
-            }
-            assert!(finishes(Cache::start(client, path, Depth::All))?.get("a/b").is_some());
-        }
-        "group" => {
-            let member = Member {
-                name: "me".into(),
-                data: Vec::new(),
-            };
-            let (znode, data) = group::member_znode(client, path, &member, group::Layout::Curator);
-            let _registration = finishes(Registration::start(client, &znode, &data))?;
-            assert_eq!(group::members(&block_on(group::read(client, path, false))?), [member]);
-        }
-        "services" => {
-            let _registration = finishes(services::register(client, path, &Instance::new("web", "one")))?;
-            assert!(
-                block_on(services::list(client, path, false))?
-                    .instances
-                    .contains_key("one")
-            );
-            finishes(services::next_turn(client, path))?;
-        }
+        "lock" => use_lock(client, path),
+        "election" => use_election(client, path),
+        "semaphore" => use_semaphore(client, path),
+        "stripes" => use_stripes(client, path),
+        "barrier" => use_barrier(client, path),
+        "double barrier" => use_double_barrier(client, path),
+        "counter" => use_counter(client, path),
+        "queue" => use_queue(client, path),
+        "topic" => use_topic(client, path),
+        "config" => use_config(client, path),
+        "cache" => use_cache(client, path),
+        "group" => use_group(client, path),
+        "services" => use_services(client, path),
         _ => unreachable!("{recipe}"),
     }
+}
+
+fn use_lock(client: &Client, path: &str) -> Result<(), ClientError> {
+    let lock = Lock::new(client, path, Mode::Exclusive, "me");
+    let guard = finishes(lock.lock())?;
+    assert!(finishes(lock.try_lock_for(Duration::from_millis(50)))?.is_none());
+    assert_eq!(block_on(election::candidates(client, path))?, ["me"]);
+    finishes(guard.release())?;
     Ok(())
+}
+
+fn use_election(client: &Client, path: &str) -> Result<(), ClientError> {
+    let election = Election::join(client, path, "me")?;
+    drop(finishes(election.elected())?);
+    Ok(())
+}
+
+fn use_semaphore(client: &Client, path: &str) -> Result<(), ClientError> {
+    let semaphore = Semaphore::new(client, path, 1, Layout::Curator, "me");
+    drop(finishes(semaphore.lock())?);
+    Ok(())
+}
+
+fn use_stripes(client: &Client, path: &str) -> Result<(), ClientError> {
+    assert_eq!(finishes(stripes::stripe(client, path, 1, "key"))?, "/0");
+    Ok(())
+}
+
+fn use_barrier(client: &Client, path: &str) -> Result<(), ClientError> {
+    finishes(barrier::close(client, path))?;
+    assert_eq!(finishes(barrier::wait(client, path, Some(client.now())))?, None);
+    finishes(barrier::open(client, path))?;
+    finishes(barrier::wait(client, path, None))?;
+    Ok(())
+}
+
+fn use_double_barrier(client: &Client, path: &str) -> Result<(), ClientError> {
+    let barrier = DoubleBarrier::new(client, path, 1, "me");
+    let entered = finishes(barrier.enter(None))?.expect("there is no deadline");
+    finishes(barrier.leave(&entered))?;
+    Ok(())
+}
+
+fn use_counter(client: &Client, path: &str) -> Result<(), ClientError> {
+    let mut counter = Counter::new(client, path, None);
+    assert_eq!(finishes(counter.change(|count| Some(count + 1)))?, 1);
+    Ok(())
+}
+
+fn use_queue(client: &Client, path: &str) -> Result<(), ClientError> {
+    let mut queue = Queue::new(client, path, "me");
+    finishes(queue.push(&[b"item"], 0))?;
+    let item = finishes(queue.take(None))?.expect("there is no deadline");
+    assert!(finishes(item.done())?);
+    Ok(())
+}
+
+fn use_topic(client: &Client, path: &str) -> Result<(), ClientError> {
+    let mut topic = Topic::new(client, path, Retention::default());
+    finishes(topic.publish(b"message"))?;
+    assert!(finishes(topic.read(0, None))?.is_some());
+    let mut subscription = finishes(topic.subscribe("me", None))?.expect("there is no deadline");
+    finishes(subscription.confirm(1))?;
+    Ok(())
+}
+
+fn use_config(client: &Client, path: &str) -> Result<(), ClientError> {
+    finishes(config::write(client, path, &[("db.url".into(), "x".into())], &[]))?;
+    assert_eq!(block_on(config::read(client, path, true))?["db.url"], "x");
+
+    finishes(config::write(client, path, &[], &["db.url".into()]))?;
+    assert_eq!(block_on(View::read(client, path, Depth::All, false))?, View::default());
+    Ok(())
+}
+
+fn use_cache(client: &Client, path: &str) -> Result<(), ClientError> {
+    let cache = finishes(Cache::start(client, path, Depth::All))?;
+    block_on(client.ensure("/a/b", CreateMode::Persistent))?;
+    while cache.get("a/b").is_none() {
+        finishes(cache.changed())?;
+    }
+
+    let later = finishes(Cache::start(client, path, Depth::All))?;
+    assert!(later.get("a/b").is_some());
+    Ok(())
+}
+
+fn use_group(client: &Client, path: &str) -> Result<(), ClientError> {
+    let member = Member {
+        name: "me".into(),
+        data: Vec::new(),
+    };
+    let (znode, data) = group::member_znode(client, path, &member, group::Layout::Curator);
+    let _registration = finishes(Registration::start(client, &znode, &data))?;
+
+    let view = block_on(group::read(client, path, false))?;
+    assert_eq!(group::members(&view), [member]);
+    Ok(())
+}
+
+fn use_services(client: &Client, path: &str) -> Result<(), ClientError> {
+    let _registration = finishes(services::register(client, path, &Instance::new("web", "one")))?;
+    let service = block_on(services::list(client, path, false))?;
+    assert!(service.instances.contains_key("one"));
+    finishes(services::next_turn(client, path))?;
+    Ok(())
+}
+
+fn is_refused<T>(result: Result<T, ClientError>) -> bool {
+    result.is_err_and(|error| error.is(Code::BadArguments))
 }
 
 /// Regression: the paths of children began with two slashes, so reads returned nothing and writes failed.
@@ -122,20 +172,15 @@ fn every_recipe_works_at_the_root_of_a_chroot() {
     for recipe in RECIPES {
         block_on(client.ensure(&format!("/existing/{recipe}"), CreateMode::Persistent)).unwrap();
         for chroot in [format!("/existing/{recipe}"), format!("/{recipe}/missing")] {
-            assert_eq!(
-                use_recipe(recipe, &client.chroot(&chroot).unwrap(), "/"),
-                Ok(()),
-                "{chroot}"
-            );
+            let chrooted = client.chroot(&chroot).unwrap();
+            assert_eq!(use_recipe(recipe, &chrooted, "/"), Ok(()), "{chroot}");
         }
     }
+
     // The empty path was the only way to use these at the root.
     for recipe in ["semaphore", "queue", "topic", "config", "group"] {
-        assert_eq!(
-            use_recipe(recipe, &client.chroot(&format!("/empty/{recipe}")).unwrap(), ""),
-            Ok(()),
-            "{recipe}"
-        );
+        let chrooted = client.chroot(&format!("/empty/{recipe}")).unwrap();
+        assert_eq!(use_recipe(recipe, &chrooted, ""), Ok(()), "{recipe}");
     }
 }
 
@@ -144,22 +189,21 @@ fn every_recipe_works_at_the_root_of_a_chroot() {
 fn every_recipe_refuses_an_invalid_path() {
     let server = start(Settings::new());
     let client = connect(&server).chroot("/app").unwrap();
-    let is_refused = |result: Result<(), ClientError>| result.is_err_and(|error| error.is(Code::BadArguments));
+
     for path in ["t", "/t/", "//", "/t/..", "/\0"] {
         for recipe in RECIPES {
             assert!(is_refused(use_recipe(recipe, &client, path)), "{recipe} at {path:?}");
         }
-        assert!(is_refused(
-            finishes(View::read(&client, path, Depth::One, false)).map(drop)
-        ));
-        assert!(is_refused(
-            finishes(Queue::new(&client, path, "me").take(None)).map(drop)
-        ));
-        assert!(is_refused(
-            finishes(Topic::new(&client, path, Retention::default()).read(0, None)).map(drop)
-        ));
-        assert!(is_refused(finishes(barrier::wait(&client, path, None)).map(drop)));
+
+        // `use_recipe` stops at its first error, so it has not reached these operations.
+        let mut queue = Queue::new(&client, path, "me");
+        let topic = Topic::new(&client, path, Retention::default());
+        assert!(is_refused(finishes(View::read(&client, path, Depth::One, false))));
+        assert!(is_refused(finishes(queue.take(None))));
+        assert!(is_refused(finishes(topic.read(0, None))));
+        assert!(is_refused(finishes(barrier::wait(&client, path, None))));
     }
+
     for recipe in [
         "lock",
         "election",
@@ -172,11 +216,10 @@ fn every_recipe_refuses_an_invalid_path() {
     ] {
         assert!(is_refused(use_recipe(recipe, &client, "")), "{recipe}");
     }
+
     for id in ["", "a/b"] {
-        assert!(
-            finishes(services::register(&client, "/", &Instance::new("web", id))).is_err(),
-            "{id:?}"
-        );
+        let instance = Instance::new("web", id);
+        assert!(finishes(services::register(&client, "/", &instance)).is_err(), "{id:?}");
     }
     assert!(finishes(stripes::stripe(&client, "/", 0, "key")).is_err());
     assert!(finishes(Semaphore::new(&client, "/", 1, Layout::Kazoo, "me").lock()).is_err());

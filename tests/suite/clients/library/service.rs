@@ -13,13 +13,24 @@ use support::wait::{until, value};
 
 use super::service_example::serve;
 use super::{config, finishes};
+use crate::command_line::frames::spawn_copy;
 use crate::under_test;
 
-/// It exceeds the default connect timeout, and the session timeout.
+/// How long the whole ensemble is down. This exceeds the default connect timeout and the session timeout.
 const OUTAGE: Duration = Duration::from_secs(20);
 
-/// The published prices, each with its fencing token and the index of its instance.
-type Database = Arc<Mutex<Vec<(Vec<u8>, i64, usize)>>>;
+/// A price that a leader has published.
+#[derive(Debug)]
+struct Publication {
+    price: Vec<u8>,
+    /// The leader's fencing token.
+    token: i64,
+    /// The index of the leader.
+    instance: usize,
+}
+
+/// The published prices, oldest first.
+type Database = Arc<Mutex<Vec<Publication>>>;
 
 /// The connections of one instance, or `None` while it is cut off.
 #[derive(Clone)]
@@ -29,42 +40,51 @@ impl Link {
     /// Returns an address that leads to `server`.
     fn relay(self, server: SocketAddr) -> String {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
-        let address = listener.local_addr().expect("it is bound").to_string();
+        let address = listener.local_addr().expect("the listener is bound").to_string();
         thread::spawn(move || {
-            for near in listener.incoming().map_while(Result::ok) {
-                drop(self.join(near, server));
+            for client in listener.incoming().map_while(Result::ok) {
+                let _ = self.join(client, server);
             }
         });
         address
     }
 
-    fn join(&self, near: TcpStream, server: SocketAddr) -> io::Result<()> {
+    /// Connects `client` to `server`, or closes it while the link is cut.
+    fn join(&self, client: TcpStream, server: SocketAddr) -> io::Result<()> {
         let mut open = self.0.lock().expect("no thread panics");
         let Some(open) = open.as_mut() else { return Ok(()) };
-        let far = TcpStream::connect(server)?;
-        open.push(near.try_clone()?);
-        for (mut from, mut to) in [(near.try_clone()?, far.try_clone()?), (far, near)] {
-            to.set_nodelay(true)?;
-            thread::spawn(move || (io::copy(&mut from, &mut to), to.shutdown(Shutdown::Both)));
-        }
+        let server = TcpStream::connect(server)?;
+        open.push(client.try_clone()?);
+
+        server.set_nodelay(true)?;
+        client.set_nodelay(true)?;
+        spawn_copy(client.try_clone()?, server.try_clone()?);
+        spawn_copy(server, client);
         Ok(())
     }
 
-    fn set_up(&self, is_up: bool) {
-        let open = std::mem::replace(&mut *self.0.lock().expect("no thread panics"), is_up.then(Vec::new));
-        for stream in open.into_iter().flatten() {
-            drop(stream.shutdown(Shutdown::Both));
+    /// Closes the open connections, and refuses new ones.
+    fn cut(&self) {
+        let open = self.0.lock().expect("no thread panics").take();
+        for stream in open.unwrap_or_default() {
+            let _ = stream.shutdown(Shutdown::Both);
         }
+    }
+
+    /// Accepts connections again after [`Link::cut`].
+    fn restore(&self) {
+        *self.0.lock().expect("no thread panics") = Some(Vec::new());
     }
 }
 
+/// One instance of the example service.
 struct Service {
     client: Client,
     link: Link,
     thread: JoinHandle<ClientError>,
 }
 
-fn start_service(index: usize, ensemble: &Ensemble, database: Database) -> Service {
+fn start_service(instance: usize, ensemble: &Ensemble, database: Database) -> Service {
     let link = Link(Arc::new(Mutex::new(Some(Vec::new()))));
     let servers: Vec<_> = ensemble
         .addresses()
@@ -72,79 +92,108 @@ fn start_service(index: usize, ensemble: &Ensemble, database: Database) -> Servi
         .map(|server| link.clone().relay(server))
         .collect();
     let config = Config::new(&servers.join(","))
-        .expect("it is well formed")
+        .expect("the connect string is valid")
         .session_timeout(Duration::from_secs(4));
     let client = block_on(Client::connect(config)).expect("the ensemble runs");
-    let own = client.clone();
+
+    let service_client = client.clone();
     let thread = thread::spawn(move || {
         let publish = async |price: &[u8], token| {
-            database
-                .lock()
-                .expect("no thread panics")
-                .push((price.to_vec(), token, index))
+            let publication = Publication {
+                price: price.to_vec(),
+                token,
+                instance,
+            };
+            database.lock().expect("no thread panics").push(publication);
         };
-        let Err(error) = block_on(serve(&own, &index.to_string(), publish));
+        let Err(error) = block_on(serve(&service_client, &instance.to_string(), publish));
         error
     });
     Service { client, link, thread }
 }
 
+/// Two instances of the service, their database, and the client of an operator who changes the price.
+struct Shop {
+    services: [Service; 2],
+    database: Database,
+    operator: Client,
+}
+
+impl Shop {
+    fn start(ensemble: &Ensemble) -> Shop {
+        let servers: Vec<_> = ensemble.addresses().iter().map(ToString::to_string).collect();
+        let operator = block_on(Client::connect(config(&servers.join(",")))).expect("the ensemble runs");
+        let database = Database::default();
+        let services = [0, 1].map(|instance| start_service(instance, ensemble, database.clone()));
+        Shop {
+            services,
+            database,
+            operator,
+        }
+    }
+
+    /// Changes the price, and returns the instance that publishes it.
+    fn set_price(&self, price: &str) -> usize {
+        let settings = [("price".into(), price.into())];
+        finishes(recipe::config::write(&self.operator, "/config/shop", &settings, &[])).expect("the ensemble runs");
+
+        value(price, || {
+            let published = self.database.lock().expect("no thread panics");
+            let last = published.last()?;
+            (last.price == price.as_bytes()).then_some(last.instance)
+        })
+    }
+
+    /// Returns the session that owns the registration of `instance`, if it is registered.
+    fn registered_session(&self, instance: usize) -> Option<i64> {
+        let path = format!("/services/shop/{instance}");
+        let stat = block_on(self.operator.exists(&path, false)).expect("the ensemble runs")?;
+        Some(stat.ephemeral_owner)
+    }
+
+    /// Returns whether the current session of `instance` is a candidate and is registered.
+    fn takes_part(&self, instance: usize) -> bool {
+        let candidates =
+            block_on(recipe::election::participants(&self.operator, "/shop/leader")).expect("the ensemble runs");
+        let session = self.services[instance].client.session();
+        let is_candidate = candidates.iter().any(|candidate| Some(candidate.session) == session);
+        is_candidate && self.registered_session(instance) == session
+    }
+
+    fn wait_until_both_take_part(&self) {
+        until("both are registered, and candidates", || {
+            self.takes_part(0) && self.takes_part(1)
+        });
+    }
+}
+
 #[test]
 fn the_example_service_survives_leader_kills_an_expired_session_and_a_long_outage() {
-    let (_header, code) = include_str!("../../../../docs/examples/service.rs")
-        .split_once("\n\n")
-        .unwrap();
-    assert!(
-        include_str!("../../../../docs/applications/rust-services.md").contains(code),
-        "the page lacks the example"
-    );
+    let page = include_str!("../../../../docs/applications/rust-services.md");
+    let example = include_str!("../../../../docs/examples/service.rs");
+    let (_header, code) = example.split_once("\n\n").unwrap();
+    assert!(page.contains(code), "the page lacks the example");
+
     let mut ensemble = Ensemble::start(&[under_test(), under_test(), under_test()], Settings::new());
-    let servers: Vec<_> = ensemble.addresses().iter().map(ToString::to_string).collect();
-    let operator = block_on(Client::connect(config(&servers.join(",")))).unwrap();
-    let database = Database::default();
-    let services = [0, 1].map(|index| start_service(index, &ensemble, database.clone()));
-    // Returns the instance that publishes the new price.
-    let set_price = |price: &str| {
-        finishes(recipe::config::write(
-            &operator,
-            "/config/shop",
-            &[("price".into(), price.into())],
-            &[],
-        ))
-        .unwrap();
-        value(price, || {
-            database
-                .lock()
-                .unwrap()
-                .last()
-                .filter(|last| last.0 == price.as_bytes())
-                .map(|last| last.2)
-        })
-    };
-    let registration = |index: usize| block_on(operator.exists(&format!("/services/shop/{index}"), false)).unwrap();
-    let takes_part = |index: usize| {
-        let candidates = block_on(recipe::election::participants(&operator, "/shop/leader")).unwrap();
-        let session = services[index].client.session();
-        candidates.iter().any(|candidate| Some(candidate.session) == session)
-            && registration(index).map(|stat| stat.ephemeral_owner) == session
-    };
-    let all_take_part = || until("both are registered, and candidates", || takes_part(0) && takes_part(1));
-    all_take_part();
+    let shop = Shop::start(&ensemble);
+    shop.wait_until_both_take_part();
 
     for price in ["after one kill", "after two kills"] {
         let leader = ensemble.wait_for_leader();
         ensemble.kill(leader);
-        set_price(price);
+        shop.set_price(price);
         ensemble.restart(leader);
-        all_take_part();
+        shop.wait_until_both_take_part();
     }
 
-    let deposed = set_price("before the expiry");
-    services[deposed].link.set_up(false);
-    until("the ensemble expires the session", || registration(deposed).is_none());
-    assert_ne!(set_price("after the expiry"), deposed);
-    services[deposed].link.set_up(true);
-    all_take_part();
+    let deposed = shop.set_price("before the expiry");
+    shop.services[deposed].link.cut();
+    until("the ensemble expires the session", || {
+        shop.registered_session(deposed).is_none()
+    });
+    assert_ne!(shop.set_price("after the expiry"), deposed);
+    shop.services[deposed].link.restore();
+    shop.wait_until_both_take_part();
 
     for member in 0..3 {
         ensemble.kill(member);
@@ -153,19 +202,19 @@ fn the_example_service_survives_leader_kills_an_expired_session_and_a_long_outag
     for member in 0..3 {
         ensemble.spawn(member);
     }
-    ensemble.wait_until_all_serve();
-    let leader = set_price("after the outage");
-    all_take_part();
-    assert!(services.iter().all(|service| !service.thread.is_finished()));
 
-    block_on(services[leader].client.close());
-    assert_ne!(set_price("after the handover"), leader);
+    ensemble.wait_until_all_serve();
+    let leader = shop.set_price("after the outage");
+    shop.wait_until_both_take_part();
+    assert!(shop.services.iter().all(|service| !service.thread.is_finished()));
+
+    block_on(shop.services[leader].client.close());
+    assert_ne!(shop.set_price("after the handover"), leader);
     until("closing the client ends the service", || {
-        services[leader].thread.is_finished()
+        shop.services[leader].thread.is_finished()
     });
-    let published = database.lock().unwrap();
-    assert!(
-        published.is_sorted_by(|earlier, later| earlier.1 < later.1),
-        "{published:?}"
-    );
+
+    let published = shop.database.lock().unwrap();
+    let tokens_increase = published.is_sorted_by(|earlier, later| earlier.token < later.token);
+    assert!(tokens_increase, "{published:?}");
 }
