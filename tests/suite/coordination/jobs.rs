@@ -14,8 +14,10 @@ use support::command::{kill, run};
 use support::needs;
 use support::server::{Server, Settings};
 use support::wait;
+use support::wire::ANY_VERSION;
 use tempfile::TempDir;
 
+use crate::command_line::exit_code;
 use crate::start;
 
 /// How long any wait may take. Only a hang comes close to it.
@@ -25,19 +27,22 @@ const WORK: &str = "echo $$ > $1.pid; while [ -e work ] && [ ! -e stop ]; do sle
 /// Starts a child, an orphan, a process in another session and one of another user, and waits.
 const FAMILY: &str = "sh work child & (sh work orphan &); setsid sh work session &
     setpriv --reuid=65534 sh work user & sh work command";
+/// The names under which the processes of [`FAMILY`] write their ids.
 const FAMILY_NAMES: [&str; 5] = ["child", "orphan", "session", "user", "command"];
 
 /// The working directory of a test's jobs.
 pub struct JobDir(TempDir);
 
 impl JobDir {
+    /// Creates a directory that every user can write to, with the script `work` in it.
     pub fn new() -> JobDir {
-        let directory = tempfile::tempdir().expect("there is room");
-        fs::set_permissions(&directory, fs::Permissions::from_mode(0o777)).expect("it is ours");
-        fs::write(directory.path().join("work"), WORK).expect("it is ours");
+        let directory = tempfile::tempdir().expect("the disk has room");
+        fs::set_permissions(&directory, fs::Permissions::from_mode(0o777)).expect("the test owns the directory");
+        fs::write(directory.path().join("work"), WORK).expect("the test owns the directory");
         JobDir(directory)
     }
 
+    /// Returns the path of a file that a job has written or will read.
     pub fn file(&self, name: &str) -> PathBuf {
         self.0.path().join(name)
     }
@@ -55,6 +60,7 @@ impl JobDir {
         command
     }
 
+    /// Starts [`JobDir::command`] in the background.
     pub fn spawn(&self, server: &str, words: &str, script: &str) -> Holder {
         Holder(self.command(server, words, script).spawn().expect("the binary runs"))
     }
@@ -62,16 +68,14 @@ impl JobDir {
     /// Waits until the named process has started, and returns its id.
     pub fn pid(&self, name: &str) -> u32 {
         wait::value(name, || {
-            fs::read_to_string(self.file(&format!("{name}.pid")))
-                .ok()?
-                .trim()
-                .parse()
-                .ok()
+            let text = fs::read_to_string(self.file(&format!("{name}.pid"))).ok()?;
+            text.trim().parse().ok()
         })
     }
 
+    /// Creates an empty file.
     fn create(&self, name: &str) {
-        fs::write(self.file(name), "").expect("it is ours");
+        fs::write(self.file(name), "").expect("the test owns the directory");
     }
 }
 
@@ -79,8 +83,12 @@ impl JobDir {
 pub struct Holder(Child);
 
 impl Holder {
+    /// Waits for the process to exit, and returns its exit code, or `None` if a signal has ended it.
     pub fn code(&mut self) -> Option<i32> {
-        wait::value("the holder's exit", || self.0.try_wait().expect("it is ours")).code()
+        wait::value("the holder's exit", || {
+            self.0.try_wait().expect("the process is our child")
+        })
+        .code()
     }
 }
 
@@ -95,11 +103,12 @@ impl Drop for Holder {
 /// Returns the process's state letter, as in ps(1), or `None` if it has exited.
 pub fn state(pid: u32) -> Option<char> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    stat.rsplit_once(") ")?
-        .1
-        .chars()
-        .next()
-        .filter(|state| !"ZX".contains(*state))
+    let (_, after_name) = stat.rsplit_once(") ")?;
+    match after_name.chars().next()? {
+        // A zombie or a dead process.
+        'Z' | 'X' => None,
+        state => Some(state),
+    }
 }
 
 fn signal(pid: u32, name: &str) {
@@ -107,10 +116,9 @@ fn signal(pid: u32, name: &str) {
 }
 
 fn assert_ended(pids: &[u32], case: &str) {
-    assert!(
-        pids.iter().all(|pid| state(*pid).is_none()),
-        "{case}: one of {pids:?} still runs"
-    );
+    for pid in pids {
+        assert_eq!(state(*pid), None, "{case}: process {pid} of {pids:?} still runs");
+    }
 }
 
 /// Deletes the children of `path`, as an operator does to break a lock.
@@ -118,10 +126,11 @@ fn delete_children(server: &Server, path: &str) {
     let mut session = Session::open(server.address());
     for name in session.children(path, false).expect("it exists") {
         // The holder may have noticed, and deleted the others.
-        let _ = session.delete(&format!("{path}/{name}"), -1);
+        let _ = session.delete(&format!("{path}/{name}"), ANY_VERSION);
     }
 }
 
+/// Runs a command that must succeed, and returns its output.
 fn ringkeeper(server: &Server, words: &str) -> String {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
     command
@@ -134,7 +143,7 @@ fn ringkeeper(server: &Server, words: &str) -> String {
 fn a_signal_reaches_the_whole_job_before_the_lock_is_released() {
     needs::root();
     let server = start(Settings::new());
-    for (name, number) in [
+    let cases = [
         ("TERM", 15),
         ("HUP", 1),
         ("USR1", 10),
@@ -142,17 +151,16 @@ fn a_signal_reaches_the_whole_job_before_the_lock_is_released() {
         ("ALRM", 14),
         ("INT", 2),
         ("QUIT", 3),
-    ] {
+    ];
+    for (name, number) in cases {
         let place = JobDir::new();
         // A shell starts its background processes with SIGINT and SIGQUIT ignored.
-        let script = format!(
-            "ulimit -c 0; {}",
-            FAMILY.replace("sh work", "env --default-signal sh work")
-        );
+        let family = FAMILY.replace("sh work", "env --default-signal sh work");
+        let script = format!("ulimit -c 0; {family}");
         let mut holder = place.spawn(&server.connect_string(), "lock /l --timeout 0", &script);
         let pids = FAMILY_NAMES.map(|name| place.pid(name));
         signal(holder.0.id(), name);
-        assert_eq!(holder.code(), Some(128 + number), "{name}");
+        assert_eq!(holder.code(), Some(exit_code::SIGNAL_BASE + number), "{name}");
         assert_ended(&pids, name);
     }
 }
@@ -162,17 +170,14 @@ fn a_signal_that_nohup_ignores_stays_ignored() {
     let server = start(Settings::new());
     let place = JobDir::new();
     let mut command = Command::new("nohup");
-    command.args([
-        env!("CARGO_BIN_EXE_ringkeeper"),
-        "lock",
-        "/l",
-        "--server",
-        &server.connect_string(),
-    ]);
     command
+        .arg(env!("CARGO_BIN_EXE_ringkeeper"))
+        .args(["lock", "/l", "--server", &server.connect_string()])
         .args(["--", "sh", "-c", "kill -HUP $$ $PPID; exit 3"])
         .current_dir(&place.0);
-    assert_eq!(run(&mut command, LIMIT).status.code(), Some(3));
+
+    let finished = run(&mut command, LIMIT);
+    assert_eq!(finished.status.code(), Some(3));
 }
 
 #[test]
@@ -183,13 +188,18 @@ fn the_lock_is_held_until_a_child_has_shut_down() {
     let script = "sh -c 'trap \"sh work shutdown; exit\" TERM; sh work child' & exec sh work command";
     let mut holder = place.spawn(&address, "lock /l", script);
     let command = place.pid("command");
-    let _ = place.pid("child");
+    place.pid("child");
+
     signal(holder.0.id(), "TERM");
     place.pid("shutdown");
-    wait::value("the command's end", || state(command).is_none().then_some(()));
-    assert_eq!(place.spawn(&address, "lock /l --timeout 1", "true").code(), Some(124));
+    wait::until("the command's end", || state(command).is_none());
+    assert_eq!(
+        place.spawn(&address, "lock /l --timeout 1", "true").code(),
+        Some(exit_code::TIMED_OUT)
+    );
+
     place.create("stop");
-    assert_eq!(holder.code(), Some(128 + 15));
+    assert_eq!(holder.code(), Some(exit_code::TERMINATED));
     assert_eq!(place.spawn(&address, "lock /l --timeout 0", "true").code(), Some(0));
 }
 
@@ -204,12 +214,11 @@ fn the_job_of_a_killed_or_stopped_holder_ends_before_the_next_one_starts() {
                 let place = JobDir::new();
                 let words = format!("lock /{name} --session-timeout 4000");
                 // The change of user cancels the signal that the kernel sends when a parent ends.
-                let holder = place.spawn(
-                    &address,
-                    &words,
-                    &format!("({FAMILY}) & exec setpriv --reuid=65534 sh work first"),
-                );
-                let pids = [&FAMILY_NAMES.map(|name| place.pid(name))[..], &[place.pid("first")]].concat();
+                let script = format!("({FAMILY}) & exec setpriv --reuid=65534 sh work first");
+                let holder = place.spawn(&address, &words, &script);
+                let mut pids = FAMILY_NAMES.map(|name| place.pid(name)).to_vec();
+                pids.push(place.pid("first"));
+
                 signal(holder.0.id(), name);
                 let _next = place.spawn(&address, &words, "sh work next");
                 place.pid("next");
@@ -224,11 +233,8 @@ fn the_holder_ends_the_job_of_a_killed_supervisor_and_nothing_else() {
     needs::root();
     let server = start(Settings::new());
     let place = JobDir::new();
-    let inner = place.command(
-        &server.connect_string(),
-        "lock /l",
-        &format!("echo $PPID > parent.pid; {FAMILY}"),
-    );
+    let script = format!("echo $PPID > parent.pid; {FAMILY}");
+    let inner = place.command(&server.connect_string(), "lock /l", &script);
     let mut outer = Command::new("sh");
     outer
         .args(["-c", "sh work unrelated & exec env \"$@\"", "sh"])
@@ -238,7 +244,7 @@ fn the_holder_ends_the_job_of_a_killed_supervisor_and_nothing_else() {
     let pids = FAMILY_NAMES.map(|name| place.pid(name));
     let unrelated = place.pid("unrelated");
     signal(place.pid("parent"), "KILL");
-    assert_eq!(holder.code(), Some(128 + 9));
+    assert_eq!(holder.code(), Some(exit_code::KILLED));
     assert_ended(&pids, "supervisor");
     assert!(state(unrelated).is_some());
 }
@@ -249,25 +255,21 @@ fn a_process_that_cannot_be_killed_is_reported_and_waited_for() {
     needs::root();
     let server = start(Settings::new());
     let place = JobDir::new();
-    let inner = place.command(
-        &server.connect_string(),
-        "lock /l",
-        "setpriv --reuid=65534 sh work user",
-    );
+    let script = "setpriv --reuid=65534 sh work user";
+    let inner = place.command(&server.connect_string(), "lock /l", script);
     let mut outer = Command::new("setpriv");
     outer
         .args(["--bounding-set=-kill", "--inh-caps=-kill", "env"])
         .args(inner.get_args())
         .current_dir(&place.0);
-    outer.stderr(fs::File::create(place.file("errors")).expect("it is ours"));
+    outer.stderr(fs::File::create(place.file("errors")).expect("the test owns the directory"));
     let mut holder = Holder(outer.spawn().expect("util-linux is installed"));
     let report = format!("not permitted to kill process {}", place.pid("user"));
+
     delete_children(&server, "/l");
-    wait::value(&report, || {
-        fs::read_to_string(place.file("errors"))
-            .ok()?
-            .contains(&report)
-            .then_some(())
+    wait::until(&report, || {
+        let errors = fs::read_to_string(place.file("errors")).unwrap_or_default();
+        errors.contains(&report)
     });
     assert!(state(holder.0.id()).is_some());
     place.create("stop");
@@ -280,31 +282,29 @@ fn every_command_kills_its_whole_job_and_fails_when_its_nodes_are_deleted() {
     let server = start(Settings::new());
     ringkeeper(&server, "queue push /q item");
     ringkeeper(&server, "topic publish /t message");
-    for (words, parent) in [
+
+    let cases = [
         ("lock /l", "/l"),
         ("elect /e", "/e"),
         ("semaphore /s --leases 1", "/s/leases"),
         ("barrier pass /b --members 1", "/b"),
         ("queue take /q", "/q/taken"),
         ("topic subscribe /t --as r --from first --count 1", "/t/readers/r"),
-    ] {
+    ];
+    for (words, parent) in cases {
         let place = JobDir::new();
         // The command itself has succeeded by then.
-        let mut holder = place.spawn(
-            &server.connect_string(),
-            words,
-            &format!("trap '' TERM; ({FAMILY}) & exit 0"),
-        );
+        let script = format!("trap '' TERM; ({FAMILY}) & exit 0");
+        let mut holder = place.spawn(&server.connect_string(), words, &script);
         let pids = FAMILY_NAMES.map(|name| place.pid(name));
         delete_children(&server, parent);
-        assert_eq!(holder.code(), Some(125), "{words}");
+        assert_eq!(holder.code(), Some(exit_code::RECIPE_FAILED), "{words}");
         assert_ended(&pids, words);
     }
     assert_eq!(ringkeeper(&server, "queue pop /q --timeout 0"), "item\n");
-    assert_eq!(
-        ringkeeper(&server, "topic subscribe /t --as r --count 1 --timeout 0"),
-        "message\n"
-    );
+
+    let output = ringkeeper(&server, "topic subscribe /t --as r --count 1 --timeout 0");
+    assert_eq!(output, "message\n");
 }
 
 #[test]
@@ -315,7 +315,7 @@ fn a_command_that_exits_0_on_sigterm_does_not_hide_a_lost_lock() {
     let mut holder = place.spawn(&server.connect_string(), "lock /l --session-timeout 4000", script);
     place.pid("command");
     server.kill();
-    assert_eq!(holder.code(), Some(125));
+    assert_eq!(holder.code(), Some(exit_code::RECIPE_FAILED));
 }
 
 /// A consumer that had lost its claim used to delete the znode of the same name, which by then was the next consumer's
@@ -334,6 +334,7 @@ fn a_consumer_that_lost_its_claim_leaves_the_next_claim_alone() {
     signal(first.0.id(), "CONT");
     assert_ne!(first.code(), Some(0));
     assert_ended(&[pid], "first");
+
     place.create("stop");
     assert_eq!(second.code(), Some(0));
 }
@@ -342,12 +343,9 @@ fn a_consumer_that_lost_its_claim_leaves_the_next_claim_alone() {
 fn a_command_that_holds_nothing_may_leave_a_daemon_running() {
     let server = start(Settings::new());
     let place = JobDir::new();
-    assert_eq!(
-        place
-            .spawn(&server.connect_string(), "group join /g", "sh work daemon &")
-            .code(),
-        Some(0)
-    );
+
+    let mut member = place.spawn(&server.connect_string(), "group join /g", "sh work daemon &");
+    assert_eq!(member.code(), Some(0));
     assert!(state(place.pid("daemon")).is_some());
 }
 
@@ -356,16 +354,14 @@ fn an_item_goes_back_when_a_signal_ends_the_work_that_its_command_left_running()
     let server = start(Settings::new());
     let place = JobDir::new();
     ringkeeper(&server, "queue push /q item");
-    let mut taker = place.spawn(
-        &server.connect_string(),
-        "queue take /q",
-        "sh work child & echo $$ > command.pid",
-    );
+    let script = "sh work child & echo $$ > command.pid";
+    let mut taker = place.spawn(&server.connect_string(), "queue take /q", script);
     let command = place.pid("command");
-    let _ = place.pid("child");
-    wait::value("the command's end", || state(command).is_none().then_some(()));
+    place.pid("child");
+    wait::until("the command's end", || state(command).is_none());
+
     signal(taker.0.id(), "TERM");
-    assert_eq!(taker.code(), Some(128 + 15));
+    assert_eq!(taker.code(), Some(exit_code::TERMINATED));
     assert_eq!(ringkeeper(&server, "queue pop /q --timeout 0"), "item\n");
 }
 
@@ -382,7 +378,8 @@ fn a_worker_and_a_reloaded_candidate_continue_after_a_loss() {
         place.pid("first");
         signal(holder.0.id(), "HUP");
         let command = place.pid("reload");
-        wait::value("the command's end", || state(command).is_none().then_some(()));
+        wait::until("the command's end", || state(command).is_none());
+
         delete_children(&server, parent);
         place.pid("second");
     }
@@ -397,10 +394,12 @@ fn commands_run_through_the_loader_and_without_proc_if_they_hold_nothing() {
     let loader = libraries
         .split_whitespace()
         .find(|word| word.starts_with('/') && word.contains("/ld-"));
-    for (before, words) in [
+
+    let cases = [
         (loader.expect("it is linked dynamically"), "lock /l"),
         ("unshare -pf", "group join /g"),
-    ] {
+    ];
+    for (before, words) in cases {
         let mut command = Command::new("env");
         command.args(before.split(' ')).arg(binary).args(words.split(' '));
         command.args(["--server", &server.connect_string(), "--", "sh", "-c", "exit 3", ""]);

@@ -8,12 +8,14 @@ use std::process::{Child, Command};
 use std::thread;
 use std::time::Duration;
 
-use support::command::{Finished, run};
+use support::command::run;
 use support::peers;
 use support::server::{Server, Settings};
 use support::wait::until;
 
+use crate::command_line::assertions::assert_contains;
 use crate::command_line::commands::ringkeeper;
+use crate::command_line::exit_code;
 use crate::start;
 
 /// How long any command here may take. Only a hang comes close to it.
@@ -31,7 +33,7 @@ fn log(server: &Server) -> PathBuf {
 
 fn lines(log: &Path) -> Vec<String> {
     fs::read_to_string(log)
-        .expect("readable")
+        .expect("the file is readable")
         .lines()
         .map(str::to_owned)
         .collect()
@@ -48,13 +50,56 @@ fn lock(server: &str, options: &[&str], log: &Path, script: &str) -> Command {
     command
 }
 
-fn code(finished: &Finished) -> Option<i32> {
-    finished.status.code()
+/// The exit code of [`try_lock`]'s job, which shows that it has run.
+const JOB_CODE: i32 = 3;
+
+/// Runs a job under the lock, with these options, and returns the exit code of `lock`.
+fn try_lock(server: &str, options: &[&str], log: &Path) -> Option<i32> {
+    let mut command = lock(server, options, log, &format!("exit {JOB_CODE}"));
+    run(&mut command, LIMIT).status.code()
 }
 
-fn wait_for(log: &Path, line: &str) {
-    while !lines(log).iter().any(|one| one == line) {
+fn wait_for(log: &Path, expected: &str) {
+    while !lines(log).iter().any(|line| line == expected) {
         thread::sleep(Duration::from_millis(5));
+    }
+}
+
+/// Takes the lock [`TURNS`] times. Each job writes its fencing token to the shared file.
+fn take_turns(server: &str, options: &[&str], log: &Path) {
+    let script = "echo in $RINGKEEPER_FENCE >> $LOG; sleep 0.005; echo out >> $LOG";
+    for _ in 0..TURNS {
+        run(&mut lock(server, options, log, script), LIMIT).expect_success("lock");
+    }
+}
+
+/// Checks that no other holder was in together with ours, and that our fencing tokens increase.
+///
+/// Curator and kazoo may hold the lock together, because neither recognizes the other's znodes.
+fn assert_exclusion(lines: &[String]) {
+    let mut libraries_inside = 0;
+    let mut is_ours_inside = false;
+    let mut last_fence = 0;
+
+    for line in lines {
+        if let Some(fence) = line.strip_prefix("in ") {
+            let fence: i64 = fence.parse().expect("a number");
+            assert_eq!(libraries_inside, 0, "{lines:?}");
+            assert!(!is_ours_inside, "{lines:?}");
+            assert!(fence > last_fence, "{lines:?}");
+            is_ours_inside = true;
+            last_fence = fence;
+        } else if is_ours_inside {
+            assert_eq!(
+                line, "out",
+                "no other holder may enter while ours holds the lock: {lines:?}"
+            );
+            is_ours_inside = false;
+        } else if line == "in" {
+            libraries_inside += 1;
+        } else {
+            libraries_inside -= 1;
+        }
     }
 }
 
@@ -63,70 +108,28 @@ fn the_lock_excludes_curator_and_kazoo() {
     let server = start(Settings::new());
     let log = log(&server);
     let address = server.connect_string();
+
     let classes = peers::compile_java("CuratorTurns.java");
     let mut curator = peers::java(64, Some(&classes));
-    let mut kazoo = peers::python();
     curator.args(["CuratorTurns", &address]);
+    let mut kazoo = peers::python();
     kazoo
         .arg(peers::sources().join("kazoo_suite.py"))
         .args([&address, "turns"]);
-    let mut others = [curator, kazoo];
-    for other in &mut others {
-        other.arg(LOCK).arg(&log).arg(TURNS.to_string());
-    }
+
     thread::scope(|scope| {
-        let mut all: Vec<_> = others
-            .iter_mut()
-            .map(|other| scope.spawn(|| run(other, LIMIT)))
-            .collect();
+        for library in [&mut curator, &mut kazoo] {
+            library.arg(LOCK).arg(&log).arg(TURNS.to_string());
+            scope.spawn(|| run(library, LIMIT).expect_success("a participant"));
+        }
+        scope.spawn(|| take_turns(&address, &[], &log));
         // The libraries' exclusive locks used to ignore a shared holder.
-        for options in [&[][..], &["--shared"]] {
-            all.push(scope.spawn(|| {
-                let turn = || {
-                    run(
-                        &mut lock(
-                            &address,
-                            options,
-                            &log,
-                            "echo in $RINGKEEPER_FENCE >> $LOG; sleep 0.005; echo out >> $LOG",
-                        ),
-                        LIMIT,
-                    )
-                };
-                for _ in 1..TURNS {
-                    drop(turn().expect_success("lock"));
-                }
-                turn()
-            }));
-        }
-        for one in all {
-            drop(one.join().expect("it ends").expect_success("a participant"));
-        }
+        scope.spawn(|| take_turns(&address, &["--shared"], &log));
     });
+
     let lines = lines(&log);
-    assert_eq!(lines.len(), 4 * TURNS * 2);
-    // Curator and kazoo may hold the lock together, because neither recognizes the other's znodes.
-    let mut libraries = 0;
-    let mut ours = false;
-    let mut last = 0;
-    for line in &lines {
-        match line.strip_prefix("in ") {
-            Some(fence) => {
-                let fence: i64 = fence.parse().expect("a number");
-                assert!(libraries == 0 && !ours && fence > last, "{lines:?}");
-                ours = true;
-                last = fence;
-            }
-            None if ours => {
-                assert_eq!(
-                    line, "out",
-                    "no other holder may enter while ours holds the lock: {lines:?}"
-                );
-                ours = false;
-            }
-            None => libraries += if line == "in" { 1 } else { -1 },
-        }
-    }
+    assert_eq!(lines.len(), 4 * TURNS * 2, "four participants write two lines per turn");
+    assert_exclusion(&lines);
 }
 
 #[test]
@@ -134,25 +137,24 @@ fn the_exit_code_is_the_commands_or_identifies_the_failure() {
     let server = start(Settings::new());
     let log = log(&server);
     let address = server.connect_string();
-    assert_eq!(code(&run(&mut lock(&address, &[], &log, "exit 3"), LIMIT)), Some(3));
-    assert_eq!(
-        code(&run(&mut lock(&address, &[], &log, "kill -9 $$"), LIMIT)),
-        Some(128 + 9)
-    );
+    assert_eq!(try_lock(&address, &[], &log), Some(JOB_CODE));
+
+    let killed = run(&mut lock(&address, &[], &log, "kill -9 $$"), LIMIT);
+    assert_eq!(killed.status.code(), Some(exit_code::KILLED));
+
     let mut missing = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
     missing.args(["lock", LOCK, "--server", &address, "--", "/no/such/program"]);
-    assert_eq!(code(&run(&mut missing, LIMIT)), Some(127));
+    assert_eq!(run(&mut missing, LIMIT).status.code(), Some(exit_code::NOT_FOUND));
+
     let mut holder = Holder::start(&address, &[], &log);
-    let late = run(&mut lock(&address, &["--timeout", "0"], &log, "exit 3"), LIMIT);
-    assert_eq!(code(&late), Some(124), "{}", late.stderr);
-    let shared = run(
-        &mut lock(&address, &["--timeout", "0", "--shared"], &log, "exit 3"),
-        LIMIT,
-    );
-    assert_eq!(code(&shared), Some(124), "readers wait for a writer");
+    let writer = try_lock(&address, &["--timeout", "0"], &log);
+    assert_eq!(writer, Some(exit_code::TIMED_OUT));
+    let reader = try_lock(&address, &["--timeout", "0", "--shared"], &log);
+    assert_eq!(reader, Some(exit_code::TIMED_OUT), "readers wait for a writer");
+
     // The holder's znodes are deleted when its session expires.
-    holder.0.kill().expect("it runs");
-    assert_eq!(code(&run(&mut lock(&address, &[], &log, "exit 3"), LIMIT)), Some(3));
+    holder.0.kill().expect("the process runs");
+    assert_eq!(try_lock(&address, &[], &log), Some(JOB_CODE));
 }
 
 /// A command that holds the lock until it receives SIGTERM.
@@ -160,7 +162,7 @@ struct Holder(Child);
 
 impl Holder {
     fn start(server: &str, options: &[&str], log: &Path) -> Holder {
-        let script = "trap 'echo told >> $LOG; exit 7' TERM; echo held >> $LOG; while :; do sleep 0.02; done";
+        let script = "trap 'echo terminated >> $LOG; exit 7' TERM; echo held >> $LOG; while :; do sleep 0.02; done";
         let holder = lock(server, options, log, script).spawn().expect("the binary runs");
         wait_for(log, "held");
         Holder(holder)
@@ -181,17 +183,11 @@ fn readers_share_the_lock() {
     let log = log(&server);
     let address = server.connect_string();
     let _reader = Holder::start(&address, &["--shared"], &log);
-    assert_eq!(
-        code(&run(
-            &mut lock(&address, &["--timeout", "0", "--shared"], &log, "exit 3"),
-            LIMIT
-        )),
-        Some(3)
-    );
-    assert_eq!(
-        code(&run(&mut lock(&address, &["--timeout", "0"], &log, "exit 3"), LIMIT)),
-        Some(124)
-    );
+
+    let reader = try_lock(&address, &["--timeout", "0", "--shared"], &log);
+    assert_eq!(reader, Some(JOB_CODE));
+    let writer = try_lock(&address, &["--timeout", "0"], &log);
+    assert_eq!(writer, Some(exit_code::TIMED_OUT));
 }
 
 /// Prints which of kazoo's locks can be acquired at once.
@@ -212,15 +208,13 @@ zk.stop()
 fn kazoo_waits_for_a_shared_holder_unless_its_readers_are_admitted() {
     let server = start(Settings::new());
     let address = server.connect_string();
-    for (options, admitted) in [
+    let cases = [
         (&["--shared"][..], ""),
         (&["--shared", "--kazoo-readers"], "Lock\nReadLock\n"),
-    ] {
-        let _reader = Holder::start(
-            &address,
-            &[options, &["--session-timeout", "100s"]].concat(),
-            &log(&server),
-        );
+    ];
+    for (options, admitted) in cases {
+        let options = [options, &["--session-timeout", "100s"]].concat();
+        let _reader = Holder::start(&address, &options, &log(&server));
         let tries = run(peers::python().args(["-c", KAZOO_TRIES, &address, LOCK]), LIMIT).expect_success("kazoo");
         assert_eq!(tries.stdout, admitted);
         ringkeeper(&["cli", "--server", &address, "deleteall", LOCK], None).expect_success("deleteall");
@@ -232,40 +226,33 @@ fn show_lists_the_holders_and_then_the_waiters() {
     let server = start(Settings::new());
     let address = server.connect_string();
     let show = |format: &[&str]| {
-        ringkeeper(
-            &[&["lock", LOCK, "--show", "--server", &address], format].concat(),
-            None,
-        )
-        .expect_success("--show")
+        let words = [&["lock", LOCK, "--show", "--server", &address], format].concat();
+        ringkeeper(&words, None).expect_success("--show")
     };
-    assert!(show(&[]).stderr.contains("does not exist"));
-    let start = |options: &[&str]| {
-        lock(&address, options, &log(&server), "exec sleep 100")
-            .spawn()
-            .map(Holder)
-            .unwrap()
-    };
-    let mut all = Vec::new();
+    assert_contains(&show(&[]).stderr, "does not exist");
+
+    // Two readers hold the lock. A writer waits for them, and a third reader waits for the writer.
+    let mut contenders = Vec::new();
     for options in [&["--shared"][..], &["--shared"], &[], &["--shared"]] {
-        all.push(start(&[options, &["--session-timeout", "100s"]].concat()));
+        let options = [options, &["--session-timeout", "100s"]].concat();
+        let mut command = lock(&address, &options, &log(&server), "exec sleep 100");
+        contenders.push(Holder(command.spawn().unwrap()));
         until("it has joined the queue", || {
-            show(&["--json"]).stdout.lines().count() == all.len()
+            show(&["--json"]).stdout.lines().count() == contenders.len()
         });
     }
-    let listed = show(&["--json"]).stdout;
-    let expected = [(true, true), (true, true), (false, false), (false, true)];
-    for ((line, process), (holds, shared)) in listed.lines().zip(&all).zip(expected) {
+
+    let holds = [true, true, false, false];
+    let shared = [true, true, false, true];
+    for (index, line) in show(&["--json"]).stdout.lines().enumerate() {
         let listed: serde_json::Value = serde_json::from_str(line).unwrap();
-        assert!(listed["holds"] == holds && listed["shared"] == shared, "{line}");
-        assert!(
-            listed["owner"]
-                .as_str()
-                .unwrap()
-                .ends_with(&format!(" {}", process.0.id())),
-            "{line}"
-        );
+        assert_eq!(listed["holds"], holds[index], "{line}");
+        assert_eq!(listed["shared"], shared[index], "{line}");
+        let owner = listed["owner"].as_str().unwrap();
+        assert!(owner.ends_with(&format!(" {}", contenders[index].0.id())), "{line}");
     }
-    assert!(show(&[]).stdout.lines().nth(3).unwrap().starts_with("waits  exclusive"));
+    let table = show(&[]).stdout;
+    assert!(table.lines().nth(3).unwrap().starts_with("waits  exclusive"), "{table}");
 
     let striped = |more: &[&str]| ringkeeper(&[&["lock", "/striped", "--server", &address], more].concat(), None);
     striped(&["--stripes", "4", "--key", "a", "--", "true"]).expect_success("a striped lock");
@@ -282,6 +269,7 @@ fn a_command_gets_sigterm_before_its_session_can_expire() {
     let address = server.connect_string();
     let mut holder = Holder::start(&address, &[], &log);
     server.kill();
-    assert_eq!(holder.0.wait().expect("it ends").code(), Some(7));
-    assert_eq!(lines(&log), ["held", "told"]);
+    let status = holder.0.wait().expect("the process is our child");
+    assert_eq!(status.code(), Some(7), "the job's trap sets this code");
+    assert_eq!(lines(&log), ["held", "terminated"]);
 }

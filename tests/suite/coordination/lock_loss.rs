@@ -13,6 +13,7 @@ use support::ensemble::{Ensemble, Settings};
 use support::network::{self, Network};
 use support::server::{self, Kind};
 
+use crate::command_line::exit_code;
 use crate::coordination::jobs::{Holder, JobDir, state};
 use crate::{start, under_test};
 
@@ -35,6 +36,7 @@ fn ensemble(network: &Network, followers: &Kind, followers_sync_limit: u32) -> E
         };
         ensemble.change_settings(index, |settings| settings.line("syncLimit", limit));
         ensemble.spawn(index);
+
         // Of two empty members, the one with the higher id wins.
         if index != LEADER {
             ensemble.wait_until_serving(index);
@@ -55,20 +57,23 @@ fn assert_one_holder(ensemble: &Ensemble, network: &Network, member: usize, othe
         };
         places.iter().map(spawn).collect()
     };
+
     let holders = start(member, "trap '' TERM; sh work first");
-    for (_, place) in places.iter() {
+    for (_, place) in &places {
         assert!(state(place.pid("first")).is_some());
     }
+
     for peer in (0..3).filter(|peer| *peer != member) {
         network.cut(member, peer);
         network.cut(peer, member);
     }
+
     let cut_at = Instant::now();
     let _successors = start(other, "[ -e /proc/$(cat first.pid) ] && touch overlap; sh work next");
     for ((recipe, place), mut holder) in places.iter().zip(holders) {
         place.pid("next");
         assert!(!place.file("overlap").exists(), "{recipe}: two holders ran at once");
-        assert_eq!(holder.code(), Some(128 + 9), "{recipe}");
+        assert_eq!(holder.code(), Some(exit_code::KILLED), "{recipe}");
     }
     cut_at
 }
@@ -78,27 +83,24 @@ fn cut_off_a_follower(kind: &Kind) {
         let ensemble = ensemble(network, kind, SYNC_LIMIT_TICKS);
         let place = JobDir::new();
         let both = format!("{},{}", ensemble.address(0), ensemble.address(1));
-        let _mover = place.spawn(
-            &both,
-            &format!("lock /m --session-timeout {}", MOVER_TIMEOUT.as_millis()),
-            "sh work job",
-        );
+        let words = format!("lock /m --session-timeout {}", MOVER_TIMEOUT.as_millis());
+        let _mover = place.spawn(&both, &words, "sh work job");
         let job = place.pid("job");
+
         let mut session = ensemble.session(LEADER);
-        let name = session.children("/m", false).expect("it is held").remove(0);
+        let name = session.children("/m", false).expect("the lock is held").remove(0);
         // A session's id starts with the id of the member that created it.
         let owner = session
             .exists(&format!("/m/{name}"), false)
-            .expect("it is held")
+            .expect("the lock is held")
             .ephemeral_owner;
         let member = usize::try_from(owner >> 56).expect("a small id") - 1;
+
         let cut_at = assert_one_holder(&ensemble, network, member, LEADER);
         thread::sleep((MOVER_TIMEOUT * 5 / 4).saturating_sub(cut_at.elapsed()));
         assert!(state(job).is_some(), "a holder that knows another member moves there");
-        assert_eq!(
-            ensemble.session(LEADER).children("/m", false).expect("it exists").len(),
-            3
-        );
+        let znodes = ensemble.session(LEADER).children("/m", false).expect("it exists");
+        assert_eq!(znodes.len(), 3);
     });
 }
 
@@ -116,7 +118,9 @@ fn a_holder_at_our_follower_without_its_java_leader_stops_or_moves() {
 #[test]
 fn a_holder_at_a_deposed_java_leader_stops() {
     network::within(3, |network| {
-        assert_one_holder(&ensemble(network, &under_test(), 10), network, LEADER, 0);
+        let followers_sync_limit = 10;
+        let ensemble = ensemble(network, &under_test(), followers_sync_limit);
+        assert_one_holder(&ensemble, network, LEADER, 0);
     });
 }
 
@@ -130,6 +134,7 @@ fn delay(mut from: TcpStream, mut to: TcpStream, latency: Duration) {
             let _ = sender.send((Instant::now() + latency, bytes[..len].to_vec()));
         }
     });
+
     thread::spawn(move || {
         for (due, bytes) in receiver {
             thread::sleep(due.saturating_duration_since(Instant::now()));
@@ -145,16 +150,14 @@ fn a_holder_on_a_slow_link_keeps_its_lock() {
     let server = start(server::Settings::new());
     let place = JobDir::new();
     let relay = TcpListener::bind("127.0.0.1:0").expect("a port is free");
-    let address = relay.local_addr().expect("it is bound").to_string();
+    let address = relay.local_addr().expect("the listener is bound").to_string();
     let mut holder = place.spawn(&address, "lock /l --session-timeout 8000", "sleep 9");
-    let near = relay.accept().expect("it connects").0;
-    let far = TcpStream::connect(server.address()).expect("it serves");
+
+    let (client, _) = relay.accept().expect("the holder connects");
+    let upstream = TcpStream::connect(server.address()).expect("the server serves");
     let latency = Duration::from_millis(250);
-    delay(
-        near.try_clone().expect("it is open"),
-        far.try_clone().expect("it is open"),
-        latency,
-    );
-    delay(far, near, latency);
+    delay(client.try_clone().unwrap(), upstream.try_clone().unwrap(), latency);
+    delay(upstream, client, latency);
+
     assert_eq!(holder.code(), Some(0));
 }

@@ -6,14 +6,17 @@ use std::process::Command;
 use support::client::Session;
 use support::command::{Finished, run};
 use support::server::{Kind, Server, Settings};
+use support::wire::ANY_VERSION;
+use support::wire::code::NO_AUTH;
 
+use crate::command_line::assertions::assert_exit;
+use crate::command_line::exit_code;
 use crate::coordination::jobs::{JobDir, LIMIT};
 use crate::{start, under_test};
 
 const AMY: &str = "digest:amy:hunter2";
 /// Grants read access to every client, so that a test can list the nodes.
 const ACL: &str = "--acl auth::cdrwa,world:anyone:r";
-const NO_AUTH: i32 = -102;
 
 fn command(server: &Server, words: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
@@ -24,20 +27,26 @@ fn command(server: &Server, words: &str) -> Command {
     command
 }
 
+fn as_stranger(server: &Server, words: &str) -> Finished {
+    run(&mut command(server, words), LIMIT)
+}
+
 fn as_amy(server: &Server, words: &str) -> Finished {
     run(command(server, words).env("RINGKEEPER_AUTH", AMY), LIMIT)
 }
 
 /// Checks that `path` and every znode under it can be neither changed nor deleted, and returns their number.
 fn assert_protected(stranger: &mut Session, path: &str) -> usize {
-    assert_eq!(stranger.set(path, b"x", -1).err(), Some(NO_AUTH), "{path}");
+    assert_eq!(stranger.set(path, b"x", ANY_VERSION).err(), Some(NO_AUTH), "{path}");
     let children = stranger.children(path, false).expect("it is readable");
-    let below = children.iter().map(|name| {
+    let mut count = 1;
+
+    for name in children {
         let child = format!("{path}/{name}");
-        assert_eq!(stranger.delete(&child, -1), Err(NO_AUTH), "{child}");
-        assert_protected(stranger, &child)
-    });
-    below.sum::<usize>() + 1
+        assert_eq!(stranger.delete(&child, ANY_VERSION), Err(NO_AUTH), "{child}");
+        count += assert_protected(stranger, &child);
+    }
+    count
 }
 
 #[test]
@@ -51,11 +60,10 @@ fn every_node_of_every_recipe_gets_the_acl() {
             "barrier close /a/x/b",
             "config set /a/k b.c=1",
         ] {
-            assert_eq!(
-                as_amy(&server, &format!("{words} {ACL}")).expect_success(words).stderr,
-                ""
-            );
+            let finished = as_amy(&server, &format!("{words} {ACL}")).expect_success(words);
+            assert_eq!(finished.stderr, "");
         }
+
         let held = [
             "lock /a/l",
             "lock /a/striped --stripes 2 --key k",
@@ -69,24 +77,21 @@ fn every_node_of_every_recipe_gets_the_acl() {
             "discover register /a/services/web --port 80",
         ];
         let place = JobDir::new();
-        let _holders = [0, 1, 2, 3, 4, 5, 6, 7, 8, 9].map(|index| {
-            let words = format!("{} {ACL} --auth {AMY}", held[index]);
-            let holder = place.spawn(&server.connect_string(), &words, &format!("sh work {index}"));
+        let mut holders = Vec::new();
+
+        for (index, words) in held.iter().enumerate() {
+            let words = format!("{words} {ACL} --auth {AMY}");
+            holders.push(place.spawn(&server.connect_string(), &words, &format!("sh work {index}")));
             place.pid(&index.to_string());
-            holder
-        });
-        assert!(assert_protected(&mut Session::open(server.address()), "/a") > 40);
-        assert_eq!(
-            run(&mut command(&server, "lock /a/l --timeout 0 -- true"), LIMIT)
-                .status
-                .code(),
-            Some(125)
-        );
+        }
+
+        let protected = assert_protected(&mut Session::open(server.address()), "/a");
+        assert!(protected > 40);
+        let contender = as_stranger(&server, "lock /a/l --timeout 0 -- true");
+        assert_eq!(contender.status.code(), Some(exit_code::RECIPE_FAILED));
+
         // A reader needs no permission to create the parents that exist.
-        let reader = run(
-            &mut command(&server, "topic subscribe /a/t --from first --count 1"),
-            LIMIT,
-        );
+        let reader = as_stranger(&server, "topic subscribe /a/t --from first --count 1");
         assert_eq!(reader.expect_success("subscribe").stdout, "x\n");
     }
 }
@@ -98,6 +103,7 @@ fn nodes_that_stay_unprotected_get_a_warning() {
     assert!(warning("lock /l -- true").contains("the nodes created in /l are open to all clients"));
     assert!(warning("queue push /q x").contains("--acl auth::cdrwa"));
     assert!(warning("lock /l --acl auth::cdrwa -- true").contains("any client can delete the nodes in /l"));
+
     for quiet in [
         "lock /l --acl world:anyone:cdrwa -- true",
         "lock /new --acl auth::cdrwa -- true",
@@ -105,81 +111,76 @@ fn nodes_that_stay_unprotected_get_a_warning() {
     ] {
         assert_eq!(warning(quiet), "", "{quiet}");
     }
+
     // Clients without credentials still share the lock.
+    let shared = as_stranger(&server, "lock /l -- true").expect_success("lock");
+    assert_eq!(shared.stderr, "");
+
     assert_eq!(
-        run(&mut command(&server, "lock /l -- true"), LIMIT)
-            .expect_success("lock")
-            .stderr,
-        ""
+        as_amy(&server, "lock /l --acl amy -- true").status.code(),
+        Some(exit_code::USAGE)
     );
-    assert_eq!(as_amy(&server, "lock /l --acl amy -- true").status.code(), Some(2));
-    let anonymous = run(&mut command(&server, "lock /other --acl auth::cdrwa -- true"), LIMIT);
-    assert_eq!(anonymous.status.code(), Some(125), "{}", anonymous.stderr);
+    let anonymous = as_stranger(&server, "lock /other --acl auth::cdrwa -- true");
+    assert_eq!(anonymous.status.code(), Some(exit_code::RECIPE_FAILED), "{anonymous:?}");
 }
 
 #[test]
 fn credentials_come_from_an_option_a_file_or_the_environment_in_that_order() {
     let server = start(Settings::new());
     let file = server.directory().join("auth");
-    fs::write(&file, "digest:bob:secret\r\n").expect("it is ours");
-    let file = file.to_str().expect("it is text");
-    for (words, variable, user) in [
+    fs::write(&file, "digest:bob:secret\r\n").expect("the test owns the directory");
+    let file = file.to_str().expect("the text is UTF-8");
+
+    let cases = [
         ("cli whoami".to_owned(), "", "bob"),
         ("cli whoami".to_owned(), AMY, "amy"),
         (format!("cli --auth-file {file} whoami"), AMY, "bob"),
         ("cli --auth digest:eve:x whoami".to_owned(), AMY, "eve"),
-    ] {
+    ];
+    for (words, variable, user) in cases {
         let mut whoami = command(&server, &words);
         whoami
             .env("RINGKEEPER_AUTH", variable)
             .env("RINGKEEPER_AUTH_FILE", file);
-        assert!(
-            run(&mut whoami, LIMIT).expect_success(&words).stdout.contains(user),
-            "{words}"
-        );
+        let identities = run(&mut whoami, LIMIT).expect_success(&words).stdout;
+        assert!(identities.contains(user), "{words}");
     }
-    let missing = run(
-        command(&server, "status").env("RINGKEEPER_AUTH_FILE", "/no/such/file"),
-        LIMIT,
-    );
-    assert!(
-        missing.status.code() == Some(2) && missing.stderr.contains("/no/such/file"),
-        "{}",
-        missing.stderr
-    );
+
+    let mut status = command(&server, "status");
+    let missing = run(status.env("RINGKEEPER_AUTH_FILE", "/no/such/file"), LIMIT);
+    assert_exit(&missing, exit_code::USAGE, "/no/such/file");
 }
 
 #[test]
 fn credentials_are_neither_printed_nor_inherited() {
     let server = start(Settings::new());
     let file = server.directory().join("auth");
-    fs::write(&file, "hunter2").expect("it is ours");
+    fs::write(&file, "hunter2").expect("the test owns the directory");
     let from_file = format!("lock /l --auth-file {} -- true", file.display());
-    for (words, variable, code) in [
+
+    let cases = [
         ("lock --help", AMY, 0),
         ("lock /l -- env", AMY, 0),
         ("group join /g -- env", AMY, 0),
-        ("lock /l -- true", "hunter2", 2),
-        ("lock /l --auth hunter2 -- true", "", 2),
-        ("lock /l --auth-file digest:amy:hunter2 -- true", "", 2),
-        (&from_file, "", 2),
-    ] {
+        ("lock /l -- true", "hunter2", exit_code::USAGE),
+        ("lock /l --auth hunter2 -- true", "", exit_code::USAGE),
+        ("lock /l --auth-file digest:amy:hunter2 -- true", "", exit_code::USAGE),
+        (&from_file, "", exit_code::USAGE),
+    ];
+    for (words, variable, code) in cases {
         let Finished { status, stdout, stderr } = run(command(&server, words).env("RINGKEEPER_AUTH", variable), LIMIT);
         assert_eq!(status.code(), Some(code), "{words}: {stderr}");
-        assert!(!stdout.contains("hunter2") && !stderr.contains("hunter2"), "{words}");
+        assert!(!stdout.contains("hunter2"), "{words}");
+        assert!(!stderr.contains("hunter2"), "{words}");
     }
+
     let place = JobDir::new();
     let mut register = command(&server, "discover register /services/web --port 80 --check");
-    register.arg("env > seen; echo $$ > check.pid").args([
-        "--",
-        "sh",
-        "-c",
-        "until [ -s check.pid ]; do sleep 0.05; done",
-    ]);
-    run(register.env("RINGKEEPER_AUTH", AMY).current_dir(place.file("")), LIMIT).expect_success("register");
-    assert!(
-        !fs::read_to_string(place.file("seen"))
-            .expect("the check has run")
-            .contains("hunter2")
-    );
+    register.arg("env > seen; echo $$ > check.pid");
+    register.args(["--", "sh", "-c", "until [ -s check.pid ]; do sleep 0.05; done"]);
+    register.env("RINGKEEPER_AUTH", AMY).current_dir(place.file(""));
+    run(&mut register, LIMIT).expect_success("register");
+
+    let environment = fs::read_to_string(place.file("seen")).expect("the check has run");
+    assert!(!environment.contains("hunter2"));
 }

@@ -16,8 +16,10 @@ use support::command::{Finished, kill, run, without_host_env};
 use support::needs;
 use support::server::{Server, Settings};
 use support::wait::until;
+use support::wire::create_mode::PERSISTENT;
 use tempfile::TempDir;
 
+use crate::command_line::exit_code;
 use crate::coordination::jobs::LIMIT;
 use crate::start;
 
@@ -38,7 +40,7 @@ impl Scripts {
     fn with(settings: Settings) -> Scripts {
         Scripts {
             server: start(settings),
-            directory: tempfile::tempdir().expect("there is room"),
+            directory: tempfile::tempdir().expect("the disk has room"),
         }
     }
 
@@ -55,46 +57,36 @@ impl Scripts {
 
     /// Runs a script. If it hangs, timeout(1) also kills the shell's children, which would keep its output open.
     fn run(&self, script: &str) -> Finished {
-        run(
-            &mut self.command(&[
-                "timeout",
-                "-s",
-                "KILL",
-                &LIMIT.as_secs().to_string(),
-                "sh",
-                "-ec",
-                script,
-            ]),
-            LIMIT * 2,
-        )
+        let limit_s = LIMIT.as_secs().to_string();
+        let mut command = self.command(&["timeout", "-s", "KILL", &limit_s, "sh", "-ec", script]);
+        run(&mut command, LIMIT * 2)
     }
 
     fn stdout(&self, script: &str) -> String {
         self.run(script).expect_success(script).stdout
     }
 
-    /// Runs a script that must exit with `code` and report `text`.
+    /// Runs a script that must exit with `code` and write `text` to stderr. Returns its stdout.
     fn expect(&self, script: &str, code: i32, text: &str) -> String {
         let finished = self.run(script);
-        assert!(
-            finished.status.code() == Some(code) && finished.stderr.contains(text),
-            "{script}: {finished:?}"
-        );
+        assert_eq!(finished.status.code(), Some(code), "{script}: {finished:?}");
+        assert!(finished.stderr.contains(text), "{script}: {finished:?}");
         finished.stdout
+    }
+
+    /// Runs a script that must exit with [`exit_code::FAILURE`] and write `text` to stderr. Returns its stdout.
+    fn fails(&self, script: &str, text: &str) -> String {
+        self.expect(script, exit_code::FAILURE, text)
     }
 
     /// Starts `ringkeeper WORDS` with a pipe as its input. Its output goes to the files `NAME.out` and `NAME.err`.
     fn spawn(&self, name: &str, words: &str) -> Background {
-        let file = |ending| File::create(self.directory.path().join(format!("{name}.{ending}"))).expect("it is ours");
+        let file = |ending| {
+            File::create(self.directory.path().join(format!("{name}.{ending}"))).expect("the test owns the directory")
+        };
         let mut command = self.command(&["sh", "-c", &format!("exec \"$RK\" {words}")]);
-        Background(
-            command
-                .stdin(Stdio::piped())
-                .stdout(file("out"))
-                .stderr(file("err"))
-                .spawn()
-                .expect("sh runs"),
-        )
+        command.stdin(Stdio::piped()).stdout(file("out")).stderr(file("err"));
+        Background(command.spawn().expect("sh runs"))
     }
 
     fn read(&self, name: &str) -> String {
@@ -110,19 +102,17 @@ impl Scripts {
         let mut session = Session::open(self.server.address());
         for path in paths {
             let name = path.rsplit('/').next().expect("a path has a name");
-            session.create(path, name.as_bytes(), 0).expect("it is new");
+            session
+                .create(path, name.as_bytes(), PERSISTENT)
+                .expect("the znode is new");
         }
     }
 }
 
 impl Background {
     fn write(&mut self, text: &str) {
-        self.0
-            .stdin
-            .as_mut()
-            .expect("it is a pipe")
-            .write_all(text.as_bytes())
-            .expect("the command reads");
+        let input = self.0.stdin.as_mut().expect("the stream is a pipe");
+        input.write_all(text.as_bytes()).expect("the command reads");
     }
 
     fn terminate(&self) {
@@ -131,9 +121,9 @@ impl Background {
 
     fn code(&mut self) -> Option<i32> {
         until("the command's exit", || {
-            self.0.try_wait().expect("it is ours").is_some()
+            self.0.try_wait().expect("the process is our child").is_some()
         });
-        self.0.wait().expect("it is ours").code()
+        self.0.wait().expect("the process is our child").code()
     }
 
     fn close_input(&mut self) {
@@ -155,24 +145,24 @@ fn text_is_a_binary_counter_only_if_the_form_is_given() {
     let scripts = Scripts::new();
     scripts.create(&["/true", "/disabled"]);
     for words in ["add /true", "get /true", "set /true 1", "add /disabled"] {
-        scripts.expect(&format!("$RK counter {words}"), 1, "choose its encoding with --form");
+        scripts.fails(&format!("$RK counter {words}"), "choose its encoding with --form");
     }
     assert_eq!(
         scripts.stdout("$RK counter add /true --form int"),
         format!("{}\n", i32::from_be_bytes(*b"truf"))
     );
-    scripts.expect(
-        "$RK cli create /k 999; $RK counter add /k; $RK counter add /k",
-        1,
-        "--form text",
-    );
+
+    let script = "$RK cli create /k 999; $RK counter add /k; $RK counter add /k";
+    scripts.fails(script, "--form text");
     assert_eq!(scripts.stdout("$RK counter add /k --form text"), "1001\n");
-    for (form, number) in [
+
+    let cases = [
         ("int", 65),
         ("int", -1),
         ("int", 150_000_000),
         ("long", 1_800_000_000_000_i64),
-    ] {
+    ];
+    for (form, number) in cases {
         let script = format!("$RK counter set /{form} {number} --form {form} > /dev/null; $RK counter add /{form}");
         assert_eq!(scripts.stdout(&script), format!("{}\n", number + 1));
     }
@@ -190,8 +180,16 @@ fn listing_a_missing_path_is_reported() {
 #[test]
 fn names_with_a_slash_are_rejected() {
     let scripts = Scripts::new();
-    scripts.expect("$RK group join /g --as a/b -- true", 125, "without a slash");
-    scripts.expect("$RK discover register /s --id a/b -- true", 2, "without a slash");
+    scripts.expect(
+        "$RK group join /g --as a/b -- true",
+        exit_code::RECIPE_FAILED,
+        "without a slash",
+    );
+    scripts.expect(
+        "$RK discover register /s --id a/b -- true",
+        exit_code::USAGE,
+        "without a slash",
+    );
 }
 
 #[test]
@@ -202,11 +200,12 @@ fn stored_escape_sequences_reach_a_pipe_but_no_terminal() {
         $RK cli create /g; $RK cli create /g/member "$text"; $RK cli create /e; $RK cli create -s /e/x-lock- "$text""#;
     scripts.stdout(prepare);
     let mut session = Session::open(scripts.server.address());
-    session.create("/s", b"", 0).expect("it is new");
+    session.create("/s", b"", PERSISTENT).expect("the znode is new");
     session
-        .create("/s/i", br#"{"address":"a\u001b[2Jb"}"#, 0)
-        .expect("it is new");
+        .create("/s/i", br#"{"address":"a\u001b[2Jb"}"#, PERSISTENT)
+        .expect("the znode is new");
     let subscribe = "topic subscribe /t --from first --count 1";
+
     for words in [
         "queue pop /q",
         subscribe,
@@ -216,10 +215,8 @@ fn stored_escape_sequences_reach_a_pipe_but_no_terminal() {
         "elect /e --show",
     ] {
         let screen = scripts.stdout(&format!("SHELL=/bin/sh script -qec '$RK {words}' /dev/null"));
-        assert!(
-            screen.contains(r"a\x1b[2Jb") && !screen.contains("\x1b[2J"),
-            "{words}: {screen:?}"
-        );
+        assert!(screen.contains(r"a\x1b[2Jb"), "{words}: {screen:?}");
+        assert!(!screen.contains("\x1b[2J"), "{words}: {screen:?}");
         assert!(scripts.stdout(&format!("$RK {words}")).contains("a\x1b[2Jb"), "{words}");
     }
 }

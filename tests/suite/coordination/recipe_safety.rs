@@ -5,7 +5,9 @@
 //! token was seen before. At the end, the counter must equal the number of writes, which shows that no write overwrote
 //! another.
 
+use std::collections::BTreeSet;
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -43,13 +45,13 @@ echo "$operation $RINGKEEPER_FENCE ${new:-$3}" >&9
 /// A script that increments the counter, with a pause between reading and writing.
 const ADD: &str = r#"now=$("$R.sh" read) || exit 9; sleep 0.05; "$R.sh" write $((now + 1))"#;
 
+/// Creates the counter and its script in `directory`, and returns the counter's path.
 fn resource(directory: &Path) -> PathBuf {
-    use std::os::unix::fs::PermissionsExt;
     let path = directory.join("number");
     let script = path.with_extension("sh");
-    fs::write(&path, "start 0 0\n").expect("ours");
-    fs::write(&script, RESOURCE).expect("ours");
-    fs::set_permissions(script, fs::Permissions::from_mode(0o700)).expect("ours");
+    fs::write(&path, "start 0 0\n").expect("the test owns the directory");
+    fs::write(&script, RESOURCE).expect("the test owns the directory");
+    fs::set_permissions(script, fs::Permissions::from_mode(0o700)).expect("the test owns the directory");
     path
 }
 
@@ -81,51 +83,69 @@ fn signal(child: &Child, name: &str) {
         .status();
 }
 
+#[derive(Clone, Copy)]
+enum Fault {
+    KillHolderAndMember,
+    StopHolder,
+    StopMember,
+}
+
+impl Fault {
+    const ALL: [Fault; 3] = [Fault::KillHolderAndMember, Fault::StopHolder, Fault::StopMember];
+}
+
+/// Returns the client addresses of all members, separated by commas.
+fn connect_string(ensemble: &Ensemble) -> String {
+    let addresses: Vec<String> = ensemble.addresses().iter().map(ToString::to_string).collect();
+    addresses.join(",")
+}
+
 /// Repeatedly kills and stops members and one additional holder.
 fn inject_faults(ensemble: &mut Ensemble, mut holder: impl FnMut() -> Child) {
     let mut random = Random::new(crate::number("RINGKEEPER_SEED", 1));
-    for fault in 0..FAULTS {
+    for round in 0..FAULTS {
         let mut child = holder();
         thread::sleep(PAUSE / 4);
-        let member = if fault.is_multiple_of(2) {
+        let member = if round.is_multiple_of(2) {
             ensemble.wait_for_leader()
         } else {
             random.below(ensemble.size())
         };
-        match fault % 3 {
-            0 => {
+
+        match Fault::ALL[round % Fault::ALL.len()] {
+            Fault::KillHolderAndMember => {
                 signal(&child, "KILL");
                 ensemble.kill(member);
                 thread::sleep(PAUSE);
                 ensemble.restart(member);
             }
-            1 => {
+            Fault::StopHolder => {
                 // Stop the holder for longer than its session timeout. The job that it started is not stopped by this
                 // signal.
                 signal(&child, "STOP");
                 thread::sleep(3 * PAUSE);
                 signal(&child, "CONT");
             }
-            _ => {
+            Fault::StopMember => {
                 ensemble.stop(member);
                 thread::sleep(PAUSE);
                 ensemble.cont(member);
             }
         }
         signal(&child, "KILL");
-        child.wait().expect("it is ours");
+        child.wait().expect("the process is our child");
     }
 }
 
 #[test]
 fn fenced_writes_under_a_lock_or_an_election_are_never_lost() {
     let mut ensemble = Ensemble::start(&[under_test(), under_test(), under_test()], Settings::new());
-    let all: Vec<String> = ensemble.addresses().iter().map(ToString::to_string).collect();
-    let all = all.join(",");
+    let all = connect_string(&ensemble);
     for words in [&["lock", "/l"][..], &["elect", "/e"]] {
-        let folder = tempfile::tempdir().expect("there is room");
+        let folder = tempfile::tempdir().expect("the disk has room");
         let number = resource(folder.path());
         let is_over = AtomicBool::new(false);
+
         thread::scope(|scope| {
             for _ in 0..3 {
                 scope.spawn(|| {
@@ -134,110 +154,106 @@ fn fenced_writes_under_a_lock_or_an_election_are_never_lost() {
                     }
                 });
             }
+
             // This holder keeps the lock for a long time, and writes continuously.
             let slow = format!("while :; do {ADD}; done");
             inject_faults(&mut ensemble, || {
-                command(&all, words, &slow, &number).spawn().expect("it runs")
+                command(&all, words, &slow, &number).spawn().expect("the process runs")
             });
             is_over.store(true, Ordering::Relaxed);
         });
-        let history = lines(&number);
-        let parse = |word: &str| word.parse::<usize>().expect("a number");
-        let writes = history
-            .iter()
-            .filter_map(|line| line.strip_prefix("write ")?.split_once(' '));
-        let (tokens, values): (Vec<_>, Vec<_>) = writes.map(|(token, value)| (parse(token), parse(value))).unzip();
-        assert!(
-            tokens.is_sorted(),
-            "{words:?}: a lower token wrote after a greater one: {history:?}"
-        );
-        assert!(tokens.len() > FAULTS, "{words:?}: too few writes: {history:?}");
-        assert!(
-            values.into_iter().eq(1..=tokens.len()),
-            "{words:?}: a write is lost: {history:?}"
-        );
+        assert_no_write_is_lost(&lines(&number), words[0]);
     }
+}
+
+/// Checks that the writes in the counter's `history` have increasing tokens, and count from 1 without a gap.
+fn assert_no_write_is_lost(history: &[String], recipe: &str) {
+    let mut tokens: Vec<usize> = Vec::new();
+    let mut values: Vec<usize> = Vec::new();
+    for write in history.iter().filter_map(|line| line.strip_prefix("write ")) {
+        if let Some((token, value)) = write.split_once(' ') {
+            tokens.push(token.parse().expect("a number"));
+            values.push(value.parse().expect("a number"));
+        }
+    }
+
+    assert!(
+        tokens.is_sorted(),
+        "{recipe}: a lower token wrote after a greater one: {history:?}"
+    );
+    assert!(tokens.len() > FAULTS, "{recipe}: too few writes: {history:?}");
+    let expected: Vec<usize> = (1..=tokens.len()).collect();
+    assert_eq!(values, expected, "{recipe}: a write is lost: {history:?}");
+}
+
+/// Pushes the items 0, 1, 2 and so on until `is_over` is set. Returns those that were certainly added.
+fn push_items(servers: &str, is_over: &AtomicBool) -> Vec<usize> {
+    let mut pushed = Vec::new();
+    for item in 0.. {
+        let mut push = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
+        push.args(["queue", "push", "/q", &item.to_string(), "--server", servers]);
+        // A failed push may still have added the item.
+        if run(&mut push, LIMIT).status.success() {
+            pushed.push(item);
+        }
+        if is_over.load(Ordering::Relaxed) {
+            break;
+        }
+    }
+    pushed
 }
 
 #[test]
 fn every_item_is_processed_and_repeated_only_if_a_consumer_died() {
     let mut ensemble = Ensemble::start(&[under_test(), under_test(), under_test()], Settings::new());
-    let all: Vec<String> = ensemble.addresses().iter().map(ToString::to_string).collect();
-    let all = all.join(",");
-    let folder = tempfile::tempdir().expect("there is room");
+    let all = connect_string(&ensemble);
+    let folder = tempfile::tempdir().expect("the disk has room");
     let done = folder.path().join("done");
     let work = "item=$(cat); sleep 0.02; echo $item >> $R";
+    let consumer = |words: &[&str]| command(&all, words, work, &done);
+
     let is_over = AtomicBool::new(false);
-    let mut pushed: Vec<usize> = Vec::new();
-    thread::scope(|scope| {
-        for _ in 0..2 {
-            scope.spawn(|| {
-                while !is_over.load(Ordering::Relaxed) {
-                    run(
-                        &mut command(&all, &["queue", "take", "/q", "--timeout", "1", "--each"], work, &done),
-                        LIMIT,
-                    );
-                }
-            });
+    let consume = || {
+        while !is_over.load(Ordering::Relaxed) {
+            let mut command = consumer(&["queue", "take", "/q", "--timeout", "1", "--each"]);
+            run(&mut command, LIMIT);
         }
-        let pusher = scope.spawn(|| {
-            let mut sure = Vec::new();
-            for item in 0.. {
-                let mut push = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
-                push.args(["queue", "push", "/q", &item.to_string(), "--server", &all]);
-                // A failed push may still have added the item.
-                if run(&mut push, LIMIT).status.success() {
-                    sure.push(item);
-                }
-                if is_over.load(Ordering::Relaxed) {
-                    break;
-                }
-            }
-            sure
-        });
+    };
+
+    let pushed = thread::scope(|scope| {
+        scope.spawn(consume);
+        scope.spawn(consume);
+        let pusher = scope.spawn(|| push_items(&all, &is_over));
         inject_faults(&mut ensemble, || {
-            command(&all, &["queue", "take", "/q", "--each"], work, &done)
+            consumer(&["queue", "take", "/q", "--each"])
                 .spawn()
-                .expect("it runs")
+                .expect("the process runs")
         });
         is_over.store(true, Ordering::Relaxed);
-        pushed = pusher.join().expect("it ends");
+        pusher.join().expect("the thread does not panic")
     });
+
     // Process the items that return to the queue from dead consumers. The last consumer has a long session,
     // because it would leave the remaining items in the queue if it lost a claim.
     let mut last = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
-    last.args([
-        "queue",
-        "take",
-        "/q",
-        "--timeout",
-        "5",
-        "--each",
-        "--session-timeout",
-        "100s",
-        "--server",
-        &all,
-    ]);
-    run(last.args(["--", "sh", "-c", work]).env("R", &done), LIMIT);
-    let mut items: Vec<usize> = lines(&done)
+    last.args(["queue", "take", "/q", "--timeout", "5", "--each"])
+        .args(["--session-timeout", "100s", "--server", &all])
+        .args(["--", "sh", "-c", work])
+        .env("R", &done);
+    run(&mut last, LIMIT);
+
+    let processed: Vec<usize> = lines(&done)
         .iter()
         .map(|item| item.parse().expect("a number"))
         .collect();
-    let count = items.len();
-    items.sort_unstable();
-    items.dedup();
+    let distinct: BTreeSet<usize> = processed.iter().copied().collect();
+    let repeated = processed.len() - distinct.len();
     assert!(
-        count - items.len() <= FAULTS,
-        "{} items were processed twice, but only {FAULTS} consumers died",
-        count - items.len()
+        repeated <= FAULTS,
+        "{repeated} items were processed twice, but only {FAULTS} consumers died"
     );
-    let lost: Vec<&usize> = pushed
-        .iter()
-        .filter(|item| items.binary_search(item).is_err())
-        .collect();
-    assert!(
-        pushed.len() > FAULTS && lost.is_empty(),
-        "of {} items these are lost: {lost:?}",
-        pushed.len()
-    );
+
+    assert!(pushed.len() > FAULTS, "too few items were pushed: {pushed:?}");
+    let lost: Vec<&usize> = pushed.iter().filter(|item| !distinct.contains(item)).collect();
+    assert!(lost.is_empty(), "of {} items these are lost: {lost:?}", pushed.len());
 }

@@ -1,29 +1,31 @@
 //! Ringkeeper's recipe commands together with Curator and kazoo. All three must exclude each other and agree on shared
 //! state.
 
+mod participant;
+
 use std::fs::{self, Permissions};
-use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::io::{BufRead, BufReader, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
-use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use support::client::Session;
-use support::command::{Finished, kill, run};
+use support::command::{kill, run};
 use support::peers;
 use support::server::{Server, Settings};
+use support::wire::ANY_VERSION;
 use support::wire::code::NO_NODE;
+use support::wire::create_mode::{EPHEMERAL, PERSISTENT};
 use support::wire::opcode::{CREATE2, EXISTS, MULTI};
-use support::wire::{Reader, frame};
 
+use self::participant::{Participant, Relay};
+use crate::command_line::assertions::assert_contains;
+use crate::command_line::exit_code;
 use crate::start;
 
 /// How long any command here may take. Only a hang comes close to it.
 const LIMIT: Duration = Duration::from_secs(120);
-/// The create flag for an ephemeral znode.
-const EPHEMERAL: i32 = 1;
 
 /// A Curator or kazoo process that executes one request per input line.
 struct Peer {
@@ -39,8 +41,8 @@ impl Peer {
             .stdout(Stdio::piped())
             .spawn()
             .expect("tests/setup installs the program");
-        let requests = child.stdin.take().expect("it is a pipe");
-        let answers = BufReader::new(child.stdout.take().expect("it is a pipe"));
+        let requests = child.stdin.take().expect("the stream is a pipe");
+        let answers = BufReader::new(child.stdout.take().expect("the stream is a pipe"));
         Peer {
             child,
             requests,
@@ -65,7 +67,7 @@ impl Peer {
 
     /// Sends a request and returns the reply in lower case, because Java and Python capitalize booleans differently.
     fn ask(&mut self, request: &str) -> String {
-        writeln!(self.requests, "{request}").expect("it listens");
+        writeln!(self.requests, "{request}").expect("the peer reads its input");
         let mut answer = String::new();
         self.answers.read_line(&mut answer).expect("it answers in text");
         assert!(!answer.is_empty(), "{request}: no answer");
@@ -88,7 +90,9 @@ fn command(server: &Server, words: &str, script: Option<&str>) -> Command {
         .args(words.split(' '))
         .args(["--server", &server.connect_string()])
         .stdin(Stdio::null());
-    command.args(script.into_iter().flat_map(|script| ["--", "sh", "-c", script]));
+    if let Some(script) = script {
+        command.args(["--", "sh", "-c", script]);
+    }
     command
 }
 
@@ -100,13 +104,9 @@ fn stdout_of(server: &Server, words: &str) -> String {
         .to_owned()
 }
 
-fn code(finished: &Finished) -> Option<i32> {
-    finished.status.code()
-}
-
-/// Runs a command and returns its exit code. 124 means that it timed out waiting.
+/// Runs a command and returns its exit code.
 fn attempt(server: &Server, words: &str, script: Option<&str>) -> Option<i32> {
-    code(&run(&mut command(server, words, script), LIMIT))
+    run(&mut command(server, words, script), LIMIT).status.code()
 }
 
 /// A `ringkeeper` command that holds a lock or another resource until it is dropped.
@@ -117,20 +117,20 @@ impl Holder {
         let mut child = command(server, words, Some("echo held; exec sleep 1000"))
             .stdout(Stdio::piped())
             .spawn()
-            .expect("it runs");
+            .expect("the process runs");
+
+        let mut output = BufReader::new(child.stdout.take().expect("the stream is a pipe"));
         let mut line = String::new();
-        BufReader::new(child.stdout.take().expect("it is a pipe"))
-            .read_line(&mut line)
-            .expect("the command prints a line");
+        output.read_line(&mut line).expect("the command prints a line");
         assert_eq!(line.trim(), "held", "{words}");
         Holder(child)
     }
 
     /// Releases the resource cleanly, with SIGTERM.
     fn end(mut self) {
-        let told = kill().arg(self.0.id().to_string()).status().expect("there is a kill");
-        assert!(told.success());
-        self.0.wait().expect("it is ours");
+        let status = kill().arg(self.0.id().to_string()).status().expect("the shell runs");
+        assert!(status.success());
+        self.0.wait().expect("the process is our child");
     }
 }
 
@@ -140,107 +140,6 @@ impl Drop for Holder {
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
-}
-
-/// A `ringkeeper barrier pass` command that stays inside the barrier until the test lets it leave.
-struct Participant(Holder);
-
-impl Participant {
-    fn start(server: SocketAddr, words: &str) -> Participant {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
-        command
-            .args(["barrier", "pass", "--server", &server.to_string()])
-            .args(words.split(' '));
-        command
-            .args(["--", "sh", "-c", "echo inside; exec cat"])
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped());
-        Participant(Holder(command.spawn().expect("it runs")))
-    }
-
-    /// Waits until the participant is inside. Returns false if it exits instead.
-    fn enters(&mut self) -> bool {
-        let output = BufReader::new(self.0.0.stdout.as_mut().expect("it is a pipe"));
-        output
-            .lines()
-            .next()
-            .is_some_and(|line| line.expect("it is text") == "inside")
-    }
-
-    /// Ends the command's input, and returns the exit code.
-    fn leave(mut self) -> Option<i32> {
-        let child = &mut self.0.0;
-        let deadline = Instant::now() + LIMIT;
-        drop(child.stdin.take());
-        loop {
-            if let Some(status) = child.try_wait().expect("it is ours") {
-                return status.code();
-            }
-            assert!(Instant::now() < deadline, "the participant did not leave the barrier");
-            thread::sleep(Duration::from_millis(10));
-        }
-    }
-}
-
-/// Forwards one connection to a server, and pauses before one chosen request.
-struct Relay {
-    address: SocketAddr,
-    paused: Receiver<()>,
-    resume: Sender<()>,
-}
-
-impl Relay {
-    /// Starts a relay that pauses before the first request whose opcode `is_chosen` accepts.
-    fn start(server: &Server, mut is_chosen: impl FnMut(i32) -> bool + Send + 'static) -> Relay {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port is free");
-        let address = listener.local_addr().expect("it is bound");
-        let target = server.address();
-        let (pause, paused) = channel();
-        let (resume, resumed) = channel();
-        // The threads end when either side closes its connection.
-        thread::spawn(move || -> io::Result<u64> {
-            let mut client = listener.accept()?.0;
-            let mut server = TcpStream::connect(target)?;
-            let mut replies = server.try_clone()?;
-            let mut to_client = client.try_clone()?;
-            thread::spawn(move || io::copy(&mut replies, &mut to_client));
-            // The first frame is the handshake, which has no opcode.
-            let mut request = read_frame(&mut client)?;
-            loop {
-                server.write_all(&frame(&request))?;
-                request = read_frame(&mut client)?;
-                if is_chosen(Reader::new(&request[4..]).int().expect("the opcode follows the xid")) {
-                    break;
-                }
-            }
-            pause.send(()).map_err(io::Error::other)?;
-            resumed.recv().map_err(io::Error::other)?;
-            server.write_all(&frame(&request))?;
-            io::copy(&mut client, &mut server)
-        });
-        Relay {
-            address,
-            paused,
-            resume,
-        }
-    }
-
-    /// Waits for the chosen request, runs `action`, and then forwards the request.
-    fn while_paused(self, action: impl FnOnce()) {
-        self.paused
-            .recv_timeout(LIMIT)
-            .expect("the client sends the chosen request");
-        action();
-        self.resume.send(()).expect("the relay is paused");
-    }
-}
-
-fn read_frame(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
-    let mut length = [0; 4];
-    stream.read_exact(&mut length)?;
-    let mut message = vec![0; u32::from_be_bytes(length) as usize];
-    stream.read_exact(&mut message)?;
-    Ok(message)
 }
 
 #[test]
@@ -253,12 +152,14 @@ fn semaphore_leases_are_shared_with_curator_and_kazoo() {
         assert_eq!(peer.ask(&format!("semaphore-take {path} 1")), "true");
         assert_eq!(
             attempt(&server, &format!("{words} --timeout 0"), Some("exit 3")),
-            Some(124),
+            Some(exit_code::TIMED_OUT),
             "{path}"
         );
+
         peer.ask("semaphore-release");
         let holder = Holder::start(&server, &words);
         assert_eq!(peer.ask(&format!("semaphore-take {path} 1")), "false", "{path}");
+
         holder.end();
         assert_eq!(peer.ask(&format!("semaphore-take {path} 1")), "true", "{path}");
     }
@@ -271,14 +172,18 @@ fn barriers_are_shared_with_curator_and_kazoo() {
     let mut kazoo = Peer::kazoo(&server);
     for peer in [&mut curator, &mut kazoo] {
         peer.ask("barrier-close /b/one");
-        assert_eq!(attempt(&server, "barrier wait /b/one --timeout 0", None), Some(124));
+        let code = attempt(&server, "barrier wait /b/one --timeout 0", None);
+        assert_eq!(code, Some(exit_code::TIMED_OUT));
+
         stdout_of(&server, "barrier open /b/one");
         assert_eq!(peer.ask("barrier-wait /b/one"), "true");
         stdout_of(&server, "barrier close /b/one");
         assert_eq!(peer.ask("barrier-wait /b/one"), "false");
+
         peer.ask("barrier-open /b/one");
         stdout_of(&server, "barrier wait /b/one");
     }
+
     // All three implementations pass a double barrier together, three times on the same znodes.
     //
     // No participant leaves until all have entered, because the peers can hang otherwise, even among themselves. Both
@@ -289,16 +194,22 @@ fn barriers_are_shared_with_curator_and_kazoo() {
         thread::scope(|scope| {
             let kazoo = scope.spawn(|| kazoo.ask("double-enter /b/two 4"));
             assert_eq!(curator.ask("double-enter /b/two 4"), "true", "round {round}");
-            assert_eq!(kazoo.join().expect("it answers"), "true", "round {round}");
+            assert_eq!(kazoo.join().expect("the peer answers"), "true", "round {round}");
         });
+
         assert!(ours.iter_mut().all(Participant::enters), "round {round}");
         thread::scope(|scope| {
-            let ours = ours.map(|one| scope.spawn(|| one.leave()));
+            let ours = ours.map(|participant| scope.spawn(|| participant.leave()));
             let kazoo = scope.spawn(|| kazoo.ask("double-leave"));
             assert_eq!(curator.ask("double-leave"), "true", "round {round}");
-            assert_eq!(kazoo.join().expect("it answers"), "false true", "round {round}");
-            for one in ours {
-                assert_eq!(one.join().expect("it ends"), Some(0), "round {round}");
+            assert_eq!(kazoo.join().expect("the peer answers"), "false true", "round {round}");
+
+            for leaving in ours {
+                assert_eq!(
+                    leaving.join().expect("the thread does not panic"),
+                    Some(0),
+                    "round {round}"
+                );
             }
         });
     }
@@ -316,7 +227,8 @@ fn a_slow_participant_does_not_leave_a_second_ready_behind() {
     relay.while_paused(|| create_and_delete_ready(&mut peer));
     assert!(ours.enters());
     assert_eq!(peer.exists("/b/ready", false).err(), Some(NO_NODE));
-    peer.delete("/b/0", -1).expect("the peer leaves");
+
+    peer.delete("/b/0", ANY_VERSION).expect("the peer leaves");
     assert_eq!(ours.leave(), Some(0));
 }
 
@@ -335,7 +247,7 @@ fn a_slow_participant_enters_after_ready_was_deleted() {
     relay.while_paused(|| {
         peer.create("/b/0", b"", EPHEMERAL).expect("the peer arrives");
         create_and_delete_ready(&mut peer);
-        peer.delete("/b/0", -1).expect("the peer leaves");
+        peer.delete("/b/0", ANY_VERSION).expect("the peer leaves");
     });
     assert!(ours.enters());
     assert_eq!(ours.leave(), Some(0));
@@ -349,21 +261,24 @@ fn the_ready_of_an_earlier_group_admits_no_participant() {
     let mut ours = Participant::start(relay.address, "/b --members 2 --timeout 1");
     relay.while_paused(|| create_and_delete_ready(&mut peer));
     assert!(!ours.enters());
-    assert_eq!(ours.leave(), Some(124));
+    assert_eq!(ours.leave(), Some(exit_code::TIMED_OUT));
 }
 
 /// Regression: five seconds after its timeout, a participant that had finished reported that no server responds.
 #[test]
 fn a_participant_with_a_timeout_waits_for_the_others_to_finish() {
     let server = start(Settings::new());
-    barrier_peer(&server).create("/b/0", b"", 0).expect("the peer arrives");
+    barrier_peer(&server)
+        .create("/b/0", b"", PERSISTENT)
+        .expect("the peer arrives");
     let mut ours = Participant::start(server.address(), "/b --members 2 --timeout 0");
     assert!(ours.enters());
-    drop(ours.0.0.stdin.take());
+
+    ours.end_job();
     thread::sleep(Duration::from_secs(7));
-    assert_eq!(ours.0.0.try_wait().expect("it is ours"), None);
+    assert!(ours.is_running());
     Session::open(server.address())
-        .delete("/b/0", -1)
+        .delete("/b/0", ANY_VERSION)
         .expect("the peer leaves");
     assert_eq!(ours.leave(), Some(0));
 }
@@ -371,24 +286,26 @@ fn a_participant_with_a_timeout_waits_for_the_others_to_finish() {
 #[test]
 fn a_participant_with_a_timeout_exits_during_an_outage() {
     let server = start(Settings::new());
-    barrier_peer(&server).create("/b/0", b"", 0).expect("the peer arrives");
+    barrier_peer(&server)
+        .create("/b/0", b"", PERSISTENT)
+        .expect("the peer arrives");
     let mut ours = Participant::start(server.address(), "/b --members 2 --timeout 0");
     assert!(ours.enters());
     drop(server);
-    assert_eq!(ours.leave(), Some(124));
+    assert_eq!(ours.leave(), Some(exit_code::TIMED_OUT));
 }
 
 /// Creates the barrier `/b`, and returns a session with which the test performs kazoo's steps.
 fn barrier_peer(server: &Server) -> Session {
     let mut peer = Session::open(server.address());
-    peer.create("/b", b"", 0).expect("it is new");
+    peer.create("/b", b"", PERSISTENT).expect("the znode is new");
     peer
 }
 
 /// Does what kazoo does when it completes a group and then starts to leave.
 fn create_and_delete_ready(peer: &mut Session) {
-    peer.create("/b/ready", b"", 0).expect("it is new");
-    peer.delete("/b/ready", -1).expect("it exists");
+    peer.create("/b/ready", b"", PERSISTENT).expect("the znode is new");
+    peer.delete("/b/ready", ANY_VERSION).expect("it exists");
 }
 
 #[test]
@@ -405,8 +322,10 @@ fn counters_are_shared_with_curator_and_kazoo() {
     assert_eq!(kazoo.ask("counter-add /c/text 10 text"), "10");
     assert_eq!(stdout_of(&server, "counter add /c/text"), "11");
     assert_eq!(kazoo.ask("counter-add /c/text 1 text"), "12");
+
     // An addition that overflows changes nothing.
-    assert_eq!(attempt(&server, "counter add /c/int 3000000000", None), Some(1));
+    let code = attempt(&server, "counter add /c/int 3000000000", None);
+    assert_eq!(code, Some(exit_code::FAILURE));
     assert_eq!(stdout_of(&server, "counter get /c/int"), "9");
 }
 
@@ -415,7 +334,11 @@ fn no_concurrent_increment_is_lost() {
     let server = start(Settings::new());
     thread::scope(|scope| {
         for _ in 0..4 {
-            scope.spawn(|| (0..10).for_each(|_| drop(stdout_of(&server, "counter add /c"))));
+            scope.spawn(|| {
+                for _ in 0..10 {
+                    stdout_of(&server, "counter add /c");
+                }
+            });
         }
     });
     assert_eq!(stdout_of(&server, "counter get /c"), "40");
@@ -429,18 +352,21 @@ fn items_pass_between_us_and_kazoo() {
     kazoo.ask("queue-put /q urgent 5");
     assert_eq!(stdout_of(&server, "queue pop /q"), "urgent");
     assert_eq!(kazoo.ask("queue-get /q"), "first true");
+
     // A failed item returns to the queue, and no other consumer gets a claimed item.
     assert_eq!(attempt(&server, "queue take /q", Some("exit 3")), Some(3));
     let holder = Holder::start(&server, "queue take /q");
     assert_eq!(kazoo.ask("queue-get /q"), "none");
     assert_eq!(stdout_of(&server, "queue list /q"), "100 0000000001 taken");
+
     drop(holder);
     assert_eq!(
         stdout_of(&server, "queue pop /q"),
         "second",
         "the item must return to the queue when its consumer dies"
     );
-    assert_eq!(attempt(&server, "queue pop /q --timeout 0", None), Some(124));
+    let code = attempt(&server, "queue pop /q --timeout 0", None);
+    assert_eq!(code, Some(exit_code::TIMED_OUT));
 }
 
 #[test]
@@ -452,9 +378,12 @@ fn an_election_has_one_leader_across_libraries() {
     assert_eq!(curator.ask("latch /e"), "false");
     assert_eq!(kazoo.ask("elect /e"), "false");
     assert_eq!(stdout_of(&server, "elect /e --show"), "ours\ncurator");
+
     leader.end();
     assert_eq!(curator.ask("latch-leads"), "true");
-    assert_eq!(attempt(&server, "elect /e --timeout 0", Some("exit 3")), Some(124));
+    let code = attempt(&server, "elect /e --timeout 0", Some("exit 3"));
+    assert_eq!(code, Some(exit_code::TIMED_OUT));
+
     curator.ask("latch-close");
     assert_eq!(attempt(&server, "elect /e", Some("exit 3")), Some(3));
 }
@@ -467,21 +396,23 @@ fn members_of_a_group_see_each_other() {
     curator.ask("group-join /g java");
     kazoo.ask("group-join /g party python");
     let member = Holder::start(&server, "group join /g --as shell --data x");
-    let listed = |server| {
-        stdout_of(server, "group list /g")
-            .split('\n')
-            .map(str::to_owned)
-            .collect::<Vec<_>>()
+
+    let listed = |server| -> Vec<String> {
+        let members = stdout_of(server, "group list /g");
+        members.split('\n').map(str::to_owned).collect()
     };
+
     let expected = ["java\there", "python", "shell\tx"];
     while listed(&server) != expected {
         // Curator joins in the background.
         thread::sleep(Duration::from_millis(20));
     }
+
     assert!(
         curator.ask("group-list /g").ends_with("java shell"),
         "they follow kazoo's member, whose name starts with digits"
     );
+
     member.end();
     assert_eq!(listed(&server), expected[..2]);
 }
@@ -491,25 +422,29 @@ fn service_discovery_is_shared_with_curator() {
     let server = start(Settings::new());
     let mut curator = Peer::curator(&server);
     curator.ask("service-register /services web java 8080");
+
     // Regression: the weight was the payload, which Curator could not cast to the application's class.
-    let register = "discover register /services/web --id ours --weight 3 --address ::1 --port 81 --uri {scheme}://[{address}]:{port}";
+    let register = "discover register /services/web --id ours --weight 3 --address ::1 --port 81 \
+                    --uri {scheme}://[{address}]:{port}";
     let ours_registered = Holder::start(&server, register);
     while !stdout_of(&server, "discover list /services/web").contains("ours") {
         thread::sleep(Duration::from_millis(20));
     }
-    assert_eq!(
-        curator.ask("service-list /services web"),
-        "java=http://10.0.0.1:8080 ours=http://[::1]:81"
-    );
+
+    let output = curator.ask("service-list /services web");
+    assert_eq!(output, "java=http://10.0.0.1:8080 ours=http://[::1]:81");
+
     let found = stdout_of(&server, "discover list /services/web");
-    assert!(found.contains("10.0.0.1:8080") && found.contains("[::1]:81"), "{found}");
+    assert_contains(&found, "10.0.0.1:8080");
+    assert_contains(&found, "[::1]:81");
     assert_eq!(stdout_of(&server, "discover list /services"), "web");
-    assert!(stdout_of(&server, "discover list /services/web --json").contains(r#""payload":{"weight":3}"#));
+
+    let json = stdout_of(&server, "discover list /services/web --json");
+    assert_contains(&json, r#""payload":{"weight":3}"#);
+
     ours_registered.end();
-    assert_eq!(
-        stdout_of(&server, "discover pick /services/web --uri"),
-        "http://10.0.0.1:8080"
-    );
+    let output = stdout_of(&server, "discover pick /services/web --uri");
+    assert_eq!(output, "http://10.0.0.1:8080");
 }
 
 #[test]
@@ -517,21 +452,22 @@ fn an_unhealthy_service_is_not_found() {
     let server = start(Settings::new());
     let well = server.directory().join("well");
     let check = server.directory().join("check");
-    fs::write(&check, format!("#!/bin/sh\ntest -e {}\n", well.display())).expect("ours");
-    fs::set_permissions(&check, Permissions::from_mode(0o700)).expect("ours");
+    fs::write(&check, format!("#!/bin/sh\ntest -e {}\n", well.display())).expect("the test owns the directory");
+    fs::set_permissions(&check, Permissions::from_mode(0o700)).expect("the test owns the directory");
     let words = format!(
         "discover register /s/web --port 1 --every 1 --check {}",
         check.display()
     );
-    let _registered = Holder(command(&server, &words, None).spawn().expect("it runs"));
+    let _registered = Holder(command(&server, &words, None).spawn().expect("the process runs"));
     let is_found = || attempt(&server, "discover pick /s/web", None) == Some(0);
+
     for is_well in [false, true, false] {
-        let changed = if is_well {
-            fs::write(&well, "")
+        if is_well {
+            fs::write(&well, "").expect("the test owns the directory");
         } else {
-            fs::remove_file(&well).or(Ok(()))
-        };
-        changed.expect("ours");
+            // The file does not exist in the first round.
+            let _ = fs::remove_file(&well);
+        }
         while is_found() != is_well {
             thread::sleep(Duration::from_millis(50));
         }
@@ -542,16 +478,15 @@ fn an_unhealthy_service_is_not_found() {
 fn a_topic_reader_resumes_at_its_offset() {
     let server = start(Settings::new());
     assert_eq!(stdout_of(&server, "topic publish /t a b c"), "0\n1\n2");
-    assert_eq!(
-        stdout_of(&server, "topic subscribe /t --as me --from first --count 2"),
-        "a\nb"
-    );
+    let output = stdout_of(&server, "topic subscribe /t --as me --from first --count 2");
+    assert_eq!(output, "a\nb");
     assert_eq!(
         attempt(&server, "topic subscribe /t --as me", Some("exit 3")),
         Some(3),
         "a message whose command fails must stay unread"
     );
     assert_eq!(stdout_of(&server, "topic subscribe /t --as me --count 1"), "c");
+
     // Old messages are deleted, and their offsets are never reused.
     for _ in 0..2 {
         stdout_of(&server, "topic publish /t --keep 2 d e");
@@ -566,7 +501,7 @@ fn config_changes_are_atomic_and_update_rendered_files() {
     let server = start(Settings::new());
     let template = server.directory().join("t");
     let file = server.directory().join("f");
-    fs::write(&template, "{{ db.url }}/{{ db.pool }}\n").expect("ours");
+    fs::write(&template, "{{ db.url }}/{{ db.pool }}\n").expect("the test owns the directory");
     stdout_of(&server, "config set /conf db.url=one db.pool=1");
     let render = format!(
         "config render /conf {} --to {} --watch",
@@ -577,18 +512,20 @@ fn config_changes_are_atomic_and_update_rendered_files() {
         .env("F", &file)
         .stdout(Stdio::piped())
         .spawn()
-        .expect("runs");
-    let mut lines = BufReader::new(watching.stdout.take().expect("a pipe"))
+        .expect("the process runs");
+    let mut lines = BufReader::new(watching.stdout.take().expect("the stream is a pipe"))
         .lines()
         .map_while(Result::ok);
     let watching = Holder(watching);
     assert_eq!(lines.next().as_deref(), Some("one/1"));
+
     stdout_of(&server, "config set /conf db.url=two db.pool=2");
     assert_eq!(
         lines.next().as_deref(),
         Some("two/2"),
         "both values must change together"
     );
+
     stdout_of(&server, "config set /conf --unset db.url");
     stdout_of(&server, "config set /conf db.url=three");
     assert_eq!(
@@ -596,6 +533,7 @@ fn config_changes_are_atomic_and_update_rendered_files() {
         Some("three/2"),
         "a template with a missing value must not be rendered"
     );
+
     watching.end();
     assert_eq!(stdout_of(&server, "config get /conf"), "db.pool=2\ndb.url=three");
 }

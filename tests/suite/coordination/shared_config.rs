@@ -5,7 +5,7 @@ mod following;
 mod templates;
 
 use std::fs::{self, File};
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, BufRead, BufReader, Write};
 use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
@@ -17,9 +17,11 @@ use support::client::Session;
 use support::command::{Finished, kill, run, run_with_stdin, without_host_env};
 use support::needs;
 use support::server::{Server, Settings};
+use support::wire::create_mode::PERSISTENT;
 use support::wire::opcode::{GET_DATA, MULTI};
-use support::wire::{Reader, frame};
+use support::wire::{ANY_VERSION, frame};
 
+use crate::command_line::frames::{opcode_of, read_frame};
 use crate::start;
 
 /// How long any command here may take. Only a hang comes close to it.
@@ -36,7 +38,7 @@ impl Place {
     fn new() -> Place {
         let server = start(Settings::new());
         let folder = server.directory().join("work");
-        fs::create_dir(&folder).expect("the directory is ours");
+        fs::create_dir(&folder).expect("the test owns the directory");
         Place { server, folder }
     }
 
@@ -48,16 +50,18 @@ impl Place {
         command
     }
 
+    /// Runs a command that must succeed, and returns its stdout.
     fn output(&self, words: &str) -> String {
         run(&mut self.command(words), LIMIT).expect_success(words).stdout
     }
 
+    /// Runs a command that must fail with `cause`.
     fn refuses(&self, words: &str, cause: &str) {
-        assert_refused(&run(&mut self.command(words), LIMIT), cause);
+        assert_error(&run(&mut self.command(words), LIMIT), cause);
     }
 
     fn write(&self, name: &str, content: impl AsRef<[u8]>) {
-        fs::write(self.folder.join(name), content).expect("the directory is ours");
+        fs::write(self.folder.join(name), content).expect("the test owns the directory");
     }
 
     fn read(&self, name: &str) -> String {
@@ -69,13 +73,12 @@ impl Place {
     }
 }
 
+/// Checks that a command has exited by itself with an error, and wrote `cause` to stderr.
 #[track_caller]
-fn assert_refused(finished: &Finished, cause: &str) {
+fn assert_error(finished: &Finished, cause: &str) {
     let has_failed = finished.status.code().is_some_and(|code| code != 0);
-    assert!(
-        has_failed && finished.stderr.contains(cause),
-        "expected {cause:?}: {finished:?}"
-    );
+    assert!(has_failed, "expected {cause:?}: {finished:?}");
+    assert!(finished.stderr.contains(cause), "expected {cause:?}: {finished:?}");
 }
 
 /// A command that keeps running, and the lines of its stdout and stderr. It is killed when dropped.
@@ -86,19 +89,21 @@ struct Running {
 
 impl Running {
     fn start(command: &mut Command) -> Running {
-        let (output, writer) = io::pipe().expect("a pipe");
+        let (output, writer) = io::pipe().expect("the stream is a pipe");
         let command = without_host_env(command).stdin(Stdio::null());
         let child = command
-            .stdout(writer.try_clone().expect("a pipe"))
+            .stdout(writer.try_clone().expect("the stream is a pipe"))
             .stderr(writer)
             .spawn()
-            .expect("it starts");
+            .expect("the process starts");
         let (sender, lines) = channel();
+
         thread::spawn(move || {
-            BufReader::new(output)
-                .lines()
-                .map_while(Result::ok)
-                .all(|line| sender.send(line).is_ok())
+            for line in BufReader::new(output).lines().map_while(Result::ok) {
+                if sender.send(line).is_err() {
+                    break;
+                }
+            }
         });
         Running { child, lines }
     }
@@ -145,6 +150,7 @@ fn a_setting_can_be_replaced_by_settings_below_it() {
     place.output("config set /c db=x keep=1");
     place.output("config set /c db.url=y --unset db");
     assert_eq!(place.output("config get /c"), "db.url=y\nkeep=1\n");
+
     place.output("config set /c db=x db.a.b=z");
     place.output("config set /c --unset db.url --unset db.url --unset db --unset db.a.b --unset absent");
     assert_eq!(
@@ -159,15 +165,17 @@ fn a_setting_can_be_replaced_by_settings_below_it() {
 fn dotted_znode_names_are_changed_where_they_are() {
     let place = Place::new();
     let mut session = place.session();
-    for (path, data) in [
+    let cases = [
         ("/c", ""),
         ("/c/db.url", "a"),
         ("/c/db.pool", "1"),
         ("/c/db", ""),
         ("/c/db/pool", "2"),
-    ] {
-        session.create(path, data.as_bytes(), 0).unwrap();
+    ];
+    for (path, data) in cases {
+        session.create(path, data.as_bytes(), PERSISTENT).unwrap();
     }
+
     place.output("config set /c db.url=b log.level=info --unset db.pool");
     assert_eq!(place.output("config get /c"), "db.url=b\nlog.level=info\n");
     let mut names = session.children("/c", false).unwrap();
@@ -195,18 +203,17 @@ fn a_host_without_overrides_gets_the_defaults() {
     assert_eq!(place.output("config get /host --defaults /all"), "a=1\n");
     assert_eq!(place.output("config render /host t --defaults /all"), "1\n");
     let read = run(&mut place.command("config get /all a --defaults /none"), LIMIT).expect_success("get");
-    assert_eq!(
-        (&*read.stdout, &*read.stderr),
-        ("1\n", "warning: /none does not exist\n")
-    );
+    assert_eq!(read.stdout, "1\n");
+    assert_eq!(read.stderr, "warning: /none does not exist\n");
 }
 
 #[test]
 fn a_value_that_is_not_utf8_fails_where_it_is_used() {
     let place = Place::new();
     place.output("config set /c a=1 db.name=x");
-    place.session().set("/c/db/name", b"caf\xe9", -1).unwrap();
+    place.session().set("/c/db/name", b"caf\xe9", ANY_VERSION).unwrap();
     let cause = "db.name is not UTF-8";
+
     for template in [
         "{{ db.name|default('a') }}",
         "{{ settings['db.name'] }}",
@@ -216,15 +223,14 @@ fn a_value_that_is_not_utf8_fails_where_it_is_used() {
         place.write("t", template);
         place.refuses("config render /c t", cause);
     }
+
     for words in ["/c", "/c --json", "/c db.name"] {
         place.refuses(&format!("config get {words}"), cause);
     }
     Running::start(&mut place.command("config watch /c")).until(cause);
     place.write("t", "{{ a }}");
-    assert_eq!(
-        place.output("config render /c t") + &place.output("config get /c a"),
-        "1\n1\n"
-    );
+    assert_eq!(place.output("config render /c t"), "1\n");
+    assert_eq!(place.output("config get /c a"), "1\n");
 }
 
 #[test]
@@ -241,23 +247,16 @@ fn values_come_from_files_and_standard_input() {
     place.write("latin1", b"a\nb\xe9\n");
     place.write("large", "x".repeat(2 << 20));
     let input = File::open(place.folder.join("marked")).unwrap();
-    run_with_stdin(
-        &mut place.command("config set /c c=3 --file a=- --file b=marked"),
-        input,
-        LIMIT,
-    )
-    .expect_success("set");
-    assert_eq!(
-        place.output("config get /c --json").trim(),
-        r#"{"a":"one\ntwo","b":"one\ntwo","c":"3"}"#
-    );
+    let mut command = place.command("config set /c c=3 --file a=- --file b=marked");
+    run_with_stdin(&mut command, input, LIMIT).expect_success("set");
+    let output = place.output("config get /c --json");
+    assert_eq!(output.trim(), r#"{"a":"one\ntwo","b":"one\ntwo","c":"3"}"#);
     place.refuses("config set /c --file a=latin1", "latin1: line 2 is not UTF-8");
     place.refuses("config set /c --file a=/dev/zero", "longer than 16777216 bytes");
+
     let endless = File::open("/dev/zero").unwrap();
-    assert_refused(
-        &run_with_stdin(&mut place.command("config set /c --file a=-"), endless, LIMIT),
-        "longer than",
-    );
+    let refused = run_with_stdin(&mut place.command("config set /c --file a=-"), endless, LIMIT);
+    assert_error(&refused, "longer than");
     place.refuses("config set /c --file a=- --file b=-", "only one value");
     place.refuses("config set /c --file a=large", "/c: ");
 }
@@ -268,19 +267,15 @@ fn escape_sequences_do_not_reach_a_terminal() {
     place.output("config set /c a=\x1b[2J\u{9b}x");
     place.write("t", "{{ a }}");
     assert_eq!(place.output("config get /c a"), "\x1b[2J\u{9b}x\n");
+
     for words in ["get /c", "get /c a", "get /c --json", "render /c t"] {
         let line = format!("{PROGRAM} config {words} --server {}", place.server.connect_string());
-        let shown = run(
-            needs::program("script")
-                .args(["-qec", &line, "/dev/null"])
-                .current_dir(&place.folder),
-            LIMIT,
-        )
-        .stdout;
-        assert!(
-            shown.contains("[2J") && !shown.contains("\x1b[2J") && !shown.contains('\u{9b}'),
-            "{words}: {shown:?}"
-        );
+        let mut command = needs::program("script");
+        command.args(["-qec", &line, "/dev/null"]).current_dir(&place.folder);
+        let shown = run(&mut command, LIMIT).stdout;
+        assert!(shown.contains("[2J"), "{words}: {shown:?}");
+        assert!(!shown.contains("\x1b[2J"), "{words}: {shown:?}");
+        assert!(!shown.contains('\u{9b}'), "{words}: {shown:?}");
     }
 }
 
@@ -289,7 +284,7 @@ fn interfering_relay(place: &Place, opcode: i32) -> String {
     let mut other = place.session();
     relay(place, move |seen, _| {
         if seen == opcode {
-            other.set("/c/a", b"other", -1).expect("the znode exists");
+            other.set("/c/a", b"other", ANY_VERSION).expect("the znode exists");
         }
     })
 }
@@ -297,26 +292,29 @@ fn interfering_relay(place: &Place, opcode: i32) -> String {
 /// Relays connections to the server, and passes each request and its opcode to `on_request`. Returns its address.
 fn relay(place: &Place, mut on_request: impl FnMut(i32, &mut [u8]) + Send + 'static) -> String {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
-    let address = listener.local_addr().expect("it is bound");
+    let address = listener.local_addr().expect("the listener is bound");
     let server = place.server.address();
+
     let mut relay = move |mut client: TcpStream| -> io::Result<()> {
         let mut upstream = TcpStream::connect(server)?;
         let mut replies = upstream.try_clone()?;
         let mut back = client.try_clone()?;
         back.set_nodelay(true)?;
-        thread::spawn(move || io::copy(&mut replies, &mut back).and_then(|_| back.shutdown(Shutdown::Both)));
+        thread::spawn(move || {
+            io::copy(&mut replies, &mut back)?;
+            back.shutdown(Shutdown::Both)
+        });
+
         loop {
-            let mut len = [0; 4];
-            client.read_exact(&mut len)?;
-            let mut request = vec![0; u32::from_be_bytes(len) as usize];
-            client.read_exact(&mut request)?;
-            on_request(Reader::new(&request[4..]).int().expect("an opcode"), &mut request);
+            let mut request = read_frame(&mut client)?;
+            on_request(opcode_of(&request), &mut request);
             upstream.write_all(&frame(&request))?;
         }
     };
+
     thread::spawn(move || {
         for client in listener.incoming().map_while(Result::ok) {
-            drop(relay(client));
+            let _ = relay(client);
         }
     });
     address.to_string()
@@ -326,12 +324,10 @@ fn relay(place: &Place, mut on_request: impl FnMut(i32, &mut [u8]) + Send + 'sta
 fn reads_and_writes_give_up_if_another_client_always_interferes() {
     let place = Place::new();
     place.output("config set /c a=1");
-    place.refuses(
-        &format!("config get /c --server {}", interfering_relay(&place, GET_DATA)),
-        "each of 100 reads",
-    );
-    place.refuses(
-        &format!("config set /c --unset a --server {}", interfering_relay(&place, MULTI)),
-        "100 attempts",
-    );
+
+    let address = interfering_relay(&place, GET_DATA);
+    place.refuses(&format!("config get /c --server {address}"), "each of 100 reads");
+
+    let address = interfering_relay(&place, MULTI);
+    place.refuses(&format!("config set /c --unset a --server {address}"), "100 attempts");
 }

@@ -11,6 +11,9 @@ use support::wait;
 use super::{Holder, JobDir, assert_ended, delete_children, state};
 use crate::start;
 
+const CTRL_C: &str = "\x03";
+const CTRL_Z: &str = "\x1a";
+
 /// script(1) provides the terminal: its standard input is the keyboard, and its output is the screen.
 struct Terminal {
     script: Holder,
@@ -19,6 +22,7 @@ struct Terminal {
 }
 
 impl Terminal {
+    /// Starts an interactive bash.
     fn shell() -> Terminal {
         Terminal::run("exec bash --norc --noprofile --noediting +o history -i")
     }
@@ -30,37 +34,36 @@ impl Terminal {
         let mut script = Command::new("env");
         script
             .args(["--default-signal", "script", "-qec", program, "/dev/null"])
-            .current_dir(&place.0);
-        script
+            .current_dir(&place.0)
             .env("SHELL", "/bin/sh")
-            .env("RK", env!("CARGO_BIN_EXE_ringkeeper"));
-        script.env("RINGKEEPER_CONNECT", server.connect_string());
-        script
+            .env("RK", env!("CARGO_BIN_EXE_ringkeeper"))
+            .env("RINGKEEPER_CONNECT", server.connect_string())
             .stdin(Stdio::piped())
-            .stdout(File::create(place.file("screen")).expect("it is ours"));
-        Terminal {
-            script: Holder(script.spawn().expect("util-linux is installed")),
-            place,
-            server,
-        }
+            .stdout(File::create(place.file("screen")).expect("the test owns the directory"));
+        let script = Holder(script.spawn().expect("util-linux is installed"));
+        Terminal { script, place, server }
     }
 
     fn press(&mut self, keys: &str) {
-        self.script
-            .0
-            .stdin
-            .as_mut()
-            .expect("it is a pipe")
-            .write_all(keys.as_bytes())
-            .expect("script reads");
+        let keyboard = self.script.0.stdin.as_mut().expect("the stream is a pipe");
+        keyboard.write_all(keys.as_bytes()).expect("script reads");
     }
 
     fn screen(&self) -> String {
-        fs::read_to_string(self.place.file("screen")).expect("it is text")
+        fs::read_to_string(self.place.file("screen")).expect("the text is UTF-8")
     }
 
+    /// Waits until `text` is on the screen.
     fn expect(&self, text: &str) {
-        wait::value(text, || self.screen().contains(text).then_some(()));
+        wait::until(text, || self.screen().contains(text));
+    }
+
+    /// Starts another contender for the lock `/l`, and waits until its job runs.
+    fn start_next_holder(&self) -> Holder {
+        let address = self.server.connect_string();
+        let holder = self.place.spawn(&address, "lock /l", "sh work next");
+        self.place.pid("next");
+        holder
     }
 }
 
@@ -84,9 +87,11 @@ fn ctrl_z_stops_the_job_and_fg_continues_it_with_piped_input() {
         "echo piped | $RK lock /l --session-timeout 60000 -- sh -c '{script}'\n"
     ));
     let pid = terminal.place.pid("job");
-    terminal.press("\x1a");
+
+    terminal.press(CTRL_Z);
     terminal.expect("Stopped");
-    wait::value("the job to stop", || (state(pid) == Some('T')).then_some(()));
+    wait::until("the job to stop", || state(pid) == Some('T'));
+
     terminal.press("fg; echo code=$?\nmore\n");
     terminal.expect("got-more");
     terminal.expect("code=0");
@@ -95,14 +100,12 @@ fn ctrl_z_stops_the_job_and_fg_continues_it_with_piped_input() {
 #[test]
 fn a_job_that_stays_suspended_is_killed_before_the_next_holder_starts() {
     let mut terminal = Terminal::shell();
-    terminal
-        .press("$RK lock /l --session-timeout 4000 -- sh -c 'setsid sh work session & echo $$ > job.pid; read x'\n");
+    let script = "setsid sh work session & echo $$ > job.pid; read x";
+    terminal.press(&format!("$RK lock /l --session-timeout 4000 -- sh -c '{script}'\n"));
     let pids = ["session", "job"].map(|name| terminal.place.pid(name));
-    terminal.press("\x1a");
-    let _next = terminal
-        .place
-        .spawn(&terminal.server.connect_string(), "lock /l", "sh work next");
-    terminal.place.pid("next");
+
+    terminal.press(CTRL_Z);
+    let _next = terminal.start_next_holder();
     assert_ended(&pids, "suspended");
     terminal.press("fg; echo code=$?\n");
     terminal.expect("code=137");
@@ -114,7 +117,8 @@ fn ctrl_c_ends_the_whole_job_and_the_loop_around_it() {
     let mut terminal = Terminal::shell();
     terminal.press("for i in 1 2; do $RK lock /l -- sh -c 'setsid -f sh work session; sh work command'; done\n");
     let pids = ["session", "command"].map(|name| terminal.place.pid(name));
-    terminal.press("\x03");
+
+    terminal.press(CTRL_C);
     terminal.expect("^C");
     terminal.press("echo code=$?\n");
     terminal.expect("code=130");
@@ -137,15 +141,14 @@ fn a_holder_that_leads_the_session_ignores_ctrl_z_and_forwards_a_hangup() {
     let mut terminal =
         Terminal::run("exec $RK lock /l -- sh -c 'sh work child & read x; echo got-$x; sh work command'");
     let child = terminal.place.pid("child");
-    terminal.press("\x1a");
+
+    terminal.press(CTRL_Z);
     terminal.expect("^Z");
     terminal.press("more\n");
     terminal.expect("got-more");
     let pids = [child, terminal.place.pid("command")];
-    terminal.script.0.kill().expect("it runs");
-    let _next = terminal
-        .place
-        .spawn(&terminal.server.connect_string(), "lock /l", "sh work next");
-    terminal.place.pid("next");
+
+    terminal.script.0.kill().expect("the process runs");
+    let _next = terminal.start_next_holder();
     assert_ended(&pids, "hangup");
 }

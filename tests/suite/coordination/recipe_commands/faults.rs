@@ -1,7 +1,7 @@
 //! Queues and topics on servers that are old, behind, frozen or gone.
 
 use std::io::{self, Read, Write};
-use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::process::Stdio;
 use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Arc, Once};
@@ -9,84 +9,100 @@ use std::thread;
 
 use rustix::process::{Pid, Signal, kill_process};
 use support::client::Session;
+use support::wait::until;
+use support::wire::create_mode::PERSISTENT;
+use support::wire::frame;
 use support::wire::opcode::{ADD_WATCH, MULTI, REMOVE_WATCHES, SYNC};
-use support::wire::{Reader, frame};
 
 use super::Scripts;
+use crate::command_line::exit_code;
+use crate::command_line::frames::{make_opcode_unknown, opcode_of, read_frame, spawn_copy};
 use crate::coordination::jobs::LIMIT;
 
-/// Starts a relay to the server. `edit` gets each request with its opcode, and returns whether to forward it.
-fn relay(scripts: &Scripts, edit: impl Fn(i32, &mut [u8]) -> bool + Send + Sync + 'static) -> SocketAddr {
+/// What a relay does with a request.
+#[derive(PartialEq)]
+enum Verdict {
+    Forward,
+    /// Neither this request nor a later one of its connection is forwarded. The connection stays open.
+    Freeze,
+}
+
+/// Starts a relay to the server. `edit` gets each request with its opcode.
+fn relay(scripts: &Scripts, edit: impl Fn(i32, &mut [u8]) -> Verdict + Send + Sync + 'static) -> SocketAddr {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port is free");
-    let address = listener.local_addr().expect("it is bound");
+    let address = listener.local_addr().expect("the listener is bound");
     let target = scripts.server.address();
     let edit = Arc::new(edit);
+
     thread::spawn(move || -> io::Result<()> {
         loop {
-            let mut client = listener.accept()?.0;
-            let mut server = TcpStream::connect(target)?;
+            let (client, _) = listener.accept()?;
+            let server = TcpStream::connect(target)?;
+            spawn_copy(server.try_clone()?, client.try_clone()?);
             let edit = Arc::clone(&edit);
-            let mut replies = server.try_clone()?;
-            let mut to_client = client.try_clone()?;
-            thread::spawn(move || {
-                (
-                    io::copy(&mut replies, &mut to_client),
-                    to_client.shutdown(Shutdown::Both),
-                )
-            });
-            thread::spawn(move || -> io::Result<()> {
-                // The first frame is the handshake, which has no opcode.
-                server.write_all(&frame(&read_frame(&mut client)?))?;
-                loop {
-                    let mut request = read_frame(&mut client)?;
-                    if !edit(
-                        Reader::new(&request[4..]).int().expect("the opcode follows the xid"),
-                        &mut request,
-                    ) {
-                        return Ok(());
-                    }
-                    server.write_all(&frame(&request))?;
-                }
-            });
+            thread::spawn(move || forward_requests(client, server, &*edit));
         }
     });
     address
 }
 
-fn read_frame(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
-    let mut length = [0; 4];
-    stream.read_exact(&mut length)?;
-    let mut message = vec![0; u32::from_be_bytes(length) as usize];
-    stream.read_exact(&mut message).map(|()| message)
+fn forward_requests(
+    mut client: TcpStream,
+    mut server: TcpStream,
+    edit: impl Fn(i32, &mut [u8]) -> Verdict,
+) -> io::Result<()> {
+    // The first frame is the handshake, which has no opcode.
+    let handshake = read_frame(&mut client)?;
+    server.write_all(&frame(&handshake))?;
+
+    loop {
+        let mut request = read_frame(&mut client)?;
+        let verdict = edit(opcode_of(&request), &mut request);
+        if verdict == Verdict::Freeze {
+            return Ok(());
+        }
+        server.write_all(&frame(&request))?;
+    }
 }
 
 /// Starts a relay whose connections freeze at a request with the opcode `chosen`, which the receiver then reports.
 fn freeze_at(scripts: &Scripts, chosen: i32) -> (SocketAddr, Receiver<()>) {
     let (sender, frozen) = channel();
-    (
-        relay(scripts, move |opcode, _| opcode != chosen || sender.send(()).is_err()),
-        frozen,
-    )
+    let address = relay(scripts, move |opcode, _| {
+        if opcode != chosen {
+            return Verdict::Forward;
+        }
+        // The test may have ended.
+        let _ = sender.send(());
+        Verdict::Freeze
+    });
+    (address, frozen)
 }
 
 /// Regression: a wait ended at its timeout without asking the server, so it missed what had not arrived yet.
 #[test]
 fn a_reader_catches_up_with_the_leader_before_it_times_out() {
     let scripts = Scripts::new();
-    let topic = ("topic subscribe /t --count 1", "/t/messages/msg-0000000000");
-    for (words, path) in [topic, ("queue pop /q", "/q/entries/entry-100-0000000000")] {
+    let cases = [
+        ("topic subscribe /t --count 1", "/t/messages/msg-0000000000"),
+        ("queue pop /q", "/q/entries/entry-100-0000000000"),
+    ];
+    for (words, path) in cases {
         let server = scripts.server.address();
+        let create_late = move || {
+            Session::open(server).create(path, b"late", PERSISTENT).unwrap();
+        };
+
         let once = Once::new();
         let address = relay(&scripts, move |opcode, _| {
             if opcode == SYNC {
-                once.call_once(|| drop(Session::open(server).create(path, b"late", 0).unwrap()));
+                once.call_once(create_late);
             }
-            true
+            Verdict::Forward
         });
-        assert_eq!(
-            scripts.stdout(&format!("$RK {words} --timeout 3 --server {address}")),
-            "late\n"
-        );
+
+        let script = format!("$RK {words} --timeout 3 --server {address}");
+        assert_eq!(scripts.stdout(&script), "late\n");
     }
 }
 
@@ -100,10 +116,11 @@ fn a_subscriber_reports_a_server_that_is_frozen_or_gone() {
     scripts.wait_for_text("patient.out", "a\n");
     scripts.wait_for_text("timed.err", "no server responds");
     scripts.server.kill();
-    assert_eq!(timed.code(), Some(124));
+    assert_eq!(timed.code(), Some(exit_code::TIMED_OUT));
+
     scripts.wait_for_text("patient.err", "still trying");
     patient.terminate();
-    assert_eq!(patient.code(), Some(143));
+    assert_eq!(patient.code(), Some(exit_code::TERMINATED));
 }
 
 /// Regression: a command that was blocked in a write to a full pipe ignored SIGTERM.
@@ -111,37 +128,29 @@ fn a_subscriber_reports_a_server_that_is_frozen_or_gone() {
 fn a_signal_ends_a_command_whose_output_is_not_read() {
     let scripts = Scripts::new();
     scripts.stdout("head -c 900000 /dev/zero | $RK topic publish /t");
-    let mut command = scripts.command(&[
-        env!("CARGO_BIN_EXE_ringkeeper"),
-        "topic",
-        "subscribe",
-        "/t",
-        "--from",
-        "first",
-    ]);
+    let mut command = scripts.command(&[env!("CARGO_BIN_EXE_ringkeeper")]);
+    command.args(["topic", "subscribe", "/t", "--from", "first"]);
     let mut subscriber = command.stdout(Stdio::piped()).spawn().unwrap();
     subscriber.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+
     kill_process(Pid::from_child(&subscriber), Signal::TERM).unwrap();
-    super::until("it has ended", || subscriber.try_wait().unwrap().is_some());
-    assert_eq!(subscriber.wait().unwrap().code(), Some(143));
+    until("the subscriber has ended", || subscriber.try_wait().unwrap().is_some());
+    assert_eq!(subscriber.wait().unwrap().code(), Some(exit_code::TERMINATED));
 }
 
 #[test]
 fn a_signal_ends_the_wait_for_a_frozen_request() {
     let scripts = Scripts::new();
     let (address, frozen) = freeze_at(&scripts, MULTI);
-    let mut command = scripts.spawn(
-        "push",
-        &format!("queue push /q --lines --session-timeout 40s --server {address}"),
-    );
+    let words = format!("queue push /q --lines --session-timeout 40s --server {address}");
+    let mut command = scripts.spawn("push", &words);
     command.write("a\n");
     frozen.recv_timeout(LIMIT).unwrap();
+
     command.terminate();
-    assert_eq!(command.code(), Some(143));
-    scripts.wait_for_text(
-        "push.err",
-        "the outcome of the last request is unknown; lines sent before that: 0",
-    );
+    assert_eq!(command.code(), Some(exit_code::TERMINATED));
+    let report = "the outcome of the last request is unknown; lines sent before that: 0";
+    scripts.wait_for_text("push.err", report);
 }
 
 /// Regression: listing the missing parent of the entries set no watch, so the consumer was not woken.
@@ -152,24 +161,34 @@ fn a_consumer_without_persistent_watches_finds_the_first_item() {
     let (sender, listed) = channel();
     let address = relay(&scripts, move |opcode, request| {
         if opcode == ADD_WATCH {
-            request[4..8].copy_from_slice(&999_i32.to_be_bytes());
+            make_opcode_unknown(request);
         }
-        !request.ends_with(b"/q/entries\x01") || sender.send(()).is_ok()
+        // A read with a watch ends with its path and the watch flag.
+        if request.ends_with(b"/q/entries\x01") {
+            let _ = sender.send(());
+        }
+        Verdict::Forward
     });
     let mut consumer = scripts.spawn("pop", &format!("queue pop /q --server {address}"));
     listed.recv_timeout(LIMIT).unwrap();
     scripts.stdout("$RK queue push /q a");
-    assert_eq!((consumer.code(), scripts.read("pop.out").as_str()), (Some(0), "a\n"));
+    assert_eq!(consumer.code(), Some(0));
+    assert_eq!(scripts.read("pop.out"), "a\n");
 }
 
 /// Regression: ZooKeeper 3.8 logged a stack trace for the watcher type of each consumer's `removeWatches`.
 #[test]
 fn a_consumer_removes_its_watch_with_a_type_that_old_servers_know() {
+    /// The watcher type that selects every kind of watch. It is the last byte of the request.
     const ANY: u8 = 3;
+
     let scripts = Scripts::new();
     let (sender, types) = channel();
     let address = relay(&scripts, move |opcode, request| {
-        opcode != REMOVE_WATCHES || sender.send(request.last().copied()).is_ok()
+        if opcode == REMOVE_WATCHES {
+            let _ = sender.send(request.last().copied());
+        }
+        Verdict::Forward
     });
     scripts.stdout(&format!("$RK queue push /q a; $RK queue pop /q --server {address}"));
     assert_eq!(types.recv_timeout(LIMIT), Ok(Some(ANY)));

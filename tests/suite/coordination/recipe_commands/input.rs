@@ -6,6 +6,8 @@ use std::time::Duration;
 use support::wait::until;
 
 use super::Scripts;
+use crate::command_line::assertions::{assert_contains, assert_lacks};
+use crate::command_line::exit_code;
 
 /// Regression: the input was read while the session waited to connect, so the wait was reported as a dead ensemble.
 #[test]
@@ -19,42 +21,39 @@ fn input_may_take_longer_than_the_wait_for_a_server() {
     ];
     let commands = commands.map(|words| scripts.spawn("slow", words));
     thread::sleep(Duration::from_secs(6));
+
     for mut command in commands {
         command.write("x\n");
         command.close_input();
         assert_eq!(command.code(), Some(0), "{}", scripts.read("slow.err"));
     }
+
     assert_eq!(scripts.stdout("$RK queue pop /q; $RK queue pop /q"), "x\nx\n");
-    assert_eq!(
-        scripts.stdout("$RK topic subscribe /t --from first --count 2"),
-        "x\nx\n"
-    );
+    let output = scripts.stdout("$RK topic subscribe /t --from first --count 2");
+    assert_eq!(output, "x\nx\n");
 }
 
 #[test]
 fn lines_are_sent_as_they_arrive_and_counted_after_a_signal() {
     let scripts = Scripts::new();
-    let topic = (
-        "topic publish /t --lines",
-        "$RK topic subscribe /t --as r --from first --count 2 | tail -n 1",
-    );
-    for (words, second) in [
+    let cases = [
         (
             "queue push /q --lines",
             "$RK queue pop /q > /dev/null; $RK queue pop /q",
         ),
-        topic,
-    ] {
+        (
+            "topic publish /t --lines",
+            "$RK topic subscribe /t --as r --from first --count 2 | tail -n 1",
+        ),
+    ];
+    for (words, print_second) in cases {
         let mut command = scripts.spawn("lines", words);
         command.write("one\ntwo\nunfinished");
-        assert_eq!(scripts.stdout(second), "two\n");
+        assert_eq!(scripts.stdout(print_second), "two\n");
+
         command.terminate();
-        assert_eq!(command.code(), Some(143));
-        assert!(
-            scripts.read("lines.err").contains("lines sent before that: 2"),
-            "{}",
-            scripts.read("lines.err")
-        );
+        assert_eq!(command.code(), Some(exit_code::TERMINATED));
+        assert_contains(&scripts.read("lines.err"), "lines sent before that: 2");
     }
 }
 
@@ -66,17 +65,12 @@ fn lines_are_counted_when_the_ensemble_goes_away() {
     scripts.wait_for_text("lines.out", "0\n");
     scripts.server.kill();
     command.write("two\n");
-    assert_eq!(command.code(), Some(1));
-    assert!(
-        scripts.read("lines.err").contains("lines sent before that: 1"),
-        "{}",
-        scripts.read("lines.err")
-    );
+    assert_eq!(command.code(), Some(exit_code::FAILURE));
+    assert_contains(&scripts.read("lines.err"), "lines sent before that: 1");
+
     let error = scripts.run("echo a | $RK queue push /q --lines").stderr;
-    assert!(
-        error.contains("no server responds") && !error.contains("last request"),
-        "{error}"
-    );
+    assert_contains(&error, "no server responds");
+    assert_lacks(&error, "last request");
 }
 
 #[test]
@@ -84,25 +78,26 @@ fn endless_input_ends_at_a_limit_a_closed_pipe_or_a_signal() {
     let scripts = Scripts::new();
     scripts.create(&["/s"]);
     scripts.stdout(r#"$RK cli create /s/i '{"address":"host"}'"#);
+
     for words in [
         "queue push /q",
         "topic publish /t",
         "group join /g --data-file -",
         "discover pick /s --each",
     ] {
-        scripts.expect(&format!("$RK {words} < /dev/zero"), 1, "limit of 64 MiB");
+        scripts.fails(&format!("$RK {words} < /dev/zero"), "limit of 64 MiB");
     }
+
     let endless_line = "(echo one; cat /dev/zero) | $RK queue push /q --lines";
-    scripts.expect(endless_line, 1, "limit of 64 MiB; lines sent before that: 1");
-    assert_eq!(
-        scripts.stdout("yes | $RK discover pick /s --each | head -n 1"),
-        "host\n"
-    );
+    scripts.fails(endless_line, "limit of 64 MiB; lines sent before that: 1");
+    let output = scripts.stdout("yes | $RK discover pick /s --each | head -n 1");
+    assert_eq!(output, "host\n");
+
     scripts.stdout("mkfifo endless; sh -c 'exec yes > endless' > /dev/null 2>&1 &");
     let mut command = scripts.spawn("endless", "topic publish /t --lines --file endless");
     scripts.wait_for_text("endless.out", "0\n");
     command.terminate();
-    assert_eq!(command.code(), Some(143));
+    assert_eq!(command.code(), Some(exit_code::TERMINATED));
 }
 
 #[test]
@@ -112,17 +107,17 @@ fn values_are_read_from_files_as_editors_save_them() {
     let script = "$RK topic publish /t --lines --file lines; $RK topic publish /t --file text
         $RK topic subscribe /t --from first --count 4";
     assert_eq!(scripts.stdout(script), "0\n1\n2\n3\na\n\nb\nc\n");
-    scripts.expect(r"printf '\377\376a\0' | $RK queue push /q --lines", 1, "UTF-16");
-    scripts.expect("$RK queue push /q --file typo", 1, "cannot read typo");
+    scripts.fails(r"printf '\377\376a\0' | $RK queue push /q --lines", "UTF-16");
+    scripts.fails("$RK queue push /q --file typo", "cannot read typo");
+
     let _member = scripts.spawn("member", "group join /g --as m --data-file text");
     let _instance = scripts.spawn("instance", "discover register /s --payload-file json");
     until("the member", || scripts.stdout("$RK group list /g") == "m\tc\n");
     until("the instance", || {
-        scripts
-            .stdout("$RK discover list /s --json")
-            .contains(r#""payload":[1]"#)
+        let listed = scripts.stdout("$RK discover list /s --json");
+        listed.contains(r#""payload":[1]"#)
     });
-    scripts.expect("$RK discover register /s --payload-file text", 1, "line 1");
+    scripts.fails("$RK discover register /s --payload-file text", "line 1");
 }
 
 /// Regression: a file was sent in batches like a pipe, so a failure left its first lines in the queue.
@@ -137,7 +132,8 @@ fn the_lines_of_a_file_are_pushed_in_one_transaction() {
         );
         assert_eq!(scripts.stdout(&script), "1\n");
     }
-    scripts.expect("$RK queue push /q --lines < many", 1, "at most 30000 lines");
+
+    scripts.fails("$RK queue push /q --lines < many", "at most 30000 lines");
     assert_eq!(scripts.stdout("$RK queue list /q"), "");
 }
 
@@ -145,15 +141,11 @@ fn the_lines_of_a_file_are_pushed_in_one_transaction() {
 fn a_file_that_exceeds_one_request_is_pushed_only_if_every_line_fits() {
     let scripts = Scripts::new();
     scripts.stdout(r"printf '%600000s\n' header a b > large; printf 'a\n%2000000s\n' b > long");
-    scripts.expect("$RK queue push /q --lines < long", 1, "too large");
+    scripts.fails("$RK queue push /q --lines < long", "too large");
     assert_eq!(scripts.stdout("$RK queue list /q"), "");
-    scripts.expect(
-        "(head -n 1 > /dev/null; $RK queue push /q --lines) < large",
-        0,
-        "sent in parts",
-    );
-    assert_eq!(
-        scripts.stdout("$RK queue list /q | wc -l; $RK queue pop /q | tr -d ' '"),
-        "2\na\n"
-    );
+
+    let without_header = "(head -n 1 > /dev/null; $RK queue push /q --lines) < large";
+    scripts.expect(without_header, 0, "sent in parts");
+    let output = scripts.stdout("$RK queue list /q | wc -l; $RK queue pop /q | tr -d ' '");
+    assert_eq!(output, "2\na\n");
 }

@@ -24,7 +24,7 @@ struct Meter {
 impl Meter {
     fn start(target: SocketAddr) -> Meter {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port is free");
-        let address = listener.local_addr().expect("it is bound");
+        let address = listener.local_addr().expect("the listener is bound");
         let meter = Meter {
             address,
             received: Arc::default(),
@@ -32,6 +32,7 @@ impl Meter {
         };
         let received = Arc::clone(&meter.received);
         let connections = Arc::clone(&meter.connections);
+
         thread::spawn(move || -> io::Result<()> {
             loop {
                 let client = listener.accept()?.0;
@@ -49,6 +50,7 @@ impl Meter {
     }
 }
 
+/// Starts a thread that copies `from` to `to`, and adds the number of bytes to `count`.
 fn forward(mut from: TcpStream, mut to: TcpStream, count: Arc<AtomicUsize>) {
     thread::spawn(move || {
         let mut buffer = [0; 8192];
@@ -64,15 +66,12 @@ fn forward(mut from: TcpStream, mut to: TcpStream, count: Arc<AtomicUsize>) {
 
 /// Starts a worker whose session and lease outlast any pause of a loaded host.
 fn start_worker(scripts: &Scripts, meter: &Meter) -> Background {
-    scripts.spawn(
-        "worker",
-        &format!(
-            "queue take /q --each --session-timeout 120000 --server {} -- {STEP}",
-            meter.address
-        ),
-    )
+    let address = meter.address;
+    let words = format!("queue take /q --each --session-timeout 120000 --server {address} -- {STEP}");
+    scripts.spawn("worker", &words)
 }
 
+/// Starts a server that grants the session timeout of [`start_worker`].
 fn patient_server() -> Scripts {
     Scripts::with(Settings::new().line("maxSessionTimeout", 120_000))
 }
@@ -87,20 +86,24 @@ fn a_worker_lists_a_long_queue_once_and_still_takes_urgent_items_first() {
     let _worker = start_worker(&scripts, &meter);
     scripts.wait_for_text("worker.out", "<1>");
     let first_item_len = meter.received();
-    let mut current = "1".to_owned();
     assert!(first_item_len > ITEMS * "entry-100-0000000000".len());
+
     // Another consumer takes item 2.
     assert_eq!(scripts.stdout("$RK queue pop /q"), "2\n");
-    for (push, next) in [
+
+    let mut current = "1".to_owned();
+    let cases = [
         ("late", "3"),
         ("urgent --priority 7", "urgent"),
         ("idle --priority 999", "4"),
         ("later", "5"),
-    ] {
+    ];
+    for (push, next) in cases {
         scripts.stdout(&format!("$RK queue push /q {push}; touch {current}.done"));
         scripts.wait_for_text("worker.out", &format!("<{current}>\n<{next}>"));
         current = next.to_owned();
     }
+
     let later_items_len = meter.received() - first_item_len;
     assert!(
         later_items_len < first_item_len / 2,
@@ -115,11 +118,13 @@ fn a_worker_finds_the_items_that_were_pushed_while_it_was_disconnected() {
     let _worker = start_worker(&scripts, &meter);
     scripts.stdout("$RK queue push /q a c");
     scripts.wait_for_text("worker.out", "<a>");
+
     // The meter forwards no new connection while the list is locked.
     let connections = meter.connections.lock().unwrap();
     for connection in connections.iter() {
-        drop(connection.shutdown(Shutdown::Both));
+        let _ = connection.shutdown(Shutdown::Both);
     }
+
     scripts.stdout("$RK queue push /q b --priority 1");
     drop(connections);
     scripts.stdout("touch a.done b.done");
@@ -137,6 +142,7 @@ fn a_queue_that_was_copied_znode_by_znode_accepts_items() {
         listed,
         "100 0000000002 waits\n100 0000000600 waits\n100 0000000601 waits\n"
     );
+
     scripts.create(&["/q/entries/entry-100-0000000604", "/q/entries/entry-100-2000000000"]);
-    scripts.expect("$RK queue push /q new", 1, "probably because it is a copy");
+    scripts.fails("$RK queue push /q new", "probably because it is a copy");
 }

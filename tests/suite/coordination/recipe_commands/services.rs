@@ -6,6 +6,7 @@ use support::needs;
 use support::wait::until;
 
 use super::Scripts;
+use crate::command_line::exit_code;
 
 /// A check that hangs, with a child, an orphan, and a process in another session. Each appends its id to `pids`.
 const HANGING: &str = "hang() { $1 sh -c 'echo $$ >> pids; exec sleep 600'; }; hang & (hang &); hang setsid & hang";
@@ -38,7 +39,11 @@ fn a_check_that_never_succeeds_is_reported_with_its_exit_status() {
     scripts.wait_for_text("register.err", "failed with exit status 7");
     scripts.wait_for_text("register.err", "why\n");
     assert_eq!(scripts.read("register.out"), "");
-    scripts.expect("$RK discover register /s --check true --every 0", 2, "at least 100ms");
+    scripts.expect(
+        "$RK discover register /s --check true --every 0",
+        exit_code::USAGE,
+        "at least 100ms",
+    );
 }
 
 #[test]
@@ -59,11 +64,12 @@ fn round_robin_continues_across_commands_and_follows_the_weights() {
         r#"$RK cli create /s; $RK cli create /s/a '{"address":"a","payload":{"weight":2}}'
         $RK cli create /s/b '{"address":"b","weight":3}'; $RK cli create /s/c '{"address":"c"}'"#,
     );
+
     let pick = "$RK discover pick /s --by round-robin";
-    assert_eq!(
-        scripts.stdout(&format!("for _ in $(seq 6); do {pick} & done | sort")),
-        "a\na\nb\nb\nb\nc\n"
-    );
+    let output = scripts.stdout(&format!("for _ in $(seq 6); do {pick} & done | sort"));
+    assert_eq!(output, "a\na\nb\nb\nb\nc\n");
+
     scripts.stdout("$RK cli setAcl /s world:anyone:r");
-    assert_eq!(scripts.expect(pick, 0, "starts at a random instance").len(), 2);
+    let picked = scripts.expect(pick, 0, "starts at a random instance");
+    assert_eq!(picked.len(), "a\n".len());
 }

@@ -1,19 +1,24 @@
 //! Topics with missing messages, and copied topics.
 
 use super::Scripts;
+use crate::command_line::exit_code;
 
 #[test]
 fn a_subscriber_reports_the_messages_that_it_missed() {
     let scripts = Scripts::new();
-    scripts
-        .stdout("$RK topic subscribe /t --as r --count 0; $RK topic publish /t a b c; $RK topic publish /t d --keep 2");
+    scripts.stdout("$RK topic subscribe /t --as r --count 0");
+    scripts.stdout("$RK topic publish /t a b c; $RK topic publish /t d --keep 2");
+
     let warning = "warning: skipped deleted messages at offsets 0 to 1";
-    assert_eq!(
-        scripts.expect("$RK topic subscribe /t --as r --count 2", 0, warning),
-        "c\nd\n"
-    );
+    let output = scripts.expect("$RK topic subscribe /t --as r --count 2", 0, warning);
+    assert_eq!(output, "c\nd\n");
+
     scripts.stdout("$RK cli deleteall /t/messages");
-    scripts.expect("$RK topic subscribe /t --as r", 125, "the saved offset is 4");
+    scripts.expect(
+        "$RK topic subscribe /t --as r",
+        exit_code::RECIPE_FAILED,
+        "the saved offset is 4",
+    );
 }
 
 /// Regression: the oldest offset was computed from the number of messages, so each gap hid one of the oldest.
@@ -21,10 +26,8 @@ fn a_subscriber_reports_the_messages_that_it_missed() {
 fn a_message_that_was_deleted_by_hand_hides_no_other() {
     let scripts = Scripts::new();
     scripts.stdout("$RK topic publish /t a b c d; $RK cli delete /t/messages/msg-0000000002");
-    assert_eq!(
-        scripts.expect("$RK topic subscribe /t --from first --count 3", 0, "at offset 2"),
-        "a\nb\nd\n"
-    );
+    let output = scripts.expect("$RK topic subscribe /t --from first --count 3", 0, "at offset 2");
+    assert_eq!(output, "a\nb\nd\n");
 }
 
 /// Regression: the copy's sequence counter was behind, so subscribers saw no messages and offsets were used again.
@@ -37,35 +40,31 @@ fn a_topic_that_was_copied_znode_by_znode_keeps_its_messages_and_offsets() {
         "/t/messages/msg-0000000700",
         "/t/messages/msg-0000000701",
     ]);
+
     let old = scripts.stdout("$RK topic subscribe /t --as r --from first --count 2");
     assert_eq!(old, "msg-0000000700\nmsg-0000000701\n");
     let offsets = scripts.stdout("for name in a b c; do $RK topic publish /t $name & done | sort");
     assert_eq!(offsets, "702\n703\n704\n");
-    assert_eq!(
-        scripts.stdout("$RK topic subscribe /t --as r --count 3 | sort"),
-        "a\nb\nc\n"
-    );
+    let output = scripts.stdout("$RK topic subscribe /t --as r --count 3 | sort");
+    assert_eq!(output, "a\nb\nc\n");
 }
 
 /// Regression: only the oldest offset of a copy was checked, and `publish` failed with "the znode already exists".
 #[test]
 fn a_copied_topic_with_gaps_accepts_messages() {
     let scripts = Scripts::new();
-    for (topic, copied, new) in [
+    let cases = [
         ("/a", [0, 2, 3], "4 5 6 "),
         ("/b", [0, 4, 5], "6 7 8 "),
         ("/c", [0, 2, 5], "3 4 6 "),
-    ] {
+    ];
+    for (topic, copied, new) in cases {
         scripts.create(&[topic, &format!("{topic}/messages")]);
         for offset in copied {
             scripts.create(&[&format!("{topic}/messages/msg-{offset:010}")]);
         }
-        assert_eq!(
-            scripts
-                .stdout(&format!("$RK topic publish {topic} x y z"))
-                .replace('\n', " "),
-            new
-        );
+        let offsets = scripts.stdout(&format!("$RK topic publish {topic} x y z"));
+        assert_eq!(offsets.replace('\n', " "), new);
     }
 }
 
@@ -73,11 +72,9 @@ fn a_copied_topic_with_gaps_accepts_messages() {
 fn a_start_beyond_the_end_does_not_replace_the_saved_offset() {
     let scripts = Scripts::new();
     scripts.stdout("$RK topic publish /t a b c; $RK topic subscribe /t --as r --from first --count 1");
-    scripts.expect(
-        "$RK topic subscribe /t --as r --from 4 --count 0",
-        125,
-        "cannot save offset 4",
-    );
+
+    let beyond_the_end = "$RK topic subscribe /t --as r --from 4 --count 0";
+    scripts.expect(beyond_the_end, exit_code::RECIPE_FAILED, "cannot save offset 4");
     assert_eq!(scripts.stdout("$RK topic subscribe /t --as r --count 1"), "b\n");
     scripts.stdout("$RK topic subscribe /t --as r --from 3 --count 0");
 }
@@ -86,12 +83,8 @@ fn a_start_beyond_the_end_does_not_replace_the_saved_offset() {
 fn a_message_is_reported_as_sent_even_if_old_ones_cannot_be_deleted() {
     let scripts = Scripts::new();
     scripts.stdout("$RK topic publish /t a; $RK cli setAcl /t/messages world:anyone:cr");
-    assert_eq!(
-        scripts.expect(
-            "echo b | $RK topic publish /t --lines --keep 1",
-            1,
-            "lines sent before that: 1"
-        ),
-        "1\n"
-    );
+
+    let script = "echo b | $RK topic publish /t --lines --keep 1";
+    let offsets = scripts.fails(script, "lines sent before that: 1");
+    assert_eq!(offsets, "1\n");
 }

@@ -9,8 +9,11 @@ use support::command::run;
 use support::namespace::{Kind, Namespace};
 use support::needs;
 
-use super::{LIMIT, PROGRAM, Place, Running, assert_refused};
+use super::{LIMIT, PROGRAM, Place, Running, assert_error};
+use crate::command_line::assertions::assert_contains;
+use crate::command_line::exit_code;
 
+/// Starts a server with the setting `a`, and writes the template `t`, which prints it.
 fn with_template() -> Place {
     let place = Place::new();
     place.output("config set /c a=one");
@@ -18,40 +21,48 @@ fn with_template() -> Place {
     place
 }
 
-/// Returns the owner, group and permissions of a file.
-fn attributes(place: &Place, name: &str) -> (u32, u32, u32) {
+/// The owner, group and permissions of a file.
+#[derive(Debug, PartialEq)]
+struct Attributes {
+    uid: u32,
+    gid: u32,
+    mode: u32,
+}
+
+fn attributes(place: &Place, name: &str) -> Attributes {
     let file = fs::metadata(place.folder.join(name)).expect("the file exists");
-    (file.uid(), file.gid(), file.mode() & 0o7777)
+    Attributes {
+        uid: file.uid(),
+        gid: file.gid(),
+        mode: file.mode() & 0o7777,
+    }
 }
 
 #[test]
 fn a_file_keeps_its_owner_and_mode_and_a_new_one_gets_those_given() {
     let place = with_template();
-    let (own_uid, own_gid, _) = attributes(&place, "t");
+    let own = attributes(&place, "t");
+
     // Only root can give a file away.
-    let (uid, gid) = if own_uid == 0 { (1234, 5678) } else { (own_uid, own_gid) };
+    let uid = if own.uid == 0 { 1234 } else { own.uid };
+    let gid = if own.uid == 0 { 5678 } else { own.gid };
     place.write("old", "");
     chown(place.folder.join("old"), Some(uid), Some(gid)).unwrap();
     fs::set_permissions(place.folder.join("old"), Permissions::from_mode(0o664)).unwrap();
     symlink("old", place.folder.join("link")).unwrap();
-    let warnings = run(
-        &mut place.command("config render /c t --to link --mode 600 --owner 4321"),
-        LIMIT,
-    );
-    let warnings = warnings.expect_success("render").stderr;
-    assert!(
-        warnings.contains("--mode is ignored") && warnings.contains("--owner is ignored"),
-        "{warnings}"
-    );
-    assert_eq!(
-        (place.read("old").as_str(), attributes(&place, "old")),
-        ("one\n", (uid, gid, 0o664))
-    );
+
+    let mut render = place.command("config render /c t --to link --mode 600 --owner 4321");
+    let warnings = run(&mut render, LIMIT).expect_success("render").stderr;
+    assert_contains(&warnings, "--mode is ignored");
+    assert_contains(&warnings, "--owner is ignored");
+    assert_eq!(place.read("old"), "one\n");
+    assert_eq!(attributes(&place, "old"), Attributes { uid, gid, mode: 0o664 });
 
     place.output("config render /c t --to private");
-    assert_eq!(attributes(&place, "private"), (own_uid, own_gid, 0o600));
+    assert_eq!(attributes(&place, "private"), Attributes { mode: 0o600, ..own });
+
     place.output(&format!("config render /c t --to new --mode 0640 --owner {uid}:{gid}"));
-    assert_eq!(attributes(&place, "new"), (uid, gid, 0o640));
+    assert_eq!(attributes(&place, "new"), Attributes { uid, gid, mode: 0o640 });
     place.refuses(
         "config render /c t --to x --owner root:no-such-group",
         "no group no-such-group",
@@ -67,16 +78,20 @@ fn a_missing_root_does_not_change_the_file() {
     for roots in ["/no/root", "/c --defaults /no/root"] {
         place.refuses(&format!("config render {roots} t --to out"), "/no/root does not exist");
     }
+
     let chroot = format!("{}/absent", place.server.connect_string());
     place.refuses(
         &format!("config render /c t --to out --server {chroot}"),
         "does not exist",
     );
+
     let running = Running::start(&mut place.command("config render /no/root t --to out --watch -- cat out"));
     running.until("/no/root does not exist");
     assert_eq!(place.read("out"), "good");
+
     place.output("config set /no/root a=created");
-    assert!(!running.until("created").contains(&"fallback".to_owned()));
+    let before = running.until("created");
+    assert!(!before.contains(&"fallback".to_owned()));
 }
 
 #[test]
@@ -102,6 +117,7 @@ fn the_check_can_run_the_file_and_sees_its_extension() {
 fn a_file_keeps_its_acl_and_does_not_inherit_one() {
     const ACL: &str = "system.posix_acl_access";
     let place = with_template();
+
     // Version 2, then user::rw-, user:1234:r--, group::---, mask::r--, other::--- as tag, permissions and id.
     let words = [2, 0x6_0001, !0, 0x4_0002, 1234, 0x4, !0, 0x4_0010, !0, 0x20, !0];
     let acl = words.map(u32::to_le_bytes).concat();
@@ -109,6 +125,7 @@ fn a_file_keeps_its_acl_and_does_not_inherit_one() {
     place.write("without", "");
     setxattr(place.folder.join("with"), ACL, &acl, XattrFlags::empty()).unwrap();
     setxattr(&place.folder, "system.posix_acl_default", &acl, XattrFlags::empty()).unwrap();
+
     for (name, expected) in [("with", Some(&acl[..])), ("without", None)] {
         place.output(&format!("config render /c t --to {name}"));
         let mut value = [0; 100];
@@ -122,14 +139,12 @@ fn a_file_of_another_user_is_replaced_without_widening_access() {
     // Only root can give a file away.
     needs::root();
     let place = with_template();
-    for (gid, mode, expected) in [
-        (1, 0o644, (0, 0, 0o644)),
-        (1, 0o440, (0, 0, 0o400)),
-        (0, 0o440, (0, 0, 0o440)),
-    ] {
+
+    for (gid, old_mode, new_mode) in [(1, 0o644, 0o644), (1, 0o440, 0o400), (0, 0o440, 0o440)] {
         place.write("out", "");
         chown(place.folder.join("out"), Some(1234), Some(gid)).unwrap();
-        fs::set_permissions(place.folder.join("out"), Permissions::from_mode(mode)).unwrap();
+        fs::set_permissions(place.folder.join("out"), Permissions::from_mode(old_mode)).unwrap();
+
         // Without these capabilities, root has the rights of any other user.
         let mut command = Command::new("setpriv");
         command.args([
@@ -138,24 +153,21 @@ fn a_file_of_another_user_is_replaced_without_widening_access() {
             "--clear-groups",
             PROGRAM,
         ]);
-        command.args([
-            "config",
-            "render",
-            "/c",
-            "t",
-            "--to",
-            "out",
-            "--server",
-            &place.server.connect_string(),
-        ]);
+        command.args(["config", "render", "/c", "t", "--to", "out"]);
+        command.args(["--server", &place.server.connect_string()]);
+
         let warning = run(command.current_dir(&place.folder), LIMIT)
             .expect_success("render")
             .stderr;
-        assert!(warning.contains("could not keep its owner"), "{warning}");
-        assert_eq!(
-            (place.read("out").as_str(), attributes(&place, "out")),
-            ("one\n", expected)
-        );
+        assert_contains(&warning, "could not keep its owner");
+        assert_eq!(place.read("out"), "one\n");
+
+        let expected = Attributes {
+            uid: 0,
+            gid: 0,
+            mode: new_mode,
+        };
+        assert_eq!(attributes(&place, "out"), expected);
     }
 }
 
@@ -181,6 +193,7 @@ fn a_bind_mounted_file_is_overwritten() {
     place.write("for-rw", "a longer text\n");
     place.write("for-ro", "a longer text\n");
     let namespace = Namespace::hold(Kind::Mount, script, &[place.folder.as_os_str()]);
+
     for folder in ["rw", "ro"] {
         let mut command = place.command("config render /c");
         command
@@ -197,16 +210,16 @@ fn a_file_is_replaced_only_if_the_check_accepts_it() {
     let place = with_template();
     let render = || {
         let mut command = place.command("config render /c t --to out --check");
-        run(
-            command.args(["grep -q one \"$RINGKEEPER_FILE\"", "--", "echo", "reloaded"]),
-            LIMIT,
-        )
+        command.args(["grep -q one \"$RINGKEEPER_FILE\"", "--", "echo", "reloaded"]);
+        run(&mut command, LIMIT)
     };
+
     assert_eq!(render().expect_success("render").stdout, "reloaded\n");
     place.output("config set /c a=two");
     let rejected = render();
-    assert_refused(&rejected, "the check exited with code 1, so out was not changed");
-    assert_eq!((rejected.stdout.as_str(), place.read("out").as_str()), ("", "one\n"));
+    assert_error(&rejected, "the check exited with code 1, so out was not changed");
+    assert_eq!(rejected.stdout, "");
+    assert_eq!(place.read("out"), "one\n");
     assert_eq!(
         fs::read_dir(&place.folder).unwrap().count(),
         2,
@@ -219,8 +232,8 @@ fn the_next_run_repeats_a_failed_command() {
     let place = with_template();
     let words = "config render /c t --to out -- cat ready";
     let failed = run(&mut place.command(words), LIMIT);
-    assert_refused(&failed, "\"cat\" exited with code 1; the next run repeats it");
-    assert_eq!(failed.status.code(), Some(1));
+    assert_error(&failed, "\"cat\" exited with code 1; the next run repeats it");
+    assert_eq!(failed.status.code(), Some(exit_code::FAILURE));
     place.write("ready", "reloaded");
     assert_eq!(place.output(words), "reloaded");
     assert_eq!(place.output(words), "");
@@ -230,14 +243,17 @@ fn the_next_run_repeats_a_failed_command() {
 fn a_failed_command_is_repeated_with_a_bounded_backoff() {
     let place = with_template();
     let mut command = place.command("config render /c t --to out --watch --retry-delay 1ms -- sh -c");
+
     // It succeeds the third time that it sees the second value.
     let running = Running::start(command.arg("cat out >> seen; test $(grep -c two seen) = 3 && echo reloaded"));
     let lines = running.until("giving up after 12 attempts");
     let delays: Vec<_> = lines
         .iter()
-        .filter_map(|line| Some(line.split_once("again in ")?.1))
+        .filter_map(|line| line.split_once("again in "))
+        .map(|(_, delay)| delay)
         .collect();
     assert_eq!(delays.join(" "), "1ms 2ms 4ms 8ms 16ms 32ms 64ms 64ms 64ms 64ms 64ms");
+
     place.output("config set /c a=two");
     running.until("reloaded");
     assert_eq!(place.read("seen"), "one\n".repeat(12) + &"two\n".repeat(3));
@@ -253,21 +269,20 @@ fn a_check_or_command_that_hangs_is_killed_with_its_processes() {
     );
     place.write("pids", "");
     place.write("out", "good");
-    let checked = run(
-        place
-            .command("config render /c t --to out --check-timeout 300ms --check")
-            .arg("sh hang"),
-        LIMIT,
-    );
-    assert_refused(
+
+    let mut render = place.command("config render /c t --to out --check-timeout 300ms --check");
+    let checked = run(render.arg("sh hang"), LIMIT);
+    assert_error(
         &checked,
         "killed after the --check-timeout of 300ms, so out was not changed",
     );
-    assert_eq!((checked.status.code(), &*place.read("out")), (Some(124), "good"));
+    assert_eq!(checked.status.code(), Some(exit_code::TIMED_OUT));
+    assert_eq!(place.read("out"), "good");
     place.refuses(
         "config render /c t --to out --reload-timeout 300ms -- sh hang",
         "the next run repeats it",
     );
+
     let is_running = |pid: &str| fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|words| !words.is_empty());
     support::wait::until("all processes have ended", || {
         !place.read("pids").lines().any(is_running)

@@ -4,9 +4,12 @@ use std::sync::mpsc::channel;
 
 use client::{Acl, Client, Config, CreateMode, perms};
 use futures_lite::future::block_on;
+use support::wire::ANY_VERSION;
+use support::wire::create_mode::PERSISTENT;
 use support::wire::opcode::{ADD_WATCH, GET_CHILDREN, GET_DATA};
 
 use super::{Place, Running, relay};
+use crate::command_line::frames::make_opcode_unknown;
 
 /// Regression: with 1,000 keys, each change cost 4,004 requests.
 #[test]
@@ -23,6 +26,7 @@ fn a_change_costs_a_few_requests_however_many_znodes_there_are() {
         "service",
         "{% set last = discover('/many')|last %}{{ last.address }} {{ '- z' if last.id != 'z' else '' }}\n",
     );
+
     for words in [
         "config watch /many",
         "discover watch /many",
@@ -31,25 +35,27 @@ fn a_change_costs_a_few_requests_however_many_znodes_there_are() {
     ] {
         let (sender, requests) = channel();
         let address = relay(&place, move |opcode, request| {
-            if request.windows(5).any(|bytes| bytes == b"/many") {
+            if String::from_utf8_lossy(request).contains("/many") {
                 let _ = sender.send(opcode);
             }
         });
         let running = Running::start(place.command(words).env("RINGKEEPER_CONNECT", address));
         running.until("old999");
         assert!(requests.try_iter().count() < 1_010, "{words}");
-        session.create("/many/z", br#"{"address":"created"}"#, 0).unwrap();
+        session
+            .create("/many/z", br#"{"address":"created"}"#, PERSISTENT)
+            .unwrap();
         running.until("created");
-        session.set("/many/z", br#"{"address":"updated"}"#, -1).unwrap();
+        session
+            .set("/many/z", br#"{"address":"updated"}"#, ANY_VERSION)
+            .unwrap();
         running.until("updated");
-        session.delete("/many/z", -1).unwrap();
+        session.delete("/many/z", ANY_VERSION).unwrap();
         running.until("- z");
         let (reads, checks): (Vec<_>, Vec<_>) = requests.try_iter().partition(|opcode| *opcode == GET_DATA);
         assert_eq!(reads.len(), 3, "{words}");
-        assert!(
-            checks.len() < 50 && !checks.contains(&GET_CHILDREN),
-            "{words}: {checks:?}"
-        );
+        assert!(checks.len() < 50, "{words}: {checks:?}");
+        assert!(!checks.contains(&GET_CHILDREN), "{words}: {checks:?}");
     }
 }
 
@@ -59,10 +65,8 @@ fn a_change_that_is_partly_unreadable_is_not_rendered() {
     let place = Place::new();
     place.write("template", "a={{ a }} b={{ db.b|default('none') }}\n");
     for (root, is_new) in [("/added", true), ("/changed", false)] {
-        place.output(&format!(
-            "config set {root} a=1 db.other=1{}",
-            if is_new { "" } else { " db.b=1" }
-        ));
+        let existing = if is_new { "" } else { " db.b=1" };
+        place.output(&format!("config set {root} a=1 db.other=1{existing}"));
         let words = format!("config render {root} template --to file --watch -- cat file");
         let running = Running::start(&mut place.command(&words));
         running.until("a=1");
@@ -70,7 +74,9 @@ fn a_change_that_is_partly_unreadable_is_not_rendered() {
         if !is_new {
             place.output(&format!("cli setAcl {root}/db/b world:anyone:w"));
         }
-        let writer = block_on(Client::connect(Config::new(&place.server.connect_string()).unwrap())).unwrap();
+
+        let config = Config::new(&place.server.connect_string()).unwrap();
+        let writer = block_on(Client::connect(config)).unwrap();
         writer.set_default_acl(vec![Acl::new(perms::WRITE, "world", "anyone")]);
         let path = format!("{root}/db/b");
         let change = writer.transaction().set_data(&format!("{root}/a"), b"2", None);
@@ -80,7 +86,9 @@ fn a_change_that_is_partly_unreadable_is_not_rendered() {
             change.set_data(&path, b"2", None)
         };
         block_on(change.commit()).unwrap();
-        assert_eq!(running.until(&format!("{path}: permission denied")), [""; 0]);
+
+        let earlier_lines = running.until(&format!("{path}: permission denied"));
+        assert!(earlier_lines.is_empty(), "{earlier_lines:?}");
         assert_eq!(place.read("file"), before);
     }
 }
@@ -94,10 +102,11 @@ fn a_template_follows_a_service_again_when_it_has_become_readable() {
     let running = Running::start(&mut place.command("config render /c template --to file --watch -- cat file"));
     running.until("old");
     place.output("cli setAcl /service world:anyone:cdwa");
+
     // This event makes the cache count its znodes.
     place
         .session()
-        .create("/service/two", br#"{"address":"new"}"#, 0)
+        .create("/service/two", br#"{"address":"new"}"#, PERSISTENT)
         .unwrap();
     running.until("permission denied");
     place.output("cli setAcl /service world:anyone:cdrwa");
@@ -110,17 +119,19 @@ fn settings_are_followed_without_persistent_watches() {
     place.output("config set /all ready=1");
     let address = relay(&place, |opcode, request| {
         if opcode == ADD_WATCH {
-            request[4..8].copy_from_slice(&999_i32.to_be_bytes());
+            make_opcode_unknown(request);
         }
     });
     let running = Running::start(&mut place.command(&format!("config watch /c --defaults /all --server {address}")));
     running.until("+ ready");
-    for (change, line) in [
+
+    let cases = [
         ("a=1", "+ a=1"),
         ("a.b=2", "+ a.b=2"),
         ("a.b=3", "~ a.b=3"),
         ("--unset a.b", "- a.b"),
-    ] {
+    ];
+    for (change, line) in cases {
         place.output(&format!("config set /c {change}"));
         running.until(line);
     }
@@ -129,13 +140,15 @@ fn settings_are_followed_without_persistent_watches() {
 #[test]
 fn changes_are_printed_as_json() {
     let place = Place::new();
-    let [settings, service] =
-        ["config", "discover"].map(|name| Running::start(&mut place.command(&format!("{name} watch /c --json"))));
-    for (words, change, value) in [
+    let settings = Running::start(&mut place.command("config watch /c --json"));
+    let service = Running::start(&mut place.command("discover watch /c --json"));
+
+    let cases = [
         ("a={}", "added", r#""{}""#),
         (r#"a={"port":1}"#, "changed", r#""{\"port\":1}""#),
         ("--unset a", "removed", "null"),
-    ] {
+    ];
+    for (words, change, value) in cases {
         place.output(&format!("config set /c {words}"));
         settings.until(&format!(r#"{{"change":"{change}","key":"a","value":{value}}}"#));
         service.until(&format!(r#"{{"change":"{change}","instance":{{"#));
@@ -148,8 +161,10 @@ fn a_setting_that_moves_to_the_defaults_is_never_missing() {
     place.output("config set /both host.a=1 all.b=1");
     let running = Running::start(&mut place.command("config watch /both/host --defaults /both/all"));
     running.until("+ b=1");
+
     // The defaults take longer to read than the host's settings.
     let others: String = (0..500).map(|key| format!(" all.k{key}=1")).collect();
     place.output(&format!("config set /both all.a=2{others} --unset host.a"));
-    assert_eq!(running.until("a=2"), [""; 0]);
+    let earlier_lines = running.until("a=2");
+    assert!(earlier_lines.is_empty(), "{earlier_lines:?}");
 }

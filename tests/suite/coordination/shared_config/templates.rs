@@ -6,8 +6,11 @@ use std::sync::mpsc::channel;
 use std::thread;
 
 use support::command::{Finished, run};
+use support::wire::ANY_VERSION;
+use support::wire::create_mode::PERSISTENT;
 
-use super::{LIMIT, Place, Running, assert_refused};
+use super::{LIMIT, Place, Running, assert_error};
+use crate::command_line::exit_code;
 
 fn with_settings() -> Place {
     let place = Place::new();
@@ -24,10 +27,9 @@ fn render(place: &Place, template: impl AsRef<[u8]>) -> Finished {
 fn assert_rendered(place: &Place, cases: &[(&str, &str)]) {
     let template: String = cases.iter().flat_map(|(template, _)| [template, "\n"]).collect();
     let text = render(place, template).expect_success("render").stdout;
-    assert_eq!(
-        cases.iter().map(|case| case.0).zip(text.lines()).collect::<Vec<_>>(),
-        cases
-    );
+    let templates = cases.iter().map(|(template, _)| *template);
+    let rendered: Vec<(&str, &str)> = templates.zip(text.lines()).collect();
+    assert_eq!(rendered, cases);
 }
 
 #[test]
@@ -48,23 +50,20 @@ fn a_missing_setting_is_named_wherever_it_is_used() {
         "{% macro m(a) %}{{ a }}{% endmacro %}{{ m(KEY) }}",
     ] {
         for key in ["db.password", "mail.smtp.host"] {
-            assert_refused(
-                &render(&place, format!("é\n{}", template.replace("KEY", key))),
-                &format!("t:2: {key} is not set"),
-            );
+            let refused = render(&place, format!("é\n{}", template.replace("KEY", key)));
+            assert_error(&refused, &format!("t:2: {key} is not set"));
         }
     }
+
     for filters in [
         "map(attribute='no')|join",
         "map(attribute='no')|map('upper')|join",
         "join(',', attribute='no')",
     ] {
-        assert_refused(
-            &render(&place, format!("{{{{ [db]|{filters} }}}}")),
-            "an item is not set",
-        );
+        let refused = render(&place, format!("{{{{ [db]|{filters} }}}}"));
+        assert_error(&refused, "an item is not set");
     }
-    assert_refused(&render(&place, "{{ max-age }}"), r#"write settings["max-age"]"#);
+    assert_error(&render(&place, "{{ max-age }}"), r#"write settings["max-age"]"#);
 }
 
 #[test]
@@ -108,12 +107,13 @@ fn a_missing_setting_is_not_a_builtin_of_the_same_name() {
         ("{% macro dict() %}own{% endmacro %}{{ dict() }}", "own"),
     ];
     assert_rendered(&place, &cases);
+
     for template in [
         "{{ settings }}",
         "{{ settings|default('none') }}",
         "{{ 'a' ~ settings }}",
     ] {
-        assert_refused(&render(&place, template), "t:1: settings holds all settings");
+        assert_error(&render(&place, template), "t:1: settings holds all settings");
     }
 }
 
@@ -121,24 +121,18 @@ fn a_missing_setting_is_not_a_builtin_of_the_same_name() {
 fn a_setting_that_exists_is_not_taken_for_a_missing_one() {
     let place = with_settings();
     place.output("config set /c servers.0=a servers.1.host=b log.to.host=h");
-    assert_rendered(
-        &place,
-        &[(
-            "{{ servers.0 }}{{ servers[1].host }}{{ log.other|default('c') }}",
-            "abc",
-        )],
-    );
+    let template = "{{ servers.0 }}{{ servers[1].host }}{{ log.other|default('c') }}";
+    assert_rendered(&place, &[(template, "abc")]);
+
     for template in [
         "{{ log.file }}",
         "{{ log.file|default('a') }}",
         "{{ log['file'] is defined }}",
     ] {
-        assert_refused(&render(&place, template), r#"write settings["log.file"]"#);
+        assert_error(&render(&place, template), r#"write settings["log.file"]"#);
     }
-    assert_refused(
-        &render(&place, "{{ log.to.host|default('a') }}"),
-        r#"write settings["log.to.host"]"#,
-    );
+    let refused = render(&place, "{{ log.to.host|default('a') }}");
+    assert_error(&refused, r#"write settings["log.to.host"]"#);
 }
 
 #[test]
@@ -152,35 +146,25 @@ fn text_is_not_compared_with_a_number() {
         "port not in (8, 9)",
         "[port]|select('gt', 1)|list",
     ] {
-        assert_refused(
-            &render(&place, format!("{{% if {test} %}}{{% endif %}}")),
-            "t:1: cannot compare text with a number",
-        );
+        let refused = render(&place, format!("{{% if {test} %}}{{% endif %}}"));
+        assert_error(&refused, "t:1: cannot compare text with a number");
     }
+
     for filter in ["min", "max", "sort"] {
-        assert_refused(
-            &render(&place, format!("{{{{ [port, 1024]|{filter} }}}}")),
-            "cannot compare text",
-        );
+        let refused = render(&place, format!("{{{{ [port, 1024]|{filter} }}}}"));
+        assert_error(&refused, "cannot compare text");
     }
+
     assert_rendered(&place, &[("{{ [port|int, 1024]|sort(reverse=true)|max }}", "1024")]);
-    assert_refused(
-        &render(&place, "{{ tls == false }}"),
-        "cannot compare text with a boolean",
-    );
+    let refused = render(&place, "{{ tls == false }}");
+    assert_error(&refused, "cannot compare text with a boolean");
+
     for test in ["true", "false", "odd", "even", "divisibleby 3"] {
-        assert_refused(
-            &render(&place, format!("{{{{ port is {test} }}}}")),
-            "cannot compare text",
-        );
+        let refused = render(&place, format!("{{{{ port is {test} }}}}"));
+        assert_error(&refused, "cannot compare text");
     }
-    assert_rendered(
-        &place,
-        &[(
-            "{{ port|int is odd and port|int is divisibleby 3 and false is false }}",
-            "True",
-        )],
-    );
+    let converted = "{{ port|int is odd and port|int is divisibleby 3 and false is false }}";
+    assert_rendered(&place, &[(converted, "True")]);
 }
 
 /// The checks are inserted into the template's source, which must not change its meaning.
@@ -240,16 +224,16 @@ fn expressions_keep_their_meaning() {
 fn a_template_is_utf8_with_or_without_a_byte_order_mark() {
     let place = with_settings();
     assert_eq!(render(&place, "\u{feff}{{ port }}\r\né\r\n").stdout, "9\r\né\r\n");
-    assert_refused(&render(&place, b"a\n\ncaf\xe9"), "t: line 3 is not UTF-8");
-    assert_refused(&render(&place, b"\xff\xfea\0"), "t: the file is UTF-16");
-    assert_refused(&render(&place, b"a\0\n\0"), "t: the file is UTF-16");
+    assert_error(&render(&place, b"a\n\ncaf\xe9"), "t: line 3 is not UTF-8");
+    assert_error(&render(&place, b"\xff\xfea\0"), "t: the file is UTF-16");
+    assert_error(&render(&place, b"a\0\n\0"), "t: the file is UTF-16");
 }
 
 #[test]
 fn a_template_that_exceeds_a_limit_is_refused() {
     let place = with_settings();
     let steps = "limit of 2000000 steps";
-    for (template, cause) in [
+    let cases = [
         (
             "{% for a in range(99999) %}{% for b in range(99999) %}{% endfor %}{% endfor %}",
             steps,
@@ -271,8 +255,9 @@ fn a_template_that_exceeds_a_limit_is_refused() {
             &format!("{{% if a %}}{}{{% endif %}}", "{% elif a %}".repeat(2_001)),
             "elif branches",
         ),
-    ] {
-        assert_refused(&render(&place, template), cause);
+    ];
+    for (template, cause) in cases {
+        assert_error(&render(&place, template), cause);
     }
     place.refuses("config render /c /dev/zero", "longer than 1048576 bytes");
 }
@@ -283,11 +268,12 @@ fn sigterm_ends_a_render_that_is_stuck_in_its_template() {
     let fifo = place.folder.join("fifo");
     run(Command::new("mkfifo").arg(&fifo), LIMIT).expect_success("mkfifo");
     let running = Running::start(&mut place.command("config render /c fifo"));
+
     // Opening blocks until the command has opened the other end.
     let (sender, opened) = channel();
     thread::spawn(move || sender.send(File::options().write(true).open(fifo)));
     let _writer = opened.recv_timeout(LIMIT).unwrap().unwrap();
-    assert_eq!(running.terminate(), Some(143));
+    assert_eq!(running.terminate(), Some(exit_code::TERMINATED));
 }
 
 #[test]
@@ -301,14 +287,18 @@ fn discovered_services_are_followed() {
     );
     let running = Running::start(&mut place.command("config render /c t --to out --watch -- cat out"));
     running.until("[]");
-    session.create("/web", b"", 0).unwrap();
+    session.create("/web", b"", PERSISTENT).unwrap();
     session
-        .create("/web/off", br#"{"address":"g","port":1,"enabled":false}"#, 0)
+        .create("/web/off", br#"{"address":"g","port":1,"enabled":false}"#, PERSISTENT)
         .unwrap();
-    session.create("/web/a", br#"{"address":"h","port":80}"#, 0).unwrap();
+    session
+        .create("/web/a", br#"{"address":"h","port":80}"#, PERSISTENT)
+        .unwrap();
     running.until("[a h:80 81;]");
-    session.set("/web/a", br#"{"address":"h","port":90}"#, -1).unwrap();
+    session
+        .set("/web/a", br#"{"address":"h","port":90}"#, ANY_VERSION)
+        .unwrap();
     running.until("[a h:90 91;]");
-    session.delete("/web/a", -1).unwrap();
+    session.delete("/web/a", ANY_VERSION).unwrap();
     running.until("[]");
 }
