@@ -19,10 +19,25 @@ use support::wait::until;
 use tempfile::TempDir;
 
 use crate::command_line::commands::ringkeeper;
+use crate::command_line::exit_code;
 use crate::under_test;
 
-/// One member's client, quorum and election ports.
-type Ports = [u16; 3];
+/// One member's ports.
+struct Ports {
+    client: u16,
+    quorum: u16,
+    election: u16,
+}
+
+impl Ports {
+    fn free() -> Ports {
+        Ports {
+            client: free_address().port(),
+            quorum: free_address().port(),
+            election: free_address().port(),
+        }
+    }
+}
 
 /// A server's configuration file and client address.
 struct Member {
@@ -35,14 +50,8 @@ struct Running(Child);
 
 impl Running {
     fn start(command: &mut Command) -> Running {
-        Running(
-            command
-                .stdin(Stdio::null())
-                .stdout(Stdio::null())
-                .stderr(Stdio::null())
-                .spawn()
-                .expect("it starts"),
-        )
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+        Running(command.spawn().expect("the process starts"))
     }
 }
 
@@ -63,46 +72,59 @@ fn write_configs(name: &str, folder: &Path) -> Vec<Member> {
     let files = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/testdata/config");
     let text = fs::read_to_string(files.join(format!("{name}.cfg"))).expect("each name has its file");
     let list = fs::read_to_string(files.join(format!("{name}.cfg.dynamic"))).unwrap_or_default();
-    let listed = text
-        .lines()
-        .chain(list.lines())
-        .filter_map(|line| line.strip_prefix("server.")?.split_once('='));
-    let mut ids: Vec<&str> = listed.map(|(id, _)| id).collect();
-    if ids.is_empty() {
-        ids.push("1");
-    }
-    let ports: BTreeMap<&str, Ports> = ids
-        .iter()
-        .map(|id| (*id, [(); 3].map(|()| free_address().port())))
-        .collect();
-    let member = |id: &&str| {
+    let ids = server_ids(&text, &list);
+    let ports: BTreeMap<&str, Ports> = ids.iter().map(|id| (*id, Ports::free())).collect();
+
+    let mut members = Vec::new();
+    for id in ids {
         let home = folder.join(id);
-        let adapt = |text: &str| {
+        let adapt = |text: &str| -> String {
             text.lines()
                 .map(|line| adapted(line, id, &ports, &home) + "\n")
-                .collect::<String>()
+                .collect()
         };
-        let config = home.join("zoo.cfg");
+
         let text = adapt(&text);
         let data = text
             .lines()
             .find_map(|line| line.strip_prefix("dataDir="))
             .expect("every server has one");
+
+        let config = home.join("zoo.cfg");
         fs::create_dir_all(data).expect("our own directory is writable");
         fs::write(Path::new(data).join("myid"), id).expect("our own directory is writable");
         fs::write(home.join("zoo.cfg.dynamic"), adapt(&list)).expect("our own directory is writable");
         fs::write(&config, &text).expect("our own directory is writable");
-        Member {
-            config,
-            client: (Ipv4Addr::LOCALHOST, ports[id][0]).into(),
+
+        let client = SocketAddr::from((Ipv4Addr::LOCALHOST, ports[id].client));
+        members.push(Member { config, client });
+    }
+    members
+}
+
+/// Returns the ids of the members in a configuration and its dynamic file. A standalone server gets the id 1.
+fn server_ids<'t>(config: &'t str, dynamic: &'t str) -> Vec<&'t str> {
+    let mut ids = Vec::new();
+    for line in config.lines().chain(dynamic.lines()) {
+        if let Some((key, _)) = line.split_once('=')
+            && let Some(id) = key.strip_prefix("server.")
+        {
+            ids.push(id);
         }
-    };
-    ids.iter().map(member).collect()
+    }
+
+    if ids.is_empty() {
+        ids.push("1");
+    }
+    ids
 }
 
 /// Adapts one line of a distribution's file to this test's member `id`.
 fn adapted(line: &str, id: &str, ports: &BTreeMap<&str, Ports>, home: &Path) -> String {
-    let Some((key, value)) = line.split_once('=').filter(|_| !line.starts_with('#')) else {
+    if line.starts_with('#') {
+        return line.to_owned();
+    }
+    let Some((key, value)) = line.split_once('=') else {
         return line.to_owned();
     };
     let value = match key {
@@ -110,7 +132,7 @@ fn adapted(line: &str, id: &str, ports: &BTreeMap<&str, Ports>, home: &Path) -> 
             let name = Path::new(value).file_name().expect("a path with a name");
             home.join(name).display().to_string()
         }
-        "clientPort" => ports[id][0].to_string(),
+        "clientPort" => ports[id].client.to_string(),
         _ if key.ends_with("Store.location") => {
             let name = Path::new(value).file_name().expect("a path with a name");
             home.with_file_name(name).display().to_string()
@@ -118,7 +140,7 @@ fn adapted(line: &str, id: &str, ports: &BTreeMap<&str, Ports>, home: &Path) -> 
         _ if key.ends_with("Store.password") => PASSWORD.to_owned(),
         _ if key.ends_with("Port") => free_address().port().to_string(),
         _ => match key.strip_prefix("server.") {
-            Some(of) => listed(value, &ports[of]),
+            Some(listed_id) => listed(value, &ports[listed_id]),
             None => value.to_owned(),
         },
     };
@@ -126,19 +148,28 @@ fn adapted(line: &str, id: &str, ports: &BTreeMap<&str, Ports>, home: &Path) -> 
 }
 
 /// Rewrites `host:port:port[:role][;[address:]port]` to use this host and the given ports.
-fn listed(value: &str, [client, quorum, election]: &Ports) -> String {
-    let (servers, clients) = value
-        .split_once(';')
-        .map_or((value, None), |(servers, clients)| (servers, Some(clients)));
-    let role = servers
-        .splitn(4, ':')
-        .nth(3)
-        .map_or_else(String::new, |role| format!(":{role}"));
-    let clients = clients.map_or_else(String::new, |clients| match clients.rsplit_once(':') {
-        Some((address, _)) => format!(";{address}:{client}"),
-        None => format!(";{client}"),
-    });
-    format!("127.0.0.1:{quorum}:{election}{role}{clients}")
+fn listed(value: &str, ports: &Ports) -> String {
+    let Ports {
+        client,
+        quorum,
+        election,
+    } = ports;
+    let mut parts = value.splitn(2, ';');
+    let server_part = parts.next().unwrap_or_default();
+    let client_part = parts.next();
+
+    let mut listed = format!("127.0.0.1:{quorum}:{election}");
+    if let Some(role) = server_part.splitn(4, ':').nth(3) {
+        listed += &format!(":{role}");
+    }
+
+    if let Some(client_part) = client_part {
+        listed += &match client_part.rsplit_once(':') {
+            Some((address, _)) => format!(";{address}:{client}"),
+            None => format!(";{client}"),
+        };
+    }
+    listed
 }
 
 /// The login file as the `charm` distribution writes it.
@@ -157,39 +188,45 @@ fn serves(address: SocketAddr) -> bool {
     ask(address, "srvr").is_ok_and(|answer| answer.contains("Mode: "))
 }
 
+/// The names of the files in testdata/config that must serve.
+const DISTRIBUTIONS: [&str; 16] = [
+    "ambari",
+    "ansible",
+    "bitnami",
+    "bitnami-chart",
+    "charm",
+    "clickhouse",
+    "cloudera",
+    "confluent",
+    "debian",
+    "docker-official",
+    "kafka",
+    "pravega",
+    "pulsar",
+    "solr",
+    "strimzi",
+    "zookeeper-sample",
+];
+
 #[test]
 fn configurations_from_distributions_serve() {
-    let names = [
-        "ambari",
-        "ansible",
-        "bitnami",
-        "bitnami-chart",
-        "charm",
-        "clickhouse",
-        "cloudera",
-        "confluent",
-        "debian",
-        "docker-official",
-        "kafka",
-        "pravega",
-        "pulsar",
-        "solr",
-        "strimzi",
-        "zookeeper-sample",
-    ];
     let authority = Authority::new();
     authority.issue("server", "/CN=localhost", LOOPBACK);
     authority.trust("trust.p12", "PKCS12", &["ca.pem"]);
-    for name in names {
+
+    for name in DISTRIBUTIONS {
         let folder = folder();
         let members = write_configs(name, folder.path());
+
         // Only one distribution uses TLS.
-        for (store, used) in [
+        let cases = [
             ("server.p12", "cluster.keystore.p12"),
             ("trust.p12", "cluster.truststore.p12"),
-        ] {
+        ];
+        for (store, used) in cases {
             fs::copy(authority.path(store), folder.path().join(used)).expect("our own directory is writable");
         }
+
         // Only one distribution uses SASL between members.
         let logins = folder.path().join("jaas.conf");
         fs::write(&logins, LOGINS).expect("our own directory is writable");
@@ -198,20 +235,25 @@ fn configurations_from_distributions_serve() {
         for member in &members {
             ringkeeper(&[&["check-config"], defines].concat(), Some(&member.config)).expect_success(name);
         }
+
         let tuned = ringkeeper(&[&["tune"], defines].concat(), Some(&members[0].config));
-        assert!(matches!(tuned.status.code(), Some(0 | 1)), "{name}: {}", tuned.stderr);
+        assert!(
+            matches!(tuned.status.code(), Some(0 | exit_code::FAILURE)),
+            "{name}: {}",
+            tuned.stderr
+        );
+
         let start = |member: &Member| {
-            Running::start(
-                under_test()
-                    .command(iter::empty(), false)
-                    .args(defines)
-                    .arg(&member.config),
-            )
+            let mut command = under_test().command(iter::empty(), false);
+            Running::start(command.args(defines).arg(&member.config))
         };
+
         let mut running: Vec<Running> = members.iter().map(start).collect();
         until(&format!("{name} serves"), || {
-            let ended = running.iter_mut().find_map(|one| one.0.try_wait().expect("it is ours"));
-            assert_eq!(ended, None, "a server of {name} ended");
+            for Running(server) in &mut running {
+                let status = server.try_wait().expect("the process is our child");
+                assert_eq!(status, None, "a server of {name} ended");
+            }
             members.iter().all(|member| serves(member.client))
         });
     }
@@ -240,13 +282,13 @@ fn every_command_reports_the_files_that_a_configuration_lacks() {
         let members = write_configs(name, folder.path());
         for command in ["check-config", "tune", "server"] {
             let said = ringkeeper(&[command], Some(&members[0].config));
-            assert_eq!(said.status.code(), Some(2), "{name}, {command}: {}", said.stderr);
+            assert_eq!(
+                said.status.code(),
+                Some(exit_code::USAGE),
+                "{name}, {command}: {said:?}"
+            );
             for cause in causes {
-                assert!(
-                    said.stderr.contains(cause),
-                    "{name}, {command}: {cause} in\n{}",
-                    said.stderr
-                );
+                assert!(said.stderr.contains(cause), "{name}, {command}: {cause} in\n{said:?}");
             }
         }
     }
@@ -270,6 +312,7 @@ fn a_server_listens_on_every_address_of_a_name() {
     let mut command = under_test().command(iter::empty(), false);
     let _running = Running::start(&mut namespace.inside(command.arg(&config)));
     until("it serves", || serves((Ipv4Addr::LOCALHOST, port).into()));
+
     // Without IPv6 in the kernel, only the IPv4 address is available.
     if TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok() {
         assert!(serves((Ipv6Addr::LOCALHOST, port).into()));

@@ -24,11 +24,15 @@ use support::server::free_address;
 use support::wait::until;
 use tempfile::TempDir;
 
+use crate::command_line::assertions::assert_contains;
+use crate::command_line::exit_code;
 use crate::command_line::suggested_commands::{install, install_script};
 
 const LIMIT: Duration = Duration::from_secs(60);
 /// A user that exists on every Linux system.
 const USER: &str = "nobody";
+/// The image's default command.
+const SERVER: [&str; 2] = ["ringkeeper", "server"];
 
 /// Returns the path of a file in `tuning/package`.
 pub fn package_file(name: &str) -> PathBuf {
@@ -47,17 +51,25 @@ impl Container {
             folder: TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made"),
         };
         run(Command::new("chmod").arg("755").arg(container.folder.path()), LIMIT).expect_success("chmod");
-        fs::create_dir(container.path("bin")).expect("the folder is ours");
+        fs::create_dir(container.path("bin")).expect("the test owns the directory");
         let entry_point = container.path("docker-entrypoint.sh");
         install(&package_file("docker-entrypoint.sh"), &entry_point);
         for name in ["zkServer.sh", "zkCli.sh"] {
-            symlink(&entry_point, container.path("bin").join(name)).expect("the folder is ours");
+            symlink(&entry_point, container.path("bin").join(name)).expect("the test owns the directory");
         }
         container
     }
 
     fn path(&self, name: &str) -> PathBuf {
         self.folder.path().join(name)
+    }
+
+    /// Puts the real binary on the container's search path.
+    fn install_binary(&self) {
+        install(
+            Path::new(env!("CARGO_BIN_EXE_ringkeeper")),
+            &self.path("bin/ringkeeper"),
+        );
     }
 
     /// Returns the entry point with only these environment variables, and `words` as the container's command.
@@ -67,16 +79,16 @@ impl Container {
 
     /// Returns a command that bypasses the entry point, as `docker exec` and health checks do.
     fn exec(&self, program: &Path, variables: &[(&str, &str)], words: &[&str]) -> Command {
+        let search_path = format!("{}:/usr/sbin:/usr/bin:/sbin:/bin", self.path("bin").display());
         let mut command = Command::new(program);
-        command.args(words).env_clear().env(
-            "PATH",
-            format!("{}:/usr/sbin:/usr/bin:/sbin:/bin", self.path("bin").display()),
-        );
-        for (variable, place) in [
+        command.args(words).env_clear().env("PATH", search_path);
+
+        let cases = [
             ("ZOO_CONF_DIR", "conf"),
             ("ZOO_DATA_DIR", "data"),
             ("ZOO_DATA_LOG_DIR", "datalog"),
-        ] {
+        ];
+        for (variable, place) in cases {
             command.env(variable, self.path(place));
         }
         command.env("ZOO_USER", USER).envs(variables.iter().copied());
@@ -97,12 +109,13 @@ impl Container {
 #[test]
 fn without_variables_the_server_is_standalone() {
     let container = Container::new();
-    let said = container.run_with_stub(&[], &["ringkeeper", "server"]);
+    let said = container.run_with_stub(&[], &SERVER);
     assert_eq!(
         said.stdout,
         format!("{USER}\nserver {}\n", container.path("conf/zoo.cfg").display())
     );
     assert_eq!(container.text("data/myid"), "1\n");
+
     let data = container.path("data");
     let log = container.path("datalog");
     let expected = format!(
@@ -138,11 +151,10 @@ fn every_variable_becomes_a_setting_and_jvm_flags_reach_the_server() {
         "server -Xmx1g -Dzookeeper.forceSync=no {}\n",
         container.path("conf/zoo.cfg").display()
     );
-    assert!(
-        said.stdout.ends_with(&called) && said.stderr.contains("-server has no effect"),
-        "{said:?}"
-    );
+    assert!(said.stdout.ends_with(&called), "{said:?}");
+    assert_contains(&said.stderr, "-server has no effect");
     assert_eq!(container.text("data/myid"), "2\n");
+
     let written = container.text("conf/zoo.cfg");
     for line in [
         "tickTime=1000",
@@ -170,10 +182,7 @@ fn every_variable_becomes_a_setting_and_jvm_flags_reach_the_server() {
 #[test]
 fn servers_without_a_client_port_get_the_default() {
     let container = Container::new();
-    container.run_with_stub(
-        &[("ZOO_SERVERS", "server.1=a:2888:3888 server.2=b:2888:3888")],
-        &["ringkeeper", "server"],
-    );
+    container.run_with_stub(&[("ZOO_SERVERS", "server.1=a:2888:3888 server.2=b:2888:3888")], &SERVER);
     assert!(container.text("conf/zoo.cfg").starts_with("clientPort=2181\n"));
 }
 
@@ -182,16 +191,18 @@ fn with_a_tls_port_a_plaintext_port_is_opened_only_on_request() {
     let extra = "ZOO_CFG_EXTRA";
     let servers = "ZOO_SERVERS";
     let tls = (extra, "secureClientPort=2281");
-    for (variables, is_open) in [
+
+    let cases = [
         (&[tls][..], false),
         (&[tls, (servers, "server.1=a:2888:3888 server.2=b:2888:3888")], false),
         (&[("JVMFLAGS", "-DsecureClientPort=2281")], false),
         (&[tls, (servers, "server.1=a:2888:3888;2181")], true),
         (&[(extra, "secureClientPort=2281 clientPort=2181")], true),
         (&[(extra, "secureClientPort=0")], true),
-    ] {
+    ];
+    for (variables, is_open) in cases {
         let container = Container::new();
-        container.run_with_stub(variables, &["ringkeeper", "server"]);
+        container.run_with_stub(variables, &SERVER);
         let written = container.text("conf/zoo.cfg");
         assert_eq!(
             written.contains(";2181") || written.contains("clientPort=2181"),
@@ -204,46 +215,38 @@ fn with_a_tls_port_a_plaintext_port_is_opened_only_on_request() {
 #[test]
 fn import_gets_both_volumes_and_runs_as_the_user() {
     let container = Container::new();
-    let said = container.run_with_stub(&[("JVMFLAGS", "-Da=b")], &["ringkeeper", "import"]);
-    let data = container.path("data");
-    let zoo_cfg = container.path("conf/zoo.cfg");
-    assert_eq!(
-        said.stdout,
-        format!("{USER}\nimport -Da=b {} {}\n", data.display(), zoo_cfg.display())
+    let stub_output = |variables: &[(&str, &str)], words: &[&str]| container.run_with_stub(variables, words).stdout;
+    let volumes = format!(
+        "{} {}",
+        container.path("data").display(),
+        container.path("conf/zoo.cfg").display()
     );
-    let said = container.run_with_stub(&[], &["ringkeeper", "import", "--log", "/old"]);
-    assert_eq!(
-        said.stdout,
-        format!("{USER}\nimport --log /old {} {}\n", data.display(), zoo_cfg.display())
-    );
-    assert_eq!(
-        container
-            .run_with_stub(&[], &["ringkeeper", "import", "/a", "b.cfg"])
-            .stdout,
-        "root\nimport /a b.cfg\n"
-    );
-    assert!(
-        container
-            .text("conf/zoo.cfg")
-            .contains(&format!("dataLogDir={}\n", container.path("datalog").display()))
-    );
+
+    let output = stub_output(&[("JVMFLAGS", "-Da=b")], &["ringkeeper", "import"]);
+    assert_eq!(output, format!("{USER}\nimport -Da=b {volumes}\n"));
+
+    let output = stub_output(&[], &["ringkeeper", "import", "--log", "/old"]);
+    assert_eq!(output, format!("{USER}\nimport --log /old {volumes}\n"));
+
+    let output = stub_output(&[], &["ringkeeper", "import", "/a", "b.cfg"]);
+    assert_eq!(output, "root\nimport /a b.cfg\n");
+
+    let log_line = format!("dataLogDir={}\n", container.path("datalog").display());
+    assert_contains(&container.text("conf/zoo.cfg"), &log_line);
 }
 
 #[test]
 fn an_existing_zoo_cfg_and_myid_are_kept() {
     let container = Container::new();
     for (name, text) in [("conf/zoo.cfg", "dataDir=/mine\n"), ("data/myid", "3\n")] {
-        fs::create_dir(container.path(name).parent().expect("it has one")).expect("the folder is ours");
-        fs::write(container.path(name), text).expect("the folder is ours");
+        fs::create_dir(container.path(name).parent().expect("the path has a parent"))
+            .expect("the test owns the directory");
+        fs::write(container.path(name), text).expect("the test owns the directory");
     }
-    container.run_with_stub(
-        &[("ZOO_MY_ID", "1"), ("ZOO_TICK_TIME", "1000")],
-        &["ringkeeper", "server"],
-    );
-    assert_eq!(
-        (container.text("conf/zoo.cfg"), container.text("data/myid")),
-        ("dataDir=/mine\n".into(), "3\n".into())
-    );
+
+    container.run_with_stub(&[("ZOO_MY_ID", "1"), ("ZOO_TICK_TIME", "1000")], &SERVER);
+    assert_eq!(container.text("conf/zoo.cfg"), "dataDir=/mine\n");
+    assert_eq!(container.text("data/myid"), "3\n");
 }
 
 #[test]
@@ -264,22 +267,26 @@ fn the_configuration_file_may_be_named() {
     let other = container.path("conf/other.cfg");
     let zoo_cfg = zoo_cfg.to_str().unwrap();
     let other = other.to_str().unwrap();
+
     let started = |words: &[&str]| {
         container
             .run_with_stub(&[], words)
             .stdout
             .replace(&format!("{USER}\nserver "), "")
     };
+
     assert_eq!(started(&["ringkeeper", "server", zoo_cfg]), format!("{zoo_cfg}\n"));
     assert_eq!(
         started(&["ringkeeper", "server", "--log-level", "warn"]),
         format!("--log-level warn {zoo_cfg}\n")
     );
+
     let admin = "-Dzookeeper.admin.serverAddress";
     assert_eq!(
         started(&["zkServer.sh", "start-foreground", "other.cfg"]),
         format!("{admin}=0.0.0.0 -Dringkeeper.admin.loopbackOnly=true {other}\n")
     );
+
     let chosen = format!("{admin}=127.0.0.1");
     assert_eq!(
         started(&["ringkeeper", "server", &chosen, other]),
@@ -293,10 +300,7 @@ fn probes_and_zookeepers_scripts_work_with_a_mounted_zoo_cfg() {
     let container = Container::new();
     let address = free_address();
     let admin = free_address();
-    install(
-        Path::new(env!("CARGO_BIN_EXE_ringkeeper")),
-        &container.path("bin/ringkeeper"),
-    );
+    container.install_binary();
     let zoo_cfg = container.path("conf/zoo.cfg");
     let data = container.path("data");
     fs::create_dir(container.path("conf")).unwrap();
@@ -309,6 +313,7 @@ fn probes_and_zookeepers_scripts_work_with_a_mounted_zoo_cfg() {
     fs::write(&zoo_cfg, text).unwrap();
     let mut entry = container.command(&[], &["ringkeeper", "server", zoo_cfg.to_str().unwrap()]);
     let running = Running(entry.stdin(Stdio::null()).spawn().unwrap());
+
     // A port that listens only on 127.0.0.1 refuses this address, like that of a pod.
     let probed = ([127, 0, 0, 2], admin.port()).into();
     until("it is ready", || {
@@ -326,8 +331,11 @@ fn probes_and_zookeepers_scripts_work_with_a_mounted_zoo_cfg() {
         format!("{found}Mode: standalone\n")
     );
     assert_eq!(list("/").expect_success("ls").stdout, "[zookeeper]\n");
-    assert_eq!(list("/missing").status.code(), Some(1));
-    assert_eq!(exec("bin/zkServer.sh", &["restart"]).status.code(), Some(2));
+    assert_eq!(list("/missing").status.code(), Some(exit_code::FAILURE));
+    assert_eq!(
+        exec("bin/zkServer.sh", &["restart"]).status.code(),
+        Some(exit_code::USAGE)
+    );
 
     drop(running);
     let down = exec("bin/zkServer.sh", &["status"]);
@@ -335,7 +343,7 @@ fn probes_and_zookeepers_scripts_work_with_a_mounted_zoo_cfg() {
         down.stdout,
         format!("{found}Error contacting service. It is probably not running.\n")
     );
-    assert_eq!(down.status.code(), Some(1));
+    assert_eq!(down.status.code(), Some(exit_code::FAILURE));
 }
 
 /// Regression: any host could download or replace the data.
@@ -343,53 +351,44 @@ fn probes_and_zookeepers_scripts_work_with_a_mounted_zoo_cfg() {
 fn with_a_mounted_zoo_cfg_other_hosts_get_only_health_checks_and_metrics() {
     needs::root();
     needs::programs(&["ip"]);
+
     // The network namespace has only its loopback interface. A caller with the second address counts as another host.
-    let network = Namespace::hold(
-        Kind::Net,
-        "ip link set lo up && ip address add 192.0.2.1/32 dev lo",
-        &[],
-    );
+    let setup = "ip link set lo up && ip address add 192.0.2.1/32 dev lo";
+    let network = Namespace::hold(Kind::Net, setup, &[]);
     let container = Container::new();
     let port = free_address().port();
-    install(
-        Path::new(env!("CARGO_BIN_EXE_ringkeeper")),
-        &container.path("bin/ringkeeper"),
-    );
+    container.install_binary();
     fs::create_dir(container.path("conf")).unwrap();
     let text = format!(
         "dataDir={}\nclientPort=2181\nadmin.serverPort={port}\n",
         container.path("data").display()
     );
     fs::write(container.path("conf/zoo.cfg"), text).unwrap();
-    let mut entry = network.inside(&container.command(&[], &["ringkeeper", "server"]));
+    let mut entry = network.inside(&container.command(&[], &SERVER));
     let _running = Running(entry.stdin(Stdio::null()).spawn().unwrap());
+
+    // The response has the body on stdout, and the status on stderr.
     let request = |source: &str, route: &str| {
         let (method, path) = route.split_once(' ').unwrap();
         let mut curl = needs::program("curl");
-        curl.args([
-            "-s",
-            "--noproxy",
-            "*",
-            "-w",
-            "%{stderr}%{http_code}",
-            "-H",
-            "Authorization: ip",
-            "-X",
-            method,
-        ]);
+        curl.args(["-s", "--noproxy", "*", "-w", "%{stderr}%{http_code}"]);
+        curl.args(["-H", "Authorization: ip", "-X", method]);
         curl.args(["--interface", source, &format!("http://127.0.0.1:{port}{path}")]);
         run(&mut network.inside(&curl), LIMIT)
     };
+
     until("it is ready", || request("192.0.2.1", "GET /ready").stderr == "200");
     for route in admin::routes("/commands") {
         let response = request("192.0.2.1", &route);
         let is_public = ["GET /live", "GET /ready", "GET /metrics", "GET /commands/ruok"].contains(&&*route);
-        assert_eq!(response.stderr, if is_public { "200" } else { "403" }, "{route}");
-        assert!(
-            is_public || response.stdout.contains("ringkeeper.admin.loopbackOnly"),
-            "{response:?}"
-        );
+        if is_public {
+            assert_eq!(response.stderr, "200", "{route}");
+        } else {
+            assert_eq!(response.stderr, "403", "{route}");
+            assert_contains(&response.stdout, "ringkeeper.admin.loopbackOnly");
+        }
     }
+
     for route in ["GET /", "GET /commands/dump", "POST /commands/undrain"] {
         assert_eq!(request("127.0.0.1", route).stderr, "200", "{route}");
     }
@@ -399,7 +398,7 @@ fn with_a_mounted_zoo_cfg_other_hosts_get_only_health_checks_and_metrics() {
 fn the_generated_file_does_not_override_an_admin_address_in_jvm_flags() {
     let container = Container::new();
     let flag = "-Dzookeeper.admin.serverAddress=127.0.0.1";
-    let said = container.run_with_stub(&[("JVMFLAGS", flag)], &["ringkeeper", "server"]);
+    let said = container.run_with_stub(&[("JVMFLAGS", flag)], &SERVER);
     assert_eq!(
         said.stdout,
         format!("{USER}\nserver {flag} {}\n", container.path("conf/zoo.cfg").display())
@@ -425,7 +424,8 @@ fn instructions(kind: &str) -> Vec<String> {
         .expect("it exists")
         .replace("\\\n", "");
     text.lines()
-        .filter_map(|line| Some(line.strip_prefix(kind)?.trim().to_owned()))
+        .filter_map(|line| line.strip_prefix(kind))
+        .map(|arguments| arguments.trim().to_owned())
         .collect()
 }
 
@@ -437,26 +437,24 @@ fn the_images_variables_equal_the_entry_points_defaults() {
         .split(' ')
         .filter_map(|word| word.split_once('='))
         .partition(|(name, _)| name.ends_with("DIR"));
-    assert_eq!(
-        (paths.len(), values.len()),
-        (5, 7),
-        "the official image's variables, except the purge interval"
-    );
-    container.run_with_stub(&[], &["ringkeeper", "server"]);
+
+    // These are the official image's variables, except the purge interval.
+    assert_eq!(paths.len(), 5);
+    assert_eq!(values.len(), 7);
+
+    container.run_with_stub(&[], &SERVER);
     let by_default = container.text("conf/zoo.cfg");
     fs::remove_file(container.path("conf/zoo.cfg")).unwrap();
-    container.run_with_stub(&values, &["ringkeeper", "server"]);
+    container.run_with_stub(&values, &SERVER);
     assert_eq!(container.text("conf/zoo.cfg"), by_default);
 }
 
-/// Regression: Swarm publishes only the names of healthy containers, and the check needed a quorum, which needs the names.
+/// Regression: Swarm publishes only the names of healthy containers, and the check needed a quorum, which needs the
+/// names.
 #[test]
 fn the_images_health_check_passes_before_any_name_resolves() {
     let container = Container::new();
-    install(
-        Path::new(env!("CARGO_BIN_EXE_ringkeeper")),
-        &container.path("bin/ringkeeper"),
-    );
+    container.install_binary();
     let script = r#"echo hosts: files >"$1" && chmod 644 "$1" && mount --bind "$1" /etc/nsswitch.conf"#;
     let dns = Namespace::hold(Kind::Mount, script, &[container.path("nsswitch.conf").as_os_str()]);
     let port = || free_address().port();
@@ -468,21 +466,24 @@ fn the_images_health_check_passes_before_any_name_resolves() {
         ("ZOO_CFG_EXTRA", "admin.enableServer=false quorumListenOnAllIPs=true"),
     ];
     let command = |words: &[&str]| dns.inside(&container.command(&variables, words));
-    let exit_code = |words: &[&str]| run(&mut command(words), LIMIT).status.code();
-    let instruction = instructions("HEALTHCHECK").remove(0);
-    let check: Vec<&str> = serde_json::from_str(instruction.split_once("CMD").unwrap().1).unwrap();
+    let code_of = |words: &[&str]| run(&mut command(words), LIMIT).status.code();
 
-    let running = Running(command(&["ringkeeper", "server"]).stdin(Stdio::null()).spawn().unwrap());
+    let instruction = instructions("HEALTHCHECK").remove(0);
+    let (_, json) = instruction.split_once("CMD").unwrap();
+    let words: Vec<&str> = serde_json::from_str(json).unwrap();
+    // The first word is the entry point.
+    let check = &words[1..];
+
+    let running = Running(command(&SERVER).stdin(Stdio::null()).spawn().unwrap());
     until("it is healthy", || {
-        container.path("data/version-2").exists() && exit_code(&check[1..]) == Some(0)
+        container.path("data/version-2").exists() && code_of(check) == Some(0)
     });
-    assert_eq!(
-        (exit_code(&["healthcheck"]), exit_code(&["zkServer.sh", "status"])),
-        (Some(1), Some(1))
-    );
-    assert_eq!(exit_code(&check[1..]), Some(0));
+    assert_eq!(code_of(&["healthcheck"]), Some(exit_code::FAILURE));
+    assert_eq!(code_of(&["zkServer.sh", "status"]), Some(exit_code::FAILURE));
+    assert_eq!(code_of(check), Some(0));
+
     drop(running);
-    assert_eq!(exit_code(&check[1..]), Some(1));
+    assert_eq!(code_of(check), Some(exit_code::FAILURE));
 }
 
 /// A server process that is killed on drop.
@@ -508,14 +509,12 @@ fn a_server_starts_from_the_variables_under_the_engines_defaults() {
 /// Starts the entry point with these options of confined.py, and checks the server's health.
 fn start_confined(options: &[&str]) {
     let container = Container::new();
-    install(
-        Path::new(env!("CARGO_BIN_EXE_ringkeeper")),
-        &container.path("bin/ringkeeper"),
-    );
+    container.install_binary();
     let address = free_address();
     let servers = format!("server.1=localhost:2888:3888;{}", address.port());
     let variables = [("ZOO_SERVERS", &*servers), ("ZOO_ADMINSERVER_ENABLED", "false")];
-    let entry = container.command(&variables, &["ringkeeper", "server"]);
+    let entry = container.command(&variables, &SERVER);
+
     let mut confined = Command::new(peers::python().get_program());
     // Start as root, which changes the directories' owner and then switches user. The profile must allow that too.
     confined
@@ -524,9 +523,14 @@ fn start_confined(options: &[&str]) {
         .args(["/", "root"]);
     confined.arg(package_file("seccomp.json"));
     confined.arg(entry.get_program()).args(entry.get_args()).env_clear();
-    confined
-        .envs(entry.get_envs().filter_map(|(name, value)| Some((name, value?))))
-        .stdin(Stdio::null());
+
+    for (name, value) in entry.get_envs() {
+        if let Some(value) = value {
+            confined.env(name, value);
+        }
+    }
+    confined.stdin(Stdio::null());
+
     let _running = Running(without_host_env(&mut confined).spawn().expect("python is there"));
     until("it serves", || {
         Session::handshake(address, &support::client::Handshake::default()).is_ok()
@@ -538,19 +542,15 @@ fn start_confined(options: &[&str]) {
 fn the_health_check_follows_a_tls_only_server() {
     let authority = Authority::new();
     authority.issue("server", "/CN=localhost", "subjectAltName=DNS:localhost");
-    run(
-        Command::new("chmod").args(["-R", "a+rX"]).arg(authority.path("")),
-        LIMIT,
-    )
-    .expect_success("chmod");
+    let mut command = Command::new("chmod");
+    command.args(["-R", "a+rX"]).arg(authority.path(""));
+    run(&mut command, LIMIT).expect_success("chmod");
+
     for has_admin_port in [true, false] {
         let container = Container::new();
         let secure = free_address();
         let admin = free_address();
-        install(
-            Path::new(env!("CARGO_BIN_EXE_ringkeeper")),
-            &container.path("bin/ringkeeper"),
-        );
+        container.install_binary();
         let mut extra = format!(
             "secureClientPort={} secureClientPortAddress={} admin.enableServer={has_admin_port} admin.serverPort={} \
              admin.serverAddress={}",
@@ -562,23 +562,27 @@ fn the_health_check_follows_a_tls_only_server() {
         for (key, value) in authority.settings("ssl.", "server") {
             extra += &format!(" {key}={value}");
         }
+
         let variables = [("ZOO_CFG_EXTRA", &*extra)];
-        let mut entry = container.command(&variables, &["ringkeeper", "server"]);
+        let mut entry = container.command(&variables, &SERVER);
         let running = Running(entry.stdin(Stdio::null()).spawn().expect("the script is executable"));
         until("it listens", || TcpStream::connect(secure).is_ok());
         let check = || run(&mut container.command(&variables, &["healthcheck"]), LIMIT);
         until("it is healthy", || check().status.success());
         assert_eq!(check().stdout.contains("/ready: 200"), has_admin_port);
+
         let live = run(&mut container.command(&variables, &["healthcheck", "live"]), LIMIT).expect_success("the check");
         assert_eq!(live.stdout.contains("/live: 200"), has_admin_port);
         let status = run(&mut container.command(&variables, &["zkServer.sh", "status"]), LIMIT);
         assert_eq!(status.stdout == "Mode: standalone\n", has_admin_port, "{status:?}");
+
         drop(running);
         until("it is unhealthy", || !check().status.success());
     }
 }
 
-/// Sets the memory limit that a server with a private disk finds in its cgroup, in both versions. The kernel does not enforce it.
+/// Sets the memory limit that a server with a private disk finds in its cgroup, in both versions. The kernel does not
+/// enforce it.
 pub(crate) fn limit_memory(server: &support::server::Server, mib: u64) {
     server.disk().expect("the server has a mount namespace").run(&format!(
         "{{ [ -e /sys/fs/cgroup/private ] || mount -t tmpfs none /sys/fs/cgroup; }} && cd /sys/fs/cgroup && \

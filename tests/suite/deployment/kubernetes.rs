@@ -1,7 +1,9 @@
-//! The Kubernetes manifest, tested without a cluster: against the API's schemas, and by running its container three times.
+//! The Kubernetes manifest, tested without a cluster: against the API's schemas, and by running its container three
+//! times.
 //!
 //! The pods share the loopback interface, so each gets its own ports. Their DNS is an /etc/hosts in a mount namespace.
 
+use std::array;
 use std::fs;
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
@@ -18,7 +20,9 @@ use support::wait::until;
 use support::{needs, peers};
 use tempfile::TempDir;
 
+use crate::command_line::assertions::{assert_contains, assert_lacks};
 use crate::command_line::commands::binary;
+use crate::command_line::exit_code;
 use crate::command_line::suggested_commands::install;
 use crate::deployment::container::{Running, package_file};
 
@@ -52,6 +56,7 @@ fn the_manifest_is_valid_and_its_parts_fit_together() {
     let labels = &set["spec"]["template"]["metadata"]["labels"];
     let apart =
         &spec["template"]["spec"]["affinity"]["podAntiAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"];
+
     for selector in [
         &spec["selector"],
         &budget["spec"]["selector"],
@@ -59,19 +64,21 @@ fn the_manifest_is_valid_and_its_parts_fit_together() {
     ] {
         assert_eq!(&selector["matchLabels"], labels);
     }
-    assert_eq!(
-        [&headless["spec"]["selector"], &clients["spec"]["selector"]],
-        [labels; 2]
-    );
+
+    assert_eq!(&headless["spec"]["selector"], labels);
+    assert_eq!(&clients["spec"]["selector"], labels);
     assert_eq!(spec["serviceName"], headless["metadata"]["name"]);
+
     // Without either of these, no pod ever becomes ready.
     assert_eq!(spec["podManagementPolicy"], "Parallel");
     assert_eq!(headless["spec"]["publishNotReadyAddresses"], true);
+
     // Regression: an update stopped the next pod while DNS still had the previous address of the last one.
     let pod = &spec["template"]["spec"];
     let hook = &pod["containers"][0]["lifecycle"]["preStop"]["exec"]["command"];
     let delay_s: u64 = text(&hook[1]).parse().unwrap();
-    assert!(hook[0] == "sleep" && delay_s > 30, "CoreDNS caches an address for 30 s");
+    assert_eq!(hook[0], "sleep");
+    assert!(delay_s > 30, "CoreDNS caches an address for 30 s");
     assert!(pod["terminationGracePeriodSeconds"].as_u64() >= Some(delay_s + 90));
 }
 
@@ -80,18 +87,37 @@ fn the_validation_rejects_a_broken_manifest() {
     let folder = TempDir::with_prefix("ringkeeper-test-").unwrap();
     let manifest = fs::read_to_string(package_file("kubernetes.yaml")).unwrap();
     let broken = folder.path().join("broken");
-    for (right, wrong, named) in [
+
+    let cases = [
         ("readinessProbe", "readynessProbe", "readynessProbe"),
         ("replicas: 3", "replicas: three", "three"),
         ("policy/v1", "policy/v1beta1", "v1beta1"),
-    ] {
+    ];
+    for (right, wrong, named) in cases {
         fs::write(&broken, manifest.replace(right, wrong)).unwrap();
         let refused = validate(&broken);
-        assert!(
-            refused.stderr.contains("is invalid") && refused.stderr.contains(named),
-            "{refused:?}"
-        );
-        assert_eq!(refused.status.code(), Some(1));
+        assert_contains(&refused.stderr, "is invalid");
+        assert_contains(&refused.stderr, named);
+        assert_eq!(refused.status.code(), Some(exit_code::FAILURE));
+    }
+}
+
+/// The addresses of one pod.
+struct Addresses {
+    quorum: SocketAddr,
+    election: SocketAddr,
+    client: SocketAddr,
+    admin: SocketAddr,
+}
+
+impl Addresses {
+    fn free() -> Addresses {
+        Addresses {
+            quorum: free_address(),
+            election: free_address(),
+            client: free_address(),
+            admin: free_address(),
+        }
     }
 }
 
@@ -100,8 +126,7 @@ struct Cluster {
     set: Value,
     folder: TempDir,
     dns: Namespace,
-    /// The quorum, election, client and admin address of each pod.
-    addresses: [[SocketAddr; 4]; 3],
+    addresses: [Addresses; 3],
 }
 
 impl Cluster {
@@ -115,7 +140,9 @@ impl Cluster {
             &package_file("docker-entrypoint.sh"),
             &folder.path().join("docker-entrypoint.sh"),
         );
-        let script = r#"cd "$1" && echo 127.0.0.1 localhost > hosts && echo hosts: files > nsswitch.conf && chmod 644 hosts *.conf &&
+
+        let script = r#"cd "$1" && echo 127.0.0.1 localhost > hosts && echo hosts: files > nsswitch.conf &&
+            chmod 644 hosts *.conf &&
             mount --bind hosts /etc/hosts && mount --bind nsswitch.conf /etc/nsswitch.conf &&
             for pod in 0 1 2; do mkdir -p $pod/conf $pod/data; done && chown -R "$2" ."#;
         let user = set["spec"]["template"]["spec"]["securityContext"]["runAsUser"].to_string();
@@ -124,7 +151,7 @@ impl Cluster {
             set,
             folder,
             dns,
-            addresses: [(); 3].map(|()| [(); 4].map(|()| free_address())),
+            addresses: array::from_fn(|_| Addresses::free()),
         }
     }
 
@@ -140,13 +167,14 @@ impl Cluster {
         format!("{}.{}", self.pod_name(pod), text(&self.set["spec"]["serviceName"]))
     }
 
+    /// Makes the names of all pods resolve.
     fn publish_names(&self) {
         let mut hosts = fs::File::options()
             .append(true)
             .open(self.folder.path().join("hosts"))
             .expect("it exists");
         for pod in 0..3 {
-            writeln!(hosts, "127.0.0.1 {}", self.host_name(pod)).expect("there is room");
+            writeln!(hosts, "127.0.0.1 {}", self.host_name(pod)).expect("the disk has room");
         }
     }
 
@@ -157,18 +185,25 @@ impl Cluster {
         }
         let value = text(&variable["value"]);
         match text(&variable["name"]) {
-            "ZOO_SERVERS" => (0..3).fold(value.to_owned(), |servers, pod| {
-                let host = self.host_name(pod);
-                let [quorum, election, client, _] = self.addresses[pod].map(|at| at.port());
-                servers.replace(
-                    &format!("={host}:2888:3888;2181"),
-                    &format!("={host}:{quorum}:{election};{client}"),
-                )
-            }),
-            "ZOO_CFG_EXTRA" => format!("{value} admin.serverPort={}", self.addresses[pod][3].port()),
+            "ZOO_SERVERS" => self.with_own_ports(value),
+            "ZOO_CFG_EXTRA" => format!("{value} admin.serverPort={}", self.addresses[pod].admin.port()),
             "ZOO_DATA_LOG_DIR" => format!("{}/{pod}{value}", self.folder.path().display()),
             _ => value.to_owned(),
         }
+    }
+
+    /// Replaces the standard ports in the manifest's list of servers with those of each pod.
+    fn with_own_ports(&self, servers: &str) -> String {
+        let mut servers = servers.to_owned();
+        for (pod, addresses) in self.addresses.iter().enumerate() {
+            let host = self.host_name(pod);
+            let quorum = addresses.quorum.port();
+            let election = addresses.election.port();
+            let client = addresses.client.port();
+            let standard = format!("={host}:2888:3888;2181");
+            servers = servers.replace(&standard, &format!("={host}:{quorum}:{election};{client}"));
+        }
+        servers
     }
 
     /// Returns a command with the pod's user and environment.
@@ -185,11 +220,10 @@ impl Cluster {
         for variable in list(&self.container()["env"]) {
             command.arg(format!("{}={}", text(&variable["name"]), self.value(pod, variable)));
         }
-        command.args(
-            words
-                .into_iter()
-                .map(|word| word.replace("/docker-entry", &format!("{root}/docker-entry"))),
-        );
+
+        for word in words {
+            command.arg(word.replace("/docker-entry", &format!("{root}/docker-entry")));
+        }
         self.dns.inside(&command)
     }
 
@@ -198,8 +232,9 @@ impl Cluster {
         Running(command.stdin(Stdio::null()).spawn().expect("nsenter is in util-linux"))
     }
 
+    /// Returns whether the pod passes the container's HTTP probe of this name.
     fn passes(&self, pod: usize, probe: &str) -> bool {
-        let admin = self.addresses[pod][3];
+        let admin = self.addresses[pod].admin;
         let path = text(&self.container()[probe]["httpGet"]["path"]);
         TcpStream::connect(admin).is_ok() && support::http::get(admin, path).0 == 200
     }
@@ -211,10 +246,8 @@ impl Cluster {
     }
 
     fn status(&self, pod: usize) -> Finished {
-        run(
-            &mut self.exec(pod, ["/docker-entrypoint.sh", "zkServer.sh", "status"]),
-            LIMIT,
-        )
+        let mut command = self.exec(pod, ["/docker-entrypoint.sh", "zkServer.sh", "status"]);
+        run(&mut command, LIMIT)
     }
 }
 
@@ -228,16 +261,16 @@ fn the_pods_start_before_dns_knows_them_and_survive_a_rolling_update() {
         });
         assert!(!cluster.passes(pod, "readinessProbe"));
     }
-    assert_eq!(cluster.status(0).status.code(), Some(1));
+
+    assert_eq!(cluster.status(0).status.code(), Some(exit_code::FAILURE));
     cluster.publish_names();
     cluster.wait_until_ready();
-    let settings = run(
-        &mut cluster.exec(0, ["sh", "-c", "ringkeeper check-config $ZOO_CONF_DIR/zoo.cfg"]),
-        LIMIT,
-    )
-    .stdout;
-    assert!(settings.contains("\nringkeeper.admin.loopbackOnly=true "), "{settings}");
-    assert!(four_letter::ask(cluster.addresses[0][2], "mntr").is_ok_and(|text| !text.contains("whitelist")));
+    let mut command = cluster.exec(0, ["sh", "-c", "ringkeeper check-config $ZOO_CONF_DIR/zoo.cfg"]);
+    let settings = run(&mut command, LIMIT).stdout;
+    assert_contains(&settings, "\nringkeeper.admin.loopbackOnly=true ");
+
+    let metrics = four_letter::ask(cluster.addresses[0].client, "mntr").unwrap();
+    assert_lacks(&metrics, "whitelist");
     until("a pod leads", || {
         (0..3).any(|pod| cluster.status(pod).stdout.ends_with("\nMode: leader\n"))
     });

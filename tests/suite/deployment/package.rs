@@ -18,7 +18,10 @@ use support::command::{Finished, kill, run, without_host_env};
 use support::needs;
 use support::peers;
 use support::server::free_address;
+use support::wire::create_mode::PERSISTENT;
 use tempfile::TempDir;
+
+use crate::command_line::assertions::assert_contains;
 
 /// How long a command may take. Only a hang comes close to it.
 const LIMIT: Duration = Duration::from_secs(120);
@@ -33,25 +36,27 @@ static PACKAGES: LazyLock<PathBuf> = LazyLock::new(|| {
     peers::python();
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     let program = env!("CARGO_BIN_EXE_ringkeeper");
-    let lock = fs::File::create(Path::new(env!("CARGO_TARGET_TMPDIR")).join("package.lock")).expect("it is ours");
+    let lock = fs::File::create(Path::new(env!("CARGO_TARGET_TMPDIR")).join("package.lock"))
+        .expect("the test owns the directory");
     lock.lock().expect("the file system supports locks");
+
     let packages = here.join("target/package");
     let run_id = env::var("NEXTEST_RUN_ID").ok();
-    if run_id.is_none() || fs::read_to_string(packages.join("run-id")).ok() != run_id {
-        run(
-            Command::new(here.join("tuning/package/build")).args(["--program", program]),
-            LIMIT,
-        )
-        .expect_success("build");
-        fs::write(packages.join("run-id"), run_id.unwrap_or_default()).expect("it is ours");
+    let is_current = run_id.is_some() && fs::read_to_string(packages.join("run-id")).ok() == run_id;
+    if !is_current {
+        let mut command = Command::new(here.join("tuning/package/build"));
+        command.args(["--program", program]);
+        run(&mut command, LIMIT).expect_success("build");
+        fs::write(packages.join("run-id"), run_id.unwrap_or_default()).expect("the test owns the directory");
     }
     packages
 });
 
+/// Returns the path of the package whose extension is `kind`.
 fn package(kind: &str) -> PathBuf {
     let files = fs::read_dir(&*PACKAGES)
-        .expect("it was made")
-        .map(|entry| entry.expect("listed").path());
+        .expect("the path was created")
+        .map(|entry| entry.expect("the directory is readable").path());
     let mut found = files.filter(|path| path.extension().is_some_and(|extension| extension == kind));
     found
         .next()
@@ -65,14 +70,9 @@ impl Root {
     fn new() -> Root {
         needs::namespaces();
         let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
-        run(
-            Command::new("cp")
-                .arg("-aT")
-                .arg(peers::clean_root())
-                .arg(folder.path()),
-            LIMIT,
-        )
-        .expect_success("cp");
+        let mut command = Command::new("cp");
+        command.arg("-aT").arg(peers::clean_root()).arg(folder.path());
+        run(&mut command, LIMIT).expect_success("cp");
         Root(folder)
     }
 
@@ -96,7 +96,7 @@ impl Root {
 
     /// Copies a package into the root, as `/ringkeeper.<kind>`.
     fn copy_package(&self, kind: &str) {
-        fs::copy(package(kind), self.path(&format!("ringkeeper.{kind}"))).expect("there is room");
+        fs::copy(package(kind), self.path(&format!("ringkeeper.{kind}"))).expect("the disk has room");
     }
 
     /// Edits the configuration as an operator would, to give the server a free port.
@@ -105,9 +105,10 @@ impl Root {
         let text = self
             .text(ZOO_CFG)
             .replace("clientPort=2181", &format!("clientPort={port}"));
-        fs::write(self.path(ZOO_CFG), format!("{text}admin.enableServer=false\n")).expect("it is there");
+        fs::write(self.path(ZOO_CFG), format!("{text}admin.enableServer=false\n")).expect("the file exists");
     }
 
+    /// Returns the value of a setting in the installed unit. `key` includes the equals sign.
     fn unit_value(&self, key: &str) -> String {
         self.text(UNIT)
             .lines()
@@ -120,22 +121,13 @@ impl Root {
     fn as_service(&self, line: &str) -> Command {
         let mut command = Command::new("unshare");
         // The mounts disappear with the namespace.
-        command.args([
-            "--mount",
-            "sh",
-            "-c",
-            r#"mount -t proc proc "$1/proc" && mount -t sysfs sys "$1/sys" && shift && exec "$@""#,
-            "sh",
-        ]);
-        command
-            .arg(self.0.path())
-            .arg(peers::python().get_program())
-            .arg(peers::sources().join("confined.py"));
-        command
-            .arg(self.0.path())
-            .arg(self.unit_value("User="))
-            .arg(self.path(UNIT))
-            .args(line.split(' '));
+        let script = r#"mount -t proc proc "$1/proc" && mount -t sysfs sys "$1/sys" && shift && exec "$@""#;
+        command.args(["--mount", "sh", "-c", script, "sh"]).arg(self.0.path());
+
+        command.arg(peers::python().get_program());
+        command.arg(peers::sources().join("confined.py"));
+        command.arg(self.0.path()).arg(self.unit_value("User="));
+        command.arg(self.path(UNIT)).args(line.split(' '));
         command
     }
 
@@ -143,19 +135,18 @@ impl Root {
     fn start(&self) -> Service {
         let socket = self.path("run/notify");
         let _ = fs::remove_file(&socket);
-        let ready = UnixDatagram::bind(&socket).expect("the folder is ours");
+        let ready = UnixDatagram::bind(&socket).expect("the test owns the directory");
         run(Command::new("chmod").arg("777").arg(&socket), LIMIT).expect_success("chmod");
+
         let mut command = self.as_service(&self.unit_value("ExecStart="));
         command.env("NOTIFY_SOCKET", "/run/notify").stdin(Stdio::null());
-        let service = Service(
-            without_host_env(&mut command)
-                .spawn()
-                .expect("unshare is in util-linux"),
-        );
+        without_host_env(&mut command);
+        let service = Service(command.spawn().expect("unshare is in util-linux"));
+
         ready.set_read_timeout(Some(LIMIT)).expect("the timeout is not zero");
-        let mut said = [0; 64];
-        let length = ready.recv(&mut said).expect("the server reports readiness");
-        assert_eq!(&said[..length], b"READY=1");
+        let mut message = [0; 64];
+        let len = ready.recv(&mut message).expect("the server reports readiness");
+        assert_eq!(&message[..len], b"READY=1");
         service
     }
 
@@ -176,7 +167,7 @@ struct Service(Child);
 impl Service {
     fn stop(mut self) {
         run(kill().arg(self.0.id().to_string()), LIMIT).expect_success("kill");
-        assert_eq!(self.0.wait().expect("it is ours").code(), Some(0));
+        assert_eq!(self.0.wait().expect("the process is our child").code(), Some(0));
     }
 }
 
@@ -194,11 +185,13 @@ fn check_package_life_cycle(root: &Root, install: &str, again: &str, remove: &st
         .run("chroot $ROOT stat -c '%U:%G:%a' /var/lib/ringkeeper /etc/ringkeeper")
         .stdout;
     assert_eq!(owned, "ringkeeper:ringkeeper:750\nroot:ringkeeper:775\n");
+
     root.configure();
     let service = root.start();
     root.session()
-        .create("/kept", b"", 0)
+        .create("/kept", b"", PERSISTENT)
         .expect("the server accepts clients once it is ready");
+
     // The minimal root has no /bin/kill.
     let reload = root
         .unit_value("ExecReload=")
@@ -229,9 +222,11 @@ fn the_deb_package_keeps_data_and_configuration() {
         root.text(ZOO_CFG).contains("admin.enableServer=false"),
         "only a purge may remove the configuration"
     );
+
     let said = root.run("chroot $ROOT apt-get purge -y ringkeeper").stdout;
-    assert!(said.contains("its data stays in /var/lib/ringkeeper"), "{said}");
-    assert!(!root.path("etc/ringkeeper").exists() && root.path(DATA).join("version-2/ringkeeper").exists());
+    assert_contains(&said, "its data stays in /var/lib/ringkeeper");
+    assert!(!root.path("etc/ringkeeper").exists());
+    assert!(root.path(DATA).join("version-2/ringkeeper").exists());
 }
 
 #[test]
@@ -239,17 +234,20 @@ fn the_service_is_not_enabled_while_another_server_has_the_port() {
     let root = Root::new();
     root.copy_package("deb");
     let enabled = root.path("etc/systemd/system/multi-user.target.wants/ringkeeper.service");
+
     // A /proc/net/tcp entry for a ZooKeeper that listens on port 2181.
     let listens = "   0: 00000000:0885 00000000:0000 0A 00000000:00000000 00:00000000 00000000  1000        0 1 1\n";
-    fs::create_dir_all(root.path("proc/net")).expect("the folder is ours");
-    fs::write(root.path("proc/net/tcp"), listens).expect("the folder is ours");
+    fs::create_dir_all(root.path("proc/net")).expect("the test owns the directory");
+    fs::write(root.path("proc/net/tcp"), listens).expect("the test owns the directory");
+
     let said = root.run("chroot $ROOT apt-get install -y /ringkeeper.deb").stdout;
-    assert!(said.contains("another server listens on port 2181"), "{said}");
+    assert_contains(&said, "another server listens on port 2181");
     assert!(!enabled.is_symlink());
+
     root.run("chroot $ROOT apt-get install -y --reinstall /ringkeeper.deb");
     assert!(!enabled.is_symlink(), "an upgrade does not enable it either");
 
-    fs::remove_file(root.path("proc/net/tcp")).expect("it was written");
+    fs::remove_file(root.path("proc/net/tcp")).expect("the file was written");
     root.run("chroot $ROOT apt-get purge -y ringkeeper && chroot $ROOT apt-get install -y /ringkeeper.deb");
     assert!(enabled.is_symlink());
 }
@@ -262,12 +260,9 @@ fn the_rpm_package_keeps_data_and_configuration() {
     root.run("rpm --root $ROOT --initdb");
     // The dependencies are installed, but this root's rpm database does not list them.
     let install = "rpm --root $ROOT --nodeps -U $ROOT/ringkeeper.rpm";
-    check_package_life_cycle(
-        &root,
-        install,
-        &format!("{install} --replacepkgs"),
-        "rpm --root $ROOT -e ringkeeper",
-    );
+    let remove = "rpm --root $ROOT -e ringkeeper";
+    check_package_life_cycle(&root, install, &format!("{install} --replacepkgs"), remove);
+
     let saved = root.text("etc/ringkeeper/zoo.cfg.rpmsave");
     assert!(
         saved.contains("admin.enableServer=false"),
@@ -278,14 +273,17 @@ fn the_rpm_package_keeps_data_and_configuration() {
 #[test]
 fn the_unit_is_valid_and_has_a_low_exposure_score() {
     let unit = PACKAGES.join("root").join(UNIT);
-    let text = fs::read_to_string(&unit).expect("it was made");
+    let text = fs::read_to_string(&unit).expect("the path was created");
+
     // On this host the binary has a different path, and the man page is not installed.
     let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
     let here = folder.path().join("ringkeeper.service");
     let text = text.replace("/usr/bin/ringkeeper", env!("CARGO_BIN_EXE_ringkeeper"));
-    fs::write(&here, text.replace("Documentation=man:ringkeeper(1)\n", "")).expect("the folder is ours");
+    fs::write(&here, text.replace("Documentation=man:ringkeeper(1)\n", "")).expect("the test owns the directory");
+
     let verified = run(needs::program("systemd-analyze").arg("verify").arg(&here), LIMIT).expect_success("verify");
     assert_eq!(verified.stderr, "");
+
     // The threshold is in tenths. systemd rates 50 as medium exposure.
     let security = ["security", "--offline=true", "--threshold=20"];
     run(needs::program("systemd-analyze").args(security).arg(&here), LIMIT).expect_success("security");
@@ -297,7 +295,8 @@ fn man_pages_are_well_formed() {
     let pages = PACKAGES.join("root/usr/share/man/man1");
     let lint = "for page in *.gz; do zcat $page | mandoc -T lint -W warning || echo \"in $page\"; done";
     let said = run(Command::new("sh").args(["-c", lint]).current_dir(pages), LIMIT).expect_success("mandoc");
-    assert_eq!((said.stdout.as_str(), said.stderr.as_str()), ("", ""));
+    assert_eq!(said.stdout, "");
+    assert_eq!(said.stderr, "");
 }
 
 #[test]
@@ -312,11 +311,9 @@ fn shell_scripts_pass_shellcheck() {
         "rpm/pre",
         "rpm/post",
         "rpm/preun",
-    ];
-    let package = package
-        .into_iter()
-        .chain(["rpm/postun"])
-        .map(|name| here.join("tuning/package").join(name));
+        "rpm/postun",
+    ]
+    .map(|name| here.join("tuning/package").join(name));
     let others = [
         "tests/setup",
         "tests/run",

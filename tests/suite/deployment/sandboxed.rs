@@ -17,8 +17,11 @@ use support::ensemble::{self, Ensemble};
 use support::sandbox::{IoUring, Sandbox};
 use support::server::{Kind, Server, Settings, free_address};
 use support::wait::until;
+use support::wire::create_mode::PERSISTENT;
 
+use crate::command_line::assertions::{assert_contains, assert_lacks};
 use crate::command_line::commands::{binary, damage_log};
+use crate::command_line::exit_code;
 
 /// How long a command may take. Only a hang comes close to it.
 const LIMIT: Duration = Duration::from_secs(120);
@@ -46,10 +49,8 @@ fn ringkeeper(sandbox: Sandbox, server: &Server, words: &str) -> Finished {
     let words = words
         .split(' ')
         .map(|word| word.replace("CFG", "DIR/zoo.cfg").replace("DIR", &directory));
-    run(
-        &mut sandbox.inside(Command::new(binary()).args(words), server.directory()),
-        LIMIT,
-    )
+    let mut command = sandbox.inside(Command::new(binary()).args(words), server.directory());
+    run(&mut command, LIMIT)
 }
 
 /// Returns a server that has not run, with a zoo.cfg that has this value for `ringkeeper.runtime`.
@@ -63,19 +64,17 @@ fn configured(sandbox: Sandbox, runtime: &str) -> Server {
         address.port(),
         address.ip()
     );
-    fs::write(server.config_path(), text).expect("the directory is ours");
+    fs::write(server.config_path(), text).expect("the test owns the directory");
     server
 }
 
 /// Checks that the server runs only on `driver`, and that its log gives this reason.
 #[track_caller]
 fn assert_chosen(server: &Server, driver: Driver, reason: &str) {
-    assert!(
-        server.drivers().iter().all(|found| *found == driver),
-        "{}",
-        server.log()
-    );
+    let uses_only_that_driver = server.drivers().iter().all(|found| *found == driver);
     let log = server.log();
+    assert!(uses_only_that_driver, "{log}");
+
     let chosen = format!("driver={driver} reason=");
     assert!(
         log.lines().any(|line| line.contains(&chosen) && line.contains(reason)),
@@ -85,8 +84,8 @@ fn assert_chosen(server: &Server, driver: Driver, reason: &str) {
 
 fn assert_survives_a_kill(server: &mut Server) {
     Session::open(server.address())
-        .create("/kept", b"", 0)
-        .expect("it serves");
+        .create("/kept", b"", PERSISTENT)
+        .expect("the server serves");
     server.kill();
     server.restart();
     assert!(Session::open(server.address()).exists("/kept", false).is_ok());
@@ -104,13 +103,15 @@ fn a_server_runs_on_epoll_where_io_uring_is_blocked() {
                 Driver::Epoll,
                 "the uring driver is unavailable: io_uring is blocked",
             );
+
             let log = server.wait_for_log(ADVICE);
             let advice = log
                 .lines()
                 .find(|line| line.contains(ADVICE))
                 .unwrap_or_else(|| panic!("{log}"));
-            assert!(advice.contains(errno) && advice.contains("seccomp.json"), "{advice}");
-            assert!(!log.contains(" ERROR "), "{log}");
+            assert_contains(advice, errno);
+            assert_contains(advice, "seccomp.json");
+            assert_lacks(&log, " ERROR ");
             assert_survives_a_kill(&mut server);
         }
     }
@@ -119,19 +120,26 @@ fn a_server_runs_on_epoll_where_io_uring_is_blocked() {
 #[test]
 fn three_members_run_where_io_uring_is_blocked() {
     for io_uring in BLOCKED {
-        let settings = ensemble::Settings::new().property(SETTING, "auto");
-        let settings = settings.each(|each| each.sandbox(Sandbox::new(io_uring)));
+        let settings = ensemble::Settings::new()
+            .property(SETTING, "auto")
+            .each(|member| member.sandbox(Sandbox::new(io_uring)));
         let mut ensemble = Ensemble::start(&[ours(), ours(), ours()], settings);
         let leader = ensemble.wait_for_agreement();
-        ensemble.session(leader).create("/first", b"", 0).expect("it serves");
+        ensemble
+            .session(leader)
+            .create("/first", b"", PERSISTENT)
+            .expect("the server serves");
         ensemble.kill(leader);
         ensemble
             .session(ensemble.wait_for_leader())
-            .create("/second", b"", 0)
+            .create("/second", b"", PERSISTENT)
             .expect("two members are a quorum");
         ensemble.restart(leader);
+
         let nodes = ensemble.check_equal().nodes;
-        assert!(nodes.contains_key("/first") && nodes.contains_key("/second"));
+        assert!(nodes.contains_key("/first"));
+        assert!(nodes.contains_key("/second"));
+
         for index in 0..3 {
             assert_chosen(ensemble.member(index), Driver::Epoll, "the uring driver is unavailable");
         }
@@ -145,10 +153,10 @@ fn import_needs_no_io_uring() {
     for (io_uring, runtime) in [(BLOCKED[0], "auto"), (BLOCKED[1], "glommio"), (IoUring::Kills, "uring")] {
         let sandbox = Sandbox::new(io_uring);
         let mut server = configured(sandbox, runtime);
-        fs::create_dir(server.directory().join("old")).expect("the directory is ours");
-        fs::copy(&log, server.directory().join("old/log.1")).expect("the directory is ours");
+        fs::create_dir(server.directory().join("old")).expect("the test owns the directory");
+        fs::copy(&log, server.directory().join("old/log.1")).expect("the test owns the directory");
         let imported = ringkeeper(sandbox, &server, "import DIR/old CFG").expect_success("import");
-        assert!(!imported.stderr.contains("io_uring"), "{}", imported.stderr);
+        assert_lacks(&imported.stderr, "io_uring");
         server.change_settings(|_| auto(Sandbox::new(BLOCKED[0])));
         server.restart();
         assert!(Session::open(server.address()).exists("/app", false).is_ok());
@@ -162,20 +170,23 @@ fn backup_restore_and_repair_work_where_io_uring_is_blocked() {
         let admin = free_address();
         let mut server = Server::start(&ours(), auto(sandbox).admin_port(admin));
         let mut session = Session::open(server.address());
+
         for number in 0..100 {
-            drop(session.create(&format!("/{number}"), b"value", 0).expect("it serves"));
+            session
+                .create(&format!("/{number}"), b"value", PERSISTENT)
+                .expect("the server serves");
         }
         ringkeeper(sandbox, &server, &format!("backup --server {admin} DIR/backups")).expect_success("backup");
         server.kill();
 
         damage_log(&server);
         let repaired = ringkeeper(sandbox, &server, "repair CFG").expect_success("repair");
-        assert!(repaired.stdout.contains("saved "), "{}", repaired.stdout);
+        assert_contains(&repaired.stdout, "saved ");
         server.restart();
         assert!(Session::open(server.address()).exists("/0", false).is_ok());
         server.kill();
 
-        fs::remove_dir_all(server.data_dir().join("version-2")).expect("the directory is ours");
+        fs::remove_dir_all(server.data_dir().join("version-2")).expect("the test owns the directory");
         ringkeeper(sandbox, &server, "restore --at newest DIR/backups CFG").expect_success("restore");
         server.restart();
         assert!(Session::open(server.address()).exists("/99", false).is_ok());
@@ -205,25 +216,25 @@ fn the_host_checks_only_advise_where_io_uring_is_blocked() {
         let sandbox = Sandbox::new(io_uring);
         let server = configured(sandbox, "auto");
         let checked = ringkeeper(sandbox, &server, "check-config CFG").expect_success("check-config");
-        assert!(checked.stderr.contains(ADVICE), "{}", checked.stderr);
+        assert_contains(&checked.stderr, ADVICE);
+
         ringkeeper(sandbox, &server, "tune --write DIR/profile CFG").expect_success("tune --write");
         let tuned = ringkeeper(sandbox, &server, "tune -Dringkeeper.layout=single CFG");
-        assert_eq!(tuned.status.code(), Some(1), "advice counts as a problem: {tuned:?}");
+        assert_eq!(
+            tuned.status.code(),
+            Some(exit_code::FAILURE),
+            "advice counts as a problem: {tuned:?}"
+        );
+
         let doctor = ringkeeper(sandbox, &server, "doctor -Dringkeeper.layout=single --output - CFG");
         let doctor = doctor.expect_success("doctor").stdout;
-        assert!(
-            doctor.contains("==== data directories\n\nno problems found"),
-            "{doctor}"
-        );
+        assert_contains(&doctor, "==== data directories\n\nno problems found");
+
         for report in [tuned.stdout, doctor] {
-            assert!(
-                report.contains(ADVICE) && report.contains("cost  the server starts"),
-                "{report}"
-            );
-            assert!(
-                !report.contains("does not start") && !report.contains("locked memory is limited"),
-                "{report}"
-            );
+            assert_contains(&report, ADVICE);
+            assert_contains(&report, "cost  the server starts");
+            assert_lacks(&report, "does not start");
+            assert_lacks(&report, "locked memory is limited");
         }
     }
 }
@@ -237,16 +248,17 @@ fn little_locked_memory_only_keeps_polling_executors_from_glommio() {
         Driver::Uring,
         "the glommio driver is unavailable: locked memory is limited to 64 KiB",
     );
+
     server.wait_for_log("--ulimit memlock");
     assert_survives_a_kill(&mut server);
 
     let server = start(Sandbox::new(IoUring::Allowed), "single");
     assert_chosen(&server, Driver::Uring, "the executor sleeps when idle");
-    assert!(!server.log().contains("locked memory"), "{}", server.log());
+    assert_lacks(&server.log(), "locked memory");
 
     let server = start(Sandbox::new(IoUring::Allowed).memlock_kib(1024), &polling_layout());
     assert_chosen(&server, Driver::Glommio, "the executor polls");
-    assert!(!server.log().contains("locked memory"), "{}", server.log());
+    assert_lacks(&server.log(), "locked memory");
 }
 
 /// Some kernels charge rings to the limit on locked memory. Executors whose rings do not fit use another driver.
@@ -272,23 +284,21 @@ fn many_executors_start_with_any_limit_on_locked_memory() {
 
 #[test]
 fn a_configured_driver_that_cannot_work_is_an_error() {
-    for (io_uring, driver, cause) in [
+    let cases = [
         (IoUring::NotPermitted, Driver::Uring, ADVICE),
         (IoUring::NotImplemented, Driver::Uring, ADVICE),
         (IoUring::NotPermitted, Driver::Glommio, ADVICE),
         (IoUring::Allowed, Driver::Glommio, "locked memory is limited to 64 KiB"),
-    ] {
+    ];
+    for (io_uring, driver, cause) in cases {
         let sandbox = Sandbox::new(io_uring);
         let server = configured(sandbox, &driver.to_string());
         for words in ["server CFG", "check-config CFG"] {
             let refused = ringkeeper(sandbox, &server, words);
-            assert_eq!(refused.status.code(), Some(1), "{refused:?}");
-            for part in [
-                format!("{SETTING}={driver} cannot be used: {cause}").as_str(),
-                "set ringkeeper.runtime=auto",
-            ] {
-                assert!(refused.stderr.contains(part), "{part} in\n{}", refused.stderr);
-            }
+            assert_eq!(refused.status.code(), Some(exit_code::FAILURE), "{refused:?}");
+            let problem = format!("{SETTING}={driver} cannot be used: {cause}");
+            assert_contains(&refused.stderr, &problem);
+            assert_contains(&refused.stderr, "set ringkeeper.runtime=auto");
         }
         assert!(!server.data_dir().exists(), "a refused start must not create files");
     }
@@ -308,10 +318,9 @@ fn epoll_makes_no_io_uring_call() {
     ringkeeper(sandbox, &server, "check-config CFG").expect_success("check-config");
     ringkeeper(sandbox, &server, "doctor --output - CFG").expect_success("doctor");
     let tuned = ringkeeper(sandbox, &server, "tune CFG");
-    assert!(
-        matches!(tuned.status.code(), Some(0 | 1)) && !tuned.stdout.contains("seccomp"),
-        "{tuned:?}"
-    );
+    assert!(matches!(tuned.status.code(), Some(0 | exit_code::FAILURE)), "{tuned:?}");
+    assert_lacks(&tuned.stdout, "seccomp");
+
     for layout in ["auto".to_owned(), polling_layout()] {
         let settings = Settings::new()
             .driver(Driver::Epoll)
@@ -320,10 +329,7 @@ fn epoll_makes_no_io_uring_call() {
         let mut server = Server::start(&ours(), settings);
         assert_chosen(&server, Driver::Epoll, "as configured");
         assert_survives_a_kill(&mut server);
-        assert!(
-            !server.log().contains("io_uring") && !server.log().contains("locked memory"),
-            "{}",
-            server.log()
-        );
+        assert_lacks(&server.log(), "io_uring");
+        assert_lacks(&server.log(), "locked memory");
     }
 }

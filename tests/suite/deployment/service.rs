@@ -1,10 +1,12 @@
-//! The server as a service: the commands of its systemd unit, its lines in the journal, and a host that hides /sys and /proc.
+//! The server as a service: the commands of its systemd unit, its lines in the journal, and a host that hides /sys and
+//! /proc.
 //!
 //! systemd does not run as init here, so the tests run the unit's commands themselves.
 
 use std::fs::{self, File};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -15,9 +17,12 @@ use support::namespace::{self, Namespace};
 use support::sandbox::{IoUring, Sandbox};
 use support::server::{Kind, Server, Settings, free_address};
 use support::wait::until;
+use support::wire::create_mode::PERSISTENT;
 use tempfile::TempDir;
 
+use crate::command_line::assertions::{assert_exit, assert_failed, assert_lacks};
 use crate::command_line::commands::{binary, damage_log, ringkeeper};
+use crate::command_line::exit_code;
 use crate::deployment::container::Running;
 
 const LIMIT: Duration = Duration::from_secs(120);
@@ -28,14 +33,12 @@ struct Unit(String);
 impl Unit {
     fn of(server: &Server) -> Unit {
         let profile = server.directory().join("profile");
-        ringkeeper(
-            &["tune", "--write", &profile.to_string_lossy()],
-            Some(&server.config_path()),
-        )
-        .expect_success("tune");
-        Unit(fs::read_to_string(profile.join("ringkeeper.service")).expect("it was written"))
+        let words = ["tune", "--write", &profile.to_string_lossy()];
+        ringkeeper(&words, Some(&server.config_path())).expect_success("tune");
+        Unit(fs::read_to_string(profile.join("ringkeeper.service")).expect("the file was written"))
     }
 
+    /// Returns the value of each line that sets `key`.
     fn values(&self, key: &str) -> impl Iterator<Item = &str> {
         self.0
             .lines()
@@ -45,20 +48,18 @@ impl Unit {
     /// Runs the command in the setting `key`, with the unit's environment.
     fn run(&self, key: &str, main_pid: Option<u32>) -> Finished {
         let line = self.values(key).next().expect("the unit has it");
-        let line = line.replace("$MAINPID", &main_pid.map(|pid| pid.to_string()).unwrap_or_default());
-        run(
-            Command::new("env")
-                .args(self.values("Environment"))
-                .args(line.split(' ')),
-            LIMIT,
-        )
+        let main_pid = main_pid.map(|pid| pid.to_string()).unwrap_or_default();
+        let line = line.replace("$MAINPID", &main_pid);
+        let mut command = Command::new("env");
+        command.args(self.values("Environment")).args(line.split(' '));
+        run(&mut command, LIMIT)
     }
 
     /// Starts a server that fails with `error`, and returns whether systemd would restart it.
     #[track_caller]
     fn restarts_after(&self, error: &str) -> bool {
         let failed = self.run("ExecStart", None);
-        assert!(!failed.status.success() && failed.stderr.contains(error), "{failed:?}");
+        assert_failed(&failed, error);
         let mut final_codes = self
             .values("RestartPreventExitStatus")
             .flat_map(|codes| codes.split(' '));
@@ -70,9 +71,15 @@ fn start() -> Server {
     Server::start(&Kind::Ringkeeper(binary()), Settings::new())
 }
 
+/// Returns the lines of a zoo.cfg that enable the audit log in `file`.
+fn audit_lines(file: &Path) -> String {
+    format!("audit.enable=true\nringkeeper.audit.file={}", file.display())
+}
+
+/// Appends lines to the server's zoo.cfg. They override earlier lines with the same keys.
 fn append(server: &Server, lines: &str) {
-    let text = fs::read_to_string(server.config_path()).expect("it was written");
-    fs::write(server.config_path(), format!("{text}\n{lines}\n")).expect("the directory is ours");
+    let text = fs::read_to_string(server.config_path()).expect("the file was written");
+    fs::write(server.config_path(), format!("{text}\n{lines}\n")).expect("the test owns the directory");
 }
 
 #[test]
@@ -80,7 +87,9 @@ fn the_unit_restarts_the_server_only_if_that_can_help() {
     let mut server = start();
     let mut session = Session::open(server.address());
     for number in 0..100 {
-        drop(session.create(&format!("/{number}"), b"value", 0).expect("it serves"));
+        session
+            .create(&format!("/{number}"), b"value", PERSISTENT)
+            .expect("the server serves");
     }
     server.kill();
     let unit = Unit::of(&server);
@@ -93,13 +102,7 @@ fn the_unit_restarts_the_server_only_if_that_can_help() {
     damage_log(&server);
     assert!(!unit.restarts_after("the log is damaged"));
 
-    append(
-        &server,
-        &format!(
-            "audit.enable=true\nringkeeper.audit.file={}/none/audit",
-            server.directory().display()
-        ),
-    );
+    append(&server, &audit_lines(&server.directory().join("none/audit")));
     assert!(!unit.restarts_after("cannot open the audit log"));
 }
 
@@ -109,51 +112,44 @@ fn a_reload_fails_if_the_file_is_invalid() {
     let unit = Unit::of(&server);
     append(&server, "maxClientCnxns=77");
     let reloaded = unit.run("ExecReload", server.process_id()).expect_success("reload");
-    assert_eq!((reloaded.stdout.as_str(), reloaded.stderr.as_str()), ("", ""));
+    assert_eq!(reloaded.stdout, "");
+    assert_eq!(reloaded.stderr, "");
     server.wait_for_log("maxClientCnxns: 77");
 
     // The server ignores these settings until its next start, which would fail.
     let valid = fs::read(server.config_path()).unwrap();
     let missing = server.directory().join("none/audit");
-    for (lines, code, error) in [
-        ("ringkeeper.layout=serve=999".to_owned(), 2, "ringkeeper.layout"),
+
+    let cases = [
         (
-            format!("audit.enable=true\nringkeeper.audit.file={}", missing.display()),
-            1,
-            "cannot open the audit log",
+            "ringkeeper.layout=serve=999".to_owned(),
+            exit_code::USAGE,
+            "ringkeeper.layout",
         ),
+        (audit_lines(&missing), exit_code::FAILURE, "cannot open the audit log"),
         (
             format!("dataLogDir={}", server.config_path().display()),
-            3,
+            exit_code::DATA_DIRECTORY,
             "is not a directory",
         ),
-    ] {
+    ];
+    for (lines, code, error) in cases {
         append(&server, &lines);
-        for refused in [
-            unit.run("ExecReload", server.process_id()),
-            ringkeeper(&["check-config"], Some(&server.config_path())),
-        ] {
-            assert!(
-                refused.status.code() == Some(code) && refused.stderr.contains(error),
-                "{refused:?}"
-            );
-        }
+        let reloaded = unit.run("ExecReload", server.process_id());
+        let checked = ringkeeper(&["check-config"], Some(&server.config_path()));
+        assert_exit(&reloaded, code, error);
+        assert_exit(&checked, code, error);
         fs::write(server.config_path(), &valid).unwrap();
     }
+
     let audit = server.directory().join("audit");
-    append(
-        &server,
-        &format!("audit.enable=true\nringkeeper.audit.file={}", audit.display()),
-    );
+    append(&server, &audit_lines(&audit));
     unit.run("ExecReload", server.process_id()).expect_success("reload");
     assert!(!audit.exists());
 
     append(&server, "tickTime=soon");
     let refused = unit.run("ExecReload", server.process_id());
-    assert!(
-        refused.status.code() == Some(2) && refused.stderr.contains("tickTime"),
-        "{refused:?}"
-    );
+    assert_exit(&refused, exit_code::USAGE, "tickTime");
     server.wait_for_log("keeping the current settings");
 }
 
@@ -162,31 +158,29 @@ fn lines_in_the_journal_have_a_priority_and_no_timestamp() {
     let folder = TempDir::with_prefix("ringkeeper-test-").unwrap();
     let journal = folder.path().join("journal");
     let missing = folder.path().join("missing.cfg");
+
     // A file stands for the connection to the journal. Each command warns about -Xmx, and then fails.
-    let starts = |words: &[&str], inode_offset: u64| {
+    // The result has the start of each line. With an offset, `JOURNAL_STREAM` names another stream than stderr.
+    let starts = |words: &[&str], inode_offset: u64| -> Vec<String> {
         let file = File::create(&journal).unwrap();
         let metadata = file.metadata().unwrap();
+        let stream = format!("{}:{}", metadata.dev(), metadata.ino() + inode_offset);
         let mut command = Command::new(binary());
         command.args(words).arg("-Xmx1g").arg(&missing).stderr(file);
-        command.env(
-            "JOURNAL_STREAM",
-            format!("{}:{}", metadata.dev(), metadata.ino() + inode_offset),
-        );
+        command.env("JOURNAL_STREAM", stream);
         without_host_env(&mut command).status().unwrap();
-        fs::read_to_string(&journal)
-            .unwrap()
-            .lines()
-            .map(|line| line[..8].to_owned())
-            .collect::<Vec<_>>()
+
+        let text = fs::read_to_string(&journal).unwrap();
+        text.lines().map(|line| line[..8].to_owned()).collect()
     };
     assert_eq!(starts(&["server"], 0), ["<4> WARN", "<3>ERROR"]);
     assert_eq!(starts(&["server", "--log-format=json"], 0), ["<4>{\"tim", "<3>{\"tim"]);
     assert_eq!(starts(&["check-config"], 0), ["<4>warni", "<3>error"]);
+
+    // These lines start with the year of their timestamp.
     let redirected = starts(&["server"], 1);
-    assert!(
-        redirected.len() == 2 && redirected.iter().all(|start| start.starts_with('2')),
-        "{redirected:?}"
-    );
+    assert_eq!(redirected.len(), 2, "{redirected:?}");
+    assert!(redirected.iter().all(|start| start.starts_with('2')), "{redirected:?}");
 }
 
 /// glommio panicked if it could not read the CPUs' topology, and `bench` failed without /proc.
@@ -210,23 +204,26 @@ fn the_server_and_its_tools_work_where_sys_and_proc_are_unreadable() {
             admin.port()
         );
         fs::write(&zoo_cfg, text).unwrap();
+
         // The sandbox gives a directory to its user each time, which must not be one in which the server renames files.
         let command = |words: &str, dir| {
             let words = words.replace("CFG", zoo_cfg.to_str().unwrap());
             host.inside(&sandbox.inside(Command::new(binary()).args(words.split(' ')), dir))
         };
+
         let mut server = command("server CFG", folder.path());
         server.stdin(Stdio::null()).stderr(File::create(&log).unwrap());
         let _running = Running(without_host_env(&mut server).spawn().unwrap());
         let logged = || fs::read_to_string(&log).unwrap();
         until("it serves", || {
-            assert!(!logged().contains("panicked"), "{}", logged());
+            assert_lacks(&logged(), "panicked");
             Session::handshake(address, &Handshake::default()).is_ok() && TcpStream::connect(admin).is_ok()
         });
         until("it logs its driver", || logged().contains(&format!("driver={driver}")));
         for word in ["mntr", "envi", "srvr"] {
             assert_ne!(four_letter::ask(address, word).unwrap(), "");
         }
+
         assert_eq!(support::http::get(admin, "/metrics").0, 200);
         let bench = format!("bench --server {address} --mix=set --rate=50 --time=1 --warm-up=0 --nodes=10");
         for words in ["check-config CFG", "doctor --output - CFG", &bench] {

@@ -9,25 +9,23 @@ use support::client::Session;
 use support::four_letter::ask;
 use support::server::{Kind, Server, Settings};
 use support::wait::until;
-use support::wire::{Writer, opcode};
+use support::wire::create_mode::PERSISTENT;
+use support::wire::{code, opcode, record};
 use tempfile::TempDir;
 
+use crate::command_line::assertions::{assert_contains, assert_lacks};
 use crate::command_line::suggested_commands::install_script;
 
 fn start() -> Server {
-    Server::start(
-        &Kind::Ringkeeper(env!("CARGO_BIN_EXE_ringkeeper").into()),
-        Settings::new(),
-    )
+    let kind = Kind::Ringkeeper(env!("CARGO_BIN_EXE_ringkeeper").into());
+    Server::start(&kind, Settings::new())
 }
 
 /// Installs a wrapper script that runs one line of shell and then executes the server.
 fn script(folder: &TempDir, line: &str) -> PathBuf {
     let path = folder.path().join("ringkeeper");
-    install_script(
-        &path,
-        &format!("{line}\nexec {} \"$@\"", env!("CARGO_BIN_EXE_ringkeeper")),
-    );
+    let lines = format!("{line}\nexec {} \"$@\"", env!("CARGO_BIN_EXE_ringkeeper"));
+    install_script(&path, &lines);
     path
 }
 
@@ -39,22 +37,25 @@ fn sigquit_reports_each_executors_state_and_the_server_keeps_serving() {
     let quiet = script(&folder, "export RINGKEEPER_LOG=error");
     let server = Server::start(&Kind::Ringkeeper(quiet), Settings::new());
     let mut session = Session::open(server.address());
-    session.create("/before", b"", 0).expect("it serves");
+    session.create("/before", b"", PERSISTENT).expect("the server serves");
+
+    let expected = [
+        "serve: mode standalone, ",
+        " 1 sessions, ",
+        "last answered CREA",
+        "replica: alone, ",
+        "log: ",
+    ];
+
     // Send the signal repeatedly, because a stalled host may keep a role from reporting in time.
     until("every role has answered", || {
         server.send_signal("QUIT");
         let log = server.log();
-        [
-            "serve: mode standalone, ",
-            " 1 sessions, ",
-            "last answered CREA",
-            "replica: alone, ",
-            "log: ",
-        ]
-        .iter()
-        .all(|said| log.contains(said))
+        expected.iter().all(|part| log.contains(part))
     });
-    session.create("/after", b"", 0).expect("the server still serves");
+    session
+        .create("/after", b"", PERSISTENT)
+        .expect("the server still serves");
 }
 
 #[test]
@@ -63,13 +64,13 @@ fn unused_signals_do_not_stop_the_server() {
     for signal in ["USR1", "USR2", "PIPE"] {
         server.send_signal(signal);
     }
+
     until("the server logs that it ignores the signals", || {
-        ["ignoring SIGUSR1", "ignoring SIGUSR2"]
-            .iter()
-            .all(|said| server.log().contains(said))
+        let log = server.log();
+        log.contains("ignoring SIGUSR1") && log.contains("ignoring SIGUSR2")
     });
     Session::open(server.address())
-        .create("/after", b"", 0)
+        .create("/after", b"", PERSISTENT)
         .expect("the server still serves");
 }
 
@@ -80,6 +81,7 @@ fn a_server_under_nohup_survives_a_hangup() {
     let deaf = script(&folder, "trap '' HUP");
     let mut server = Server::start(&Kind::Ringkeeper(deaf), Settings::new());
     server.send_signal("HUP");
+
     // Signals are not ordered, but the log line for this one shows that the earlier one was handled.
     server.send_signal("USR1");
     until("the later signal is logged", || {
@@ -94,35 +96,35 @@ fn sighup_applies_reloadable_settings_and_logs_the_others() {
     let server = start();
     let path = server.config_path();
     let text = std::fs::read_to_string(&path).expect("it was started with it");
-    let reload = |more: &str, told: &str| {
-        std::fs::write(&path, format!("{text}\n{more}\n")).expect("it is ours");
+
+    let reload = |lines: &str, expected_log: &str| {
+        std::fs::write(&path, format!("{text}\n{lines}\n")).expect("the test owns the directory");
         server.send_signal("HUP");
-        until(told, || server.log().contains(told));
+        until(expected_log, || server.log().contains(expected_log));
     };
+
     reload("maxClientCnxns=7\ntickTime=2345", "tickTime: 2345, was ");
     until("the new limit takes effect", || {
         ask(server.address(), "conf").is_ok_and(|conf| conf.contains("maxClientCnxns=7\n"))
     });
     reload("maxClientCnxns=many", "keeping the current settings");
     let conf = ask(server.address(), "conf").expect("the server still serves");
-    assert!(conf.contains("maxClientCnxns=7\n") && !conf.contains("2345"), "{conf}");
+    assert_contains(&conf, "maxClientCnxns=7\n");
+    assert_lacks(&conf, "2345");
 
     let logins = server.directory().join("logins");
-    std::fs::write(&logins, "Server { a.DigestLoginModule required user_bob=\"pw\"; };").expect("it is ours");
+    std::fs::write(&logins, "Server { a.DigestLoginModule required user_bob=\"pw\"; };")
+        .expect("the test owns the directory");
     let lines = format!(
         "ringkeeper.loginFile={}\nsessionRequireClientSASLAuth=true",
         logins.display()
     );
     reload(&lines, "sessionRequireClientSASLAuth: true, was false");
-    assert!(
-        !server.log().contains("was false: takes effect only after a restart"),
-        "{}",
-        server.log()
-    );
+    assert_lacks(&server.log(), "was false: takes effect only after a restart");
+
     until("anonymous clients are rejected", || {
-        let exists = Writer::new().string("/").byte(0).done();
-        !Session::open(server.address())
-            .try_call(opcode::EXISTS, &exists)
-            .is_ok_and(|reply| reply.err == 0)
+        let reply = Session::open(server.address()).try_call(opcode::EXISTS, &record::read("/", false));
+        let is_served = reply.is_ok_and(|reply| reply.err == code::OK);
+        !is_served
     });
 }

@@ -16,7 +16,9 @@ use support::needs;
 use support::server::{Kind, Server, Settings};
 use support::wait::until;
 
+use crate::command_line::assertions::{assert_contains, assert_lacks};
 use crate::command_line::commands::ringkeeper;
+use crate::command_line::exit_code;
 
 /// How long a command may take. Only a hang comes close to it.
 const LIMIT: Duration = Duration::from_secs(60);
@@ -34,38 +36,38 @@ fn a_start_logs_the_version_the_configuration_and_readiness() {
         .lines()
         .find(|line| line.contains(" starts"))
         .expect("the log has a start line");
+
     for said in [
         format!("ringkeeper {} starts", env!("CARGO_PKG_VERSION")),
         server.config_path().display().to_string(),
         server.address().to_string(),
         server.data_dir().display().to_string(),
     ] {
-        assert!(first.contains(&said), "{said} in\n{first}");
+        assert_contains(first, &said);
     }
-    assert!(log.contains("layout: "), "{log}");
+    assert_contains(&log, "layout: ");
+
     // This message would mean that the binary sets up its io_urings without the flag that the runtime lacks.
-    assert!(!log.contains("linked without"), "{log}");
+    assert_lacks(&log, "linked without");
 }
 
 /// A core dump would contain the server's private keys and passwords, and its clients' data.
 #[test]
 fn a_server_leaves_no_core_dump() {
     let limit = getrlimit(Resource::Core);
-    setrlimit(
-        Resource::Core,
-        Rlimit {
-            current: limit.maximum,
-            ..limit
-        },
-    )
-    .expect("up to the hard limit");
+    let raised = Rlimit {
+        current: limit.maximum,
+        ..limit
+    };
+    setrlimit(Resource::Core, raised).expect("a process may raise its limit up to the hard limit");
+
     let server = Server::start(&ours(), Settings::new());
-    let limits = format!("/proc/{}/limits", server.process_id().expect("it runs"));
-    let limits = fs::read_to_string(limits).expect("Linux");
+    let limits = format!("/proc/{}/limits", server.process_id().expect("the process runs"));
+    let limits = fs::read_to_string(limits).expect("/proc is mounted");
     let core = limits
         .lines()
         .find_map(|line| line.strip_prefix("Max core file size"))
-        .expect("a limit");
+        .expect("the file has the limit");
     assert_eq!(core.split_whitespace().next(), Some("0"), "{core}");
 }
 
@@ -87,21 +89,22 @@ fn members_log_their_serving_mode() {
 fn a_port_in_use_is_reported_with_its_process() {
     let server = Server::start(&ours(), Settings::new());
     let folder = server.directory().join("second");
-    fs::create_dir(&folder).expect("ours");
+    fs::create_dir(&folder).expect("the test owns the directory");
     let zoo_cfg = folder.join("zoo.cfg");
     let port = server.address().port();
     let text = format!(
         "dataDir={}\nclientPort={port}\nclientPortAddress=127.0.0.1\n",
         folder.join("data").display()
     );
-    fs::write(&zoo_cfg, text).expect("ours");
+    fs::write(&zoo_cfg, text).expect("the test owns the directory");
+
     let refused = ringkeeper(&["server", "-Dringkeeper.log.segmentSizeKb=17408"], Some(&zoo_cfg));
-    assert_eq!(refused.status.code(), Some(1), "{}", refused.stderr);
+    assert_eq!(refused.status.code(), Some(exit_code::FAILURE), "{refused:?}");
     let owner = format!(
         "Process {} (ringkeeper) is using it",
-        server.process_id().expect("it runs")
+        server.process_id().expect("the process runs")
     );
-    assert!(refused.stderr.contains(&owner), "{owner} in\n{}", refused.stderr);
+    assert_contains(&refused.stderr, &owner);
 }
 
 /// Each such connection used to log a line about frame lengths, so a health check logged one every second.
@@ -109,28 +112,34 @@ fn a_port_in_use_is_reported_with_its_process() {
 fn a_client_with_the_wrong_protocol_is_logged_once() {
     // Use one executor, because each executor throttles its messages separately.
     let server = Server::start(&ours(), Settings::new().property("ringkeeper.layout", "single"));
-    let hello = [0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3];
-    let mut peers = Vec::new();
-    for greeting in [
-        &hello[..],
-        b"GET /metrics HTTP/1.1\r\n\r\n",
-        b"PROXY TCP4 127.0.0.1 127.0.0.1 1 2\r\n",
-    ] {
-        for _ in 0..5 {
-            let mut stream = TcpStream::connect(server.address()).expect("it listens");
-            peers.push(stream.local_addr().expect("connected"));
-            stream.write_all(greeting).expect("it listens");
+    let tls_hello = [0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3];
+    let greetings: [(&[u8], &str); 3] = [
+        (&tls_hello, "used TLS"),
+        (b"GET /metrics HTTP/1.1\r\n\r\n", "an HTTP request"),
+        (b"PROXY TCP4 127.0.0.1 127.0.0.1 1 2\r\n", "PROXY header"),
+    ];
+
+    let mut first_peers = Vec::new();
+    for (greeting, message) in greetings {
+        for attempt in 0..5 {
+            let mut stream = TcpStream::connect(server.address()).expect("the connection is open");
+            if attempt == 0 {
+                first_peers.push((message, stream.local_addr().expect("the socket is connected")));
+            }
+            stream.write_all(greeting).expect("the connection is open");
             // The server closes the connection, with or without a reset for the unread bytes.
             let _ = stream.read(&mut [0; 16]);
         }
     }
+
     server.send_signal("USR1");
     until("all earlier log lines are written", || server.log().contains("SIGUSR1"));
     let log = server.log();
-    for (said, peer) in [("used TLS", 0), ("an HTTP request", 5), ("PROXY header", 10)] {
-        let lines: Vec<&str> = log.lines().filter(|line| line.contains(said)).collect();
-        assert_eq!(lines.len(), 1, "{said} in\n{log}");
-        assert!(lines[0].contains(&format!("peer={}", peers[peer])), "{}", lines[0]);
+
+    for (message, peer) in first_peers {
+        let lines: Vec<&str> = log.lines().filter(|line| line.contains(message)).collect();
+        assert_eq!(lines.len(), 1, "{message} in\n{log}");
+        assert_contains(lines[0], &format!("peer={peer}"));
     }
 }
 
@@ -138,12 +147,8 @@ fn a_client_with_the_wrong_protocol_is_logged_once() {
 fn on_a_terminal(words: &str, variables: &[(&str, &str)]) -> String {
     let program = PathBuf::from(env!("CARGO_BIN_EXE_ringkeeper"));
     let mut script = needs::program("script");
-    script.args([
-        "--quiet",
-        "--command",
-        &format!("{} {words}", program.display()),
-        "/dev/null",
-    ]);
+    let line = format!("{} {words}", program.display());
+    script.args(["--quiet", "--command", &line, "/dev/null"]);
     run(script.env("TERM", "xterm").envs(variables.iter().copied()), LIMIT).stdout
 }
 
@@ -154,10 +159,8 @@ fn terminal_colours_respect_the_environment() {
         assert!(on_a_terminal(words, &[]).contains("\x1b["), "{words}");
         for variable in [("NO_COLOR", "1"), ("CLICOLOR", "0"), ("TERM", "dumb")] {
             let said = on_a_terminal(words, &[variable]);
-            assert!(
-                said.contains("ringkeeper") && !said.contains("\x1b["),
-                "{words} with {variable:?}: {said:?}"
-            );
+            assert!(said.contains("ringkeeper"), "{words} with {variable:?}: {said:?}");
+            assert!(!said.contains("\x1b["), "{words} with {variable:?}: {said:?}");
         }
     }
 }

@@ -6,7 +6,7 @@ use support::server::Settings;
 use support::transcript::Transcript;
 use support::{command, peers};
 
-use crate::command_line::commands::ringkeeper;
+use crate::command_line::commands::ringkeeper_line;
 use crate::start;
 
 /// The pages whose commands need only a new standalone server.
@@ -41,29 +41,23 @@ fn the_python_lock_example_shares_its_fencing_tokens_with_the_command() {
         include_str!("../../../docs/applications/locks.md").contains(program),
         "the page lacks docs/examples/lock.py"
     );
+
     let server = start(Settings::new());
     let token_of_program = || {
         let mut python = peers::python();
         python
             .args(["-c", program])
             .env("RINGKEEPER_CONNECT", server.connect_string());
-        last_number(
-            &command::run(&mut python, Duration::from_secs(120))
-                .expect_success("lock.py")
-                .stdout,
-        )
+        let finished = command::run(&mut python, Duration::from_secs(120)).expect_success("lock.py");
+        last_number(&finished.stdout)
     };
+
     let token_of_command = || {
-        let words = [
-            "lock",
-            "--server",
-            &server.connect_string(),
-            "/billing/lock",
-            "--",
-            "printenv",
-            "RINGKEEPER_FENCE",
-        ];
-        last_number(&ringkeeper(&words, None).expect_success("lock").stdout)
+        let line = format!(
+            "lock --server {} /billing/lock -- printenv RINGKEEPER_FENCE",
+            server.connect_string()
+        );
+        last_number(&ringkeeper_line(&line, None).expect_success("lock").stdout)
     };
     let tokens = [token_of_program(), token_of_command(), token_of_program()];
     assert!(tokens.is_sorted_by(|earlier, later| earlier < later), "{tokens:?}");

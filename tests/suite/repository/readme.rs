@@ -41,19 +41,19 @@ fn readme_transcript_matches_the_real_output() {
         .expect("the binary is in a directory");
     let search_path = format!("{}:{}", folder.display(), env::var("PATH").expect("PATH is set"));
     let mut actual = String::new();
+
     for command in commands {
         // Combine stdout and stderr as a terminal does. Logging stays at its default, as it is for the reader.
         let mut shell = Command::new("sh");
         shell
             .args(["-c", &format!("exec 2>&1; {command}")])
             .stdin(Stdio::null())
-            .current_dir(server.directory());
-        shell
+            .current_dir(server.directory())
             .env("PATH", &search_path)
-            .env("RINGKEEPER_CONNECT", server.connect_string());
-        shell.env_remove("RINGKEEPER_LOG");
+            .env("RINGKEEPER_CONNECT", server.connect_string())
+            .env_remove("RINGKEEPER_LOG");
         let finished = run(&mut shell, LIMIT).expect_success(command);
-        actual.extend(["$ ", command, "\n", finished.stdout.as_str()]);
+        actual += &format!("$ {command}\n{}", finished.stdout);
     }
     assert_eq!(
         actual, expected,

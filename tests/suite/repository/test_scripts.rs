@@ -11,6 +11,8 @@ use support::command::run;
 use support::needs;
 use tempfile::TempDir;
 
+use crate::command_line::assertions::assert_contains;
+
 /// How long a script may take. Only a hang comes close to it.
 const LIMIT: Duration = Duration::from_secs(120);
 
@@ -28,10 +30,11 @@ fn apt_root() -> TempDir {
         "var/cache/apt",
         "var/lib/dpkg",
     ] {
-        fs::create_dir_all(root.path().join(folder)).expect("the directory is ours");
+        fs::create_dir_all(root.path().join(folder)).expect("the test owns the directory");
     }
-    File::create(root.path().join("var/lib/dpkg/status")).expect("the directory is ours");
-    fs::write(root.path().join("apt.conf"), format!("Dir {:?};\n", root.path())).expect("the directory is ours");
+
+    File::create(root.path().join("var/lib/dpkg/status")).expect("the test owns the directory");
+    fs::write(root.path().join("apt.conf"), format!("Dir {:?};\n", root.path())).expect("the test owns the directory");
     root
 }
 
@@ -44,12 +47,13 @@ fn apt_get(root: &TempDir, arguments: &[&str]) -> Command {
 /// The installation failed if another package manager ran at the same time, as one does after a machine's first boot.
 #[test]
 fn apt_get_waits_for_each_lock_of_another_package_manager() {
-    for (lock, command) in [
+    let cases = [
         ("var/lib/apt/lists/lock", "update"),
         ("var/lib/dpkg/lock-frontend", "install"),
-    ] {
+    ];
+    for (lock, command) in cases {
         let root = apt_root();
-        let lock = File::create(root.path().join(lock)).expect("the directory is ours");
+        let lock = File::create(root.path().join(lock)).expect("the test owns the directory");
         fcntl_lock(&lock, FlockOperation::LockExclusive).expect("the file system supports locks");
 
         let mut child = apt_get(&root, &["-qq", command])
@@ -57,8 +61,12 @@ fn apt_get_waits_for_each_lock_of_another_package_manager() {
             .spawn()
             .expect("the script starts");
         let mut errors = BufReader::new(child.stderr.take().expect("it is piped")).lines();
-        let first = errors.next().expect("the script reports the lock").expect("it is text");
+        let first = errors
+            .next()
+            .expect("the script reports the lock")
+            .expect("the text is UTF-8");
         drop(lock);
+
         let status = child.wait().expect("it is our child");
         assert!(
             first.starts_with("waiting for another package manager"),
@@ -72,39 +80,34 @@ fn apt_get_waits_for_each_lock_of_another_package_manager() {
 fn apt_get_reports_other_errors_without_waiting() {
     let root = apt_root();
     let failed = run(&mut apt_get(&root, &["install", "no-such-package"]), LIMIT);
-    assert_eq!(failed.status.code(), Some(100));
-    assert!(
-        failed.stderr.contains("Unable to locate package no-such-package"),
-        "{}",
-        failed.stderr
-    );
+    assert_eq!(failed.status.code(), Some(100), "this is apt's code for an error");
+    assert_contains(&failed.stderr, "Unable to locate package no-such-package");
 }
 
 /// The gate runs every test again that was not recorded as passed, and relies on strict mode to refuse a skip.
 #[test]
 fn only_a_test_that_ran_is_recorded_as_passed() {
     let skip = |reason| format!("printf '{reason}' >\"$RINGKEEPER_SKIP_NOTE\"; exit 101");
-    for (test, strict, outcome, code) in [
-        ("exit 0".to_owned(), "1", "passed", 0),
-        ("exit 101".to_owned(), "", "failed", 101),
-        ("kill -KILL $$".to_owned(), "", "failed", 137),
-        (skip("root is required"), "", "skipped", 0),
-        (skip("root is required"), "1", "failed", 101),
-        (skip("the tier host is not selected"), "1", "unselected", 0),
-        (
-            skip("root is required").replace("exit 101", "exit 0"),
-            "1",
-            "failed",
-            101,
-        ),
-    ] {
+    let needs_root = skip("root is required");
+    let succeeds_after_a_skip = needs_root.replace("exit 101", "exit 0");
+
+    // Each case has a script, the value of `RINGKEEPER_STRICT`, the recorded outcome and the exit code.
+    let cases = [
+        ("exit 0", "1", "passed", 0),
+        ("exit 101", "", "failed", 101),
+        ("kill -KILL $$", "", "failed", 137),
+        (&needs_root, "", "skipped", 0),
+        (&needs_root, "1", "failed", 101),
+        (&skip("the tier host is not selected"), "1", "unselected", 0),
+        (&succeeds_after_a_skip, "1", "failed", 101),
+    ];
+    for (test, strict, outcome, code) in cases {
         let results = TempDir::new().expect("a temporary directory can be made");
         let mut command = Command::new(script("run-one"));
-        command.args(["sh", "-c", &test]);
         command
+            .args(["sh", "-c", test])
             .env("RINGKEEPER_RESULTS", results.path())
-            .env("RINGKEEPER_STRICT", strict);
-        command
+            .env("RINGKEEPER_STRICT", strict)
             .env("NEXTEST_BINARY_ID", "crate")
             .env("NEXTEST_TEST_NAME", "module::name");
         assert_eq!(run(&mut command, LIMIT).status.code(), Some(code), "{test}");
@@ -112,6 +115,7 @@ fn only_a_test_that_ran_is_recorded_as_passed() {
         let recorded = fs::read_to_string(results.path().join("outcomes")).expect("the script writes it");
         let fields: Vec<&str> = recorded.split('\t').collect();
         assert_eq!(fields[..2], [outcome, "crate module::name"], "{test}");
-        assert_eq!((fields.len(), recorded.lines().count()), (6, 1), "{recorded}");
+        assert_eq!(fields.len(), 6, "{recorded}");
+        assert_eq!(recorded.lines().count(), 1, "{recorded}");
     }
 }

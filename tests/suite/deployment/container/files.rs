@@ -11,27 +11,24 @@ use support::namespace::{Kind, Namespace};
 use support::server::free_address;
 use support::wait::until;
 
-use super::{Container, LIMIT, Running, USER, instructions};
+use super::{Container, LIMIT, Running, SERVER, USER, instructions};
+use crate::command_line::assertions::{assert_contains, assert_exit};
 use crate::command_line::commands::binary;
+use crate::command_line::exit_code;
 use crate::command_line::suggested_commands::{install, install_script};
-
-const SERVER: [&str; 2] = ["ringkeeper", "server"];
 
 /// Creates a file that belongs to root in the configuration directory.
 fn provide(container: &Container, name: &str, mode: u32, text: &str) {
     let path = container.path("conf").join(name);
-    fs::create_dir_all(path.parent().expect("it has one")).expect("the folder is ours");
-    fs::write(&path, text).expect("the folder is ours");
-    fs::set_permissions(path, Permissions::from_mode(mode)).expect("the file is ours");
+    fs::create_dir_all(path.parent().expect("the path has a parent")).expect("the test owns the directory");
+    fs::write(&path, text).expect("the test owns the directory");
+    fs::set_permissions(path, Permissions::from_mode(mode)).expect("the test owns the directory");
 }
 
 /// Returns the entry point under this user id, with group 0.
 fn as_user(container: &Container, uid: &str, variables: &[(&str, &str)], words: &[&str]) -> Command {
-    let mut command = container.exec(
-        Path::new("setpriv"),
-        variables,
-        &["--reuid", uid, "--regid=0", "--clear-groups"],
-    );
+    let options = ["--reuid", uid, "--regid=0", "--clear-groups"];
+    let mut command = container.exec(Path::new("setpriv"), variables, &options);
     command.arg(container.path("docker-entrypoint.sh")).args(words);
     command
 }
@@ -82,19 +79,20 @@ fn a_zoo_cfg_on_the_data_volume_is_generated_at_every_start() {
         let mut command = image.inside(&container.command(&[("ZOO_TICK_TIME", tick)], words));
         run(&mut command, LIMIT).expect_success("the entry point").stdout
     };
+
     assert!(configuration("100", &["ringkeeper", "import"]).contains("tickTime=100\n"));
     assert!(configuration("200", &SERVER).contains("tickTime=200\n"));
     assert!(configuration("300", &["zkServer.sh", "start-foreground", "zoo.cfg"]).contains("tickTime=300\n"));
+
     let inode = || container.path("data/generated-conf/zoo.cfg").metadata().unwrap().ino();
     let before = inode();
     configuration("300", &SERVER);
     assert_eq!(inode(), before, "a start on a full volume must need no write");
+
     provide(&container, "misnamed.cfg", 0o644, "dataDir=/data");
     let refused = run(&mut image.inside(&container.command(&[], &SERVER)), LIMIT);
-    assert!(
-        refused.status.code() == Some(2) && refused.stderr.contains("misnamed.cfg"),
-        "{refused:?}"
-    );
+    assert_exit(&refused, exit_code::USAGE, "misnamed.cfg");
+
     provide(&container, "zoo.cfg", 0o644, "mounted");
     assert_eq!(configuration("400", &SERVER), "mounted");
 }
@@ -111,17 +109,18 @@ fn mounted_files_keep_their_owner_and_the_server_can_read_them() {
         &container.path("bin/ringkeeper"),
         r#"cd "$ZOO_CONF_DIR" && cat zoo.cfg tls/key"#,
     );
-    assert_eq!(
-        run(&mut container.command(&[], &SERVER), LIMIT)
-            .expect_success("the stub")
-            .stdout,
-        "public secret"
-    );
-    let [conf, zoo_cfg, key] =
-        ["conf", "conf/zoo.cfg", "conf/tls/key"].map(|name| container.path(name).metadata().unwrap());
-    assert_eq!([conf.uid(), zoo_cfg.uid(), zoo_cfg.gid(), key.uid()], [0; 4]);
-    assert_eq!((zoo_cfg.mode() & 0o777, key.mode() & 0o777), (0o644, 0o640));
-    assert_eq!(container.path("conf/shared").metadata().unwrap().gid(), 7);
+
+    let started = run(&mut container.command(&[], &SERVER), LIMIT).expect_success("the stub");
+    assert_eq!(started.stdout, "public secret");
+
+    let metadata = |name: &str| container.path(name).metadata().unwrap();
+    for name in ["conf", "conf/zoo.cfg", "conf/tls/key"] {
+        assert_eq!(metadata(name).uid(), 0, "{name}");
+    }
+    assert_eq!(metadata("conf/zoo.cfg").gid(), 0);
+    assert_eq!(metadata("conf/zoo.cfg").mode() & 0o777, 0o644);
+    assert_eq!(metadata("conf/tls/key").mode() & 0o777, 0o640);
+    assert_eq!(metadata("conf/shared").gid(), 7);
 }
 
 /// Regression: root gave the target of each link to the service user, who can write the volume.
@@ -131,29 +130,33 @@ fn links_in_the_data_do_not_change_the_owner_of_their_targets() {
     for directory in ["data/version-2", "outside", "disk"] {
         fs::create_dir_all(container.path(directory)).unwrap();
     }
+
     for file in ["data/version-2/log", "outside/file", "disk/log"] {
         fs::write(container.path(file), "").unwrap();
     }
     symlink("../outside/file", container.path("data/file")).unwrap();
     symlink("../outside", container.path("data/directory")).unwrap();
     symlink("disk", container.path("datalog")).unwrap();
-    let is_roots = |name: &str| container.path(name).metadata().unwrap().uid() == 0;
+    let belongs_to_root = |name: &str| container.path(name).metadata().unwrap().uid() == 0;
+
     container.run_with_stub(&[], &SERVER);
-    assert_eq!(["outside", "outside/file"].map(is_roots), [true; 2]);
-    assert_eq!(
-        ["data", "data/version-2/log", "disk", "disk/log"].map(is_roots),
-        [false; 4]
-    );
+    assert!(belongs_to_root("outside"));
+    assert!(belongs_to_root("outside/file"));
+    for name in ["data", "data/version-2/log", "disk", "disk/log"] {
+        assert!(!belongs_to_root(name), "{name}");
+    }
 
     // The service user can also replace a log directory that is inside the data directory.
     let link = container.path("data/directory");
     lchown(&link, Some(container.path("data").metadata().unwrap().uid()), None).unwrap();
     symlink("data/directory", container.path("chain")).unwrap();
+
     for name in ["data/directory", "data/directory/", "chain"] {
         let directory = container.path(name).display().to_string();
         let started = container.run_with_stub(&[("ZOO_DATA_LOG_DIR", &directory)], &SERVER);
-        assert_eq!(["outside", "outside/file"].map(is_roots), [true; 2], "{name}");
-        assert!(started.stderr.contains("belongs to another user"), "{started:?}");
+        assert!(belongs_to_root("outside"), "{name}");
+        assert!(belongs_to_root("outside/file"), "{name}");
+        assert_contains(&started.stderr, "belongs to another user");
     }
 }
 
@@ -170,12 +173,8 @@ fn bash_runs_each_environment_file_once_as_the_service_user() {
     let container = Container::new();
     let first = "[[ -z $UNSET ]] && SERVER_JVMFLAGS=-Duser=$(id -un)\nJVMFLAGS+=' -Db'\nZOOCFG=other.cfg\nfalse";
     provide(&container, "zookeeper-env.sh", 0o644, first);
-    provide(
-        &container,
-        "java.env",
-        0o644,
-        "JVMFLAGS+=' -Dc'\nexport KRB5_CONFIG=krb ZOO_MY_ID=9 PATH=/jdk\nset -- x",
-    );
+    let second = "JVMFLAGS+=' -Dc'\nexport KRB5_CONFIG=krb ZOO_MY_ID=9 PATH=/jdk\nset -- x";
+    provide(&container, "java.env", 0o644, second);
     provide(&container, "other.cfg", 0o644, "admin.serverAddress=127.0.0.1");
     install_script(&container.path("bin/ringkeeper"), r#"echo "$KRB5_CONFIG $*""#);
     let started = run(&mut container.command(&[("JVMFLAGS", "-Da")], &SERVER), LIMIT).expect_success("the stub");
@@ -194,12 +193,8 @@ fn authentication_that_java_env_requires_is_enforced() {
     let address = free_address();
     install(&binary(), &container.path("bin/ringkeeper"));
     let data = container.path("data");
-    provide(
-        &container,
-        "zoo.cfg",
-        0o644,
-        &format!("dataDir={}\nadmin.enableServer=false\n", data.display()),
-    );
+    let zoo_cfg = format!("dataDir={}\nadmin.enableServer=false\n", data.display());
+    provide(&container, "zoo.cfg", 0o644, &zoo_cfg);
     let flags = format!(
         "SERVER_JVMFLAGS='-Dzookeeper.enforce.auth.enabled=true -Dzookeeper.enforce.auth.schemes=digest \
          -DclientPortAddress={} -DclientPort={}'\nid -un",
@@ -211,29 +206,25 @@ fn authentication_that_java_env_requires_is_enforced() {
     until("it serves", || {
         Session::handshake(address, &Handshake::default()).is_ok()
     });
+
     let health = run(&mut container.command(&[], &["healthcheck"]), LIMIT).expect_success("the health check");
     assert_eq!(health.stderr, format!("{USER}\n"));
     let words = ["zkCli.sh", "-server", &address.to_string(), "ls", "/"];
-    run(
-        &mut container.command(&[("RINGKEEPER_AUTH", "digest:a:b")], &words),
-        LIMIT,
-    )
-    .expect_success("ls");
+    let mut command = container.command(&[("RINGKEEPER_AUTH", "digest:a:b")], &words);
+    run(&mut command, LIMIT).expect_success("ls");
     assert_eq!(run(&mut container.command(&[], &words), LIMIT).stdout, "");
 }
 
 #[test]
 fn settings_that_cannot_be_read_keep_the_server_from_starting() {
     let container = Container::new();
-    let assert_refused = |cause: &str| {
+    let assert_not_started = |cause: &str| {
         let refused = run(&mut as_user(&container, "1000680000", &[], &SERVER), LIMIT);
-        assert!(
-            refused.status.code() == Some(2) && refused.stderr.contains(cause),
-            "{refused:?}"
-        );
+        assert_exit(&refused, exit_code::USAGE, cause);
     };
+
     install_script(&container.path("bin/ringkeeper"), "true");
-    for (mode, text, cause) in [
+    let cases = [
         (0o600, "JVMFLAGS=-Da", "make it readable"),
         (0o644, "JVMFLAGS='-Da", "not a valid bash script"),
         (0o644, "JVMFLAGS=-Da\r\n", "Unix line endings"),
@@ -245,12 +236,14 @@ fn settings_that_cannot_be_read_keep_the_server_from_starting() {
         ),
         (0o644, "exit 0", "must run to its end"),
         (0o644, "\u{feff}JVMFLAGS=-Da", "byte order mark"),
-    ] {
+    ];
+    for (mode, text, cause) in cases {
         provide(&container, "java.env", mode, text);
-        assert_refused(cause);
+        assert_not_started(cause);
     }
     symlink("missing", container.path("conf/zookeeper-env.sh")).unwrap();
-    assert_refused("zookeeper-env.sh; make it readable");
+    assert_not_started("zookeeper-env.sh; make it readable");
+
     fs::set_permissions(container.path("conf"), Permissions::from_mode(0o700)).unwrap();
-    assert_refused("make it accessible");
+    assert_not_started("make it accessible");
 }

@@ -11,6 +11,7 @@ use support::server::{Kind, Server, Settings, free_address};
 use support::wait::until;
 
 use super::{Container, LIMIT, limit_memory};
+use crate::command_line::assertions::assert_contains;
 use crate::command_line::commands::binary;
 
 /// Scripts that give the group `a` one CPU and 800 MiB. Our own group is `a/b/c`.
@@ -29,11 +30,9 @@ fn the_cpu_quota_and_memory_limit_of_a_parent_cgroup_apply() {
     let container = Container::new();
     let zoo_cfg = container.path("zoo.cfg");
     let data = container.path("data");
-    fs::write(
-        &zoo_cfg,
-        format!("dataDir={}\nclientPort={}\n", data.display(), free_address().port()),
-    )
-    .unwrap();
+    let text = format!("dataDir={}\nclientPort={}\n", data.display(), free_address().port());
+    fs::write(&zoo_cfg, text).unwrap();
+
     for groups in [V2, V1, V1_HIDDEN] {
         let script = format!("mount -t tmpfs none /sys/fs/cgroup && cd /sys/fs/cgroup && {groups}");
         let namespace = Namespace::hold(namespace::Kind::Mount, &script, &[]);
@@ -43,36 +42,31 @@ fn the_cpu_quota_and_memory_limit_of_a_parent_cgroup_apply() {
                 "-c",
                 r#"mount --bind /sys/fs/cgroup/groups /proc/$$/cgroup && exec "$0" "$@""#,
             ]);
-            run(
-                &mut namespace.inside(command.arg(binary()).arg(subcommand).arg(&zoo_cfg)),
-                LIMIT,
-            )
+            command.arg(binary()).arg(subcommand).arg(&zoo_cfg);
+            run(&mut namespace.inside(&command), LIMIT)
         };
+
         let settings = output("check-config");
         let plan = output("tune");
-        assert!(
-            settings.stdout.contains("\nringkeeper.connectionMemoryMb=100 "),
-            "{settings:?}"
-        );
-        assert!(settings.stdout.contains("auto is 409600 here"), "{settings:?}");
-        assert!(plan.stdout.contains("1 CPU allowed"), "{plan:?}");
+        assert_contains(&settings.stdout, "\nringkeeper.connectionMemoryMb=100 ");
+        assert_contains(&settings.stdout, "auto is 409600 here");
+        assert_contains(&plan.stdout, "1 CPU allowed");
     }
 }
 
 /// Regression: the limit was computed once, and only from `memory.max`.
 #[test]
 fn the_data_limit_follows_the_memory_of_a_running_container() {
-    let mut server = Server::prepare(
-        &Kind::Ringkeeper(binary()),
-        Settings::new().disk_mib(4096).line("ringkeeper.layout", "single"),
-    );
+    let settings = Settings::new().disk_mib(4096).line("ringkeeper.layout", "single");
+    let mut server = Server::prepare(&Kind::Ringkeeper(binary()), settings);
     limit_memory(&server, 256);
     server.restart();
+
     let limit_mib = |server: &Server| metric(server.address(), "zk_data_memory_limit_bytes") >> 20;
     assert_eq!(limit_mib(&server), 83);
     limit_memory(&server, 1024);
     until("the limit has grown", || limit_mib(&server) == 556);
-    let disk = server.disk().expect("it has one");
+    let disk = server.disk().expect("the server has a disk");
     disk.run("cd /sys/fs/cgroup && echo 268435456 | tee memory.high >memory/memory.high");
     until("the limit has shrunk", || limit_mib(&server) == 83);
 }
@@ -82,14 +76,17 @@ fn the_data_limit_follows_the_memory_of_a_running_container() {
 fn only_data_that_was_under_the_automatic_limit_is_refused_above_it() {
     const KEY: &str = "ringkeeper.dataMemoryMb";
     let mut server = Server::prepare(&Kind::Ringkeeper(binary()), Settings::new().disk_mib(512).line(KEY, 0));
+
     // The limit is then 16 MiB.
     limit_memory(&server, 128);
     server.restart();
     let grow = |server: &Server| Session::open(server.address()).create_many("/n", &[7; 100_000], 1);
     let data_bytes = |server: &Server| metric(server.address(), "zk_data_memory_bytes");
-    while data_bytes(&server) < (16 << 20) * 101 / 100 {
+    let limit_bytes = 16 << 20;
+    while data_bytes(&server) < limit_bytes * 101 / 100 {
         assert!(grow(&server));
     }
+
     server.terminate();
     server.change_settings(|settings| settings.without(KEY).line("ringkeeper.layout", "single"));
     server.restart();
@@ -100,11 +97,10 @@ fn only_data_that_was_under_the_automatic_limit_is_refused_above_it() {
         metric(server.address(), "zk_data_memory_limit_bytes") > 32 << 20
     });
     assert!(grow(&server));
-    until("that is recorded", || {
-        server
-            .data_dir_from_here()
-            .join("version-2/ringkeeper/within-data-limit")
-            .exists()
+
+    until("the server records that its data is within the limit", || {
+        let marker = "version-2/ringkeeper/within-data-limit";
+        server.data_dir_from_here().join(marker).exists()
     });
     server.kill();
     limit_memory(&server, 128);
