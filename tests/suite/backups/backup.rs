@@ -203,8 +203,8 @@ fn an_ensemble_is_restored_member_by_member() {
     let settings = ensemble::Settings::new().admin_port().property(EXTENDED_TYPES, true);
     let mut ensemble = Ensemble::start(&kinds, settings);
     let backups = TempDir::new().expect("a temporary directory can be made");
-    let operators = ensemble.admin_address(0);
-    let following = Following::start(operators, backups.path());
+    let admin = ensemble.admin_address(0);
+    let following = Following::start(admin, backups.path());
 
     // A state from before the first snapshot could not be restored.
     until("the backup has a snapshot", || {
@@ -232,7 +232,7 @@ fn an_ensemble_is_restored_member_by_member() {
     let before = ensemble.check_equal();
     let at = zxid(ensemble.member(0));
     drop(following);
-    let following = Following::start(operators, backups.path());
+    let following = Following::start(admin, backups.path());
     ensemble
         .session(2)
         .create("/later", b"", PERSISTENT)
@@ -241,9 +241,9 @@ fn an_ensemble_is_restored_member_by_member() {
     until("the backup has everything", || {
         // The zxid is read each time, because it advances whenever one of the abandoned sessions expires.
         let last = zxid(ensemble.member(0));
-        let proof = ringkeeper(&["verify"], Some(backups.path()));
-        assert!(proof.stdout.matches("timeline ").count() < 2, "{}", proof.stdout);
-        proof.status.success() && proof.stdout.contains(&format!(" to {last}\n"))
+        let verified = ringkeeper(&["verify"], Some(backups.path()));
+        assert!(verified.stdout.matches("timeline ").count() < 2, "{}", verified.stdout);
+        verified.status.success() && verified.stdout.contains(&format!(" to {last}\n"))
     });
 
     restore_members(&mut ensemble, backups.path(), &at);
@@ -252,7 +252,7 @@ fn an_ensemble_is_restored_member_by_member() {
     // Before its first write, the restored ensemble's zxid is below the backup's. This used to make `backup` reject the
     // ensemble.
     drop(following);
-    let continued = backup(operators, backups.path()).expect_success("a backup of the restored ensemble");
+    let continued = backup(admin, backups.path()).expect_success("a backup of the restored ensemble");
     assert_lacks(&continued.stderr, "shares no node");
     assert_eq!(reached_zxid(&continued), at);
     assert_eq!(ensemble.check_equal().difference(&before), None);

@@ -114,8 +114,8 @@ struct Source {
 
 /// Starts a server with this many values of [`VALUE_LEN`] bytes, and backs it up.
 fn source(values: usize) -> Source {
-    let operators = free_address();
-    let server = Server::start(&under_test(), Settings::new().admin_port(operators));
+    let admin = free_address();
+    let server = Server::start(&under_test(), Settings::new().admin_port(admin));
     let mut session = Session::open(server.address());
 
     for number in 0..values {
@@ -127,7 +127,7 @@ fn source(values: usize) -> Source {
     let backups = server.directory().join("backups");
     let source = Source {
         server,
-        admin: operators.to_string(),
+        admin: admin.to_string(),
         backups,
     };
     source.backup(&source.backups);

@@ -248,35 +248,35 @@ impl InteractiveCli {
 fn the_interactive_shell_prompts_completes_and_exits() {
     let server = start(Settings::new());
     fill(&server);
-    let mut person = InteractiveCli::open(&server);
+    let mut shell = InteractiveCli::open(&server);
 
     // One tab completes the command, and another completes the path from the live tree.
-    person.type_after("(CONNECTED) 0]", "ge\t");
-    person.type_after("get ", "/a/b/\t");
-    person.type_after("/a/b/c", "\n");
-    person.type_after("deep", "");
-    person.type_after("(CONNECTED) 1]", "set /a/b 'with blank'\n");
-    person.type_after("(CONNECTED) 2]", "get -w /a/b\n");
-    person.type_after("with blank", "");
-    person.type_after("(CONNECTED) 3]", "");
+    shell.type_after("(CONNECTED) 0]", "ge\t");
+    shell.type_after("get ", "/a/b/\t");
+    shell.type_after("/a/b/c", "\n");
+    shell.type_after("deep", "");
+    shell.type_after("(CONNECTED) 1]", "set /a/b 'with blank'\n");
+    shell.type_after("(CONNECTED) 2]", "get -w /a/b\n");
+    shell.type_after("with blank", "");
+    shell.type_after("(CONNECTED) 3]", "");
 
     // Watch events are printed while the prompt is idle.
     stdout_of(&server, &["set", "/a/b", "new"]);
-    person.type_after("NodeDataChanged path:/a/b", "nonsense\n");
-    person.type_after("Command not found", "");
-    person.type_after("run help to list the commands", "");
-    person.type_after("(CONNECTED) 4]", "\x04");
+    shell.type_after("NodeDataChanged path:/a/b", "nonsense\n");
+    shell.type_after("Command not found", "");
+    shell.type_after("run help to list the commands", "");
+    shell.type_after("(CONNECTED) 4]", "\x04");
 
-    let status = person.script.wait().expect("the process is our child");
+    let status = shell.script.wait().expect("the process is our child");
     assert_eq!(
         status.code(),
         Some(exit_code::NOT_FOUND),
         "the exit code must be that of the last command"
     );
     assert!(
-        !person.seen.contains("\x1b[2m"),
+        !shell.seen.contains("\x1b[2m"),
         "NO_COLOR is honoured: {:?}",
-        person.seen
+        shell.seen
     );
 
     let kept = fs::read_to_string(server.directory().join(".local/state/ringkeeper/history")).expect("lines are kept");

@@ -272,23 +272,23 @@ fn a_node_that_cannot_be_copied_stops_a_move_before_any_delete() {
     let there = format!("{}/app", other.connect_string());
     fill(&mut session, "/app", LARGE);
 
-    let is_refused = |session: &mut Session, reason: &str| {
+    let assert_move_refused = |session: &mut Session, reason: &str| {
         assert_refused(&cli(&here, &["mv", "-f", "/app", &there]), reason);
         assert_eq!(count(session, "/app"), Some(LARGE + 1), "{reason}");
         session.delete("/app/z", ANY_VERSION).expect("the znode still exists");
     };
 
     session.create("/app/z", b"", EPHEMERAL).expect("the znode is new");
-    is_refused(&mut session, "/app/z is ephemeral");
+    assert_move_refused(&mut session, "/app/z is ephemeral");
     cli(&here, &["create", "/app/z", "secret", "digest:bob:hash=:cdrwa"]).expect_success("create");
-    is_refused(&mut session, "Insufficient permission : /app/z");
+    assert_move_refused(&mut session, "Insufficient permission : /app/z");
     session
         .create("/app/z", &vec![0; 200_000], PERSISTENT)
         .expect("the znode is new");
-    is_refused(&mut session, "jute.maxbuffer");
+    assert_move_refused(&mut session, "jute.maxbuffer");
     session.create("/app/z", b"", PERSISTENT).expect("the znode is new");
     theirs.create("/app/z", b"", EPHEMERAL).expect("the znode is new");
-    is_refused(&mut session, "already exists as an ephemeral node");
+    assert_move_refused(&mut session, "already exists as an ephemeral node");
 }
 
 #[test]

@@ -264,8 +264,8 @@ fn invalid_settings_are_reported_and_fail_every_command() {
     for command in ["check-config", "server", "repair"] {
         let refused = ringkeeper(&[command], Some(&missing));
         assert_eq!(refused.status.code(), Some(exit_code::USAGE), "{command}: {refused:?}");
-        let said = format!("{}: cannot be read", missing.display());
-        assert!(refused.stderr.contains(&said), "{command}: {refused:?}");
+        let expected = format!("{}: cannot be read", missing.display());
+        assert!(refused.stderr.contains(&expected), "{command}: {refused:?}");
     }
 }
 
@@ -339,7 +339,7 @@ fn a_write_during_shutdown_gets_a_closed_connection_instead_of_an_error() {
         session.send(opcode::SET_DATA, &body);
     }
 
-    let asking = thread::spawn(move || {
+    let writer = thread::spawn(move || {
         let mut answered = 0;
         while let Ok(reply) = session.receive_reply() {
             assert_eq!(reply.err, code::OK, "after {answered} others");
@@ -350,7 +350,7 @@ fn a_write_during_shutdown_gets_a_closed_connection_instead_of_an_error() {
     });
     assert!(server.terminate().success(), "{}", server.log_tail(20));
 
-    let answered = asking.join().expect("every answer is a success");
+    let answered = writer.join().expect("every answer is a success");
     server.restart();
     let (_, stat) = Session::open(server.address())
         .get("/counted", false)

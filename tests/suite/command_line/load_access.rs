@@ -47,10 +47,10 @@ fn sessions_authenticate_and_reports_omit_the_credentials() {
         "--auth-file auth",
     ] {
         let words = format!("{auth} --mix=set,session --json=json --html=html --hdr=hdr");
-        let ended = bench(&server, &connect, &words).expect_success(auth);
+        let finished = bench(&server, &connect, &words).expect_success(auth);
         let saved = ["json", "html", "hdr"].map(|name| fs::read_to_string(server.directory().join(name)).unwrap());
         assert_contains(&saved[0], "--auth");
-        assert!(!format!("{ended:?}{saved:?}").contains(PASSWORD), "{auth}");
+        assert!(!format!("{finished:?}{saved:?}").contains(PASSWORD), "{auth}");
     }
 
     let cases = [
@@ -60,9 +60,9 @@ fn sessions_authenticate_and_reports_omit_the_credentials() {
         ("--auth kerberos:", exit_code::USAGE, "does not support Kerberos"),
     ];
     for (auth, code, cause) in cases {
-        let ended = bench(&server, &connect, auth);
-        assert_eq!(ended.status.code(), Some(code), "{auth}: {ended:?}");
-        assert!(ended.stderr.contains(cause), "{auth}: {ended:?}");
+        let finished = bench(&server, &connect, auth);
+        assert_eq!(finished.status.code(), Some(code), "{auth}: {finished:?}");
+        assert!(finished.stderr.contains(cause), "{auth}: {finished:?}");
     }
 }
 

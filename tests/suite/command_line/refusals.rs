@@ -36,7 +36,7 @@ fn contents(folder: &Path) -> BTreeMap<PathBuf, u64> {
 
 /// Checks that `check-config`, `tune` and `server` refuse this configuration with the same message, and change nothing
 /// in `folder`.
-fn all_refuse(folder: &Path, zoo_cfg: &Path, said: &str) {
+fn all_refuse(folder: &Path, zoo_cfg: &Path, reason: &str) {
     let before = contents(folder);
     for command in ["check-config", "tune", "server"] {
         let refused = ringkeeper(&[command], Some(zoo_cfg));
@@ -45,7 +45,7 @@ fn all_refuse(folder: &Path, zoo_cfg: &Path, said: &str) {
             Some(exit_code::DATA_DIRECTORY),
             "{command}: {refused:?}"
         );
-        assert!(refused.stderr.contains(said), "{command}: {said} in\n{refused:?}");
+        assert!(refused.stderr.contains(reason), "{command}: {reason} in\n{refused:?}");
         assert_eq!(contents(folder), before, "{command}");
     }
 }
@@ -93,8 +93,8 @@ fn mismatched_directories_are_refused_by_read_only_commands() {
 
     // The commands work next to a running server, whose directories are locked.
     for command in ["check-config", "tune"] {
-        let looked = ringkeeper(&[command], Some(&zoo_cfg));
-        assert!(!looked.stderr.contains("error:"), "{command}: {}", looked.stderr);
+        let checked = ringkeeper(&[command], Some(&zoo_cfg));
+        assert!(!checked.stderr.contains("error:"), "{command}: {}", checked.stderr);
     }
 
     server.kill();

@@ -66,8 +66,8 @@ fn durations_have_units_or_the_unit_of_their_option() {
         ),
     ];
     for (words, expected) in cases {
-        let ended = ringkeeper(&words, &[]);
-        assert!(ended.stderr.contains(expected), "{words}: {ended:?}");
+        let finished = ringkeeper(&words, &[]);
+        assert!(finished.stderr.contains(expected), "{words}: {finished:?}");
     }
 }
 
@@ -94,9 +94,9 @@ fn huge_durations_are_usage_errors() {
     for (command, names) in options {
         for name in names.split(' ') {
             for value in ["18446744073709551615", "7000000d"] {
-                let ended = ringkeeper(&format!("{command} --{name} {value}"), &[]);
-                assert_eq!(ended.status.code(), Some(exit_code::USAGE), "{name}: {ended:?}");
-                assert!(ended.stderr.contains("invalid value"), "{name}: {ended:?}");
+                let finished = ringkeeper(&format!("{command} --{name} {value}"), &[]);
+                assert_eq!(finished.status.code(), Some(exit_code::USAGE), "{name}: {finished:?}");
+                assert!(finished.stderr.contains("invalid value"), "{name}: {finished:?}");
             }
         }
     }
@@ -164,14 +164,18 @@ fn tls_options_are_accepted_anywhere_and_used_only_by_commands_that_connect() {
         format!("counter get /c --server {nowhere}"),
     ] {
         let before = format!("--tls {MISSING} {command}");
-        for ended in [
+        for finished in [
             ringkeeper(&before, &[("RINGKEEPER_TLS", "overridden")]),
             ringkeeper(&format!("{before} --tls-key key.pem"), &[]),
             ringkeeper(&format!("{command} --tls {MISSING}"), &[]),
             ringkeeper(&command, &[("RINGKEEPER_TLS", MISSING)]),
         ] {
-            assert_eq!(ended.status.code(), Some(exit_code::USAGE), "{command}: {ended:?}");
-            assert!(ended.stderr.contains(MISSING), "{command}: {ended:?}");
+            assert_eq!(
+                finished.status.code(),
+                Some(exit_code::USAGE),
+                "{command}: {finished:?}"
+            );
+            assert!(finished.stderr.contains(MISSING), "{command}: {finished:?}");
         }
 
         let key_only = ringkeeper(&format!("{command} --tls-key key.pem"), &[]);

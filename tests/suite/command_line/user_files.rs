@@ -38,13 +38,13 @@ fn check_rejections(folder: &Path, words: &str, name: &str, latin1: Latin1) {
     let path = folder.join(name);
     let text = format!("{MARK}first line\n");
     let rejects = |cause: &str| {
-        let ended = run_in(folder, words, name);
+        let finished = run_in(folder, words, name);
         assert_eq!(
-            ended.status.code(),
+            finished.status.code(),
             Some(exit_code::USAGE),
-            "{words}: {cause}: {ended:?}"
+            "{words}: {cause}: {finished:?}"
         );
-        assert!(ended.stderr.contains(cause), "{words}: {cause}: {ended:?}");
+        assert!(finished.stderr.contains(cause), "{words}: {cause}: {finished:?}");
         fs::remove_file(&path).expect("the file exists");
     };
 
@@ -104,9 +104,9 @@ fn other_encodings_and_endless_files_are_rejected_with_the_cause() {
         "bench report FILE",
         &reconfig,
     ] {
-        let ended = run_in(folder, words, "/dev/zero");
-        assert_eq!(ended.status.code(), Some(exit_code::USAGE), "{words}: {ended:?}");
-        assert!(ended.stderr.contains("is longer than"), "{words}: {ended:?}");
+        let finished = run_in(folder, words, "/dev/zero");
+        assert_eq!(finished.status.code(), Some(exit_code::USAGE), "{words}: {finished:?}");
+        assert!(finished.stderr.contains("is longer than"), "{words}: {finished:?}");
     }
 }
 

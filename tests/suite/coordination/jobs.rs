@@ -153,12 +153,12 @@ fn a_signal_reaches_the_whole_job_before_the_lock_is_released() {
         ("QUIT", 3),
     ];
     for (name, number) in cases {
-        let place = JobDir::new();
+        let dir = JobDir::new();
         // A shell starts its background processes with SIGINT and SIGQUIT ignored.
         let family = FAMILY.replace("sh work", "env --default-signal sh work");
         let script = format!("ulimit -c 0; {family}");
-        let mut holder = place.spawn(&server.connect_string(), "lock /l --timeout 0", &script);
-        let pids = FAMILY_NAMES.map(|name| place.pid(name));
+        let mut holder = dir.spawn(&server.connect_string(), "lock /l --timeout 0", &script);
+        let pids = FAMILY_NAMES.map(|name| dir.pid(name));
         signal(holder.0.id(), name);
         assert_eq!(holder.code(), Some(exit_code::SIGNAL_BASE + number), "{name}");
         assert_ended(&pids, name);
@@ -168,13 +168,13 @@ fn a_signal_reaches_the_whole_job_before_the_lock_is_released() {
 #[test]
 fn a_signal_that_nohup_ignores_stays_ignored() {
     let server = start(Settings::new());
-    let place = JobDir::new();
+    let dir = JobDir::new();
     let mut command = Command::new("nohup");
     command
         .arg(env!("CARGO_BIN_EXE_ringkeeper"))
         .args(["lock", "/l", "--server", &server.connect_string()])
         .args(["--", "sh", "-c", "kill -HUP $$ $PPID; exit 3"])
-        .current_dir(&place.0);
+        .current_dir(&dir.0);
 
     let finished = run(&mut command, LIMIT);
     assert_eq!(finished.status.code(), Some(3));
@@ -183,24 +183,24 @@ fn a_signal_that_nohup_ignores_stays_ignored() {
 #[test]
 fn the_lock_is_held_until_a_child_has_shut_down() {
     let server = start(Settings::new());
-    let place = JobDir::new();
+    let dir = JobDir::new();
     let address = server.connect_string();
     let script = "sh -c 'trap \"sh work shutdown; exit\" TERM; sh work child' & exec sh work command";
-    let mut holder = place.spawn(&address, "lock /l", script);
-    let command = place.pid("command");
-    place.pid("child");
+    let mut holder = dir.spawn(&address, "lock /l", script);
+    let command = dir.pid("command");
+    dir.pid("child");
 
     signal(holder.0.id(), "TERM");
-    place.pid("shutdown");
+    dir.pid("shutdown");
     wait::until("the command's end", || state(command).is_none());
     assert_eq!(
-        place.spawn(&address, "lock /l --timeout 1", "true").code(),
+        dir.spawn(&address, "lock /l --timeout 1", "true").code(),
         Some(exit_code::TIMED_OUT)
     );
 
-    place.create("stop");
+    dir.create("stop");
     assert_eq!(holder.code(), Some(exit_code::TERMINATED));
-    assert_eq!(place.spawn(&address, "lock /l --timeout 0", "true").code(), Some(0));
+    assert_eq!(dir.spawn(&address, "lock /l --timeout 0", "true").code(), Some(0));
 }
 
 #[test]
@@ -211,17 +211,17 @@ fn the_job_of_a_killed_or_stopped_holder_ends_before_the_next_one_starts() {
         for name in ["KILL", "STOP"] {
             let address = server.connect_string();
             scope.spawn(move || {
-                let place = JobDir::new();
+                let dir = JobDir::new();
                 let words = format!("lock /{name} --session-timeout 4000");
                 // The change of user cancels the signal that the kernel sends when a parent ends.
                 let script = format!("({FAMILY}) & exec setpriv --reuid=65534 sh work first");
-                let holder = place.spawn(&address, &words, &script);
-                let mut pids = FAMILY_NAMES.map(|name| place.pid(name)).to_vec();
-                pids.push(place.pid("first"));
+                let holder = dir.spawn(&address, &words, &script);
+                let mut pids = FAMILY_NAMES.map(|name| dir.pid(name)).to_vec();
+                pids.push(dir.pid("first"));
 
                 signal(holder.0.id(), name);
-                let _next = place.spawn(&address, &words, "sh work next");
-                place.pid("next");
+                let _next = dir.spawn(&address, &words, "sh work next");
+                dir.pid("next");
                 assert_ended(&pids, name);
             });
         }
@@ -232,18 +232,18 @@ fn the_job_of_a_killed_or_stopped_holder_ends_before_the_next_one_starts() {
 fn the_holder_ends_the_job_of_a_killed_supervisor_and_nothing_else() {
     needs::root();
     let server = start(Settings::new());
-    let place = JobDir::new();
+    let dir = JobDir::new();
     let script = format!("echo $PPID > parent.pid; {FAMILY}");
-    let inner = place.command(&server.connect_string(), "lock /l", &script);
+    let inner = dir.command(&server.connect_string(), "lock /l", &script);
     let mut outer = Command::new("sh");
     outer
         .args(["-c", "sh work unrelated & exec env \"$@\"", "sh"])
         .args(inner.get_args())
-        .current_dir(&place.0);
+        .current_dir(&dir.0);
     let mut holder = Holder(outer.spawn().expect("there is a shell"));
-    let pids = FAMILY_NAMES.map(|name| place.pid(name));
-    let unrelated = place.pid("unrelated");
-    signal(place.pid("parent"), "KILL");
+    let pids = FAMILY_NAMES.map(|name| dir.pid(name));
+    let unrelated = dir.pid("unrelated");
+    signal(dir.pid("parent"), "KILL");
     assert_eq!(holder.code(), Some(exit_code::KILLED));
     assert_ended(&pids, "supervisor");
     assert!(state(unrelated).is_some());
@@ -254,25 +254,25 @@ fn the_holder_ends_the_job_of_a_killed_supervisor_and_nothing_else() {
 fn a_process_that_cannot_be_killed_is_reported_and_waited_for() {
     needs::root();
     let server = start(Settings::new());
-    let place = JobDir::new();
+    let dir = JobDir::new();
     let script = "setpriv --reuid=65534 sh work user";
-    let inner = place.command(&server.connect_string(), "lock /l", script);
+    let inner = dir.command(&server.connect_string(), "lock /l", script);
     let mut outer = Command::new("setpriv");
     outer
         .args(["--bounding-set=-kill", "--inh-caps=-kill", "env"])
         .args(inner.get_args())
-        .current_dir(&place.0);
-    outer.stderr(fs::File::create(place.file("errors")).expect("the test owns the directory"));
+        .current_dir(&dir.0);
+    outer.stderr(fs::File::create(dir.file("errors")).expect("the test owns the directory"));
     let mut holder = Holder(outer.spawn().expect("util-linux is installed"));
-    let report = format!("not permitted to kill process {}", place.pid("user"));
+    let report = format!("not permitted to kill process {}", dir.pid("user"));
 
     delete_children(&server, "/l");
     wait::until(&report, || {
-        let errors = fs::read_to_string(place.file("errors")).unwrap_or_default();
+        let errors = fs::read_to_string(dir.file("errors")).unwrap_or_default();
         errors.contains(&report)
     });
     assert!(state(holder.0.id()).is_some());
-    place.create("stop");
+    dir.create("stop");
     assert_ne!(holder.code(), Some(0));
 }
 
@@ -292,11 +292,11 @@ fn every_command_kills_its_whole_job_and_fails_when_its_nodes_are_deleted() {
         ("topic subscribe /t --as r --from first --count 1", "/t/readers/r"),
     ];
     for (words, parent) in cases {
-        let place = JobDir::new();
+        let dir = JobDir::new();
         // The command itself has succeeded by then.
         let script = format!("trap '' TERM; ({FAMILY}) & exit 0");
-        let mut holder = place.spawn(&server.connect_string(), words, &script);
-        let pids = FAMILY_NAMES.map(|name| place.pid(name));
+        let mut holder = dir.spawn(&server.connect_string(), words, &script);
+        let pids = FAMILY_NAMES.map(|name| dir.pid(name));
         delete_children(&server, parent);
         assert_eq!(holder.code(), Some(exit_code::RECIPE_FAILED), "{words}");
         assert_ended(&pids, words);
@@ -310,10 +310,10 @@ fn every_command_kills_its_whole_job_and_fails_when_its_nodes_are_deleted() {
 #[test]
 fn a_command_that_exits_0_on_sigterm_does_not_hide_a_lost_lock() {
     let mut server = start(Settings::new());
-    let place = JobDir::new();
+    let dir = JobDir::new();
     let script = "trap 'exit 0' TERM; sh work command";
-    let mut holder = place.spawn(&server.connect_string(), "lock /l --session-timeout 4000", script);
-    place.pid("command");
+    let mut holder = dir.spawn(&server.connect_string(), "lock /l --session-timeout 4000", script);
+    dir.pid("command");
     server.kill();
     assert_eq!(holder.code(), Some(exit_code::RECIPE_FAILED));
 }
@@ -323,41 +323,41 @@ fn a_command_that_exits_0_on_sigterm_does_not_hide_a_lost_lock() {
 #[test]
 fn a_consumer_that_lost_its_claim_leaves_the_next_claim_alone() {
     let server = start(Settings::new());
-    let place = JobDir::new();
+    let dir = JobDir::new();
     ringkeeper(&server, "queue push /q item");
-    let mut first = place.spawn(&server.connect_string(), "queue take /q", "sh work first");
-    let pid = place.pid("first");
+    let mut first = dir.spawn(&server.connect_string(), "queue take /q", "sh work first");
+    let pid = dir.pid("first");
     signal(first.0.id(), "STOP");
     delete_children(&server, "/q/taken");
-    let mut second = place.spawn(&server.connect_string(), "queue take /q", "sh work second");
-    place.pid("second");
+    let mut second = dir.spawn(&server.connect_string(), "queue take /q", "sh work second");
+    dir.pid("second");
     signal(first.0.id(), "CONT");
     assert_ne!(first.code(), Some(0));
     assert_ended(&[pid], "first");
 
-    place.create("stop");
+    dir.create("stop");
     assert_eq!(second.code(), Some(0));
 }
 
 #[test]
 fn a_command_that_holds_nothing_may_leave_a_daemon_running() {
     let server = start(Settings::new());
-    let place = JobDir::new();
+    let dir = JobDir::new();
 
-    let mut member = place.spawn(&server.connect_string(), "group join /g", "sh work daemon &");
+    let mut member = dir.spawn(&server.connect_string(), "group join /g", "sh work daemon &");
     assert_eq!(member.code(), Some(0));
-    assert!(state(place.pid("daemon")).is_some());
+    assert!(state(dir.pid("daemon")).is_some());
 }
 
 #[test]
 fn an_item_goes_back_when_a_signal_ends_the_work_that_its_command_left_running() {
     let server = start(Settings::new());
-    let place = JobDir::new();
+    let dir = JobDir::new();
     ringkeeper(&server, "queue push /q item");
     let script = "sh work child & echo $$ > command.pid";
-    let mut taker = place.spawn(&server.connect_string(), "queue take /q", script);
-    let command = place.pid("command");
-    place.pid("child");
+    let mut taker = dir.spawn(&server.connect_string(), "queue take /q", script);
+    let command = dir.pid("command");
+    dir.pid("child");
     wait::until("the command's end", || state(command).is_none());
 
     signal(taker.0.id(), "TERM");
@@ -370,18 +370,18 @@ fn a_worker_and_a_reloaded_candidate_continue_after_a_loss() {
     let server = start(Settings::new());
     ringkeeper(&server, "queue push /q item");
     for (words, parent) in [("elect /e --again", "/e"), ("queue take /q --each", "/q/taken")] {
-        let place = JobDir::new();
+        let dir = JobDir::new();
         // The trap exits, because the signal may arrive before `wait` begins.
         let script = "[ -e first.pid ] && exec sh work second
             trap 'echo $$ > reload.pid; exit 0' HUP; (trap '' HUP; sh work first) & wait";
-        let holder = place.spawn(&server.connect_string(), words, script);
-        place.pid("first");
+        let holder = dir.spawn(&server.connect_string(), words, script);
+        dir.pid("first");
         signal(holder.0.id(), "HUP");
-        let command = place.pid("reload");
+        let command = dir.pid("reload");
         wait::until("the command's end", || state(command).is_none());
 
         delete_children(&server, parent);
-        place.pid("second");
+        dir.pid("second");
     }
 }
 

@@ -49,18 +49,17 @@ fn ensemble(network: &Network, followers: &Kind, followers_sync_limit: u32) -> E
 /// Starts a holder of each recipe on `member` and partitions that member. Checks that each job has ended when its
 /// successor starts on `other`, and returns the time of the partition.
 fn assert_one_holder(ensemble: &Ensemble, network: &Network, member: usize, other: usize) -> Instant {
-    let places = RECIPES.map(|recipe| (recipe, JobDir::new()));
+    let dirs = RECIPES.map(|recipe| (recipe, JobDir::new()));
     let start = |index: usize, script: &str| -> Vec<Holder> {
         let address = ensemble.address(index).to_string();
-        let spawn = |(recipe, place): &(&str, JobDir)| {
-            place.spawn(&address, &format!("{recipe} --session-timeout 6000"), script)
-        };
-        places.iter().map(spawn).collect()
+        let spawn =
+            |(recipe, dir): &(&str, JobDir)| dir.spawn(&address, &format!("{recipe} --session-timeout 6000"), script);
+        dirs.iter().map(spawn).collect()
     };
 
     let holders = start(member, "trap '' TERM; sh work first");
-    for (_, place) in &places {
-        assert!(state(place.pid("first")).is_some());
+    for (_, dir) in &dirs {
+        assert!(state(dir.pid("first")).is_some());
     }
 
     for peer in (0..3).filter(|peer| *peer != member) {
@@ -70,9 +69,9 @@ fn assert_one_holder(ensemble: &Ensemble, network: &Network, member: usize, othe
 
     let cut_at = Instant::now();
     let _successors = start(other, "[ -e /proc/$(cat first.pid) ] && touch overlap; sh work next");
-    for ((recipe, place), mut holder) in places.iter().zip(holders) {
-        place.pid("next");
-        assert!(!place.file("overlap").exists(), "{recipe}: two holders ran at once");
+    for ((recipe, dir), mut holder) in dirs.iter().zip(holders) {
+        dir.pid("next");
+        assert!(!dir.file("overlap").exists(), "{recipe}: two holders ran at once");
         assert_eq!(holder.code(), Some(exit_code::KILLED), "{recipe}");
     }
     cut_at
@@ -81,11 +80,11 @@ fn assert_one_holder(ensemble: &Ensemble, network: &Network, member: usize, othe
 fn cut_off_a_follower(kind: &Kind) {
     network::within(3, |network| {
         let ensemble = ensemble(network, kind, SYNC_LIMIT_TICKS);
-        let place = JobDir::new();
+        let dir = JobDir::new();
         let both = format!("{},{}", ensemble.address(0), ensemble.address(1));
         let words = format!("lock /m --session-timeout {}", MOVER_TIMEOUT.as_millis());
-        let _mover = place.spawn(&both, &words, "sh work job");
-        let job = place.pid("job");
+        let _mover = dir.spawn(&both, &words, "sh work job");
+        let job = dir.pid("job");
 
         let mut session = ensemble.session(LEADER);
         let name = session.children("/m", false).expect("the lock is held").remove(0);
@@ -148,10 +147,10 @@ fn delay(mut from: TcpStream, mut to: TcpStream, latency: Duration) {
 #[test]
 fn a_holder_on_a_slow_link_keeps_its_lock() {
     let server = start(server::Settings::new());
-    let place = JobDir::new();
+    let dir = JobDir::new();
     let relay = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     let address = relay.local_addr().expect("the listener is bound").to_string();
-    let mut holder = place.spawn(&address, "lock /l --session-timeout 8000", "sleep 9");
+    let mut holder = dir.spawn(&address, "lock /l --session-timeout 8000", "sleep 9");
 
     let (client, _) = relay.accept().expect("the holder connects");
     let upstream = TcpStream::connect(server.address()).expect("the server serves");

@@ -76,13 +76,13 @@ fn every_node_of_every_recipe_gets_the_acl() {
             "group join /a/g",
             "discover register /a/services/web --port 80",
         ];
-        let place = JobDir::new();
+        let dir = JobDir::new();
         let mut holders = Vec::new();
 
         for (index, words) in held.iter().enumerate() {
             let words = format!("{words} {ACL} --auth {AMY}");
-            holders.push(place.spawn(&server.connect_string(), &words, &format!("sh work {index}")));
-            place.pid(&index.to_string());
+            holders.push(dir.spawn(&server.connect_string(), &words, &format!("sh work {index}")));
+            dir.pid(&index.to_string());
         }
 
         let protected = assert_protected(&mut Session::open(server.address()), "/a");
@@ -174,13 +174,13 @@ fn credentials_are_neither_printed_nor_inherited() {
         assert!(!stderr.contains("hunter2"), "{words}");
     }
 
-    let place = JobDir::new();
+    let dir = JobDir::new();
     let mut register = command(&server, "discover register /services/web --port 80 --check");
     register.arg("env > seen; echo $$ > check.pid");
     register.args(["--", "sh", "-c", "until [ -s check.pid ]; do sleep 0.05; done"]);
-    register.env("RINGKEEPER_AUTH", AMY).current_dir(place.file(""));
+    register.env("RINGKEEPER_AUTH", AMY).current_dir(dir.file(""));
     run(&mut register, LIMIT).expect_success("register");
 
-    let environment = fs::read_to_string(place.file("seen")).expect("the check has run");
+    let environment = fs::read_to_string(dir.file("seen")).expect("the check has run");
     assert!(!environment.contains("hunter2"));
 }

@@ -450,9 +450,9 @@ fn service_discovery_is_shared_with_curator() {
 #[test]
 fn an_unhealthy_service_is_not_found() {
     let server = start(Settings::new());
-    let well = server.directory().join("well");
+    let health_file = server.directory().join("well");
     let check = server.directory().join("check");
-    fs::write(&check, format!("#!/bin/sh\ntest -e {}\n", well.display())).expect("the test owns the directory");
+    fs::write(&check, format!("#!/bin/sh\ntest -e {}\n", health_file.display())).expect("the test owns the directory");
     fs::set_permissions(&check, Permissions::from_mode(0o700)).expect("the test owns the directory");
     let words = format!(
         "discover register /s/web --port 1 --every 1 --check {}",
@@ -461,14 +461,14 @@ fn an_unhealthy_service_is_not_found() {
     let _registered = Holder(command(&server, &words, None).spawn().expect("the process runs"));
     let is_found = || attempt(&server, "discover pick /s/web", None) == Some(0);
 
-    for is_well in [false, true, false] {
-        if is_well {
-            fs::write(&well, "").expect("the test owns the directory");
+    for is_healthy in [false, true, false] {
+        if is_healthy {
+            fs::write(&health_file, "").expect("the test owns the directory");
         } else {
             // The file does not exist in the first round.
-            let _ = fs::remove_file(&well);
+            let _ = fs::remove_file(&health_file);
         }
-        while is_found() != is_well {
+        while is_found() != is_healthy {
             thread::sleep(Duration::from_millis(50));
         }
     }

@@ -29,17 +29,17 @@ const LIMIT: Duration = Duration::from_secs(120);
 const PROGRAM: &str = env!("CARGO_BIN_EXE_ringkeeper");
 
 /// A server, and a working directory for the commands.
-struct Place {
+struct Shell {
     server: Server,
     folder: PathBuf,
 }
 
-impl Place {
-    fn new() -> Place {
+impl Shell {
+    fn new() -> Shell {
         let server = start(Settings::new());
         let folder = server.directory().join("work");
         fs::create_dir(&folder).expect("the test owns the directory");
-        Place { server, folder }
+        Shell { server, folder }
     }
 
     /// Returns `ringkeeper` with `words`, which are separated by spaces.
@@ -146,25 +146,25 @@ impl Drop for Running {
 /// Regression test: setting `db.url` while removing `db` was retried forever.
 #[test]
 fn a_setting_can_be_replaced_by_settings_below_it() {
-    let place = Place::new();
-    place.output("config set /c db=x keep=1");
-    place.output("config set /c db.url=y --unset db");
-    assert_eq!(place.output("config get /c"), "db.url=y\nkeep=1\n");
+    let shell = Shell::new();
+    shell.output("config set /c db=x keep=1");
+    shell.output("config set /c db.url=y --unset db");
+    assert_eq!(shell.output("config get /c"), "db.url=y\nkeep=1\n");
 
-    place.output("config set /c db=x db.a.b=z");
-    place.output("config set /c --unset db.url --unset db.url --unset db --unset db.a.b --unset absent");
+    shell.output("config set /c db=x db.a.b=z");
+    shell.output("config set /c --unset db.url --unset db.url --unset db --unset db.a.b --unset absent");
     assert_eq!(
-        place.output("config get /c"),
+        shell.output("config get /c"),
         "keep=1\n",
         "empty parents must not become settings"
     );
-    place.refuses("config set /c keep=2 --unset keep", "keep is both set and unset");
+    shell.refuses("config set /c keep=2 --unset keep", "keep is both set and unset");
 }
 
 #[test]
 fn dotted_znode_names_are_changed_where_they_are() {
-    let place = Place::new();
-    let mut session = place.session();
+    let shell = Shell::new();
+    let mut session = shell.session();
     let cases = [
         ("/c", ""),
         ("/c/db.url", "a"),
@@ -176,8 +176,8 @@ fn dotted_znode_names_are_changed_where_they_are() {
         session.create(path, data.as_bytes(), PERSISTENT).unwrap();
     }
 
-    place.output("config set /c db.url=b log.level=info --unset db.pool");
-    assert_eq!(place.output("config get /c"), "db.url=b\nlog.level=info\n");
+    shell.output("config set /c db.url=b log.level=info --unset db.pool");
+    assert_eq!(shell.output("config get /c"), "db.url=b\nlog.level=info\n");
     let mut names = session.children("/c", false).unwrap();
     names.sort();
     assert_eq!(names, ["db.url", "log.level"]);
@@ -185,33 +185,33 @@ fn dotted_znode_names_are_changed_where_they_are() {
 
 #[test]
 fn get_fails_for_what_does_not_exist() {
-    let place = Place::new();
-    place.output("config set /c a=1");
+    let shell = Shell::new();
+    shell.output("config set /c a=1");
     for words in ["/none", "/none --json", "/none a", "/none --defaults /neither"] {
-        place.refuses(&format!("config get {words}"), "/none does not exist");
+        shell.refuses(&format!("config get {words}"), "/none does not exist");
     }
-    place.refuses("config get /c b", "/c has no setting b");
-    place.output("config set /c --unset a");
-    assert_eq!(place.output("config get /c --json"), "{}\n");
+    shell.refuses("config get /c b", "/c has no setting b");
+    shell.output("config set /c --unset a");
+    assert_eq!(shell.output("config get /c --json"), "{}\n");
 }
 
 #[test]
 fn a_host_without_overrides_gets_the_defaults() {
-    let place = Place::new();
-    place.output("config set /all a=1");
-    place.write("t", "{{ a }}");
-    assert_eq!(place.output("config get /host --defaults /all"), "a=1\n");
-    assert_eq!(place.output("config render /host t --defaults /all"), "1\n");
-    let read = run(&mut place.command("config get /all a --defaults /none"), LIMIT).expect_success("get");
+    let shell = Shell::new();
+    shell.output("config set /all a=1");
+    shell.write("t", "{{ a }}");
+    assert_eq!(shell.output("config get /host --defaults /all"), "a=1\n");
+    assert_eq!(shell.output("config render /host t --defaults /all"), "1\n");
+    let read = run(&mut shell.command("config get /all a --defaults /none"), LIMIT).expect_success("get");
     assert_eq!(read.stdout, "1\n");
     assert_eq!(read.stderr, "warning: /none does not exist\n");
 }
 
 #[test]
 fn a_value_that_is_not_utf8_fails_where_it_is_used() {
-    let place = Place::new();
-    place.output("config set /c a=1 db.name=x");
-    place.session().set("/c/db/name", b"caf\xe9", ANY_VERSION).unwrap();
+    let shell = Shell::new();
+    shell.output("config set /c a=1 db.name=x");
+    shell.session().set("/c/db/name", b"caf\xe9", ANY_VERSION).unwrap();
     let cause = "db.name is not UTF-8";
 
     for template in [
@@ -220,58 +220,58 @@ fn a_value_that_is_not_utf8_fails_where_it_is_used() {
         "{{ db|tojson }}",
         "{{ db|items }}",
     ] {
-        place.write("t", template);
-        place.refuses("config render /c t", cause);
+        shell.write("t", template);
+        shell.refuses("config render /c t", cause);
     }
 
     for words in ["/c", "/c --json", "/c db.name"] {
-        place.refuses(&format!("config get {words}"), cause);
+        shell.refuses(&format!("config get {words}"), cause);
     }
-    Running::start(&mut place.command("config watch /c")).until(cause);
-    place.write("t", "{{ a }}");
-    assert_eq!(place.output("config render /c t"), "1\n");
-    assert_eq!(place.output("config get /c a"), "1\n");
+    Running::start(&mut shell.command("config watch /c")).until(cause);
+    shell.write("t", "{{ a }}");
+    assert_eq!(shell.output("config render /c t"), "1\n");
+    assert_eq!(shell.output("config get /c a"), "1\n");
 }
 
 #[test]
 fn an_empty_value_above_other_settings_is_not_a_setting() {
-    let place = Place::new();
-    place.output("config set /c a.b=1 a=");
-    place.refuses("config get /c a", "has no setting a");
+    let shell = Shell::new();
+    shell.output("config set /c a.b=1 a=");
+    shell.refuses("config get /c a", "has no setting a");
 }
 
 #[test]
 fn values_come_from_files_and_standard_input() {
-    let place = Place::new();
-    place.write("marked", "\u{feff}one\ntwo\r\n");
-    place.write("latin1", b"a\nb\xe9\n");
-    place.write("large", "x".repeat(2 << 20));
-    let input = File::open(place.folder.join("marked")).unwrap();
-    let mut command = place.command("config set /c c=3 --file a=- --file b=marked");
+    let shell = Shell::new();
+    shell.write("marked", "\u{feff}one\ntwo\r\n");
+    shell.write("latin1", b"a\nb\xe9\n");
+    shell.write("large", "x".repeat(2 << 20));
+    let input = File::open(shell.folder.join("marked")).unwrap();
+    let mut command = shell.command("config set /c c=3 --file a=- --file b=marked");
     run_with_stdin(&mut command, input, LIMIT).expect_success("set");
-    let output = place.output("config get /c --json");
+    let output = shell.output("config get /c --json");
     assert_eq!(output.trim(), r#"{"a":"one\ntwo","b":"one\ntwo","c":"3"}"#);
-    place.refuses("config set /c --file a=latin1", "latin1: line 2 is not UTF-8");
-    place.refuses("config set /c --file a=/dev/zero", "longer than 16777216 bytes");
+    shell.refuses("config set /c --file a=latin1", "latin1: line 2 is not UTF-8");
+    shell.refuses("config set /c --file a=/dev/zero", "longer than 16777216 bytes");
 
     let endless = File::open("/dev/zero").unwrap();
-    let refused = run_with_stdin(&mut place.command("config set /c --file a=-"), endless, LIMIT);
+    let refused = run_with_stdin(&mut shell.command("config set /c --file a=-"), endless, LIMIT);
     assert_error(&refused, "longer than");
-    place.refuses("config set /c --file a=- --file b=-", "only one value");
-    place.refuses("config set /c --file a=large", "/c: ");
+    shell.refuses("config set /c --file a=- --file b=-", "only one value");
+    shell.refuses("config set /c --file a=large", "/c: ");
 }
 
 #[test]
 fn escape_sequences_do_not_reach_a_terminal() {
-    let place = Place::new();
-    place.output("config set /c a=\x1b[2J\u{9b}x");
-    place.write("t", "{{ a }}");
-    assert_eq!(place.output("config get /c a"), "\x1b[2J\u{9b}x\n");
+    let shell = Shell::new();
+    shell.output("config set /c a=\x1b[2J\u{9b}x");
+    shell.write("t", "{{ a }}");
+    assert_eq!(shell.output("config get /c a"), "\x1b[2J\u{9b}x\n");
 
     for words in ["get /c", "get /c a", "get /c --json", "render /c t"] {
-        let line = format!("{PROGRAM} config {words} --server {}", place.server.connect_string());
+        let line = format!("{PROGRAM} config {words} --server {}", shell.server.connect_string());
         let mut command = needs::program("script");
-        command.args(["-qec", &line, "/dev/null"]).current_dir(&place.folder);
+        command.args(["-qec", &line, "/dev/null"]).current_dir(&shell.folder);
         let shown = run(&mut command, LIMIT).stdout;
         assert!(shown.contains("[2J"), "{words}: {shown:?}");
         assert!(!shown.contains("\x1b[2J"), "{words}: {shown:?}");
@@ -280,9 +280,9 @@ fn escape_sequences_do_not_reach_a_terminal() {
 }
 
 /// Relays connections to the server, and changes `/c/a` just before each request with `opcode`. Returns its address.
-fn interfering_relay(place: &Place, opcode: i32) -> String {
-    let mut other = place.session();
-    relay(place, move |seen, _| {
+fn interfering_relay(shell: &Shell, opcode: i32) -> String {
+    let mut other = shell.session();
+    relay(shell, move |seen, _| {
         if seen == opcode {
             other.set("/c/a", b"other", ANY_VERSION).expect("the znode exists");
         }
@@ -290,10 +290,10 @@ fn interfering_relay(place: &Place, opcode: i32) -> String {
 }
 
 /// Relays connections to the server, and passes each request and its opcode to `on_request`. Returns its address.
-fn relay(place: &Place, mut on_request: impl FnMut(i32, &mut [u8]) + Send + 'static) -> String {
+fn relay(shell: &Shell, mut on_request: impl FnMut(i32, &mut [u8]) + Send + 'static) -> String {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
     let address = listener.local_addr().expect("the listener is bound");
-    let server = place.server.address();
+    let server = shell.server.address();
 
     let mut relay = move |mut client: TcpStream| -> io::Result<()> {
         let mut upstream = TcpStream::connect(server)?;
@@ -322,12 +322,12 @@ fn relay(place: &Place, mut on_request: impl FnMut(i32, &mut [u8]) + Send + 'sta
 
 #[test]
 fn reads_and_writes_give_up_if_another_client_always_interferes() {
-    let place = Place::new();
-    place.output("config set /c a=1");
+    let shell = Shell::new();
+    shell.output("config set /c a=1");
 
-    let address = interfering_relay(&place, GET_DATA);
-    place.refuses(&format!("config get /c --server {address}"), "each of 100 reads");
+    let address = interfering_relay(&shell, GET_DATA);
+    shell.refuses(&format!("config get /c --server {address}"), "each of 100 reads");
 
-    let address = interfering_relay(&place, MULTI);
-    place.refuses(&format!("config set /c --unset a --server {address}"), "100 attempts");
+    let address = interfering_relay(&shell, MULTI);
+    shell.refuses(&format!("config set /c --unset a --server {address}"), "100 attempts");
 }

@@ -281,14 +281,17 @@ fn every_command_reports_the_files_that_a_configuration_lacks() {
         let folder = folder();
         let members = write_configs(name, folder.path());
         for command in ["check-config", "tune", "server"] {
-            let said = ringkeeper(&[command], Some(&members[0].config));
+            let refused = ringkeeper(&[command], Some(&members[0].config));
             assert_eq!(
-                said.status.code(),
+                refused.status.code(),
                 Some(exit_code::USAGE),
-                "{name}, {command}: {said:?}"
+                "{name}, {command}: {refused:?}"
             );
             for cause in causes {
-                assert!(said.stderr.contains(cause), "{name}, {command}: {cause} in\n{said:?}");
+                assert!(
+                    refused.stderr.contains(cause),
+                    "{name}, {command}: {cause} in\n{refused:?}"
+                );
             }
         }
     }

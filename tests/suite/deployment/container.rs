@@ -109,9 +109,9 @@ impl Container {
 #[test]
 fn without_variables_the_server_is_standalone() {
     let container = Container::new();
-    let said = container.run_with_stub(&[], &SERVER);
+    let started = container.run_with_stub(&[], &SERVER);
     assert_eq!(
-        said.stdout,
+        started.stdout,
         format!("{USER}\nserver {}\n", container.path("conf/zoo.cfg").display())
     );
     assert_eq!(container.text("data/myid"), "1\n");
@@ -146,13 +146,13 @@ fn every_variable_becomes_a_setting_and_jvm_flags_reach_the_server() {
         ("ZOO_CFG_EXTRA", "snapCount=5 metricsProvider.httpPort=7070"),
         ("JVMFLAGS", "-Xmx1g -server -Dzookeeper.forceSync=no"),
     ];
-    let said = container.run_with_stub(&variables, &["zkServer.sh", "start-foreground"]);
+    let started = container.run_with_stub(&variables, &["zkServer.sh", "start-foreground"]);
     let called = format!(
         "server -Xmx1g -Dzookeeper.forceSync=no {}\n",
         container.path("conf/zoo.cfg").display()
     );
-    assert!(said.stdout.ends_with(&called), "{said:?}");
-    assert_contains(&said.stderr, "-server has no effect");
+    assert!(started.stdout.ends_with(&called), "{started:?}");
+    assert_contains(&started.stderr, "-server has no effect");
     assert_eq!(container.text("data/myid"), "2\n");
 
     let written = container.text("conf/zoo.cfg");
@@ -398,9 +398,9 @@ fn with_a_mounted_zoo_cfg_other_hosts_get_only_health_checks_and_metrics() {
 fn the_generated_file_does_not_override_an_admin_address_in_jvm_flags() {
     let container = Container::new();
     let flag = "-Dzookeeper.admin.serverAddress=127.0.0.1";
-    let said = container.run_with_stub(&[("JVMFLAGS", flag)], &SERVER);
+    let started = container.run_with_stub(&[("JVMFLAGS", flag)], &SERVER);
     assert_eq!(
-        said.stdout,
+        started.stdout,
         format!("{USER}\nserver {flag} {}\n", container.path("conf/zoo.cfg").display())
     );
     assert!(!container.text("conf/zoo.cfg").contains("admin.serverAddress"));

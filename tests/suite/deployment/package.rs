@@ -223,8 +223,8 @@ fn the_deb_package_keeps_data_and_configuration() {
         "only a purge may remove the configuration"
     );
 
-    let said = root.run("chroot $ROOT apt-get purge -y ringkeeper").stdout;
-    assert_contains(&said, "its data stays in /var/lib/ringkeeper");
+    let output = root.run("chroot $ROOT apt-get purge -y ringkeeper").stdout;
+    assert_contains(&output, "its data stays in /var/lib/ringkeeper");
     assert!(!root.path("etc/ringkeeper").exists());
     assert!(root.path(DATA).join("version-2/ringkeeper").exists());
 }
@@ -240,8 +240,8 @@ fn the_service_is_not_enabled_while_another_server_has_the_port() {
     fs::create_dir_all(root.path("proc/net")).expect("the test owns the directory");
     fs::write(root.path("proc/net/tcp"), listens).expect("the test owns the directory");
 
-    let said = root.run("chroot $ROOT apt-get install -y /ringkeeper.deb").stdout;
-    assert_contains(&said, "another server listens on port 2181");
+    let output = root.run("chroot $ROOT apt-get install -y /ringkeeper.deb").stdout;
+    assert_contains(&output, "another server listens on port 2181");
     assert!(!enabled.is_symlink());
 
     root.run("chroot $ROOT apt-get install -y --reinstall /ringkeeper.deb");
@@ -294,9 +294,9 @@ fn man_pages_are_well_formed() {
     needs::programs(&["mandoc"]);
     let pages = PACKAGES.join("root/usr/share/man/man1");
     let lint = "for page in *.gz; do zcat $page | mandoc -T lint -W warning || echo \"in $page\"; done";
-    let said = run(Command::new("sh").args(["-c", lint]).current_dir(pages), LIMIT).expect_success("mandoc");
-    assert_eq!(said.stdout, "");
-    assert_eq!(said.stderr, "");
+    let linted = run(Command::new("sh").args(["-c", lint]).current_dir(pages), LIMIT).expect_success("mandoc");
+    assert_eq!(linted.stdout, "");
+    assert_eq!(linted.stderr, "");
 }
 
 #[test]

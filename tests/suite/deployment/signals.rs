@@ -78,8 +78,8 @@ fn unused_signals_do_not_stop_the_server() {
 fn a_server_under_nohup_survives_a_hangup() {
     let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
     // The wrapper makes the server inherit an ignored SIGHUP, as `nohup` does.
-    let deaf = script(&folder, "trap '' HUP");
-    let mut server = Server::start(&Kind::Ringkeeper(deaf), Settings::new());
+    let wrapper = script(&folder, "trap '' HUP");
+    let mut server = Server::start(&Kind::Ringkeeper(wrapper), Settings::new());
     server.send_signal("HUP");
 
     // Signals are not ordered, but the log line for this one shows that the earlier one was handled.

@@ -37,13 +37,13 @@ fn a_start_logs_the_version_the_configuration_and_readiness() {
         .find(|line| line.contains(" starts"))
         .expect("the log has a start line");
 
-    for said in [
+    for expected in [
         format!("ringkeeper {} starts", env!("CARGO_PKG_VERSION")),
         server.config_path().display().to_string(),
         server.address().to_string(),
         server.data_dir().display().to_string(),
     ] {
-        assert_contains(first, &said);
+        assert_contains(first, &expected);
     }
     assert_contains(&log, "layout: ");
 
@@ -76,12 +76,12 @@ fn members_log_their_serving_mode() {
     let ensemble = Ensemble::start(&[ours(), ours(), ours()], ensemble::Settings::new());
     let leader = ensemble.wait_for_leader();
     for index in 0..ensemble.size() {
-        let said = if index == leader {
+        let expected = if index == leader {
             "serving clients mode=\"leader\""
         } else {
             "serving clients mode=\"follower\""
         };
-        until(said, || ensemble.member(index).log().contains(said));
+        until(expected, || ensemble.member(index).log().contains(expected));
     }
 }
 
@@ -158,9 +158,9 @@ fn terminal_colours_respect_the_environment() {
     for words in ["repair /nowhere/zoo.cfg", "serve"] {
         assert!(on_a_terminal(words, &[]).contains("\x1b["), "{words}");
         for variable in [("NO_COLOR", "1"), ("CLICOLOR", "0"), ("TERM", "dumb")] {
-            let said = on_a_terminal(words, &[variable]);
-            assert!(said.contains("ringkeeper"), "{words} with {variable:?}: {said:?}");
-            assert!(!said.contains("\x1b["), "{words} with {variable:?}: {said:?}");
+            let screen = on_a_terminal(words, &[variable]);
+            assert!(screen.contains("ringkeeper"), "{words} with {variable:?}: {screen:?}");
+            assert!(!screen.contains("\x1b["), "{words} with {variable:?}: {screen:?}");
         }
     }
 }

@@ -46,8 +46,8 @@ fn contents(folder: &Path) -> BTreeMap<PathBuf, String> {
 fn tune_finds_and_times_the_data_file_system_and_leaves_no_files() {
     let (folder, zoo_cfg) = configured();
     let before = contents(folder.path());
-    let said = tune(&[], &zoo_cfg);
-    assert!(matches!(said.status.code(), Some(0 | exit_code::FAILURE)), "{said:?}");
+    let tuned = tune(&[], &zoo_cfg);
+    assert!(matches!(tuned.status.code(), Some(0 | exit_code::FAILURE)), "{tuned:?}");
 
     let mut stat = Command::new("stat");
     stat.args(["--file-system", "--format=%T"]).arg(folder.path());
@@ -55,12 +55,12 @@ fn tune_finds_and_times_the_data_file_system_and_leaves_no_files() {
     // stat also reports ext4 as ext2/ext3.
     let kind = String::from_utf8_lossy(&file_system).trim().replace("ext2/ext3", "ext");
     let real = fs::canonicalize(folder.path()).expect("it exists");
-    assert_contains(&said.stdout, &format!("{} is on {kind}", real.display()));
-    assert_contains(&said.stdout, &format!("and fsync in {}: p50 ", real.display()));
+    assert_contains(&tuned.stdout, &format!("{} is on {kind}", real.display()));
+    assert_contains(&tuned.stdout, &format!("and fsync in {}: p50 ", real.display()));
 
-    let has_problems = !said.stdout.contains("\nproblems: 0\n");
+    let has_problems = !tuned.stdout.contains("\nproblems: 0\n");
     let expected = if has_problems { exit_code::FAILURE } else { 0 };
-    assert_eq!(said.status.code(), Some(expected), "{}", said.stdout);
+    assert_eq!(tuned.status.code(), Some(expected), "{}", tuned.stdout);
     assert_eq!(contents(folder.path()), before);
 }
 
@@ -69,12 +69,12 @@ fn tune_writes_its_profile_and_overwrites_only_on_request() {
     let (folder, zoo_cfg) = configured();
     let target = folder.path().join("profile");
     let target_word = target.to_str().expect("a temporary path is text");
-    let said = tune(&["-Djute.maxbuffer=4194304", "--write", target_word], &zoo_cfg).expect_success("tune --write");
+    let tuned = tune(&["-Djute.maxbuffer=4194304", "--write", target_word], &zoo_cfg).expect_success("tune --write");
     let written = contents(&target);
     assert_eq!(written.len(), 3, "{written:?}");
 
     for (path, text) in &written {
-        assert_contains(&said.stdout, path.to_str().expect("a temporary path is text"));
+        assert_contains(&tuned.stdout, path.to_str().expect("a temporary path is text"));
         assert!(!text.contains("@\n"), "a value is missing in\n{text}");
     }
 
@@ -104,8 +104,8 @@ fn the_unit_may_write_the_audit_log() {
         "--write",
         target.to_str().unwrap(),
     ];
-    let said = tune(&words, &zoo_cfg).expect_success("tune --write").stdout;
-    assert_contains(&said, &format!("sudo install -d -o ringkeeper {}\n", logs.display()));
+    let tuned = tune(&words, &zoo_cfg).expect_success("tune --write").stdout;
+    assert_contains(&tuned, &format!("sudo install -d -o ringkeeper {}\n", logs.display()));
 
     let unit = fs::read_to_string(target.join("ringkeeper.service")).unwrap();
     let writable = unit

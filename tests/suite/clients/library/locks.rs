@@ -57,23 +57,27 @@ fn the_futures_of_all_recipes_can_be_sent_to_other_threads(
 #[test]
 fn a_guard_excludes_others_until_it_is_dropped_and_tokens_grow() {
     let server = start(Settings::new());
-    let one = connect(&server);
-    let other = connect(&server);
-    let first = block_on(lock(&one).lock()).unwrap();
+    let holder = connect(&server);
+    let contender = connect(&server);
+    let first = block_on(lock(&holder).lock()).unwrap();
     assert!(first.is_held());
     assert!(block_on(poll_once(first.lost())).is_none());
-    assert!(block_on(lock(&other).try_lock_for(Duration::ZERO)).unwrap().is_none());
+    assert!(
+        block_on(lock(&contender).try_lock_for(Duration::ZERO))
+            .unwrap()
+            .is_none()
+    );
 
     let token = first.token();
     let znode = first.znode().to_owned();
     drop(first);
-    let second = block_on(lock(&other).lock()).unwrap();
+    let second = block_on(lock(&contender).lock()).unwrap();
     assert!(second.token() > token);
 
-    let fenced_write = one.transaction().check(&znode, None);
+    let fenced_write = holder.transaction().check(&znode, None);
     assert!(block_on(fenced_write.commit()).unwrap_err().is(Code::NoNode));
     block_on(second.release()).unwrap();
-    assert_eq!(block_on(other.children("/lock", false)), Ok(Some(Vec::new())));
+    assert_eq!(block_on(contender.children("/lock", false)), Ok(Some(Vec::new())));
 }
 
 #[test]

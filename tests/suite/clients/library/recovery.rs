@@ -37,29 +37,29 @@ fn a_deposed_leader_rejoins_and_all_candidates_report_the_leader() {
     let config = config(&server.connect_string()).session_timeout(Duration::from_secs(30));
     let client = block_on(Client::connect(config)).unwrap();
     let leader = |election: &Election| election.leader().map(|leader| leader.owner).unwrap_or_default();
-    let one = Election::join(&client, "/e", "one").unwrap();
-    let first = finishes(one.elected()).unwrap();
-    assert_eq!(leader(&one), "one");
+    let incumbent = Election::join(&client, "/e", "one").unwrap();
+    let first = finishes(incumbent.elected()).unwrap();
+    assert_eq!(leader(&incumbent), "one");
 
-    let two = Election::join(&client, "/e", "two").unwrap();
-    assert_eq!(finishes(two.leader_changed(None)).unwrap().unwrap().owner, "one");
-    assert!(one.is_leader());
-    assert!(!two.is_leader());
+    let challenger = Election::join(&client, "/e", "two").unwrap();
+    assert_eq!(finishes(challenger.leader_changed(None)).unwrap().unwrap().owner, "one");
+    assert!(incumbent.is_leader());
+    assert!(!challenger.is_leader());
 
     block_on(client.remove(first.znode())).unwrap();
     finishes(first.lost());
-    assert_ne!(leader(&one), "one");
+    assert_ne!(leader(&incumbent), "one");
 
-    let second = finishes(two.elected()).unwrap();
-    until("the old leader knows the new one", || leader(&one) == "two");
-    drop(two);
-    let third = finishes(one.elected()).unwrap();
+    let second = finishes(challenger.elected()).unwrap();
+    until("the old leader knows the new one", || leader(&incumbent) == "two");
+    drop(challenger);
+    let third = finishes(incumbent.elected()).unwrap();
     assert!(!first.is_held());
     assert!(!second.is_held());
     assert!(third.token() > second.token());
 
     block_on(client.close());
-    assert!(finishes(one.elected()).is_err());
+    assert!(finishes(incumbent.elected()).is_err());
 }
 
 #[test]

@@ -17,7 +17,7 @@ const CTRL_Z: &str = "\x1a";
 /// script(1) provides the terminal: its standard input is the keyboard, and its output is the screen.
 struct Terminal {
     script: Holder,
-    place: JobDir,
+    dir: JobDir,
     server: Server,
 }
 
@@ -30,18 +30,18 @@ impl Terminal {
     fn run(program: &str) -> Terminal {
         needs::programs(&["script"]);
         let server = start(Settings::new());
-        let place = JobDir::new();
+        let dir = JobDir::new();
         let mut script = Command::new("env");
         script
             .args(["--default-signal", "script", "-qec", program, "/dev/null"])
-            .current_dir(&place.0)
+            .current_dir(&dir.0)
             .env("SHELL", "/bin/sh")
             .env("RK", env!("CARGO_BIN_EXE_ringkeeper"))
             .env("RINGKEEPER_CONNECT", server.connect_string())
             .stdin(Stdio::piped())
-            .stdout(File::create(place.file("screen")).expect("the test owns the directory"));
+            .stdout(File::create(dir.file("screen")).expect("the test owns the directory"));
         let script = Holder(script.spawn().expect("util-linux is installed"));
-        Terminal { script, place, server }
+        Terminal { script, dir, server }
     }
 
     fn press(&mut self, keys: &str) {
@@ -50,7 +50,7 @@ impl Terminal {
     }
 
     fn screen(&self) -> String {
-        fs::read_to_string(self.place.file("screen")).expect("the text is UTF-8")
+        fs::read_to_string(self.dir.file("screen")).expect("the text is UTF-8")
     }
 
     /// Waits until `text` is on the screen.
@@ -61,8 +61,8 @@ impl Terminal {
     /// Starts another contender for the lock `/l`, and waits until its job runs.
     fn start_next_holder(&self) -> Holder {
         let address = self.server.connect_string();
-        let holder = self.place.spawn(&address, "lock /l", "sh work next");
-        self.place.pid("next");
+        let holder = self.dir.spawn(&address, "lock /l", "sh work next");
+        self.dir.pid("next");
         holder
     }
 }
@@ -72,7 +72,7 @@ fn a_password_prompt_works_with_piped_input() {
     let mut terminal = Terminal::shell();
     let prompt = "stty -echo </dev/tty; echo $$ > prompt.pid; read p </dev/tty; stty echo </dev/tty; echo ${#p}-$(cat)";
     terminal.press(&format!("echo piped | $RK lock /l -- sh -c '{prompt}'\n"));
-    terminal.place.pid("prompt");
+    terminal.dir.pid("prompt");
     terminal.press("hunter2\n");
     terminal.expect("7-piped");
     assert!(!terminal.screen().contains("hunter2"));
@@ -86,7 +86,7 @@ fn ctrl_z_stops_the_job_and_fg_continues_it_with_piped_input() {
     terminal.press(&format!(
         "echo piped | $RK lock /l --session-timeout 60000 -- sh -c '{script}'\n"
     ));
-    let pid = terminal.place.pid("job");
+    let pid = terminal.dir.pid("job");
 
     terminal.press(CTRL_Z);
     terminal.expect("Stopped");
@@ -102,7 +102,7 @@ fn a_job_that_stays_suspended_is_killed_before_the_next_holder_starts() {
     let mut terminal = Terminal::shell();
     let script = "setsid sh work session & echo $$ > job.pid; read x";
     terminal.press(&format!("$RK lock /l --session-timeout 4000 -- sh -c '{script}'\n"));
-    let pids = ["session", "job"].map(|name| terminal.place.pid(name));
+    let pids = ["session", "job"].map(|name| terminal.dir.pid(name));
 
     terminal.press(CTRL_Z);
     let _next = terminal.start_next_holder();
@@ -116,7 +116,7 @@ fn a_job_that_stays_suspended_is_killed_before_the_next_holder_starts() {
 fn ctrl_c_ends_the_whole_job_and_the_loop_around_it() {
     let mut terminal = Terminal::shell();
     terminal.press("for i in 1 2; do $RK lock /l -- sh -c 'setsid -f sh work session; sh work command'; done\n");
-    let pids = ["session", "command"].map(|name| terminal.place.pid(name));
+    let pids = ["session", "command"].map(|name| terminal.dir.pid(name));
 
     terminal.press(CTRL_C);
     terminal.expect("^C");
@@ -129,7 +129,7 @@ fn ctrl_c_ends_the_whole_job_and_the_loop_around_it() {
 fn a_lost_lock_ends_the_children_and_spares_the_pipeline() {
     let mut terminal = Terminal::shell();
     terminal.press("$RK lock /l -- sh -c 'sh work child & sh work command' | (cat; echo spared-$?)\n");
-    let pids = ["child", "command"].map(|name| terminal.place.pid(name));
+    let pids = ["child", "command"].map(|name| terminal.dir.pid(name));
     delete_children(&terminal.server, "/l");
     terminal.expect("spared-0");
     assert_ended(&pids, "lost");
@@ -140,13 +140,13 @@ fn a_lost_lock_ends_the_children_and_spares_the_pipeline() {
 fn a_holder_that_leads_the_session_ignores_ctrl_z_and_forwards_a_hangup() {
     let mut terminal =
         Terminal::run("exec $RK lock /l -- sh -c 'sh work child & read x; echo got-$x; sh work command'");
-    let child = terminal.place.pid("child");
+    let child = terminal.dir.pid("child");
 
     terminal.press(CTRL_Z);
     terminal.expect("^Z");
     terminal.press("more\n");
     terminal.expect("got-more");
-    let pids = [child, terminal.place.pid("command")];
+    let pids = [child, terminal.dir.pid("command")];
 
     terminal.script.0.kill().expect("the process runs");
     let _next = terminal.start_next_holder();

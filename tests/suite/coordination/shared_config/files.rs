@@ -9,16 +9,16 @@ use support::command::run;
 use support::namespace::{Kind, Namespace};
 use support::needs;
 
-use super::{LIMIT, PROGRAM, Place, Running, assert_error};
+use super::{LIMIT, PROGRAM, Running, Shell, assert_error};
 use crate::command_line::assertions::assert_contains;
 use crate::command_line::exit_code;
 
 /// Starts a server with the setting `a`, and writes the template `t`, which prints it.
-fn with_template() -> Place {
-    let place = Place::new();
-    place.output("config set /c a=one");
-    place.write("t", "{{ a }}\n");
-    place
+fn with_template() -> Shell {
+    let shell = Shell::new();
+    shell.output("config set /c a=one");
+    shell.write("t", "{{ a }}\n");
+    shell
 }
 
 /// The owner, group and permissions of a file.
@@ -29,8 +29,8 @@ struct Attributes {
     mode: u32,
 }
 
-fn attributes(place: &Place, name: &str) -> Attributes {
-    let file = fs::metadata(place.folder.join(name)).expect("the file exists");
+fn attributes(shell: &Shell, name: &str) -> Attributes {
+    let file = fs::metadata(shell.folder.join(name)).expect("the file exists");
     Attributes {
         uid: file.uid(),
         gid: file.gid(),
@@ -40,74 +40,74 @@ fn attributes(place: &Place, name: &str) -> Attributes {
 
 #[test]
 fn a_file_keeps_its_owner_and_mode_and_a_new_one_gets_those_given() {
-    let place = with_template();
-    let own = attributes(&place, "t");
+    let shell = with_template();
+    let own = attributes(&shell, "t");
 
     // Only root can give a file away.
     let uid = if own.uid == 0 { 1234 } else { own.uid };
     let gid = if own.uid == 0 { 5678 } else { own.gid };
-    place.write("old", "");
-    chown(place.folder.join("old"), Some(uid), Some(gid)).unwrap();
-    fs::set_permissions(place.folder.join("old"), Permissions::from_mode(0o664)).unwrap();
-    symlink("old", place.folder.join("link")).unwrap();
+    shell.write("old", "");
+    chown(shell.folder.join("old"), Some(uid), Some(gid)).unwrap();
+    fs::set_permissions(shell.folder.join("old"), Permissions::from_mode(0o664)).unwrap();
+    symlink("old", shell.folder.join("link")).unwrap();
 
-    let mut render = place.command("config render /c t --to link --mode 600 --owner 4321");
+    let mut render = shell.command("config render /c t --to link --mode 600 --owner 4321");
     let warnings = run(&mut render, LIMIT).expect_success("render").stderr;
     assert_contains(&warnings, "--mode is ignored");
     assert_contains(&warnings, "--owner is ignored");
-    assert_eq!(place.read("old"), "one\n");
-    assert_eq!(attributes(&place, "old"), Attributes { uid, gid, mode: 0o664 });
+    assert_eq!(shell.read("old"), "one\n");
+    assert_eq!(attributes(&shell, "old"), Attributes { uid, gid, mode: 0o664 });
 
-    place.output("config render /c t --to private");
-    assert_eq!(attributes(&place, "private"), Attributes { mode: 0o600, ..own });
+    shell.output("config render /c t --to private");
+    assert_eq!(attributes(&shell, "private"), Attributes { mode: 0o600, ..own });
 
-    place.output(&format!("config render /c t --to new --mode 0640 --owner {uid}:{gid}"));
-    assert_eq!(attributes(&place, "new"), Attributes { uid, gid, mode: 0o640 });
-    place.refuses(
+    shell.output(&format!("config render /c t --to new --mode 0640 --owner {uid}:{gid}"));
+    assert_eq!(attributes(&shell, "new"), Attributes { uid, gid, mode: 0o640 });
+    shell.refuses(
         "config render /c t --to x --owner root:no-such-group",
         "no group no-such-group",
     );
-    place.refuses("config render /c t --to x --mode 800", "octal mode");
+    shell.refuses("config render /c t --to x --mode 800", "octal mode");
 }
 
 #[test]
 fn a_missing_root_does_not_change_the_file() {
-    let place = with_template();
-    place.write("t", "{{ a|default('fallback') }}\n");
-    place.write("out", "good");
+    let shell = with_template();
+    shell.write("t", "{{ a|default('fallback') }}\n");
+    shell.write("out", "good");
     for roots in ["/no/root", "/c --defaults /no/root"] {
-        place.refuses(&format!("config render {roots} t --to out"), "/no/root does not exist");
+        shell.refuses(&format!("config render {roots} t --to out"), "/no/root does not exist");
     }
 
-    let chroot = format!("{}/absent", place.server.connect_string());
-    place.refuses(
+    let chroot = format!("{}/absent", shell.server.connect_string());
+    shell.refuses(
         &format!("config render /c t --to out --server {chroot}"),
         "does not exist",
     );
 
-    let running = Running::start(&mut place.command("config render /no/root t --to out --watch -- cat out"));
+    let running = Running::start(&mut shell.command("config render /no/root t --to out --watch -- cat out"));
     running.until("/no/root does not exist");
-    assert_eq!(place.read("out"), "good");
+    assert_eq!(shell.read("out"), "good");
 
-    place.output("config set /no/root a=created");
+    shell.output("config set /no/root a=created");
     let before = running.until("created");
     assert!(!before.contains(&"fallback".to_owned()));
 }
 
 #[test]
 fn the_template_is_not_overwritten() {
-    let place = with_template();
-    fs::hard_link(place.folder.join("t"), place.folder.join("same")).unwrap();
-    place.refuses("config render /c t --to t", "t is the template");
-    place.refuses("config render /c t --to same", "same is the template");
+    let shell = with_template();
+    fs::hard_link(shell.folder.join("t"), shell.folder.join("same")).unwrap();
+    shell.refuses("config render /c t --to t", "t is the template");
+    shell.refuses("config render /c t --to same", "same is the template");
 }
 
 #[test]
 fn the_check_can_run_the_file_and_sees_its_extension() {
-    let place = with_template();
-    place.write("t", "#!/bin/sh\necho $0\n");
+    let shell = with_template();
+    shell.write("t", "#!/bin/sh\necho $0\n");
     let name = "n".repeat(250) + ".sh";
-    let printed = place.output(&format!(
+    let printed = shell.output(&format!(
         "config render /c t --to {name} --mode 700 --check $RINGKEEPER_FILE"
     ));
     assert!(printed.ends_with("n.sh\n"), "{printed}");
@@ -116,20 +116,20 @@ fn the_check_can_run_the_file_and_sees_its_extension() {
 #[test]
 fn a_file_keeps_its_acl_and_does_not_inherit_one() {
     const ACL: &str = "system.posix_acl_access";
-    let place = with_template();
+    let shell = with_template();
 
     // Version 2, then user::rw-, user:1234:r--, group::---, mask::r--, other::--- as tag, permissions and id.
     let words = [2, 0x6_0001, !0, 0x4_0002, 1234, 0x4, !0, 0x4_0010, !0, 0x20, !0];
     let acl = words.map(u32::to_le_bytes).concat();
-    place.write("with", "");
-    place.write("without", "");
-    setxattr(place.folder.join("with"), ACL, &acl, XattrFlags::empty()).unwrap();
-    setxattr(&place.folder, "system.posix_acl_default", &acl, XattrFlags::empty()).unwrap();
+    shell.write("with", "");
+    shell.write("without", "");
+    setxattr(shell.folder.join("with"), ACL, &acl, XattrFlags::empty()).unwrap();
+    setxattr(&shell.folder, "system.posix_acl_default", &acl, XattrFlags::empty()).unwrap();
 
     for (name, expected) in [("with", Some(&acl[..])), ("without", None)] {
-        place.output(&format!("config render /c t --to {name}"));
+        shell.output(&format!("config render /c t --to {name}"));
         let mut value = [0; 100];
-        let len = getxattr(place.folder.join(name), ACL, &mut value[..]).ok();
+        let len = getxattr(shell.folder.join(name), ACL, &mut value[..]).ok();
         assert_eq!(len.map(|len| &value[..len]), expected, "{name}");
     }
 }
@@ -138,12 +138,12 @@ fn a_file_keeps_its_acl_and_does_not_inherit_one() {
 fn a_file_of_another_user_is_replaced_without_widening_access() {
     // Only root can give a file away.
     needs::root();
-    let place = with_template();
+    let shell = with_template();
 
     for (gid, old_mode, new_mode) in [(1, 0o644, 0o644), (1, 0o440, 0o400), (0, 0o440, 0o440)] {
-        place.write("out", "");
-        chown(place.folder.join("out"), Some(1234), Some(gid)).unwrap();
-        fs::set_permissions(place.folder.join("out"), Permissions::from_mode(old_mode)).unwrap();
+        shell.write("out", "");
+        chown(shell.folder.join("out"), Some(1234), Some(gid)).unwrap();
+        fs::set_permissions(shell.folder.join("out"), Permissions::from_mode(old_mode)).unwrap();
 
         // Without these capabilities, root has the rights of any other user.
         let mut command = Command::new("setpriv");
@@ -154,74 +154,74 @@ fn a_file_of_another_user_is_replaced_without_widening_access() {
             PROGRAM,
         ]);
         command.args(["config", "render", "/c", "t", "--to", "out"]);
-        command.args(["--server", &place.server.connect_string()]);
+        command.args(["--server", &shell.server.connect_string()]);
 
-        let warning = run(command.current_dir(&place.folder), LIMIT)
+        let warning = run(command.current_dir(&shell.folder), LIMIT)
             .expect_success("render")
             .stderr;
         assert_contains(&warning, "could not keep its owner");
-        assert_eq!(place.read("out"), "one\n");
+        assert_eq!(shell.read("out"), "one\n");
 
         let expected = Attributes {
             uid: 0,
             gid: 0,
             mode: new_mode,
         };
-        assert_eq!(attributes(&place, "out"), expected);
+        assert_eq!(attributes(&shell, "out"), expected);
     }
 }
 
 #[test]
 fn only_a_regular_file_is_replaced() {
-    let place = with_template();
-    run(Command::new("mkfifo").arg(place.folder.join("fifo")), LIMIT).expect_success("mkfifo");
-    symlink("absent", place.folder.join("link")).unwrap();
-    place.refuses("config render /c t --to fifo", "fifo: not a regular file");
-    place.refuses(
+    let shell = with_template();
+    run(Command::new("mkfifo").arg(shell.folder.join("fifo")), LIMIT).expect_success("mkfifo");
+    symlink("absent", shell.folder.join("link")).unwrap();
+    shell.refuses("config render /c t --to fifo", "fifo: not a regular file");
+    shell.refuses(
         "config render /c t --to link",
         "link: a symbolic link to absent, which does not exist",
     );
-    assert!(fs::metadata(place.folder.join("fifo")).unwrap().file_type().is_fifo());
-    assert!(place.folder.join("link").is_symlink());
+    assert!(fs::metadata(shell.folder.join("fifo")).unwrap().file_type().is_fifo());
+    assert!(shell.folder.join("link").is_symlink());
 }
 
 #[test]
 fn a_bind_mounted_file_is_overwritten() {
-    let place = with_template();
+    let shell = with_template();
     let script = "cd \"$1\" && mkdir rw ro && touch rw/f ro/f && mount --bind -o ro ro ro \
                   && mount --bind for-rw rw/f && mount --bind for-ro ro/f";
-    place.write("for-rw", "a longer text\n");
-    place.write("for-ro", "a longer text\n");
-    let namespace = Namespace::hold(Kind::Mount, script, &[place.folder.as_os_str()]);
+    shell.write("for-rw", "a longer text\n");
+    shell.write("for-ro", "a longer text\n");
+    let namespace = Namespace::hold(Kind::Mount, script, &[shell.folder.as_os_str()]);
 
     for folder in ["rw", "ro"] {
-        let mut command = place.command("config render /c");
+        let mut command = shell.command("config render /c");
         command
-            .arg(place.folder.join("t"))
+            .arg(shell.folder.join("t"))
             .arg("--to")
-            .arg(place.folder.join(folder).join("f"));
+            .arg(shell.folder.join(folder).join("f"));
         run(&mut namespace.inside(&command), LIMIT).expect_success(folder);
-        assert_eq!(place.read(&format!("for-{folder}")), "one\n");
+        assert_eq!(shell.read(&format!("for-{folder}")), "one\n");
     }
 }
 
 #[test]
 fn a_file_is_replaced_only_if_the_check_accepts_it() {
-    let place = with_template();
+    let shell = with_template();
     let render = || {
-        let mut command = place.command("config render /c t --to out --check");
+        let mut command = shell.command("config render /c t --to out --check");
         command.args(["grep -q one \"$RINGKEEPER_FILE\"", "--", "echo", "reloaded"]);
         run(&mut command, LIMIT)
     };
 
     assert_eq!(render().expect_success("render").stdout, "reloaded\n");
-    place.output("config set /c a=two");
+    shell.output("config set /c a=two");
     let rejected = render();
     assert_error(&rejected, "the check exited with code 1, so out was not changed");
     assert_eq!(rejected.stdout, "");
-    assert_eq!(place.read("out"), "one\n");
+    assert_eq!(shell.read("out"), "one\n");
     assert_eq!(
-        fs::read_dir(&place.folder).unwrap().count(),
+        fs::read_dir(&shell.folder).unwrap().count(),
         2,
         "no temporary file may remain"
     );
@@ -229,20 +229,20 @@ fn a_file_is_replaced_only_if_the_check_accepts_it() {
 
 #[test]
 fn the_next_run_repeats_a_failed_command() {
-    let place = with_template();
+    let shell = with_template();
     let words = "config render /c t --to out -- cat ready";
-    let failed = run(&mut place.command(words), LIMIT);
+    let failed = run(&mut shell.command(words), LIMIT);
     assert_error(&failed, "\"cat\" exited with code 1; the next run repeats it");
     assert_eq!(failed.status.code(), Some(exit_code::FAILURE));
-    place.write("ready", "reloaded");
-    assert_eq!(place.output(words), "reloaded");
-    assert_eq!(place.output(words), "");
+    shell.write("ready", "reloaded");
+    assert_eq!(shell.output(words), "reloaded");
+    assert_eq!(shell.output(words), "");
 }
 
 #[test]
 fn a_failed_command_is_repeated_with_a_bounded_backoff() {
-    let place = with_template();
-    let mut command = place.command("config render /c t --to out --watch --retry-delay 1ms -- sh -c");
+    let shell = with_template();
+    let mut command = shell.command("config render /c t --to out --watch --retry-delay 1ms -- sh -c");
 
     // It succeeds the third time that it sees the second value.
     let running = Running::start(command.arg("cat out >> seen; test $(grep -c two seen) = 3 && echo reloaded"));
@@ -254,41 +254,41 @@ fn a_failed_command_is_repeated_with_a_bounded_backoff() {
         .collect();
     assert_eq!(delays.join(" "), "1ms 2ms 4ms 8ms 16ms 32ms 64ms 64ms 64ms 64ms 64ms");
 
-    place.output("config set /c a=two");
+    shell.output("config set /c a=two");
     running.until("reloaded");
-    assert_eq!(place.read("seen"), "one\n".repeat(12) + &"two\n".repeat(3));
+    assert_eq!(shell.read("seen"), "one\n".repeat(12) + &"two\n".repeat(3));
 }
 
 /// Regression: a check or a command that hung stopped all further updates.
 #[test]
 fn a_check_or_command_that_hangs_is_killed_with_its_processes() {
-    let place = with_template();
-    place.write(
+    let shell = with_template();
+    shell.write(
         "hang",
         "for how in env setsid; do $how sleep 600 & echo $! >> pids; done; wait",
     );
-    place.write("pids", "");
-    place.write("out", "good");
+    shell.write("pids", "");
+    shell.write("out", "good");
 
-    let mut render = place.command("config render /c t --to out --check-timeout 300ms --check");
+    let mut render = shell.command("config render /c t --to out --check-timeout 300ms --check");
     let checked = run(render.arg("sh hang"), LIMIT);
     assert_error(
         &checked,
         "killed after the --check-timeout of 300ms, so out was not changed",
     );
     assert_eq!(checked.status.code(), Some(exit_code::TIMED_OUT));
-    assert_eq!(place.read("out"), "good");
-    place.refuses(
+    assert_eq!(shell.read("out"), "good");
+    shell.refuses(
         "config render /c t --to out --reload-timeout 300ms -- sh hang",
         "the next run repeats it",
     );
 
     let is_running = |pid: &str| fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|words| !words.is_empty());
     support::wait::until("all processes have ended", || {
-        !place.read("pids").lines().any(is_running)
+        !shell.read("pids").lines().any(is_running)
     });
 
     let words = "config render /c t --to out --watch --retry-delay 10ms --reload-timeout 50ms -- sleep 600";
-    Running::start(&mut place.command(words)).until("of 50ms; will run it again in 20ms");
-    place.refuses("config render /c t --to out --reload-timeout 0 -- true", "more than 0");
+    Running::start(&mut shell.command(words)).until("of 50ms; will run it again in 20ms");
+    shell.refuses("config render /c t --to out --reload-timeout 0 -- true", "more than 0");
 }

@@ -8,21 +8,21 @@ use support::wire::ANY_VERSION;
 use support::wire::create_mode::PERSISTENT;
 use support::wire::opcode::{ADD_WATCH, GET_CHILDREN, GET_DATA};
 
-use super::{Place, Running, relay};
+use super::{Running, Shell, relay};
 use crate::command_line::frames::make_opcode_unknown;
 
 /// Regression: with 1,000 keys, each change cost 4,004 requests.
 #[test]
 fn a_change_costs_a_few_requests_however_many_znodes_there_are() {
-    let place = Place::new();
-    let mut session = place.session();
+    let shell = Shell::new();
+    let mut session = shell.session();
     let instances: String = (0..1_000)
         .map(|key| format!(r#" k{key}={{"address":"old{key}"}}"#))
         .collect();
-    place.output(&format!("config set /many{instances}"));
-    place.output("config set /few a=1");
-    place.write("keys", "{{ k999 }} {{ z|default('- z') }}\n");
-    place.write(
+    shell.output(&format!("config set /many{instances}"));
+    shell.output("config set /few a=1");
+    shell.write("keys", "{{ k999 }} {{ z|default('- z') }}\n");
+    shell.write(
         "service",
         "{% set last = discover('/many')|last %}{{ last.address }} {{ '- z' if last.id != 'z' else '' }}\n",
     );
@@ -34,12 +34,12 @@ fn a_change_costs_a_few_requests_however_many_znodes_there_are() {
         "config render /few service --to two --watch -- cat two",
     ] {
         let (sender, requests) = channel();
-        let address = relay(&place, move |opcode, request| {
+        let address = relay(&shell, move |opcode, request| {
             if String::from_utf8_lossy(request).contains("/many") {
                 let _ = sender.send(opcode);
             }
         });
-        let running = Running::start(place.command(words).env("RINGKEEPER_CONNECT", address));
+        let running = Running::start(shell.command(words).env("RINGKEEPER_CONNECT", address));
         running.until("old999");
         assert!(requests.try_iter().count() < 1_010, "{words}");
         session
@@ -62,20 +62,20 @@ fn a_change_costs_a_few_requests_however_many_znodes_there_are() {
 /// Regression: the file got the readable half of the change, because servers send no event for the other.
 #[test]
 fn a_change_that_is_partly_unreadable_is_not_rendered() {
-    let place = Place::new();
-    place.write("template", "a={{ a }} b={{ db.b|default('none') }}\n");
+    let shell = Shell::new();
+    shell.write("template", "a={{ a }} b={{ db.b|default('none') }}\n");
     for (root, is_new) in [("/added", true), ("/changed", false)] {
         let existing = if is_new { "" } else { " db.b=1" };
-        place.output(&format!("config set {root} a=1 db.other=1{existing}"));
+        shell.output(&format!("config set {root} a=1 db.other=1{existing}"));
         let words = format!("config render {root} template --to file --watch -- cat file");
-        let running = Running::start(&mut place.command(&words));
+        let running = Running::start(&mut shell.command(&words));
         running.until("a=1");
-        let before = place.read("file");
+        let before = shell.read("file");
         if !is_new {
-            place.output(&format!("cli setAcl {root}/db/b world:anyone:w"));
+            shell.output(&format!("cli setAcl {root}/db/b world:anyone:w"));
         }
 
-        let config = Config::new(&place.server.connect_string()).unwrap();
+        let config = Config::new(&shell.server.connect_string()).unwrap();
         let writer = block_on(Client::connect(config)).unwrap();
         writer.set_default_acl(vec![Acl::new(perms::WRITE, "world", "anyone")]);
         let path = format!("{root}/db/b");
@@ -89,40 +89,40 @@ fn a_change_that_is_partly_unreadable_is_not_rendered() {
 
         let earlier_lines = running.until(&format!("{path}: permission denied"));
         assert!(earlier_lines.is_empty(), "{earlier_lines:?}");
-        assert_eq!(place.read("file"), before);
+        assert_eq!(shell.read("file"), before);
     }
 }
 
 #[test]
 fn a_template_follows_a_service_again_when_it_has_become_readable() {
-    let place = Place::new();
-    place.output("config set /c a=1");
-    place.output(r#"config set /service one={"address":"old"}"#);
-    place.write("template", "{{ (discover('/service')|last).address }}\n");
-    let running = Running::start(&mut place.command("config render /c template --to file --watch -- cat file"));
+    let shell = Shell::new();
+    shell.output("config set /c a=1");
+    shell.output(r#"config set /service one={"address":"old"}"#);
+    shell.write("template", "{{ (discover('/service')|last).address }}\n");
+    let running = Running::start(&mut shell.command("config render /c template --to file --watch -- cat file"));
     running.until("old");
-    place.output("cli setAcl /service world:anyone:cdwa");
+    shell.output("cli setAcl /service world:anyone:cdwa");
 
     // This event makes the cache count its znodes.
-    place
+    shell
         .session()
         .create("/service/two", br#"{"address":"new"}"#, PERSISTENT)
         .unwrap();
     running.until("permission denied");
-    place.output("cli setAcl /service world:anyone:cdrwa");
+    shell.output("cli setAcl /service world:anyone:cdrwa");
     running.until("new");
 }
 
 #[test]
 fn settings_are_followed_without_persistent_watches() {
-    let place = Place::new();
-    place.output("config set /all ready=1");
-    let address = relay(&place, |opcode, request| {
+    let shell = Shell::new();
+    shell.output("config set /all ready=1");
+    let address = relay(&shell, |opcode, request| {
         if opcode == ADD_WATCH {
             make_opcode_unknown(request);
         }
     });
-    let running = Running::start(&mut place.command(&format!("config watch /c --defaults /all --server {address}")));
+    let running = Running::start(&mut shell.command(&format!("config watch /c --defaults /all --server {address}")));
     running.until("+ ready");
 
     let cases = [
@@ -132,16 +132,16 @@ fn settings_are_followed_without_persistent_watches() {
         ("--unset a.b", "- a.b"),
     ];
     for (change, line) in cases {
-        place.output(&format!("config set /c {change}"));
+        shell.output(&format!("config set /c {change}"));
         running.until(line);
     }
 }
 
 #[test]
 fn changes_are_printed_as_json() {
-    let place = Place::new();
-    let settings = Running::start(&mut place.command("config watch /c --json"));
-    let service = Running::start(&mut place.command("discover watch /c --json"));
+    let shell = Shell::new();
+    let settings = Running::start(&mut shell.command("config watch /c --json"));
+    let service = Running::start(&mut shell.command("discover watch /c --json"));
 
     let cases = [
         ("a={}", "added", r#""{}""#),
@@ -149,7 +149,7 @@ fn changes_are_printed_as_json() {
         ("--unset a", "removed", "null"),
     ];
     for (words, change, value) in cases {
-        place.output(&format!("config set /c {words}"));
+        shell.output(&format!("config set /c {words}"));
         settings.until(&format!(r#"{{"change":"{change}","key":"a","value":{value}}}"#));
         service.until(&format!(r#"{{"change":"{change}","instance":{{"#));
     }
@@ -157,14 +157,14 @@ fn changes_are_printed_as_json() {
 
 #[test]
 fn a_setting_that_moves_to_the_defaults_is_never_missing() {
-    let place = Place::new();
-    place.output("config set /both host.a=1 all.b=1");
-    let running = Running::start(&mut place.command("config watch /both/host --defaults /both/all"));
+    let shell = Shell::new();
+    shell.output("config set /both host.a=1 all.b=1");
+    let running = Running::start(&mut shell.command("config watch /both/host --defaults /both/all"));
     running.until("+ b=1");
 
     // The defaults take longer to read than the host's settings.
     let others: String = (0..500).map(|key| format!(" all.k{key}=1")).collect();
-    place.output(&format!("config set /both all.a=2{others} --unset host.a"));
+    shell.output(&format!("config set /both all.a=2{others} --unset host.a"));
     let earlier_lines = running.until("a=2");
     assert!(earlier_lines.is_empty(), "{earlier_lines:?}");
 }

@@ -9,24 +9,24 @@ use support::command::{Finished, run};
 use support::wire::ANY_VERSION;
 use support::wire::create_mode::PERSISTENT;
 
-use super::{LIMIT, Place, Running, assert_error};
+use super::{LIMIT, Running, Shell, assert_error};
 use crate::command_line::exit_code;
 
-fn with_settings() -> Place {
-    let place = Place::new();
-    place.output("config set /c db.url=x db.pool.max=7 port=9 tls=false max-age=5 log=info log.file=f");
-    place
+fn with_settings() -> Shell {
+    let shell = Shell::new();
+    shell.output("config set /c db.url=x db.pool.max=7 port=9 tls=false max-age=5 log=info log.file=f");
+    shell
 }
 
-fn render(place: &Place, template: impl AsRef<[u8]>) -> Finished {
-    place.write("t", template);
-    run(&mut place.command("config render /c t"), LIMIT)
+fn render(shell: &Shell, template: impl AsRef<[u8]>) -> Finished {
+    shell.write("t", template);
+    run(&mut shell.command("config render /c t"), LIMIT)
 }
 
 /// Renders all templates as the lines of one, and compares each with its expected text.
-fn assert_rendered(place: &Place, cases: &[(&str, &str)]) {
+fn assert_rendered(shell: &Shell, cases: &[(&str, &str)]) {
     let template: String = cases.iter().flat_map(|(template, _)| [template, "\n"]).collect();
-    let text = render(place, template).expect_success("render").stdout;
+    let text = render(shell, template).expect_success("render").stdout;
     let templates = cases.iter().map(|(template, _)| *template);
     let rendered: Vec<(&str, &str)> = templates.zip(text.lines()).collect();
     assert_eq!(rendered, cases);
@@ -34,7 +34,7 @@ fn assert_rendered(place: &Place, cases: &[(&str, &str)]) {
 
 #[test]
 fn a_missing_setting_is_named_wherever_it_is_used() {
-    let place = with_settings();
+    let shell = with_settings();
     for template in [
         "{{ KEY }}",
         "{{ KEY|trim }}",
@@ -50,7 +50,7 @@ fn a_missing_setting_is_named_wherever_it_is_used() {
         "{% macro m(a) %}{{ a }}{% endmacro %}{{ m(KEY) }}",
     ] {
         for key in ["db.password", "mail.smtp.host"] {
-            let refused = render(&place, format!("é\n{}", template.replace("KEY", key)));
+            let refused = render(&shell, format!("é\n{}", template.replace("KEY", key)));
             assert_error(&refused, &format!("t:2: {key} is not set"));
         }
     }
@@ -60,10 +60,10 @@ fn a_missing_setting_is_named_wherever_it_is_used() {
         "map(attribute='no')|map('upper')|join",
         "join(',', attribute='no')",
     ] {
-        let refused = render(&place, format!("{{{{ [db]|{filters} }}}}"));
+        let refused = render(&shell, format!("{{{{ [db]|{filters} }}}}"));
         assert_error(&refused, "an item is not set");
     }
-    assert_error(&render(&place, "{{ max-age }}"), r#"write settings["max-age"]"#);
+    assert_error(&render(&shell, "{{ max-age }}"), r#"write settings["max-age"]"#);
 }
 
 #[test]
@@ -94,7 +94,7 @@ fn a_template_can_provide_for_missing_settings() {
 
 #[test]
 fn a_missing_setting_is_not_a_builtin_of_the_same_name() {
-    let place = with_settings();
+    let shell = with_settings();
     let cases = [
         (
             "{% if debug or range or dict or discover %}a{% endif %}{{ namespace|default('prod') }}",
@@ -106,38 +106,38 @@ fn a_missing_setting_is_not_a_builtin_of_the_same_name() {
         ),
         ("{% macro dict() %}own{% endmacro %}{{ dict() }}", "own"),
     ];
-    assert_rendered(&place, &cases);
+    assert_rendered(&shell, &cases);
 
     for template in [
         "{{ settings }}",
         "{{ settings|default('none') }}",
         "{{ 'a' ~ settings }}",
     ] {
-        assert_error(&render(&place, template), "t:1: settings holds all settings");
+        assert_error(&render(&shell, template), "t:1: settings holds all settings");
     }
 }
 
 #[test]
 fn a_setting_that_exists_is_not_taken_for_a_missing_one() {
-    let place = with_settings();
-    place.output("config set /c servers.0=a servers.1.host=b log.to.host=h");
+    let shell = with_settings();
+    shell.output("config set /c servers.0=a servers.1.host=b log.to.host=h");
     let template = "{{ servers.0 }}{{ servers[1].host }}{{ log.other|default('c') }}";
-    assert_rendered(&place, &[(template, "abc")]);
+    assert_rendered(&shell, &[(template, "abc")]);
 
     for template in [
         "{{ log.file }}",
         "{{ log.file|default('a') }}",
         "{{ log['file'] is defined }}",
     ] {
-        assert_error(&render(&place, template), r#"write settings["log.file"]"#);
+        assert_error(&render(&shell, template), r#"write settings["log.file"]"#);
     }
-    let refused = render(&place, "{{ log.to.host|default('a') }}");
+    let refused = render(&shell, "{{ log.to.host|default('a') }}");
     assert_error(&refused, r#"write settings["log.to.host"]"#);
 }
 
 #[test]
 fn text_is_not_compared_with_a_number() {
-    let place = with_settings();
+    let shell = with_settings();
     for test in [
         "port > 1024",
         "9 == port",
@@ -146,25 +146,25 @@ fn text_is_not_compared_with_a_number() {
         "port not in (8, 9)",
         "[port]|select('gt', 1)|list",
     ] {
-        let refused = render(&place, format!("{{% if {test} %}}{{% endif %}}"));
+        let refused = render(&shell, format!("{{% if {test} %}}{{% endif %}}"));
         assert_error(&refused, "t:1: cannot compare text with a number");
     }
 
     for filter in ["min", "max", "sort"] {
-        let refused = render(&place, format!("{{{{ [port, 1024]|{filter} }}}}"));
+        let refused = render(&shell, format!("{{{{ [port, 1024]|{filter} }}}}"));
         assert_error(&refused, "cannot compare text");
     }
 
-    assert_rendered(&place, &[("{{ [port|int, 1024]|sort(reverse=true)|max }}", "1024")]);
-    let refused = render(&place, "{{ tls == false }}");
+    assert_rendered(&shell, &[("{{ [port|int, 1024]|sort(reverse=true)|max }}", "1024")]);
+    let refused = render(&shell, "{{ tls == false }}");
     assert_error(&refused, "cannot compare text with a boolean");
 
     for test in ["true", "false", "odd", "even", "divisibleby 3"] {
-        let refused = render(&place, format!("{{{{ port is {test} }}}}"));
+        let refused = render(&shell, format!("{{{{ port is {test} }}}}"));
         assert_error(&refused, "cannot compare text");
     }
     let converted = "{{ port|int is odd and port|int is divisibleby 3 and false is false }}";
-    assert_rendered(&place, &[(converted, "True")]);
+    assert_rendered(&shell, &[(converted, "True")]);
 }
 
 /// The checks are inserted into the template's source, which must not change its meaning.
@@ -222,16 +222,16 @@ fn expressions_keep_their_meaning() {
 
 #[test]
 fn a_template_is_utf8_with_or_without_a_byte_order_mark() {
-    let place = with_settings();
-    assert_eq!(render(&place, "\u{feff}{{ port }}\r\né\r\n").stdout, "9\r\né\r\n");
-    assert_error(&render(&place, b"a\n\ncaf\xe9"), "t: line 3 is not UTF-8");
-    assert_error(&render(&place, b"\xff\xfea\0"), "t: the file is UTF-16");
-    assert_error(&render(&place, b"a\0\n\0"), "t: the file is UTF-16");
+    let shell = with_settings();
+    assert_eq!(render(&shell, "\u{feff}{{ port }}\r\né\r\n").stdout, "9\r\né\r\n");
+    assert_error(&render(&shell, b"a\n\ncaf\xe9"), "t: line 3 is not UTF-8");
+    assert_error(&render(&shell, b"\xff\xfea\0"), "t: the file is UTF-16");
+    assert_error(&render(&shell, b"a\0\n\0"), "t: the file is UTF-16");
 }
 
 #[test]
 fn a_template_that_exceeds_a_limit_is_refused() {
-    let place = with_settings();
+    let shell = with_settings();
     let steps = "limit of 2000000 steps";
     let cases = [
         (
@@ -257,17 +257,17 @@ fn a_template_that_exceeds_a_limit_is_refused() {
         ),
     ];
     for (template, cause) in cases {
-        assert_error(&render(&place, template), cause);
+        assert_error(&render(&shell, template), cause);
     }
-    place.refuses("config render /c /dev/zero", "longer than 1048576 bytes");
+    shell.refuses("config render /c /dev/zero", "longer than 1048576 bytes");
 }
 
 #[test]
 fn sigterm_ends_a_render_that_is_stuck_in_its_template() {
-    let place = with_settings();
-    let fifo = place.folder.join("fifo");
+    let shell = with_settings();
+    let fifo = shell.folder.join("fifo");
     run(Command::new("mkfifo").arg(&fifo), LIMIT).expect_success("mkfifo");
-    let running = Running::start(&mut place.command("config render /c fifo"));
+    let running = Running::start(&mut shell.command("config render /c fifo"));
 
     // Opening blocks until the command has opened the other end.
     let (sender, opened) = channel();
@@ -278,14 +278,14 @@ fn sigterm_ends_a_render_that_is_stuck_in_its_template() {
 
 #[test]
 fn discovered_services_are_followed() {
-    let place = Place::new();
-    let mut session = place.session();
-    place.output("config set /c backend=/web");
-    place.write(
+    let shell = Shell::new();
+    let mut session = shell.session();
+    shell.output("config set /c backend=/web");
+    shell.write(
         "t",
         "[{% for i in discover(backend) %}{{ i.id }} {{ i.address }} {{ i.port + 1 }};{% endfor %}]\n",
     );
-    let running = Running::start(&mut place.command("config render /c t --to out --watch -- cat out"));
+    let running = Running::start(&mut shell.command("config render /c t --to out --watch -- cat out"));
     running.until("[]");
     session.create("/web", b"", PERSISTENT).unwrap();
     session
