@@ -4,25 +4,29 @@ use std::sync::mpsc::channel;
 
 use client::{Acl, Client, Config, CreateMode, perms};
 use futures_lite::future::block_on;
+use support::wire::ANY_VERSION;
+use support::wire::create_mode::PERSISTENT;
 use support::wire::opcode::{ADD_WATCH, GET_CHILDREN, GET_DATA};
 
-use super::{Place, Running, relay};
+use super::{Running, Shell, relay};
+use crate::command_line::frames::make_opcode_unknown;
 
 /// Regression: with 1,000 keys, each change cost 4,004 requests.
 #[test]
 fn a_change_costs_a_few_requests_however_many_znodes_there_are() {
-    let place = Place::new();
-    let mut session = place.session();
+    let shell = Shell::new();
+    let mut session = shell.session();
     let instances: String = (0..1_000)
         .map(|key| format!(r#" k{key}={{"address":"old{key}"}}"#))
         .collect();
-    place.output(&format!("config set /many{instances}"));
-    place.output("config set /few a=1");
-    place.write("keys", "{{ k999 }} {{ z|default('- z') }}\n");
-    place.write(
+    shell.output(&format!("config set /many{instances}"));
+    shell.output("config set /few a=1");
+    shell.write("keys", "{{ k999 }} {{ z|default('- z') }}\n");
+    shell.write(
         "service",
         "{% set last = discover('/many')|last %}{{ last.address }} {{ '- z' if last.id != 'z' else '' }}\n",
     );
+
     for words in [
         "config watch /many",
         "discover watch /many",
@@ -30,47 +34,49 @@ fn a_change_costs_a_few_requests_however_many_znodes_there_are() {
         "config render /few service --to two --watch -- cat two",
     ] {
         let (sender, requests) = channel();
-        let address = relay(&place, move |opcode, request| {
-            if request.windows(5).any(|bytes| bytes == b"/many") {
+        let address = relay(&shell, move |opcode, request| {
+            if String::from_utf8_lossy(request).contains("/many") {
                 let _ = sender.send(opcode);
             }
         });
-        let running = Running::start(place.command(words).env("RINGKEEPER_CONNECT", address));
+        let running = Running::start(shell.command(words).env("RINGKEEPER_CONNECT", address));
         running.until("old999");
         assert!(requests.try_iter().count() < 1_010, "{words}");
-        session.create("/many/z", br#"{"address":"created"}"#, 0).unwrap();
+        session
+            .create("/many/z", br#"{"address":"created"}"#, PERSISTENT)
+            .unwrap();
         running.until("created");
-        session.set("/many/z", br#"{"address":"updated"}"#, -1).unwrap();
+        session
+            .set("/many/z", br#"{"address":"updated"}"#, ANY_VERSION)
+            .unwrap();
         running.until("updated");
-        session.delete("/many/z", -1).unwrap();
+        session.delete("/many/z", ANY_VERSION).unwrap();
         running.until("- z");
         let (reads, checks): (Vec<_>, Vec<_>) = requests.try_iter().partition(|opcode| *opcode == GET_DATA);
         assert_eq!(reads.len(), 3, "{words}");
-        assert!(
-            checks.len() < 50 && !checks.contains(&GET_CHILDREN),
-            "{words}: {checks:?}"
-        );
+        assert!(checks.len() < 50, "{words}: {checks:?}");
+        assert!(!checks.contains(&GET_CHILDREN), "{words}: {checks:?}");
     }
 }
 
 /// Regression: the file got the readable half of the change, because servers send no event for the other.
 #[test]
 fn a_change_that_is_partly_unreadable_is_not_rendered() {
-    let place = Place::new();
-    place.write("template", "a={{ a }} b={{ db.b|default('none') }}\n");
+    let shell = Shell::new();
+    shell.write("template", "a={{ a }} b={{ db.b|default('none') }}\n");
     for (root, is_new) in [("/added", true), ("/changed", false)] {
-        place.output(&format!(
-            "config set {root} a=1 db.other=1{}",
-            if is_new { "" } else { " db.b=1" }
-        ));
+        let existing = if is_new { "" } else { " db.b=1" };
+        shell.output(&format!("config set {root} a=1 db.other=1{existing}"));
         let words = format!("config render {root} template --to file --watch -- cat file");
-        let running = Running::start(&mut place.command(&words));
+        let running = Running::start(&mut shell.command(&words));
         running.until("a=1");
-        let before = place.read("file");
+        let before = shell.read("file");
         if !is_new {
-            place.output(&format!("cli setAcl {root}/db/b world:anyone:w"));
+            shell.output(&format!("cli setAcl {root}/db/b world:anyone:w"));
         }
-        let writer = block_on(Client::connect(Config::new(&place.server.connect_string()).unwrap())).unwrap();
+
+        let config = Config::new(&shell.server.connect_string()).unwrap();
+        let writer = block_on(Client::connect(config)).unwrap();
         writer.set_default_acl(vec![Acl::new(perms::WRITE, "world", "anyone")]);
         let path = format!("{root}/db/b");
         let change = writer.transaction().set_data(&format!("{root}/a"), b"2", None);
@@ -80,63 +86,70 @@ fn a_change_that_is_partly_unreadable_is_not_rendered() {
             change.set_data(&path, b"2", None)
         };
         block_on(change.commit()).unwrap();
-        assert_eq!(running.until(&format!("{path}: permission denied")), [""; 0]);
-        assert_eq!(place.read("file"), before);
+
+        let earlier_lines = running.until(&format!("{path}: permission denied"));
+        assert!(earlier_lines.is_empty(), "{earlier_lines:?}");
+        assert_eq!(shell.read("file"), before);
     }
 }
 
 #[test]
 fn a_template_follows_a_service_again_when_it_has_become_readable() {
-    let place = Place::new();
-    place.output("config set /c a=1");
-    place.output(r#"config set /service one={"address":"old"}"#);
-    place.write("template", "{{ (discover('/service')|last).address }}\n");
-    let running = Running::start(&mut place.command("config render /c template --to file --watch -- cat file"));
+    let shell = Shell::new();
+    shell.output("config set /c a=1");
+    shell.output(r#"config set /service one={"address":"old"}"#);
+    shell.write("template", "{{ (discover('/service')|last).address }}\n");
+    let running = Running::start(&mut shell.command("config render /c template --to file --watch -- cat file"));
     running.until("old");
-    place.output("cli setAcl /service world:anyone:cdwa");
+    shell.output("cli setAcl /service world:anyone:cdwa");
+
     // This event makes the cache count its znodes.
-    place
+    shell
         .session()
-        .create("/service/two", br#"{"address":"new"}"#, 0)
+        .create("/service/two", br#"{"address":"new"}"#, PERSISTENT)
         .unwrap();
     running.until("permission denied");
-    place.output("cli setAcl /service world:anyone:cdrwa");
+    shell.output("cli setAcl /service world:anyone:cdrwa");
     running.until("new");
 }
 
 #[test]
 fn settings_are_followed_without_persistent_watches() {
-    let place = Place::new();
-    place.output("config set /all ready=1");
-    let address = relay(&place, |opcode, request| {
+    let shell = Shell::new();
+    shell.output("config set /all ready=1");
+    let address = relay(&shell, |opcode, request| {
         if opcode == ADD_WATCH {
-            request[4..8].copy_from_slice(&999_i32.to_be_bytes());
+            make_opcode_unknown(request);
         }
     });
-    let running = Running::start(&mut place.command(&format!("config watch /c --defaults /all --server {address}")));
+    let running = Running::start(&mut shell.command(&format!("config watch /c --defaults /all --server {address}")));
     running.until("+ ready");
-    for (change, line) in [
+
+    let cases = [
         ("a=1", "+ a=1"),
         ("a.b=2", "+ a.b=2"),
         ("a.b=3", "~ a.b=3"),
         ("--unset a.b", "- a.b"),
-    ] {
-        place.output(&format!("config set /c {change}"));
+    ];
+    for (change, line) in cases {
+        shell.output(&format!("config set /c {change}"));
         running.until(line);
     }
 }
 
 #[test]
 fn changes_are_printed_as_json() {
-    let place = Place::new();
-    let [settings, service] =
-        ["config", "discover"].map(|name| Running::start(&mut place.command(&format!("{name} watch /c --json"))));
-    for (words, change, value) in [
+    let shell = Shell::new();
+    let settings = Running::start(&mut shell.command("config watch /c --json"));
+    let service = Running::start(&mut shell.command("discover watch /c --json"));
+
+    let cases = [
         ("a={}", "added", r#""{}""#),
         (r#"a={"port":1}"#, "changed", r#""{\"port\":1}""#),
         ("--unset a", "removed", "null"),
-    ] {
-        place.output(&format!("config set /c {words}"));
+    ];
+    for (words, change, value) in cases {
+        shell.output(&format!("config set /c {words}"));
         settings.until(&format!(r#"{{"change":"{change}","key":"a","value":{value}}}"#));
         service.until(&format!(r#"{{"change":"{change}","instance":{{"#));
     }
@@ -144,12 +157,14 @@ fn changes_are_printed_as_json() {
 
 #[test]
 fn a_setting_that_moves_to_the_defaults_is_never_missing() {
-    let place = Place::new();
-    place.output("config set /both host.a=1 all.b=1");
-    let running = Running::start(&mut place.command("config watch /both/host --defaults /both/all"));
+    let shell = Shell::new();
+    shell.output("config set /both host.a=1 all.b=1");
+    let running = Running::start(&mut shell.command("config watch /both/host --defaults /both/all"));
     running.until("+ b=1");
+
     // The defaults take longer to read than the host's settings.
     let others: String = (0..500).map(|key| format!(" all.k{key}=1")).collect();
-    place.output(&format!("config set /both all.a=2{others} --unset host.a"));
-    assert_eq!(running.until("a=2"), [""; 0]);
+    shell.output(&format!("config set /both all.a=2{others} --unset host.a"));
+    let earlier_lines = running.until("a=2");
+    assert!(earlier_lines.is_empty(), "{earlier_lines:?}");
 }
