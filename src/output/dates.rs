@@ -91,14 +91,20 @@ impl Zone {
 /// Returns the host's zone. The name in the link's target is tried first, because it works even if the target file is
 /// missing. Otherwise the file is read.
 fn host_zone() -> Option<TimeZone> {
-    let link = fs::read_link(LOCALTIME).ok();
-    let name = link.as_ref().and_then(|link| link.to_str()?.rsplit_once("zoneinfo/"));
-    name.and_then(|(_, name)| TimeZone::get(name).ok())
-        .or_else(|| zone_from_file(Path::new(LOCALTIME)))
+    let target = fs::read_link(LOCALTIME).unwrap_or_default();
+    if let Some((_, name)) = target.to_str().and_then(|target| target.rsplit_once("zoneinfo/"))
+        && let Ok(zone) = TimeZone::get(name)
+    {
+        return Some(zone);
+    }
+    zone_from_file(Path::new(LOCALTIME))
 }
 
 fn zone_from_file(path: &Path) -> Option<TimeZone> {
-    let data = path.is_absolute().then(|| fs::read(path).ok())??;
+    if !path.is_absolute() {
+        return None;
+    }
+    let data = fs::read(path).ok()?;
     TimeZone::tzif("local", &data).ok()
 }
 
@@ -113,6 +119,7 @@ fn parse_java_custom_id(id: &str) -> Option<TimeZone> {
     if !digits.bytes().all(|byte| byte.is_ascii_digit()) || digits.len() > 4 {
         return None;
     }
+
     let (hours, minutes) = if digits.len() > 2 {
         digits.split_at(digits.len() - 2)
     } else {
@@ -120,22 +127,21 @@ fn parse_java_custom_id(id: &str) -> Option<TimeZone> {
     };
     let hours: i32 = hours.parse().ok()?;
     let minutes: i32 = minutes.parse().ok()?;
-    let offset = Offset::from_seconds(sign * (hours * 60 + minutes) * 60).ok();
-    offset.filter(|_| hours < 24 && minutes < 60).map(TimeZone::fixed)
+    if hours >= 24 || minutes >= 60 {
+        return None;
+    }
+    let offset = Offset::from_seconds(sign * (hours * 60 + minutes) * 60).ok()?;
+    Some(TimeZone::fixed(offset))
 }
 
 /// Formats an offset as `GMT` or `GMT+05:30`.
 fn gmt(offset: Offset) -> String {
     let minutes = offset.seconds() / 60;
-    match minutes {
-        0 => "GMT".to_owned(),
-        _ => format!(
-            "GMT{}{:02}:{:02}",
-            if minutes < 0 { '-' } else { '+' },
-            minutes.abs() / 60,
-            minutes.abs() % 60
-        ),
+    if minutes == 0 {
+        return "GMT".to_owned();
     }
+    let sign = if minutes < 0 { '-' } else { '+' };
+    format!("GMT{sign}{:02}:{:02}", minutes.abs() / 60, minutes.abs() % 60)
 }
 
 #[cfg(test)]
@@ -149,82 +155,29 @@ mod tests {
     /// The expected strings were printed by Java 17 with the same `TZ`.
     #[test]
     fn dates_match_javas_output() {
+        // The value of `TZ`, the time on the day in winter, and the day and time in summer.
         for (tz, winter, summer) in [
-            ("UTC", "Fri Nov 20 09:59:36 UTC 2026", "Sun Jun 21 00:00:00 UTC 2026"),
-            ("GMT", "Fri Nov 20 09:59:36 GMT 2026", "Sun Jun 21 00:00:00 GMT 2026"),
-            (
-                "Europe/Berlin",
-                "Fri Nov 20 10:59:36 CET 2026",
-                "Sun Jun 21 02:00:00 CEST 2026",
-            ),
-            (
-                ":Europe/Berlin",
-                "Fri Nov 20 10:59:36 CET 2026",
-                "Sun Jun 21 02:00:00 CEST 2026",
-            ),
-            (
-                "posix/Asia/Tokyo",
-                "Fri Nov 20 18:59:36 JST 2026",
-                "Sun Jun 21 09:00:00 JST 2026",
-            ),
-            (
-                "America/New_York",
-                "Fri Nov 20 04:59:36 EST 2026",
-                "Sat Jun 20 20:00:00 EDT 2026",
-            ),
-            (
-                "EST5EDT",
-                "Fri Nov 20 04:59:36 EST 2026",
-                "Sat Jun 20 20:00:00 EDT 2026",
-            ),
-            (
-                "Asia/Kolkata",
-                "Fri Nov 20 15:29:36 IST 2026",
-                "Sun Jun 21 05:30:00 IST 2026",
-            ),
-            (
-                "Etc/GMT-3",
-                "Fri Nov 20 12:59:36 GMT+03:00 2026",
-                "Sun Jun 21 03:00:00 GMT+03:00 2026",
-            ),
-            (
-                "GMT-2",
-                "Fri Nov 20 07:59:36 GMT-02:00 2026",
-                "Sat Jun 20 22:00:00 GMT-02:00 2026",
-            ),
-            (
-                "GMT-5:30",
-                "Fri Nov 20 04:29:36 GMT-05:30 2026",
-                "Sat Jun 20 18:30:00 GMT-05:30 2026",
-            ),
-            (
-                "UTC-3",
-                "Fri Nov 20 12:59:36 GMT+03:00 2026",
-                "Sun Jun 21 03:00:00 GMT+03:00 2026",
-            ),
-            (
-                "<+03>-3",
-                "Fri Nov 20 12:59:36 GMT+03:00 2026",
-                "Sun Jun 21 03:00:00 GMT+03:00 2026",
-            ),
-            (
-                "MST7",
-                "Fri Nov 20 02:59:36 GMT-07:00 2026",
-                "Sat Jun 20 17:00:00 GMT-07:00 2026",
-            ),
-            (
-                "Nonsense/Zone",
-                "Fri Nov 20 09:59:36 GMT 2026",
-                "Sun Jun 21 00:00:00 GMT 2026",
-            ),
+            ("UTC", "09:59:36 UTC", "Sun Jun 21 00:00:00 UTC"),
+            ("GMT", "09:59:36 GMT", "Sun Jun 21 00:00:00 GMT"),
+            ("Europe/Berlin", "10:59:36 CET", "Sun Jun 21 02:00:00 CEST"),
+            (":Europe/Berlin", "10:59:36 CET", "Sun Jun 21 02:00:00 CEST"),
+            ("posix/Asia/Tokyo", "18:59:36 JST", "Sun Jun 21 09:00:00 JST"),
+            ("America/New_York", "04:59:36 EST", "Sat Jun 20 20:00:00 EDT"),
+            ("EST5EDT", "04:59:36 EST", "Sat Jun 20 20:00:00 EDT"),
+            ("Asia/Kolkata", "15:29:36 IST", "Sun Jun 21 05:30:00 IST"),
+            ("Etc/GMT-3", "12:59:36 GMT+03:00", "Sun Jun 21 03:00:00 GMT+03:00"),
+            ("GMT-2", "07:59:36 GMT-02:00", "Sat Jun 20 22:00:00 GMT-02:00"),
+            ("GMT-5:30", "04:29:36 GMT-05:30", "Sat Jun 20 18:30:00 GMT-05:30"),
+            ("UTC-3", "12:59:36 GMT+03:00", "Sun Jun 21 03:00:00 GMT+03:00"),
+            ("<+03>-3", "12:59:36 GMT+03:00", "Sun Jun 21 03:00:00 GMT+03:00"),
+            ("MST7", "02:59:36 GMT-07:00", "Sat Jun 20 17:00:00 GMT-07:00"),
+            ("Nonsense/Zone", "09:59:36 GMT", "Sun Jun 21 00:00:00 GMT"),
         ] {
             let zone = Zone::of(tz);
-            assert_eq!(
-                (&*zone.java_date(WINTER), &*zone.java_date(SUMMER)),
-                (winter, summer),
-                "TZ={tz}"
-            );
+            assert_eq!(zone.java_date(WINTER), format!("Fri Nov 20 {winter} 2026"), "TZ={tz}");
+            assert_eq!(zone.java_date(SUMMER), format!("{summer} 2026"), "TZ={tz}");
         }
+
         assert_eq!(java_date(i64::MAX), i64::MAX.to_string());
     }
 
@@ -252,8 +205,10 @@ mod tests {
             b"+04\0",
         ]
         .concat();
+        let contents = [&part, &part, &b"\n<+04>-4\n"[..]].concat();
         let file = tempfile::NamedTempFile::new().expect("cannot create a temporary file");
-        fs::write(file.path(), [&part, &part, &b"\n<+04>-4\n"[..]].concat()).expect("cannot write the temporary file");
+        fs::write(file.path(), contents).expect("cannot write the temporary file");
+
         let zone = Zone::of(&format!(":{}", file.path().display()));
         assert_eq!(zone.java_date(WINTER), "Fri Nov 20 13:59:36 GMT+04:00 2026");
         assert!(Zone::of("").java_date(WINTER).starts_with("Fri Nov "));

@@ -9,11 +9,19 @@ use jiff::{Span, SpanRelativeTo};
 /// The longest duration, about 136 years. It can be added to any clock without overflow.
 pub const DURATION_MAX: Duration = Duration::from_secs(u32::MAX as u64);
 
+/// A text is not a duration, is negative, or is longer than [`DURATION_MAX`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("expected a duration from 0 to 136 years, as in 500ms, 5s, 2m or 1h, or a number of {unit}")]
+pub struct DurationError {
+    /// The unit of a plain number.
+    unit: &'static str,
+}
+
 /// Parses a duration. A plain number is in seconds.
 ///
 /// # Errors
 /// If `text` is not a duration, is negative, or is longer than [`DURATION_MAX`].
-pub fn seconds(text: &str) -> Result<Duration, String> {
+pub fn seconds(text: &str) -> Result<Duration, DurationError> {
     parse(text, 1.0, "seconds")
 }
 
@@ -21,33 +29,31 @@ pub fn seconds(text: &str) -> Result<Duration, String> {
 ///
 /// # Errors
 /// The same as [`seconds`].
-pub fn millis(text: &str) -> Result<Duration, String> {
+pub fn millis(text: &str) -> Result<Duration, DurationError> {
     parse(text, 1e3, "milliseconds")
 }
 
 /// Returns whole milliseconds. It rounds up, so that a short wait does not become no wait.
 pub fn to_millis(duration: Duration) -> i64 {
-    i64::try_from(duration.min(DURATION_MAX).as_nanos().div_ceil(1_000_000)).expect("DURATION_MAX fits")
+    let millis = duration.min(DURATION_MAX).as_nanos().div_ceil(1_000_000);
+    i64::try_from(millis).expect("DURATION_MAX fits")
 }
 
-fn parse(text: &str, units_per_second: f64, unit: &str) -> Result<Duration, String> {
+fn parse(text: &str, units_per_second: f64, unit: &'static str) -> Result<Duration, DurationError> {
     let duration = match text.parse::<f64>() {
         Ok(number) => Duration::try_from_secs_f64(number / units_per_second).ok(),
         Err(_) => with_units(text),
     };
-    let expected =
-        || format!("expected a duration from 0 to 136 years, as in 500ms, 5s, 2m or 1h, or a number of {unit}");
-    duration
-        .filter(|duration| *duration <= DURATION_MAX)
-        .ok_or_else(expected)
+    match duration {
+        Some(duration) if duration <= DURATION_MAX => Ok(duration),
+        _ => Err(DurationError { unit }),
+    }
 }
 
 fn with_units(text: &str) -> Option<Duration> {
     let span: Span = text.parse().ok()?;
-    span.to_duration(SpanRelativeTo::days_are_24_hours())
-        .ok()?
-        .try_into()
-        .ok()
+    let signed = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
+    signed.try_into().ok()
 }
 
 #[cfg(test)]
@@ -86,7 +92,8 @@ mod tests {
             "s",
             "1 month",
         ] {
-            assert!(seconds(text).is_err_and(|error| error.contains("500ms")), "{text}");
+            let error = seconds(text).expect_err(text);
+            assert!(error.to_string().contains("500ms"), "{text}");
         }
     }
 }

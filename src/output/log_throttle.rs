@@ -60,9 +60,9 @@ impl LogThrottle {
 
     /// Records a failed connection, and returns whether it should be logged.
     pub fn on_failed(&mut self, address: &str, reason: &str, now: Millis) -> bool {
-        let Some(trouble) = self.by_address.get_mut(address) else {
+        let Some(state) = self.by_address.get_mut(address) else {
             let pause_ms = self.pause_first_ms;
-            let trouble = AddressState {
+            let state = AddressState {
                 reasons: vec![reason.into()],
                 pause_ms,
                 again_at: now.plus(pause_ms),
@@ -70,19 +70,22 @@ impl LogThrottle {
             if self.by_address.len() == ADDRESSES_MAX {
                 self.by_address.clear();
             }
-            self.by_address.insert(address.into(), trouble);
+            self.by_address.insert(address.into(), state);
             return true;
         };
-        if now >= trouble.again_at {
-            trouble.reasons.clear();
-            trouble.pause_ms = (trouble.pause_ms * 2).min(PAUSE_MAX_MS);
-            trouble.again_at = now.plus(trouble.pause_ms);
+
+        if now >= state.again_at {
+            state.reasons.clear();
+            state.pause_ms = (state.pause_ms * 2).min(PAUSE_MAX_MS);
+            state.again_at = now.plus(state.pause_ms);
         }
-        let is_told = trouble.reasons.len() == REASONS_MAX || trouble.reasons.iter().any(|told| **told == *reason);
-        if !is_told {
-            trouble.reasons.push(reason.into());
+
+        let is_full = state.reasons.len() == REASONS_MAX;
+        if is_full || state.reasons.iter().any(|logged| **logged == *reason) {
+            return false;
         }
-        !is_told
+        state.reasons.push(reason.into());
+        true
     }
 
     /// Records a successful connection, so that the address's next failure is logged immediately.
@@ -95,37 +98,44 @@ impl LogThrottle {
 mod tests {
     use super::*;
 
+    const ADDRESS: &str = "b:3888";
+
     /// Simulates one failure per second, and returns the seconds at which it is logged.
-    fn told(troubles: &mut LogThrottle, reason: &str, seconds: std::ops::Range<i64>) -> Vec<i64> {
-        seconds
-            .filter(|second| troubles.on_failed("b:3888", reason, Millis::new(second * 1000)))
-            .collect()
+    fn logged_at(throttle: &mut LogThrottle, reason: &str, seconds: std::ops::Range<i64>) -> Vec<i64> {
+        let mut logged = Vec::new();
+        for second in seconds {
+            if throttle.on_failed(ADDRESS, reason, Millis::new(second * 1000)) {
+                logged.push(second);
+            }
+        }
+        logged
     }
 
     #[test]
     fn a_failure_is_logged_at_once_and_then_with_backoff() {
-        let mut troubles = LogThrottle::of_members();
-        assert_eq!(told(&mut troubles, "refused", 0..100), [0, 5, 15, 35, 75]);
-        assert_eq!(
-            told(&mut troubles, "refused", 100..5000).last(),
-            Some(&4835),
-            "logging never stops entirely"
-        );
+        let mut throttle = LogThrottle::of_members();
+        assert_eq!(logged_at(&mut throttle, "refused", 0..100), [0, 5, 15, 35, 75]);
+
+        let later = logged_at(&mut throttle, "refused", 100..5000);
+        assert_eq!(later.last(), Some(&4835), "logging never stops entirely");
     }
 
     #[test]
     fn a_new_reason_is_logged_once() {
-        let mut troubles = LogThrottle::of_members();
-        assert_eq!(told(&mut troubles, "refused", 0..8), [0, 5]);
-        assert_eq!(told(&mut troubles, "timed out", 8..12), [8]);
-        assert!(
-            told(&mut troubles, "refused", 12..15).is_empty(),
-            "alternating reasons do not flood the log"
-        );
+        let mut throttle = LogThrottle::of_members();
+        assert_eq!(logged_at(&mut throttle, "refused", 0..8), [0, 5]);
+        assert_eq!(logged_at(&mut throttle, "timed out", 8..12), [8]);
+        let repeated = logged_at(&mut throttle, "refused", 12..15);
+        assert!(repeated.is_empty(), "alternating reasons do not flood the log");
+
         // A peer cannot fill the log or the memory by varying the reason.
-        let flood = (0..1000).filter(|nr| troubles.on_failed("b:3888", &nr.to_string(), Millis::new(15_000)));
-        assert_eq!(flood.count(), REASONS_MAX);
-        troubles.on_reached("b:3888");
-        assert_eq!(told(&mut troubles, "refused", 15..16), [15]);
+        let mut flood = Vec::new();
+        for number in 0..1000 {
+            flood.extend(logged_at(&mut throttle, &number.to_string(), 15..16));
+        }
+        assert_eq!(flood.len(), REASONS_MAX);
+
+        throttle.on_reached(ADDRESS);
+        assert_eq!(logged_at(&mut throttle, "refused", 15..16), [15]);
     }
 }

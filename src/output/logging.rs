@@ -87,30 +87,28 @@ pub fn init(level: &str, format: Format) -> Result<(), InitError> {
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(LineWriters(format));
-    let done = match format {
-        Format::Text if journal::is_connected() => builder
-            .with_ansi(false)
-            .without_time()
-            .finish()
-            .with(RecentLayer)
-            .with(throttle)
-            .try_init(),
-        Format::Text => builder
-            .with_ansi(has_colours())
-            .finish()
-            .with(RecentLayer)
-            .with(throttle)
-            .try_init(),
+
+    let installed = match format {
+        Format::Text if journal::is_connected() => {
+            let subscriber = builder.with_ansi(false).without_time().finish();
+            subscriber.with(RecentLayer).with(throttle).try_init()
+        }
+        Format::Text => {
+            let subscriber = builder.with_ansi(has_colours()).finish();
+            subscriber.with(RecentLayer).with(throttle).try_init()
+        }
         Format::Json => {
-            let builder = builder
+            let subscriber = builder
                 .json()
                 .flatten_event(true)
                 .with_current_span(false)
-                .with_span_list(false);
-            builder.finish().with(RecentLayer).with(throttle).try_init()
+                .with_span_list(false)
+                .finish();
+            subscriber.with(RecentLayer).with(throttle).try_init()
         }
     };
-    done.map_err(|_| InitError::Twice)?;
+    installed.map_err(|_| InitError::Twice)?;
+
     panic::set_hook(Box::new(report_panic));
     Ok(())
 }
@@ -143,9 +141,9 @@ fn push_message(level: Level, text: &str) {
 
 fn push(level: Level, text: &[u8]) {
     if journal::is_connected() {
-        LINES.push(&journal::with_priority(level, text))
+        LINES.push(&journal::with_priority(level, text));
     } else {
-        LINES.push(text)
+        LINES.push(text);
     }
 }
 
@@ -211,10 +209,8 @@ fn report_panic(panic: &PanicHookInfo<'_>) {
         BacktraceStatus::Captured => format!("stack backtrace:\n{backtrace}"),
         _ => "note: set RUST_BACKTRACE=1 to get a backtrace".to_owned(),
     };
-    push_message(
-        Level::ERROR,
-        &format!("\nthread '{}' {panic}\n{trace}\n", thread.name().unwrap_or("<unnamed>")),
-    );
+    let name = thread.name().unwrap_or("<unnamed>");
+    push_message(Level::ERROR, &format!("\nthread '{name}' {panic}\n{trace}\n"));
     flush();
 }
 
@@ -230,6 +226,7 @@ fn filter(level: &str) -> Result<EnvFilter, InitError> {
             return Err(refused());
         }
     }
+
     // Of two directives for one module the later one wins, so the more specific one must be expanded last.
     let mut parts: Vec<&str> = level.split(',').collect();
     parts.sort_by_key(|part| part.rfind('='));

@@ -14,23 +14,31 @@ static IS_OUTPUT_LOST: AtomicBool = AtomicBool::new(false);
 /// Set when the reader of stdout has closed the pipe, as `head` does.
 static IS_PIPE_CLOSED: AtomicBool = AtomicBool::new(false);
 
-/// Prints one line; this implements `outln!`. On a terminal, control characters are escaped. A write error is reported on stderr and affects the exit
-/// code.
+/// A write to standard output failed.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot write to standard output: {0}")]
+pub struct PrintError(io::Error);
+
+/// Prints one line; this implements `outln!`. On a terminal, control characters are escaped. A write error is reported
+/// on stderr and affects the exit code.
 pub fn print_line(line: fmt::Arguments<'_>) {
-    report_write_error(print(escape_if(*IS_TERMINAL, format!("{line}\n").as_bytes())));
+    print_escaped(format!("{line}\n").as_bytes());
 }
 
 /// Like [`print_line`], for a part of a line.
 pub fn print_part(part: fmt::Arguments<'_>) {
-    report_write_error(print(escape_if(*IS_TERMINAL, part.to_string().as_bytes())));
+    print_escaped(part.to_string().as_bytes());
 }
 
-fn report_write_error(printed: Result<(), String>) {
-    if let Err(complaint) = printed {
-        // Later writes are likely to fail too, so only the first error is reported.
-        if !IS_OUTPUT_LOST.swap(true, Ordering::Relaxed) {
-            errln!("error: {complaint}");
-        }
+/// Prints `text`, escaped on a terminal, and reports a write error.
+fn print_escaped(text: &[u8]) {
+    let Err(error) = print(escape_if(*IS_TERMINAL, text)) else {
+        return;
+    };
+    // Later writes are likely to fail too, so only the first error is reported.
+    let was_reported = IS_OUTPUT_LOST.swap(true, Ordering::Relaxed);
+    if !was_reported {
+        errln!("error: {error}");
     }
 }
 
@@ -47,11 +55,14 @@ pub fn is_pipe_closed() -> bool {
 /// Prints stored data, and adds a newline if it does not end with one. On a terminal, control characters are escaped.
 pub fn print_item(item: &[u8]) {
     let end: &[u8] = if item.ends_with(b"\n") { b"" } else { b"\n" };
-    report_write_error(print(escape_if(*IS_TERMINAL, &[item, end].concat())));
+    print_escaped(&[item, end].concat());
 }
 
-/// Writes `text` to stdout unchanged, and flushes it. A closed pipe is not an error.
-pub fn print(text: impl AsRef<[u8]>) -> Result<(), String> {
+/// Writes `text` to stdout unchanged, and flushes it.
+///
+/// # Errors
+/// If the write fails. A closed pipe is not an error.
+pub fn print(text: impl AsRef<[u8]>) -> Result<(), PrintError> {
     let mut out = io::stdout().lock();
     // Without the flush, an error in writing a last line that has no newline would go unnoticed.
     match out.write_all(text.as_ref()).and_then(|()| out.flush()) {
@@ -60,6 +71,6 @@ pub fn print(text: impl AsRef<[u8]>) -> Result<(), String> {
             IS_PIPE_CLOSED.store(true, Ordering::Relaxed);
             Ok(())
         }
-        Err(error) => Err(format!("cannot write to standard output: {error}")),
+        Err(error) => Err(PrintError(error)),
     }
 }

@@ -18,7 +18,7 @@ pub fn escape(data: &[u8]) -> String {
                 _ => escaped.push(character),
             }
         }
-        for byte in chunk.invalid().iter() {
+        for byte in chunk.invalid() {
             push_hex(&mut escaped, (*byte).into());
         }
     }

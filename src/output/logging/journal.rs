@@ -7,8 +7,8 @@ use tracing::Level;
 
 /// Returns whether standard error is connected to the journal.
 ///
-/// systemd puts the device and inode of that connection in `JOURNAL_STREAM`. They are compared, because a process whose output
-/// is redirected still inherits the variable.
+/// systemd puts the device and inode of that connection in `JOURNAL_STREAM`. They are compared, because a process whose
+/// output is redirected still inherits the variable.
 pub(super) fn is_connected() -> bool {
     static IS_CONNECTED: LazyLock<bool> = LazyLock::new(|| {
         let Ok(stream) = env::var("JOURNAL_STREAM") else {
@@ -27,11 +27,12 @@ pub(super) fn with_priority(level: Level, text: &[u8]) -> Vec<u8> {
         Level::INFO => b"<6>",
         _ => b"<7>",
     };
-    text.split_inclusive(|byte| *byte == b'\n')
-        .flat_map(|line| [prefix, line])
-        .flatten()
-        .copied()
-        .collect()
+    let mut prefixed = Vec::new();
+    for line in text.split_inclusive(|byte| *byte == b'\n') {
+        prefixed.extend_from_slice(prefix);
+        prefixed.extend_from_slice(line);
+    }
+    prefixed
 }
 
 /// Returns the level of a command's message, from its first word.

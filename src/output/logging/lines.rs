@@ -70,10 +70,8 @@ impl LineQueue {
         let mut state = self.state();
         if !state.has_writer {
             // If the thread cannot start, this line is dropped and the next one tries again.
-            state.has_writer = thread::Builder::new()
-                .name("log-lines".to_owned())
-                .spawn(|| self.write_all())
-                .is_ok();
+            let writer = thread::Builder::new().name("log-lines".to_owned());
+            state.has_writer = writer.spawn(|| self.write_all()).is_ok();
         }
         if !state.has_writer || state.waiting_bytes + line.len() > WAITING_BYTES_MAX {
             self.dropped.fetch_add(1, Ordering::Relaxed);
@@ -93,18 +91,21 @@ impl LineQueue {
 
     /// The main loop of the writer thread.
     fn write_all(&self) {
-        let mut told = 0;
+        let mut reported = 0;
         let mut is_torn = false;
         loop {
             let lines = self.take();
             let mut lost = 0;
             for line in &lines {
-                lost += u64::from(write_line(line, &mut is_torn).is_err());
+                if write_line(line, &mut is_torn).is_err() {
+                    lost += 1;
+                }
             }
+
             let dropped = self.dropped.fetch_add(lost, Ordering::Relaxed) + lost;
             // The report is queued after the lines now waiting, which is where the dropped lines would have been.
-            if lost == 0 && dropped > told {
-                told = dropped;
+            if lost == 0 && dropped > reported {
+                reported = dropped;
                 report_lost(dropped);
             }
         }

@@ -19,13 +19,14 @@ const EVENTS_MAX: usize = 100;
 const TEXT_LEN_MAX: usize = 1000;
 
 static KEPT: Mutex<RecentEvents> = Mutex::new(RecentEvents {
-    last: 0,
+    count: 0,
     events: VecDeque::new(),
 });
 
 #[derive(Default)]
 struct RecentEvents {
-    last: u64,
+    /// The number of events since startup, including those that are no longer kept.
+    count: u64,
     events: VecDeque<Warning>,
 }
 
@@ -51,7 +52,7 @@ pub fn warnings() -> Vec<Warning> {
 
 /// Returns the number of warnings and errors since startup.
 pub fn warnings_count() -> u64 {
-    kept().last
+    kept().count
 }
 
 /// The tracing layer that records warnings and errors.
@@ -71,8 +72,9 @@ impl<S: Subscriber> Layer<S> for RecentLayer {
             is_error: level == Level::ERROR,
             text: truncate(text.message + &text.fields),
         };
+
         let mut kept = kept();
-        kept.last += 1;
+        kept.count += 1;
         if kept.events.len() == EVENTS_MAX {
             kept.events.pop_front();
         }
@@ -126,13 +128,16 @@ mod tests {
             }
             tracing::error!(path = "/ä", "{}", "ä".repeat(TEXT_LEN_MAX));
         });
+
         let kept = warnings();
-        assert_eq!((kept.len(), warnings_count()), (EVENTS_MAX, EVENTS_MAX as u64 + 1));
-        assert_eq!((kept[0].is_error, &*kept[0].text), (false, "a warning number=1"));
+        assert_eq!(kept.len(), EVENTS_MAX);
+        assert_eq!(warnings_count(), EVENTS_MAX as u64 + 1);
+
+        assert!(!kept[0].is_error);
+        assert_eq!(kept[0].text, "a warning number=1");
+
         let last = kept.last().unwrap();
-        assert!(
-            last.is_error && last.text.len() <= TEXT_LEN_MAX + '…'.len_utf8(),
-            "{last:?}"
-        );
+        assert!(last.is_error, "{last:?}");
+        assert!(last.text.len() <= TEXT_LEN_MAX + '…'.len_utf8(), "{last:?}");
     }
 }

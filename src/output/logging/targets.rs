@@ -1,7 +1,8 @@
 //! Translates between the log targets that users see and the module paths that `tracing` uses.
 //!
-//! Users write and read `ringkeeper::server::log`, whereas the module's path is `ringkeeper_server::log`, because it is in
-//! a crate of its own. A filter that names a module by an earlier path keeps selecting it, or its main part if it was split.
+//! Users write and read `ringkeeper::server::log`, whereas the module's path is `ringkeeper_server::log`, because it is
+//! in a crate of its own. A filter that names a module by an earlier path keeps selecting it, or its main part if it
+//! was split.
 
 const PUBLIC_PREFIX: &str = "ringkeeper::";
 const CRATE_PREFIX: &str = "ringkeeper_";
@@ -90,11 +91,12 @@ const TARGETS: &[(&str, &str)] = &[
 /// Returns the target to print for a module path, if the two differ.
 pub(super) fn public_name(module: &str) -> Option<String> {
     let module = module.strip_prefix(CRATE_PREFIX)?;
-    let found = TARGETS
-        .iter()
-        .find_map(|(target, path)| Some((*target, module.strip_prefix(path)?)));
-    let (target, below) = found.unwrap_or((module, ""));
-    Some(format!("{PUBLIC_PREFIX}{target}{below}"))
+    for (target, path) in TARGETS {
+        if let Some(below) = module.strip_prefix(path) {
+            return Some(format!("{PUBLIC_PREFIX}{target}{below}"));
+        }
+    }
+    Some(format!("{PUBLIC_PREFIX}{module}"))
 }
 
 /// Returns filter directives (`target=level`) for all modules that `directive` selects.
@@ -104,18 +106,34 @@ pub(super) fn expand(directive: &str) -> Vec<String> {
         return vec![directive.replace("storage::os::room", "storage::os::space")];
     };
     let (target, level) = rest.split_at(rest.find(['[', '=']).unwrap_or(rest.len()));
+
     let mut paths = vec![target.to_owned()];
     for (earlier, current) in MOVED.iter().chain(TARGETS) {
-        let moved = paths.iter().filter_map(|path| match path.strip_prefix(earlier) {
-            Some(below) => Some(format!("{current}{below}")),
-            // The module has left the selected subtree. One that is still inside needs no directive, and one would override
-            // more specific directives of the user.
-            None => (earlier.starts_with(path) && !current.starts_with(path)).then(|| (*current).to_owned()),
-        });
-        paths.extend(moved.collect::<Vec<_>>());
+        let moved: Vec<String> = paths
+            .iter()
+            .filter_map(|path| follow_move(path, earlier, current))
+            .collect();
+        paths.extend(moved);
     }
-    let both = |path: &String| [PUBLIC_PREFIX, CRATE_PREFIX].map(|prefix| format!("{prefix}{path}{level}"));
-    paths.iter().flat_map(both).collect()
+
+    let mut directives = Vec::new();
+    for path in paths {
+        directives.push(format!("{PUBLIC_PREFIX}{path}{level}"));
+        directives.push(format!("{CRATE_PREFIX}{path}{level}"));
+    }
+    directives
+}
+
+/// Returns the further path that a filter for `path` must select, because a module has moved from `earlier` to
+/// `current`.
+fn follow_move(path: &str, earlier: &str, current: &str) -> Option<String> {
+    if let Some(below) = path.strip_prefix(earlier) {
+        return Some(format!("{current}{below}"));
+    }
+    // A module that is still inside the selected subtree needs no directive, and one would override more specific
+    // directives of the user.
+    let has_left_subtree = earlier.starts_with(path) && !current.starts_with(path);
+    has_left_subtree.then(|| current.to_owned())
 }
 
 #[cfg(test)]
@@ -141,17 +159,12 @@ mod tests {
             ("ringkeeper::command=warn", "ringkeeper::command=warn"),
             ("ringkeeper::command=warn", "ringkeeper_cli::command::group=warn"),
         ] {
-            assert!(
-                expand(directive).iter().any(|found| found == expected),
-                "{:?}",
-                expand(directive)
-            );
+            let directives = expand(directive);
+            assert!(directives.iter().any(|found| found == expected), "{directives:?}");
         }
-        assert!(
-            !expand("ringkeeper::server=debug")
-                .iter()
-                .any(|found| found.contains("frontend"))
-        );
+
+        let of_server = expand("ringkeeper::server=debug");
+        assert!(!of_server.iter().any(|found| found.contains("frontend")));
         assert_eq!(expand("storage=debug"), ["storage=debug"]);
     }
 

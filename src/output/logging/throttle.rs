@@ -71,8 +71,11 @@ pub(super) struct ThrottleLayer {
 
 impl<S: Subscriber> Layer<S> for ThrottleLayer {
     fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {
+        if !self.is_enabled {
+            return true;
+        }
         let metadata = event.metadata();
-        let Some(rate) = rate_of_statement(metadata).filter(|_| self.is_enabled) else {
+        let Some(rate) = rate_of_statement(metadata) else {
             return true;
         };
         let now = Instant::now();
@@ -92,28 +95,31 @@ pub(super) struct LineEdit {
 impl LineEdit {
     /// Returns the changes for the next line of a statement, and resets its count of suppressed lines.
     pub fn take(metadata: &Metadata<'_>, format: Format) -> Option<LineEdit> {
+        // Lines of other modules are not edited.
         entry_of(metadata.target())?;
-        let suppressed = budgets()
-            .get_mut(&metadata.callsite())
-            .map_or(0, |budget| mem::take(&mut budget.suppressed));
+        let suppressed = match budgets().get_mut(&metadata.callsite()) {
+            Some(budget) => mem::take(&mut budget.suppressed),
+            None => 0,
+        };
         Some(LineEdit { format, suppressed })
     }
 
     /// Escapes the line breaks within `line`, and adds the number of suppressed lines as a field.
     pub fn apply(&self, line: &str) -> String {
-        let line = line
-            .strip_suffix('\n')
-            .unwrap_or(line)
-            .replace('\n', "\\n")
-            .replace('\r', "\\r");
+        let line = line.strip_suffix('\n').unwrap_or(line);
+        let line = line.replace('\n', "\\n").replace('\r', "\\r");
         match (self.suppressed, self.format) {
             (0, _) => line + "\n",
             (count, Format::Text) => format!("{line} suppressed={count}\n"),
-            (count, Format::Json) => format!("{},\"suppressed\":{count}}}\n", line.strip_suffix('}').unwrap_or(&line)),
+            (count, Format::Json) => {
+                let open_object = line.strip_suffix('}').unwrap_or(&line);
+                format!("{open_object},\"suppressed\":{count}}}\n")
+            }
         }
     }
 }
 
+/// How often a log statement may log: `burst` lines at once, and then one per `pause`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Rate {
     burst: u32,
@@ -164,7 +170,7 @@ fn rate_of_statement(metadata: &Metadata<'_>) -> Option<Rate> {
 fn rate_of(module: &str, level: Level) -> Option<Rate> {
     let is_record = level == Level::INFO && RECORDS_OF_CHANGES.iter().any(|prefix| module.starts_with(prefix));
     let (_, rate) = entry_of(module)?;
-    rate.filter(|_| !is_record)
+    if is_record { None } else { *rate }
 }
 
 fn budgets() -> MutexGuard<'static, HashMap<Identifier, Budget>> {
@@ -179,12 +185,14 @@ mod tests {
     fn a_burst_is_followed_by_one_line_per_pause_and_returns_after_a_quiet_time() {
         let start = Instant::now();
         let mut budget = Budget::new(start);
-        let mut admitted = |seconds: u64| {
-            let now = start + Duration::from_secs(seconds);
-            (0..1000).filter(|_| budget.admit(CLIENTS, now)).count()
-        };
-        assert_eq!([0, 9, 10, 19, 40, 9999].map(&mut admitted), [20, 0, 1, 0, 3, 20]);
-        assert_eq!(budget.suppressed, 6000 - 44);
+
+        for (second, expected) in [(0, 20), (9, 0), (10, 1), (19, 0), (40, 3), (9999, 20)] {
+            let now = start + Duration::from_secs(second);
+            let admitted = (0..1000).filter(|_| budget.admit(CLIENTS, now)).count();
+            assert_eq!(admitted, expected, "at second {second}");
+        }
+
+        assert_eq!(budget.suppressed, 6 * 1000 - (20 + 1 + 3 + 20));
     }
 
     #[test]
@@ -219,10 +227,8 @@ mod tests {
             assert_eq!(rate_of(module, Level::ERROR), None, "{module}");
         }
         for module in ["ringkeeper_admin::request_log", "ringkeeper_server::frontend::control"] {
-            assert_eq!(
-                [Level::INFO, Level::WARN].map(|level| rate_of(module, level)),
-                [None, Some(CLIENTS)]
-            );
+            assert_eq!(rate_of(module, Level::INFO), None, "{module}");
+            assert_eq!(rate_of(module, Level::WARN), Some(CLIENTS), "{module}");
         }
     }
 }
