@@ -36,11 +36,12 @@ struct Shared {
 struct State {
     /// The number of dumps requested so far.
     number: u64,
-    enrolled: Vec<Enrolled>,
+    executors: Vec<Executor>,
     waiting: Vec<Waker>,
 }
 
-struct Enrolled {
+/// A registered executor.
+struct Executor {
     thread: i32,
     roles: String,
     /// The executor's response to the current request.
@@ -57,14 +58,14 @@ impl ThreadDump {
     /// Registers the calling thread as the executor of `roles`.
     pub fn register(&self, roles: String) -> DumpEntry {
         let mut state = self.state();
-        state.enrolled.push(Enrolled {
+        state.executors.push(Executor {
             thread: rustix::thread::gettid().as_raw_pid(),
             roles,
             answer: None,
         });
         DumpEntry {
             dump: self.clone(),
-            index: state.enrolled.len() - 1,
+            index: state.executors.len() - 1,
         }
     }
 
@@ -76,18 +77,25 @@ impl ThreadDump {
     pub fn log(&self, signal: &str) {
         let mut state = self.state();
         state.number += 1;
-        for executor in state.enrolled.iter_mut() {
+        for executor in &mut state.executors {
             executor.answer = None;
         }
-        state.waiting.drain(..).for_each(Waker::wake);
-        let is_open = |state: &mut State| state.enrolled.iter().any(|executor| executor.answer.is_none());
-        let heard = self.0.answered.wait_timeout_while(state, RESPONSE_TIMEOUT, is_open);
-        let (state, _) = heard.unwrap_or_else(PoisonError::into_inner);
+        for waker in state.waiting.drain(..) {
+            waker.wake();
+        }
+
+        let is_incomplete = |state: &mut State| state.executors.iter().any(|executor| executor.answer.is_none());
+        let waited = self
+            .0
+            .answered
+            .wait_timeout_while(state, RESPONSE_TIMEOUT, is_incomplete);
+        let (state, _) = waited.unwrap_or_else(PoisonError::into_inner);
+
         log_always(&format!(
             "{signal}: thread dump, by executor ({} in total); the server keeps running",
-            state.enrolled.len()
+            state.executors.len()
         ));
-        for Enrolled { thread, roles, answer } in &state.enrolled {
+        for Executor { thread, roles, answer } in &state.executors {
             let ThreadStat { state, cpu, busy_ms } = ThreadStat::read(*thread).unwrap_or_default();
             let answer = answer
                 .as_deref()
@@ -109,13 +117,13 @@ fn log_always(line: &str) {
 }
 
 impl DumpEntry {
-    /// Responds to every dump request with the result of `say`. Runs forever, so it needs its own task.
-    pub async fn answer(self, say: impl Fn() -> String) {
+    /// Responds to every dump request with the result of `describe`. Runs forever, so it needs its own task.
+    pub async fn answer(self, describe: impl Fn() -> String) {
         let mut answered = 0;
         loop {
             answered = self.requested_after(answered).await;
-            let answer = say();
-            self.dump.state().enrolled[self.index].answer = Some(answer);
+            let answer = describe();
+            self.dump.state().executors[self.index].answer = Some(answer);
             self.dump.0.answered.notify_all();
         }
     }
@@ -154,10 +162,19 @@ impl ThreadStat {
 
     /// Parses the fields listed in proc(5). The second is the name in parentheses, which may contain any character.
     fn parse(text: &str) -> Option<ThreadStat> {
-        let fields: Vec<&str> = text.rsplit_once(") ")?.1.split_whitespace().collect();
-        let field = |number: usize| fields.get(number - 3).copied();
-        let ticks = field(14)?.parse::<u64>().ok()? + field(15)?.parse::<u64>().ok()?;
-        let state = match field(3)? {
+        // The numbers of the fields, as in proc(5).
+        const STATE: usize = 3;
+        const USER_TIME: usize = 14;
+        const SYSTEM_TIME: usize = 15;
+        const PROCESSOR: usize = 39;
+
+        let (_, after_name) = text.rsplit_once(") ")?;
+        let fields: Vec<&str> = after_name.split_whitespace().collect();
+        let field = |number: usize| fields.get(number - STATE).copied();
+
+        let user_ticks: u64 = field(USER_TIME)?.parse().ok()?;
+        let system_ticks: u64 = field(SYSTEM_TIME)?.parse().ok()?;
+        let state = match field(STATE)? {
             "R" => "running",
             "S" => "asleep",
             "D" => "waiting for a disk",
@@ -166,8 +183,8 @@ impl ThreadStat {
         };
         Some(ThreadStat {
             state,
-            cpu: field(39)?.parse().ok()?,
-            busy_ms: ticks * TICK_MS,
+            cpu: field(PROCESSOR)?.parse().ok()?,
+            busy_ms: (user_ticks + system_ticks) * TICK_MS,
         })
     }
 }
@@ -197,14 +214,16 @@ mod tests {
     fn a_hung_executor_does_not_block_other_responses() {
         let dump = ThreadDump::default();
         let _hangs = dump.register("log".to_owned());
-        let place = dump.register("serve".to_owned());
+        let entry = dump.register("serve".to_owned());
         // The thread runs until the test process exits.
-        thread::spawn(move || future::block_on(place.answer(|| "works".to_owned())));
+        thread::spawn(move || future::block_on(entry.answer(|| "works".to_owned())));
+
         dump.log("SIGQUIT");
         dump.log("SIGQUIT");
+
         let state = dump.state();
         let answers: Vec<Option<&str>> = state
-            .enrolled
+            .executors
             .iter()
             .map(|executor| executor.answer.as_deref())
             .collect();

@@ -60,12 +60,15 @@ impl RunError {
 
     /// Returns whether the cause is a full disk or quota.
     pub fn is_out_of_space(&self) -> bool {
-        self.io_cause()
-            .is_some_and(|cause| matches!(cause.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded))
+        use io::ErrorKind::{QuotaExceeded, StorageFull};
+        let kind = self.io_cause().map(io::Error::kind);
+        matches!(kind, Some(StorageFull | QuotaExceeded))
     }
 
+    /// Returns the first error of the operating system in the chain of causes.
     fn io_cause(&self) -> Option<&io::Error> {
-        iter::successors(error::Error::source(self), |cause| cause.source()).find_map(|cause| cause.downcast_ref())
+        let mut causes = iter::successors(error::Error::source(self), |cause| cause.source());
+        causes.find_map(|cause| cause.downcast_ref())
     }
 }
 
@@ -88,19 +91,15 @@ mod tests {
     #[test]
     fn damage_is_permanent_and_a_failed_system_call_is_not() {
         let path = PathBuf::from("/data/1");
-        let source = io::Error::from(io::ErrorKind::OutOfMemory);
-        assert!(RunError::Recovery(OpenError::Missing { path: path.clone() }.into()).is_permanent());
-        assert!(
-            !RunError::Recovery(
-                OpenError::Io {
-                    doing: "map",
-                    path,
-                    source
-                }
-                .into()
-            )
-            .is_permanent()
-        );
+        let damage = OpenError::Missing { path: path.clone() };
+        assert!(RunError::Recovery(damage.into()).is_permanent());
+
+        let failed_call = OpenError::Io {
+            doing: "map",
+            path,
+            source: io::Error::from(io::ErrorKind::OutOfMemory),
+        };
+        assert!(!RunError::Recovery(failed_call.into()).is_permanent());
     }
 
     #[test]
@@ -111,17 +110,14 @@ mod tests {
             path: PathBuf::from("/data/1"),
             source,
         };
-        assert_eq!(
-            with_cause(&io).matches("the disk is gone").count(),
-            1,
-            "{}",
-            with_cause(&io)
-        );
-        let deep = TruncateError::Unreachable(storage::ReadError::Closed);
+        let text = with_cause(&io);
+        assert_eq!(text.matches("the disk is gone").count(), 1, "{text}");
+
+        let nested = TruncateError::Unreachable(storage::ReadError::Closed);
+        let text = with_cause(&nested);
         assert!(
-            with_cause(&deep).ends_with(": the log is closed because an earlier sync failed"),
-            "{}",
-            with_cause(&deep)
+            text.ends_with(": the log is closed because an earlier sync failed"),
+            "{text}"
         );
     }
 

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io::{self, ErrorKind};
+use std::path::Path;
 
 /// Returns a sentence to append to the bind error `source`, or an empty string if there is no advice.
 pub fn advice(port: u16, source: &io::Error) -> String {
@@ -32,42 +33,66 @@ struct Owner {
 
 /// Finds the process that listens on `port`. Only root can see the sockets of other users' processes.
 fn owner(port: u16) -> Option<Owner> {
-    let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(|path| fs::read_to_string(path).unwrap_or_default());
-    let sockets: Vec<String> = tables
-        .iter()
-        .flat_map(|table| listening(table, port))
-        .map(|inode| format!("socket:[{inode}]"))
-        .collect();
-    let processes = fs::read_dir("/proc")
-        .ok()?
-        .flatten()
-        .filter(|entry| !sockets.is_empty() && entry.path().is_dir());
-    processes
-        .filter_map(|entry| Some((entry.path(), entry.file_name().to_str()?.parse().ok()?)))
-        .find_map(|(folder, process)| {
-            let descriptors = fs::read_dir(folder.join("fd")).ok()?.flatten();
-            let mut targets = descriptors.filter_map(|entry| fs::read_link(entry.path()).ok());
-            targets.find(|target| sockets.iter().any(|socket| target.as_os_str() == socket.as_str()))?;
-            let name = fs::read_to_string(folder.join("comm"))
-                .unwrap_or_default()
-                .trim()
-                .to_owned();
-            Some(Owner { process, name })
-        })
+    let mut sockets = Vec::new();
+    for path in ["/proc/net/tcp", "/proc/net/tcp6"] {
+        let table = fs::read_to_string(path).unwrap_or_default();
+        let inodes = table.lines().skip(1).filter_map(|line| listening_inode(line, port));
+        sockets.extend(inodes.map(|inode| format!("socket:[{inode}]")));
+    }
+    if sockets.is_empty() {
+        return None;
+    }
+
+    for entry in fs::read_dir("/proc").ok()?.flatten() {
+        let Ok(process) = entry.file_name().to_string_lossy().parse() else {
+            continue;
+        };
+        let folder = entry.path();
+        if has_open(&folder, &sockets) {
+            let name = fs::read_to_string(folder.join("comm")).unwrap_or_default();
+            let name = name.trim().to_owned();
+            return Some(Owner { process, name });
+        }
+    }
+    None
 }
 
-/// Returns the inodes of the sockets that listen on `port`, from a table such as /proc/net/tcp.
-fn listening(table: &str, port: u16) -> impl Iterator<Item = &str> {
+/// Whether the process with this folder in /proc has a descriptor for one of the `sockets`.
+fn has_open(folder: &Path, sockets: &[String]) -> bool {
+    let Ok(descriptors) = fs::read_dir(folder.join("fd")) else {
+        return false;
+    };
+    let mut targets = descriptors
+        .flatten()
+        .filter_map(|entry| fs::read_link(entry.path()).ok());
+    targets.any(|target| sockets.iter().any(|socket| target.as_os_str() == socket.as_str()))
+}
+
+/// Returns the inode of the socket in a line of /proc/net/tcp or tcp6, if that socket listens on `port`.
+fn listening_inode(line: &str, port: u16) -> Option<&str> {
     /// The state TCP_LISTEN.
     const LISTEN: &str = "0A";
-    table.lines().skip(1).filter_map(move |line| {
-        let mut fields = line.split_whitespace().skip(1);
-        let local = fields.next()?;
-        let _ = fields.next()?;
-        let state = fields.next()?;
-        let found = u16::from_str_radix(local.rsplit_once(':')?.1, 16).ok()?;
-        (found == port && state == LISTEN).then(|| fields.nth(5)).flatten()
-    })
+
+    let fields: Vec<&str> = line.split_whitespace().collect();
+    let [
+        _slot,
+        local,
+        _remote,
+        state,
+        _queues,
+        _timer,
+        _retransmits,
+        _uid,
+        _timeout,
+        inode,
+        ..,
+    ] = fields[..]
+    else {
+        return None;
+    };
+    let (_, local_port) = local.rsplit_once(':')?;
+    let local_port = u16::from_str_radix(local_port, 16).ok()?;
+    (local_port == port && state == LISTEN).then_some(inode)
 }
 
 #[cfg(test)]
@@ -80,10 +105,12 @@ mod tests {
     fn the_process_using_a_port_is_named() {
         let taken = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = taken.local_addr().unwrap().port();
-        let said = advice(port, &ErrorKind::AddrInUse.into());
-        assert!(said.contains(&format!("Process {} (", std::process::id())), "{said}");
+
+        let text = advice(port, &ErrorKind::AddrInUse.into());
+        assert!(text.contains(&format!("Process {} (", std::process::id())), "{text}");
+
         drop(taken);
-        let said = advice(port, &ErrorKind::AddrInUse.into());
-        assert!(said.ends_with(&format!("sudo ss -ltnp 'sport = :{port}'")), "{said}");
+        let text = advice(port, &ErrorKind::AddrInUse.into());
+        assert!(text.ends_with(&format!("sudo ss -ltnp 'sport = :{port}'")), "{text}");
     }
 }

@@ -42,7 +42,7 @@ const RELOADED: [&str; 26] = [
     "X509AuthenticationProvider.superUser",
 ];
 
-/// The same for [`AddedSettings`].
+/// The [`AddedSettings`] that can change without a restart.
 const RELOADED_ADDED: [&str; 5] = [
     "ringkeeper.dataMemoryMb",
     "ringkeeper.watchMemoryMb",
@@ -56,20 +56,23 @@ fn apply_reloadable(old: &Config, new: &Config) -> Config {
     let mut config = old.clone();
     config.ensemble.session_timeout_min_ms = new.ensemble.session_timeout_min_ms;
     config.ensemble.session_timeout_max_ms = new.ensemble.session_timeout_max_ms;
-    let mine = &mut config.local;
-    let theirs = &new.local;
-    mine.max_client_cnxns = theirs.max_client_cnxns;
-    mine.max_cnxns = theirs.max_cnxns;
-    mine.proxy_protocol.senders = theirs.proxy_protocol.senders.clone();
-    mine.whitelist = theirs.whitelist.clone();
-    mine.slow_request_ms = theirs.slow_request_ms;
-    mine.storage.snap_count = theirs.storage.snap_count;
-    mine.storage.snap_size_limit_kib = theirs.storage.snap_size_limit_kib;
-    mine.storage.retention = theirs.storage.retention.clone();
-    mine.auth.super_digest = theirs.auth.super_digest.clone();
-    mine.auth.enforced_schemes = theirs.auth.enforced_schemes.clone();
-    mine.auth.sasl = theirs.auth.sasl.clone();
-    mine.auth.x509_super = theirs.auth.x509_super.clone();
+
+    let local = &mut config.local;
+    let new = &new.local;
+    local.max_client_cnxns = new.max_client_cnxns;
+    local.max_cnxns = new.max_cnxns;
+    local.proxy_protocol.senders = new.proxy_protocol.senders.clone();
+    local.whitelist = new.whitelist.clone();
+    local.slow_request_ms = new.slow_request_ms;
+
+    local.storage.snap_count = new.storage.snap_count;
+    local.storage.snap_size_limit_kib = new.storage.snap_size_limit_kib;
+    local.storage.retention = new.storage.retention.clone();
+
+    local.auth.super_digest = new.auth.super_digest.clone();
+    local.auth.enforced_schemes = new.auth.enforced_schemes.clone();
+    local.auth.sasl = new.auth.sasl.clone();
+    local.auth.x509_super = new.auth.x509_super.clone();
     config
 }
 
@@ -95,7 +98,9 @@ impl Reloads {
         state.number += 1;
         state.settings = Some(settings.into());
         state.config = Some(Arc::new(config));
-        state.waiting.drain(..).for_each(Waker::wake);
+        for waker in state.waiting.drain(..) {
+            waker.wake();
+        }
     }
 
     /// Returns the current configuration, or `None` if it has not been reloaded since startup.
@@ -160,6 +165,31 @@ impl Reloader {
 
     /// Reopens the audit log, reloads the configuration, and logs the result.
     pub fn reload(&mut self) {
+        self.reopen_audit_log();
+
+        let loaded = match (self.load)() {
+            Ok(loaded) => loaded,
+            Err(error) => {
+                for problem in &error.problems {
+                    tracing::error!("{problem}");
+                }
+                tracing::error!("the reloaded configuration is invalid: keeping the current settings");
+                return;
+            }
+        };
+        self.log_changes(&loaded);
+
+        self.config = apply_reloadable(&self.config, &loaded.config);
+        // Update only the reloadable settings, so that every reload warns again about those that need a restart.
+        for setting in self.effective.iter_mut().filter(|setting| is_reloaded(&setting.key)) {
+            if let Some(new) = loaded.effective.iter().find(|new| new.key == setting.key) {
+                *setting = new.clone();
+            }
+        }
+        self.reloads.set(self.config.clone(), &self.effective);
+    }
+
+    fn reopen_audit_log(&self) {
         let audit = self.config.local.audit.as_ref();
         if let Some(file) = audit.and_then(|audit| audit.file.as_ref())
             && let Err(error) = audit::open(file)
@@ -169,48 +199,30 @@ impl Reloader {
                 "cannot reopen the audit log, still writing to the old file: {error}"
             );
         }
-        let LoadedConfig {
-            config,
-            warnings,
-            effective,
-        } = match (self.load)() {
-            Ok(loaded) => loaded,
-            Err(LoadError { problems, .. }) => {
-                for problem in problems.iter() {
-                    tracing::error!("{problem}");
-                }
-                return tracing::error!("the reloaded configuration is invalid: keeping the current settings");
-            }
-        };
-        for warning in warnings.iter() {
+    }
+
+    /// Logs the warnings of a reloaded configuration, and how it differs from the current one.
+    fn log_changes(&self, loaded: &LoadedConfig) {
+        for warning in &loaded.warnings {
             tracing::warn!("{warning}");
         }
-        let (now, later) = changes(&self.effective, &effective);
-        for change in now.iter() {
+
+        let changes = changes(&self.effective, &loaded.effective);
+        for change in &changes.applied {
             tracing::info!("{change}");
         }
-        for change in later.iter() {
+        for change in &changes.after_restart {
             tracing::warn!("{change}: takes effect only after a restart");
         }
         tracing::info!(
-            taken_over = now.len(),
-            for_a_restart = later.len(),
+            taken_over = changes.applied.len(),
+            for_a_restart = changes.after_restart.len(),
             "configuration reloaded"
         );
-        if self.config.local.auth.sasl != config.local.auth.sasl {
+
+        if self.config.local.auth.sasl != loaded.config.local.auth.sasl {
             tracing::info!("new SASL logins use the updated login file and settings");
         }
-        self.config = apply_reloadable(&self.config, &config);
-        // Update only the reloadable settings, so that every reload warns again about those that need a restart.
-        for setting in &mut self.effective {
-            if let Some(new) = effective
-                .iter()
-                .find(|new| new.key == setting.key && is_reloaded(&new.key))
-            {
-                *setting = new.clone();
-            }
-        }
-        self.reloads.set(self.config.clone(), &self.effective);
     }
 }
 
@@ -219,31 +231,43 @@ pub fn is_reloaded(key: &str) -> bool {
     RELOADED.contains(&key) || RELOADED_ADDED.contains(&key) || key.starts_with("superUser.")
 }
 
-/// Describes the changed settings: first those that apply now, then those that need a restart.
-fn changes(old: &[EffectiveSetting], new: &[EffectiveSetting]) -> (Vec<String>, Vec<String>) {
-    let value = |all: &[EffectiveSetting], key: &str| {
-        match all.iter().find(|setting| setting.key == key) {
-            // Its number follows the available memory, without a restart.
-            Some(setting) if key == "ringkeeper.connectionMemoryMb" && setting.origin == Origin::Default => {
-                "auto".to_owned()
-            }
-            Some(setting) => setting.value.clone(),
-            None => "nothing".to_owned(),
-        }
-    };
+/// The descriptions of the settings that a reload has changed.
+#[derive(Debug, Default)]
+struct Changes {
+    applied: Vec<String>,
+    after_restart: Vec<String>,
+}
+
+fn changes(old: &[EffectiveSetting], new: &[EffectiveSetting]) -> Changes {
     let mut keys: Vec<&String> = old.iter().chain(new).map(|setting| &setting.key).collect();
     keys.sort_unstable();
     keys.dedup();
-    let changed = keys.into_iter().filter_map(|key| {
-        let before = value(old, key);
-        let after = value(new, key);
-        (before != after).then(|| (is_reloaded(key), format!("{key}: {after}, was {before}")))
-    });
-    let (now, later): (Vec<_>, Vec<_>) = changed.partition(|(is_reloaded, _)| *is_reloaded);
-    (
-        now.into_iter().map(|(_, text)| text).collect(),
-        later.into_iter().map(|(_, text)| text).collect(),
-    )
+
+    let mut changes = Changes::default();
+    for key in keys {
+        let before = value_of(old, key);
+        let after = value_of(new, key);
+        if before == after {
+            continue;
+        }
+        let description = format!("{key}: {after}, was {before}");
+        if is_reloaded(key) {
+            changes.applied.push(description);
+        } else {
+            changes.after_restart.push(description);
+        }
+    }
+    changes
+}
+
+/// Returns the value of a setting, as it is compared and logged.
+fn value_of<'s>(settings: &'s [EffectiveSetting], key: &str) -> &'s str {
+    match settings.iter().find(|setting| setting.key == key) {
+        // Its number follows the available memory, without a restart.
+        Some(setting) if key == "ringkeeper.connectionMemoryMb" && setting.origin == Origin::Default => "auto",
+        Some(setting) => &setting.value,
+        None => "nothing",
+    }
 }
 
 #[cfg(test)]
@@ -252,77 +276,79 @@ mod tests {
 
     use super::*;
 
-    fn loaded(defines: &[&str]) -> LoadedConfig {
-        load(
-            None,
-            &defines.iter().map(|define| Define::parse(define)).collect::<Vec<_>>(),
-        )
-        .unwrap()
-    }
+    /// Changes of the reloadable settings, in groups that are valid together. `FILE` stands for a login file.
+    const CHANGES: &[&[&str]] = &[
+        &["maxClientCnxns=7"],
+        &["zookeeper.maxCnxns=8"],
+        &["ringkeeper.proxyProtocolSenders=10.0.0.0/8"],
+        &["minSessionTimeout=4001", "maxSessionTimeout=50000"],
+        &["zookeeper.4lw.commands.whitelist=ruok"],
+        &["ringkeeper.slowRequestMs=9"],
+        &["zookeeper.snapCount=10", "zookeeper.snapSizeLimitInKb=11"],
+        &["autopurge.snapRetainCount=12", "autopurge.purgeInterval=13"],
+        &["zookeeper.DigestAuthenticationProvider.superDigest=super:x"],
+        &["zookeeper.superDigest=super:y"],
+        &[
+            "zookeeper.enforce.auth.enabled=true",
+            "zookeeper.enforce.auth.schemes=digest",
+        ],
+        &[
+            "java.security.auth.login.config=FILE",
+            "zookeeper.sasl.serverconfig=Mine",
+            "zookeeper.sessionRequireClientSASLAuth=true",
+        ],
+        &["zookeeper.superUser=bob", "zookeeper.allowSaslFailedClients=true"],
+        &[
+            "zookeeper.security.auth_to_local=RULE:[1:$1]",
+            "zookeeper.kerberos.removeHostFromPrincipal=true",
+        ],
+        &["zookeeper.kerberos.removeRealmFromPrincipal=true"],
+        &["zookeeper.X509AuthenticationProvider.superUser=CN=admin"],
+        &[
+            "java.security.auth.login.config=FILE",
+            "zookeeper.sasl.serverconfig=Mine",
+            "zookeeper.SASLAuthenticationProvider.superPassword=b",
+        ],
+        &["ringkeeper.loginFile=FILE", "zookeeper.sasl.serverconfig=Mine"],
+    ];
 
     /// Every key in `RELOADED` is a real setting whose change is applied. No other setting is applied.
     #[test]
     fn exactly_the_reloadable_settings_are_applied() {
         let dir = tempfile::TempDir::new().unwrap();
-        let users = dir.path().join("jaas.conf");
-        std::fs::write(&users, "Mine { a.Module required user_super=\"a\"; };").unwrap();
-        let users = format!("java.security.auth.login.config={}", users.display());
+        let login_file = dir.path().join("jaas.conf");
+        std::fs::write(&login_file, "Mine { a.Module required user_super=\"a\"; };").unwrap();
+        let parse = |define: &&str| Define::parse(&define.replace("FILE", login_file.to_str().unwrap()));
+        let loaded = |defines: &[&str]| {
+            let defines: Vec<Define> = defines.iter().map(parse).collect();
+            load(None, &defines).unwrap()
+        };
         let old = loaded(&[]);
-        let mut seen = Vec::new();
-        for defines in [
-            &["maxClientCnxns=7"][..],
-            &["zookeeper.maxCnxns=8"],
-            &["ringkeeper.proxyProtocolSenders=10.0.0.0/8"],
-            &["minSessionTimeout=4001", "maxSessionTimeout=50000"],
-            &["zookeeper.4lw.commands.whitelist=ruok"],
-            &["ringkeeper.slowRequestMs=9"],
-            &["zookeeper.snapCount=10", "zookeeper.snapSizeLimitInKb=11"],
-            &["autopurge.snapRetainCount=12", "autopurge.purgeInterval=13"],
-            &["zookeeper.DigestAuthenticationProvider.superDigest=super:x"],
-            &["zookeeper.superDigest=super:y"],
-            &[
-                "zookeeper.enforce.auth.enabled=true",
-                "zookeeper.enforce.auth.schemes=digest",
-            ],
-            &[
-                &users,
-                "zookeeper.sasl.serverconfig=Mine",
-                "zookeeper.sessionRequireClientSASLAuth=true",
-            ],
-            &["zookeeper.superUser=bob", "zookeeper.allowSaslFailedClients=true"],
-            &[
-                "zookeeper.security.auth_to_local=RULE:[1:$1]",
-                "zookeeper.kerberos.removeHostFromPrincipal=true",
-            ],
-            &["zookeeper.kerberos.removeRealmFromPrincipal=true"],
-            &["zookeeper.X509AuthenticationProvider.superUser=CN=admin"],
-            &[
-                &users,
-                "zookeeper.sasl.serverconfig=Mine",
-                "zookeeper.SASLAuthenticationProvider.superPassword=b",
-            ],
-            &[
-                &users.replace("java.security.auth.login.config", "ringkeeper.loginFile"),
-                "zookeeper.sasl.serverconfig=Mine",
-            ],
-        ] {
+
+        let mut applied_keys = Vec::new();
+        for defines in CHANGES {
             let new = loaded(defines);
             assert_ne!(old.config, new.config, "{defines:?}");
             assert_eq!(apply_reloadable(&old.config, &new.config), new.config, "{defines:?}");
-            let (now, later) = changes(&old.effective, &new.effective);
-            assert!(
-                now.len() == defines.len() && later.is_empty(),
-                "{defines:?}: {now:?}, {later:?}"
-            );
-            seen.extend(now.iter().map(|change| change.split(": ").next().unwrap().to_owned()));
+
+            let changes = changes(&old.effective, &new.effective);
+            assert_eq!(changes.applied.len(), defines.len(), "{defines:?}: {changes:?}");
+            assert!(changes.after_restart.is_empty(), "{defines:?}: {changes:?}");
+            for change in changes.applied {
+                let (key, _) = change.split_once(": ").unwrap();
+                applied_keys.push(key.to_owned());
+            }
         }
-        seen.sort_unstable();
-        seen.dedup();
+
+        applied_keys.sort_unstable();
+        applied_keys.dedup();
         let mut all = RELOADED;
         all.sort_unstable();
-        assert_eq!(seen, all);
+        assert_eq!(applied_keys, all);
+
         let new = loaded(&["tickTime=2500", "minSessionTimeout=4000", "maxSessionTimeout=40000"]);
         assert_eq!(apply_reloadable(&old.config, &new.config), old.config);
-        assert_eq!(changes(&old.effective, &new.effective).1, ["tickTime: 2500, was 2000"]);
+        let changes = changes(&old.effective, &new.effective);
+        assert_eq!(changes.after_restart, ["tickTime: 2500, was 2000"]);
     }
 }

@@ -62,8 +62,8 @@ pub struct Shared {
     plain: [AtomicU64; 2],
     /// The values of [`ADMIN_COUNTERS`].
     admin_counters: [AtomicU64; ADMIN_COUNTERS.len()],
-    /// The newest version of the member list in the data that an edited configuration file has replaced, or 0. It is set
-    /// before the replica starts.
+    /// The newest version of the member list in the data that an edited configuration file has replaced, or 0. It is
+    /// set before the replica starts.
     pub superseded_config: AtomicU64,
     /// Whether this member waits to replace its damaged state. Recovery sets it before the replica starts.
     is_damaged: AtomicBool,
@@ -178,9 +178,10 @@ impl Shared {
     /// Counts a new TLS handshake. Returns `None` if `max` are already in progress.
     pub fn begin_handshake(&self, max: Option<u32>) -> Option<HandshakeGuard<'_>> {
         let before = self.handshakes.fetch_add(1, Ordering::Relaxed);
-        let begun = HandshakeGuard(&self.handshakes);
+        // Dropping the guard takes the handshake off the count again.
+        let guard = HandshakeGuard(&self.handshakes);
         let is_full = max.is_some_and(|max| before >= max as usize);
-        (!is_full).then_some(begun)
+        if is_full { None } else { Some(guard) }
     }
 
     /// Counts a failed client authentication.
@@ -195,7 +196,9 @@ impl Shared {
 
     /// Counts a connection without TLS.
     pub fn count_plain(&self, from: IpAddr) {
-        self.plain[usize::from(!from.is_loopback())].fetch_add(1, Ordering::Relaxed);
+        let [local, remote] = &self.plain;
+        let count = if from.is_loopback() { local } else { remote };
+        count.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Returns the number of connections without TLS: from loopback, and from other addresses.
@@ -231,7 +234,7 @@ impl Shared {
         self.log_is_behind.load(Ordering::Relaxed)
     }
 
-    /// Sets that flag. Called by the replica.
+    /// Sets [`log_is_behind`](Shared::log_is_behind). Called by the replica.
     pub fn set_log_is_behind(&self, is_behind: bool) {
         self.log_is_behind.store(is_behind, Ordering::Relaxed);
     }
@@ -307,9 +310,9 @@ impl Shared {
     pub fn enter(&self, address: IpAddr, limits: ConnectionLimits) -> Result<(), LimitReached> {
         let counts = &mut *self.counts();
         let from_address = counts.per_address.get(&address).copied().unwrap_or(0);
-        if (limits.per_address > 0 && from_address >= limits.per_address)
-            || (limits.total > 0 && counts.total >= limits.total)
-        {
+        let is_address_full = limits.per_address > 0 && from_address >= limits.per_address;
+        let is_server_full = limits.total > 0 && counts.total >= limits.total;
+        if is_address_full || is_server_full {
             return Err(LimitReached {
                 from_address,
                 total: counts.total,
@@ -353,23 +356,15 @@ mod tests {
             per_address: 2,
             total: 3,
         };
+        let refusal = |from_address, total| Err(LimitReached { from_address, total });
+
         assert_eq!(shared.enter(HOME, limits), Ok(()));
         assert_eq!(shared.enter(HOME, limits), Ok(()));
-        assert_eq!(
-            shared.enter(HOME, limits),
-            Err(LimitReached {
-                from_address: 2,
-                total: 2
-            })
-        );
+        assert_eq!(shared.enter(HOME, limits), refusal(2, 2), "the address is full");
+
         assert_eq!(shared.enter(AWAY, limits), Ok(()));
-        assert_eq!(
-            shared.enter(AWAY, limits),
-            Err(LimitReached {
-                from_address: 1,
-                total: 3
-            })
-        );
+        assert_eq!(shared.enter(AWAY, limits), refusal(1, 3), "the server is full");
+
         shared.leave(HOME);
         assert_eq!(shared.enter(AWAY, limits), Ok(()));
     }

@@ -2,15 +2,16 @@
 //!
 //! ```text
 //! SIGTERM, SIGINT    graceful shutdown; a second signal exits immediately
-//! SIGHUP             reloads the configuration; without a file, or on a terminal, graceful shutdown; ignored under nohup
+//! SIGHUP             reloads the configuration; without a file, or on a terminal, graceful shutdown;
+//!                    ignored under nohup
 //! SIGQUIT            logs a thread dump
 //! SIGUSR1, SIGUSR2   logs a warning, so that a signal meant for another program does not kill the server
 //! ```
 //!
 //! SIGTERM, SIGINT and SIGQUIT behave as in a JVM, which also ignores SIGPIPE. A JVM dies on SIGUSR1 and SIGUSR2.
 //!
-//! A dedicated thread blocks until a signal arrives, so an idle server does not poll. The first reason to stop wins, except
-//! that a failure of the log or of an executor replaces a signal.
+//! A dedicated thread blocks until a signal arrives, so an idle server does not poll. The first reason to stop wins,
+//! except that a failure of the log or of an executor replaces a signal.
 
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -23,6 +24,9 @@ use signal_hook::low_level::signal_name;
 
 use crate::dump::ThreadDump;
 use crate::reload::Reloader;
+
+/// A shell reports the death of a process by a signal as this exit code plus the signal's number.
+const SIGNAL_EXIT_BASE: i32 = 128;
 
 /// Why the server stops.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,23 +63,32 @@ impl Stop {
         if !is_ignored(SIGHUP) {
             signals.add_signal(SIGHUP)?;
         }
+
         let setter = stop.clone();
         thread::Builder::new().name("signals".to_owned()).spawn(move || {
             for signal in signals.forever() {
-                let name = signal_name(signal).unwrap_or("a signal");
-                match signal {
-                    SIGQUIT => dump.log(name),
-                    SIGHUP if reloader.is_some() => reloader.iter_mut().for_each(Reloader::reload),
-                    SIGUSR1 | SIGUSR2 => tracing::warn!(
-                        "ignoring {name}: use SIGTERM to stop the server, or SIGQUIT to log a thread dump"
-                    ),
-                    // On a second signal, exit without waiting for requests in flight. No acknowledged write is lost.
-                    _ if !setter.set(StopReason::Signal(name)) => std::process::exit(128 + signal),
-                    _ => {}
-                }
+                setter.on_signal(signal, &dump, reloader.as_mut());
             }
         })?;
         Ok(stop)
+    }
+
+    fn on_signal(&self, signal: i32, dump: &ThreadDump, reloader: Option<&mut Reloader>) {
+        let name = signal_name(signal).unwrap_or("a signal");
+        match (signal, reloader) {
+            (SIGQUIT, _) => dump.log(name),
+            (SIGHUP, Some(reloader)) => reloader.reload(),
+            (SIGUSR1 | SIGUSR2, _) => {
+                tracing::warn!("ignoring {name}: use SIGTERM to stop the server, or SIGQUIT to log a thread dump");
+            }
+            _ => {
+                let is_first = self.set(StopReason::Signal(name));
+                // On a second signal, exit without waiting for requests in flight. No acknowledged write is lost.
+                if !is_first {
+                    std::process::exit(SIGNAL_EXIT_BASE + signal);
+                }
+            }
+        }
     }
 
     /// Sets the reason and wakes all waiters. Returns `false`, and changes nothing, if a reason was already set.
@@ -83,8 +96,8 @@ impl Stop {
         self.set_if(reason, Option::is_none)
     }
 
-    /// Reports that the log or a whole executor has failed. This replaces a signal, because the orderly shutdown would wait
-    /// for them in vain.
+    /// Reports that the log or a whole executor has failed. This replaces a signal, because the orderly shutdown would
+    /// wait for them in vain.
     pub fn abort(&self, cause: String) {
         self.set_if(StopReason::Fatal(cause), |earlier| {
             matches!(earlier, None | Some(StopReason::Signal(_)))
@@ -120,7 +133,9 @@ impl Stop {
             return false;
         }
         state.reason = Some(reason);
-        state.waiting.drain(..).for_each(Waker::wake);
+        for waker in state.waiting.drain(..) {
+            waker.wake();
+        }
         true
     }
 }
@@ -128,10 +143,12 @@ impl Stop {
 /// Whether the process inherited `signal` as ignored, as under nohup.
 fn is_ignored(signal: i32) -> bool {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status
-        .lines()
-        .find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
-    mask.is_some_and(|mask| mask >> (signal - 1) & 1 == 1)
+    let Some(hex) = status.lines().find_map(|line| line.strip_prefix("SigIgn:")) else {
+        return false;
+    };
+    let mask = u64::from_str_radix(hex.trim(), 16).unwrap_or(0);
+    let bit = 1 << (signal - 1);
+    mask & bit != 0
 }
 
 #[cfg(test)]

@@ -33,10 +33,8 @@ pub fn notify_when_ready(status_queries: RequestChannel<FourLetterCommand, Statu
     }
     let started = thread::Builder::new().name("supervisor".to_owned()).spawn(move || {
         let mode = async || {
-            status_queries
-                .request(FourLetterCommand::Ruok)
-                .await
-                .map(|report| report.mode)
+            let report = status_queries.request(FourLetterCommand::Ruok).await?;
+            Some(report.mode)
         };
         if future::block_on(is_up(mode, LEADER_TIMEOUT)) {
             notify_ready();
@@ -49,7 +47,8 @@ pub fn notify_when_ready(status_queries: RequestChannel<FourLetterCommand, Statu
 
 /// Reports readiness to the service manager, if there is one.
 pub fn notify_ready() {
-    if let Some(Err(error)) = socket().map(|socket| send(&socket, b"READY=1")) {
+    let Some(socket) = socket() else { return };
+    if let Err(error) = send(&socket, b"READY=1") {
         tracing::warn!(
             "cannot report readiness to the service manager, which may stop the server: {VARIABLE}: {error}"
         );
@@ -89,21 +88,21 @@ mod tests {
 
     #[test]
     fn a_member_is_up_when_it_has_a_leader_or_has_long_looked_for_one() {
-        let up = |modes: &[Option<Mode>], patience| {
-            let mut left = modes.iter().copied();
-            (
-                future::block_on(is_up(
-                    async || left.next().expect("the mode is not polled again"),
-                    patience,
-                )),
-                left.count(),
-            )
+        // The script of modes ends with a stop, which is reached only if the server does not come up.
+        let comes_up = |modes: &[Mode], patience| {
+            let mut script = modes.iter().copied().map(Some).chain([None]);
+            let next_mode = async || script.next().expect("the mode is not polled again");
+            let is_up = future::block_on(is_up(next_mode, patience));
+            let unread = if is_up { 1 } else { 0 };
+            assert_eq!(script.count(), unread, "{modes:?}");
+            is_up
         };
         let long = Duration::from_secs(60);
-        assert_eq!(up(&[Some(Mode::Standalone), None], long), (true, 1));
-        assert_eq!(up(&[Some(Mode::Idle), Some(Mode::Follower), None], long), (true, 1));
-        assert_eq!(up(&[Some(Mode::Idle), None], long), (false, 0));
-        assert_eq!(up(&[Some(Mode::Idle), None], Duration::ZERO), (true, 1));
+
+        assert!(comes_up(&[Mode::Standalone], long));
+        assert!(comes_up(&[Mode::Idle, Mode::Follower], long));
+        assert!(!comes_up(&[Mode::Idle], long));
+        assert!(comes_up(&[Mode::Idle], Duration::ZERO));
     }
 
     #[test]
@@ -112,15 +111,17 @@ mod tests {
         let path = folder.path().join("notify");
         let named = UnixDatagram::bind(&path).unwrap();
         let abstract_name = format!("ringkeeper-test-{}", std::process::id());
-        let nameless = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&abstract_name).unwrap()).unwrap();
+        let abstract_address = SocketAddr::from_abstract_name(&abstract_name).unwrap();
+        let nameless = UnixDatagram::bind_addr(&abstract_address).unwrap();
+
         for (listener, name) in [
             (named, path.into_os_string()),
             (nameless, format!("@{abstract_name}").into()),
         ] {
             send(&name, b"READY=1").unwrap();
-            let mut heard = [0; 16];
-            let length = listener.recv(&mut heard).unwrap();
-            assert_eq!(&heard[..length], b"READY=1");
+            let mut received = [0; 16];
+            let len = listener.recv(&mut received).unwrap();
+            assert_eq!(&received[..len], b"READY=1");
         }
     }
 }

@@ -6,7 +6,8 @@ use std::sync::{Mutex, PoisonError};
 
 use config::auto_limits::Limits;
 
-/// The limits, which follow the settings and the available memory. There are none until they are [set](ClientLimits::set).
+/// The limits, which follow the settings and the available memory. There are none until they are
+/// [set](ClientLimits::set).
 #[derive(Debug)]
 pub struct ClientLimits {
     limits: Mutex<Option<Limits>>,
@@ -67,7 +68,7 @@ impl ClientLimits {
         self.local_sessions.load(Relaxed)
     }
 
-    /// Sets that number.
+    /// Publishes the number of local sessions. Called once per tick.
     pub fn set_local_sessions(&self, count: usize) {
         self.local_sessions.store(count, Relaxed);
     }

@@ -1,8 +1,8 @@
 //! The limit that `ringkeeper.dataMemoryMb` sets, whether it is enforced, and whether the data has reached it.
 //!
-//! An upgrade or a migration must not start to reject writes. `auto` is therefore suspended if the first tree that a server
-//! serves is above it, and until that tree has shrunk. Data that was ever under `auto` never suspends it, so neither a
-//! restart nor a smaller container lets a leak continue.
+//! An upgrade or a migration must not start to reject writes. `auto` is therefore suspended if the first tree that a
+//! server serves is above it, and until that tree has shrunk. Data that was ever under `auto` never suspends it, so
+//! neither a restart nor a smaller container lets a leak continue.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64};
@@ -19,12 +19,14 @@ const WITH_RESERVE_PERCENT: u64 = 110;
 
 /// With less room than this, hardly any create fits.
 const ROOM_MIN_BYTES: u64 = 1024;
-/// After a refused write, the data counts as full until its size changes by this share, or shrinks by this much. Unless it is also nearly at this
-/// server's own limit, that ends after the time below: the write may simply have been very large.
+/// After a refused write, the data counts as full until its size changes by this share.
 const CHANGE_PERCENT: u64 = 1;
+/// The data also stops counting as full when it shrinks by this much.
 const FREED_BYTES: u64 = 64 << 10;
-const NEARLY_FULL_PERCENT: u64 = 95;
+/// A refusal expires after this time, because the write may simply have been very large.
 const REFUSAL_LASTS_MS: i64 = 60_000;
+/// A refusal does not expire while the data is at this share of this server's own limit.
+const NEARLY_FULL_PERCENT: u64 = 95;
 
 /// The value of `setting` for `auto`.
 const AUTO: u64 = u64::MAX;
@@ -84,7 +86,7 @@ impl DataLimit {
         self.explicit().is_none() && self.auto_state.load(Relaxed) == ENFORCED
     }
 
-    /// Records that it was in an earlier process.
+    /// Records that the data was under `auto` in an earlier process.
     pub fn remember_under_auto(&self) {
         if self.explicit().is_none() {
             self.auto_state.store(ENFORCED, Relaxed);
@@ -120,29 +122,34 @@ impl DataLimit {
     /// Returns the cause if writes that add data to the served `tree` are refused.
     pub fn refusal(&self, tree: &Tree, orders_writes: bool, now: Millis) -> Option<WriteRefusal> {
         let data_bytes = tree.memory_bytes();
-        let is_at_own = orders_writes
-            && self
-                .enforced(tree)
-                .is_some_and(|limit| data_bytes + ROOM_MIN_BYTES > limit);
-        let is_full = is_at_own
-            || self
-                .last_refusal()
-                .is_some_and(|refusal| self.persists(refusal, data_bytes, now));
-        is_full.then(|| {
-            if self.is_bound_by_volume() {
-                WriteRefusal::VolumeLimit
-            } else {
-                WriteRefusal::DataLimit
-            }
-        })
+        let is_at_own_limit = orders_writes && self.lacks_room(tree, data_bytes);
+        if !is_at_own_limit && !self.was_refused(data_bytes, now) {
+            None
+        } else if self.is_bound_by_volume() {
+            Some(WriteRefusal::VolumeLimit)
+        } else {
+            Some(WriteRefusal::DataLimit)
+        }
+    }
+
+    /// Returns whether the enforced limit leaves too little room for a create.
+    fn lacks_room(&self, tree: &Tree, data_bytes: u64) -> bool {
+        let limit = self.enforced(tree);
+        limit.is_some_and(|limit| data_bytes + ROOM_MIN_BYTES > limit)
+    }
+
+    /// Returns whether the leader has refused a write, and would still do so.
+    fn was_refused(&self, data_bytes: u64, now: Millis) -> bool {
+        let refusal = self.last_refusal();
+        refusal.is_some_and(|refusal| self.persists(refusal, data_bytes, now))
     }
 
     /// Returns whether nothing has happened since `refusal` that would let the write succeed.
     fn persists(&self, refusal: Refusal, data_bytes: u64, now: Millis) -> bool {
         let limit_bytes = self.bytes();
-        let is_unchanged = limit_bytes == refusal.own_limit_bytes
-            && refusal.data_bytes.saturating_sub(data_bytes) < FREED_BYTES
-            && data_bytes.abs_diff(refusal.data_bytes) * 100 < refusal.data_bytes * CHANGE_PERCENT;
+        let has_freed = refusal.data_bytes.saturating_sub(data_bytes) >= FREED_BYTES;
+        let has_new_size = data_bytes.abs_diff(refusal.data_bytes) * 100 >= refusal.data_bytes * CHANGE_PERCENT;
+        let is_unchanged = limit_bytes == refusal.own_limit_bytes && !has_freed && !has_new_size;
         let is_nearly_full = limit_bytes > 0 && data_bytes * 100 >= limit_bytes * NEARLY_FULL_PERCENT;
         is_unchanged && (is_nearly_full || now < refusal.at.plus(REFUSAL_LASTS_MS))
     }
@@ -152,8 +159,8 @@ impl DataLimit {
     fn decide(&self, tree: &Tree) -> bool {
         let is_first = self.auto_state.load(Relaxed) == UNDECIDED;
         let is_enforced = !self.is_near(tree) || (is_first && !self.exceeds_auto(tree));
-        self.auto_state
-            .fetch_max(if is_enforced { ENFORCED } else { SUSPENDED }, Relaxed);
+        let state = if is_enforced { ENFORCED } else { SUSPENDED };
+        self.auto_state.fetch_max(state, Relaxed);
         is_enforced
     }
 
@@ -164,9 +171,13 @@ impl DataLimit {
             || tree.memory_bytes_without_reserve() > auto_bytes
     }
 
+    /// Returns the configured limit, unless it is `auto`.
     #[inline]
     fn explicit(&self) -> Option<u64> {
-        Some(self.setting.load(Relaxed)).filter(|bytes| *bytes != AUTO)
+        match self.setting.load(Relaxed) {
+            AUTO => None,
+            bytes => Some(bytes),
+        }
     }
 
     fn last_refusal(&self) -> MutexGuard<'_, Option<Refusal>> {
@@ -198,27 +209,35 @@ mod tests {
         let limit = auto(LIMIT);
         let small = tree_of(1);
         let large = tree_of(20_000);
-        assert_eq!((limit.enforced(&large), limit.is_near(&large)), (None, true));
+
+        assert_eq!(limit.enforced(&large), None);
+        assert!(limit.is_near(&large));
         assert_eq!(
             limit.enforced(&tree_of(8_000)),
             None,
             "it would reject writes almost at once"
         );
         assert!(!limit.was_under_auto());
-        assert_eq!([limit.enforced(&small), limit.enforced(&large)], [Some(LIMIT); 2]);
+
+        assert_eq!(limit.enforced(&small), Some(LIMIT));
+        assert_eq!(limit.enforced(&large), Some(LIMIT));
         assert!(limit.was_under_auto());
     }
 
     /// Regression: data at 101 % was taken for data that had grown under a slightly different limit.
     #[test]
     fn any_excess_suspends_auto_except_for_the_reserve() {
-        let suspends = |tree: &Tree, percent| auto(tree.memory_bytes() * 100 / percent).enforced(tree).is_none();
+        let suspends_at = |tree: &Tree, percent: u64| {
+            let limit = auto(tree.memory_bytes() * 100 / percent);
+            limit.enforced(tree).is_none()
+        };
+
         // A third of the empty tree is ACLs, which may use the reserve.
-        assert_eq!([109, 120].map(|percent| suspends(&tree_of(1), percent)), [false, true]);
-        assert_eq!(
-            [100, 101].map(|percent| suspends(&tree_of(200_000), percent)),
-            [false, true]
-        );
+        assert!(!suspends_at(&tree_of(1), 109));
+        assert!(suspends_at(&tree_of(1), 120));
+
+        assert!(!suspends_at(&tree_of(200_000), 100));
+        assert!(suspends_at(&tree_of(200_000), 101));
     }
 
     #[test]
@@ -235,8 +254,11 @@ mod tests {
         limit.remember_under_auto();
         limit.set(Some(LIMIT));
         assert_eq!(limit.enforced(&large), Some(LIMIT));
+
         limit.set(Some(0));
-        assert_eq!((limit.enforced(&large), limit.is_near(&large)), (None, false));
+        assert_eq!(limit.enforced(&large), None);
+        assert!(!limit.is_near(&large));
+
         limit.set(None);
         assert_eq!(limit.enforced(&large), None);
     }
@@ -244,15 +266,22 @@ mod tests {
     #[test]
     fn a_refusal_is_reported_until_the_data_or_the_limit_changes() {
         let tree = tree_of(200_000);
+        let soon = Millis::new(1);
         let later = Millis::new(REFUSAL_LASTS_MS);
-        let is_refused = |limit: &DataLimit, tree: &Tree, now| limit.refusal(tree, false, now).is_some();
         let limit = auto(tree.memory_bytes() + 5_000);
-        assert!(!is_refused(&limit, &tree, later));
+        let orders_writes = false;
+        let is_refused = |tree: &Tree, now| limit.refusal(tree, orders_writes, now).is_some();
+        assert!(!is_refused(&tree, later));
+
         limit.on_refused(&tree, Millis::new(0));
-        assert!(is_refused(&limit, &tree, later) && !is_refused(&limit, &tree_of(100_000), later));
+        assert!(is_refused(&tree, later), "the data is nearly at the limit");
+        assert!(!is_refused(&tree_of(100_000), later), "the data has shrunk");
+
         limit.set_auto(1 << 30, false);
-        assert!(!is_refused(&limit, &tree, Millis::new(1)));
+        assert!(!is_refused(&tree, soon), "the limit has changed");
+
         limit.on_refused(&tree, Millis::new(0));
-        assert!(is_refused(&limit, &tree, Millis::new(1)) && !is_refused(&limit, &tree, later));
+        assert!(is_refused(&tree, soon));
+        assert!(!is_refused(&tree, later), "far below the limit, a refusal expires");
     }
 }

@@ -50,7 +50,7 @@ impl DiskSpace {
         self.log_floor_bytes.load(Relaxed)
     }
 
-    /// Sets that figure.
+    /// Sets [`log_floor_bytes`](DiskSpace::log_floor_bytes).
     pub fn set_log_floor_bytes(&self, bytes: u64) {
         self.log_floor_bytes.store(bytes, Relaxed);
     }
@@ -60,11 +60,9 @@ impl DiskSpace {
         *self.obstacle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sets that cause, and returns the previous one.
+    /// Sets the [`obstacle`](DiskSpace::obstacle), and returns the previous one.
     pub fn replace_obstacle(&self, obstacle: Option<WriteRefusal>) -> Option<WriteRefusal> {
-        std::mem::replace(
-            &mut *self.obstacle.lock().unwrap_or_else(PoisonError::into_inner),
-            obstacle,
-        )
+        let mut current = self.obstacle.lock().unwrap_or_else(PoisonError::into_inner);
+        std::mem::replace(&mut *current, obstacle)
     }
 }

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ids::Zxid;
-use metrics::families::line;
+use metrics::families::gauge;
 use metrics::{Counter, Metrics};
 use runtime::request_channel::RequestChannel;
 use storage::disk::{Disk, Metadata};
@@ -25,8 +25,8 @@ pub struct Scrubbing {
     pub last_pass_s: AtomicI64,
     /// Whether a pass is in progress.
     pub is_running: AtomicBool,
-    /// Requests a new snapshot at this zxid or later, and returns its path. There is no reply if the tree has not reached
-    /// the zxid, or the snapshot was not written.
+    /// Requests a new snapshot at this zxid or later, and returns its path. There is no reply if the tree has not
+    /// reached the zxid, or the snapshot was not written.
     pub snapshots: RequestChannel<Zxid, Option<PathBuf>>,
     damaged_snapshots: Mutex<Vec<SnapshotFile>>,
 }
@@ -41,12 +41,8 @@ impl Scrubbing {
 
     /// Writes the scrubber's gauge as a line of `mntr`.
     pub fn write_gauges(&self, out: &mut String) {
-        line(
-            out,
-            "",
-            "scrub_last_pass_time_seconds",
-            self.last_pass_s.load(Ordering::Relaxed),
-        );
+        let last_pass_s = self.last_pass_s.load(Ordering::Relaxed);
+        gauge(out, "scrub_last_pass_time_seconds", last_pass_s);
     }
 
     /// Returns the damaged snapshots that have not been set aside yet.

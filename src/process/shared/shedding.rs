@@ -1,8 +1,8 @@
 //! The state through which the admin thread moves clients away from this server: orders to close connections, the
 //! draining flag, and the sessions that rebalancing has disconnected.
 //!
-//! The admin thread decides how many connections to close, and when (`admin/balance`). Each frontend finds them among its
-//! own (`frontend/connection/shed.rs`).
+//! The admin thread decides how many connections to close, and when (`admin/balance`). Each frontend finds them among
+//! its own (`frontend/connection/shed.rs`).
 
 use std::collections::HashMap;
 use std::fmt;
@@ -16,8 +16,8 @@ use runtime::request_channel::RequestChannel;
 const REMEMBERED_MS: i64 = 600_000;
 /// The most sessions that are remembered. Rebalancing pauses at this number.
 const REMEMBERED_MAX: usize = 65_536;
-/// How long after its disconnection a session's first attempt to return is refused, in ms. A later attempt suggests that
-/// the client has found no other member.
+/// How long after its disconnection a session's first attempt to return is refused, in ms. A later attempt suggests
+/// that the client has found no other member.
 const REFUSED_WITHIN_MS: i64 = 3_000;
 /// Sessions with a shorter timeout are never refused, because a Java client may wait 2 s before each attempt.
 const REFUSED_TIMEOUT_MIN_MS: i32 = 10_000;
@@ -70,6 +70,7 @@ pub struct Shedding {
 }
 
 impl Shedding {
+    /// Creates the state of a server that is not draining, with one channel for each frontend.
     pub(super) fn new(frontend_count: usize) -> Shedding {
         Shedding {
             orders: (0..frontend_count).map(|_| RequestChannel::default()).collect(),
@@ -90,7 +91,8 @@ impl Shedding {
         self.request_handover(Vec::new());
     }
 
-    /// Asks the replica to hand over leadership to the first of the `successors` with the highest priority that can lead.
+    /// Asks the replica to hand over leadership to the first of the `successors` with the highest priority that can
+    /// lead.
     pub fn request_handover(&self, successors: Vec<Sid>) {
         *self.successors.lock().unwrap_or_else(PoisonError::into_inner) = successors;
     }
@@ -141,13 +143,11 @@ struct Shed {
 impl RecentlyShed {
     /// Records that a session was disconnected.
     pub fn record(&mut self, session: SessionId, now: Millis) {
-        self.0.insert(
-            session,
-            Shed {
-                at: now,
-                has_returned: false,
-            },
-        );
+        let shed = Shed {
+            at: now,
+            has_returned: false,
+        };
+        self.0.insert(session, shed);
     }
 
     /// Returns how many more sessions may be disconnected. The limit is one for each of the ensemble's `connections`,
@@ -159,15 +159,15 @@ impl RecentlyShed {
 
     /// Handles an attempt to resume a session.
     pub fn admit(&mut self, session: SessionId, timeout_ms: i32, now: Millis) -> Admission {
-        let Some(shed) = self
-            .0
-            .get_mut(&session)
-            .filter(|shed| now < shed.at.plus(REMEMBERED_MS))
-        else {
-            return Admission::Ordinary;
+        let shed = match self.0.get_mut(&session) {
+            Some(shed) if now < shed.at.plus(REMEMBERED_MS) => shed,
+            _ => return Admission::Ordinary,
         };
-        let is_first = !std::mem::replace(&mut shed.has_returned, true);
-        if is_first && now < shed.at.plus(REFUSED_WITHIN_MS) && timeout_ms >= REFUSED_TIMEOUT_MIN_MS {
+        let is_first = !shed.has_returned;
+        shed.has_returned = true;
+
+        let is_prompt = now < shed.at.plus(REFUSED_WITHIN_MS);
+        if is_first && is_prompt && timeout_ms >= REFUSED_TIMEOUT_MIN_MS {
             Admission::Refused
         } else {
             Admission::Returned
@@ -193,22 +193,22 @@ mod tests {
     fn only_a_prompt_first_return_with_a_long_timeout_is_refused() {
         let mut recent = shed(3);
         let mut admit = |id, timeout_ms, ms| recent.admit(SessionId::new(id), timeout_ms, START.plus(ms));
-        assert_eq!(
-            [admit(1, 30_000, 0), admit(1, 30_000, 0)],
-            [Admission::Refused, Admission::Returned]
-        );
+
+        assert_eq!(admit(1, 30_000, 0), Admission::Refused);
+        assert_eq!(admit(1, 30_000, 0), Admission::Returned);
+
         assert_eq!(admit(2, REFUSED_TIMEOUT_MIN_MS - 1, 0), Admission::Returned);
         assert_eq!(admit(3, 30_000, REFUSED_WITHIN_MS), Admission::Returned);
-        assert_eq!(
-            [admit(3, 30_000, REMEMBERED_MS), admit(4, 30_000, 0)],
-            [Admission::Ordinary; 2]
-        );
+
+        assert_eq!(admit(3, 30_000, REMEMBERED_MS), Admission::Ordinary);
+        assert_eq!(admit(4, 30_000, 0), Admission::Ordinary);
     }
 
     #[test]
     fn disconnections_are_limited_until_they_are_forgotten() {
         let mut recent = shed(30);
-        assert_eq!([recent.allowance(100, START), recent.allowance(20, START)], [70, 0]);
+        assert_eq!(recent.allowance(100, START), 70);
+        assert_eq!(recent.allowance(20, START), 0);
         assert_eq!(recent.allowance(20, START.plus(REMEMBERED_MS)), 20);
         assert_eq!(shed(REMEMBERED_MAX).allowance(usize::MAX, START), 0);
     }
