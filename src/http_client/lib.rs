@@ -1,7 +1,7 @@
 //! The HTTP/1 client, used to fetch backups, diagnostics and certificate revocation data. It runs on tokio.
 //!
-//! Callers apply their own timeouts, and handle redirects and status codes. Errors are returned as text with all their
-//! causes, because every caller only reports them.
+//! Callers apply their own timeouts, and handle redirects and status codes. The message of an error includes its
+//! causes, because every caller only reports it.
 
 use std::error::Error;
 
@@ -14,6 +14,20 @@ use hyper_util::rt::TokioIo;
 use output::cause::with_cause;
 use tokio::io::{AsyncRead, AsyncWrite};
 
+/// Why a request failed.
+#[derive(Debug, thiserror::Error)]
+pub enum HttpError {
+    /// The request is malformed.
+    #[error("{}", with_cause(.0))]
+    Request(hyper::http::Error),
+    /// The connection failed, or the peer does not speak HTTP.
+    #[error("{}", with_cause(.0))]
+    Connection(hyper::Error),
+    /// The response's body is truncated or too long.
+    #[error("{0}")]
+    Body(Box<dyn Error + Send + Sync>),
+}
+
 /// One HTTP connection, which can be used for several requests in sequence.
 #[derive(Debug)]
 pub struct Connection(SendRequest<Full<Bytes>>);
@@ -23,8 +37,8 @@ impl Connection {
     ///
     /// # Errors
     /// The stream fails.
-    pub async fn open(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> Result<Connection, String> {
-        let (sender, connection) = handshake(TokioIo::new(stream)).await.map_err(describe)?;
+    pub async fn open(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> Result<Connection, HttpError> {
+        let (sender, connection) = handshake(TokioIo::new(stream)).await.map_err(HttpError::Connection)?;
         // An error of the connection also fails the request or its body, so it is not reported here.
         tokio::spawn(async move { drop(connection.await) });
         Ok(Connection(sender))
@@ -39,10 +53,10 @@ impl Connection {
     ///
     /// # Errors
     /// The request is malformed, the connection fails, or the peer does not speak HTTP.
-    pub async fn send(&mut self, request: Builder, body: Bytes) -> Result<Response<Incoming>, String> {
-        let request = request.body(Full::new(body)).map_err(describe)?;
-        self.0.ready().await.map_err(describe)?;
-        self.0.send_request(request).await.map_err(describe)
+    pub async fn send(&mut self, request: Builder, body: Bytes) -> Result<Response<Incoming>, HttpError> {
+        let request = request.body(Full::new(body)).map_err(HttpError::Request)?;
+        self.0.ready().await.map_err(HttpError::Connection)?;
+        self.0.send_request(request).await.map_err(HttpError::Connection)
     }
 }
 
@@ -50,11 +64,8 @@ impl Connection {
 ///
 /// # Errors
 /// The connection fails, or the body is longer than `len_max` bytes.
-pub async fn read_body(response: Response<Incoming>, len_max: usize) -> Result<Bytes, String> {
-    let body = Limited::new(response.into_body(), len_max).collect().await;
-    body.map(|body| body.to_bytes()).map_err(|error| error.to_string())
-}
-
-fn describe(error: impl Error + 'static) -> String {
-    with_cause(&error)
+pub async fn read_body(response: Response<Incoming>, len_max: usize) -> Result<Bytes, HttpError> {
+    let body = Limited::new(response.into_body(), len_max);
+    let collected = body.collect().await.map_err(HttpError::Body)?;
+    Ok(collected.to_bytes())
 }

@@ -37,19 +37,20 @@ const PEEK_PAUSE: Duration = Duration::from_millis(20);
 pub async fn accept<F: Future + Send + 'static>(listener: TcpListener, start: impl Fn(TcpStream, IpAddr) -> F) {
     let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     while let Ok(slot) = Arc::clone(&slots).acquire_owned().await {
-        match listener
-            .accept()
-            .await
-            .map(|(stream, peer)| start(stream, peer.ip().to_canonical()))
-        {
-            Ok(task) => drop(tokio::spawn(async move { drop((task.await, slot)) })),
-            Err(_) => sleep(ACCEPT_RETRY_PAUSE).await,
-        }
+        let Ok((stream, peer)) = listener.accept().await else {
+            sleep(ACCEPT_RETRY_PAUSE).await;
+            continue;
+        };
+        let task = start(stream, peer.ip().to_canonical());
+        tokio::spawn(async move {
+            task.await;
+            drop(slot);
+        });
     }
 }
 
-/// Discards the PROXY protocol header that some load balancers also send in health checks, and returns whether there was
-/// one. Its contents are ignored, so the sender need not be trusted.
+/// Discards the PROXY protocol header that some load balancers also send in health checks, and returns whether there
+/// was one. Its contents are ignored, so the sender need not be trusted.
 ///
 /// # Errors
 /// If the connection ends, or its first bytes or the header take longer than `limit`.
@@ -57,32 +58,47 @@ pub async fn skip_proxy_header(stream: &mut TcpStream, limit: Duration) -> io::R
     let skip = async {
         let mut fixed = [0; FIXED_LEN];
         loop {
-            match stream.peek(&mut fixed).await? {
-                0 => return Err(io::ErrorKind::UnexpectedEof.into()),
-                len if Header::decode(&fixed[..len]).is_err() => return Ok(false),
-                FIXED_LEN => break,
-                _ if stream.ready(Interest::READABLE).await?.is_read_closed() => return Ok(false),
-                _ => sleep(PEEK_PAUSE).await,
+            let len = stream.peek(&mut fixed).await?;
+            if len == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
             }
+            if Header::decode(&fixed[..len]).is_err() {
+                return Ok(false);
+            }
+            if len == FIXED_LEN {
+                break;
+            }
+            let readiness = stream.ready(Interest::READABLE).await?;
+            if readiness.is_read_closed() {
+                return Ok(false);
+            }
+            sleep(PEEK_PAUSE).await;
         }
+
+        // The fixed part ends with the length of the rest.
         let [.., high, low] = fixed;
         let mut header = vec![0; FIXED_LEN + usize::from(u16::from_be_bytes([high, low]))];
-        stream.read_exact(&mut header).await.map(|_| true)
+        stream.read_exact(&mut header).await?;
+        Ok(true)
     };
     timeout(limit, skip).await?
 }
 
-/// Answers a connection's requests. It is closed if a request's header takes longer than `idle`, and after `lifetime`, so
-/// that a client that stops reading frees its slot. A client's errors are not logged.
-pub async fn serve<B: Body<Error: Into<Box<dyn Error + Send + Sync>>> + 'static, F: Future<Output = Response<B>>>(
+/// Answers a connection's requests. It is closed if a request's header takes longer than `idle`, and after `lifetime`,
+/// so that a client that stops reading frees its slot. A client's errors are not logged.
+pub async fn serve<B, F>(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     idle: Duration,
     lifetime: Duration,
     answer: impl Fn(Request<Incoming>) -> F,
-) {
+) where
+    B: Body<Error: Into<Box<dyn Error + Send + Sync>>> + 'static,
+    F: Future<Output = Response<B>>,
+{
     let service = service_fn(|request| async { Ok::<_, Infallible>(answer(request).await) });
     let mut server = http1::Builder::new();
     server.timer(TokioTimer::new()).header_read_timeout(idle);
+
     let mut connection = pin!(server.serve_connection(TokioIo::new(stream), service));
     if timeout(lifetime, connection.as_mut()).await.is_err() {
         connection.as_mut().graceful_shutdown();
