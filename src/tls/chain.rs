@@ -1,8 +1,8 @@
 //! Finds a valid path from a peer's certificate to the trust store.
 //!
 //! rustls has its own path validation, but it refuses much that Java accepts: version 1, an authority as the peer,
-//! `anyExtendedKeyUsage`, critical policies, and most kinds of name constraints. The handshake and the revocation check both use this
-//! module, so revocation is checked on a path that is valid in every other respect.
+//! `anyExtendedKeyUsage`, critical policies, and most kinds of name constraints. The handshake and the revocation check
+//! both use this module, so revocation is checked on a path that is valid in every other respect.
 //!
 //! The search backtracks, and verifies at most [`SIGNATURES_MAX`] signatures.
 
@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::{CertificateError, OtherError};
+use x509_parser::extensions::AuthorityKeyIdentifier;
 use x509_parser::oid_registry::{
     OID_X509_EXT_BASIC_CONSTRAINTS, OID_X509_EXT_CERTIFICATE_POLICIES, OID_X509_EXT_EXTENDED_KEY_USAGE,
     OID_X509_EXT_INHIBIT_ANY_POLICY, OID_X509_EXT_KEY_USAGE, OID_X509_EXT_NAME_CONSTRAINTS,
@@ -31,6 +32,7 @@ const SIGNATURES_MAX: usize = 32;
 /// The maximum number of characters that an error quotes from a certificate. An unauthenticated peer chooses that text,
 /// and it is logged.
 const QUOTED_CHARS_MAX: usize = 200;
+/// The length of the shortest accepted RSA key, in bytes.
 const RSA_MODULUS_LEN_MIN: usize = 2048 / 8;
 
 /// The role of the peer that presents a certificate.
@@ -77,8 +79,8 @@ pub enum ChainError {
     #[error("the certificate of {0:?} {1}; reissue it")]
     Policy(String, &'static str),
     #[error(
-        "the authorityKeyIdentifier of {0:?} does not match the key id and serial number of its issuer in the trust store; \
-         reissue it, or import the certificate that issued it"
+        "the authorityKeyIdentifier of {0:?} does not match the key id and serial number of its issuer in the trust \
+         store; reissue it, or import the certificate that issued it"
     )]
     AuthorityKeyId(String),
 }
@@ -96,6 +98,13 @@ pub(super) struct Link<'c> {
     is_self_issued: bool,
 }
 
+/// A certificate that may have issued the last one of a path.
+enum Issuer<'c> {
+    Root(Link<'c>),
+    Intermediate(Link<'c>),
+}
+
+/// The state of the search for one peer's path.
 struct Search<'c> {
     roots: &'c Roots,
     /// The peer's intermediate certificates, each with its comparable subject.
@@ -109,22 +118,22 @@ struct Search<'c> {
 
 /// Parses a certificate. Returns `None` if it is malformed or followed by other bytes.
 pub(super) fn parse(certificate: &[u8]) -> Option<X509Certificate<'_>> {
-    X509Certificate::from_der(certificate)
-        .ok()
-        .filter(|(rest, _)| rest.is_empty())
-        .map(|(_, parsed)| parsed)
+    match X509Certificate::from_der(certificate) {
+        Ok(([], parsed)) => Some(parsed),
+        _ => None,
+    }
 }
 
 impl Roots {
-    /// Selects the authorities of a trust store. Version 1 has no extension that could forbid issuing, so it is allowed, as in Java.
+    /// Selects the authorities of a trust store. Version 1 has no extension that could forbid issuing, so it is
+    /// allowed, as in Java.
     pub fn new(trusted: &[CertificateDer<'static>]) -> Roots {
         let mut roots: HashMap<_, Vec<_>> = HashMap::new();
         for entry in trusted {
-            if let Some(parsed) = parse(entry).filter(|root| root.version() == X509Version::V1 || is_authority(root)) {
-                roots
-                    .entry(name::comparable(parsed.subject()))
-                    .or_default()
-                    .push(entry.clone());
+            let Some(parsed) = parse(entry) else { continue };
+            if parsed.version() == X509Version::V1 || is_authority(&parsed) {
+                let subject = name::comparable(parsed.subject());
+                roots.entry(subject).or_default().push(entry.clone());
             }
         }
         Roots(roots)
@@ -152,6 +161,7 @@ impl Roots {
             signatures_left: SIGNATURES_MAX,
             path: Vec::new(),
         };
+
         search.check(&own.parsed)?;
         search.extend(own)?;
         search.check_authority_key_id()?;
@@ -165,11 +175,8 @@ impl Roots {
     }
 
     fn named(&self, subject: &[String]) -> impl Iterator<Item = Link<'_>> + use<'_> {
-        self.0
-            .get(subject)
-            .into_iter()
-            .flatten()
-            .filter_map(|der| Link::new(der))
+        let roots = self.0.get(subject).map(Vec::as_slice).unwrap_or_default();
+        roots.iter().filter_map(|der| Link::new(der))
     }
 }
 
@@ -201,23 +208,15 @@ impl<'c> Search<'c> {
     fn extend(&mut self, link: Link<'c>) -> Result<(), ChainError> {
         let issuer = name::comparable(link.parsed.issuer());
         self.path.push(link);
-        let roots = self.roots.named(&issuer);
-        let is_unused = |link: &Link<'_>| self.path.iter().all(|used| used.der != link.der);
-        // A root that the peer has sent is no intermediate authority. As one, it would change the policies of the path.
-        let is_root = |link: &Link<'_>| link.is_self_issued && self.roots.has_key(&issuer, link);
-        let others = self
-            .intermediates
-            .iter()
-            .filter(|(subject, link)| *subject == issuer && is_unused(link) && !is_root(link));
-        let others = others.take(SIGNATURES_MAX).map(|(_, link)| (link.clone(), false));
-        let candidates: Vec<_> = roots.map(|root| (root, true)).chain(others).collect();
+
+        // The first error that is more specific than this one is reported.
         let mut refusal = ChainError::UnknownIssuer;
-        for (candidate, is_root) in candidates {
-            match if is_root {
-                self.end_at(candidate)
-            } else {
-                self.continue_with(candidate)
-            } {
+        for candidate in self.candidates(&issuer) {
+            let result = match candidate {
+                Issuer::Root(root) => self.end_at(root),
+                Issuer::Intermediate(authority) => self.continue_with(authority),
+            };
+            match result {
                 Ok(()) => return Ok(()),
                 Err(error) if refusal == ChainError::UnknownIssuer => refusal = error,
                 Err(_) => {}
@@ -227,36 +226,76 @@ impl<'c> Search<'c> {
         Err(refusal)
     }
 
-    /// Name constraints and policies are evaluated last, when a trusted authority has signed everything that they are compared with.
+    /// Returns the certificates with the subject `issuer` that may extend the path, roots first.
+    fn candidates(&self, issuer: &[String]) -> Vec<Issuer<'c>> {
+        let is_unused = |link: &Link<'_>| self.path.iter().all(|used| used.der != link.der);
+        // A root that the peer has sent is no intermediate authority. As one, it would change the policies of the path.
+        let is_root = |link: &Link<'_>| link.is_self_issued && self.roots.has_key(issuer, link);
+        let intermediates = self
+            .intermediates
+            .iter()
+            .filter(|(subject, link)| subject == issuer && is_unused(link) && !is_root(link));
+
+        let mut candidates: Vec<_> = self.roots.named(issuer).map(Issuer::Root).collect();
+        for (_, link) in intermediates.take(SIGNATURES_MAX) {
+            candidates.push(Issuer::Intermediate(link.clone()));
+        }
+        candidates
+    }
+
+    /// Completes the path with `root`. Name constraints and policies are evaluated last, when a trusted authority has
+    /// signed everything that they are compared with.
     fn end_at(&mut self, root: Link<'c>) -> Result<(), ChainError> {
         self.check_signature(&root)?;
-        for (index, authority) in self.path.iter().chain([&root]).enumerate().skip(1) {
-            let is_allowed = |(depth, link): (usize, &Link<'_>)| {
-                let scope = match depth {
-                    1.. if link.is_self_issued => return true,
-                    _ if index == self.path.len() => Scope::Root,
-                    0 => Scope::Peer,
-                    _ => Scope::Intermediate,
+        self.check_name_constraints(&root)?;
+        self.check_policies()?;
+        self.path.push(root);
+        Ok(())
+    }
+
+    /// Checks the constraints of each authority, `root` included, against all certificates below it.
+    fn check_name_constraints(&self, root: &Link<'c>) -> Result<(), ChainError> {
+        for index in 1..=self.path.len() {
+            let is_root = index == self.path.len();
+            let authority = if is_root { root } else { &self.path[index] };
+            for (depth, link) in self.path[..index].iter().enumerate() {
+                let is_peer = depth == 0;
+                // The names of a key rollover are exempt.
+                if link.is_self_issued && !is_peer {
+                    continue;
+                }
+                let scope = if is_root {
+                    Scope::Root
+                } else if is_peer {
+                    Scope::Peer
+                } else {
+                    Scope::Intermediate
                 };
-                constraints::allow(&authority.parsed, &link.parsed, scope)
-            };
-            if !self.path[..index].iter().enumerate().all(is_allowed) {
-                return Err(ChainError::NameConstraints(subject(&authority.parsed)));
+                if !constraints::allow(&authority.parsed, &link.parsed, scope) {
+                    return Err(ChainError::NameConstraints(subject(&authority.parsed)));
+                }
             }
         }
+        Ok(())
+    }
+
+    fn check_policies(&self) -> Result<(), ChainError> {
         let mut policies = Policies::new();
         for (depth, Link { parsed, .. }) in self.path.iter().enumerate().rev() {
-            policies
-                .add(parsed, depth == 0)
-                .map_err(|rule| ChainError::Policy(subject(parsed), rule))?;
+            let added = if depth == 0 {
+                policies.add_peer(parsed)
+            } else {
+                policies.add_authority(parsed)
+            };
+            added.map_err(|rule| ChainError::Policy(subject(parsed), rule))?;
         }
-        self.path.push(root);
         Ok(())
     }
 
     /// Checks the `authorityKeyIdentifier` of the certificate that a root has signed, after a path was found.
     ///
-    /// Java uses it to select the root, but only if the peer has sent its chain in order. It ignores the extension everywhere else.
+    /// Java uses it to select the root, but only if the peer has sent its chain in order. It ignores the extension
+    /// everywhere else.
     fn check_authority_key_id(&self) -> Result<(), ChainError> {
         let mut top = &self.path[0].parsed;
         for (subject, link) in &self.intermediates {
@@ -268,6 +307,7 @@ impl<'c> Search<'c> {
             }
             top = &link.parsed;
         }
+
         let mut roots = self.roots.named(&name::comparable(top.issuer())).peekable();
         if roots.peek().is_none() || roots.any(|root| identifies(top, &root.parsed)) {
             return Ok(());
@@ -275,6 +315,7 @@ impl<'c> Search<'c> {
         Err(ChainError::AuthorityKeyId(subject(top)))
     }
 
+    /// Checks that `issuer` may extend the path, and completes the path through it.
     fn continue_with(&mut self, issuer: Link<'c>) -> Result<(), ChainError> {
         let below = &self.path[1..];
         if below.len() == INTERMEDIATES_MAX {
@@ -284,17 +325,15 @@ impl<'c> Search<'c> {
         if !is_authority(&issuer.parsed) {
             return Err(ChainError::NotAuthority(subject(&issuer.parsed)));
         }
-        let limit = issuer
-            .parsed
-            .basic_constraints()
-            .ok()
-            .flatten()
-            .and_then(|found| found.value.path_len_constraint);
+
+        let basic_constraints = issuer.parsed.basic_constraints().ok().flatten();
+        let limit = basic_constraints.and_then(|found| found.value.path_len_constraint);
         // A key rollover adds a certificate to the path, but no authority.
         let authorities_below = below.iter().filter(|link| !link.is_self_issued).count();
         if limit.is_some_and(|limit| authorities_below > limit as usize) {
             return Err(ChainError::PathLength(subject(&issuer.parsed)));
         }
+
         self.check_signature(&issuer)?;
         self.extend(issuer)
     }
@@ -302,15 +341,11 @@ impl<'c> Search<'c> {
     /// Checks that `issuer` has signed the last certificate of the path.
     fn check_signature(&mut self, issuer: &Link<'_>) -> Result<(), ChainError> {
         self.signatures_left = self.signatures_left.checked_sub(1).ok_or(ChainError::TooLong)?;
-        let last = &self
-            .path
-            .last()
-            .expect("the path starts with the peer's certificate")
-            .parsed;
-        if is_signed_by(last, &issuer.parsed) {
+        let last = self.path.last().expect("the path starts with the peer's certificate");
+        if is_signed_by(&last.parsed, &issuer.parsed) {
             Ok(())
         } else {
-            Err(ChainError::Signature(subject(last)))
+            Err(ChainError::Signature(subject(&last.parsed)))
         }
     }
 
@@ -324,16 +359,19 @@ impl<'c> Search<'c> {
         if !has_names(certificate) {
             return Err(ChainError::Unnamed);
         }
-        if matches!(certificate.public_key().parsed(), Ok(PublicKey::RSA(key)) if key.modulus.len() < RSA_MODULUS_LEN_MIN)
+        if let Ok(PublicKey::RSA(key)) = certificate.public_key().parsed()
+            && key.modulus.len() < RSA_MODULUS_LEN_MIN
         {
             return Err(ChainError::WeakKey(subject(certificate)));
         }
+
         if self.now < certificate.validity().not_before.timestamp() {
             return Err(ChainError::NotValidYet);
         }
         if self.now > certificate.validity().not_after.timestamp() {
             return Err(ChainError::Expired);
         }
+
         if let Some(usage) = certificate.extended_key_usage().map_err(|_| ChainError::Malformed)? {
             let (is_listed, needed) = match self.purpose {
                 Purpose::Client => (usage.value.client_auth, "clientAuth"),
@@ -360,44 +398,53 @@ fn shortened(text: &str) -> String {
 
 /// Whether the extensions of a certificate allow it to issue others.
 fn is_authority(certificate: &X509Certificate<'_>) -> bool {
-    certificate.is_ca()
-        && certificate
-            .key_usage()
-            .is_ok_and(|usage| usage.is_none_or(|usage| usage.value.key_cert_sign()))
+    let may_sign = match certificate.key_usage() {
+        Ok(Some(usage)) => usage.value.key_cert_sign(),
+        Ok(None) => true,
+        Err(_) => false,
+    };
+    certificate.is_ca() && may_sign
 }
 
 /// Whether a certificate names its issuer and its owner. No name constraint could apply to one without a name.
 fn has_names(certificate: &X509Certificate<'_>) -> bool {
     let listed = certificate.subject_alternative_name().ok().flatten();
     let is_listed = listed.is_some_and(|names| names.critical && !names.value.general_names.is_empty());
-    certificate.issuer().iter().next().is_some() && (certificate.subject().iter().next().is_some() || is_listed)
+    let has_issuer = certificate.issuer().iter().next().is_some();
+    let has_subject = certificate.subject().iter().next().is_some();
+    has_issuer && (has_subject || is_listed)
 }
 
-/// Whether the `authorityKeyIdentifier` of `certificate` matches `root`. A value that one of them lacks is not compared.
+/// Whether the `authorityKeyIdentifier` of `certificate` matches `root`. A value that one of them lacks is not
+/// compared.
 fn identifies(certificate: &X509Certificate<'_>, root: &X509Certificate<'_>) -> bool {
-    let root_id = root
-        .iter_extensions()
-        .find_map(|extension| match extension.parsed_extension() {
-            ParsedExtension::SubjectKeyIdentifier(id) => Some(id),
-            _ => None,
-        });
-    let is_root_serial = |serial: &[u8]| {
-        let [wanted, found] = [serial, root.raw_serial()].map(|bytes| bytes.iter().skip_while(|byte| **byte == 0));
-        root.version() != X509Version::V3 || wanted.eq(found)
+    let mut extensions = certificate.iter_extensions().map(X509Extension::parsed_extension);
+    extensions.all(|extension| match extension {
+        ParsedExtension::AuthorityKeyIdentifier(wanted) => has_key_id(root, wanted) && has_serial(root, wanted),
+        _ => true,
+    })
+}
+
+fn has_key_id(root: &X509Certificate<'_>, wanted: &AuthorityKeyIdentifier<'_>) -> bool {
+    let Some(wanted) = &wanted.key_identifier else {
+        return true;
     };
-    certificate
-        .iter_extensions()
-        .all(|extension| match extension.parsed_extension() {
-            ParsedExtension::AuthorityKeyIdentifier(wanted) => {
-                wanted
-                    .key_identifier
-                    .as_ref()
-                    .zip(root_id)
-                    .is_none_or(|(wanted, found)| wanted == found)
-                    && wanted.authority_cert_serial.is_none_or(is_root_serial)
-            }
-            _ => true,
-        })
+    for extension in root.iter_extensions() {
+        if let ParsedExtension::SubjectKeyIdentifier(found) = extension.parsed_extension() {
+            return found == wanted;
+        }
+    }
+    true
+}
+
+/// Compares the serial numbers without leading zeros, and only for a root of version 3.
+fn has_serial(root: &X509Certificate<'_>, wanted: &AuthorityKeyIdentifier<'_>) -> bool {
+    let Some(wanted) = wanted.authority_cert_serial else {
+        return true;
+    };
+    let wanted = wanted.iter().skip_while(|byte| **byte == 0);
+    let found = root.raw_serial().iter().skip_while(|byte| **byte == 0);
+    root.version() != X509Version::V3 || wanted.eq(found)
 }
 
 /// Returns the identifier of a critical extension that Java's path validation does not process.

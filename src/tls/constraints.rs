@@ -1,9 +1,10 @@
 //! Evaluates the `nameConstraints` of an authority (RFC 5280, 4.2.1.10).
 //!
-//! DNS names, IP addresses, email addresses, URIs and directory names are compared. A name of another type, or a malformed one, is
-//! refused if the authority constrains that type.
+//! DNS names, IP addresses, email addresses, URIs and directory names are compared. A name of another type, or a
+//! malformed one, is refused if the authority constrains that type.
 //!
-//! Java ignores the constraints of a root. We apply them, but without those of Java's rules that refuse more than the plain names do.
+//! Java ignores the constraints of a root. We apply them, but without those of Java's rules that refuse more than the
+//! plain names do.
 
 use std::mem::discriminant;
 use std::net::IpAddr;
@@ -22,7 +23,8 @@ const MINIMUM_ZERO: [u8; 3] = [0x80, 1, 0];
 /// The places of an authority and of a certificate below it in their path.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Scope {
-    /// The authority is in the trust store. Common names are not checked, because that would lock out users such as CN=alice.
+    /// The authority is in the trust store. Common names are not checked, because that would lock out users such as
+    /// CN=alice.
     Root,
     /// Both are intermediate authorities.
     Intermediate,
@@ -34,62 +36,86 @@ pub(super) enum Scope {
 pub(super) fn allow(authority: &X509Certificate<'_>, certificate: &X509Certificate<'_>, scope: Scope) -> bool {
     let constraints = match authority.name_constraints() {
         Ok(Some(constraints)) => constraints.value,
-        other => return other.is_ok(),
+        Ok(None) => return true,
+        Err(_) => return false,
     };
-    let [permitted, excluded] =
-        [&constraints.permitted_subtrees, &constraints.excluded_subtrees].map(|list| list.as_deref().unwrap_or(&[]));
-    // The parser silently drops a list that it cannot read, and the `minimum` and `maximum` that RFC 5280 forbids.
-    let Some(limits) = subtree_limits(authority) else {
-        return false;
-    };
-    let has_limit = limits
-        .iter()
-        .any(|limits| !limits.is_empty() && *limits != MINIMUM_ZERO);
-    if limits.len() != permitted.len() + excluded.len() || (has_limit && scope != Scope::Root) {
+    let permitted = constraints.permitted_subtrees.as_deref().unwrap_or_default();
+    let excluded = constraints.excluded_subtrees.as_deref().unwrap_or_default();
+    let subtree_count = permitted.len() + excluded.len();
+    if !is_fully_parsed(authority, subtree_count, scope) {
         return false;
     }
-    let Ok(listed) = certificate.subject_alternative_name() else {
-        return false;
+
+    let listed = match certificate.subject_alternative_name() {
+        Ok(Some(names)) => &names.value.general_names[..],
+        Ok(None) => &[],
+        Err(_) => return false,
     };
-    let listed = listed.map_or(&[][..], |names| &names.value.general_names);
     let subject = certificate.subject();
     let common_name = name::common_name(subject).filter(|text| match scope {
         Scope::Root => false,
         Scope::Intermediate => name::is_host(text),
         Scope::Peer => true,
     });
-    let common_name = common_name.as_deref();
-    let octets = common_name
-        .and_then(|text| text.parse::<IpAddr>().ok())
-        .map(name::octets);
-
-    let emails = subject.iter_email().filter(|_| listed.is_empty());
-    let mut implied: Vec<_> = emails
-        .map(|email| GeneralName::RFC822Name(email.as_str().unwrap_or_default()))
-        .collect();
-    let is_host = |text: &&str| {
-        text.chars()
-            .all(|char| char.is_ascii_alphanumeric() || "-._*".contains(char))
+    let address = common_name.as_deref().and_then(|text| text.parse::<IpAddr>().ok());
+    let octets = address.map(name::octets);
+    let host = match (&octets, common_name.as_deref()) {
+        (Some(octets), _) => Some(GeneralName::IPAddress(octets)),
+        (None, Some(text)) if is_host_pattern(text) => Some(GeneralName::DNSName(text)),
+        (None, _) => None,
     };
-    implied.extend(
-        octets
-            .as_deref()
-            .map(GeneralName::IPAddress)
-            .or(common_name.filter(is_host).map(GeneralName::DNSName)),
-    );
-    implied.retain(|implied| listed.iter().all(|name| discriminant(name) != discriminant(implied)));
-    implied.extend(
-        subject
-            .iter()
-            .next()
-            .map(|_| GeneralName::DirectoryName(subject.clone())),
-    );
+    let implied = implied_names(subject, host, listed);
 
-    (listed.len() + implied.len()) * (permitted.len() + excluded.len()) <= COMPARISONS_MAX
-        && listed
-            .iter()
-            .chain(&implied)
-            .all(|name| is_allowed(name, permitted, excluded, scope))
+    if (listed.len() + implied.len()) * subtree_count > COMPARISONS_MAX {
+        return false;
+    }
+    let mut names = listed.iter().chain(&implied);
+    names.all(|name| is_allowed(name, permitted, excluded, scope))
+}
+
+/// Returns the names in a subject to which constraints apply besides those `listed` in the `subjectAltName`. `host` is
+/// the common name as a host.
+fn implied_names<'n>(
+    subject: &'n X509Name<'n>,
+    host: Option<GeneralName<'n>>,
+    listed: &[GeneralName<'n>],
+) -> Vec<GeneralName<'n>> {
+    let mut implied = Vec::new();
+    if listed.is_empty() {
+        for email in subject.iter_email() {
+            implied.push(GeneralName::RFC822Name(email.as_str().unwrap_or_default()));
+        }
+    }
+    if let Some(host) = host
+        && !listed.iter().any(|name| has_same_type(name, &host))
+    {
+        implied.push(host);
+    }
+    if subject.iter().next().is_some() {
+        implied.push(GeneralName::DirectoryName(subject.clone()));
+    }
+    implied
+}
+
+fn is_host_pattern(text: &str) -> bool {
+    text.chars()
+        .all(|char| char.is_ascii_alphanumeric() || "-._*".contains(char))
+}
+
+fn has_same_type<'n>(left: &GeneralName<'n>, right: &GeneralName<'n>) -> bool {
+    discriminant(left) == discriminant(right)
+}
+
+/// Whether the `subtree_count` parsed subtrees are all that the extension says. The parser silently drops a list that
+/// it cannot read, and the `minimum` and `maximum` that RFC 5280 forbids. Those two are tolerated in a root.
+fn is_fully_parsed(authority: &X509Certificate<'_>, subtree_count: usize, scope: Scope) -> bool {
+    let Some(limits) = subtree_limits(authority) else {
+        return false;
+    };
+    let has_limit = limits
+        .iter()
+        .any(|limits| !limits.is_empty() && *limits != MINIMUM_ZERO);
+    limits.len() == subtree_count && (!has_limit || scope == Scope::Root)
 }
 
 /// Returns the bytes after the name in each subtree of the encoded extension.
@@ -98,12 +124,13 @@ fn subtree_limits<'c>(authority: &X509Certificate<'c>) -> Option<Vec<&'c [u8]>> 
     let (mut lists, _) = der::split(extension.value)?;
     let mut limits = Vec::new();
     while !lists.is_empty() {
-        let mut subtrees;
-        (subtrees, lists) = der::split(lists)?;
+        let (mut subtrees, later_lists) = der::split(lists)?;
+        lists = later_lists;
         while !subtrees.is_empty() {
-            let subtree;
-            (subtree, subtrees) = der::split(subtrees)?;
-            limits.push(der::split(subtree)?.1);
+            let (subtree, later_subtrees) = der::split(subtrees)?;
+            subtrees = later_subtrees;
+            let (_name, after_name) = der::split(subtree)?;
+            limits.push(after_name);
         }
     }
     Some(limits)
@@ -116,32 +143,38 @@ fn is_allowed(
     scope: Scope,
 ) -> bool {
     let is_invalid = |name: &GeneralName<'_>| matches!(name, GeneralName::Invalid(..));
-    if is_invalid(name)
-        || permitted
-            .iter()
-            .chain(excluded)
-            .any(|subtree| is_invalid(&subtree.base))
-    {
+    let mut all = permitted.iter().chain(excluded);
+    if is_invalid(name) || all.any(|subtree| is_invalid(&subtree.base)) {
         return false;
     }
-    let applies = |subtree: &&GeneralSubtree<'_>| discriminant(&subtree.base) == discriminant(name);
+
+    let applies = |subtree: &&GeneralSubtree<'_>| has_same_type(&subtree.base, name);
     let mut permitted = permitted.iter().filter(applies).peekable();
-    let permits = |subtree: &GeneralSubtree<'_>| match (name, &subtree.base) {
+    let mut excluded = excluded.iter().filter(applies);
+    let is_unconstrained = permitted.peek().is_none();
+    let is_permitted = is_unconstrained || permitted.any(|subtree| permits(&subtree.base, name, scope));
+    is_permitted && !excluded.any(|subtree| excludes(&subtree.base, name, scope))
+}
+
+/// Whether the permitted subtree `base` contains `name`. A name that cannot be compared is not permitted.
+fn permits(base: &GeneralName<'_>, name: &GeneralName<'_>, scope: Scope) -> bool {
+    match (name, base) {
         (GeneralName::DirectoryName(own), GeneralName::DirectoryName(base)) if is_below(own, base) => true,
         (GeneralName::DirectoryName(_), _) if scope != Scope::Root => false,
-        (name, base) => is_within(name, base) == Some(true),
-    };
-    let is_permitted = permitted.peek().is_none() || permitted.any(permits);
-    let is_excluded = |subtree: &GeneralSubtree<'_>| match (name, &subtree.base) {
-        (GeneralName::DNSName(pattern), GeneralName::DNSName(base)) if may_match_within(pattern, base) => true,
-        (GeneralName::DirectoryName(own), GeneralName::DirectoryName(base))
-            if scope != Scope::Root && is_below(own, base) =>
-        {
-            true
+        _ => is_within(name, base) == Some(true),
+    }
+}
+
+/// Whether the excluded subtree `base` may contain `name`. A name that cannot be compared is excluded.
+fn excludes(base: &GeneralName<'_>, name: &GeneralName<'_>, scope: Scope) -> bool {
+    let matches_loosely = match (name, base) {
+        (GeneralName::DNSName(pattern), GeneralName::DNSName(base)) => may_match_within(pattern, base),
+        (GeneralName::DirectoryName(own), GeneralName::DirectoryName(base)) => {
+            scope != Scope::Root && is_below(own, base)
         }
-        (name, base) => is_within(name, base) != Some(false),
+        _ => false,
     };
-    is_permitted && !excluded.iter().filter(applies).any(is_excluded)
+    matches_loosely || is_within(name, base) != Some(false)
 }
 
 /// Whether Java finds the directory name `own` in the subtree `base`.
@@ -152,16 +185,21 @@ fn is_below(own: &X509Name<'_>, base: &X509Name<'_>) -> bool {
 /// Whether a name with a wildcard, in any label, can match a host in the subtree `base`.
 fn may_match_within(pattern: &str, base: &str) -> bool {
     let mut labels = pattern.trim_end_matches('.').rsplit('.');
-    let mut wanted = base.trim_start_matches('.').rsplit('.');
-    wanted.all(|label| labels.next().is_some_and(|own| name::matches_host(own, label)))
-        && (!base.starts_with('.') || labels.next().is_some())
+    for wanted in base.trim_start_matches('.').rsplit('.') {
+        if !labels.next().is_some_and(|label| name::matches_host(label, wanted)) {
+            return false;
+        }
+    }
+    let needs_subdomain = base.starts_with('.');
+    !needs_subdomain || labels.next().is_some()
 }
 
 /// Whether `name` is in the subtree `base`. Returns `None` if they cannot be compared.
 ///
-/// Directory names are compared as text, like `x509` identities. Otherwise another string type would yield an excluded identity.
+/// Directory names are compared as text, like `x509` identities. Otherwise another string type would yield an excluded
+/// identity.
 fn is_within(name: &GeneralName<'_>, base: &GeneralName<'_>) -> Option<bool> {
-    Some(match (name, base) {
+    let is_within = match (name, base) {
         (GeneralName::DNSName(host), GeneralName::DNSName(base)) => {
             base.is_empty() || is_host_within(host, base) || is_host_within(host, &format!(".{base}"))
         }
@@ -173,30 +211,34 @@ fn is_within(name: &GeneralName<'_>, base: &GeneralName<'_>) -> Option<bool> {
                 is_host_within(host, base)
             }
         }
-        (GeneralName::URI(uri), GeneralName::URI(base)) => {
-            let authority = uri.split_once("://")?.1.split(['/', '?', '#']).next()?;
-            is_host_within(authority.rsplit('@').next()?.split(':').next()?, base)
-        }
-        (GeneralName::IPAddress(address), GeneralName::IPAddress(base)) => {
-            let (network, mask) = base.split_at(base.len() / 2);
-            base.len() == 2 * address.len()
-                && address
-                    .iter()
-                    .zip(network)
-                    .zip(mask)
-                    .all(|((address, network), mask)| (address ^ network) & mask == 0)
-        }
+        (GeneralName::URI(uri), GeneralName::URI(base)) => is_host_within(uri_host(uri)?, base),
+        (GeneralName::IPAddress(address), GeneralName::IPAddress(base)) => is_address_within(address, base),
         (GeneralName::DirectoryName(subject), GeneralName::DirectoryName(base)) => {
             let subject = name::parts(subject);
             let base = name::parts(base);
-            subject.len() >= base.len()
-                && subject
-                    .iter()
-                    .zip(&base)
-                    .all(|(own, base)| own.eq_ignore_ascii_case(base))
+            let mut pairs = subject.iter().zip(&base);
+            subject.len() >= base.len() && pairs.all(|(own, base)| own.eq_ignore_ascii_case(base))
         }
         _ => return None,
-    })
+    };
+    Some(is_within)
+}
+
+/// Returns the host in `scheme://user@host:port/path`.
+fn uri_host(uri: &str) -> Option<&str> {
+    let (_scheme, rest) = uri.split_once("://")?;
+    let authority = rest.split(['/', '?', '#']).next()?;
+    let host_and_port = authority.rsplit('@').next()?;
+    host_and_port.split(':').next()
+}
+
+/// Whether `address` is in `base`, which is a network followed by its mask.
+fn is_address_within(address: &[u8], base: &[u8]) -> bool {
+    if base.len() != 2 * address.len() {
+        return false;
+    }
+    let (network, mask) = base.split_at(address.len());
+    (0..address.len()).all(|index| (address[index] ^ network[index]) & mask[index] == 0)
 }
 
 /// A `base` with a leading dot matches its subdomains. Any other matches only itself.

@@ -1,7 +1,15 @@
 //! Minimal DER support, without a schema: tags, lengths and contents.
 
+/// The tag of an `INTEGER`.
+pub(super) const INTEGER: u8 = 2;
+/// The tag of an `OCTET STRING`.
+pub(super) const OCTETS: u8 = 4;
+/// The tag of a `SEQUENCE`.
+pub(super) const SEQUENCE: u8 = 0x30;
 /// The tag bit of an element that contains other elements.
-const CONSTRUCTED: u8 = 0x20;
+pub(super) const CONSTRUCTED: u8 = 0x20;
+/// The bit of a first length byte that makes the rest of it the number of length bytes that follow.
+const LONG_FORM: u8 = 0x80;
 /// The maximum nesting depth. A certificate inside an OCSP response adds eight levels to the response's own.
 const DEPTH_MAX: usize = 32;
 
@@ -41,13 +49,16 @@ pub(super) fn is_whole(der: &[u8]) -> bool {
 /// Encodes an element whose contents are the concatenation of `parts`.
 pub(super) fn element(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     let contents = parts.concat();
-    let len = contents.len().to_be_bytes();
-    let len = &len[len.iter().position(|byte| *byte != 0).unwrap_or(len.len() - 1)..];
     let mut der = vec![tag];
-    if contents.len() >= 0x80 {
-        der.push(0x80 + len.len() as u8);
+    if contents.len() < usize::from(LONG_FORM) {
+        der.push(contents.len() as u8);
+    } else {
+        let len = contents.len().to_be_bytes();
+        let leading_zeros = len.iter().take_while(|byte| **byte == 0).count();
+        let len = &len[leading_zeros..];
+        der.push(LONG_FORM | len.len() as u8);
+        der.extend_from_slice(len);
     }
-    der.extend_from_slice(len);
     der.extend(contents);
     der
 }
@@ -60,18 +71,21 @@ mod tests {
     fn elements_round_trip() {
         for len in [0, 1, 127, 128, 255, 256, 40_000, 70_000] {
             let contents = vec![7; len];
-            let mut der = element(4, &[&contents[..len / 2], &contents[len / 2..]]);
+            let mut der = element(OCTETS, &[&contents[..len / 2], &contents[len / 2..]]);
             assert!(split(&der[..der.len() - 1]).is_none());
             der.push(9);
             assert_eq!(split(&der), Some((&contents[..], &[9][..])));
         }
-        assert_eq!(element(0x30, &[&element(2, &[&[3]])]), [0x30, 3, 2, 1, 3]);
+        assert_eq!(element(SEQUENCE, &[&element(INTEGER, &[&[3]])]), [0x30, 3, 2, 1, 3]);
     }
 
     #[test]
     fn wrong_lengths_and_deep_nesting_are_detected() {
-        let nested = |levels: usize| (0..levels).fold(vec![5, 0], |inner, _| element(0x30, &[&inner]));
-        assert!(is_whole(&nested(DEPTH_MAX)) && !is_whole(&nested(DEPTH_MAX + 1)));
+        let null = [5, 0];
+        let nested = |levels: usize| (0..levels).fold(null.to_vec(), |inner, _| element(SEQUENCE, &[&inner]));
+        assert!(is_whole(&nested(DEPTH_MAX)));
+        assert!(!is_whole(&nested(DEPTH_MAX + 1)));
+
         assert!(
             is_whole(&[0x30, 4, 4, 2, 4, 9]),
             "the contents of an octet string are not inspected"

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
-use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::pki_types::UnixTime;
 
 use crate::settings::StoreContents;
 use crate::{chain, name};
@@ -33,27 +33,22 @@ static NOT_AFTER: Mutex<BTreeMap<Certificate, i64>> = Mutex::new(BTreeMap::new()
 
 /// Replaces the certificates that `port` uses.
 pub fn record(port: &'static str, contents: &StoreContents) {
-    let entry = |store, certificate: &CertificateDer<'_>| {
-        let parsed = chain::parse(certificate)?;
-        let subject = name::text(parsed.subject());
-        let serial = parsed.serial.to_str_radix(16);
-        Some((
-            Certificate {
-                port,
-                store,
-                subject,
-                serial,
-            },
-            parsed.validity().not_after.timestamp(),
-        ))
-    };
-    let own = contents.identities.iter().flat_map(|identity| &identity.chain);
-    let own = own.filter_map(|certificate| entry(KEY_STORE, certificate));
-    let trusted = contents
-        .trusted
-        .iter()
-        .filter_map(|certificate| entry(TRUST_STORE, certificate));
-    let entries: Vec<_> = own.chain(trusted).collect();
+    let chains = contents.identities.iter().flat_map(|identity| &identity.chain);
+    let own = chains.map(|der| (KEY_STORE, der));
+    let trusted = contents.trusted.iter().map(|der| (TRUST_STORE, der));
+
+    let mut entries = Vec::new();
+    for (store, der) in own.chain(trusted) {
+        let Some(parsed) = chain::parse(der) else { continue };
+        let certificate = Certificate {
+            port,
+            store,
+            subject: name::text(parsed.subject()),
+            serial: parsed.serial.to_str_radix(16),
+        };
+        entries.push((certificate, parsed.validity().not_after.timestamp()));
+    }
+
     let mut table = NOT_AFTER.lock().unwrap_or_else(PoisonError::into_inner);
     table.retain(|certificate, _| certificate.port != port);
     table.extend(entries);

@@ -1,36 +1,57 @@
 //! Reads the keys and certificates that command-line options name. Each error starts with the path of its file.
 
-use std::fmt::Display;
-use std::path::Path;
+use std::error::Error;
+use std::path::{Path, PathBuf};
 
 use rustls::ClientConfig;
 
-use crate::settings::{self, ClientAuth, StoreContents, TlsRules, identities};
+use crate::settings::{self, ClientAuth, SettingsError, StoreContents, TlsRules, identities};
 use crate::store::{self, Store};
+
+/// Why the files cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum FilesError {
+    /// A file cannot be read, or has no usable key.
+    #[error("{}: {reason}", .path.display())]
+    Unusable {
+        /// The file.
+        path: PathBuf,
+        /// What is wrong with it.
+        reason: Box<dyn Error + Send + Sync>,
+    },
+    /// The file of CA certificates contains none.
+    #[error("{}: has no certificate", .0.display())]
+    NoCertificate(PathBuf),
+    /// The contents do not yield a TLS configuration.
+    #[error(transparent)]
+    Settings(#[from] SettingsError),
+}
 
 /// Reads a file of CA certificates, and a file with a private key and its certificate. The first line of
 /// `password_file` is the password of both.
 ///
 /// # Errors
 /// A file cannot be read, or does not contain usable certificates or keys.
-pub fn read(trusted: Option<&Path>, key: Option<&Path>, password_file: Option<&Path>) -> Result<StoreContents, String> {
-    let password = match password_file {
-        Some(file) => user_file::read_text(file).map_err(|error| about(file, error))?,
+pub fn read(
+    trusted: Option<&Path>,
+    key: Option<&Path>,
+    password_file: Option<&Path>,
+) -> Result<StoreContents, FilesError> {
+    let password_text = match password_file {
+        Some(file) => user_file::read_text(file).map_err(|error| unusable(file, error))?,
         None => String::new(),
     };
-    let open = |file: &Path| -> Result<Store, String> {
-        let bytes = user_file::read(file, store::FILE_LEN_MAX).map_err(|error| about(file, error))?;
-        store::open(&bytes, password.lines().next().unwrap_or_default()).map_err(|error| about(file, error))
-    };
+    let password = password_text.lines().next().unwrap_or_default();
+
     let mut contents = StoreContents::default();
     if let Some(file) = trusted {
-        contents.trusted = open(file)?.into_trusted();
+        contents.trusted = open(file, password)?.into_trusted();
         if contents.trusted.is_empty() {
-            return Err(about(file, "has no certificate"));
+            return Err(FilesError::NoCertificate(file.to_owned()));
         }
     }
     if let Some(file) = key {
-        contents.identities = identities(open(file)?).map_err(|error| about(file, error))?;
+        contents.identities = identities(open(file, password)?).map_err(|error| unusable(file, error))?;
     }
     Ok(contents)
 }
@@ -39,15 +60,25 @@ pub fn read(trusted: Option<&Path>, key: Option<&Path>, password_file: Option<&P
 ///
 /// # Errors
 /// The same as [`read`].
-pub fn client(trusted: &Path, key: Option<&Path>, password_file: Option<&Path>) -> Result<ClientConfig, String> {
+pub fn client(trusted: &Path, key: Option<&Path>, password_file: Option<&Path>) -> Result<ClientConfig, FilesError> {
+    let contents = read(Some(trusted), key, password_file)?;
     let rules = TlsRules {
         versions: [true, true],
         ciphers: Vec::new(),
         client_auth: ClientAuth::None,
     };
-    settings::client(&read(Some(trusted), key, password_file)?, &rules, true).map_err(|error| error.to_string())
+    let checks_names = true;
+    Ok(settings::client(&contents, &rules, checks_names)?)
 }
 
-fn about(file: &Path, problem: impl Display) -> String {
-    format!("{}: {problem}", file.display())
+fn open(file: &Path, password: &str) -> Result<Store, FilesError> {
+    let bytes = user_file::read(file, store::FILE_LEN_MAX).map_err(|error| unusable(file, error))?;
+    store::open(&bytes, password).map_err(|error| unusable(file, error))
+}
+
+fn unusable(file: &Path, reason: impl Error + Send + Sync + 'static) -> FilesError {
+    FilesError::Unusable {
+        path: file.to_owned(),
+        reason: Box::new(reason),
+    }
 }

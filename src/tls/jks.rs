@@ -1,8 +1,9 @@
 //! Reads JKS, the key store format that Java used before PKCS #12.
 //!
 //! ```text
-//! file         feedfeed, version u32 (1, 2), count u32, entries, SHA-1(password, "Mighty Aphrodite", all earlier bytes)
-//! entry        kind u32 (1 key, 2 certificate), alias, ms i64, then a key and count u32 of certificates, or a certificate
+//! file         feedfeed, version u32 (1, 2), count u32, entries, SHA-1(password, "Mighty Aphrodite", all before)
+//! entry        kind u32 (1 key, 2 certificate), alias, ms i64, then a certificate, or a key and a counted chain
+//! chain        count u32, certificates
 //! certificate  type (from version 2 on), length u32, DER
 //! text         length u16, UTF-8
 //! key          length u32, EncryptedPrivateKeyInfo: salt (20), key xor stream, SHA-1(password, key)
@@ -19,6 +20,11 @@ use crate::der;
 pub const MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
 
 const HASH_LEN: usize = 20;
+/// The text that the checksum covers between the password and the file.
+const CHECKSUM_SALT: &[u8] = b"Mighty Aphrodite";
+/// The kinds of entries.
+const KEY_ENTRY: u32 = 1;
+const CERTIFICATE_ENTRY: u32 = 2;
 
 /// The entries of a store, in file order.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -47,16 +53,19 @@ impl<'f> Reader<'f> {
         Ok(taken)
     }
 
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], JksError> {
+        let (taken, rest) = self.0.split_first_chunk().ok_or(JksError::Damaged)?;
+        self.0 = rest;
+        Ok(*taken)
+    }
+
     fn u32(&mut self) -> Result<u32, JksError> {
-        Ok(self
-            .take(4)?
-            .iter()
-            .fold(0, |number, byte| number << 8 | u32::from(*byte)))
+        self.array().map(u32::from_be_bytes)
     }
 
     fn text(&mut self) -> Result<&'f [u8], JksError> {
-        let len = self.take(2)?;
-        self.take(usize::from(u16::from_be_bytes([len[0], len[1]])))
+        let len = u16::from_be_bytes(self.array()?);
+        self.take(usize::from(len))
     }
 
     fn bytes(&mut self) -> Result<&'f [u8], JksError> {
@@ -66,15 +75,19 @@ impl<'f> Reader<'f> {
 
     fn certificate(&mut self, version: u32) -> Result<Vec<u8>, JksError> {
         if version > 1 {
-            self.text()?;
+            let _certificate_type = self.text()?;
         }
         Ok(self.bytes()?.to_vec())
     }
 }
 
+fn utf16(password: &str) -> Vec<u8> {
+    password.encode_utf16().flat_map(u16::to_be_bytes).collect()
+}
+
 fn hash(password: &[u8], parts: &[&[u8]]) -> [u8; HASH_LEN] {
     let mut hash = Sha1::new_with_prefix(password);
-    for part in parts.iter() {
+    for part in parts {
         hash.update(part);
     }
     hash.finalize().into()
@@ -85,30 +98,31 @@ fn hash(password: &[u8], parts: &[&[u8]]) -> [u8; HASH_LEN] {
 /// # Errors
 /// If the password is wrong, or the file is not a JKS store.
 pub fn read(file: &[u8], password: &str) -> Result<Contents, JksError> {
-    let password: Vec<u8> = password.encode_utf16().flat_map(u16::to_be_bytes).collect();
-    let (all, end) = file.split_last_chunk::<HASH_LEN>().ok_or(JksError::Damaged)?;
-    let mut reader = Reader(all);
-    if reader.take(MAGIC.len())? != MAGIC {
+    let password = utf16(password);
+    let (body, checksum) = file.split_last_chunk::<HASH_LEN>().ok_or(JksError::Damaged)?;
+    let mut reader = Reader(body);
+    if reader.array()? != MAGIC {
         return Err(JksError::Damaged);
     }
-    if hash(&password, &[b"Mighty Aphrodite", all]) != *end {
+    if hash(&password, &[CHECKSUM_SALT, body]) != *checksum {
         return Err(JksError::Password);
     }
+
     let version = reader.u32()?;
     let count = reader.u32()?;
     let mut contents = Contents::default();
     for _ in 0..count {
         let kind = reader.u32()?;
-        reader.text()?;
-        reader.take(8)?;
+        let _alias = reader.text()?;
+        let _created_ms = reader.take(size_of::<i64>())?;
         match kind {
-            1 => {
+            KEY_ENTRY => {
                 let key = decrypt(reader.bytes()?, &password)?;
-                let count = reader.u32()?;
-                let chain: Result<_, JksError> = (0..count).map(|_| reader.certificate(version)).collect();
+                let chain_len = reader.u32()?;
+                let chain: Result<_, JksError> = (0..chain_len).map(|_| reader.certificate(version)).collect();
                 contents.keys.push((key, chain?));
             }
-            2 => contents.trusted.push(reader.certificate(version)?),
+            CERTIFICATE_ENTRY => contents.trusted.push(reader.certificate(version)?),
             _ => return Err(JksError::Damaged),
         }
     }
@@ -117,21 +131,21 @@ pub fn read(file: &[u8], password: &str) -> Result<Contents, JksError> {
 
 /// Decrypts the key in an EncryptedPrivateKeyInfo, which holds an algorithm followed by an octet string.
 fn decrypt(info: &[u8], password: &[u8]) -> Result<Vec<u8>, JksError> {
-    let sealed = der::split(info)
-        .and_then(|(info, _)| der::split(info))
-        .and_then(|(_, sealed)| der::split(sealed));
-    let (salt, rest) = sealed
-        .and_then(|(sealed, _)| sealed.split_at_checked(HASH_LEN))
-        .ok_or(JksError::Damaged)?;
+    let (fields, _) = der::split(info).ok_or(JksError::Damaged)?;
+    let (_algorithm, rest) = der::split(fields).ok_or(JksError::Damaged)?;
+    let (encrypted, _) = der::split(rest).ok_or(JksError::Damaged)?;
+    let (salt, rest) = encrypted.split_at_checked(HASH_LEN).ok_or(JksError::Damaged)?;
     let (body, check) = rest.split_last_chunk::<HASH_LEN>().ok_or(JksError::Damaged)?;
+
     let mut key = body.to_vec();
     let mut stream = hash(password, &[salt]);
     for block in key.chunks_mut(HASH_LEN) {
-        for (byte, with) in block.iter_mut().zip(stream) {
-            *byte ^= with;
+        for (byte, mask) in block.iter_mut().zip(stream) {
+            *byte ^= mask;
         }
         stream = hash(password, &[&stream]);
     }
+
     // A mismatch means that the key has a different password than the store.
     if hash(password, &[&key]) == *check {
         Ok(key)
@@ -143,10 +157,11 @@ fn decrypt(info: &[u8], password: &[u8]) -> Result<Vec<u8>, JksError> {
 /// Fuzz target: reads arbitrary bytes as a store. It appends a valid checksum, so that the entries are parsed too.
 pub fn fuzz_jks(bytes: &[u8]) {
     let _ = read(bytes, "x");
-    let password: Vec<u8> = "x".encode_utf16().flat_map(u16::to_be_bytes).collect();
-    let all = [&MAGIC, bytes].concat();
-    let end = hash(&password, &[b"Mighty Aphrodite", &all]);
-    if let Ok(contents) = read(&[&all[..], &end].concat(), "x") {
+
+    let mut file = [&MAGIC, bytes].concat();
+    let checksum = hash(&utf16("x"), &[CHECKSUM_SALT, &file]);
+    file.extend(checksum);
+    if let Ok(contents) = read(&file, "x") {
         let len = |certificates: &[Vec<u8>]| certificates.iter().map(Vec::len).sum::<usize>();
         let of_keys: usize = contents.keys.iter().map(|(key, chain)| key.len() + len(chain)).sum();
         assert!(

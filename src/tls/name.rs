@@ -14,6 +14,11 @@ use x509_parser::asn1_rs::Tag;
 use x509_parser::oid_registry::OID_X509_COMMON_NAME;
 use x509_parser::prelude::{AttributeTypeAndValue, FromDer as _, GeneralName, X509Certificate, X509Name};
 
+use crate::der;
+
+/// The tag number that announces a number in further bytes.
+const HIGH_TAG_NUMBER: u8 = 0x1f;
+
 /// The attribute types that have a name. Other types are written as an OID, with the value in hexadecimal.
 const TYPES: [(&str, &str); 9] = [
     ("2.5.4.3", "CN"),
@@ -78,7 +83,10 @@ pub(super) fn common_name<'n>(subject: &'n X509Name<'_>) -> Option<Cow<'n, str>>
     let decode = |bytes: &[u8]| char::from_u32(bytes.iter().fold(0, |code, byte| code << 8 | u32::from(*byte)));
     let text: String = found.as_slice().chunks(char_len).map(decode).collect::<Option<_>>()?;
     // Java drops a byte order mark from a UniversalString.
-    let text = text.strip_prefix('\u{feff}').filter(|_| char_len == 4).unwrap_or(&text);
+    let text = match text.strip_prefix('\u{feff}') {
+        Some(rest) if found.attr_value().tag() == Tag::UniversalString => rest,
+        _ => &text,
+    };
     is_host(text).then(|| text.to_owned().into())
 }
 
@@ -99,8 +107,8 @@ pub(super) fn octets(address: IpAddr) -> Vec<u8> {
     }
 }
 
-/// Whether a name in a certificate matches a host. As in ZooKeeper, one `*` matches any text without a dot. It never matches in
-/// an IP address.
+/// Whether a name in a certificate matches a host. As in ZooKeeper, one `*` matches any text without a dot. It never
+/// matches in an IP address.
 pub(super) fn matches_host(name: &str, host: &str) -> bool {
     let name = name.to_ascii_lowercase();
     let host = host.to_ascii_lowercase();
@@ -120,13 +128,13 @@ pub fn text(name: &X509Name<'_>) -> String {
 
 /// Returns the parts of a name, the most general first, in a form in which they are equal if they are equal in Java.
 pub(super) fn comparable(name: &X509Name<'_>) -> Vec<String> {
-    let sorted = |mut attributes: Vec<String>| {
+    let mut parts = Vec::new();
+    for part in name.iter_rdn() {
+        let mut attributes: Vec<String> = part.iter().map(comparable_attribute).collect();
         attributes.sort();
-        attributes.join("+")
-    };
-    name.iter_rdn()
-        .map(|part| sorted(part.iter().map(comparable_attribute).collect()))
-        .collect()
+        parts.push(attributes.join("+"));
+    }
+    parts
 }
 
 /// Whether a certificate's issuer is also its subject, as when an authority signs its new key with its old one.
@@ -147,63 +155,68 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
 
 /// Java ignores case, Unicode compatibility forms and extra spaces, but only in two string types.
 fn comparable_attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
-    let text = format_attribute(attribute, &[Tag::Utf8String.0, Tag::PrintableString.0], |value| {
-        let value = String::from_utf8_lossy(value);
-        let words: Vec<_> = value
-            .trim_matches(|char| char <= ' ')
-            .split(' ')
-            .filter(|word| !word.is_empty())
-            .collect();
-        // Java escapes no `=` here, and a `#` only at the start, so these equal their full-width forms.
-        let text = escaped(words.join(" ").as_bytes())
-            .replace("\\=", "=")
-            .replace("\\#", "#");
-        if text.starts_with('#') {
-            format!("\\{text}")
-        } else {
-            text
-        }
-    });
+    let strings = [Tag::Utf8String.0, Tag::PrintableString.0];
+    let text = format_attribute(attribute, &strings, comparable_value);
     text.to_uppercase().to_lowercase().nfkd().collect()
+}
+
+/// Escapes a value, and reduces its spaces to one between words.
+fn comparable_value(value: &[u8]) -> String {
+    let value = String::from_utf8_lossy(value);
+    let trimmed = value.trim_matches(|char| char <= ' ');
+    let words: Vec<_> = trimmed.split(' ').filter(|word| !word.is_empty()).collect();
+
+    // Java escapes no `=` here, and a `#` only at the start, so these equal their full-width forms.
+    let text = escaped(words.join(" ").as_bytes());
+    let text = text.replace("\\=", "=").replace("\\#", "#");
+    if text.starts_with('#') {
+        format!("\\{text}")
+    } else {
+        text
+    }
 }
 
 /// Formats a value with `format` if its type has a name and its tag is in `strings`, and otherwise in hexadecimal.
 fn format_attribute(attribute: &AttributeTypeAndValue<'_>, strings: &[u32], format: fn(&[u8]) -> String) -> String {
-    let number = attribute.attr_type().to_id_string();
+    let oid = attribute.attr_type().to_id_string();
     let value = attribute.attr_value();
-    let named = TYPES.iter().find(|(known, _)| *known == number).map(|(_, name)| *name);
-    match named {
-        Some(name) if strings.contains(&value.tag().0) => format!("{name}={}", format(value.data)),
-        _ => {
-            let mut text = format!("{}=#", named.unwrap_or(&number));
-            let tag =
-                u8::try_from(value.tag().0).unwrap_or(0x1f) | if value.header.is_constructed() { 0x20 } else { 0 };
-            for byte in crate::der::element(tag, &[value.data]) {
-                let _ = write!(text, "{byte:02x}");
-            }
-            text
-        }
+    let name = TYPES.iter().find(|(known, _)| *known == oid).map(|(_, name)| *name);
+    if let Some(name) = name
+        && strings.contains(&value.tag().0)
+    {
+        return format!("{name}={}", format(value.data));
     }
+
+    let mut tag = u8::try_from(value.tag().0).unwrap_or(HIGH_TAG_NUMBER);
+    if value.header.is_constructed() {
+        tag |= der::CONSTRUCTED;
+    }
+    let mut text = format!("{}=#", name.unwrap_or(&oid));
+    for byte in der::element(tag, &[value.data]) {
+        // Writing into a String cannot fail.
+        let _ = write!(text, "{byte:02x}");
+    }
+    text
 }
 
+/// Escapes the special characters of RFC 2253, and blanks at both ends.
 fn escaped(value: &[u8]) -> String {
+    let value = String::from_utf8_lossy(value);
+    let is_blank = |char: char| matches!(char, ' ' | '\r');
+    let start = value.len() - value.trim_start_matches(is_blank).len();
+    let end = value.trim_end_matches(is_blank).len();
+
     let mut text = String::new();
-    for char in String::from_utf8_lossy(value).chars() {
+    for (index, char) in value.char_indices() {
+        let is_special = matches!(char, ',' | '=' | '+' | '<' | '>' | '#' | ';' | '"' | '\\');
+        let is_outer_blank = index < start || index >= end;
         match char {
-            ',' | '=' | '+' | '<' | '>' | '#' | ';' | '"' | '\\' => text.extend(['\\', char]),
             '\0' => text.push_str("\\00"),
+            _ if is_special || is_outer_blank => text.extend(['\\', char]),
             _ => text.push(char),
         }
     }
-    let is_blank = |char: char| matches!(char, ' ' | '\r');
-    let inner = text.trim_start_matches(is_blank);
-    let start = text.len() - inner.len();
-    let end = start + inner.trim_end_matches(is_blank).len();
-    let shown = |(at, char)| {
-        let is_outside = at < start || at >= end;
-        [is_outside.then_some('\\'), Some(char)].into_iter().flatten()
-    };
-    text.char_indices().flat_map(shown).collect()
+    text
 }
 
 /// Fuzz target: formats any bytes that parse as a distinguished name.
@@ -252,13 +265,19 @@ mod tests {
     /// `/CN=Computers/CN=member` did not.
     #[test]
     fn the_last_common_name_is_the_host() {
-        use crate::der::element;
-        let part = |text: &[u8]| element(0x31, &[&element(0x30, &[&[6, 3, 0x55, 4, 3], &element(12, &[text])])]);
-        let der = element(0x30, &[&part(b"Computers"), &part(b"member")]);
-        assert_eq!(
-            common_name(&X509Name::from_der(&der).unwrap().1).as_deref(),
-            Some("member")
-        );
+        use crate::der::{SEQUENCE, element};
+        const SET: u8 = 0x31;
+        const UTF8_STRING: u8 = 12;
+        const COMMON_NAME_OID: [u8; 5] = [6, 3, 0x55, 4, 3];
+
+        let part = |text: &[u8]| {
+            let attribute = element(SEQUENCE, &[&COMMON_NAME_OID, &element(UTF8_STRING, &[text])]);
+            element(SET, &[&attribute])
+        };
+        let der = element(SEQUENCE, &[&part(b"Computers"), &part(b"member")]);
+        let (_, name) = X509Name::from_der(&der).unwrap();
+
+        assert_eq!(common_name(&name).as_deref(), Some("member"));
     }
 
     /// Compares with the text that Java 17 produced for each DER name.

@@ -38,12 +38,8 @@ impl ActiveKeyExchange for Exchange {
         if peer.first() != Some(&UNCOMPRESSED) {
             return Err(invalid);
         }
-        agree_ephemeral(
-            self.private,
-            UnparsedPublicKey::new(&ECDH_P521, peer),
-            invalid,
-            |secret| Ok(secret.into()),
-        )
+        let peer = UnparsedPublicKey::new(&ECDH_P521, peer);
+        agree_ephemeral(self.private, peer, invalid, |secret| Ok(secret.into()))
     }
 
     fn pub_key(&self) -> &[u8] {

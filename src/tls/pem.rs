@@ -9,6 +9,7 @@ use user_file::EncodingError;
 
 const DASHES: &str = "-----";
 const BEGIN: &str = "-----BEGIN ";
+const END: &str = "-----END ";
 const BYTE_ORDER_MARK: char = '\u{feff}';
 
 /// The part of a file from a `BEGIN` line to its `END` line.
@@ -40,9 +41,7 @@ pub(super) fn sections(file: &[u8]) -> Result<Vec<Section>, PemError> {
     let mut line = 1;
     for part in parts {
         line += before.matches('\n').count();
-        let prefix = before.rsplit(['\n', '\r']).next().unwrap_or_default();
-        let prefix = prefix.trim_matches(|char: char| char.is_whitespace() || char == BYTE_ORDER_MARK);
-        if prefix.is_empty() || (prefix.starts_with("-----END ") && prefix.ends_with(DASHES)) {
+        if starts_section(before) {
             sections.push(section(part, line)?);
         }
         before = part;
@@ -50,10 +49,18 @@ pub(super) fn sections(file: &[u8]) -> Result<Vec<Section>, PemError> {
     Ok(sections)
 }
 
+/// Whether a [`BEGIN`] after `before` starts a section: its line has nothing else before it, or an `END` line.
+fn starts_section(before: &str) -> bool {
+    let prefix = before.rsplit(['\n', '\r']).next().unwrap_or_default();
+    let prefix = prefix.trim_matches(|char: char| char.is_whitespace() || char == BYTE_ORDER_MARK);
+    let is_end_line = prefix.starts_with(END) && prefix.ends_with(DASHES);
+    prefix.is_empty() || is_end_line
+}
+
 /// Reads the text that follows [`BEGIN`].
 fn section(text: &str, line: usize) -> Result<Section, PemError> {
     let (label, rest) = text.split_once(DASHES).ok_or(PemError::Truncated(line))?;
-    let (body, _) = rest.split_once("-----END ").ok_or(PemError::Truncated(line))?;
+    let (body, _) = rest.split_once(END).ok_or(PemError::Truncated(line))?;
     if body.contains("DEK-Info:") {
         return Err(PemError::LegacyEncryption(line));
     }
@@ -83,12 +90,10 @@ mod tests {
         ] {
             let found = sections(text.as_bytes()).unwrap();
             assert_eq!(found.len(), count, "{text}");
-            assert!(
-                found
-                    .iter()
-                    .all(|section| section.label == "A" && section.contents == [1, 2, 3, 4]),
-                "{text}"
-            );
+            for section in found {
+                assert_eq!(section.label, "A", "{text}");
+                assert_eq!(section.contents, [1, 2, 3, 4], "{text}");
+            }
         }
     }
 

@@ -1,7 +1,8 @@
 //! Evaluates the certificate policies of a path (RFC 5280, 6.1), with Java's default parameters.
 //!
-//! Every policy is acceptable, so it matters only whether some policy is valid for the whole path. The last level of the RFC's
-//! policy tree is enough to decide that. Its size is bounded by the number of policies and mappings in the path.
+//! Every policy is acceptable, so it matters only whether some policy is valid for the whole path. The last level of
+//! the RFC's policy tree is enough to decide that. Its size is bounded by the number of policies and mappings in the
+//! path.
 
 use std::collections::HashSet;
 
@@ -36,40 +37,54 @@ impl<'c> Policies<'c> {
         }
     }
 
-    /// Adds the next certificate on the way from the root to the peer. The error describes the rule that it violates.
-    pub fn add(&mut self, certificate: &'c X509Certificate<'_>, is_peer: bool) -> Result<(), &'static str> {
-        self.keep_listed(certificate, !is_peer && name::is_self_issued(certificate))?;
-        if is_peer {
-            self.count(certificate);
-        } else {
-            self.map(certificate)?;
-        }
+    /// Adds the next authority on the way from the root to the peer. The error describes the rule that it violates.
+    pub fn add_authority(&mut self, authority: &'c X509Certificate<'_>) -> Result<(), &'static str> {
+        let is_rollover = name::is_self_issued(authority);
+        self.keep_listed(authority, is_rollover)?;
+        self.map(authority)?;
+        self.check_required()?;
+        self.count(authority);
+        Ok(())
+    }
+
+    /// Adds the peer's certificate, which ends the path. The error describes the rule that it violates.
+    pub fn add_peer(&mut self, peer: &'c X509Certificate<'_>) -> Result<(), &'static str> {
+        let is_rollover = false;
+        self.keep_listed(peer, is_rollover)?;
+        self.count(peer);
+        self.check_required()
+    }
+
+    fn check_required(&self) -> Result<(), &'static str> {
         if self.require_policy == 0 && self.expected.is_empty() {
             return Err("has no policy that satisfies the policyConstraints in its chain");
-        }
-        if !is_peer {
-            self.count(certificate);
         }
         Ok(())
     }
 
     /// Keeps the expected policies that the certificate lists.
     fn keep_listed(&mut self, certificate: &'c X509Certificate<'_>, is_rollover: bool) -> Result<(), &'static str> {
+        if self.expected.is_empty() {
+            return Ok(());
+        }
         let found = certificate
             .iter_extensions()
             .find_map(|extension| match extension.parsed_extension() {
                 ParsedExtension::CertificatePolicies(listed) => Some((&listed[..], extension.critical)),
                 _ => None,
             });
-        let (listed, is_critical) = found.filter(|_| !self.expected.is_empty()).unwrap_or_default();
+        let (listed, is_critical) = found.unwrap_or_default();
+
         let is_qualified = |policy: &PolicyInformation<'_>| {
             policy.policy_id.as_bytes() != ANY_POLICY && policy.policy_qualifiers.iter().flatten().next().is_some()
         };
         if is_critical && listed.iter().any(is_qualified) {
             return Err("has critical certificatePolicies with qualifiers");
         }
+
         let mut valid: HashSet<_> = listed.iter().map(|policy| policy.policy_id.as_bytes()).collect();
-        let keeps_all = valid.remove(ANY_POLICY) && (self.inhibit_any > 0 || is_rollover);
+        let lists_any = valid.remove(ANY_POLICY);
+        let keeps_all = lists_any && (self.inhibit_any > 0 || is_rollover);
         valid.retain(|policy| self.is_expected(policy));
         if keeps_all {
             valid.extend(&self.expected);
@@ -80,23 +95,23 @@ impl<'c> Policies<'c> {
 
     /// Applies an authority's `policyMappings`. Like Java, it ignores them if no policy is left.
     fn map(&mut self, authority: &'c X509Certificate<'_>) -> Result<(), &'static str> {
-        let found = authority
-            .policy_mappings()
-            .ok()
-            .flatten()
-            .filter(|_| !self.expected.is_empty());
-        let mappings = found.iter().flat_map(|found| &found.value.mappings);
-        let mut pairs: Vec<_> = mappings
-            .map(|pair| {
-                (
-                    pair.issuer_domain_policy.as_bytes(),
-                    pair.subject_domain_policy.as_bytes(),
-                )
-            })
-            .collect();
-        if pairs.iter().any(|(from, to)| *from == ANY_POLICY || *to == ANY_POLICY) {
-            return Err("has policyMappings from or to anyPolicy");
+        if self.expected.is_empty() {
+            return Ok(());
         }
+        let Ok(Some(extension)) = authority.policy_mappings() else {
+            return Ok(());
+        };
+
+        let mut pairs = Vec::new();
+        for mapping in &extension.value.mappings {
+            let from = mapping.issuer_domain_policy.as_bytes();
+            let to = mapping.subject_domain_policy.as_bytes();
+            if from == ANY_POLICY || to == ANY_POLICY {
+                return Err("has policyMappings from or to anyPolicy");
+            }
+            pairs.push((from, to));
+        }
+
         pairs.retain(|(from, _)| self.is_expected(from));
         for (from, _) in &pairs {
             self.expected.remove(from);
@@ -109,26 +124,25 @@ impl<'c> Policies<'c> {
 
     /// Advances the counters past a certificate, and lowers them to its own limits.
     fn count(&mut self, certificate: &X509Certificate<'_>) {
-        let step = u32::from(!name::is_self_issued(certificate));
-        let constraints = certificate.policy_constraints().ok().flatten().map(|found| found.value);
+        if !name::is_self_issued(certificate) {
+            self.require_policy = self.require_policy.saturating_sub(1);
+            self.inhibit_mapping = self.inhibit_mapping.saturating_sub(1);
+            self.inhibit_any = self.inhibit_any.saturating_sub(1);
+        }
+
+        if let Ok(Some(constraints)) = certificate.policy_constraints() {
+            if let Some(limit) = constraints.value.require_explicit_policy {
+                self.require_policy = self.require_policy.min(limit);
+            }
+            if let Some(limit) = constraints.value.inhibit_policy_mapping {
+                self.inhibit_mapping = self.inhibit_mapping.min(limit);
+            }
+        }
         // RFC 5280 requires this extension to be critical, and Java ignores it otherwise.
-        let inhibit_any = certificate
-            .inhibit_anypolicy()
-            .ok()
-            .flatten()
-            .filter(|found| found.critical);
-        for (counter, limit) in [
-            (
-                &mut self.require_policy,
-                constraints.and_then(|limits| limits.require_explicit_policy),
-            ),
-            (
-                &mut self.inhibit_mapping,
-                constraints.and_then(|limits| limits.inhibit_policy_mapping),
-            ),
-            (&mut self.inhibit_any, inhibit_any.map(|found| found.value.skip_certs)),
-        ] {
-            *counter = counter.saturating_sub(step).min(limit.unwrap_or(u32::MAX));
+        if let Ok(Some(inhibit)) = certificate.inhibit_anypolicy()
+            && inhibit.critical
+        {
+            self.inhibit_any = self.inhibit_any.min(inhibit.value.skip_certs);
         }
     }
 

@@ -1,11 +1,11 @@
 //! Resumes a client's TLS session only while the chain that it presented is still valid.
 //!
-//! A resumed handshake has no certificate. rustls takes the chain from the saved session without verifying it, and issues a new
-//! ticket, so a client could keep an expired identity forever. [`Checked`] hides such a session from rustls. The client then gets a
-//! full handshake, in which it can present a renewed certificate.
+//! A resumed handshake has no certificate. rustls takes the chain from the saved session without verifying it, and
+//! issues a new ticket, so a client could keep an expired identity forever. [`Checked`] hides such a session from
+//! rustls. The client then gets a full handshake, in which it can present a renewed certificate.
 //!
-//! rustls has no accessor for the chain, so it is read from the encoded session. If a new version of rustls changes that encoding,
-//! no session is resumed, and the tests fail.
+//! rustls has no accessor for the chain, so it is read from the encoded session. If a new version of rustls changes
+//! that encoding, no session is resumed, and the tests fail.
 //!
 //! Revocation is not checked here. The server checks it after every handshake, including a resumed one.
 
@@ -35,8 +35,8 @@ pub(super) fn verify_clients(config: &mut ServerConfig, verifier: Arc<dyn Client
     });
 }
 
-/// Returns the client's chain in an encoded session, which is empty if the client presented none. Returns `None` if the encoding
-/// is not the expected one.
+/// Returns the client's chain in an encoded session, which is empty if the client presented none. Returns `None` if the
+/// encoding is not the expected one.
 pub(super) fn client_chain(mut session: &[u8]) -> Option<Vec<CertificateDer<'_>>> {
     let rest = &mut session;
     let _server_name = optional_field(rest, 1)?;
@@ -47,6 +47,7 @@ pub(super) fn client_chain(mut session: &[u8]) -> Option<Vec<CertificateDer<'_>>
     let _protocol = optional_field(rest, 1)?;
     let _application_data = field(rest, 2)?;
     let _time_and_age_offset = rest.split_off(..12)?;
+
     let mut chain = Vec::new();
     while !certificates.is_empty() {
         chain.push(field(&mut certificates, 3)?.into());
@@ -56,10 +57,8 @@ pub(super) fn client_chain(mut session: &[u8]) -> Option<Vec<CertificateDer<'_>>
 
 /// Takes a field that starts with its length, which has `prefix_len` bytes.
 fn field<'s>(rest: &mut &'s [u8], prefix_len: usize) -> Option<&'s [u8]> {
-    let len = rest
-        .split_off(..prefix_len)?
-        .iter()
-        .fold(0, |len, byte| len << 8 | usize::from(*byte));
+    let prefix = rest.split_off(..prefix_len)?;
+    let len = prefix.iter().fold(0, |len, byte| (len << 8) | usize::from(*byte));
     rest.split_off(..len)
 }
 
@@ -74,10 +73,13 @@ fn optional_field<'s>(rest: &mut &'s [u8], prefix_len: usize) -> Option<&'s [u8]
 
 impl<S: ?Sized> Checked<S> {
     fn is_valid(&self, session: &[u8]) -> bool {
-        client_chain(session).is_some_and(|chain| match chain.split_first() {
+        let Some(chain) = client_chain(session) else {
+            return false;
+        };
+        match chain.split_first() {
             Some((own, others)) => self.verifier.verify_client_cert(own, others, UnixTime::now()).is_ok(),
             None => !self.verifier.client_auth_mandatory(),
-        })
+        }
     }
 }
 

@@ -21,14 +21,11 @@ use x509_parser::prelude::{CertificateRevocationList, FromDer as _, X509Certific
 use x509_parser::x509::AlgorithmIdentifier;
 
 use crate::chain::{ChainError, Link, Purpose, Roots};
-use crate::der::{element, is_whole, split};
+use crate::der::{INTEGER, OCTETS, SEQUENCE, element, is_whole, split};
 use crate::{pem, signature};
 
 /// The allowed clock skew, in seconds.
 const CLOCK_SKEW_MAX: i64 = 15 * 60;
-const SEQUENCE: u8 = 0x30;
-const INTEGER: u8 = 2;
-const OCTETS: u8 = 4;
 /// The algorithm identifier of SHA-1, with null parameters. OCSP uses SHA-1 to identify a certificate's issuer.
 const BY_SHA1: [u8; 11] = [SEQUENCE, 9, 6, 5, 0x2b, 0x0e, 3, 2, 0x1a, 5, 0];
 
@@ -64,24 +61,19 @@ pub fn queries_for(
     purpose: Purpose,
     now: UnixTime,
 ) -> Result<Vec<RevocationQuery>, ChainError> {
-    let Some((own, intermediates)) = chain.split_first().filter(|(own, _)| !trusted.contains(own)) else {
+    let Some((own, intermediates)) = chain.split_first() else {
         return Ok(Vec::new());
     };
+    if trusted.contains(own) {
+        return Ok(Vec::new());
+    }
+
     let roots = Roots::new(trusted);
     let path = roots.path(own, intermediates, purpose, now)?;
-    let query = |(Link { parsed, .. }, issuer): (&Link<'_>, &Link<'_>)| {
-        let (lists, responders) = sources(parsed);
-        let serial = parsed.raw_serial().to_vec();
-        let is_authority = parsed.is_ca();
-        RevocationQuery {
-            serial,
-            is_authority,
-            issuer: issuer.der.to_vec().into(),
-            lists,
-            responders,
-        }
-    };
-    Ok(path.iter().zip(&path[1..]).map(query).collect())
+    let with_issuers = path.iter().zip(&path[1..]);
+    Ok(with_issuers
+        .map(|(link, issuer)| query_for(&link.parsed, issuer))
+        .collect())
 }
 
 /// Returns the rest of `address` if it starts with `scheme`, in upper or lower case.
@@ -90,21 +82,19 @@ pub fn strip_scheme<'a>(address: &'a str, scheme: &str) -> Option<&'a str> {
     start.eq_ignore_ascii_case(scheme).then_some(rest)
 }
 
-/// Returns the addresses of revocation lists and of OCSP responders in a certificate, if we can fetch from them.
-fn sources(certificate: &X509Certificate<'_>) -> (Vec<Box<str>>, Vec<Box<str>>) {
+/// Returns the query for a certificate, with those of its sources that we can fetch from.
+fn query_for(certificate: &X509Certificate<'_>, issuer: &Link<'_>) -> RevocationQuery {
     let mut lists = Vec::new();
     let mut responders = Vec::new();
     for extension in certificate.iter_extensions() {
         match extension.parsed_extension() {
             ParsedExtension::CRLDistributionPoints(points) => {
-                let whole = points
-                    .iter()
-                    .filter(|point| point.reasons.is_none() && point.crl_issuer.is_none());
-                lists.extend(
-                    whole
-                        .filter_map(|point| point.distribution_point.as_ref())
-                        .flat_map(addresses),
-                );
+                for point in points.iter() {
+                    let is_supported = point.reasons.is_none() && point.crl_issuer.is_none();
+                    if is_supported && let Some(name) = &point.distribution_point {
+                        lists.extend(addresses(name));
+                    }
+                }
             }
             ParsedExtension::AuthorityInfoAccess(access) if extension.oid == OID_PKIX_AUTHORITY_INFO_ACCESS => {
                 let found = access
@@ -115,7 +105,14 @@ fn sources(certificate: &X509Certificate<'_>) -> (Vec<Box<str>>, Vec<Box<str>>) 
             _ => {}
         }
     }
-    (lists, responders)
+
+    RevocationQuery {
+        serial: certificate.raw_serial().to_vec(),
+        is_authority: certificate.is_ca(),
+        issuer: issuer.der.to_vec().into(),
+        lists,
+        responders,
+    }
 }
 
 fn addresses(point: &DistributionPointName<'_>) -> Vec<Box<str>> {
@@ -128,12 +125,11 @@ fn addresses(point: &DistributionPointName<'_>) -> Vec<Box<str>> {
     }
 }
 
+/// Returns `name` if it is a URI with one of the `schemes`.
 fn address(name: &GeneralName<'_>, schemes: &[&str]) -> Option<Box<str>> {
     let GeneralName::URI(address) = name else { return None };
-    schemes
-        .iter()
-        .any(|scheme| strip_scheme(address, scheme).is_some())
-        .then(|| (*address).into())
+    let is_supported = schemes.iter().any(|scheme| strip_scheme(address, scheme).is_some());
+    is_supported.then(|| (*address).into())
 }
 
 /// The signed data, algorithm and signature of a CRL or OCSP response. Nothing else is trusted until the signature is
@@ -147,11 +143,11 @@ struct Signed<'s> {
 impl Signed<'_> {
     fn read(whole: &[u8]) -> Option<Signed<'_>> {
         let (parts, _) = split(whole)?;
-        let (_, behind) = split(parts)?;
-        let contents = &parts[..parts.len() - behind.len()];
-        let (behind, algorithm) = AlgorithmIdentifier::from_der(behind).ok()?;
+        let (_, after_contents) = split(parts)?;
+        let contents = &parts[..parts.len() - after_contents.len()];
+        let (after_algorithm, algorithm) = AlgorithmIdentifier::from_der(after_contents).ok()?;
         // The first byte of a bit string counts its unused bits, and must be 0 for a signature.
-        let (signature, _) = split(behind)?;
+        let (signature, _) = split(after_algorithm)?;
         let signature = signature.strip_prefix(&[0])?;
         Some(Signed {
             contents,
@@ -160,8 +156,8 @@ impl Signed<'_> {
         })
     }
 
-    fn is_by(&self, who: &X509Certificate<'_>) -> bool {
-        signature::is_valid(who, &self.algorithm, self.contents, self.signature)
+    fn is_by(&self, signer: &X509Certificate<'_>) -> bool {
+        signature::is_valid(signer, &self.algorithm, self.contents, self.signature)
     }
 }
 
@@ -169,10 +165,17 @@ impl Signed<'_> {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RevocationList {
     serials: BTreeSet<Vec<u8>>,
-    /// `Some(true)` if the list covers only CA certificates, and `Some(false)` if it covers only end-entity
-    /// certificates.
-    kind: Option<bool>,
+    coverage: Coverage,
+    /// The list's `nextUpdate`, in seconds since 1970.
     until: i64,
+}
+
+/// The certificates that a revocation list covers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Coverage {
+    All,
+    Authorities,
+    EndEntities,
 }
 
 impl RevocationList {
@@ -198,6 +201,7 @@ impl RevocationList {
         };
         let section = sections.iter().find(|section| section.label == "X509 CRL");
         let bytes = section.map_or(bytes, |section| &section.contents);
+
         let (_, issuer) = X509Certificate::from_der(issuer).map_err(|_| "the issuer's certificate cannot be parsed")?;
         let may_sign = issuer
             .key_usage()
@@ -205,6 +209,7 @@ impl RevocationList {
         if !may_sign || !Signed::read(bytes).is_some_and(|list| list.is_by(&issuer)) {
             return Err("the CRL is not signed by the certificate's issuer");
         }
+
         let (_, list) = CertificateRevocationList::from_der(bytes).map_err(|_| "the CRL cannot be parsed")?;
         if list.issuer().as_raw() != issuer.subject().as_raw() {
             return Err("the CRL belongs to a different issuer");
@@ -214,26 +219,17 @@ impl RevocationList {
         if list.last_update().timestamp() > now + CLOCK_SKEW_MAX || until < now - CLOCK_SKEW_MAX {
             return Err("the CRL has expired or is not valid yet");
         }
-        let mut kind = None;
-        for extension in list.extensions() {
-            match extension.parsed_extension() {
-                ParsedExtension::IssuingDistributionPoint(point) if is_complete(point, address) => {
-                    kind = match (point.only_contains_user_certs, point.only_contains_ca_certs) {
-                        (false, false) => None,
-                        (_, for_authorities) => Some(for_authorities),
-                    };
-                }
-                _ if extension.critical => {
-                    return Err("the CRL is partial, indirect or has an unsupported critical extension");
-                }
-                _ => {}
-            }
-        }
+        let coverage = coverage(&list, address)?;
+
         let serials = list
             .iter_revoked_certificates()
             .map(|revoked| revoked.raw_serial().to_vec())
             .collect();
-        Ok(RevocationList { serials, kind, until })
+        Ok(RevocationList {
+            serials,
+            coverage,
+            until,
+        })
     }
 
     /// Returns whether the list has not expired yet.
@@ -243,36 +239,70 @@ impl RevocationList {
 
     /// Returns whether the certificate is revoked, or `None` if the list does not cover this kind of certificate.
     pub fn has(&self, query: &RevocationQuery) -> Option<bool> {
-        let is_meant = self
-            .kind
-            .is_none_or(|for_authorities| for_authorities == query.is_authority);
-        is_meant.then(|| self.serials.contains(&query.serial))
+        let is_covered = match self.coverage {
+            Coverage::All => true,
+            Coverage::Authorities => query.is_authority,
+            Coverage::EndEntities => !query.is_authority,
+        };
+        is_covered.then(|| self.serials.contains(&query.serial))
     }
+}
+
+/// Reads from the extensions of the list at `address` which certificates it covers.
+fn coverage(list: &CertificateRevocationList<'_>, address: &str) -> Result<Coverage, &'static str> {
+    let mut coverage = Coverage::All;
+    for extension in list.extensions() {
+        match extension.parsed_extension() {
+            ParsedExtension::IssuingDistributionPoint(point) if is_complete(point, address) => {
+                coverage = if point.only_contains_ca_certs {
+                    Coverage::Authorities
+                } else if point.only_contains_user_certs {
+                    Coverage::EndEntities
+                } else {
+                    Coverage::All
+                };
+            }
+            _ if extension.critical => {
+                return Err("the CRL is partial, indirect or has an unsupported critical extension");
+            }
+            _ => {}
+        }
+    }
+    Ok(coverage)
 }
 
 /// Returns whether a partitioned list is the one for `address`, and covers all revocation reasons.
 fn is_complete(point: &IssuingDistributionPoint<'_>, address: &str) -> bool {
-    let is_here = point
-        .distribution_point
-        .as_ref()
-        .is_none_or(|name| addresses(name).iter().any(|at| **at == *address));
+    let is_here = match &point.distribution_point {
+        Some(name) => addresses(name).iter().any(|named| **named == *address),
+        None => true,
+    };
     is_here && !point.indirect_crl && point.only_some_reasons.is_none() && !point.only_contains_attribute_certs
 }
 
-/// Returns the hashes of the issuer's name and key, by which OCSP identifies the issuer.
-fn issuer_hashes(issuer: &CertificateDer<'_>) -> Option<[[u8; 20]; 2]> {
-    let (_, issuer) = X509Certificate::from_der(issuer).ok()?;
-    Some(
-        [issuer.subject().as_raw(), &issuer.public_key().subject_public_key.data].map(|part| Sha1::digest(part).into()),
-    )
+/// The hashes by which OCSP identifies an issuer.
+#[derive(Default)]
+struct IssuerHashes {
+    name: [u8; 20],
+    key: [u8; 20],
+}
+
+impl IssuerHashes {
+    fn of(issuer: &CertificateDer<'_>) -> Option<IssuerHashes> {
+        let (_, issuer) = X509Certificate::from_der(issuer).ok()?;
+        Some(IssuerHashes {
+            name: Sha1::digest(issuer.subject().as_raw()).into(),
+            key: Sha1::digest(&issuer.public_key().subject_public_key.data).into(),
+        })
+    }
 }
 
 /// Encodes the OCSP request for a certificate.
 pub fn request(query: &RevocationQuery) -> Vec<u8> {
-    let [name, key] = issuer_hashes(&query.issuer).unwrap_or_default();
+    let issuer = IssuerHashes::of(&query.issuer).unwrap_or_default();
     let parts = [
-        element(OCTETS, &[&name]),
-        element(OCTETS, &[&key]),
+        element(OCTETS, &[&issuer.name]),
+        element(OCTETS, &[&issuer.key]),
         element(INTEGER, &[&query.serial]),
     ];
     let id = element(SEQUENCE, &[&BY_SHA1, &parts.concat()]);
@@ -301,19 +331,18 @@ pub fn is_revoked(answer: &[u8], query: &RevocationQuery, now: i64) -> Result<bo
     if !is_signed(&basic, body.as_bytes(), &query.issuer, now) {
         return Err("the OCSP response is not signed by the certificate's issuer or an authorized responder");
     }
-    let [name, key] = issuer_hashes(&query.issuer).ok_or("the issuer's certificate cannot be parsed")?;
-    let is_meant = |one: &&SingleResponse| {
-        let id = &one.cert_id;
+
+    let issuer = IssuerHashes::of(&query.issuer).ok_or("the issuer's certificate cannot be parsed")?;
+    let is_for_query = |response: &&SingleResponse| {
+        let id = &response.cert_id;
         id.serial_number.as_bytes() == query.serial
-            && id.issuer_name_hash.as_bytes() == name
-            && id.issuer_key_hash.as_bytes() == key
+            && id.issuer_name_hash.as_bytes() == issuer.name
+            && id.issuer_key_hash.as_bytes() == issuer.key
     };
-    let own = basic
-        .tbs_response_data
-        .responses
-        .iter()
-        .find(is_meant)
-        .ok_or("the OCSP response is for other certificates")?;
+    let Some(own) = basic.tbs_response_data.responses.iter().find(is_for_query) else {
+        return Err("the OCSP response is for other certificates");
+    };
+
     let seconds = |time: &x509_ocsp::OcspGeneralizedTime| time.0.to_unix_duration().as_secs() as i64;
     // Without nextUpdate, the responder always has current data, so the response must have just been produced.
     let until = seconds(own.next_update.as_ref().unwrap_or(&basic.tbs_response_data.produced_at));
@@ -332,35 +361,42 @@ fn is_signed(basic: &BasicOcspResponse, whole: &[u8], issuer: &CertificateDer<'_
     let (Some(signed), Ok((_, issuer))) = (Signed::read(whole), X509Certificate::from_der(issuer)) else {
         return false;
     };
-    let deputies = basic.certs.iter().flatten().filter_map(|deputy| deputy.to_der().ok());
-    signed.is_by(&issuer)
-        || deputies.into_iter().any(|deputy| {
-            X509Certificate::from_der(&deputy).is_ok_and(|(_, deputy)| {
-                let is_told = deputy
-                    .extended_key_usage()
-                    .is_ok_and(|usage| usage.is_some_and(|usage| usage.value.ocsp_signing));
-                let validity = deputy.validity();
-                is_told
-                    && (validity.not_before.timestamp()..=validity.not_after.timestamp()).contains(&now)
-                    && deputy.issuer().as_raw() == issuer.subject().as_raw()
-                    && signature::is_signed_by(&deputy, &issuer)
-                    && signed.is_by(&deputy)
-            })
-        })
+    if signed.is_by(&issuer) {
+        return true;
+    }
+
+    for certificate in basic.certs.iter().flatten() {
+        if let Ok(der) = certificate.to_der()
+            && let Ok((_, responder)) = X509Certificate::from_der(&der)
+            && is_authorized(&responder, &issuer, now)
+            && signed.is_by(&responder)
+        {
+            return true;
+        }
+    }
+    false
+}
+
+/// Returns whether `issuer` has authorized `responder` to sign OCSP responses at this time.
+fn is_authorized(responder: &X509Certificate<'_>, issuer: &X509Certificate<'_>, now: i64) -> bool {
+    let may_sign = matches!(responder.extended_key_usage(), Ok(Some(usage)) if usage.value.ocsp_signing);
+    let validity = responder.validity();
+    let is_current = (validity.not_before.timestamp()..=validity.not_after.timestamp()).contains(&now);
+    let names_issuer = responder.issuer().as_raw() == issuer.subject().as_raw();
+    may_sign && is_current && names_issuer && signature::is_signed_by(responder, issuer)
 }
 
 /// Fuzz target: parses arbitrary bytes as a certificate, a CRL and an OCSP response.
 pub fn fuzz_revocation(bytes: &[u8]) {
     let anything = CertificateDer::from(bytes.to_vec());
     let _ = queries(std::slice::from_ref(&anything), &[]);
-    let lists = Vec::new();
-    let responders = Vec::new();
+
     let query = RevocationQuery {
         serial: Vec::new(),
         is_authority: false,
         issuer: anything.clone(),
-        lists,
-        responders,
+        lists: Vec::new(),
+        responders: Vec::new(),
     };
     assert!(
         RevocationList::read(bytes, "", &anything, 0).is_err(),
@@ -373,137 +409,4 @@ pub fn fuzz_revocation(bytes: &[u8]) {
 }
 
 #[cfg(test)]
-mod tests {
-    use rustls::pki_types::pem::PemObject as _;
-
-    use super::*;
-
-    const DAY: i64 = 24 * 60 * 60;
-    /// The day on which the test files were made, and a day after the lists and responses expire.
-    const THEN: i64 = 1_797_900_000;
-    const LATE: i64 = THEN + 36_001 * DAY;
-    const PART: &str = "http://lists.example/part";
-
-    macro_rules! file {
-        ($name:literal) => {
-            &include_bytes!(concat!("testdata/revoked/", $name))[..]
-        };
-    }
-
-    fn certificate(pem: &[u8]) -> CertificateDer<'static> {
-        CertificateDer::from_pem_slice(pem).unwrap()
-    }
-
-    fn query(pem: &[u8]) -> RevocationQuery {
-        let then = UnixTime::since_unix_epoch(std::time::Duration::from_secs(THEN as u64));
-        let found = queries_for(
-            &[certificate(pem)],
-            &[certificate(file!("ca.pem"))],
-            Purpose::Client,
-            then,
-        );
-        let [query] = &found.unwrap()[..] else { panic!() };
-        query.clone()
-    }
-
-    #[test]
-    fn a_chain_yields_its_revocation_sources() {
-        let authority = certificate(file!("ca.pem"));
-        let own = certificate(file!("carol.crt"));
-        let carols = query(file!("carol.crt"));
-        assert_eq!(
-            carols.lists,
-            ["http://lists.example/all".into()],
-            "LDAP URLs are skipped"
-        );
-        assert_eq!(carols.responders, ["http://responder.example/".into()]);
-        assert_eq!(request(&carols), file!("carol.request"));
-        assert_eq!(
-            queries(std::slice::from_ref(&authority), std::slice::from_ref(&authority)),
-            Ok(Vec::new())
-        );
-        assert!(
-            queries(&[own], &[certificate(file!("other.pem"))]).is_err(),
-            "a different CA with the same name is rejected"
-        );
-    }
-
-    #[test]
-    fn a_crl_must_be_complete_signed_and_current() {
-        let [authority, other] = [file!("ca.pem"), file!("other.pem")].map(certificate);
-        let has = |list: &[u8], address: &str, issuer, now| {
-            let list = RevocationList::read(list, address, issuer, now)?;
-            Ok([file!("carol.crt"), file!("dave.crt")].map(|one| list.has(&query(one))))
-        };
-        let one_of_two = Ok([Some(false), Some(true)]);
-        assert_eq!(has(file!("all.crl"), "anywhere", &authority, THEN), one_of_two);
-        assert_eq!(has(file!("part.crl"), PART, &authority, THEN), one_of_two);
-        assert!(
-            has(file!("part.crl"), "http://lists.example/all", &authority, THEN).is_err(),
-            "the list is for another distribution point"
-        );
-        assert!(has(file!("indirect.crl"), "anywhere", &authority, THEN).is_err());
-        assert!(
-            has(file!("all.crl"), "anywhere", &other, THEN).is_err(),
-            "a different CA with the same name is rejected"
-        );
-        assert_eq!(
-            has(file!("all.crl"), "anywhere", &authority, LATE),
-            Err("the CRL has expired or is not valid yet")
-        );
-        assert_eq!(
-            has(file!("all.crl"), "anywhere", &authority, THEN - DAY),
-            Err("the CRL has expired or is not valid yet"),
-            "the list is not valid yet"
-        );
-        let mut changed = file!("all.crl").to_vec();
-        let at = changed.windows(2).position(|serial| serial == [0x7f, 1]).unwrap();
-        changed[at] ^= 1;
-        assert!(has(&changed, "anywhere", &authority, THEN).is_err());
-        let pem = file!("ca.pem");
-        assert!(
-            has(pem, "anywhere", &authority, THEN).is_err(),
-            "a certificate is not a CRL"
-        );
-        let for_authorities = RevocationQuery {
-            is_authority: true,
-            ..query(file!("dave.crt"))
-        };
-        assert_eq!(
-            RevocationList::read(file!("part.crl"), PART, &authority, THEN)
-                .unwrap()
-                .has(&for_authorities),
-            None
-        );
-    }
-
-    #[test]
-    fn an_ocsp_response_must_have_an_authorized_signature() {
-        let [carol, dave] = [file!("carol.crt"), file!("dave.crt")].map(query);
-        assert_eq!(is_revoked(file!("good.ocsp"), &carol, THEN), Ok(false));
-        assert_eq!(is_revoked(file!("revoked.ocsp"), &dave, THEN), Ok(true));
-        assert_eq!(is_revoked(file!("deputy.ocsp"), &carol, THEN), Ok(false));
-        assert!(
-            is_revoked(file!("false.ocsp"), &carol, THEN).is_err(),
-            "dave is not an authorized responder"
-        );
-        assert_eq!(
-            is_revoked(file!("good.ocsp"), &dave, THEN),
-            Err("the OCSP response is for other certificates")
-        );
-        assert_eq!(
-            is_revoked(file!("good.ocsp"), &carol, LATE),
-            Err("the OCSP response has expired or is not valid yet")
-        );
-        // This response has no nextUpdate.
-        assert_eq!(is_revoked(file!("now.ocsp"), &carol, 1_797_895_800), Ok(false));
-        assert_eq!(
-            is_revoked(file!("now.ocsp"), &carol, THEN),
-            Err("the OCSP response has expired or is not valid yet")
-        );
-        let mut changed = file!("good.ocsp").to_vec();
-        let at = changed.windows(2).position(|serial| serial == [0x80, 0xaa]).unwrap();
-        changed[at + 2] ^= 2;
-        assert!(is_revoked(&changed, &carol, THEN).is_err());
-    }
-}
+mod tests;

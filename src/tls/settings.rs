@@ -8,9 +8,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{Acceptor, ClientHello, NoClientAuth, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use rustls::{
-    ClientConfig, NamedGroup, ServerConfig, SignatureAlgorithm, SignatureScheme, SupportedProtocolVersion, version,
-};
+use rustls::{ClientConfig, ServerConfig, SignatureAlgorithm, SignatureScheme, SupportedProtocolVersion, version};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use crate::p521::P521;
@@ -97,53 +95,63 @@ pub fn identities(store: Store) -> Result<Vec<Identity>, SettingsError> {
             }
         };
         let public = signing.public_key();
-        let is_ours = |certificate: &&CertificateDer<'static>| {
-            X509Certificate::from_der(certificate).is_ok_and(|(_, parsed)| {
-                public
-                    .as_ref()
-                    .is_none_or(|public| **public == *parsed.public_key().raw)
-            })
-        };
-        if let Some(own) = certificates.iter().find(is_ours) {
-            identities.push(Identity {
-                key,
-                chain: chain(own, &certificates),
-            });
+        let public = public.as_deref();
+        if let Some(own) = certificates.iter().find(|certificate| is_for_key(certificate, public)) {
+            let chain = chain(own, &certificates);
+            identities.push(Identity { key, chain });
         }
     }
-    match unusable {
-        _ if !identities.is_empty() => Ok(identities),
-        Some(error) => Err(error),
-        None => Err(SettingsError::NoCertificate),
+
+    if identities.is_empty() {
+        return Err(unusable.unwrap_or(SettingsError::NoCertificate));
     }
+    Ok(identities)
+}
+
+/// Whether `certificate` is for the `public` key. If that is unknown, any well-formed certificate is.
+fn is_for_key(certificate: &CertificateDer<'_>, public: Option<&[u8]>) -> bool {
+    let Ok((_, parsed)) = X509Certificate::from_der(certificate) else {
+        return false;
+    };
+    public.is_none_or(|public| public == parsed.public_key().raw)
 }
 
 /// Builds the chain from `own` towards its root. The root is omitted unless it is `own` itself, because a peer that
 /// trusts it already has it.
 fn chain(own: &CertificateDer<'static>, all: &[CertificateDer<'static>]) -> Vec<CertificateDer<'static>> {
     let mut chain = vec![own.clone()];
-    while chain.len() <= all.len() {
-        let Some((_, last)) = chain.last().and_then(|last| X509Certificate::from_der(last).ok()) else {
-            break;
-        };
-        let issuer = last.issuer().as_raw();
-        let unused = all.iter().filter(|der| !chain.contains(der));
-        let parsed = unused.filter_map(|der| Some((der, X509Certificate::from_der(der).ok()?.1)));
-        let named: Vec<_> = parsed
-            .filter(|(_, parsed)| parsed.subject().as_raw() == issuer)
-            .collect();
-        // After a key rollover, several certificates of an authority have the same subject, and one is also its own issuer.
-        let signer = named
-            .iter()
-            .find(|(_, parsed)| is_signed_by(&last, parsed) && !is_signed_by(parsed, parsed));
-        // The peer may support a signature that we do not.
-        let by_name = || named.iter().find(|(_, parsed)| parsed.issuer().as_raw() != issuer);
-        let Some(&(next, _)) = signer.or_else(by_name) else {
-            break;
-        };
+    while chain.len() <= all.len()
+        && let Some(next) = next_authority(&chain, all)
+    {
         chain.push(next.clone());
     }
     chain
+}
+
+/// Finds the intermediate authority in `all` that has issued the last certificate of `chain`.
+fn next_authority<'a>(
+    chain: &[CertificateDer<'static>],
+    all: &'a [CertificateDer<'static>],
+) -> Option<&'a CertificateDer<'static>> {
+    let (_, last) = X509Certificate::from_der(chain.last()?).ok()?;
+    let issuer = last.issuer().as_raw();
+    let mut candidates = Vec::new();
+    for der in all.iter().filter(|der| !chain.contains(der)) {
+        if let Ok((_, parsed)) = X509Certificate::from_der(der)
+            && parsed.subject().as_raw() == issuer
+        {
+            candidates.push((der, parsed));
+        }
+    }
+
+    // After a key rollover, several certificates of an authority have the same subject, and one is also its own issuer.
+    let signer = candidates
+        .iter()
+        .find(|(_, parsed)| is_signed_by(&last, parsed) && !is_signed_by(parsed, parsed));
+    // The peer may support a signature that we do not.
+    let by_name = || candidates.iter().find(|(_, parsed)| parsed.issuer().as_raw() != issuer);
+    let (der, _) = signer.or_else(by_name)?;
+    Some(der)
 }
 
 /// Chooses a key that the peer supports. Keys other than RSA are preferred, because they are shorter and faster.
@@ -193,51 +201,53 @@ const FAST: Groups = &[aws_lc_rs::kx_group::X25519, aws_lc_rs::kx_group::SECP256
 /// Several times slower than [`FAST`].
 const SLOW: Groups = &[aws_lc_rs::kx_group::SECP384R1, &P521];
 
-/// Whether the client that sent `hello` supports only the slow key exchange groups. The server offers those groups to no other
-/// client, because rustls would prefer them.
+/// Whether the client that sent `hello` supports only the slow key exchange groups. The server offers those groups to
+/// no other client, because rustls would prefer them.
 pub fn is_slow(hello: &[u8]) -> bool {
     let mut acceptor = Acceptor::default();
-    let accepted = acceptor
-        .read_tls(&mut &*hello)
-        .ok()
-        .and_then(|_| acceptor.accept().ok().flatten());
-    let knows = |groups: Groups, known: &[NamedGroup]| groups.iter().any(|group| known.contains(&group.name()));
-    accepted.is_some_and(|accepted| {
-        let known = accepted.client_hello().named_groups().unwrap_or_default();
-        knows(SLOW, known) && !knows(FAST, known)
-    })
+    if acceptor.read_tls(&mut &*hello).is_err() {
+        return false;
+    }
+    let Ok(Some(accepted)) = acceptor.accept() else {
+        return false;
+    };
+
+    let offered = accepted.client_hello().named_groups().unwrap_or_default();
+    let supports = |groups: Groups| groups.iter().any(|group| offered.contains(&group.name()));
+    supports(SLOW) && !supports(FAST)
 }
 
 impl TlsRules {
     fn versions(&self) -> Vec<&'static SupportedProtocolVersion> {
-        let all = [&version::TLS12, &version::TLS13];
-        all.into_iter()
-            .zip(self.versions)
-            .filter_map(|(version, is_allowed)| is_allowed.then_some(version))
-            .collect()
+        let [allows_tls12, allows_tls13] = self.versions;
+        let mut versions = Vec::new();
+        if allows_tls12 {
+            versions.push(&version::TLS12);
+        }
+        if allows_tls13 {
+            versions.push(&version::TLS13);
+        }
+        versions
     }
 
     /// Returns the crypto provider, restricted to the configured ciphers and these groups.
     fn provider(&self, groups: &[Groups]) -> Result<Arc<CryptoProvider>, SettingsError> {
-        let mut provider = CryptoProvider {
-            kx_groups: groups.concat(),
-            ..aws_lc_rs::default_provider()
-        };
+        let mut provider = aws_lc_rs::default_provider();
+        provider.kx_groups = groups.concat();
+
         let versions = self.versions();
-        provider
-            .cipher_suites
-            .retain(|suite| versions.contains(&suite.version()));
-        let allowed = provider.cipher_suites.clone();
-        if !self.ciphers.is_empty() {
-            provider
-                .cipher_suites
-                .retain(|suite| self.ciphers.iter().any(|name| **name == *cipher_name(suite)));
-        }
-        if provider.cipher_suites.is_empty() {
-            let known = allowed.iter().map(cipher_name).collect();
-            return Err(SettingsError::Ciphers(known));
+        let suites = &mut provider.cipher_suites;
+        suites.retain(|suite| versions.contains(&suite.version()));
+        let supported = suites.iter().map(cipher_name).collect();
+        suites.retain(|suite| self.allows_cipher(cipher_name(suite)));
+        if suites.is_empty() {
+            return Err(SettingsError::Ciphers(supported));
         }
         Ok(Arc::new(provider))
+    }
+
+    fn allows_cipher(&self, name: &str) -> bool {
+        self.ciphers.is_empty() || self.ciphers.iter().any(|allowed| **allowed == *name)
     }
 
     /// Returns the configured ciphers that are not supported.
@@ -270,20 +280,21 @@ pub fn server(contents: &StoreContents, rules: &TlsRules, is_slow: bool) -> Resu
     if keys.0.is_empty() {
         return Err(SettingsError::NoKey);
     }
+
     let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&rules.versions())
         .map_err(|_| SettingsError::Ciphers(Vec::new()))?;
     let verifier: Arc<dyn ClientCertVerifier> = match rules.client_auth {
         ClientAuth::None => Arc::new(NoClientAuth),
-        auth => Arc::new(ClientVerifier::new(
-            &contents.trusted,
-            &provider,
-            auth == ClientAuth::Need,
-        )),
+        ClientAuth::Want | ClientAuth::Need => {
+            let is_needed = rules.client_auth == ClientAuth::Need;
+            Arc::new(ClientVerifier::new(&contents.trusted, &provider, is_needed))
+        }
     };
     let mut config = builder
         .with_client_cert_verifier(Arc::clone(&verifier))
         .with_cert_resolver(Arc::new(keys));
+
     // Neither side signs a resumed handshake. The ticket key lives as long as this configuration, so reloading the
     // stores forces full handshakes.
     if let Ok(tickets) = aws_lc_rs::Ticketer::new() {
@@ -308,9 +319,11 @@ pub fn client(contents: &StoreContents, rules: &TlsRules, checks_names: bool) ->
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(servers))
         .with_client_cert_resolver(Arc::new(KeyResolver::new(&contents.identities)?));
+
     // SNI is not needed, because each server has one certificate, and it cannot carry an IP address.
     config.enable_sni = false;
-    // rustls would resume a session without verifying the server's chain again, and gives a client no access to the saved chain.
+    // rustls would resume a session without verifying the server's chain again, and gives a client no access to the
+    // saved chain.
     config.resumption = Resumption::disabled();
     Ok(config)
 }

@@ -36,11 +36,11 @@ pub(super) fn is_valid(
     signature: &[u8],
 ) -> bool {
     let key = signer.public_key();
-    choose(&key.algorithm, algorithm).is_some_and(|algorithm| {
-        UnparsedPublicKey::new(algorithm, &key.subject_public_key.data)
-            .verify(message, signature)
-            .is_ok()
-    })
+    let Some(algorithm) = choose(&key.algorithm, algorithm) else {
+        return false;
+    };
+    let key = UnparsedPublicKey::new(algorithm, &key.subject_public_key.data);
+    key.verify(message, signature).is_ok()
 }
 
 /// Whether `certificate` carries the signature of `issuer`. Names are not compared.
@@ -51,22 +51,29 @@ pub(super) fn is_signed_by(certificate: &X509Certificate<'_>, issuer: &X509Certi
         && is_valid(issuer, algorithm, signed.as_ref(), &certificate.signature_value.data)
 }
 
+/// Returns the algorithm that verifies this type of signature with this type of key, if it is supported.
 fn choose(key: &AlgorithmIdentifier<'_>, signature: &AlgorithmIdentifier<'_>) -> Option<Algorithm> {
-    Some(
-        match (&*key.algorithm.to_id_string(), &*signature.algorithm.to_id_string()) {
-            (RSA, RSA_SHA1 | RSA_SHA1_OIW) => &lc::RSA_PKCS1_1024_8192_SHA1_FOR_LEGACY_USE_ONLY,
-            (RSA, RSA_SHA256) => &lc::RSA_PKCS1_2048_8192_SHA256,
-            (RSA, RSA_SHA384) => &lc::RSA_PKCS1_2048_8192_SHA384,
-            (RSA, RSA_SHA512) => &lc::RSA_PKCS1_2048_8192_SHA512,
-            (RSA | RSA_PSS, RSA_PSS) => pss(&RsaSsaPssParams::try_from(signature.parameters.as_ref()?).ok()?)?,
-            (EC, signature) => ecdsa(&key.parameters.as_ref()?.as_oid().ok()?.to_id_string(), signature)?,
-            (ED25519, ED25519) => &lc::ED25519,
-            _ => return None,
-        },
-    )
+    let key_type = key.algorithm.to_id_string();
+    let signature_type = signature.algorithm.to_id_string();
+    match (&*key_type, &*signature_type) {
+        (RSA, RSA_SHA1 | RSA_SHA1_OIW) => Some(&lc::RSA_PKCS1_1024_8192_SHA1_FOR_LEGACY_USE_ONLY),
+        (RSA, RSA_SHA256) => Some(&lc::RSA_PKCS1_2048_8192_SHA256),
+        (RSA, RSA_SHA384) => Some(&lc::RSA_PKCS1_2048_8192_SHA384),
+        (RSA, RSA_SHA512) => Some(&lc::RSA_PKCS1_2048_8192_SHA512),
+        (RSA | RSA_PSS, RSA_PSS) => {
+            let parameters = RsaSsaPssParams::try_from(signature.parameters.as_ref()?).ok()?;
+            pss(&parameters)
+        }
+        (EC, _) => {
+            let curve = key.parameters.as_ref()?.as_oid().ok()?;
+            ecdsa(&curve.to_id_string(), &signature_type)
+        }
+        (ED25519, ED25519) => Some(&lc::ED25519),
+        _ => None,
+    }
 }
 
-/// The salt must be as long as the hash.
+/// Returns the algorithm for an RSA-PSS signature. Its salt must be as long as the hash.
 fn pss(parameters: &RsaSsaPssParams<'_>) -> Option<Algorithm> {
     Some(match &*parameters.hash_algorithm_oid().to_id_string() {
         SHA256 => &lc::RSA_PSS_2048_8192_SHA256,

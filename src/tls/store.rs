@@ -8,8 +8,9 @@ use p12_keystore::error::Error;
 use p12_keystore::{CertificateBag, Pkcs12Archive, PrivateKeyBag};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs1KeyDer, PrivatePkcs8KeyDer, PrivateSec1KeyDer};
 
+use crate::der::{self, INTEGER, OCTETS, SEQUENCE};
+use crate::jks;
 use crate::pem::{self, Section};
-use crate::{der, jks};
 
 /// The maximum size of a store file in bytes, enough for a thousand certificates.
 pub const FILE_LEN_MAX: u64 = 4 << 20;
@@ -30,8 +31,9 @@ pub struct Store {
 impl Store {
     /// Returns the certificates that are trusted if this is a trust store.
     ///
-    /// As in ZooKeeper, these are the marked ones. ZooKeeper cannot use a store without any. In such a store we trust each key's own
-    /// certificate, but not its issuers. If it has no key either, we trust all, because `openssl pkcs12 -nokeys` marks none.
+    /// As in ZooKeeper, these are the marked ones. ZooKeeper cannot use a store without any. In such a store we trust
+    /// each key's own certificate, but not its issuers. If it has no key either, we trust all, because
+    /// `openssl pkcs12 -nokeys` marks none.
     pub fn into_trusted(self) -> Vec<CertificateDer<'static>> {
         if !self.trusted.is_empty() {
             self.trusted
@@ -94,7 +96,9 @@ fn from_jks(file: &[u8], password: &str) -> Result<Store, StoreError> {
     };
     for (key, chain) in contents.keys {
         store.keys.push(PrivatePkcs8KeyDer::from(key).into());
-        store.own.extend(chain.first().map(|_| store.certificates.len()));
+        if !chain.is_empty() {
+            store.own.insert(store.certificates.len());
+        }
         store.certificates.extend(chain.into_iter().map(CertificateDer::from));
     }
     Ok(store)
@@ -106,35 +110,34 @@ fn from_pkcs12(file: &[u8], password: &str) -> Result<Store, StoreError> {
         Error::MacError(_) | Error::UnpadError | Error::Pkcs5Error(_) => StoreError::Password,
         error => StoreError::Damaged(error.to_string()),
     })?;
-    let keys = archive
-        .keys
-        .iter()
-        .map(|bag| PrivatePkcs8KeyDer::from(bag.key.as_der().to_vec()).into())
-        .collect();
+
     let (trusted, others): (Vec<_>, Vec<_>) = archive.certs.into_iter().partition(|bag| bag.trusted);
+    let key = |bag: &PrivateKeyBag| PrivatePkcs8KeyDer::from(bag.key.as_der().to_vec()).into();
     let certificate = |bag: CertificateBag| CertificateDer::from(bag.cert.as_der().to_vec());
+    let own = archive.keys.iter().filter_map(|key| own_certificate(key, &others));
     Ok(Store {
-        keys,
-        own: archive
-            .keys
-            .iter()
-            .filter_map(|key| own_certificate(key, &others))
-            .collect(),
+        own: own.collect(),
+        keys: archive.keys.iter().map(key).collect(),
         certificates: others.into_iter().map(certificate).collect(),
         trusted: trusted.into_iter().map(certificate).collect(),
     })
 }
 
-/// Finds a key's certificate by its id, or else by its alias. If the key has no id, it can also be the first certificate.
+/// Finds a key's certificate by its id, or else by its alias. If the key has no id, it can also be the first
+/// certificate.
 fn own_certificate(key: &PrivateKeyBag, certificates: &[CertificateBag]) -> Option<usize> {
     let id = key.local_key_id.as_ref().map(|id| &id.0);
     let has_id = |bag: &CertificateBag| id.is_some() && bag.local_key_id.as_ref() == id;
     let has_alias = |bag: &CertificateBag| key.friendly_name.is_some() && bag.friendly_name == key.friendly_name;
-    let found = certificates
-        .iter()
-        .position(has_id)
-        .or_else(|| certificates.iter().position(has_alias));
-    found.or(id.is_none().then_some(0))
+    if let Some(index) = certificates.iter().position(has_id) {
+        Some(index)
+    } else if let Some(index) = certificates.iter().position(has_alias) {
+        Some(index)
+    } else if id.is_none() {
+        Some(0)
+    } else {
+        None
+    }
 }
 
 fn from_pem(file: &[u8], password: &str) -> Result<Store, StoreError> {
@@ -146,19 +149,27 @@ fn from_pem(file: &[u8], password: &str) -> Result<Store, StoreError> {
     for Section { label, contents } in sections {
         match &*label {
             "CERTIFICATE" | "X509 CERTIFICATE" => store.trusted.push(contents.into()),
-            "TRUSTED CERTIFICATE" => store.trusted.extend(without_trust_settings(&contents)),
+            "TRUSTED CERTIFICATE" => {
+                if let Some(certificate) = without_trust_settings(&contents) {
+                    store.trusted.push(certificate);
+                }
+            }
             "PRIVATE KEY" => store.keys.push(PrivatePkcs8KeyDer::from(contents).into()),
             "RSA PRIVATE KEY" => store.keys.push(PrivatePkcs1KeyDer::from(contents).into()),
             "EC PRIVATE KEY" => store.keys.push(PrivateSec1KeyDer::from(contents).into()),
             "ENCRYPTED PRIVATE KEY" if password.is_empty() => return Err(StoreError::NoPassword),
-            "ENCRYPTED PRIVATE KEY" => store.keys.extend(from_pkcs12(&as_pkcs12(&contents), password)?.keys),
+            "ENCRYPTED PRIVATE KEY" => {
+                let decrypted = from_pkcs12(&as_pkcs12(&contents), password)?;
+                store.keys.extend(decrypted.keys);
+            }
             _ => {}
         }
     }
     Ok(store)
 }
 
-/// Removes the settings that `openssl x509 -trustout` appends to a certificate. Returns `None` if they reject it for any purpose.
+/// Removes the settings that `openssl x509 -trustout` appends to a certificate. Returns `None` if they reject it for
+/// any purpose.
 fn without_trust_settings(contents: &[u8]) -> Option<CertificateDer<'static>> {
     const REJECTED_PURPOSES: u8 = 0xa0;
     let (_, settings) = der::split(contents)?;
@@ -174,17 +185,19 @@ fn without_trust_settings(contents: &[u8]) -> Option<CertificateDer<'static>> {
 
 /// Wraps an encrypted key in a minimal PKCS #12 file, because the PKCS #12 reader supports every key encryption scheme.
 fn as_pkcs12(encrypted_key: &[u8]) -> Vec<u8> {
-    const SEQUENCE: u8 = 0x30;
+    // The encoded object identifiers `data` and `pkcs8ShroudedKeyBag`.
     const DATA: [u8; 11] = [6, 9, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 7, 1];
     const KEY_BAG: [u8; 13] = [6, 11, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 12, 10, 1, 2];
-    let tagged = |contents: &[u8]| der::element(0xa0, &[contents]);
-    let data = |contents: &[u8]| der::element(SEQUENCE, &[&DATA, &tagged(&der::element(4, &[contents]))]);
-    let bags = der::element(
-        SEQUENCE,
-        &[&der::element(SEQUENCE, &[&KEY_BAG, &tagged(encrypted_key)])],
-    );
+    const EXPLICIT_0: u8 = 0xa0;
+    const VERSION: [u8; 3] = [INTEGER, 1, 3];
+
+    let typed = |oid: &[u8], contents: &[u8]| der::element(SEQUENCE, &[oid, &der::element(EXPLICIT_0, &[contents])]);
+    let data = |contents: &[u8]| typed(&DATA, &der::element(OCTETS, &[contents]));
+
+    let bag = typed(&KEY_BAG, encrypted_key);
+    let bags = der::element(SEQUENCE, &[&bag]);
     let safe = der::element(SEQUENCE, &[&data(&bags)]);
-    der::element(SEQUENCE, &[&[2, 1, 3], &data(&safe)])
+    der::element(SEQUENCE, &[&VERSION, &data(&safe)])
 }
 
 /// Fuzz target: opens arbitrary bytes as a store.
@@ -226,9 +239,8 @@ mod tests {
             let found = identities(open(file, PASSWORD).unwrap()).unwrap();
             assert_eq!(found[0].chain, expected[0].chain, "{name}");
             if name != "sec1.pem" {
-                let wrong = open(file, "another").map(|_| ()).unwrap_err();
-                assert_eq!(wrong, StoreError::Password, "{name}");
-                assert_ne!(open(file, "").map(|_| ()), Ok(()), "{name}");
+                assert_eq!(open(file, "another").err(), Some(StoreError::Password), "{name}");
+                assert!(open(file, "").is_err(), "{name}");
             }
         }
     }
@@ -240,21 +252,26 @@ mod tests {
         for (name, file) in [file!("both.jks"), file!("marked.p12")] {
             assert_eq!(open(file, PASSWORD).unwrap().trusted, expected, "{name}");
         }
+
         let (_, unmarked) = file!("unmarked.p12");
         let store = open(unmarked, PASSWORD).unwrap();
-        assert_eq!((store.trusted, &store.certificates), (Vec::new(), &expected));
+        assert!(store.trusted.is_empty());
+        assert_eq!(store.certificates, expected);
+
         assert_eq!(identities(open(authority, "").unwrap()), Err(SettingsError::NoKey));
     }
 
     #[test]
     fn invalid_and_unsupported_stores_are_rejected() {
-        assert_eq!(open(b"hello", "").map(|_| ()), Err(StoreError::Unknown));
-        assert_eq!(open(b"", "").map(|_| ()), Err(StoreError::Unknown));
-        assert_eq!(open(&[0xce; 100], "").map(|_| ()), Err(StoreError::Foreign("JCEKS")));
+        assert_eq!(open(b"hello", "").err(), Some(StoreError::Unknown));
+        assert_eq!(open(b"", "").err(), Some(StoreError::Unknown));
+        assert_eq!(open(&[0xce; 100], "").err(), Some(StoreError::Foreign("JCEKS")));
+
         let (_, whole) = file!("both.jks");
         for len in [4, 100, whole.len() - 1] {
             assert!(open(&whole[..len], PASSWORD).is_err());
         }
+
         let (_, cut) = file!("new.p12");
         assert!(open(&cut[..cut.len() / 2], PASSWORD).is_err());
     }

@@ -1,12 +1,16 @@
-//! Decides whether a peer's certificate is accepted. The rules follow Java, so that an ensemble can keep its certificates.
+//! Decides whether a peer's certificate is accepted. The rules follow Java, so that an ensemble can keep its
+//! certificates.
 //!
 //! A certificate is accepted in two cases:
-//! 1. It is itself in the trust store, whatever its extensions and dates are. Setups with self-signed certificates rely on this.
+//! 1. It is itself in the trust store, whatever its extensions and dates are. Setups with self-signed certificates rely
+//!    on this.
 //! 2. `chain.rs` finds a valid path from it to an authority in the trust store.
 //!
-//! An entry of the trust store that is not an authority is trusted only as itself. Otherwise its owner could issue any identity.
+//! An entry of the trust store that is not an authority is trusted only as itself. Otherwise its owner could issue any
+//! identity.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{self, CryptoProvider, WebPkiSupportedAlgorithms};
@@ -54,7 +58,8 @@ impl Trust {
         Ok(())
     }
 
-    /// Verifies a handshake signature. The function that rustls has for this refuses some certificates that `chain.rs` accepts.
+    /// Verifies a handshake signature. The function that rustls has for this refuses some certificates that `chain.rs`
+    /// accepts.
     fn verify_tls12(
         &self,
         message: &[u8],
@@ -63,25 +68,23 @@ impl Trust {
     ) -> Result<HandshakeSignatureValid, Error> {
         let parsed = chain::parse(certificate).ok_or(CertificateError::BadEncoding)?;
         let key = parsed.public_key();
-        let key_type = der::split(key.raw).and_then(|(fields, _)| der::split(fields));
-        let (key_type, _) = key_type.ok_or(CertificateError::BadEncoding)?;
-        let scheme = self
-            .algorithms
-            .mapping
-            .iter()
-            .find(|(scheme, _)| *scheme == signed.scheme);
-        let (_, candidates) = scheme.ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
-        let is_valid = candidates.iter().any(|algorithm| {
-            algorithm.public_key_alg_id().as_ref() == key_type
-                && algorithm
-                    .verify_signature(&key.subject_public_key.data, message, signed.signature())
-                    .is_ok()
-        });
-        if is_valid {
-            Ok(HandshakeSignatureValid::assertion())
-        } else {
-            Err(CertificateError::BadSignature.into())
+        let (key_fields, _) = der::split(key.raw).ok_or(CertificateError::BadEncoding)?;
+        let (key_type, _) = der::split(key_fields).ok_or(CertificateError::BadEncoding)?;
+
+        let mut schemes = self.algorithms.mapping.iter();
+        let Some((_, candidates)) = schemes.find(|(scheme, _)| *scheme == signed.scheme) else {
+            return Err(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme.into());
+        };
+        for algorithm in *candidates {
+            if algorithm.public_key_alg_id().as_ref() != key_type {
+                continue;
+            }
+            let verified = algorithm.verify_signature(&key.subject_public_key.data, message, signed.signature());
+            if verified.is_ok() {
+                return Ok(HandshakeSignatureValid::assertion());
+            }
         }
+        Err(CertificateError::BadSignature.into())
     }
 
     fn verify_tls13(
@@ -110,7 +113,8 @@ impl ClientVerifier {
         let trust = Trust::new(trusted, provider);
         let authorities = trusted.iter().filter_map(|certificate| {
             let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
-            Some(DistinguishedName::in_sequence(der::split(parsed.subject().as_raw())?.0))
+            let (subject, _) = der::split(parsed.subject().as_raw())?;
+            Some(DistinguishedName::in_sequence(subject))
         });
         ClientVerifier {
             trust,
@@ -282,13 +286,14 @@ pub fn fuzz_certificate(bytes: &[u8]) {
     };
     let der = &bytes[..bytes.len() - rest.len()];
     let others = [CertificateDer::from(rest.to_vec())];
-    let now = UnixTime::since_unix_epoch(std::time::Duration::from_secs(
-        own.validity().not_before.timestamp().unsigned_abs(),
-    ));
+    let not_before_s = own.validity().not_before.timestamp().unsigned_abs();
+    let now = UnixTime::since_unix_epoch(Duration::from_secs(not_before_s));
+
     assert!(Roots::new(&[]).path(der, &others, Purpose::Client, now).is_err());
     let _ = Roots::new(&others).path(der, &[], Purpose::Server, now);
+
     // A mutated certificate fails its signature check, so the path never reaches these.
     constraints::allow(chain::parse(rest).as_ref().unwrap_or(&own), &own, Scope::Peer);
-    let _ = Policies::new().add(&own, false);
+    let _ = Policies::new().add_authority(&own);
     name::is_for(&CertificateDer::from(der), "one.example");
 }
