@@ -25,7 +25,7 @@ use status::host;
 const LOGGER_SHORT: &str = "o.a.z.a.Slf4jAuditLogger";
 
 /// The user that the server runs as. Looked up once, so that a frontend never has to read the user database.
-pub static OWN_USER: LazyLock<String> = LazyLock::new(|| host::user().0);
+pub static OWN_USER: LazyLock<String> = LazyLock::new(|| host::user().name);
 /// Whether the server has started serving clients.
 static HAS_STARTED: AtomicBool = AtomicBool::new(false);
 /// The audit file, if one is configured.
@@ -66,8 +66,9 @@ pub struct AuditEvent<'e> {
 }
 
 impl AuditEvent<'_> {
+    /// Returns the names and values of the fields that the event has, in ZooKeeper's order.
     fn fields(&self, target: Option<&str>) -> impl Iterator<Item = (&'static str, String)> {
-        let text = |text: Option<&str>| text.map(str::to_owned);
+        let session = self.session.map(|session| format!("0x{:x}", session.to_i64()));
         let outcome = match self.outcome {
             AuditOutcome::Success => "success",
             AuditOutcome::Failure => "failure",
@@ -75,18 +76,15 @@ impl AuditEvent<'_> {
             AuditOutcome::Unknown => "unknown",
         };
         let all = [
-            (
-                "session",
-                self.session.map(|session| format!("0x{:x}", session.to_i64())),
-            ),
-            ("user", text(Some(self.user))),
-            ("ip", text(self.ip)),
-            ("operation", text(Some(self.operation))),
-            ("znode", text(self.znode)),
-            ("znode_type", text(self.znode_type)),
-            ("acl", text(self.acl)),
-            ("target", text(target)),
-            ("result", text(Some(outcome))),
+            ("session", session),
+            ("user", Some(self.user.to_owned())),
+            ("ip", self.ip.map(str::to_owned)),
+            ("operation", Some(self.operation.to_owned())),
+            ("znode", self.znode.map(str::to_owned)),
+            ("znode_type", self.znode_type.map(str::to_owned)),
+            ("acl", self.acl.map(str::to_owned)),
+            ("target", target.map(str::to_owned)),
+            ("result", Some(outcome.to_owned())),
         ];
         all.into_iter().filter_map(|(name, value)| Some((name, value?)))
     }
@@ -95,16 +93,12 @@ impl AuditEvent<'_> {
     fn text(&self, target: Option<&str>) -> String {
         let mut text = String::new();
         for (name, value) in self.fields(target) {
-            let gap = if text.is_empty() { "" } else { "\t" };
-            let _ = write!(text, "{gap}{name}=");
-            for letter in value.chars() {
-                let _ = match letter {
-                    // Some programs treat these as line breaks too.
-                    '\u{2028}' | '\u{2029}' => write!(text, "\\u{:04x}", u32::from(letter)),
-                    _ if letter.is_control() => write!(text, "\\u{:04x}", u32::from(letter)),
-                    _ => text.write_char(letter),
-                };
+            if !text.is_empty() {
+                text.push('\t');
             }
+            text.push_str(name);
+            text.push('=');
+            push_escaped(&mut text, &value);
         }
         text
     }
@@ -118,14 +112,17 @@ impl AuditEvent<'_> {
     }
 
     fn json(&self, target: Option<&str>, now: Millis) -> String {
-        let time = Timestamp::from_millisecond(now.to_i64()).map_or_else(|_| String::new(), |time| time.to_string());
-        let head = [("time", time), ("level", self.level().to_owned())];
-        let all: serde_json::Map<String, serde_json::Value> = head
-            .into_iter()
-            .chain(self.fields(target))
-            .map(|(name, value)| (name.to_owned(), value.into()))
-            .collect();
-        serde_json::Value::Object(all).to_string()
+        let time = match Timestamp::from_millisecond(now.to_i64()) {
+            Ok(time) => time.to_string(),
+            Err(_) => String::new(),
+        };
+        let mut object = serde_json::Map::new();
+        object.insert("time".to_owned(), time.into());
+        object.insert("level".to_owned(), self.level().into());
+        for (name, value) in self.fields(target) {
+            object.insert(name.to_owned(), value.into());
+        }
+        serde_json::Value::Object(object).to_string()
     }
 
     /// Formats the event as text or JSON, with a trailing newline.
@@ -139,6 +136,19 @@ impl AuditEvent<'_> {
             self.level(),
             self.text(target)
         )
+    }
+}
+
+/// Appends `value`, with escapes for all characters that could end a field or a line.
+fn push_escaped(text: &mut String, value: &str) {
+    for letter in value.chars() {
+        // Some programs treat the Unicode separators as line breaks too.
+        if letter.is_control() || matches!(letter, '\u{2028}' | '\u{2029}') {
+            // Writing into a String cannot fail.
+            let _ = write!(text, "\\u{:04x}", u32::from(letter));
+        } else {
+            text.push(letter);
+        }
     }
 }
 
@@ -166,7 +176,7 @@ impl AuditBatch {
         match event.outcome {
             AuditOutcome::Failure => tracing::error!(target: AUDIT_TARGET, "{line}"),
             AuditOutcome::Success | AuditOutcome::Invoked | AuditOutcome::Unknown => {
-                tracing::info!(target: AUDIT_TARGET, "{line}")
+                tracing::info!(target: AUDIT_TARGET, "{line}");
             }
         }
     }
@@ -177,7 +187,9 @@ impl AuditBatch {
             return;
         }
         let mut file = FILE.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(Err(error)) = file.as_mut().map(|file| file.write_all(self.0.as_bytes())) {
+        if let Some(file) = file.as_mut()
+            && let Err(error) = file.write_all(self.0.as_bytes())
+        {
             let lines = self.0.matches('\n').count();
             tracing::error!(lines, "cannot write the audit log: {error}");
         }
@@ -203,9 +215,10 @@ pub fn start(settings: &Audit) {
 
 /// Records that the server is stopping, or that it failed to start.
 pub fn end(settings: &Audit) {
-    match HAS_STARTED.load(Ordering::Relaxed) {
-        true => record_server_event(settings, "serverStop", AuditOutcome::Invoked),
-        false => record_server_event(settings, "serverStart", AuditOutcome::Failure),
+    if HAS_STARTED.load(Ordering::Relaxed) {
+        record_server_event(settings, "serverStop", AuditOutcome::Invoked);
+    } else {
+        record_server_event(settings, "serverStart", AuditOutcome::Failure);
     }
 }
 
@@ -260,12 +273,13 @@ mod tests {
             is_json: true,
             lists_digests: true,
         };
+
         let line = event("/a\n").line(None, &settings, Millis::new(0));
+
         let value: serde_json::Value = serde_json::from_str(&line).unwrap();
-        assert_eq!(
-            (&value["znode"], &value["level"], &value["session"]),
-            (&"/a\n".into(), &"ERROR".into(), &"0x1000".into())
-        );
+        assert_eq!(value["znode"], "/a\n");
+        assert_eq!(value["level"], "ERROR");
+        assert_eq!(value["session"], "0x1000");
         assert_eq!(line.matches('\n').count(), 1);
     }
 }

@@ -64,12 +64,10 @@ fn digest_identities(settings: &Auth, auth: &[u8]) -> Vec<Identity> {
     let text = String::from_utf8_lossy(auth);
     let user = text.split(':').next().unwrap_or_default();
     let id = format!("{user}:{}", hash_base64(settings.digest_algorithm, text.as_bytes()));
+
     let mut identities = Vec::with_capacity(2);
-    if settings
-        .super_digest
-        .as_ref()
-        .is_some_and(|digest| digest.reveal() == id)
-    {
+    let super_digest = settings.super_digest.as_ref();
+    if super_digest.is_some_and(|digest| digest.reveal() == id) {
         identities.push(Identity::new("super", ""));
     }
     identities.push(Identity::new("digest", &id));
@@ -155,14 +153,20 @@ mod tests {
 
     #[test]
     fn an_ensemble_has_to_be_the_right_one_if_both_sides_name_one() {
-        let of = |names: &[&str]| Auth {
-            ensemble_names: Some(names.iter().map(|name| (*name).into()).collect()),
-            ..settings()
+        let passes = |names: &[&str], auth| {
+            let settings = Auth {
+                ensemble_names: Some(names.iter().map(|name| (*name).into()).collect()),
+                ..settings()
+            };
+            authenticate(&settings, "ensemble", auth) == AuthOutcome::Added(Vec::new())
         };
-        let passes =
-            |names: &[&str], auth| authenticate(&of(names), "ensemble", auth) == AuthOutcome::Added(Vec::new());
-        assert!(passes(&["east"], Some(b"east")) && !passes(&["east"], Some(b"west")));
-        assert!(passes(&["east"], None) && passes(&["east"], Some(b"")) && passes(&[], Some(b"west")));
+
+        assert!(passes(&["east"], Some(b"east")));
+        assert!(!passes(&["east"], Some(b"west")));
+
+        assert!(passes(&["east"], None));
+        assert!(passes(&["east"], Some(b"")));
+        assert!(passes(&[], Some(b"west")));
     }
 
     #[test]

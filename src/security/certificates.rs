@@ -6,6 +6,7 @@
 //! The thread compares file contents instead of times or names, because secrets mounted into containers are replaced
 //! through symbolic links.
 
+use std::error::Error;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{fmt, thread};
@@ -19,9 +20,24 @@ use tls::expiry;
 use tls::settings::{self, SettingsError, StoreContents};
 use tls::verify::{self, ClientVerifier};
 
-use crate::revocations::Revocations;
+use crate::revocations::{RevocationError, Revocations};
 
+/// The pause between two checks whether the stores have changed.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Why a client's chain is refused.
+#[derive(Debug, thiserror::Error)]
+pub enum ClientChainError {
+    /// The chain is empty.
+    #[error("the peer presented no certificate")]
+    Missing,
+    /// The chain is not valid, or does not lead to the trust store.
+    #[error("{}", verify::explain(.0, "ssl."))]
+    Invalid(rustls::Error),
+    /// A certificate is revoked, or its status cannot be determined.
+    #[error(transparent)]
+    Revocation(#[from] RevocationError),
+}
 
 /// A shared handle to the current TLS configuration. Any thread may clone it.
 #[derive(Clone)]
@@ -44,17 +60,18 @@ impl LoadedTls {
     fn new(stores: &TlsStores) -> Result<LoadedTls, SettingsError> {
         let contents = &stores.contents;
         let rules = &stores.rules;
-        let [server, slow_server] =
-            [false, true].map(|is_slow| settings::server(contents, rules, is_slow).map(Arc::new));
+        let server = |is_slow| settings::server(contents, rules, is_slow).map(Arc::new);
         // Host names are verified by the caller, which accepts more names than the one it dialled.
-        let client = Arc::new(settings::client(contents, rules, false)?);
-        let verifier = Arc::new(ClientVerifier::new(&contents.trusted, client.crypto_provider(), true));
+        let checks_names = false;
+        let client = Arc::new(settings::client(contents, rules, checks_names)?);
+        let needs_certificate = true;
+        let verifier = ClientVerifier::new(&contents.trusted, client.crypto_provider(), needs_certificate);
         Ok(LoadedTls {
             contents: Arc::clone(contents),
-            server: server?,
-            slow_server: slow_server?,
+            server: server(false)?,
+            slow_server: server(true)?,
             client,
-            verifier,
+            verifier: Arc::new(verifier),
         })
     }
 }
@@ -66,20 +83,21 @@ impl fmt::Debug for Certificates {
 }
 
 impl Certificates {
-    /// Starts with the stores as they were when the configuration was read, and watches them for changes. `of` names
+    /// Starts with the stores as they were when the configuration was read, and watches them for changes. `port` names
     /// the kind of port in logs and metrics.
     ///
     /// # Errors
     /// As [`settings::server`]. None is expected, because the configuration has already been validated.
-    pub fn start(stores: TlsStores, of: &'static str) -> Result<Certificates, SettingsError> {
-        let now = Arc::new(Mutex::new(LoadedTls::new(&stores)?));
-        expiry::record(of, &stores.contents);
+    pub fn start(stores: TlsStores, port: &'static str) -> Result<Certificates, SettingsError> {
+        let loaded = LoadedTls::new(&stores)?;
+        expiry::record(port, &stores.contents);
         let certificates = Certificates {
-            current: now,
+            current: Arc::new(Mutex::new(loaded)),
             revocations: Revocations::start(stores.revocation),
         };
+
         let watched = certificates.clone();
-        let watch = move || watched.watch(&stores, of);
+        let watch = move || watched.watch(&stores, port);
         // Without the thread, the stores loaded at startup stay in use.
         if let Err(error) = thread::Builder::new().name("certificates".into()).spawn(watch) {
             tracing::warn!("cannot start the thread that reloads changed TLS stores: {error}");
@@ -94,8 +112,8 @@ impl Certificates {
     /// Returns the server configuration for an incoming connection whose first bytes are `hello`.
     pub fn server(&self, hello: &[u8]) -> Arc<ServerConfig> {
         let is_slow = settings::is_slow(hello);
-        let now = self.current();
-        Arc::clone(if is_slow { &now.slow_server } else { &now.server })
+        let current = self.current();
+        Arc::clone(if is_slow { &current.slow_server } else { &current.server })
     }
 
     /// Returns the client configuration for an outgoing connection.
@@ -107,12 +125,16 @@ impl Certificates {
     ///
     /// # Errors
     /// A certificate is revoked, or its status cannot be determined.
-    pub async fn check(&self, chain: Option<Vec<CertificateDer<'static>>>) -> Result<(), String> {
+    pub async fn check(&self, chain: Option<Vec<CertificateDer<'static>>>) -> Result<(), RevocationError> {
         self.check_for(chain, Purpose::Client).await
     }
 
     /// As [`Self::check`], for a peer in either role.
-    pub async fn check_for(&self, chain: Option<Vec<CertificateDer<'static>>>, purpose: Purpose) -> Result<(), String> {
+    pub async fn check_for(
+        &self,
+        chain: Option<Vec<CertificateDer<'static>>>,
+        purpose: Purpose,
+    ) -> Result<(), RevocationError> {
         let (Some(revocations), Some(chain)) = (&self.revocations, chain) else {
             return Ok(());
         };
@@ -126,15 +148,17 @@ impl Certificates {
     ///
     /// # Errors
     /// Why the chain is refused.
-    pub async fn verify_client(&self, chain: Vec<CertificateDer<'static>>) -> Result<(), String> {
-        let (own, intermediates) = chain.split_first().ok_or("the peer presented no certificate")?;
+    pub async fn verify_client(&self, chain: Vec<CertificateDer<'static>>) -> Result<(), ClientChainError> {
+        let (own, intermediates) = chain.split_first().ok_or(ClientChainError::Missing)?;
         let verifier = Arc::clone(&self.current().verifier);
         let verified = verifier.verify_client_cert(own, intermediates, UnixTime::now());
-        verified.map_err(|error| verify::explain(&error, "ssl."))?;
-        self.check(Some(chain)).await
+        verified.map_err(ClientChainError::Invalid)?;
+        self.check(Some(chain)).await?;
+        Ok(())
     }
 
-    fn watch(&self, stores: &TlsStores, of: &'static str) {
+    /// Reloads the stores whenever their files change. Never returns.
+    fn watch(&self, stores: &TlsStores, port: &'static str) {
         let mut known = stores.files();
         loop {
             thread::sleep(POLL_INTERVAL);
@@ -143,19 +167,19 @@ impl Certificates {
                 continue;
             }
             known = files;
-            let new = stores
-                .reload()
-                .and_then(|new| LoadedTls::new(&new).map_err(|error| error.to_string()));
-            match new {
-                Ok(new) => {
-                    expiry::record(of, &new.contents);
-                    *self.current() = new;
-                    tracing::info!("reloaded the TLS stores for {of}: new connections use them");
-                }
+            match self.reload(stores, port) {
+                Ok(()) => tracing::info!("reloaded the TLS stores for {port}: new connections use them"),
                 Err(error) => {
-                    tracing::error!("cannot reload the TLS stores for {of}, keeping the previous ones: {error}");
+                    tracing::error!("cannot reload the TLS stores for {port}, keeping the previous ones: {error}");
                 }
             }
         }
+    }
+
+    fn reload(&self, stores: &TlsStores, port: &'static str) -> Result<(), Box<dyn Error>> {
+        let loaded = LoadedTls::new(&stores.reload()?)?;
+        expiry::record(port, &loaded.contents);
+        *self.current() = loaded;
+        Ok(())
     }
 }

@@ -1,14 +1,14 @@
 //! The SASL exchange of a connection: the client proves that it knows a user's password, or presents a Kerberos ticket.
 //!
 //! ```text
-//! DIGEST-MD5   Fresh --any token--> Asked (challenge sent) --response--> Finished (authenticated or failed)
+//! DIGEST-MD5   Fresh --any token--> Challenged --response--> Finished (authenticated or failed)
 //! Kerberos     Fresh or Ticket --token--> Verifying --result--> Ticket (more steps) or Finished
 //! ```
 //!
 //! Any packet after `Finished` fails.
 
 use std::mem;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use config::Sasl;
 use sasl::digest_md5::{CLIENTS, Exchange};
@@ -16,6 +16,7 @@ use sasl::gssapi;
 use tree::acl::Identity;
 
 const ALREADY_ATTEMPTED: &str = "SASL authentication cannot be repeated on the same connection";
+const WRONG_CREDENTIALS: &str = "unknown user, wrong password, or a mechanism other than DIGEST-MD5";
 
 /// The state of a connection's SASL exchange.
 #[derive(Debug, Default)]
@@ -54,16 +55,24 @@ pub enum SaslStep {
 impl SaslState {
     /// Processes one token from the client.
     pub fn step(&mut self, settings: &Sasl, token: &[u8]) -> SaslStep {
-        if let Some(keytab) = &settings.keytab {
-            return match mem::replace(self, SaslState::Verifying) {
-                SaslState::Fresh => SaslStep::Verify(gssapi::Exchange::default(), keytab.clone()),
-                SaslState::Ticket(exchange) => SaslStep::Verify(exchange, keytab.clone()),
-                SaslState::Challenged(_) | SaslState::Verifying | SaslState::Finished => {
-                    *self = SaslState::Finished;
-                    SaslStep::Failed(ALREADY_ATTEMPTED.to_owned())
-                }
-            };
+        match &settings.keytab {
+            Some(keytab) => self.kerberos_step(keytab),
+            None => self.digest_step(settings, token),
         }
+    }
+
+    fn kerberos_step(&mut self, keytab: &Path) -> SaslStep {
+        match mem::replace(self, SaslState::Verifying) {
+            SaslState::Fresh => SaslStep::Verify(gssapi::Exchange::default(), keytab.to_owned()),
+            SaslState::Ticket(exchange) => SaslStep::Verify(exchange, keytab.to_owned()),
+            SaslState::Challenged(_) | SaslState::Verifying | SaslState::Finished => {
+                *self = SaslState::Finished;
+                SaslStep::Failed(ALREADY_ATTEMPTED.to_owned())
+            }
+        }
+    }
+
+    fn digest_step(&mut self, settings: &Sasl, token: &[u8]) -> SaslStep {
         // If no users are configured, ZooKeeper answers every packet with success and no token.
         let Some(users) = &settings.users else {
             return SaslStep::Said(None);
@@ -79,16 +88,14 @@ impl SaslState {
                 SaslStep::Said(Some(challenge.into_bytes()))
             }
             SaslState::Challenged(exchange) => {
-                let known = exchange.verify(token, |user| users.get(user).map(|password| password.reveal()));
-                match known.and_then(|known| Some((settings.names.identity(&known.user)?, known.token))) {
-                    Some((user, token)) => SaslStep::Known {
-                        user,
-                        token: Some(token.into_bytes()),
-                    },
-                    None => SaslStep::Failed(
-                        "unknown user, wrong password, or a mechanism other than DIGEST-MD5".to_owned(),
-                    ),
+                let password_of = |user: &str| users.get(user).map(|password| password.reveal());
+                if let Some(authenticated) = exchange.verify(token, password_of)
+                    && let Some(user) = settings.names.identity(&authenticated.user)
+                {
+                    let token = Some(authenticated.token.into_bytes());
+                    return SaslStep::Known { user, token };
                 }
+                SaslStep::Failed(WRONG_CREDENTIALS.to_owned())
             }
             SaslState::Ticket(_) | SaslState::Verifying | SaslState::Finished => {
                 SaslStep::Failed(ALREADY_ATTEMPTED.to_owned())
@@ -99,9 +106,11 @@ impl SaslState {
 
 /// Returns the identities of an authenticated user.
 pub fn identities(settings: &Sasl, user: &str) -> Vec<Identity> {
-    let is_super = settings.super_users.iter().any(|name| **name == *user);
-    let own = [Identity::new("sasl", user)].into_iter();
-    own.chain(is_super.then(|| Identity::new("super", ""))).collect()
+    let mut identities = vec![Identity::new("sasl", user)];
+    if settings.super_users.iter().any(|name| **name == *user) {
+        identities.push(Identity::new("super", ""));
+    }
+    identities
 }
 
 #[cfg(test)]
@@ -119,21 +128,18 @@ mod tests {
         let SaslStep::Said(Some(challenge)) = login.step(&settings, b"whatever") else {
             panic!("no challenge")
         };
-        let mut other = SaslState::default();
-        assert!(
-            !matches!(other.step(&settings, b""), SaslStep::Said(Some(same)) if same == challenge),
-            "each challenge is different"
-        );
-        assert!(matches!(
-            login.step(&settings, b"username=\"bob\""),
-            SaslStep::Failed(_)
-        ));
-        assert!(matches!(login.step(&settings, b""), SaslStep::Failed(_)));
-        // No users are configured.
-        assert!(matches!(
-            SaslState::default().step(&Sasl::default(), b""),
-            SaslStep::Said(None)
-        ));
+
+        let other_challenge = SaslState::default().step(&settings, b"");
+        let is_repeated = matches!(other_challenge, SaslStep::Said(Some(other)) if other == challenge);
+        assert!(!is_repeated, "each challenge is different");
+
+        let second = login.step(&settings, b"username=\"bob\"");
+        assert!(matches!(second, SaslStep::Failed(_)));
+        let third = login.step(&settings, b"");
+        assert!(matches!(third, SaslStep::Failed(_)));
+
+        let without_users = SaslState::default().step(&Sasl::default(), b"");
+        assert!(matches!(without_users, SaslStep::Said(None)));
     }
 
     #[test]

@@ -9,6 +9,7 @@
 mod fetch;
 
 use std::collections::HashMap;
+use std::error::Error;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -17,12 +18,15 @@ use config::Revocation;
 use futures_channel::oneshot;
 use futures_lite::future;
 use rustls::pki_types::{CertificateDer, UnixTime};
-use tls::chain::Purpose;
+use tls::chain::{ChainError, Purpose};
 use tls::revocation::{RevocationList, RevocationQuery, is_revoked, queries_for, request};
 use tls::settings::StoreContents;
+use tokio::sync::Semaphore;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
-use tokio::sync::{Mutex as Turn, Semaphore};
+use tokio::task::JoinError;
 use tokio::time::timeout;
+
+use fetch::FetchError;
 
 /// How long a cached list is used before a newer one is fetched.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
@@ -35,13 +39,68 @@ const REFRESH_WAIT: Duration = Duration::from_secs(2);
 /// The delay before retrying a failed fetch.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 
-/// A chain, the peer's role, the trust store, and the channel for the result.
-type Task = (
-    Vec<CertificateDer<'static>>,
-    Purpose,
-    Arc<StoreContents>,
-    oneshot::Sender<Result<(), String>>,
-);
+/// Why a chain fails the revocation check. The text is about the peer.
+#[derive(Debug, thiserror::Error)]
+pub enum RevocationError {
+    /// A certificate is revoked.
+    #[error("its certificate, or that of an issuer, is revoked")]
+    Revoked,
+    /// The chain is not valid now.
+    #[error(transparent)]
+    Chain(#[from] ChainError),
+    /// A certificate names no source that can be asked.
+    #[error(
+        "cannot check whether its certificate is revoked: it names no revocation list at an http: or file: address"
+    )]
+    NoSource,
+    /// No source has reported the status of a certificate.
+    #[error("cannot check whether its certificate is revoked: {address}: {reason}")]
+    Unavailable {
+        /// The address of the last source that was tried.
+        address: Box<str>,
+        /// Why that source failed.
+        reason: Box<dyn Error + Send + Sync>,
+    },
+    /// The thread that checks revocations has not started.
+    #[error("cannot check whether its certificate is revoked: the revocation checker is not running, see the log")]
+    NotRunning,
+}
+
+/// Why one list or responder does not report a status. All connections that wait for a list share its error.
+#[derive(Clone, Debug, thiserror::Error)]
+enum SourceError {
+    #[error("{0}")]
+    Fetch(Arc<FetchError>),
+    #[error("{0}")]
+    Invalid(&'static str),
+    #[error("the list does not cover this certificate")]
+    NotCovered,
+    #[error("{0}")]
+    Task(Arc<JoinError>),
+}
+
+impl From<FetchError> for SourceError {
+    fn from(error: FetchError) -> SourceError {
+        SourceError::Fetch(Arc::new(error))
+    }
+}
+
+impl SourceError {
+    fn at(self, address: &str) -> RevocationError {
+        RevocationError::Unavailable {
+            address: address.into(),
+            reason: Box::new(self),
+        }
+    }
+}
+
+/// A request to the thread to check one chain.
+struct Task {
+    chain: Vec<CertificateDer<'static>>,
+    purpose: Purpose,
+    contents: Arc<StoreContents>,
+    reply_to: oneshot::Sender<Result<(), RevocationError>>,
+}
 
 /// A handle to the thread that checks revocations.
 #[derive(Clone, Debug)]
@@ -49,16 +108,15 @@ pub struct Revocations(UnboundedSender<Task>);
 
 impl Revocations {
     /// Starts the thread. Returns `None` if revocation checks are disabled.
-    pub fn start(whom: Revocation) -> Option<Revocations> {
-        if whom == Revocation::Ignored {
+    pub fn start(policy: Revocation) -> Option<Revocations> {
+        if policy == Revocation::Ignored {
             return None;
         }
         let (tasks, waiting) = unbounded_channel();
-        let asks_responders = whom == Revocation::Responders;
         let work = move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             match runtime {
-                Ok(runtime) => runtime.block_on(serve(waiting, asks_responders)),
+                Ok(runtime) => runtime.block_on(serve(waiting, policy)),
                 Err(error) => tracing::error!("cannot start the revocation checker: {error}"),
             }
         };
@@ -76,7 +134,11 @@ impl Revocations {
     ///
     /// # Cancel safety
     /// If cancelled, a fetch in progress continues and its result is cached.
-    pub async fn check(&self, chain: Vec<CertificateDer<'static>>, contents: Arc<StoreContents>) -> Result<(), String> {
+    pub async fn check(
+        &self,
+        chain: Vec<CertificateDer<'static>>,
+        contents: Arc<StoreContents>,
+    ) -> Result<(), RevocationError> {
         self.check_for(chain, Purpose::Client, contents).await
     }
 
@@ -86,42 +148,46 @@ impl Revocations {
         chain: Vec<CertificateDer<'static>>,
         purpose: Purpose,
         contents: Arc<StoreContents>,
-    ) -> Result<(), String> {
-        let (answer, answered) = oneshot::channel();
-        let sent = self.0.send((chain, purpose, contents, answer));
-        let lost = || {
-            Err(
-                "cannot check whether its certificate is revoked: the revocation checker is not running, see the log"
-                    .to_owned(),
-            )
+    ) -> Result<(), RevocationError> {
+        let (reply_to, reply) = oneshot::channel();
+        let task = Task {
+            chain,
+            purpose,
+            contents,
+            reply_to,
         };
-        if sent.is_err() {
-            lost()
-        } else {
-            answered.await.unwrap_or_else(|_| lost())
-        }
+        self.0.send(task).map_err(|_| RevocationError::NotRunning)?;
+        reply.await.unwrap_or(Err(RevocationError::NotRunning))
     }
 }
 
-async fn serve(mut waiting: UnboundedReceiver<Task>, asks_responders: bool) {
-    let responders = asks_responders.then(|| Semaphore::new(OCSP_REQUESTS_MAX));
-    let asker = Arc::new(RevocationChecker {
-        responders,
+/// Runs all tasks concurrently, until the last handle is dropped.
+async fn serve(mut waiting: UnboundedReceiver<Task>, policy: Revocation) {
+    let uses_ocsp = policy == Revocation::Responders;
+    let checker = Arc::new(RevocationChecker {
+        responders: uses_ocsp.then(|| Semaphore::new(OCSP_REQUESTS_MAX)),
         lists: Mutex::default(),
     });
-    while let Some((chain, purpose, contents, mut answer)) = waiting.recv().await {
-        let asker = Arc::clone(&asker);
-        tokio::spawn(async move {
-            let judged = async { Some(asker.check_chain(&chain, purpose, &contents.trusted).await) };
-            let given_up = async {
-                answer.cancellation().await;
-                None
-            };
-            if let Some(judged) = future::or(judged, given_up).await {
-                // The caller may have just stopped waiting.
-                drop(answer.send(judged));
-            }
-        });
+    while let Some(task) = waiting.recv().await {
+        tokio::spawn(task.run(Arc::clone(&checker)));
+    }
+}
+
+impl Task {
+    /// Checks the chain and replies, unless the caller stops waiting first.
+    async fn run(mut self, checker: Arc<RevocationChecker>) {
+        let checked = async {
+            let trusted = &self.contents.trusted;
+            Some(checker.check_chain(&self.chain, self.purpose, trusted).await)
+        };
+        let cancelled = async {
+            self.reply_to.cancellation().await;
+            None
+        };
+        if let Some(result) = future::or(checked, cancelled).await {
+            // The caller may have just stopped waiting.
+            drop(self.reply_to.send(result));
+        }
     }
 }
 
@@ -131,36 +197,51 @@ struct CachedList {
     /// The last list fetched, and when.
     list: Mutex<Option<(Instant, Arc<RevocationList>)>>,
     /// The time and reason of the last failure. Locked during a fetch, so that only one runs at a time.
-    failure: Turn<Option<(Instant, String)>>,
+    failure: tokio::sync::Mutex<Option<(Instant, SourceError)>>,
 }
 
 impl CachedList {
     /// Returns the cached list if it is still valid and younger than `age`.
     fn within(&self, age: Duration) -> Option<Arc<RevocationList>> {
-        let list = self.list.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        list.filter(|(at, list)| at.elapsed() < age && list.is_valid(seconds()))
-            .map(|(_, list)| list)
+        let (fetched_at, list) = self.list.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
+        let is_usable = fetched_at.elapsed() < age && list.is_valid(now_seconds());
+        is_usable.then_some(list)
     }
 
     /// Fetches the list, unless another task has just fetched it or has just failed to.
-    async fn fetch(&self, address: &str, issuer: &CertificateDer<'_>) -> Result<Arc<RevocationList>, String> {
+    async fn fetch(&self, address: &str, issuer: &CertificateDer<'_>) -> Result<Arc<RevocationList>, SourceError> {
         let mut failure = self.failure.lock().await;
         if let Some(list) = self.within(REFRESH_INTERVAL) {
             return Ok(list);
         }
-        if let Some((at, why)) = &*failure
-            && at.elapsed() < RETRY_DELAY
+        if let Some((failed_at, error)) = &*failure
+            && failed_at.elapsed() < RETRY_DELAY
         {
-            return Err(why.clone());
+            return Err(error.clone());
         }
-        let new = fetch::list(address).await;
-        let new = new.and_then(|bytes| Ok(Arc::new(RevocationList::read(&bytes, address, issuer, seconds())?)));
-        *failure = new.as_ref().err().map(|why| (Instant::now(), why.clone()));
-        if let Ok(list) = &new {
-            *self.list.lock().unwrap_or_else(PoisonError::into_inner) = Some((Instant::now(), Arc::clone(list)));
+
+        let result = fetch_list(address, issuer).await;
+        match &result {
+            Ok(list) => {
+                *failure = None;
+                *self.list.lock().unwrap_or_else(PoisonError::into_inner) = Some((Instant::now(), Arc::clone(list)));
+            }
+            Err(error) => *failure = Some((Instant::now(), error.clone())),
         }
-        new
+        result
     }
+}
+
+async fn fetch_list(address: &str, issuer: &CertificateDer<'_>) -> Result<Arc<RevocationList>, SourceError> {
+    let bytes = fetch::list(address).await?;
+    let list = RevocationList::read(&bytes, address, issuer, now_seconds()).map_err(SourceError::Invalid)?;
+    Ok(Arc::new(list))
+}
+
+/// Returns whether the OCSP responder at `address` reports the certificate as revoked.
+async fn ask_responder(address: &str, query: &RevocationQuery) -> Result<bool, SourceError> {
+    let response = fetch::ocsp_response(address, request(query)).await?;
+    is_revoked(&response, query, now_seconds()).map_err(SourceError::Invalid)
 }
 
 /// The cached lists, by address and issuer.
@@ -178,68 +259,71 @@ impl RevocationChecker {
         chain: &[CertificateDer<'_>],
         purpose: Purpose,
         trusted: &[CertificateDer<'static>],
-    ) -> Result<(), String> {
-        for query in queries_for(chain, trusted, purpose, UnixTime::now()).map_err(|error| error.to_string())? {
-            match self.check_certificate(&query).await {
-                Ok(false) => {}
-                Ok(true) => return Err("its certificate, or that of an issuer, is revoked".to_owned()),
-                Err(why) => return Err(format!("cannot check whether its certificate is revoked: {why}")),
+    ) -> Result<(), RevocationError> {
+        for query in queries_for(chain, trusted, purpose, UnixTime::now())? {
+            if self.is_revoked(&query).await? {
+                return Err(RevocationError::Revoked);
             }
         }
         Ok(())
     }
 
-    /// Returns whether one certificate is revoked.
-    async fn check_certificate(&self, query: &RevocationQuery) -> Result<bool, String> {
-        let mut why = "it names no revocation list at an http: or file: address".to_owned();
-        if let Some(places) = &self.responders {
+    /// Returns whether one certificate is revoked, according to the first source that reports its status.
+    async fn is_revoked(&self, query: &RevocationQuery) -> Result<bool, RevocationError> {
+        let mut last_error = RevocationError::NoSource;
+        if let Some(permits) = &self.responders {
             for address in &query.responders {
-                let _place = places.acquire().await;
-                let answer = fetch::ocsp_response(address, request(query)).await;
-                match answer.and_then(|answer| Ok(is_revoked(&answer, query, seconds())?)) {
+                let _permit = permits.acquire().await;
+                match ask_responder(address, query).await {
                     Ok(is_revoked) => return Ok(is_revoked),
-                    Err(error) => why = format!("{address}: {error}"),
+                    Err(error) => last_error = error.at(address),
                 }
             }
         }
         for address in &query.lists {
-            match self.list(address, &query.issuer).await.map(|list| list.has(query)) {
-                Ok(Some(is_revoked)) => return Ok(is_revoked),
-                Ok(None) => why = format!("{address}: the list does not cover this certificate"),
-                Err(error) => why = format!("{address}: {error}"),
+            let list = self.list(address, &query.issuer).await;
+            match list.and_then(|list| list.has(query).ok_or(SourceError::NotCovered)) {
+                Ok(is_revoked) => return Ok(is_revoked),
+                Err(error) => last_error = error.at(address),
             }
         }
-        Err(why)
+        Err(last_error)
     }
 
     /// Returns the list at `address`. A stale but valid list is used if a newer one does not arrive in time.
-    async fn list(&self, address: &str, issuer: &CertificateDer<'static>) -> Result<Arc<RevocationList>, String> {
-        let key = (address.into(), issuer.clone());
-        let known = {
-            let mut lists = self.lists.lock().unwrap_or_else(PoisonError::into_inner);
-            if lists.len() >= LISTS_MAX && !lists.contains_key(&key) {
-                lists.clear();
-            }
-            Arc::clone(lists.entry(key.clone()).or_default())
-        };
-        if let Some(list) = known.within(REFRESH_INTERVAL) {
+    async fn list(&self, address: &str, issuer: &CertificateDer<'static>) -> Result<Arc<RevocationList>, SourceError> {
+        let cached = self.cache_entry(address, issuer);
+        if let Some(list) = cached.within(REFRESH_INTERVAL) {
             return Ok(list);
         }
-        let old = known.within(Duration::MAX);
+        let stale = cached.within(Duration::MAX);
+
         // Spawned, so that the fetch continues after the caller stops waiting.
-        let new = tokio::spawn(async move { known.fetch(&key.0, &key.1).await });
-        let new = async { new.await.unwrap_or_else(|error| Err(error.to_string())) };
-        match old {
-            None => new.await,
-            Some(old) => Ok(timeout(REFRESH_WAIT, new)
-                .await
-                .ok()
-                .and_then(Result::ok)
-                .unwrap_or(old)),
+        let address = address.to_owned();
+        let issuer = issuer.clone();
+        let fetch = tokio::spawn(async move { cached.fetch(&address, &issuer).await });
+
+        let Some(stale) = stale else {
+            return fetch.await.map_err(|error| SourceError::Task(Arc::new(error)))?;
+        };
+        match timeout(REFRESH_WAIT, fetch).await {
+            Ok(Ok(Ok(fresh))) => Ok(fresh),
+            _ => Ok(stale),
         }
+    }
+
+    /// Returns the cache entry for a list, which may be new. A full cache is emptied first.
+    fn cache_entry(&self, address: &str, issuer: &CertificateDer<'static>) -> Arc<CachedList> {
+        let key = (address.into(), issuer.clone());
+        let mut lists = self.lists.lock().unwrap_or_else(PoisonError::into_inner);
+        if lists.len() >= LISTS_MAX && !lists.contains_key(&key) {
+            lists.clear();
+        }
+        Arc::clone(lists.entry(key).or_default())
     }
 }
 
-fn seconds() -> i64 {
+/// Returns the seconds since 1970.
+fn now_seconds() -> i64 {
     i64::try_from(UnixTime::now().as_secs()).unwrap_or(i64::MAX)
 }

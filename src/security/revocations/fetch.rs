@@ -1,7 +1,7 @@
 //! Fetches revocation lists from `http:` and `file:` addresses, and OCSP responses from `http:` addresses.
 //!
-//! One fetch takes at most [`TIMEOUT`], including up to [`REDIRECTS_MAX`] redirects. A redirect may only lead to another `http:`
-//! address, so a server cannot make us read a file.
+//! One fetch takes at most [`TIMEOUT`], including up to [`REDIRECTS_MAX`] redirects. A redirect may only lead to
+//! another `http:` address, so a server cannot make us read a file.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -11,17 +11,18 @@ use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use http_client::{Connection, read_body};
+use http_client::{Connection, HttpError, read_body};
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{CONTENT_TYPE, HOST, LOCATION};
 use hyper::{Method, Request, Response, StatusCode, Uri};
-use runtime::blocking::ThreadPool;
+use runtime::blocking::{BlockingError, ThreadPool};
 use rustix::fs::{Mode, OFlags};
 use tls::revocation::strip_scheme;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 const TIMEOUT: Duration = Duration::from_secs(15);
+const HTTP_PORT: u16 = 80;
 /// Java's default for `http.maxRedirects`.
 const REDIRECTS_MAX: usize = 20;
 /// Enough for more than a million revoked certificates.
@@ -32,25 +33,48 @@ const RESPONSE_MAX_BYTES: usize = 64 << 10;
 /// Reads `file:` addresses, which can hang on a network file system.
 static FILE_READS: LazyLock<ThreadPool> = LazyLock::new(|| ThreadPool::parallel("crl-file", super::LISTS_MAX));
 
+/// Why a fetch failed. The text follows the address in a message.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum FetchError {
+    #[error("is not a valid address")]
+    InvalidAddress,
+    #[error("is not an absolute path on this host")]
+    NotLocal,
+    #[error("timed out after {:?}", TIMEOUT)]
+    TimedOut,
+    #[error("cannot connect to {server}: {cause}")]
+    Connect { server: String, cause: io::Error },
+    #[error("returns {0}")]
+    Status(StatusCode),
+    #[error("redirects to {0:?}, which is not an http: address")]
+    ForbiddenRedirect(String),
+    #[error("redirects more than {} times", REDIRECTS_MAX)]
+    TooManyRedirects,
+    #[error(transparent)]
+    Http(#[from] HttpError),
+    #[error(transparent)]
+    File(io::Error),
+    #[error(transparent)]
+    ThreadPool(#[from] BlockingError),
+}
+
 /// Returns the revocation list at `address`.
-pub(super) async fn list(address: &str) -> Result<Bytes, String> {
+pub(super) async fn list(address: &str) -> Result<Bytes, FetchError> {
     let Some(location) = strip_scheme(address, "file:") else {
         return in_time(download(address, None, LIST_MAX_BYTES)).await;
     };
-    let path = local_path(location).ok_or("is not an absolute path on this host")?;
-    let read = FILE_READS.run(move || read_file(&path).map_err(|error| error.to_string()));
-    in_time(async { read.await.map_err(|error| error.to_string())? }).await
+    let path = local_path(location).ok_or(FetchError::NotLocal)?;
+    let read = FILE_READS.run(move || read_file(&path));
+    in_time(async { read.await?.map_err(FetchError::File) }).await
 }
 
 /// Sends `request` to the OCSP responder at `address`, and returns its response.
-pub(super) async fn ocsp_response(address: &str, request: Vec<u8>) -> Result<Bytes, String> {
+pub(super) async fn ocsp_response(address: &str, request: Vec<u8>) -> Result<Bytes, FetchError> {
     in_time(download(address, Some(request.into()), RESPONSE_MAX_BYTES)).await
 }
 
-async fn in_time(fetch: impl Future<Output = Result<Bytes, String>>) -> Result<Bytes, String> {
-    timeout(TIMEOUT, fetch)
-        .await
-        .map_err(|_| format!("timed out after {TIMEOUT:?}"))?
+async fn in_time(fetch: impl Future<Output = Result<Bytes, FetchError>>) -> Result<Bytes, FetchError> {
+    timeout(TIMEOUT, fetch).await.unwrap_or(Err(FetchError::TimedOut))
 }
 
 /// Converts `/path`, `///path` or `//localhost/path` to a path, and decodes percent escapes.
@@ -59,8 +83,12 @@ fn local_path(location: &str) -> Option<PathBuf> {
         Some(with_host) => with_host.strip_prefix("localhost").unwrap_or(with_host),
         None => location,
     };
+    if !path.starts_with('/') {
+        return None;
+    }
+
     let mut parts = path.split('%');
-    let mut bytes = parts.next().filter(|first| first.starts_with('/'))?.as_bytes().to_vec();
+    let mut bytes = parts.next()?.as_bytes().to_vec();
     for part in parts {
         let (hex, rest) = part.split_at_checked(2)?;
         bytes.push(u8::from_str_radix(hex, 16).ok()?);
@@ -71,24 +99,23 @@ fn local_path(location: &str) -> Option<PathBuf> {
 
 fn read_file(path: &Path) -> io::Result<Bytes> {
     // Without NONBLOCK, opening a named pipe would wait for a writer.
-    let file = File::from(rustix::fs::open(
-        path,
-        OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC,
-        Mode::empty(),
-    )?);
+    let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    let file = File::from(rustix::fs::open(path, flags, Mode::empty())?);
     if !file.metadata()?.is_file() {
         return Err(io::Error::other("is not a regular file"));
     }
+
     let mut bytes = Vec::new();
-    if file.take(LIST_MAX_BYTES as u64 + 1).read_to_end(&mut bytes)? > LIST_MAX_BYTES {
+    file.take(LIST_MAX_BYTES as u64 + 1).read_to_end(&mut bytes)?;
+    if bytes.len() > LIST_MAX_BYTES {
         return Err(io::Error::other(format!("is larger than {} MiB", LIST_MAX_BYTES >> 20)));
     }
     Ok(bytes.into())
 }
 
 /// Sends a GET request, or a POST request if there is a `body`, and repeats it after each redirect.
-async fn download(address: &str, body: Option<Bytes>, len_max: usize) -> Result<Bytes, String> {
-    let mut uri: Uri = address.parse().map_err(|_| "is not a valid address")?;
+async fn download(address: &str, body: Option<Bytes>, len_max: usize) -> Result<Bytes, FetchError> {
+    let mut uri: Uri = address.parse().map_err(|_| FetchError::InvalidAddress)?;
     for _ in 0..=REDIRECTS_MAX {
         let response = send(&uri, body.clone()).await?;
         let location = response
@@ -96,15 +123,14 @@ async fn download(address: &str, body: Option<Bytes>, len_max: usize) -> Result<
             .get(LOCATION)
             .and_then(|location| location.to_str().ok());
         match (response.status(), location) {
-            (StatusCode::OK, _) => return read_body(response, len_max).await,
+            (StatusCode::OK, _) => return Ok(read_body(response, len_max).await?),
             (status, Some(location)) if status.is_redirection() => {
-                let refused = || format!("redirects to {location:?}, which is not an http: address");
-                uri = resolve(&uri, location).ok_or_else(refused)?;
+                uri = resolve(&uri, location).ok_or_else(|| FetchError::ForbiddenRedirect(location.to_owned()))?;
             }
-            (status, _) => return Err(format!("returns {status}")),
+            (status, _) => return Err(FetchError::Status(status)),
         }
     }
-    Err(format!("redirects more than {REDIRECTS_MAX} times"))
+    Err(FetchError::TooManyRedirects)
 }
 
 /// Resolves the target of a redirect against `base`. Returns `None` unless the result is an `http:` address.
@@ -132,12 +158,17 @@ fn resolve(base: &Uri, location: &str) -> Option<Uri> {
     absolute.parse().ok()
 }
 
-async fn send(uri: &Uri, body: Option<Bytes>) -> Result<Response<Incoming>, String> {
-    let server = uri.authority().ok_or("is not a valid address")?;
-    let target = (server.host().trim_matches(['[', ']']), server.port_u16().unwrap_or(80));
-    let stream = TcpStream::connect(target)
+async fn send(uri: &Uri, body: Option<Bytes>) -> Result<Response<Incoming>, FetchError> {
+    let server = uri.authority().ok_or(FetchError::InvalidAddress)?;
+    let host = server.host().trim_matches(['[', ']']);
+    let port = server.port_u16().unwrap_or(HTTP_PORT);
+    let stream = TcpStream::connect((host, port))
         .await
-        .map_err(|error| format!("cannot connect to {server}: {error}"))?;
+        .map_err(|cause| FetchError::Connect {
+            server: server.to_string(),
+            cause,
+        })?;
+
     let path = uri.path_and_query().map_or("/", |path| path.as_str());
     let mut request = Request::builder().uri(path).header(HOST, server.as_str());
     if body.is_some() {
@@ -145,10 +176,9 @@ async fn send(uri: &Uri, body: Option<Bytes>) -> Result<Response<Incoming>, Stri
             .method(Method::POST)
             .header(CONTENT_TYPE, "application/ocsp-request");
     }
-    Connection::open(stream)
-        .await?
-        .send(request, body.unwrap_or_default())
-        .await
+
+    let mut connection = Connection::open(stream).await?;
+    Ok(connection.send(request, body.unwrap_or_default()).await?)
 }
 
 #[cfg(test)]
@@ -168,11 +198,8 @@ mod tests {
             ("file:///y", None),
             ("https://x/y", None),
         ] {
-            assert_eq!(
-                resolve(&base, location).map(|uri| uri.to_string()).as_deref(),
-                expected,
-                "{location}"
-            );
+            let resolved = resolve(&base, location).map(|uri| uri.to_string());
+            assert_eq!(resolved.as_deref(), expected, "{location}");
         }
     }
 
