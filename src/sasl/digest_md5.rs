@@ -32,7 +32,9 @@ pub const MEMBERS: Service = Service {
     uri: "zookeeper-quorum/zk-quorum-sasl-md5",
 };
 
+/// The nonce count. Every nonce is used once.
 const COUNT: &str = "00000001";
+/// The quality of protection: authentication only.
 const QOP: &str = "auth";
 
 /// The server's state between the challenge and the response.
@@ -67,29 +69,39 @@ impl Exchange {
 
     /// Verifies the client's response. `password` looks up a user's password. Returns `None` if authentication fails.
     pub fn verify<'p>(&self, token: &[u8], password: impl Fn(&str) -> Option<&'p str>) -> Option<AuthenticatedUser> {
-        let answer = DigestResponse::read(std::str::from_utf8(token).ok()?)?;
-        let is_right = answer.realm == self.service.realm
-            && answer.nonce == self.nonce
-            && answer.uri.eq_ignore_ascii_case(self.service.uri)
-            && answer
-                .count
-                .as_ref()
-                .is_none_or(|count| u32::from_str_radix(count, 16) == Ok(1))
-            && answer.qop.as_ref().is_none_or(|qop| qop == QOP);
-        let password = password(&answer.user).filter(|_| is_right)?;
-        let DigestResponse {
-            user,
-            realm,
-            cnonce,
-            uri,
-            authzid,
-            ..
-        } = &answer;
-        let proofs = Proofs::new([user, realm, password], [&self.nonce, cnonce], authzid.as_deref(), uri);
-        constant_time_eq(&answer.response, &proofs.client).then(|| AuthenticatedUser {
+        let response = DigestResponse::read(std::str::from_utf8(token).ok()?)?;
+        let password = password(&response.user)?;
+        if !self.is_answered_by(&response) {
+            return None;
+        }
+
+        let inputs = ProofInputs {
+            user: &response.user,
+            realm: &response.realm,
+            password,
+            nonce: &self.nonce,
+            cnonce: &response.cnonce,
+            authzid: response.authzid.as_deref(),
+            uri: &response.uri,
+        };
+        let proofs = inputs.proofs();
+        if !constant_time_eq(&response.response, &proofs.client) {
+            return None;
+        }
+        Some(AuthenticatedUser {
             token: format!("rspauth={}", proofs.server),
-            user: user.clone(),
+            user: response.user,
         })
+    }
+
+    /// Whether `response` is for this challenge and this service, and uses only what the challenge offered.
+    fn is_answered_by(&self, response: &DigestResponse) -> bool {
+        let is_for_service =
+            response.realm == self.service.realm && response.uri.eq_ignore_ascii_case(self.service.uri);
+        let count = response.count.as_deref().unwrap_or(COUNT);
+        let is_first_use = u32::from_str_radix(count, 16) == Ok(1);
+        let qop = response.qop.as_deref().unwrap_or(QOP);
+        is_for_service && response.nonce == self.nonce && is_first_use && qop == QOP
     }
 }
 
@@ -109,7 +121,17 @@ pub fn answer(
     if take("realm")? != realm || take("algorithm")? != "md5-sess" || !nonce.bytes().all(is_plain) {
         return None;
     }
-    let proofs = Proofs::new([user, realm, password], [&nonce, cnonce], None, uri);
+
+    let inputs = ProofInputs {
+        user,
+        realm,
+        password,
+        nonce: &nonce,
+        cnonce,
+        authzid: None,
+        uri,
+    };
+    let proofs = inputs.proofs();
     let name = user.replace('\\', r"\\").replace('"', "\\\"");
     let text = format!(
         "charset=utf-8,username=\"{name}\",realm=\"{realm}\",nonce=\"{nonce}\",nc={COUNT},cnonce=\"{cnonce}\",\
@@ -119,6 +141,7 @@ pub fn answer(
     Some((text, format!("rspauth={}", proofs.server)))
 }
 
+/// Whether a byte needs no escape in a quoted value.
 fn is_plain(byte: u8) -> bool {
     byte.is_ascii_graphic() && !b"\"\\".contains(&byte)
 }
@@ -129,14 +152,32 @@ struct Proofs {
     server: String,
 }
 
-impl Proofs {
-    fn new(who: [&str; 3], [nonce, cnonce]: [&str; 2], authzid: Option<&str>, uri: &str) -> Proofs {
-        let mut a1 = hash(&latin(who)).to_vec();
+/// The values from which both sides compute the [`Proofs`].
+struct ProofInputs<'i> {
+    user: &'i str,
+    realm: &'i str,
+    password: &'i str,
+    nonce: &'i str,
+    cnonce: &'i str,
+    authzid: Option<&'i str>,
+    uri: &'i str,
+}
+
+impl ProofInputs<'_> {
+    /// Computes the digests. `a1` and `a2` are the names in RFC 2831, 2.1.2.1.
+    fn proofs(&self) -> Proofs {
+        let ProofInputs { nonce, cnonce, uri, .. } = self;
+        let secret = [self.user, self.realm, self.password]
+            .map(latin1_if_possible)
+            .join(&b':');
+
+        let mut a1 = hash(&secret).to_vec();
         a1.extend(format!(":{nonce}:{cnonce}").bytes());
-        for authzid in authzid.iter() {
+        if let Some(authzid) = self.authzid {
             a1.extend(format!(":{authzid}").bytes());
         }
         let a1 = hex(&hash(&a1));
+
         let proof = |a2: String| {
             let a2 = hex(&hash(a2.as_bytes()));
             hex(&hash(format!("{a1}:{nonce}:{COUNT}:{cnonce}:{QOP}:{a2}").as_bytes()))
@@ -157,22 +198,22 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 /// Compares in constant time, so that timing reveals nothing about the digest.
-fn constant_time_eq(one: &str, other: &str) -> bool {
-    one.len() == other.len() && one.bytes().zip(other.bytes()).fold(0, |all, (a, b)| all | (a ^ b)) == 0
+fn constant_time_eq(left: &str, right: &str) -> bool {
+    if left.len() != right.len() {
+        return false;
+    }
+    let mut difference = 0;
+    for (left, right) in left.bytes().zip(right.bytes()) {
+        difference |= left ^ right;
+    }
+    difference == 0
 }
 
-/// Encodes `user:realm:password`. Each part uses Latin-1 if it can, as the RFC requires for compatibility with old
-/// password files.
-fn latin(parts: [&str; 3]) -> Vec<u8> {
-    let part = |text: &str| match text
-        .chars()
-        .map(|letter| u8::try_from(u32::from(letter)))
-        .collect::<Result<_, _>>()
-    {
-        Ok(latin) => latin,
-        Err(_) => text.as_bytes().to_vec(),
-    };
-    parts.map(part).join(&b':')
+/// Encodes `text` as Latin-1 if it can, as the RFC requires for compatibility with old password files, or else as
+/// UTF-8.
+fn latin1_if_possible(text: &str) -> Vec<u8> {
+    let latin1: Result<Vec<u8>, _> = text.chars().map(u8::try_from).collect();
+    latin1.unwrap_or_else(|_| text.as_bytes().to_vec())
 }
 
 /// The relevant fields of a client's response.
@@ -209,22 +250,24 @@ impl DigestResponse {
 
 /// Parses `name=value,name="value"`. A duplicate name is an error.
 fn directives(text: &str) -> Option<BTreeMap<String, String>> {
-    let mut seen = BTreeMap::new();
+    let mut directives = BTreeMap::new();
     let mut rest = text.trim_start();
     while !rest.is_empty() {
-        let (name, behind) = rest.split_once('=')?;
-        let (value, behind) = value(behind)?;
-        if seen.insert(name.trim().to_ascii_lowercase(), value).is_some() {
+        let (name, after_name) = rest.split_once('=')?;
+        let (value, after_value) = value(after_name)?;
+        let earlier = directives.insert(name.trim().to_ascii_lowercase(), value);
+        if earlier.is_some() {
             return None;
         }
-        let behind = behind.trim_start();
-        rest = match behind.strip_prefix(',') {
+
+        let after_value = after_value.trim_start();
+        rest = match after_value.strip_prefix(',') {
             Some(next) => next.trim_start(),
-            None if behind.is_empty() => "",
+            None if after_value.is_empty() => "",
             None => return None,
         };
     }
-    Some(seen)
+    Some(directives)
 }
 
 /// Parses a quoted or unquoted value, and returns it with the remaining text.
@@ -262,36 +305,43 @@ mod tests {
         cnonce=\"dFBwk3SUWWxPvqx8IfYnnNLTs5dlJqyvHzIRt/uo\",digest-uri=\"zookeeper/zk-sasl-md5\",maxbuf=65536,\
         response=31fd65eb25d1810b528fcf4540d0dac7,qop=auth,authzid=\"bob\"";
 
-    fn judge(answer: &str) -> Option<AuthenticatedUser> {
-        Exchange::new(CLIENTS, NONCE.to_owned())
-            .verify(answer.as_bytes(), |user| (user == "bob").then_some("bobsecret"))
+    fn password_of(user: &str) -> Option<&'static str> {
+        (user == "bob").then_some("bobsecret")
     }
 
-    fn own(password: &str, change: impl Fn(String) -> String) -> Option<AuthenticatedUser> {
+    /// Runs an exchange between our client and our server. The client's response loses its optional directives, and
+    /// then passes through `change`.
+    fn log_in(password: &str, change: impl Fn(String) -> String) -> Option<AuthenticatedUser> {
         let exchange = Exchange::new(CLIENTS, "n".to_owned());
         let (answer, expected) = answer(CLIENTS, exchange.challenge().as_bytes(), "bob", password, "c").unwrap();
         let answer = answer
             .replace("charset=utf-8,", "")
             .replace(",nc=00000001", "")
             .replace(",qop=auth", "");
-        let known = exchange.verify(change(answer).as_bytes(), |user| (user == "bob").then_some("bobsecret"))?;
-        assert_eq!(known.token, expected);
-        Some(known)
+
+        let authenticated = exchange.verify(change(answer).as_bytes(), password_of)?;
+        assert_eq!(authenticated.token, expected);
+        Some(authenticated)
     }
 
     #[test]
     fn a_captured_exchange_ends_as_it_did() {
-        let known = judge(&ANSWER.replace("NONCE", NONCE)).expect("the password is right");
-        assert_eq!(
-            (&*known.user, &*known.token),
-            ("bob", "rspauth=42d9f17f84c87f9549c26f7682e97516")
-        );
+        let exchange = Exchange::new(CLIENTS, NONCE.to_owned());
+        let answer = ANSWER.replace("NONCE", NONCE);
+
+        let authenticated = exchange
+            .verify(answer.as_bytes(), password_of)
+            .expect("the password is right");
+
+        assert_eq!(authenticated.user, "bob");
+        assert_eq!(authenticated.token, "rspauth=42d9f17f84c87f9549c26f7682e97516");
     }
 
     #[test]
     fn what_java_tolerates_is_tolerated_and_nothing_else() {
-        assert!(own("bobsecret", |answer| answer).is_some());
-        assert!(own("wrong", |answer| answer).is_none());
+        assert!(log_in("bobsecret", |answer| answer).is_some());
+        assert!(log_in("wrong", |answer| answer).is_none());
+
         let tolerated: [fn(String) -> String; 4] = [
             |answer| format!("{answer},"),
             |answer| answer.replace(',', ", ") + ",nc=00000001,qop=\"auth\",something=else",
@@ -299,8 +349,9 @@ mod tests {
             |answer| format!("charset=utf-8,{answer}"),
         ];
         for (number, change) in tolerated.iter().enumerate() {
-            assert!(own("bobsecret", change).is_some(), "{number}");
+            assert!(log_in("bobsecret", change).is_some(), "{number}");
         }
+
         let refused: [fn(String) -> String; 7] = [
             |answer| answer.replace("cnonce", "other"),
             |answer| answer.replace(CLIENTS.realm, "realm"),
@@ -311,7 +362,7 @@ mod tests {
             |answer| answer.replace("\"bob\"", "\"eve\""),
         ];
         for (number, change) in refused.iter().enumerate() {
-            assert!(own("bobsecret", change).is_none(), "{number}");
+            assert!(log_in("bobsecret", change).is_none(), "{number}");
         }
     }
 }

@@ -48,11 +48,14 @@ impl Service {
 
 /// Returns a host's canonical name from the system's resolver, or `host` itself if there is none. This blocks on DNS.
 pub fn canonical(host: &str) -> String {
-    let addresses = (host, 0).to_socket_addrs().ok();
-    let address = addresses.and_then(|addresses| addresses.map(|address| address.ip()).min_by_key(IpAddr::is_ipv6));
-    address
-        .and_then(|address| dns_lookup::lookup_addr(&address).ok())
-        .unwrap_or_else(|| host.to_owned())
+    canonical_name(host).unwrap_or_else(|| host.to_owned())
+}
+
+fn canonical_name(host: &str) -> Option<String> {
+    let addresses = (host, 0).to_socket_addrs().ok()?;
+    // IPv4 is preferred.
+    let address = addresses.map(|address| address.ip()).min_by_key(IpAddr::is_ipv6)?;
+    dns_lookup::lookup_addr(&address).ok()
 }
 
 /// Where a client's tickets come from.
@@ -133,6 +136,7 @@ pub struct Exchange {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 enum Stage {
+    /// The client's ticket is expected.
     #[default]
     Ticket,
     /// The server's proof has been sent.
@@ -167,15 +171,17 @@ impl Exchange {
         match self.stage {
             Stage::Ticket => {
                 // Read the keytab each time, because it may have been replaced.
-                let (proof, is_complete) = self.context.accept(&Credentials::of_keytab(keytab)?, token)?;
-                match (is_complete, proof.is_empty()) {
-                    (true, true) => self.offer(),
-                    (true, false) => {
-                        self.stage = Stage::Proven;
-                        Ok(GssStep::Said(proof))
-                    }
-                    (false, _) => Ok(GssStep::Said(proof)),
+                let credentials = Credentials::of_keytab(keytab)?;
+                let (proof, is_complete) = self.context.accept(&credentials, token)?;
+                drop(credentials);
+
+                if is_complete && proof.is_empty() {
+                    return self.offer();
                 }
+                if is_complete {
+                    self.stage = Stage::Proven;
+                }
+                Ok(GssStep::Said(proof))
             }
             Stage::Proven => self.offer(),
             Stage::Offered => {
@@ -204,16 +210,21 @@ mod tests {
 
     #[test]
     fn a_service_has_its_hosts_name() {
-        let at = |principal: &str, is_canonical, host| {
-            Service {
-                principal: principal.into(),
-                is_canonical,
-            }
-            .at(host)
+        let configured = |principal: &str| Service {
+            principal: principal.into(),
+            is_canonical: false,
         };
-        assert_eq!(at("zk/_HOST@REALM", false, "One.Example"), "zk/one.example@REALM");
-        assert_eq!(at("zk/_HOST", true, "127.0.0.1"), "zk/localhost");
-        assert_eq!(at("zk/_HOST", true, "no.such.host.invalid"), "zk/no.such.host.invalid");
-        assert_eq!(at("zk/fixed", true, "127.0.0.1"), "zk/fixed");
+        let canonical = |principal: &str| Service {
+            is_canonical: true,
+            ..configured(principal)
+        };
+
+        assert_eq!(configured("zk/_HOST@REALM").at("One.Example"), "zk/one.example@REALM");
+        assert_eq!(canonical("zk/_HOST").at("127.0.0.1"), "zk/localhost");
+        assert_eq!(
+            canonical("zk/_HOST").at("no.such.host.invalid"),
+            "zk/no.such.host.invalid"
+        );
+        assert_eq!(canonical("zk/fixed").at("127.0.0.1"), "zk/fixed");
     }
 }

@@ -4,9 +4,6 @@
 //! - `digest_md5` implements both sides of the DIGEST-MD5 exchange.
 //! - `gssapi` implements both sides of the Kerberos exchange, and `sys` binds the system's GSSAPI library.
 //! - `packet` frames the SASL tokens that members exchange.
-//! - `principal` maps an authenticated principal to a user name.
-//! - `rule` implements one `auth_to_local` rule, and `java_regex` the Java regular expressions in it.
-//! - `realm` finds the default realm in krb5.conf.
 
 mod aliases;
 pub mod digest_md5;

@@ -7,12 +7,13 @@
 //! ```
 //!
 //! Names and values are words, or quoted strings with `\"`, `\\`, `\n` and octal escapes. In a value, `${property}`
-//! expands to a system property. Comments are `//` and `/* */`. As in Java, a single `/` also starts a line comment, the
-//! end of a line closes a string, and the end of the file closes a comment.
+//! expands to a system property. Comments are `//` and `/* */`. As in Java, a single `/` also starts a line comment,
+//! the end of a line closes a string, and the end of the file closes a comment.
 //!
 //! Invariant: a file that Java rejects is also rejected here, and the error names the line.
 
 use std::collections::BTreeMap;
+use std::iter::Peekable;
 
 const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
 
@@ -96,20 +97,22 @@ impl Tokens<'_> {
         let mut options = BTreeMap::new();
         while let Some(key) = self.text_or(';')? {
             self.expect('=')?;
-            match self.next()? {
-                Some(Token::Text(value)) => drop(options.insert(key, self.expanded(&value)?)),
-                _ => return Err(self.error(&format!("expected a value for {key}; numbers and paths need quotes"))),
-            }
+            let Some(Token::Text(value)) = self.next()? else {
+                return Err(self.error(&format!("expected a value for {key}; numbers and paths need quotes")));
+            };
+            options.insert(key, self.expanded(&value)?);
         }
         Ok(Entry { class, options })
     }
 
-    /// Like Java, refuses a value that expands to nothing: an unset variable in a start script must not become an empty password.
+    /// Expands the properties in a value. Like Java, it refuses a value that expands to nothing: an unset variable in a
+    /// start script must not become an empty password.
     fn expanded(&self, value: &str) -> Result<String, LoginFileError> {
-        match expand(value, self.property) {
-            Ok(text) if text.is_empty() && !value.is_empty() => Err(self.error(&format!("{value} expands to nothing"))),
-            expanded => expanded.map_err(|problem| self.error(&problem)),
+        let text = expand(value, self.property).map_err(|error| self.error(&error.to_string()))?;
+        if text.is_empty() && !value.is_empty() {
+            return Err(self.error(&format!("{value} expands to nothing")));
         }
+        Ok(text)
     }
 
     fn expect(&mut self, sign: char) -> Result<(), LoginFileError> {
@@ -134,15 +137,14 @@ impl Tokens<'_> {
         self.rest = rest;
     }
 
+    /// Skips white space and comments.
     fn skip_blanks(&mut self) {
         loop {
-            self.skip(
-                self.rest.len()
-                    - self
-                        .rest
-                        .trim_start_matches(|c: char| c <= ' ' || c.is_whitespace())
-                        .len(),
-            );
+            let trimmed = self
+                .rest
+                .trim_start_matches(|letter: char| letter <= ' ' || letter.is_whitespace());
+            self.skip(self.rest.len() - trimmed.len());
+
             let len = match self.rest.strip_prefix("/*") {
                 Some(comment) => comment.find("*/").map(|len| len + "/**/".len()),
                 None if self.rest.starts_with('/') => self.rest.find(['\n', '\r']),
@@ -164,16 +166,13 @@ impl Tokens<'_> {
         if first == '"' {
             return self.quoted().map(|text| Some(Token::Text(text)));
         }
-        let is_first = starts_word(first);
-        let len = self
-            .rest
-            .find(|c: char| !starts_word(c) && !matches!(c, '0'..='9' | '-' | '.'))
-            .unwrap_or(self.rest.len());
-        if !is_first {
-            return Err(self.error(&format!(
-                "unexpected {first:?}; put the text that contains it in quotes"
-            )));
+        if !starts_word(first) {
+            let problem = format!("unexpected {first:?}; put the text that contains it in quotes");
+            return Err(self.error(&problem));
         }
+
+        let end = self.rest.find(|letter| !continues_word(letter));
+        let len = end.unwrap_or(self.rest.len());
         let word = self.rest[..len].to_owned();
         self.skip(len);
         Ok(Some(Token::Text(word)))
@@ -189,27 +188,7 @@ impl Tokens<'_> {
                 Some((at, '"')) => break at + 1,
                 Some((_, '\\')) => {
                     let Some((_, escaped)) = letters.next() else { continue };
-                    let mut code = escaped.to_digit(8);
-                    for _ in 0..2 {
-                        let digit = letters.peek().and_then(|(_, next)| next.to_digit(8));
-                        let longer = code
-                            .zip(digit)
-                            .map(|(code, digit)| code * 8 + digit)
-                            .filter(|code| *code < 256);
-                        let Some(longer) = longer else { break };
-                        code = Some(longer);
-                        letters.next();
-                    }
-                    text.push(code.and_then(char::from_u32).unwrap_or(match escaped {
-                        'n' => '\n',
-                        't' => '\t',
-                        'r' => '\r',
-                        'a' => '\x07',
-                        'b' => '\x08',
-                        'v' => '\x0b',
-                        'f' => '\x0c',
-                        other => other,
-                    }));
+                    text.push(unescape(escaped, &mut letters));
                 }
                 Some((_, letter)) => text.push(letter),
             }
@@ -219,8 +198,41 @@ impl Tokens<'_> {
     }
 }
 
-fn starts_word(c: char) -> bool {
-    c.is_ascii_alphabetic() || "_$*".contains(c) || c > '\u{a0}' && !c.is_whitespace()
+/// Returns the character for an escape that starts with `first`. An octal escape takes up to two more `letters`.
+fn unescape(first: char, letters: &mut Peekable<impl Iterator<Item = (usize, char)>>) -> char {
+    let Some(mut code) = first.to_digit(8) else {
+        return match first {
+            'n' => '\n',
+            't' => '\t',
+            'r' => '\r',
+            'a' => '\x07',
+            'b' => '\x08',
+            'v' => '\x0b',
+            'f' => '\x0c',
+            other => other,
+        };
+    };
+    for _ in 0..2 {
+        let Some(digit) = letters.peek().and_then(|(_, next)| next.to_digit(8)) else {
+            break;
+        };
+        let longer = code * 8 + digit;
+        if longer > u32::from(u8::MAX) {
+            break;
+        }
+        code = longer;
+        letters.next();
+    }
+    char::from(code as u8)
+}
+
+fn starts_word(letter: char) -> bool {
+    let is_beyond_ascii = letter > '\u{a0}' && !letter.is_whitespace();
+    letter.is_ascii_alphabetic() || "_$*".contains(letter) || is_beyond_ascii
+}
+
+fn continues_word(letter: char) -> bool {
+    starts_word(letter) || matches!(letter, '0'..='9' | '-' | '.')
 }
 
 /// Replaces each `${name}` by the system property of that name, and `${/}` by the file separator.
@@ -232,20 +244,24 @@ pub fn expand(text: &str, property: &dyn Fn(&str) -> Option<String>) -> Result<S
     let mut out = String::new();
     let mut rest = text;
     while let Some(begin) = rest.find("${") {
-        let (before, behind) = rest.split_at(begin);
+        let (before, reference) = rest.split_at(begin);
         out.push_str(before);
-        // `${{…}}` is left for the login module to interpret.
-        let (len, inner) = match (behind.starts_with("${{"), behind.find('}')) {
-            (true, _) => (behind.find("}}").map_or(behind.len(), |end| end + 2), None),
-            (false, Some(end)) => (end + 1, Some(&behind[2..end])),
-            (false, None) => (behind.len(), None),
-        };
-        match inner {
-            None => out.push_str(&behind[..len]),
-            Some("/") => out.push('/'),
-            Some(name) => out.push_str(&property(name).ok_or_else(|| unset(name))?),
+
+        if reference.starts_with("${{") {
+            // `${{…}}` is left for the login module to interpret.
+            let len = reference.find("}}").map_or(reference.len(), |end| end + "}}".len());
+            out.push_str(&reference[..len]);
+            rest = &reference[len..];
+            continue;
         }
-        rest = &behind[len..];
+        let Some((name, after)) = reference["${".len()..].split_once('}') else {
+            return Ok(out + reference);
+        };
+        match name {
+            "/" => out.push('/'),
+            _ => out.push_str(&property(name).ok_or_else(|| unset(name))?),
+        }
+        rest = after;
     }
     Ok(out + rest)
 }
@@ -283,6 +299,7 @@ mod tests {
             };
             Any { a.B required principal=* "${key}"=""; };
             Empty { };"#;
+
         let sections = read(text).unwrap();
         let [entry] = &sections["Server"][..] else {
             panic!("{sections:?}")
@@ -295,6 +312,7 @@ mod tests {
             ("user_zk/host@REALM", "a\"b\\cA"),
         ];
         assert_eq!(options, expected);
+
         assert_eq!(sections["Empty"], []);
         assert_eq!(
             sections["Any"][0].options,

@@ -2,6 +2,8 @@
 
 /// The first bytes of a SASL packet. No other packet between members starts with them.
 pub const MAGIC: [u8; 8] = 0x5f24_3501_3501_edcc_u64.to_be_bytes();
+const STATUS_OFFSET: usize = 8;
+const LENGTH_OFFSET: usize = 12;
 /// The length of the header before the token.
 const HEADER_LEN: usize = 16;
 /// The maximum token length. Active Directory tickets list the user's groups, and Windows accepts none longer than
@@ -39,17 +41,16 @@ pub enum Split<'r> {
 
 /// Parses a packet at the start of `received`.
 pub fn split(received: &[u8]) -> Split<'_> {
-    let begun = received.len().min(MAGIC.len());
-    if received[..begun] != MAGIC[..begun] {
+    let magic_len = received.len().min(MAGIC.len());
+    if received[..magic_len] != MAGIC[..magic_len] {
         return Split::Foreign;
     }
-    let int = |at: usize| {
-        received
-            .get(at..at + 4)
-            .and_then(|bytes| bytes.try_into().ok())
-            .map(i32::from_be_bytes)
+
+    let int_at = |offset: usize| {
+        let bytes = received.get(offset..)?.first_chunk()?;
+        Some(i32::from_be_bytes(*bytes))
     };
-    let (Some(status), Some(token_len)) = (int(8), int(12)) else {
+    let (Some(status), Some(token_len)) = (int_at(STATUS_OFFSET), int_at(LENGTH_OFFSET)) else {
         return Split::Partial;
     };
     let status = match status {
@@ -61,10 +62,12 @@ pub fn split(received: &[u8]) -> Split<'_> {
     if token_len > TOKEN_LEN_MAX {
         return Split::Foreign;
     }
+
     let len = HEADER_LEN + token_len;
-    received
-        .get(HEADER_LEN..len)
-        .map_or(Split::Partial, |token| Split::Whole { status, token, len })
+    match received.get(HEADER_LEN..len) {
+        Some(token) => Split::Whole { status, token, len },
+        None => Split::Partial,
+    }
 }
 
 /// Encodes a packet.
@@ -77,14 +80,8 @@ pub fn encode(status: Status, token: &[u8]) -> Vec<u8> {
 pub fn fuzz_sasl_packet(bytes: &[u8]) {
     if let Split::Whole { status, token, len } = split(bytes) {
         assert!(len <= bytes.len());
-        assert_eq!(
-            split(&encode(status, token)),
-            Split::Whole {
-                status,
-                token,
-                len: HEADER_LEN + token.len()
-            }
-        );
+        let len = HEADER_LEN + token.len();
+        assert_eq!(split(&encode(status, token)), Split::Whole { status, token, len });
     }
 }
 
@@ -96,27 +93,29 @@ mod tests {
     fn packets_are_those_of_java() {
         let refusal = [&MAGIC[..], &[255, 255, 255, 255, 0, 0, 0, 0]].concat();
         assert_eq!(encode(Status::Failed, b""), refusal);
+
         let packet = encode(Status::InProgress, b"abc");
         for len in 0..packet.len() {
             assert_eq!(split(&packet[..len]), Split::Partial, "{len}");
         }
-        assert_eq!(
-            split(&[&packet[..], b"more"].concat()),
-            Split::Whole {
-                status: Status::InProgress,
-                token: b"abc",
-                len: 19
-            }
-        );
-        // A null token, and then an election notification.
-        assert!(matches!(
-            split(&[&packet[..12], &[255; 4]].concat()),
-            Split::Whole {
-                token: b"",
-                len: 16,
-                ..
-            }
-        ));
-        assert_eq!(split(&[0, 0, 0, 72]), Split::Foreign);
+
+        let with_more = [&packet[..], b"more"].concat();
+        let expected = Split::Whole {
+            status: Status::InProgress,
+            token: b"abc",
+            len: HEADER_LEN + 3,
+        };
+        assert_eq!(split(&with_more), expected);
+
+        let with_null_token = [&packet[..12], &[255; 4]].concat();
+        let expected = Split::Whole {
+            status: Status::InProgress,
+            token: b"",
+            len: 16,
+        };
+        assert_eq!(split(&with_null_token), expected);
+
+        let election_notification = [0, 0, 0, 72];
+        assert_eq!(split(&election_notification), Split::Foreign);
     }
 }

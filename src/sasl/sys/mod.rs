@@ -63,12 +63,17 @@ macro_rules! functions {
         }
 
         #[cfg(feature = "kerberos")]
-        fn load() -> Result<Functions, String> {
-            let failed = |error: libloading::Error| format!("cannot load the Kerberos library (install libgssapi-krb5-2 on Debian, or krb5-libs on Fedora): \
-                 {error}");
+        fn load() -> Result<Functions, GssError> {
+            let failed = |error: libloading::Error| {
+                GssError(format!(
+                    "cannot load the Kerberos library (install libgssapi-krb5-2 on Debian, or krb5-libs on Fedora): \
+                     {error}"
+                ))
+            };
             // SAFETY: loading runs the library's initializers, which have no preconditions. The library is never
             // unloaded, so its function pointers stay valid.
-            let library: &'static libloading::Library = Box::leak(Box::new(unsafe { libloading::Library::new("libgssapi_krb5.so.2") }.map_err(failed)?));
+            let library = unsafe { libloading::Library::new("libgssapi_krb5.so.2") }.map_err(failed)?;
+            let library: &'static libloading::Library = Box::leak(Box::new(library));
             Ok(Functions {
                 $(
                     // SAFETY: the symbol is a function of the library's public interface, and its signature here
@@ -84,10 +89,14 @@ functions! {
     acquire_cred_from = b"gss_acquire_cred_from\0":
         fn(*mut u32, Handle, u32, Handle, c_int, *const Pairs, *mut Handle, *mut Handle, *mut u32);
     import_name = b"gss_import_name\0": fn(*mut u32, *const Buffer, *const Oid, *mut Handle);
-    init_sec_context = b"gss_init_sec_context\0":
-        fn(*mut u32, Handle, *mut Handle, Handle, *const Oid, u32, u32, Handle, *const Buffer, *mut Handle, *mut Buffer, *mut u32, *mut u32);
-    accept_sec_context = b"gss_accept_sec_context\0":
-        fn(*mut u32, *mut Handle, Handle, *const Buffer, Handle, *mut Handle, *mut Handle, *mut Buffer, *mut u32, *mut u32, *mut Handle);
+    init_sec_context = b"gss_init_sec_context\0": fn(
+        *mut u32, Handle, *mut Handle, Handle, *const Oid, u32, u32, Handle, *const Buffer, *mut Handle, *mut Buffer,
+        *mut u32, *mut u32
+    );
+    accept_sec_context = b"gss_accept_sec_context\0": fn(
+        *mut u32, *mut Handle, Handle, *const Buffer, Handle, *mut Handle, *mut Handle, *mut Buffer, *mut u32,
+        *mut u32, *mut Handle
+    );
     wrap = b"gss_wrap\0": fn(*mut u32, Handle, c_int, u32, *const Buffer, *mut c_int, *mut Buffer);
     unwrap = b"gss_unwrap\0": fn(*mut u32, Handle, *const Buffer, *mut Buffer, *mut c_int, *mut u32);
     display_name = b"gss_display_name\0": fn(*mut u32, Handle, *mut Buffer, *mut Handle);
@@ -99,16 +108,15 @@ functions! {
 }
 
 #[cfg(not(feature = "kerberos"))]
-fn load() -> Result<Functions, String> {
-    Err("this program was built without Kerberos (cargo build --features kerberos)".to_owned())
+fn load() -> Result<Functions, GssError> {
+    let reason = "this program was built without Kerberos (cargo build --features kerberos)";
+    Err(GssError(reason.to_owned()))
 }
 
+/// Returns the library's functions. It is loaded by the first call.
 fn library() -> Result<&'static Functions, GssError> {
-    static LIBRARY: OnceLock<Result<Functions, String>> = OnceLock::new();
-    LIBRARY
-        .get_or_init(load)
-        .as_ref()
-        .map_err(|error| GssError(error.clone()))
+    static LIBRARY: OnceLock<Result<Functions, GssError>> = OnceLock::new();
+    LIBRARY.get_or_init(load).as_ref().map_err(GssError::clone)
 }
 
 /// A Kerberos error, usually with the library's own message.
@@ -130,15 +138,16 @@ impl Functions {
         bytes
     }
 
+    /// Turns the two status codes of a call into a result.
     fn check(&self, major: u32, minor: u32) -> Result<(), GssError> {
         if major & ERRORS == 0 {
             return Ok(());
         }
-        let explain = |code, whose| {
+        let explain = |code, code_type| {
             let mut buffer = empty();
             let mut more = 0;
             // SAFETY: all pointers refer to locals, and a null mechanism selects the default one.
-            unsafe { (self.display_status)(&mut 0, code, whose, ptr::null_mut(), &mut more, &mut buffer) };
+            unsafe { (self.display_status)(&mut 0, code, code_type, ptr::null_mut(), &mut more, &mut buffer) };
             String::from_utf8_lossy(&self.take(buffer)).into_owned()
         };
         // The major code says little about the cause, so prefer the minor code.
@@ -222,6 +231,7 @@ impl Credentials {
     fn acquire(principal: Option<&str>, usage: c_int, store: &[(&CStr, &OsStr)]) -> Result<Credentials, GssError> {
         let library = library()?;
         let name = principal.map(Name::of).transpose()?;
+
         let values = store.iter().map(|(_, value)| CString::new(value.as_bytes()));
         let values: Vec<CString> = values
             .collect::<Result<_, _>>()
@@ -240,6 +250,7 @@ impl Credentials {
         } else {
             &raw const store
         };
+
         let mut minor = 0;
         let mut credentials = ptr::null_mut();
         let name = name.as_ref().map_or(ptr::null_mut(), |name| name.0);
@@ -344,10 +355,10 @@ impl Context {
         let mut minor = 0;
         let mut peer = ptr::null_mut();
         let mut answer = empty();
-        let nothing = ptr::null_mut();
         // SAFETY: `handle` is null or the value from the previous call, and `credentials` outlives the call. The null
         // arguments are optional.
         let major = unsafe {
+            let bindings = ptr::null_mut();
             let mechanism = ptr::null_mut();
             let flags = ptr::null_mut();
             let time = ptr::null_mut();
@@ -357,7 +368,7 @@ impl Context {
                 &mut self.handle,
                 credentials.0,
                 &input_buffer(token),
-                nothing,
+                bindings,
                 &mut peer,
                 mechanism,
                 &mut answer,
@@ -366,6 +377,7 @@ impl Context {
                 delegated,
             )
         };
+
         let answer = library.take(answer);
         let accepted = library.check(major, minor);
         if !peer.is_null() {
@@ -394,9 +406,9 @@ impl Context {
     /// # Errors
     /// If the context is not established.
     pub fn wrap(&self, message: &[u8]) -> Result<Vec<u8>, GssError> {
-        self.transform(message, |library, minor, message, turned| {
+        self.transform(message, |library, minor, input, output| {
             // SAFETY: `transform` checks that the context is not null, and the other pointers refer to its locals.
-            unsafe { (library.wrap)(minor, self.handle, 0, 0, message, ptr::null_mut(), turned) }
+            unsafe { (library.wrap)(minor, self.handle, 0, 0, input, ptr::null_mut(), output) }
         })
     }
 
@@ -405,32 +417,35 @@ impl Context {
     /// # Errors
     /// If the signature is not valid.
     pub fn unwrap(&self, message: &[u8]) -> Result<Vec<u8>, GssError> {
-        self.transform(message, |library, minor, message, turned| {
+        self.transform(message, |library, minor, input, output| {
             // SAFETY: `transform` checks that the context is not null, and the other pointers refer to its locals.
-            unsafe { (library.unwrap)(minor, self.handle, message, turned, ptr::null_mut(), ptr::null_mut()) }
+            unsafe { (library.unwrap)(minor, self.handle, input, output, ptr::null_mut(), ptr::null_mut()) }
         })
     }
 
+    /// Passes `message` to `call`, which returns a major status, and returns the buffer that it has filled.
     fn transform(
         &self,
         message: &[u8],
-        turn: impl Fn(&Functions, &mut u32, &Buffer, &mut Buffer) -> u32,
+        call: impl Fn(&Functions, &mut u32, &Buffer, &mut Buffer) -> u32,
     ) -> Result<Vec<u8>, GssError> {
         if self.handle.is_null() {
             return Err(GssError("the security context is not established".to_owned()));
         }
         let library = library()?;
         let mut minor = 0;
-        let mut turned = empty();
-        let major = turn(library, &mut minor, &input_buffer(message), &mut turned);
-        let turned = library.take(turned);
-        library.check(major, minor).map(|()| turned)
+        let mut output = empty();
+        let major = call(library, &mut minor, &input_buffer(message), &mut output);
+        let output = library.take(output);
+        library.check(major, minor).map(|()| output)
     }
 }
 
 impl Drop for Context {
     fn drop(&mut self) {
-        if let (Ok(library), false) = (library(), self.handle.is_null()) {
+        if let Ok(library) = library()
+            && !self.handle.is_null()
+        {
             // SAFETY: we own the handle, and it is not used again. The output token is optional.
             unsafe { (library.delete_sec_context)(&mut 0, &mut self.handle, ptr::null_mut()) };
         }
