@@ -95,8 +95,9 @@ pub const SERVER: &[Gauge] = &[
     ),
     number(
         "writes_refused",
-        "0 if writes are accepted, and otherwise the cause: 1 no leader, 2 a full disk, 3 a full disk with purging off, \
-         4 a full disk because of a backup, 5 the data's memory limit, 6 its share of the volume, 7 the session limit.",
+        "0 if writes are accepted, and otherwise the cause: 1 no leader, 2 a full disk, 3 a full disk with purging \
+         off, 4 a full disk because of a backup, 5 the data's memory limit, 6 its share of the volume, 7 the session \
+         limit.",
     ),
     number(
         "connection_memory_bytes",
@@ -205,7 +206,8 @@ pub const LEADER: &[Gauge] = &[
     ),
     number(
         "member_<id>_reachable",
-        "While that member serves: 0 if the last check has found a voter that cannot connect to its quorum port, or else 1.",
+        "While that member serves: 0 if the last check has found a voter that cannot connect to its quorum port, or \
+         else 1.",
     ),
 ];
 
@@ -290,24 +292,24 @@ const OTHERS: &[(&str, &str)] = &[
 
 /// Returns the description of the metric `name`, in Markdown. Returns `None` for a [`Gauge`] or an unknown name.
 pub fn description(name: &str) -> Option<String> {
-    if let Some((_, source, _)) = LATENCY_ALIASES.into_iter().find(|(alias, ..)| *alias == name) {
-        return Some(format!(
-            "The same values as `{}`, in ms.",
-            Latency::NAMES[source as usize]
-        ));
+    if let Some(alias) = LATENCY_ALIASES.iter().find(|alias| alias.name == name) {
+        let source = Latency::NAMES[alias.source as usize];
+        return Some(format!("The same values as `{source}`, in ms."));
     }
+
     let tables = [
         (Counter::NAMES, Counter::DESCRIPTIONS),
         (Summary::NAMES, Summary::DESCRIPTIONS),
         (Latency::NAMES, Latency::DESCRIPTIONS),
     ];
-    let defined = tables
-        .into_iter()
-        .flat_map(|(names, texts)| names.iter().copied().zip(texts.iter().copied()));
-    defined
-        .chain(OTHERS.iter().copied())
-        .find(|(known, _)| *known == name)
-        .map(|(_, text)| text.trim().to_owned())
+    for (names, descriptions) in tables {
+        if let Some(index) = names.iter().position(|known| *known == name) {
+            return Some(descriptions[index].trim().to_owned());
+        }
+    }
+
+    let (_, description) = OTHERS.iter().find(|(known, _)| *known == name)?;
+    Some((*description).to_owned())
 }
 
 const fn number(name: &'static str, description: &'static str) -> Gauge {

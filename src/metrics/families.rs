@@ -3,11 +3,11 @@
 //! Metrics of JVM threads, Netty and ZooKeeper components that have no equivalent here are omitted. Reporting 0 would
 //! wrongly suggest that all is well.
 
-use std::fmt::Write as _;
+use std::fmt::{Display, Write as _};
 
 use crate::Metrics;
 use crate::names::{Counter, Latency, Summary};
-use crate::stats::{LatencyHistogram, SummaryStats, decimal_text};
+use crate::stats::{LatencyHistogram, SummaryStats, ValueHistogram, decimal_text};
 
 /// A named metric.
 #[derive(Debug)]
@@ -33,95 +33,125 @@ pub enum Value<'m> {
     Stage(SummaryStats, &'m LatencyHistogram),
 }
 
-/// ZooKeeper latencies that are aliases of a single latency here: the name, the source, and whether it has percentiles.
-/// Reported in ms.
-pub(super) const LATENCY_ALIASES: [(&str, Latency, bool); 11] = [
-    ("commit_propagation_latency", Latency::Propagation, true),
-    ("prep_process_time", Latency::StagePrepare, false),
-    ("proposal_process_time", Latency::StagePrepare, false),
-    ("sync_process_time", Latency::StagePrepare, false),
-    ("sync_processor_queue_and_flush_time_ms", Latency::StageSync, true),
-    ("commit_process_time", Latency::StageApply, false),
-    ("write_final_proc_time_ms", Latency::StageApply, true),
-    ("local_write_committed_time_ms", Latency::StageApply, true),
-    ("server_write_committed_time_ms", Latency::StageApply, true),
-    ("read_final_proc_time_ms", Latency::StageDecode, true),
-    ("read_commitproc_time_ms", Latency::Read, true),
+/// A ZooKeeper metric that has the same values as a latency here. It is reported in ms.
+pub(super) struct LatencyAlias {
+    pub name: &'static str,
+    pub source: Latency,
+    has_percentiles: bool,
+}
+
+const fn latency_alias(name: &'static str, source: Latency) -> LatencyAlias {
+    LatencyAlias {
+        name,
+        source,
+        has_percentiles: true,
+    }
+}
+
+const fn summary_alias(name: &'static str, source: Latency) -> LatencyAlias {
+    LatencyAlias {
+        name,
+        source,
+        has_percentiles: false,
+    }
+}
+
+pub(super) const LATENCY_ALIASES: [LatencyAlias; 11] = [
+    latency_alias("commit_propagation_latency", Latency::Propagation),
+    summary_alias("prep_process_time", Latency::StagePrepare),
+    summary_alias("proposal_process_time", Latency::StagePrepare),
+    summary_alias("sync_process_time", Latency::StagePrepare),
+    latency_alias("sync_processor_queue_and_flush_time_ms", Latency::StageSync),
+    summary_alias("commit_process_time", Latency::StageApply),
+    latency_alias("write_final_proc_time_ms", Latency::StageApply),
+    latency_alias("local_write_committed_time_ms", Latency::StageApply),
+    latency_alias("server_write_committed_time_ms", Latency::StageApply),
+    latency_alias("read_final_proc_time_ms", Latency::StageDecode),
+    latency_alias("read_commitproc_time_ms", Latency::Read),
 ];
+
+impl<'m> Family<'m> {
+    fn plain(name: &'static str, value: Value<'m>) -> Family<'m> {
+        Family { name, key: None, value }
+    }
+
+    fn keyed(name: &'static str, key: String, value: Value<'m>) -> Family<'m> {
+        Family {
+            name,
+            key: Some(key),
+            value,
+        }
+    }
+}
 
 /// Returns all metrics, sorted by name. `metrics` must be the result of a merge; otherwise the latest values are
 /// missing.
 pub fn families(metrics: &Metrics) -> Vec<Family<'_>> {
-    let plain = |name, value| Family { name, key: None, value };
-    let counts = Counter::NAMES
-        .iter()
-        .zip(&metrics.counters)
-        .map(|(name, count)| plain(*name, Value::Count(*count)));
-    let mut all: Vec<Family<'_>> = counts.collect();
-    let summaries: Vec<SummaryStats> = metrics.summaries.iter().map(super::ValueHistogram::stats).collect();
-    all.extend(
-        Summary::NAMES
-            .iter()
-            .zip(&summaries)
-            .map(|(name, figures)| plain(*name, Value::Summary(*figures))),
-    );
-    let latencies: Vec<SummaryStats> = metrics.latencies.iter().map(LatencyHistogram::stats).collect();
-    for ((name, figures), times) in Latency::NAMES.iter().zip(&latencies).zip(&metrics.latencies) {
-        let is_ours = name.ends_with("_us");
-        all.push(plain(
-            *name,
-            if is_ours {
-                Value::Stage(*figures, times)
-            } else {
-                Value::Latency(*figures)
-            },
-        ));
+    let mut all = Vec::new();
+    for (name, count) in Counter::NAMES.iter().zip(&metrics.counters) {
+        all.push(Family::plain(name, Value::Count(*count)));
     }
-    for (name, same, has_percentiles) in LATENCY_ALIASES {
-        let figures = latencies[same as usize];
-        let figures = if Latency::NAMES[same as usize].ends_with("_us") {
-            figures.in_ms()
-        } else {
-            figures
-        };
-        all.push(plain(
-            name,
-            if has_percentiles {
-                Value::Latency(figures)
-            } else {
-                Value::Summary(figures)
-            },
-        ));
-    }
-    // A batch waits for the whole sync, so its queue flush time equals the fsync time.
-    let sync = summaries[Summary::Fsync as usize];
-    all.push(plain("sync_processor_queue_flush_time_ms", Value::Latency(sync)));
-    for (learner, [txns, ms]) in &metrics.learners {
-        let of = |name, value| Family {
-            name,
-            key: Some(learner.to_u64().to_string()),
-            value,
-        };
-        all.push(of("learner_handler_qp_size", Value::Summary(txns.stats())));
-        all.push(of("learner_handler_qp_time_ms", Value::Latency(ms.stats())));
-    }
-    for (namespace, count) in &metrics.over_quota {
-        let key = Some(namespace.to_string());
-        all.push(Family {
-            name: "quota_exceeded_error_per_namespace",
-            key,
-            value: Value::Count(*count),
-        });
-    }
-    for (name, key, figures) in metrics.namespaces.summaries() {
-        all.push(Family {
-            name,
-            key: Some(key),
-            value: Value::Summary(figures),
-        });
-    }
+    add_summaries(metrics, &mut all);
+    add_latencies(metrics, &mut all);
+    add_keyed(metrics, &mut all);
     all.sort_by_key(|family| family.name);
     all
+}
+
+fn add_summaries(metrics: &Metrics, all: &mut Vec<Family<'_>>) {
+    let summaries: Vec<SummaryStats> = metrics.summaries.iter().map(ValueHistogram::stats).collect();
+    for (name, stats) in Summary::NAMES.iter().zip(&summaries) {
+        all.push(Family::plain(name, Value::Summary(*stats)));
+    }
+
+    // A batch waits for the whole sync, so its queue flush time equals the fsync time.
+    let flush_time = Value::Latency(summaries[Summary::Fsync as usize]);
+    all.push(Family::plain("sync_processor_queue_flush_time_ms", flush_time));
+}
+
+fn add_latencies<'m>(metrics: &'m Metrics, all: &mut Vec<Family<'m>>) {
+    let is_stage = |index: usize| Latency::NAMES[index].ends_with("_us");
+    let latencies: Vec<SummaryStats> = metrics.latencies.iter().map(LatencyHistogram::stats).collect();
+    for (index, name) in Latency::NAMES.iter().enumerate() {
+        let value = if is_stage(index) {
+            Value::Stage(latencies[index], &metrics.latencies[index])
+        } else {
+            Value::Latency(latencies[index])
+        };
+        all.push(Family::plain(name, value));
+    }
+
+    for alias in LATENCY_ALIASES {
+        let index = alias.source as usize;
+        let mut stats = latencies[index];
+        if is_stage(index) {
+            stats = stats.in_ms();
+        }
+        let value = if alias.has_percentiles {
+            Value::Latency(stats)
+        } else {
+            Value::Summary(stats)
+        };
+        all.push(Family::plain(alias.name, value));
+    }
+}
+
+/// Adds the metrics that have one value for each learner or namespace.
+fn add_keyed(metrics: &Metrics, all: &mut Vec<Family<'_>>) {
+    for (learner, lag) in &metrics.learners {
+        let key = learner.to_u64().to_string();
+        let size = Value::Summary(lag.txns.stats());
+        let time = Value::Latency(lag.ms.stats());
+        all.push(Family::keyed("learner_handler_qp_size", key.clone(), size));
+        all.push(Family::keyed("learner_handler_qp_time_ms", key, time));
+    }
+    for (namespace, count) in &metrics.over_quota {
+        let name = "quota_exceeded_error_per_namespace";
+        all.push(Family::keyed(name, namespace.to_string(), Value::Count(*count)));
+    }
+    for (name, key, stats) in metrics.namespaces.summaries() {
+        all.push(Family::keyed(name, key, Value::Summary(stats)));
+    }
 }
 
 /// Writes every counter, summary and latency as `mntr` lines. `metrics` must be the result of a merge.
@@ -131,19 +161,19 @@ pub fn write_mntr(metrics: &Metrics, out: &mut String) {
 
 /// Writes only the stage latencies.
 pub fn write_stages(metrics: &Metrics, out: &mut String) {
-    write(
-        families(metrics)
-            .into_iter()
-            .filter(|family| matches!(family.value, Value::Stage(..))),
-        out,
-    );
+    let mut stages = families(metrics);
+    stages.retain(|family| matches!(family.value, Value::Stage(..)));
+    write(stages, out);
 }
 
-fn write<'m>(families: impl IntoIterator<Item = Family<'m>>, out: &mut String) {
+fn write(families: Vec<Family<'_>>, out: &mut String) {
     for Family { name, key, value } in families {
-        let name = key.map_or_else(|| name.to_owned(), |key| format!("{key}_{name}"));
+        let name = match key {
+            Some(key) => format!("{key}_{name}"),
+            None => name.to_owned(),
+        };
         match value {
-            Value::Count(count) => line(out, "", &name, count),
+            Value::Count(count) => gauge(out, &name, count),
             Value::Summary(figures) => summary_lines(out, &name, &figures),
             Value::Latency(figures) | Value::Stage(figures, _) => {
                 summary_lines(out, &name, &figures);
@@ -168,8 +198,18 @@ fn summary_lines(out: &mut String, name: &str, figures: &SummaryStats) {
     line(out, "sum_", name, figures.sum);
 }
 
+/// Splits a line of `mntr` into the name, without `zk_`, and the value.
+pub fn parse_line(line: &str) -> Option<(&str, &str)> {
+    line.strip_prefix("zk_")?.split_once('\t')
+}
+
+/// Writes one `mntr` line without a label: `zk_<name><tab><value>`.
+pub fn gauge(out: &mut String, name: &str, value: impl Display) {
+    line(out, "", name, value);
+}
+
 /// Writes one `mntr` line: `zk_<label><name><tab><value>`.
-pub fn line(out: &mut String, label: &str, name: &str, value: impl std::fmt::Display) {
+pub fn line(out: &mut String, label: &str, name: &str, value: impl Display) {
     // Writing into a String cannot fail.
     let _ = writeln!(out, "zk_{label}{name}\t{value}");
 }

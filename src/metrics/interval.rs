@@ -34,15 +34,18 @@ impl Metrics {
     pub fn timed_since(&self, before: &Metrics, latency: Latency) -> Option<Interval> {
         let now = &self.latencies[latency as usize].histogram;
         let before = &before.latencies[latency as usize].histogram;
-        let mut these = now.clone();
-        if these.subtract(before).is_err() {
-            these.clone_from(now);
+        let mut recent = now.clone();
+        if recent.subtract(before).is_err() {
+            // The metrics were reset.
+            recent.clone_from(now);
         }
-        let at = |quantile| these.value_at_quantile(quantile);
-        (!these.is_empty()).then(|| Interval {
-            count: these.len(),
-            p50_us: at(0.5),
-            p99_us: at(0.99),
+        if recent.is_empty() {
+            return None;
+        }
+        Some(Interval {
+            count: recent.len(),
+            p50_us: recent.value_at_quantile(0.5),
+            p99_us: recent.value_at_quantile(0.99),
         })
     }
 }
@@ -60,7 +63,7 @@ mod tests {
     fn merged(times_us: &[u64]) -> Metrics {
         let mut frontend = Metrics::new();
         let mut all = Metrics::new();
-        for us in times_us.iter() {
+        for us in times_us {
             frontend.time(Latency::Update, Duration::from_micros(*us));
         }
         frontend.count(Counter::Commits, times_us.len() as u64);
@@ -72,8 +75,11 @@ mod tests {
     fn percentiles_are_those_of_the_interval() {
         let before = merged(&[9_000; 50]);
         let now = merged(&[[9_000; 50], [100; 50]].concat());
+
         let interval = now.timed_since(&before, Latency::Update).unwrap();
-        assert_eq!((interval.count, interval.p50_us, interval.p99_us), (50, 100, 100));
+        assert_eq!(interval.count, 50);
+        assert_eq!(interval.p50_us, 100);
+        assert_eq!(interval.p99_us, 100);
         assert_eq!(now.counted_since(&before, Counter::Commits), 50);
         assert_eq!(now.timed_since(&now, Latency::Update), None);
     }
@@ -82,10 +88,9 @@ mod tests {
     fn after_a_reset_everything_is_new() {
         let before = merged(&[9_000; 50]);
         let now = merged(&[100; 2]);
-        assert_eq!(
-            now.timed_since(&before, Latency::Update).map(|interval| interval.count),
-            Some(2)
-        );
+
+        let interval = now.timed_since(&before, Latency::Update).unwrap();
+        assert_eq!(interval.count, 2);
         assert_eq!(now.counted_since(&before, Counter::Commits), 2);
     }
 }

@@ -14,8 +14,8 @@
 //! window     percentiles of the last minutes
 //! ```
 //!
-//! Each frontend has its own `Metrics` and updates it without a lock. [`Metrics::merge`] combines them when they are read.
-//! Gauges are not stored here: they are read from the server's state when `mntr` runs.
+//! Each frontend has its own `Metrics` and updates it without a lock. [`Metrics::merge`] combines them when they are
+//! read. Gauges are not stored here: they are read from the server's state when `mntr` runs.
 
 mod aliases;
 pub mod catalog;
@@ -45,8 +45,8 @@ pub struct Metrics {
     counters: Vec<u64>,
     summaries: Vec<ValueHistogram>,
     latencies: Vec<LatencyHistogram>,
-    /// The lag of each learner of this leader, in unacknowledged transactions and in ms.
-    learners: BTreeMap<Sid, [ValueHistogram; 2]>,
+    /// The lag of each learner of this leader.
+    learners: BTreeMap<Sid, LearnerLag>,
     /// Requests rejected by a hard quota, by the first path component.
     over_quota: BTreeMap<Box<str>, u64>,
     /// Reads and writes by the first path component.
@@ -61,6 +61,14 @@ pub struct Metrics {
     pub responses: Sizes,
     /// Sizes of this leader's proposals.
     pub proposals: Sizes,
+}
+
+/// The distribution of a learner's lag.
+#[derive(Clone, Debug, Default)]
+struct LearnerLag {
+    /// In unacknowledged transactions.
+    txns: ValueHistogram,
+    ms: ValueHistogram,
 }
 
 impl Default for Metrics {
@@ -109,9 +117,9 @@ impl Metrics {
 
     /// Records a learner's lag.
     pub fn record_learner_lag(&mut self, learner: Sid, txns: u64, ms: u64) {
-        let [size, time] = self.learners.entry(learner).or_default();
-        size.add(txns);
-        time.add(ms);
+        let lag = self.learners.entry(learner).or_default();
+        lag.txns.add(txns);
+        lag.ms.add(ms);
     }
 
     /// Counts a request for `path` that was rejected by a hard quota.
@@ -168,28 +176,17 @@ impl Metrics {
         }
         for (learner, theirs) in &other.learners {
             let mine = self.learners.entry(*learner).or_default();
-            for (mine, theirs) in mine.iter_mut().zip(theirs) {
-                mine.merge(theirs);
-            }
+            mine.txns.merge(&theirs.txns);
+            mine.ms.merge(&theirs.ms);
         }
         for (namespace, count) in &other.over_quota {
             *self.over_quota.entry(namespace.clone()).or_default() += count;
         }
+
         self.namespaces.merge(&other.namespaces);
         self.packets_received += other.packets_received;
         self.packets_sent += other.packets_sent;
-        let mine = &mut self.requests;
-        let theirs = &other.requests;
-        if theirs.count > 0 {
-            mine.min_ms = if mine.count == 0 {
-                theirs.min_ms
-            } else {
-                mine.min_ms.min(theirs.min_ms)
-            };
-            mine.max_ms = mine.max_ms.max(theirs.max_ms);
-            mine.sum_ms += theirs.sum_ms;
-            mine.count += theirs.count;
-        }
+        self.requests.merge(&other.requests);
         self.responses.merge(other.responses);
         self.proposals.merge(other.proposals);
     }
@@ -209,16 +206,18 @@ mod tests {
 
     #[test]
     fn merging_two_cores_keeps_extremes_and_sums() {
-        let mut one = Metrics::new();
-        let mut two = Metrics::new();
-        one.record(Summary::Fsync, 4);
-        two.record(Summary::Fsync, 2);
-        two.record(Summary::Fsync, 9);
-        two.time(Latency::StageSync, Duration::from_micros(120));
-        two.answered(Duration::from_millis(3), 2);
-        one.merge(&two);
+        let mut merged = Metrics::new();
+        merged.record(Summary::Fsync, 4);
+        let mut frontend = Metrics::new();
+        frontend.record(Summary::Fsync, 2);
+        frontend.record(Summary::Fsync, 9);
+        frontend.time(Latency::StageSync, Duration::from_micros(120));
+        frontend.answered(Duration::from_millis(3), 2);
+
+        merged.merge(&frontend);
+
         let mut text = String::new();
-        families::write_mntr(&one, &mut text);
+        families::write_mntr(&merged, &mut text);
         for expected in [
             "zk_min_fsynctime\t2",
             "zk_max_fsynctime\t9",
@@ -227,36 +226,34 @@ mod tests {
         ] {
             assert!(text.contains(expected), "{expected} is missing in\n{text}");
         }
-        assert_eq!(one.requests.average_text(), "3.0");
+        assert_eq!(merged.requests.average_text(), "3.0");
     }
 
     #[test]
     fn sizes_begin_with_the_first_message() {
-        let mut one = Metrics::new();
-        let mut two = Metrics::new();
-        assert_eq!(
-            one.proposals,
-            Sizes {
-                last: -1,
-                min: -1,
-                max: -1
-            }
-        );
+        let mut merged = Metrics::new();
+        let unknown = Sizes {
+            last: -1,
+            min: -1,
+            max: -1,
+        };
+        assert_eq!(merged.proposals, unknown);
+
+        let mut leader = Metrics::new();
         for len in [48, 97, 78] {
-            two.proposed(len);
+            leader.proposed(len);
         }
-        one.merge(&two);
-        one.merge(&Metrics::new());
-        assert_eq!(
-            one.proposals,
-            Sizes {
-                last: 78,
-                min: 48,
-                max: 97
-            }
-        );
-        one.responded(20);
-        one.reset();
-        assert_eq!(one.responses, Sizes::default());
+        merged.merge(&leader);
+        merged.merge(&Metrics::new());
+        let expected = Sizes {
+            last: 78,
+            min: 48,
+            max: 97,
+        };
+        assert_eq!(merged.proposals, expected);
+
+        merged.responded(20);
+        merged.reset();
+        assert_eq!(merged.responses, Sizes::default());
     }
 }

@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 
 use tree::txn::TxnOp;
 
-use crate::stats::{QUANTILES, SummaryStats};
+use crate::stats::{Extremes, QUANTILES, SummaryStats};
 
 /// The most namespaces that are recorded separately. Each adds up to ten lines to `mntr`.
 const NAMESPACES_MAX: usize = 256;
@@ -39,11 +39,8 @@ struct Traffic {
 
 #[derive(Clone, Debug, Default)]
 struct OperationSizes {
-    count: u64,
-    sum: u64,
-    min: u64,
-    max: u64,
-    /// A ring, indexed by `count`.
+    extremes: Extremes,
+    /// The latest sizes: a ring, indexed by the number of operations.
     recent: [u32; RECENT],
 }
 
@@ -93,7 +90,7 @@ impl Namespaces {
             }
             TxnOp::Multi(ops) if ops.iter().any(|op| matches!(op, TxnOp::Error(_))) => {}
             TxnOp::Multi(ops) => {
-                for op in ops.iter() {
+                for op in ops {
                     self.written(op);
                 }
             }
@@ -103,7 +100,7 @@ impl Namespaces {
 
     /// Adds another frontend's traffic.
     pub(super) fn merge(&mut self, other: &Namespaces) {
-        for (name, traffic) in other.all.iter() {
+        for (name, traffic) in &other.all {
             self.named(name).merge(traffic);
         }
         self.other.merge(&other.other);
@@ -113,16 +110,17 @@ impl Namespaces {
     pub(super) fn summaries(&self) -> Vec<(&'static str, String, SummaryStats)> {
         // Different names can have the same key, and Prometheus rejects a series that appears twice.
         let mut by_key = BTreeMap::from([(OTHER.to_owned(), self.other.clone())]);
-        for (name, traffic) in self.all.iter() {
+        for (name, traffic) in &self.all {
             by_key.entry(key(name)).or_default().merge(traffic);
         }
+
         let mut all = Vec::new();
         for (key, Traffic { reads, writes }) in by_key {
-            let both = [("read_per_namespace", reads), ("write_per_namespace", writes)].into_iter();
-            all.extend(
-                both.filter(|(_, sizes)| sizes.count > 0)
-                    .map(|(name, sizes)| (name, key.clone(), sizes.stats())),
-            );
+            for (name, sizes) in [("read_per_namespace", reads), ("write_per_namespace", writes)] {
+                if sizes.extremes.count > 0 {
+                    all.push((name, key.clone(), sizes.stats()));
+                }
+            }
         }
         all
     }
@@ -133,15 +131,17 @@ impl Namespaces {
         }
     }
 
-    /// Returns `None` for the root, which is in no namespace.
+    /// Returns the traffic of a path's namespace, or `None` for the root, which is in no namespace.
     fn of_path(&mut self, path: &str) -> Option<&mut Traffic> {
         let rest = path.as_bytes().get(1..)?;
         let len = rest.iter().take(NAME_LEN_MAX).take_while(|byte| **byte != b'/').count();
         (len > 0).then(|| self.named(&rest[..len]))
     }
 
+    /// Returns the traffic of a namespace, and adds the namespace if there is room.
     fn named(&mut self, name: &[u8]) -> &mut Traffic {
-        if self.all.get(self.last).is_none_or(|(last, _)| **last != *name) {
+        let is_last = self.all.get(self.last).is_some_and(|(last, _)| **last == *name);
+        if !is_last {
             self.last = match self.all.binary_search_by(|(known, _)| (**known).cmp(name)) {
                 Ok(index) => index,
                 Err(_) if self.all.len() == NAMESPACES_MAX => return &mut self.other,
@@ -164,41 +164,29 @@ impl Traffic {
 
 impl OperationSizes {
     fn add(&mut self, len: usize) {
-        let bytes = len as u64;
-        self.min = if self.count == 0 { bytes } else { self.min.min(bytes) };
-        self.max = self.max.max(bytes);
-        self.sum = self.sum.saturating_add(bytes);
-        self.recent[self.count as usize % RECENT] = u32::try_from(len).unwrap_or(u32::MAX);
-        self.count += 1;
+        self.recent[self.extremes.count as usize % RECENT] = u32::try_from(len).unwrap_or(u32::MAX);
+        self.extremes.add(len as u64);
     }
 
-    /// The median is that of the side with more operations.
+    /// Adds another frontend's sizes. The median is that of the side with more operations.
     fn merge(&mut self, other: &OperationSizes) {
-        if other.count == 0 {
-            return;
-        }
-        if other.count > self.count {
+        if other.extremes.count > self.extremes.count {
             self.recent = other.recent;
         }
-        self.min = if self.count == 0 {
-            other.min
-        } else {
-            self.min.min(other.min)
-        };
-        self.max = self.max.max(other.max);
-        self.sum = self.sum.saturating_add(other.sum);
-        self.count += other.count;
+        self.extremes.merge(&other.extremes);
     }
 
-    /// There must be at least one operation.
+    /// Returns the summary statistics. There must be at least one operation.
     fn stats(&self) -> SummaryStats {
         // No operation has the size 0, which marks an unused place in the ring.
         let mut recent: Vec<u32> = self.recent.into_iter().filter(|bytes| *bytes > 0).collect();
         recent.sort_unstable();
-        let at = QUANTILES.map(|quantile| u64::from(recent[((recent.len() - 1) as f64 * quantile) as usize]));
-        let OperationSizes {
-            count, sum, min, max, ..
-        } = *self;
+        let at = QUANTILES.map(|quantile| {
+            let index = (recent.len() - 1) as f64 * quantile;
+            u64::from(recent[index as usize])
+        });
+
+        let Extremes { count, sum, min, max } = self.extremes;
         SummaryStats {
             count,
             recent: recent.len() as u64,

@@ -64,8 +64,8 @@ impl SummaryStats {
     }
 }
 
-/// Creates an auto-resizing histogram. It stays small because every status query copies all histograms on a frontend that
-/// serves clients.
+/// Creates an auto-resizing histogram. It stays small because every status query copies all histograms on a frontend
+/// that serves clients.
 fn auto_resizing(digits: u8) -> Histogram<u64> {
     Histogram::new(digits).expect("the precision is a constant that hdrhistogram accepts")
 }
@@ -90,23 +90,26 @@ fn quantiles(histogram: &Histogram<u64>) -> [u64; QUANTILES.len()] {
     found
 }
 
+/// The exact count, sum, minimum and maximum of some values. All are 0 before the first value.
 #[derive(Clone, Copy, Default, Debug)]
-struct Extremes {
-    count: u64,
-    sum: u64,
-    min: u64,
-    max: u64,
+pub(super) struct Extremes {
+    pub count: u64,
+    pub sum: u64,
+    pub min: u64,
+    pub max: u64,
 }
 
 impl Extremes {
-    fn add(&mut self, value: u64) {
+    /// Records one value.
+    pub fn add(&mut self, value: u64) {
         self.min = if self.count == 0 { value } else { self.min.min(value) };
         self.max = self.max.max(value);
         self.count += 1;
         self.sum = self.sum.saturating_add(value);
     }
 
-    fn merge(&mut self, other: &Extremes) {
+    /// Records all values of `other`.
+    pub fn merge(&mut self, other: &Extremes) {
         if other.count == 0 {
             return;
         }
@@ -144,6 +147,21 @@ impl RequestLatency {
         self.max_ms = self.max_ms.max(ms);
         self.sum_ms += ms * count;
         self.count += count;
+    }
+
+    /// Adds the requests of another frontend.
+    pub(super) fn merge(&mut self, other: &RequestLatency) {
+        if other.count == 0 {
+            return;
+        }
+        self.min_ms = if self.count == 0 {
+            other.min_ms
+        } else {
+            self.min_ms.min(other.min_ms)
+        };
+        self.max_ms = self.max_ms.max(other.max_ms);
+        self.sum_ms += other.sum_ms;
+        self.count += other.count;
     }
 
     /// Formats the average in ms with one to four decimals, as ZooKeeper prints it.
@@ -186,11 +204,13 @@ impl ValueHistogram {
         self.extremes.sum
     }
 
+    /// Records one value. The quantiles treat a value above [`VALUE_MAX`] as that limit.
     pub(super) fn add(&mut self, value: u64) {
         self.extremes.add(value);
         record(&mut self.histogram, value.min(VALUE_MAX), 1);
     }
 
+    /// Records all values of `other`.
     pub(super) fn merge(&mut self, other: &ValueHistogram) {
         self.extremes.merge(&other.extremes);
         // Cannot fail, because the histogram resizes.
@@ -218,6 +238,7 @@ pub struct LatencyHistogram {
 }
 
 impl LatencyHistogram {
+    /// Creates an empty histogram whose statistics are reported in multiples of `unit_us`.
     pub(super) fn new(unit_us: u64) -> LatencyHistogram {
         LatencyHistogram {
             extremes: Extremes::default(),
@@ -238,6 +259,7 @@ impl LatencyHistogram {
         self.histogram.count_between(0, us)
     }
 
+    /// Records all durations of `other`, including its buffered ones, and empties this histogram's buffer.
     pub(super) fn merge(&mut self, other: &LatencyHistogram) {
         self.extremes.merge(&other.extremes);
         // Cannot fail, because the histogram resizes.
@@ -246,6 +268,7 @@ impl LatencyHistogram {
         self.flush_repeats();
     }
 
+    /// Records `count` durations of `us`. They are buffered until a different duration follows.
     pub(super) fn add(&mut self, us: u64, count: u64) {
         if us != self.last_us {
             self.flush_repeats();
@@ -261,13 +284,13 @@ impl LatencyHistogram {
             return;
         }
         let value = self.last_us / self.unit_us;
-        let these = Extremes {
+        let repeated = Extremes {
             count,
             sum: value.saturating_mul(count),
             min: value,
             max: value,
         };
-        self.extremes.merge(&these);
+        self.extremes.merge(&repeated);
         record(&mut self.histogram, self.last_us.min(LATENCY_MAX_US), count);
     }
 }
@@ -295,6 +318,7 @@ impl Default for Sizes {
 }
 
 impl Sizes {
+    /// Records a message of `len` bytes.
     pub(super) fn add(&mut self, len: usize) {
         let len = i64::try_from(len).unwrap_or(i64::MAX);
         self.merge(Sizes {
@@ -304,18 +328,14 @@ impl Sizes {
         });
     }
 
+    /// Records the messages of `other`, as if they came after these.
     pub(super) fn merge(&mut self, other: Sizes) {
-        if other.last >= 0 {
-            let min = if self.last < 0 {
-                other.min
-            } else {
-                self.min.min(other.min)
-            };
-            *self = Sizes {
-                last: other.last,
-                min,
-                max: self.max.max(other.max),
-            };
+        if other.last < 0 {
+            return;
         }
+        let is_first = self.last < 0;
+        self.min = if is_first { other.min } else { self.min.min(other.min) };
+        self.max = self.max.max(other.max);
+        self.last = other.last;
     }
 }

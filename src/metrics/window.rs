@@ -11,6 +11,7 @@ use hdrhistogram::Histogram;
 
 use crate::Metrics;
 
+/// The time that the percentiles cover.
 const SPAN: Duration = Duration::from_secs(600);
 /// Minimum time between two stored readings.
 const STEP: Duration = Duration::from_secs(300);
@@ -34,9 +35,10 @@ impl Window {
             self.0.pop_front();
         }
         let recent = match self.0.front() {
-            Some((_, before)) if age(&self.0[0]) >= SPAN => all.subtract(before),
+            Some(oldest @ (_, baseline)) if age(oldest) >= SPAN => all.subtract(baseline),
             _ => all.clone(),
         };
+
         if self.0.back().is_none_or(|last| age(last) >= STEP) {
             if self.0.len() == READINGS_MAX {
                 self.0.pop_front();
@@ -50,26 +52,28 @@ impl Window {
 impl Metrics {
     /// Subtracts the histograms of `before`. After a reset, all values count as new.
     fn subtract(&self, before: &Metrics) -> Metrics {
-        let take = |histogram: &mut Histogram<u64>, before: &Histogram<u64>| {
-            let mut left = histogram.clone();
-            if left.subtract(before).is_ok() {
-                *histogram = left;
-            }
-        };
         let mut recent = self.clone();
         for (mine, theirs) in recent.summaries.iter_mut().zip(&before.summaries) {
-            take(&mut mine.histogram, &theirs.histogram);
+            subtract(&mut mine.histogram, &theirs.histogram);
         }
         for (mine, theirs) in recent.latencies.iter_mut().zip(&before.latencies) {
-            take(&mut mine.histogram, &theirs.histogram);
+            subtract(&mut mine.histogram, &theirs.histogram);
         }
         for (learner, mine) in &mut recent.learners {
-            let theirs = before.learners.get(learner).into_iter().flatten();
-            for (mine, theirs) in mine.iter_mut().zip(theirs) {
-                take(&mut mine.histogram, &theirs.histogram);
+            if let Some(theirs) = before.learners.get(learner) {
+                subtract(&mut mine.txns.histogram, &theirs.txns.histogram);
+                subtract(&mut mine.ms.histogram, &theirs.ms.histogram);
             }
         }
         recent
+    }
+}
+
+/// Removes the values of `before` from `histogram`, unless that lacks some of them.
+fn subtract(histogram: &mut Histogram<u64>, before: &Histogram<u64>) {
+    let mut difference = histogram.clone();
+    if difference.subtract(before).is_ok() {
+        *histogram = difference;
     }
 }
 
@@ -85,20 +89,27 @@ mod tests {
         let start = Instant::now();
         let at = |minutes: u64| start + Duration::from_secs(60 * minutes);
         let sync = |metrics: &Metrics| -> SummaryStats { metrics.summaries[Summary::Fsync as usize].stats() };
+
         for _ in 0..100 {
             metrics.record(Summary::Fsync, 2);
         }
         for minute in 0..10 {
             assert_eq!(sync(&window.recent(&metrics, at(minute))).quantile(0.5), 2, "{minute}");
         }
+
         let quiet = sync(&window.recent(&metrics, at(10)));
-        assert_eq!((quiet.recent, quiet.count, quiet.sum), (0, 100, 200));
+        assert_eq!(quiet.recent, 0);
+        assert_eq!(quiet.count, 100);
+        assert_eq!(quiet.sum, 200);
+
         for _ in 0..3 {
             metrics.record(Summary::Fsync, 40);
         }
         let slow = sync(&window.recent(&metrics, at(12)));
-        assert!(slow.recent == 3 && slow.quantile(0.5) >= 40, "{slow:?}");
+        assert_eq!(slow.recent, 3, "{slow:?}");
+        assert!(slow.quantile(0.5) >= 40, "{slow:?}");
         assert_eq!(window.0.len(), READINGS_MAX);
+
         // Simulate a reset of the metrics.
         let mut fresh = Metrics::new();
         fresh.record(Summary::Fsync, 7);

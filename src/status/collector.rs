@@ -30,47 +30,55 @@ pub struct Collector {
 impl Collector {
     /// Starts with the result of the status query for `command`.
     pub fn new(command: FourLetterCommand, report: StatusReport) -> Collector {
-        let (by_session, by_path, ephemerals, expiries, quotas) = Default::default();
         Collector {
             command,
             report,
-            by_session,
-            by_path,
-            ephemerals,
-            expiries,
-            quotas,
+            by_session: BTreeMap::new(),
+            by_path: BTreeMap::new(),
+            ephemerals: BTreeMap::new(),
+            expiries: BTreeMap::new(),
+            quotas: QuotaSums::default(),
         }
     }
 
     /// Returns the scans that the command needs, each with its frontend. Those of the tree and the replica have `own`.
     pub fn scans(&self, own: u16) -> Vec<(u16, Scan)> {
-        let StatusReport { frontends, replica, .. } = &self.report;
-        let on_each = |scan: Scan| Vec::from_iter(frontends.iter().map(|frontend| (frontend.index, scan.clone())));
         match self.command {
             FourLetterCommand::Mntr => vec![(own, Scan::Quotas(String::new()))],
-            FourLetterCommand::Cons | FourLetterCommand::Stat => on_each(Scan::Connections(0)),
-            FourLetterCommand::Crst => on_each(Scan::ResetStats(0)),
-            FourLetterCommand::Wchc => [on_each(Scan::Watchers(0)), on_each(Scan::Watches(0))].concat(),
-            FourLetterCommand::Wchp => on_each(Scan::Watches(0)),
-            // The totals of several frontends cannot simply be added, because they may watch the same paths.
-            FourLetterCommand::Wchs if frontends.len() > 1 => on_each(Scan::Watches(0)),
-            FourLetterCommand::Dump => {
-                let local = replica
-                    .local_expiries
-                    .as_ref()
-                    .map(|_| Scan::Expiries(SessionScope::Local, 0));
-                let global = match replica.expiries {
-                    Some(_) => Scan::Expiries(SessionScope::Global, 0),
-                    None => Scan::Sessions(SessionId::new(i64::MIN)),
-                };
-                let shared = local.into_iter().chain([global, Scan::Ephemerals(0)]);
-                shared
-                    .map(|scan| (own, scan))
-                    .chain(on_each(Scan::Timeouts(0)))
-                    .collect()
+            FourLetterCommand::Cons | FourLetterCommand::Stat => self.on_each_frontend(Scan::Connections(0)),
+            FourLetterCommand::Crst => self.on_each_frontend(Scan::ResetStats(0)),
+            FourLetterCommand::Wchc => {
+                let mut scans = self.on_each_frontend(Scan::Watchers(0));
+                scans.extend(self.on_each_frontend(Scan::Watches(0)));
+                scans
             }
+            FourLetterCommand::Wchp => self.on_each_frontend(Scan::Watches(0)),
+            // The totals of several frontends cannot simply be added, because they may watch the same paths.
+            FourLetterCommand::Wchs if self.report.frontends.len() > 1 => self.on_each_frontend(Scan::Watches(0)),
+            FourLetterCommand::Dump => self.dump_scans(own),
             _ => Vec::new(),
         }
+    }
+
+    fn on_each_frontend(&self, scan: Scan) -> Vec<(u16, Scan)> {
+        let frontends = self.report.frontends.iter();
+        frontends.map(|frontend| (frontend.index, scan.clone())).collect()
+    }
+
+    fn dump_scans(&self, own: u16) -> Vec<(u16, Scan)> {
+        let replica = &self.report.replica;
+        let mut scans = Vec::new();
+        if replica.local_expiries.is_some() {
+            scans.push((own, Scan::Expiries(SessionScope::Local, 0)));
+        }
+        if replica.expiries.is_some() {
+            scans.push((own, Scan::Expiries(SessionScope::Global, 0)));
+        } else {
+            scans.push((own, Scan::Sessions(SessionId::new(i64::MIN))));
+        }
+        scans.push((own, Scan::Ephemerals(0)));
+        scans.extend(self.on_each_frontend(Scan::Timeouts(0)));
+        scans
     }
 
     /// Adds a row of one of the [`scans`](Collector::scans).
@@ -82,13 +90,19 @@ impl Collector {
                 self.by_session.entry((index, watcher, session)).or_default().push(path);
             }
             Row::Watch(watcher, session, path) => {
-                self.by_path.entry((index, path)).or_default().push((watcher, session))
+                self.by_path.entry((index, path)).or_default().push((watcher, session));
             }
-            Row::Watcher(watcher, session) => _ = self.by_session.entry((index, watcher, session)).or_default(),
-            Row::Ephemeral(owner, path) => _ = self.ephemerals.insert(path, owner),
+            Row::Watcher(watcher, session) => {
+                self.by_session.entry((index, watcher, session)).or_default();
+            }
+            Row::Ephemeral(owner, path) => {
+                self.ephemerals.insert(path, owner);
+            }
             Row::Session(session, timeout_ms) => self.report.known_sessions.push((session, timeout_ms)),
             Row::Quota(path, limits, usage) => self.quotas.add(&path, &limits, &usage),
-            Row::Expiry(scope, session, due) => _ = self.expiries.insert(session, (scope, due)),
+            Row::Expiry(scope, session, due) => {
+                self.expiries.insert(session, (scope, due));
+            }
         }
     }
 
@@ -101,24 +115,28 @@ impl Collector {
     pub fn finish(self) -> StatusReport {
         let mut report = self.report;
         for ((index, _, session), paths) in self.by_session {
-            frontend(&mut report, index)
-                .by_session
-                .push((session, BTreeSet::from_iter(paths).into_iter().collect()));
+            let unique = BTreeSet::from_iter(paths);
+            let paths = unique.into_iter().collect();
+            frontend(&mut report, index).by_session.push((session, paths));
         }
         for ((index, path), watchers) in self.by_path {
-            let sessions = BTreeSet::from_iter(watchers)
-                .into_iter()
-                .map(|(_, session)| session)
-                .collect();
+            let unique = BTreeSet::from_iter(watchers);
+            let sessions = unique.into_iter().map(|(_, session)| session).collect();
             frontend(&mut report, index).by_path.push((path, sessions));
         }
         report.ephemerals = group(self.ephemerals.into_iter().map(|(path, owner)| (owner, path)));
+
         let by_due = |wanted| -> Expiries {
             let sessions = self.expiries.iter().filter(|(_, (scope, _))| *scope == wanted);
             group(sessions.map(|(session, (_, due))| (*due, *session)))
         };
-        report.replica.expiries = report.replica.expiries.map(|_| by_due(SessionScope::Global));
-        report.replica.local_expiries = report.replica.local_expiries.map(|_| by_due(SessionScope::Local));
+        if let Some(expiries) = &mut report.replica.expiries {
+            *expiries = by_due(SessionScope::Global);
+        }
+        if let Some(expiries) = &mut report.replica.local_expiries {
+            *expiries = by_due(SessionScope::Local);
+        }
+
         if self.command == FourLetterCommand::Mntr {
             mntr::insert_open_descriptors(&mut report.gauges);
             self.quotas.write(&mut report.gauges);
@@ -131,10 +149,11 @@ fn frontend(report: &mut StatusReport, index: u16) -> &mut FrontendStatus {
     report
         .frontends
         .iter_mut()
-        .find(|it| it.index == index)
+        .find(|frontend| frontend.index == index)
         .expect("only the frontends in the report are scanned")
 }
 
+/// Groups the values by key, in the order of the keys.
 fn group<K: Ord, V>(pairs: impl Iterator<Item = (K, V)>) -> Vec<(K, Vec<V>)> {
     let mut groups: BTreeMap<K, Vec<V>> = BTreeMap::new();
     for (key, value) in pairs {

@@ -55,6 +55,7 @@ pub enum FourLetterCommand {
 }
 
 impl FourLetterCommand {
+    /// The commands that clients can send: the bytes, the command and its name.
     const ALL: [(&'static [u8; 4], FourLetterCommand, &'static str); 19] = [
         (b"conf", FourLetterCommand::Conf, "conf"),
         (b"cons", FourLetterCommand::Cons, "cons"),
@@ -79,17 +80,15 @@ impl FourLetterCommand {
 
     /// Returns the command that these bytes spell, if any.
     pub fn from_bytes(bytes: [u8; 4]) -> Option<FourLetterCommand> {
-        FourLetterCommand::ALL
-            .iter()
-            .find(|(letters, ..)| **letters == bytes)
-            .map(|(_, word, _)| *word)
+        let (_, command, _) = FourLetterCommand::ALL.iter().find(|(letters, ..)| **letters == bytes)?;
+        Some(*command)
     }
 
     /// Returns the name used in the whitelist and in the rejection message.
     pub fn name(self) -> &'static str {
         FourLetterCommand::ALL
             .iter()
-            .find(|(_, word, _)| *word == self)
+            .find(|(_, command, _)| *command == self)
             .map_or("", |(.., name)| name)
     }
 
@@ -119,7 +118,10 @@ impl FourLetterCommand {
     /// Returns the rejection message, or `None` if the whitelist allows the command.
     pub fn refusal(self, whitelist: &Whitelist) -> Option<String> {
         let name = self.name();
-        (!whitelist.allows(name)).then(|| format!("{name} is not executed because it is not in the whitelist.\n"))
+        if whitelist.allows(name) {
+            return None;
+        }
+        Some(format!("{name} is not executed because it is not in the whitelist.\n"))
     }
 }
 
@@ -129,9 +131,9 @@ mod tests {
 
     #[test]
     fn every_command_parses_and_has_its_name() {
-        for (letters, word, name) in FourLetterCommand::ALL {
-            assert_eq!(FourLetterCommand::from_bytes(*letters), Some(word));
-            assert_eq!(word.name(), name);
+        for (letters, command, name) in FourLetterCommand::ALL {
+            assert_eq!(FourLetterCommand::from_bytes(*letters), Some(command));
+            assert_eq!(command.name(), name);
         }
         assert_eq!(FourLetterCommand::from_bytes([0, 0, 0, 45]), None);
     }

@@ -5,22 +5,25 @@ use std::path::Path;
 
 use proto::VERSION_TEXT;
 
+/// The value in `envi` of a property that does not exist, as in ZooKeeper.
+const NOT_AVAILABLE: &str = "<NA>";
+
 /// Reads a file under /proc, without its trailing newline.
 fn proc_text(path: &str) -> Option<String> {
     fs::read_to_string(path).ok().map(|text| text.trim_end().to_owned())
 }
 
-/// The host's name.
+/// Returns the host's name, as the kernel knows it.
 pub fn host_name() -> String {
-    proc_text("/proc/sys/kernel/hostname").unwrap_or_else(|| "<NA>".to_owned())
+    proc_text("/proc/sys/kernel/hostname").unwrap_or_else(|| NOT_AVAILABLE.to_owned())
 }
 
-/// The kernel's release.
+/// Returns the kernel's release, as `uname -r` prints it.
 pub fn kernel_release() -> String {
-    proc_text("/proc/sys/kernel/osrelease").unwrap_or_else(|| "<NA>".to_owned())
+    proc_text("/proc/sys/kernel/osrelease").unwrap_or_else(|| NOT_AVAILABLE.to_owned())
 }
 
-/// The architecture under the name that Java gives it.
+/// Returns the architecture under the name that Java gives it.
 pub fn java_arch() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",
@@ -28,20 +31,36 @@ pub fn java_arch() -> &'static str {
     }
 }
 
-/// Returns the name and home directory of this process's user, from /etc/passwd or else the environment.
-pub fn user() -> (String, String) {
-    let list = fs::read("/etc/passwd").unwrap_or_default();
-    let list = String::from_utf8_lossy(&list);
-    let number = rustix::process::getuid().as_raw().to_string();
-    let entry = list
-        .lines()
-        .map(|line| line.split(':').collect::<Vec<_>>())
-        .find(|entry| entry.get(2) == Some(&&*number));
-    let field = |at: usize, variable: &str| match entry.as_ref().and_then(|entry| entry.get(at)) {
+/// The user that a process runs as.
+#[derive(Debug)]
+pub struct User {
+    /// The login name.
+    pub name: String,
+    /// The home directory.
+    pub home: String,
+}
+
+/// Returns this process's user, from /etc/passwd or else the environment.
+pub fn user() -> User {
+    // The positions of the fields in passwd(5).
+    const NAME: usize = 0;
+    const UID: usize = 2;
+    const HOME: usize = 5;
+
+    let passwd = fs::read("/etc/passwd").unwrap_or_default();
+    let passwd = String::from_utf8_lossy(&passwd);
+    let uid = rustix::process::getuid().as_raw().to_string();
+    let entry = passwd.lines().find(|line| line.split(':').nth(UID) == Some(&uid));
+    let fields: Vec<&str> = entry.unwrap_or_default().split(':').collect();
+
+    let field = |position: usize, variable: &str| match fields.get(position) {
         Some(found) if !found.is_empty() => (*found).to_owned(),
-        _ => std::env::var(variable).unwrap_or_else(|_| "<NA>".to_owned()),
+        _ => std::env::var(variable).unwrap_or_else(|_| NOT_AVAILABLE.to_owned()),
     };
-    (field(0, "USER"), field(5, "HOME"))
+    User {
+        name: field(NAME, "USER"),
+        home: field(HOME, "HOME"),
+    }
 }
 
 /// Returns the number of open file descriptors, or -1 if it is unavailable.
@@ -61,19 +80,14 @@ pub fn descriptors_max() -> i64 {
     limit.map_or(-1, |limit| i64::try_from(limit).unwrap_or(i64::MAX))
 }
 
-/// Returns the host's available, maximum and total memory in Java's format, `<n>MB`. Maximum and total are the same.
-pub fn memory_mb() -> (String, String, String) {
-    let status = fs::read_to_string("/proc/meminfo").unwrap_or_default();
-    let field = |name: &str| {
-        let line = status.lines().find(|line| line.starts_with(name))?;
-        line.split_whitespace().nth(1)?.parse::<u64>().ok()
-    };
-    let text = |kib: Option<u64>| kib.map_or_else(|| "<NA>".to_owned(), |kib| format!("{}MB", kib / 1024));
-    (
-        text(field("MemAvailable:")),
-        text(field("MemTotal:")),
-        text(field("MemTotal:")),
-    )
+/// Returns the value of `key` in the text of /proc/meminfo, in Java's format `<n>MB`.
+fn memory_text(meminfo: &str, key: &str) -> String {
+    let value = meminfo.lines().find_map(|line| line.strip_prefix(key));
+    let kib = value.and_then(|value| value.split_whitespace().next());
+    match kib.map(str::parse::<u64>) {
+        Some(Ok(kib)) => format!("{}MB", kib / 1024),
+        _ => NOT_AVAILABLE.to_owned(),
+    }
 }
 
 /// Returns the total size of the files under `path`, including preallocated space, or 0 if it does not exist.
@@ -87,54 +101,56 @@ pub fn directory_bytes(path: &Path) -> u64 {
     entries.flatten().map(len).sum()
 }
 
-/// Returns Prometheus's standard process metrics, read from /proc. Unavailable ones are omitted.
+/// Returns the name, type and value of Prometheus's standard process metrics. Unavailable ones are omitted.
 pub fn process() -> Vec<(&'static str, &'static str, f64)> {
+    // The numbers of the fields in proc(5).
+    const FIRST_AFTER_NAME: usize = 3;
+    const USER_TIME: usize = 14;
+    const SYSTEM_TIME: usize = 15;
+    const START_TIME: usize = 22;
+    const VIRTUAL_BYTES: usize = 23;
+    const RESIDENT_PAGES: usize = 24;
+
     let stat = proc_text("/proc/self/stat").unwrap_or_default();
     // The program name, in parentheses, may contain spaces.
-    let fields: Vec<&str> = stat
-        .rsplit_once(')')
-        .map_or("", |(_, rest)| rest)
-        .split_whitespace()
-        .collect();
-    let field = |number: usize| fields.get(number - 3)?.parse::<f64>().ok();
-    let ticks = rustix::param::clock_ticks_per_second() as f64;
-    let booted = fs::read_to_string("/proc/stat").unwrap_or_default();
-    let booted = booted
-        .lines()
-        .find_map(|line| line.strip_prefix("btime ")?.parse::<f64>().ok());
-    let known = [
-        (
+    let (_, after_name) = stat.rsplit_once(')').unwrap_or_default();
+    let fields: Vec<&str> = after_name.split_whitespace().collect();
+    let field = |number: usize| fields.get(number - FIRST_AFTER_NAME)?.parse::<f64>().ok();
+    let ticks_per_second = rustix::param::clock_ticks_per_second() as f64;
+
+    let mut metrics = Vec::new();
+    if let (Some(user), Some(system)) = (field(USER_TIME), field(SYSTEM_TIME)) {
+        metrics.push((
             "process_cpu_seconds_total",
             "counter",
-            field(14).zip(field(15)).map(|(user, system)| (user + system) / ticks),
-        ),
-        (
-            "process_start_time_seconds",
-            "gauge",
-            field(22).zip(booted).map(|(start, booted)| booted + start / ticks),
-        ),
-        ("process_open_fds", "gauge", Some(open_descriptors() as f64)),
-        ("process_max_fds", "gauge", Some(descriptors_max() as f64)),
-        ("process_virtual_memory_bytes", "gauge", field(23)),
-        (
-            "process_resident_memory_bytes",
-            "gauge",
-            field(24).map(|pages| pages * rustix::param::page_size() as f64),
-        ),
-    ];
-    known
-        .into_iter()
-        .filter_map(|(name, kind, value)| Some((name, kind, value?)))
-        .collect()
+            (user + system) / ticks_per_second,
+        ));
+    }
+    if let (Some(start), Some(boot)) = (field(START_TIME), boot_time_seconds()) {
+        metrics.push(("process_start_time_seconds", "gauge", boot + start / ticks_per_second));
+    }
+    metrics.push(("process_open_fds", "gauge", open_descriptors() as f64));
+    metrics.push(("process_max_fds", "gauge", descriptors_max() as f64));
+    if let Some(bytes) = field(VIRTUAL_BYTES) {
+        metrics.push(("process_virtual_memory_bytes", "gauge", bytes));
+    }
+    if let Some(pages) = field(RESIDENT_PAGES) {
+        let bytes = pages * rustix::param::page_size() as f64;
+        metrics.push(("process_resident_memory_bytes", "gauge", bytes));
+    }
+    metrics
 }
 
-/// The value in `envi` of a property that does not exist, as in ZooKeeper.
-const NOT_AVAILABLE: &str = "<NA>";
+/// Returns when the host booted, in seconds since 1970.
+fn boot_time_seconds() -> Option<f64> {
+    let stat = proc_text("/proc/stat")?;
+    stat.lines().find_map(|line| line.strip_prefix("btime ")?.parse().ok())
+}
 
 /// Returns the entries of `envi`. There is no JVM, but tools look for its entries.
 pub fn environment() -> Vec<(&'static str, String)> {
-    let (free, max, total) = memory_mb();
-    let (user, home) = user();
+    let meminfo = fs::read_to_string("/proc/meminfo").unwrap_or_default();
+    let user = user();
     let directory = std::env::current_dir().map_or_else(|_| NOT_AVAILABLE.to_owned(), |dir| dir.display().to_string());
     vec![
         ("zookeeper.version", VERSION_TEXT.to_owned()),
@@ -149,17 +165,20 @@ pub fn environment() -> Vec<(&'static str, String)> {
         ("os.name", "Linux".to_owned()),
         ("os.arch", java_arch().to_owned()),
         ("os.version", kernel_release()),
-        ("user.name", user),
-        ("user.home", home),
+        ("user.name", user.name),
+        ("user.home", user.home),
         ("user.dir", directory),
-        ("os.memory.free", free),
-        ("os.memory.max", max),
-        ("os.memory.total", total),
+        ("os.memory.free", memory_text(&meminfo, "MemAvailable:")),
+        ("os.memory.max", memory_text(&meminfo, "MemTotal:")),
+        ("os.memory.total", memory_text(&meminfo, "MemTotal:")),
     ]
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+    use std::time::UNIX_EPOCH;
+
     use super::*;
 
     #[test]
@@ -174,27 +193,21 @@ mod tests {
 
     #[test]
     fn this_process_has_a_user() {
-        let (name, home) = user();
-        assert!(
-            !name.is_empty() && !home.is_empty() && !name.contains(':'),
-            "{name}, {home}"
-        );
+        let user = user();
+        assert!(!user.name.is_empty(), "{user:?}");
+        assert!(!user.name.contains(':'), "{user:?}");
+        assert!(!user.home.is_empty(), "{user:?}");
     }
 
     #[test]
     fn process_metrics_include_start_time_and_memory() {
-        let known: std::collections::BTreeMap<_, _> =
-            process().into_iter().map(|(name, _, value)| (name, value)).collect();
-        let now = std::time::SystemTime::now()
-            .duration_since(std::time::UNIX_EPOCH)
-            .unwrap()
-            .as_secs_f64();
-        let age = now - known["process_start_time_seconds"];
+        let metrics: BTreeMap<_, _> = process().into_iter().map(|(name, _, value)| (name, value)).collect();
+        let now = std::time::SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
+
+        let age = now.as_secs_f64() - metrics["process_start_time_seconds"];
         assert!((-2.0..86_400.0).contains(&age), "{age}");
-        assert!(
-            known["process_resident_memory_bytes"] > 1e6 && known.len() == 6,
-            "{known:?}"
-        );
+        assert!(metrics["process_resident_memory_bytes"] > 1e6, "{metrics:?}");
+        assert_eq!(metrics.len(), 6, "{metrics:?}");
     }
 
     #[test]

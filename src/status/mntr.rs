@@ -7,16 +7,17 @@
 
 use std::collections::BTreeMap;
 
-use metrics::families::{self, line};
+use metrics::families::{self, gauge};
 use metrics::{Metrics, Sizes, namespaces};
 use tls::expiry;
 use tree::quota::QuotaText;
 
+use crate::host;
 use crate::roles::{EnsembleStatus, LearnerStatus, MemberState, Mode};
-use crate::{host, samples};
+use crate::samples::{self, QUOTA_METRICS};
 
 /// ZooKeeper treats this value as text, although it is numeric.
-const MASTER: &str = "zk_observer_master_id";
+const OBSERVER_MASTER: &str = "zk_observer_master_id";
 
 /// Returns the full `mntr` output in the format of the configured metrics provider. With the Prometheus provider,
 /// ZooKeeper prints that provider's samples, and agents expect those names.
@@ -27,13 +28,15 @@ pub fn text(gauges: &str, metrics: &Metrics, has_prometheus: bool) -> String {
         families::write_mntr(metrics, &mut out);
         return out;
     }
-    let is_word = |line: &&str| {
-        line.split_once('\t')
-            .is_none_or(|(name, value)| name == MASTER || value.parse::<f64>().is_err())
+
+    let is_text = |line: &&str| match line.split_once('\t') {
+        Some((name, value)) => name == OBSERVER_MASTER || value.parse::<f64>().is_err(),
+        None => true,
     };
-    let (words, numbers): (Vec<&str>, Vec<&str>) = gauges.lines().partition(is_word);
-    for line in words {
-        out.extend([line, "\n"]);
+    let (texts, numbers): (Vec<&str>, Vec<&str>) = gauges.lines().partition(is_text);
+    for line in texts {
+        out.push_str(line);
+        out.push('\n');
     }
     samples::write_mntr(&numbers.join("\n"), metrics, &mut out);
     families::write_stages(metrics, &mut out);
@@ -43,99 +46,94 @@ pub fn text(gauges: &str, metrics: &Metrics, has_prometheus: bool) -> String {
 /// Writes the server state and peer state. ZooKeeper's states for a member that is not in sync never appear, because
 /// such a member does not answer `mntr`.
 pub fn states(out: &mut String, mode: Mode, ensemble: Option<&EnsembleStatus>) {
-    line(out, "", "server_state", mode.name());
+    gauge(out, "server_state", mode.name());
     let peer_state = match mode {
         Mode::Leader => "leading - broadcast",
         Mode::Follower => "following - broadcast",
         Mode::Observer => "observing - broadcast",
         Mode::Standalone | Mode::Idle | Mode::ReadOnly => return,
     };
-    line(out, "", "peer_state", peer_state);
-    if let Some(leader) = ensemble
-        .and_then(|ensemble| ensemble.leader)
-        .filter(|_| mode == Mode::Observer)
+    gauge(out, "peer_state", peer_state);
+    if mode == Mode::Observer
+        && let Some(leader) = ensemble.and_then(|ensemble| ensemble.leader)
     {
-        line(out, "", "observer_master_id", leader.to_u64());
+        gauge(out, "observer_master_id", leader.to_u64());
     }
 }
 
-/// Writes the seconds until the first certificate expires, for key stores and for trust stores. Writes nothing without TLS.
+/// Writes the seconds until the first certificate expires, for key stores and for trust stores. Writes nothing without
+/// TLS.
 pub fn certificates(out: &mut String) {
     let all = expiry::seconds_left();
     for store in [expiry::KEY_STORE, expiry::TRUST_STORE] {
         let in_store = all.iter().filter(|(certificate, _)| certificate.store == store);
         if let Some(seconds) = in_store.map(|(_, seconds)| *seconds).min() {
-            line(out, "", &format!("{store}_store_expiry_seconds"), seconds);
+            gauge(out, &format!("{store}_store_expiry_seconds"), seconds);
         }
     }
 }
 
 /// Writes a member's ensemble gauges and, on a leader, the gauges of the other members.
 pub fn ensemble(out: &mut String, ensemble: &EnsembleStatus, proposals: Sizes) {
-    line(out, "", "quorum_size", ensemble.quorum_size);
-    line(out, "", "current_epoch", ensemble.epoch);
-    line(
-        out,
-        "",
-        "leader_id",
-        ensemble.leader.map_or(-1, |leader| leader.to_u64().cast_signed()),
-    );
-    line(out, "", "leader_priority", ensemble.priority);
-    line(out, "", "suspicions_count", ensemble.suspicions);
-    line(out, "", "pending_syncs", ensemble.pending_syncs);
+    let leader_id = ensemble.leader.map_or(-1, |leader| leader.to_u64().cast_signed());
+    gauge(out, "quorum_size", ensemble.quorum_size);
+    gauge(out, "current_epoch", ensemble.epoch);
+    gauge(out, "leader_id", leader_id);
+    gauge(out, "leader_priority", ensemble.priority);
+    gauge(out, "suspicions_count", ensemble.suspicions);
+    gauge(out, "pending_syncs", ensemble.pending_syncs);
+
     let Some(uptime_ms) = ensemble.leads_for_ms else { return };
-    let members = &ensemble.members;
-    let count = |counts: fn(&LearnerStatus) -> bool| members.iter().filter(|member| counts(member)).count();
-    line(out, "", "leader_uptime", uptime_ms);
-    line(out, "", "last_proposal_size", proposals.last);
-    line(out, "", "max_proposal_size", proposals.max);
-    line(out, "", "min_proposal_size", proposals.min);
-    line(out, "", "learners", count(|member| member.state != MemberState::Down));
-    line(
-        out,
-        "",
-        "followers",
-        count(|member| member.state != MemberState::Down && !member.is_observer),
-    );
-    line(
-        out,
-        "",
-        "synced_followers",
-        count(|member| member.is_serving && !member.is_observer),
-    );
-    line(
-        out,
-        "",
-        "synced_observers",
-        count(|member| member.is_serving && member.is_observer),
-    );
-    let is_guest = |member: &LearnerStatus| member.is_serving && !member.is_observer && member.is_joining;
-    line(out, "", "synced_non_voting_followers", count(is_guest));
-    line(out, "", "members_left_behind", ensemble.left_behind);
-    for member in members {
-        let name = |what: &str| format!("member_{}_{what}", member.sid.to_u64());
-        line(out, "", &name("state"), member.state.name());
-        line(out, "", &name("last_zxid"), member.last);
-        line(out, "", &name("lag_zxids"), member.lag_zxids);
-        line(out, "", &name("lag_ms"), member.lag_ms);
-        line(out, "", &name("last_seen_ms"), member.seen_ms);
-        if let Some(priority) = member.priority {
-            line(out, "", &name("leader_priority"), priority);
-            line(out, "", &name("reachable"), u8::from(member.is_reachable));
-        }
+    gauge(out, "leader_uptime", uptime_ms);
+    gauge(out, "last_proposal_size", proposals.last);
+    gauge(out, "max_proposal_size", proposals.max);
+    gauge(out, "min_proposal_size", proposals.min);
+    learner_counts(out, &ensemble.members);
+    gauge(out, "members_left_behind", ensemble.left_behind);
+    for member in &ensemble.members {
+        member_gauges(out, member);
+    }
+}
+
+fn learner_counts(out: &mut String, members: &[LearnerStatus]) {
+    let connected = || members.iter().filter(|member| member.state != MemberState::Down);
+    let followers = connected().filter(|member| !member.is_observer);
+    gauge(out, "learners", connected().count());
+    gauge(out, "followers", followers.count());
+
+    let synced = || members.iter().filter(|member| member.is_serving);
+    let followers = synced().filter(|member| !member.is_observer);
+    let observers = synced().filter(|member| member.is_observer);
+    let non_voting = followers.clone().filter(|member| member.is_joining);
+    gauge(out, "synced_followers", followers.count());
+    gauge(out, "synced_observers", observers.count());
+    gauge(out, "synced_non_voting_followers", non_voting.count());
+}
+
+fn member_gauges(out: &mut String, member: &LearnerStatus) {
+    let name = |suffix: &str| format!("member_{}_{suffix}", member.sid.to_u64());
+    gauge(out, &name("state"), member.state.name());
+    gauge(out, &name("last_zxid"), member.last);
+    gauge(out, &name("lag_zxids"), member.lag_zxids);
+    gauge(out, &name("lag_ms"), member.lag_ms);
+    gauge(out, &name("last_seen_ms"), member.seen_ms);
+    if let Some(priority) = member.priority {
+        gauge(out, &name("leader_priority"), priority);
+        gauge(out, &name("reachable"), u8::from(member.is_reachable));
     }
 }
 
 /// Inserts the number of open descriptors before their limit. An executor must not call this.
 pub(crate) fn insert_open_descriptors(gauges: &mut String) {
-    let rest = gauges.split_off(gauges.find("zk_max_file_descriptor_count").unwrap_or(gauges.len()));
-    line(gauges, "", "open_file_descriptor_count", host::open_descriptors());
+    let position = gauges.find("zk_max_file_descriptor_count").unwrap_or(gauges.len());
+    let rest = gauges.split_off(position);
+    gauge(gauges, "open_file_descriptor_count", host::open_descriptors());
     gauges.push_str(&rest);
 }
 
-/// The limits and usage of quotas, summed by first path component.
+/// The limits and usage of quotas, summed by first path component, in the order of [`QUOTA_METRICS`].
 #[derive(Debug, Default)]
-pub(crate) struct QuotaSums(BTreeMap<String, [Option<i64>; 4]>);
+pub(crate) struct QuotaSums(BTreeMap<String, [Option<i64>; QUOTA_METRICS.len()]>);
 
 impl QuotaSums {
     /// Adds the quota of `path`. A hard limit takes precedence over a soft one.
@@ -152,29 +150,23 @@ impl QuotaSums {
             usage.count(),
             usage.bytes(),
         ];
+
         let namespace = path.split('/').nth(1).unwrap_or_default();
-        let sum = self.0.entry(namespaces::quota_key(namespace)).or_default();
-        for (sum, value) in sum.iter_mut().zip(values).filter(|(_, value)| *value > -1) {
-            *sum = Some(sum.unwrap_or(0).saturating_add(value));
+        let sums = self.0.entry(namespaces::quota_key(namespace)).or_default();
+        for (sum, value) in sums.iter_mut().zip(values) {
+            // A negative value is not set.
+            if value >= 0 {
+                *sum = Some(sum.unwrap_or(0).saturating_add(value));
+            }
         }
     }
 
+    /// Writes the `mntr` lines of every namespace that has a quota.
     pub fn write(&self, out: &mut String) {
-        let names = [
-            "quota_count_limit",
-            "quota_bytes_limit",
-            "quota_count_usage",
-            "quota_bytes_usage",
-        ];
-        for (namespace, sum) in &self.0 {
-            for (name, value) in names.iter().zip(sum) {
+        for (namespace, sums) in &self.0 {
+            for (name, sum) in QUOTA_METRICS.iter().zip(sums) {
                 // ZooKeeper reports -1 if there is no limit.
-                line(
-                    out,
-                    &format!("{namespace}_"),
-                    &format!("{name}_per_namespace"),
-                    value.unwrap_or(-1),
-                );
+                gauge(out, &format!("{namespace}_{name}_per_namespace"), sum.unwrap_or(-1));
             }
         }
     }
@@ -254,16 +246,15 @@ mod tests {
     /// for.
     #[test]
     fn a_follower_is_synced_when_it_serves() {
+        let proposals = Sizes {
+            last: 78,
+            min: 48,
+            max: 97,
+        };
         let mut out = String::new();
-        ensemble(
-            &mut out,
-            &status(Some(1500)),
-            Sizes {
-                last: 78,
-                min: 48,
-                max: 97,
-            },
-        );
+
+        ensemble(&mut out, &status(Some(1500)), proposals);
+
         for expected in [
             "leader_uptime\t1500",
             "last_proposal_size\t78",
@@ -285,18 +276,16 @@ mod tests {
 
     #[test]
     fn a_non_leader_reports_no_leader_metrics() {
+        let follower = EnsembleStatus {
+            members: Vec::new(),
+            ..status(None)
+        };
         let mut out = String::new();
-        ensemble(
-            &mut out,
-            &EnsembleStatus {
-                members: Vec::new(),
-                ..status(None)
-            },
-            Sizes::default(),
-        );
-        assert!(
-            out.contains("zk_quorum_size\t4\n") && !out.contains("proposal") && !out.contains("synced"),
-            "{out}"
-        );
+
+        ensemble(&mut out, &follower, Sizes::default());
+
+        assert!(out.contains("zk_quorum_size\t4\n"), "{out}");
+        assert!(!out.contains("proposal"), "{out}");
+        assert!(!out.contains("synced"), "{out}");
     }
 }

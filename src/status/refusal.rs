@@ -14,7 +14,7 @@ pub enum WriteRefusal {
     HeldByBackup = 4,
     /// The data has reached `ringkeeper.dataMemoryMb`.
     DataLimit = 5,
-    /// The same, where `auto` is set by the size of the volume.
+    /// The data has reached `ringkeeper.dataMemoryMb=auto`, which the size of the volume has set.
     VolumeLimit = 6,
     /// The sessions have reached `ringkeeper.maxSessions`.
     SessionLimit = 7,
@@ -39,8 +39,8 @@ impl WriteRefusal {
                  helps to find, or raise ringkeeper.dataMemoryMb"
             }
             WriteRefusal::VolumeLimit => {
-                "the data has reached a third of its volume, so it cannot grow; delete znodes, which `ringkeeper cli du /` \
-                 helps to find, or enlarge the volume"
+                "the data has reached a third of its volume, so it cannot grow; delete znodes, which \
+                 `ringkeeper cli du /` helps to find, or enlarge the volume"
             }
             WriteRefusal::SessionLimit => {
                 "the sessions have reached their limit, so some clients get no new one; stop the client that the \

@@ -55,6 +55,17 @@ pub struct ConnStatus {
     pub session: Option<ConnSessionStatus>,
 }
 
+impl ConnStatus {
+    /// Returns the operations that the connection waits for, as the bits of Java's `SelectionKey`.
+    pub fn interest_ops(&self) -> u8 {
+        const OP_READ: u8 = 1;
+        const OP_WRITE: u8 = 4;
+        let read = if self.reading { OP_READ } else { 0 };
+        let write = if self.writing { OP_WRITE } else { 0 };
+        read | write
+    }
+}
+
 /// The additional status of a connection that has a session.
 #[derive(Clone, Debug)]
 pub struct ConnSessionStatus {
@@ -78,7 +89,7 @@ pub struct ConnSessionStatus {
     pub latency: RequestLatency,
 }
 
-/// Address and port as Java prints a socket address: `/1.2.3.4:5`.
+/// Formats an address and port as Java prints a socket address: `/1.2.3.4:5`.
 pub fn java_socket(peer: SocketAddr) -> String {
     let address = java_address(peer.ip());
     if address.contains(':') {
@@ -117,7 +128,14 @@ pub fn stat(summary: &ServerSummary, connections: &[ConnStatus]) -> String {
 fn statistics(summary: &ServerSummary) -> String {
     let latency = &summary.latency;
     let mut out = format!(
-        "Latency min/avg/max: {}/{}/{}\nReceived: {}\nSent: {}\nConnections: {}\nOutstanding: {}\nZxid: {}\nMode: {}\nNode count: {}\n",
+        "Latency min/avg/max: {}/{}/{}\n\
+         Received: {}\n\
+         Sent: {}\n\
+         Connections: {}\n\
+         Outstanding: {}\n\
+         Zxid: {}\n\
+         Mode: {}\n\
+         Node count: {}\n",
         latency.min_ms,
         latency.average_text(),
         latency.max_ms,
@@ -136,9 +154,9 @@ fn statistics(summary: &ServerSummary) -> String {
     out
 }
 
-/// ` /ip:port[ops](queued=n,recved=n,sent=n`, without the closing bracket.
+/// Formats ` /ip:port[ops](queued=n,recved=n,sent=n`, without the closing bracket.
 fn brief(connection: &ConnStatus) -> String {
-    let interest = u8::from(connection.reading) | (u8::from(connection.writing) << 2);
+    let interest = connection.interest_ops();
     format!(
         " {}[{interest:x}](queued={},recved={},sent={}",
         java_socket(connection.peer),
@@ -162,6 +180,7 @@ pub fn cons(connections: &[ConnStatus]) -> String {
     out
 }
 
+/// Writes the fields that `cons` adds for a connection with a session.
 fn full(out: &mut String, session: &ConnSessionStatus) {
     // Writing into a String cannot fail.
     let _ = write!(
@@ -237,6 +256,7 @@ pub fn dump(sessions: Sessions, ephemerals: &[(SessionId, Vec<String>)], connect
             }
         }
     }
+
     let _ = write!(
         out,
         "ephemeral nodes dump:\nSessions with Ephemerals ({}):\n",
@@ -248,6 +268,7 @@ pub fn dump(sessions: Sessions, ephemerals: &[(SessionId, Vec<String>)], connect
             let _ = writeln!(out, "\t{path}");
         }
     }
+
     out.push_str("Connections dump:\nConnections Sets ");
     buckets(&mut out, connections);
     out
@@ -305,7 +326,8 @@ mod tests {
         let body = text.split_once('\n').unwrap().1;
         assert_eq!(
             body,
-            "Latency min/avg/max: 0/0.6224/44\nReceived: 1001\nSent: 1038\nConnections: 1\nOutstanding: 0\nZxid: 0x14f\nMode: standalone\nNode count: 5\n"
+            "Latency min/avg/max: 0/0.6224/44\nReceived: 1001\nSent: 1038\nConnections: 1\nOutstanding: 0\n\
+             Zxid: 0x14f\nMode: standalone\nNode count: 5\n"
         );
     }
 
@@ -359,26 +381,30 @@ mod tests {
             session: Some(session),
             ..bare.clone()
         };
-        assert_eq!(
-            cons(&[bare, full]),
-            " /127.0.0.1:50328[1](queued=0,recved=1,sent=0)\n /127.0.0.1:50328[1](queued=0,recved=1,sent=0,sid=0x100001156b20000,lop=PING,est=5,to=4000,lzxid=0xffffffffffffffff,lresp=7,llat=0,minlat=0,avglat=1,maxlat=3)\n\n"
+
+        let expected = concat!(
+            " /127.0.0.1:50328[1](queued=0,recved=1,sent=0)\n",
+            " /127.0.0.1:50328[1](queued=0,recved=1,sent=0,sid=0x100001156b20000,lop=PING,est=5,to=4000,",
+            "lzxid=0xffffffffffffffff,lresp=7,llat=0,minlat=0,avglat=1,maxlat=3)\n",
+            "\n",
         );
+        assert_eq!(cons(&[bare, full]), expected);
     }
 
     #[test]
     fn dump_counts_buckets_and_elements() {
-        let text = dump(
-            Sessions {
-                local: None,
-                global: GlobalSessions::Tracked(vec![bucket("0x1")]),
-            },
-            &[(SessionId::new(1), vec!["/e".to_owned()])],
-            &[],
+        let sessions = Sessions {
+            local: None,
+            global: GlobalSessions::Tracked(vec![bucket("0x1")]),
+        };
+        let ephemerals = [(SessionId::new(1), vec!["/e".to_owned()])];
+
+        let expected = concat!(
+            "SessionTracker dump:\nSession Sets (1)/(1):\n1 expire at D:\n\t0x1\n",
+            "ephemeral nodes dump:\nSessions with Ephemerals (1):\n0x1:\n\t/e\n",
+            "Connections dump:\nConnections Sets (0)/(0):\n",
         );
-        assert_eq!(
-            text,
-            "SessionTracker dump:\nSession Sets (1)/(1):\n1 expire at D:\n\t0x1\nephemeral nodes dump:\nSessions with Ephemerals (1):\n0x1:\n\t/e\nConnections dump:\nConnections Sets (0)/(0):\n"
-        );
+        assert_eq!(dump(sessions, &ephemerals, &[]), expected);
     }
 
     fn bucket(line: &str) -> Bucket {
@@ -392,29 +418,19 @@ mod tests {
     #[test]
     fn dump_separates_local_and_global_sessions() {
         let text = |global| {
-            dump(
-                Sessions {
-                    local: Some(vec![bucket("0x2")]),
-                    global,
-                },
-                &[],
-                &[],
-            )
+            let local = Some(vec![bucket("0x2")]);
+            dump(Sessions { local, global }, &[], &[])
         };
         let head = "SessionTracker dump:\nLocal Session Sets (1)/(1):\n1 expire at D:\n\t0x2\n";
+
         let leader = text(GlobalSessions::Tracked(vec![bucket("0x1")]));
-        assert!(
-            leader.starts_with(&format!(
-                "{head}Global Session Sets (1)/(1):\n1 expire at D:\n\t0x1\neph"
-            )),
-            "{leader}"
-        );
-        let known = [(SessionId::new(3), 500), (SessionId::new(1), 10_000)];
-        let follower = text(GlobalSessions::Known(known.to_vec()));
-        assert!(
-            follower.starts_with(&format!("{head}Global Sessions(2):\n0x1\t10000ms\n0x3\t500ms\neph")),
-            "{follower}"
-        );
+        let expected = format!("{head}Global Session Sets (1)/(1):\n1 expire at D:\n\t0x1\neph");
+        assert!(leader.starts_with(&expected), "{leader}");
+
+        let known = vec![(SessionId::new(3), 500), (SessionId::new(1), 10_000)];
+        let follower = text(GlobalSessions::Known(known));
+        let expected = format!("{head}Global Sessions(2):\n0x1\t10000ms\n0x3\t500ms\neph");
+        assert!(follower.starts_with(&expected), "{follower}");
     }
 
     #[test]

@@ -124,7 +124,7 @@ pub struct TermStart {
     pub leader: Option<Sid>,
     /// How long the member had been without a leader, ms.
     pub waited_ms: i64,
-    /// What came before.
+    /// Why the term began.
     pub cause: TermCause,
 }
 
@@ -241,11 +241,11 @@ impl Mode {
 }
 
 /// Returns the watch totals across all frontends. Several frontends may watch the same path.
-pub fn watch_totals(serve: &[FrontendStatus]) -> WatchTotals {
-    let sum = |of: fn(&WatchTotals) -> usize| serve.iter().map(|frontend| of(&frontend.watches)).sum();
-    let paths = match serve {
+pub fn watch_totals(frontends: &[FrontendStatus]) -> WatchTotals {
+    let sum = |field: fn(&WatchTotals) -> usize| frontends.iter().map(|frontend| field(&frontend.watches)).sum();
+    let paths = match frontends {
         [only] => only.watches.paths,
-        _ => by_path(serve).len(),
+        _ => by_path(frontends).len(),
     };
     WatchTotals {
         connections: sum(|watches| watches.connections),
@@ -255,9 +255,9 @@ pub fn watch_totals(serve: &[FrontendStatus]) -> WatchTotals {
 }
 
 /// Returns the watching sessions by path, across all frontends.
-pub fn by_path(serve: &[FrontendStatus]) -> BTreeMap<&str, Vec<SessionId>> {
+pub fn by_path(frontends: &[FrontendStatus]) -> BTreeMap<&str, Vec<SessionId>> {
     let mut out: BTreeMap<&str, Vec<SessionId>> = BTreeMap::new();
-    for (path, sessions) in serve.iter().flat_map(|frontend| &frontend.by_path) {
+    for (path, sessions) in frontends.iter().flat_map(|frontend| &frontend.by_path) {
         out.entry(path).or_default().extend(sessions);
     }
     out

@@ -11,7 +11,7 @@ use std::collections::HashMap;
 use std::fmt::{self, Write as _};
 use std::sync::{Mutex, PoisonError};
 
-use metrics::families::{Value, families};
+use metrics::families::{Family, Value, families, parse_line};
 use metrics::window::Window;
 use metrics::{LatencyHistogram, Metrics, SummaryStats};
 use output::prometheus::{self, labels};
@@ -19,14 +19,17 @@ use tls::expiry::{self, Certificate};
 
 use crate::host::process;
 
-/// Quota metrics have a namespace, which is a name prefix in `mntr` and a label here.
-const BY_KEY: &str = "_per_namespace";
-const QUOTAS: [&str; 4] = [
+/// The quota metrics, without their namespace and their suffix `_per_namespace`.
+pub(crate) const QUOTA_METRICS: [&str; 4] = [
     "quota_count_limit",
     "quota_bytes_limit",
     "quota_count_usage",
     "quota_bytes_usage",
 ];
+
+/// Quota metrics have a namespace, which is a name prefix in `mntr` and a label here.
+const BY_KEY: &str = "_per_namespace";
+const US_PER_SECOND: f64 = 1e6;
 
 /// Has one sample for each certificate. `mntr` leaves it out, because agents cannot parse a subject in a name.
 const CERTIFICATE_EXPIRY: &str = "ringkeeper_certificate_expiry_seconds";
@@ -82,158 +85,162 @@ pub fn groups(gauges: &str, metrics: &Metrics) -> Vec<Group> {
         .lock()
         .unwrap_or_else(PoisonError::into_inner)
         .recent(metrics, runtime::now());
-    let (mut all, mut places): (Vec<Group>, HashMap<String, usize>) = Default::default();
-    let mut add = |name: &str, kind, samples: Vec<Sample>| {
-        let place = places.len();
-        let place = *places.entry(name.to_owned()).or_insert(place);
-        if place == all.len() {
-            all.push(Group {
-                name: name.to_owned(),
-                kind,
-                samples: Vec::new(),
-            });
-        }
-        all[place].samples.extend(samples);
-    };
-    for (name, value) in gauges
-        .lines()
-        .filter_map(|line| line.strip_prefix("zk_")?.split_once('\t'))
-    {
+
+    let mut groups = Groups::default();
+    for (name, value) in gauges.lines().filter_map(parse_line) {
         // Skip text values.
         let Ok(value) = value.parse() else { continue };
         let (name, key) = split(name);
-        add(&name, "gauge", vec![one(key, value)]);
+        groups.add(&name, "gauge", [Sample::keyed(key, value)]);
     }
     for (name, kind, value) in process() {
-        add(name, kind, vec![one(None, value)]);
+        groups.add(name, kind, [Sample::keyed(None, value)]);
     }
-    for (
-        Certificate {
-            port,
-            store,
-            subject,
-            serial,
-        },
-        seconds,
-    ) in expiry::seconds_left()
-    {
-        let labels = vec![
-            ("port", port.into()),
-            ("store", store.into()),
-            ("subject", subject),
-            ("serial", serial),
-        ];
-        add(
-            CERTIFICATE_EXPIRY,
-            "gauge",
-            vec![Sample {
-                suffix: "",
-                labels,
-                value: seconds as f64,
-            }],
-        );
+    for (certificate, seconds) in expiry::seconds_left() {
+        groups.add(CERTIFICATE_EXPIRY, "gauge", [Sample::of_expiry(certificate, seconds)]);
     }
     for (family, recent) in families(metrics).into_iter().zip(families(&recent)) {
-        let key = family.key;
-        match family.value {
-            Value::Count(count) => add(family.name, "counter", vec![one(key, count as f64)]),
-            Value::Summary(_) | Value::Latency(_) => {
-                let (Value::Summary(figures) | Value::Latency(figures)) = recent.value else {
-                    continue;
-                };
-                let is_latency = matches!(family.value, Value::Latency(_));
-                let quantiles: &[f64] = if is_latency { &[0.5, 0.9, 0.99] } else { &[0.5] };
-                add(family.name, "summary", summary(key.as_ref(), &figures, quantiles));
+        groups.add_family(family, &recent.value);
+    }
+    groups.all
+}
+
+/// Groups in the order of their first samples.
+#[derive(Default)]
+struct Groups {
+    all: Vec<Group>,
+    /// The index of each group in `all`.
+    by_name: HashMap<String, usize>,
+}
+
+impl Groups {
+    fn add(&mut self, name: &str, kind: &'static str, samples: impl IntoIterator<Item = Sample>) {
+        if let Some(&index) = self.by_name.get(name) {
+            self.all[index].samples.extend(samples);
+            return;
+        }
+        self.by_name.insert(name.to_owned(), self.all.len());
+        self.all.push(Group {
+            name: name.to_owned(),
+            kind,
+            samples: samples.into_iter().collect(),
+        });
+    }
+
+    /// Adds one metric. Summaries come from `recent`, whose quantiles cover only the last minutes.
+    fn add_family(&mut self, family: Family<'_>, recent: &Value<'_>) {
+        let Family { name, key, value } = family;
+        match (value, recent) {
+            (Value::Count(count), _) => self.add(name, "counter", [Sample::keyed(key, count as f64)]),
+            (Value::Summary(_), Value::Summary(stats) | Value::Latency(stats)) => {
+                self.add(name, "summary", summary(key, stats, &[0.5]));
             }
-            Value::Stage(figures, times) => {
-                let stage = family.name.trim_end_matches("_us");
-                add(
-                    &format!("ringkeeper_{stage}_seconds"),
-                    "histogram",
-                    histogram(&figures, times),
-                );
+            (Value::Latency(_), Value::Summary(stats) | Value::Latency(stats)) => {
+                self.add(name, "summary", summary(key, stats, &[0.5, 0.9, 0.99]));
             }
+            (Value::Stage(stats, times), _) => {
+                let name = format!("ringkeeper_{}_seconds", name.trim_end_matches("_us"));
+                self.add(&name, "histogram", histogram(&stats, times));
+            }
+            // Both readings list the same metrics.
+            (Value::Summary(_) | Value::Latency(_), Value::Count(_) | Value::Stage(..)) => {}
         }
     }
-    all
 }
 
-fn one(key: Option<String>, value: f64) -> Sample {
-    Sample {
-        suffix: "",
-        labels: key.into_iter().map(|key| ("key", key)).collect(),
-        value,
-    }
-}
-
-fn summary(key: Option<&String>, figures: &SummaryStats, quantiles: &[f64]) -> Vec<Sample> {
-    let labels: Vec<_> = key.into_iter().map(|key| ("key", key.clone())).collect();
-    let quantile = |quantile: &f64| {
-        let value = if figures.recent == 0 {
-            f64::NAN
-        } else {
-            figures.quantile(*quantile) as f64
+impl Sample {
+    /// Creates a sample without a suffix, whose only label is `key`, if there is one.
+    fn keyed(key: Option<String>, value: f64) -> Sample {
+        let labels = match key {
+            Some(key) => vec![("key", key)],
+            None => Vec::new(),
         };
         Sample {
             suffix: "",
-            labels: [&labels[..], &[("quantile", quantile.to_string())]].concat(),
+            labels,
             value,
         }
-    };
-    let rest = |suffix, value: u64| Sample {
-        suffix,
-        labels: labels.clone(),
-        value: value as f64,
-    };
-    let mut samples: Vec<Sample> = quantiles.iter().map(quantile).collect();
-    samples.extend([rest("_count", figures.count), rest("_sum", figures.sum)]);
+    }
+
+    fn of_expiry(certificate: Certificate, seconds: i64) -> Sample {
+        let labels = vec![
+            ("port", certificate.port.into()),
+            ("store", certificate.store.into()),
+            ("subject", certificate.subject),
+            ("serial", certificate.serial),
+        ];
+        Sample {
+            suffix: "",
+            labels,
+            value: seconds as f64,
+        }
+    }
+
+    fn with_suffix(self, suffix: &'static str) -> Sample {
+        Sample { suffix, ..self }
+    }
+
+    fn with_label(mut self, name: &'static str, value: String) -> Sample {
+        self.labels.push((name, value));
+        self
+    }
+
+    /// Formats what follows the group's name in a line. `end` follows the last label.
+    fn name_tail(&self, end: &str) -> String {
+        format!("{}{}", self.suffix, labels(&self.labels, end))
+    }
+}
+
+fn summary(key: Option<String>, stats: &SummaryStats, quantiles: &[f64]) -> Vec<Sample> {
+    let sample = |value: f64| Sample::keyed(key.clone(), value);
+    let mut samples = Vec::new();
+    for &quantile in quantiles {
+        let value = if stats.recent == 0 {
+            f64::NAN
+        } else {
+            stats.quantile(quantile) as f64
+        };
+        samples.push(sample(value).with_label("quantile", quantile.to_string()));
+    }
+    samples.push(sample(stats.count as f64).with_suffix("_count"));
+    samples.push(sample(stats.sum as f64).with_suffix("_sum"));
     samples
 }
 
-fn histogram(figures: &SummaryStats, times: &LatencyHistogram) -> Vec<Sample> {
-    let bucket = |bound: String, count: u64| Sample {
-        suffix: "_bucket",
-        labels: vec![("le", bound)],
-        value: count as f64,
-    };
-    let mut samples: Vec<Sample> = BOUNDS_US
-        .iter()
-        .map(|bound_us| bucket(Decimal(*bound_us as f64 / 1e6).to_string(), times.up_to(*bound_us)))
-        .collect();
-    samples.push(bucket("+Inf".to_owned(), figures.count));
-    samples.push(Sample {
-        suffix: "_count",
-        labels: Vec::new(),
-        value: figures.count as f64,
-    });
-    samples.push(Sample {
-        suffix: "_sum",
-        labels: Vec::new(),
-        value: figures.sum as f64 / 1e6,
-    });
+fn histogram(stats: &SummaryStats, times: &LatencyHistogram) -> Vec<Sample> {
+    let sample = |suffix, value: f64| Sample::keyed(None, value).with_suffix(suffix);
+    let mut samples = Vec::new();
+    for bound_us in BOUNDS_US {
+        let bound = Decimal(bound_us as f64 / US_PER_SECOND).to_string();
+        samples.push(sample("_bucket", times.up_to(bound_us) as f64).with_label("le", bound));
+    }
+    samples.push(sample("_bucket", stats.count as f64).with_label("le", "+Inf".to_owned()));
+    samples.push(sample("_count", stats.count as f64));
+    samples.push(sample("_sum", stats.sum as f64 / US_PER_SECOND));
     samples
 }
 
 /// Splits a gauge's name into the metric name and its namespace, if it has one.
 fn split(name: &str) -> (String, Option<String>) {
-    let found = QUOTAS.iter().find_map(|quota| {
-        let key = name.strip_suffix(BY_KEY)?.strip_suffix(quota)?.strip_suffix('_')?;
-        Some((format!("{quota}{BY_KEY}"), Some(key.to_owned())))
-    });
-    found.unwrap_or_else(|| (name.to_owned(), None))
+    for quota in QUOTA_METRICS {
+        if let Some(rest) = name.strip_suffix(BY_KEY)
+            && let Some(prefix) = rest.strip_suffix(quota)
+            && let Some(key) = prefix.strip_suffix('_')
+        {
+            return (format!("{quota}{BY_KEY}"), Some(key.to_owned()));
+        }
+    }
+    (name.to_owned(), None)
 }
 
 /// Formats all metrics for Prometheus.
 pub fn prometheus_text(gauges: &str, metrics: &Metrics) -> String {
     let mut out = String::new();
-    let line = |sample: &Sample| {
-        (
-            format!("{}{}", sample.suffix, labels(&sample.labels, ",")),
-            Decimal(sample.value),
-        )
-    };
     for Group { name, kind, samples } in groups(gauges, metrics) {
-        prometheus::write(&mut out, &name, &name, kind, samples.iter().map(line));
+        let lines = samples
+            .iter()
+            .map(|sample| (sample.name_tail(","), Decimal(sample.value)));
+        prometheus::write(&mut out, &name, &name, kind, lines);
     }
     out
 }
@@ -242,18 +249,12 @@ pub fn prometheus_text(gauges: &str, metrics: &Metrics) -> String {
 /// left out, because they keep their usual format.
 pub fn write_mntr(gauges: &str, metrics: &Metrics, out: &mut String) {
     for Group { name, kind, samples } in groups(gauges, metrics) {
-        for sample in samples
-            .iter()
-            .filter(|_| kind != "histogram" && name != CERTIFICATE_EXPIRY)
-        {
+        if kind == "histogram" || name == CERTIFICATE_EXPIRY {
+            continue;
+        }
+        for sample in samples {
             // Writing into a String cannot fail.
-            let _ = writeln!(
-                out,
-                "zk_{name}{}{}\t{}",
-                sample.suffix,
-                labels(&sample.labels, ""),
-                Decimal(sample.value)
-            );
+            let _ = writeln!(out, "zk_{name}{}\t{}", sample.name_tail(""), Decimal(sample.value));
         }
     }
 }
@@ -265,26 +266,24 @@ mod tests {
 
     #[test]
     fn a_namespace_is_a_label() {
-        let found = split("a\"_b_quota_bytes_usage_per_namespace");
-        assert_eq!(
-            found,
-            ("quota_bytes_usage_per_namespace".to_owned(), Some("a\"_b".to_owned()))
-        );
-        assert_eq!(labels(&one(found.1, 1.0).labels, ","), "{key=\"a\\\"_b\",}");
+        let (name, key) = split("a\"_b_quota_bytes_usage_per_namespace");
+        assert_eq!(name, "quota_bytes_usage_per_namespace");
+        assert_eq!(key.as_deref(), Some("a\"_b"));
+        assert_eq!(labels(&Sample::keyed(key, 1.0).labels, ","), "{key=\"a\\\"_b\",}");
+
         assert_eq!(split("znode_count"), ("znode_count".to_owned(), None));
     }
 
     /// The expected output is that of ZooKeeper with the Prometheus provider.
     #[test]
     fn mntr_shows_samples_as_decimals() {
+        let gauges = "zk_version\t3.9.5-a, built on a day\nzk_znode_count\t5\n";
         let mut metrics = Metrics::new();
-        let mut out = String::new();
         metrics.record(Summary::Fsync, 2);
-        write_mntr(
-            "zk_version\t3.9.5-a, built on a day\nzk_znode_count\t5\n",
-            &metrics,
-            &mut out,
-        );
+
+        let mut out = String::new();
+        write_mntr(gauges, &metrics, &mut out);
+
         for line in [
             "zk_znode_count\t5.0",
             "zk_fsynctime{quantile=\"0.5\"}\t2.0",
@@ -294,6 +293,7 @@ mod tests {
         ] {
             assert!(out.lines().any(|found| found == line), "{line} is missing in\n{out}");
         }
-        assert!(!out.contains("version") && !out.contains("seconds_bucket"), "{out}");
+        assert!(!out.contains("version"), "{out}");
+        assert!(!out.contains("seconds_bucket"), "{out}");
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! A [`Scan`] is only a position, so the table's owner keeps no state, and the table may change between pages.
 //!
-//! Invariant: a page takes one slice of work. An entry that exists from the first page to the last is in exactly one page.
+//! Invariant: a page takes one slice of work. An entry that exists from the first page to the last is in exactly one
+//! page.
 
 use std::net::SocketAddr;
 
@@ -90,7 +91,9 @@ impl Page {
                 };
             }
             work::charge(work::units_of_item(row.as_ref().map_or(0, Row::text_len)));
-            rows.extend(row);
+            if let Some(row) = row {
+                rows.push(row);
+            }
         }
         Page { rows, next: None }
     }
@@ -111,28 +114,30 @@ impl Page {
     pub fn of_quotas(tree: &Tree, first: &str) -> Page {
         // The root's quota is reported, although the tree does not enforce it.
         let root = first.is_empty().then_some("");
-        Page::fill(root.into_iter().chain(tree.quotas_from(first)).map(|path| {
-            let read = |name| {
-                let node = tree.get(&format!("{ROOT}{path}/{name}"))?;
-                Some(node.data().map_or(Vec::new(), |data| data.as_slice().to_vec()))
-            };
-            let row = read(LIMITS).map(|limits| Row::Quota(path.to_owned(), limits, read(STATS).unwrap_or_default()));
-            (Scan::Quotas(path.to_owned()), row)
-        }))
+        let paths = root.into_iter().chain(tree.quotas_from(first));
+        Page::fill(paths.map(|path| (Scan::Quotas(path.to_owned()), Row::of_quota(tree, path))))
     }
 
     /// Reads a page of [`Scan::Expiries`].
     pub fn of_expiries(tracker: &SessionTracker, scope: SessionScope, first: u32) -> Page {
         let row = |(session, due)| Row::Expiry(scope, session, due);
-        Page::fill(
-            tracker
-                .slots_from(first)
-                .map(|(slot, session)| (Scan::Expiries(scope, slot), session.map(row))),
-        )
+        let slots = tracker.slots_from(first);
+        Page::fill(slots.map(|(slot, session)| (Scan::Expiries(scope, slot), session.map(row))))
     }
 }
 
 impl Row {
+    /// Reads the quota of `path`. Returns `None` if it has no limits.
+    fn of_quota(tree: &Tree, path: &str) -> Option<Row> {
+        let read = |name| {
+            let node = tree.get(&format!("{ROOT}{path}/{name}"))?;
+            Some(node.data().map_or(Vec::new(), |data| data.as_slice().to_vec()))
+        };
+        let limits = read(LIMITS)?;
+        let usage = read(STATS).unwrap_or_default();
+        Some(Row::Quota(path.to_owned(), limits, usage))
+    }
+
     fn text_len(&self) -> usize {
         match self {
             Row::Watch(.., path) | Row::Ephemeral(_, path) => path.len(),

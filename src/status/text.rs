@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use ids::{Millis, SessionId};
 use output::dates::java_date;
 use runtime::clock::Now;
 use tree::watch::WatchTotals;
@@ -71,36 +70,19 @@ pub fn format(command: FourLetterCommand, status: &StatusReport, options: TextOp
 
 /// Returns the line of `srvr` that explains why writes are refused, if they are. Without a leader, the mode does that.
 pub fn write_refusal(status: &StatusReport) -> String {
-    let refusal = status
-        .write_refusal
-        .filter(|refusal| *refusal != WriteRefusal::NoLeader);
-    refusal.map(refusal_line).unwrap_or_default()
+    match status.write_refusal {
+        None | Some(WriteRefusal::NoLeader) => String::new(),
+        Some(refusal) => refusal_line(refusal),
+    }
 }
 
-/// Returns that line for one cause.
+/// Returns the line of `srvr` for one cause of refused writes.
 pub fn refusal_line(refusal: WriteRefusal) -> String {
     format!("Refusing writes: {}\n", refusal.text())
 }
 
-fn dump(
-    status: &StatusReport,
-    TextOptions {
-        now,
-        sessionless_timeout_ms: idle_ms,
-        ..
-    }: TextOptions,
-) -> String {
-    let wall_at = |due: Millis| java_date(now.wall.to_i64() + due.to_i64() - now.monotonic.to_i64());
-    let to_buckets = |expiries: &Expiries| -> Vec<Bucket> {
-        let ids = |ids: &[SessionId]| ids.iter().map(|id| format!("0x{:x}", id.to_i64())).collect();
-        expiries
-            .iter()
-            .map(|(due, sessions)| Bucket {
-                due: wall_at(*due),
-                lines: ids(sessions),
-            })
-            .collect()
-    };
+fn dump(status: &StatusReport, options: TextOptions) -> String {
+    let to_buckets = |expiries: &Expiries| session_buckets(expiries, options.now);
     let sessions = Sessions {
         local: status.replica.local_expiries.as_ref().map(to_buckets),
         global: match &status.replica.expiries {
@@ -108,20 +90,39 @@ fn dump(
             None => GlobalSessions::Known(status.known_sessions.clone()),
         },
     };
+    report::dump(sessions, &status.ephemerals, &connection_buckets(status, options))
+}
+
+fn session_buckets(expiries: &Expiries, now: Now) -> Vec<Bucket> {
+    let mut buckets = Vec::new();
+    for (due, sessions) in expiries {
+        let lines = sessions.iter().map(|id| format!("0x{:x}", id.to_i64())).collect();
+        buckets.push(bucket(due.to_i64(), lines, now));
+    }
+    buckets
+}
+
+/// Groups the connections by their deadline, rounded up to a multiple of the sessionless timeout.
+fn connection_buckets(status: &StatusReport, options: TextOptions) -> Vec<Bucket> {
+    let now = options.now;
+    let step_ms = options.sessionless_timeout_ms;
     let mut by_due: BTreeMap<i64, Vec<String>> = BTreeMap::new();
     for (peer, session, timeout_ms) in status.frontends.iter().flat_map(|frontend| &frontend.timeouts) {
-        let due = now.monotonic.to_i64() + i64::from(*timeout_ms).max(idle_ms);
+        let deadline_ms = now.monotonic.to_i64() + i64::from(*timeout_ms).max(step_ms);
+        let due_ms = (deadline_ms / step_ms + 1) * step_ms;
         let line = format!("ip: {} sessionId: 0x{:x}", report::java_socket(*peer), session.to_i64());
-        by_due.entry((due / idle_ms + 1) * idle_ms).or_default().push(line);
+        by_due.entry(due_ms).or_default().push(line);
     }
-    let connections: Vec<Bucket> = by_due
+    by_due
         .into_iter()
-        .map(|(due, lines)| Bucket {
-            due: wall_at(Millis::new(due)),
-            lines,
-        })
-        .collect();
-    report::dump(sessions, &status.ephemerals, &connections)
+        .map(|(due_ms, lines)| bucket(due_ms, lines, now))
+        .collect()
+}
+
+/// Creates a bucket that expires at `due_ms` on the monotonic clock.
+fn bucket(due_ms: i64, lines: Vec<String>, now: Now) -> Bucket {
+    let due = java_date(now.wall.to_i64() + due_ms - now.monotonic.to_i64());
+    Bucket { due, lines }
 }
 
 fn connections(status: &StatusReport) -> Vec<ConnStatus> {

@@ -42,6 +42,15 @@ pub struct SketchEntry<K> {
 }
 
 impl<K> SketchEntry<K> {
+    fn new(key: K, inherited: u64) -> SketchEntry<K> {
+        SketchEntry {
+            key,
+            requests: 0,
+            bytes: 0,
+            inherited,
+        }
+    }
+
     fn weight(&self) -> u64 {
         self.inherited + self.requests + self.bytes / BYTES_PER_REQUEST
     }
@@ -64,36 +73,27 @@ impl<K> TopSketch<K> {
         K: Borrow<Q>,
         Q: ToOwned<Owned = K> + PartialEq + ?Sized,
     {
-        let at = match self.0.iter().position(|load| load.key.borrow() == key) {
-            Some(at) => at,
-            None if self.0.len() < ENTRIES_MAX => {
-                self.0.push(SketchEntry {
-                    key: key.to_owned(),
-                    requests: 0,
-                    bytes: 0,
-                    inherited: 0,
-                });
-                self.0.len() - 1
-            }
-            None => {
-                let (at, lightest) = self
-                    .0
-                    .iter_mut()
-                    .enumerate()
-                    .min_by_key(|(_, load)| load.weight())
-                    .expect("the sketch is full");
-                *lightest = SketchEntry {
-                    key: key.to_owned(),
-                    requests: 0,
-                    bytes: 0,
-                    inherited: lightest.weight(),
-                };
-                at
-            }
+        let index = match self.0.iter().position(|entry| entry.key.borrow() == key) {
+            Some(index) => index,
+            None => self.insert(key.to_owned()),
         };
-        self.0[at].requests += 1;
-        self.0[at].bytes += bytes;
-        at
+        self.0[index].requests += 1;
+        self.0[index].bytes += bytes;
+        index
+    }
+
+    /// Adds an entry for `key`, and returns its index. In a full sketch, it replaces the lightest entry.
+    fn insert(&mut self, key: K) -> usize {
+        if self.0.len() < ENTRIES_MAX {
+            self.0.push(SketchEntry::new(key, 0));
+            return self.0.len() - 1;
+        }
+        let entries = self.0.iter_mut().enumerate();
+        let (index, lightest) = entries
+            .min_by_key(|(_, entry)| entry.weight())
+            .expect("the sketch is full");
+        *lightest = SketchEntry::new(key, lightest.weight());
+        index
     }
 
     /// Returns the entries, unordered.
@@ -172,6 +172,7 @@ impl Default for RequestSampler {
         RequestSampler {
             samples: TopSamples::default(),
             left: SAMPLE_INTERVAL,
+            // The state of xorshift must not be 0.
             random: random::bits() as u32 | 1,
             answering: None,
         }
@@ -198,15 +199,21 @@ impl RequestSampler {
     /// several.
     pub fn record(&mut self, client: SampledClient, path: Option<&[u8]>, len: usize) {
         let len = len as u64;
-        let client = self.samples.clients.record(&client, len);
-        let path = path
-            .filter(|path| path.starts_with(b"/"))
-            .map(|path| strip_sequence(&path[..path.len().min(PATH_LEN_MAX)]));
-        let parent = path
-            .and_then(parent)
-            .map(|parent| self.samples.parents.record(parent, len));
-        let path = path.map(|path| self.samples.paths.record(path, len));
-        self.answering = Some(EntryIndexes { client, path, parent });
+        let mut indexes = EntryIndexes {
+            client: self.samples.clients.record(&client, len),
+            path: None,
+            parent: None,
+        };
+        if let Some(path) = path
+            && path.starts_with(b"/")
+        {
+            let path = strip_sequence(&path[..path.len().min(PATH_LEN_MAX)]);
+            if let Some(parent) = parent(path) {
+                indexes.parent = Some(self.samples.parents.record(parent, len));
+            }
+            indexes.path = Some(self.samples.paths.record(path, len));
+        }
+        self.answering = Some(indexes);
     }
 
     /// Adds a reply's bytes, if it belongs to the sampled request.
@@ -216,11 +223,11 @@ impl RequestSampler {
         };
         let len = len as u64;
         self.samples.clients.0[client].bytes += len;
-        for at in path {
-            self.samples.paths.0[at].bytes += len;
+        if let Some(index) = path {
+            self.samples.paths.0[index].bytes += len;
         }
-        for at in parent {
-            self.samples.parents.0[at].bytes += len;
+        if let Some(index) = parent {
+            self.samples.parents.0[index].bytes += len;
         }
     }
 
@@ -254,49 +261,53 @@ pub fn parent(path: &[u8]) -> Option<&[u8]> {
 mod tests {
     use super::*;
 
-    fn note(sketch: &mut TopSketch<u32>, key: u32, bytes: u64) {
-        sketch.record(&key, bytes);
-    }
-
     #[test]
     fn busy_keys_are_kept_among_many_quiet_ones() {
-        let mut sketch = TopSketch::default();
-        for light in 0..10_000 {
-            note(&mut sketch, 1_000 + light, 10);
-            if light % 20 == 0 {
-                note(&mut sketch, 1, 10);
+        const FREQUENT: u32 = 1;
+        const LARGE: u32 = 2;
+        let mut sketch = TopSketch::<u32>::default();
+
+        for number in 0..10_000 {
+            let quiet = 1_000 + number;
+            sketch.record(&quiet, 10);
+            if number % 20 == 0 {
+                sketch.record(&FREQUENT, 10);
             }
-            if light % 500 == 0 {
-                note(&mut sketch, 2, 1 << 20);
+            if number % 500 == 0 {
+                sketch.record(&LARGE, 1 << 20);
             }
         }
-        let load = |key| sketch.entries().iter().find(|load| load.key == key).cloned();
+
+        let entry = |key| sketch.entries().iter().find(|entry| entry.key == key).unwrap();
         assert_eq!(sketch.entries().len(), ENTRIES_MAX);
-        assert_eq!(load(1).map(|load| load.requests), Some(500));
-        assert_eq!(load(2).map(|load| load.bytes), Some(20 << 20));
+        assert_eq!(entry(FREQUENT).requests, 500);
+        assert_eq!(entry(LARGE).bytes, 20 << 20);
     }
 
     #[test]
     fn one_request_in_sixteen_is_sampled() {
-        let mut heavy = RequestSampler::default();
+        let mut sampler = RequestSampler::default();
         let client = SampledClient {
             session: SessionId::new(7),
             peer: SocketAddr::from(([127, 0, 0, 1], 5)),
         };
+
         for _ in 0..160_000 {
-            if heavy.is_due() {
-                heavy.record(client, Some(b"/a/lock-0000000123"), 100);
+            if sampler.is_due() {
+                sampler.record(client, Some(b"/a/lock-0000000123"), 100);
             }
-            heavy.answered(900);
-            heavy.end_request();
+            sampler.answered(900);
+            sampler.end_request();
         }
-        let seen = heavy.take();
-        let [path] = seen.paths.entries() else {
-            panic!("{seen:?}")
+
+        let samples = sampler.take();
+        let [path] = samples.paths.entries() else {
+            panic!("{samples:?}")
         };
-        assert_eq!((&*path.key, path.bytes), (&b"/a/lock-"[..], path.requests * 1000));
+        assert_eq!(path.key, b"/a/lock-");
+        assert_eq!(path.bytes, path.requests * (100 + 900));
         assert!((9_000..11_000).contains(&path.requests), "{path:?}");
-        assert!(heavy.take().paths.entries().is_empty());
+        assert!(sampler.take().paths.entries().is_empty());
     }
 
     #[test]
