@@ -16,12 +16,15 @@ use status::command::FourLetterCommand;
 use status::roles::Mode;
 use tls::settings::ClientAuth;
 use tokio::time::sleep;
-use tree::acl::{Acl, AclList, Identity, perms};
+use tree::acl::{AclList, Identity, perms};
 use tree::scheme::Schemes;
 
 use crate::caller::{Caller, Header};
 use crate::tls::{Certificate, Peer};
 use crate::{AdminState, host_name, query_status};
+
+/// The pause between two checks whether a member has joined a leader.
+const LEADER_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What a caller needs for a route. Each level includes the checks of the levels before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -48,8 +51,8 @@ pub(super) enum Denied {
     #[error("Not authorized")]
     NoRootPermission,
     #[error(
-        "the host name of this request is rejected to prevent DNS rebinding: use the server's IP address, or add the name to \
-         ringkeeper.admin.hostNames"
+        "the host name of this request is rejected to prevent DNS rebinding: use the server's IP address, or add the \
+         name to ringkeeper.admin.hostNames"
     )]
     UnknownHost,
     #[error(
@@ -62,8 +65,8 @@ pub(super) enum Denied {
     #[error("admin.needClientAuth=true requires a client certificate for this request: use HTTPS with one")]
     NoAdminCertificate,
     #[error(
-        "authentication required: clients of this server need a certificate. Present one that ssl.trustStore accepts (admin.needClientAuth), or \
-         the super user's password (superDigest)"
+        "authentication required: clients of this server need a certificate. Present one that ssl.trustStore accepts \
+         (admin.needClientAuth), or the super user's password (superDigest)"
     )]
     NoClientCertificate,
     #[error(
@@ -76,6 +79,7 @@ pub(super) enum Denied {
 }
 
 impl Denied {
+    /// Returns the HTTP status for this rejection on a route of the level `access`.
     pub(super) fn status(&self, access: Access) -> StatusCode {
         match self {
             Denied::NoRootPermission | Denied::NotLoopback | Denied::CrossSite => StatusCode::FORBIDDEN,
@@ -114,45 +118,45 @@ pub(super) async fn authorize(
         headers,
         is_ruok,
     } = *attempt;
-    let is_restricted = config.local.operators.is_loopback_only && !is_loopback(peer.address);
-    match (access, caller.header) {
-        (Access::Public, _) => return Ok(()),
-        _ if is_restricted && !is_ruok => return Err(Denied::NotLoopback),
-        (Access::Root, Header::Missing) => return Err(Denied::MissingHeader),
-        (Access::Root, Header::Invalid | Header::Basic) => return Err(Denied::InvalidHeader),
-        _ => {}
+    if access == Access::Public {
+        return Ok(());
     }
-    if access >= Access::Data && config.local.operators.needs_certificate && peer.certificate == Certificate::None {
+
+    let operators = &config.local.operators;
+    let is_restricted = operators.is_loopback_only && !is_loopback(peer.address);
+    if is_restricted && !is_ruok {
+        return Err(Denied::NotLoopback);
+    }
+    if access == Access::Root {
+        match caller.header {
+            Header::Missing => return Err(Denied::MissingHeader),
+            Header::Invalid | Header::Basic => return Err(Denied::InvalidHeader),
+            Header::Explicit => {}
+        }
+    }
+    let lacks_certificate = operators.needs_certificate && peer.certificate == Certificate::None;
+    if access >= Access::Data && lacks_certificate {
         return Err(Denied::NoAdminCertificate);
     }
-    if access >= Access::Change
-        && headers
-            .get("sec-fetch-site")
-            .is_some_and(|site| site != "same-origin" && site != "none")
-    {
+    if access >= Access::Change && is_cross_site(headers) {
         return Err(Denied::CrossSite);
     }
-    // A rebinding site cannot complete a TLS handshake under its own name, and knows no password that the server verifies.
-    let is_host_safe = peer.is_tls || caller.has("sasl") || has_safe_host(headers, config, access);
-    let admitted = match access {
-        _ if !is_host_safe => Err(Denied::UnknownHost),
-        Access::Public | Access::Status => Ok(()),
-        Access::Data | Access::Change | Access::Root => meets_client_port_rules(&config.local, caller),
-    };
+
+    let admission = admit(config, attempt, access);
     if caller.has("super") {
         return Ok(());
     }
-    if access != Access::Root && (admitted.is_ok() || !caller.has("digest")) {
-        return admitted;
+    let may_be_overridden = admission.is_err() && caller.has("digest");
+    if access != Access::Root && !may_be_overridden {
+        return admission;
     }
-    let root_acl = query_status(admin, FourLetterCommand::Ruok)
-        .await
-        .ok_or(Denied::Unavailable)?
-        .root_acl;
+
+    let report = query_status(admin, FourLetterCommand::Ruok).await;
+    let root_acl = report.ok_or(Denied::Unavailable)?.root_acl;
     if grants_all_by_password(&root_acl, &caller.identities) {
         return Ok(());
     }
-    admitted?;
+    admission?;
     if grants_all(&schemes(config), &root_acl, &caller.identities) {
         Ok(())
     } else {
@@ -160,13 +164,35 @@ pub(super) async fn authorize(
     }
 }
 
+/// Runs the checks from which an administrator is exempt: the host name, and the rules of the client port.
+fn admit(config: &Config, attempt: &AccessRequest<'_>, access: Access) -> Result<(), Denied> {
+    // A rebinding site cannot complete a TLS handshake under its own name, and knows no password that the server
+    // verifies.
+    let rules_out_rebinding = attempt.peer.is_tls || attempt.caller.has("sasl");
+    if !rules_out_rebinding && !has_safe_host(attempt.headers, config, access) {
+        return Err(Denied::UnknownHost);
+    }
+    match access {
+        Access::Public | Access::Status => Ok(()),
+        Access::Data | Access::Change | Access::Root => meets_client_port_rules(&config.local, attempt.caller),
+    }
+}
+
+/// Whether the browser reports that another web site caused the request.
+fn is_cross_site(headers: &HeaderMap) -> bool {
+    let site = headers.get("sec-fetch-site");
+    site.is_some_and(|site| site != "same-origin" && site != "none")
+}
+
 /// Checks the `Host` header, which browsers always send.
 fn has_safe_host(headers: &HeaderMap, config: &Config, access: Access) -> bool {
-    let Some(host) = headers.get(HOST).map(|host| host.to_str().unwrap_or_default()) else {
+    let Some(host) = headers.get(HOST) else {
         return true;
     };
+    let host = host.to_str().unwrap_or_default();
     // Container health checks use the service name, a single label. No internet site can have such a name.
-    host_name::is_known(host, config) || access == Access::Status && host_name::is_single_label(host)
+    let is_health_check = access == Access::Status && host_name::is_single_label(host);
+    host_name::is_known(host, config) || is_health_check
 }
 
 /// Logs a warning if callers on other hosts can download or change the data because of the root's ACL.
@@ -176,22 +202,24 @@ pub(super) async fn warn_if_exposed(admin: Arc<AdminState>) {
         return;
     };
     let has_data_routes = operators.snapshot_enabled || operators.restore_enabled || operators.is_page_writable;
-    if !(has_data_routes || operators.balance_enabled) || operators.needs_certificate || operators.is_loopback_only {
+    let has_risky_routes = has_data_routes || operators.balance_enabled;
+    let is_protected = operators.needs_certificate || operators.is_loopback_only;
+    if !has_risky_routes || is_protected {
         return;
     }
+
     let root_acl = loop {
         // A member knows the current ACL only after it has joined a leader.
         match query_status(&admin, FourLetterCommand::Ruok).await {
             Some(report) if report.mode != Mode::Idle => break report.root_acl,
-            _ => sleep(Duration::from_secs(1)).await,
+            _ => sleep(LEADER_POLL_INTERVAL).await,
         }
     };
     if grants_all(&schemes(&admin.config), &root_acl, &[]) {
         tracing::warn!(
-            "the admin port {address} is reachable from other hosts, and the ACL of the root znode is open to all: any caller can use the \
-             enabled routes to disconnect clients, or to download, change or replace the data, protected nodes included. \
-             Restrict the ACL of /, or set \
-             admin.serverAddress=127.0.0.1"
+            "the admin port {address} is reachable from other hosts, and the ACL of the root znode is open to all: any \
+             caller can use the enabled routes to disconnect clients, or to download, change or replace the data, \
+             protected nodes included. Restrict the ACL of /, or set admin.serverAddress=127.0.0.1"
         );
     }
 }
@@ -214,11 +242,8 @@ fn needs_client_certificate(local: &LocalSettings, address: IpAddr) -> bool {
     let addresses = &local.client_addresses;
     let is_local_only = !addresses.is_empty() && addresses.iter().copied().all(is_loopback);
     let reaches_plain_port = local.client_port != 0 && (!is_local_only || is_loopback(address));
-    !reaches_plain_port
-        && local
-            .tls
-            .as_ref()
-            .is_some_and(|tls| tls.stores.rules.client_auth == ClientAuth::Need)
+    let Some(tls) = &local.tls else { return false };
+    !reaches_plain_port && tls.stores.rules.client_auth == ClientAuth::Need
 }
 
 fn is_loopback(address: IpAddr) -> bool {
@@ -232,29 +257,29 @@ fn grants_all(schemes: &Schemes, acl: &AclList, identities: &[Identity]) -> bool
 
 /// Whether the entries with the hash of the caller's password grant every permission.
 fn grants_all_by_password(acl: &AclList, identities: &[Identity]) -> bool {
-    let is_callers = |entry: &&Acl| {
-        &*entry.scheme == "digest"
-            && identities
-                .iter()
-                .any(|own| own.scheme == entry.scheme && own.id == entry.id)
-    };
-    acl.iter()
-        .filter(is_callers)
-        .fold(0, |granted, entry| granted | entry.perms)
-        & perms::ALL
-        == perms::ALL
+    let mut granted = 0;
+    for entry in acl.iter() {
+        let is_same = |identity: &Identity| identity.scheme == entry.scheme && identity.id == entry.id;
+        if &*entry.scheme == "digest" && identities.iter().any(is_same) {
+            granted |= entry.perms;
+        }
+    }
+    granted & perms::ALL == perms::ALL
 }
 
 #[cfg(test)]
 mod tests {
+    use tree::acl::Acl;
+
     use super::*;
 
     #[test]
     fn permissions_may_come_from_several_entries() {
-        let one = perms::READ | perms::WRITE;
-        let other = perms::CREATE | perms::DELETE | perms::ADMIN;
-        let list = |id| AclList::new(&[Acl::new(one, "world", "anyone"), Acl::new(other, "digest", id)]);
+        let of_world = Acl::new(perms::READ | perms::WRITE, "world", "anyone");
+        let of_user = |id| Acl::new(perms::CREATE | perms::DELETE | perms::ADMIN, "digest", id);
+        let list = |id| AclList::new(&[of_world.clone(), of_user(id)]);
         let bob = [Identity::new("digest", "bob:x")];
+
         assert!(grants_all(&Schemes::default(), &list("bob:x"), &bob));
         assert!(!grants_all(&Schemes::default(), &list("eve:x"), &bob));
         assert!(

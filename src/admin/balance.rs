@@ -26,8 +26,8 @@ use status::status_report::StatusReport;
 use tokio::sync::{Mutex, watch};
 use tokio::time::timeout;
 
-use crate::commands::NOT_SERVING;
 use crate::identity::Identity;
+use crate::responses::CommandError;
 use crate::{AdminState, QUERY_TIMEOUT, query_status};
 use closing::Closer;
 use messages::{DrainRequest, RebalanceRequest};
@@ -56,6 +56,7 @@ pub(super) enum BalanceRoute {
 }
 
 impl BalanceRoute {
+    /// Returns the command's name in responses and logs.
     pub(super) fn name(self) -> &'static str {
         match self {
             BalanceRoute::Shed => "shed_connections",
@@ -69,7 +70,9 @@ impl BalanceRoute {
 
 /// Why a command failed.
 pub(super) struct Failure {
+    /// The HTTP status of the response.
     pub status: StatusCode,
+    /// The `error` field of the response.
     pub reason: String,
 }
 
@@ -99,38 +102,45 @@ pub(super) async fn run(admin: &AdminState, route: BalanceRoute, body: Incoming)
             reason,
         });
     }
-    Ok(match route {
+
+    let fields = match route {
         BalanceRoute::Shed => shed(admin, &read(body).await?).await?,
-        BalanceRoute::Drain => json!(drain::begin(admin, parse(&read(body).await?)?).await?),
+        BalanceRoute::Drain => {
+            let request = parse(&read(body).await?)?;
+            json!(drain::begin(admin, request).await?)
+        }
         BalanceRoute::Undrain => json!(drain::undo(admin).await?),
         BalanceRoute::DrainStatus => json!(drain::status(admin).await?),
-        BalanceRoute::Rebalance => json!(rebalance::round(admin, parse(&read(body).await?)?).await?),
-    })
+        BalanceRoute::Rebalance => {
+            let request = parse(&read(body).await?)?;
+            json!(rebalance::round(admin, request).await?)
+        }
+    };
+    Ok(fields)
 }
 
 /// Parses arbitrary bytes as each request body, and as the identity that the commands read, for the fuzzer.
 pub(super) fn fuzz(bytes: &[u8]) {
-    drop((
-        parse::<DrainRequest>(bytes),
-        parse::<RebalanceRequest>(bytes),
-        parse::<Identity>(bytes),
-    ));
+    drop(parse::<DrainRequest>(bytes));
+    drop(parse::<RebalanceRequest>(bytes));
+    drop(parse::<Identity>(bytes));
     assert!(percentage(bytes).unwrap_or(0) <= 100);
 }
 
+/// Runs `shed_connections`, which closes a random share of the connections at once.
 async fn shed(admin: &AdminState, body: &[u8]) -> Result<Value, Failure> {
     if own_status(admin).await?.mode == Mode::Idle {
         // ZooKeeper returns this error with status 200.
         return Err(Failure {
             status: StatusCode::OK,
-            reason: NOT_SERVING.to_owned(),
+            reason: CommandError::NotServing.to_string(),
         });
     }
+
     let percentage = percentage(body)?;
-    let closed = Closer::new(admin)
-        .close_any(Group::Percentage(percentage), usize::MAX)
-        .await?
-        .closed;
+    let closer = Closer::new(admin);
+    let outcome = closer.close_any(Group::Percentage(percentage), usize::MAX).await?;
+    let closed = outcome.closed;
     tracing::info!(closed, percentage, "connections shed on request");
     Ok(json!({ "connections_shed": closed, "percentage_requested": percentage }))
 }
@@ -148,17 +158,17 @@ fn percentage(body: &[u8]) -> Result<u8, Failure> {
         Some(Value::Bool(is_true)) => Some(f64::from(*is_true)),
         Some(other) => other.as_f64(),
     };
-    let whole = u8::try_from(number.unwrap_or(0.0) as i64)
-        .ok()
-        .filter(|whole| *whole <= 100);
-    whole.ok_or_else(|| Failure::bad_request("Percentage must be between 0 and 100"))
+    match u8::try_from(number.unwrap_or(0.0) as i64) {
+        Ok(percentage @ 0..=100) => Ok(percentage),
+        _ => Err(Failure::bad_request("Percentage must be between 0 and 100")),
+    }
 }
 
 async fn read(body: Incoming) -> Result<Vec<u8>, Failure> {
-    let body = timeout(QUERY_TIMEOUT, Limited::new(body, BODY_LEN_MAX).collect())
-        .await
-        .map_err(unreadable)?;
-    Ok(body.map_err(unreadable)?.to_bytes().into())
+    let collect = Limited::new(body, BODY_LEN_MAX).collect();
+    let result = timeout(QUERY_TIMEOUT, collect).await.map_err(unreadable)?;
+    let body = result.map_err(unreadable)?;
+    Ok(body.to_bytes().into())
 }
 
 fn parse<R: DeserializeOwned>(body: &[u8]) -> Result<R, Failure> {
@@ -177,9 +187,8 @@ async fn own_status(admin: &AdminState) -> Result<StatusReport, Failure> {
 
 /// Returns this member's server id, or 0 on a standalone server.
 fn own_id(admin: &AdminState) -> u64 {
-    admin
-        .config
-        .membership
-        .as_ref()
-        .map_or(0, |membership| membership.my_id.to_u64())
+    match &admin.config.membership {
+        Some(membership) => membership.my_id.to_u64(),
+        None => 0,
+    }
 }

@@ -14,7 +14,7 @@ use std::net::{AddrParseError, IpAddr};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use config::Auth;
+use config::{Audit, Auth};
 use hyper::HeaderMap;
 use hyper::header::AUTHORIZATION;
 use security::auth::{AuthOutcome, authenticate};
@@ -59,19 +59,17 @@ impl Caller {
         };
         if let Certificate::Identity(subject) = &peer.certificate {
             caller.identities.push(Identity::new("x509", subject));
-            caller
-                .identities
-                .extend((auth.x509_super.as_deref() == Some(&**subject)).then(|| Identity::new("super", "")));
+            if auth.x509_super.as_deref() == Some(subject.as_str()) {
+                caller.identities.push(Identity::new("super", ""));
+            }
         }
-        let forwarded = headers
-            .get_all("x-forwarded-for")
-            .iter()
-            .next_back()
-            .filter(|_| auth.uses_forwarded_for);
-        let address = forwarded
-            .map_or(Ok(peer.address), |value| last_forwarded(value.as_bytes()))
-            .ok();
+
+        let address = match headers.get_all("x-forwarded-for").iter().next_back() {
+            Some(forwarded) if auth.uses_forwarded_for => last_forwarded(forwarded.as_bytes()).ok(),
+            _ => Some(peer.address),
+        };
         caller.address = address.unwrap_or(peer.address);
+
         if let Some(value) = headers.get(AUTHORIZATION) {
             let value = String::from_utf8_lossy(value.as_bytes());
             caller.header = caller.add_credentials(&value, address, auth).unwrap_or(Header::Invalid);
@@ -87,32 +85,51 @@ impl Caller {
     /// Formats the caller's identities and address for logs, without password hashes.
     ///
     /// Each name is prefixed with its scheme, because any caller can choose a `digest` name such as `super`.
-    pub(super) fn names(&self, with_digest_users: bool) -> String {
-        let names = self
-            .identities
-            .iter()
-            .filter_map(|Identity { scheme, id }| match &**scheme {
-                "digest" => with_digest_users.then(|| format!("digest:{}", id.split(':').next().unwrap_or_default())),
-                "super" => Some("super".to_owned()),
-                "ip" => None,
-                _ => Some(format!("{scheme}:{id}")),
-            });
-        names.chain([java_address(self.address)]).collect::<Vec<_>>().join(",")
+    pub(super) fn names(&self) -> String {
+        self.format_names(true)
     }
 
+    /// Formats the caller like [`names`](Caller::names), but with `digest` users only if the audit log lists them.
+    pub(super) fn audit_names(&self, audit: &Audit) -> String {
+        self.format_names(audit.lists_digests)
+    }
+
+    fn format_names(&self, with_digest_users: bool) -> String {
+        let mut names = Vec::new();
+        for Identity { scheme, id } in &self.identities {
+            match &**scheme {
+                "digest" if with_digest_users => {
+                    let user = id.split(':').next().unwrap_or_default();
+                    names.push(format!("digest:{user}"));
+                }
+                "digest" | "ip" => {}
+                "super" => names.push("super".to_owned()),
+                _ => names.push(format!("{scheme}:{id}")),
+            }
+        }
+        names.push(java_address(self.address));
+        names.join(",")
+    }
+
+    /// Adds the identities that an `Authorization` header proves. Returns `None` if it is invalid.
+    ///
+    /// `address` is `None` if the forwarded address is malformed.
     fn add_credentials(&mut self, value: &str, address: Option<IpAddr>, auth: &Auth) -> Option<Header> {
-        let (scheme, credentials) = value
-            .split_once(' ')
-            .map_or((value, None), |(scheme, rest)| (scheme, Some(rest)));
+        let (scheme, credentials) = match value.split_once(' ') {
+            Some((scheme, credentials)) => (scheme, Some(credentials)),
+            None => (value, None),
+        };
         match (scheme, credentials) {
             ("x509", _) if self.has("x509") => {}
             ("ip", None) => self.identities.push(Identity::new("ip", &java_address(address?))),
             ("sasl", Some(password)) => self.identities.extend(sasl_identities(auth, password)?),
             ("digest", Some(password)) => self.add_digest(auth, password)?,
             (scheme, Some(encoded)) if scheme.eq_ignore_ascii_case("basic") => {
-                let password = String::from_utf8(STANDARD.decode(encoded).ok()?).ok()?;
-                self.identities
-                    .extend(sasl_identities(auth, &password).unwrap_or_default());
+                let decoded = STANDARD.decode(encoded).ok()?;
+                let password = String::from_utf8(decoded).ok()?;
+                if let Some(identities) = sasl_identities(auth, &password) {
+                    self.identities.extend(identities);
+                }
                 // The digest scheme may be disabled.
                 let _ = self.add_digest(auth, &password);
                 return Some(Header::Basic);
@@ -145,12 +162,9 @@ fn sasl_identities(auth: &Auth, credentials: &str) -> Option<Vec<Identity>> {
 
 /// Returns the address that the nearest proxy added. The client can forge the ones before it.
 fn last_forwarded(header: &[u8]) -> Result<IpAddr, AddrParseError> {
-    String::from_utf8_lossy(header)
-        .rsplit(',')
-        .next()
-        .unwrap_or_default()
-        .trim()
-        .parse()
+    let addresses = String::from_utf8_lossy(header);
+    let last = addresses.rsplit(',').next().unwrap_or_default();
+    last.trim().parse()
 }
 
 /// Authenticates arbitrary header values, for the fuzzer.
@@ -169,8 +183,10 @@ pub(super) fn fuzz(bytes: &[u8], auth: &Auth) {
         is_tls: false,
         certificate: Certificate::None,
     };
+
     let caller = Caller::new(&peer, &headers, auth);
-    assert!(!caller.has("super") && !caller.has("x509"), "{}", caller.names(true));
+    assert!(!caller.has("super"), "{}", caller.names());
+    assert!(!caller.has("x509"), "{}", caller.names());
 }
 
 #[cfg(test)]
@@ -186,6 +202,7 @@ mod tests {
         };
         assert_eq!(last("10.0.0.1, 10.0.0.2").as_deref(), Some("10.0.0.2"));
         assert_eq!(last("::1").as_deref(), Some("::1"));
-        assert_eq!((last("10.0.0.1, unknown"), last("")), (None, None));
+        assert_eq!(last("10.0.0.1, unknown"), None);
+        assert_eq!(last(""), None);
     }
 }

@@ -4,35 +4,35 @@
 
 use std::fmt::Write as _;
 
-use Handler::{Here, Query, QueryAlways};
+use Handler::{Local, Query, QueryAlways};
 use hyper::StatusCode;
 use serde_json::{Value, json};
-use status::command::FourLetterCommand;
+use status::command::FourLetterCommand::{
+    self, Cons, Crst, Dump, Hash, Mntr, Ruok, Srst, Srvr, Stat, Wchc, Wchp, Wchs,
+};
 use status::roles::Mode;
 use status::status_report::StatusReport;
 
 use crate::access::Access::{self, Change, Data, Status};
-use crate::responses::Fields;
-use crate::{AdminResponse, AdminState, JSON, query_status, responses as answer};
-/// One command.
+use crate::responses::{self, CommandError, Fields};
+use crate::{AdminResponse, AdminState, JSON, query_status};
+
+/// A command of the AdminServer.
 pub(super) struct Command {
-    /// Responses carry the first name.
+    /// The command's name and its abbreviations. Responses carry the first name.
     pub names: &'static [&'static str],
     pub access: Access,
     handler: Handler,
 }
 
-const fn command(names: &'static [&'static str], access: Access, make: Handler) -> Command {
-    Command {
-        names,
-        access,
-        handler: make,
-    }
+const fn command(names: &'static [&'static str], access: Access, handler: Handler) -> Command {
+    Command { names, access, handler }
 }
 
+/// How a command's response is built.
 enum Handler {
     /// Built from the admin thread's own state. The string is the URL query.
-    Here(fn(&AdminState, &str) -> Fields),
+    Local(fn(&AdminState, &str) -> Fields),
     /// Built from a status query. Fails if the server is not serving.
     Query(FourLetterCommand, fn(&AdminState, &StatusReport) -> Fields),
     /// Built from a status query, even if the member has no leader.
@@ -41,154 +41,112 @@ enum Handler {
 
 const NO_FIELDS: fn(&AdminState, &StatusReport) -> Fields = |_, _| Ok(json!({}));
 
+/// The commands, in alphabetical order.
 pub(super) static ALL: &[Command] = &[
     command(
         &["configuration", "conf", "config"],
         Status,
-        Query(FourLetterCommand::Ruok, answer::configuration),
+        Query(Ruok, responses::configuration),
     ),
-    command(
-        &["connection_stat_reset", "crst"],
-        Change,
-        Query(FourLetterCommand::Crst, NO_FIELDS),
-    ),
-    command(
-        &["connections", "cons"],
-        Data,
-        Query(FourLetterCommand::Cons, answer::connections),
-    ),
-    command(&["dirs"], Status, Query(FourLetterCommand::Ruok, answer::dirs)),
-    command(&["dump"], Data, Query(FourLetterCommand::Dump, answer::dump)),
-    command(&["environment", "env", "envi"], Data, Here(answer::environment)),
-    command(&["get_trace_mask", "gtmk"], Status, Here(answer::trace_mask)),
-    command(&["hash"], Status, Query(FourLetterCommand::Hash, answer::hash)),
+    command(&["connection_stat_reset", "crst"], Change, Query(Crst, NO_FIELDS)),
+    command(&["connections", "cons"], Data, Query(Cons, responses::connections)),
+    command(&["dirs"], Status, Query(Ruok, responses::dirs)),
+    command(&["dump"], Data, Query(Dump, responses::dump)),
+    command(&["environment", "env", "envi"], Data, Local(responses::environment)),
+    command(&["get_trace_mask", "gtmk"], Status, Local(responses::trace_mask)),
+    command(&["hash"], Status, Query(Hash, responses::hash)),
     command(
         &["initial_configuration", "icfg"],
         Data,
-        Query(FourLetterCommand::Ruok, answer::initial_configuration),
+        Query(Ruok, responses::initial_configuration),
     ),
-    command(
-        &["is_read_only", "isro"],
-        Status,
-        Query(FourLetterCommand::Ruok, answer::is_read_only),
-    ),
+    command(&["is_read_only", "isro"], Status, Query(Ruok, responses::is_read_only)),
     command(
         &["last_snapshot", "lsnp"],
         Status,
-        Query(FourLetterCommand::Ruok, answer::last_snapshot),
+        Query(Ruok, responses::last_snapshot),
     ),
-    command(
-        &["leader", "lead"],
-        Status,
-        Query(FourLetterCommand::Mntr, answer::leader),
-    ),
-    command(
-        &["monitor", "mntr"],
-        Status,
-        Query(FourLetterCommand::Mntr, answer::monitor),
-    ),
+    command(&["leader", "lead"], Status, Query(Mntr, responses::leader)),
+    command(&["monitor", "mntr"], Status, Query(Mntr, responses::monitor)),
     command(
         &["observer_connection_stat_reset", "orst"],
         Change,
-        Query(FourLetterCommand::Ruok, NO_FIELDS),
+        Query(Ruok, NO_FIELDS),
     ),
+    command(&["observers", "obsr"], Status, Query(Mntr, responses::observers)),
+    command(&["ruok"], Status, Query(Ruok, NO_FIELDS)),
+    command(&["server_stats", "srvr"], Status, Query(Srvr, responses::server_stats)),
+    command(&["set_trace_mask", "stmk"], Change, Local(responses::set_trace_mask)),
+    command(&["stat_reset", "srst"], Change, Query(Srst, NO_FIELDS)),
+    command(&["stats", "stat"], Data, Query(Stat, responses::stats)),
     command(
-        &["observers", "obsr"],
-        Status,
-        Query(FourLetterCommand::Mntr, answer::observers),
+        &["system_properties", "sysp"],
+        Data,
+        Local(responses::system_properties),
     ),
-    command(&["ruok"], Status, Query(FourLetterCommand::Ruok, NO_FIELDS)),
-    command(
-        &["server_stats", "srvr"],
-        Status,
-        Query(FourLetterCommand::Srvr, answer::server_stats),
-    ),
-    command(&["set_trace_mask", "stmk"], Change, Here(answer::set_trace_mask)),
-    command(
-        &["stat_reset", "srst"],
-        Change,
-        Query(FourLetterCommand::Srst, NO_FIELDS),
-    ),
-    command(&["stats", "stat"], Data, Query(FourLetterCommand::Stat, answer::stats)),
-    command(&["system_properties", "sysp"], Data, Here(answer::system_properties)),
-    command(
-        &["voting_view"],
-        Status,
-        Query(FourLetterCommand::Ruok, answer::voting_view),
-    ),
+    command(&["voting_view"], Status, Query(Ruok, responses::voting_view)),
     command(
         &["watch_summary", "wchs"],
         Status,
-        Query(FourLetterCommand::Wchs, answer::watch_summary),
+        Query(Wchs, responses::watch_summary),
     ),
-    command(
-        &["watches", "wchc"],
-        Data,
-        Query(FourLetterCommand::Wchc, answer::watches),
-    ),
+    command(&["watches", "wchc"], Data, Query(Wchc, responses::watches)),
     command(
         &["watches_by_path", "wchp"],
         Data,
-        Query(FourLetterCommand::Wchp, answer::watches_by_path),
+        Query(Wchp, responses::watches_by_path),
     ),
-    command(
-        &["zabstate"],
-        Status,
-        QueryAlways(FourLetterCommand::Mntr, answer::zab_state),
-    ),
+    command(&["zabstate"], Status, QueryAlways(Mntr, responses::zab_state)),
 ];
-
-pub(super) const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
 
 /// Returns the HTML page that lists all commands.
 pub(super) fn list(url: &str) -> String {
-    let mut names: Vec<&str> = ALL
-        .iter()
-        .map(|command| command.names[0])
-        .chain(["restore", "snapshot"])
-        .collect();
+    let mut names: Vec<&str> = ALL.iter().map(|command| command.names[0]).collect();
+    names.extend(["restore", "snapshot"]);
     names.sort_unstable();
-    names.into_iter().fold(String::new(), |mut page, name| {
+
+    let mut page = String::new();
+    for name in names {
         // Writing into a String cannot fail.
         let _ = writeln!(page, "<a href=\"{url}/{name}\">{name}</a>\n<br/>");
-        page
-    })
+    }
+    page
 }
 
 /// Runs a command. As in ZooKeeper, most failures have status 200 and an `error` field.
 pub(super) async fn run(admin: &AdminState, command: &Command, query: &str) -> AdminResponse {
     let name = command.names[0];
-    let fields = match &command.handler {
-        Here(make) => make(admin, query),
-        Query(word, make) | QueryAlways(word, make) => match query_status(admin, *word).await {
-            Some(report) if matches!(command.handler, QueryAlways(..)) || report.mode != Mode::Idle => {
-                make(admin, &report)
-            }
-            _ => Err(NOT_SERVING.to_owned()),
+    let fields = match command.handler {
+        Local(respond) => respond(admin, query),
+        Query(status_query, respond) => match query_status(admin, status_query).await {
+            Some(report) if report.mode != Mode::Idle => respond(admin, &report),
+            _ => Err(CommandError::NotServing),
+        },
+        QueryAlways(status_query, respond) => match query_status(admin, status_query).await {
+            Some(report) => respond(admin, &report),
+            None => Err(CommandError::NotServing),
         },
     };
     match fields {
         Ok(fields) => success(name, fields),
-        Err(error) => failure(name, StatusCode::OK, &error),
+        Err(error) => failure(name, StatusCode::OK, &error.to_string()),
     }
 }
 
+/// Returns ZooKeeper's response to a command that does not exist.
 pub(super) fn unknown(name: &str) -> AdminResponse {
     failure(name, StatusCode::OK, &format!("Unknown command: {name}"))
 }
 
-/// The response of a command that succeeded. `fields` is an object.
+/// Returns the response of a command that succeeded. `fields` is an object.
 pub(super) fn success(name: &str, mut fields: Value) -> AdminResponse {
     fields["command"] = name.into();
     fields["error"] = Value::Null;
     AdminResponse::new(StatusCode::OK, JSON, format!("{fields:#}\n"))
 }
 
-/// The response of a command that failed.
+/// Returns the response of a command that failed.
 pub(super) fn failure(name: &str, status: StatusCode, error: &str) -> AdminResponse {
-    AdminResponse::new(
-        status,
-        JSON,
-        format!("{:#}\n", json!({ "command": name, "error": error })),
-    )
+    let fields = json!({ "command": name, "error": error });
+    AdminResponse::new(status, JSON, format!("{fields:#}\n"))
 }

@@ -31,6 +31,7 @@ pub(super) struct Connection {
 }
 
 impl Connection {
+    /// Creates the state of a connection that `peer` has opened to `port`.
     pub(super) fn new(port: HttpPort, peer: Peer) -> Connection {
         Connection {
             port,
@@ -44,16 +45,14 @@ impl Connection {
     pub(super) async fn answer(&self, admin: &AdminState, request: Request<Incoming>) -> AdminResponse {
         let reloaded = admin.reloads.latest();
         let config = reloaded.as_deref().unwrap_or(&admin.config);
-        let found = route::resolve(
-            request.method(),
-            request.uri().path(),
-            &config.local.operators.command_url,
-        );
-        let Some((route, access)) =
-            found.filter(|(_, access)| self.port == HttpPort::Admin || *access == Access::Public)
-        else {
+        let command_url = &config.local.operators.command_url;
+        let Some((route, access)) = route::resolve(request.method(), request.uri().path(), command_url) else {
             return no_route(&request);
         };
+        if self.port == HttpPort::Metrics && access != Access::Public {
+            return no_route(&request);
+        }
+
         let caller = Caller::new(&self.peer, request.headers(), &config.local.auth);
         let is_ruok = name(route) == "ruok";
         let attempt = AccessRequest {
@@ -64,7 +63,7 @@ impl Connection {
         };
         match authorize(admin, config, &attempt, access).await {
             Ok(()) => self.run(admin, config, route, &caller, request).await,
-            Err(denied) => reject(config, (route, access), &caller, &denied),
+            Err(denied) => reject(config, route, access, &caller, &denied),
         }
     }
 
@@ -78,88 +77,79 @@ impl Connection {
     ) -> AdminResponse {
         let operators = &config.local.operators;
         let query = request.uri().query().unwrap_or_default();
+        let log_entry = || Entry::new(name(route), caller, config);
         match route {
-            Route::Metrics => match query_status(admin, FourLetterCommand::Mntr).await {
-                Some(report) => AdminResponse::new(
-                    StatusCode::OK,
-                    prometheus::CONTENT_TYPE,
-                    samples::prometheus_text(&report.gauges, &report.metrics),
-                ),
-                None => not_responding(),
-            },
-            Route::Live => query_status(admin, FourLetterCommand::Ruok)
-                .await
-                .map_or_else(not_responding, |_| AdminResponse::text(StatusCode::OK, "live"))
-                .with_header(INSTANCE_HEADER, &*INSTANCE),
+            Route::Metrics => metrics(admin).await,
+            Route::Live => live(admin).await,
             Route::Ready => ready(admin).await,
             Route::Page(route) => page::answer(admin, route, caller, request).await,
             Route::CommandList => AdminResponse::new(StatusCode::OK, HTML, commands::list(&operators.command_url)),
             Route::Command(command) => commands::run(admin, command, query).await,
-            Route::UnknownCommand => commands::unknown(&request.uri().path()[operators.command_url.len() + 1..]),
+            Route::UnknownCommand => {
+                let name_start = operators.command_url.len() + "/".len();
+                commands::unknown(&request.uri().path()[name_start..])
+            }
             Route::Snapshot | Route::Log if !operators.snapshot_enabled => {
                 let reason = "snapshots are disabled by admin.snapshot.enabled=false";
-                Entry::new(name(route), caller, config).failed(reason);
+                log_entry().failed(reason);
                 commands::failure(name(route), StatusCode::SERVICE_UNAVAILABLE, reason)
             }
-            Route::Snapshot => logged(
-                &Entry::new("snapshot", caller, config),
-                snapshot::answer(admin, query).await,
-            ),
-            Route::Log => self.logged_once(Entry::new("log", caller, config), log::answer(admin, query).await),
-            Route::RestoreWithoutBody => commands::failure(
-                "restore",
-                StatusCode::NOT_IMPLEMENTED,
-                "send the snapshot as the body of a POST request",
-            ),
-            Route::Restore => {
-                let entry = Entry::new("restore", caller, config);
-                restore::answer(admin, entry, request.into_body(), &self.pending_reply).await
+            Route::Snapshot => {
+                let response = snapshot::answer(admin, query).await;
+                log_outcome(&log_entry(), response.status);
+                response
             }
-            Route::Balance(route) => {
-                self.balance(
-                    admin,
-                    route,
-                    Entry::new(route.name(), caller, config),
-                    request.into_body(),
-                )
-                .await
+            Route::Log => {
+                let response = log::answer(admin, query).await;
+                self.log_outcome_once(log_entry(), response.status);
+                response
             }
+            Route::RestoreWithoutBody => {
+                let reason = "send the snapshot as the body of a POST request";
+                commands::failure("restore", StatusCode::NOT_IMPLEMENTED, reason)
+            }
+            Route::Restore => restore::answer(admin, log_entry(), request.into_body(), &self.pending_reply).await,
+            Route::Balance(route) => self.balance(admin, route, log_entry(), request.into_body()).await,
         }
     }
 
     async fn balance(&self, admin: &AdminState, route: BalanceRoute, entry: Entry, body: Incoming) -> AdminResponse {
-        match (balance::run(admin, route, body).await, route) {
-            (Ok(fields), BalanceRoute::DrainStatus) => commands::success(route.name(), fields),
-            (Ok(fields), BalanceRoute::Rebalance) => self.logged_once(entry, commands::success(route.name(), fields)),
-            (Ok(fields), _) => logged(&entry, commands::success(route.name(), fields)),
-            (Err(failure), _) => {
+        let fields = match balance::run(admin, route, body).await {
+            Ok(fields) => fields,
+            Err(failure) => {
                 entry.failed(&failure.status.to_string());
-                commands::failure(route.name(), failure.status, &failure.reason)
+                return commands::failure(route.name(), failure.status, &failure.reason);
             }
+        };
+        match route {
+            BalanceRoute::DrainStatus => {}
+            BalanceRoute::Rebalance => self.log_outcome_once(entry, StatusCode::OK),
+            BalanceRoute::Shed | BalanceRoute::Drain | BalanceRoute::Undrain => entry.succeeded(),
         }
+        commands::success(route.name(), fields)
     }
 
-    fn logged_once(&self, entry: Entry, answer: AdminResponse) -> AdminResponse {
+    /// Logs every failure, but a success only if it differs from the last one on this connection.
+    fn log_outcome_once(&self, entry: Entry, status: StatusCode) {
         let mut last = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
-        if answer.status != StatusCode::OK {
-            return logged(&entry, answer);
+        if status != StatusCode::OK {
+            entry.failed(&status.to_string());
+        } else if last.as_ref() != Some(&entry) {
+            entry.succeeded();
+            *last = Some(entry);
         }
-        if last.as_ref() != Some(&entry) {
-            last.insert(entry).succeeded();
-        }
-        answer
     }
 }
 
-fn logged(entry: &Entry, answer: AdminResponse) -> AdminResponse {
-    match answer.status {
-        StatusCode::OK => entry.succeeded(),
-        status => entry.failed(&status.to_string()),
+fn log_outcome(entry: &Entry, status: StatusCode) {
+    if status == StatusCode::OK {
+        entry.succeeded();
+    } else {
+        entry.failed(&status.to_string());
     }
-    answer
 }
 
-/// The `command` field of a route's JSON, which is also its name in the logs.
+/// Returns the `command` field of a route's JSON, which is also its name in the logs. It is empty for other routes.
 fn name(route: Route) -> &'static str {
     match route {
         Route::Command(command) => command.names[0],
@@ -171,7 +161,8 @@ fn name(route: Route) -> &'static str {
     }
 }
 
-fn reject(config: &Config, (route, access): (Route, Access), caller: &Caller, denied: &Denied) -> AdminResponse {
+/// Logs a rejected request, and returns the response in the format of its route.
+fn reject(config: &Config, route: Route, access: Access, caller: &Caller, denied: &Denied) -> AdminResponse {
     let status = denied.status(access);
     let reason = denied.to_string();
     match access {
@@ -180,12 +171,29 @@ fn reject(config: &Config, (route, access): (Route, Access), caller: &Caller, de
         _ if caller.header == Header::Missing && denied.accepts_password() => {}
         _ => request_log::rejected(caller, denied),
     }
+
     match route {
         Route::Page(_) if denied.accepts_password() => AdminResponse::text(status, &reason)
             .with_header("www-authenticate", r#"Basic realm="Ringkeeper", charset="UTF-8""#),
         _ if name(route).is_empty() => AdminResponse::text(status, &reason),
         _ => commands::failure(name(route), status, &reason),
     }
+}
+
+async fn metrics(admin: &AdminState) -> AdminResponse {
+    let Some(report) = query_status(admin, FourLetterCommand::Mntr).await else {
+        return not_responding();
+    };
+    let text = samples::prometheus_text(&report.gauges, &report.metrics);
+    AdminResponse::new(StatusCode::OK, prometheus::CONTENT_TYPE, text)
+}
+
+async fn live(admin: &AdminState) -> AdminResponse {
+    let response = match query_status(admin, FourLetterCommand::Ruok).await {
+        Some(_) => AdminResponse::text(StatusCode::OK, "live"),
+        None => not_responding(),
+    };
+    response.with_header(INSTANCE_HEADER, &*INSTANCE)
 }
 
 async fn ready(admin: &AdminState) -> AdminResponse {
@@ -196,28 +204,29 @@ async fn ready(admin: &AdminState) -> AdminResponse {
         let reason = "this member's data is damaged, and it waits for a leader's state";
         return AdminResponse::text(StatusCode::SERVICE_UNAVAILABLE, reason);
     }
-    match query_status(admin, FourLetterCommand::Ruok)
-        .await
-        .map(|report| report.mode)
-    {
-        Some(Mode::Idle | Mode::ReadOnly) => {
+
+    let Some(report) = query_status(admin, FourLetterCommand::Ruok).await else {
+        return not_responding();
+    };
+    match report.mode {
+        Mode::Idle | Mode::ReadOnly => {
             AdminResponse::text(StatusCode::SERVICE_UNAVAILABLE, "this member has no leader")
         }
-        Some(mode) => AdminResponse::text(StatusCode::OK, mode.name()),
-        None => not_responding(),
+        mode => AdminResponse::text(StatusCode::OK, mode.name()),
     }
 }
 
 fn no_route(request: &Request<Incoming>) -> AdminResponse {
     let path = request.uri().path();
     let is_page = path == "/" || path.starts_with("/page/");
-    match *request.method() {
+    let method = request.method();
+    if method == Method::TRACE {
         // As in ZooKeeper.
-        Method::TRACE => AdminResponse::text(StatusCode::FORBIDDEN, "TRACE is not allowed"),
-        ref method if is_page || method == Method::GET || method == Method::HEAD => {
-            AdminResponse::text(StatusCode::NOT_FOUND, "not found")
-        }
-        _ => AdminResponse::text(StatusCode::METHOD_NOT_ALLOWED, "only GET and HEAD are allowed")
-            .with_header("allow", "GET, HEAD"),
+        AdminResponse::text(StatusCode::FORBIDDEN, "TRACE is not allowed")
+    } else if is_page || method == Method::GET || method == Method::HEAD {
+        AdminResponse::text(StatusCode::NOT_FOUND, "not found")
+    } else {
+        AdminResponse::text(StatusCode::METHOD_NOT_ALLOWED, "only GET and HEAD are allowed")
+            .with_header("allow", "GET, HEAD")
     }
 }

@@ -1,7 +1,7 @@
 //! The check of the `Host` header against DNS rebinding.
 //!
-//! A web site can point its own name at this server, and then read the admin port through a visitor's browser. Its requests carry
-//! the site's name, so the server answers only to names that it knows.
+//! A web site can point its own name at this server, and then read the admin port through a visitor's browser. Its
+//! requests carry the site's name, so the server answers only to names that it knows.
 
 use std::net::IpAddr;
 
@@ -11,17 +11,15 @@ use config::Config;
 pub(super) fn is_known(host: &str, config: &Config) -> bool {
     let name = without_port(host);
     let name = name.strip_suffix('.').unwrap_or(name);
-    let uname = rustix::system::uname();
-    let own = ["localhost"].into_iter().chain(uname.nodename().to_str());
-    let members = config
-        .membership
-        .iter()
-        .flat_map(|membership| &membership.members)
-        .map(|member| &*member.host);
-    let mut configured = config.local.operators.host_names.iter().map(|name| &**name);
-    name.parse::<IpAddr>().is_ok()
-        || own.chain(members).any(|known| known.eq_ignore_ascii_case(name))
-        || configured.any(|pattern| matches(pattern, name))
+    let is_name = |known: &str| known.eq_ignore_ascii_case(name);
+
+    let is_address = name.parse::<IpAddr>().is_ok();
+    let is_own = is_name("localhost") || rustix::system::uname().nodename().to_str().is_ok_and(is_name);
+    let mut members = config.membership.iter().flat_map(|membership| &membership.members);
+    let is_member = members.any(|member| is_name(&member.host));
+    let patterns = &config.local.operators.host_names;
+    let is_configured = patterns.iter().any(|pattern| matches(pattern, name));
+    is_address || is_own || is_member || is_configured
 }
 
 /// Whether a `Host` header is a name without a domain.
@@ -30,6 +28,7 @@ pub(super) fn is_single_label(host: &str) -> bool {
     !name.is_empty() && !name.contains('.')
 }
 
+/// Returns the name or address in a `Host` header, without the port and the brackets of an IPv6 address.
 pub(super) fn without_port(host: &str) -> &str {
     match host.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
         Some((address, _)) => address,

@@ -1,7 +1,8 @@
 //! Lets a command find a server's admin port through its client port.
 //!
-//! The client port responds to [`COMMAND`] with an [`Identity`]. The admin address in it may lead the command to another
-//! server: by default, it is 127.0.0.1:8080 on every host. Both ports therefore report the same random instance id.
+//! The client port responds to [`COMMAND`] with an [`Identity`]. The admin address in it may lead the command to
+//! another server: by default, it is 127.0.0.1:8080 on every host. Both ports therefore report the same random instance
+//! id.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::net::SocketAddr;
@@ -35,11 +36,15 @@ pub struct Identity {
 
 /// Returns the response to `request`, if that is [`COMMAND`].
 pub fn respond(request: &[u8], config: &Config, shared: &Shared) -> Option<String> {
-    let identity = request.starts_with(COMMAND.as_bytes()).then(|| Identity {
+    if !request.starts_with(COMMAND.as_bytes()) {
+        return None;
+    }
+    let ensemble_id = shared.ensemble_id.load(Ordering::Relaxed);
+    let identity = Identity {
         id: config.membership.as_ref().map(|membership| membership.my_id.to_u64()),
-        ensemble: Some(shared.ensemble_id.load(Ordering::Relaxed)).filter(|id| *id != 0),
+        ensemble: (ensemble_id != 0).then_some(ensemble_id),
         instance: INSTANCE.clone(),
         admin: config.local.operators.admin,
-    })?;
+    };
     Some(format!("{}\n", serde_json::json!(identity)))
 }

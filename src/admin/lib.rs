@@ -119,19 +119,19 @@ type Body = UnsyncBoxBody<Bytes, Box<dyn Error + Send + Sync>>;
 /// An HTTP response.
 struct AdminResponse {
     status: StatusCode,
-    kind: &'static str,
+    content_type: &'static str,
     headers: Vec<(&'static str, String)>,
     body: Body,
 }
 
 impl AdminResponse {
-    fn new(status: StatusCode, kind: &'static str, body: impl Into<Bytes>) -> AdminResponse {
+    fn new(status: StatusCode, content_type: &'static str, body: impl Into<Bytes>) -> AdminResponse {
         let body = Full::new(body.into())
             .map_err(|never: Infallible| match never {})
             .boxed_unsync();
         AdminResponse {
             status,
-            kind,
+            content_type,
             headers: Vec::new(),
             body,
         }
@@ -149,19 +149,16 @@ impl AdminResponse {
     fn into_response(self, has_tls: bool) -> Response<Body> {
         let mut response = Response::new(self.body);
         *response.status_mut() = self.status;
+
         let headers = response.headers_mut();
-        headers.insert(CONTENT_TYPE, HeaderValue::from_static(self.kind));
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static(self.content_type));
         if has_tls {
-            headers.insert(
-                STRICT_TRANSPORT_SECURITY,
-                HeaderValue::from_static("max-age=86400; includeSubDomains"),
-            );
+            let policy = HeaderValue::from_static("max-age=86400; includeSubDomains");
+            headers.insert(STRICT_TRANSPORT_SECURITY, policy);
         }
         for (name, value) in self.headers {
-            headers.insert(
-                name,
-                value.parse().expect("header values are made of constants and numbers"),
-            );
+            let value = value.parse().expect("header values are made of constants and numbers");
+            headers.insert(name, value);
         }
         response
     }
@@ -170,17 +167,15 @@ impl AdminResponse {
 /// Returns the address at which this server can connect to itself as a client. This is the TLS port if there is no
 /// plaintext port.
 pub fn own_address(local: &LocalSettings) -> Address {
-    let secure = local
-        .tls
-        .as_ref()
-        .and_then(|tls| tls.port.as_ref())
-        .filter(|_| local.client_port == 0);
-    let (addresses, port) = secure.map_or((&local.client_addresses, local.client_port), |(addresses, port)| {
-        (addresses, *port)
-    });
-    let host = addresses
-        .first()
-        .map_or_else(|| "localhost".to_owned(), IpAddr::to_string);
+    let secure_port = local.tls.as_ref().and_then(|tls| tls.port.as_ref());
+    let (addresses, port) = match secure_port {
+        Some((addresses, port)) if local.client_port == 0 => (addresses, *port),
+        _ => (&local.client_addresses, local.client_port),
+    };
+    let host = match addresses.first() {
+        Some(address) => address.to_string(),
+        None => "localhost".to_owned(),
+    };
     Address {
         host: host.into(),
         port,
@@ -195,10 +190,8 @@ pub fn start(admin: AdminState) {
         (HttpPort::Metrics, operators.metrics),
     ];
     let mut listeners = Vec::new();
-    for (port, address) in configured
-        .into_iter()
-        .filter_map(|(port, address)| Some((port, address?)))
-    {
+    for (port, address) in configured {
+        let Some(address) = address else { continue };
         match net::listener::bind_std(address) {
             Ok(listener) => listeners.push((port, listener)),
             Err(error) => tracing::warn!(
@@ -210,6 +203,7 @@ pub fn start(admin: AdminState) {
     if listeners.is_empty() && rebalance_rate(&admin.config).is_none() {
         return;
     }
+
     let started = thread::Builder::new()
         .name("http".to_owned())
         .spawn(|| run(Arc::new(admin), listeners));
@@ -220,7 +214,10 @@ pub fn start(admin: AdminState) {
 
 /// Returns the rate of continuous rebalancing, which runs on the admin thread even if it has no port.
 fn rebalance_rate(config: &Config) -> Option<Rate> {
-    Rate::new(config.local.rebalance_rate).filter(|_| config.membership.is_some())
+    match config.membership {
+        Some(_) => Rate::new(config.local.rebalance_rate),
+        None => None,
+    }
 }
 
 fn hint(port: HttpPort) -> &'static str {
@@ -230,6 +227,7 @@ fn hint(port: HttpPort) -> &'static str {
     }
 }
 
+/// The body of the admin thread.
 fn run(admin: Arc<AdminState>, listeners: Vec<(HttpPort, TcpListener)>) {
     // If this fails, the thread keeps its normal priority, which is harmless.
     let _ = rustix::process::nice(NICENESS);
@@ -237,6 +235,7 @@ fn run(admin: Arc<AdminState>, listeners: Vec<(HttpPort, TcpListener)>) {
         Ok(runtime) => runtime,
         Err(error) => return tracing::warn!("cannot serve HTTP requests: {error}"),
     };
+
     runtime.block_on(async {
         let mut tasks = Vec::new();
         if listeners.iter().any(|(port, _)| *port == HttpPort::Admin) {
@@ -253,6 +252,7 @@ fn run(admin: Arc<AdminState>, listeners: Vec<(HttpPort, TcpListener)>) {
                 Err(error) => tracing::warn!("cannot serve HTTP requests: {error}"),
             }
         }
+
         for task in tasks {
             // The tasks run until the process exits.
             let _ = task.await;
@@ -264,19 +264,22 @@ async fn accept(admin: Arc<AdminState>, port: HttpPort, listener: tokio::net::Tc
     http_server::accept(listener, |stream, peer| serve(Arc::clone(&admin), port, stream, peer)).await;
 }
 
+/// Starts TLS if the port and the peer use it, and returns what the peer's certificate proves.
 async fn handshake(
     admin: &AdminState,
     port: HttpPort,
     stream: tokio::net::TcpStream,
 ) -> io::Result<(Stream, Certificate)> {
-    let Some(secure) = admin.secure.as_ref().filter(|_| port == HttpPort::Admin) else {
-        return Ok((Stream::Plain(stream), Certificate::None));
+    let secure = match &admin.secure {
+        Some(secure) if port == HttpPort::Admin => secure,
+        _ => return Ok((Stream::Plain(stream), Certificate::None)),
     };
     let stream = secure.accept(stream).await?;
     let certificate = secure.certificate(&stream).await;
     Ok((stream, certificate))
 }
 
+/// Serves one connection until it ends.
 async fn serve(admin: Arc<AdminState>, port: HttpPort, mut stream: tokio::net::TcpStream, address: IpAddr) {
     let idle = Duration::from_millis(admin.config.local.operators.idle_timeout_ms.into());
     let limit = if port == HttpPort::Admin && admin.secure.is_some() {
@@ -291,26 +294,23 @@ async fn serve(admin: Arc<AdminState>, port: HttpPort, mut stream: tokio::net::T
     let Ok((stream, certificate)) = handshake(&admin, port, stream).await else {
         return;
     };
+
     // A load balancer's callers must not get the rights of its address.
     let port = if has_header { HttpPort::Metrics } else { port };
-    let requests = Connection::new(
-        port,
-        Peer {
-            address,
-            is_tls: matches!(stream, Stream::Tls(_)),
-            certificate,
-        },
-    );
-    let answer = |request| async {
-        requests
-            .answer(&admin, request)
-            .await
-            .into_response(admin.secure.is_some())
+    let peer = Peer {
+        address,
+        is_tls: matches!(stream, Stream::Tls(_)),
+        certificate,
     };
-    let lifetime = if port == HttpPort::Admin {
-        ADMIN_CONNECTION_LIFETIME_MAX
-    } else {
-        http_server::METRICS_LIFETIME
+    let connection = Connection::new(port, peer);
+    let answer = |request| async {
+        let response = connection.answer(&admin, request).await;
+        response.into_response(admin.secure.is_some())
+    };
+
+    let lifetime = match port {
+        HttpPort::Admin => ADMIN_CONNECTION_LIFETIME_MAX,
+        HttpPort::Metrics => http_server::METRICS_LIFETIME,
     };
     match stream {
         Stream::Plain(stream) => http_server::serve(stream, idle, lifetime, answer).await,
@@ -325,12 +325,12 @@ fn not_responding() -> AdminResponse {
     )
 }
 
-async fn query_status(admin: &AdminState, word: FourLetterCommand) -> Option<StatusReport> {
-    let limit = if word.scans_clients() {
-        SCAN_TIMEOUT
-    } else {
-        QUERY_TIMEOUT
-    };
-    let report = timeout(limit, admin.status_queries.request(word)).await.ok().flatten();
-    report.filter(|report| report.is_complete || !word.scans_clients())
+/// Queries the server's status. Returns `None` after a timeout, or if a scan of the clients is incomplete.
+async fn query_status(admin: &AdminState, command: FourLetterCommand) -> Option<StatusReport> {
+    let is_scan = command.scans_clients();
+    let limit = if is_scan { SCAN_TIMEOUT } else { QUERY_TIMEOUT };
+    match timeout(limit, admin.status_queries.request(command)).await {
+        Ok(Some(report)) if report.is_complete || !is_scan => Some(report),
+        _ => None,
+    }
 }

@@ -2,8 +2,8 @@
 //!
 //! ```text
 //! after=0x5      the last transaction that the caller has
-//! sync=true      sync with the leader first. The response has `synced_at`: every write acknowledged before that time (ms since
-//!                1970) is at or below `last_zxid`
+//! sync=true      sync with the leader first. The response has `synced_at`: every write acknowledged before that
+//!                time (ms since 1970) is at or below `last_zxid`
 //! backup=7       identifies the caller; the log from `after` on is retained for it
 //! ```
 //!
@@ -39,72 +39,64 @@ pub(super) async fn answer(admin: &AdminState, query: &str) -> AdminResponse {
 
 async fn respond(admin: &AdminState, query: &str) -> Result<AdminResponse, AdminResponse> {
     let parameter = |prefix| query.split('&').find_map(|pair| pair.strip_prefix(prefix));
-    let after = parameter("after=0x")
-        .and_then(|zxid| u64::from_str_radix(zxid, 16).ok())
-        .map(Zxid::from_u64);
-    let usage = "the parameter after must be a zxid, as in /log?after=0x5";
-    let after = after.ok_or_else(|| AdminResponse::text(StatusCode::BAD_REQUEST, usage))?;
-    let synced_at = (parameter("sync=") == Some("true")).then(|| Now::read().wall.to_i64());
-    let upto = if synced_at.is_some() {
+    let Some(Ok(after)) = parameter("after=0x").map(|zxid| u64::from_str_radix(zxid, 16)) else {
+        let usage = "the parameter after must be a zxid, as in /log?after=0x5";
+        return Err(AdminResponse::text(StatusCode::BAD_REQUEST, usage));
+    };
+    let after = Zxid::from_u64(after);
+    let backup = parameter("backup=").and_then(|id| id.parse().ok()).unwrap_or(0);
+
+    let mut synced_at = None;
+    let upto = if parameter("sync=") == Some("true") {
+        synced_at = Some(Now::read().wall.to_i64());
         sync(admin).await?
     } else {
         last_applied(admin).await?
     };
-    let backup = parameter("backup=").and_then(|id| id.parse().ok()).unwrap_or(0);
-    let read = async {
-        admin
-            .backups
-            .positions
-            .request(BackupPosition {
-                backup,
-                after: after.min(upto),
-            })
-            .await?;
-        if after < upto {
-            admin.backups.log.request(LogRange { after, upto }).await
-        } else {
-            Some(Some(Vec::new()))
-        }
-    };
-    let entries = timeout(READ_TIMEOUT, read)
-        .await
-        .ok()
-        .flatten()
-        .ok_or_else(not_responding)?;
-    let entries = entries.ok_or_else(|| {
-        AdminResponse::text(
-            StatusCode::GONE,
-            "the log no longer contains the transactions after this zxid",
-        )
-    })?;
-    let mut body = log_header().to_vec();
-    for (_, entry) in entries.iter() {
-        push_log_entry(entry, &mut body);
+
+    let read = read_log(admin, backup, LogRange { after, upto });
+    let body = timeout(READ_TIMEOUT, read).await.map_err(|_| not_responding())??;
+
+    let mut response = AdminResponse::new(StatusCode::OK, BYTES, body);
+    response = response.with_header("last_zxid", format!("0x{:x}", upto.to_u64()));
+    if let Some(time) = synced_at {
+        response = response.with_header("synced_at", time.to_string());
     }
-    let mut headers = vec![("last_zxid", format!("0x{:x}", upto.to_u64()))];
-    headers.extend(synced_at.map(|time| ("synced_at", time.to_string())));
     if after > upto {
-        let report = query_status(admin, FourLetterCommand::Mntr)
-            .await
-            .ok_or_else(not_responding)?;
-        headers.extend(
-            report
-                .replica
-                .ensemble
-                .as_ref()
-                .map(|ensemble| ("epoch", ensemble.epoch.to_string())),
-        );
+        let report = query_status(admin, FourLetterCommand::Mntr).await;
+        if let Some(ensemble) = report.ok_or_else(not_responding)?.replica.ensemble {
+            response = response.with_header("epoch", ensemble.epoch.to_string());
+        }
     }
-    Ok(AdminResponse {
-        headers,
-        ..AdminResponse::new(StatusCode::OK, BYTES, body)
-    })
+    Ok(response)
+}
+
+/// Records how far `backup` has read, and returns the transactions in `range` as a log file.
+async fn read_log(admin: &AdminState, backup: u32, range: LogRange) -> Result<Vec<u8>, AdminResponse> {
+    let position = BackupPosition {
+        backup,
+        after: range.after.min(range.upto),
+    };
+    let recorded = admin.backups.positions.request(position).await;
+    recorded.ok_or_else(not_responding)?;
+
+    let mut file = log_header().to_vec();
+    if range.after >= range.upto {
+        return Ok(file);
+    }
+    let Some(entries) = admin.backups.log.request(range).await.ok_or_else(not_responding)? else {
+        let reason = "the log no longer contains the transactions after this zxid";
+        return Err(AdminResponse::text(StatusCode::GONE, reason));
+    };
+    for (_, entry) in &entries {
+        push_log_entry(entry, &mut file);
+    }
+    Ok(file)
 }
 
 async fn last_applied(admin: &AdminState) -> Result<Zxid, AdminResponse> {
-    let report = query_status(admin, FourLetterCommand::Srvr)
-        .await
-        .ok_or_else(not_responding)?;
+    let report = query_status(admin, FourLetterCommand::Srvr).await;
+    let report = report.ok_or_else(not_responding)?;
     if matches!(report.mode, Mode::Idle | Mode::ReadOnly) {
         Err(no_quorum())
     } else {
@@ -112,13 +104,13 @@ async fn last_applied(admin: &AdminState) -> Result<Zxid, AdminResponse> {
     }
 }
 
+/// Syncs with the leader, and returns the last zxid that is applied afterwards.
 async fn sync(admin: &AdminState) -> Result<Zxid, AdminResponse> {
-    let limit = SYNC_TIMEOUT_MIN.max(Duration::from_millis(admin.config.ensemble.tick_time_ms.into()));
-    timeout(limit, admin.backups.barriers.request(()))
-        .await
-        .ok()
-        .flatten()
-        .ok_or_else(no_quorum)
+    let tick = Duration::from_millis(admin.config.ensemble.tick_time_ms.into());
+    match timeout(SYNC_TIMEOUT_MIN.max(tick), admin.backups.barriers.request(())).await {
+        Ok(Some(zxid)) => Ok(zxid),
+        Ok(None) | Err(_) => Err(no_quorum()),
+    }
 }
 
 fn no_quorum() -> AdminResponse {

@@ -7,6 +7,7 @@
 //! requests to other servers.
 
 mod change;
+mod columns;
 mod connections;
 mod figures;
 pub(super) mod history;
@@ -70,16 +71,16 @@ static PAGE: LazyLock<Page> = LazyLock::new(|| {
     let style = format!("\n{STYLE}");
     let hash = |text: &str| STANDARD.encode(Sha256::digest(text));
     let policy = format!(
-        "default-src 'none'; script-src 'sha256-{}'; style-src 'sha256-{}'; img-src data:; connect-src 'self'; base-uri 'none'; \
-         form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'",
+        "default-src 'none'; script-src 'sha256-{}'; style-src 'sha256-{}'; img-src data:; connect-src 'self'; \
+         base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; \
+         trusted-types 'none'",
         hash(&script),
         hash(&style)
     );
+
     let html = MARKUP.replacen("</style>", &format!("{style}</style>"), 1);
-    Page {
-        html: html.replacen("</script>", &format!("{script}</script>"), 1),
-        policy,
-    }
+    let html = html.replacen("</script>", &format!("{script}</script>"), 1);
+    Page { html, policy }
 });
 
 /// The page, or one of the requests of its script.
@@ -102,10 +103,8 @@ pub(super) async fn answer(
     caller: &Caller,
     request: Request<Incoming>,
 ) -> AdminResponse {
-    let answer = run(admin, route, caller, request)
-        .await
-        .unwrap_or_else(|refusal| refusal);
-    answer
+    let (Ok(response) | Err(response)) = run(admin, route, caller, request).await;
+    response
         .with_header("content-security-policy", &PAGE.policy)
         .with_header("cache-control", "no-store")
         .with_header("referrer-policy", "no-referrer")
@@ -121,18 +120,15 @@ async fn run(
     let value = match route {
         PageRoute::Html => return Ok(AdminResponse::new(StatusCode::OK, HTML, PAGE.html.as_str())),
         PageRoute::Now => {
-            let since = request
-                .uri()
-                .query()
-                .and_then(|query| query.strip_prefix("since=")?.parse().ok());
+            let query = request.uri().query().unwrap_or_default();
+            let since = query.strip_prefix("since=").and_then(|number| number.parse().ok());
             admin.record.since(&admin.config, since.unwrap_or(0)).await
         }
         PageRoute::Heaviest => admin.record.heaviest(),
-        PageRoute::Connections => connections::list(
-            &query_status(admin, FourLetterCommand::Cons)
-                .await
-                .ok_or_else(not_responding)?,
-        ),
+        PageRoute::Connections => {
+            let report = query_status(admin, FourLetterCommand::Cons).await;
+            connections::list(&report.ok_or_else(not_responding)?)
+        }
         PageRoute::Warnings => warnings(),
         PageRoute::Settings => settings(admin),
         PageRoute::Node => node::get(admin, caller, parse_request(request).await?).await,
@@ -153,36 +149,42 @@ async fn run(
 /// Parses a JSON request from the page's script. Scripts of other sites cannot send the required header, because their
 /// browser makes a CORS preflight request first, which is not granted.
 async fn parse_request<Q: DeserializeOwned>(request: Request<Incoming>) -> Result<Q, AdminResponse> {
-    let wrong = |text: &str| AdminResponse::text(StatusCode::BAD_REQUEST, text);
-    if !request.headers().contains_key(PAGE_HEADER)
-        || request.headers().get(CONTENT_TYPE).is_none_or(|kind| kind != JSON)
-    {
-        return Err(AdminResponse::text(
-            StatusCode::FORBIDDEN,
-            "this endpoint is for the web page only: it requires a JSON body and the ringkeeper-page header",
-        ));
+    let headers = request.headers();
+    let is_json = headers.get(CONTENT_TYPE).is_some_and(|value| value == JSON);
+    if !headers.contains_key(PAGE_HEADER) || !is_json {
+        let reason = "this endpoint is for the web page only: it requires a JSON body and the ringkeeper-page header";
+        return Err(AdminResponse::text(StatusCode::FORBIDDEN, reason));
     }
-    let body = timeout(
-        QUERY_TIMEOUT,
-        Limited::new(request.into_body(), REQUEST_BODY_LEN_MAX).collect(),
-    );
-    let body = body
-        .await
-        .map_err(|_| wrong("the request body did not arrive in time"))?
-        .map_err(|error| wrong(&error.to_string()))?;
-    serde_json::from_slice(&body.to_bytes()).map_err(|error| wrong(&error.to_string()))
+
+    let bad_request = |reason: &str| AdminResponse::text(StatusCode::BAD_REQUEST, reason);
+    let body = Limited::new(request.into_body(), REQUEST_BODY_LEN_MAX);
+    let bytes = match timeout(QUERY_TIMEOUT, body.collect()).await {
+        Ok(Ok(body)) => body.to_bytes(),
+        Ok(Err(error)) => return Err(bad_request(&error.to_string())),
+        Err(_) => return Err(bad_request("the request body did not arrive in time")),
+    };
+    serde_json::from_slice(&bytes).map_err(|error| bad_request(&error.to_string()))
 }
 
 fn warnings() -> Value {
-    let one = |Warning { at_ms, is_error, text }| json!({ "at_ms": at_ms, "is_error": is_error, "text": text });
-    recent::warnings().into_iter().map(one).collect()
+    let to_json = |Warning { at_ms, is_error, text }| json!({ "at_ms": at_ms, "is_error": is_error, "text": text });
+    recent::warnings().into_iter().map(to_json).collect()
 }
 
 /// Returns the settings as `check-config` prints them.
 fn settings(admin: &AdminState) -> Value {
-    let one = |EffectiveSetting { key, value, origin }: &EffectiveSetting| json!({ "key": key, "value": value, "origin": origin.to_string(), "is_default": *origin == Origin::Default });
-    let latest = admin.reloads.latest_settings();
-    latest.as_deref().unwrap_or(&admin.settings).iter().map(one).collect()
+    let reloaded = admin.reloads.latest_settings();
+    let settings = reloaded.as_deref().unwrap_or(&admin.settings);
+    settings.iter().map(setting_json).collect()
+}
+
+fn setting_json(setting: &EffectiveSetting) -> Value {
+    json!({
+        "key": setting.key,
+        "value": setting.value,
+        "origin": setting.origin.to_string(),
+        "is_default": setting.origin == Origin::Default,
+    })
 }
 
 /// Fuzz target: parses arbitrary bytes as each kind of browser input, to find panics.
@@ -191,13 +193,16 @@ pub fn fuzz_page(bytes: &[u8]) {
         let proxied = config::Define::parse("zookeeper.IPAuthenticationProvider.usexforwardedfor=true");
         config::load(None, &[proxied]).expect("the setting is valid").config
     });
+
     drop(serde_json::from_slice::<node::NodeRequest>(bytes));
     drop(serde_json::from_slice::<change::Change>(bytes));
+
     let host = String::from_utf8_lossy(bytes);
     assert!(
         host.contains(host_name::without_port(&host)),
         "the host name is a substring of the header"
     );
+
     node::data(bytes);
     balance::fuzz(bytes);
     caller::fuzz(bytes, &CONFIG.local.auth);
@@ -210,17 +215,16 @@ mod tests {
     #[test]
     fn the_page_is_complete_and_self_contained() {
         let html = &PAGE.html;
-        assert!(html.contains(STYLE) && SCRIPTS.iter().all(|script| html.contains(script)));
+        assert!(html.contains(STYLE));
+        assert!(SCRIPTS.iter().all(|script| html.contains(script)));
+
         // A closing tag inside the style or script would turn the rest into text.
-        assert_eq!(
-            (html.matches("</style").count(), html.matches("</script").count()),
-            (1, 1)
-        );
+        assert_eq!(html.matches("</style").count(), 1);
+        assert_eq!(html.matches("</script").count(), 1);
+
+        let html = html.replace("http://www.w3.org/2000/svg", "");
         for word in ["http:", "https:", "//cdn", "innerHTML", "url("] {
-            assert!(
-                !html.replace("http://www.w3.org/2000/svg", "").contains(word),
-                "the page must not contain {word}"
-            );
+            assert!(!html.contains(word), "the page must not contain {word}");
         }
     }
 }

@@ -29,7 +29,8 @@ const SRVR_LEN_MAX: u64 = 4096;
 /// Maximum response length. The output of `mntr` is about 16 KB, plus some lines for each top-level znode.
 const MNTR_LEN_MAX: u64 = 4 << 20;
 
-/// Returns the member list in the tree or, if this member has not had a leader that would store it there, the configured one.
+/// Returns the member list in the tree or, if this member has not had a leader that would store it there, the
+/// configured one.
 pub(super) fn ensemble(config: &Config, report: &StatusReport) -> Option<EnsembleConfig> {
     let text = match &config.membership {
         Some(membership) if report.membership.is_empty() => membership.text().into(),
@@ -38,6 +39,7 @@ pub(super) fn ensemble(config: &Config, report: &StatusReport) -> Option<Ensembl
     EnsembleConfig::parse(&text).ok()
 }
 
+/// Returns the members of the [`ensemble`], or none on a standalone server.
 pub(super) fn members(config: &Config, report: &StatusReport) -> BTreeMap<Sid, MemberSpec> {
     ensemble(config, report)
         .map(|ensemble| ensemble.members().clone())
@@ -47,37 +49,47 @@ pub(super) fn members(config: &Config, report: &StatusReport) -> BTreeMap<Sid, M
 /// Returns the client addresses of the other members. A member with the same address as ours is omitted, because the
 /// configuration does not reveal its real address.
 pub(super) fn addresses(config: &Config, report: &StatusReport) -> Vec<(Sid, Address)> {
-    let Some(me) = config.membership.as_ref().map(|membership| membership.my_id) else {
+    let Some(membership) = &config.membership else {
         return Vec::new();
     };
-    let known = Address {
+    let default_address = Address {
         host: "localhost".into(),
         port: own_address(&config.local).port,
     };
-    let members = members(config, report);
-    let own = members.get(&me).map(|spec| client_address(spec, &known));
-    let others = members
-        .iter()
-        .filter(|(sid, _)| **sid != me)
-        .map(|(sid, spec)| (*sid, client_address(spec, &known)));
-    others.filter(|(_, address)| Some(address) != own.as_ref()).collect()
+    let mut others = members(config, report);
+    let own_spec = others.remove(&membership.my_id);
+    let own = own_spec.map(|spec| client_address(&spec, &default_address));
+
+    let mut addresses = Vec::new();
+    for (sid, spec) in others {
+        let address = client_address(&spec, &default_address);
+        if Some(&address) != own.as_ref() {
+            addresses.push((sid, address));
+        }
+    }
+    addresses
 }
 
-/// Queries all members concurrently.
-pub(super) async fn ask(members: Vec<(Sid, Address)>) -> Vec<(Sid, io::Result<ServerStats>)> {
-    let tasks = members
-        .into_iter()
-        .map(|(sid, address)| (sid, tokio::spawn(async move { srvr(&address).await })));
-    let mut answers = Vec::new();
-    for (sid, task) in tasks.collect::<Vec<_>>() {
-        answers.push((sid, task.await.unwrap_or_else(|error| Err(io::Error::other(error)))));
+/// Returns the summary of each member. They are queried concurrently.
+pub(super) async fn srvr_of_each(members: Vec<(Sid, Address)>) -> Vec<(Sid, io::Result<ServerStats>)> {
+    let mut tasks = Vec::new();
+    for (sid, address) in members {
+        let task = tokio::spawn(async move { srvr(&address).await });
+        tasks.push((sid, task));
     }
-    answers
+
+    let mut responses = Vec::new();
+    for (sid, task) in tasks {
+        let response = task.await.unwrap_or_else(|error| Err(io::Error::other(error)));
+        responses.push((sid, response));
+    }
+    responses
 }
 
 /// Returns one member's summary.
 pub(super) async fn srvr(address: &Address) -> io::Result<ServerStats> {
-    Ok(ServerStats::read(&query(address, "srvr", SRVR_LEN_MAX).await?, "", ""))
+    let summary = query(address, "srvr", SRVR_LEN_MAX).await?;
+    Ok(ServerStats::read(&summary, "", ""))
 }
 
 /// Returns one member's output of `mntr`, which is a refusal unless its whitelist allows the command.
@@ -86,17 +98,16 @@ pub(super) async fn mntr(address: &Address) -> io::Result<String> {
 }
 
 async fn query(address: &Address, command: &str, len_max: u64) -> io::Result<String> {
-    let answer = async {
+    let exchange = async {
         let stream = TcpStream::connect((&*address.host, address.port)).await?;
         let Some(settings) = transport::settings() else {
             return send(stream, command, len_max).await;
         };
-        let stream = TlsConnector::from(settings)
-            .connect(transport::server_name(&address.host)?, stream)
-            .await?;
+        let name = transport::server_name(&address.host)?;
+        let stream = TlsConnector::from(settings).connect(name, stream).await?;
         send(stream, command, len_max).await
     };
-    timeout(POLL_TIMEOUT, answer)
+    timeout(POLL_TIMEOUT, exchange)
         .await
         .unwrap_or(Err(io::ErrorKind::TimedOut.into()))
 }

@@ -1,4 +1,5 @@
-//! Log and audit lines for admin requests that copy or replace the data or disconnect clients, and for rejected credentials.
+//! Log and audit lines for admin requests that copy or replace the data or disconnect clients, and for rejected
+//! credentials.
 
 use std::sync::{LazyLock, Mutex, PoisonError};
 
@@ -25,41 +26,39 @@ pub(super) struct Entry {
 }
 
 impl Entry {
+    /// Describes the request `operation` of `caller`. Nothing is logged yet.
     pub(super) fn new(operation: &'static str, caller: &Caller, config: &Config) -> Entry {
-        let audit = config
-            .local
-            .audit
-            .as_ref()
-            .map(|audit| (audit.clone(), caller.names(audit.lists_digests)));
+        let audit = config.local.audit.as_ref();
         Entry {
             operation,
             address: java_address(caller.address),
-            user: caller.names(true),
-            audit,
+            user: caller.names(),
+            audit: audit.map(|audit| (audit.clone(), caller.audit_names(audit))),
         }
     }
 
+    /// Writes the success to the log and the audit log.
     pub(super) fn succeeded(&self) {
         tracing::info!(user = ?self.user, ip = %self.address, "admin port: {} request succeeded", self.operation);
         self.audit(AuditOutcome::Success);
     }
 
+    /// Writes the failure to the audit log, and to the log unless the caller keeps repeating it.
     pub(super) fn failed(&self, reason: &str) {
-        if is_due(&self.address, &format!("{}: {reason}", self.operation)) {
-            tracing::warn!(user = ?self.user, ip = %self.address, "admin port: {} request failed: {reason}", self.operation);
+        let operation = self.operation;
+        if is_due(&self.address, &format!("{operation}: {reason}")) {
+            tracing::warn!(user = ?self.user, ip = %self.address, "admin port: {operation} request failed: {reason}");
         }
         self.audit(AuditOutcome::Failure);
     }
 
     fn audit(&self, outcome: AuditOutcome) {
         let Some((settings, user)) = &self.audit else { return };
-        let operation = self.operation;
-        let ip = Some(&*self.address);
         let event = AuditEvent {
             session: None,
             user,
-            ip,
-            operation,
+            ip: Some(&self.address),
+            operation: self.operation,
             znode: None,
             znode_type: None,
             acl: None,
@@ -76,10 +75,11 @@ pub(super) fn rejected(caller: &Caller, denied: &Denied) {
     let address = java_address(caller.address);
     let reason = denied.to_string();
     if is_due(&address, &reason) {
-        tracing::warn!(user = ?caller.names(true), ip = %address, "admin port: request rejected: {reason}");
+        tracing::warn!(user = ?caller.names(), ip = %address, "admin port: request rejected: {reason}");
     }
 }
 
+/// Records a failure, and returns whether it should be logged.
 fn is_due(address: &str, reason: &str) -> bool {
     THROTTLE
         .lock()

@@ -1,11 +1,12 @@
 //! `POST /commands/restore`: replaces a standalone server's data with an uploaded snapshot.
 //!
-//! The snapshot is checked and saved as the state for the next start. Then the server stops serving, the response is sent, and the
-//! process starts again.
+//! The snapshot is checked and saved as the state for the next start. Then the server stops serving, the response is
+//! sent, and the process starts again.
 //!
-//! Invariant: once the new state is saved, the server stops, even if the caller has disconnected. It acknowledges no write to the
-//! old tree after the response.
+//! Invariant: once the new state is saved, the server stops, even if the caller has disconnected. It acknowledges no
+//! write to the old tree after the response.
 
+use std::error::Error;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -24,7 +25,7 @@ use ids::Zxid;
 use metrics::Counter;
 use output::cause::with_cause;
 use process::signals::StopReason;
-use runtime::blocking::ThreadPool;
+use runtime::blocking::{BlockingError, ThreadPool};
 use serde_json::json;
 use status::command::FourLetterCommand;
 use tokio::sync::{OwnedMutexGuard, oneshot, watch};
@@ -72,8 +73,21 @@ enum RestoreError {
     Busy,
     #[error("admin.rateLimiterIntervalInMS allows the next restore in {wait_s} s")]
     Limited { wait_s: u64 },
-    #[error("{0}")]
-    Failed(String),
+    #[error("cannot write {path}: {source}")]
+    Write { path: PathBuf, source: io::Error },
+    #[error("the upload stalled for longer than admin.idleTimeout")]
+    Stalled,
+    #[error("the upload failed: {}", with_cause(.0))]
+    Upload(hyper::Error),
+    #[error("the server is not responding")]
+    NotResponding,
+    #[error("the restore thread failed")]
+    ThreadFailed,
+    /// The snapshot is invalid, or could not be saved.
+    #[error("{}", with_cause(&**.0))]
+    Save(Box<dyn Error + Send + Sync>),
+    #[error(transparent)]
+    Spawn(BlockingError),
 }
 
 /// Handles an authorized request. The connection keeps `pending_reply` until it closes.
@@ -98,9 +112,9 @@ pub(super) async fn answer(
                 RestoreError::Busy | RestoreError::Limited { .. } => {
                     (StatusCode::TOO_MANY_REQUESTS, Some(Counter::RestoresLimited))
                 }
-                RestoreError::Failed(_) => (StatusCode::INTERNAL_SERVER_ERROR, Some(Counter::RestoreErrors)),
+                _ => (StatusCode::INTERNAL_SERVER_ERROR, Some(Counter::RestoreErrors)),
             };
-            for counter in counter {
+            if let Some(counter) = counter {
                 admin.shared.count_admin(counter);
             }
             entry.failed(&error.to_string());
@@ -109,20 +123,17 @@ pub(super) async fn answer(
     }
 }
 
+/// Receives and saves the snapshot, stops the server, and returns the restored zxid.
 async fn restore(admin: &AdminState, entry: &Entry, body: Incoming) -> Result<Zxid, RestoreError> {
     let upload = Upload {
         _running: admit(admin)?,
         path: version_dir(&admin.config.local.data_dir).join(UPLOAD_NAME),
     };
     let idle_max = Duration::from_millis(admin.config.local.operators.idle_timeout_ms.into());
-    receive(&upload.path, body, idle_max)
-        .await
-        .map_err(RestoreError::Failed)?;
+    receive(&upload.path, body, idle_max).await?;
     let report = query_status(admin, FourLetterCommand::Srvr).await;
-    let reached = report
-        .ok_or_else(|| RestoreError::Failed("the server is not responding".to_owned()))?
-        .summary
-        .zxid;
+    let reached = report.ok_or(RestoreError::NotResponding)?.summary.zxid;
+
     let config = admin.config.clone();
     let stop = admin.stop.clone();
     let entry = entry.clone();
@@ -140,13 +151,8 @@ async fn restore(admin: &AdminState, entry: &Entry, body: Incoming) -> Result<Zx
         drop(upload);
         drop(sender.send(saved));
     };
-    ThreadPool::serial("restore")
-        .spawn(work)
-        .map_err(|error| RestoreError::Failed(error.to_string()))?;
-    result
-        .await
-        .unwrap_or_else(|_| Err("the restore thread failed".to_owned()))
-        .map_err(RestoreError::Failed)
+    ThreadPool::serial("restore").spawn(work).map_err(RestoreError::Spawn)?;
+    result.await.unwrap_or(Err(RestoreError::ThreadFailed))
 }
 
 /// Checks that a restore may begin, and takes the lock that excludes other restores.
@@ -158,11 +164,14 @@ fn admit(admin: &AdminState) -> Result<OwnedMutexGuard<()>, RestoreError> {
     if admin.config.membership.is_some() {
         return Err(RestoreError::Member);
     }
-    let running = Arc::clone(&admin.restore_gate.running)
-        .try_lock_owned()
-        .ok()
-        .filter(|_| admin.stop.reason().is_none());
-    let running = running.ok_or(RestoreError::Busy)?;
+
+    let Ok(running) = Arc::clone(&admin.restore_gate.running).try_lock_owned() else {
+        return Err(RestoreError::Busy);
+    };
+    if admin.stop.reason().is_some() {
+        return Err(RestoreError::Busy);
+    }
+
     let mut last = admin.last_restore.lock().unwrap_or_else(PoisonError::into_inner);
     let pause = Duration::from_millis(operators.copy_pause.into());
     if let Some(wait) = last.and_then(|last| pause.checked_sub(last.elapsed())) {
@@ -187,26 +196,29 @@ impl Drop for Upload {
     }
 }
 
-async fn receive(path: &Path, mut body: Incoming, idle_max: Duration) -> Result<(), String> {
-    let cannot_write = |error: io::Error| format!("cannot write {}: {error}", path.display());
-    let stalled = |_| "the upload stalled for longer than admin.idleTimeout".to_owned();
+/// Writes the request's body to `path`.
+async fn receive(path: &Path, mut body: Incoming, idle_max: Duration) -> Result<(), RestoreError> {
+    let cannot_write = |source| RestoreError::Write {
+        path: path.to_owned(),
+        source,
+    };
     let mut file = File::create(path).map_err(cannot_write)?;
-    while let Some(frame) = timeout(idle_max, body.frame()).await.map_err(stalled)? {
-        let frame = frame.map_err(|error| format!("the upload failed: {}", with_cause(&error)))?;
+    loop {
+        let frame = match timeout(idle_max, body.frame()).await {
+            Ok(Some(frame)) => frame.map_err(RestoreError::Upload)?,
+            Ok(None) => return Ok(()),
+            Err(_) => return Err(RestoreError::Stalled),
+        };
         if let Some(bytes) = frame.data_ref() {
             file.write_all(bytes).map_err(cannot_write)?;
         }
     }
-    Ok(())
 }
 
 /// Saves the snapshot as the state for the next start, and returns its zxid.
-fn save(config: &Config, snapshot: &Path, reached: Zxid) -> Result<Zxid, String> {
-    let saved = runtime::run_with_files(restored::restore(config, |options| {
-        read_one(snapshot, options, reached)
-    }));
-    let found = saved
-        .map_err(|error| with_cause(&error))?
-        .map_err(|error| with_cause(&error))?;
-    Ok(found.tree.last_zxid())
+fn save(config: &Config, snapshot: &Path, reached: Zxid) -> Result<Zxid, RestoreError> {
+    let restore = restored::restore(config, |options| read_one(snapshot, options, reached));
+    let result = runtime::run_with_files(restore).map_err(|error| RestoreError::Save(error.into()))?;
+    let state = result.map_err(|error| RestoreError::Save(error.into()))?;
+    Ok(state.tree.last_zxid())
 }

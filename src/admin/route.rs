@@ -1,10 +1,11 @@
 //! The routes of the admin port, and the access level of each.
 //!
-//! Invariant: a request reaches a handler only through [`resolve`], and every entry of the tables that it reads has an access level.
+//! Invariant: a request reaches a handler only through [`resolve`], and every entry of the tables that it reads has an
+//! access level.
 
 use hyper::Method;
 
-use crate::access::Access;
+use crate::access::Access::{self, Change, Data, Public, Root, Status};
 use crate::balance::BalanceRoute;
 use crate::commands::{self, Command};
 use crate::page::PageRoute;
@@ -26,127 +27,110 @@ pub(super) enum Route {
     Balance(BalanceRoute),
 }
 
-type Entry = (Method, &'static str, Route, Access);
+/// A line of a routing table.
+struct Entry {
+    method: Method,
+    path: &'static str,
+    route: Route,
+    access: Access,
+}
+
+const fn get(path: &'static str, route: Route, access: Access) -> Entry {
+    Entry {
+        method: Method::GET,
+        path,
+        route,
+        access,
+    }
+}
+
+const fn post(path: &'static str, route: Route, access: Access) -> Entry {
+    Entry {
+        method: Method::POST,
+        path,
+        route,
+        access,
+    }
+}
 
 /// Routes with a fixed path.
 static FIXED: [Entry; 12] = [
-    (Method::GET, "/metrics", Route::Metrics, Access::Public),
-    (Method::GET, "/live", Route::Live, Access::Public),
-    (Method::GET, "/ready", Route::Ready, Access::Public),
+    get("/metrics", Route::Metrics, Public),
+    get("/live", Route::Live, Public),
+    get("/ready", Route::Ready, Public),
     // A browser asks for a password when it loads the page, and sends it with the page's other requests.
-    (Method::GET, "/", Route::Page(PageRoute::Html), Access::Data),
-    (Method::GET, "/page/now", Route::Page(PageRoute::Now), Access::Data),
-    (
-        Method::GET,
-        "/page/heaviest",
-        Route::Page(PageRoute::Heaviest),
-        Access::Data,
-    ),
-    (
-        Method::GET,
-        "/page/connections",
-        Route::Page(PageRoute::Connections),
-        Access::Data,
-    ),
-    (
-        Method::GET,
-        "/page/warnings",
-        Route::Page(PageRoute::Warnings),
-        Access::Data,
-    ),
-    (
-        Method::GET,
-        "/page/settings",
-        Route::Page(PageRoute::Settings),
-        Access::Data,
-    ),
-    (Method::POST, "/page/node", Route::Page(PageRoute::Node), Access::Data),
-    (
-        Method::POST,
-        "/page/change",
-        Route::Page(PageRoute::Change),
-        Access::Change,
-    ),
-    (Method::GET, "/log", Route::Log, Access::Root),
+    get("/", Route::Page(PageRoute::Html), Data),
+    get("/page/now", Route::Page(PageRoute::Now), Data),
+    get("/page/heaviest", Route::Page(PageRoute::Heaviest), Data),
+    get("/page/connections", Route::Page(PageRoute::Connections), Data),
+    get("/page/warnings", Route::Page(PageRoute::Warnings), Data),
+    get("/page/settings", Route::Page(PageRoute::Settings), Data),
+    post("/page/node", Route::Page(PageRoute::Node), Data),
+    post("/page/change", Route::Page(PageRoute::Change), Change),
+    get("/log", Route::Log, Root),
 ];
 
 /// Routes below `admin.commandURL` that are not in [`commands::ALL`].
 static BELOW_COMMAND_URL: [Entry; 14] = [
-    (Method::GET, "", Route::CommandList, Access::Status),
-    (Method::GET, "/", Route::CommandList, Access::Status),
-    (Method::GET, "/snapshot", Route::Snapshot, Access::Root),
-    (Method::GET, "/snap", Route::Snapshot, Access::Root),
-    (Method::GET, "/restore", Route::RestoreWithoutBody, Access::Status),
-    (Method::GET, "/rest", Route::RestoreWithoutBody, Access::Status),
-    (Method::POST, "/restore", Route::Restore, Access::Root),
-    (Method::POST, "/rest", Route::Restore, Access::Root),
-    (
-        Method::POST,
-        "/shed_connections",
-        Route::Balance(BalanceRoute::Shed),
-        Access::Root,
-    ),
-    (Method::POST, "/shed", Route::Balance(BalanceRoute::Shed), Access::Root),
-    (
-        Method::POST,
-        "/drain",
-        Route::Balance(BalanceRoute::Drain),
-        Access::Root,
-    ),
-    (
-        Method::POST,
-        "/undrain",
-        Route::Balance(BalanceRoute::Undrain),
-        Access::Root,
-    ),
-    (
-        Method::GET,
-        "/drain_status",
-        Route::Balance(BalanceRoute::DrainStatus),
-        Access::Status,
-    ),
-    (
-        Method::POST,
-        "/rebalance",
-        Route::Balance(BalanceRoute::Rebalance),
-        Access::Root,
-    ),
+    get("", Route::CommandList, Status),
+    get("/", Route::CommandList, Status),
+    get("/snapshot", Route::Snapshot, Root),
+    get("/snap", Route::Snapshot, Root),
+    get("/restore", Route::RestoreWithoutBody, Status),
+    get("/rest", Route::RestoreWithoutBody, Status),
+    post("/restore", Route::Restore, Root),
+    post("/rest", Route::Restore, Root),
+    post("/shed_connections", Route::Balance(BalanceRoute::Shed), Root),
+    post("/shed", Route::Balance(BalanceRoute::Shed), Root),
+    post("/drain", Route::Balance(BalanceRoute::Drain), Root),
+    post("/undrain", Route::Balance(BalanceRoute::Undrain), Root),
+    get("/drain_status", Route::Balance(BalanceRoute::DrainStatus), Status),
+    post("/rebalance", Route::Balance(BalanceRoute::Rebalance), Root),
 ];
 
 /// Finds the route of a request. HEAD is treated as GET.
 pub(super) fn resolve(method: &Method, path: &str, command_url: &str) -> Option<(Route, Access)> {
     let method = if method == Method::HEAD { &Method::GET } else { method };
-    let find = |table: &[Entry], path: &str| {
-        table
-            .iter()
-            .find(|entry| entry.0 == method && entry.1 == path)
-            .map(|entry| (entry.2, entry.3))
-    };
-    find(&FIXED, path).or_else(|| {
-        let rest = path.strip_prefix(command_url)?;
-        find(&BELOW_COMMAND_URL, rest).or_else(|| {
-            let name = rest.strip_prefix('/').filter(|_| method == Method::GET)?;
-            let command = commands::ALL.iter().find(|command| command.names.contains(&name));
-            Some(command.map_or((Route::UnknownCommand, Access::Status), |found| {
-                (Route::Command(found), found.access)
-            }))
-        })
-    })
+    if let Some(found) = find(&FIXED, method, path) {
+        return Some(found);
+    }
+
+    let rest = path.strip_prefix(command_url)?;
+    if let Some(found) = find(&BELOW_COMMAND_URL, method, rest) {
+        return Some(found);
+    }
+
+    if method != Method::GET {
+        return None;
+    }
+    let name = rest.strip_prefix('/')?;
+    match commands::ALL.iter().find(|command| command.names.contains(&name)) {
+        Some(command) => Some((Route::Command(command), command.access)),
+        None => Some((Route::UnknownCommand, Status)),
+    }
+}
+
+fn find(table: &[Entry], method: &Method, path: &str) -> Option<(Route, Access)> {
+    let entry = table
+        .iter()
+        .find(|entry| entry.method == method && entry.path == path)?;
+    Some((entry.route, entry.access))
 }
 
 /// Returns every route as `METHOD path`, with commands below `command_url`.
 ///
 /// The test suite compares this list with the routes whose authentication it checks.
 pub fn routes(command_url: &str) -> Vec<String> {
-    let fixed = FIXED.iter().map(|(method, path, ..)| format!("{method} {path}"));
-    let below = BELOW_COMMAND_URL
-        .iter()
-        .map(|(method, path, ..)| format!("{method} {command_url}{path}"));
-    let names = commands::ALL.iter().flat_map(|command| command.names);
-    let mut all: Vec<String> = fixed
-        .chain(below)
-        .chain(names.map(|name| format!("GET {command_url}/{name}")))
-        .collect();
+    let mut all = Vec::new();
+    for Entry { method, path, .. } in &FIXED {
+        all.push(format!("{method} {path}"));
+    }
+    for Entry { method, path, .. } in &BELOW_COMMAND_URL {
+        all.push(format!("{method} {command_url}{path}"));
+    }
+    for name in commands::ALL.iter().flat_map(|command| command.names) {
+        all.push(format!("GET {command_url}/{name}"));
+    }
     all.sort();
     all
 }

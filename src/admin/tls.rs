@@ -60,10 +60,9 @@ impl AdminTls {
     /// If TLS is required and the peer sends plaintext, or if the handshake fails.
     pub(super) async fn accept(&self, stream: TcpStream) -> io::Result<Stream> {
         let mut first = [0; HELLO_LEN_MAX];
-        let late = |_| io::Error::from(io::ErrorKind::TimedOut);
-        let len = timeout(HANDSHAKE_TIMEOUT, stream.peek(&mut first))
-            .await
-            .map_err(late)??;
+        let timed_out = |_| io::Error::from(io::ErrorKind::TimedOut);
+        let peeked = timeout(HANDSHAKE_TIMEOUT, stream.peek(&mut first)).await;
+        let len = peeked.map_err(timed_out)??;
         if len == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
@@ -74,13 +73,15 @@ impl AdminTls {
                 Ok(Stream::Plain(stream))
             };
         }
+
         let acceptor = TlsAcceptor::from(self.certificates.server(&first[..len]));
-        let sealed = timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream))
-            .await
-            .map_err(late)??;
-        let chain = sealed.get_ref().1.peer_certificates().map(<[_]>::to_vec);
+        let accepted = timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await;
+        let stream = accepted.map_err(timed_out)??;
+
+        let (_, session) = stream.get_ref();
+        let chain = session.peer_certificates().map(<[_]>::to_vec);
         self.certificates.check(chain).await.map_err(io::Error::other)?;
-        Ok(Stream::Tls(Box::new(sealed)))
+        Ok(Stream::Tls(Box::new(stream)))
     }
 
     /// Returns what the client certificate of a connection proves.
@@ -88,15 +89,17 @@ impl AdminTls {
         let Stream::Tls(stream) = stream else {
             return Certificate::None;
         };
-        let Some(chain @ [own, ..]) = stream.get_ref().1.peer_certificates() else {
+        let (_, session) = stream.get_ref();
+        let Some(chain @ [own, ..]) = session.peer_certificates() else {
             return Certificate::None;
         };
         let is_client = match &self.client_port {
             Some(certificates) => certificates.verify_client(chain.to_vec()).await.is_ok(),
             None => true,
         };
-        name::of(own)
-            .filter(|_| is_client)
-            .map_or(Certificate::AdminPortOnly, Certificate::Identity)
+        match name::of(own) {
+            Some(subject) if is_client => Certificate::Identity(subject),
+            _ => Certificate::AdminPortOnly,
+        }
     }
 }

@@ -24,6 +24,7 @@ pub(super) struct Closer<'s> {
 }
 
 impl Closer<'_> {
+    /// Creates a closer that starts at the first step and the first frontend.
     pub(super) fn new(admin: &AdminState) -> Closer<'_> {
         Closer {
             shedding: &admin.shared.shedding,
@@ -37,28 +38,30 @@ impl Closer<'_> {
         sleep(Duration::from_secs(1) / STEPS_PER_SECOND).await;
         let count = count_in_step(rate, self.step);
         self.step = (self.step + 1) % STEPS_PER_SECOND;
-        self.first += count.min(1);
+        if count > 0 {
+            self.first += 1;
+        }
         count
     }
 
     /// Closes up to `count_max` connections of `group` that have no unanswered request.
     pub(super) async fn close_idle(&self, group: Group, count_max: usize) -> Result<ShedOutcome, Failure> {
-        self.close(ShedOrder {
+        let order = ShedOrder {
             group,
             count_max,
             spares_busy: true,
-        })
-        .await
+        };
+        self.close(order).await
     }
 
     /// Closes up to `count_max` connections of `group`, busy or not.
     pub(super) async fn close_any(&self, group: Group, count_max: usize) -> Result<ShedOutcome, Failure> {
-        self.close(ShedOrder {
+        let order = ShedOrder {
             group,
             count_max,
             spares_busy: false,
-        })
-        .await
+        };
+        self.close(order).await
     }
 
     /// Returns the number of connections that have a session.
@@ -66,21 +69,19 @@ impl Closer<'_> {
         Ok(self.close_any(Group::Direct, 0).await?.sessions)
     }
 
+    /// Passes `order` to each frontend in turn, reduced by what the earlier ones have closed.
     async fn close(&self, order: ShedOrder) -> Result<ShedOutcome, Failure> {
         let frontends = &self.shedding.orders;
         let mut sum = ShedOutcome::default();
-        for frontend in frontends
-            .iter()
-            .cycle()
-            .skip(self.first % frontends.len())
-            .take(frontends.len())
-        {
+        for offset in 0..frontends.len() {
+            let frontend = &frontends[(self.first + offset) % frontends.len()];
             let rest = ShedOrder {
                 count_max: order.count_max - sum.closed,
                 ..order
             };
-            let outcome = timeout(QUERY_TIMEOUT, frontend.request(rest)).await.ok().flatten();
-            let outcome = outcome.ok_or_else(Failure::not_responding)?;
+            let Ok(Some(outcome)) = timeout(QUERY_TIMEOUT, frontend.request(rest)).await else {
+                return Err(Failure::not_responding());
+            };
             sum.closed += outcome.closed;
             sum.busy += outcome.busy;
             sum.sessions += outcome.sessions;

@@ -1,9 +1,11 @@
 //! Draining: a member refuses new sessions, hands over leadership, and closes its connections gradually.
 //!
-//! The proxies' health connections are closed first. A proxy then moves its sessions by itself, so its other connections
-//! are closed last. The drain lasts until it is undone, and the member hands over again if it is elected meanwhile.
+//! The proxies' health connections are closed first. A proxy then moves its sessions by itself, so its other
+//! connections are closed last. The drain lasts until it is undone, and the member hands over again if it is elected
+//! meanwhile.
 //!
-//! Invariant: unless it is forced, a drain ends when no other member accepts clients, because their sessions would expire.
+//! Invariant: unless it is forced, a drain ends when no other member accepts clients, because their sessions would
+//! expire.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -29,7 +31,8 @@ const BUSY_WAIT_MAX: Duration = Duration::from_secs(3);
 const POLLS_MAX: usize = 3;
 /// The pause between the polls of a draining member, while another member accepts clients.
 const DESTINATION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The most handovers in one drain. A successor with a slow disk may be passed over for another draining member each time.
+/// The most handovers in one drain. A successor with a slow disk may be passed over for another draining member each
+/// time.
 const HANDOVERS_MAX: usize = 10;
 /// How often a draining member checks whether it leads.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -60,12 +63,14 @@ pub(super) async fn undo(admin: &AdminState) -> Result<DrainStatus, Failure> {
     status(admin).await
 }
 
+/// Returns the progress of a drain: the remaining connections, and whether this member may still lead.
 pub(super) async fn status(admin: &AdminState) -> Result<DrainStatus, Failure> {
     let report = own_status(admin).await?;
+    let is_in_election = report.mode == Mode::Idle && report.uptime_ms < ELECTION_MAX_MS;
     Ok(DrainStatus {
         is_draining: admin.shared.shedding.is_draining(),
         connections: Closer::new(admin).count_sessions().await?,
-        may_lead: report.mode == Mode::Leader || report.mode == Mode::Idle && report.uptime_ms < ELECTION_MAX_MS,
+        may_lead: report.mode == Mode::Leader || is_in_election,
     })
 }
 
@@ -76,11 +81,8 @@ pub(crate) async fn run(admin: Arc<AdminState>) {
         let request = *changes.borrow_and_update();
         let drain = async {
             if let Some(DrainRequest { rate, force }) = request {
-                zip(
-                    zip(close_all(&admin, rate), avoid_leading(&admin)),
-                    undo_if_stranded(&admin, force),
-                )
-                .await;
+                let vacate = zip(close_all(&admin, rate), avoid_leading(&admin));
+                zip(vacate, undo_if_stranded(&admin, force)).await;
             }
             pending().await
         };
@@ -96,24 +98,25 @@ fn set(admin: &AdminState, request: Option<DrainRequest>) {
 
 /// Ends the drain once the other members have failed or are draining too.
 async fn undo_if_stranded(admin: &AdminState, is_forced: bool) {
-    let mut polls = 0;
-    while !is_forced && polls < POLLS_MAX {
-        if poll::members(admin)
-            .await
-            .is_ok_and(|members| plan::is_stranded(&members, own_id(admin)))
-        {
-            polls += 1;
+    if is_forced {
+        return;
+    }
+
+    let mut stranded_polls = 0;
+    while stranded_polls < POLLS_MAX {
+        let members = poll::members(admin).await;
+        if members.is_ok_and(|members| plan::is_stranded(&members, own_id(admin))) {
+            stranded_polls += 1;
         } else {
-            polls = 0;
+            stranded_polls = 0;
             sleep(DESTINATION_CHECK_INTERVAL).await;
         }
     }
-    if !is_forced {
-        tracing::warn!("no other member accepts clients, so the drain is undone: accepting clients again");
-        set(admin, None);
-    }
+    tracing::warn!("no other member accepts clients, so the drain is undone: accepting clients again");
+    set(admin, None);
 }
 
+/// Fails unless another member will accept this one's clients.
 async fn check_destination(admin: &AdminState) -> Result<(), Failure> {
     let refuse = |cause: &str| {
         let reason = format!("{cause}, so its clients would have nowhere to go. Use --force to drain it anyway");
@@ -126,20 +129,24 @@ async fn check_destination(admin: &AdminState) -> Result<(), Failure> {
     let Some(membership) = &admin.config.membership else {
         return refuse("this is a standalone server");
     };
-    let mut members = Vec::new();
+    let successor_refuses = mode == Mode::Leader && !membership.leader_serves;
     let id = own_id(admin);
+
+    let mut members = Vec::new();
     for _ in 0..POLLS_MAX {
         members = poll::members(admin).await?;
-        if plan::has_destination(&members, id, mode == Mode::Leader && !membership.leader_serves) {
+        if plan::has_destination(&members, id, successor_refuses) {
             return Ok(());
         }
     }
+
     let others = describe(members.iter().filter(|member| member.id != id));
     refuse(&format!(
         "no other member is known to accept clients after this one is drained ({others})"
     ))
 }
 
+/// Closes the health connections of proxies at once, and then all others at `rate`.
 async fn close_all(admin: &AdminState, rate: Rate) {
     let mut closer = Closer::new(admin);
     while closer.close_any(Group::HealthChecks, usize::MAX).await.is_err() {
@@ -165,7 +172,8 @@ async fn close_group(closer: &mut Closer<'_>, group: Group, rate: Rate) -> Resul
         if idle.busy == 0 {
             return Ok(());
         }
-        if waits_since.get_or_insert_with(Instant::now).elapsed() >= BUSY_WAIT_MAX {
+        let wait_start = waits_since.get_or_insert_with(Instant::now);
+        if wait_start.elapsed() >= BUSY_WAIT_MAX {
             closer.close_any(group, count - idle.closed).await?;
         }
     }
@@ -182,7 +190,7 @@ async fn avoid_leading(admin: &AdminState) {
             continue;
         }
         admin.shared.shedding.request_handover(successors);
-        attempts = attempts + 1;
+        attempts += 1;
         pause = HANDOVER_PAUSE_MAX.min(2 * pause);
         sleep(pause).await;
     }
@@ -194,8 +202,7 @@ async fn successors(admin: &AdminState, attempts: usize) -> Result<Vec<Sid>, Fai
     if own_status(admin).await?.mode != Mode::Leader {
         return Ok(Vec::new());
     }
-    Ok(plan::successors(&poll::members(admin).await?, attempts)
-        .into_iter()
-        .map(Sid::new)
-        .collect())
+    let members = poll::members(admin).await?;
+    let ids = plan::successors(&members, attempts);
+    Ok(ids.into_iter().map(Sid::new).collect())
 }

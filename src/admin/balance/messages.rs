@@ -115,9 +115,6 @@ impl fmt::Display for MemberLoad {
 
 /// Describes members in one line.
 pub fn describe<'m>(members: impl IntoIterator<Item = &'m MemberLoad>) -> String {
-    members
-        .into_iter()
-        .map(MemberLoad::to_string)
-        .collect::<Vec<_>>()
-        .join(", ")
+    let descriptions: Vec<String> = members.into_iter().map(MemberLoad::to_string).collect();
+    descriptions.join(", ")
 }

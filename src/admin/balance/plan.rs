@@ -1,7 +1,7 @@
 //! The decisions of draining and rebalancing, as pure functions of the members' load.
 //!
-//! Invariant: rebalancing closes nothing while a client could end up at a member that lags or hangs. A server cannot tell
-//! a client where to go, so one such member is enough to stop it.
+//! Invariant: rebalancing closes nothing while a client could end up at a member that lags or hangs. A server cannot
+//! tell a client where to go, so one such member is enough to stop it.
 
 use super::messages::{Availability, MemberLoad};
 
@@ -26,33 +26,38 @@ pub enum Spread {
 /// Returns how the connections are spread.
 pub fn spread(members: &[MemberLoad]) -> Spread {
     use Availability::{Lagging, QueryFailed, Unknown, Unresponsive};
-    if let Some(member) = members
-        .iter()
-        .find(|member| matches!(member.state, Lagging | Unresponsive | QueryFailed | Unknown))
-    {
+    let blocks = |member: &&MemberLoad| matches!(member.state, Lagging | Unresponsive | QueryFailed | Unknown);
+    if let Some(member) = members.iter().find(blocks) {
         return Spread::Blocked(*member);
     }
+
     let counts = || accepting(members).map(|member| member.connections);
-    match counts().min().zip(counts().max()) {
-        Some((fewest, most)) if most - fewest > tolerance(fewest) => Spread::Uneven,
-        Some(_) => Spread::Even,
-        None => members.first().map_or(Spread::Even, |member| Spread::Blocked(*member)),
+    let (Some(fewest), Some(most)) = (counts().min(), counts().max()) else {
+        // No member accepts clients.
+        return members.first().map_or(Spread::Even, |member| Spread::Blocked(*member));
+    };
+    if most - fewest > tolerance(fewest) {
+        Spread::Uneven
+    } else {
+        Spread::Even
     }
 }
 
 /// Returns how many connections member `id` should close: those above the mean, if it clearly has more than another
 /// member.
 pub fn excess(members: &[MemberLoad], id: u64) -> usize {
-    let own = accepting(members)
-        .find(|member| member.id == id)
-        .map(|member| member.connections);
-    let fewest = accepting(members).map(|member| member.connections).min();
-    match own.zip(fewest) {
-        Some((own, fewest)) if spread(members) == Spread::Uneven && own - fewest > tolerance(fewest) => {
-            (own as usize).saturating_sub(total(members) / accepting(members).count())
-        }
-        _ => 0,
+    let Some(own) = accepting(members).find(|member| member.id == id) else {
+        return 0;
+    };
+    let counts = accepting(members).map(|member| member.connections);
+    let fewest = counts.min().unwrap_or(own.connections);
+    let is_overloaded = own.connections - fewest > tolerance(fewest);
+    if spread(members) != Spread::Uneven || !is_overloaded {
+        return 0;
     }
+
+    let mean = total(members) / accepting(members).count();
+    (own.connections as usize).saturating_sub(mean)
 }
 
 /// Returns the connections of all members that accept clients.
@@ -63,16 +68,18 @@ pub(super) fn total(members: &[MemberLoad]) -> usize {
 /// Returns whether another member still accepts clients after member `id` is drained. `successor_refuses` is set if it
 /// leads with `leaderServes=no`, so that its successor stops accepting them.
 pub(super) fn has_destination(members: &[MemberLoad], id: u64, successor_refuses: bool) -> bool {
-    accepting(members).filter(|member| member.id != id).count() > usize::from(successor_refuses)
+    let others = accepting(members).filter(|member| member.id != id).count();
+    let needed = if successor_refuses { 2 } else { 1 };
+    others >= needed
 }
 
-/// Returns whether member `id` is draining and has a leader, so that sessions can expire, while no member takes clients.
+/// Returns whether member `id` is draining and has a leader, so that sessions can expire, while no member takes
+/// clients.
 pub(super) fn is_stranded(members: &[MemberLoad], id: u64) -> bool {
     use Availability::{Accepting, Draining, Lagging, QueryFailed, Unknown};
-    members.iter().any(|member| member.id == id && member.state == Draining)
-        && !members
-            .iter()
-            .any(|member| matches!(member.state, Accepting | Lagging | QueryFailed | Unknown))
+    let is_draining = members.iter().any(|member| member.id == id && member.state == Draining);
+    let may_accept = |member: &MemberLoad| matches!(member.state, Accepting | Lagging | QueryFailed | Unknown);
+    is_draining && !members.iter().any(may_accept)
 }
 
 /// Returns the members to which a draining leader may hand over, best first. `attempts` counts its earlier handovers.
@@ -85,10 +92,12 @@ pub(super) fn successors(members: &[MemberLoad], attempts: usize) -> Vec<u64> {
     accepting(members).chain(unknown).map(|member| member.id).collect()
 }
 
+/// Returns the members that accept clients and are in step with the leader.
 pub(super) fn accepting(members: &[MemberLoad]) -> impl Iterator<Item = &MemberLoad> {
     members.iter().filter(|member| member.state == Availability::Accepting)
 }
 
+/// Returns by how many connections a member may exceed one that has `fewest`, and still count as even.
 pub(super) fn tolerance(fewest: u32) -> u32 {
     (fewest.saturating_mul(TOLERANCE_PERCENT) / 100).max(TOLERANCE_MIN)
 }
@@ -111,10 +120,13 @@ mod tests {
 
     #[test]
     fn members_shed_down_to_the_mean_only_beyond_the_tolerance() {
-        let of = |counts: [u32; 3]| excesses(counts.map(|count| (Accepting, count)));
-        assert_eq!(of([150, 150, 0]), [50, 50, 0]);
-        assert_eq!(of([111, 108, 100]), [5, 0, 0]);
-        assert_eq!([of([110, 110, 100]), of([4, 0, 0]), of([0, 0, 0])], [[0; 3]; 3]);
+        let excess_of = |counts: [u32; 3]| excesses(counts.map(|count| (Accepting, count)));
+        assert_eq!(excess_of([150, 150, 0]), [50, 50, 0]);
+        assert_eq!(excess_of([111, 108, 100]), [5, 0, 0]);
+
+        for within_tolerance in [[110, 110, 100], [4, 0, 0], [0, 0, 0]] {
+            assert_eq!(excess_of(within_tolerance), [0; 3]);
+        }
     }
 
     #[test]
@@ -123,10 +135,9 @@ mod tests {
             assert_eq!(excesses([(Accepting, 100), (Accepting, 100), (state, 0)]), [0; 3]);
             assert_eq!(excesses([(Accepting, 100), (Accepting, 0), (state, 900)]), [50, 0, 0]);
         }
-        assert!(matches!(
-            spread(&members(&[(Down, 0), (Draining, 0)])),
-            Spread::Blocked(_)
-        ));
+
+        let none_accepts = members(&[(Down, 0), (Draining, 0)]);
+        assert!(matches!(spread(&none_accepts), Spread::Blocked(_)));
     }
 
     #[test]
@@ -141,49 +152,57 @@ mod tests {
         for size in 2..=9 {
             let mut loads = members(&vec![(Accepting, 1000); size]);
             loads[0].connections = 0;
-            let mut others = (1..size).cycle();
+            let mut offsets = (1..size).cycle();
+
             for _round in 0..100 {
                 let shed: Vec<usize> = loads.iter().map(|member| excess(&loads, member.id)).collect();
-                for from in (0..size).flat_map(|from| std::iter::repeat_n(from, shed[from])) {
-                    loads[from].connections -= 1;
-                    loads[(from + others.next().unwrap()) % size].connections += 1;
+                for (from, count) in shed.into_iter().enumerate() {
+                    for _client in 0..count {
+                        let to = (from + offsets.next().unwrap()) % size;
+                        loads[from].connections -= 1;
+                        loads[to].connections += 1;
+                    }
                 }
             }
+
             assert_eq!(spread(&loads), Spread::Even, "{loads:?}");
         }
     }
 
     #[test]
     fn a_drain_needs_a_member_that_keeps_accepting_clients() {
+        let leaves_follower = |members: &[MemberLoad]| has_destination(members, 1, false);
+        let leaves_refusing_leader = |members: &[MemberLoad]| has_destination(members, 1, true);
+
         let one_other = members(&[(Accepting, 5), (Draining, 0), (Accepting, 0)]);
-        assert!(has_destination(&one_other, 1, false) && !has_destination(&one_other, 1, true));
-        assert!(!has_destination(
-            &members(&[(Accepting, 5), (Draining, 0), (LeadingOnly, 0)]),
-            1,
-            false
-        ));
+        assert!(leaves_follower(&one_other));
+        assert!(!leaves_refusing_leader(&one_other));
+
+        let no_other = members(&[(Accepting, 5), (Draining, 0), (LeadingOnly, 0)]);
+        assert!(!leaves_follower(&no_other));
     }
 
     #[test]
     fn a_drain_is_stranded_only_if_no_member_may_accept_clients() {
         let stranded = |own, third| is_stranded(&members(&[(own, 0), (Draining, 0), (third, 0)]), 1);
-        assert!(stranded(Draining, Down) && stranded(Draining, Unresponsive));
-        assert!(!stranded(Draining, Lagging) && !stranded(Draining, Availability::QueryFailed));
+        assert!(stranded(Draining, Down));
+        assert!(stranded(Draining, Unresponsive));
+        assert!(!stranded(Draining, Lagging));
+        assert!(!stranded(Draining, Availability::QueryFailed));
         assert!(!stranded(Down, Down), "without a leader, no session expires");
     }
 
     #[test]
     fn leadership_never_circles_among_draining_members() {
-        assert_eq!(
-            successors(&members(&[(Accepting, 0), (Draining, 0), (Draining, 0)]), 9),
-            [1]
-        );
-        assert_eq!(
-            successors(&members(&[(Lagging, 0), (Draining, 0), (Draining, 0)]), 0),
-            [0; 0]
-        );
+        let one_accepts = members(&[(Accepting, 0), (Draining, 0), (Draining, 0)]);
+        assert_eq!(successors(&one_accepts, 9), [1]);
+
+        let one_lags = members(&[(Lagging, 0), (Draining, 0), (Draining, 0)]);
+        assert!(successors(&one_lags, 0).is_empty());
+
         let blind = members(&[(Unknown, 0), (Unknown, 0), (Draining, 0)]);
-        assert_eq!([successors(&blind, 0), successors(&blind, 1)], [[1, 2], [2, 1]]);
-        assert_eq!(successors(&blind, BLIND_HANDOVERS_MAX), [0; 0]);
+        assert_eq!(successors(&blind, 0), [1, 2]);
+        assert_eq!(successors(&blind, 1), [2, 1]);
+        assert!(successors(&blind, BLIND_HANDOVERS_MAX).is_empty());
     }
 }

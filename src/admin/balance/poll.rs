@@ -26,37 +26,36 @@ type Responses = BTreeMap<u64, Option<io::Result<ServerStats>>>;
 
 /// Returns the load of all members, this one included, ordered by id.
 pub(super) async fn members(admin: &AdminState) -> Result<Vec<MemberLoad>, Failure> {
-    let first = ask_all(admin).await?;
-    sleep(LAG_MAX + STAGGER * first.range(..own_id(admin)).count() as u32).await;
-    let leader_serves = admin
-        .config
-        .membership
-        .as_ref()
-        .is_none_or(|membership| membership.leader_serves);
-    Ok(loads(&first, &ask_all(admin).await?, leader_serves))
+    let first = query_all(admin).await?;
+    let lower_ids = first.range(..own_id(admin)).count() as u32;
+    sleep(LAG_MAX + STAGGER * lower_ids).await;
+    let second = query_all(admin).await?;
+
+    let membership = admin.config.membership.as_ref();
+    let leader_serves = membership.is_none_or(|membership| membership.leader_serves);
+    Ok(loads(&first, &second, leader_serves))
 }
 
-async fn ask_all(admin: &AdminState) -> Result<Responses, Failure> {
+async fn query_all(admin: &AdminState) -> Result<Responses, Failure> {
     let report = own_status(admin).await?;
-    let mut responses: Responses = peers::members(&admin.config, &report)
-        .into_keys()
-        .map(|sid| (sid.to_u64(), None))
-        .collect();
-    for (sid, response) in peers::ask(peers::addresses(&admin.config, &report)).await {
-        // Do not count our own connection.
-        let response = response.map(|stats| ServerStats {
-            connections: stats.connections.saturating_sub(1),
-            ..stats
-        });
+    let members = peers::members(&admin.config, &report);
+    let mut responses: Responses = members.into_keys().map(|sid| (sid.to_u64(), None)).collect();
+
+    let addresses = peers::addresses(&admin.config, &report);
+    for (sid, mut response) in peers::srvr_of_each(addresses).await {
+        if let Ok(stats) = &mut response {
+            // Do not count our own connection.
+            stats.connections = stats.connections.saturating_sub(1);
+        }
         responses.insert(sid.to_u64(), Some(response));
     }
+
+    let mode = match report.mode {
+        Mode::Idle => "",
+        mode => mode.name(),
+    };
     let own = ServerStats {
-        mode: if report.mode == Mode::Idle {
-            ""
-        } else {
-            report.mode.name()
-        }
-        .to_owned(),
+        mode: mode.to_owned(),
         zxid: report.summary.zxid.to_u64(),
         connections: report.summary.connections as u64,
         refusal: admin.shared.shedding.is_draining().then(|| "draining".to_owned()),
@@ -66,36 +65,44 @@ async fn ask_all(admin: &AdminState) -> Result<Responses, Failure> {
     Ok(responses)
 }
 
+/// Derives each member's load from two rounds of responses.
+///
 /// `leader_serves` is this member's setting. The leader's is assumed to be the same.
 fn loads(first: &Responses, second: &Responses, leader_serves: bool) -> Vec<MemberLoad> {
-    let zxids = first
-        .values()
-        .flatten()
-        .flatten()
-        .filter(|stats| has_leader(stats))
-        .map(|stats| stats.zxid);
-    // A new Java leader reports the start of its epoch, which is not a transaction.
-    let newest = zxids
-        .filter(|zxid| Zxid::from_u64(*zxid).counter() > 0)
-        .max()
-        .unwrap_or(0);
-    let load = |(id, response): (&u64, &Option<io::Result<ServerStats>>)| {
+    let newest = newest_zxid(first);
+    let mut loads = Vec::new();
+    for (&id, response) in second {
         let (state, connections) = match response {
             None => (Availability::Unknown, 0),
-            Some(Err(error)) => match error.kind() {
-                io::ErrorKind::ConnectionRefused => (Availability::Down, 0),
-                io::ErrorKind::TimedOut | io::ErrorKind::HostUnreachable => (Availability::Unresponsive, 0),
-                _ => (Availability::QueryFailed, 0),
-            },
+            Some(Err(error)) => (availability_after(error), 0),
             Some(Ok(stats)) => (availability(stats, newest, leader_serves), stats.connections),
         };
-        MemberLoad {
-            id: *id,
-            state,
-            connections: connections.try_into().unwrap_or(u32::MAX),
+        let connections = connections.try_into().unwrap_or(u32::MAX);
+        loads.push(MemberLoad { id, state, connections });
+    }
+    loads
+}
+
+/// Returns the newest transaction of the members that have a leader, or 0.
+fn newest_zxid(responses: &Responses) -> u64 {
+    let mut newest = 0;
+    for response in responses.values() {
+        let Some(Ok(stats)) = response else { continue };
+        // A new Java leader reports the start of its epoch, which is not a transaction.
+        let is_transaction = Zxid::from_u64(stats.zxid).counter() > 0;
+        if has_leader(stats) && is_transaction {
+            newest = newest.max(stats.zxid);
         }
-    };
-    second.iter().map(load).collect()
+    }
+    newest
+}
+
+fn availability_after(error: &io::Error) -> Availability {
+    match error.kind() {
+        io::ErrorKind::ConnectionRefused => Availability::Down,
+        io::ErrorKind::TimedOut | io::ErrorKind::HostUnreachable => Availability::Unresponsive,
+        _ => Availability::QueryFailed,
+    }
 }
 
 fn availability(stats: &ServerStats, newest: u64, leader_serves: bool) -> Availability {
@@ -144,6 +151,7 @@ mod tests {
             "Mode: observer\nZxid: 0x100000004",
         ]);
         assert_eq!(states(&first, &second, true), [Accepting, Accepting, Lagging]);
+
         let new_epoch = responses(&["Mode: leader\nZxid: 0x200000000", "Mode: follower\nZxid: 0x100000005"]);
         assert_eq!(states(&new_epoch, &new_epoch, true), [Accepting; 2]);
     }
@@ -161,6 +169,7 @@ mod tests {
             (5, failed(io::ErrorKind::TimedOut)),
             (6, None),
         ]);
+
         assert_eq!(
             states(&all, &all, false),
             [LeadingOnly, Draining, Down, Down, Unresponsive, Unknown]

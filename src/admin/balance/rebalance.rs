@@ -27,6 +27,7 @@ pub(super) async fn round(admin: &AdminState, request: RebalanceRequest) -> Resu
     let mut trials = admin.balancing.round.lock().await;
     let members = poll::members(admin).await?;
     let unlisted = find_unlisted(admin, &members, &mut trials).await?;
+
     let closed = if request.dry_run {
         0
     } else {
@@ -39,6 +40,7 @@ pub(super) async fn round(admin: &AdminState, request: RebalanceRequest) -> Resu
             "rebalancing: client connections closed"
         );
     }
+
     if trials.allowance() == 0 {
         sleep(RECONNECT_WAIT).await;
     }
@@ -52,11 +54,11 @@ pub(super) async fn round(admin: &AdminState, request: RebalanceRequest) -> Resu
 
 /// Runs rounds until the server stops.
 pub(crate) async fn run(admin: Arc<AdminState>, rate: Rate) {
+    let request = RebalanceRequest { rate, dry_run: false };
     loop {
-        if !round(&admin, RebalanceRequest { rate, dry_run: false })
-            .await
-            .is_ok_and(|round| round.closed > 0)
-        {
+        let result = round(&admin, request).await;
+        let has_closed = result.is_ok_and(|round| round.closed > 0);
+        if !has_closed {
             sleep(IDLE_PAUSE).await;
         }
     }
@@ -71,6 +73,7 @@ async fn find_unlisted(
     let specs = peers::members(&admin.config, &own_status(admin).await?);
     let known: Vec<u64> = trials.unlisted().collect();
     let is_observer = |id| specs.get(&Sid::new(id)).is_some_and(|spec| spec.is_observer);
+
     trials.on_poll(members, is_observer, clock::monotonic());
     for member in trials.unlisted().filter(|id| !known.contains(id)) {
         tracing::warn!(
@@ -78,13 +81,12 @@ async fn find_unlisted(
             "rebalancing: leaving out a member that clients do not list, or cannot reach"
         );
     }
-    Ok(trials
-        .unlisted()
-        .map(|id| Unlisted {
-            id,
-            is_observer: is_observer(id),
-        })
-        .collect())
+
+    let to_unlisted = |id| Unlisted {
+        id,
+        is_observer: is_observer(id),
+    };
+    Ok(trials.unlisted().map(to_unlisted).collect())
 }
 
 /// Closes connections for one second. It takes that long even if there are few, which gives their clients time to
@@ -95,17 +97,14 @@ async fn close_excess(
     trials: &mut Trials,
     rate: Rate,
 ) -> Result<usize, Failure> {
-    let allowance = admin
-        .shared
-        .shedding
-        .recent()
-        .allowance(plan::total(members), clock::monotonic());
-    let wanted = plan::excess(&trials.listed(members), own_id(admin))
-        .min(allowance)
-        .min(trials.allowance());
+    let shedding = &admin.shared.shedding;
+    let allowance = shedding.recent().allowance(plan::total(members), clock::monotonic());
+    let excess = plan::excess(&trials.listed(members), own_id(admin));
+    let wanted = excess.min(allowance).min(trials.allowance());
     if wanted == 0 {
         return Ok(0);
     }
+
     let mut closer = Closer::new(admin);
     let mut closed = 0;
     for _ in 0..STEPS_PER_SECOND {

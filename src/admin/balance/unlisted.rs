@@ -1,10 +1,11 @@
 //! Finds the members that clients do not list, so that rebalancing stops trying to fill them.
 //!
-//! A server cannot see connect strings, and an unlisted member looks like one that has just restarted. Each member that has
-//! too few connections is therefore on *trial*: only a few connections are closed for it, and more for each that it gains.
+//! A server cannot see connect strings, and an unlisted member looks like one that has just restarted. Each member that
+//! has too few connections is therefore on *trial*: only a few connections are closed for it, and more for each that it
+//! gains.
 //!
-//! Invariant: a member counts as unlisted only after those are used up, and only until its connections change or the trial
-//! is repeated.
+//! Invariant: a member counts as unlisted only after those are used up, and only until its connections change or the
+//! trial is repeated.
 
 use std::collections::BTreeMap;
 
@@ -17,8 +18,8 @@ use super::plan::{accepting, tolerance, total};
 const ARRIVALS_EXPECTED: usize = 4;
 /// The trials are forgotten after this long without a round, because the clients may have been changed.
 const REMEMBERED_MS: i64 = 60_000;
-/// The bounds of the pause before a trial is repeated, which doubles. Stale DNS or a load balancer can keep clients away
-/// from a restarted member for a while.
+/// The bounds of the pause before a trial is repeated, which doubles. Stale DNS or a load balancer can keep clients
+/// away from a restarted member for a while.
 const PAUSE_MIN_MS: i64 = 60_000;
 const PAUSE_MAX_MS: i64 = 3_600_000;
 
@@ -29,48 +30,50 @@ pub(super) struct Trials {
     updated_at: Option<Millis>,
 }
 
+/// The attempt to fill one member that has too few connections.
 struct Trial {
     /// The fewest connections that the member has had.
     fewest: u32,
     /// Its connections at the last poll, or when it was found to be unlisted.
     latest: u32,
+    /// The connections that were closed during the trial.
     closed: usize,
+    /// The connections that the trial may close. It grows when the member gains some.
     closed_max: usize,
+    /// When the trial is repeated, if it has failed.
     unlisted_until: Option<Millis>,
+    /// The pause after the trial fails.
     pause_ms: i64,
 }
 
 impl Trials {
     /// Updates the trials from a poll.
     pub(super) fn on_poll(&mut self, members: &[MemberLoad], is_observer: impl Fn(u64) -> bool, now: Millis) {
-        if self
-            .updated_at
-            .replace(now)
-            .is_some_and(|at| now >= at.plus(REMEMBERED_MS))
-        {
+        if self.updated_at.is_some_and(|at| now >= at.plus(REMEMBERED_MS)) {
             self.by_member.clear();
         }
+        self.updated_at = Some(now);
         self.by_member.retain(|id, trial| {
-            members
-                .iter()
-                .any(|member| member.id == *id && trial.still_applies(member))
+            let member = members.iter().find(|member| member.id == *id);
+            member.is_some_and(|member| trial.still_applies(member))
         });
+
         let listed = self.listed(members);
         let mean = total(&listed) / accepting(&listed).count().max(1);
         let most = accepting(members).map(|member| member.connections).max().unwrap_or(0);
         let step = (ARRIVALS_EXPECTED * accepting(members).count()).min(total(members));
+
         for &MemberLoad { id, connections, .. } in accepting(members) {
-            if connections as usize >= mean || most - connections <= tolerance(connections) {
+            let has_enough = connections as usize >= mean || most - connections <= tolerance(connections);
+            if has_enough {
                 self.by_member.remove(&id);
                 continue;
             }
             // Clients try their servers in turn, so after a rolling restart many of them reach the empty member only at
             // their second move. Voters are seldom unlisted, and get the longer trial.
             let first_step = if is_observer(id) { step } else { step.max(mean) };
-            self.by_member
-                .entry(id)
-                .or_insert_with(|| Trial::new(connections))
-                .on_poll(connections, first_step, step, now);
+            let trial = self.by_member.entry(id).or_insert_with(|| Trial::new(connections));
+            trial.on_poll(connections, first_step, step, now);
         }
     }
 
@@ -89,6 +92,7 @@ impl Trials {
             .unwrap_or(usize::MAX)
     }
 
+    /// Returns the ids of the members whose trial has failed.
     pub(super) fn unlisted(&self) -> impl Iterator<Item = u64> {
         self.by_member
             .iter()
@@ -116,6 +120,7 @@ impl Trial {
         }
     }
 
+    /// Allows `first_step` connections to be closed, and `step` more for each that the member has gained.
     fn on_poll(&mut self, connections: u32, first_step: usize, step: usize, now: Millis) {
         match self.unlisted_until {
             Some(until) if now < until => return,
@@ -127,11 +132,14 @@ impl Trial {
             }
             None => {}
         }
+
         let was_used_up = self.closed >= self.closed_max;
         self.fewest = self.fewest.min(connections);
         self.latest = connections;
         self.closed_max = first_step + step * (connections - self.fewest) as usize;
-        self.unlisted_until = (was_used_up && self.closed >= self.closed_max).then(|| now.plus(self.pause_ms));
+
+        let has_failed = was_used_up && self.closed >= self.closed_max;
+        self.unlisted_until = has_failed.then(|| now.plus(self.pause_ms));
     }
 
     fn is_unlisted(&self) -> bool {
@@ -141,8 +149,9 @@ impl Trial {
     /// Returns false if the member has stopped or lost its clients, or if it was unlisted and has gained some.
     fn still_applies(&self, member: &MemberLoad) -> bool {
         let has_changed = member.connections.abs_diff(self.latest) > tolerance(self.latest);
+        let is_being_filled = !self.is_unlisted() && member.connections > self.latest;
         match member.state {
-            Availability::Accepting => !has_changed || (!self.is_unlisted() && member.connections > self.latest),
+            Availability::Accepting => !has_changed || is_being_filled,
             Availability::Down | Availability::Draining | Availability::LeadingOnly => false,
             _ => true,
         }
@@ -155,6 +164,22 @@ mod tests {
     use crate::balance::plan::{Spread, excess, spread};
 
     const START: Millis = Millis::new(0);
+    /// The id of the member that starts with too few connections.
+    const LAST: u64 = 3;
+
+    /// The role of member [`LAST`], and whether the clients list it.
+    #[derive(Clone, Copy, PartialEq)]
+    enum LastMember {
+        ListedObserver,
+        UnlistedObserver,
+        UnlistedVoter,
+    }
+
+    struct Outcome {
+        disconnects: usize,
+        /// The trials of the first member.
+        trials: Trials,
+    }
 
     fn loads(counts: [u32; 4]) -> Vec<MemberLoad> {
         (0..)
@@ -167,71 +192,79 @@ mod tests {
             .collect()
     }
 
-    /// Rebalances clients that list the first `listed` members, until those are even. Returns the number of disconnects,
-    /// and the first member's trials.
-    fn rebalance(mut counts: [u32; 4], listed: usize, is_observer: bool) -> (usize, Trials) {
+    /// Rebalances until the members that the clients list are even.
+    fn rebalance(mut counts: [u32; 4], last: LastMember) -> Outcome {
+        let listed = if last == LastMember::ListedObserver { 4 } else { 3 };
+        let is_observer = |id| id == LAST && last != LastMember::UnlistedVoter;
         let mut all: [Trials; 4] = Default::default();
         let mut disconnects = 0;
+
         for _round in 0..100 {
             let members = loads(counts);
             for (from, trials) in all.iter_mut().enumerate() {
-                trials.on_poll(&members, |id| is_observer && id == 3, START);
+                trials.on_poll(&members, is_observer, START);
                 let count = excess(&trials.listed(&members), from as u64).min(trials.allowance());
                 trials.on_closed(count);
-                for _ in 0..count {
+                for _client in 0..count {
+                    // The clients go to the other listed members in turn.
+                    let offset = 1 + disconnects % (listed - 1);
                     counts[from] -= 1;
-                    counts[(from + 1 + disconnects % (listed - 1)) % listed] += 1;
+                    counts[(from + offset) % listed] += 1;
                     disconnects += 1;
                 }
             }
         }
+
         assert_eq!(spread(&loads(counts)[..listed]), Spread::Even, "{counts:?}");
-        (disconnects, std::mem::take(&mut all[0]))
+        let [trials, ..] = all;
+        Outcome { disconnects, trials }
     }
 
     #[test]
     fn an_unlisted_observer_costs_the_same_few_disconnects_at_any_size() {
         for counts in [[50, 50, 50, 0], [50, 50, 50, 10], [5000, 5000, 5000, 0]] {
-            assert_eq!(rebalance(counts, 3, true).0, 48);
+            assert_eq!(rebalance(counts, LastMember::UnlistedObserver).disconnects, 48);
         }
-        assert!(
-            rebalance([75, 75, 0, 0], 3, true).0 < 150,
-            "a restarted voter is filled meanwhile"
-        );
+
+        let outcome = rebalance([75, 75, 0, 0], LastMember::UnlistedObserver);
+        assert!(outcome.disconnects < 150, "a restarted voter is filled meanwhile");
     }
 
     #[test]
     fn an_unlisted_voter_costs_less_than_one_disconnect_for_each_client() {
-        assert!(rebalance([50, 50, 50, 0], 3, false).0 < 150);
+        let outcome = rebalance([50, 50, 50, 0], LastMember::UnlistedVoter);
+        assert!(outcome.disconnects < 150);
     }
 
     #[test]
     fn continuous_rebalancing_repeats_a_trial_with_backoff() {
+        let members = loads([50, 50, 50, 0]);
+        let closed_per_trial = ARRIVALS_EXPECTED * members.len();
         let mut trials = Trials::default();
-        let has_trial = |second: &i64| {
-            trials.on_poll(&loads([50, 50, 50, 0]), |id| id == 3, START.plus(second * 1000));
-            let is_open = trials.unlisted().next().is_none();
-            trials.on_closed(if is_open { 16 } else { 0 });
-            is_open
-        };
-        let minutes: Vec<_> = (0..12_000)
-            .step_by(3)
-            .filter(has_trial)
-            .map(|second| second / 60)
-            .collect();
-        assert_eq!(minutes, [0, 1, 3, 7, 15, 31, 63, 123, 183]);
+
+        let mut trial_minutes = Vec::new();
+        for second in (0..12_000).step_by(3) {
+            trials.on_poll(&members, |id| id == LAST, START.plus(second * 1000));
+            if trials.unlisted().next().is_none() {
+                trials.on_closed(closed_per_trial);
+                trial_minutes.push(second / 60);
+            }
+        }
+
+        assert_eq!(trial_minutes, [0, 1, 3, 7, 15, 31, 63, 123, 183]);
     }
 
     #[test]
     fn a_listed_observer_is_filled() {
-        assert_eq!(rebalance([5000, 5000, 5000, 0], 4, true).1.unlisted().count(), 0);
+        let outcome = rebalance([5000, 5000, 5000, 0], LastMember::ListedObserver);
+        assert_eq!(outcome.trials.unlisted().count(), 0);
     }
 
     #[test]
     fn a_member_is_unlisted_until_it_gains_clients_or_rebalancing_pauses() {
-        for (connections, after_ms, expected) in [(2, 0, Some(3)), (5, 0, None), (0, REMEMBERED_MS, None)] {
-            let mut trials = rebalance([50, 50, 50, 0], 3, true).1;
-            trials.on_poll(&loads([50, 50, 50, connections]), |id| id == 3, START.plus(after_ms));
+        for (connections, after_ms, expected) in [(2, 0, Some(LAST)), (5, 0, None), (0, REMEMBERED_MS, None)] {
+            let mut trials = rebalance([50, 50, 50, 0], LastMember::UnlistedObserver).trials;
+            trials.on_poll(&loads([50, 50, 50, connections]), |id| id == LAST, START.plus(after_ms));
             assert_eq!(trials.unlisted().next(), expected);
         }
     }

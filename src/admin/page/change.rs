@@ -5,6 +5,7 @@
 //! Invariant: a change has at most the permissions of one digest user. The server's own address and certificate grant
 //! it nothing.
 
+use std::io;
 use std::sync::LazyLock;
 
 use client::connect_string::Address;
@@ -53,6 +54,40 @@ enum ChangeKind {
     Delete { version: i32 },
 }
 
+/// Why a change failed. The page displays the text.
+#[derive(Debug, thiserror::Error)]
+enum ChangeError {
+    #[error("The ACL does not allow this user to make the change.")]
+    NoAuth,
+    #[error("The node was modified in the meantime. Reload it and try again.")]
+    BadVersion,
+    #[error("The change failed: the page authenticates as a digest user, but this server requires another scheme.")]
+    WrongScheme,
+    #[error("The change failed: {}.", describe_code(*.0))]
+    Rejected(i32),
+    #[error("The connection was lost. The change may have been applied, so check before you retry.")]
+    ConnectionLoss,
+    #[error("The change failed: the server ended the session.")]
+    SessionLost,
+    #[error("The request timed out. The change may have been applied, so check before you retry.")]
+    TimedOut,
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
+impl From<Failure> for ChangeError {
+    fn from(failure: Failure) -> ChangeError {
+        match failure {
+            Failure::Code(code) if code == Code::NoAuth.to_i32() => ChangeError::NoAuth,
+            Failure::Code(code) if code == Code::BadVersion.to_i32() => ChangeError::BadVersion,
+            Failure::Code(code) if code == Code::SessionClosedRequireSaslAuth.to_i32() => ChangeError::WrongScheme,
+            Failure::Code(code) => ChangeError::Rejected(code),
+            Failure::ConnectionLoss => ChangeError::ConnectionLoss,
+            Failure::SessionLost => ChangeError::SessionLost,
+        }
+    }
+}
+
 /// Applies a change. The returned JSON has the error message if it failed.
 pub(super) async fn make(admin: &AdminState, caller: &Caller, mut change: Change) -> Value {
     if change.user.is_empty() {
@@ -61,9 +96,14 @@ pub(super) async fn make(admin: &AdminState, caller: &Caller, mut change: Change
     let address = own_address(&admin.config.local);
     let path = change.path.clone();
     let user = change.user.split(':').next().unwrap_or_default().to_owned();
-    let made = CHANGES.run(move || run(address, &change)).await;
-    let problem = made.unwrap_or_else(|error| Some(error.to_string()));
-    let caller = caller.names(true);
+
+    let problem = match CHANGES.run(move || run(address, &change)).await {
+        Ok(Ok(())) => None,
+        Ok(Err(error)) => Some(error.to_string()),
+        Err(error) => Some(error.to_string()),
+    };
+
+    let caller = caller.names();
     match &problem {
         None => tracing::info!(path, user, caller, "znode changed from the web page"),
         Some(problem) => tracing::warn!(path, user, caller, problem, "change from the web page failed"),
@@ -71,61 +111,45 @@ pub(super) async fn make(admin: &AdminState, caller: &Caller, mut change: Change
     json!({ "problem": problem })
 }
 
-fn run(address: Address, change: &Change) -> Option<String> {
+/// Opens a session, makes the change, and closes the session. This blocks.
+fn run(address: Address, change: &Change) -> Result<(), ChangeError> {
     let mut identities: Vec<(Box<str>, Box<[u8]>)> = vec![(ANONYMOUS_SCHEME.into(), Box::default())];
     if !change.user.is_empty() {
         identities.push(("digest".into(), change.user.as_bytes().into()));
     }
-    let client = sockets::client(
-        vec![address],
-        SessionConfig {
-            identities,
-            ..SessionConfig::with_timeout(SESSION_TIMEOUT_MS)
-        },
-    );
-    let ended = sockets::run(&client, async {
-        let late = async {
+    let session = SessionConfig {
+        identities,
+        ..SessionConfig::with_timeout(SESSION_TIMEOUT_MS)
+    };
+    let client = sockets::client(vec![address], session);
+
+    sockets::run(&client, async {
+        let time_out = async {
             client.sleep_until(client.now().plus(CHANGE_TIMEOUT_MS)).await;
-            Some("The request timed out. The change may have been applied, so check before you retry.".to_owned())
+            Err(ChangeError::TimedOut)
         };
-        let ended = future::or(send_change(&client, change), late).await;
+        let result = future::or(send_change(&client, change), time_out).await;
         client.close().await;
-        ended
-    });
-    ended.unwrap_or_else(|error| Some(error.to_string()))
+        result
+    })?
 }
 
-async fn send_change(client: &Client, Change { path, what, .. }: &Change) -> Option<String> {
-    let done = match what {
-        ChangeKind::Create { data } => client
-            .create(path, data.as_bytes(), CreateMode::Persistent)
-            .await
-            .map(drop),
-        ChangeKind::Set { data, version } => client.set(path, data.as_bytes(), *version).await.map(drop),
+async fn send_change(client: &Client, change: &Change) -> Result<(), ChangeError> {
+    let path = &change.path;
+    match &change.what {
+        ChangeKind::Create { data } => {
+            client.create(path, data.as_bytes(), CreateMode::Persistent).await?;
+        }
+        ChangeKind::Set { data, version } => {
+            client.set(path, data.as_bytes(), *version).await?;
+        }
         ChangeKind::Delete { version } => {
             let request = DeleteRequest {
                 path: Some(path.into()),
                 version: *version,
             };
-            client.request(&Request::Delete(request)).await.map(drop)
+            client.request(&Request::Delete(request)).await?;
         }
-    };
-    match done {
-        Ok(()) => None,
-        Err(Failure::Code(code)) if code == Code::NoAuth.to_i32() => {
-            Some("The ACL does not allow this user to make the change.".to_owned())
-        }
-        Err(Failure::Code(code)) if code == Code::BadVersion.to_i32() => {
-            Some("The node was modified in the meantime. Reload it and try again.".to_owned())
-        }
-        Err(Failure::Code(code)) if code == Code::SessionClosedRequireSaslAuth.to_i32() => Some(
-            "The change failed: the page authenticates as a digest user, but this server requires another scheme."
-                .to_owned(),
-        ),
-        Err(Failure::Code(code)) => Some(format!("The change failed: {}.", describe_code(code))),
-        Err(Failure::ConnectionLoss) => {
-            Some("The connection was lost. The change may have been applied, so check before you retry.".to_owned())
-        }
-        Err(Failure::SessionLost) => Some("The change failed: the server ended the session.".to_owned()),
     }
+    Ok(())
 }

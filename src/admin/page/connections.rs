@@ -13,7 +13,9 @@ const ROWS_MAX: usize = 500;
 pub(super) fn list(report: &StatusReport) -> Value {
     let mut all: Vec<&ConnStatus> = report.frontends.iter().flat_map(|frontend| &frontend.conns).collect();
     all.sort_unstable_by_key(|conn| Reverse((conn.queued, conn.received)));
-    json!({ "total": all.len(), "connections": all.into_iter().take(ROWS_MAX).map(line).collect::<Vec<_>>() })
+
+    let busiest: Vec<Value> = all.iter().copied().take(ROWS_MAX).map(line).collect();
+    json!({ "total": all.len(), "connections": busiest })
 }
 
 fn line(conn: &ConnStatus) -> Value {

@@ -1,7 +1,7 @@
 //! The figures that the web page charts for every member, computed from two consecutive readings of that member.
 //!
-//! A reading is the output of `srvr` and, if the member allows it, of `mntr`. This server is read in the same format, so
-//! a figure means the same for all members.
+//! A reading is the output of `srvr` and, if the member allows it, of `mntr`. This server is read in the same format,
+//! so a figure means the same for all members.
 //!
 //! Invariant: a figure that is unknown is `None`, never 0. Stages are means, because percentiles cannot be added.
 
@@ -28,19 +28,17 @@ type Figure = fn(&Readings<'_>) -> Option<f64>;
 
 /// The figures by name. Rates are per second, and stages are in us.
 pub const FIGURES: [(&str, Figure); 11] = [
-    ("requests", |two| two.requests()),
-    ("connections", |two| Some(two.now.connections as f64)),
-    ("outstanding", |two| Some(two.now.outstanding as f64)),
-    ("received_bytes", |two| {
-        Some(two.increase("bytes_received_count")? / two.seconds)
-    }),
-    ("sent_bytes", |two| Some(two.increase("response_bytes")? / two.seconds)),
-    ("decode", |two| two.mean("stage_decode_us")),
-    ("prepare", |two| two.mean("stage_prepare_us")),
-    ("sync", |two| two.mean("stage_sync_us")),
-    ("quorum", |two| two.mean("stage_quorum_us")),
-    ("apply", |two| two.mean("stage_apply_us")),
-    ("flush", |two| two.mean("stage_flush_us")),
+    ("requests", |readings| readings.requests()),
+    ("connections", |readings| Some(readings.now.connections as f64)),
+    ("outstanding", |readings| Some(readings.now.outstanding as f64)),
+    ("received_bytes", |readings| readings.rate("bytes_received_count")),
+    ("sent_bytes", |readings| readings.rate("response_bytes")),
+    ("decode", |readings| readings.mean("stage_decode_us")),
+    ("prepare", |readings| readings.mean("stage_prepare_us")),
+    ("sync", |readings| readings.mean("stage_sync_us")),
+    ("quorum", |readings| readings.mean("stage_quorum_us")),
+    ("apply", |readings| readings.mean("stage_apply_us")),
+    ("flush", |readings| readings.mean("stage_flush_us")),
 ];
 
 impl Readings<'_> {
@@ -50,13 +48,23 @@ impl Readings<'_> {
         Some(received.saturating_sub(self.own_requests) as f64 / self.seconds)
     }
 
+    /// Returns by how much a counter has grown, or `None` if it is missing or was reset.
     fn increase(&self, name: &str) -> Option<f64> {
-        Some(metric::<f64>(self.now, name)? - metric::<f64>(self.before, name)?).filter(|increase| *increase >= 0.0)
+        let now: f64 = metric(self.now, name)?;
+        let before: f64 = metric(self.before, name)?;
+        let increase = now - before;
+        (increase >= 0.0).then_some(increase)
     }
 
+    fn rate(&self, name: &str) -> Option<f64> {
+        Some(self.increase(name)? / self.seconds)
+    }
+
+    /// Returns the mean of the values that a summary has recorded between the readings.
     fn mean(&self, name: &str) -> Option<f64> {
-        let count = self.increase(&format!("cnt_{name}")).filter(|count| *count > 0.0)?;
-        Some(self.increase(&format!("sum_{name}"))? / count)
+        let count = self.increase(&format!("cnt_{name}"))?;
+        let sum = self.increase(&format!("sum_{name}"))?;
+        (count > 0.0).then(|| sum / count)
     }
 }
 
@@ -65,24 +73,25 @@ pub fn own_reading(status: &StatusReport) -> ServerStats {
     let mut metrics = status.gauges.clone();
     families::write_mntr(&status.metrics, &mut metrics);
     let summary = report::srvr(&status.summary) + &status::text::write_refusal(status);
+
     let mut stats = ServerStats::read(&summary, &metrics, "");
-    stats.refusal = (metric(&stats, "draining") == Some(1)).then(|| "draining".to_owned());
+    let is_draining = metric(&stats, "draining") == Some(1);
+    stats.refusal = is_draining.then(|| "draining".to_owned());
     if status.mode == Mode::Idle {
-        ServerStats {
-            mode: String::new(),
-            ..stats
-        }
-    } else {
-        stats
+        stats.mode.clear();
     }
+    stats
 }
 
 /// Returns a value of `mntr`. With the Prometheus provider, integers also have a decimal point.
 pub fn metric<T: FromStr>(stats: &ServerStats, name: &str) -> Option<T> {
-    stats
-        .monitored
-        .get(name)
-        .and_then(|text| text.strip_suffix(".0").unwrap_or(text).parse().ok())
+    let text = stats.monitored.get(name)?;
+    text.strip_suffix(".0").unwrap_or(text).parse().ok()
+}
+
+/// Rounds a figure to one decimal, which keeps the JSON short.
+pub fn round_to_tenth(value: f64) -> f64 {
+    (value * 10.0).round() / 10.0
 }
 
 /// Returns the last zxid that a member has applied.
@@ -99,14 +108,15 @@ mod tests {
         let reading =
             |count: u64, sum: u64| ServerStats::read("", &format!("zk_cnt_x\t{count}\nzk_sum_x\t{sum}.0\n"), "");
         let mean = |before, now| {
-            Readings {
+            let readings = Readings {
                 before: &before,
                 now: &now,
                 seconds: 1.0,
                 own_requests: 0,
-            }
-            .mean("x")
+            };
+            readings.mean("x")
         };
+
         assert_eq!(mean(reading(10, 9_000), reading(14, 9_400)), Some(100.0));
         assert_eq!(mean(reading(10, 9_000), reading(10, 9_000)), None);
         assert_eq!(mean(reading(10, 9_000), reading(2, 50)), None);

@@ -16,19 +16,19 @@ use std::time::{Duration, Instant};
 use client::connect_string::Address;
 use config::Config;
 use ids::Sid;
-use metrics::interval::Interval;
-use metrics::{Counter, Latency, Metrics, Summary};
+use metrics::Metrics;
 use output::logging::recent;
 use proto::VERSION_TEXT;
 use runtime::clock::Now;
 use serde_json::{Map, Value, json};
 use status::command::FourLetterCommand;
-use status::roles::{FrontendStatus, Mode, TermCause, TermStart};
+use status::roles::{TermCause, TermStart};
 use status::status_report::StatusReport;
 use status::top::TopSamples;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
+use super::columns::{COLUMNS, PollInterval, serves};
 use super::members::{self, MemberRow, PolledMembers, Reading};
 use super::top::TopWindow;
 use super::usage::{self, UsageMeter};
@@ -45,118 +45,6 @@ const RETENTION_MS: i64 = 15 * 60 * 1000;
 /// Enough rows for that span if the page is open all the time.
 const ROWS_MAX: usize = 900;
 
-/// Two consecutive polls and the time between them.
-struct PollInterval<'r> {
-    report: &'r StatusReport,
-    before: &'r Metrics,
-    seconds: f64,
-    /// Whether an earlier poll found the server serving.
-    has_served: bool,
-}
-
-impl PollInterval<'_> {
-    fn rate(&self, count: u64) -> Option<f64> {
-        Some((count as f64 / self.seconds * 10.0).round() / 10.0)
-    }
-
-    fn counted(&self, counter: Counter) -> Option<f64> {
-        self.rate(self.report.metrics.counted_since(self.before, counter))
-    }
-
-    fn timed(&self, latency: Latency, of: fn(Interval) -> u64) -> Option<f64> {
-        self.report
-            .metrics
-            .timed_since(self.before, latency)
-            .map(|interval| of(interval) as f64)
-    }
-
-    fn requests(&self, latency: Latency) -> Option<f64> {
-        self.rate(
-            self.report
-                .metrics
-                .timed_since(self.before, latency)
-                .map_or(0, |interval| interval.count),
-        )
-    }
-
-    fn sum(&self, of: impl Fn(&FrontendStatus) -> usize) -> Option<f64> {
-        Some(self.report.frontends.iter().map(of).sum::<usize>() as f64)
-    }
-}
-
-type Column = fn(&PollInterval<'_>) -> Option<f64>;
-
-const P50: fn(Interval) -> u64 = |interval| interval.p50_us;
-const P99: fn(Interval) -> u64 = |interval| interval.p99_us;
-
-/// The columns of a row, after its number, time and duration in ms. Latencies are in us and rates are per second.
-const COLUMNS: [(&str, Column); 35] = [
-    ("leader", |look| {
-        look.report
-            .replica
-            .ensemble
-            .as_ref()?
-            .leader
-            .map(|leader| leader.to_u64() as f64)
-    }),
-    ("epoch", |look| {
-        look.report
-            .replica
-            .ensemble
-            .as_ref()
-            .map(|ensemble| f64::from(ensemble.epoch))
-    }),
-    ("serves", |look| Some(f64::from(u8::from(serves(look.report))))),
-    ("has_served", |look| Some(f64::from(u8::from(look.has_served)))),
-    ("unserved_ms", |look| {
-        Some(look.report.metrics.sum_since(look.before, Summary::Unavailable) as f64)
-    }),
-    ("reads", |look| look.requests(Latency::Read)),
-    ("writes", |look| look.requests(Latency::Update)),
-    ("commits", |look| look.requests(Latency::StageSync)),
-    ("read_p50", |look| look.timed(Latency::Read, P50)),
-    ("read_p99", |look| look.timed(Latency::Read, P99)),
-    ("write_p50", |look| look.timed(Latency::Update, P50)),
-    ("write_p99", |look| look.timed(Latency::Update, P99)),
-    ("decode_p50", |look| look.timed(Latency::StageDecode, P50)),
-    ("decode_p99", |look| look.timed(Latency::StageDecode, P99)),
-    ("prepare_p50", |look| look.timed(Latency::StagePrepare, P50)),
-    ("prepare_p99", |look| look.timed(Latency::StagePrepare, P99)),
-    ("sync_p50", |look| look.timed(Latency::StageSync, P50)),
-    ("sync_p99", |look| look.timed(Latency::StageSync, P99)),
-    ("quorum_p50", |look| look.timed(Latency::StageQuorum, P50)),
-    ("quorum_p99", |look| look.timed(Latency::StageQuorum, P99)),
-    ("apply_p50", |look| look.timed(Latency::StageApply, P50)),
-    ("apply_p99", |look| look.timed(Latency::StageApply, P99)),
-    ("flush_p50", |look| look.timed(Latency::StageFlush, P50)),
-    ("flush_p99", |look| look.timed(Latency::StageFlush, P99)),
-    ("received_bytes", |look| look.counted(Counter::BytesReceived)),
-    ("sent_bytes", |look| look.counted(Counter::ResponseBytes)),
-    ("connections", |look| look.sum(|frontend| frontend.connections)),
-    ("sessions", |look| {
-        Some((look.report.sessions + look.report.replica.local_sessions) as f64)
-    }),
-    ("outstanding", |look| look.sum(|frontend| frontend.in_process)),
-    ("watches", |look| look.sum(|frontend| frontend.watch_count)),
-    ("not_read", |look| look.sum(|frontend| frontend.not_read)),
-    ("nodes", |look| Some(look.report.summary.node_count as f64)),
-    ("data_bytes", |look| Some(look.report.data_bytes as f64)),
-    ("lag_ms", |look| {
-        let ensemble = look
-            .report
-            .replica
-            .ensemble
-            .as_ref()
-            .filter(|_| look.report.mode == Mode::Leader)?;
-        ensemble
-            .members
-            .iter()
-            .map(|member| member.lag_ms as f64)
-            .reduce(f64::max)
-    }),
-    ("role_ms", |look| Some(look.report.uptime_ms as f64)),
-];
-
 /// The history kept for the web page. Any task on the admin thread may read and write it.
 #[derive(Default)]
 pub struct PageHistory {
@@ -171,7 +59,9 @@ pub struct PageHistory {
 #[derive(Default)]
 struct State {
     rows: VecDeque<Row>,
+    /// The number of the newest row.
     last: u64,
+    /// The result of the latest successful poll.
     report: Option<StatusReport>,
     /// Time since the server started, as of `report`. Unlike the uptime in `mntr`, it does not restart with each role.
     uptime: Duration,
@@ -188,12 +78,31 @@ struct State {
     scrubber: &'static str,
 }
 
+/// The values of one poll.
 struct Row {
     number: u64,
     at_ms: i64,
     took_ms: i64,
     values: Vec<Option<f64>>,
     members: Vec<MemberRow>,
+}
+
+impl Row {
+    /// Returns the row's own fields, followed by the values of [`COLUMNS`].
+    fn values_json(&self) -> Value {
+        let mut values = vec![json!(self.number), json!(self.at_ms), json!(self.took_ms)];
+        values.extend(self.values.iter().map(|value| json!(value)));
+        Value::Array(values)
+    }
+
+    /// Returns the figures of the members, by server id.
+    fn members_json(&self) -> Value {
+        let mut members = Map::new();
+        for (sid, values) in &self.members {
+            members.insert(sid.to_u64().to_string(), json!(values));
+        }
+        Value::Object(members)
+    }
 }
 
 impl PageHistory {
@@ -213,12 +122,10 @@ impl PageHistory {
         let was_open = state
             .last_request
             .is_some_and(|requested_at| requested_at.elapsed().as_millis() < RETENTION_MS as u128);
-        state
-            .report
-            .as_ref()
-            .filter(|_| was_open)
-            .map(|report| peers::addresses(config, report))
-            .unwrap_or_default()
+        match &state.report {
+            Some(report) if was_open => peers::addresses(config, report),
+            _ => Vec::new(),
+        }
     }
 
     /// Waits until the next poll is due or the page is opened.
@@ -234,44 +141,35 @@ impl PageHistory {
         let was_open = self.is_open();
         self.state().last_request = Some(Instant::now());
         if !was_open {
-            let looked = self.polled.notified();
+            let polled = self.polled.notified();
             self.opened.notify_waiters();
             // On timeout, return the older data.
-            let _ = timeout(ACTIVE_INTERVAL, looked).await;
+            let _ = timeout(ACTIVE_INTERVAL, polled).await;
         }
+
         let state = self.state();
         // A row number that is too high comes from a previous server process.
         let last = if last > state.last { 0 } else { last };
-        let unseen = state.rows.iter().filter(|row| row.number > last);
-        let rows = unseen.clone().map(|row| {
-            let head = [json!(row.number), json!(row.at_ms), json!(row.took_ms)];
-            head.into_iter()
-                .chain(row.values.iter().map(|figure| json!(figure)))
-                .collect::<Value>()
-        });
-        let member_rows = unseen.map(|row| {
-            row.members
-                .iter()
-                .map(|(sid, values)| (sid.to_u64().to_string(), json!(values)))
-                .collect::<Map<_, _>>()
-        });
-        let names = ["number", "at_ms", "took_ms"]
-            .into_iter()
-            .chain(COLUMNS.iter().map(|(name, _)| *name));
+        let unseen: Vec<&Row> = state.rows.iter().filter(|row| row.number > last).collect();
+        let mut names = vec!["number", "at_ms", "took_ms"];
+        names.extend(COLUMNS.iter().map(|(name, _)| *name));
+        let report = state.report.as_ref();
+        let is_at_risk = report.is_some_and(|report| members::is_quorum_at_risk(config, report, &state.members));
+
         json!({
             "is_writable": config.local.operators.is_page_writable,
             "clock_ms": Now::read().wall.to_i64(),
             "kept_ms": RETENTION_MS,
             "silent_since_ms": state.silent_since_ms,
             "warnings": recent::warnings_count(),
-            "server": state.report.as_ref().map(|report| server(config, report, &state)),
+            "server": report.map(|report| server(config, report, &state)),
             "usage": self.usage.latest(),
-            "members": state.report.as_ref().map(|report| members::all(config, report, &state.members)),
-            "is_at_the_edge": state.report.as_ref().is_some_and(|report| members::is_quorum_at_risk(config, report, &state.members)),
-            "names": names.collect::<Vec<_>>(),
-            "rows": rows.collect::<Vec<_>>(),
+            "members": report.map(|report| members::all(config, report, &state.members)),
+            "is_at_the_edge": is_at_risk,
+            "names": names,
+            "rows": unseen.iter().copied().map(Row::values_json).collect::<Value>(),
             "member_names": members::row_names().collect::<Vec<_>>(),
-            "member_rows": member_rows.collect::<Vec<_>>(),
+            "member_rows": unseen.iter().copied().map(Row::members_json).collect::<Value>(),
         })
     }
 
@@ -281,33 +179,28 @@ impl PageHistory {
     }
 }
 
-fn serves(report: &StatusReport) -> bool {
-    !matches!(report.mode, Mode::Idle | Mode::ReadOnly)
-}
-
 fn terms(report: &StatusReport) -> &[TermStart] {
     report.replica.ensemble.as_ref().map_or(&[], |ensemble| &ensemble.terms)
 }
 
-fn term(
-    TermStart {
-        at,
-        leader,
-        waited_ms,
-        cause,
-    }: &TermStart,
-) -> Value {
-    let cause = match cause {
+fn term_json(term: &TermStart) -> Value {
+    let cause = match term.cause {
         TermCause::Start => "start",
         TermCause::Handover => "handover",
         TermCause::Election => "election",
         TermCause::Rejoin => "rejoin",
     };
-    json!({ "at_ms": at.to_i64(), "leader": leader.map(Sid::to_u64), "waited_ms": waited_ms, "cause": cause })
+    json!({
+        "at_ms": term.at.to_i64(),
+        "leader": term.leader.map(Sid::to_u64),
+        "waited_ms": term.waited_ms,
+        "cause": cause,
+    })
 }
 
 fn server(config: &Config, report: &StatusReport, state: &State) -> Value {
     let ensemble = report.replica.ensemble.as_ref();
+    let leaderless_for_ms = ensemble.and_then(|ensemble| ensemble.leaderless_for_ms);
     json!({
         "mode": report.mode.name(),
         "version": VERSION_TEXT.split(',').next(),
@@ -317,73 +210,100 @@ fn server(config: &Config, report: &StatusReport, state: &State) -> Value {
         "quorum_size": ensemble.map(|ensemble| ensemble.quorum_size),
         "leader": ensemble.and_then(|ensemble| ensemble.leader).map(|leader| leader.to_u64()),
         "epoch": ensemble.map(|ensemble| ensemble.epoch),
-        "leaderless_since_ms": ensemble.and_then(|ensemble| ensemble.leaderless_for_ms).map(|ms| state.report_at_ms - ms),
+        "leaderless_since_ms": leaderless_for_ms.map(|ms| state.report_at_ms - ms),
         "leader_serves": config.membership.as_ref().is_none_or(|membership| membership.leader_serves),
-        "terms": terms(report).iter().map(term).collect::<Value>(),
+        "terms": terms(report).iter().map(term_json).collect::<Value>(),
         "scrubber": state.scrubber,
     })
 }
 
 /// Polls the server and the other members until the process exits.
 pub async fn poll_server(admin: Arc<AdminState>) {
-    let record = &admin.record;
+    let history = &admin.record;
     let started = Instant::now();
-    let mut before: Option<(Instant, Metrics)> = None;
+    let mut previous: Option<PreviousPoll> = None;
     loop {
         let began = Instant::now();
-        if record.is_open() {
-            record.usage.refresh(&admin.config);
+        if history.is_open() {
+            history.usage.refresh(&admin.config);
         }
+
         // All members are read at the same time, so that their figures and zxids can be compared.
-        let others = tokio::spawn(members::poll(record.members_to_poll(&admin.config)));
-        // A missing part has default values, which would read as a full disk and no leader.
-        let report = query_status(&admin, FourLetterCommand::Page)
-            .await
-            .filter(|report| report.is_complete);
+        let others = tokio::spawn(members::poll(history.members_to_poll(&admin.config)));
+        let report = query_status(&admin, FourLetterCommand::Page).await;
         let now = Now::read();
-        let mut readings = others.await.unwrap_or_default();
-        {
-            let state = &mut *record.state();
-            match report {
-                Some(mut report) => {
-                    let mut seen = TopSamples::default();
-                    for frontend in report.frontends.iter_mut() {
-                        seen.merge(mem::take(&mut frontend.seen));
-                    }
-                    state.top.add(seen, now.instant);
-                    readings.push(Reading::own(&admin.config, &report, now));
-                    let was_handed_over = terms(&report)
-                        .last()
-                        .is_some_and(|term| term.cause == TermCause::Handover);
-                    let members = state.members.record_round(readings, was_handed_over);
-                    if let Some((then, metrics)) = &before {
-                        state.add(&report, metrics, members, now.instant - *then, now.wall.to_i64());
-                    }
-                    before = Some((now.instant, report.metrics.clone()));
-                    state.has_served |= serves(&report);
-                    state.uptime = now.instant - started;
-                    state.silent_since_ms = None;
-                    state.report_at_ms = now.wall.to_i64();
-                    state.scrubber = usage::scrubber(&admin);
-                    state.report = Some(report);
-                }
-                None => drop(state.silent_since_ms.get_or_insert(now.wall.to_i64())),
+        let readings = others.await.unwrap_or_default();
+
+        match report {
+            // A missing part has default values, which would read as a full disk and no leader.
+            Some(report) if report.is_complete => {
+                let metrics = report.metrics.clone();
+                let mut state = history.state();
+                state.record_poll(&admin, report, readings, previous.as_ref(), now);
+                state.uptime = now.instant - started;
+                previous = Some(PreviousPoll {
+                    at: now.instant,
+                    metrics,
+                });
+            }
+            _ => {
+                history.state().silent_since_ms.get_or_insert(now.wall.to_i64());
             }
         }
-        record.polled.notify_waiters();
-        record.pause(began).await;
+        history.polled.notify_waiters();
+        history.pause(began).await;
     }
 }
 
+/// The last successful poll, from which the next row's rates are computed.
+struct PreviousPoll {
+    at: Instant,
+    metrics: Metrics,
+}
+
 impl State {
-    fn add(&mut self, report: &StatusReport, before: &Metrics, members: Vec<MemberRow>, took: Duration, at_ms: i64) {
-        let look = PollInterval {
+    /// Records this server's `report` and the `readings` of the other members. The first poll adds no row.
+    fn record_poll(
+        &mut self,
+        admin: &AdminState,
+        mut report: StatusReport,
+        mut readings: Vec<Reading>,
+        previous: Option<&PreviousPoll>,
+        now: Now,
+    ) {
+        let mut samples = TopSamples::default();
+        for frontend in &mut report.frontends {
+            samples.merge(mem::take(&mut frontend.seen));
+        }
+        self.top.add(samples, now.instant);
+
+        readings.push(Reading::own(&admin.config, &report, now));
+        let last_term = terms(&report).last();
+        let was_handed_over = last_term.is_some_and(|term| term.cause == TermCause::Handover);
+        let members = self.members.record_round(readings, was_handed_over);
+        if let Some(previous) = previous {
+            self.add_row(&report, previous, members, now);
+        }
+
+        self.has_served |= serves(&report);
+        self.silent_since_ms = None;
+        self.report_at_ms = now.wall.to_i64();
+        self.scrubber = usage::scrubber(admin);
+        self.report = Some(report);
+    }
+
+    /// Adds the row for the time since `previous`, and drops the rows that are too old.
+    fn add_row(&mut self, report: &StatusReport, previous: &PreviousPoll, members: Vec<MemberRow>, now: Now) {
+        let took = now.instant - previous.at;
+        let at_ms = now.wall.to_i64();
+        let interval = PollInterval {
             report,
-            before,
+            before: &previous.metrics,
             seconds: took.as_secs_f64(),
             has_served: self.has_served,
         };
-        let values = COLUMNS.iter().map(|(_, figure)| figure(&look)).collect();
+        let values = COLUMNS.iter().map(|(_, column)| column(&interval)).collect();
+
         self.last += 1;
         self.rows.push_back(Row {
             number: self.last,
@@ -392,6 +312,7 @@ impl State {
             values,
             members,
         });
+
         // The row limit also holds if the clock is set back.
         while self.rows.len() > ROWS_MAX || self.rows.front().is_some_and(|row| row.at_ms < at_ms - RETENTION_MS) {
             self.rows.pop_front();

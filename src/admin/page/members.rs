@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use status::roles::{LearnerStatus, Mode};
 use status::status_report::StatusReport;
 
-use super::figures::{self, FIGURES, Readings, metric, zxid};
+use super::figures::{self, FIGURES, Readings, metric, round_to_tenth, zxid};
 use crate::own_address;
 use crate::peers::{self, addresses, ensemble, members};
 
@@ -44,9 +44,10 @@ const DISPLAYED_METRICS: [&str; 9] = [
 /// One attempt to read a member.
 pub struct Reading {
     sid: Sid,
-    /// The member's status, or an error message.
-    answer: Result<ServerStats, String>,
+    /// The member's status, or why it could not be read.
+    answer: io::Result<ServerStats>,
     at: Now,
+    /// Whether the member is this server.
     is_here: bool,
     /// Whether the member's whitelist lacks `mntr`.
     is_mntr_denied: bool,
@@ -55,10 +56,10 @@ pub struct Reading {
 impl Reading {
     /// Returns the reading of this server. A standalone server has the id 0.
     pub fn own(config: &Config, report: &StatusReport, at: Now) -> Reading {
-        let sid = config
-            .membership
-            .as_ref()
-            .map_or(Sid::new(0), |membership| membership.my_id);
+        let sid = match &config.membership {
+            Some(membership) => membership.my_id,
+            None => Sid::new(0),
+        };
         Reading {
             sid,
             answer: Ok(figures::own_reading(report)),
@@ -78,18 +79,20 @@ impl Reading {
         self.answer.as_ref().ok().filter(|stats| !stats.mode.is_empty())
     }
 
+    /// Returns the status if it has figures. Without a leader, `srvr` has none. This server's reading always has them.
+    fn with_figures(&self) -> Option<&ServerStats> {
+        if self.is_here {
+            self.answer.as_ref().ok()
+        } else {
+            self.serving()
+        }
+    }
+
+    /// Pairs this reading with the one `before` it, if both have figures.
     fn after<'r>(&'r self, before: &'r Reading) -> Option<Readings<'r>> {
-        // Without a leader, `srvr` has no figures. This server's own reading always has them.
-        let stats = |reading: &'r Reading| {
-            if reading.is_here {
-                reading.answer.as_ref().ok()
-            } else {
-                reading.serving()
-            }
-        };
         Some(Readings {
-            before: stats(before)?,
-            now: stats(self)?,
+            before: before.with_figures()?,
+            now: self.with_figures()?,
             seconds: (self.at.instant - before.at.instant).as_secs_f64(),
             own_requests: if self.is_here { 0 } else { REQUESTS_PER_READING },
         })
@@ -98,12 +101,17 @@ impl Reading {
     /// Returns the member's lag in transactions: as the leader measures it, or else the difference of their zxids.
     fn lag(&self, leader: &Reading) -> Option<u64> {
         let own = self.serving().filter(|stats| stats.mode != "leader")?;
-        let leaders = leader.serving()?;
-        let name = |what| format!("member_{}_{what}", self.sid.to_u64());
-        if metric::<String>(leaders, &name("state")).is_some_and(|state| state != "down") {
-            return metric(leaders, &name("lag_zxids"));
+        let leader = leader.serving()?;
+        let name = |suffix| format!("member_{}_{suffix}", self.sid.to_u64());
+
+        let is_connected = metric::<String>(leader, &name("state")).is_some_and(|state| state != "down");
+        if is_connected {
+            metric(leader, &name("lag_zxids"))
+        } else if zxid(own).epoch() == zxid(leader).epoch() {
+            Some(leader.zxid.saturating_sub(own.zxid))
+        } else {
+            None
         }
-        (zxid(own).epoch() == zxid(leaders).epoch()).then(|| leaders.zxid.saturating_sub(own.zxid))
     }
 }
 
@@ -134,79 +142,93 @@ pub fn row_names() -> impl Iterator<Item = &'static str> {
 
 impl PolledMembers {
     /// Records a round of readings, and returns the figures of the members that reported any. Members without a
-    /// reading are forgotten. `was_handed_over` is whether the latest change of the leader was a handover, through which
-    /// the other members keep their roles.
+    /// reading are forgotten. `was_handed_over` is whether the latest change of the leader was a handover, through
+    /// which the other members keep their roles.
     pub fn record_round(&mut self, readings: Vec<Reading>, was_handed_over: bool) -> Vec<MemberRow> {
         // A deposed leader may not know that it was replaced.
         let leaders = readings.iter().filter(|reading| reading.mode() == Some("leader"));
         let leader = leaders.max_by_key(|reading| reading.serving().map(|stats| stats.zxid));
         let lags: Vec<Option<u64>> = readings.iter().map(|reading| reading.lag(leader?)).collect();
-        let has_new_leader = leader.is_some_and(|new| self.leader.replace(new.sid).is_some_and(|old| old != new.sid));
+
+        let mut had_election = false;
+        if let Some(leader) = leader {
+            let has_changed = self.leader.is_some_and(|old| old != leader.sid);
+            had_election = has_changed && !was_handed_over;
+            self.leader = Some(leader.sid);
+        }
+
         let before = std::mem::take(&mut self.last);
         let mut rows = Vec::new();
         for (reading, lag) in readings.into_iter().zip(lags) {
             let last = before.get(&reading.sid);
-            let two = last.and_then(|last| reading.after(&last.reading));
-            if let Some(two) = &two {
-                let values = FIGURES
-                    .iter()
-                    .map(|(_, figure)| figure(two))
-                    .chain([lag.map(|lag| lag as f64)]);
-                rows.push((
-                    reading.sid,
-                    values.map(|value| Some((value? * 10.0).round() / 10.0)).collect(),
-                ));
+            let mut rate = None;
+            if let Some(pair) = last.and_then(|last| reading.after(&last.reading)) {
+                rows.push((reading.sid, row_values(&pair, lag)));
+                rate = pair.requests().map(f64::round);
             }
-            let rate = two.and_then(|two| two.requests()).map(f64::round);
-            let since_ms = since_ms(&reading, last, has_new_leader && !was_handed_over);
-            self.last.insert(
-                reading.sid,
-                LastPoll {
-                    reading,
-                    since_ms,
-                    rate,
-                    lag,
-                },
-            );
+            let since_ms = since_ms(&reading, last, had_election);
+            let poll = LastPoll {
+                reading,
+                since_ms,
+                rate,
+                lag,
+            };
+            self.last.insert(poll.reading.sid, poll);
         }
         rows
     }
+
+    /// Whether a member was a leader or a follower at its latest reading.
+    fn is_voting(&self, sid: Sid) -> bool {
+        let mode = self.last.get(&sid).and_then(|last| last.reading.mode());
+        matches!(mode, Some("leader" | "follower"))
+    }
 }
 
+/// Returns the figures of a [`MemberRow`].
+fn row_values(readings: &Readings<'_>, lag: Option<u64>) -> Vec<Option<f64>> {
+    let mut values = Vec::new();
+    for (_, figure) in FIGURES {
+        values.push(figure(readings).map(round_to_tenth));
+    }
+    values.push(lag.map(|lag| round_to_tenth(lag as f64)));
+    values
+}
+
+/// Returns when a member took its role or stopped responding, if that is known.
 fn since_ms(reading: &Reading, last: Option<&LastPoll>, had_election: bool) -> Option<i64> {
     let now_ms = reading.at.wall.to_i64();
     // In `mntr`, the uptime is the time in the current role.
-    if let Some(uptime_ms) = reading
-        .answer
-        .as_ref()
-        .ok()
-        .and_then(|stats| metric::<i64>(stats, "uptime"))
+    if let Ok(stats) = &reading.answer
+        && let Some(uptime_ms) = metric::<i64>(stats, "uptime")
     {
         let reported = now_ms.saturating_sub(uptime_ms).clamp(0, now_ms.max(0));
-        let known = last
-            .and_then(|last| last.since_ms)
-            .filter(|known| known.abs_diff(reported) < SINCE_JITTER_MS);
-        return known.or(Some(reported));
+        return match last.and_then(|last| last.since_ms) {
+            Some(known) if known.abs_diff(reported) < SINCE_JITTER_MS => Some(known),
+            _ => Some(reported),
+        };
     }
+
     let last = last?;
-    let has_changed = last.reading.mode() != reading.mode() || had_election && reading.serving().is_some();
-    if has_changed { Some(now_ms) } else { last.since_ms }
+    let has_new_mode = last.reading.mode() != reading.mode();
+    let has_new_term = had_election && reading.serving().is_some();
+    if has_new_mode || has_new_term {
+        Some(now_ms)
+    } else {
+        last.since_ms
+    }
 }
 
 /// Returns whether the serving members form a quorum that the loss of one member could break.
-pub fn is_quorum_at_risk(config: &Config, report: &StatusReport, heard: &PolledMembers) -> bool {
+pub fn is_quorum_at_risk(config: &Config, report: &StatusReport, polls: &PolledMembers) -> bool {
     let Some(ensemble) = ensemble(config, report) else {
         return false;
     };
-    let is_up = |sid: Sid| {
-        heard
-            .last
-            .get(&sid)
-            .is_some_and(|last| matches!(last.reading.mode(), Some("leader" | "follower")))
-    };
     let verifier = ensemble.verifier();
-    let would_end = |lost: &Sid| is_up(*lost) && !verifier.is_quorum(|sid| sid != *lost && is_up(sid));
-    verifier.is_quorum(is_up) && verifier.voters().iter().any(would_end)
+    let is_up = |sid: Sid| polls.is_voting(sid);
+    let survives_loss_of = |lost: Sid| verifier.is_quorum(|sid| sid != lost && is_up(sid));
+    let is_essential = |voter: &Sid| is_up(*voter) && !survives_loss_of(*voter);
+    verifier.is_quorum(is_up) && verifier.voters().iter().any(is_essential)
 }
 
 /// Reads the other members concurrently.
@@ -217,32 +239,32 @@ pub async fn poll(members: Vec<(Sid, Address)>) -> Vec<Reading> {
         .collect();
     let mut readings = Vec::new();
     for task in tasks {
-        readings.extend(task.await.ok());
+        if let Ok(reading) = task.await {
+            readings.push(reading);
+        }
     }
     readings
 }
 
 async fn read(sid: Sid, address: Address) -> Reading {
-    let summary = peers::srvr(&address).await;
+    let mut answer = peers::srvr(&address).await;
     let at = Now::read();
-    // If only `mntr` fails, the figures of `srvr` are still valid.
-    let metrics = if summary.is_ok() {
-        peers::mntr(&address).await.unwrap_or_default()
-    } else {
-        String::new()
-    };
-    let answer = summary.map_err(|error| error_text(&error)).map(|mut stats| {
+
+    let mut is_mntr_denied = false;
+    if let Ok(stats) = &mut answer {
         // Do not count our own connection.
         stats.connections = stats.connections.saturating_sub(1);
+        // If only `mntr` fails, the figures of `srvr` are still valid.
+        let metrics = peers::mntr(&address).await.unwrap_or_default();
         stats.monitored.extend(ServerStats::read("", &metrics, "").monitored);
-        stats
-    });
+        is_mntr_denied = metrics.starts_with("mntr is not executed");
+    }
     Reading {
         sid,
         answer,
         at,
         is_here: false,
-        is_mntr_denied: metrics.starts_with("mntr is not executed"),
+        is_mntr_denied,
     }
 }
 
@@ -253,63 +275,71 @@ fn error_text(error: &io::Error) -> String {
 }
 
 /// Returns all members, ordered by id. A standalone server is the only entry.
-pub fn all(config: &Config, report: &StatusReport, heard: &PolledMembers) -> Value {
+pub fn all(config: &Config, report: &StatusReport, polls: &PolledMembers) -> Value {
     if config.membership.is_none() {
-        return heard.last.values().map(polled).collect();
+        return polls.last.values().map(poll_json).collect();
     }
-    let known = Address {
+    let default_address = Address {
         host: "".into(),
         port: own_address(&config.local).port,
     };
     let learners = report.replica.ensemble.iter().flat_map(|ensemble| &ensemble.members);
     let learners: BTreeMap<Sid, &LearnerStatus> = learners.map(|status| (status.sid, status)).collect();
     let reachable: BTreeSet<Sid> = addresses(config, report).into_iter().map(|(sid, _)| sid).collect();
-    let members = members(config, report).into_iter().map(|(sid, spec)| {
-        let unknown = || json!({ "cannot_be_asked": !reachable.contains(&sid) });
-        let mut member = heard.last.get(&sid).map_or_else(unknown, polled);
+
+    let mut list = Vec::new();
+    for (sid, spec) in members(config, report) {
+        let mut member = match polls.last.get(&sid) {
+            Some(poll) => poll_json(poll),
+            None => json!({ "cannot_be_asked": !reachable.contains(&sid) }),
+        };
         member["id"] = json!(sid.to_u64());
-        member["address"] = json!(client_address(&spec, &known).to_string());
+        member["address"] = json!(client_address(&spec, &default_address).to_string());
         member["is_observer"] = json!(spec.is_observer);
-        if let Some(status) = learners.get(&sid).filter(|_| report.mode == Mode::Leader) {
-            member["state"] = json!(status.state.name());
-            member["lag_ms"] = json!(status.lag_ms);
-            member["lag_zxids"] = json!(status.lag_zxids);
-            if member.get("is_draining").is_none() {
-                member["is_draining"] = json!(status.priority.is_some_and(|priority| priority < 0));
-            }
+        if report.mode == Mode::Leader
+            && let Some(status) = learners.get(&sid)
+        {
+            add_leaders_view(&mut member, status);
         }
-        member
-    });
-    members.collect()
+        list.push(member);
+    }
+    Value::Array(list)
 }
 
-fn polled(
-    LastPoll {
-        reading,
-        since_ms,
-        rate,
-        lag,
-    }: &LastPoll,
-) -> Value {
-    match &reading.answer {
-        Err(problem) => json!({ "problem": problem, "since_ms": since_ms }),
-        Ok(stats) => json!({
-            "is_here": reading.is_here,
-            "mode": stats.mode,
-            "since_ms": since_ms,
-            "zxid": [zxid(stats).epoch().to_u32(), zxid(stats).counter()],
-            "lag": lag,
-            "connections": stats.connections,
-            "outstanding": stats.outstanding,
-            "requests": rate,
-            "version": stats.version,
-            "is_draining": stats.is_draining(),
-            "write_refusal": stats.write_refusal(),
-            "metrics": Value::from_iter(DISPLAYED_METRICS.map(|name| (name, metric::<f64>(stats, name)))),
-            "is_mntr_denied": reading.is_mntr_denied,
-            "lacks_stages": stats.monitored.contains_key("version") && !stats.monitored.contains_key("cnt_stage_sync_us"),
-        }),
+fn add_leaders_view(member: &mut Value, status: &LearnerStatus) {
+    member["state"] = json!(status.state.name());
+    member["lag_ms"] = json!(status.lag_ms);
+    member["lag_zxids"] = json!(status.lag_zxids);
+    if member.get("is_draining").is_none() {
+        // A draining member reports a negative priority.
+        member["is_draining"] = json!(status.priority.is_some_and(|priority| priority < 0));
     }
+}
+
+fn poll_json(poll: &LastPoll) -> Value {
+    let stats = match &poll.reading.answer {
+        Ok(stats) => stats,
+        Err(error) => return json!({ "problem": error_text(error), "since_ms": poll.since_ms }),
+    };
+    let metrics = DISPLAYED_METRICS.map(|name| (name, metric::<f64>(stats, name)));
+    let has_mntr = stats.monitored.contains_key("version");
+    let has_stages = stats.monitored.contains_key("cnt_stage_sync_us");
+    json!({
+        "is_here": poll.reading.is_here,
+        "mode": stats.mode,
+        "since_ms": poll.since_ms,
+        "zxid": [zxid(stats).epoch().to_u32(), zxid(stats).counter()],
+        "lag": poll.lag,
+        "connections": stats.connections,
+        "outstanding": stats.outstanding,
+        "requests": poll.rate,
+        "version": stats.version,
+        "is_draining": stats.is_draining(),
+        "write_refusal": stats.write_refusal(),
+        "metrics": Value::from_iter(metrics),
+        "is_mntr_denied": poll.reading.is_mntr_denied,
+        "lacks_stages": has_mntr && !has_stages,
+    })
 }
 
 #[cfg(test)]
@@ -319,7 +349,7 @@ mod tests {
     use super::*;
 
     /// Records a round `ms` after `start`, from each member's output of `srvr` and `mntr`. Ids start at 1.
-    fn round(heard: &mut PolledMembers, start: Now, ms: u64, outputs: &[&str]) -> Vec<Value> {
+    fn round(polls: &mut PolledMembers, start: Now, ms: u64, outputs: &[&str]) -> Vec<Value> {
         let at = Now {
             wall: start.wall.plus(ms as i64),
             instant: start.instant + Duration::from_millis(ms),
@@ -332,44 +362,34 @@ mod tests {
             is_here: false,
             is_mntr_denied: false,
         });
-        heard.record_round(readings.collect(), false);
-        heard.last.values().map(polled).collect()
+        let was_handed_over = false;
+        polls.record_round(readings.collect(), was_handed_over);
+        polls.last.values().map(poll_json).collect()
     }
 
     /// Regression: `since_ms` was the time of the first poll.
     #[test]
     fn since_ms_is_reported_by_the_member_or_seen_between_two_rounds() {
-        let mut heard = PolledMembers::default();
+        let mut polls = PolledMembers::default();
         let start = Now::read();
-        let ms = start.wall.to_i64();
-        let first = round(
-            &mut heard,
-            start,
-            0,
-            &["Mode: leader\nzk_uptime\t5000", "Mode: follower\nReceived: 10"],
-        );
-        assert_eq!(
-            (&first[0]["since_ms"], &first[1]["since_ms"]),
-            (&json!(ms - 5000), &Value::Null)
-        );
-        let next = round(
-            &mut heard,
-            start,
-            2000,
-            &["Mode: leader\nzk_uptime\t6990", "Mode: follower\nReceived: 42"],
-        );
-        assert_eq!(
-            (&next[0]["since_ms"], &next[1]["requests"]),
-            (&json!(ms - 5000), &json!(15.0))
-        );
-        let elected = round(
-            &mut heard,
-            start,
-            3000,
-            &["Mode: follower", "Mode: follower", "Mode: leader"],
-        );
-        assert_eq!(elected[1]["since_ms"], ms + 3000);
-        assert_eq!(round(&mut heard, start, 4000, &["Mode: follower"]).len(), 1);
+        let start_ms = start.wall.to_i64();
+
+        let outputs = ["Mode: leader\nzk_uptime\t5000", "Mode: follower\nReceived: 10"];
+        let first = round(&mut polls, start, 0, &outputs);
+        assert_eq!(first[0]["since_ms"], start_ms - 5000);
+        assert_eq!(first[1]["since_ms"], Value::Null);
+
+        let outputs = ["Mode: leader\nzk_uptime\t6990", "Mode: follower\nReceived: 42"];
+        let second = round(&mut polls, start, 2000, &outputs);
+        assert_eq!(second[0]["since_ms"], start_ms - 5000);
+        assert_eq!(second[1]["requests"], json!(15.0));
+
+        let outputs = ["Mode: follower", "Mode: follower", "Mode: leader"];
+        let elected = round(&mut polls, start, 3000, &outputs);
+        assert_eq!(elected[1]["since_ms"], start_ms + 3000);
+
+        let shrunk = round(&mut polls, start, 4000, &["Mode: follower"]);
+        assert_eq!(shrunk.len(), 1);
     }
 
     /// Regression: the leader was behind a follower that had been read a moment later.
@@ -382,9 +402,8 @@ mod tests {
             "Mode: follower\nZxid: 0x100000040",
         ];
         let members = round(&mut PolledMembers::default(), Now::read(), 0, &outputs);
-        assert_eq!(
-            members.iter().map(|member| member["lag"].clone()).collect::<Value>(),
-            json!([null, 0, 16, 3])
-        );
+
+        let lags: Value = members.iter().map(|member| member["lag"].clone()).collect();
+        assert_eq!(lags, json!([null, 0, 16, 3]));
     }
 }

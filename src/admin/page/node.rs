@@ -56,25 +56,17 @@ pub(super) async fn get(admin: &AdminState, caller: &Caller, request: NodeReques
             }
         },
     };
-    identities.extend(
-        caller
-            .identities
-            .iter()
-            .filter(|identity| &*identity.scheme != "ip")
-            .cloned(),
-    );
-    match timeout(
-        QUERY_TIMEOUT,
-        admin.node_queries.request(NodeQuery {
-            path,
-            identities,
-            after,
-            part,
-        }),
-    )
-    .await
-    {
-        Ok(Some(Ok(shown))) => node(&shown),
+    let of_caller = caller.identities.iter().filter(|identity| &*identity.scheme != "ip");
+    identities.extend(of_caller.cloned());
+
+    let query = NodeQuery {
+        path,
+        identities,
+        after,
+        part,
+    };
+    match timeout(QUERY_TIMEOUT, admin.node_queries.request(query)).await {
+        Ok(Some(Ok(view))) => node_json(&view),
         Ok(Some(Err(code))) => json!({ "problem": problem(code) }),
         Ok(None) | Err(_) => json!({ "problem": "The server is not responding." }),
     }
@@ -89,19 +81,22 @@ fn problem(code: Code) -> String {
     }
 }
 
-fn node(shown: &NodeView) -> Value {
-    let child = |(name, stat): &(Box<str>, Option<Stat>)| json!({ "name": name, "stat": stat.as_ref().map(stat_json) });
+fn node_json(view: &NodeView) -> Value {
     json!({
-        "stat": stat_json(&shown.stat),
-        "data": shown.data.as_deref().map(data),
-        "acl": shown.acl.iter().map(entry).collect::<Vec<_>>(),
-        "children": shown.children.iter().map(child).collect::<Vec<_>>(),
-        "has_more": shown.has_more,
-        "previews": shown.previews.iter().map(preview).collect::<Vec<_>>(),
+        "stat": stat_json(&view.stat),
+        "data": view.data.as_deref().map(data),
+        "acl": view.acl.iter().map(acl_json).collect::<Vec<_>>(),
+        "children": view.children.iter().map(child_json).collect::<Vec<_>>(),
+        "has_more": view.has_more,
+        "previews": view.previews.iter().map(preview_json).collect::<Vec<_>>(),
     })
 }
 
-fn preview(child: &ChildPreview) -> Value {
+fn child_json((name, stat): &(Box<str>, Option<Stat>)) -> Value {
+    json!({ "name": name, "stat": stat.as_ref().map(stat_json) })
+}
+
+fn preview_json(child: &ChildPreview) -> Value {
     json!({ "name": child.name, "stat": child.stat.as_ref().map(stat_json), "data": child.data.as_deref().map(data) })
 }
 
@@ -140,7 +135,7 @@ pub(super) fn data(bytes: &[u8]) -> Value {
     }
 }
 
-fn entry(acl: &Acl) -> Value {
+fn acl_json(acl: &Acl) -> Value {
     json!({ "perms": letters(acl.perms), "scheme": acl.scheme, "id": acl.id })
 }
 

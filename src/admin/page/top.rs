@@ -34,14 +34,10 @@ impl Sum {
     fn weight(self) -> u64 {
         self.requests + self.bytes / BYTES_PER_REQUEST
     }
-}
 
-impl std::iter::Sum for Sum {
-    fn sum<I: Iterator<Item = Sum>>(all: I) -> Sum {
-        all.fold(Sum::default(), |sum, one| Sum {
-            requests: sum.requests + one.requests,
-            bytes: sum.bytes + one.bytes,
-        })
+    fn add(&mut self, requests: u64, bytes: u64) {
+        self.requests += requests;
+        self.bytes += bytes;
     }
 }
 
@@ -59,30 +55,34 @@ impl TopWindow {
 
     /// Returns the top paths and clients, with rates per second.
     pub fn lists(&self) -> Value {
-        let Some(((first, _), (last, _))) = self.0.front().zip(self.0.back()) else {
+        let (Some((first, _)), Some((last, _))) = (self.0.front(), self.0.back()) else {
             return Value::Null;
         };
         let seconds = last.duration_since(*first).as_secs_f64().max(1.0);
+
         let mut paths = Sums::new();
         let mut parents = Sums::new();
         let mut clients = Sums::new();
         let mut peers = HashMap::new();
-        for (_, seen) in self.0.iter().skip(1) {
-            sum(&mut paths, &seen.paths, |path| &**path);
-            sum(&mut parents, &seen.parents, |path| &**path);
-            sum(&mut clients, &seen.clients, |client| client.session);
-            peers.extend(
-                seen.clients
-                    .entries()
-                    .iter()
-                    .map(|load| (load.key.session, load.key.peer)),
-            );
+        for (_, samples) in self.0.iter().skip(1) {
+            add_sketch(&mut paths, &samples.paths, |path| &**path);
+            add_sketch(&mut parents, &samples.parents, |path| &**path);
+            add_sketch(&mut clients, &samples.clients, |client| client.session);
+            for entry in samples.clients.entries() {
+                peers.insert(entry.key.session, entry.key.peer);
+            }
         }
-        let paths = heavy_paths(paths, parents, clients.values().copied().sum());
-        let path = |path: String| json!({ "path": path });
-        let client =
+
+        let mut total = Sum::default();
+        for sum in clients.values() {
+            total.add(sum.requests, sum.bytes);
+        }
+        let paths = heavy_paths(paths, parents, total);
+
+        let path_json = |path: String| json!({ "path": path });
+        let client_json =
             |session: SessionId| json!({ "session": session.to_string(), "peer": peers[&session].to_string() });
-        json!({ "paths": lines(paths, seconds, path), "clients": lines(clients, seconds, client) })
+        json!({ "paths": lines(paths, seconds, path_json), "clients": lines(clients, seconds, client_json) })
     }
 }
 
@@ -98,37 +98,35 @@ fn heavy_paths(paths: Sums<&[u8]>, mut parents: Sums<&[u8]>, total: Sum) -> Sums
         }
         heavy.insert(String::from_utf8_lossy(path).into_owned(), sum);
     }
-    let others = parents.into_iter().filter(|(_, sum)| is_heavy(sum));
-    heavy.extend(others.map(|(path, sum)| (format!("{}/*", String::from_utf8_lossy(path)), sum)));
+    for (path, sum) in parents.into_iter().filter(|(_, sum)| is_heavy(sum)) {
+        heavy.insert(format!("{}/*", String::from_utf8_lossy(path)), sum);
+    }
     heavy
 }
 
-fn sum<'s, K, Q: Hash + Eq>(sums: &mut Sums<Q>, sketch: &'s TopSketch<K>, key: impl Fn(&'s K) -> Q) {
-    for load in sketch.entries() {
-        let sum = sums.entry(key(&load.key)).or_default();
-        *sum = [
-            *sum,
-            Sum {
-                requests: load.requests,
-                bytes: load.bytes,
-            },
-        ]
-        .into_iter()
-        .sum();
+/// Adds each entry of `sketch` to the sum that `key` selects.
+fn add_sketch<'s, K, Q: Hash + Eq>(sums: &mut Sums<Q>, sketch: &'s TopSketch<K>, key: impl Fn(&'s K) -> Q) {
+    for entry in sketch.entries() {
+        let sum = sums.entry(key(&entry.key)).or_default();
+        sum.add(entry.requests, entry.bytes);
     }
 }
 
-fn lines<K>(sums: Sums<K>, seconds: f64, show: impl Fn(K) -> Value) -> Vec<Value> {
-    let mut all: Vec<(K, Sum)> = sums.into_iter().collect();
-    all.sort_unstable_by_key(|(_, sum)| Reverse(sum.weight()));
+/// Returns the busiest keys with their estimated rates. `describe` returns the fields that identify a key.
+fn lines<K>(sums: Sums<K>, seconds: f64, describe: impl Fn(K) -> Value) -> Vec<Value> {
+    let mut busiest: Vec<(K, Sum)> = sums.into_iter().collect();
+    busiest.sort_unstable_by_key(|(_, sum)| Reverse(sum.weight()));
+    busiest.truncate(ROWS_MAX);
+
     let rate = |sampled: u64| (sampled as f64 * f64::from(SAMPLE_INTERVAL) / seconds).round();
-    let line = |(key, sum): (K, Sum)| {
-        let mut line = show(key);
+    let mut lines = Vec::new();
+    for (key, sum) in busiest {
+        let mut line = describe(key);
         line["requests"] = json!(rate(sum.requests));
         line["bytes"] = json!(rate(sum.bytes));
-        line
-    };
-    all.into_iter().take(ROWS_MAX).map(line).collect()
+        lines.push(line);
+    }
+    lines
 }
 
 #[cfg(test)]
@@ -145,11 +143,13 @@ mod tests {
         let mut paths: Sums<&[u8]> = names.iter().map(|name| (name.as_bytes(), load(10))).collect();
         paths.extend([(&b"/a/hot"[..], load(300)), (&b"/b/one"[..], load(100))]);
         let parents = Sums::from([(&b"/a"[..], load(900)), (&b"/b"[..], load(100))]);
+
         let mut found: Vec<(String, u64)> = heavy_paths(paths, parents, load(1000))
             .into_iter()
             .map(|(path, sum)| (path, sum.requests))
             .collect();
         found.sort();
+
         let expected = [("/a/*", 600), ("/a/hot", 300), ("/b/one", 100)];
         assert_eq!(found, expected.map(|(path, requests)| (path.to_owned(), requests)));
     }

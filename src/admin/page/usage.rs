@@ -43,18 +43,19 @@ impl UsageMeter {
     /// Starts a measurement, unless the latest is recent or still running.
     pub fn refresh(&self, config: &Config) {
         let now_ms = Now::read().wall.to_i64();
-        if self.latest()["at_ms"]
-            .as_i64()
-            .is_some_and(|at_ms| at_ms.abs_diff(now_ms) < INTERVAL_MS)
-        {
+        let measured_at_ms = self.latest()["at_ms"].as_i64();
+        if measured_at_ms.is_some_and(|at_ms| at_ms.abs_diff(now_ms) < INTERVAL_MS) {
             return;
         }
+
         let paths = DataPaths::new(config);
         let latest = Arc::clone(&self.latest);
-        drop(self.pool.spawn(move || {
+        let measurement = move || {
             let usage = measure(&paths, now_ms);
             *latest.lock().unwrap_or_else(PoisonError::into_inner) = usage;
-        }));
+        };
+        // If the pool is busy, the page keeps the previous result.
+        drop(self.pool.spawn(measurement));
     }
 }
 
