@@ -39,6 +39,13 @@ pub struct LoginFileError {
     pub problem: String,
 }
 
+/// A text refers to a system property that is not set.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("the property {name} is not set; set it with -D{name}=VALUE")]
+pub struct UnsetProperty {
+    name: String,
+}
+
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Token {
     /// A word or a quoted string.
@@ -239,8 +246,7 @@ fn continues_word(letter: char) -> bool {
 ///
 /// # Errors
 /// If a property is not set.
-pub fn expand(text: &str, property: &dyn Fn(&str) -> Option<String>) -> Result<String, String> {
-    let unset = |name: &str| format!("the property {name} is not set; set it with -D{name}=VALUE");
+pub fn expand(text: &str, property: &dyn Fn(&str) -> Option<String>) -> Result<String, UnsetProperty> {
     let mut out = String::new();
     let mut rest = text;
     while let Some(begin) = rest.find("${") {
@@ -259,7 +265,10 @@ pub fn expand(text: &str, property: &dyn Fn(&str) -> Option<String>) -> Result<S
         };
         match name {
             "/" => out.push('/'),
-            _ => out.push_str(&property(name).ok_or_else(|| unset(name))?),
+            _ => {
+                let value = property(name).ok_or_else(|| UnsetProperty { name: name.to_owned() })?;
+                out.push_str(&value);
+            }
         }
         rest = after;
     }
