@@ -1,4 +1,5 @@
-//! The checks of every run of an ensemble. They see what members report and what clients send and receive, and perform no I/O.
+//! The checks of every run of an ensemble. They see what members report and what clients send and receive, and perform
+//! no I/O.
 //!
 //! - [`event`] has the reports, and [`rules`] what the run's settings and faults allow.
 //! - [`history`]: all members have the same transactions, and the [model](crate::model) gives the state after each.
@@ -9,8 +10,8 @@
 //! - [`alarms`]: no member reports a protocol violation, or a problem of a disk that has none.
 //! - [`contents`] and [`housekeeping`]: whole trees match the model, and servers delete and repair what is due.
 //!
-//! Invariant: events arrive in true time order. A rule is checked at the moment at which it applies, unless it depends on what
-//! happens later. [`Checks::finish`] checks those.
+//! Invariant: events arrive in true time order. A rule is checked at the moment at which it applies, unless it depends
+//! on what happens later. [`Checks::finish`] checks those.
 
 pub mod alarms;
 pub mod clients;
@@ -27,6 +28,8 @@ pub mod rules;
 #[cfg(test)]
 mod tests;
 
+use std::rc::Rc;
+
 use crate::faults::{Crash, Fault};
 use crate::files::OnDisk;
 use crate::model::Zxid;
@@ -35,7 +38,7 @@ use crate::schedule::{MILLI, Micros};
 use crate::stream::StreamId;
 use crate::world::Traffic;
 use clients::Clients;
-use event::{Adoption, CheckEvent, Position, Promise};
+use event::{Adoption, CheckEvent, Position, Promise, Txn};
 use history::{History, Proposal};
 use housekeeping::Chores;
 use progress::{Activity, Progress};
@@ -72,6 +75,18 @@ pub struct Facts<'a> {
     pub history: &'a History,
     /// The members' roles so far.
     pub roles: &'a Roles,
+}
+
+impl<'a> Facts<'a> {
+    /// Borrows only these parts of [`Checks`], so that the check which receives them can be mutable.
+    fn new(now: Micros, rules: &'a Rules, history: &'a History, roles: &'a Roles) -> Facts<'a> {
+        Facts {
+            now,
+            rules,
+            history,
+            roles,
+        }
+    }
 }
 
 impl Checks {
@@ -119,17 +134,9 @@ impl Checks {
         if self.quorums.is_foreign(node) && !matches!(event, CheckEvent::Serving { .. }) {
             return Ok(());
         }
+
         match event {
-            CheckEvent::Proposed { txn, prev, applied } => {
-                let proposal = Proposal {
-                    leader: node,
-                    at: now,
-                    term_began: self.roles.last_change_of(node),
-                    applied,
-                };
-                self.clients.on_proposed(&txn, now);
-                self.history.propose(txn, prev, proposal, &self.rules)?;
-            }
+            CheckEvent::Proposed { txn, prev, applied } => self.on_proposed(now, node, txn, prev, applied)?,
             CheckEvent::Applied {
                 position,
                 payload,
@@ -183,12 +190,7 @@ impl Checks {
             CheckEvent::Logged(lines) => self.progress.count(now, node, Activity::LogLine, lines)?,
             CheckEvent::LoggedError(text) => alarms::check(node, &text, &self.rules)?,
             CheckEvent::Proxied(conn, event) => {
-                let facts = Facts {
-                    now,
-                    rules: &self.rules,
-                    history: &self.history,
-                    roles: &self.roles,
-                };
+                let facts = Facts::new(now, &self.rules, &self.history, &self.roles);
                 self.clients.on_proxy_event(node, conn, event, facts)?;
             }
         }
@@ -201,20 +203,18 @@ impl Checks {
     /// If it reveals a violation.
     pub fn on_traffic(&mut self, now: Micros, client: NodeId, conn: StreamId, traffic: Traffic) -> Result<(), String> {
         self.check_deadlines(now)?;
-        let facts = Facts {
-            now,
-            rules: &self.rules,
-            history: &self.history,
-            roles: &self.roles,
-        };
+        let facts = Facts::new(now, &self.rules, &self.history, &self.roles);
         self.clients.on_traffic(client, conn, traffic, facts)
     }
 
     /// Handles the end of any process.
     pub fn on_crash(&mut self, now: Micros, node: NodeId, how: Crash) {
-        if node >= self.rules.servers {
-            return self.clients.on_crash(node, &self.rules);
+        let is_server = node < self.rules.servers;
+        if !is_server {
+            self.clients.on_crash(node, &self.rules);
+            return;
         }
+
         self.roles.set(now, node, Role::Down).expect("any member may be down");
         self.history.on_crash(node);
         self.chores.on_crash(node);
@@ -223,7 +223,7 @@ impl Checks {
         }
     }
 
-    /// Replaces the planned fault with this index by the one that it has become, and that begins now.
+    /// Replaces the planned fault at `index`, whose target was open, with the concrete `fault` that begins now.
     pub fn on_aimed(&mut self, now: Micros, index: usize, fault: Fault) {
         let planned = &mut self.rules.plan.faults[index];
         planned.fault = fault;
@@ -239,12 +239,7 @@ impl Checks {
     }
 
     fn facts(&self, now: Micros) -> Facts<'_> {
-        Facts {
-            now,
-            rules: &self.rules,
-            history: &self.history,
-            roles: &self.roles,
-        }
+        Facts::new(now, &self.rules, &self.history, &self.roles)
     }
 
     fn check_deadlines(&mut self, now: Micros) -> Result<(), String> {
@@ -252,12 +247,8 @@ impl Checks {
             return Ok(());
         }
         self.deadlines_at = now + DEADLINE_INTERVAL;
-        let facts = Facts {
-            now,
-            rules: &self.rules,
-            history: &self.history,
-            roles: &self.roles,
-        };
+
+        let facts = Facts::new(now, &self.rules, &self.history, &self.roles);
         self.progress.check_lasting_faults(facts, &self.quorums)?;
         progress::check_deposed(facts)?;
         self.clients.check_deadlines(facts)?;
@@ -265,16 +256,29 @@ impl Checks {
         housekeeping::check_reaped(facts)
     }
 
+    fn on_proposed(
+        &mut self,
+        now: Micros,
+        leader: NodeId,
+        txn: Rc<Txn>,
+        prev: Zxid,
+        applied: Zxid,
+    ) -> Result<(), String> {
+        let proposal = Proposal {
+            leader,
+            at: now,
+            term_began: self.roles.last_change_of(leader),
+            applied,
+        };
+        self.clients.on_proposed(&txn, now);
+        self.history.propose(txn, prev, proposal, &self.rules)
+    }
+
     /// Records that `member` regards the history up to `zxid` as committed.
     fn commit(&mut self, now: Micros, member: NodeId, zxid: Zxid) -> Result<(), String> {
         for zxid in self.history.commit(member, zxid)? {
             self.quorums.check_commit(zxid, &self.history)?;
-            let facts = Facts {
-                now,
-                rules: &self.rules,
-                history: &self.history,
-                roles: &self.roles,
-            };
+            let facts = Facts::new(now, &self.rules, &self.history, &self.roles);
             self.clients.on_committed(self.history.entry(zxid), facts)?;
         }
         Ok(())
@@ -283,7 +287,8 @@ impl Checks {
     fn on_serving(&mut self, now: Micros, member: NodeId, at: Position, epoch: u32, leads: bool) -> Result<(), String> {
         self.quorums.check_lineage(member)?;
         self.history.on_loaded(member, at)?;
-        if leads && !self.roles.has_had_leader(epoch) && !self.rules.is_standalone {
+        let establishes_epoch = leads && !self.roles.has_had_leader(epoch);
+        if establishes_epoch && !self.rules.is_standalone {
             self.quorums.check_established(member, epoch, at.zxid, &self.history)?;
         }
         self.roles.set(now, member, Role::Serving { epoch, leads })?;
@@ -292,16 +297,9 @@ impl Checks {
 
     fn on_disk(&mut self, now: Micros, member: NodeId, disk: OnDisk) -> Result<(), String> {
         housekeeping::check_snapshots(member, disk, &self.rules)?;
-        self.chores.on_disk(
-            member,
-            disk,
-            Facts {
-                now,
-                rules: &self.rules,
-                history: &self.history,
-                roles: &self.roles,
-            },
-        );
+        let facts = Facts::new(now, &self.rules, &self.history, &self.roles);
+        self.chores.on_disk(member, disk, facts);
+
         self.promises.on_disk(member, disk)?;
         self.promises.check_snapshot(member, &self.history)?;
         self.promises.check_kept(member, &self.history, &self.rules)?;
@@ -323,8 +321,8 @@ impl Checks {
     }
 
     fn on_promise(&mut self, now: Micros, member: NodeId, promise: Promise) -> Result<(), String> {
-        self.progress
-            .count(now, member, Activity::Promise, promise.is_new.into())?;
+        let new_promises = u32::from(promise.is_new);
+        self.progress.count(now, member, Activity::Promise, new_promises)?;
         self.quorums.on_promise(member, promise);
         self.promises.on_promise(member, promise, &self.history)
     }

@@ -1,13 +1,14 @@
-//! Checks that no member logs a mistake of another member, and that it logs damage or a failure of its disk only after such a fault.
+//! Checks that no member logs a mistake of another member, and that it logs damage or a failure of its disk only after
+//! such a fault.
 //!
 //! The ensemble recovers from many of its own mistakes so quickly that no other check would notice them.
 
 use super::rules::Rules;
-use crate::faults::Fault;
 use crate::network::{NodeId, contains};
 use crate::schedule::Micros;
 
-/// Parts of the errors with which a member reports a mistake of another member. All run the same code, so that is always a bug.
+/// Parts of the errors with which a member reports a mistake of another member. All run the same code, so that is
+/// always a bug.
 const MISTAKES: [&str; 6] = [
     "protocol violation, the peer sent",
     "disconnecting a member that sent",
@@ -26,13 +27,13 @@ const DISK_FAILURES: [&str; 3] = ["cannot write", "cannot save", "writes are rej
 /// # Errors
 /// If nothing explains it.
 pub fn check(node: NodeId, text: &str, rules: &Rules) -> Result<(), String> {
-    let has = |parts: &[&str]| parts.iter().any(|part| text.contains(part));
-    let may_fail = rules.may_fill_disk || contains(rules.plan.failed_disks(Micros::MAX), node);
-    let is_damaged = rules
-        .plan
-        .has(|fault| matches!(fault, Fault::Damage { node: other, .. } if *other == node));
-    let lacks_cause = (has(&DAMAGE) && !is_damaged) || (has(&DISK_FAILURES) && !may_fail);
-    if has(&MISTAKES) || (lacks_cause && !rules.is_scripted) {
+    let mentions = |parts: &[&str]| parts.iter().any(|part| text.contains(part));
+    let may_disk_fail = rules.may_fill_disk || contains(rules.plan.failed_disks(Micros::MAX), node);
+    let is_unexplained_damage = mentions(&DAMAGE) && !rules.damages_files_of(node);
+    let is_unexplained_failure = mentions(&DISK_FAILURES) && !may_disk_fail;
+    let lacks_cause = is_unexplained_damage || is_unexplained_failure;
+
+    if mentions(&MISTAKES) || (lacks_cause && !rules.is_scripted) {
         return Err(format!("alarms: n{node} logs {text}"));
     }
     Ok(())

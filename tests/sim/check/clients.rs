@@ -2,7 +2,8 @@
 //!
 //! - [`admission`] checks which clients are turned away.
 //! - [`handshake`] checks which sessions are granted, and [`connection`] follows each one that is.
-//! - [`replies`] compares each reply with the model's, and [`writes`] each transaction with the request that has caused it.
+//! - [`replies`] compares each reply with the model's, and [`writes`] each transaction with the request that has caused
+//!   it.
 //! - [`watcher`] predicts the events of a connection, and [`restoration`] those of setWatches.
 //! - [`expiry`] checks when sessions end, and [`closures`] when servers close connections.
 //! - [`overdue`] checks that servers answer handshakes, and close the connections that they must not keep.
@@ -28,8 +29,9 @@ use super::history::Entry;
 use super::rules::Rules;
 use crate::model::Session;
 use crate::model::wire::decode::decode_handshake;
+use crate::model::wire::encode::Handshake;
 use crate::model::wire::next_frame;
-use crate::network::NodeId;
+use crate::network::{NodeId, NodeSet};
 use crate::schedule::Micros;
 use crate::stream::StreamId;
 use crate::world::Traffic;
@@ -67,6 +69,16 @@ pub struct Route {
     pub dialed_at: Micros,
 }
 
+impl Route {
+    /// Returns the nodes that the connection may pass. Through a proxy, that can be any.
+    fn nodes(self) -> NodeSet {
+        match self.server {
+            Some(server) => 1 << server | 1 << self.client,
+            None => NodeSet::MAX,
+        }
+    }
+}
+
 /// What is known about a session.
 #[derive(Default)]
 pub struct SessionRecord {
@@ -82,6 +94,7 @@ pub struct SessionRecord {
     requests: RequestLog,
 }
 
+/// A connection that its client has not given up.
 struct Stream {
     route: Route,
     /// The bytes after the last complete frame, in each direction.
@@ -110,23 +123,7 @@ impl Clients {
         facts: Facts<'_>,
     ) -> Result<(), String> {
         if let Traffic::Dialed(node) = traffic {
-            let server = (node < facts.rules.servers).then_some(node);
-            let route = Route {
-                conn,
-                client,
-                server,
-                dialed_at: facts.now,
-            };
-            self.streams.insert(
-                conn,
-                Stream {
-                    route,
-                    sent: Vec::new(),
-                    received: Vec::new(),
-                    phase: Phase::Dialing,
-                },
-            );
-            self.admissions.on_dialed(route);
+            self.on_dialed(client, conn, node, facts);
             return Ok(());
         }
         if matches!(traffic, Traffic::Left | Traffic::Lost) {
@@ -136,6 +133,7 @@ impl Clients {
         let Some(mut stream) = self.streams.remove(&conn) else {
             return Ok(());
         };
+
         let context = |problem| format!("{problem}, on c{} of n{client}", conn.0);
         match traffic {
             Traffic::Sent(bytes) => {
@@ -155,12 +153,12 @@ impl Clients {
                     connection.expect_close(facts.now);
                 }
             }
-            Traffic::Left | Traffic::Lost => {
-                self.end(
-                    stream,
-                    matches!(traffic, Traffic::Lost).then_some(facts.now),
-                    facts.rules,
-                );
+            Traffic::Left => {
+                self.end(stream, None, facts.rules);
+                return Ok(());
+            }
+            Traffic::Lost => {
+                self.end(stream, Some(facts.now), facts.rules);
                 return Ok(());
             }
             Traffic::Dialed(_) => unreachable!("a connection is dialed once"),
@@ -180,13 +178,13 @@ impl Clients {
         event: ProxyEvent,
         facts: Facts<'_>,
     ) -> Result<(), String> {
-        let Some(Stream {
-            phase: Phase::Served(connection),
-            ..
-        }) = self.streams.get_mut(&conn)
-        else {
+        let Some(stream) = self.streams.get_mut(&conn) else {
             return Ok(());
         };
+        let Phase::Served(connection) = &mut stream.phase else {
+            return Ok(());
+        };
+
         let timeout = self.sessions[&connection.session()].lifetime.granted_timeout();
         connection.on_proxy_event(proxy, event, timeout, facts)
     }
@@ -194,42 +192,37 @@ impl Clients {
     /// Forgets the connections of a client that has crashed.
     pub fn on_crash(&mut self, client: NodeId, rules: &Rules) {
         self.abandoned.on_crash(client);
-        let streams: Vec<_> = self
-            .streams
-            .extract_if(.., |_, stream| stream.route.client == client)
-            .collect();
+        let is_own = |_: &StreamId, stream: &mut Stream| stream.route.client == client;
+        let streams: Vec<_> = self.streams.extract_if(.., is_own).collect();
         for (_, stream) in streams {
             self.end(stream, None, rules);
         }
     }
 
-    /// Handles a proposal.
+    /// Records when a leader first proposes to close a session. Other proposals are ignored.
     pub fn on_proposed(&mut self, txn: &Txn, now: Micros) {
         if let Change::CloseSession { .. } = txn.change {
-            self.sessions
-                .entry(txn.stamp.session)
-                .or_default()
-                .lifetime
-                .on_closing(now);
+            let record = self.sessions.entry(txn.stamp.session).or_default();
+            record.lifetime.on_closing(now);
         }
     }
 
-    /// Handles a commit.
+    /// Handles a committed transaction that opens or closes a session. Other transactions are ignored.
     ///
     /// # Errors
     /// If it ends a session too early.
     pub fn on_committed(&mut self, entry: &Entry, facts: Facts<'_>) -> Result<(), String> {
-        if !matches!(
-            entry.txn.change,
-            Change::OpenSession { .. } | Change::CloseSession { .. }
-        ) {
-            return Ok(());
-        }
+        let closes_session = match entry.txn.change {
+            Change::OpenSession { .. } => false,
+            Change::CloseSession { .. } => true,
+            _ => return Ok(()),
+        };
+
         let record = self.sessions.entry(entry.txn.stamp.session).or_default();
-        if let Change::CloseSession { .. } = entry.txn.change
+        let ends_global_session = closes_session && record.lifetime.was_opened();
+        if ends_global_session
             && let Some(stream) = record.conn.and_then(|conn| self.streams.get_mut(&conn))
             && let Phase::Served(connection) = &mut stream.phase
-            && record.lifetime.was_opened()
             && !connection.is_read_only()
         {
             connection.expect_close(facts.now);
@@ -243,11 +236,10 @@ impl Clients {
     /// If one is.
     pub fn check_deadlines(&self, facts: Facts<'_>) -> Result<(), String> {
         for stream in self.streams.values() {
-            let write_sent_at = stream
-                .route
-                .server
-                .and_then(|server| self.write_sent_at.get(&server).copied())
-                .unwrap_or(0);
+            let write_sent_at = match stream.route.server {
+                Some(server) => self.write_sent_at.get(&server).copied().unwrap_or(0),
+                None => 0,
+            };
             match &stream.phase {
                 Phase::Dialing => overdue::check_silent(stream.route, facts)?,
                 Phase::Handshake(attempt) => {
@@ -263,6 +255,7 @@ impl Clients {
             }
         }
         self.abandoned.check(facts)?;
+
         let Some(healthy_since) = facts.healthy_since() else {
             return Ok(());
         };
@@ -309,21 +302,29 @@ impl Clients {
         self.ended.clear();
     }
 
+    fn on_dialed(&mut self, client: NodeId, conn: StreamId, target: NodeId, facts: Facts<'_>) {
+        let is_server = target < facts.rules.servers;
+        let route = Route {
+            conn,
+            client,
+            server: is_server.then_some(target),
+            dialed_at: facts.now,
+        };
+        let stream = Stream {
+            route,
+            sent: Vec::new(),
+            received: Vec::new(),
+            phase: Phase::Dialing,
+        };
+        self.streams.insert(conn, stream);
+        self.admissions.on_dialed(route);
+    }
+
     fn on_sent(&mut self, stream: &mut Stream, frame: &[u8], facts: Facts<'_>) -> Result<(), String> {
         match &mut stream.phase {
             Phase::Dialing => {
                 let handshake = decode_handshake(frame).ok_or("harness: a client has sent an invalid handshake")?;
-                let record = self
-                    .sessions
-                    .get_mut(&handshake.session)
-                    .filter(|it| it.password == Some(handshake.password));
-                let earlier = record.and_then(|record| record.on_resume(stream.route, &handshake, facts));
-                if let Some(earlier) = earlier.and_then(|conn| self.streams.remove(&conn)) {
-                    if let Phase::Served(_) = earlier.phase {
-                        self.abandoned.add(earlier.route, handshake.session);
-                    }
-                    self.end(earlier, None, facts.rules);
-                }
+                self.on_handshake(stream.route, &handshake, facts);
                 stream.phase = Phase::Handshake(Attempt::new(handshake, facts));
                 Ok(())
             }
@@ -343,6 +344,25 @@ impl Clients {
         }
     }
 
+    /// Stops following the previous connection of the session, if the handshake resumes one with the right password.
+    fn on_handshake(&mut self, route: Route, handshake: &Handshake, facts: Facts<'_>) {
+        let Some(record) = self.sessions.get_mut(&handshake.session) else {
+            return;
+        };
+        if record.password != Some(handshake.password) {
+            return;
+        }
+
+        let earlier_conn = record.on_resume(route, handshake, facts);
+        let Some(earlier) = earlier_conn.and_then(|conn| self.streams.remove(&conn)) else {
+            return;
+        };
+        if let Phase::Served(_) = earlier.phase {
+            self.abandoned.add(earlier.route, handshake.session);
+        }
+        self.end(earlier, None, facts.rules);
+    }
+
     fn on_received(&mut self, stream: &mut Stream, frame: &[u8], facts: Facts<'_>) -> Result<(), String> {
         match &mut stream.phase {
             Phase::Handshake(attempt) => {
@@ -350,10 +370,13 @@ impl Clients {
                 if attempt.handshake.session == 0 {
                     self.admissions.on_opened(stream.route, facts.now);
                 }
-                if let Some(connection) = &connection {
-                    self.abandoned.on_granted(connection.session(), facts.now);
+                match connection {
+                    Some(connection) => {
+                        self.abandoned.on_granted(connection.session(), facts.now);
+                        stream.phase = Phase::Served(Box::new(connection));
+                    }
+                    None => stream.phase = Phase::Refused,
                 }
-                stream.phase = connection.map_or(Phase::Refused, |connection| Phase::Served(Box::new(connection)));
                 Ok(())
             }
             Phase::Served(connection) => {

@@ -31,7 +31,7 @@ pub struct StoredZnode {
     pub data: Data,
     /// Its ACL.
     pub acl: Acl,
-    /// What ends it.
+    /// Its create mode.
     pub mode: Mode,
     /// Its metadata.
     pub stat: Stat,
@@ -52,12 +52,11 @@ impl Contents {
                 "ephemerals: n{member} has {found:x?} at {zxid:#x}, but the history has {expected:x?}"
             ));
         }
-        for path in self
-            .znodes
-            .keys()
-            .chain(expected.znodes.keys())
-            .filter(|path| &***path != CONFIG)
-        {
+
+        for path in self.znodes.keys().chain(expected.znodes.keys()) {
+            if &**path == CONFIG {
+                continue;
+            }
             let found = self.znodes.get(path);
             let expected = expected.znodes.get(path);
             if found != expected {
@@ -72,9 +71,8 @@ impl Contents {
     fn of(state: &State) -> Contents {
         let mut contents = Contents::default();
         for (session, open) in state.sessions() {
-            contents
-                .sessions
-                .insert(*session, (open.timeout_ms, open.ephemerals.iter().cloned().collect()));
+            let ephemerals = open.ephemerals.iter().cloned().collect();
+            contents.sessions.insert(*session, (open.timeout_ms, ephemerals));
         }
         for (path, znode) in state.znodes() {
             let stored = StoredZnode {

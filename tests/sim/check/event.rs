@@ -32,7 +32,7 @@ pub enum CheckEvent {
         /// Whether clients can see it. A member that is catching up may apply transactions that are never committed.
         is_committed: bool,
     },
-    /// A learner that does not serve yet has been told that this transaction of its leader's epoch is committed.
+    /// A learner that does not serve yet has learned that this transaction of its leader's epoch is committed.
     CatchesUp(Zxid),
     /// A member has loaded a tree, at its start or to replace another.
     Loaded(Position),
@@ -179,7 +179,7 @@ pub struct Txn {
 /// The effect of a transaction.
 #[derive(Debug, Default)]
 pub enum Change {
-    /// None, because it is a failed write or a fence. So is everything but a reconfig in a scenario.
+    /// It has no effect, because it is a failed write or a fence. A scenario reports everything but a reconfig as this.
     #[default]
     Nothing,
     /// It carries out a client's write. There are no edits if that only checks.
@@ -198,6 +198,16 @@ pub enum Change {
     },
     /// It changes the members.
     Members(Rc<MemberList>),
+}
+
+impl Txn {
+    /// Returns the edits with which it carries out a client's write. Any other transaction has none.
+    pub fn edits(&self) -> &[Edit] {
+        match &self.change {
+            Change::Edits(edits) => edits,
+            _ => &[],
+        }
+    }
 }
 
 impl Hash for Txn {

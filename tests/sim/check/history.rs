@@ -1,8 +1,10 @@
 //! The transactions that leaders have proposed, each with the model's state after it, and those that are committed.
 //!
-//! Each proposal names its predecessor, so the proposals form a tree. Its branches are the proposals that were never committed.
+//! Each proposal names its predecessor, so the proposals form a tree. Its branches are the proposals that were never
+//! committed.
 //!
-//! Invariant: the committed transactions are one path from the root of that tree, and every member applies them in order.
+//! Invariant: the committed transactions are one path from the root of that tree, and every member applies them in
+//! order.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -17,7 +19,7 @@ use crate::model::{CONFIG, Zxid};
 use crate::network::NodeId;
 use crate::schedule::Micros;
 
-/// What the server may count less than the model, because the model ignores the changing length of a quota's usage.
+/// How many bytes fewer than the model the server may count. The model ignores the changing length of a quota's usage.
 const DATA_LIMIT_SLACK_BYTES: u64 = 32;
 
 /// The history of an ensemble.
@@ -79,6 +81,11 @@ pub fn epoch_of(zxid: Zxid) -> u32 {
     (zxid >> 32) as u32
 }
 
+/// Returns the zxid with the counter 0, which precedes all transactions of an epoch.
+pub fn start_of_epoch(epoch: u32) -> Zxid {
+    Zxid::from(epoch) << 32
+}
+
 impl Default for History {
     fn default() -> History {
         History {
@@ -108,7 +115,7 @@ impl History {
 
     /// Returns the last committed zxid that is at most `zxid`.
     pub fn last_upto(&self, zxid: Zxid) -> Zxid {
-        self.committed[self.committed.partition_point(|committed| *committed <= zxid) - 1]
+        self.committed[self.committed_count_upto(zxid) - 1]
     }
 
     /// Returns whether a transaction is committed.
@@ -118,40 +125,45 @@ impl History {
 
     /// Returns the committed transactions after `after` and up to `upto`, in order.
     pub fn between(&self, after: Zxid, upto: Zxid) -> impl DoubleEndedIterator<Item = &Entry> {
-        let end_of = |zxid| self.committed.partition_point(|committed| *committed <= zxid);
-        self.committed[end_of(after)..end_of(upto.max(after))]
-            .iter()
-            .map(|zxid| self.entry(*zxid))
+        let start = self.committed_count_upto(after);
+        let end = self.committed_count_upto(upto.max(after));
+        self.committed[start..end].iter().map(|zxid| self.entry(*zxid))
     }
 
-    /// Returns the events of those transactions.
+    /// Returns the events of the committed transactions after `after` and up to `upto`, in order.
     pub fn triggers(&self, after: Zxid, upto: Zxid) -> impl Iterator<Item = &Trigger> {
         self.between(after, upto).flat_map(|entry| &entry.triggers)
     }
 
     /// Returns a transaction and its predecessors, latest first. The last one is the empty state.
     pub fn lineage(&self, zxid: Zxid) -> impl Iterator<Item = &Entry> {
-        std::iter::successors(self.get(zxid), |entry| {
-            (entry.zxid() != 0).then(|| self.entry(entry.prev))
+        std::iter::successors(self.get(zxid), |entry| match entry.zxid() {
+            0 => None,
+            _ => Some(self.entry(entry.prev)),
         })
     }
 
     /// Returns whether the history that ends with `tip` includes `zxid`.
     pub fn includes(&self, tip: Zxid, zxid: Zxid) -> bool {
         // A log that a restore has begun may end at a zxid that is no transaction.
-        let (tip, _) = self
-            .entries
-            .range(..=tip)
-            .next_back()
-            .expect("no zxid is below the first");
-        let mut tips = self.lineage(*tip).map(Entry::zxid);
-        tips.find(|tip| epoch_of(*tip) <= epoch_of(zxid))
-            .is_some_and(|tip| epoch_of(tip) == epoch_of(zxid) && tip >= zxid)
+        let mut upto_tip = self.entries.range(..=tip);
+        let (tip, _) = upto_tip.next_back().expect("no zxid is below the first");
+
+        let epoch = epoch_of(zxid);
+        let mut ancestors = self.lineage(*tip).map(Entry::zxid);
+        let Some(end_of_epoch) = ancestors.find(|ancestor| epoch_of(*ancestor) <= epoch) else {
+            return false;
+        };
+        epoch_of(end_of_epoch) == epoch && end_of_epoch >= zxid
     }
 
     /// Returns the last transaction that a member has applied, or 0 if it is down.
     pub fn applied_by(&self, member: NodeId) -> Zxid {
         self.applied.get(&member).copied().unwrap_or(0)
+    }
+
+    fn committed_count_upto(&self, zxid: Zxid) -> usize {
+        self.committed.partition_point(|committed| *committed <= zxid)
     }
 }
 
@@ -170,9 +182,10 @@ impl History {
                 known.txn
             ));
         }
-        let before = self
-            .get(prev)
-            .ok_or_else(|| format!("identical history: no leader has proposed {prev:#x}"))?;
+        let Some(before) = self.get(prev) else {
+            return Err(format!("identical history: no leader has proposed {prev:#x}"));
+        };
+
         let mut entry = Entry {
             digest: txn.digest.unwrap_or(before.digest),
             txn,
@@ -182,9 +195,9 @@ impl History {
             triggers: Vec::new(),
             members: before.members.clone(),
         };
-        entry
-            .apply(rules)
-            .map_err(|problem| format!("{problem}, in {:x?}", entry.txn))?;
+        if let Err(problem) = entry.apply(rules) {
+            return Err(format!("{problem}, in {:x?}", entry.txn));
+        }
         self.entries.insert(zxid, entry);
         Ok(())
     }
@@ -196,6 +209,7 @@ impl History {
     pub fn check_applied(&mut self, member: NodeId, position: Position, payload: u64) -> Result<(), String> {
         let before = self.applied_by(member);
         self.on_loaded(member, position)?;
+
         let Entry { txn, prev, .. } = self.entry(position.zxid);
         if txn.payload != payload {
             return Err(format!(
@@ -215,22 +229,24 @@ impl History {
     ///
     /// # Errors
     /// If no leader has proposed that state.
-    pub fn on_loaded(&mut self, member: NodeId, Position { zxid, digest }: Position) -> Result<(), String> {
+    pub fn on_loaded(&mut self, member: NodeId, position: Position) -> Result<(), String> {
+        let Position { zxid, digest } = position;
         self.applied.insert(member, zxid);
-        match self.entries.get_mut(&zxid) {
-            Some(empty) if zxid == 0 => empty.digest = digest,
-            Some(entry) if entry.digest == digest => {}
-            Some(entry) => {
-                let expected = entry.digest;
-                return Err(format!(
-                    "identical history: n{member} has the digest {digest:x} at {zxid:#x}, not {expected:x}"
-                ));
-            }
-            None => {
-                return Err(format!(
-                    "identical history: n{member} has {zxid:#x}, which no leader has proposed"
-                ));
-            }
+        let Some(entry) = self.entries.get_mut(&zxid) else {
+            return Err(format!(
+                "identical history: n{member} has {zxid:#x}, which no leader has proposed"
+            ));
+        };
+
+        // No leader proposes the empty tree, so only a member can supply its digest.
+        if zxid == 0 {
+            entry.digest = digest;
+        }
+        let expected = entry.digest;
+        if digest != expected {
+            return Err(format!(
+                "identical history: n{member} has the digest {digest:x} at {zxid:#x}, not {expected:x}"
+            ));
         }
         Ok(())
     }
@@ -251,8 +267,11 @@ impl History {
             .take_while(|zxid| !self.is_committed(*zxid))
             .collect();
         new.reverse();
-        if let Some(first) = new.first().filter(|first| self.entry(**first).prev != self.last()) {
-            let last = self.last();
+
+        let last = self.last();
+        if let Some(&first) = new.first()
+            && self.entry(first).prev != last
+        {
             return Err(format!(
                 "identical history: n{member} commits {first:#x}, which does not follow {last:#x}"
             ));
@@ -278,11 +297,8 @@ impl History {
 
     /// Takes back the commits that the history up to `last` does not include.
     pub fn rewind(&mut self, last: Zxid) {
-        let kept = self
-            .lineage(last)
-            .map(Entry::zxid)
-            .find(|zxid| self.is_committed(*zxid))
-            .unwrap_or(0);
+        let newest_committed = self.lineage(last).find(|entry| self.is_committed(entry.zxid()));
+        let kept = newest_committed.map_or(0, Entry::zxid);
         self.committed.retain(|zxid| *zxid <= kept);
     }
 
@@ -319,10 +335,9 @@ impl Entry {
                     list: Rc::clone(list),
                     previous,
                 }));
-                let kind = EventKind::DataChanged;
                 self.triggers.push(Trigger {
                     zxid: stamp.zxid,
-                    kind,
+                    kind: EventKind::DataChanged,
                     path: CONFIG.into(),
                     acl: Acl::open(),
                 });
@@ -335,9 +350,13 @@ impl Entry {
         if self.state.session(self.txn.stamp.session).is_none() && !rules.service.has_local_sessions {
             return Err("sessions: a session writes although it is not open".to_owned());
         }
+
         let before = self.state.memory();
-        edits.iter().try_for_each(|edit| self.edit(edit))?;
+        for edit in edits {
+            self.edit(edit)?;
+        }
         let after = self.state.memory();
+
         let Some(limit_bytes) = rules.service.limits.data_bytes else {
             return Ok(());
         };

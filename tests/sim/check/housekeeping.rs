@@ -1,5 +1,5 @@
-//! Checks what servers do by themselves: they delete containers and TTL znodes when these are due, write intact snapshots, and repair
-//! damaged files.
+//! Checks what servers do by themselves: they delete containers and TTL znodes when these are due, write intact
+//! snapshots, and repair damaged files.
 
 use std::collections::BTreeMap;
 
@@ -7,8 +7,8 @@ use super::event::Chore;
 use super::roles::Role;
 use super::rules::Rules;
 use super::{Facts, ms};
-use crate::faults::Fault;
 use crate::faults::damage::Damage;
+use crate::faults::{Fault, PlannedFault};
 use crate::files::OnDisk;
 use crate::model::Zxid;
 use crate::model::request::Mode;
@@ -53,47 +53,48 @@ impl Chores {
     }
 
     /// Records a server's new snapshot, or the growth of its log.
-    pub fn on_disk(
-        &mut self,
-        member: NodeId,
-        disk: OnDisk,
-        Facts {
+    pub fn on_disk(&mut self, member: NodeId, disk: OnDisk, facts: Facts<'_>) {
+        let Facts {
             now, rules, history, ..
-        }: Facts<'_>,
-    ) {
+        } = facts;
         let tree_bytes = history.entry(history.last()).state.memory().bytes;
         self.tree_bytes_max = self.tree_bytes_max.max(tree_bytes);
-        let most =
-            2 * rules.snap_count.min(u32::MAX as usize) + (self.tree_bytes_max / TREE_BYTES_PER_TRANSACTION) as usize;
-        let counts =
-            self.due.contains_key(&(member, Chore::Snapshot)) || disk.durable.last.is_multiple_of(COUNT_INTERVAL);
-        let is_due =
-            counts && !rules.is_scripted && history.between(disk.snapshot, disk.durable.last).nth(most).is_some();
+
+        // The most transactions that the log may have after the newest snapshot.
+        let snap_count = rules.snap_count.min(u32::MAX as usize);
+        let txns_for_tree = (self.tree_bytes_max / TREE_BYTES_PER_TRANSACTION) as usize;
+        let txns_max = 2 * snap_count + txns_for_tree;
+
+        let was_due = self.due.contains_key(&(member, Chore::Snapshot));
+        let should_count = was_due || disk.durable.last.is_multiple_of(COUNT_INTERVAL);
+        let has_long_log = || {
+            history
+                .between(disk.snapshot, disk.durable.last)
+                .nth(txns_max)
+                .is_some()
+        };
+        let is_due = should_count && !rules.is_scripted && has_long_log();
         self.set(member, Chore::Snapshot, is_due, now, rules);
     }
 
-    /// Checks a server's claim that it has healed its files. It may not have found all damage yet, unless only one file has any.
+    /// Checks a server's claim that it has healed its files. It may not have found all damage yet, unless only one file
+    /// has any.
     ///
     /// # Errors
     /// If a restart still needs that file.
     pub fn on_healed(&mut self, member: NodeId, needs_repair: bool, rules: &Rules) -> Result<(), String> {
-        let damage = rules.plan.faults.iter().filter_map(|planned| match planned.fault {
-            Fault::Damage { damage, .. } => Some(damage),
-            _ => None,
-        });
-        let is_one_file =
-            matches!(damage.collect::<Vec<_>>()[..], [only] if !matches!(only, Damage::WrongSnapshots(_)));
-        if !is_one_file || contains(rules.plan.failed_disks(Micros::MAX), member) {
+        let disk_fails = contains(rules.plan.failed_disks(Micros::MAX), member);
+        if !damages_one_file(rules) || disk_fails {
             return Ok(());
         }
+
         self.healed |= 1 << member;
         if needs_repair {
-            Err(format!(
+            return Err(format!(
                 "scrubbing: n{member} logs that it has healed, but a restart still needs a damaged file"
-            ))
-        } else {
-            Ok(())
+            ));
         }
+        Ok(())
     }
 
     /// Records a truncation, which may remove the snapshot that has healed a server's files.
@@ -133,20 +134,15 @@ impl Chores {
             return Ok(());
         };
         let failed_disks = facts.rules.plan.failed_disks(facts.now);
-        for ((member, chore), since) in self
-            .due
-            .iter()
-            .filter(|((member, _), _)| !contains(failed_disks, *member))
-        {
-            let (check, patience) = match chore {
-                Chore::Repair => (
-                    "scrubbing",
-                    SCRUB_TIME + 2 * facts.rules.timing.scrub_pause.unwrap_or(0),
-                ),
-                Chore::Snapshot if facts.rules.has_slow_work => ("housekeeping", SLOW_SNAPSHOT_TIME),
-                Chore::Purge | Chore::Snapshot => ("housekeeping", FILE_TIME),
-            };
-            if facts.now > healthy_since.max(*since) + patience {
+        for (&(member, chore), since) in &self.due {
+            if contains(failed_disks, member) {
+                continue;
+            }
+            if facts.now > healthy_since.max(*since) + time_allowed(chore, facts.rules) {
+                let check = match chore {
+                    Chore::Repair => "scrubbing",
+                    Chore::Purge | Chore::Snapshot => "housekeeping",
+                };
                 return Err(format!(
                     "{check}: the files of n{member} have needed {chore:?} since {}",
                     ms(*since)
@@ -162,16 +158,15 @@ impl Chores {
 /// # Errors
 /// If one is not intact, although nothing has damaged it.
 pub fn check_snapshots(member: NodeId, disk: OnDisk, rules: &Rules) -> Result<(), String> {
-    let damages = |fault: &Fault| matches!(fault, Fault::Damage { node, .. } if *node == member);
-    match disk
-        .broken_snapshot
-        .filter(|_| !rules.is_scripted && !rules.plan.has(damages))
-    {
-        Some(zxid) => Err(format!(
-            "durability: n{member} has published the snapshot {zxid:#x}, which is not intact"
-        )),
-        None => Ok(()),
+    let Some(zxid) = disk.broken_snapshot else {
+        return Ok(());
+    };
+    if rules.is_scripted || rules.damages_files_of(member) {
+        return Ok(());
     }
+    Err(format!(
+        "durability: n{member} has published the snapshot {zxid:#x}, which is not intact"
+    ))
 }
 
 /// Checks that the leader may delete `znode` at the wall clock time `now_ms`.
@@ -179,11 +174,13 @@ pub fn check_snapshots(member: NodeId, disk: OnDisk, rules: &Rules) -> Result<()
 /// # Errors
 /// If it is not due.
 pub fn check_due(znode: Option<&Znode>, now_ms: i64, rules: &Rules) -> Result<(), String> {
-    let Some((znode, lifetime)) = znode.and_then(|znode| Some((znode, lifetime(znode, rules)?))) else {
+    let lifetime = znode.and_then(|znode| lifetime(znode, rules));
+    let (Some(znode), Some(lifetime)) = (znode, lifetime) else {
         return Err(format!(
             "reaping: the leader deletes {znode:x?}, which is no empty container or TTL znode"
         ));
     };
+
     let age_ms = now_ms - znode.stat.mtime;
     let is_due = lifetime == 0 || age_ms > (lifetime / MILLI) as i64;
     if is_due || has_wrong_clocks(rules) {
@@ -204,17 +201,17 @@ pub fn check_reaped(facts: Facts<'_>) -> Result<(), String> {
         now, rules, history, ..
     } = facts;
     let patience = rules.timing.reap_interval + REAP_TIME + 2 * rules.latency_max;
-    if facts.healthy_since().is_none_or(|since| now < since + patience) || has_wrong_clocks(rules) {
+    let is_settled = facts.healthy_since().is_some_and(|since| now >= since + patience);
+    if !is_settled || has_wrong_clocks(rules) {
         return Ok(());
     }
+
     for (path, znode) in history.entry(history.last()).state.znodes() {
         let Some(lifetime) = lifetime(znode, rules) else {
             continue;
         };
-        let changed_at = history
-            .entry(znode.stat.mzxid.max(znode.stat.pzxid) as Zxid)
-            .proposal
-            .at;
+        let last_change = znode.stat.mzxid.max(znode.stat.pzxid) as Zxid;
+        let changed_at = history.entry(last_change).proposal.at;
         if now > changed_at + lifetime + patience {
             return Err(format!(
                 "reaping: {path} has been due since {}, but still exists",
@@ -229,33 +226,26 @@ pub fn check_reaped(facts: Facts<'_>) -> Result<(), String> {
 ///
 /// # Errors
 /// If it had.
-pub fn check_scrubbed(member: NodeId, Facts { rules, roles, .. }: Facts<'_>) -> Result<(), String> {
-    let Some(pause) = rules
-        .timing
-        .scrub_pause
-        .filter(|_| !rules.is_scripted && !rules.may_fill_disk)
-    else {
+pub fn check_scrubbed(member: NodeId, facts: Facts<'_>) -> Result<(), String> {
+    let Facts { rules, roles, .. } = facts;
+    let Some(pause) = rules.timing.scrub_pause else {
+        return Ok(());
+    };
+    if rules.is_scripted || rules.may_fill_disk {
+        return Ok(());
+    }
+    let Some(stopped_at) = roles.last_stop_of(member) else {
         return Ok(());
     };
     // The scrubber cannot tell that a file is missing.
-    let is_unnoticed = |fault: &Fault| {
-        matches!(
-            fault,
-            Fault::Damage {
-                damage: Damage::DeletedFile(_) | Damage::DeletedRecentSegment,
-                ..
-            }
-        )
-    };
-    let Some(stopped_at) = roles.last_stop_of(member).filter(|_| !rules.plan.has(is_unnoticed)) else {
+    if rules.plan.has(deletes_file) {
         return Ok(());
-    };
-    let from = stopped_at.saturating_sub(SCRUB_TIME + 2 * pause);
-    let is_damaged_since = rules
-        .plan
-        .faults
-        .iter()
-        .any(|it| matches!(it.fault, Fault::Damage { .. }) && it.begin >= from);
+    }
+
+    let from = stopped_at.saturating_sub(repair_time(pause));
+    let is_recent_damage =
+        |planned: &PlannedFault| matches!(planned.fault, Fault::Damage { .. }) && planned.begin >= from;
+    let is_damaged_since = rules.plan.faults.iter().any(is_recent_damage);
     let was_serving = matches!(roles.at(member, from), Role::Serving { .. });
     if was_serving && !is_damaged_since && rules.plan.is_undisturbed(rules.all_servers(), from, stopped_at - 1) {
         return Err(format!(
@@ -267,10 +257,47 @@ pub fn check_scrubbed(member: NodeId, Facts { rules, roles, .. }: Facts<'_>) -> 
     Ok(())
 }
 
+/// Returns the time within which a healthy server must finish a chore.
+fn time_allowed(chore: Chore, rules: &Rules) -> Micros {
+    match chore {
+        Chore::Repair => repair_time(rules.timing.scrub_pause.unwrap_or(0)),
+        Chore::Snapshot if rules.has_slow_work => SLOW_SNAPSHOT_TIME,
+        Chore::Purge | Chore::Snapshot => FILE_TIME,
+    }
+}
+
+/// Returns the time within which a scrubber with this pause finds damage and repairs it.
+fn repair_time(scrub_pause: Micros) -> Micros {
+    SCRUB_TIME + 2 * scrub_pause
+}
+
+/// Returns whether the whole run damages exactly one file.
+fn damages_one_file(rules: &Rules) -> bool {
+    let mut damages = Vec::new();
+    for planned in &rules.plan.faults {
+        if let Fault::Damage { damage, .. } = planned.fault {
+            damages.push(damage);
+        }
+    }
+    match damages[..] {
+        [only] => !matches!(only, Damage::WrongSnapshots(_)),
+        _ => false,
+    }
+}
+
+fn deletes_file(fault: &Fault) -> bool {
+    let Fault::Damage { damage, .. } = fault else {
+        return false;
+    };
+    matches!(damage, Damage::DeletedFile(_) | Damage::DeletedRecentSegment)
+}
+
 /// Returns how long after its last write the leader may delete a znode. Returns `None` if it may never do so.
 fn lifetime(znode: &Znode, rules: &Rules) -> Option<Micros> {
+    if !znode.children.is_empty() {
+        return None;
+    }
     match znode.mode {
-        _ if !znode.children.is_empty() => None,
         Mode::Container if znode.created_children > 0 => Some(0),
         Mode::Container => Some(rules.timing.unused_container),
         Mode::Ttl { ms } => Some(ms as Micros * MILLI),

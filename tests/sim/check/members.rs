@@ -31,31 +31,38 @@ impl MemberList {
     /// Returns the list that a reconfig request makes of this one.
     pub fn reconfigured(&self, joining: Option<&str>, leaving: Option<&str>) -> MemberList {
         let mut list = self.clone();
-        for id in leaving.into_iter().flat_map(|ids| ids.split(',')) {
-            list.remove(node_of(id));
+        if let Some(ids) = leaving {
+            for id in ids.split(',') {
+                list.remove(node_of(id));
+            }
         }
-        for line in joining.into_iter().flat_map(|lines| lines.split(',')) {
-            list.add(line);
+        if let Some(lines) = joining {
+            for line in lines.split(',') {
+                list.add(line);
+            }
         }
         list
     }
 
-    /// Returns whether `nodes` contain more than half of the voters. With groups, they need more than half of the weight in
-    /// more than half of the groups that have any.
+    /// Returns whether `nodes` contain more than half of the voters. With groups, they need more than half of the
+    /// weight in more than half of the groups that have any.
     pub fn has_quorum(&self, nodes: NodeSet) -> bool {
         if self.groups.is_empty() {
             return 2 * (nodes & self.voters).count_ones() > self.voters.count_ones();
         }
-        let counted: Vec<NodeSet> = self
-            .groups
-            .iter()
-            .copied()
-            .filter(|group| self.weight(*group) > 0)
-            .collect();
-        let won = counted
-            .iter()
-            .filter(|group| 2 * self.weight(**group & nodes) > self.weight(**group));
-        2 * won.count() > counted.len()
+
+        let mut weighted_groups = 0;
+        let mut won_groups = 0;
+        for &group in &self.groups {
+            let total = self.weight(group);
+            if total > 0 {
+                weighted_groups += 1;
+            }
+            if 2 * self.weight(group & nodes) > total {
+                won_groups += 1;
+            }
+        }
+        2 * won_groups > weighted_groups
     }
 
     fn weight(&self, nodes: NodeSet) -> u64 {
@@ -69,17 +76,20 @@ impl MemberList {
             Some(("server", id)) => {
                 let node = node_of(id);
                 self.remove(node);
-                let role = if value.contains(":observer") {
-                    &mut self.observers
+                if value.contains(":observer") {
+                    self.observers |= 1 << node;
                 } else {
-                    &mut self.voters
-                };
-                *role |= 1 << node;
+                    self.voters |= 1 << node;
+                }
             }
-            Some(("group", _)) => self
-                .groups
-                .push(value.split(':').fold(0, |group, id| group | 1 << node_of(id))),
-            Some(("weight", id)) => _ = self.weights.insert(node_of(id), value.parse().expect("it is a number")),
+            Some(("group", _)) => {
+                let group = set_of(value.split(':').map(node_of));
+                self.groups.push(group);
+            }
+            Some(("weight", id)) => {
+                let weight = value.parse().expect("it is a number");
+                self.weights.insert(node_of(id), weight);
+            }
             _ => assert_eq!(key, "version"),
         }
     }
@@ -88,6 +98,11 @@ impl MemberList {
         self.voters &= !(1 << node);
         self.observers &= !(1 << node);
     }
+}
+
+/// Returns the set of these nodes.
+pub fn set_of(nodes: impl IntoIterator<Item = NodeId>) -> NodeSet {
+    nodes.into_iter().fold(0, |set, node| set | 1 << node)
 }
 
 fn node_of(id: &str) -> NodeId {

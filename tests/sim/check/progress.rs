@@ -1,8 +1,10 @@
-//! Checks that the ensemble serves while faults last, and that no fault causes a storm of elections, connections or log lines.
+//! Checks that the ensemble serves while faults last, and that no fault causes a storm of elections, connections or log
+//! lines.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use super::members::set_of;
 use super::quorums::Quorums;
 use super::rules::Rules;
 use super::{Facts, ms};
@@ -15,7 +17,7 @@ use crate::schedule::{MILLI, Micros, SECOND};
 const SETTLING_TIME: Micros = 7500 * MILLI;
 /// The time for which it must then serve without a change.
 const STEADY_TIME: Micros = 3 * SECOND;
-/// That period, in a run with lasting faults. They end with it.
+/// The period of steady service in a run with lasting faults. The faults end with it.
 pub const STEADY: Range<Micros> = BEGUN_BY + SETTLING_TIME..BEGUN_BY + SETTLING_TIME + STEADY_TIME;
 
 /// Something that a process must not do too often.
@@ -29,13 +31,29 @@ pub enum Activity {
     LogLine,
 }
 
+/// How often one process may perform an activity per second.
+struct RateLimit {
+    /// In any second.
+    burst_max: u32,
+    /// In each second of [`STEADY`].
+    steady_max: u32,
+}
+
 impl Activity {
-    /// Returns the most in any second, and the most in each second of [`STEADY`].
-    fn limits(self) -> (u32, u32) {
+    fn limit(self) -> RateLimit {
         match self {
-            Activity::Promise => (40, 4),
-            Activity::Connection => (300, 100),
-            Activity::LogLine => (600, 60),
+            Activity::Promise => RateLimit {
+                burst_max: 40,
+                steady_max: 4,
+            },
+            Activity::Connection => RateLimit {
+                burst_max: 300,
+                steady_max: 100,
+            },
+            Activity::LogLine => RateLimit {
+                burst_max: 600,
+                steady_max: 60,
+            },
         }
     }
 }
@@ -47,6 +65,7 @@ pub struct Progress {
     counts: BTreeMap<(NodeId, Activity), (Micros, u32)>,
     /// The first excess during [`STEADY`], which matters only if faults last.
     unsteady: Option<String>,
+    /// Whether the end of [`STEADY`] has been checked.
     has_checked: bool,
 }
 
@@ -56,12 +75,15 @@ impl Progress {
     /// # Errors
     /// If it has become a storm.
     pub fn count(&mut self, now: Micros, node: NodeId, activity: Activity, times: u32) -> Result<(), String> {
+        let current_second = now / SECOND;
         let (second, count) = self.counts.entry((node, activity)).or_default();
-        if std::mem::replace(second, now / SECOND) != now / SECOND {
+        if *second != current_second {
+            *second = current_second;
             *count = 0;
         }
         *count += times;
-        let (burst_max, steady_max) = activity.limits();
+
+        let RateLimit { burst_max, steady_max } = activity.limit();
         let describe = || {
             format!(
                 "storm: n{node} has had {count} times {activity:?} within a second, at {}",
@@ -74,50 +96,41 @@ impl Progress {
         if *count > burst_max { Err(describe()) } else { Ok(()) }
     }
 
-    /// Checks at the end of [`STEADY`] that one leader has served throughout, and so has every healthy member that can reach it.
+    /// Checks at the end of [`STEADY`] that one leader has served throughout, and so has every healthy member that can
+    /// reach it.
     ///
     /// # Errors
     /// If that was possible, and has not happened.
     pub fn check_lasting_faults(&mut self, facts: Facts<'_>, quorums: &Quorums) -> Result<(), String> {
-        let Facts { now, rules, roles, .. } = facts;
-        if !rules.has_lasting_faults || now < STEADY.end || std::mem::replace(&mut self.has_checked, true) {
+        let rules = facts.rules;
+        if !rules.has_lasting_faults || facts.now < STEADY.end || self.has_checked {
             return Ok(());
         }
+        self.has_checked = true;
         if let Some(storm) = self.unsteady.take() {
             return Err(storm);
         }
-        let members = || 0..rules.servers;
-        let Some(candidate) = members().find(|member| can_lead(*member, facts, quorums)) else {
+
+        let Some(candidate) = (0..rules.servers).find(|member| can_lead(*member, facts, quorums)) else {
             return Ok(());
         };
         if has_known_gap(rules) {
             return Ok(());
         }
-        let steady_epoch = |member| roles.steady_epoch(member, STEADY.start, STEADY.end - 1);
-        let epoch = members().filter_map(steady_epoch).max();
-        let serving = members()
-            .filter(|member| steady_epoch(*member) == epoch)
-            .fold(0, |set, member| set | 1 << member);
-        let leader = epoch
-            .and_then(|epoch| roles.leader_of(epoch))
-            .filter(|leader| contains(serving, *leader));
-        let Some(leader) = leader.filter(|_| rules.members.has_quorum(serving)) else {
+        let Some((leader, serving)) = steady_quorum(facts) else {
             let since = ms(STEADY.start);
             return Err(format!(
                 "progress: no leader has served a quorum since {since}, although n{candidate} can lead"
             ));
         };
-        match members().find(|member| {
-            contains(
-                reached_by(leader, facts) & with_data(facts, quorums) & !serving,
-                *member,
-            )
-        }) {
-            Some(member) => Err(format!(
+
+        let left_out = reached_by(leader, rules) & with_data(rules, quorums) & !serving;
+        if let Some(member) = (0..rules.servers).find(|member| contains(left_out, *member)) {
+            return Err(format!(
                 "progress: n{member} can reach the leader n{leader}, but has not served steadily"
-            )),
-            None => Ok(()),
+            ));
         }
+        Ok(())
     }
 }
 
@@ -125,28 +138,41 @@ impl Progress {
 ///
 /// # Errors
 /// If one does.
-pub fn check_deposed(Facts { now, rules, roles, .. }: Facts<'_>) -> Result<(), String> {
+pub fn check_deposed(facts: Facts<'_>) -> Result<(), String> {
+    let Facts { now, rules, roles, .. } = facts;
     // The leader may take that long to notice, and then its learner.
     let since = now.saturating_sub(2 * rules.timing.sync_limit + 4 * rules.latency_max);
-    let members = || 0..rules.servers;
-    let newest = members()
-        .filter_map(|member| roles.steady_epoch(member, since, now))
-        .max();
-    let is_deposed = |member: &NodeId| {
-        let epoch = roles.steady_epoch(*member, since, now);
-        epoch.is_some() && epoch < newest && rules.plan.is_undisturbed(1 << member, since, now)
-    };
-    match members().find(is_deposed) {
-        Some(member) => Err(format!(
-            "progress: n{member} serves under a leader that was replaced before {}",
-            ms(since)
-        )),
-        None => Ok(()),
+    let steady_epoch = |member| roles.steady_epoch(member, since, now);
+    let newest = (0..rules.servers).filter_map(steady_epoch).max();
+
+    for member in 0..rules.servers {
+        let epoch = steady_epoch(member);
+        let is_deposed = epoch.is_some() && epoch < newest;
+        if is_deposed && rules.plan.is_undisturbed(1 << member, since, now) {
+            return Err(format!(
+                "progress: n{member} serves under a leader that was replaced before {}",
+                ms(since)
+            ));
+        }
     }
+    Ok(())
 }
 
-/// Returns whether links are cut while a member votes but cannot follow. The winner may then keep relying on that member, as
-/// `docs/reference/ensembles.md` says.
+/// Returns the leader of the newest epoch that has lasted throughout [`STEADY`], and the members that have served in
+/// it. Returns `None` unless these are a quorum that includes the leader.
+fn steady_quorum(facts: Facts<'_>) -> Option<(NodeId, NodeSet)> {
+    let Facts { rules, roles, .. } = facts;
+    let steady_epoch = |member| roles.steady_epoch(member, STEADY.start, STEADY.end - 1);
+    let epoch = (0..rules.servers).filter_map(steady_epoch).max()?;
+    let leader = roles.leader_of(epoch)?;
+
+    let serving = set_of((0..rules.servers).filter(|member| steady_epoch(*member) == Some(epoch)));
+    let is_quorum = contains(serving, leader) && rules.members.has_quorum(serving);
+    is_quorum.then_some((leader, serving))
+}
+
+/// Returns whether links are cut while a member votes but cannot follow. The winner may then keep relying on that
+/// member, as `docs/reference/ensembles.md` says.
 fn has_known_gap(rules: &Rules) -> bool {
     let only_votes = |planned: &PlannedFault| match planned.fault {
         Fault::Crash { .. } => planned.end < STEADY.end,
@@ -160,28 +186,29 @@ fn has_known_gap(rules: &Rules) -> bool {
 }
 
 /// Returns the healthy members whose links to `member` work in both directions, if that one is healthy too.
-fn reached_by(member: NodeId, Facts { rules, .. }: Facts<'_>) -> NodeSet {
-    let is_reached = |other: &NodeId| rules.plan.is_undisturbed(1 << member | 1 << other, 0, STEADY.end);
-    (0..rules.servers)
-        .filter(is_reached)
-        .fold(0, |set, other| set | 1 << other)
+fn reached_by(member: NodeId, rules: &Rules) -> NodeSet {
+    let is_reached = |other: &NodeId| rules.plan.is_undisturbed(set_of([member, *other]), 0, STEADY.end);
+    set_of((0..rules.servers).filter(is_reached))
 }
 
 /// Returns whether a quorum can reach `member`, without any whose history is newer. A leader cannot fetch transactions.
 fn can_lead(member: NodeId, facts: Facts<'_>, quorums: &Quorums) -> bool {
-    let rank = |member| (quorums.stored(member).epochs.current, quorums.stored(member).last);
-    let not_ahead = (0..facts.rules.servers).filter(|other| rank(*other) <= rank(member));
-    let not_ahead: NodeSet = not_ahead.fold(0, |set, other| set | 1 << other);
-    facts
-        .rules
-        .members
-        .has_quorum(reached_by(member, facts) & not_ahead & with_data(facts, quorums))
+    let rules = facts.rules;
+    let rank = |member| {
+        let stored = quorums.stored(member);
+        (stored.epochs.current, stored.last)
+    };
+    let not_ahead = set_of((0..rules.servers).filter(|other| rank(*other) <= rank(member)));
+    let supporters = reached_by(member, rules) & not_ahead & with_data(rules, quorums);
+    rules.members.has_quorum(supporters)
 }
 
-/// Returns the members that have joined the ensemble, and have a transaction. An empty one trusts only a quorum of others, which it may not reach.
-fn with_data(facts: Facts<'_>, quorums: &Quorums) -> NodeSet {
-    let has_data = |member: &NodeId| quorums.stored(*member).epochs.current > 0 && quorums.stored(*member).last > 0;
-    (0..facts.rules.servers)
-        .filter(has_data)
-        .fold(0, |set, member| set | 1 << member)
+/// Returns the members that have joined the ensemble, and have a transaction. An empty one trusts only a quorum of
+/// others, which it may not reach.
+fn with_data(rules: &Rules, quorums: &Quorums) -> NodeSet {
+    let has_data = |member: &NodeId| {
+        let stored = quorums.stored(*member);
+        stored.epochs.current > 0 && stored.last > 0
+    };
+    set_of((0..rules.servers).filter(has_data))
 }

@@ -1,20 +1,22 @@
-//! Checks the durability rules of `src/zab/DESIGN.md` for each member: what it tells its leader is on its disk at that moment,
-//! and it still has that after a crash.
+//! Checks the durability rules of `src/zab/DESIGN.md` for each member: what it reports to its leader is on its disk at
+//! that moment, and it still has that after a crash.
 //!
-//! Data loss always starts with a member forgetting something, long before a client could miss a transaction. The messages on the
-//! quorum port are therefore compared with the [files](crate::files), and with what the member recovers at its next start.
+//! Data loss always starts with a member forgetting something, long before a client could miss a transaction. The
+//! messages on the quorum port are therefore compared with the [files](crate::files), and with what the member recovers
+//! at its next start.
 //!
 //! Invariants:
 //!
 //! - The promised epoch and the adopted epoch never decrease.
-//! - A member that has adopted an epoch has that epoch's initial history, unless the leader of a later epoch truncated it.
+//! - A member that has adopted an epoch has that epoch's initial history, unless the leader of a later epoch truncated
+//!   it.
 //! - A member keeps every transaction that it acknowledged and that is committed. A leader may truncate one that was
 //!   uncommitted when the member connected, even if it commits it with other members in the meantime.
 
 use std::collections::BTreeMap;
 
 use super::event::{Adoption, Promise};
-use super::history::{History, epoch_of};
+use super::history::{History, epoch_of, start_of_epoch};
 use super::rules::Rules;
 use crate::files::{OnDisk, Stored};
 use crate::model::Zxid;
@@ -40,14 +42,30 @@ struct MemberPromises {
     kept: Zxid,
     /// What the member had when it began to adopt the epoch of its current leader.
     synchronized: Option<Zxid>,
-    /// The truncation points, each with the epoch of the leader that requested it.
-    cuts: Vec<(u32, Zxid)>,
+    /// The truncations of its log.
+    truncations: Vec<Truncation>,
     /// The last snapshot that was found to belong to the log's history.
     checked_snapshot: Zxid,
     /// The number of snapshots that the member was told to adopt.
     generations: u64,
-    /// A logged member list that is not durable yet, and the version of the list that must be stored before it.
-    logged_members: Option<(Zxid, Zxid)>,
+    /// A logged member list that is not durable yet.
+    logged_members: Option<LoggedMembers>,
+}
+
+#[derive(Debug)]
+struct Truncation {
+    /// The epoch of the leader that requested it.
+    epoch: u32,
+    /// The last transaction that it kept.
+    last: Zxid,
+}
+
+#[derive(Debug)]
+struct LoggedMembers {
+    /// The transaction with the list.
+    zxid: Zxid,
+    /// The version of the list that must be stored before that transaction is durable.
+    version: Zxid,
 }
 
 impl Promises {
@@ -67,10 +85,12 @@ impl Promises {
     /// If it has stored an epoch before the history that belongs to it, or a member list before the previous one.
     pub fn on_disk(&mut self, member: NodeId, disk: OnDisk) -> Result<(), String> {
         let own = self.members.entry(member).or_default();
-        let before = std::mem::replace(&mut own.disk, disk);
+        let before = own.disk.registered.epochs;
+        own.disk = disk;
+
         let Stored { epochs, last } = disk.registered;
-        let is_adoption = epochs.current > before.registered.epochs.current
-            || epochs.generation > before.registered.epochs.generation;
+        let has_new_generation = epochs.generation > before.generation;
+        let is_adoption = epochs.current > before.current || has_new_generation;
         let beginning = self.beginnings.get(&epochs.current).copied().unwrap_or(0);
         if is_adoption && epochs.current == epochs.accepted && last < beginning {
             let epoch = epochs.current;
@@ -78,12 +98,13 @@ impl Promises {
                 "durability: n{member} stores epoch {epoch} with a log up to {last:#x}, not {beginning:#x}"
             ));
         }
-        let has_new_state = epochs.generation > before.registered.epochs.generation && own.synchronized.is_some();
+        let has_new_state = has_new_generation && own.synchronized.is_some();
         if has_new_state && epochs.current < epochs.accepted {
             return Err(format!(
                 "durability: n{member} switches to its leader's state, but not to its epoch"
             ));
         }
+
         if disk.durable.epochs.accepted < own.promised {
             return Err(format!(
                 "durability: n{member} has lost its promise of epoch {}",
@@ -96,12 +117,16 @@ impl Promises {
                 own.adopted
             ));
         }
-        match own.logged_members.take_if(|(zxid, _)| disk.durable.last >= *zxid) {
-            Some((zxid, version)) if disk.members_version < version => Err(format!(
+
+        let now_durable = own.logged_members.take_if(|logged| disk.durable.last >= logged.zxid);
+        if let Some(LoggedMembers { zxid, version }) = now_durable
+            && disk.members_version < version
+        {
+            return Err(format!(
                 "durability: n{member} has logged the member list {zxid:#x} before it has stored {version:#x}"
-            )),
-            _ => Ok(()),
+            ));
         }
+        Ok(())
     }
 
     /// Checks that a member's newest snapshot is a part of the history in its log.
@@ -125,7 +150,8 @@ impl Promises {
         Ok(())
     }
 
-    /// Checks that a member's disk still has what the member has acknowledged, and what was committed when it connected.
+    /// Checks that a member's disk still has what the member has acknowledged, and what was committed when it
+    /// connected.
     ///
     /// # Errors
     /// If it has not, although nothing has damaged it.
@@ -133,7 +159,8 @@ impl Promises {
         let own = &self.members[&member];
         let kept = history.last_upto(own.kept);
         let last = own.disk.durable.last.max(own.disk.registered.last);
-        if last < kept && !rules.is_scripted && !contains(rules.plan.damaged_disks(Micros::MAX), member) {
+        let may_be_damaged = || rules.is_scripted || contains(rules.plan.damaged_disks(Micros::MAX), member);
+        if last < kept && !may_be_damaged() {
             return Err(format!(
                 "promises: the disk of n{member} is back at {last:#x}, but it has acknowledged {kept:#x}"
             ));
@@ -168,9 +195,10 @@ impl Promises {
                 own.promised
             ));
         }
+
         let durable = own.disk.durable;
         let abstains = (last as i64).is_negative();
-        let asks_for_snapshot = last == Zxid::from(epoch + 1) << 32;
+        let asks_for_snapshot = last == start_of_epoch(epoch + 1);
         let claims_more = last > durable.last && !abstains && !asks_for_snapshot;
         if durable.epochs.accepted < epoch || claims_more {
             return Err(format!(
@@ -182,12 +210,10 @@ impl Promises {
                 "durability: n{member} promises epoch {epoch}, which only one slot has"
             ));
         }
+
         own.promised = epoch;
         // A deposed leader does not know what its successor has committed.
-        let is_deposed = self
-            .beginnings
-            .last_key_value()
-            .is_some_and(|(latest, _)| *latest > epoch);
+        let is_deposed = self.beginnings.keys().any(|begun| *begun > epoch);
         own.kept = if is_deposed {
             0
         } else {
@@ -198,7 +224,8 @@ impl Promises {
         Ok(())
     }
 
-    /// Records that a member acknowledges everything up to `zxid`, or the initial history of its epoch if the counter is 0.
+    /// Records that a member acknowledges everything up to `zxid`, or the initial history of its epoch if the counter
+    /// is 0.
     ///
     /// # Errors
     /// If it has promised a later epoch, or if its disk lacks what it acknowledges.
@@ -206,27 +233,13 @@ impl Promises {
         let epoch = epoch_of(zxid);
         let own = self.members.entry(member).or_default();
         let durable = own.disk.durable;
-        let mut upto = zxid;
-        if zxid as u32 == 0 {
-            if epoch < own.promised {
-                return Err(format!(
-                    "promises: n{member} adopts epoch {epoch} after promising epoch {}",
-                    own.promised
-                ));
-            }
-            if durable.epochs.current < epoch || durable.last < own.synchronized.unwrap_or(0) {
-                return Err(format!(
-                    "durability: n{member} acknowledges epoch {epoch}, but its disk has {durable:x?}"
-                ));
-            }
-            if own.disk.fallback.current < epoch {
-                return Err(format!(
-                    "durability: n{member} acknowledges epoch {epoch}, which only one slot has"
-                ));
-            }
-            own.adopted = own.adopted.max(epoch);
-            upto = self.beginnings.get(&epoch).copied().unwrap_or(0);
-        }
+        let upto = if zxid == start_of_epoch(epoch) {
+            own.acknowledge_epoch(member, epoch)?;
+            self.beginnings.get(&epoch).copied().unwrap_or(0)
+        } else {
+            zxid
+        };
+
         if durable.last < upto {
             return Err(format!(
                 "durability: n{member} acknowledges {upto:#x}, but its disk has {durable:x?}"
@@ -240,17 +253,20 @@ impl Promises {
     pub fn on_adoption(&mut self, member: NodeId, adoption: &Adoption) {
         self.beginnings.entry(adoption.epoch).or_insert(adoption.last);
         let own = self.members.entry(member).or_default();
-        own.generations += u64::from(adoption.is_state_new);
+        if adoption.is_state_new {
+            own.generations += 1;
+        }
         own.synchronized.get_or_insert(adoption.last);
     }
 
     /// Records that a member logs the list at `zxid`, while it regards the version `committed` as committed.
     pub fn on_logs_members(&mut self, member: NodeId, zxid: Zxid, committed: Zxid, history: &History) {
-        let previous = history
-            .get(zxid)
-            .and_then(|entry| entry.members.as_ref()?.previous.as_ref());
+        let change = history.get(zxid).and_then(|entry| entry.members.as_ref());
+        let previous = change.and_then(|change| change.previous.as_ref());
         let version = previous.map_or(0, |previous| previous.zxid.min(committed));
-        self.members.entry(member).or_default().logged_members = Some((zxid, version));
+
+        let own = self.members.entry(member).or_default();
+        own.logged_members = Some(LoggedMembers { zxid, version });
     }
 
     /// Records that the leader has told a member to truncate everything after `last`.
@@ -266,7 +282,10 @@ impl Promises {
             ));
         }
         own.acknowledged = own.acknowledged.min(last);
-        own.cuts.push((own.promised, last));
+        own.truncations.push(Truncation {
+            epoch: own.promised,
+            last,
+        });
         Ok(())
     }
 
@@ -280,54 +299,88 @@ impl Promises {
     /// # Errors
     /// If the member has lost something that it promised or acknowledged.
     pub fn on_recovered(&mut self, member: NodeId, recovered: Stored, history: &History) -> Result<(), String> {
-        let Stored { epochs, last } = recovered;
         let own = self.members.entry(member).or_default();
-        let fail = |what: String| Err(format!("promises: n{member} restarted {what}"));
-        if epochs.accepted < own.promised {
-            return fail(format!(
-                "with accepted epoch {}, but had promised {}",
-                epochs.accepted, own.promised
+        let beginning = self.beginnings.get(&recovered.epochs.current).copied().unwrap_or(0);
+        if let Err(problem) = own.check_recovered(recovered, beginning, history) {
+            return Err(format!("promises: n{member} restarted {problem}"));
+        }
+
+        own.promised = recovered.epochs.accepted;
+        own.adopted = recovered.epochs.current;
+        own.generations = recovered.epochs.generation;
+        own.logged_members = None;
+        // The member votes with everything that it recovered, so it must keep that too.
+        own.acknowledged = own.acknowledged.max(recovered.last);
+        Ok(())
+    }
+}
+
+impl MemberPromises {
+    /// Checks and records that `member` acknowledges the initial history of `epoch`.
+    fn acknowledge_epoch(&mut self, member: NodeId, epoch: u32) -> Result<(), String> {
+        let durable = self.disk.durable;
+        if epoch < self.promised {
+            return Err(format!(
+                "promises: n{member} adopts epoch {epoch} after promising epoch {}",
+                self.promised
             ));
         }
-        if epochs.current < own.adopted {
-            return fail(format!("in epoch {}, but had adopted {}", epochs.current, own.adopted));
+        if durable.epochs.current < epoch || durable.last < self.synchronized.unwrap_or(0) {
+            return Err(format!(
+                "durability: n{member} acknowledges epoch {epoch}, but its disk has {durable:x?}"
+            ));
         }
-        let committed = history.last_upto(own.acknowledged);
+        if self.disk.fallback.current < epoch {
+            return Err(format!(
+                "durability: n{member} acknowledges epoch {epoch}, which only one slot has"
+            ));
+        }
+
+        self.adopted = self.adopted.max(epoch);
+        Ok(())
+    }
+
+    /// Checks that a restart has lost nothing. The initial history of the recovered epoch ends at `beginning`.
+    fn check_recovered(&self, recovered: Stored, beginning: Zxid, history: &History) -> Result<(), String> {
+        let Stored { epochs, last } = recovered;
+        if epochs.accepted < self.promised {
+            return Err(format!(
+                "with accepted epoch {}, but had promised {}",
+                epochs.accepted, self.promised
+            ));
+        }
+        if epochs.current < self.adopted {
+            return Err(format!("in epoch {}, but had adopted {}", epochs.current, self.adopted));
+        }
+
+        let committed = history.last_upto(self.acknowledged);
         if last < committed {
-            return fail(format!(
+            return Err(format!(
                 "at {last:#x}, but had acknowledged {committed:#x}, which is committed"
             ));
         }
-        let cut = own
-            .cuts
+
+        // The leader of a later epoch may have truncated the initial history.
+        let later_truncations = self
+            .truncations
             .iter()
-            .filter(|(by, _)| *by > epochs.current)
-            .map(|(_, zxid)| *zxid)
-            .min();
-        let beginning = self
-            .beginnings
-            .get(&epochs.current)
-            .copied()
-            .unwrap_or(0)
-            .min(cut.unwrap_or(Zxid::MAX));
+            .filter(|truncation| truncation.epoch > epochs.current);
+        let beginning = later_truncations
+            .map(|truncation| truncation.last)
+            .fold(beginning, Zxid::min);
         if last < beginning {
-            return fail(format!(
+            return Err(format!(
                 "at {last:#x} in epoch {}, whose initial history ends at {beginning:#x}",
                 epochs.current
             ));
         }
-        if epochs.generation > own.generations {
-            return fail("with a leader's snapshot that it was not told to adopt".to_owned());
+
+        if epochs.generation > self.generations {
+            return Err("with a leader's snapshot that it was not told to adopt".to_owned());
         }
-        if last < own.disk.durable.last {
-            return fail(format!("at {last:#x}, but its disk has {:#x}", own.disk.durable.last));
+        if last < self.disk.durable.last {
+            return Err(format!("at {last:#x}, but its disk has {:#x}", self.disk.durable.last));
         }
-        own.promised = epochs.accepted;
-        own.adopted = epochs.current;
-        own.generations = epochs.generation;
-        own.logged_members = None;
-        // The member votes with everything that it recovered, so it must keep that too.
-        own.acknowledged = own.acknowledged.max(last);
         Ok(())
     }
 }

@@ -12,8 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use super::event::{Adoption, Promise};
-use super::history::{History, MemberChange, epoch_of};
-use super::members::MemberList;
+use super::history::{History, MemberChange, epoch_of, start_of_epoch};
+use super::members::{MemberList, set_of};
 use super::rules::Rules;
 use super::{Facts, ms};
 use crate::files::{OnDisk, Stored};
@@ -31,7 +31,8 @@ const GRACE_FACTOR: Micros = 6;
 pub struct Quorums {
     /// The member list before the first change.
     first: Rc<MemberList>,
-    /// Whether the first leader's list becomes that one. A server that is to join has a longer list than the others.
+    /// Whether the first leader's list may still replace `first`. A server that is to join has a longer list than the
+    /// others.
     is_first_open: bool,
     members: Vec<MemberDisk>,
     /// For each epoch and leader, the intact members that have promised it, each with its history.
@@ -51,6 +52,13 @@ struct MemberDisk {
     is_fragile: bool,
     /// Whether it has lost data, and no leader has given it a new state yet.
     has_forgotten: bool,
+}
+
+/// The members that have promised a leader's epoch, including the leader.
+struct Support {
+    promised: NodeSet,
+    /// Those of them whose history is not newer than the leader's.
+    not_ahead: NodeSet,
 }
 
 impl Quorums {
@@ -85,10 +93,14 @@ impl Quorums {
         let before = std::mem::replace(&mut own.stored, disk.durable);
         let old = before.epochs;
         let new = disk.durable.epochs;
-        own.has_forgotten &= new.generation <= old.generation && new.current <= old.current;
+        let has_new_state = new.generation > old.generation || new.current > old.current;
+        if has_new_state {
+            own.has_forgotten = false;
+        }
         if disk.durable.last >= before.last {
             return Ok(());
         }
+
         if own.is_fragile && before.last > own.lost.last {
             own.lost = before;
         }
@@ -113,7 +125,9 @@ impl Quorums {
     /// Records that a member has read its data. A power failure can undo damage.
     pub fn on_recovered(&mut self, member: NodeId) {
         let own = &mut self.members[member];
-        own.has_forgotten &= own.stored.epochs.current == 0;
+        if own.stored.epochs.current != 0 {
+            own.has_forgotten = false;
+        }
     }
 
     /// Records that the operator has accepted the loss of all other data.
@@ -129,10 +143,8 @@ impl Quorums {
     pub fn on_promise(&mut self, member: NodeId, promise: Promise) {
         if promise.is_new {
             let stored = self.stored(member);
-            self.promises
-                .entry((promise.epoch, promise.leader))
-                .or_default()
-                .push((member, stored));
+            let promises = self.promises.entry((promise.epoch, promise.leader)).or_default();
+            promises.push((member, stored));
         }
     }
 
@@ -145,7 +157,8 @@ impl Quorums {
         if self.is_first_open {
             self.first = Rc::clone(&adoption.members);
         }
-        let committed = history.last_upto(Zxid::from(epoch) << 32);
+
+        let committed = history.last_upto(start_of_epoch(epoch));
         let (list, earlier) = self.lists_at(last, history);
         // A later leader commits its history when it begins to serve, even if it has no transaction of its own.
         let in_later_epoch = self.select(|member| member.stored.epochs.current > epoch);
@@ -155,20 +168,16 @@ impl Quorums {
                 "election: n{leader} begins epoch {epoch} at {last:#x}, without the committed {committed:#x}"
             ));
         }
-        let rank = |stored: Stored| (stored.epochs.current, stored.last);
-        let own = (self.stored(leader).epochs.current, last);
-        let mut promised = NodeSet::from(self.stored(leader).epochs.accepted >= epoch) << leader;
-        let mut not_ahead = promised;
-        for &(member, stored) in self.promises.get(&(epoch, leader)).into_iter().flatten() {
-            promised |= 1 << member;
-            not_ahead |= NodeSet::from(rank(stored) <= own) << member;
-        }
+
+        let Support { promised, not_ahead } = self.support_of(leader, adoption);
         let intact = self.select(|member| !member.has_forgotten);
         let change = history.get(last).and_then(|entry| entry.members.as_deref());
         let joiners = change.map_or(0, |change| {
             list.voters & !self.list_of(change.previous.as_deref()).voters
         });
-        // A voter that only the new list has may be ahead, because it cannot be elected until it knows that the list is committed.
+
+        // A voter that only the new list has may be ahead, because it cannot be elected until it knows that the list is
+        // committed.
         let has_quorum = match earlier {
             Some(earlier) => earlier.has_quorum(not_ahead & intact) && list.has_quorum(promised & intact),
             // What only those and the silent voters have was not committed, if they are no quorum.
@@ -199,19 +208,24 @@ impl Quorums {
     ) -> Result<(), String> {
         self.is_first_open = false;
         // A member that has gone on to a later epoch may have dropped that history again.
-        let has_adopted = |it: Stored| it.epochs.accepted > epoch || history.includes(it.last, last);
-        let holders = self.select(|member| member.any_state(|it| it.epochs.current >= epoch && has_adopted(it)));
-        let (list, earlier) = self.lists_at(last, history);
-        match [Some(list), earlier]
-            .into_iter()
-            .flatten()
-            .find(|list| !list.has_quorum(holders))
-        {
-            Some(list) => Err(format!(
+        let has_history = |stored: Stored| stored.epochs.accepted > epoch || history.includes(stored.last, last);
+        let has_adopted = |stored: Stored| stored.epochs.current >= epoch && has_history(stored);
+        let holders = self.select(|member| member.any_state(has_adopted));
+
+        let check = |list: &MemberList| {
+            if list.has_quorum(holders) {
+                return Ok(());
+            }
+            Err(format!(
                 "quorum: n{leader} serves in epoch {epoch}, which only {holders:#b} of {list:?} have"
-            )),
-            None => Ok(()),
+            ))
+        };
+        let (list, earlier) = self.lists_at(last, history);
+        check(list)?;
+        if let Some(earlier) = earlier {
+            check(earlier)?;
         }
+        Ok(())
     }
 
     /// Checks the moment at which a transaction is committed.
@@ -224,13 +238,41 @@ impl Quorums {
         }
         let entry = history.entry(zxid);
         let holders = self.holders(zxid, history);
-        let lists = [&history.entry(entry.prev).members, &entry.members].map(|change| self.list_of(change.as_deref()));
-        match lists.into_iter().find(|list| !list.has_quorum(holders)) {
-            Some(list) => Err(format!(
-                "quorum: {zxid:#x} is committed, but only {holders:#b} of {list:?} have it on disk"
-            )),
-            None => Ok(()),
+        let old_list = self.list_of(history.entry(entry.prev).members.as_deref());
+        let new_list = self.list_of(entry.members.as_deref());
+
+        for list in [old_list, new_list] {
+            if !list.has_quorum(holders) {
+                return Err(format!(
+                    "quorum: {zxid:#x} is committed, but only {holders:#b} of {list:?} have it on disk"
+                ));
+            }
         }
+        Ok(())
+    }
+
+    fn support_of(&self, leader: NodeId, adoption: &Adoption) -> Support {
+        let leader_epochs = self.stored(leader).epochs;
+        let leader_rank = (leader_epochs.current, adoption.last);
+
+        let mut promised: NodeSet = 0;
+        if leader_epochs.accepted >= adoption.epoch {
+            promised |= 1 << leader;
+        }
+        let mut not_ahead = promised;
+        for &(member, stored) in self.promises_to(leader, adoption.epoch) {
+            promised |= 1 << member;
+            let rank = (stored.epochs.current, stored.last);
+            if rank <= leader_rank {
+                not_ahead |= 1 << member;
+            }
+        }
+        Support { promised, not_ahead }
+    }
+
+    /// Returns the members that have promised `epoch` to `leader`, each with what it had stored then.
+    fn promises_to(&self, leader: NodeId, epoch: u32) -> &[(NodeId, Stored)] {
+        self.promises.get(&(epoch, leader)).map_or(&[], Vec::as_slice)
     }
 
     /// Returns the last list in the history up to `last`, and the one before it unless a quorum of both has the change.
@@ -242,21 +284,26 @@ impl Quorums {
         let holders = self.holders(change.zxid, history);
         let may_be_committed =
             history.is_committed(change.zxid) || (earlier.has_quorum(holders) && change.list.has_quorum(holders));
-        (&change.list, (!may_be_committed).then_some(earlier))
+        if may_be_committed {
+            (&change.list, None)
+        } else {
+            (&change.list, Some(earlier))
+        }
     }
 
     fn list_of<'a>(&'a self, change: Option<&'a MemberChange>) -> &'a MemberList {
         change.map_or(&self.first, |change| &change.list)
     }
 
+    /// Returns the members that have a transaction on disk, or had it before they were wiped or damaged.
     fn holders(&self, zxid: Zxid, history: &History) -> NodeSet {
-        self.select(|member| member.any_state(|stored| stored.last >= zxid && history.includes(stored.last, zxid)))
+        let includes = |stored: Stored| stored.last >= zxid && history.includes(stored.last, zxid);
+        self.select(|member| member.any_state(includes))
     }
 
     fn select(&self, is_selected: impl Fn(&MemberDisk) -> bool) -> NodeSet {
-        self.members.iter().enumerate().fold(0, |set, (node, member)| {
-            set | NodeSet::from(is_selected(member)) << node
-        })
+        let nodes = 0..self.members.len();
+        set_of(nodes.filter(|node| is_selected(&self.members[*node])))
     }
 }
 
@@ -287,21 +334,24 @@ impl Quorums {
         } = facts;
         let survivors = self.select(|member| history.last_upto(member.stored.last) != 0);
         let uptime = |member| roles.running_since(member).map_or(0, |since| now - since);
-        let promised = self.promises.get(&(epoch, leader)).into_iter().flatten();
-        let founders = promised
-            .map(|(member, _)| *member)
-            .filter(|member| !contains(survivors, *member));
-        let waited = founders.chain([leader]).map(uptime).max().unwrap_or(0);
-        let known = (0..rules.servers)
-            .filter(|member| contains(survivors, *member))
-            .map(uptime)
-            .max();
-        if known.is_some_and(|known| known.min(uptime(leader)) > INTRODUCTION_TIME + 2 * rules.latency_max) {
+        let longest_uptime = |nodes: NodeSet| {
+            let members = (0..rules.servers).filter(|member| contains(nodes, *member));
+            members.map(uptime).max().unwrap_or(0)
+        };
+
+        let time_together = longest_uptime(survivors).min(uptime(leader));
+        if time_together > INTRODUCTION_TIME + 2 * rules.latency_max {
             return Err(format!(
                 "lineage: n{leader} founds a new ensemble, although a member with data is running"
             ));
         }
-        if known.is_some() && waited < GRACE_FACTOR * rules.timing.suspect_after * 9 / 10 {
+
+        let promised = set_of(self.promises_to(leader, epoch).iter().map(|(member, _)| *member));
+        let founders = (promised & !survivors) | 1 << leader;
+        let waited = longest_uptime(founders);
+        // A clock can be fast by a tenth.
+        let grace_min = GRACE_FACTOR * rules.timing.suspect_after * 9 / 10;
+        if survivors != 0 && waited < grace_min {
             return Err(format!(
                 "lineage: n{leader} founds a new ensemble after only {}",
                 ms(waited)
@@ -337,6 +387,7 @@ impl Quorums {
 }
 
 impl MemberDisk {
+    /// Returns whether the current state or the lost one `matches`.
     fn any_state(&self, matches: impl Fn(Stored) -> bool) -> bool {
         matches(self.stored) || matches(self.lost)
     }

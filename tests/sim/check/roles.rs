@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::Facts;
+use super::members::set_of;
 use crate::network::{NodeId, NodeSet};
 use crate::schedule::Micros;
 
@@ -69,12 +70,13 @@ impl Roles {
         let Role::Serving { epoch, leads: true } = role else {
             return Ok(());
         };
-        match *self.leaders.entry(epoch).or_insert(member) {
-            leader if leader == member => Ok(()),
-            other => Err(format!(
+        let other = *self.leaders.entry(epoch).or_insert(member);
+        if other != member {
+            return Err(format!(
                 "one leader per epoch: n{member} leads epoch {epoch}, which n{other} has already led"
-            )),
+            ));
         }
+        Ok(())
     }
 
     /// Records that a learner acknowledges a proposal, or answers a confirmation round.
@@ -84,18 +86,17 @@ impl Roles {
 
     /// Returns the leaders from `epoch` on, and the learners that have confirmed one since `time`.
     pub fn confirming_since(&self, time: Micros, epoch: u32) -> NodeSet {
-        let learners = self
-            .confirmed_at
-            .iter()
-            .filter(|(_, at)| **at >= time)
-            .map(|(member, _)| member);
-        learners
-            .chain(self.leaders.range(epoch..).map(|(_, leader)| leader))
-            .fold(0, |set, member| set | 1 << member)
+        let mut confirming = set_of(self.leaders.range(epoch..).map(|(_, leader)| *leader));
+        for (learner, confirmed_at) in &self.confirmed_at {
+            if *confirmed_at >= time {
+                confirming |= 1 << learner;
+            }
+        }
+        confirming
     }
 
-    /// Returns whether a member has lost its leader, and then rejoined it or skipped an epoch, between the times `from` and `to`.
-    /// A handover leaves no request unanswered, so it may skip epochs.
+    /// Returns whether a member has lost its leader, and then rejoined it or skipped an epoch, between the times `from`
+    /// and `to`. A handover leaves no request unanswered, so it may skip epochs.
     pub fn has_broken_succession(&self, member: NodeId, from: Micros, to: Micros) -> bool {
         let mut served = None;
         let mut has_lost_leader = false;
@@ -104,7 +105,8 @@ impl Roles {
                 has_lost_leader = true;
                 continue;
             };
-            if has_lost_leader && *since > from && served.is_some_and(|served| epoch != served + 1) {
+            let is_broken = served.is_some_and(|served| epoch != served + 1);
+            if has_lost_leader && *since > from && is_broken {
                 return true;
             }
             served = Some(epoch);
@@ -140,8 +142,9 @@ impl Roles {
 
     /// Returns the role that a member had at a time.
     pub fn at(&self, member: NodeId, time: Micros) -> Role {
-        let changes = self.of(member);
-        changes[changes.partition_point(|(since, _)| *since <= time) - 1].1
+        let begun = self.count_changes_upto(member, time);
+        let (_, role) = self.of(member)[begun - 1];
+        role
     }
 
     /// Returns a member's current role.
@@ -156,51 +159,51 @@ impl Roles {
 
     /// Returns when any member last changed its role.
     pub fn last_change(&self) -> Micros {
-        (0..self.changes.len())
-            .map(|member| self.last_change_of(member))
-            .max()
-            .unwrap_or(0)
+        let members = 0..self.changes.len();
+        members.map(|member| self.last_change_of(member)).max().unwrap_or(0)
     }
 
     /// Returns when a member's process last ended.
     pub fn last_stop_of(&self, member: NodeId) -> Option<Micros> {
-        self.of(member)[1..]
-            .iter()
-            .rfind(|(_, role)| *role == Role::Down)
-            .map(|(since, _)| *since)
+        // Every member is down before its first start.
+        let since_first_start = &self.of(member)[1..];
+        let (stopped_at, _) = since_first_start.iter().rfind(|(_, role)| *role == Role::Down)?;
+        Some(*stopped_at)
     }
 
     /// Returns when a member's process loaded its state, if it is running.
     pub fn running_since(&self, member: NodeId) -> Option<Micros> {
-        self.of(member)
-            .iter()
-            .rev()
-            .take_while(|(_, role)| *role != Role::Down)
-            .last()
-            .map(|(since, _)| *since)
+        self.continuously_since(member, |role| role != Role::Down)
+    }
+
+    /// Returns since when a member has been without a leader, if it is now.
+    pub fn idle_since(&self, member: NodeId) -> Option<Micros> {
+        self.continuously_since(member, |role| role == Role::Idle)
+    }
+
+    /// Returns the epoch in which a member has served most recently.
+    pub fn last_epoch_of(&self, member: NodeId) -> Option<u32> {
+        self.of(member).iter().rev().find_map(|(_, role)| role.epoch())
     }
 
     /// Returns the epoch in which a member served without a change from `from` to `to`.
     pub fn steady_epoch(&self, member: NodeId, from: Micros, to: Micros) -> Option<u32> {
-        let changes = self.of(member);
-        let count_upto = |time| changes.partition_point(|(since, _)| *since <= time);
-        self.at(member, from)
-            .epoch()
-            .filter(|_| count_upto(from) == count_upto(to))
+        if self.count_changes_upto(member, from) != self.count_changes_upto(member, to) {
+            return None;
+        }
+        self.at(member, from).epoch()
     }
 
     /// Returns the longest time without a leader from `from` to `to`.
     pub fn leaderless_longest(&self, from: Micros, to: Micros) -> Micros {
-        let mut times: Vec<Micros> = self
-            .changes
-            .iter()
-            .flatten()
-            .map(|(since, _)| (*since).max(from))
-            .collect();
+        let changes = self.changes.iter().flatten();
+        let mut times: Vec<Micros> = changes.map(|(since, _)| from.max(*since)).collect();
         times.sort_unstable();
+        times.push(to);
+
         let mut longest = 0;
         let mut leaderless_since = None;
-        for time in times.into_iter().chain([to]) {
+        for time in times {
             let since = *leaderless_since.get_or_insert(time);
             longest = longest.max(time.saturating_sub(since));
             if (0..self.changes.len()).any(|member| self.at(member, time).leads()) {
@@ -209,17 +212,30 @@ impl Roles {
         }
         longest
     }
+
+    fn count_changes_upto(&self, member: NodeId, time: Micros) -> usize {
+        self.of(member).partition_point(|(since, _)| *since <= time)
+    }
+
+    /// Returns since when every role of a member `matches`, unless its current one does not.
+    fn continuously_since(&self, member: NodeId, matches: impl Fn(Role) -> bool) -> Option<Micros> {
+        let latest_first = self.of(member).iter().rev();
+        let (since, _) = latest_first.take_while(|(_, role)| matches(*role)).last()?;
+        Some(*since)
+    }
 }
 
 impl Facts<'_> {
-    /// Returns since when all members have served in their current roles, and no node has felt a fault. Returns `None` if one
-    /// does not serve, if its disk may be full, or if it is overloaded.
+    /// Returns since when all members have served in their current roles, and no node has felt a fault. Returns `None`
+    /// if one does not serve, if its disk may be full, or if it is overloaded.
     pub fn healthy_since(self) -> Option<Micros> {
-        let do_all_serve = (0..self.rules.servers).all(|member| self.roles.current(member).epoch().is_some());
-        let since = self
-            .roles
-            .last_change()
-            .max(self.rules.plan.disturbed_until(NodeSet::MAX, self.now));
-        (do_all_serve && !self.rules.may_fill_disk && !self.rules.is_overloaded).then_some(since)
+        let Facts { now, rules, roles, .. } = self;
+        let do_all_serve = (0..rules.servers).all(|member| roles.current(member).epoch().is_some());
+        if !do_all_serve || rules.may_fill_disk || rules.is_overloaded {
+            return None;
+        }
+
+        let disturbed_until = rules.plan.disturbed_until(NodeSet::MAX, now);
+        Some(roles.last_change().max(disturbed_until))
     }
 }

@@ -3,10 +3,10 @@
 use std::rc::Rc;
 
 use super::members::MemberList;
-use crate::faults::FaultPlan;
+use crate::faults::{Fault, FaultPlan};
 use crate::model::limits::Limits;
 use crate::model::request::Dialect;
-use crate::network::NodeSet;
+use crate::network::{NodeId, NodeSet};
 use crate::schedule::Micros;
 
 /// The facts about a run that do not change.
@@ -96,5 +96,16 @@ impl Rules {
     /// Returns the set of all servers.
     pub fn all_servers(&self) -> NodeSet {
         (1 << self.servers) - 1
+    }
+
+    /// Returns whether the run damages the files of `server` at any time.
+    pub fn damages_files_of(&self, server: NodeId) -> bool {
+        self.plan
+            .has(|fault| matches!(fault, Fault::Damage { node, .. } if *node == server))
+    }
+
+    /// Returns whether the clock of any node drifts during the run.
+    pub fn has_clock_drift(&self) -> bool {
+        self.plan.has(|fault| matches!(fault, Fault::Drift { .. }))
     }
 }

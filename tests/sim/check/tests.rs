@@ -27,6 +27,7 @@ fn members(ids: &[usize]) -> Rc<MemberList> {
     Rc::new(MemberList::parse(&lines))
 }
 
+/// Reports a disk with these accepted and current epochs in both slots, and a log up to `last`.
 fn on_disk(accepted: u32, current: u32, last: Zxid) -> CheckEvent {
     let stored = Stored {
         epochs: Epochs {
@@ -103,35 +104,67 @@ fn failed_check(events: impl IntoIterator<Item = (NodeId, CheckEvent)>) -> Optio
         (1, on_disk(1, 0, 0)),
         (1, promise(1, 0)),
         (0, adoption(1)),
+        (0, on_disk(1, 1, 0)),
+        (1, on_disk(1, 1, 0)),
+        (0, serving),
     ];
-    for (node, event) in election
-        .into_iter()
-        .chain([(0, on_disk(1, 1, 0)), (1, on_disk(1, 1, 0)), (0, serving)])
-    {
+    for (node, event) in election {
         checks.on_event(0, node, event).unwrap();
     }
-    let failure = events
-        .into_iter()
-        .find_map(|(node, event)| checks.on_event(0, node, event).err())?;
-    Some(failure.split_once(':').unwrap().0.to_owned())
+
+    for (node, event) in events {
+        if let Err(failure) = checks.on_event(0, node, event) {
+            let (check, _) = failure.split_once(':').unwrap();
+            return Some(check.to_owned());
+        }
+    }
+    None
 }
 
+/// Returns the events in which n0 proposes a transaction, `holders` store it, and n0 commits it.
 fn commit_on(holders: &[NodeId], change: Change) -> Vec<(NodeId, CheckEvent)> {
-    let disks = holders.iter().map(|node| (*node, on_disk(1, 1, FIRST)));
-    [(0, proposal(change))]
-        .into_iter()
-        .chain(disks)
-        .chain([(0, commit())])
-        .collect()
+    let mut events = vec![(0, proposal(change))];
+    for holder in holders {
+        events.push((*holder, on_disk(1, 1, FIRST)));
+    }
+    events.push((0, commit()));
+    events
+}
+
+/// Passes the reports of n0 to the checks of a run that damages one byte of its files.
+fn check_damaged_member(events: impl IntoIterator<Item = CheckEvent>) -> Result<(), String> {
+    let fault = Fault::Damage {
+        node: 0,
+        damage: Damage::WrongByte(0, 0),
+    };
+    let planned = PlannedFault {
+        begin: 0,
+        end: 1,
+        fault,
+    };
+    let plan = FaultPlan {
+        faults: vec![planned],
+        quiet_from: 1,
+    };
+    let mut checks = Checks::new(Rules {
+        servers: 3,
+        plan,
+        ..Rules::default()
+    });
+
+    for event in events {
+        checks.on_event(0, 0, event)?;
+    }
+    Ok(())
 }
 
 #[test]
 fn a_commit_needs_the_disks_of_a_quorum_and_keeps_them() {
     assert_eq!(failed_check(commit_on(&[0, 1], Change::Nothing)), None);
     assert_eq!(failed_check(commit_on(&[0, 3], Change::Nothing)).unwrap(), "quorum");
-    let dropped = commit_on(&[0, 1], Change::Nothing)
-        .into_iter()
-        .chain([(1, on_disk(1, 1, 0))]);
+
+    let mut dropped = commit_on(&[0, 1], Change::Nothing);
+    dropped.push((1, on_disk(1, 1, 0)));
     assert_eq!(failed_check(dropped).unwrap(), "quorum");
 }
 
@@ -145,15 +178,14 @@ fn a_reconfig_needs_a_quorum_of_both_lists() {
 
 #[test]
 fn a_learner_sends_only_what_its_disk_has() {
-    assert_eq!(failed_check([(1, promise(2, 0))]).unwrap(), "durability");
-    assert_eq!(
-        failed_check([(1, CheckEvent::Acknowledged(FIRST))]).unwrap(),
-        "durability"
-    );
-    assert_eq!(
-        failed_check([(1, CheckEvent::Votes { last: FIRST })]).unwrap(),
-        "durability"
-    );
+    let claims = [
+        promise(2, 0),
+        CheckEvent::Acknowledged(FIRST),
+        CheckEvent::Votes { last: FIRST },
+    ];
+    for claim in claims {
+        assert_eq!(failed_check([(1, claim)]).unwrap(), "durability");
+    }
 }
 
 #[test]
@@ -176,47 +208,17 @@ fn a_promise_needs_both_slots_of_the_register() {
         fallback,
         ..OnDisk::default()
     });
+
     assert_eq!(failed_check([(1, on_disk(2, 1, 0)), (1, promise(2, 2))]), None);
     assert_eq!(failed_check([(1, one_slot), (1, promise(2, 2))]).unwrap(), "durability");
 }
 
 #[test]
 fn a_member_that_has_healed_needs_no_damaged_file() {
-    let check = |events: Vec<CheckEvent>| {
-        let fault = Fault::Damage {
-            node: 0,
-            damage: Damage::WrongByte(0, 0),
-        };
-        let plan = FaultPlan {
-            faults: vec![PlannedFault {
-                begin: 0,
-                end: 1,
-                fault,
-            }],
-            quiet_from: 1,
-        };
-        let mut checks = Checks::new(Rules {
-            servers: 3,
-            plan,
-            ..Rules::default()
-        });
-        events.into_iter().try_for_each(|event| checks.on_event(0, 0, event))
-    };
-    assert!(
-        check(vec![
-            CheckEvent::FoundDamage,
-            CheckEvent::Healed { needs_repair: false }
-        ])
-        .is_ok()
-    );
-    assert!(check(vec![CheckEvent::Healed { needs_repair: true }]).is_err());
-    assert!(
-        check(vec![
-            CheckEvent::Healed { needs_repair: false },
-            CheckEvent::FoundDamage
-        ])
-        .is_err()
-    );
+    let healed = |needs_repair| CheckEvent::Healed { needs_repair };
+    assert!(check_damaged_member([CheckEvent::FoundDamage, healed(false)]).is_ok());
+    assert!(check_damaged_member([healed(true)]).is_err());
+    assert!(check_damaged_member([healed(false), CheckEvent::FoundDamage]).is_err());
 }
 
 #[test]
@@ -234,25 +236,19 @@ fn a_connection_without_a_handshake_must_be_closed() {
         ..Rules::default()
     };
     let mut checks = Checks::new(rules);
-    checks
-        .on_event(
-            0,
-            0,
-            CheckEvent::Serving {
-                position: Position::default(),
-                epoch: 0,
-                leads: true,
-            },
-        )
-        .unwrap();
+    let serving = CheckEvent::Serving {
+        position: Position::default(),
+        epoch: 0,
+        leads: true,
+    };
+    checks.on_event(0, 0, serving).unwrap();
+
     checks.on_traffic(0, 1, StreamId(0), Traffic::Dialed(0)).unwrap();
+
+    // Any later event makes the checks look at their deadlines.
     assert_eq!(checks.on_event(2 * SECOND, 0, CheckEvent::Dialed), Ok(()));
-    assert!(
-        checks
-            .on_event(3 * SECOND, 0, CheckEvent::Dialed)
-            .unwrap_err()
-            .starts_with("eviction")
-    );
+    let failure = checks.on_event(3 * SECOND, 0, CheckEvent::Dialed).unwrap_err();
+    assert!(failure.starts_with("eviction"));
 }
 
 #[test]
@@ -280,6 +276,7 @@ fn a_storm_of_connections_is_found() {
 fn groups_need_most_of_the_weight_in_most_groups_that_have_any() {
     let servers: String = (1..=6).map(|id| format!("server.{id}=host:1:2\n")).collect();
     let list = MemberList::parse(&(servers + "group.1=1:2:3\ngroup.2=4:5\ngroup.3=6\nweight.1=3\nweight.6=0"));
+
     assert!(list.has_quorum(0b01_1001));
     assert!(!list.has_quorum(0b11_1110));
     assert!(!list.has_quorum(0b10_1111));

@@ -6,6 +6,7 @@ use super::closures::{CLOSE_TIME, Summary};
 use super::handshake::Attempt;
 use super::{Route, SessionRecord};
 use crate::check::history::Entry;
+use crate::check::rules::Rules;
 use crate::check::{Facts, ms};
 use crate::model::wire::encode::Handshake;
 use crate::model::{Session, Zxid};
@@ -25,6 +26,14 @@ pub struct Admissions {
     unanswered: Vec<(Route, Attempt, Micros)>,
     /// Those that got a new session, each with the time.
     opened: Vec<(Route, Micros)>,
+}
+
+/// A limit on the connections of one server.
+struct ConnectionLimit {
+    max: u64,
+    server: Option<NodeId>,
+    /// The only client whose connections it counts, or `None` for all.
+    client: Option<NodeId>,
 }
 
 impl Admissions {
@@ -68,13 +77,11 @@ impl Admissions {
     ) -> Result<(), String> {
         for (route, attempt, at) in &self.unanswered {
             let handshake = &attempt.handshake;
-            let may_be_ending = sessions
-                .get(&handshake.session)
-                .is_some_and(|it| it.lifetime.may_have_ended_at(*at, facts));
-            if !may_be_ending
-                && !self.may_turn_away(*route, handshake, *at, facts)
-                && !is_contested(attempt, *at, facts)
-            {
+            let record = sessions.get(&handshake.session);
+            let may_be_ending = record.is_some_and(|record| record.lifetime.may_have_ended_at(*at, facts));
+            let has_reason =
+                may_be_ending || self.may_turn_away(*route, handshake, *at, facts) || is_contested(attempt, *at, facts);
+            if !has_reason {
                 let Route { conn, client, .. } = route;
                 let at = ms(*at);
                 return Err(format!(
@@ -83,69 +90,92 @@ impl Admissions {
                 ));
             }
         }
+
         for (route, at) in &self.opened {
-            let Some(from) = healthy_since(*route, *at, facts) else {
-                continue;
-            };
-            let is_local = |other: &&Summary| {
-                let is_open = other.served.0 < route.dialed_at && *at < other.served.1;
-                is_open && other.route.server == route.server && !sessions[&other.session].lifetime.was_opened()
-            };
-            let local_sessions = served.iter().filter(is_local).count();
-            if session_percents(local_sessions, from, *at, facts)
-                .min()
-                .is_some_and(|percent| percent >= SESSION_PERCENT_MAX)
-            {
-                return Err(format!(
-                    "session limit: c{} gets a session at {}",
-                    route.conn.0,
-                    ms(*at)
-                ));
-            }
+            check_session_limit(*route, *at, served, sessions, facts)?;
         }
-        served
-            .iter()
-            .try_for_each(|summary| check_connections(summary, served, facts))
+        for summary in served {
+            check_connection_limits(summary, served, facts)?;
+        }
+        Ok(())
     }
 
     /// Returns whether a fault, an election, a limit or a lag allows a server to close a connection without a session.
     fn may_turn_away(&self, route: Route, handshake: &Handshake, at: Micros, facts: Facts<'_>) -> bool {
         let Facts { rules, history, .. } = facts;
-        let Some(from) = healthy_since(route, at, facts).filter(|_| route.server.is_some()) else {
+        if route.server.is_none() {
+            return true;
+        }
+        let Some(from) = healthy_since(route, at, facts) else {
             return true;
         };
-        let may_be_behind = history
-            .get(handshake.seen)
-            .is_none_or(|seen| seen.proposal.at > from || !history.is_committed(seen.zxid()));
-        let may_have_too_many_sessions = (rules.service.sessions.is_some() && rules.service.has_local_sessions)
-            || session_percents(0, from, at, facts).any(|percent| percent >= SESSION_PERCENT_MAX);
-        may_be_behind
-            || (handshake.session == 0 && may_have_too_many_sessions)
-            || self.may_have_too_many_connections(route, from, at, facts)
+
+        let may_be_behind = match history.get(handshake.seen) {
+            Some(seen) => seen.proposal.at > from || !history.is_committed(seen.zxid()),
+            None => true,
+        };
+        let has_uncounted_sessions = rules.service.sessions.is_some() && rules.service.has_local_sessions;
+        let highest_percent = session_percents(0, from, at, facts).into_iter().max();
+        let may_be_full =
+            has_uncounted_sessions || highest_percent.is_some_and(|percent| percent >= SESSION_PERCENT_MAX);
+        let is_new_session = handshake.session == 0;
+        may_be_behind || (is_new_session && may_be_full) || self.may_have_too_many_connections(route, from, at, facts)
     }
 
     fn may_have_too_many_connections(&self, route: Route, from: Micros, at: Micros, facts: Facts<'_>) -> bool {
         // A fault can hide the end of a connection from its server.
         let has_left =
             |ended_at: Micros| ended_at < from && facts.rules.plan.is_undisturbed(NodeSet::MAX, ended_at, ended_at);
-        connection_limits(route.client, facts).any(|(limit, only)| {
+
+        for limit in ConnectionLimit::all_for(route, facts.rules) {
             let may_be_open = |(other, ended_at): &&(Route, Option<Micros>)| {
-                is_counted(*other, route, only) && other.dialed_at <= at && !ended_at.is_some_and(has_left)
+                limit.counts(*other) && other.dialed_at <= at && !ended_at.is_some_and(has_left)
             };
-            self.dialed.values().filter(may_be_open).count() as u64 > limit
-        })
+            let open = self.dialed.values().filter(may_be_open).count();
+            if open as u64 > limit.max {
+                return true;
+            }
+        }
+        false
     }
 }
 
-/// Returns whether two resumes of its session were in flight before the time `at`. The earlier one may then close the later connection.
-fn is_contested(attempt: &Attempt, at: Micros, Facts { history, .. }: Facts<'_>) -> bool {
+impl ConnectionLimit {
+    /// Returns the limits that apply to a connection.
+    fn all_for(route: Route, rules: &Rules) -> Vec<ConnectionLimit> {
+        let server = route.server;
+        let mut limits = Vec::new();
+        if let Some(max) = rules.service.connections {
+            limits.push(ConnectionLimit {
+                max,
+                server,
+                client: None,
+            });
+        }
+        if let Some(max) = rules.service.connections_per_client {
+            let client = Some(route.client);
+            limits.push(ConnectionLimit { max, server, client });
+        }
+        limits
+    }
+
+    fn counts(&self, route: Route) -> bool {
+        route.server == self.server && self.client.is_none_or(|client| route.client == client)
+    }
+}
+
+/// Returns whether two resumes of its session were in flight before the time `at`. The earlier one may then close the
+/// later connection.
+fn is_contested(attempt: &Attempt, at: Micros, facts: Facts<'_>) -> bool {
+    let history = facts.history;
     let is_own_fence = |entry: &&Entry| entry.txn.is_fence && entry.txn.stamp.session == attempt.handshake.session;
     let later_fences = history.between(attempt.committed, Zxid::MAX).filter(is_own_fence);
     later_fences.filter(|entry| entry.proposal.at <= at).count() > 1
 }
 
 /// Returns a time shortly before an attempt, if the ensemble was healthy from then until shortly after its end `at`.
-fn healthy_since(route: Route, at: Micros, Facts { now, rules, roles, .. }: Facts<'_>) -> Option<Micros> {
+fn healthy_since(route: Route, at: Micros, facts: Facts<'_>) -> Option<Micros> {
+    let Facts { now, rules, roles, .. } = facts;
     let margin = CLOSE_TIME + 4 * rules.latency_max;
     let from = route.dialed_at.saturating_sub(margin);
     let to = at + margin;
@@ -156,52 +186,65 @@ fn healthy_since(route: Route, at: Micros, Facts { now, rules, roles, .. }: Fact
 
 /// Returns the share of the limit on sessions that each state from `from` to `to` uses with this many local sessions.
 /// Returns nothing without such a limit.
-fn session_percents(
-    local_sessions: usize,
-    from: Micros,
-    to: Micros,
-    Facts { rules, history, .. }: Facts<'_>,
-) -> impl Iterator<Item = u64> {
-    rules.service.sessions.into_iter().flat_map(move |limit| {
-        let before = history.between(0, Zxid::MAX).rfind(|entry| entry.proposal.at <= from);
-        let first = before.unwrap_or(history.entry(0));
-        let later = history
-            .between(first.zxid(), Zxid::MAX)
-            .take_while(move |entry| entry.proposal.at <= to);
-        [first]
-            .into_iter()
-            .chain(later)
-            .map(move |entry| (entry.state.sessions().count() + local_sessions) as u64 * 100 / limit)
-    })
+fn session_percents(local_sessions: usize, from: Micros, to: Micros, facts: Facts<'_>) -> Vec<u64> {
+    let Some(limit) = facts.rules.service.sessions else {
+        return Vec::new();
+    };
+    let percent = |entry: &Entry| {
+        let sessions = entry.state.sessions().count() + local_sessions;
+        sessions as u64 * 100 / limit
+    };
+
+    let history = facts.history;
+    let before = history.between(0, Zxid::MAX).rfind(|entry| entry.proposal.at <= from);
+    let first = before.unwrap_or(history.entry(0));
+    let mut percents = vec![percent(first)];
+    for entry in history.between(first.zxid(), Zxid::MAX) {
+        if entry.proposal.at > to {
+            break;
+        }
+        percents.push(percent(entry));
+    }
+    percents
 }
 
-/// Returns the limits on the connections of `client`, each with the only client that it counts.
-fn connection_limits(client: NodeId, facts: Facts<'_>) -> impl Iterator<Item = (u64, Option<NodeId>)> {
-    let service = facts.rules.service;
-    let of_client = service.connections_per_client.map(|limit| (limit, Some(client)));
-    service
-        .connections
-        .map(|limit| (limit, None))
-        .into_iter()
-        .chain(of_client)
+/// Checks that there was room for the new session that a connection got at the time `at`.
+fn check_session_limit(
+    route: Route,
+    at: Micros,
+    served: &[Summary],
+    sessions: &BTreeMap<Session, SessionRecord>,
+    facts: Facts<'_>,
+) -> Result<(), String> {
+    let Some(from) = healthy_since(route, at, facts) else {
+        return Ok(());
+    };
+    let is_local = |other: &&Summary| {
+        let is_open = other.served.start < route.dialed_at && at < other.served.end;
+        is_open && other.route.server == route.server && !sessions[&other.session].lifetime.was_opened()
+    };
+    let local_sessions = served.iter().filter(is_local).count();
+
+    let lowest_percent = session_percents(local_sessions, from, at, facts).into_iter().min();
+    if lowest_percent.is_some_and(|percent| percent >= SESSION_PERCENT_MAX) {
+        return Err(format!("session limit: c{} gets a session at {}", route.conn.0, ms(at)));
+    }
+    Ok(())
 }
 
-fn is_counted(other: Route, route: Route, only: Option<NodeId>) -> bool {
-    other.server == route.server && only.is_none_or(|client| other.client == client)
-}
-
-fn check_connections(summary: &Summary, served: &[Summary], facts: Facts<'_>) -> Result<(), String> {
+/// Checks that there was room for a connection when its session was granted.
+fn check_connection_limits(summary: &Summary, served: &[Summary], facts: Facts<'_>) -> Result<(), String> {
     let Some(server) = summary.route.server else {
         return Ok(());
     };
-    let (granted_at, _) = summary.served;
-    for (limit, only) in connection_limits(summary.route.client, facts) {
-        let is_open = |other: &&Summary| {
-            (other.served.0..other.served.1).contains(&granted_at) && is_counted(other.route, summary.route, only)
-        };
-        if served.iter().filter(is_open).count() as u64 > limit {
+    let granted_at = summary.served.start;
+    for limit in ConnectionLimit::all_for(summary.route, facts.rules) {
+        let is_open = |other: &&Summary| other.served.contains(&granted_at) && limit.counts(other.route);
+        let open = served.iter().filter(is_open).count();
+        if open as u64 > limit.max {
             return Err(format!(
-                "connection limit: n{server} serves more than {limit} at {}",
+                "connection limit: n{server} serves more than {} at {}",
+                limit.max,
                 ms(granted_at)
             ));
         }

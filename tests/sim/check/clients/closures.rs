@@ -1,10 +1,12 @@
 //! Checks that a server closes a connection only for a reason.
 //!
-//! A follower also keeps its connections through an election, except in the cases that `docs/reference/ensembles.md` lists. Whether
-//! one applies is known only after the election.
+//! A follower also keeps its connections through an election, except in the cases that `docs/reference/ensembles.md`
+//! lists. Whether one applies is known only after the election.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
+use super::overdue::WAITS_PER_TIMEOUT;
 use super::{Route, SessionRecord};
 use crate::check::history::Entry;
 use crate::check::roles::Role;
@@ -17,14 +19,14 @@ use crate::schedule::{MILLI, Micros};
 pub const CLOSE_TIME: Micros = 200 * MILLI;
 
 /// A connection that has ended.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Summary {
     /// Its ends.
     pub route: Route,
     /// Its session.
     pub session: Session,
-    /// The first and the last time at which the server certainly had it.
-    pub served: (Micros, Micros),
+    /// The period in which the server certainly had it.
+    pub served: Range<Micros>,
     /// When the client lost it, unless the client had caused that.
     pub lost_at: Option<Micros>,
     /// When the oldest request without a reply was sent.
@@ -44,15 +46,18 @@ pub fn check(served: &[Summary], sessions: &BTreeMap<Session, SessionRecord>, fa
         let Route {
             conn, client, server, ..
         } = summary.route;
-        let (check, is_excused) = match server {
-            Some(member) => (
-                "kept connections",
-                summary.is_excused(member, at, lifetime.shortest_timeout(), facts),
-            ),
-            None => ("seamless", !facts.rules.is_seamless),
+        let is_excused = match server {
+            Some(member) => summary.is_excused(member, at, lifetime.shortest_timeout(), facts),
+            None => !facts.rules.is_seamless,
         };
         let may_have_lost_session = summary.may_be_overtaken(at, facts) || lifetime.may_have_ended_at(at, facts);
+
         if !is_excused && !may_have_lost_session && !summary.has_met_late_write(at, facts) {
+            let check = if server.is_some() {
+                "kept connections"
+            } else {
+                "seamless"
+            };
             return Err(format!(
                 "{check}: n{client} has lost c{} at {} without a reason",
                 conn.0,
@@ -65,61 +70,66 @@ pub fn check(served: &[Summary], sessions: &BTreeMap<Session, SessionRecord>, fa
 
 impl Summary {
     /// Returns whether an earlier handshake may have reached the leader at about the time `at`.
-    fn may_be_overtaken(&self, at: Micros, Facts { rules, roles, .. }: Facts<'_>) -> bool {
-        self.contested_at.is_some_and(|sent_at| {
-            let due = sent_at + CLOSE_TIME + 4 * rules.latency_max;
-            let is_steady = |member| roles.steady_epoch(member, sent_at, due).is_some();
-            let is_prompt = rules.plan.is_undisturbed(NodeSet::MAX, sent_at, due) && (0..rules.servers).all(is_steady);
-            at <= due || !is_prompt || self.route.server.is_none()
-        })
+    fn may_be_overtaken(&self, at: Micros, facts: Facts<'_>) -> bool {
+        let Facts { rules, roles, .. } = facts;
+        let Some(sent_at) = self.contested_at else {
+            return false;
+        };
+        let due = sent_at + CLOSE_TIME + 4 * rules.latency_max;
+        let is_steady = |member| roles.steady_epoch(member, sent_at, due).is_some();
+        let is_prompt = rules.plan.is_undisturbed(NodeSet::MAX, sent_at, due) && (0..rules.servers).all(is_steady);
+        at <= due || !is_prompt || self.route.server.is_none()
     }
 
-    /// Returns whether the leader has refused a write of an earlier connection, while this one waited for a reply. Its member
-    /// cannot tell that refusal from the reply to a request with the same xid.
-    fn has_met_late_write(&self, at: Micros, Facts { history, .. }: Facts<'_>) -> bool {
+    /// Returns whether the leader has refused a write of an earlier connection, while this one waited for a reply. Its
+    /// member cannot tell that refusal from the reply to a request with the same xid.
+    fn has_met_late_write(&self, at: Micros, facts: Facts<'_>) -> bool {
+        let history = facts.history;
         let is_late_write = |entry: &Entry| entry.txn.is_late_write && entry.txn.stamp.session == self.session;
         let is_meanwhile = |entry: &&Entry| (self.route.dialed_at..=at).contains(&entry.proposal.at);
         self.waiting_since.is_some() && history.between(0, Zxid::MAX).filter(is_meanwhile).any(is_late_write)
     }
 
     /// Returns whether a fault or an election allows `member` to close the connection at the time `at`.
-    fn is_excused(
-        &self,
-        member: NodeId,
-        at: Micros,
-        timeout: Micros,
-        Facts { now, rules, roles, .. }: Facts<'_>,
-    ) -> bool {
+    fn is_excused(&self, member: NodeId, at: Micros, timeout: Micros, facts: Facts<'_>) -> bool {
+        let Facts { now, rules, roles, .. } = facts;
         let margin = CLOSE_TIME + 2 * rules.latency_max;
         let from = at.saturating_sub(margin);
         let to = at + margin;
-        if to > now
-            || !rules
-                .plan
-                .is_undisturbed(1 << member | 1 << self.route.client, self.route.dialed_at, to)
-        {
+        if to > now || !rules.plan.is_undisturbed(self.route.nodes(), self.route.dialed_at, to) {
             return true;
         }
         if roles.steady_epoch(member, from, to).is_some() {
             return false;
         }
-        // The member's roles from the last one in which it served before the loss, to the first one after it.
-        let changes = roles.of(member);
-        let serves = |(_, role): &(Micros, Role)| role.epoch().is_some();
-        let first = changes.iter().rposition(|change| serves(change) && change.0 <= from);
-        let last = changes.iter().rposition(|change| change.0 <= to);
-        let around = first.zip(last).and_then(|(first, last)| {
-            let end = last + changes[last..].iter().position(serves)?;
-            Some(&changes[first..=end])
-        });
+
+        // Only a learner that goes through a single election has to keep its connections.
+        let around = roles_around(roles.of(member), from, to);
         let Some(&[(_, before), (idle_at, Role::Idle), (resumed_at, after)]) = around else {
             return true;
         };
-        let (Role::Serving { epoch, leads: false }, Some(next)) = (before, after.epoch()) else {
+        let Role::Serving { epoch, leads: false } = before else {
             return true;
         };
-        let waited = resumed_at + margin - self.waiting_since.unwrap_or(idle_at).min(idle_at);
+        let Some(next) = after.epoch() else {
+            return true;
+        };
+
+        let waiting_since = self.waiting_since.unwrap_or(idle_at).min(idle_at);
+        let waited = resumed_at + margin - waiting_since;
         let is_direct = next == epoch + 1 && roles.leader_of(next) != roles.leader_of(epoch);
-        !is_direct || rules.is_dynamic || waited > timeout / 4
+        !is_direct || rules.is_dynamic || waited > timeout / WAITS_PER_TIMEOUT
     }
+}
+
+/// Returns a member's roles from the last one in which it served by the time `from`, to the first one in which it
+/// serves at or after the time `to`.
+fn roles_around(changes: &[(Micros, Role)], from: Micros, to: Micros) -> Option<&[(Micros, Role)]> {
+    let serves = |role: &Role| role.epoch().is_some();
+    let first = changes
+        .iter()
+        .rposition(|(since, role)| serves(role) && *since <= from)?;
+    let at_end = changes.iter().rposition(|(since, _)| *since <= to)?;
+    let until_serving = changes[at_end..].iter().position(|(_, role)| serves(role))?;
+    Some(&changes[first..=at_end + until_serving])
 }

@@ -1,6 +1,8 @@
-//! Follows a connection that has a session: its requests are answered in order and in time, and never from an older state.
+//! Follows a connection that has a session: its requests are answered in order and in time, and never from an older
+//! state.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::rc::Rc;
 
 use proto::record::{ControlRequest, ReplyHeader};
@@ -17,14 +19,13 @@ use crate::check::event::ProxyEvent;
 use crate::check::progress::STEADY;
 use crate::check::rules::Rules;
 use crate::check::{Facts, ms};
-use crate::faults::Fault;
 use crate::model::acl::Rights;
-use crate::model::request::{Action, Dialect, Op, Request};
+use crate::model::request::{Action, Dialect, Op, OpResult, Request};
 use crate::model::wire::decode::decode_request;
 use crate::model::wire::replies::{decode_event, decode_results};
 use crate::model::wire::{self, AUTH_XID, NOTIFICATION_XID};
 use crate::model::{Session, Zxid};
-use crate::network::{NodeId, NodeSet};
+use crate::network::NodeId;
 use crate::schedule::{MILLI, Micros, SECOND};
 
 /// The longest time for which a healthy ensemble may let a connection wait, apart from the network's latency.
@@ -52,8 +53,9 @@ pub struct Connection {
     /// The zxid of the last reply, or else of the handshake.
     replied: Zxid,
     watcher: Watcher,
-    /// When the session was granted, and when the last request was sent that the server has answered.
-    served: (Micros, Micros),
+    /// From when the session was granted to when the last request was sent that the server has answered.
+    served: Range<Micros>,
+    /// When the last frame of any kind arrived.
     received_at: Micros,
     /// When the client sent something after which the server must close the connection.
     closing_since: Option<Micros>,
@@ -94,18 +96,20 @@ impl Connection {
             skips_acl: facts.rules.service.skips_acl,
             ..Rights::default()
         };
+        let is_proxied = route.server.is_none();
+        let watcher = Watcher::new(facts.history.last_upto(seen), rights.clone(), is_proxied);
         Connection {
             route,
             session,
             is_read_only,
             dialect: Dialect::ZooKeeper,
-            watcher: Watcher::new(facts.history.last_upto(seen), rights.clone(), route.server.is_none()),
+            watcher,
             rights,
             pending: VecDeque::new(),
             sent_auths: 0,
             answered_auths: 0,
             replied: seen,
-            served: (facts.now, facts.now),
+            served: facts.now..facts.now,
             received_at: facts.now,
             closing_since: None,
             write_sent_at: 0,
@@ -140,15 +144,15 @@ impl Connection {
         let ProxyEvent::Moves(member) = event else {
             return Ok(());
         };
+
         let Facts { now, rules, .. } = facts;
         let latest = self.replied_at + timeout * 2 / 3 + DIAL_TIME + 2 * rules.latency_max;
         let is_silent = self.pending.is_empty() && self.answered_auths == self.sent_auths;
-        let has_right_clocks = !rules.plan.has(|fault| matches!(fault, Fault::Drift { .. }));
         // The handshake may have waited for a member that was not listening yet, or for a lost packet.
-        let is_delayed = !rules
+        let is_prompt = rules
             .plan
             .is_undisturbed(1 << proxy | 1 << member, self.replied_at, now);
-        if is_silent && now > latest && has_right_clocks && !is_delayed {
+        if is_silent && now > latest && is_prompt && !rules.has_clock_drift() {
             return Err(format!(
                 "expiry: a proxy moves a session that has been silent since {}",
                 ms(self.replied_at)
@@ -164,15 +168,14 @@ impl Connection {
 
     /// Returns what is needed of it after its end. `lost_at` is set if the client has not ended it itself.
     pub fn summary(&self, lost_at: Option<Micros>, record: &SessionRecord, rules: &Rules) -> Summary {
-        let may_exceed_limit = rules
-            .service
-            .watch_bytes
-            .is_some_and(|limit| self.requested_watch_bytes > limit * 3 / 4);
+        let watch_limit = rules.service.watch_bytes;
+        let may_exceed_limit = watch_limit.is_some_and(|limit| self.requested_watch_bytes > limit * 3 / 4);
+        let is_loss_expected = self.closing_since.is_some() || self.is_read_only || may_exceed_limit;
         Summary {
             route: self.route,
             session: self.session,
-            served: self.served,
-            lost_at: lost_at.filter(|_| self.closing_since.is_none() && !self.is_read_only && !may_exceed_limit),
+            served: self.served.clone(),
+            lost_at: if is_loss_expected { None } else { lost_at },
             waiting_since: self.pending.front().map(|pending| pending.sent_at),
             contested_at: record.open_attempts.last().map(|attempt| attempt.sent_at),
         }
@@ -190,14 +193,16 @@ impl Connection {
     ) -> Result<Option<Session>, String> {
         let (xid, request) = decode_request(frame).ok_or_else(|| format!("harness: unknown request {frame:02x?}"))?;
         record.lifetime.on_sent(self.route, facts);
+
         let may_be_long = self.dialect != Dialect::ZooKeeper && matches!(request, Request::MultiRead(_));
+        if frame.len() > facts.rules.service.request_len_max && !may_be_long {
+            // The server must neither execute nor answer it.
+            self.expect_close(facts.now);
+            return Ok(None);
+        }
+
         let mut closed = None;
         match &request {
-            // The server must neither execute nor answer it.
-            _ if frame.len() > facts.rules.service.request_len_max && !may_be_long => {
-                self.expect_close(facts.now);
-                return Ok(None);
-            }
             Request::Auth(user) => {
                 self.rights.add(*user);
                 self.sent_auths += 1;
@@ -217,10 +222,12 @@ impl Connection {
             record.lifetime.allow_early_end();
         }
         self.requested_watch_bytes += long_watched_len(&request);
+
         let request = Rc::new(request);
+        let index = record.requests.push(Rc::clone(&request), self.rights.clone());
         self.pending.push_back(Pending {
             xid,
-            index: record.requests.push(Rc::clone(&request), self.rights.clone()),
+            index,
             request,
             rights: self.rights.clone(),
             committed: facts.history.last(),
@@ -246,19 +253,10 @@ impl Connection {
             }
             NOTIFICATION_XID => {
                 let (kind, path) = decode_event(body).ok_or_else(|| format!("extra event: {body:02x?} is invalid"))?;
-                let is_restoring = self
-                    .pending
-                    .front()
-                    .is_some_and(|it| matches!(*it.request, Request::SetWatches { .. }));
-                self.watcher.on_event(
-                    Event {
-                        zxid: header.zxid.try_into().ok(),
-                        kind,
-                        path,
-                    },
-                    is_restoring,
-                    facts.history,
-                )
+                let zxid = header.zxid.try_into().ok();
+                let event = Event { zxid, kind, path };
+                let is_restoring = matches!(self.awaited(), Some(Request::SetWatches { .. }));
+                self.watcher.on_event(event, is_restoring, facts.history)
             }
             _ => {
                 let Some(pending) = self.pending.pop_front_if(|pending| pending.xid == header.xid) else {
@@ -268,7 +266,10 @@ impl Connection {
                     ));
                 };
                 let checked = self.on_reply(&pending, header, body, record, facts);
-                checked.map_err(|problem| format!("{problem}, in {header:x?} for {:.600}", format!("{pending:x?}")))
+                checked.map_err(|problem| {
+                    let request = format!("{pending:x?}");
+                    format!("{problem}, in {header:x?} for {request:.600}")
+                })
             }
         }
     }
@@ -278,43 +279,22 @@ impl Connection {
     /// # Errors
     /// If it does.
     pub fn check_progress(&self, facts: Facts<'_>) -> Result<(), String> {
-        let waiting_since = self
-            .pending
-            .front()
-            .map(|pending| pending.sent_at)
-            .or(self.closing_since);
-        let Some(since) = waiting_since.map(|since| since.max(self.received_at)) else {
+        let oldest_sent_at = self.pending.front().map(|pending| pending.sent_at);
+        let Some(waiting_since) = oldest_sent_at.or(self.closing_since) else {
             return Ok(());
         };
-        let Facts { now, rules, .. } = facts;
+        let mut since = waiting_since.max(self.received_at);
+
         // An operator's request may wait for another member, which a fault has made unreachable.
-        let is_control = self
-            .pending
-            .front()
-            .is_some_and(|pending| matches!(*pending.request, Request::Control(_)));
-        let may_wait_for_member = is_control && rules.plan.faults.iter().any(|planned| planned.begin <= now);
-        let since = if may_wait_for_member {
-            since + CONTROL_TIMEOUT
-        } else {
-            since
-        };
-        let is_late = |since: Micros| now > since + WAIT_MAX + 6 * rules.latency_max;
-        let is_overdue = if rules.is_seamless && self.route.server.is_none() {
-            now > since + SEAMLESS_WAIT_MAX
-        } else if self.is_read_only {
-            is_late(since) && rules.plan.is_undisturbed(self.nodes(), self.route.dialed_at, now)
-        } else if rules.has_lasting_faults && now < STEADY.end {
-            is_late(since.max(STEADY.start)) && self.has_steady_server(facts)
-        } else {
-            let is_unbroken = rules.plan.is_undisturbed(self.nodes(), self.route.dialed_at, now);
-            is_unbroken
-                && facts
-                    .healthy_since()
-                    .is_some_and(|healthy_since| is_late(since.max(healthy_since)))
-        };
-        if is_overdue {
+        let is_control = matches!(self.awaited(), Some(Request::Control(_)));
+        let has_had_fault = || facts.rules.plan.faults.iter().any(|planned| planned.begin <= facts.now);
+        if is_control && has_had_fault() {
+            since += CONTROL_TIMEOUT;
+        }
+
+        if self.is_overdue(since, facts) {
             let Route { conn, client, .. } = self.route;
-            let awaited = self.pending.front().map(|pending| &pending.request);
+            let awaited = self.awaited();
             return Err(format!(
                 "progress: c{} of n{client} has waited since {} for {awaited:x?} or its end",
                 conn.0,
@@ -329,15 +309,19 @@ impl Connection {
         self.write_sent_at
     }
 
-    /// Checks that it does not wait for a write, although its member has executed one that was sent at the time `overtaken_at`.
+    /// Checks that it does not wait for a write, although its member has executed one that was sent at the time
+    /// `overtaken_at`.
     ///
     /// # Errors
     /// If it has waited for too long.
     pub fn check_overtaken(&self, overtaken_at: Micros, facts: Facts<'_>) -> Result<(), String> {
-        let Some(write) = self.pending.front().filter(|pending| pending.request.is_write()) else {
-            return Ok(());
-        };
-        overdue::check_overtaken(self.route, write.sent_at.max(self.received_at), overtaken_at, facts)
+        match self.pending.front() {
+            Some(oldest) if oldest.request.is_write() => {
+                let since = oldest.sent_at.max(self.received_at);
+                overdue::check_overtaken(self.route, since, overtaken_at, facts)
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Checks that its member does not keep it without a leader, or after its local session has timed out.
@@ -345,8 +329,10 @@ impl Connection {
     /// # Errors
     /// If it does.
     pub fn check_eviction(&self, record: &SessionRecord, facts: Facts<'_>) -> Result<(), String> {
-        // A local session ends as soon as its member reads the request to close it. Its connection then waits with those of other sessions.
-        let has_ended = !record.lifetime.was_opened() && self.pending.iter().any(|it| *it.request == Request::Close);
+        // A local session ends as soon as its member reads the request to close it. Its connection then waits with
+        // those of other sessions.
+        let is_close = |pending: &Pending| *pending.request == Request::Close;
+        let has_ended = !record.lifetime.was_opened() && self.pending.iter().any(is_close);
         let timeout = if has_ended {
             timeout_max(facts)
         } else {
@@ -355,6 +341,7 @@ impl Connection {
         if !self.is_read_only {
             overdue::check_leaderless(self.route, timeout, facts)?;
         }
+
         let Some(healthy_since) = facts.healthy_since() else {
             return Ok(());
         };
@@ -365,16 +352,37 @@ impl Connection {
         checked.map_err(|problem| format!("expiry: the local session on c{} {problem}", self.route.conn.0))
     }
 
-    fn has_steady_server(&self, Facts { now, rules, roles, .. }: Facts<'_>) -> bool {
-        let is_steady = |member| roles.steady_epoch(member, STEADY.start, now).is_some();
-        self.route.server.is_some_and(is_steady) && rules.plan.is_undisturbed(self.nodes(), 0, now)
+    /// Returns the oldest request without a reply.
+    fn awaited(&self) -> Option<&Request> {
+        self.pending.front().map(|pending| &*pending.request)
     }
 
-    /// Returns the nodes that the connection may pass.
-    fn nodes(&self) -> NodeSet {
-        self.route
-            .server
-            .map_or(NodeSet::MAX, |server| 1 << server | 1 << self.route.client)
+    /// Returns whether no fault explains that the connection has waited from the time `since` until now.
+    fn is_overdue(&self, since: Micros, facts: Facts<'_>) -> bool {
+        let Facts { now, rules, .. } = facts;
+        if rules.is_seamless && self.route.server.is_none() {
+            return now > since + SEAMLESS_WAIT_MAX;
+        }
+
+        let is_late = |since: Micros| now > since + WAIT_MAX + 6 * rules.latency_max;
+        let is_unbroken = || rules.plan.is_undisturbed(self.route.nodes(), self.route.dialed_at, now);
+        if self.is_read_only {
+            return is_late(since) && is_unbroken();
+        }
+        if rules.has_lasting_faults && now < STEADY.end {
+            return is_late(since.max(STEADY.start)) && self.has_steady_server(facts);
+        }
+
+        let Some(healthy_since) = facts.healthy_since() else {
+            return false;
+        };
+        is_late(since.max(healthy_since)) && is_unbroken()
+    }
+
+    fn has_steady_server(&self, facts: Facts<'_>) -> bool {
+        let Facts { now, rules, roles, .. } = facts;
+        let is_steady = |member| roles.steady_epoch(member, STEADY.start, now).is_some();
+        self.route.server.is_some_and(is_steady) && rules.plan.is_undisturbed(self.route.nodes(), 0, now)
     }
 
     fn on_reply(
@@ -385,91 +393,135 @@ impl Connection {
         record: &mut SessionRecord,
         facts: Facts<'_>,
     ) -> Result<(), String> {
-        let results = decode_results(&pending.request, self.dialect, header.err, body);
-        let results =
-            results.ok_or_else(|| format!("dialect: with {:?}, the body cannot be {body:02x?}", self.dialect))?;
+        let Some(results) = decode_results(&pending.request, self.dialect, header.err, body) else {
+            return Err(format!(
+                "dialect: with {:?}, the body cannot be {body:02x?}",
+                self.dialect
+            ));
+        };
         if self.answered_auths < pending.auths {
             return Err("session order: an earlier auth packet has no reply".to_owned());
         }
         if let Request::Unknown(_) = *pending.request {
             let is_refused = header.err == UNIMPLEMENTED && header.zxid == -1;
-            return if is_refused {
-                Ok(())
-            } else {
-                Err("results: an unknown operation is not refused".to_owned())
-            };
+            if !is_refused {
+                return Err("results: an unknown operation is not refused".to_owned());
+            }
+            return Ok(());
         }
         if header.err == UNIMPLEMENTED {
             return Err(format!("dialect: with {:?}, the operation exists", self.dialect));
         }
+
         let zxid = header.zxid as Zxid;
+        self.check_may_reply(pending, zxid, record, facts)?;
+        let is_ordered = self.check_results(pending, zxid, &results, record, facts)?;
+        self.confirm_watch(&pending.request, facts.rules)?;
+        self.record_reply(pending, zxid, is_ordered, record, facts.now);
+        Ok(())
+    }
+
+    /// Checks that the server may still answer on this connection, and from the state at `zxid`.
+    fn check_may_reply(
+        &self,
+        pending: &Pending,
+        zxid: Zxid,
+        record: &SessionRecord,
+        facts: Facts<'_>,
+    ) -> Result<(), String> {
         if zxid < self.replied {
             return Err(format!("going back: the session has already seen {:#x}", self.replied));
         }
         if record.lifetime.has_ended_by(zxid, facts.history) && *pending.request != Request::Close {
             return Err("sessions: the session has ended".to_owned());
         }
+
         // An earlier leader might still execute the connection's unanswered requests.
-        let is_broken = |member| {
-            facts
-                .roles
-                .has_broken_succession(member, self.served.0, pending.sent_at)
-        };
-        if self.route.server.is_some_and(is_broken) {
+        let granted_at = self.served.start;
+        if let Some(member) = self.route.server
+            && facts.roles.has_broken_succession(member, granted_at, pending.sent_at)
+        {
             return Err(
                 "kept connections: it has outlived a term that the next one does not follow directly".to_owned(),
             );
         }
+        Ok(())
+    }
+
+    /// Compares a reply with the model. Returns whether the transaction at `zxid` carries out the request.
+    fn check_results(
+        &mut self,
+        pending: &Pending,
+        zxid: Zxid,
+        results: &[OpResult],
+        record: &SessionRecord,
+        facts: Facts<'_>,
+    ) -> Result<bool, String> {
         let reply = Reply {
             pending,
             zxid,
-            results: &results,
+            results,
             previous: self.replied,
             session: self.session,
             route: self.route,
         };
-        let is_ordered = if self.is_read_only {
-            reply.check_read_only(facts)?
-        } else {
-            reply.check(record, facts)?
-        };
-        if !self.is_read_only {
-            self.watcher.on_reply(pending, zxid, &results[0], facts.history)?;
+        if self.is_read_only {
+            reply.check_read_only(facts)?;
+            return Ok(false);
         }
-        self.confirmed_watch_bytes += long_watched_len(&pending.request);
+
+        let is_ordered = reply.check(record, facts)?;
+        self.watcher.on_reply(pending, zxid, &results[0], facts.history)?;
+        Ok(is_ordered)
+    }
+
+    /// Counts the watch of an answered request, and checks that the server enforces its limit.
+    fn confirm_watch(&mut self, request: &Request, rules: &Rules) -> Result<(), String> {
+        self.confirmed_watch_bytes += long_watched_len(request);
+        let Some(limit) = rules.service.watch_bytes else {
+            return Ok(());
+        };
+
         // The server checks the limit after each turn, in which it may set many watches.
-        if facts
-            .rules
-            .service
-            .watch_bytes
-            .is_some_and(|limit| self.confirmed_watch_bytes > limit * 3 / 2)
-        {
+        if self.confirmed_watch_bytes > limit * 3 / 2 {
             return Err(format!(
                 "watch limit: the connection watches paths of {} bytes",
                 self.confirmed_watch_bytes
             ));
         }
-        if *pending.request == Request::Close {
-            record.lifetime.on_closed();
-        }
+        Ok(())
+    }
+
+    /// Records a valid reply. It `is_ordered` if the transaction at `zxid` carries out the request.
+    fn record_reply(
+        &mut self,
+        pending: &Pending,
+        zxid: Zxid,
+        is_ordered: bool,
+        record: &mut SessionRecord,
+        now: Micros,
+    ) {
         self.replied = zxid;
-        self.replied_at = facts.now;
-        self.served.1 = pending.sent_at;
+        self.replied_at = now;
+        self.served.end = pending.sent_at;
         if is_ordered {
             self.write_sent_at = pending.sent_at;
         }
+
+        if *pending.request == Request::Close {
+            record.lifetime.on_closed();
+        }
         // A sync that a read-only server has refused says nothing about earlier writes.
-        if !(self.is_read_only && pending.request.is_sync()) {
+        let is_refused_sync = self.is_read_only && pending.request.is_sync();
+        if !is_refused_sync {
             record.requests.on_answered(pending.index, zxid, is_ordered);
         }
-        let server = self.route.server;
         record.lifetime.on_contact(Contact {
             sent_at: pending.sent_at,
-            answered_at: facts.now,
-            server,
+            answered_at: now,
+            server: self.route.server,
             has_reached_leader: is_ordered,
         });
-        Ok(())
     }
 }
 

@@ -1,12 +1,13 @@
 //! Checks the time within which a session may and must expire.
 //!
-//! It may expire a timeout after the last contact that its leader has learned of. A leader knows of the contacts that it has
-//! handled, and gives every session its full timeout when it begins to serve. It learns of any other contact from the client's
-//! member within a heartbeat, unless a fault delays that.
+//! It may expire a timeout after the last contact that its leader has learned of. A leader knows of the contacts that
+//! it has handled, and gives every session its full timeout when it begins to serve. It learns of any other contact
+//! from the client's member within a heartbeat, unless a fault delays that.
 //!
 //! It must expire within a tick after its timeout, which begins again with each fault and each new leader.
 //!
-//! A client may request another timeout when it resumes its session. A leader knows that one if it has learned of a contact since.
+//! A client may request another timeout when it resumes its session. A leader knows that one if it has learned of a
+//! contact since.
 
 use super::Route;
 use crate::check::event::Change;
@@ -25,6 +26,10 @@ const TURN_TIME: Micros = 10 * MILLI;
 const REPORTS_PER_TIMEOUT: Micros = 64;
 /// The most contacts that a failing member can take with it, as a time.
 const UNREPORTED_MAX: Micros = SECOND;
+/// A server's clock is off by at most a timeout divided by this.
+const CLOCK_ERROR_DIVISOR: Micros = 1000;
+/// The same in a run in which clocks drift.
+const DRIFT_ERROR_DIVISOR: Micros = 8;
 
 /// The times of one session.
 #[derive(Debug, Default)]
@@ -34,7 +39,7 @@ pub struct Lifetime {
     /// When the handshake of that connection was sent.
     granted_at: Micros,
     /// The shortest and the longest timeout that it may ever have had.
-    timeouts: Option<(Micros, Micros)>,
+    timeouts: Option<Timeouts>,
     /// Whether a handshake with another timeout may still reach a leader.
     is_timeout_contested: bool,
     /// When its client last sent anything.
@@ -51,6 +56,22 @@ pub struct Lifetime {
     is_proxied: bool,
     /// Whether its client or an operator has asked to close it, or its client has seen a lost write.
     may_end_early: bool,
+}
+
+/// The range of the timeouts that a leader may apply.
+#[derive(Clone, Copy, Debug, Default)]
+struct Timeouts {
+    shortest: Micros,
+    longest: Micros,
+}
+
+impl Timeouts {
+    fn exactly(timeout: Micros) -> Timeouts {
+        Timeouts {
+            shortest: timeout,
+            longest: timeout,
+        }
+    }
 }
 
 /// A request that was answered.
@@ -71,15 +92,18 @@ impl Lifetime {
     pub fn on_sent(&mut self, route: Route, facts: Facts<'_>) {
         let is_local = !self.was_opened() && !self.contacts.is_empty();
         let is_overdue = |since| self.check_overdue(since, facts).is_err();
-        self.has_lapsed |= is_local && facts.healthy_since().is_some_and(is_overdue);
+        if is_local && facts.healthy_since().is_some_and(is_overdue) {
+            self.has_lapsed = true;
+        }
         self.last_sent_at = facts.now;
         self.is_proxied |= route.server.is_none();
     }
 
     /// Records that a handshake requests a timeout.
     pub fn on_requested(&mut self, timeout: Micros) {
-        let (shortest, longest) = self.timeouts.unwrap_or((timeout, timeout));
-        self.timeouts = Some((shortest.min(timeout), longest.max(timeout)));
+        let timeouts = self.timeouts.get_or_insert(Timeouts::exactly(timeout));
+        timeouts.shortest = timeouts.shortest.min(timeout);
+        timeouts.longest = timeouts.longest.max(timeout);
         self.is_timeout_contested = true;
     }
 
@@ -135,9 +159,8 @@ impl Lifetime {
             Change::CloseSession { is_requested } if was_open => {
                 self.ended = Some(entry.zxid());
                 if !is_requested && !self.may_end_early {
-                    return self
-                        .check_early(entry, facts)
-                        .map_err(|problem| format!("expiry: session {session:#x} {problem}"));
+                    let checked = self.check_early(entry, facts);
+                    checked.map_err(|problem| format!("expiry: session {session:#x} {problem}"))?;
                 }
             }
             _ => {}
@@ -153,16 +176,19 @@ impl Lifetime {
         let Facts { now, rules, .. } = facts;
         // A server that is still working through the client's requests keeps its session alive.
         let answered_at = self.contacts.last().map_or(0, |contact| contact.answered_at);
-        let silent_since = self
-            .last_sent_at
-            .max(answered_at)
-            .max(healthy_since)
-            .max(self.opened_at.unwrap_or(0));
+        let active_at = self.last_sent_at.max(answered_at).max(self.opened_at.unwrap_or(0));
+        let silent_since = active_at.max(healthy_since);
+
+        let has_reached_leader = |contact: &Contact| contact.has_reached_leader;
+        let timeout = self
+            .timeouts_since(facts.roles.last_change(), has_reached_leader)
+            .longest;
         // A proxy moves a session only within two thirds of a timeout after its client's last request.
-        let (_, timeout) = self.timeouts_since(facts.roles.last_change(), |contact| contact.has_reached_leader);
         let renewal = if self.is_proxied { timeout * 2 / 3 } else { 0 };
         let lifetime = renewal + timeout + self.clock_error(facts) + rules.timing.tick;
-        if now > silent_since + lifetime + report_time(facts) + PROCESSING_TIME + 2 * rules.latency_max {
+        let delay = report_time(facts) + PROCESSING_TIME + 2 * rules.latency_max;
+
+        if now > silent_since + lifetime + delay {
             let silence = ms(now - silent_since);
             let timeout = ms(timeout);
             return Err(format!(
@@ -179,7 +205,7 @@ impl Lifetime {
 
     /// Returns the shortest timeout that it may have.
     pub fn shortest_timeout(&self) -> Micros {
-        self.timeouts.map_or(0, |(shortest, _)| shortest)
+        self.timeouts.map_or(0, |timeouts| timeouts.shortest)
     }
 
     /// Returns whether a committed transaction has opened it.
@@ -189,10 +215,8 @@ impl Lifetime {
 
     /// Returns whether the committed history up to `zxid` closes it, or it has ended without a transaction.
     pub fn has_ended_by(&self, zxid: Zxid, history: &History) -> bool {
-        self.has_lapsed
-            || self
-                .ended
-                .is_some_and(|ended| ended <= zxid && history.is_committed(ended))
+        let closes = |ended: Zxid| ended <= zxid && history.is_committed(ended);
+        self.has_lapsed || self.ended.is_some_and(closes)
     }
 
     /// Returns whether it may have been ending at the time `at`.
@@ -200,41 +224,52 @@ impl Lifetime {
         let is_closing = self
             .closing_at
             .is_some_and(|closing_at| closing_at <= at + PROCESSING_TIME);
+        if self.may_end_early || is_closing {
+            return true;
+        }
+
         // A local session ends without a transaction. Any other waits for one while the disk is full.
-        let may_end_unlogged =
-            facts.rules.service.has_local_sessions || facts.rules.may_fill_disk || !self.was_opened();
-        // A frontend may answer a request while the replica expires the session.
-        let last = self
-            .contacts
-            .iter()
-            .rfind(|contact| contact.answered_at + PROCESSING_TIME <= at);
-        let is_silent = last.or(self.contacts.first()).is_none_or(|last| {
-            at + self.tolerance(facts) + report_time(facts) >= last.sent_at + self.shortest_timeout()
-        });
-        self.may_end_early || is_closing || (may_end_unlogged && is_silent)
+        let rules = facts.rules;
+        let may_end_unlogged = rules.service.has_local_sessions || rules.may_fill_disk || !self.was_opened();
+        may_end_unlogged && self.may_have_timed_out_at(at, facts)
     }
 
     /// Returns whether a leader may regard it as expired.
     pub fn may_have_expired(&self, facts: Facts<'_>) -> bool {
-        let may_wait_for_log = facts
-            .healthy_since()
-            .is_none_or(|since| facts.now < since + self.longest_timeout());
-        let is_old = self
-            .opened_at
-            .is_none_or(|opened_at| facts.now + self.tolerance(facts) >= opened_at + self.shortest_timeout());
-        self.may_have_ended_at(facts.now, facts) || (may_wait_for_log && is_old)
+        let now = facts.now;
+        let may_wait_for_log = match facts.healthy_since() {
+            Some(since) => now < since + self.longest_timeout(),
+            None => true,
+        };
+        let is_old = match self.opened_at {
+            Some(opened_at) => now + self.tolerance(facts) >= opened_at + self.shortest_timeout(),
+            None => true,
+        };
+        self.may_have_ended_at(now, facts) || (may_wait_for_log && is_old)
     }
 
+    /// Returns whether a server may have had no contact for a whole timeout at the time `at`.
+    fn may_have_timed_out_at(&self, at: Micros, facts: Facts<'_>) -> bool {
+        // A frontend may answer a request while the replica expires the session.
+        let is_processed = |contact: &&Contact| contact.answered_at + PROCESSING_TIME <= at;
+        let last_processed = self.contacts.iter().rfind(is_processed);
+        let Some(last) = last_processed.or(self.contacts.first()) else {
+            return true;
+        };
+        at + self.tolerance(facts) + report_time(facts) >= last.sent_at + self.shortest_timeout()
+    }
+
+    /// Checks that the leader has waited for a whole timeout before it proposed the expiry in `entry`.
     fn check_early(&self, entry: &Entry, facts: Facts<'_>) -> Result<(), String> {
         let Proposal { at, term_began, .. } = entry.proposal;
         let was_known = |contact: &Contact| contact.answered_at <= at && is_known(contact, entry, facts);
-        let known = self.contacts.iter().rfind(|contact| was_known(contact));
-        let known_at = known
-            .map_or(0, |contact| contact.sent_at)
-            .max(term_began)
-            .max(self.opened_at.unwrap_or(0));
-        let silent_since = known_at.max(self.last_reported(at, facts).map_or(0, |contact| contact.sent_at));
-        let (timeout, _) = self.timeouts_since(term_began, was_known);
+        let last_known = self.contacts.iter().rfind(|contact| was_known(contact));
+        let known_at = last_known.map_or(0, |contact| contact.sent_at);
+        let reported_at = self.last_reported(at, facts).map_or(0, |contact| contact.sent_at);
+        let timer_began = term_began.max(self.opened_at.unwrap_or(0));
+        let silent_since = timer_began.max(known_at).max(reported_at);
+
+        let timeout = self.timeouts_since(term_began, was_known).shortest;
         if at + self.tolerance(facts) < silent_since + timeout {
             let silence = ms(at - silent_since);
             let timeout = ms(timeout);
@@ -248,8 +283,8 @@ impl Lifetime {
 
     /// Returns the last contact that has reached the leader by the time `at`, whatever the faults were.
     ///
-    /// A member that cannot report stops serving within [`UNREPORTED_MAX`]. So if it has answered a contact, it has reported those
-    /// that were that much earlier, and such a report needs at most as long again.
+    /// A member that cannot report stops serving within [`UNREPORTED_MAX`]. So if it has answered a contact, it has
+    /// reported those that were that much earlier, and such a report needs at most as long again.
     fn last_reported(&self, at: Micros, facts: Facts<'_>) -> Option<&Contact> {
         let report_time = UNREPORTED_MAX + self.longest_timeout() / 20;
         let is_proof = |contact: &&Contact| contact.answered_at + report_time <= at && !follows_pause(contact, facts);
@@ -260,19 +295,17 @@ impl Lifetime {
     }
 
     /// Returns the shortest and the longest timeout that a leader may apply, if it has served since the time `since`.
-    fn timeouts_since(&self, since: Micros, is_known: impl Fn(&Contact) -> bool) -> (Micros, Micros) {
-        let mut contacts = self
-            .contacts
-            .iter()
-            .filter(|contact| contact.sent_at >= since.max(self.granted_at));
+    fn timeouts_since(&self, since: Micros, is_known: impl Fn(&Contact) -> bool) -> Timeouts {
+        let since = since.max(self.granted_at);
+        let mut contacts = self.contacts.iter().filter(|contact| contact.sent_at >= since);
         if !self.is_timeout_contested && contacts.any(is_known) {
-            return (self.timeout, self.timeout);
+            return Timeouts::exactly(self.timeout);
         }
-        (self.shortest_timeout(), self.longest_timeout())
+        self.timeouts.unwrap_or_default()
     }
 
     fn longest_timeout(&self) -> Micros {
-        self.timeouts.map_or(0, |(_, longest)| longest)
+        self.timeouts.map_or(0, |timeouts| timeouts.longest)
     }
 
     /// Returns how much too early it may expire although the leader knows its last contact.
@@ -282,8 +315,12 @@ impl Lifetime {
 
     /// Returns how far a server's clock may be off within a timeout.
     fn clock_error(&self, facts: Facts<'_>) -> Micros {
-        let drifts = facts.rules.plan.has(|fault| matches!(fault, Fault::Drift { .. }));
-        self.longest_timeout() / if drifts { 8 } else { 1000 }
+        let divisor = if facts.rules.has_clock_drift() {
+            DRIFT_ERROR_DIVISOR
+        } else {
+            CLOCK_ERROR_DIVISOR
+        };
+        self.longest_timeout() / divisor
     }
 }
 
@@ -292,41 +329,51 @@ fn is_known(contact: &Contact, entry: &Entry, facts: Facts<'_>) -> bool {
     if contact.has_reached_leader {
         return true;
     }
+
     let Facts { rules, roles, .. } = facts;
+    let Proposal { leader, at, .. } = entry.proposal;
     let from = contact.sent_at;
     let to = contact.answered_at + report_time(facts);
-    let is_in_term =
-        |member| rules.is_standalone || roles.steady_epoch(member, from, to) == Some(epoch_of(entry.zxid()));
-    let (members, is_steady) = match contact.server {
-        Some(member) => (1 << member | 1 << entry.proposal.leader, is_in_term(member)),
-        None => (rules.all_servers(), (0..rules.servers).all(is_in_term)),
+    if to > at {
+        return false;
+    }
+
+    let epoch = epoch_of(entry.zxid());
+    let is_in_term = |member| rules.is_standalone || roles.steady_epoch(member, from, to) == Some(epoch);
+    let Some(member) = contact.server else {
+        // A proxy may have used any member.
+        return (0..rules.servers).all(is_in_term) && rules.plan.is_undisturbed(rules.all_servers(), from, to);
     };
-    // A leader that has stalled waits for the reports before it expires a session.
-    let leader = entry.proposal.leader;
-    let is_on_learner = contact.server.is_some_and(|member| member != leader);
-    let is_made_up_for = |fault: &Fault| {
-        is_on_learner && matches!(fault, Fault::Stall { node, role: "replica" | "link" } if *node == leader)
+    if !is_in_term(member) {
+        return false;
+    }
+    let members = 1 << member | 1 << leader;
+    if rules.plan.is_undisturbed(members, from, to) {
+        return true;
+    }
+
+    // A leader that has stalled waits for the reports of its learners before it expires a session.
+    let is_harmless = |fault: &Fault| {
+        member != leader && matches!(fault, Fault::Stall { node, role: "replica" | "link" } if *node == leader)
     };
-    let stays_in_term = |member| roles.steady_epoch(member, from, entry.proposal.at).is_some();
-    let is_only_stalled = || {
-        contact.server.is_some_and(stays_in_term)
-            && rules
-                .plan
-                .is_undisturbed_but(is_made_up_for, members, from, entry.proposal.at)
-    };
-    to <= entry.proposal.at && is_steady && (rules.plan.is_undisturbed(members, from, to) || is_only_stalled())
+    let stays_in_term = roles.steady_epoch(member, from, at).is_some();
+    stays_in_term && rules.plan.is_undisturbed_but(is_harmless, members, from, at)
 }
 
 /// Returns whether the member that has answered a contact may have been paused shortly before.
-fn follows_pause(contact: &Contact, Facts { rules, .. }: Facts<'_>) -> bool {
+fn follows_pause(contact: &Contact, facts: Facts<'_>) -> bool {
+    let rules = facts.rules;
     let members = contact.server.map_or(rules.all_servers(), |member| 1 << member);
     let is_other = |fault: &Fault| !matches!(fault, Fault::Pause { .. });
-    !rules
-        .plan
-        .is_undisturbed_but(is_other, members, contact.sent_at, contact.answered_at)
+    let Contact {
+        sent_at, answered_at, ..
+    } = *contact;
+    !rules.plan.is_undisturbed_but(is_other, members, sent_at, answered_at)
 }
 
-/// Returns the time within which a healthy member reports a contact: the leader's next ping must arrive, and then the answer.
-fn report_time(Facts { rules, .. }: Facts<'_>) -> Micros {
+/// Returns the time within which a healthy member reports a contact: the leader's next ping must arrive, and then the
+/// answer.
+fn report_time(facts: Facts<'_>) -> Micros {
+    let rules = facts.rules;
     rules.timing.heartbeat + PROCESSING_TIME + 2 * rules.latency_max
 }

@@ -1,4 +1,5 @@
-//! Checks the answer to a handshake: a session is granted exactly to the client that has its password, while it is open.
+//! Checks the answer to a handshake: a session is granted exactly to the client that has its password, while it is
+//! open.
 
 use std::collections::BTreeMap;
 
@@ -8,18 +9,20 @@ use proto::record::ConnectResponse;
 use super::connection::Connection;
 use super::{Route, SessionRecord};
 use crate::check::Facts;
+use crate::check::history::Entry;
 use crate::check::roles::Role;
 use crate::model::wire::encode::Handshake;
 use crate::model::{Session, Zxid};
-use crate::network::NodeId;
 use crate::schedule::{MILLI, Micros};
 use crate::stream::StreamId;
 
 /// A handshake that a proxy answers within this time is taken to have reached only one member.
 const PROMPT_ANSWER_TIME: Micros = 100 * MILLI;
 
-/// The shortest and the longest session timeout, in ticks.
-const TIMEOUT_TICKS: (Micros, Micros) = (2, 20);
+/// The shortest session timeout that a server grants.
+const TIMEOUT_TICKS_MIN: Micros = 2;
+/// The longest one.
+const TIMEOUT_TICKS_MAX: Micros = 20;
 
 /// A handshake that has no answer yet.
 #[derive(Debug)]
@@ -72,18 +75,20 @@ impl Attempt {
         let response: ConnectResponse<'_> =
             decode(frame).map_err(|error| format!("sessions: invalid answer, {error}"))?;
         let describe = |problem| format!("{problem}: {self:x?} gets {response:x?}");
+
         let mut resumed = sessions
             .get_mut(&self.handshake.session)
-            .filter(|it| it.password == Some(self.handshake.password));
-        if let Some(record) = resumed.as_mut().filter(|_| !self.may_be_repeated(route, facts)) {
+            .filter(|record| record.password == Some(self.handshake.password));
+        if let Some(record) = &mut resumed
+            && !self.may_be_repeated(route, facts)
+        {
             record.open_attempts.pop();
         }
         if response.session_id == 0 {
-            return self
-                .check_refusal(resumed.map(|record| &*record), route, facts)
-                .map(|()| None)
-                .map_err(describe);
+            self.check_refusal(resumed.as_deref(), route, facts).map_err(describe)?;
+            return Ok(None);
         }
+
         let is_password_right = resumed.is_some();
         let session = response.session_id as Session;
         let record = sessions.entry(session).or_default();
@@ -94,27 +99,29 @@ impl Attempt {
         } else {
             self.check_resumed(record, session, is_password_right, facts)
                 .map_err(describe)?;
-            if !record.lifetime.was_opened() && record.home != route.server {
-                return Err(describe("sessions: another server resumes a local session"));
-            }
-            let may_be_local = facts.rules.service.has_local_sessions || response.read_only == Some(true);
-            if !record.lifetime.was_opened() && !may_be_local {
-                return Err(describe("read-only: a session of that mode has outlived it"));
-            }
+            check_resumed_if_local(record, &response, route, facts).map_err(describe)?;
         }
+        Ok(Some(self.grant(record, &response, route, facts)))
+    }
+
+    /// Records that `response` grants the session, and begins to follow the connection.
+    fn grant(
+        &self,
+        record: &mut SessionRecord,
+        response: &ConnectResponse<'_>,
+        route: Route,
+        facts: Facts<'_>,
+    ) -> Connection {
         record.password = response.password.and_then(|password| password.try_into().ok());
         record.conn = Some(route.conn);
-        let is_contested = record
-            .open_attempts
-            .iter()
-            .any(|it| it.handshake.timeout_ms != self.handshake.timeout_ms);
-        record.lifetime.on_granted(
-            route,
-            granted_timeout(&self.handshake, facts),
-            is_contested,
-            self.sent_at,
-            facts,
-        );
+
+        let has_other_timeout = |other: &Attempt| other.handshake.timeout_ms != self.handshake.timeout_ms;
+        let is_contested = record.open_attempts.iter().any(has_other_timeout);
+        let timeout = granted_timeout(&self.handshake, facts);
+        record
+            .lifetime
+            .on_granted(route, timeout, is_contested, self.sent_at, facts);
+
         let is_read_only = response.read_only == Some(true);
         // A new session may begin in a history that lacks what its client has seen.
         let seen = if is_read_only {
@@ -122,11 +129,12 @@ impl Attempt {
         } else {
             facts.history.last_upto(self.handshake.seen)
         };
-        Ok(Some(Connection::new(route, session, seen, is_read_only, facts)))
+        Connection::new(route, response.session_id as Session, seen, is_read_only, facts)
     }
 
     /// Returns whether a proxy may have passed it to a second member, so that the first can still execute it.
-    fn may_be_repeated(&self, route: Route, Facts { now, rules, .. }: Facts<'_>) -> bool {
+    fn may_be_repeated(&self, route: Route, facts: Facts<'_>) -> bool {
+        let Facts { now, rules, .. } = facts;
         let is_slow = now > self.sent_at + PROMPT_ANSWER_TIME;
         route.server.is_none() && is_slow && !rules.plan.is_undisturbed(rules.all_servers(), self.sent_at, now)
     }
@@ -153,8 +161,7 @@ impl Attempt {
         if record.password.is_some() {
             return Err("sessions: another client has had the same id");
         }
-        let is_local = facts.rules.service.has_local_sessions || response.read_only == Some(true);
-        if !is_local && !record.lifetime.was_opened() {
+        if !may_be_local(response, facts) && !record.lifetime.was_opened() {
             return Err("sessions: no committed transaction opens the session");
         }
         Ok(())
@@ -165,8 +172,9 @@ impl Attempt {
         record: &SessionRecord,
         session: Session,
         is_password_right: bool,
-        Facts { history, .. }: Facts<'_>,
+        facts: Facts<'_>,
     ) -> Result<(), &'static str> {
+        let history = facts.history;
         let seen = self.handshake.seen;
         if session != self.handshake.session || !is_password_right {
             Err("passwords: a client gets a session whose password it does not have")
@@ -179,7 +187,7 @@ impl Attempt {
         }
     }
 
-    /// `record` is the session, if the client has its password.
+    /// Checks an answer that reports the session as expired. `record` is the session, if the client has its password.
     fn check_refusal(
         &self,
         record: Option<&SessionRecord>,
@@ -190,31 +198,31 @@ impl Attempt {
             return Err("sessions: a new session is reported as expired");
         }
         let Some(record) = record else { return Ok(()) };
-        let is_open = |zxid| {
-            facts
-                .history
-                .entry(zxid)
-                .state
-                .session(self.handshake.session)
-                .is_some()
-        };
-        let has_no_leader = |member: &NodeId| {
-            matches!(facts.roles.current(*member), Role::Idle | Role::Loading)
-                && facts.roles.last_change_of(*member) <= self.sent_at
+
+        let Facts {
+            rules, history, roles, ..
+        } = facts;
+        let has_session = |entry: &Entry| entry.state.session(self.handshake.session).is_some();
+        let has_no_leader = |member| {
+            let is_leaderless = matches!(roles.current(member), Role::Idle | Role::Loading);
+            is_leaderless && roles.last_change_of(member) <= self.sent_at
         };
         // A read-only member takes a session that it does not know for a local one.
-        let may_be_read_only = facts.rules.service.has_read_only_mode && self.handshake.accepts_read_only == Some(true);
-        if let Some(member) = route.server.filter(|member| may_be_read_only && has_no_leader(member)) {
-            let state = facts
-                .history
-                .get(facts.history.applied_by(member))
-                .map(|entry| &entry.state);
-            if state.is_some_and(|state| state.session(self.handshake.session).is_some()) {
+        let may_be_read_only = rules.service.has_read_only_mode && self.handshake.accepts_read_only == Some(true);
+        if let Some(member) = route.server
+            && may_be_read_only
+            && has_no_leader(member)
+        {
+            let applied = history.get(history.applied_by(member));
+            if applied.is_some_and(has_session) {
                 return Err("read-only: a member without a leader reports a session as expired");
             }
             return Ok(());
         }
-        if is_open(self.committed) && is_open(facts.history.last()) && !record.lifetime.may_have_expired(facts) {
+
+        let is_open_throughout =
+            has_session(history.entry(self.committed)) && has_session(history.entry(history.last()));
+        if is_open_throughout && !record.lifetime.may_have_expired(facts) {
             return Err("sessions: an open session is reported as expired");
         }
         if route.server.is_some() && !may_be_read_only && !self.is_confirmed(facts) {
@@ -224,25 +232,48 @@ impl Attempt {
     }
 
     /// Returns whether a quorum has confirmed a leader since the handshake, or a refusal does not depend on the leader.
-    fn is_confirmed(
-        &self,
-        Facts {
+    fn is_confirmed(&self, facts: Facts<'_>) -> bool {
+        let Facts {
             rules, history, roles, ..
-        }: Facts<'_>,
-    ) -> bool {
+        } = facts;
         let has_seen_lost_write = !history.is_committed(self.handshake.seen);
         let confirming = roles.confirming_since(self.sent_at, self.epoch);
         has_seen_lost_write || rules.is_dynamic || rules.members.has_quorum(confirming)
     }
 }
 
+/// Checks that a resumed session which no transaction has opened is still on its server, and may be local.
+fn check_resumed_if_local(
+    record: &SessionRecord,
+    response: &ConnectResponse<'_>,
+    route: Route,
+    facts: Facts<'_>,
+) -> Result<(), &'static str> {
+    if record.lifetime.was_opened() {
+        return Ok(());
+    }
+    if record.home != route.server {
+        return Err("sessions: another server resumes a local session");
+    }
+    if !may_be_local(response, facts) {
+        return Err("read-only: a session of that mode has outlived it");
+    }
+    Ok(())
+}
+
+/// Returns whether the session that `response` grants may exist without a transaction.
+fn may_be_local(response: &ConnectResponse<'_>, facts: Facts<'_>) -> bool {
+    facts.rules.service.has_local_sessions || response.read_only == Some(true)
+}
+
 /// Returns the timeout within the servers' limits that is nearest to the requested one.
 fn granted_timeout(handshake: &Handshake, facts: Facts<'_>) -> Micros {
-    let tick = facts.rules.timing.tick;
-    (handshake.timeout_ms as Micros * MILLI).clamp(TIMEOUT_TICKS.0 * tick, timeout_max(facts))
+    let requested = handshake.timeout_ms as Micros * MILLI;
+    let timeout_min = TIMEOUT_TICKS_MIN * facts.rules.timing.tick;
+    requested.clamp(timeout_min, timeout_max(facts))
 }
 
 /// Returns the longest session timeout that a server grants.
 pub fn timeout_max(facts: Facts<'_>) -> Micros {
-    TIMEOUT_TICKS.1 * facts.rules.timing.tick
+    TIMEOUT_TICKS_MAX * facts.rules.timing.tick
 }

@@ -1,13 +1,12 @@
 //! Checks that a server neither ignores a handshake or a request, nor keeps a connection that it must close.
 //!
-//! A client gives such a connection up by itself, so no other check would notice. The checks apply only to direct connections on
-//! which no fault can hide a close.
+//! A client gives such a connection up by itself, so no other check would notice. The checks apply only to direct
+//! connections on which no fault can hide a close.
 
 use std::collections::BTreeMap;
 
 use super::Route;
 use super::closures::CLOSE_TIME;
-use crate::check::roles::Role;
 use crate::check::{Facts, ms};
 use crate::faults::Fault;
 use crate::model::Session;
@@ -17,12 +16,13 @@ use crate::stream::StreamId;
 
 /// The longest time for which a healthy ensemble may let a handshake wait, apart from the network's latency.
 const HANDSHAKE_WAIT_MAX: Micros = 700 * MILLI;
-/// The longest time for which a member may execute later writes before an earlier one, apart from the network's latency.
+/// The longest time for which a member may execute later writes before an earlier one, apart from the network's
+/// latency.
 const OVERTAKING_MAX: Micros = 200 * MILLI;
 /// The time in which a healthy ensemble closes the previous connection of a session, apart from the network's latency.
 const EVICTION_TIME: Micros = SECOND;
 /// A member without a leader keeps a connection for at most its session's timeout divided by this.
-const WAITS_PER_TIMEOUT: Micros = 4;
+pub const WAITS_PER_TIMEOUT: Micros = 4;
 
 /// The connections that a client has left for another one, without closing them.
 #[derive(Default)]
@@ -38,14 +38,12 @@ struct AbandonedConnection {
 impl Abandoned {
     /// Records that a client starts to resume the session of this connection.
     pub fn add(&mut self, route: Route, session: Session) {
-        self.0.insert(
-            route.conn,
-            AbandonedConnection {
-                route,
-                session,
-                replaced_at: None,
-            },
-        );
+        let connection = AbandonedConnection {
+            route,
+            session,
+            replaced_at: None,
+        };
+        self.0.insert(route.conn, connection);
     }
 
     /// Records that a session is granted on a new connection.
@@ -116,23 +114,26 @@ pub fn check_handshake(route: Route, sent_at: Micros, facts: Facts<'_>) -> Resul
     Ok(())
 }
 
-/// Checks a connection that has waited for the reply to a write or a handshake since the time `since`. Its member has executed a write of
-/// another connection that was sent at the time `overtaken_at`. That shows that it can, whatever the faults of other nodes are.
+/// Checks a connection that has waited for the reply to a write or a handshake since the time `since`. Its member has
+/// executed a write of another connection that was sent at the time `overtaken_at`. That shows that it can, whatever
+/// the faults of other nodes are.
 ///
 /// # Errors
 /// If it has lost the request.
 pub fn check_overtaken(route: Route, since: Micros, overtaken_at: Micros, facts: Facts<'_>) -> Result<(), String> {
     let Facts { now, rules, roles, .. } = facts;
-    let Some(member) = route.server.filter(|_| !rules.may_fill_disk && !rules.is_overloaded) else {
+    let Some(member) = route.server else {
         return Ok(());
     };
-    let is_late = overtaken_at > since.max(roles.last_change_of(member)) + OVERTAKING_MAX + 6 * rules.latency_max;
+    if rules.may_fill_disk || rules.is_overloaded {
+        return Ok(());
+    }
+
+    let waiting_in_term_since = since.max(roles.last_change_of(member));
+    let is_late = overtaken_at > waiting_in_term_since + OVERTAKING_MAX + 6 * rules.latency_max;
     let is_slow_disk = |fault: &Fault| matches!(fault, Fault::SlowDisk { .. });
-    if is_late
-        && rules
-            .plan
-            .is_undisturbed_but(is_slow_disk, 1 << member | 1 << route.client, route.dialed_at, now)
-    {
+    let plan = &rules.plan;
+    if is_late && plan.is_undisturbed_but(is_slow_disk, route.nodes(), route.dialed_at, now) {
         return Err(format!(
             "progress: n{member} executes later writes, but c{} has waited since {}",
             route.conn.0,
@@ -148,17 +149,16 @@ pub fn check_overtaken(route: Route, since: Micros, overtaken_at: Micros, facts:
 /// If it keeps the connection of a session with this `timeout` for too long.
 pub fn check_leaderless(route: Route, timeout: Micros, facts: Facts<'_>) -> Result<(), String> {
     let Facts { now, rules, roles, .. } = facts;
-    let Some(member) = route.server.filter(|_| is_unbroken(route, facts)) else {
+    let Some(member) = route.server else {
         return Ok(());
     };
-    let idle = roles
-        .of(member)
-        .iter()
-        .rev()
-        .take_while(|(_, role)| *role == Role::Idle);
-    let Some(&(idle_since, _)) = idle.last() else {
+    let Some(idle_since) = roles.idle_since(member) else {
         return Ok(());
     };
+    if !is_unbroken(route, facts) {
+        return Ok(());
+    }
+
     // A clock can be slow by a tenth.
     let patience = timeout / WAITS_PER_TIMEOUT * 9 / 8 + CLOSE_TIME + 4 * rules.latency_max;
     if now > idle_since.max(route.dialed_at) + patience {
@@ -172,16 +172,16 @@ pub fn check_leaderless(route: Route, timeout: Micros, facts: Facts<'_>) -> Resu
 }
 
 /// Returns whether a connection is direct, and has felt no fault.
-pub fn is_unbroken(route: Route, Facts { now, rules, .. }: Facts<'_>) -> bool {
-    route.server.is_some_and(|member| {
-        rules
-            .plan
-            .is_undisturbed(1 << member | 1 << route.client, route.dialed_at, now)
-    })
+pub fn is_unbroken(route: Route, facts: Facts<'_>) -> bool {
+    let Facts { now, rules, .. } = facts;
+    route.server.is_some() && rules.plan.is_undisturbed(route.nodes(), route.dialed_at, now)
 }
 
 /// Returns whether the ensemble has been healthy for longer than `patience` after the time `since`.
 fn is_late_while_healthy(route: Route, since: Micros, patience: Micros, facts: Facts<'_>) -> bool {
-    let is_late = |healthy_since: Micros| facts.now > since.max(healthy_since) + patience + 6 * facts.rules.latency_max;
-    facts.healthy_since().is_some_and(is_late) && is_unbroken(route, facts)
+    let Some(healthy_since) = facts.healthy_since() else {
+        return false;
+    };
+    let deadline = since.max(healthy_since) + patience + 6 * facts.rules.latency_max;
+    facts.now > deadline && is_unbroken(route, facts)
 }

@@ -3,20 +3,24 @@
 use support::wire::code::{BAD_ARGUMENTS, NO_AUTH, NOT_READ_ONLY, SYSTEM_ERROR};
 
 use super::connection::Pending;
-use super::writes::Author;
+use super::writes::{Author, may_reconfigure};
 use super::{Route, SessionRecord};
 use crate::check::Facts;
 use crate::check::event::Change;
-use crate::check::history::Entry;
-use crate::model::acl::{self, Acl};
+use crate::check::history::{Entry, History};
+use crate::model::acl::Acl;
 use crate::model::execute::{Caller, Prediction, is_equivalent};
 use crate::model::limits::acl_bytes;
 use crate::model::request::{Action, Mode, Op, OpResult, Request};
 use crate::model::state::{Edit, State};
 use crate::model::{CONFIG, Session, Zxid};
 
-/// The errors of a reconfig that depend on the state of the members: an invalid list, no quorum, and one in progress.
-const RECONFIG_ERRORS: [i32; 3] = [BAD_ARGUMENTS, -13, -14];
+/// The error of a reconfig whose new list has no quorum that is connected and up to date.
+const NEW_CONFIG_NO_QUORUM: i32 = -13;
+/// The error of a reconfig while another one is in progress.
+const RECONFIG_IN_PROGRESS: i32 = -14;
+/// The errors of a reconfig that depend on the state of the members. The first is that of an invalid list.
+const RECONFIG_ERRORS: [i32; 3] = [BAD_ARGUMENTS, NEW_CONFIG_NO_QUORUM, RECONFIG_IN_PROGRESS];
 /// The error of a write whose session is closing.
 const SESSION_EXPIRED: i32 = -112;
 /// The most that one member counts towards the data limit, in the member list.
@@ -40,7 +44,8 @@ pub struct Reply<'a> {
 }
 
 impl Reply<'_> {
-    /// Checks the reply of a server that has a leader. Returns whether the transaction at its zxid carries out the request.
+    /// Checks the reply of a server that has a leader. Returns whether the transaction at its zxid carries out the
+    /// request.
     ///
     /// # Errors
     /// If the model does not allow it.
@@ -51,11 +56,13 @@ impl Reply<'_> {
         let entry = facts.history.entry(self.zxid);
         if !self.pending.request.is_write() {
             self.check_sync(facts)?;
-            return self.check_read(&entry.state, facts).map(|()| false);
+            self.check_read(&entry.state, facts)?;
+            return Ok(false);
         }
         if self.results.iter().all(Result::is_ok) {
             return self.check_success(entry, facts);
         }
+
         let is_refused = match self.results {
             // A server that cannot prepare its next segment for any reason rejects writes.
             [Err(SYSTEM_ERROR)] => facts.rules.may_fill_disk || facts.rules.plan.failed_disks(facts.now) != 0,
@@ -69,25 +76,25 @@ impl Reply<'_> {
         Ok(false)
     }
 
-    /// Checks the reply of a read-only server, whose state may never be committed. Returns false, as no write succeeds.
+    /// Checks the reply of a read-only server, whose state may never be committed.
     ///
     /// # Errors
     /// If the model does not allow it.
-    pub fn check_read_only(self, facts: Facts<'_>) -> Result<bool, String> {
+    pub fn check_read_only(self, facts: Facts<'_>) -> Result<(), String> {
         let request = &*self.pending.request;
-        if (request.is_write() || request.is_sync()) && *request != Request::Close {
-            let is_refused = self.results == [Err(NOT_READ_ONLY)];
-            return if is_refused {
-                Ok(false)
-            } else {
-                Err("read-only: the request is not refused".to_owned())
-            };
+        let needs_leader = (request.is_write() || request.is_sync()) && *request != Request::Close;
+        if needs_leader {
+            if self.results != [Err(NOT_READ_ONLY)] {
+                return Err("read-only: the request is not refused".to_owned());
+            }
+            return Ok(());
         }
+
         // A member of an earlier ensemble has a state that is no longer known.
         let Some(entry) = facts.history.get(self.zxid) else {
-            return Ok(false);
+            return Ok(());
         };
-        self.check_read(&entry.state, facts).map(|()| false)
+        self.check_read(&entry.state, facts)
     }
 
     /// A sync reflects everything that was committed when it was sent, and a quorum has confirmed the leader since.
@@ -98,8 +105,8 @@ impl Reply<'_> {
         if self.zxid < self.pending.committed {
             return Err("stale sync: the reply lacks a transaction that was committed before the request".to_owned());
         }
-        let served = |member| facts.roles.of(member).iter().rev().find_map(|(_, role)| role.epoch());
-        let Some(epoch) = self.route.server.and_then(served) else {
+
+        let Some(epoch) = self.route.server.and_then(|member| facts.roles.last_epoch_of(member)) else {
             return Ok(());
         };
         if epoch < self.pending.epoch {
@@ -116,26 +123,39 @@ impl Reply<'_> {
 
     fn check_read(self, state: &State, facts: Facts<'_>) -> Result<(), String> {
         let request = &*self.pending.request;
+        if request.reads_flags() {
+            return self.check_flags(facts);
+        }
         match request {
-            _ if request.reads_flags() => {
-                let flags = self.results[0].as_ref().ok().and_then(|output| output.data.as_ref());
-                let is_right = flags.is_some_and(|flags| flags.bytes() == facts.rules.service.offered.flags());
-                if is_right {
-                    Ok(())
-                } else {
-                    Err(format!("dialect: the flags are {flags:x?}"))
-                }
-            }
+            // The watcher checks these.
             Request::One(Op {
                 action: Action::CheckWatches(_) | Action::RemoveWatches(_),
                 ..
             }) => Ok(()),
+            // The model has neither the text of the member list, nor the replies to operators.
             Request::One(Op { path, .. }) if &**path == CONFIG => Ok(()),
             Request::Control(_) => Ok(()),
-            _ => self.compare(&self.caller(facts).read(request, state)),
+            _ => {
+                let predicted = self.caller(facts).read(request, state);
+                self.compare(&predicted)
+            }
         }
     }
 
+    /// Checks that the feature flags are those of the dialect that the server offers.
+    fn check_flags(self, facts: Facts<'_>) -> Result<(), String> {
+        let flags = match &self.results[0] {
+            Ok(output) => output.data.as_ref(),
+            Err(_) => None,
+        };
+        let offered = facts.rules.service.offered.flags();
+        if flags.is_none_or(|flags| flags.bytes() != offered) {
+            return Err(format!("dialect: the flags are {flags:x?}"));
+        }
+        Ok(())
+    }
+
+    /// Checks a write that has succeeded. Returns whether `entry` carries it out.
     fn check_success(self, entry: &Entry, facts: Facts<'_>) -> Result<bool, String> {
         let is_closed =
             matches!(entry.txn.change, Change::CloseSession { .. }) && entry.txn.stamp.session == self.session;
@@ -144,15 +164,16 @@ impl Reply<'_> {
         if *self.pending.request == Request::Close && !is_closed && may_be_local {
             return Ok(false);
         }
+
         self.check_own(entry)?;
         let author = Author {
             request: &self.pending.request,
             caller: self.caller(facts),
         };
-        match author.explain(entry, facts)? {
-            Some(prediction) => self.compare(&prediction.results).map(|()| true),
-            None => Ok(true),
+        if let Some(prediction) = author.explain(entry, facts)? {
+            self.compare(&prediction.results)?;
         }
+        Ok(true)
     }
 
     /// Checks that `entry` is a new transaction of this session.
@@ -180,71 +201,74 @@ impl Reply<'_> {
         }
         match (&*self.pending.request, self.results) {
             (Request::Reconfig { .. }, [Err(code)]) if RECONFIG_ERRORS.contains(code) => Ok(()),
-            (Request::Reconfig { .. }, [Err(NO_AUTH)]) if !self.pending.rights.allow(&Acl([].into()), acl::WRITE) => {
-                Ok(())
-            }
+            (Request::Reconfig { .. }, [Err(NO_AUTH)]) if !may_reconfigure(&self.pending.rights) => Ok(()),
             (Request::Reconfig { .. } | Request::Close, _) => {
                 Err("results: the request cannot fail in this way".to_owned())
             }
-            (request, _) => {
-                let author = Author {
-                    request,
-                    caller: self.caller(facts),
-                };
-                let mut problem = None;
-                for prediction in author.predict(entry, facts) {
-                    let compared = self.compare(&prediction.results);
-                    if compared.is_ok() || self.is_at_data_limit(&prediction, entry, facts) {
-                        return Ok(());
-                    }
-                    problem = problem.or(compared.err());
-                }
-                Err(problem.expect("there is at least one prediction"))
-            }
+            _ => self.check_predicted_failure(entry, facts),
         }
     }
 
+    /// Checks that the model predicts the failure of a write to znodes, in any state that the leader may have applied.
+    fn check_predicted_failure(self, entry: &Entry, facts: Facts<'_>) -> Result<(), String> {
+        let author = Author {
+            request: &self.pending.request,
+            caller: self.caller(facts),
+        };
+        let mut first_problem = None;
+        for prediction in author.predict(entry, facts) {
+            let Err(problem) = self.compare(&prediction.results) else {
+                return Ok(());
+            };
+            if self.is_at_data_limit(&prediction, entry, facts) {
+                return Ok(());
+            }
+            first_problem.get_or_insert(problem);
+        }
+        Err(first_problem.expect("there is at least one prediction"))
+    }
+
     /// Returns whether the reply reports the data limit, and the write may exceed that.
-    fn is_at_data_limit(self, prediction: &Prediction, entry: &Entry, Facts { rules, history, .. }: Facts<'_>) -> bool {
+    fn is_at_data_limit(self, prediction: &Prediction, entry: &Entry, facts: Facts<'_>) -> bool {
+        let Facts { rules, history, .. } = facts;
         let (Some(limit_bytes), Some(edits)) = (rules.service.limits.data_bytes, &prediction.edits) else {
             return false;
         };
         let before = entry.state.memory();
         let after = prediction.state.memory();
-        // The server counts the ACLs of the state that it has applied, and a new one for each write in flight that has it.
-        let mut stored: Vec<&Acl> = Vec::new();
-        for (_, znode) in history.entry(entry.proposal.applied).state.znodes() {
-            if !stored.contains(&&znode.acl) {
-                stored.push(&znode.acl);
-            }
-        }
-        let in_flight = history
-            .between(entry.proposal.applied, self.zxid)
-            .flat_map(|entry| match &entry.txn.change {
-                Change::Edits(edits) => &edits[..],
-                _ => &[],
-            });
-        let acls = stored.into_iter().chain(in_flight.chain(edits).filter_map(special_acl));
-        let most_bytes = after.bytes + rules.servers as u64 * MEMBER_BYTES + acls.map(acl_bytes).sum::<u64>();
-        let is_ordinary = |edit: &Edit| {
-            matches!(
-                edit,
-                Edit::Create {
-                    mode: Mode::Persistent | Mode::Ttl { .. },
-                    ..
-                }
-            )
-        };
-        let with_acl = || edits.iter().filter(|edit| special_acl(edit).is_some());
-        let allowed_bytes = if with_acl().any(is_ordinary) {
+
+        let member_bytes = rules.servers as u64 * MEMBER_BYTES;
+        let most_bytes = after.bytes + member_bytes + self.acl_bytes_max(edits, entry, history);
+        let stores_acl = |edit: &Edit| special_acl(edit).is_some();
+        let allowed_bytes = if edits.iter().any(|edit| stores_acl(edit) && is_ordinary_create(edit)) {
             limit_bytes
         } else {
             after.allowed_bytes(before, limit_bytes)
         };
-        let grows = after.bytes > before.bytes || with_acl().next().is_some();
+
+        let grows = after.bytes > before.bytes || edits.iter().any(stores_acl);
         self.results.contains(&Err(SYSTEM_ERROR)) && grows && most_bytes > allowed_bytes
     }
 
+    /// Returns the most that the server may count for ACLs when it prepares `edits` as `entry`. It counts the ACLs of
+    /// the state that it has applied, and a new one for each write in flight that has one.
+    fn acl_bytes_max(self, edits: &[Edit], entry: &Entry, history: &History) -> u64 {
+        let applied = entry.proposal.applied;
+        let mut acls: Vec<&Acl> = Vec::new();
+        for (_, znode) in history.entry(applied).state.znodes() {
+            if !acls.contains(&&znode.acl) {
+                acls.push(&znode.acl);
+            }
+        }
+
+        for in_flight in history.between(applied, self.zxid) {
+            acls.extend(in_flight.txn.edits().iter().filter_map(special_acl));
+        }
+        acls.extend(edits.iter().filter_map(special_acl));
+        acls.into_iter().map(acl_bytes).sum()
+    }
+
+    /// Compares the results with the `predicted` ones, and describes the first that differs.
     fn compare(self, predicted: &[OpResult]) -> Result<(), String> {
         let may_lack_stat = self.route.server.is_none() && matches!(*self.pending.request, Request::Multi(_));
         let is_right = |found: &OpResult, predicted: &OpResult| match (found, predicted) {
@@ -254,10 +278,8 @@ impl Reply<'_> {
             }
             _ => is_equivalent(found, predicted),
         };
-        let right = self
-            .results
-            .iter()
-            .zip(predicted)
+        let pairs = self.results.iter().zip(predicted);
+        let right = pairs
             .take_while(|(found, predicted)| is_right(found, predicted))
             .count();
         let found = self.results.get(right);
@@ -265,6 +287,7 @@ impl Reply<'_> {
         if found.is_none() && predicted.is_none() {
             return Ok(());
         }
+
         let is_denied = self.results.contains(&Err(NO_AUTH)) || predicted == Some(&Err(NO_AUTH));
         let check = if is_denied || *self.pending.request == Request::WhoAmI {
             "identities"
@@ -291,10 +314,18 @@ impl Reply<'_> {
     }
 }
 
+/// Returns whether an edit creates a znode that is neither ephemeral nor a container.
+fn is_ordinary_create(edit: &Edit) -> bool {
+    let Edit::Create { mode, .. } = edit else {
+        return false;
+    };
+    matches!(mode, Mode::Persistent | Mode::Ttl { .. })
+}
+
 /// Returns the list that an edit stores, unless it is the open one.
 fn special_acl(edit: &Edit) -> Option<&Acl> {
     match edit {
-        Edit::Create { acl, .. } | Edit::SetAcl { acl, .. } => Some(acl).filter(|acl| **acl != Acl::open()),
-        Edit::Delete { .. } | Edit::SetData { .. } => None,
+        Edit::Create { acl, .. } | Edit::SetAcl { acl, .. } if *acl != Acl::open() => Some(acl),
+        _ => None,
     }
 }

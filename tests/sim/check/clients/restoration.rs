@@ -1,18 +1,17 @@
 //! Checks setWatches, with which a client restores its watches on a new connection.
 //!
-//! The server restores each watch at some zxid up to that of the reply. If the znode has changed since the zxid that the client
-//! names, it reports that instead. The events before the reply must fit one such zxid for each watch.
+//! The server restores each watch at some zxid up to that of the reply. If the znode has changed since the zxid that
+//! the client names, it reports that instead. The events before the reply must fit one such zxid for each watch.
 //!
 //! The event of a znode that the connection may not read is *withheld* until it gains an identity that may.
 
 use std::collections::BTreeSet;
 
 use super::watcher::{Event, Presence, WatchSet};
-use crate::check::event::Change;
 use crate::check::history::{Entry, History};
 use crate::model::acl::{self, Rights};
 use crate::model::request::WatchKind;
-use crate::model::state::{EventKind, Trigger};
+use crate::model::state::{EventKind, Trigger, Znode};
 use crate::model::{Path, Zxid};
 
 /// One setWatches request with its reply.
@@ -37,10 +36,17 @@ enum Outcome {
     Armed,
 }
 
+/// What the server has of a one-shot watch after the reply.
+struct Remains {
+    watch: Presence,
+    withheld_event: Presence,
+}
+
 /// The withheld events of a connection.
 #[derive(Debug, Default)]
 pub struct Withheld(Vec<WithheldEvent>);
 
+/// The event of a restored watch whose znode the connection may not read.
 #[derive(Debug)]
 struct WithheldEvent {
     path: Path,
@@ -75,6 +81,7 @@ impl<'a> Restoration<'a> {
         withheld: &mut Withheld,
     ) -> Result<(), String> {
         let mut persistent = WatchSet::default();
+        // The events that the one-shot watches may report.
         let mut possible = Vec::new();
         for (kind, path) in listed {
             if !kind.is_one_shot() {
@@ -82,64 +89,28 @@ impl<'a> Restoration<'a> {
                 watches.add(path.clone(), *kind, Presence::Certain);
                 continue;
             }
+
             let outcomes = self.outcomes(*kind, path);
-            let is_reported = |outcome: &Outcome| matches!(outcome, Outcome::Reported(event) if events.contains(event));
-            let may_be_reported = outcomes.iter().any(is_reported);
-            let silent: Vec<&Outcome> = outcomes
-                .iter()
-                .filter(|it| !matches!(it, Outcome::Reported(_)))
-                .collect();
-            if !may_be_reported && silent.is_empty() {
+            let Some(remains) = self.remains(path, &outcomes, events) else {
                 return Err(format!(
                     "lost event: restoring the {kind:?} watch on {path} must report one of {outcomes:x?}"
                 ));
-            }
-            let presence_of = |wanted: Outcome| match silent.iter().filter(|outcome| ***outcome == wanted).count() {
-                0 => Presence::Absent,
-                count if count == silent.len() && !may_be_reported => Presence::Certain,
-                _ => Presence::Uncertain,
             };
-            // A proxy keeps every watch whose event it has not seen.
-            let stale = if self.is_proxied && !silent.is_empty() {
-                Presence::Uncertain
-            } else {
-                Presence::Absent
-            };
-            // Like a client, it forgets all one-shot watches of a znode whose deletion any of them reports.
-            let is_deleted = events
-                .iter()
-                .any(|event| event.kind == EventKind::Deleted && event.path == *path);
-            let presence_max = if self.is_proxied && is_deleted {
-                Presence::Uncertain
-            } else {
-                Presence::Certain
-            };
-            watches.add(
-                path.clone(),
-                *kind,
-                presence_of(Outcome::Armed).max(stale).min(presence_max),
-            );
-            let presence = presence_of(Outcome::Withheld).min(if self.is_proxied {
-                Presence::Uncertain
-            } else {
-                Presence::Certain
-            });
-            if presence != Presence::Absent {
+            watches.add(path.clone(), *kind, remains.watch);
+            if remains.withheld_event != Presence::Absent {
                 withheld.0.push(WithheldEvent {
                     path: path.clone(),
-                    presence,
+                    presence: remains.withheld_event,
                     rights: self.rights.clone(),
                 });
             }
-            let reported = outcomes.into_iter().filter_map(|it| {
-                if let Outcome::Reported(event) = it {
-                    Some(event)
-                } else {
-                    None
+            for outcome in outcomes {
+                if let Outcome::Reported(event) = outcome {
+                    possible.push(event);
                 }
-            });
-            possible.extend(reported);
+            }
         }
+
         for event in events {
             let count = |events: &[Event]| events.iter().filter(|other| *other == event).count();
             if count(events) > count(&possible) + self.count_persistent(event, &persistent) {
@@ -149,13 +120,56 @@ impl<'a> Restoration<'a> {
         Ok(())
     }
 
+    /// Returns what remains of a one-shot watch after the reply, or `None` if none of its `outcomes` fits the `events`.
+    fn remains(&self, path: &Path, outcomes: &[Outcome], events: &[Event]) -> Option<Remains> {
+        let mut may_be_reported = false;
+        let mut silent = Vec::new();
+        for outcome in outcomes {
+            match outcome {
+                Outcome::Reported(event) => may_be_reported |= events.contains(event),
+                _ => silent.push(outcome),
+            }
+        }
+        if !may_be_reported && silent.is_empty() {
+            return None;
+        }
+
+        // The outcomes differ from each other, so one is certain only if no other fits.
+        let presence_of = |wanted: Outcome| {
+            if !silent.contains(&&wanted) {
+                Presence::Absent
+            } else if silent.len() == 1 && !may_be_reported {
+                Presence::Certain
+            } else {
+                Presence::Uncertain
+            }
+        };
+        let mut watch = presence_of(Outcome::Armed);
+        let mut withheld_event = presence_of(Outcome::Withheld);
+
+        if self.is_proxied {
+            // A proxy keeps every watch whose event it has not seen.
+            if !silent.is_empty() {
+                watch = watch.max(Presence::Uncertain);
+            }
+            // Like a client, it forgets all one-shot watches of a znode whose deletion any of them reports.
+            let is_deletion = |event: &Event| event.kind == EventKind::Deleted && event.path == *path;
+            if events.iter().any(is_deletion) {
+                watch = watch.min(Presence::Uncertain);
+            }
+            withheld_event = withheld_event.min(Presence::Uncertain);
+        }
+        Some(Remains { watch, withheld_event })
+    }
+
     /// Returns how often persistent watches may report an event.
     fn count_persistent(&self, event: &Event, watches: &WatchSet) -> usize {
-        let is_watched = watches.firing(event.kind, &event.path) != Presence::Absent;
+        if watches.firing(event.kind, &event.path) == Presence::Absent {
+            return 0;
+        }
+        let reported = Outcome::Reported(event.clone());
         let triggers = self.history.triggers(self.after, self.upto);
-        triggers
-            .filter(|trigger| is_watched && self.outcome_of(trigger) == Outcome::Reported(event.clone()))
-            .count()
+        triggers.filter(|trigger| self.outcome_of(trigger) == reported).count()
     }
 
     /// Returns the different outcomes of a one-shot watch, for all zxids at which it may be restored.
@@ -163,12 +177,17 @@ impl<'a> Restoration<'a> {
         if !self.changed.contains(&**path) {
             return vec![self.outcome_at(self.upto, kind, path)];
         }
-        let changes = self
-            .history
-            .between(self.after, self.upto)
-            .filter(|entry| changed_paths(entry).any(|it| it == &**path));
+
+        let mut zxids = Vec::new();
+        for entry in self.history.between(self.after, self.upto) {
+            if changed_paths(entry).any(|changed| changed == &**path) {
+                zxids.push(entry.zxid());
+            }
+        }
+        zxids.push(self.history.last_upto(self.after));
+
         let mut outcomes = Vec::new();
-        for zxid in changes.map(Entry::zxid).chain([self.history.last_upto(self.after)]) {
+        for zxid in zxids {
             let outcome = self.outcome_at(zxid, kind, path);
             if !outcomes.contains(&outcome) {
                 outcomes.push(outcome);
@@ -177,26 +196,36 @@ impl<'a> Restoration<'a> {
         outcomes
     }
 
+    /// Returns the outcome of a one-shot watch that is restored in the state at `zxid`.
     fn outcome_at(&self, zxid: Zxid, kind: WatchKind, path: &Path) -> Outcome {
         let znode = self.history.entry(zxid).state.get(path);
-        let missed = match (kind, znode) {
-            (WatchKind::Exist, znode) => znode.map(|_| EventKind::Created),
-            (_, None) => Some(EventKind::Deleted),
-            (WatchKind::Data, Some(znode)) => (znode.stat.mzxid as Zxid > self.after).then_some(EventKind::DataChanged),
-            (_, Some(znode)) => (znode.stat.pzxid as Zxid > self.after).then_some(EventKind::ChildrenChanged),
-        };
-        match missed {
-            Some(_) if znode.is_some_and(|znode| !self.rights.allow(&znode.acl, acl::READ)) => Outcome::Withheld,
-            Some(kind) => Outcome::Reported(Event {
-                zxid: None,
-                kind,
-                path: path.clone(),
-            }),
-            None => {
-                let fires = |trigger: &&Trigger| trigger.path == *path && trigger.kind.one_shots().contains(&kind);
-                let first = self.history.triggers(zxid, self.upto).find(fires);
-                first.map_or(Outcome::Armed, |trigger| self.outcome_of(trigger))
+        if let Some(missed) = self.missed_event(kind, znode) {
+            if !is_readable_or_missing(znode, self.rights) {
+                return Outcome::Withheld;
             }
+            return Outcome::Reported(Event {
+                zxid: None,
+                kind: missed,
+                path: path.clone(),
+            });
+        }
+
+        let fires = |trigger: &&Trigger| trigger.path == *path && trigger.kind.one_shots().contains(&kind);
+        match self.history.triggers(zxid, self.upto).find(fires) {
+            Some(trigger) => self.outcome_of(trigger),
+            None => Outcome::Armed,
+        }
+    }
+
+    /// Returns the event that a watch has missed, if the server finds `znode` when it restores the watch.
+    fn missed_event(&self, kind: WatchKind, znode: Option<&Znode>) -> Option<EventKind> {
+        let is_unseen = |zxid: i64| zxid as Zxid > self.after;
+        match (kind, znode) {
+            (WatchKind::Exist, Some(_)) => Some(EventKind::Created),
+            (WatchKind::Exist, None) => None,
+            (_, None) => Some(EventKind::Deleted),
+            (WatchKind::Data, Some(znode)) => is_unseen(znode.stat.mzxid).then_some(EventKind::DataChanged),
+            (_, Some(znode)) => is_unseen(znode.stat.pzxid).then_some(EventKind::ChildrenChanged),
         }
     }
 
@@ -224,17 +253,17 @@ impl Withheld {
         readability(&event.path, rights, seen, Zxid::MAX, history).any(|is_readable| is_readable)
     }
 
-    /// Checks that the events which `rights` allow have arrived, before a reply that follows the auth packet. The server has
-    /// received that packet in a state from `seen` to `zxid`.
+    /// Checks that the events which `rights` allow have arrived, before a reply that follows the auth packet. The
+    /// server has received that packet in a state from `seen` to `zxid`.
     ///
     /// # Errors
     /// If one has not.
     pub fn check_released(&mut self, rights: &Rights, seen: Zxid, zxid: Zxid, history: &History) -> Result<(), String> {
-        for withheld in self
-            .0
-            .iter_mut()
-            .filter(|withheld| withheld.rights.users.len() < rights.users.len())
-        {
+        for withheld in &mut self.0 {
+            let has_new_identity = withheld.rights.users.len() < rights.users.len();
+            if !has_new_identity {
+                continue;
+            }
             withheld.rights = rights.clone();
             let is_due = readability(&withheld.path, rights, seen, zxid, history).all(|is_readable| is_readable);
             if is_due && withheld.presence == Presence::Certain {
@@ -256,25 +285,17 @@ fn readability<'a>(
     upto: Zxid,
     history: &'a History,
 ) -> impl Iterator<Item = bool> {
-    let entries = [history.entry(from)].into_iter().chain(history.between(from, upto));
-    entries.map(|entry| {
-        entry
-            .state
-            .get(path)
-            .is_none_or(|znode| rights.allow(&znode.acl, acl::READ))
-    })
+    let entries = std::iter::once(history.entry(from)).chain(history.between(from, upto));
+    entries.map(|entry| is_readable_or_missing(entry.state.get(path), rights))
+}
+
+fn is_readable_or_missing(znode: Option<&Znode>, rights: &Rights) -> bool {
+    znode.is_none_or(|znode| rights.allow(&znode.acl, acl::READ))
 }
 
 /// Returns the znodes whose data, children or ACL a transaction changes.
 fn changed_paths(entry: &Entry) -> impl Iterator<Item = &str> {
-    let edits = if let Change::Edits(edits) = &entry.txn.change {
-        &edits[..]
-    } else {
-        &[]
-    };
-    entry
-        .triggers
-        .iter()
-        .map(|trigger| &*trigger.path)
-        .chain(edits.iter().map(|edit| &**edit.path()))
+    let triggered = entry.triggers.iter().map(|trigger| &*trigger.path);
+    let edited = entry.txn.edits().iter().map(|edit| &**edit.path());
+    triggered.chain(edited)
 }

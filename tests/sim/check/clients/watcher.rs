@@ -1,11 +1,12 @@
-//! Checks that a connection receives exactly the events that the history implies for its watches: each one once, in order, and
-//! before any reply that reflects it. Only the deletions at the end of a session may come in any order.
+//! Checks that a connection receives exactly the events that the history implies for its watches: each one once, in
+//! order, and before any reply that reflects it. Only the deletions at the end of a session may come in any order.
 //!
-//! A connection receives no event of a znode that it may not read, but that event still ends a one-shot watch. A proxy restores
-//! such a watch when it moves the session, so the watch becomes *uncertain*: it may fire, but need not.
+//! A connection receives no event of a znode that it may not read, but that event still ends a one-shot watch. A proxy
+//! restores such a watch when it moves the session, so the watch becomes *uncertain*: it may fire, but need not.
 //!
-//! A move without history leaves a *gap*, for which setWatches reports less. It reports each changed one-shot watch once,
-//! without a zxid, in any order and with the type of the net change. It misses a znode that was created and deleted.
+//! A move without history leaves a *gap*, for which setWatches reports less. It reports each changed one-shot watch
+//! once, without a zxid, in any order and with the type of the net change. It misses a znode that was created and
+//! deleted.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,7 +15,7 @@ use support::wire::code::NO_WATCHER;
 use super::connection::Pending;
 use super::restoration::{Restoration, Withheld};
 use crate::check::event::{Change, ProxyEvent};
-use crate::check::history::History;
+use crate::check::history::{Entry, History};
 use crate::model::acl::{self, Rights};
 use crate::model::request::{Action, Op, OpResult, Request, WatchKind, WatchSelector};
 use crate::model::state::{EventKind, Trigger};
@@ -60,9 +61,16 @@ pub struct Watcher {
     /// The events that have arrived before the reply to setWatches.
     early: Vec<Event>,
     withheld: Withheld,
-    /// The transactions that a proxy's setWatches has covered: those after the first zxid, and up to the second.
-    gaps: Vec<(Zxid, Zxid)>,
+    gaps: Vec<Gap>,
     is_proxied: bool,
+}
+
+/// The transactions that a proxy's setWatches has covered.
+#[derive(Clone, Copy)]
+struct Gap {
+    after: Zxid,
+    /// `Zxid::MAX` until the member has answered.
+    upto: Zxid,
 }
 
 impl WatchSet {
@@ -75,26 +83,29 @@ impl WatchSet {
     pub fn add(&mut self, path: Path, kind: WatchKind, presence: Presence) {
         let kinds = self.0.entry(path).or_default();
         if matches!(kind, WatchKind::Data | WatchKind::Exist) && presence == Presence::Certain {
-            kinds[..WatchKind::Child as usize].fill(Presence::Absent);
+            kinds[WatchKind::Data as usize] = Presence::Absent;
+            kinds[WatchKind::Exist as usize] = Presence::Absent;
         }
         kinds[kind as usize] = presence;
     }
 
     /// Returns whether any watch reports an event.
     pub fn firing(&self, kind: EventKind, path: &str) -> Presence {
-        let own = self
-            .strongest(path, kind.one_shots())
-            .max(self.get(path, WatchKind::Persistent));
-        let recursive = ancestry(path).filter(|_| kind != EventKind::ChildrenChanged);
-        recursive
-            .map(|ancestor| self.get(ancestor, WatchKind::Recursive))
-            .fold(own, Presence::max)
+        let one_shot = self.strongest(path, kind.one_shots());
+        let own = one_shot.max(self.get(path, WatchKind::Persistent));
+        // Recursive watches do not report changes of the children.
+        if kind == EventKind::ChildrenChanged {
+            return own;
+        }
+        let recursive = ancestry(path).map(|ancestor| self.get(ancestor, WatchKind::Recursive));
+        recursive.fold(own, Presence::max)
     }
 
     fn strongest(&self, path: &str, kinds: &[WatchKind]) -> Presence {
         kinds.iter().map(|kind| self.get(path, *kind)).max().unwrap_or_default()
     }
 
+    /// Lowers the presence of these watches to at most `to`.
     fn weaken(&mut self, path: &str, kinds: &[WatchKind], to: Presence) {
         let Some(present) = self.0.get_mut(path) else { return };
         for kind in kinds {
@@ -126,11 +137,20 @@ impl Watcher {
 
     /// Handles what a proxy does for the connection.
     pub fn on_proxy_event(&mut self, event: ProxyEvent, history: &History) {
-        match (event, self.gained.get_mut(1), self.gaps.last_mut()) {
-            (ProxyEvent::AuthForwarded(member), Some((after, _)), _) => *after = history.applied_by(member).max(*after),
-            (ProxyEvent::GapBegins(after), ..) => self.gaps.push((after, Zxid::MAX)),
-            (ProxyEvent::GapEnds(upto), _, Some(gap)) => gap.1 = upto,
-            _ => {}
+        match event {
+            ProxyEvent::AuthForwarded(member) => {
+                // The first entry has the rights before any auth packet.
+                if let Some((after, _)) = self.gained.get_mut(1) {
+                    *after = history.applied_by(member).max(*after);
+                }
+            }
+            ProxyEvent::GapBegins(after) => self.gaps.push(Gap { after, upto: Zxid::MAX }),
+            ProxyEvent::GapEnds(upto) => {
+                if let Some(gap) = self.gaps.last_mut() {
+                    gap.upto = upto;
+                }
+            }
+            ProxyEvent::Moves(_) => {}
         }
     }
 
@@ -147,13 +167,12 @@ impl Watcher {
             Some(zxid) => self.on_trigger(zxid, &event, history)?,
             None => self.on_missed(&event, history),
         };
-        if is_expected {
-            Ok(())
-        } else {
-            Err(format!(
+        if !is_expected {
+            return Err(format!(
                 "extra event: {event:x?} is repeated, late, secret or not watched"
-            ))
+            ));
         }
+        Ok(())
     }
 
     /// Handles the reply to a request, which has this zxid and this first result.
@@ -170,65 +189,67 @@ impl Watcher {
         if zxid < self.seen {
             return Err(format!("going back: an event has reflected {:#x}", self.seen));
         }
+
         let gained = self.gained.iter().find(|(_, rights)| *rights == pending.rights);
         let auth_after = gained.map_or(0, |(after, _)| history.last_upto(*after));
         self.withheld
             .check_released(&pending.rights, auth_after, zxid, history)?;
+
         self.advance(zxid, history);
         self.skip(self.pending.len(), history)?;
         self.confirmed = pending.rights.clone();
-        match &*pending.request {
-            Request::SetWatches { after, watches } => {
-                let restoration = Restoration::new(*after as Zxid, zxid, &pending.rights, self.is_proxied, history);
-                restoration.check(
-                    watches,
-                    &std::mem::take(&mut self.early),
-                    &mut self.watches,
-                    &mut self.withheld,
-                )?;
-            }
-            Request::One(Op {
-                path,
-                action: Action::CheckWatches(selector),
-            }) => self.check_presence(path, *selector, result)?,
-            Request::One(Op {
-                path,
-                action: Action::RemoveWatches(selector),
-            }) => {
+        self.update_watches(pending, zxid, result, history)
+    }
+
+    /// Adds and removes the watches that an answered request affects.
+    fn update_watches(
+        &mut self,
+        pending: &Pending,
+        zxid: Zxid,
+        result: &OpResult,
+        history: &History,
+    ) -> Result<(), String> {
+        if let Request::SetWatches { after, watches } = &*pending.request {
+            let restoration = Restoration::new(*after as Zxid, zxid, &pending.rights, self.is_proxied, history);
+            let events = std::mem::take(&mut self.early);
+            return restoration.check(watches, &events, &mut self.watches, &mut self.withheld);
+        }
+        if let Some((kind, path)) = pending.request.watch_set(result) {
+            self.watches.add(path, kind, Presence::Certain);
+            return Ok(());
+        }
+
+        let Request::One(Op { path, action }) = &*pending.request else {
+            return Ok(());
+        };
+        match action {
+            Action::CheckWatches(selector) => self.check_presence(path, *selector, result)?,
+            Action::RemoveWatches(selector) => {
                 self.check_presence(path, *selector, result)?;
-                let rest = if result.is_err() && self.is_proxied {
-                    Presence::Uncertain
+                let rest = if result.is_err() {
+                    self.uncertain_if_proxied(Presence::Absent)
                 } else {
                     Presence::Absent
                 };
                 self.watches.weaken(path, selector.kinds(), rest);
             }
             // A filtered list sets its watch even if it may not read a child. A proxy cannot tell, and may forget it.
-            Request::One(Op {
-                path,
-                action: Action::GetChildren { watch: true, .. },
-            }) if result.is_err() => {
+            Action::GetChildren { watch: true, .. } if result.is_err() => {
                 let znode = history.entry(zxid).state.get(path);
                 if znode.is_some_and(|znode| pending.rights.allow(&znode.acl, acl::READ)) {
-                    let presence = if self.is_proxied {
-                        Presence::Uncertain
-                    } else {
-                        Presence::Certain
-                    };
-                    self.watches.add(
-                        path.clone(),
-                        WatchKind::Child,
-                        presence.max(self.watches.get(path, WatchKind::Child)),
-                    );
+                    let before = self.watches.get(path, WatchKind::Child);
+                    let added = self.uncertain_if_proxied(Presence::Certain);
+                    self.watches.add(path.clone(), WatchKind::Child, added.max(before));
                 }
             }
-            request => {
-                if let Some((kind, path)) = request.watch_set(result) {
-                    self.watches.add(path, kind, Presence::Certain);
-                }
-            }
+            _ => {}
         }
         Ok(())
+    }
+
+    /// Returns `direct` for a direct connection, and `Uncertain` for one through a proxy.
+    fn uncertain_if_proxied(&self, direct: Presence) -> Presence {
+        if self.is_proxied { Presence::Uncertain } else { direct }
     }
 
     fn check_presence(&self, path: &str, selector: WatchSelector, result: &OpResult) -> Result<(), String> {
@@ -247,12 +268,15 @@ impl Watcher {
             return Ok(false);
         }
         self.advance(zxid, history);
+
         let is_same =
             |trigger: &Trigger| trigger.zxid == zxid && trigger.kind == event.kind && trigger.path == event.path;
-        let Some(place) = self.pending.iter().position(|it| is_same(it) && self.may_read(it)) else {
+        let is_cause = |trigger: &Trigger| is_same(trigger) && self.may_read(trigger);
+        let Some(place) = self.pending.iter().position(is_cause) else {
             return Ok(false);
         };
         self.pending.remove(place);
+
         let is_unordered = matches!(history.entry(zxid).txn.change, Change::CloseSession { .. });
         let earlier = if is_unordered {
             self.pending.partition_point(|trigger| trigger.zxid < zxid)
@@ -260,14 +284,19 @@ impl Watcher {
             place
         };
         // A move in the middle of a transaction restores an uncertain watch, whose event then comes late.
-        let may_come_late =
-            |it: &&Trigger| it.zxid == zxid && self.watches.firing(it.kind, &it.path) == Presence::Uncertain;
+        let may_come_late = |trigger: &&Trigger| {
+            trigger.zxid == zxid && self.watches.firing(trigger.kind, &trigger.path) == Presence::Uncertain
+        };
         let late: Vec<Trigger> = self.pending.range(..earlier).filter(may_come_late).cloned().collect();
-        self.skip(earlier, history)
-            .map_err(|problem| format!("{problem} before {event:x?}"))?;
-        for trigger in late.into_iter().rev().filter(|_| self.is_proxied) {
-            self.pending.push_front(trigger);
+        if let Err(problem) = self.skip(earlier, history) {
+            return Err(format!("{problem} before {event:x?}"));
         }
+        if self.is_proxied {
+            for trigger in late.into_iter().rev() {
+                self.pending.push_front(trigger);
+            }
+        }
+
         let is_watched = self.watches.firing(event.kind, &event.path) != Presence::Absent;
         self.watches
             .weaken(&event.path, event.kind.one_shots(), Presence::Absent);
@@ -281,11 +310,12 @@ impl Watcher {
         if !self.is_proxied {
             return was_withheld;
         }
+
         let kinds = event.kind.one_shots();
         let mut changes = self.pending.iter().chain(history.triggers(self.seen, Zxid::MAX));
         // The proxy keeps a watch that an unreadable event has ended.
         let is_missed = |trigger: &Trigger| {
-            let precedes_rewatch = self.gaps.iter().any(|(_, upto)| trigger.zxid <= *upto);
+            let precedes_rewatch = self.gaps.iter().any(|gap| trigger.zxid <= gap.upto);
             self.gap_of(trigger).is_some() || (precedes_rewatch && !self.confirmed.allow(&trigger.acl, acl::READ))
         };
         let is_explained = match self.watches.strongest(&event.path, kinds) {
@@ -293,20 +323,19 @@ impl Watcher {
             Presence::Uncertain => true,
             Presence::Certain => changes.any(|trigger| trigger.path == event.path && is_missed(trigger)),
         };
+
         // A deletion is reported once for each list of setWatches that has the path.
         let may_be_other_watch = was_withheld || event.kind == EventKind::Deleted;
-        self.watches.weaken(
-            &event.path,
-            kinds,
-            if may_be_other_watch {
-                Presence::Uncertain
-            } else {
-                Presence::Absent
-            },
-        );
+        let rest = if may_be_other_watch {
+            Presence::Uncertain
+        } else {
+            Presence::Absent
+        };
+        self.watches.weaken(&event.path, kinds, rest);
         was_withheld || is_explained
     }
 
+    /// Queues the events up to `zxid`, which the connection has now seen.
     fn advance(&mut self, zxid: Zxid, history: &History) {
         if !self.watches.0.is_empty() {
             self.pending.extend(history.triggers(self.seen, zxid).cloned());
@@ -322,16 +351,13 @@ impl Watcher {
             if is_watched && self.confirmed.allow(&trigger.acl, acl::READ) && !self.may_be_hidden(&trigger, history) {
                 return Err(format!("lost event: {trigger:x?} did not arrive"));
             }
-            let rest = if self.is_proxied {
-                Presence::Uncertain
-            } else {
-                Presence::Absent
-            };
+            let rest = self.uncertain_if_proxied(Presence::Absent);
             self.watches.weaken(&trigger.path, trigger.kind.one_shots(), rest);
         }
         Ok(())
     }
 
+    /// Returns whether the connection may have had the right to read the znode when the event happened.
     fn may_read(&self, trigger: &Trigger) -> bool {
         self.gained
             .iter()
@@ -340,22 +366,19 @@ impl Watcher {
 
     /// Returns whether a gap may hide an event, because its znode is deleted or becomes unreadable in that gap.
     fn may_be_hidden(&self, trigger: &Trigger, history: &History) -> bool {
-        let Some((_, upto)) = self.gap_of(trigger) else {
+        let Some(gap) = self.gap_of(trigger) else {
             return false;
         };
-        history
-            .between(trigger.zxid - 1, upto)
-            .any(|entry| match entry.state.get(&trigger.path) {
-                Some(znode) => !self.confirmed.allow(&znode.acl, acl::READ),
-                None => trigger.kind == EventKind::Created,
-            })
+        let hides = |entry: &Entry| match entry.state.get(&trigger.path) {
+            Some(znode) => !self.confirmed.allow(&znode.acl, acl::READ),
+            None => trigger.kind == EventKind::Created,
+        };
+        history.between(trigger.zxid - 1, gap.upto).any(hides)
     }
 
-    fn gap_of(&self, trigger: &Trigger) -> Option<(Zxid, Zxid)> {
-        self.gaps
-            .iter()
-            .copied()
-            .filter(|(after, upto)| *after < trigger.zxid && trigger.zxid <= *upto)
-            .max_by_key(|gap| gap.1)
+    /// Returns the gap that covers an event. If several do, it returns the one that ends last.
+    fn gap_of(&self, trigger: &Trigger) -> Option<Gap> {
+        let covers = |gap: &Gap| gap.after < trigger.zxid && trigger.zxid <= gap.upto;
+        self.gaps.iter().copied().filter(covers).max_by_key(|gap| gap.upto)
     }
 }

@@ -1,9 +1,10 @@
 //! Checks that the transactions of a session carry out its requests: in order, each at most once, and nothing else.
 //!
-//! A reply names its transaction. A transaction without a reply is matched with the first request that could have caused it,
-//! so no xid is needed, which clients restart and proxies replace.
+//! A reply names its transaction. A transaction without a reply is matched with the first request that could have
+//! caused it, so no xid is needed, which clients restart and proxies replace.
 //!
-//! Invariant: a write takes effect after all earlier replies of its session, and before the reply to a later write or sync.
+//! Invariant: a write takes effect after all earlier replies of its session, and before the reply to a later write or
+//! sync.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -57,52 +58,57 @@ impl RequestLog {
         self.0[index].is_applied = is_applied;
     }
 
+    /// Checks that `entries`, the committed transactions of the session, carry out its requests in order.
     fn check(&self, session: Session, entries: &[&Entry], facts: Facts<'_>) -> Result<(), String> {
         let mut next = 0;
         for entry in entries {
-            let zxid = entry.zxid();
-            let is_before_reply = |logged: &Logged| logged.answered.is_none_or(|answered| answered < zxid);
-            let end = next
-                + self.0[next..]
-                    .iter()
-                    .take_while(|logged| is_before_reply(logged))
-                    .count();
-            if self
-                .0
-                .get(end)
-                .is_some_and(|logged| logged.is_applied && logged.answered == Some(zxid))
-            {
-                next = end + 1;
-                continue;
-            }
-            let is_barrier =
-                |logged: &Logged| logged.answered.is_some() && (logged.is_applied || logged.request.is_sync());
-            let start = self.0[next..end]
-                .iter()
-                .rposition(is_barrier)
-                .map_or(next, |barrier| next + barrier + 1);
-            let is_cause = |index: &usize| self.0[*index].may_have_caused(session, entry, facts);
-            match ((start..end).find(is_cause), (next..start).find(is_cause)) {
-                (Some(index), _) => next = index + 1,
-                (None, Some(index)) => {
-                    let request = &self.0[index].request;
-                    return Err(format!(
-                        "late write: {request:x?} takes effect at {zxid:#x}, after a later sync or write"
-                    ));
-                }
-                (None, None) => {
-                    let txn = &entry.txn;
-                    return Err(format!(
-                        "session order: {txn:x?} repeats or overtakes a request, or differs from it"
-                    ));
-                }
-            }
+            next = self.find_cause(next, session, entry, facts)? + 1;
         }
         Ok(())
+    }
+
+    /// Returns the place of the request that `entry` carries out. It must be `next` or a later one.
+    fn find_cause(&self, next: usize, session: Session, entry: &Entry, facts: Facts<'_>) -> Result<usize, String> {
+        let log = &self.0;
+        let zxid = entry.zxid();
+
+        // The cause is no later than the first request whose reply reflects the transaction.
+        let is_reflected = |index: &usize| log[*index].answered.is_some_and(|answered| answered >= zxid);
+        let end = (next..log.len()).find(is_reflected).unwrap_or(log.len());
+        if let Some(logged) = log.get(end)
+            && logged.is_applied
+            && logged.answered == Some(zxid)
+        {
+            return Ok(end);
+        }
+
+        // So the cause has no reply. It must follow the last write or sync that has one.
+        let last_barrier = (next..end).rfind(|index| log[*index].is_barrier());
+        let start = last_barrier.map_or(next, |barrier| barrier + 1);
+        let is_cause = |index: &usize| log[*index].may_have_caused(session, entry, facts);
+        if let Some(index) = (start..end).find(is_cause) {
+            return Ok(index);
+        }
+
+        if let Some(index) = (next..start).find(is_cause) {
+            let request = &log[index].request;
+            return Err(format!(
+                "late write: {request:x?} takes effect at {zxid:#x}, after a later sync or write"
+            ));
+        }
+        let txn = &entry.txn;
+        Err(format!(
+            "session order: {txn:x?} repeats or overtakes a request, or differs from it"
+        ))
     }
 }
 
 impl Logged {
+    /// Returns whether no earlier write may take effect after the reply to this request.
+    fn is_barrier(&self) -> bool {
+        self.answered.is_some() && (self.is_applied || self.request.is_sync())
+    }
+
     fn may_have_caused(&self, session: Session, entry: &Entry, facts: Facts<'_>) -> bool {
         let caller = Caller {
             session,
@@ -118,8 +124,10 @@ impl Logged {
 }
 
 impl<'a> Author<'a> {
-    /// Predicts a write to znodes that is ordered as `entry`, once for each state that the leader may have applied by then.
-    pub fn predict(self, entry: &'a Entry, Facts { history, .. }: Facts<'a>) -> impl Iterator<Item = Prediction> {
+    /// Predicts a write to znodes that is ordered as `entry`, once for each state that the leader may have applied by
+    /// then.
+    pub fn predict(self, entry: &'a Entry, facts: Facts<'a>) -> impl Iterator<Item = Prediction> {
+        let history = facts.history;
         let before = &history.entry(entry.prev).state;
         let applied = history
             .lineage(entry.prev)
@@ -142,14 +150,10 @@ impl<'a> Author<'a> {
             (Request::Close, Change::CloseSession { is_requested: true }) => Ok(None),
             (Request::Reconfig { joining, leaving }, Change::Members(list)) => {
                 // The first list is the first leader's, which only the checks of quorums know.
-                let before = facts
-                    .history
-                    .entry(entry.prev)
-                    .members
-                    .as_ref()
-                    .map_or(list, |change| &change.list);
+                let last_change = facts.history.entry(entry.prev).members.as_ref();
+                let before = last_change.map_or(list, |change| &change.list);
                 let expected = before.reconfigured(joining.as_deref(), leaving.as_deref());
-                let is_allowed = self.caller.rights.allow(&Acl([].into()), acl::WRITE);
+                let is_allowed = may_reconfigure(self.caller.rights);
                 if is_allowed && expected == **list {
                     Ok(None)
                 } else {
@@ -157,20 +161,26 @@ impl<'a> Author<'a> {
                 }
             }
             (Request::One(_) | Request::Multi(_), Change::Edits(edits)) => {
-                let has_edits = |it: &Prediction| {
-                    it.edits
-                        .as_ref()
-                        .is_some_and(|expected| have_same_effect(expected, edits))
-                };
-                let first = || self.predict(entry, facts).next().map(|it| (it.results, it.edits));
-                self.predict(entry, facts)
-                    .find(has_edits)
-                    .map(Some)
-                    .ok_or_else(|| differs(format!("{:?}", first())))
+                for prediction in self.predict(entry, facts) {
+                    if let Some(expected) = &prediction.edits
+                        && have_same_effect(expected, edits)
+                    {
+                        return Ok(Some(prediction));
+                    }
+                }
+                let first = self.predict(entry, facts).next();
+                let expected = first.map(|prediction| (prediction.results, prediction.edits));
+                Err(differs(format!("{expected:?}")))
             }
             _ => Err(differs("another kind of transaction".to_owned())),
         }
     }
+}
+
+/// Returns whether a connection may change the member list. That takes rights for which no ACL is needed.
+pub fn may_reconfigure(rights: &Rights) -> bool {
+    let empty = Acl([].into());
+    rights.allow(&empty, acl::WRITE)
 }
 
 /// Checks the committed transactions of all sessions.
@@ -194,17 +204,14 @@ pub fn check_all(sessions: &BTreeMap<Session, SessionRecord>, facts: Facts<'_>) 
             by_session.entry(session).or_default().push(entry);
         }
     }
+
     for (session, entries) in by_session {
-        let requests = &sessions
-            .get(&session)
-            .ok_or_else(|| format!("sessions: no client has {session:#x}"))?
-            .requests;
-        let has_seen_lost = requests
-            .0
-            .iter()
-            .filter_map(|logged| logged.answered)
-            .any(|zxid| !history.is_committed(zxid));
-        if !has_seen_lost {
+        let Some(SessionRecord { requests, .. }) = sessions.get(&session) else {
+            return Err(format!("sessions: no client has {session:#x}"));
+        };
+        let mut answered = requests.0.iter().filter_map(|logged| logged.answered);
+        let has_seen_lost_write = answered.any(|zxid| !history.is_committed(zxid));
+        if !has_seen_lost_write {
             requests.check(session, &entries, facts)?;
         }
     }
