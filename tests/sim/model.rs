@@ -51,12 +51,8 @@ impl fmt::Debug for Data {
         let Some(bytes) = &self.0 else {
             return f.write_str("null");
         };
-        write!(
-            f,
-            "\"{}\"({})",
-            bytes[..bytes.len().min(SHOWN_MAX)].escape_ascii(),
-            bytes.len()
-        )
+        let shown = &bytes[..bytes.len().min(SHOWN_MAX)];
+        write!(f, "\"{}\"({})", shown.escape_ascii(), bytes.len())
     }
 }
 
@@ -76,5 +72,9 @@ pub fn join(parent: &str, name: &str) -> Path {
 
 /// Returns a path and then its ancestors, up to the root.
 pub fn ancestry(path: &str) -> impl Iterator<Item = &str> {
-    std::iter::successors(Some(path), |path| (path.len() > 1).then(|| split(path).0))
+    std::iter::successors(Some(path), |path| {
+        let (parent, _) = split(path);
+        let is_root = path.len() <= 1;
+        if is_root { None } else { Some(parent) }
+    })
 }

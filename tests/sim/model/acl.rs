@@ -49,6 +49,12 @@ impl User {
         }
     }
 
+    /// Returns the name that whoAmI reports.
+    pub fn name(self) -> &'static str {
+        let (name, _) = self.digest().split_once(':').expect("a digest starts with a name");
+        name
+    }
+
     /// Returns the id in an ACL.
     pub fn digest(self) -> &'static str {
         match self {
@@ -79,9 +85,16 @@ impl Rights {
 
     /// Returns whether `acl` grants any of the `wanted` permissions.
     pub fn allow(&self, acl: &Acl, wanted: i32) -> bool {
-        let applies = |entry: &AclEntry| entry.scheme == "world" || self.users.iter().any(|it| it.digest() == entry.id);
-        let is_unrestricted = self.skips_acl || self.users.contains(&User::Super);
-        is_unrestricted || acl.0.iter().any(|entry| entry.perms & wanted != 0 && applies(entry))
+        if self.skips_acl || self.users.contains(&User::Super) {
+            return true;
+        }
+        acl.0
+            .iter()
+            .any(|entry| entry.perms & wanted != 0 && self.is_grantee(entry))
+    }
+
+    fn is_grantee(&self, entry: &AclEntry) -> bool {
+        entry.scheme == "world" || self.users.iter().any(|user| user.digest() == entry.id)
     }
 }
 
@@ -140,8 +153,11 @@ impl Acl {
     pub fn to_stored(&self, rights: &Rights) -> Result<Acl, i32> {
         let mut stored = Vec::new();
         for (index, entry) in self.0.iter().enumerate() {
+            let is_duplicate = self.0[..index].contains(entry);
+            if is_duplicate {
+                continue;
+            }
             match entry.scheme.as_str() {
-                _ if self.0[..index].contains(entry) => {}
                 "auth" if !rights.users.is_empty() => {
                     stored.extend(rights.users.iter().map(|user| AclEntry::user(entry.perms, *user)));
                 }
@@ -150,11 +166,11 @@ impl Acl {
                 _ => return Err(INVALID_ACL),
             }
         }
+
         if stored.is_empty() {
-            Err(INVALID_ACL)
-        } else {
-            Ok(Acl(stored.into()))
+            return Err(INVALID_ACL);
         }
+        Ok(Acl(stored.into()))
     }
 
     /// Returns the list as a client without [`ADMIN`] sees it.

@@ -1,15 +1,18 @@
 //! Predicts the results of a request, and the edits of a write. Errors have the precedence that ZooKeeper gives them.
 
 use support::wire::code::{
-    BAD_ARGUMENTS, BAD_VERSION, NO_AUTH, NO_CHILDREN_FOR_EPHEMERALS, NO_NODE, NODE_EXISTS, NOT_EMPTY, OK,
-    QUOTA_EXCEEDED, RUNTIME_INCONSISTENCY,
+    BAD_ARGUMENTS, BAD_VERSION, EPHEMERAL_ON_LOCAL_SESSION, NO_AUTH, NO_CHILDREN_FOR_EPHEMERALS, NO_NODE, NODE_EXISTS,
+    NOT_EMPTY, OK, QUOTA_EXCEEDED, RUNTIME_INCONSISTENCY,
 };
 
-use super::acl::{self, Rights};
-use super::limits::{self, Limits};
+use super::acl::{self, Acl, Rights};
+use super::limits::{self, Limits, Usage};
 use super::request::{ANY_VERSION, Action, Create, ListForm, Mode, Op, OpResult, Output, Request};
 use super::state::{Edit, Stamp, State, Znode};
-use super::{CONFIG, Path, Session, join, split};
+use super::{CONFIG, Data, Path, Session, join, split};
+
+/// The predicted error of an operation that may report either of the two. It is no code of the protocol.
+const NOT_EMPTY_OR_NO_AUTH: i32 = i32::MIN;
 
 /// The sender of a request, and the limits that apply to it.
 #[derive(Clone, Copy)]
@@ -34,7 +37,8 @@ pub struct Prediction {
 }
 
 impl Caller<'_> {
-    /// Predicts the results of a read. The operations on watches only depend on the connection, and always succeed here.
+    /// Predicts the results of a read. The operations on watches only depend on the connection, and always succeed
+    /// here.
     pub fn read(self, request: &Request, state: &State) -> Vec<OpResult> {
         match request {
             Request::One(op) => vec![self.read_one(op, state)],
@@ -47,17 +51,14 @@ impl Caller<'_> {
                 }
             }
             Request::WhoAmI => {
-                let mut names: Vec<Path> = self
-                    .rights
-                    .users
-                    .iter()
-                    .map(|user| user_name(user.digest()).into())
-                    .collect();
+                let users = self.rights.users.iter();
+                let mut names: Vec<Path> = users.map(|user| user.name().into()).collect();
                 names.sort_unstable();
-                vec![Ok(Output {
+                let output = Output {
                     names,
                     ..Output::default()
-                })]
+                };
+                vec![Ok(output)]
             }
             _ => vec![Ok(Output::default())],
         }
@@ -72,6 +73,7 @@ impl Caller<'_> {
             Request::Multi(ops) => ops,
             other => unreachable!("{other:?} changes no znode"),
         };
+
         let is_batched = ops.len() > 1;
         let mut write = Write {
             caller: self,
@@ -81,10 +83,12 @@ impl Caller<'_> {
             is_batched,
             edits: Vec::new(),
         };
+
         let mut results = Vec::new();
         for op in ops {
             let result = write.execute(op);
             if let Err(code) = result {
+                // In a failed multi, every operation has an error code. That of the earlier ones is OK.
                 results.fill(Err(OK));
                 results.push(Err(code));
                 results.resize(ops.len(), Err(RUNTIME_INCONSISTENCY));
@@ -103,7 +107,8 @@ impl Caller<'_> {
         }
     }
 
-    fn read_one(self, Op { path, action }: &Op, state: &State) -> OpResult {
+    fn read_one(self, op: &Op, state: &State) -> OpResult {
+        let Op { path, action } = op;
         let readable = || self.permitted(state, path, acl::READ);
         let mut output = Output::default();
         match action {
@@ -115,32 +120,20 @@ impl Caller<'_> {
             }
             Action::GetChildren { form, .. } => {
                 let znode = readable()?;
-                let is_ephemeral = |name: &str| {
-                    state
-                        .get(&join(path, name))
-                        .is_some_and(|it| it.mode == Mode::Ephemeral)
-                };
-                let is_listed = |name: &&Path| match form {
-                    ListForm::Names | ListForm::WithStat | ListForm::All => true,
-                    ListForm::Persistent => !is_ephemeral(name),
-                    ListForm::Ephemeral => is_ephemeral(name),
-                };
-                if matches!(form, ListForm::Persistent | ListForm::Ephemeral) {
-                    for name in &znode.children {
-                        self.permitted(state, &join(path, name), acl::READ)?;
-                    }
+                output.names = self.list_children(state, path, znode, *form)?;
+                if *form != ListForm::Names {
+                    output.stat = Some(znode.stat);
                 }
-                output.names = znode.children.iter().filter(is_listed).cloned().collect();
-                output.stat = (*form != ListForm::Names).then_some(znode.stat);
             }
             Action::GetAcl => {
                 let znode = self.permitted(state, path, acl::READ | acl::ADMIN)?;
                 let sees_digests = self.rights.allow(&znode.acl, acl::ADMIN);
-                output.acl = Some(if sees_digests {
+                let acl = if sees_digests {
                     znode.acl.clone()
                 } else {
                     znode.acl.masked()
-                });
+                };
+                output.acl = Some(acl);
                 output.stat = Some(znode.stat);
             }
             Action::CountDescendants => {
@@ -148,14 +141,10 @@ impl Caller<'_> {
                 output.count = Some(state.subtree(path).len() as i32 - 1);
             }
             Action::GetEphemerals => {
-                let all = state
-                    .session(self.session)
-                    .into_iter()
-                    .flat_map(|open| &open.ephemerals);
-                output.names = all
-                    .filter(|ephemeral| ephemeral.starts_with(&**path))
-                    .cloned()
-                    .collect();
+                if let Some(session) = state.session(self.session) {
+                    let has_prefix = |ephemeral: &&Path| ephemeral.starts_with(&**path);
+                    output.names = session.ephemerals.iter().filter(has_prefix).cloned().collect();
+                }
             }
             Action::Sync => output.path = Some(path.clone()),
             Action::AddWatch { .. } => output.count = Some(OK),
@@ -163,6 +152,27 @@ impl Caller<'_> {
             other => unreachable!("{other:?} is a write"),
         }
         Ok(output)
+    }
+
+    /// Returns the children of `znode` that a list has. A filter by mode needs the permission to read each child.
+    fn list_children(self, state: &State, path: &str, znode: &Znode, form: ListForm) -> Result<Vec<Path>, i32> {
+        let lists_ephemerals = match form {
+            ListForm::Names | ListForm::WithStat | ListForm::All => {
+                return Ok(znode.children.iter().cloned().collect());
+            }
+            ListForm::Persistent => false,
+            ListForm::Ephemeral => true,
+        };
+
+        let mut names = Vec::new();
+        for name in &znode.children {
+            let child = self.permitted(state, &join(path, name), acl::READ)?;
+            let is_ephemeral = child.mode == Mode::Ephemeral;
+            if is_ephemeral == lists_ephemerals {
+                names.push(name.clone());
+            }
+        }
+        Ok(names)
     }
 
     fn exceeds_read_limits(self, results: &[OpResult]) -> bool {
@@ -198,36 +208,17 @@ struct Write<'a> {
 }
 
 impl Write<'_> {
-    fn execute(&mut self, Op { path, action }: &Op) -> OpResult {
+    fn execute(&mut self, op: &Op) -> OpResult {
+        let Op { path, action } = op;
         match action {
             Action::Create(create) => return self.create(path, create),
             Action::CreateIfNotExists(create) => return self.create_if_not_exists(path, create),
+            Action::SetData { data, version } => return self.set_data(path, data, *version),
+            Action::SetAcl { acl, version } => return self.set_acl(path, acl, *version),
             Action::Delete { version } => self.delete(path, *version)?,
             Action::RemoveRecursive { limit } => self.remove_recursive(path, *limit)?,
             Action::Check { version } => self.check(path, *version)?,
-            Action::CheckNotExists { version } => match self.check(path, *version) {
-                Ok(()) => return Err(NODE_EXISTS),
-                Err(NO_NODE | BAD_VERSION) => {}
-                Err(code) => return Err(code),
-            },
-            Action::SetData { data, version } => {
-                let stat = self.permitted(valid(path)?, acl::WRITE)?.stat;
-                self.check_quota(path, 0, data.bytes().len() as i64 - i64::from(stat.data_length))?;
-                check_version(stat.version, *version)?;
-                return Ok(self.edit_with_stat(Edit::SetData {
-                    path: path.clone(),
-                    data: data.clone(),
-                }));
-            }
-            Action::SetAcl { acl, version } => {
-                valid(path)?;
-                let acl = acl.to_stored(self.caller.rights)?;
-                check_version(self.permitted(path, acl::ADMIN)?.stat.aversion, *version)?;
-                return Ok(self.edit_with_stat(Edit::SetAcl {
-                    path: path.clone(),
-                    acl,
-                }));
-            }
+            Action::CheckNotExists { version } => self.check_not_exists(path, *version)?,
             other => unreachable!("{other:?} is a read"),
         }
         Ok(Output::default())
@@ -235,42 +226,41 @@ impl Write<'_> {
 
     fn create(&mut self, path: &Path, create: &Create) -> OpResult {
         let acl = create.acl.to_stored(self.caller.rights)?;
-        let parent = self.permitted(split(path).0, acl::CREATE)?;
+        let (parent_path, _) = split(path);
+        let parent = self.permitted(parent_path, acl::CREATE)?;
         let path = if create.is_sequential {
             format!("{path}{:010}", parent.created_children).into()
         } else {
             path.clone()
         };
-        if self.state.get(valid(&path)?).is_some() {
+
+        check_path(&path)?;
+        if self.state.get(&path).is_some() {
             return Err(NODE_EXISTS);
         }
         if parent.mode == Mode::Ephemeral {
             return Err(NO_CHILDREN_FOR_EPHEMERALS);
         }
-        let ephemerals = self
-            .applied
-            .session(self.caller.session)
-            .map_or(0, |open| open.ephemerals.size());
-        if create.mode == Mode::Ephemeral
-            && self
-                .caller
-                .limits
-                .ephemerals
-                .is_some_and(|max| ephemerals as u64 >= max)
-        {
+        let is_ephemeral = create.mode == Mode::Ephemeral;
+        if is_ephemeral && self.is_at_ephemeral_limit() {
             return Err(QUOTA_EXCEEDED);
         }
-        self.check_quota(&path, 1, create.data.bytes().len() as i64)?;
-        if create.mode == Mode::Ephemeral && self.state.session(self.caller.session).is_none() {
-            return Err(support::wire::code::EPHEMERAL_ON_LOCAL_SESSION);
+        let added = Usage {
+            count: 1,
+            bytes: create.data.bytes().len() as i64,
+        };
+        self.check_quota(&path, added)?;
+        if is_ephemeral && self.state.session(self.caller.session).is_none() {
+            return Err(EPHEMERAL_ON_LOCAL_SESSION);
         }
-        let edit = Edit::Create {
+
+        let output = self.edit_with_stat(Edit::Create {
             path: path.clone(),
             data: create.data.clone(),
             acl,
             mode: create.mode,
-        };
-        let stat = self.edit_with_stat(edit).stat.filter(|_| create.returns_stat);
+        });
+        let stat = if create.returns_stat { output.stat } else { None };
         Ok(Output {
             path: Some(path),
             stat,
@@ -290,13 +280,46 @@ impl Write<'_> {
         })
     }
 
+    fn set_data(&mut self, path: &Path, data: &Data, version: i32) -> OpResult {
+        check_path(path)?;
+        let stat = self.permitted(path, acl::WRITE)?.stat;
+        let added = Usage {
+            count: 0,
+            bytes: data.bytes().len() as i64 - i64::from(stat.data_length),
+        };
+        self.check_quota(path, added)?;
+        check_version(stat.version, version)?;
+
+        let edit = Edit::SetData {
+            path: path.clone(),
+            data: data.clone(),
+        };
+        Ok(self.edit_with_stat(edit))
+    }
+
+    fn set_acl(&mut self, path: &Path, acl: &Acl, version: i32) -> OpResult {
+        check_path(path)?;
+        let acl = acl.to_stored(self.caller.rights)?;
+        let znode = self.permitted(path, acl::ADMIN)?;
+        check_version(znode.stat.aversion, version)?;
+
+        let edit = Edit::SetAcl {
+            path: path.clone(),
+            acl,
+        };
+        Ok(self.edit_with_stat(edit))
+    }
+
     fn delete(&mut self, path: &Path, version: i32) -> Result<(), i32> {
-        self.permitted(split(deletable(path)?).0, acl::DELETE)?;
+        check_deletable(path)?;
+        let (parent, _) = split(path);
+        self.permitted(parent, acl::DELETE)?;
         let znode = self.state.get(path).ok_or(NO_NODE)?;
         check_version(znode.stat.version, version)?;
         if !znode.children.is_empty() {
             return Err(NOT_EMPTY);
         }
+
         self.edit(Edit::Delete { path: path.clone() });
         Ok(())
     }
@@ -304,18 +327,24 @@ impl Write<'_> {
     /// If a subtree is both too large and protected, the order of the server's visits decides which error it reports.
     /// [`is_equivalent`] accepts both.
     fn remove_recursive(&mut self, root: &Path, limit: u32) -> Result<(), i32> {
-        let paths = self.state.subtree(valid(deletable(root)?)?);
+        check_deletable(root)?;
+        check_path(root)?;
+        let paths = self.state.subtree(root);
         if paths.is_empty() {
             return Ok(());
         }
-        self.permitted(split(root).0, acl::DELETE)?;
+
+        let (parent, _) = split(root);
+        self.permitted(parent, acl::DELETE)?;
+        let is_too_large = paths.len() > limit as usize;
         let is_protected = paths.iter().any(|path| self.permitted(path, acl::DELETE).is_err());
-        match (paths.len() > limit as usize, is_protected) {
+        match (is_too_large, is_protected) {
             (true, true) => return Err(NOT_EMPTY_OR_NO_AUTH),
             (true, false) => return Err(NOT_EMPTY),
             (false, true) => return Err(NO_AUTH),
             (false, false) => {}
         }
+
         for path in paths {
             self.edit(Edit::Delete { path });
         }
@@ -323,11 +352,27 @@ impl Write<'_> {
     }
 
     fn check(&self, path: &str, version: i32) -> Result<(), i32> {
-        check_version(self.permitted(valid(path)?, acl::READ)?.stat.version, version)
+        check_path(path)?;
+        let znode = self.permitted(path, acl::READ)?;
+        check_version(znode.stat.version, version)
     }
 
-    fn check_quota(&self, path: &str, count: i64, bytes: i64) -> Result<(), i32> {
-        let is_exceeded = self.caller.limits.enforces_quota && limits::exceeds_quota(self.applied, path, count, bytes);
+    fn check_not_exists(&self, path: &str, version: i32) -> Result<(), i32> {
+        match self.check(path, version) {
+            Ok(()) => Err(NODE_EXISTS),
+            Err(NO_NODE | BAD_VERSION) => Ok(()),
+            Err(code) => Err(code),
+        }
+    }
+
+    fn is_at_ephemeral_limit(&self) -> bool {
+        let session = self.applied.session(self.caller.session);
+        let owned = session.map_or(0, |session| session.ephemerals.size());
+        self.caller.limits.ephemerals.is_some_and(|max| owned as u64 >= max)
+    }
+
+    fn check_quota(&self, path: &str, added: Usage) -> Result<(), i32> {
+        let is_exceeded = self.caller.limits.enforces_quota && limits::exceeds_quota(self.applied, path, added);
         if is_exceeded { Err(QUOTA_EXCEEDED) } else { Ok(()) }
     }
 
@@ -352,9 +397,6 @@ impl Write<'_> {
     }
 }
 
-/// The predicted error of an operation that may report either of the two. It is no code of the protocol.
-const NOT_EMPTY_OR_NO_AUTH: i32 = i32::MIN;
-
 /// Returns whether a result is the `predicted` one.
 pub fn is_equivalent(found: &OpResult, predicted: &OpResult) -> bool {
     match (found, predicted) {
@@ -364,16 +406,17 @@ pub fn is_equivalent(found: &OpResult, predicted: &OpResult) -> bool {
 }
 
 /// Returns whether two lists of edits have the same effect. The order of consecutive deletes is not specified.
-pub fn have_same_effect(one: &[Edit], other: &[Edit]) -> bool {
+pub fn have_same_effect(left: &[Edit], right: &[Edit]) -> bool {
     fn normalize(edits: &[Edit]) -> Vec<&Edit> {
         let mut edits: Vec<&Edit> = edits.iter().collect();
         let is_delete = |edit: &Edit| matches!(edit, Edit::Delete { .. });
-        for run in edits.chunk_by_mut(|one, other| is_delete(one) && is_delete(other)) {
+        for run in edits.chunk_by_mut(|edit, next| is_delete(edit) && is_delete(next)) {
             run.sort_unstable_by_key(|edit| edit.path());
         }
         edits
     }
-    one == other || normalize(one) == normalize(other)
+
+    left == right || normalize(left) == normalize(right)
 }
 
 fn check_version(current: i32, expected: i32) -> Result<(), i32> {
@@ -385,22 +428,17 @@ fn check_version(current: i32, expected: i32) -> Result<(), i32> {
 }
 
 /// A trailing slash is the only flaw that the paths of simulated clients have.
-fn valid(path: &str) -> Result<&str, i32> {
+fn check_path(path: &str) -> Result<(), i32> {
     if path.len() > 1 && path.ends_with('/') {
-        Err(BAD_ARGUMENTS)
-    } else {
-        Ok(path)
+        return Err(BAD_ARGUMENTS);
     }
+    Ok(())
 }
 
-fn deletable(path: &str) -> Result<&str, i32> {
+/// Rejects the built-in znodes.
+fn check_deletable(path: &str) -> Result<(), i32> {
     if ["/", "/zookeeper", limits::QUOTA_ROOT, CONFIG].contains(&path) {
-        Err(BAD_ARGUMENTS)
-    } else {
-        Ok(path)
+        return Err(BAD_ARGUMENTS);
     }
-}
-
-fn user_name(digest: &str) -> &str {
-    digest.split_once(':').map_or(digest, |(name, _)| name)
+    Ok(())
 }

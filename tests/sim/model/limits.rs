@@ -12,6 +12,13 @@ pub const QUOTA_LIMITS: &str = "zookeeper_limits";
 /// The name of the znode with a quota's usage.
 pub const QUOTA_USAGE: &str = "zookeeper_stats";
 
+/// What a znode counts towards the data limit, apart from its name and data.
+const ZNODE_BYTES: u64 = 128;
+/// What an ACL counts, apart from its entries.
+const ACL_BYTES: u64 = 80;
+/// What an entry of an ACL counts, apart from its scheme and id.
+const ACL_ENTRY_BYTES: usize = 40;
+
 /// The settings that restrict requests. `None` means no limit.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Limits {
@@ -36,7 +43,17 @@ pub struct Memory {
     ordinary_bytes: u64,
 }
 
+/// What counts towards a quota, or a change of that.
+#[derive(Clone, Copy)]
+pub(super) struct Usage {
+    /// The number of znodes.
+    pub count: i64,
+    /// The length of their data.
+    pub bytes: i64,
+}
+
 impl Memory {
+    /// Records that a znode counts `after` bytes instead of `before`. A missing znode counts 0.
     pub(super) fn resize(&mut self, mode: Mode, before: u64, after: u64) {
         self.bytes = self.bytes + after - before;
         if !matches!(mode, Mode::Ephemeral | Mode::Container) {
@@ -44,7 +61,8 @@ impl Memory {
         }
     }
 
-    /// Returns how far a write may grow the data, if it leads from `before` to this.
+    /// Returns how far a write may grow the data, if it leads from `before` to this. Only ephemerals and containers may
+    /// use the reserve, a tenth above the limit.
     pub fn allowed_bytes(self, before: Memory, limit_bytes: u64) -> u64 {
         let reserve_bytes = if self.ordinary_bytes > before.ordinary_bytes {
             0
@@ -57,19 +75,20 @@ impl Memory {
 
 /// Returns what a znode counts towards the data limit.
 pub(super) fn znode_bytes(path: &str, data: &Data) -> u64 {
-    128 + allocated(split(path).1.len() + data.bytes().len())
+    let (_, name) = split(path);
+    ZNODE_BYTES + allocated(name.len() + data.bytes().len())
 }
 
 /// Returns what an ACL counts towards the data limit, however many znodes have it.
 pub fn acl_bytes(acl: &Acl) -> u64 {
-    let texts = acl
-        .0
-        .iter()
-        .map(|entry| allocated(entry.scheme.len()) + allocated(entry.id.len()));
-    80 + allocated(40 * acl.0.len()) + texts.sum::<u64>()
+    let mut bytes = ACL_BYTES + allocated(ACL_ENTRY_BYTES * acl.0.len());
+    for entry in acl.0.iter() {
+        bytes += allocated(entry.scheme.len()) + allocated(entry.id.len());
+    }
+    bytes
 }
 
-/// Rounds a length up to a size of the allocator.
+/// Rounds a length up to a size of the allocator, which has four sizes for each doubling, at least 16 bytes apart.
 fn allocated(len: usize) -> u64 {
     let step = (len.max(64) + 1).next_power_of_two() / 8;
     len.next_multiple_of(step) as u64
@@ -83,28 +102,26 @@ pub(super) fn usage_after_change(state: &State, path: &str) -> Option<(Path, Dat
     };
     let usage_path = quota_path(covered, QUOTA_USAGE);
     state.get(&usage_path)?;
-    let (count, bytes) = usage(state, covered);
-    Some((usage_path, Data::of(format!("count={count},bytes={bytes}").as_bytes())))
+
+    let Usage { count, bytes } = usage(state, covered);
+    let text = format!("count={count},bytes={bytes}");
+    Some((usage_path, Data::of(text.as_bytes())))
 }
 
-/// Returns whether a hard quota forbids adding `count` znodes and `bytes` of data at `path`.
-pub(super) fn exceeds_quota(state: &State, path: &str, count: i64, bytes: i64) -> bool {
+/// Returns whether a hard quota forbids the `added` usage at `path`.
+pub(super) fn exceeds_quota(state: &State, path: &str, added: Usage) -> bool {
     let Some(covered) = covering_quota(state, path) else {
         return false;
     };
-    let limits = &state
-        .get(&quota_path(covered, QUOTA_LIMITS))
-        .expect("the quota exists")
-        .data;
-    let limits = String::from_utf8_lossy(limits.bytes());
-    let exceeds = |key: &str, used: i64, added: i64| {
-        let limit = limits
-            .split(';')
-            .find_map(|pair| pair.strip_prefix(key)?.parse::<i64>().ok());
-        added != 0 && limit.is_some_and(|limit| limit >= 0 && used + added > limit)
+    let znode = state.get(&quota_path(covered, QUOTA_LIMITS)).expect("the quota exists");
+    let limits = String::from_utf8_lossy(znode.data.bytes());
+    let exceeds = |key: &str, used: i64, added: i64| match parse_limit(&limits, key) {
+        Some(limit) => limit >= 0 && added != 0 && used + added > limit,
+        None => false,
     };
-    let (used_count, used_bytes) = usage(state, covered);
-    exceeds("countHardLimit=", used_count, count) || exceeds("byteHardLimit=", used_bytes, bytes)
+
+    let used = usage(state, covered);
+    exceeds("countHardLimit=", used.count, added.count) || exceeds("byteHardLimit=", used.bytes, added.bytes)
 }
 
 /// Returns the path of one of a quota's two znodes.
@@ -112,18 +129,29 @@ pub fn quota_path(covered: &str, name: &str) -> Path {
     format!("{QUOTA_ROOT}{covered}/{name}").into()
 }
 
-fn covering_quota<'p>(state: &State, path: &'p str) -> Option<&'p str> {
-    let tops = &state.get(QUOTA_ROOT)?.children;
-    let top = path.split('/').nth(1)?;
-    let has_quota = |covered: &&str| covered.len() > 1 && state.get(&quota_path(covered, QUOTA_LIMITS)).is_some();
-    tops.contains(top).then(|| ancestry(path).find(has_quota))?
+/// Returns the number that follows `key` in the text of a quota's limits.
+fn parse_limit(limits: &str, key: &str) -> Option<i64> {
+    let mut values = limits.split(';').filter_map(|pair| pair.strip_prefix(key));
+    values.find_map(|value| value.parse().ok())
 }
 
-fn usage(state: &State, covered: &str) -> (i64, i64) {
+/// Returns the nearest of `path` and its ancestors that has a quota.
+fn covering_quota<'p>(state: &State, path: &'p str) -> Option<&'p str> {
+    let tops_with_quota = &state.get(QUOTA_ROOT)?.children;
+    let top = path.split('/').nth(1)?;
+    if !tops_with_quota.contains(top) {
+        return None;
+    }
+
+    let has_quota = |covered: &&str| covered.len() > 1 && state.get(&quota_path(covered, QUOTA_LIMITS)).is_some();
+    ancestry(path).find(has_quota)
+}
+
+fn usage(state: &State, covered: &str) -> Usage {
     let paths = state.subtree(covered);
-    let lengths = paths
-        .iter()
-        .filter_map(|path| state.get(path))
-        .map(|znode| i64::from(znode.stat.data_length));
-    (paths.len() as i64, lengths.sum())
+    let znodes = paths.iter().filter_map(|path| state.get(path));
+    Usage {
+        count: paths.len() as i64,
+        bytes: znodes.map(|znode| i64::from(znode.stat.data_length)).sum(),
+    }
 }

@@ -46,6 +46,7 @@ pub struct Op {
     pub action: Action,
 }
 
+/// What an operation does.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Action {
     Create(Create),
@@ -68,6 +69,7 @@ pub enum Action {
     RemoveWatches(WatchSelector),
 }
 
+/// The arguments of a create, apart from its path.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Create {
     pub mode: Mode,
@@ -78,6 +80,7 @@ pub struct Create {
     pub acl: Acl,
 }
 
+/// The kind of a znode, which decides when it is deleted without a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
     Persistent,
@@ -161,13 +164,7 @@ impl Request {
 
     /// Returns whether it is a sync.
     pub fn is_sync(&self) -> bool {
-        matches!(
-            self,
-            Request::One(Op {
-                action: Action::Sync,
-                ..
-            })
-        )
+        matches!(self, Request::One(op) if op.action == Action::Sync)
     }
 
     /// Returns whether it reads the feature flags.
@@ -192,6 +189,7 @@ impl Request {
 }
 
 impl Op {
+    /// Creates an operation on a copy of `path`.
     pub fn new(path: &str, action: Action) -> Op {
         Op {
             path: path.into(),
@@ -227,9 +225,12 @@ impl WatchKind {
         WatchKind::Recursive,
     ];
 
+    /// The kinds that their first event ends.
+    pub const ONE_SHOTS: [WatchKind; 3] = [WatchKind::Data, WatchKind::Exist, WatchKind::Child];
+
     /// Returns whether its first event ends it.
     pub fn is_one_shot(self) -> bool {
-        self < WatchKind::Persistent
+        WatchKind::ONE_SHOTS.contains(&self)
     }
 }
 
@@ -270,9 +271,11 @@ impl fmt::Debug for Op {
 /// Leaves out the absent parts.
 impl fmt::Debug for Output {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let names = Some(&self.names).filter(|names| !names.is_empty());
         let mut parts = f.debug_set();
-        parts.entries(&self.path).entries(&self.data).entries(names);
+        parts.entries(&self.path).entries(&self.data);
+        if !self.names.is_empty() {
+            parts.entry(&self.names);
+        }
         parts.entries(&self.acl).entries(self.count).entries(self.stat).finish()
     }
 }

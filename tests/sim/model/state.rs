@@ -25,7 +25,7 @@ pub struct Znode {
     pub data: Data,
     /// Its ACL.
     pub acl: Acl,
-    /// What ends it.
+    /// Its create mode.
     pub mode: Mode,
     /// Its metadata.
     pub stat: Stat,
@@ -117,6 +117,7 @@ impl Default for State {
             (limits::QUOTA_ROOT, &[]),
             (CONFIG, &[]),
         ];
+
         for (path, children) in built_in {
             let acl = if path == CONFIG {
                 Acl([AclEntry::anyone(acl::READ)].into())
@@ -170,12 +171,12 @@ impl State {
 
     /// Opens a session.
     pub fn open_session(&mut self, session: Session, timeout_ms: i32) {
-        let ephemerals = self
-            .session(session)
-            .map(|open| open.ephemerals.clone())
-            .unwrap_or_default();
-        self.sessions
-            .insert_mut(session, OpenSession { timeout_ms, ephemerals });
+        let ephemerals = match self.session(session) {
+            Some(open) => open.ephemerals.clone(),
+            None => RedBlackTreeSet::new(),
+        };
+        let open = OpenSession { timeout_ms, ephemerals };
+        self.sessions.insert_mut(session, open);
     }
 
     /// Closes the session of `stamp` if it is open, and deletes its ephemerals.
@@ -184,7 +185,8 @@ impl State {
             return;
         };
         for path in &open.ephemerals {
-            self.apply(&Edit::Delete { path: path.clone() }, stamp, triggers)
+            let delete = Edit::Delete { path: path.clone() };
+            self.apply(&delete, stamp, triggers)
                 .expect("an ephemeral has no children");
         }
         self.sessions.remove_mut(&stamp.session);
@@ -195,20 +197,19 @@ impl State {
     /// # Errors
     /// If the edit is impossible in this state.
     pub fn apply(&mut self, edit: &Edit, stamp: Stamp, triggers: &mut Vec<Trigger>) -> Result<(), &'static str> {
-        let (path, kind, acl) = match edit {
-            Edit::Create { path, data, acl, mode } => {
-                self.create(path, Znode::new(path, data.clone(), acl.clone(), *mode, stamp), stamp)?;
-                (path, EventKind::Created, acl.clone())
+        let path = edit.path();
+        let (kind, acl) = match edit {
+            Edit::Create { data, acl, mode, .. } => {
+                let znode = Znode::new(path, data.clone(), acl.clone(), *mode, stamp);
+                self.create(path, znode, stamp)?;
+                (EventKind::Created, acl.clone())
             }
-            Edit::Delete { path } => (path, EventKind::Deleted, self.delete(path, stamp)?),
-            Edit::SetData { path, data } => (path, EventKind::DataChanged, self.set_data(path, data, stamp)?),
-            Edit::SetAcl { path, acl } => {
-                let znode = self.znodes.get_mut(path).ok_or("the znode is missing")?;
-                znode.acl = acl.clone();
-                znode.stat.aversion += 1;
-                return Ok(());
-            }
+            Edit::Delete { .. } => (EventKind::Deleted, self.delete(path, stamp)?),
+            Edit::SetData { data, .. } => (EventKind::DataChanged, self.set_data(path, data, stamp)?),
+            // It causes no event, and changes no usage.
+            Edit::SetAcl { acl, .. } => return self.set_acl(path, acl),
         };
+
         triggers.push(Trigger {
             zxid: stamp.zxid,
             kind,
@@ -217,29 +218,36 @@ impl State {
         });
         if kind != EventKind::DataChanged {
             let (parent, _) = split(path);
-            let acl = self.znodes[parent].acl.clone();
             triggers.push(Trigger {
                 zxid: stamp.zxid,
                 kind: EventKind::ChildrenChanged,
                 path: parent.into(),
-                acl,
+                acl: self.znodes[parent].acl.clone(),
             });
         }
-        if let Some((path, usage)) = limits::usage_after_change(self, path) {
-            let znode = self
-                .znodes
-                .get_mut(&path)
-                .expect("the usage is that of an existing znode");
-            znode.stat.data_length = usage.bytes().len() as i32;
-            znode.data = usage;
-        }
+
+        self.update_quota_usage(path);
         Ok(())
+    }
+
+    /// Rewrites the usage of the quota that a change at `path` affects, if there is one.
+    fn update_quota_usage(&mut self, path: &str) {
+        let Some((usage_path, usage)) = limits::usage_after_change(self, path) else {
+            return;
+        };
+        let znode = self
+            .znodes
+            .get_mut(&usage_path)
+            .expect("the usage is that of an existing znode");
+        znode.stat.data_length = usage.bytes().len() as i32;
+        znode.data = usage;
     }
 
     fn create(&mut self, path: &Path, znode: Znode, stamp: Stamp) -> Result<(), &'static str> {
         if self.znodes.contains_key(path) {
             return Err("the znode exists");
         }
+
         let (parent, name) = split(path);
         let parent = self.znodes.get_mut(parent).ok_or("the parent is missing")?;
         if parent.mode == Mode::Ephemeral {
@@ -248,6 +256,7 @@ impl State {
         parent.children.insert_mut(name.into());
         parent.created_children += 1;
         parent.on_children_changed(stamp);
+
         if znode.mode == Mode::Ephemeral {
             let owner = self
                 .sessions
@@ -255,33 +264,47 @@ impl State {
                 .ok_or("the ephemeral's session is not open")?;
             owner.ephemerals.insert_mut(path.clone());
         }
+
         self.memory.resize(znode.mode, 0, znode.bytes);
         self.znodes.insert_mut(path.clone(), znode);
         Ok(())
     }
 
+    /// Deletes a znode, and returns its ACL.
     fn delete(&mut self, path: &str, stamp: Stamp) -> Result<Acl, &'static str> {
         let znode = self.get(path).ok_or("the znode is missing")?.clone();
         if !znode.children.is_empty() {
             return Err("the znode has children");
         }
+
         let (parent, name) = split(path);
         let parent = self.znodes.get_mut(parent).ok_or("the root has no parent")?;
         parent.children.remove_mut(name);
         parent.on_children_changed(stamp);
-        if let Some(owner) = self.sessions.get_mut(&(znode.stat.ephemeral_owner as Session)) {
+        let owner = znode.stat.ephemeral_owner as Session;
+        if let Some(owner) = self.sessions.get_mut(&owner) {
             owner.ephemerals.remove_mut(path);
         }
+
         self.memory.resize(znode.mode, znode.bytes, 0);
         self.znodes.remove_mut(path);
         Ok(znode.acl)
     }
 
+    fn set_acl(&mut self, path: &str, acl: &Acl) -> Result<(), &'static str> {
+        let znode = self.znodes.get_mut(path).ok_or("the znode is missing")?;
+        znode.acl = acl.clone();
+        znode.stat.aversion += 1;
+        Ok(())
+    }
+
+    /// Sets the data of a znode, and returns its ACL.
     fn set_data(&mut self, path: &str, data: &Data, stamp: Stamp) -> Result<Acl, &'static str> {
         let znode = self.znodes.get_mut(path).ok_or("the znode is missing")?;
         let bytes = limits::znode_bytes(path, data);
         self.memory.resize(znode.mode, znode.bytes, bytes);
         znode.bytes = bytes;
+
         znode.data = data.clone();
         znode.stat.data_length = data.bytes().len() as i32;
         znode.stat.version += 1;
@@ -294,17 +317,14 @@ impl State {
 impl Znode {
     fn new(path: &str, data: Data, acl: Acl, mode: Mode, stamp: Stamp) -> Znode {
         let zxid = stamp.zxid as i64;
+        let owner = if mode == Mode::Ephemeral { stamp.session } else { 0 };
         let stat = Stat {
             czxid: zxid,
             mzxid: zxid,
             pzxid: zxid,
             ctime: stamp.time,
             mtime: stamp.time,
-            ephemeral_owner: if mode == Mode::Ephemeral {
-                stamp.session as i64
-            } else {
-                0
-            },
+            ephemeral_owner: owner as i64,
             data_length: data.bytes().len() as i32,
             ..Stat::default()
         };
@@ -330,11 +350,12 @@ impl Znode {
 impl Edit {
     /// Returns the znode that it changes.
     pub fn path(&self) -> &Path {
-        let (Edit::Create { path, .. }
-        | Edit::Delete { path }
-        | Edit::SetData { path, .. }
-        | Edit::SetAcl { path, .. }) = self;
-        path
+        match self {
+            Edit::Create { path, .. }
+            | Edit::Delete { path }
+            | Edit::SetData { path, .. }
+            | Edit::SetAcl { path, .. } => path,
+        }
     }
 }
 

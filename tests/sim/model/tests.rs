@@ -1,4 +1,5 @@
-//! Compares the model with results that ZooKeeper's documentation gives, so that it is not only compared with the server.
+//! Compares the model with results that ZooKeeper's documentation gives, so that it is not only compared with the
+//! server.
 
 use support::wire::code::{BAD_VERSION, NO_AUTH, NO_NODE, NOT_EMPTY, OK, QUOTA_EXCEEDED, RUNTIME_INCONSISTENCY};
 
@@ -7,23 +8,25 @@ use super::execute::Caller;
 use super::limits::{Limits, QUOTA_LIMITS, QUOTA_USAGE, quota_path};
 use super::request::{ANY_VERSION, Action, Create, Mode, Op, OpResult, Request, WatchKind};
 use super::state::{Stamp, State};
+use super::wire::LEN_PREFIX_BYTES;
 use super::wire::decode::decode_request;
 use super::wire::encode::encode;
-use super::{Data, Session};
+use super::{Data, Session, Zxid};
 
 const SESSION: Session = 7;
+const TIMEOUT_MS: i32 = 1000;
 
 /// A state with one session.
 struct Service {
     state: State,
     rights: Rights,
-    last: u64,
+    last: Zxid,
 }
 
 impl Service {
     fn new() -> Service {
         let mut state = State::default();
-        state.open_session(SESSION, 1000);
+        state.open_session(SESSION, TIMEOUT_MS);
         Service {
             state,
             rights: Rights::default(),
@@ -44,6 +47,7 @@ impl Service {
         if !request.is_write() {
             return caller.read(request, &self.state);
         }
+
         self.last += 1;
         let stamp = Stamp {
             zxid: self.last,
@@ -55,27 +59,29 @@ impl Service {
         prediction.results
     }
 
+    fn multi<const N: usize>(&mut self, ops: [Op; N]) -> Vec<OpResult> {
+        self.send(&Request::Multi(ops.into()))
+    }
+
+    /// Sends one operation, and returns its error code if it fails.
     fn error(&mut self, op: Op) -> Option<i32> {
         self.send(&Request::One(op)).remove(0).err()
     }
 }
 
-fn create_with(path: &str, data: &str, acl: Acl, is_sequential: bool) -> Op {
-    let data = Data::of(data.as_bytes());
-    Op::new(
-        path,
-        Action::Create(Create {
-            mode: Mode::Persistent,
-            is_sequential,
-            returns_stat: false,
-            data,
-            acl,
-        }),
-    )
+/// Returns the arguments that create a persistent znode with the open ACL.
+fn persistent(data: &str) -> Create {
+    Create {
+        mode: Mode::Persistent,
+        is_sequential: false,
+        returns_stat: false,
+        data: Data::of(data.as_bytes()),
+        acl: Acl::open(),
+    }
 }
 
 fn create(path: &str, data: &str) -> Op {
-    create_with(path, data, Acl::open(), false)
+    Op::new(path, Action::Create(persistent(data)))
 }
 
 fn delete(path: &str, version: i32) -> Op {
@@ -85,23 +91,24 @@ fn delete(path: &str, version: i32) -> Op {
 #[test]
 fn a_delete_needs_the_version_and_no_children() {
     let mut service = Service::new();
-    service.send(&Request::Multi(vec![create("/a", ""), create("/a/b", "")]));
+    service.multi([create("/a", ""), create("/a/b", "")]);
+
     assert_eq!(service.error(delete("/a", 1)), Some(BAD_VERSION));
     assert_eq!(service.error(delete("/a", 0)), Some(NOT_EMPTY));
     assert_eq!(service.error(delete("/a/b", 0)), None);
     assert_eq!(service.error(delete("/a/b", ANY_VERSION)), Some(NO_NODE));
+
     let stat = service.state.get("/a").unwrap().stat;
-    assert_eq!((stat.czxid, stat.pzxid, stat.cversion, stat.num_children), (1, 4, 2, 0));
+    assert_eq!(stat.czxid, 1);
+    assert_eq!(stat.pzxid, 4, "failed writes have a zxid too");
+    assert_eq!(stat.cversion, 2);
+    assert_eq!(stat.num_children, 0);
 }
 
 #[test]
 fn a_failed_multi_changes_nothing_and_names_its_operation() {
     let mut service = Service::new();
-    let results = service.send(&Request::Multi(vec![
-        create("/a", ""),
-        delete("/b", 0),
-        create("/c", ""),
-    ]));
+    let results = service.multi([create("/a", ""), delete("/b", 0), create("/c", "")]);
     assert_eq!(results, [Err(OK), Err(NO_NODE), Err(RUNTIME_INCONSISTENCY)]);
     assert!(service.state.get("/a").is_none());
 }
@@ -109,27 +116,27 @@ fn a_failed_multi_changes_nothing_and_names_its_operation() {
 #[test]
 fn a_sequence_number_counts_the_children_that_were_ever_created() {
     let mut service = Service::new();
-    service.send(&Request::Multi(vec![
-        create("/a", ""),
-        create("/a/b", ""),
-        delete("/a/b", 0),
-    ]));
-    let results = service.send(&Request::One(create_with("/a/s", "", Acl::open(), true)));
+    service.multi([create("/a", ""), create("/a/b", ""), delete("/a/b", 0)]);
+
+    let sequential = Create {
+        is_sequential: true,
+        ..persistent("")
+    };
+    let results = service.send(&Request::one("/a/s", Action::Create(sequential)));
     assert_eq!(results[0].as_ref().unwrap().path.as_deref(), Some("/a/s0000000001"));
 }
 
 #[test]
 fn a_wrong_password_gives_no_rights() {
     let mut service = Service::new();
-    service.error(create_with(
-        "/a",
-        "",
-        Acl([AclEntry::user(acl::READ, User::Alice)].into()),
-        false,
-    ));
+    let acl = Acl([AclEntry::user(acl::READ, User::Alice)].into());
+    let protected = Create { acl, ..persistent("") };
+    service.send(&Request::one("/a", Action::Create(protected)));
     let read = || Op::new("/a", Action::GetData { watch: false });
+
     service.rights.add(User::Impostor);
     assert_eq!(service.error(read()), Some(NO_AUTH));
+
     service.rights.add(User::Alice);
     assert_eq!(service.error(read()), None);
     assert_eq!(service.error(create("/a/b", "")), Some(NO_AUTH));
@@ -140,12 +147,13 @@ fn a_quota_counts_its_root() {
     let mut service = Service::new();
     let usage = quota_path("/q", QUOTA_USAGE);
     let limits = create(&quota_path("/q", QUOTA_LIMITS), "count=-1,bytes=-1=;countHardLimit=2");
-    service.send(&Request::Multi(vec![
+    service.multi([
         create("/q", "abc"),
         create("/zookeeper/quota/q", ""),
         limits,
         create(&usage, ""),
-    ]));
+    ]);
+
     assert_eq!(service.error(create("/q/a", "de")), None);
     assert_eq!(service.error(create("/q/b", "")), Some(QUOTA_EXCEEDED));
     assert_eq!(service.state.get(&usage).unwrap().data.bytes(), b"count=2,bytes=5");
@@ -155,11 +163,11 @@ fn a_quota_counts_its_root() {
 fn the_checks_decode_what_clients_encode() {
     let watches = vec![(WatchKind::Exist, "/a".into()), (WatchKind::Recursive, "/".into())];
     let multi = Request::Multi(vec![create("/a", "x"), delete("/a", 3)]);
-    for request in [
-        multi,
-        Request::SetWatches { after: 9, watches },
-        Request::Auth(User::Bob),
-    ] {
-        assert_eq!(decode_request(&encode(5, &request)[4..]), Some((5, request)));
+    let set_watches = Request::SetWatches { after: 9, watches };
+    let xid = 5;
+
+    for request in [multi, set_watches, Request::Auth(User::Bob)] {
+        let frame = encode(xid, &request);
+        assert_eq!(decode_request(&frame[LEN_PREFIX_BYTES..]), Some((xid, request)));
     }
 }

@@ -9,7 +9,10 @@ pub mod replies;
 use proto::jute::{Reader, Record, Writer};
 use support::wire::opcode;
 
-use super::request::{Action, Create, ListForm, Mode};
+use super::request::{Action, ListForm, Mode};
+
+/// The size of the length that precedes each frame.
+pub const LEN_PREFIX_BYTES: usize = 4;
 
 /// The xid of a watch notification.
 pub const NOTIFICATION_XID: i32 = -1;
@@ -34,17 +37,26 @@ pub const MULTI_END: [u8; 9] = [0xff, 0xff, 0xff, 0xff, 1, 0xff, 0xff, 0xff, 0xf
 /// The filters of a filtered list, in the order of their numbers.
 const FILTERS: [ListForm; 3] = [ListForm::All, ListForm::Persistent, ListForm::Ephemeral];
 
+/// The flags of a create request.
+mod create_flags {
+    pub const PERSISTENT: i32 = 0;
+    pub const EPHEMERAL: i32 = 1;
+    pub const PERSISTENT_SEQUENTIAL: i32 = 2;
+    pub const EPHEMERAL_SEQUENTIAL: i32 = 3;
+    pub const CONTAINER: i32 = 4;
+    pub const TTL: i32 = 5;
+    pub const TTL_SEQUENTIAL: i32 = 6;
+}
+
 /// Returns the opcode of an operation.
 pub fn opcode_of(action: &Action) -> i32 {
     match action {
-        Action::Create(Create {
-            mode: Mode::Container, ..
-        }) => opcode::CREATE_CONTAINER,
-        Action::Create(Create {
-            mode: Mode::Ttl { .. }, ..
-        }) => opcode::CREATE_TTL,
-        Action::Create(Create { returns_stat: true, .. }) => opcode::CREATE2,
-        Action::Create(_) => opcode::CREATE,
+        Action::Create(create) => match create.mode {
+            Mode::Container => opcode::CREATE_CONTAINER,
+            Mode::Ttl { .. } => opcode::CREATE_TTL,
+            Mode::Persistent | Mode::Ephemeral if create.returns_stat => opcode::CREATE2,
+            Mode::Persistent | Mode::Ephemeral => opcode::CREATE,
+        },
         Action::CreateIfNotExists(_) => CREATE_IF_NOT_EXISTS,
         Action::Delete { .. } => opcode::DELETE,
         Action::RemoveRecursive { .. } => REMOVE_RECURSIVE,
@@ -54,14 +66,11 @@ pub fn opcode_of(action: &Action) -> i32 {
         Action::CheckNotExists { .. } => CHECK_NOT_EXISTS,
         Action::Exists { .. } => opcode::EXISTS,
         Action::GetData { .. } => opcode::GET_DATA,
-        Action::GetChildren {
-            form: ListForm::Names, ..
-        } => opcode::GET_CHILDREN,
-        Action::GetChildren {
-            form: ListForm::WithStat,
-            ..
-        } => opcode::GET_CHILDREN2,
-        Action::GetChildren { .. } => FILTERED_LIST,
+        Action::GetChildren { form, .. } => match form {
+            ListForm::Names => opcode::GET_CHILDREN,
+            ListForm::WithStat => opcode::GET_CHILDREN2,
+            ListForm::All | ListForm::Persistent | ListForm::Ephemeral => FILTERED_LIST,
+        },
         Action::GetAcl => opcode::GET_ACL,
         Action::CountDescendants => opcode::GET_ALL_CHILDREN_NUMBER,
         Action::GetEphemerals => opcode::GET_EPHEMERALS,
@@ -78,7 +87,7 @@ pub fn frame(write: impl FnOnce(&mut Writer<'_>)) -> Vec<u8> {
     let mut writer = Writer::new(&mut bytes);
     writer.i32(0);
     write(&mut writer);
-    let len = writer.position() - 4;
+    let len = writer.position() - LEN_PREFIX_BYTES;
     writer.patch_i32(0, len as i32);
     bytes
 }
@@ -86,8 +95,9 @@ pub fn frame(write: impl FnOnce(&mut Writer<'_>)) -> Vec<u8> {
 /// Removes the next complete frame from `received` and returns its body.
 pub fn next_frame(received: &mut Vec<u8>) -> Option<Vec<u8>> {
     let len = u32::from_be_bytes(*received.first_chunk()?) as usize;
-    let body = received.get(4..4 + len)?.to_vec();
-    received.drain(..4 + len);
+    let end = LEN_PREFIX_BYTES + len;
+    let body = received.get(LEN_PREFIX_BYTES..end)?.to_vec();
+    received.drain(..end);
     Some(body)
 }
 

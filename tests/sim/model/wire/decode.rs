@@ -5,7 +5,7 @@ use proto::record::{CONTROL_OP, ConnectRequest};
 use support::wire::opcode;
 
 use super::encode::Handshake;
-use super::{CHECK_NOT_EXISTS, CREATE_IF_NOT_EXISTS, FILTERED_LIST, FILTERS, REMOVE_RECURSIVE};
+use super::{CHECK_NOT_EXISTS, CREATE_IF_NOT_EXISTS, FILTERED_LIST, FILTERS, REMOVE_RECURSIVE, create_flags};
 use crate::model::acl::{Acl, AclEntry, User};
 use crate::model::request::{Action, Create, ListForm, Mode, Op, Request, WatchKind, WatchSelector};
 use crate::model::{Data, Path, Session, Zxid};
@@ -32,18 +32,14 @@ pub fn decode_request(frame: &[u8]) -> Option<(i32, Request)> {
     let request = match reader.i32().ok()? {
         opcode::MULTI => Request::Multi(decode_multi(reader)?),
         opcode::MULTI_READ => Request::MultiRead(decode_multi(reader)?),
-        opcode::SET_WATCHES => decode_watches(&WatchKind::ALL[..3], reader)?,
+        opcode::SET_WATCHES => decode_watches(&WatchKind::ONE_SHOTS, reader)?,
         opcode::SET_WATCHES2 => decode_watches(&WatchKind::ALL, reader)?,
         opcode::RECONFIG => {
             let joining = reader.string().ok()?.map(String::from);
             let leaving = reader.string().ok()?.map(String::from);
             Request::Reconfig { joining, leaving }
         }
-        opcode::AUTH => {
-            reader.i32().ok()?;
-            reader.string().ok()?.filter(|scheme| scheme == "digest")?;
-            Request::Auth(User::with_credentials(reader.buffer().ok()??)?)
-        }
+        opcode::AUTH => Request::Auth(decode_auth(reader)?),
         opcode::WHO_AM_I => Request::WhoAmI,
         opcode::PING => Request::Ping,
         opcode::CLOSE_SESSION => Request::Close,
@@ -54,23 +50,39 @@ pub fn decode_request(frame: &[u8]) -> Option<(i32, Request)> {
     Some((xid, request))
 }
 
+/// Decodes a string that is not null.
 pub(super) fn decode_path(reader: &mut Reader<'_>) -> Option<Path> {
-    Some(Path::from(&*reader.string().ok()??))
+    let path = reader.string().ok()??;
+    Some(Path::from(&*path))
 }
 
+/// Decodes a buffer, which may be null.
 pub(super) fn decode_data(reader: &mut Reader<'_>) -> Option<Data> {
-    Some(reader.buffer().ok()?.map_or(Data(None), Data::of))
+    let bytes = reader.buffer().ok()?;
+    Some(bytes.map_or(Data(None), Data::of))
 }
 
+/// Decodes an ACL of which no part is null.
 pub(super) fn decode_acl(reader: &mut Reader<'_>) -> Option<Acl> {
     let count = reader.count().ok()??;
-    let decode_entry = |_| {
+    let mut entries = Vec::new();
+    for _ in 0..count {
         let perms = reader.i32().ok()?;
         let scheme = reader.string().ok()??;
         let id = reader.string().ok()??;
-        Some(AclEntry::new(perms, &scheme, &id))
-    };
-    (0..count).map(decode_entry).collect::<Option<_>>().map(Acl)
+        entries.push(AclEntry::new(perms, &scheme, &id));
+    }
+    Some(Acl(entries.into()))
+}
+
+fn decode_auth(reader: &mut Reader<'_>) -> Option<User> {
+    let _auth_type = reader.i32().ok()?;
+    let scheme = reader.string().ok()??;
+    if scheme != "digest" {
+        return None;
+    }
+    let credentials = reader.buffer().ok()??;
+    User::with_credentials(credentials)
 }
 
 fn decode_multi(reader: &mut Reader<'_>) -> Option<Vec<Op>> {
@@ -78,7 +90,7 @@ fn decode_multi(reader: &mut Reader<'_>) -> Option<Vec<Op>> {
     loop {
         let opcode = reader.i32().ok()?;
         let is_end = reader.bool().ok()?;
-        reader.i32().ok()?;
+        let _err = reader.i32().ok()?;
         if is_end {
             return Some(ops);
         }
@@ -90,7 +102,8 @@ fn decode_watches(lists: &[WatchKind], reader: &mut Reader<'_>) -> Option<Reques
     let after = reader.i64().ok()?;
     let mut watches = Vec::new();
     for kind in lists {
-        for _ in 0..reader.count().ok()?? {
+        let count = reader.count().ok()??;
+        for _ in 0..count {
             watches.push((*kind, decode_path(reader)?));
         }
     }
@@ -99,16 +112,11 @@ fn decode_watches(lists: &[WatchKind], reader: &mut Reader<'_>) -> Option<Reques
 
 fn decode_op(opcode: i32, reader: &mut Reader<'_>) -> Option<Op> {
     let path = decode_path(reader)?;
-    let selector = |number| {
-        WatchSelector::ALL
-            .into_iter()
-            .find(|selector| *selector as i32 == number)
-    };
     let action = match opcode {
         opcode::CREATE | opcode::CREATE2 | opcode::CREATE_CONTAINER | opcode::CREATE_TTL => {
-            Action::Create(decode_create(opcode != opcode::CREATE, reader)?)
+            Action::Create(decode_create(opcode, reader)?)
         }
-        CREATE_IF_NOT_EXISTS => Action::CreateIfNotExists(decode_create(false, reader)?),
+        CREATE_IF_NOT_EXISTS => Action::CreateIfNotExists(decode_create(opcode, reader)?),
         opcode::DELETE => Action::Delete {
             version: reader.i32().ok()?,
         },
@@ -145,10 +153,9 @@ fn decode_op(opcode: i32, reader: &mut Reader<'_>) -> Option<Op> {
         },
         FILTERED_LIST => {
             let watch = reader.bool().ok()?;
-            Action::GetChildren {
-                watch,
-                form: *FILTERS.get(usize::from(reader.u8().ok()?))?,
-            }
+            let filter = reader.u8().ok()?;
+            let form = *FILTERS.get(usize::from(filter))?;
+            Action::GetChildren { watch, form }
         }
         opcode::GET_ACL => Action::GetAcl,
         opcode::GET_ALL_CHILDREN_NUMBER => Action::CountDescendants,
@@ -157,28 +164,40 @@ fn decode_op(opcode: i32, reader: &mut Reader<'_>) -> Option<Op> {
         opcode::ADD_WATCH => Action::AddWatch {
             is_recursive: reader.i32().ok()? == 1,
         },
-        opcode::CHECK_WATCHES => Action::CheckWatches(selector(reader.i32().ok()?)?),
-        opcode::REMOVE_WATCHES => Action::RemoveWatches(selector(reader.i32().ok()?)?),
+        opcode::CHECK_WATCHES => Action::CheckWatches(decode_selector(reader)?),
+        opcode::REMOVE_WATCHES => Action::RemoveWatches(decode_selector(reader)?),
         _ => return None,
     };
     Some(Op { path, action })
 }
 
-fn decode_create(returns_stat: bool, reader: &mut Reader<'_>) -> Option<Create> {
+fn decode_selector(reader: &mut Reader<'_>) -> Option<WatchSelector> {
+    let number = reader.i32().ok()?;
+    WatchSelector::ALL
+        .into_iter()
+        .find(|selector| *selector as i32 == number)
+}
+
+fn decode_create(opcode: i32, reader: &mut Reader<'_>) -> Option<Create> {
+    use create_flags::*;
+
     let data = decode_data(reader)?;
     let acl = decode_acl(reader)?;
     let flags = reader.i32().ok()?;
     let mode = match flags {
-        0 | 2 => Mode::Persistent,
-        1 | 3 => Mode::Ephemeral,
-        4 => Mode::Container,
-        5 | 6 => Mode::Ttl { ms: reader.i64().ok()? },
+        PERSISTENT | PERSISTENT_SEQUENTIAL => Mode::Persistent,
+        EPHEMERAL | EPHEMERAL_SEQUENTIAL => Mode::Ephemeral,
+        CONTAINER => Mode::Container,
+        TTL | TTL_SEQUENTIAL => Mode::Ttl { ms: reader.i64().ok()? },
         _ => return None,
     };
-    let returns_stat = returns_stat || mode == Mode::Container;
+
+    let is_sequential = matches!(flags, PERSISTENT_SEQUENTIAL | EPHEMERAL_SEQUENTIAL | TTL_SEQUENTIAL);
+    let asks_for_stat = matches!(opcode, opcode::CREATE2 | opcode::CREATE_CONTAINER | opcode::CREATE_TTL);
+    let returns_stat = asks_for_stat || mode == Mode::Container;
     Some(Create {
         mode,
-        is_sequential: matches!(flags, 2 | 3 | 6),
+        is_sequential,
         returns_stat,
         data,
         acl,

@@ -4,7 +4,7 @@ use proto::jute::{Record as _, Writer};
 use proto::record::{CONTROL_OP, ConnectRequest};
 use support::wire::opcode;
 
-use super::{FILTERS, MULTI_END, frame, opcode_of};
+use super::{FILTERS, MULTI_END, create_flags, frame, opcode_of};
 use crate::model::acl::Acl;
 use crate::model::request::{Action, Create, Mode, Op, Request, WatchKind};
 use crate::model::{Path, Session, Zxid};
@@ -55,12 +55,12 @@ pub fn encode(xid: i32, request: &Request) -> Vec<u8> {
                 writer.i32(opcode::RECONFIG);
                 writer.string(joining.as_deref());
                 writer.string(leaving.as_deref());
-                writer.string(None);
-                writer.i64(-1);
+                writer.string(None); // The complete new list.
+                writer.i64(-1); // The version of the current list: any.
             }
             Request::Auth(user) => {
                 writer.i32(opcode::AUTH);
-                writer.i32(0);
+                writer.i32(0); // The type, which is unused.
                 writer.string(Some("digest"));
                 writer.string(Some(user.credentials()));
             }
@@ -80,8 +80,8 @@ fn encode_multi(opcode: i32, ops: &[Op], writer: &mut Writer<'_>) {
     writer.i32(opcode);
     for op in ops {
         writer.i32(opcode_of(&op.action));
-        writer.bool(false);
-        writer.i32(-1);
+        writer.bool(false); // This is not the end.
+        writer.i32(-1); // The error code, which a request does not use.
         encode_op(op, writer);
     }
     writer.raw(&MULTI_END);
@@ -90,17 +90,16 @@ fn encode_multi(opcode: i32, ops: &[Op], writer: &mut Writer<'_>) {
 /// Like the Java client, it uses setWatches2 only if there are persistent watches.
 fn encode_watches(after: i64, watches: &[(WatchKind, Path)], writer: &mut Writer<'_>) {
     let are_one_shots = watches.iter().all(|(kind, _)| kind.is_one_shot());
-    writer.i32(if are_one_shots {
-        opcode::SET_WATCHES
+    let (opcode, lists): (i32, &[WatchKind]) = if are_one_shots {
+        (opcode::SET_WATCHES, &WatchKind::ONE_SHOTS)
     } else {
-        opcode::SET_WATCHES2
-    });
+        (opcode::SET_WATCHES2, &WatchKind::ALL)
+    };
+
+    writer.i32(opcode);
     writer.i64(after);
-    for list in WatchKind::ALL
-        .into_iter()
-        .filter(|kind| kind.is_one_shot() || !are_one_shots)
-    {
-        let paths = || watches.iter().filter(|(kind, _)| *kind == list);
+    for list in lists {
+        let paths = || watches.iter().filter(|(kind, _)| kind == list);
         writer.count(Some(paths().count()));
         for (_, path) in paths() {
             writer.string(Some(path));
@@ -140,15 +139,19 @@ fn encode_op(op: &Op, writer: &mut Writer<'_>) {
 fn encode_create(create: &Create, writer: &mut Writer<'_>) {
     writer.buffer(create.data.0.as_deref());
     encode_acl(&create.acl, writer);
-    let sequential = i32::from(create.is_sequential);
-    match create.mode {
-        Mode::Persistent => writer.i32(2 * sequential),
-        Mode::Ephemeral => writer.i32(1 + 2 * sequential),
-        Mode::Container => writer.i32(4),
-        Mode::Ttl { ms } => {
-            writer.i32(5 + sequential);
-            writer.i64(ms);
-        }
+
+    let flags = match create.mode {
+        Mode::Persistent if create.is_sequential => create_flags::PERSISTENT_SEQUENTIAL,
+        Mode::Persistent => create_flags::PERSISTENT,
+        Mode::Ephemeral if create.is_sequential => create_flags::EPHEMERAL_SEQUENTIAL,
+        Mode::Ephemeral => create_flags::EPHEMERAL,
+        Mode::Container => create_flags::CONTAINER,
+        Mode::Ttl { .. } if create.is_sequential => create_flags::TTL_SEQUENTIAL,
+        Mode::Ttl { .. } => create_flags::TTL,
+    };
+    writer.i32(flags);
+    if let Mode::Ttl { ms } = create.mode {
+        writer.i64(ms);
     }
 }
 

@@ -15,13 +15,23 @@ const CONNECTED: i32 = 3;
 /// The opcode of a failed operation in ZooKeeper's multi and multiRead.
 const ERROR: i32 = -1;
 
+/// How a multi or a multiRead reports a failed operation.
+#[derive(Clone, Copy, PartialEq)]
+enum ErrorForm {
+    /// The header has the opcode [`ERROR`], and the error code is repeated after it.
+    ZooKeeper,
+    /// The header has the operation's own opcode, and nothing follows it.
+    Keeper,
+}
+
 /// Decodes the body of a notification.
 pub fn decode_event(body: &[u8]) -> Option<(EventKind, Path)> {
     let reader = &mut Reader::new(body);
     let kind = EventKind::from_wire(reader.i32().ok()?)?;
     let state = reader.i32().ok()?;
     let path = decode_path(reader)?;
-    (state == CONNECTED && reader.rest().is_empty()).then_some((kind, path))
+    let is_valid = state == CONNECTED && reader.rest().is_empty();
+    is_valid.then_some((kind, path))
 }
 
 /// Decodes the reply to `request`, given its error code and its body.
@@ -29,43 +39,58 @@ pub fn decode_results(request: &Request, dialect: Dialect, err: i32, body: &[u8]
     if err != 0 {
         return body.is_empty().then(|| vec![Err(err)]);
     }
+
     let reader = &mut Reader::new(body);
-    let (results, end): (_, &[u8]) = match request {
-        Request::One(op) => (vec![Ok(decode_output(op, opcode_of(&op.action), reader)?)], &[]),
-        Request::Multi(ops) => (decode_multi(ops, false, reader)?, &MULTI_END),
-        Request::MultiRead(ops) => (decode_multi(ops, dialect != Dialect::ZooKeeper, reader)?, &MULTI_END),
-        Request::WhoAmI => (vec![Ok(decode_users(reader)?)], &[]),
-        Request::Reconfig { .. } | Request::Control(_) => (vec![Ok(Output::default())], body),
-        _ => (vec![Ok(Output::default())], &[]),
+    let results = match request {
+        Request::One(op) => {
+            let output = decode_output(op, opcode_of(&op.action), reader)?;
+            vec![Ok(output)]
+        }
+        Request::MultiRead(ops) if dialect != Dialect::ZooKeeper => decode_multi(ops, ErrorForm::Keeper, reader)?,
+        Request::Multi(ops) | Request::MultiRead(ops) => decode_multi(ops, ErrorForm::ZooKeeper, reader)?,
+        Request::WhoAmI => vec![Ok(decode_users(reader)?)],
+        _ => vec![Ok(Output::default())],
     };
-    // A page of children ends with a flag, which says that no further page follows.
-    let is_last_page = matches!(
-        request,
-        Request::One(Op {
-            action: Action::GetChildren { .. },
-            ..
-        })
-    ) && reader.rest() == [0];
-    (reader.rest() == end || is_last_page).then_some(results)
+    is_valid_end(request, reader.rest()).then_some(results)
 }
 
-fn decode_multi(ops: &[Op], has_short_errors: bool, reader: &mut Reader<'_>) -> Option<Vec<OpResult>> {
-    let decode_result = |op: &Op| {
-        let opcode = reader.i32().ok()?;
-        reader.bool().ok().filter(|is_end| !is_end)?;
-        let err = reader.i32().ok()?;
-        let is_create = matches!(
-            (&op.action, opcode),
-            (Action::Create(_), opcode::CREATE | opcode::CREATE2)
-        );
-        let is_expected = opcode == opcode_of(&op.action) || is_create;
-        match (opcode, err) {
-            (ERROR, _) if !has_short_errors => (reader.i32().ok()? == err).then_some(Err(err)),
-            (_, 0) if is_expected => decode_output(op, opcode, reader).map(Ok),
-            _ => (has_short_errors && is_expected).then_some(Err(err)),
-        }
-    };
-    ops.iter().map(decode_result).collect()
+/// Returns whether the bytes in `rest` may follow the results of `request`.
+fn is_valid_end(request: &Request, rest: &[u8]) -> bool {
+    match request {
+        Request::Multi(_) | Request::MultiRead(_) => rest == MULTI_END,
+        // These replies are not decoded.
+        Request::Reconfig { .. } | Request::Control(_) => true,
+        // A page of children ends with a flag, which says that no further page follows.
+        Request::One(op) if matches!(op.action, Action::GetChildren { .. }) => rest.is_empty() || rest == [0],
+        _ => rest.is_empty(),
+    }
+}
+
+fn decode_multi(ops: &[Op], form: ErrorForm, reader: &mut Reader<'_>) -> Option<Vec<OpResult>> {
+    ops.iter().map(|op| decode_multi_result(op, form, reader)).collect()
+}
+
+fn decode_multi_result(op: &Op, form: ErrorForm, reader: &mut Reader<'_>) -> Option<OpResult> {
+    let opcode = reader.i32().ok()?;
+    let is_end = reader.bool().ok()?;
+    let err = reader.i32().ok()?;
+    if is_end {
+        return None;
+    }
+    if form == ErrorForm::ZooKeeper && opcode == ERROR {
+        let repeated = reader.i32().ok()?;
+        return (repeated == err).then_some(Err(err));
+    }
+
+    // The result of any create may have either of the two ordinary opcodes.
+    let is_create = matches!(op.action, Action::Create(_)) && matches!(opcode, opcode::CREATE | opcode::CREATE2);
+    if opcode != opcode_of(&op.action) && !is_create {
+        return None;
+    }
+    if err != 0 {
+        return (form == ErrorForm::Keeper).then_some(Err(err));
+    }
+    decode_output(op, opcode, reader).map(Ok)
 }
 
 fn decode_output(op: &Op, opcode: i32, reader: &mut Reader<'_>) -> Option<Output> {
@@ -77,11 +102,14 @@ fn decode_output(op: &Op, opcode: i32, reader: &mut Reader<'_>) -> Option<Output
         Action::CountDescendants | Action::AddWatch { .. } => output.count = Some(reader.i32().ok()?),
         Action::GetChildren { .. } | Action::GetEphemerals => {
             let count = reader.count().ok()??;
-            output.names = (0..count).map(|_| decode_path(reader)).collect::<Option<_>>()?;
+            for _ in 0..count {
+                output.names.push(decode_path(reader)?);
+            }
             output.names.sort_unstable();
         }
         _ => {}
     }
+
     let has_stat = match &op.action {
         Action::Create(_) => opcode != opcode::CREATE,
         Action::GetChildren { form, .. } => *form != ListForm::Names,
@@ -98,7 +126,8 @@ fn decode_output(op: &Op, opcode: i32, reader: &mut Reader<'_>) -> Option<Output
 /// Returns the users of the scheme `digest`. The other identities depend on the route of the connection.
 fn decode_users(reader: &mut Reader<'_>) -> Option<Output> {
     let mut names = Vec::new();
-    for _ in 0..reader.count().ok()?? {
+    let count = reader.count().ok()??;
+    for _ in 0..count {
         let scheme = reader.string().ok()??;
         let name = decode_path(reader)?;
         if scheme == "digest" {
