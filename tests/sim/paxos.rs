@@ -179,6 +179,11 @@ impl<Q: Fn(&BTreeSet<Member>) -> bool> Paxos<Q> {
             Bug::ForgetRound => record.round = 0,
             _ => {}
         }
+        let round_seen = if bug == Bug::ForgetRound {
+            0
+        } else {
+            record.promised.round
+        };
         Self {
             member,
             members,
@@ -188,11 +193,7 @@ impl<Q: Fn(&BTreeSet<Member>) -> bool> Paxos<Q> {
             version: 0,
             durable: 0,
             waiting: VecDeque::new(),
-            round_seen: if bug == Bug::ForgetRound {
-                0
-            } else {
-                record.promised.round
-            },
+            round_seen,
             attempt: None,
             decided: None,
         }
@@ -204,27 +205,32 @@ impl<Q: Fn(&BTreeSet<Member>) -> bool> Paxos<Q> {
     }
 
     /// Proposes a value under a ballot higher than any seen so far. Abandons any earlier attempt.
-    pub fn propose(&mut self, wish: Value, out: &mut Vec<Action>) {
-        let has_ballot = self.record.round > 0 && self.round_seen <= self.record.round;
-        let keeps = self.bug == Bug::ReuseBallot && has_ballot;
-        let round = self.round_seen.max(self.record.round) + u64::from(!keeps);
+    pub fn propose(&mut self, preferred: Value, out: &mut Vec<Action>) {
+        let has_highest_ballot = self.record.round > 0 && self.round_seen <= self.record.round;
+        let reuses_ballot = self.bug == Bug::ReuseBallot && has_highest_ballot;
+        let highest_round = self.round_seen.max(self.record.round);
+        let round = if reuses_ballot {
+            highest_round
+        } else {
+            highest_round + 1
+        };
+
+        self.round_seen = round;
+        self.record.round = round;
+        self.persist(out);
+
         let ballot = Ballot {
             round,
             member: self.member,
         };
-        self.round_seen = round;
-        self.record.round = round;
-        self.persist(out);
         self.attempt = Some(Attempt {
             ballot,
-            preferred: wish,
+            preferred,
             votes: BTreeSet::new(),
             accepted: None,
             value: None,
         });
-        for index in 0..self.members.len() {
-            self.send_when_durable(self.members[index], Message::Prepare(ballot), out);
-        }
+        self.broadcast_when_durable(Message::Prepare(ballot), out);
     }
 
     /// Handles one message.
@@ -236,12 +242,16 @@ impl<Q: Fn(&BTreeSet<Member>) -> bool> Paxos<Q> {
             Message::Accepted(ballot) => self.on_accepted(from, ballot, out),
             Message::Refuse { promised, .. } => {
                 // The injected bug reuses a ballot. It must still outbid a rival in the same round.
-                let above = u64::from(self.bug == Bug::ReuseBallot);
-                self.round_seen = self.round_seen.max(promised.round + above);
+                let round = if self.bug == Bug::ReuseBallot {
+                    promised.round + 1
+                } else {
+                    promised.round
+                };
+                self.round_seen = self.round_seen.max(round);
             }
             Message::Learn(value) => self.decide(value, out),
         }
-        self.check();
+        self.assert_invariants();
     }
 
     /// Called when this version of the record, or a later one, is durable.
@@ -252,8 +262,8 @@ impl<Q: Fn(&BTreeSet<Member>) -> bool> Paxos<Q> {
             self.version
         );
         self.durable = self.durable.max(version);
-        while let Some(&(needs, to, message)) = self.waiting.front()
-            && needs <= self.durable
+        while let Some(&(needed_version, to, message)) = self.waiting.front()
+            && needed_version <= self.durable
         {
             self.waiting.pop_front();
             out.push(Action::Send(to, message));
@@ -263,15 +273,10 @@ impl<Q: Fn(&BTreeSet<Member>) -> bool> Paxos<Q> {
     fn on_prepare(&mut self, from: Member, ballot: Ballot, out: &mut Vec<Action>) {
         self.round_seen = self.round_seen.max(ballot.round);
         if ballot < self.record.promised && self.bug != Bug::PromiseBelow {
-            return self.send_when_durable(
-                from,
-                Message::Refuse {
-                    ballot,
-                    promised: self.record.promised,
-                },
-                out,
-            );
+            self.refuse(from, ballot, out);
+            return;
         }
+
         if ballot != self.record.promised {
             self.record.promised = ballot;
             self.persist(out);
@@ -282,15 +287,10 @@ impl<Q: Fn(&BTreeSet<Member>) -> bool> Paxos<Q> {
     fn on_accept(&mut self, from: Member, ballot: Ballot, value: Value, out: &mut Vec<Action>) {
         self.round_seen = self.round_seen.max(ballot.round);
         if ballot < self.record.promised && self.bug != Bug::AcceptBelowPromise {
-            return self.send_when_durable(
-                from,
-                Message::Refuse {
-                    ballot,
-                    promised: self.record.promised,
-                },
-                out,
-            );
+            self.refuse(from, ballot, out);
+            return;
         }
+
         if self.record.accepted != Some((ballot, value)) {
             // Accepting implies a promise, which matters if this acceptor missed the Prepare.
             self.record.promised = self.record.promised.max(ballot);
@@ -300,41 +300,53 @@ impl<Q: Fn(&BTreeSet<Member>) -> bool> Paxos<Q> {
         self.send_when_durable(from, Message::Accepted(ballot), out);
     }
 
-    fn on_promise(&mut self, from: Member, ballot: Ballot, told: Option<(Ballot, Value)>, out: &mut Vec<Action>) {
+    fn refuse(&mut self, proposer: Member, ballot: Ballot, out: &mut Vec<Action>) {
+        let promised = self.record.promised;
+        self.send_when_durable(proposer, Message::Refuse { ballot, promised }, out);
+    }
+
+    fn on_promise(&mut self, from: Member, ballot: Ballot, accepted: Option<(Ballot, Value)>, out: &mut Vec<Action>) {
         let Some(attempt) = self.attempt.as_mut().filter(|attempt| attempt.ballot == ballot) else {
             return;
         };
         if attempt.value.is_some() {
             return; // A quorum has already promised, and Accept was sent.
         }
+
         attempt.votes.insert(from);
-        attempt.accepted = match self.bug {
-            Bug::LowestAccepted => [attempt.accepted, told].into_iter().flatten().min(),
-            _ => attempt.accepted.max(told),
+        attempt.accepted = match (attempt.accepted, accepted) {
+            (Some(known), Some(new)) if self.bug == Bug::LowestAccepted => Some(known.min(new)),
+            (known, new) => known.max(new),
         };
         if !(self.is_quorum)(&attempt.votes) {
             return;
         }
-        let bound = attempt.accepted.filter(|_| self.bug != Bug::IgnoreAcceptedValue);
-        let value = bound.map_or(attempt.preferred, |(_, value)| value);
+
+        let value = match attempt.accepted {
+            Some((_, value)) if self.bug != Bug::IgnoreAcceptedValue => value,
+            _ => attempt.preferred,
+        };
         attempt.value = Some(value);
         attempt.votes.clear();
-        for index in 0..self.members.len() {
-            self.send_when_durable(self.members[index], Message::Accept(ballot, value), out);
-        }
+        self.broadcast_when_durable(Message::Accept(ballot, value), out);
     }
 
     fn on_accepted(&mut self, from: Member, ballot: Ballot, out: &mut Vec<Action>) {
-        let any = self.bug == Bug::CountAnyBallot;
-        let Some(attempt) = self.attempt.as_mut().filter(|attempt| attempt.ballot == ballot || any) else {
+        let Some(attempt) = &mut self.attempt else { return };
+        if attempt.ballot != ballot && self.bug != Bug::CountAnyBallot {
             return;
-        };
+        }
         let Some(value) = attempt.value else { return };
+
         attempt.votes.insert(from);
-        if (self.is_quorum)(&attempt.votes) {
-            self.attempt = None;
-            self.decide(value, out);
-            for &to in self.members.iter().filter(|&&to| to != self.member) {
+        if !(self.is_quorum)(&attempt.votes) {
+            return;
+        }
+
+        self.attempt = None;
+        self.decide(value, out);
+        for &to in &self.members {
+            if to != self.member {
                 out.push(Action::Send(to, Message::Learn(value)));
             }
         }
@@ -351,6 +363,13 @@ impl<Q: Fn(&BTreeSet<Member>) -> bool> Paxos<Q> {
         out.push(Action::Persist(self.version, self.record));
     }
 
+    /// Sends a message to all members, including this one, once the current record is durable.
+    fn broadcast_when_durable(&mut self, message: Message, out: &mut Vec<Action>) {
+        for index in 0..self.members.len() {
+            self.send_when_durable(self.members[index], message, out);
+        }
+    }
+
     /// Sends a message once the current record is durable.
     fn send_when_durable(&mut self, to: Member, message: Message, out: &mut Vec<Action>) {
         let is_answer = matches!(message, Message::Promise(..) | Message::Accepted(_));
@@ -361,7 +380,7 @@ impl<Q: Fn(&BTreeSet<Member>) -> bool> Paxos<Q> {
         }
     }
 
-    fn check(&self) {
+    fn assert_invariants(&self) {
         assert!(
             self.durable <= self.version,
             "version {} is durable but was never recorded",

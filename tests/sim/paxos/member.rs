@@ -15,10 +15,19 @@ use storage::disk::{BLOCK, Disk, DiskFile, OpenMode, Strategy, Wait};
 
 use super::quorum::QuorumRule;
 use super::{Action, Bug, Member, Message, Paxos, Record, Value, register};
-use crate::disk::SimFile;
+use crate::disk::{SimDisk, SimFile};
 use crate::schedule::{MILLI, Micros, SECOND};
 use crate::tasks::Tasks;
 use crate::world::{Context, Event, Node};
+
+/// The least time between two proposals of a member.
+const RETRY_DELAY_MIN: Micros = 2 * MILLI;
+/// The range of the random delay that is added to it. It doubles with each attempt.
+const BACKOFF_BASE: Micros = 20 * MILLI;
+/// The most that this range can become.
+const BACKOFF_MAX: Micros = 2 * SECOND;
+/// The token of the only timer.
+const PROPOSE_TIMER: u64 = 0;
 
 /// The configuration shared by all members.
 #[derive(Clone, Debug)]
@@ -48,6 +57,7 @@ pub enum Report {
 /// The result of a task.
 enum Done {
     Opened(io::Result<SimFile>),
+    /// The write of this version of the record.
     Wrote(u64, io::Result<()>),
 }
 
@@ -74,55 +84,40 @@ pub struct Process {
 impl Process {
     fn open(&mut self, context: &Context<'_, Self>) {
         let disk = context.disk().clone();
-        self.tasks.spawn(async move {
-            let open = async {
-                let dir = Path::new(register::DIR);
-                disk.create_dir(dir).await?;
-                let path = Path::new(register::FILE);
-                match disk.open(path, OpenMode::Existing, Strategy::Buffered).await {
-                    Ok(file) => Ok(file),
-                    Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                        let file = disk.open(path, OpenMode::Fresh, Strategy::Buffered).await?;
-                        // The directory entry must be durable before anything depends on the file's contents.
-                        disk.sync_dir(dir).await?;
-                        Ok(file)
-                    }
-                    Err(error) => Err(error),
-                }
-            };
-            Done::Opened(open.await)
-        });
+        self.tasks
+            .spawn(async move { Done::Opened(open_register(&disk).await) });
     }
 
+    /// Starts to write the newest record, unless the file is not open yet or a write is in flight.
     fn write(&mut self) {
-        let (Some(file), false) = (&self.file, self.is_writing) else {
+        let Some(file) = &self.file else { return };
+        if self.is_writing {
             return;
-        };
+        }
         let Some((version, record)) = self.unwritten.take() else {
             return;
         };
+
         self.is_writing = true;
         let file = Rc::clone(file);
-        let number = self.version_base + version;
+        let disk_version = self.version_base + version;
         self.tasks.spawn(async move {
             let mut block = file.buffer(BLOCK);
-            register::encode(number, &record, &mut block);
-            Done::Wrote(
-                version,
-                file.write_durable(block, BLOCK, register::offset(number), Wait::Async)
-                    .await,
-            )
+            register::encode(disk_version, &record, &mut block);
+            let offset = register::offset(disk_version);
+            let result = file.write_durable(block, BLOCK, offset, Wait::Async).await;
+            Done::Wrote(version, result)
         });
     }
 
     fn run_tasks(&mut self, context: &mut Context<'_, Self>) {
         loop {
             self.write();
-            let done = self.tasks.run();
-            if done.is_empty() {
+            let finished = self.tasks.run();
+            if finished.is_empty() {
                 return;
             }
-            for done in done {
+            for done in finished {
                 match done {
                     Done::Opened(Ok(file)) => self.file = Some(Rc::new(file)),
                     Done::Wrote(version, Ok(())) => {
@@ -158,15 +153,35 @@ impl Process {
             self.act(context);
             self.tries += 1;
         }
+
         // Back off, so that one of two competing proposers wins. In the initial phase, retry quickly to provoke
         // conflicts.
-        let most = if is_stubborn {
-            (4 * MILLI) << context.random().below(5)
+        let jitter_max = if is_stubborn {
+            let doublings = context.random().below(5);
+            (4 * MILLI) << doublings
         } else {
-            ((20 * MILLI) << self.tries.min(8)).min(2 * SECOND)
+            let doublings = self.tries.min(8);
+            (BACKOFF_BASE << doublings).min(BACKOFF_MAX)
         };
-        let patience = 2 * MILLI + context.random().bits() % most;
-        context.timer(patience, 0);
+        let jitter = context.random().bits() % jitter_max;
+        context.timer(RETRY_DELAY_MIN + jitter, PROPOSE_TIMER);
+    }
+}
+
+/// Opens the file of the register, and creates it if it is missing.
+async fn open_register(disk: &SimDisk) -> io::Result<SimFile> {
+    let dir = Path::new(register::DIR);
+    disk.create_dir(dir).await?;
+
+    let path = Path::new(register::FILE);
+    match disk.open(path, OpenMode::Existing, Strategy::Buffered).await {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            let file = disk.open(path, OpenMode::Fresh, Strategy::Buffered).await?;
+            // The directory entry must be durable before anything depends on the file's contents.
+            disk.sync_dir(dir).await?;
+            Ok(file)
+        }
+        opened => opened,
     }
 }
 
@@ -181,6 +196,7 @@ impl Node for Process {
         let is_quorum: IsQuorum = Box::new(move |set| rule.is_quorum(set));
         let members = (0..setup.members as Member).collect();
         context.note(|| format!("recovered {record:?}"));
+
         let mut process = Self {
             core: Paxos::new(context.id() as Member, members, is_quorum, record, setup.bug),
             tasks: Tasks::default(),
@@ -195,12 +211,13 @@ impl Node for Process {
         };
         process.open(context);
         process.run_tasks(context);
+
         // Eager members start proposing at once and compete. The others wait.
-        let most = MILLI << context.random().below(8);
         let is_eager = context.id() >= setup.members - setup.eager;
-        let least = if is_eager { 0 } else { setup.stubborn_for };
-        let patience = least + context.random().bits() % most;
-        context.timer(patience, 0);
+        let delay = if is_eager { 0 } else { setup.stubborn_for };
+        let jitter_max = MILLI << context.random().below(8);
+        let jitter = context.random().bits() % jitter_max;
+        context.timer(delay + jitter, PROPOSE_TIMER);
         process
     }
 

@@ -24,24 +24,29 @@ impl QuorumRule {
     pub fn is_quorum(&self, set: &BTreeSet<Member>) -> bool {
         match self {
             Self::AtLeast(count) => set.len() >= *count,
-            Self::Groups(groups) => {
-                let total = |group: &[(Member, u64)]| group.iter().map(|(_, weight)| weight).sum::<u64>();
-                let here = |group: &[(Member, u64)]| {
-                    group
-                        .iter()
-                        .filter(|(member, _)| set.contains(member))
-                        .map(|(_, weight)| weight)
-                        .sum::<u64>()
-                };
-                // A group with total weight zero can never have a majority, so it is ignored.
-                let groups = groups.iter().filter(|group| total(group) > 0);
-                let (won, all) = groups.fold((0, 0), |(won, all), group| {
-                    (won + usize::from(2 * here(group) > total(group)), all + 1)
-                });
-                2 * won > all
-            }
+            Self::Groups(groups) => wins_most_groups(groups, set),
         }
     }
+}
+
+fn wins_most_groups(groups: &[Vec<(Member, u64)>], set: &BTreeSet<Member>) -> bool {
+    let mut weighted_groups = 0;
+    let mut won_groups = 0;
+    for group in groups {
+        let total: u64 = group.iter().map(|(_, weight)| weight).sum();
+        // A group with total weight zero can never have a majority, so it is ignored.
+        if total == 0 {
+            continue;
+        }
+        weighted_groups += 1;
+
+        let voters = group.iter().filter(|(member, _)| set.contains(member));
+        let votes: u64 = voters.map(|(_, weight)| weight).sum();
+        if 2 * votes > total {
+            won_groups += 1;
+        }
+    }
+    2 * won_groups > weighted_groups
 }
 
 #[cfg(test)]
@@ -57,26 +62,32 @@ mod tests {
             vec![(6, 0)],
         ]);
         let is_quorum = |members: &[Member]| rule.is_quorum(&members.iter().copied().collect());
-        assert!(is_quorum(&[0, 1, 3]) && is_quorum(&[3, 5]));
-        assert!(!is_quorum(&[0, 3, 4]) && !is_quorum(&[0, 1, 2, 4, 6]));
+
+        assert!(is_quorum(&[0, 1, 3]));
+        assert!(is_quorum(&[3, 5]));
+        assert!(!is_quorum(&[0, 3, 4]));
+        assert!(!is_quorum(&[0, 1, 2, 4, 6]));
     }
 
     #[test]
     fn two_quorums_share_a_member() {
+        const MEMBERS: Member = 7;
+        let subset = |bits: u32| (0..MEMBERS).filter(|member| bits & (1 << member) != 0).collect();
         let rules = [
-            QuorumRule::majority(7),
+            QuorumRule::majority(MEMBERS as usize),
             QuorumRule::Groups(vec![
                 vec![(0, 2), (1, 1)],
                 vec![(2, 1), (3, 1), (4, 1)],
                 vec![(5, 1), (6, 0)],
             ]),
         ];
+
         for rule in rules {
-            let sets = (0_u32..128).map(|bits| (0..7).filter(|member| bits & (1 << member) != 0).collect());
+            let sets = (0..1 << MEMBERS).map(subset);
             let quorums: Vec<BTreeSet<Member>> = sets.filter(|set| rule.is_quorum(set)).collect();
             assert!(!quorums.is_empty());
-            for one in &quorums {
-                assert!(quorums.iter().all(|other| !one.is_disjoint(other)));
+            for quorum in &quorums {
+                assert!(quorums.iter().all(|other| !quorum.is_disjoint(other)));
             }
         }
     }

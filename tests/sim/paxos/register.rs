@@ -21,6 +21,7 @@ pub const DIR: &str = "/paxos";
 pub const FILE: &str = "/paxos/register";
 /// The number of 64-bit words in a slot: the version, the record and the checksum.
 const WORDS: usize = 9;
+/// The length of one copy of those words.
 const LEN: usize = WORDS * 8;
 
 /// Returns the file offset at which a version is written.
@@ -42,36 +43,32 @@ pub fn encode(version: u64, record: &Record, block: &mut [u8]) {
         value,
         0,
     ];
-    words[WORDS - 1] = sum(&words);
+    words[WORDS - 1] = checksum(&words);
+
+    let bytes = words.map(u64::to_le_bytes).concat();
+    let second_copy = block.len() - LEN;
     block.fill(0);
-    for (at, word) in words.iter().enumerate() {
-        for begin in [0, block.len() - LEN] {
-            block[begin + at * 8..begin + at * 8 + 8].copy_from_slice(&word.to_le_bytes());
-        }
-    }
+    block[..LEN].copy_from_slice(&bytes);
+    block[second_copy..].copy_from_slice(&bytes);
 }
 
 /// Returns the newest intact record on disk, with its version.
 pub fn load(disk: &SimDisk) -> (u64, Record) {
     let bytes = disk.map(Path::new(FILE)).unwrap_or_default();
-    bytes
-        .chunks_exact(BLOCK)
-        .filter_map(decode)
-        .max_by_key(|(version, _)| *version)
-        .unwrap_or_default()
+    let intact = bytes.chunks_exact(BLOCK).filter_map(decode);
+    intact.max_by_key(|(version, _)| *version).unwrap_or_default()
 }
 
 fn decode(block: &[u8]) -> Option<(u64, Record)> {
     if block[..LEN] != block[block.len() - LEN..] {
         return None;
     }
+
     let mut words = [0; WORDS];
     for (word, bytes) in words.iter_mut().zip(block.chunks_exact(8)) {
         *word = u64::from_le_bytes(bytes.try_into().expect("eight bytes"));
     }
-    if words[0] == 0 || words[WORDS - 1] != sum(&words) {
-        return None;
-    }
+
     let [
         version,
         round,
@@ -81,8 +78,12 @@ fn decode(block: &[u8]) -> Option<(u64, Record)> {
         ballot_round,
         ballot_member,
         value,
-        _,
+        stored_checksum,
     ] = words;
+    if version == 0 || stored_checksum != checksum(&words) {
+        return None;
+    }
+
     let ballot = Ballot {
         round: ballot_round,
         member: ballot_member,
@@ -91,19 +92,19 @@ fn decode(block: &[u8]) -> Option<(u64, Record)> {
         round: promised_round,
         member: promised_member,
     };
-    Some((
-        version,
-        Record {
-            round,
-            promised,
-            accepted: (has_accepted == 1).then_some((ballot, value)),
-        },
-    ))
+    let accepted = (has_accepted == 1).then_some((ballot, value));
+    let record = Record {
+        round,
+        promised,
+        accepted,
+    };
+    Some((version, record))
 }
 
-fn sum(words: &[u64; WORDS]) -> u64 {
+/// Returns the checksum of all words but the last, in which it is stored.
+fn checksum(words: &[u64; WORDS]) -> u64 {
     let mut sum = Fingerprint::default();
-    for &word in words[..WORDS - 1].iter() {
+    for &word in &words[..WORDS - 1] {
         sum.write_u64(word);
     }
     sum.finish()
@@ -124,6 +125,7 @@ mod tests {
         let mut block = vec![0xA5; BLOCK];
         encode(7, &record, &mut block);
         assert_eq!(decode(&block), Some((7, record)));
+
         let mut torn = block.clone();
         encode(9, &Record { round: 5, ..record }, &mut torn);
         torn[BLOCK / 2..].copy_from_slice(&block[BLOCK / 2..]);

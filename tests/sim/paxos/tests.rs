@@ -27,9 +27,9 @@ fn a_run_is_the_same_every_time() {
         for seed in 1..20 {
             let play = |detail| trial.play(seed, trial.plan(seed), detail).trace;
             let silent = play(Detail::Nothing);
-            let told = play(Detail::Messages);
-            assert_eq!(silent.fingerprint(), told.fingerprint(), "{} {seed}", profile.name());
-            assert_eq!(silent.events(), told.events());
+            let traced = play(Detail::Messages);
+            assert_eq!(silent.fingerprint(), traced.fingerprint(), "{} {seed}", profile.name());
+            assert_eq!(silent.events(), traced.events());
         }
     }
 }
@@ -39,7 +39,8 @@ fn a_run_is_the_same_every_time() {
 /// search for it.
 const RARE: [Bug; 1] = [Bug::ForgetRound];
 
-/// Each bug, a seed of the `crashes` profile that found it before, and the number of seeds within which it must be found.
+/// Each bug, a seed of the `crashes` profile that found it before, and the number of seeds within which it must be
+/// found.
 const FOUND_WITHIN: [(Bug, u64, u64); 10] = [
     (Bug::AckBeforeDisk, 134, 3_000),
     (Bug::ForgetPromise, 3_878, 10_000),
@@ -57,13 +58,15 @@ const FOUND_WITHIN: [(Bug, u64, u64); 10] = [
 fn every_bug_is_found() {
     let tried: Vec<Bug> = FOUND_WITHIN.iter().map(|(bug, ..)| *bug).chain(RARE).collect();
     assert_eq!(tried, Bug::ALL);
+
     let mut missed = Vec::new();
     for (bug, known_seed, seeds) in FOUND_WITHIN {
         let trial = PaxosTrial {
             profile: Profile::Crashes,
             bug,
         };
-        match first_failure(&trial, [known_seed].into_iter().chain(1..=seeds)) {
+        let candidates = std::iter::once(known_seed).chain(1..=seeds);
+        match first_failure(&trial, candidates) {
             Some((seed, message)) => {
                 // Each bug must break agreement. A liveness failure would mean that it is not the intended bug.
                 assert!(message.starts_with("agreement"), "{bug:?}, seed {seed}: {message}");

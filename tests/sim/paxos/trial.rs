@@ -20,7 +20,7 @@ const SPAN_MIN: Micros = 30 * MILLI;
 const SPAN_DOUBLINGS: usize = 4;
 /// The time after the last fault within which all members must learn the value. Competing proposers back off for up to
 /// 2 s and may need several attempts.
-const BOUND: Micros = 60 * SECOND;
+const TERMINATION_TIME: Micros = 60 * SECOND;
 
 /// Runs Paxos under one fault profile.
 #[derive(Clone, Copy, Debug)]
@@ -36,7 +36,8 @@ impl PaxosTrial {
     /// three, or is defined by weighted groups.
     fn setup(&self, random: &mut Random) -> Setup {
         let members = random.pick(&[3, 4, 4, 4, 5, 5, 6, 7]);
-        let rule = match random.below(10) {
+        let kind = random.below(10);
+        let rule = match kind {
             _ if self.bug == Bug::MinorityQuorum => QuorumRule::AtLeast(members / 2),
             0..3 => QuorumRule::majority(members),
             3..8 => three_voters(members),
@@ -52,82 +53,85 @@ impl PaxosTrial {
             eager,
         }
     }
-}
 
-impl PaxosTrial {
     /// Draws extra faults that last for the whole fault phase. Only the first decision matters, and these faults make
     /// it take many attempts, whose messages, writes and crashes overlap.
-    fn background_faults(&self, random: &mut Random, members: usize, span: Micros, eager: usize) -> Vec<PlannedFault> {
+    fn background_faults(&self, random: &mut Random, setup: &Setup) -> Vec<PlannedFault> {
+        let span = setup.stubborn_for;
+        let throughout = |fault| PlannedFault {
+            begin: 0,
+            end: span,
+            fault,
+        };
+
         let mut faults = Vec::new();
         if self.profile != Profile::Calm && random.chance(50) {
-            faults.push(PlannedFault {
-                begin: 0,
-                end: span,
-                fault: Fault::Loss {
-                    percent: 20 + random.below(30),
-                },
-            });
+            let percent = 20 + random.below(30);
+            faults.push(throughout(Fault::Loss { percent }));
         }
         if !matches!(self.profile, Profile::Crashes | Profile::Chaos) {
             return faults;
         }
-        for node in 0..members {
+
+        for node in 0..setup.members {
             if random.chance(30) {
                 // Make the disk about as slow as the network.
-                let fault = Fault::SlowDisk {
-                    node,
-                    times: 8 << random.below(5),
-                };
-                faults.push(PlannedFault {
-                    begin: 0,
-                    end: span,
-                    fault,
-                });
+                let times = 8 << random.below(5);
+                faults.push(throughout(Fault::SlowDisk { node, times }));
             }
         }
-        if eager == 1 && random.chance(50) {
-            // Crash the only proposer repeatedly.
-            let fault = Fault::Crash {
-                node: members - 1,
-                how: Crash::Process,
-                when: CrashPoint::Now,
-            };
-            let mut begin = 0;
-            loop {
-                begin += 2 * MILLI + random.bits() % ((2 * MILLI) << random.below(6));
-                let end = begin + 1 + random.bits() % MILLI;
-                if end > span {
-                    break;
-                }
-                faults.push(PlannedFault {
-                    begin,
-                    end,
-                    fault: fault.clone(),
-                });
-            }
+        if setup.eager == 1 && random.chance(50) {
+            let only_proposer = setup.members - 1;
+            faults.extend(repeated_crashes(random, only_proposer, span));
         }
         faults
+    }
+}
+
+/// Draws short crashes of one node, a few milliseconds apart, until the time `span`.
+fn repeated_crashes(random: &mut Random, node: NodeId, span: Micros) -> Vec<PlannedFault> {
+    const GAP_MIN: Micros = 2 * MILLI;
+
+    let mut crashes = Vec::new();
+    let mut begin = 0;
+    loop {
+        let bits = random.bits();
+        let jitter_max = GAP_MIN << random.below(6);
+        begin += GAP_MIN + bits % jitter_max;
+        let end = begin + 1 + random.bits() % MILLI;
+        if end > span {
+            return crashes;
+        }
+
+        let fault = Fault::Crash {
+            node,
+            how: Crash::Process,
+            when: CrashPoint::Now,
+        };
+        crashes.push(PlannedFault { begin, end, fault });
     }
 }
 
 /// Returns a rule in which only the first three members vote. The others only propose, and without a local acceptor
 /// they are much less likely to hide a bug by luck.
 fn three_voters(members: usize) -> QuorumRule {
-    QuorumRule::Groups(vec![
-        (0..members)
-            .map(|member| (member as Member, u64::from(member < 3)))
-            .collect(),
-    ])
+    let weight = |member| if member < 3 { 1 } else { 0 };
+    let group = (0..members as Member).map(|member| (member, weight(member)));
+    QuorumRule::Groups(vec![group.collect()])
 }
 
 /// Draws up to three groups, with a weight of up to three for each member.
 fn groups(random: &mut Random, members: usize) -> QuorumRule {
-    let mut groups = vec![Vec::new(); 1 + random.below(3)];
+    let count = 1 + random.below(3);
+    let mut groups = vec![Vec::new(); count];
+
     // The first member always has a positive weight, so that a quorum exists.
-    groups[0].push((0, 1 + random.below(3) as u64));
+    let first_weight = 1 + random.below(3) as u64;
+    groups[0].push((0, first_weight));
     for member in 1..members {
-        let group = random.below(groups.len());
-        groups[group].push((member as Member, random.below(4) as u64));
+        let group = random.below(count);
+        let weight = random.below(4) as u64;
+        groups[group].push((member as Member, weight));
     }
     QuorumRule::Groups(groups)
 }
@@ -135,29 +139,24 @@ fn groups(random: &mut Random, members: usize) -> QuorumRule {
 impl Trial for PaxosTrial {
     fn plan(&self, seed: u64) -> FaultPlan {
         let mut random = Random::new(seed);
-        let Setup {
-            members,
-            stubborn_for: span,
-            eager,
-            ..
-        } = self.setup(&mut random);
-        let shape = PlanLimits {
-            servers: members,
-            nodes: members,
-            span,
+        let setup = self.setup(&mut random);
+        let limits = PlanLimits {
+            servers: setup.members,
+            nodes: setup.members,
+            span: setup.stubborn_for,
             faults_max: 16,
             wipes_max: 0,
         };
-        let mut plan = FaultPlan::draw(&mut random, self.profile, &shape);
-        plan.faults
-            .extend(self.background_faults(&mut random, members, span, eager));
+
+        let mut plan = FaultPlan::draw(&mut random, self.profile, &limits);
+        plan.faults.extend(self.background_faults(&mut random, &setup));
         plan.faults.sort_by_key(|planned| planned.begin);
         plan
     }
 
     fn play(&self, seed: u64, plan: FaultPlan, detail: Detail) -> Outcome {
         let setup = self.setup(&mut Random::new(seed));
-        let mut judge = Agreement {
+        let mut checker = Agreement {
             proposed: BTreeSet::new(),
             decided: None,
             learned: vec![false; setup.members],
@@ -167,7 +166,7 @@ impl Trial for PaxosTrial {
             _ if seed.is_multiple_of(2) => NetworkQuality::ROUGH,
             _ => NetworkQuality::WILD,
         };
-        let frame = WorldConfig {
+        let config = WorldConfig {
             seed,
             nodes: setup.members,
             setup,
@@ -175,10 +174,11 @@ impl Trial for PaxosTrial {
             plan,
             detail,
         };
-        let mut world = World::<Process>::new(frame);
-        let verdict = world.run(&mut judge, BOUND);
+
+        let mut world = World::<Process>::new(config);
+        let result = world.run(&mut checker, TERMINATION_TIME);
         Outcome {
-            result: verdict,
+            result,
             trace: world.into_trace(),
         }
     }
@@ -187,7 +187,9 @@ impl Trial for PaxosTrial {
 /// Checks that all members learn the same value, and that it was proposed.
 struct Agreement {
     proposed: BTreeSet<Value>,
+    /// The first value that a member has learned, and that member.
     decided: Option<(Value, NodeId)>,
+    /// Whether each member has learned the value since its last crash.
     learned: Vec<bool>,
 }
 
@@ -228,7 +230,7 @@ impl Checker<Process> for Agreement {
         let waiting: Vec<NodeId> = (0..self.learned.len()).filter(|&node| !self.learned[node]).collect();
         format!(
             "liveness: {waiting:?} did not learn a value within {} s of the last fault",
-            BOUND / SECOND
+            TERMINATION_TIME / SECOND
         )
     }
 }
