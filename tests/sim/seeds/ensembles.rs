@@ -38,12 +38,10 @@ keeps_its_guarantees! {
 
 #[test]
 fn recover_and_restore_keep_the_guarantees() {
-    assert_passes(
-        &DisasterTrial {
-            profile: Profile::Chaos,
-        },
-        1..=25,
-    );
+    let trial = DisasterTrial {
+        profile: Profile::Chaos,
+    };
+    assert_passes(&trial, 1..=25);
 }
 
 #[test]
@@ -57,7 +55,8 @@ fn a_forged_confirmation_is_found_as_a_stale_sync() {
         profile: Profile::Isolation,
         bug: ServerBug::ForgedConfirmation,
     };
-    let found = find_bug(&trial, 40, 1..=500);
+    let known_seed = 40;
+    let found = find_bug(&trial, known_seed, 1..=500);
     let (seed, message) = found.expect("a deposed leader answers a sync");
     assert!(message.starts_with("stale sync"), "seed {seed}: {message}");
 }
@@ -68,7 +67,9 @@ fn a_member_that_trusts_a_stale_list_is_found() {
         profile: Profile::Members,
         bug: ServerBug::TrustsStaleList,
     };
-    let (seed, message) = find_bug(&trial, 16, 1..=200).expect("a member votes without the list in effect");
+    let known_seed = 16;
+    let found = find_bug(&trial, known_seed, 1..=200);
+    let (seed, message) = found.expect("a member votes without the list in effect");
     assert!(message.contains("member lists"), "seed {seed}: {message}");
 }
 
@@ -79,8 +80,9 @@ fn a_seed_determines_the_run() {
     };
     for seed in 1..4 {
         let play = |detail| trial.play(seed, trial.plan(seed), detail).trace;
-        let one = play(Detail::Nothing);
-        let other = play(Detail::Messages);
-        assert_eq!((one.events(), one.fingerprint()), (other.events(), other.fingerprint()));
+        let silent = play(Detail::Nothing);
+        let traced = play(Detail::Messages);
+        assert_eq!(silent.events(), traced.events());
+        assert_eq!(silent.fingerprint(), traced.fingerprint());
     }
 }

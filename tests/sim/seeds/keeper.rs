@@ -11,8 +11,9 @@ use crate::find_bug;
 const SEEDS: u64 = 2;
 
 /// Asserts that `check` reports the bug. Only even seeds have proxies.
-fn is_found(bug: ProxyBug, profile: Profile, known_seed: u64, check: &str) {
-    let found = find_bug(&KeeperTrial::new(profile, Some(bug)), known_seed, (2..200).step_by(2));
+fn assert_is_found(bug: ProxyBug, profile: Profile, known_seed: u64, check: &str) {
+    let trial = KeeperTrial::new(profile, Some(bug));
+    let found = find_bug(&trial, known_seed, (2..200).step_by(2));
     let (seed, message) = found.expect("some seed fails");
     assert!(message.starts_with(check), "seed {seed}: {message}");
 }
@@ -21,19 +22,20 @@ fn is_found(bug: ProxyBug, profile: Profile, known_seed: u64, check: &str) {
 fn the_extensions_keep_the_guarantees_under_every_profile() {
     for (index, profile) in (0..).zip(Profile::ALL) {
         println!("{}", profile.name());
-        assert_passes(
-            &KeeperTrial::new(profile, None),
-            index * SEEDS + 1..=(index + 1) * SEEDS,
-        );
+        let trial = KeeperTrial::new(profile, None);
+        let first_seed = index * SEEDS + 1;
+        assert_passes(&trial, first_seed..first_seed + SEEDS);
     }
 }
 
 #[test]
 fn a_move_that_loses_the_extensions_is_found() {
-    is_found(ProxyBug::ForgetsFlags, Profile::Failovers, 10, "dialect");
+    let known_seed = 10;
+    assert_is_found(ProxyBug::ForgetsFlags, Profile::Failovers, known_seed, "dialect");
 }
 
 #[test]
 fn a_recursive_delete_that_leaves_znodes_behind_is_found() {
-    is_found(ProxyBug::RemovesPartly, Profile::Calm, 2, "effects");
+    let known_seed = 2;
+    assert_is_found(ProxyBug::RemovesPartly, Profile::Calm, known_seed, "effects");
 }

@@ -17,7 +17,8 @@ use sim::run::{Trial, first_failure};
 /// so it goes on with `seeds`, and prints the one to record instead.
 fn find_bug(trial: &impl Trial, known_seed: u64, seeds: impl IntoIterator<Item = u64>) -> Option<(u64, String)> {
     let others = seeds.into_iter().filter(|&seed| seed != known_seed);
-    let (seed, message) = first_failure(trial, [known_seed].into_iter().chain(others))?;
+    let candidates = std::iter::once(known_seed).chain(others);
+    let (seed, message) = first_failure(trial, candidates)?;
     if seed != known_seed {
         println!("seed {known_seed} did not find the bug, but seed {seed} did; make that the known seed");
     }

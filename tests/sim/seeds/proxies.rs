@@ -13,14 +13,15 @@ use crate::find_bug;
 /// The number of seeds within which an injected bug must be found. The search ends at the first failure.
 const SEEDS_TO_FIND_MAX: u64 = 1000;
 
-fn passes(profile: Profile, seeds: u64) -> Stats {
+/// Asserts that this many seeds pass, and returns the statistics of their proxies.
+fn run_seeds(profile: Profile, seeds: u64) -> Stats {
     let trial = ProxyTrial::new(profile, None);
     assert_passes(&trial, 1..=seeds);
     trial.into_totals()
 }
 
 /// Asserts that one of `checks` reports the bug.
-fn is_found(bug: ProxyBug, profile: Profile, known_seed: u64, checks: &[&str]) {
+fn assert_is_found(bug: ProxyBug, profile: Profile, known_seed: u64, checks: &[&str]) {
     let trial = ProxyTrial::new(profile, Some(bug));
     let (seed, message) = find_bug(&trial, known_seed, 1..=SEEDS_TO_FIND_MAX).expect("some seed fails");
     assert!(
@@ -31,22 +32,21 @@ fn is_found(bug: ProxyBug, profile: Profile, known_seed: u64, checks: &[&str]) {
 
 #[test]
 fn clients_notice_nothing_while_each_member_fails_in_turn() {
-    let totals = passes(Profile::Rolling, 10);
-    assert!(
-        MoveCause::ALL.iter().all(|cause| totals.moves.contains_key(cause)),
-        "{totals:?}"
-    );
-    assert!(
-        totals.recovered_writes > 0 && totals.resent_requests > 0 && totals.replayed_events > 0,
-        "{totals:?}"
-    );
+    let totals = run_seeds(Profile::Rolling, 10);
+
+    for cause in MoveCause::ALL {
+        assert!(totals.moves.contains_key(&cause), "{totals:?}");
+    }
+    assert!(totals.recovered_writes > 0, "{totals:?}");
+    assert!(totals.resent_requests > 0, "{totals:?}");
+    assert!(totals.replayed_events > 0, "{totals:?}");
 }
 
 #[test]
 fn proxies_keep_the_guarantees_under_every_profile() {
     for profile in Profile::ALL.into_iter().filter(|profile| *profile != Profile::Rolling) {
         println!("{}", profile.name());
-        passes(profile, 4);
+        run_seeds(profile, 4);
     }
 }
 
@@ -59,69 +59,65 @@ fn a_seed_determines_the_run() {
 
 #[test]
 fn a_repeated_write_is_found() {
-    is_found(
-        ProxyBug::RepeatsWrites,
-        Profile::Rolling,
-        17,
-        &["session order", "exactly once"],
-    );
+    let known_seed = 17;
+    let checks = ["session order", "exactly once"];
+    assert_is_found(ProxyBug::RepeatsWrites, Profile::Rolling, known_seed, &checks);
 }
 
 #[test]
 fn a_move_without_a_sync_is_found() {
-    is_found(
-        ProxyBug::SkipsSync,
-        Profile::Disks,
-        40,
-        &["session order", "exactly once", "going back"],
-    );
+    let known_seed = 40;
+    let checks = ["session order", "exactly once", "going back"];
+    assert_is_found(ProxyBug::SkipsSync, Profile::Disks, known_seed, &checks);
 }
 
-/// Without the sync, these seeds failed while a learner could complete the handshake before it had the session's writes.
+/// Without the sync, these seeds failed while a learner could complete the handshake before it had the session's
+/// writes.
 #[test]
 fn a_move_to_a_learner_waits_for_the_writes_of_its_session() {
-    assert_passes(
-        &ProxyTrial::new(Profile::Failovers, Some(ProxyBug::SkipsSync)),
-        [103, 106, 200],
-    );
+    let trial = ProxyTrial::new(Profile::Failovers, Some(ProxyBug::SkipsSync));
+    assert_passes(&trial, [103, 106, 200]);
 }
 
 #[test]
 fn a_read_that_is_repeated_after_a_later_write_is_found() {
-    is_found(ProxyBug::RepeatsReads, Profile::Failovers, 2, &["going back"]);
+    let known_seed = 2;
+    assert_is_found(ProxyBug::RepeatsReads, Profile::Failovers, known_seed, &["going back"]);
 }
 
 #[test]
 fn the_lost_events_of_a_partly_delivered_transaction_are_found() {
-    is_found(ProxyBug::LosesEvents, Profile::Failovers, 3, &["lost event"]);
+    let known_seed = 3;
+    assert_is_found(ProxyBug::LosesEvents, Profile::Failovers, known_seed, &["lost event"]);
 }
 
 #[test]
 fn a_repeated_event_is_found() {
-    is_found(ProxyBug::RepeatsEvents, Profile::Rolling, 3, &["extra event"]);
+    let known_seed = 3;
+    assert_is_found(ProxyBug::RepeatsEvents, Profile::Rolling, known_seed, &["extra event"]);
 }
 
 #[test]
 fn a_move_that_loses_an_identity_is_found() {
-    is_found(
-        ProxyBug::ForgetsAuth,
-        Profile::Rolling,
-        1,
-        &["identities", "lost event"],
-    );
+    let known_seed = 1;
+    let checks = ["identities", "lost event"];
+    assert_is_found(ProxyBug::ForgetsAuth, Profile::Rolling, known_seed, &checks);
 }
 
 #[test]
 fn an_event_from_before_an_authentication_is_found() {
-    is_found(ProxyBug::BackdatesAuth, Profile::Failovers, 105, &["extra event"]);
+    let known_seed = 105;
+    assert_is_found(
+        ProxyBug::BackdatesAuth,
+        Profile::Failovers,
+        known_seed,
+        &["extra event"],
+    );
 }
 
 #[test]
 fn taking_a_session_back_is_found() {
-    is_found(
-        ProxyBug::TakesSessionBack,
-        Profile::Calm,
-        1,
-        &["seamless", "kept connections", "session order", "late write"],
-    );
+    let known_seed = 1;
+    let checks = ["seamless", "kept connections", "session order", "late write"];
+    assert_is_found(ProxyBug::TakesSessionBack, Profile::Calm, known_seed, &checks);
 }

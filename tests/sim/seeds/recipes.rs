@@ -9,6 +9,7 @@ use sim::run::assert_passes;
 
 use crate::find_bug;
 
+/// The number of seeds for each recipe and profile.
 const SEEDS: u64 = 8;
 /// The number of seeds within which each injected bug must be detected.
 const SEEDS_MAX: u64 = 400;
@@ -32,7 +33,7 @@ fn recipes_keep_their_guarantees_under_faults() {
 fn injected_bugs_are_detected() {
     let blind = ClientBug::Session(InjectedClientBug::RepeatsBlindly);
     let wrong_watch = ClientBug::Session(InjectedClientBug::WatchesTheParent);
-    for (recipe, mistake, known_seed) in [
+    let cases = [
         (Recipe::Lock, blind, 60),
         (Recipe::Lock, wrong_watch, 3),
         (Recipe::Lock, ClientBug::NoFencing, 37),
@@ -46,7 +47,9 @@ fn injected_bugs_are_detected() {
         (Recipe::Barrier, wrong_watch, 1),
         (Recipe::Cache, ClientBug::TornRead, 7),
         (Recipe::Candidate, blind, 3),
-    ] {
+    ];
+
+    for (recipe, mistake, known_seed) in cases {
         // A request is repeated only if its reply is lost, which frequent elections make likely.
         let profile = if mistake == blind {
             Profile::Elections

@@ -1,5 +1,5 @@
-//! Seeds that failed in long runs. A change to the server or the simulator can alter a run, so each fault of the product
-//! also has a scenario or a unit test, unless its comment says otherwise.
+//! Seeds that failed in long runs. A change to the server or the simulator can alter a run, so each fault of the
+//! product also has a scenario or a unit test, unless its comment says otherwise.
 
 use sim::ensemble::disaster::DisasterTrial;
 use sim::ensemble::keeper::KeeperTrial;
@@ -11,6 +11,14 @@ use sim::ensemble::users::trial::RecipeTrial;
 use sim::faults::Profile;
 use sim::run::assert_passes;
 
+fn ensemble(profile: Profile) -> EnsembleTrial {
+    EnsembleTrial { profile }
+}
+
+fn disaster(profile: Profile) -> DisasterTrial {
+    DisasterTrial { profile }
+}
+
 fn barrier(profile: Profile) -> RecipeTrial {
     RecipeTrial {
         recipe: Some(Recipe::Barrier),
@@ -21,12 +29,7 @@ fn barrier(profile: Profile) -> RecipeTrial {
 
 #[test]
 fn a_member_with_an_edited_list_does_not_elect_a_second_leader() {
-    assert_passes(
-        &EnsembleTrial {
-            profile: Profile::Members,
-        },
-        [51_200_843],
-    );
+    assert_passes(&ensemble(Profile::Members), [51_200_843]);
 }
 
 #[test]
@@ -64,18 +67,8 @@ fn a_client_may_pass_a_barrier_after_the_rest_of_its_group_has_gone() {
 
 #[test]
 fn a_new_session_may_expire_if_its_client_still_presents_a_lost_zxid() {
-    assert_passes(
-        &DisasterTrial {
-            profile: Profile::Partitions,
-        },
-        [51_100_778],
-    );
-    assert_passes(
-        &DisasterTrial {
-            profile: Profile::Isolation,
-        },
-        [51_100_044],
-    );
+    assert_passes(&disaster(Profile::Partitions), [51_100_778]);
+    assert_passes(&disaster(Profile::Isolation), [51_100_044]);
 }
 
 #[test]
@@ -86,40 +79,29 @@ fn an_auth_packet_that_a_move_repeats_is_not_taken_for_the_first() {
 /// A single voter elected itself again after its log had ended, and ordered a transaction.
 #[test]
 fn a_member_that_has_stopped_begins_no_term() {
-    assert_passes(
-        &EnsembleTrial {
-            profile: Profile::Crashes,
-        },
-        [320_761],
-    );
+    assert_passes(&ensemble(Profile::Crashes), [320_761]);
 }
 
 /// It elected the second best candidate at once, again and again, and each new round restarted the others' final wait.
 #[test]
 fn a_voter_that_cannot_hear_the_best_candidate_causes_no_storm() {
-    assert_passes(
-        &EnsembleTrial {
-            profile: Profile::Members,
-        },
-        [325_358],
-    );
+    assert_passes(&ensemble(Profile::Members), [325_358]);
 }
 
 /// The reply was lost, and another consumer had claimed the item's name before the first one looked at it.
 /// This fault still needs a scenario or a unit test.
 #[test]
 fn a_consumer_knows_that_it_has_completed_an_item_whose_name_is_claimed_again() {
-    assert_passes(
-        &RecipeTrial {
-            recipe: None,
-            profile: Profile::Failovers,
-            mistake: None,
-        },
-        [166_762],
-    );
+    let trial = RecipeTrial {
+        recipe: None,
+        profile: Profile::Failovers,
+        mistake: None,
+    };
+    assert_passes(&trial, [166_762]);
 }
 
-/// The member suggested a list that was only proposed. With that list, it elected itself without a quorum of the list in effect.
+/// The member suggested a list that was only proposed. With that list, it elected itself without a quorum of the list
+/// in effect.
 #[test]
 fn a_member_at_other_addresses_suggests_the_committed_list() {
     assert_passes(&ProxyTrial::new(Profile::Members, None), [195_751]);

@@ -1,68 +1,57 @@
 //! A seed produces the same run in every process. Addresses, hash seeds and real time differ between processes, so this
 //! fails if the code under test depends on one of them.
 
-use std::process::Command;
+use std::process::{Command, Output};
 
+/// Runs the simulator with arguments that are separated by spaces.
+fn run_sim(arguments: &str) -> Output {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_sim"));
+    command.args(arguments.split_whitespace());
+    command.output().expect("the simulator starts")
+}
+
+/// Runs the simulator, asserts that it reports a failure, and returns its output.
+fn failing_output(arguments: &str) -> String {
+    let output = run_sim(arguments);
+    assert_eq!(output.status.code(), Some(1), "sim {arguments}");
+    String::from_utf8(output.stdout).expect("its output is text")
+}
+
+/// Returns the fingerprint of three seeds, from a new process.
 fn fingerprint(protocol: &str, profile: &str) -> String {
-    let mut sim = Command::new(env!("CARGO_BIN_EXE_sim"));
-    let output = sim
-        .args([
-            "--protocol",
-            protocol,
-            "--profile",
-            profile,
-            "--seeds",
-            "3",
-            "--jobs",
-            "1",
-        ])
-        .output();
-    let text = String::from_utf8(output.expect("the simulator starts").stdout).expect("its output is text");
-    let fingerprint = text
-        .split_once("fingerprint ")
-        .and_then(|(_, rest)| rest.lines().next());
-    fingerprint
-        .unwrap_or_else(|| panic!("no fingerprint in {text}"))
-        .to_owned()
+    let output = run_sim(&format!("--protocol {protocol} --profile {profile} --seeds 3 --jobs 1"));
+    let text = String::from_utf8(output.stdout).expect("its output is text");
+
+    let Some((_, rest)) = text.split_once("fingerprint ") else {
+        panic!("no fingerprint in {text}");
+    };
+    rest.lines().next().expect("a value follows the label").to_owned()
 }
 
 #[test]
 fn two_processes_have_the_same_runs() {
-    for (protocol, profile) in [
+    let combinations = [
         ("zab", "chaos"),
         ("zab", "members"),
         ("disaster", "crashes"),
         ("proxy", "chaos"),
-    ] {
-        assert_eq!(
-            fingerprint(protocol, profile),
-            fingerprint(protocol, profile),
-            "{protocol}, {profile}"
-        );
+    ];
+    for (protocol, profile) in combinations {
+        let first = fingerprint(protocol, profile);
+        let second = fingerprint(protocol, profile);
+        assert_eq!(first, second, "{protocol}, {profile}");
     }
 }
 
 /// The replay of a run that panicked printed only the end of its trace, and no result.
 #[test]
 fn the_suggested_command_prints_the_whole_trace_of_a_panic() {
-    let failing_output = |arguments: &str| {
-        let output = Command::new(env!("CARGO_BIN_EXE_sim"))
-            .args(arguments.split_whitespace())
-            .output();
-        let output = output.expect("the simulator starts");
-        assert_eq!(output.status.code(), Some(1), "sim {arguments}");
-        String::from_utf8(output.stdout).expect("its output is text")
-    };
     let report = failing_output("--bug TrustsStaleList --seed 16 --seeds 200 --jobs 1");
-    let trace = failing_output(
-        report
-            .rsplit_once("run: sim ")
-            .expect("the report suggests a command")
-            .1,
-    );
-    assert!(
-        trace.lines().any(|line| line.trim_start().starts_with("0.")),
-        "the first millisecond is missing"
-    );
+    let (_, suggested) = report.rsplit_once("run: sim ").expect("the report suggests a command");
+
+    let trace = failing_output(suggested);
+
+    let has_beginning = trace.lines().any(|line| line.trim_start().starts_with("0."));
+    assert!(has_beginning, "the first millisecond is missing");
     assert!(trace.contains("FAILED, panicked: member lists"));
 }
