@@ -1,34 +1,31 @@
 //! A client that leaks znodes is stopped at `ringkeeper.dataMemoryMb`, and the members warn of it.
 
-use support::wire::{Writer, code, opcode};
+use support::wire::{code, opcode};
 
 use super::ensemble::{Session, Settings, SimEnsemble};
 use super::for_seeds;
+use super::request::{self, ANY_VERSION, EPHEMERAL, PERSISTENT, SEQUENTIAL};
 use sim::schedule::SECOND;
 
 const LIMIT: i64 = 1 << 20;
-const EPHEMERAL: i32 = 1;
-const SEQUENTIAL: i32 = 2;
 const VALUE: &[u8] = &[7; 10_000];
 
 /// Sends `count` creates at once, and returns how many were rejected.
 fn leak(session: &mut Session, count: usize) -> i64 {
-    let create = Writer::new()
-        .string("/leak/n")
-        .buffer(Some(VALUE))
-        .int(1)
-        .int(31)
-        .string("world")
-        .string("anyone");
-    let create = create.int(SEQUENTIAL).done();
+    let create = request::create("/leak/n", Some(VALUE), SEQUENTIAL);
     for _ in 0..count {
-        _ = session.send(opcode::CREATE, &create);
+        session.send(opcode::CREATE, &create);
     }
-    let errors = (0..count).map(|_| session.receive_reply().expect("it stays connected").err);
-    errors
-        .filter(|err| *err != code::OK)
-        .inspect(|err| assert_eq!(*err, code::SYSTEM_ERROR))
-        .count() as i64
+
+    let mut rejected = 0;
+    for _ in 0..count {
+        let reply = session.receive_reply().expect("it stays connected");
+        if reply.err != code::OK {
+            assert_eq!(reply.err, code::SYSTEM_ERROR);
+            rejected += 1;
+        }
+    }
+    rejected
 }
 
 #[test]
@@ -37,15 +34,18 @@ fn a_leak_stops_at_the_limit_under_every_leader() {
         let mut ensemble = SimEnsemble::start(seed.with_log(), 3, Settings::with(&["ringkeeper.dataMemoryMb=1"]));
         let [leader, follower, _] = ensemble.roles();
         let mut session = ensemble.session(follower);
-        session.create("/leak", b"", 0).unwrap();
+        session.create("/leak", b"", PERSISTENT).unwrap();
+
         assert_eq!(leak(&mut session, 85), 0);
         ensemble.run_for(SECOND);
         ensemble.assert_logged(follower, "near its memory limit");
         ensemble.assert_logged(follower, "/leak");
+
         let rejected = leak(&mut session, 40);
         ensemble.run_for(SECOND);
         for node in ensemble.all() {
-            assert!((LIMIT - 11_000..=LIMIT).contains(&ensemble.metric(node, "zk_data_memory_bytes")));
+            let used = ensemble.metric(node, "zk_data_memory_bytes");
+            assert!((LIMIT - 11_000..=LIMIT).contains(&used));
             assert_eq!(ensemble.metric(node, "zk_data_memory_limit_bytes"), LIMIT);
             assert_eq!(ensemble.metric(node, "zk_writes_refused_data_limit_count"), rejected);
         }
@@ -55,7 +55,8 @@ fn a_leak_stops_at_the_limit_under_every_leader() {
         ensemble.wait_for_agreement();
         let mut session = ensemble.session(leader);
         assert_eq!(leak(&mut session, 2), 2);
-        session.delete("/leak/n0000000000", -1).unwrap();
+
+        session.delete("/leak/n0000000000", ANY_VERSION).unwrap();
         assert_eq!(leak(&mut session, 2), 1);
         session.create("/lock", VALUE, EPHEMERAL).unwrap();
     });

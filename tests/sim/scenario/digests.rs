@@ -6,6 +6,7 @@ use storage::mem::block_on;
 use storage::{Log, LogOptions, LogPresence, MemDisk};
 
 use super::ensemble::{Settings, SimEnsemble};
+use super::request::NO_WATCH;
 use super::{SEEDS, Seed, for_seeds};
 use sim::network::NodeId;
 use sim::schedule::SECOND;
@@ -21,24 +22,22 @@ async fn falsify_log(disk: &MemDisk, dir: &Path) {
     let options = LogOptions {
         record_len_max: 4 << 10,
         ..LogOptions::new(dir, log.salt)
-    }
-    .with_segment_len(64 << 10);
+    };
+    let options = options.with_segment_len(64 << 10);
+
     let mut records = Vec::new();
     let collect = |seq, payload: &[u8]| {
         records.push((seq, payload.to_vec()));
         Ok(())
     };
-    drop(
-        Log::open(disk.clone(), options.clone(), 0, collect, |_, _| ())
-            .await
-            .expect("the log is intact"),
-    );
+    let old_log = Log::open(disk.clone(), options.clone(), 0, collect, |_, _| ()).await;
+    drop(old_log.expect("the log is intact"));
     for path in disk.paths().iter().filter(|path| path.starts_with(dir)) {
         disk.remove_unrecorded(path);
     }
-    let (log, _) = Log::open(disk.clone(), options, 0, |_, _| Ok(()), |_, _| ())
-        .await
-        .expect("the disk works");
+
+    let new_log = Log::open(disk.clone(), options, 0, |_, _| Ok(()), |_, _| ()).await;
+    let (log, _) = new_log.expect("the disk works");
     for (seq, mut payload) in records {
         if let Some(at) = payload.windows(RIGHT.len()).position(|window| window == RIGHT) {
             payload[at..][..WRONG.len()].copy_from_slice(WRONG);
@@ -51,24 +50,20 @@ async fn falsify_log(disk: &MemDisk, dir: &Path) {
 /// Returns three stopped members with the same zxids, of which `node` has the wrong value in `/node`.
 fn stopped_with_wrong(seed: Seed, node: NodeId) -> SimEnsemble {
     let mut ensemble = SimEnsemble::start(seed, 3, Settings::default());
-    ensemble.session(0).create("/node", RIGHT, 0).expect("it serves");
+    ensemble.create(0, "/node", RIGHT);
     ensemble.run_for(SECOND);
     ensemble.kill(&ensemble.all());
+
     ensemble.allow_different_trees();
     let (segment, _) = ensemble.find_in_log(node, "/node").expect("the member has logged it");
-    ensemble.disk(node, |disk| {
-        block_on(falsify_log(disk, segment.parent().expect("it is in a directory")))
-    });
+    let log_dir = segment.parent().expect("it is in a directory");
+    ensemble.disk(node, |disk| block_on(falsify_log(disk, log_dir)));
     ensemble
 }
 
 fn value_at(ensemble: &SimEnsemble, node: NodeId) -> Vec<u8> {
-    ensemble
-        .session(node)
-        .get("/node", false)
-        .expect("it exists")
-        .0
-        .expect("it has data")
+    let (data, _) = ensemble.session(node).get("/node", NO_WATCH).expect("it exists");
+    data.expect("it has data")
 }
 
 /// Also kills another member, so that the healed one is needed for the quorum.
@@ -77,16 +72,12 @@ fn assert_only_one_heals(mut ensemble: SimEnsemble, healed: NodeId) {
     let is_set_aside = |path: &PathBuf| path.iter().any(|part| part == "damaged");
     for node in ensemble.all() {
         assert_eq!(value_at(&ensemble, node), RIGHT);
-        assert_eq!(
-            ensemble.disk(node, MemDisk::paths).iter().any(is_set_aside),
-            node == healed
-        );
+        let has_files_set_aside = ensemble.disk(node, MemDisk::paths).iter().any(is_set_aside);
+        assert_eq!(has_files_set_aside, node == healed);
     }
-    let other = ensemble
-        .roles()
-        .into_iter()
-        .find(|node| *node != healed)
-        .expect("there are three");
+
+    let [leader, follower, _] = ensemble.roles();
+    let other = if leader == healed { follower } else { leader };
     ensemble.kill(&[other]);
     ensemble.run_for(2 * SECOND);
     assert_eq!(value_at(&ensemble, healed), RIGHT);
@@ -107,19 +98,15 @@ fn a_leader_gives_up_its_tree_only_if_most_members_disagree_with_it() {
     for_seeds(SEEDS, |seed| {
         let mut ensemble = stopped_with_wrong(seed.with_log(), 2);
         ensemble.restart(&[0, 2]);
-        assert_eq!(
-            ensemble.wait_for_agreement(),
-            2,
-            "with equal histories, the higher id leads"
-        );
+        let leader = ensemble.wait_for_agreement();
+        assert_eq!(leader, 2, "with equal histories, the higher id leads");
+
         ensemble.session(2).close();
         ensemble.run_for(3 * SECOND);
         ensemble.assert_logged(2, "no quorum agrees on one tree");
-        assert_eq!(
-            [0, 2].map(|node| value_at(&ensemble, node)),
-            [RIGHT, WRONG],
-            "both keep serving"
-        );
+        assert_eq!(value_at(&ensemble, 0), RIGHT, "both keep serving");
+        assert_eq!(value_at(&ensemble, 2), WRONG, "both keep serving");
+
         ensemble.spawn(&[1]);
         assert_only_one_heals(ensemble, 2);
     });

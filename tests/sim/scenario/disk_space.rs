@@ -6,9 +6,10 @@ use storage::mem::block_on;
 use storage::{Disk as _, MemDisk};
 use support::client::Handshake;
 use support::proxied::Proxied;
-use support::wire::{Writer, code, opcode};
+use support::wire::{code, opcode};
 
 use super::ensemble::{SYNC_LIMIT, Session, Settings, SimEnsemble};
+use super::request::{self, ANY_VERSION, NO_WATCH, PERSISTENT};
 use super::{SEEDS, Seed, for_seeds};
 use sim::faults::Fault;
 use sim::network::NodeId;
@@ -36,43 +37,49 @@ fn start(seed: Seed, voters: usize, lines: &[&str]) -> SimEnsemble {
 }
 
 fn used_bytes(disk: &MemDisk) -> u64 {
-    disk.paths()
-        .iter()
-        .filter_map(|path| disk.bytes(path))
-        .map(|bytes| bytes.len() as u64)
-        .sum()
+    let paths = disk.paths();
+    let files = paths.iter().filter_map(|path| disk.bytes(path));
+    files.map(|bytes| bytes.len() as u64).sum()
+}
+
+/// Shrinks a server's volume, so that only this many bytes are free.
+fn leave_free(ensemble: &SimEnsemble, node: NodeId, free_bytes: u64) {
+    ensemble.disk(node, |disk| disk.set_capacity(Some(used_bytes(disk) + free_bytes)));
 }
 
 /// Overwrites `/v` until that is refused, at most [`WRITES`] times. Returns the number of acknowledged writes.
 fn overwrite(session: &mut Session) -> usize {
-    let is_written = |_: &usize| match session.set("/v", &[7; VALUE_LEN], -1) {
-        Err(code::SYSTEM_ERROR) => false,
-        result => result.map(|_| true).expect("only a full disk refuses it"),
-    };
-    (0..WRITES).take_while(is_written).count()
+    for written in 0..WRITES {
+        if let Err(error) = session.set("/v", &[7; VALUE_LEN], ANY_VERSION) {
+            assert_eq!(error, code::SYSTEM_ERROR, "only a full disk refuses it");
+            return written;
+        }
+    }
+    WRITES
 }
 
+/// Opens a session, and creates this many znodes. The first is `/v`, which is empty.
 fn session_with_data(ensemble: &SimEnsemble, node: NodeId, znodes: usize) -> Session {
     let mut session = ensemble.session(node);
-    session.create("/v", b"", 0).expect("it is new");
+    session.create("/v", b"", PERSISTENT).expect("it is new");
     for _ in 1..znodes {
         assert!(session.create_many("/n", &[1; VALUE_LEN], 1));
     }
     session
 }
 
+/// Asserts that `/v` has this version on every server.
 fn assert_version(ensemble: &SimEnsemble, version: usize) {
     for node in ensemble.all() {
         let mut session = ensemble.session(node);
         session.sync();
-        assert_eq!(
-            session.exists("/v", false).map(|stat| stat.version as usize),
-            Ok(version)
-        );
+        let stat = session.exists("/v", NO_WATCH).expect("it exists");
+        assert_eq!(stat.version as usize, version);
     }
 }
 
-/// Regression: the log filled the volume before `snapCount` or a timer asked for a snapshot, and no write succeeded again.
+/// Regression: the log filled the volume before `snapCount` or a timer asked for a snapshot, and no write succeeded
+/// again.
 #[test]
 fn a_volume_of_six_times_the_data_refuses_no_write() {
     for voters in [1, 3] {
@@ -80,8 +87,10 @@ fn a_volume_of_six_times_the_data_refuses_no_write() {
             let mut ensemble = start(seed, voters, &[]);
             let mut session = session_with_data(&ensemble, 0, ZNODES);
             let before = ensemble.status();
+
             assert_eq!(overwrite(&mut session), WRITES);
             assert_eq!(ensemble.status(), before);
+
             ensemble.kill(&ensemble.all());
             ensemble.restart(&ensemble.all());
             assert_version(&ensemble, WRITES);
@@ -95,11 +104,13 @@ fn a_server_that_starts_on_a_full_volume_frees_it() {
         for_seeds(3, |seed| {
             let mut ensemble = SimEnsemble::start(seed, voters, Settings::default());
             assert_eq!(overwrite(&mut session_with_data(&ensemble, 0, 1)), WRITES);
+
             ensemble.kill(&ensemble.all());
             for node in ensemble.all() {
                 // What is left is less than a segment.
-                ensemble.disk(node, |disk| disk.set_capacity(Some(used_bytes(disk) + (48 << 10))));
+                leave_free(&ensemble, node, 48 << 10);
             }
+
             ensemble.restart(&ensemble.all());
             assert_eq!(overwrite(&mut ensemble.session(0)), WRITES);
             assert_version(&ensemble, 2 * WRITES);
@@ -113,9 +124,11 @@ fn without_purging_nothing_is_deleted_and_enabling_it_frees_the_volume() {
         let mut server = start(seed.with_log(), 1, &["autopurge.purgeInterval=0"]);
         let mut session = session_with_data(&server, 0, ZNODES);
         let segments: Vec<PathBuf> = server.files(0, "segment.");
+
         let written = overwrite(&mut session);
         server.run_for(3 * SECOND);
-        assert!(written < WRITES && server.files(0, "segment.").starts_with(&segments));
+        assert!(written < WRITES);
+        assert!(server.files(0, "segment.").starts_with(&segments));
         assert_eq!(server.metric(0, "zk_writes_refused"), PURGING_OFF);
         server.assert_logged(0, "remove autopurge.purgeInterval=0");
 
@@ -134,15 +147,17 @@ fn data_that_outgrows_its_volume_is_kept_and_a_larger_volume_resumes_writes() {
     for_seeds(SEEDS, |seed| {
         let server = start(seed, 1, &[]);
         let mut session = session_with_data(&server, 0, 1);
-        let created = (0..WRITES)
-            .take_while(|_| session.create_many("/n", &[1; VALUE_LEN], 1))
-            .count();
+
+        let is_created = |_: &usize| session.create_many("/n", &[1; VALUE_LEN], 1);
+        let created = (0..WRITES).take_while(is_created).count();
         server.run_for(3 * SECOND);
         assert_eq!(server.metric(0, "zk_writes_refused"), DISK_FULL);
+
         server.disk(0, |disk| disk.set_capacity(Some(6 * VOLUME)));
         server.run_for(3 * SECOND);
         assert_eq!(overwrite(&mut session), WRITES);
-        assert_eq!(session.children("/", false).map(|names| names.len()), Ok(created + 2));
+        let names = session.children("/", NO_WATCH).expect("the root exists");
+        assert_eq!(names.len(), created + 2, "there are also /v and /zookeeper");
     });
 }
 
@@ -154,6 +169,7 @@ fn a_follower_on_a_tight_volume_receives_a_snapshot() {
         let [leader, follower, _] = ensemble.roles();
         let mut session = session_with_data(&ensemble, leader, ZNODES);
         assert_eq!(overwrite(&mut session), WRITES);
+
         ensemble.kill(&[follower]);
         assert_eq!(overwrite(&mut session), WRITES);
         ensemble.restart(&[follower]);
@@ -162,29 +178,32 @@ fn a_follower_on_a_tight_volume_receives_a_snapshot() {
     });
 }
 
-/// Its only snapshot then has writes that the new leader lacks, so it cannot truncate its log, and needs the leader's state.
+/// Its only snapshot then has writes that the new leader lacks, so it cannot truncate its log, and needs the leader's
+/// state.
 #[test]
 fn a_former_leader_rejoins_after_it_has_freed_its_volume_alone() {
     for_seeds(3, |seed| {
         let mut ensemble = start(seed, 3, &[]);
         let [leader, follower, _] = ensemble.roles();
         let mut session = session_with_data(&ensemble, leader, ZNODES);
+
         let isolation = ensemble.isolate(leader);
         for _ in 0..10 {
-            session.send(
-                opcode::SET_DATA,
-                &Writer::new().string("/v").buffer(Some(&[7; VALUE_LEN])).int(-1).done(),
-            );
+            session.send(opcode::SET_DATA, &request::set_data("/v", Some(&[7; VALUE_LEN])));
         }
         ensemble.run_for(SECOND / 2);
         ensemble.kill(&[leader]);
         ensemble.wait_for_agreement();
-        ensemble.session(follower).set("/v", b"", -1).expect("it serves");
+        ensemble
+            .session(follower)
+            .set("/v", b"", ANY_VERSION)
+            .expect("it serves");
 
-        ensemble.disk(leader, |disk| disk.set_capacity(Some(used_bytes(disk) + (450 << 10))));
+        leave_free(&ensemble, leader, 450 << 10);
         ensemble.spawn(&[leader]);
         ensemble.run_for(5 * SECOND);
         assert_eq!(ensemble.files(leader, "snapshot.").len(), 1);
+
         ensemble.disk(leader, |disk| disk.set_capacity(Some(VOLUME)));
         ensemble.lift(isolation);
         assert_version(&ensemble, 1);
@@ -199,18 +218,19 @@ fn a_volume_recovers_when_another_programs_file_is_gone() {
         let server = start(seed, 1, &[]);
         let mut session = session_with_data(&server, 0, 2 * ZNODES);
         assert_eq!(overwrite(&mut session), WRITES);
+
         // The other file is a little smaller than a snapshot.
         let other = Path::new("/data0/other");
         let text = "x".repeat(640 << 10);
         server.run_for(SECOND);
         while server.disk(0, used_bytes) + text.len() as u64 > VOLUME {
-            session.set("/v", &[7; VALUE_LEN], -1).expect("it serves");
+            session.set("/v", &[7; VALUE_LEN], ANY_VERSION).expect("it serves");
             server.run_for(SECOND);
         }
-        server
-            .disk(0, |disk| block_on(disk.write_text(other, &text)))
-            .expect("it fits");
+        let written = server.disk(0, |disk| block_on(disk.write_text(other, &text)));
+        written.expect("it fits");
         assert!(overwrite(&mut session) < WRITES);
+
         server.disk(0, |disk| block_on(disk.remove(other))).expect("it exists");
         server.run_for(3 * SECOND);
         assert_eq!(overwrite(&mut session), WRITES);
@@ -220,6 +240,7 @@ fn a_volume_recovers_when_another_programs_file_is_gone() {
 /// Regression: the follower had stopped reading from the leader, and panicked when a send failed too.
 #[test]
 fn a_follower_whose_disk_stays_full_survives_the_loss_of_its_leader() {
+    const LARGE_WRITES: usize = 400;
     for_seeds(2, |seed| {
         let settings = Settings {
             request_len_max: Some(128 << 10),
@@ -228,37 +249,36 @@ fn a_follower_whose_disk_stays_full_survives_the_loss_of_its_leader() {
         let ensemble = SimEnsemble::start(seed, 3, settings);
         let [leader, follower, _] = ensemble.roles();
         let mut session = session_with_data(&ensemble, leader, 1);
+
         let full = ensemble.inject(Fault::FullDisk { node: follower });
-        for _ in 0..400 {
-            session
-                .set("/v", &vec![7; 100_000], -1)
-                .expect("the others are a quorum");
+        let value = vec![7; 100_000];
+        for _ in 0..LARGE_WRITES {
+            session.set("/v", &value, ANY_VERSION).expect("the others are a quorum");
         }
         ensemble.run_for(2 * SYNC_LIMIT);
         ensemble.lift(full);
         ensemble.run_for(SYNC_LIMIT);
-        assert_version(&ensemble, 400);
+        assert_version(&ensemble, LARGE_WRITES);
     });
 }
 
-/// Regression: the follower applied the leader's log far ahead of its own. Its snapshot waited for a log that filled the volume.
+/// Regression: the follower applied the leader's log far ahead of its own. Its snapshot waited for a log that filled
+/// the volume.
 #[test]
 fn a_follower_catches_up_with_more_log_than_its_volume_holds() {
     for_seeds(3, |seed| {
         let mut ensemble = SimEnsemble::start(seed, 3, Settings::with(&["snapshotSizeFactor=1000"]));
         let [leader, follower, _] = ensemble.roles();
         let mut session = session_with_data(&ensemble, leader, 1);
+
         ensemble.kill(&[follower]);
         ensemble.disk(follower, |disk| disk.set_capacity(Some(VOLUME / 2)));
         assert_eq!(overwrite(&mut session), WRITES);
         ensemble.restart(&[follower]);
         assert_version(&ensemble, WRITES);
         assert_eq!(ensemble.metric(follower, "zk_writes_refused"), 0);
-        assert_eq!(
-            ensemble.status()[follower].snapshots_adopted,
-            0,
-            "the leader did not send its log"
-        );
+        let snapshots_adopted = ensemble.status()[follower].snapshots_adopted;
+        assert_eq!(snapshots_adopted, 0, "the leader did not send its log");
     });
 }
 
@@ -269,17 +289,15 @@ fn a_follower_has_the_writes_of_a_session_that_is_resumed_while_the_leaders_disk
         let ensemble = SimEnsemble::start(seed, 3, Settings::default());
         let [leader, follower, _] = ensemble.roles();
         let mut old = session_with_data(&ensemble, leader, 1);
-        ensemble.inject(Fault::SlowLink {
-            from: leader,
-            to: follower,
-            extra_us: 20 * MILLI,
-        });
+        ensemble.slow_link(leader, follower, 20 * MILLI);
+
         // Together, they exceed the link's buffers.
         for _ in 0..20 {
-            old.set("/v", &[7; VALUE_LEN], -1).expect("it serves");
+            old.set("/v", &[7; VALUE_LEN], ANY_VERSION).expect("it serves");
         }
         ensemble.inject(Fault::FullDisk { node: leader });
         assert!(overwrite(&mut old) < WRITES);
+
         let committed = ensemble.tree(leader, |tree| tree.last_zxid());
         let resume = Handshake {
             last_zxid_seen: 0,
@@ -295,18 +313,20 @@ fn a_follower_has_the_writes_of_a_session_that_is_resumed_while_the_leaders_disk
 fn a_proxy_cannot_take_back_a_session_that_was_resumed_while_the_disks_were_full() {
     for_seeds(SEEDS, |seed| {
         let mut ensemble = SimEnsemble::start(seed, 3, Settings::default());
-        let [leader, one, other] = ensemble.roles();
+        let [leader, follower, other] = ensemble.roles();
         let mut abandoned = Proxied::open_on(ensemble.connection(leader));
         let mut writer = session_with_data(&ensemble, leader, 1);
+
         let full = ensemble.inject(Fault::FullDisk { node: leader });
         assert!(overwrite(&mut writer) < WRITES);
         let (_, old) = abandoned.sync();
         abandoned.moved_to(ensemble.connection(leader));
+
         ensemble.lift(full);
-        ensemble.kill(&[one, other]);
+        ensemble.kill(&[follower, other]);
         ensemble.wait_for("the end of the term", |servers| !servers[leader].leads);
-        ensemble.restart(&[one, other]);
+        ensemble.restart(&[follower, other]);
         assert_eq!(ensemble.wait_for_agreement(), leader);
-        assert!(!abandoned.is_movable_to(ensemble.connection(one), old));
+        assert!(!abandoned.is_movable_to(ensemble.connection(follower), old));
     });
 }

@@ -1,18 +1,20 @@
 //! What a member does with its clients while its leader is replaced.
 
-use support::client::{Handshake, Received};
-use support::wire::{Reader, Writer, code, opcode};
+use support::client::Received;
+use support::wire::{Reader, code, opcode};
 
 use super::ensemble::{Session, Settings, SimEnsemble};
+use super::request::{self, ANY_VERSION, EPHEMERAL, NO_WATCH, PERSISTENT, SEQUENTIAL, WatchMode};
 use super::{SEEDS, for_seeds};
 use sim::faults::Fault;
+use sim::model::state::EventKind;
 use sim::schedule::{MILLI, SECOND};
 
-const EPHEMERAL_SEQUENTIAL: i32 = 3;
-const PERSISTENT_RECURSIVE: i32 = 1;
-
-fn at(path: &str) -> Writer {
-    Writer::new().string(path)
+/// How a leader loses contact with its followers.
+#[derive(Clone, Copy)]
+enum Outage {
+    CutOff,
+    PausedAndCutOff,
 }
 
 /// Sends requests through every learner while the leader is frozen, kills the leader, and checks the replies.
@@ -20,52 +22,61 @@ fn requests_survive_the_leader(settings: Settings<'_>) {
     for_seeds(SEEDS, |seed| {
         let mut ensemble = SimEnsemble::start(seed, 3, settings);
         let leader = ensemble.wait_for_agreement();
-        let learners = ensemble.all().into_iter().filter(|node| *node != leader);
-        let mut clients: Vec<(String, Session)> = learners.map(|at| (format!("/{at}"), ensemble.session(at))).collect();
-        for (path, session) in &mut clients {
-            session.create(path, b"old", 0).expect("the znode is new");
-            session
-                .call(opcode::ADD_WATCH, &at(path).int(PERSISTENT_RECURSIVE).done())
-                .expect("a watch");
+        let mut clients = Vec::new();
+        for learner in ensemble.all_but(&[leader]) {
+            clients.push((format!("/{learner}"), ensemble.session(learner)));
         }
+        for (path, session) in &mut clients {
+            session.create(path, b"old", PERSISTENT).expect("the znode is new");
+            let add_watch = request::add_watch(path, WatchMode::Recursive);
+            session.call(opcode::ADD_WATCH, &add_watch).expect("a watch");
+        }
+
         ensemble.pause(leader);
         for (path, session) in &mut clients {
-            session.send(
-                opcode::CREATE,
-                &at(&format!("{path}/n"))
-                    .buffer(None)
-                    .open_acl()
-                    .int(EPHEMERAL_SEQUENTIAL)
-                    .done(),
-            );
-            session.send(opcode::SYNC, &at(path).done());
-            session.send(opcode::GET_DATA, &at(path).byte(0).done());
-            session.send(opcode::SET_DATA, &at(path).buffer(Some(b"new")).int(0).done());
-            session.send(opcode::SET_DATA, &at(path).buffer(Some(b"stale")).int(0).done());
+            send_requests(session, path);
         }
         ensemble.run_for(50 * MILLI);
         ensemble.kill(&[leader]);
+
         for (path, session) in &mut clients {
-            let replies = [(); 5].map(|()| session.receive_reply().expect("the connection stays open"));
-            assert_eq!(
-                replies.each_ref().map(|reply| reply.err),
-                [0, 0, 0, 0, code::BAD_VERSION]
-            );
-            assert!(replies.is_sorted_by_key(|reply| reply.xid));
-            assert_eq!(
-                Reader::new(&replies[2].body).buffer(),
-                Some(Some(&b"old"[..])),
-                "the get precedes the set"
-            );
-            assert_eq!(
-                session.children(path, false),
-                Ok(vec!["n0000000000".to_owned()]),
-                "the create ran once"
-            );
-            let events: Vec<(i32, &str)> = session.events.iter().map(|event| (event.kind, &*event.path)).collect();
-            assert_eq!(events, [(1, &*format!("{path}/n0000000000")), (3, &**path)]);
+            assert_executed_once_in_order(session, path);
         }
     });
+}
+
+/// Sends a create, a sync, a get and two sets that both expect the first version.
+fn send_requests(session: &mut Session, path: &str) {
+    let child = format!("{path}/n");
+    session.send(opcode::CREATE, &request::create(&child, None, EPHEMERAL | SEQUENTIAL));
+    session.send(opcode::SYNC, &request::path(path));
+    session.send(opcode::GET_DATA, &request::read(path, NO_WATCH));
+    session.send(opcode::SET_DATA, &request::set_data_at_version(path, Some(b"new"), 0));
+    session.send(opcode::SET_DATA, &request::set_data_at_version(path, Some(b"stale"), 0));
+}
+
+/// Checks the replies and the events that [`send_requests`] has caused.
+fn assert_executed_once_in_order(session: &mut Session, path: &str) {
+    let replies: [_; 5] = std::array::from_fn(|_| session.receive_reply().expect("the connection stays open"));
+    assert!(replies.is_sorted_by_key(|reply| reply.xid));
+    let [create, sync, get, set, stale_set] = &replies;
+    for reply in [create, sync, get, set] {
+        assert_eq!(reply.err, code::OK);
+    }
+    assert_eq!(stale_set.err, code::BAD_VERSION);
+
+    let data = Reader::new(&get.body).buffer().flatten();
+    assert_eq!(data, Some(&b"old"[..]), "the get precedes the set");
+    let children = session.children(path, NO_WATCH).expect("it exists");
+    assert_eq!(children, ["n0000000000"], "the create ran once");
+
+    let child = format!("{path}/n0000000000");
+    let expected = [
+        (EventKind::Created as i32, child.as_str()),
+        (EventKind::DataChanged as i32, path),
+    ];
+    let events: Vec<_> = session.events.iter().map(|event| (event.kind, &*event.path)).collect();
+    assert_eq!(events, expected);
 }
 
 #[test]
@@ -91,10 +102,8 @@ fn an_observer_keeps_its_clients() {
 
 #[test]
 fn a_local_session_is_upgraded_by_the_next_leader() {
-    requests_survive_the_leader(Settings::with(&[
-        "localSessionsEnabled=true",
-        "localSessionsUpgradingEnabled=true",
-    ]));
+    let lines = ["localSessionsEnabled=true", "localSessionsUpgradingEnabled=true"];
+    requests_survive_the_leader(Settings::with(&lines));
 }
 
 #[test]
@@ -102,64 +111,63 @@ fn without_a_quorum_a_member_answers_no_ping_and_then_closes() {
     for_seeds(SEEDS, |seed| {
         let mut ensemble = SimEnsemble::start(seed, 3, Settings::default());
         let [leader, survivor, other] = ensemble.roles();
-        let mut session = ensemble.session_with(
-            survivor,
-            &Handshake {
-                timeout_ms: 12_000,
-                ..Handshake::default()
-            },
-        );
+        let mut session = ensemble.session_with_timeout(survivor, 12_000);
+
         ensemble.kill(&[other, leader]);
         let killed_at = ensemble.now();
         ensemble.run_for(10 * MILLI);
         session.send(opcode::PING, &[]);
         assert_eq!(session.receive_reply(), Err(Received::Closed));
-        assert!(
-            ensemble.now() - killed_at < 8 * SECOND,
-            "the client would have given up by itself"
-        );
+        let took = ensemble.now() - killed_at;
+        assert!(took < 8 * SECOND, "the client would have given up by itself");
+
         ensemble.restart(&[other]);
-        assert_eq!(
-            ensemble.session_with(survivor, &session.resume_handshake()).id(),
-            session.id()
-        );
+        let resumed = ensemble.session_with(survivor, &session.resume_handshake());
+        assert_eq!(resumed.id(), session.id());
     });
 }
 
 /// Regression: a leader that was cut off or paused answered `sync` by itself, although another leader had already
 /// acknowledged newer writes.
-fn reads_no_old_data_at_a_replaced_leader(pauses: bool) {
+fn reads_no_old_data_at_a_replaced_leader(outage: Outage) {
     for_seeds(SEEDS, |seed| {
         let ensemble = SimEnsemble::start(seed, 3, Settings::default());
-        let [leader, one, other] = ensemble.roles();
+        let [leader, follower, other] = ensemble.roles();
         let mut session = ensemble.session(leader);
-        session.create("/value", b"old", 0).expect("it is new");
+        session.create("/value", b"old", PERSISTENT).expect("it is new");
+
         // With this clock, the leader is the last to notice. The guarantee must not depend on who times out first.
         ensemble.inject(Fault::Drift {
             node: leader,
             ppm: -900_000,
         });
-        let pause = pauses.then(|| ensemble.pause(leader));
+        let pause = match outage {
+            Outage::CutOff => None,
+            Outage::PausedAndCutOff => Some(ensemble.pause(leader)),
+        };
         let cut = ensemble.isolate(leader);
-        ensemble.wait_for("successor", |servers| servers[one].leads || servers[other].leads);
+        ensemble.wait_for_leader_among(&[follower, other]);
         ensemble
-            .session(one)
-            .set("/value", b"new", -1)
+            .session(follower)
+            .set("/value", b"new", ANY_VERSION)
             .expect("it has a quorum");
         assert!(
             ensemble.status()[leader].leads,
             "the old leader has noticed, so the test proves nothing"
         );
-        session.send(opcode::SYNC, &at("/").done());
-        session.send(opcode::GET_DATA, &at("/value").byte(0).done());
+
+        session.send(opcode::SYNC, &request::path("/"));
+        session.send(opcode::GET_DATA, &request::read("/value", NO_WATCH));
         ensemble.run_for(10 * MILLI);
-        for pause in pause {
+        if let Some(pause) = pause {
             ensemble.lift(pause);
         }
         ensemble.run_for(200 * MILLI);
         ensemble.lift(cut);
-        match session.receive_reply().and_then(|_| session.receive_reply()) {
-            Ok(reply) => assert_eq!(Reader::new(&reply.body).buffer(), Some(Some(&b"new"[..]))),
+
+        let sync_reply = session.receive_reply();
+        match sync_reply.and_then(|_| session.receive_reply()) {
+            Ok(get) => assert_eq!(Reader::new(&get.body).buffer().flatten(), Some(&b"new"[..])),
             Err(end) => assert_eq!(end, Received::Closed),
         }
     });
@@ -167,10 +175,10 @@ fn reads_no_old_data_at_a_replaced_leader(pauses: bool) {
 
 #[test]
 fn a_leader_that_is_cut_off_does_not_answer_with_old_data() {
-    reads_no_old_data_at_a_replaced_leader(false);
+    reads_no_old_data_at_a_replaced_leader(Outage::CutOff);
 }
 
 #[test]
 fn a_leader_that_was_paused_does_not_answer_with_old_data() {
-    reads_no_old_data_at_a_replaced_leader(true);
+    reads_no_old_data_at_a_replaced_leader(Outage::PausedAndCutOff);
 }

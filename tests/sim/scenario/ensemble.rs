@@ -18,7 +18,9 @@ use zab::config::EnsembleConfig;
 
 use super::Seed;
 use super::observer::{Observer, Status};
+use super::request::PERSISTENT;
 use super::stream::{LIMIT, Run, SimStream};
+use sim::check::members::set_of;
 use sim::ensemble::deployment::Deployment;
 use sim::ensemble::operator::Operator;
 use sim::ensemble::server::STOPPED;
@@ -38,6 +40,10 @@ const BASE_LINES: [&str; 4] = [
 /// The times that those lines set.
 pub const SYNC_LIMIT: Micros = 10 * SECOND;
 pub const INIT_LIMIT: Micros = 20 * SECOND;
+/// The size of a log segment, unless requests are large.
+const SEGMENT_KIB: u32 = 64;
+/// With large requests, a segment has room for this many of the largest.
+const REQUESTS_PER_SEGMENT: usize = 8;
 
 /// A test client's session on a simulated connection.
 pub type Session = support::client::Session<SimStream>;
@@ -53,7 +59,8 @@ pub struct Settings<'a> {
     pub layout: Option<&'static str>,
     /// The number of servers after the voters that observe.
     pub observers: usize,
-    /// The number of servers after those that are not members at first. Every server then restarts with its first list.
+    /// The number of servers after the observers that are not members at first. Every server then restarts with its
+    /// first list.
     pub joiners: usize,
     /// `jute.maxbuffer`, if it is to be larger than a few KiB.
     pub request_len_max: Option<usize>,
@@ -93,22 +100,21 @@ impl SimEnsemble {
         log_capture::install();
         let setup = setup(&mut Random::new(seed.number), voters, settings);
         let servers = setup.servers;
-        let quality = NetworkQuality::LOCAL;
-        let plan = FaultPlan::default();
         let config = WorldConfig {
             seed: seed.number,
             setup,
             nodes: servers + 1,
-            quality,
-            plan,
+            quality: NetworkQuality::LOCAL,
+            plan: FaultPlan::default(),
             detail: seed.detail,
         };
-        let run = Rc::new(RefCell::new(Run {
+        let run = Run {
             observer: Observer::new(&config),
             world: World::new(config),
-        }));
+        };
+
         let mut ensemble = SimEnsemble {
-            run,
+            run: Rc::new(RefCell::new(run)),
             down: (0..servers).map(|_| None).collect(),
         };
         ensemble.kill(&ensemble.all());
@@ -120,6 +126,11 @@ impl SimEnsemble {
     /// Returns all servers.
     pub fn all(&self) -> Vec<NodeId> {
         (0..self.down.len()).collect()
+    }
+
+    /// Returns all servers but these.
+    pub fn all_but(&self, excluded: &[NodeId]) -> Vec<NodeId> {
+        (0..self.down.len()).filter(|node| !excluded.contains(node)).collect()
     }
 
     /// Starts servers, without waiting for them.
@@ -140,11 +151,7 @@ impl SimEnsemble {
     pub fn kill(&mut self, nodes: &[NodeId]) {
         for &node in nodes {
             if self.down[node].is_none() {
-                self.down[node] = Some(self.inject(Fault::Crash {
-                    node,
-                    how: Crash::Process,
-                    when: CrashPoint::Now,
-                }));
+                self.down[node] = Some(self.crash(node, Crash::Process));
             }
         }
     }
@@ -153,11 +160,8 @@ impl SimEnsemble {
     pub fn wipe(&mut self, nodes: &[NodeId]) {
         self.kill(nodes);
         for &node in nodes {
-            self.lift(self.inject(Fault::Crash {
-                node,
-                how: Crash::Wiped,
-                when: CrashPoint::Now,
-            }));
+            let crash = self.crash(node, Crash::Wiped);
+            self.lift(crash);
         }
     }
 
@@ -171,10 +175,9 @@ impl SimEnsemble {
     pub fn wait_for_exit(&mut self, node: NodeId) -> String {
         self.wait_for("exit", |servers| servers[node].exit.is_some());
         self.kill(&[node]);
-        self.run.borrow_mut().observer.servers[node]
-            .exit
-            .take()
-            .expect("it has exited")
+
+        let status = &mut self.run.borrow_mut().observer.servers[node];
+        status.exit.take().expect("it has exited")
     }
 
     /// Adds a line to the configuration, for the servers that start from now on.
@@ -182,16 +185,12 @@ impl SimEnsemble {
         self.run.borrow_mut().world.setup_mut().deployment.set(line);
     }
 
-    /// Lets servers restart with the list that they have saved. A removed one gets its line added to the list in effect.
+    /// Lets servers restart with the list that they have saved. A removed one gets its line added to the list in
+    /// effect.
     pub fn keep_saved_lists(&self) {
         let mut run = self.run.borrow_mut();
-        let mut operator = run
-            .world
-            .setup_mut()
-            .operator
-            .as_ref()
-            .expect("there are joiners")
-            .borrow_mut();
+        let operator = run.world.setup_mut().operator.as_ref();
+        let mut operator = operator.expect("there are joiners").borrow_mut();
         operator.stale_percent = 0;
         operator.replace_percent = 0;
     }
@@ -235,6 +234,39 @@ impl SimEnsemble {
         self.run.borrow_mut().world.end_fault(fault.0);
     }
 
+    /// Ends several faults, in order.
+    pub fn lift_all(&self, faults: impl IntoIterator<Item = ActiveFault>) {
+        for fault in faults {
+            self.lift(fault);
+        }
+    }
+
+    /// Crashes a server at once. It starts again when the fault ends.
+    pub fn crash(&self, node: NodeId, how: Crash) -> ActiveFault {
+        self.inject(Fault::Crash {
+            node,
+            how,
+            when: CrashPoint::Now,
+        })
+    }
+
+    /// Delays the packets from one server to another.
+    pub fn slow_link(&self, from: NodeId, to: NodeId, extra_us: Micros) -> ActiveFault {
+        self.inject(Fault::SlowLink { from, to, extra_us })
+    }
+
+    /// Cuts the links between two groups of servers.
+    pub fn partition(
+        &self,
+        left: impl IntoIterator<Item = NodeId>,
+        right: impl IntoIterator<Item = NodeId>,
+    ) -> ActiveFault {
+        self.inject(Fault::Partition {
+            one: set_of(left),
+            other: set_of(right),
+        })
+    }
+
     /// Stops a process, as with SIGSTOP.
     pub fn pause(&self, node: NodeId) -> ActiveFault {
         self.inject(Fault::Pause { node })
@@ -247,10 +279,7 @@ impl SimEnsemble {
 
     /// Cuts a server off from the other servers. The script can still reach it.
     pub fn isolate(&self, node: NodeId) -> ActiveFault {
-        self.inject(Fault::Partition {
-            one: 1 << node,
-            other: ((1 << self.down.len()) - 1) & !(1 << node),
-        })
+        self.partition([node], self.all_but(&[node]))
     }
 
     /// Calls `look` with a server's files.
@@ -276,10 +305,8 @@ impl SimEnsemble {
     pub fn find_in_log(&self, node: NodeId, text: &str) -> Option<(PathBuf, usize)> {
         self.files(node, "segment.").into_iter().find_map(|path| {
             let bytes = self.disk(node, |disk| disk.bytes(&path))?;
-            Some((
-                path,
-                bytes.windows(text.len()).position(|window| window == text.as_bytes())?,
-            ))
+            let offset = bytes.windows(text.len()).position(|window| window == text.as_bytes())?;
+            Some((path, offset))
         })
     }
 }
@@ -299,10 +326,8 @@ impl SimEnsemble {
     /// Runs until the servers' status fulfils a condition, and returns how long that took.
     pub fn wait_for(&self, what: &str, condition: impl Fn(&[Status]) -> bool) -> Micros {
         let began = self.now();
-        let is_reached = self
-            .run
-            .borrow_mut()
-            .until(LIMIT, |run| condition(&run.observer.servers));
+        let is_fulfilled = |run: &Run| condition(&run.observer.servers);
+        let is_reached = self.run.borrow_mut().until(LIMIT, is_fulfilled);
         assert!(is_reached, "no {what}: {:#?}", self.status());
         self.now() - began
     }
@@ -312,14 +337,17 @@ impl SimEnsemble {
         self.wait_for("service", |servers| nodes.iter().all(|node| servers[*node].is_serving))
     }
 
+    /// Waits until one of these servers leads, and returns how long that took.
+    pub fn wait_for_leader_among(&self, nodes: &[NodeId]) -> Micros {
+        self.wait_for("new leader", |servers| nodes.iter().any(|node| servers[*node].leads))
+    }
+
     /// Waits until all running servers serve and exactly one leads, and returns that one.
     pub fn wait_for_agreement(&self) -> NodeId {
         self.wait_for("agreement", |servers| {
-            servers
-                .iter()
-                .zip(&self.down)
-                .all(|(status, down)| status.is_serving || down.is_some())
-                && servers.iter().filter(|status| status.leads).count() == 1
+            let is_settled = |node: NodeId| servers[node].is_serving || self.down[node].is_some();
+            let leaders = servers.iter().filter(|status| status.leads).count();
+            (0..servers.len()).all(is_settled) && leaders == 1
         });
         self.status().iter().position(|status| status.leads).expect("one leads")
     }
@@ -343,11 +371,9 @@ impl SimEnsemble {
     /// Calls `look` with the tree of a running server.
     pub fn tree<T>(&self, node: NodeId, look: impl FnOnce(&Tree) -> T) -> T {
         let run = self.run.borrow();
-        run.world
-            .node(node)
-            .and_then(Process::server)
-            .and_then(|it| it.inspect(look))
-            .expect("the server has a tree")
+        let server = run.world.node(node).and_then(Process::server);
+        let result = server.and_then(|server| server.inspect(look));
+        result.expect("the server has a tree")
     }
 }
 
@@ -373,6 +399,15 @@ impl SimEnsemble {
         self.session_with(node, &Handshake::default())
     }
 
+    /// Opens a session with this timeout, once the server serves.
+    pub fn session_with_timeout(&self, node: NodeId, timeout_ms: i32) -> Session {
+        let handshake = Handshake {
+            timeout_ms,
+            ..Handshake::default()
+        };
+        self.session_with(node, &handshake)
+    }
+
     /// Sends a handshake once the server serves, and its frontends know that.
     pub fn session_with(&self, node: NodeId, handshake: &Handshake) -> Session {
         self.wait_until_serving(&[node]);
@@ -380,14 +415,20 @@ impl SimEnsemble {
         self.handshake(node, handshake).expect("the server answers")
     }
 
+    /// Creates a persistent znode in a new session, whose connection is closed afterwards.
+    #[track_caller]
+    pub fn create(&self, node: NodeId, path: &str, data: &[u8]) {
+        let mut session = self.session(node);
+        session.create(path, data, PERSISTENT).expect("the create succeeds");
+    }
+
     /// Sends a four-letter command, and returns the response.
     pub fn ask(&self, node: NodeId, command: &str) -> String {
         let mut stream = self.stream(node, CLIENT_PORT);
+        stream.write_all(command.as_bytes()).expect("a write cannot fail");
+
         let mut answer = String::new();
-        stream
-            .write_all(command.as_bytes())
-            .and_then(|()| stream.read_to_string(&mut answer))
-            .expect("it answers");
+        stream.read_to_string(&mut answer).expect("it answers");
         answer
     }
 
@@ -401,11 +442,8 @@ impl SimEnsemble {
     pub fn assert_logged(&self, node: NodeId, text: &str) {
         let run = self.run.borrow();
         let name = format!(" n{node} ");
-        let is_logged = run
-            .world
-            .trace()
-            .tail(usize::MAX)
-            .any(|line| line.contains(&name) && line.contains(text));
+        let mut lines = run.world.trace().tail(usize::MAX);
+        let is_logged = lines.any(|line| line.contains(&name) && line.contains(text));
         assert!(is_logged, "n{node} has not logged {text:?}");
     }
 }
@@ -413,44 +451,59 @@ impl SimEnsemble {
 impl Drop for SimEnsemble {
     fn drop(&mut self) {
         if !thread::panicking() {
-            assert_eq!(
-                self.status().into_iter().find_map(|status| status.exit),
-                None,
-                "a server has exited"
-            );
+            let exit = self.status().into_iter().find_map(|status| status.exit);
+            assert_eq!(exit, None, "a server has exited");
         }
     }
 }
 
 fn setup(random: &mut Random, voters: usize, settings: Settings<'_>) -> Setup {
     let members = voters + settings.observers;
-    let lines = (0..members).map(|node| line(node, if node < voters { "participant" } else { "observer" }) + "\n");
-    let config = Arc::new(EnsembleConfig::parse(&(lines.collect::<String>() + "version=0")).expect("it is valid"));
-    let mut deployment = Deployment::draw(random);
-    deployment.settings = BASE_LINES
-        .iter()
-        .chain(settings.lines)
-        .map(|line| (*line).to_owned())
-        .collect();
-    deployment.is_standalone = members == 1 && !settings.lines.contains(&"standaloneEnabled=false");
-    deployment.priorities = settings.priorities.to_vec();
-    deployment.layout = settings.layout.unwrap_or(deployment.layout);
-    deployment.segment_kib = 64;
-    deployment.limits.result_buffer_bytes_max = usize::MAX;
-    if let Some(len) = settings.request_len_max {
-        deployment.request_len_max = len;
-        deployment.segment_kib = (len >> 7) as u32;
-        deployment.limits.slice_halvings = 0;
-    }
     let servers = members + settings.joiners;
-    let operator = (settings.joiners > 0).then(|| {
+    let config = Arc::new(member_list(voters, members));
+    let deployment = deployment(random, members, settings);
+
+    let operator = if settings.joiners > 0 {
         let mut operator = Operator::new(servers, Arc::clone(&config));
         operator.stale_percent = 100;
-        Rc::new(RefCell::new(operator))
-    });
+        Some(Rc::new(RefCell::new(operator)))
+    } else {
+        None
+    };
     Setup {
         operator,
         is_scripted: true,
         ..Setup::new(servers, config, deployment)
     }
+}
+
+/// Returns a list of `members` servers, of which the first `voters` vote.
+fn member_list(voters: usize, members: usize) -> EnsembleConfig {
+    let mut text = String::new();
+    for node in 0..members {
+        let role = if node < voters { "participant" } else { "observer" };
+        text.push_str(&line(node, role));
+        text.push('\n');
+    }
+    text.push_str("version=0");
+    EnsembleConfig::parse(&text).expect("it is valid")
+}
+
+/// Draws a deployment, and replaces the parts that a scenario determines.
+fn deployment(random: &mut Random, members: usize, settings: Settings<'_>) -> Deployment {
+    let mut deployment = Deployment::draw(random);
+    let lines = BASE_LINES.iter().chain(settings.lines);
+    deployment.settings = lines.map(|line| (*line).to_owned()).collect();
+    deployment.is_standalone = members == 1 && !settings.lines.contains(&"standaloneEnabled=false");
+    deployment.priorities = settings.priorities.to_vec();
+    deployment.layout = settings.layout.unwrap_or(deployment.layout);
+    deployment.segment_kib = SEGMENT_KIB;
+    deployment.limits.result_buffer_bytes_max = usize::MAX;
+
+    if let Some(len) = settings.request_len_max {
+        deployment.request_len_max = len;
+        deployment.segment_kib = (REQUESTS_PER_SEGMENT * len / 1024) as u32;
+        deployment.limits.slice_halvings = 0;
+    }
+    deployment
 }

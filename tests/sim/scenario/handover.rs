@@ -1,6 +1,7 @@
 //! A handover that goes wrong costs little more than one that succeeds.
 
 use super::ensemble::{Session, Settings, SimEnsemble};
+use super::request::PERSISTENT;
 use super::{SEEDS, for_seeds};
 use sim::ensemble::server::STOPPED;
 use sim::faults::Fault;
@@ -14,15 +15,12 @@ const OTHER: NodeId = 0;
 /// Stops the leader, and resets its connections to `missed` while the HANDOVER is on its way.
 fn survives_a_lost_handover(missed: NodeId) {
     for_seeds(SEEDS, |seed| {
-        let ensemble = &mut SimEnsemble::start(seed, 3, Settings::default());
+        let mut ensemble = SimEnsemble::start(seed, 3, Settings::default());
         assert_eq!(ensemble.wait_for_agreement(), LEADER);
         let mut session = ensemble.session(OTHER);
         ensemble.run_for(SECOND);
-        ensemble.inject(Fault::SlowLink {
-            from: LEADER,
-            to: missed,
-            extra_us: 20 * MILLI,
-        });
+
+        ensemble.slow_link(LEADER, missed, 20 * MILLI);
         ensemble.inject(Fault::Stop { node: LEADER });
         ensemble.wait_for("handover", |servers| !servers[LEADER].leads);
         let began = ensemble.now();
@@ -32,10 +30,10 @@ fn survives_a_lost_handover(missed: NodeId) {
             other: missed,
         });
 
-        ensemble.wait_for("next leader", |servers| {
-            servers[..LEADER].iter().any(|server| server.leads)
-        });
-        session.create("/after", b"", 0).expect("the connection stays open");
+        ensemble.wait_for_leader_among(&[OTHER, SUCCESSOR]);
+        session
+            .create("/after", b"", PERSISTENT)
+            .expect("the connection stays open");
         let took = ensemble.now() - began;
         // If the leader has already closed its end, no reset arrives. The member then waits for 500 ms of silence, and
         // for 200 ms before it joins a leader that no other member confirms.
@@ -63,6 +61,7 @@ fn a_successor_with_a_slow_disk_keeps_its_term() {
         assert_eq!(ensemble.wait_for_agreement(), LEADER);
         ensemble.run_for(SECOND);
         let before = ensemble.status()[OTHER].promises;
+
         // A sync takes 180 to 900 ms, so four of them fit into the 4 s that a successor has for its disk.
         ensemble.inject(Fault::SlowDisk {
             node: SUCCESSOR,
@@ -70,11 +69,8 @@ fn a_successor_with_a_slow_disk_keeps_its_term() {
         });
         ensemble.terminate(LEADER);
         ensemble.wait_for("promise", |servers| servers[OTHER].promises > before);
-        assert_eq!(
-            ensemble.metric(OTHER, "zk_looking_count"),
-            1,
-            "only the start needs an election"
-        );
+        let elections = ensemble.metric(OTHER, "zk_looking_count");
+        assert_eq!(elections, 1, "only the start needs an election");
     });
 }
 
@@ -83,17 +79,15 @@ fn a_successor_with_a_slow_disk_keeps_its_term() {
 fn a_single_voter_that_has_stopped_resumes_no_session() {
     for_seeds(SEEDS, |seed| {
         for step in 0..12 {
-            let mut ensemble = SimEnsemble::start(
-                seed,
-                1,
-                Settings {
-                    observers: 1,
-                    ..Settings::default()
-                },
-            );
+            let settings = Settings {
+                observers: 1,
+                ..Settings::default()
+            };
+            let mut ensemble = SimEnsemble::start(seed, 1, settings);
             let resume = ensemble.session(0).resume_handshake();
             let connection = ensemble.connection(0);
             ensemble.run_for(10 * MILLI);
+
             ensemble.inject(Fault::Stop { node: 0 });
             ensemble.run_for(step * MILLI / 2);
             _ = Session::handshake_on(connection, &resume);

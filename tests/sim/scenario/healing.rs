@@ -1,8 +1,9 @@
 //! A member with damaged data fetches the state from the others, and never votes without what it had.
 
-use storage::MemDisk;
+use storage::disk::BLOCK;
 
 use super::ensemble::{INIT_LIMIT, Settings, SimEnsemble};
+use super::request::NO_WATCH;
 use super::{SEEDS, Seed, for_seeds};
 use sim::faults::Fault;
 use sim::faults::damage::Damage;
@@ -12,15 +13,13 @@ use sim::schedule::SECOND;
 /// Overwrites the block of a stopped member's log that has the creation of `/kept`.
 fn damage_log(ensemble: &SimEnsemble, node: NodeId) {
     let (segment, offset) = ensemble.find_in_log(node, "/kept").expect("the member has logged it");
-    ensemble.damage(node, |disk| {
-        disk.corrupt(&segment, |bytes| bytes[offset & !4095..][..4096].fill(0))
-    });
+    let block_start = offset - offset % BLOCK;
+    let erase_block = |bytes: &mut Vec<u8>| bytes[block_start..][..BLOCK].fill(0);
+    ensemble.damage(node, |disk| disk.corrupt(&segment, erase_block));
 }
 
 fn delete_log(ensemble: &SimEnsemble, node: NodeId) {
-    ensemble.damage(node, |disk: &MemDisk| {
-        assert!(!Damage::DeletedLog.apply(disk).is_empty())
-    });
+    ensemble.damage(node, |disk| assert!(!Damage::DeletedLog.apply(disk).is_empty()));
 }
 
 /// Returns three stopped members, of which the last has missed the creation of `/kept`.
@@ -28,7 +27,7 @@ fn stopped_with_one_behind(seed: Seed, lines: &[&str]) -> SimEnsemble {
     let mut ensemble = SimEnsemble::start(seed, 3, Settings::with(lines));
     ensemble.kill(&[2]);
     ensemble.run_for(SECOND);
-    ensemble.session(0).create("/kept", b"value", 0).expect("it serves");
+    ensemble.create(0, "/kept", b"value");
     for node in 0..2 {
         ensemble.terminate(node);
     }
@@ -37,7 +36,7 @@ fn stopped_with_one_behind(seed: Seed, lines: &[&str]) -> SimEnsemble {
 
 fn assert_all_have_kept(ensemble: &SimEnsemble) {
     for node in ensemble.all() {
-        assert!(ensemble.session(node).exists("/kept", false).is_ok());
+        assert!(ensemble.session(node).exists("/kept", NO_WATCH).is_ok());
     }
 }
 
@@ -51,22 +50,19 @@ fn forms_no_quorum_with_a_member_that_is_behind(damage: fn(&SimEnsemble, NodeId)
             ensemble.run_for(INIT_LIMIT);
             assert!(ensemble.status().iter().all(|status| !status.is_serving));
             assert_eq!(ensemble.status()[0].damaged_starts, start);
-            assert!(
-                ensemble.ask(0, "srvr").contains("not currently serving"),
-                "not even read-only"
-            );
+            let answer = ensemble.ask(0, "srvr");
+            assert!(answer.contains("not currently serving"), "not even read-only");
             ensemble.kill(&[0, 2]);
         }
+
         ensemble.spawn(&[0, 1, 2]);
         assert_all_have_kept(&ensemble);
         assert_eq!(ensemble.metric(0, "zk_self_heal_count"), 1);
 
         ensemble.kill(&[0, 1]);
         ensemble.spawn(&[0]);
-        assert!(
-            ensemble.session(0).exists("/kept", false).is_ok(),
-            "it has the data, and votes again"
-        );
+        let kept = ensemble.session(0).exists("/kept", NO_WATCH);
+        assert!(kept.is_ok(), "it has the data, and votes again");
     });
 }
 
@@ -86,8 +82,9 @@ fn a_damaged_member_and_one_that_has_never_joined_form_no_quorum() {
     for_seeds(2, |seed| {
         let mut ensemble = SimEnsemble::prepare(seed, 3, Settings::default());
         ensemble.restart(&[0, 1]);
-        ensemble.session(0).create("/kept", b"value", 0).expect("it serves");
+        ensemble.create(0, "/kept", b"value");
         ensemble.kill(&[0, 1]);
+
         delete_log(&ensemble, 0);
         ensemble.spawn(&[0, 1, 2]);
         ensemble.run_for(INIT_LIMIT);
@@ -100,15 +97,17 @@ fn a_damaged_member_and_one_that_has_never_joined_form_no_quorum() {
 fn a_healed_member_counts_in_the_next_election_and_needs_no_further_snapshot() {
     for_seeds(SEEDS, |seed| {
         let mut ensemble = SimEnsemble::start(seed, 3, Settings::default());
-        ensemble.session(0).create("/kept", b"value", 0).expect("it serves");
+        ensemble.create(0, "/kept", b"value");
+
         // Member 0 does not win an election against a member with the same history.
         ensemble.terminate(0);
         damage_log(&ensemble, 0);
         ensemble.restart(&[0]);
+
         let leader = ensemble.wait_for_agreement();
         ensemble.kill(&[leader]);
         ensemble.wait_for_agreement();
-        ensemble.session(0).create("/later", b"", 0).expect("it serves");
+        ensemble.create(0, "/later", b"");
         assert_eq!(ensemble.status()[0].snapshots_adopted, 1);
     });
 }
@@ -119,12 +118,14 @@ fn a_member_without_room_for_the_state_pauses_between_attempts() {
     for_seeds(SEEDS, |seed| {
         let mut ensemble = stopped_with_one_behind(seed.with_log(), &[]);
         damage_log(&ensemble, 0);
+
         ensemble.spawn(&[0]);
         ensemble.run_for(SECOND);
         let full = ensemble.inject(Fault::FullDisk { node: 0 });
         ensemble.restart(&[1, 2]);
         ensemble.run_for(INIT_LIMIT);
         let attempts = ensemble.status()[0].promises;
+
         ensemble.lift(full);
         assert_all_have_kept(&ensemble);
         assert!((3..=12).contains(&attempts), "{attempts} attempts");
@@ -136,9 +137,10 @@ fn a_member_without_room_for_the_state_pauses_between_attempts() {
 fn a_damaged_member_exits_if_the_others_are_no_quorum() {
     for_seeds(SEEDS, |seed| {
         let mut ensemble = SimEnsemble::start(seed, 2, Settings::default());
-        ensemble.session(0).create("/kept", b"value", 0).expect("it serves");
+        ensemble.create(0, "/kept", b"value");
         ensemble.terminate(0);
         damage_log(&ensemble, 0);
+
         ensemble.spawn(&[0]);
         let why = ensemble.wait_for_exit(0);
         assert!(why.contains("ringkeeper repair "), "{why}");
@@ -154,7 +156,11 @@ fn a_damaged_member_exits_if_it_has_never_joined_its_ensemble() {
         ensemble.run_for(SECOND);
         ensemble.terminate(0);
         let segments = ensemble.files(0, "segment.");
-        ensemble.damage(0, |disk| segments.iter().for_each(|path| disk.remove_unrecorded(path)));
+        ensemble.damage(0, |disk| {
+            for path in &segments {
+                disk.remove_unrecorded(path);
+            }
+        });
         ensemble.spawn(&[0]);
         let why = ensemble.wait_for_exit(0);
         assert!(why.contains("/data0"), "{why}");

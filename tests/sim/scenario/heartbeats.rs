@@ -4,6 +4,7 @@ use support::client::Handshake;
 use support::wire::opcode;
 
 use super::ensemble::{SYNC_LIMIT, Settings, SimEnsemble};
+use super::request::{ANY_VERSION, EPHEMERAL, NO_WATCH};
 use super::{SEEDS, for_seeds};
 use sim::network::NodeId;
 use sim::schedule::{MILLI, Micros, SECOND};
@@ -37,11 +38,13 @@ fn survives_a_stall(ensemble: &SimEnsemble, node: NodeId, role: &'static str) {
     let before = ensemble.status();
     let serving = ensemble.all().into_iter().filter(|node| before[*node].is_serving);
     let mut sessions: Vec<_> = serving.map(|node| ensemble.session(node)).collect();
+
     let stall = ensemble.stall(node, role);
     ensemble.run_for(STALL);
     ensemble.lift(stall);
-    for session in sessions.iter_mut() {
-        assert!(session.set("/", b"", -1).is_ok());
+
+    for session in &mut sessions {
+        assert!(session.set("/", b"", ANY_VERSION).is_ok());
     }
     ensemble.run_for(STALL);
     assert_eq!(ensemble.status(), before);
@@ -62,7 +65,8 @@ fn a_stalled_leader_and_a_stalled_follower_keep_their_roles() {
 fn a_leader_keeps_its_role_while_a_separate_link_executor_is_stalled() {
     for_seeds(SEEDS, |seed| {
         let ensemble = SimEnsemble::start(seed, 3, separate_link());
-        survives_a_stall(&ensemble, ensemble.wait_for_agreement(), "link");
+        let leader = ensemble.wait_for_agreement();
+        survives_a_stall(&ensemble, leader, "link");
     });
 }
 
@@ -73,13 +77,12 @@ fn a_stalled_leader_that_is_cut_off_closes_its_connections() {
         let ensemble = SimEnsemble::start(seed, 3, separate_frontend());
         let leader = ensemble.wait_for_agreement();
         let mut session = ensemble.session_with(leader, &short_handshake());
+
         ensemble.stall(leader, "replica");
         ensemble.isolate(leader);
         ensemble.run_for(2500 * MILLI);
-        assert!(
-            session.try_call(opcode::PING, &[]).is_err(),
-            "the next leader may soon expire this session"
-        );
+        let ping = session.try_call(opcode::PING, &[]);
+        assert!(ping.is_err(), "the next leader may soon expire this session");
     });
 }
 
@@ -90,15 +93,13 @@ fn stalls_of_the_replica_add_up_only_in_close_succession() {
         let ensemble = SimEnsemble::start(seed, 3, separate_frontend());
         let leader = ensemble.wait_for_agreement();
         let mut session = ensemble.session_with(leader, &short_handshake());
+
         for (running_time, is_kept) in [(SECOND, true), (SECOND, true), (100 * MILLI, false)] {
             ensemble.run_for(running_time);
             let stall = ensemble.stall(leader, "replica");
             ensemble.run_for(1500 * MILLI);
-            assert_eq!(
-                session.try_call(opcode::PING, &[]).is_ok(),
-                is_kept,
-                "after running for {running_time} us"
-            );
+            let ping = session.try_call(opcode::PING, &[]);
+            assert_eq!(ping.is_ok(), is_kept, "after running for {running_time} us");
             ensemble.lift(stall);
         }
     });
@@ -110,9 +111,11 @@ fn a_stalled_member_does_not_queue_the_handshakes_that_it_refuses() {
     for_seeds(SEEDS, |seed| {
         let ensemble = SimEnsemble::start(seed, 3, separate_frontend());
         let [leader, follower, _] = ensemble.roles();
+
         let stall = ensemble.stall(follower, "replica");
         ensemble.run_for(2500 * MILLI);
         assert!(ensemble.handshake(follower, &short_handshake()).is_err());
+
         ensemble.lift(stall);
         ensemble.run_for(SECOND);
         assert_eq!(ensemble.tree(leader, |tree| tree.sessions().len()), 0);
@@ -127,25 +130,28 @@ fn a_member_whose_replica_is_stalled_closes_its_connections() {
         let [_, follower, _] = ensemble.roles();
         let mut long = ensemble.session(follower);
         let mut short = ensemble.session_with(follower, &short_handshake());
+
         ensemble.stall(follower, "replica");
         ensemble.run_for(2500 * MILLI);
-        assert!(
-            short.try_call(opcode::PING, &[]).is_err(),
-            "the leader may soon expire this session"
-        );
+        let ping = short.try_call(opcode::PING, &[]);
+        assert!(ping.is_err(), "the leader may soon expire this session");
+
         ensemble.run_for(SYNC_LIMIT - 3 * SECOND);
-        assert!(long.exists("/", false).is_ok());
+        assert!(long.exists("/", NO_WATCH).is_ok());
+
         ensemble.run_for(SECOND);
         assert!(long.connection().closes());
     });
 }
 
-/// Such a follower cannot report its sessions. If it kept serving, clients would hold locks that the leader has released.
+/// Such a follower cannot report its sessions. If it kept serving, clients would hold locks that the leader has
+/// released.
 #[test]
 fn a_follower_whose_link_executor_is_stalled_stops_serving() {
     for_seeds(SEEDS, |seed| {
         let ensemble = SimEnsemble::start(seed, 3, separate_link());
         let [_, follower, _] = ensemble.roles();
+
         let stall = ensemble.stall(follower, "link");
         let took = ensemble.wait_for("election", |servers| !servers[follower].is_serving);
         assert!(took < STALL, "it served for another {took} us");
@@ -158,18 +164,17 @@ fn a_follower_whose_link_executor_is_stalled_stops_serving() {
 #[test]
 fn a_stalled_successor_keeps_its_followers_and_observers() {
     for_seeds(SEEDS, |seed| {
-        let mut ensemble = SimEnsemble::start(
-            seed,
-            3,
-            Settings {
-                observers: 1,
-                ..Settings::default()
-            },
-        );
+        let settings = Settings {
+            observers: 1,
+            ..Settings::default()
+        };
+        let mut ensemble = SimEnsemble::start(seed, 3, settings);
         let first = ensemble.wait_for_agreement();
         ensemble.terminate(first);
         ensemble.restart(&[first]);
-        survives_a_stall(&ensemble, ensemble.wait_for_agreement(), "replica");
+
+        let successor = ensemble.wait_for_agreement();
+        survives_a_stall(&ensemble, successor, "replica");
     });
 }
 
@@ -179,13 +184,15 @@ fn keeps_active_sessions(settings: Settings<'_>, role: &'static str) {
         let ensemble = SimEnsemble::start(seed, 3, settings);
         let [leader, follower, _] = ensemble.roles();
         let mut session = ensemble.session_with(follower, &short_handshake());
+
         let stall = ensemble.stall(leader, role);
         for _ in 0..16 {
-            assert!(session.exists("/", false).is_ok());
+            assert!(session.exists("/", NO_WATCH).is_ok());
             ensemble.run_for(500 * MILLI);
         }
+
         ensemble.lift(stall);
-        assert!(session.create("/mine", b"", 1).is_ok());
+        assert!(session.create("/mine", b"", EPHEMERAL).is_ok());
     });
 }
 
@@ -210,8 +217,10 @@ fn sessions_expire_with_a_short_suspicion_time() {
         ];
         let ensemble = SimEnsemble::start(seed, 1, Settings::with(&lines));
         drop(ensemble.session_with(0, &short_handshake()));
+
         ensemble.run_for(3900 * MILLI);
         assert_eq!(ensemble.tree(0, |tree| tree.sessions().len()), 1);
+
         // A timeout is rounded up to a tick.
         ensemble.run_for(2200 * MILLI);
         assert_eq!(ensemble.tree(0, |tree| tree.sessions().len()), 0);
@@ -222,16 +231,16 @@ fn sessions_expire_with_a_short_suspicion_time() {
 fn a_leader_that_stays_stalled_is_replaced_after_sync_limit() {
     for_seeds(SEEDS, |seed| {
         let ensemble = SimEnsemble::start(seed.with_log(), 3, Settings::default());
-        let [leader, one, other] = ensemble.roles();
+        let [leader, follower, other] = ensemble.roles();
         ensemble.run_for(SECOND);
+
         let stall = ensemble.stall(leader, "replica");
-        let took = ensemble.wait_for("new leader", |servers| servers[one].leads || servers[other].leads);
-        assert!(
-            (SYNC_LIMIT - SECOND..SYNC_LIMIT + 2 * SECOND).contains(&took),
-            "it took {took} us"
-        );
+        let took = ensemble.wait_for_leader_among(&[follower, other]);
+        let expected = SYNC_LIMIT - SECOND..SYNC_LIMIT + 2 * SECOND;
+        assert!(expected.contains(&took), "it took {took} us");
         ensemble.assert_logged(leader, "no longer sending heartbeats");
-        assert!(ensemble.session(one).set("/", b"", -1).is_ok());
+        assert!(ensemble.session(follower).set("/", b"", ANY_VERSION).is_ok());
+
         ensemble.lift(stall);
         assert_ne!(ensemble.wait_for_agreement(), leader);
     });
@@ -245,12 +254,13 @@ fn a_leader_whose_disk_stalls_is_replaced_as_soon_as_it_resigns() {
             ..Settings::default()
         };
         let ensemble = SimEnsemble::start(seed, 3, settings);
-        let [leader, one, other] = ensemble.roles();
+        let [leader, follower, other] = ensemble.roles();
         ensemble.run_for(SECOND);
+
         let _stall = ensemble.stall(leader, "log");
-        assert!(ensemble.session(one).set("/", b"", -1).is_ok());
+        assert!(ensemble.session(follower).set("/", b"", ANY_VERSION).is_ok());
         ensemble.wait_for("resignation", |servers| !servers[leader].leads);
-        let took = ensemble.wait_for("new leader", |servers| servers[one].leads || servers[other].leads);
+        let took = ensemble.wait_for_leader_among(&[follower, other]);
         assert!(took < 2 * SECOND, "it took {took} us");
     });
 }
@@ -259,10 +269,11 @@ fn a_leader_whose_disk_stalls_is_replaced_as_soon_as_it_resigns() {
 fn a_frozen_leader_is_replaced_within_a_second() {
     for_seeds(SEEDS, |seed| {
         let ensemble = SimEnsemble::start(seed, 3, Settings::default());
-        let [leader, one, other] = ensemble.roles();
+        let [leader, follower, other] = ensemble.roles();
         ensemble.run_for(SECOND);
+
         ensemble.pause(leader);
-        let took = ensemble.wait_for("new leader", |servers| servers[one].leads || servers[other].leads);
+        let took = ensemble.wait_for_leader_among(&[follower, other]);
         assert!(took < SECOND, "it took {took} us");
     });
 }

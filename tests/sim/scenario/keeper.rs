@@ -2,133 +2,182 @@
 
 use proto::jute::encode;
 use proto::record::{CONTROL_OP, ControlRequest};
-use support::client::{Handshake, Received};
-use support::wire::{Reader, Stat, Writer, code, opcode};
+use support::client::Received;
+use support::wire::{Reader, Stat, Writer, code, multi, opcode};
 
 use super::ensemble::{Session, Settings, SimEnsemble};
+use super::request::{self, ANY_VERSION, EPHEMERAL, NO_WATCH, PERSISTENT, WATCH, WatchMode};
 use super::{SEEDS, Seed, for_seeds};
-use sim::model::request::FLAGS_PATH;
+use sim::model::request::{Dialect, FLAGS_PATH};
 use sim::model::wire::{CHECK_NOT_EXISTS, CREATE_IF_NOT_EXISTS, FILTERED_LIST, MULTI_END, REMOVE_RECURSIVE};
 use sim::network::NodeId;
 use sim::schedule::{MILLI, Micros, SECOND};
 
 /// Authorization of the operator's requests is not under test.
 const LINES: [&str; 2] = ["ringkeeper.keeperExtensions=all", "skipACL=yes"];
-const EPHEMERAL: i32 = 1;
+/// The filter of a list that leaves out ephemerals.
 const ONLY_PERSISTENT: u8 = 1;
+/// The limit of a recursive delete that may remove any number of znodes.
+const NO_LIMIT: i32 = -1;
 /// The large subtree has this many children, and each of them has as many.
 const FAN_OUT: usize = 45;
+/// The number of znodes below its root.
+const DESCENDANTS: usize = FAN_OUT + FAN_OUT * FAN_OUT;
 /// A time after the request at which the leader is still preparing the removal of the large subtree.
 const MIDWAY: Micros = 30 * MILLI;
 
 /// An opcode and its record.
 type Op = (i32, Vec<u8>);
 
-fn settings() -> Settings<'static> {
-    Settings::with(&LINES)
+/// A request with the reply that it must get.
+struct Exchange {
+    request: Op,
+    err: i32,
+    body: Vec<u8>,
 }
 
-fn at(path: &str) -> Writer {
-    Writer::new().string(path)
+impl Exchange {
+    fn succeeds(request: Op, body: Vec<u8>) -> Exchange {
+        Exchange {
+            request,
+            err: code::OK,
+            body,
+        }
+    }
+
+    fn fails(request: Op, err: i32) -> Exchange {
+        Exchange {
+            request,
+            err,
+            body: Vec::new(),
+        }
+    }
+}
+
+/// Returns the settings of servers that accept requests of this size.
+fn accepting(request_len_max: usize) -> Settings<'static> {
+    Settings {
+        request_len_max: Some(request_len_max),
+        ..Settings::with(&LINES)
+    }
 }
 
 fn create(path: &str) -> Op {
-    (CREATE_IF_NOT_EXISTS, at(path).buffer(None).open_acl().int(0).done())
+    (CREATE_IF_NOT_EXISTS, request::create(path, None, PERSISTENT))
 }
 
 fn check_missing(path: &str) -> Op {
-    (CHECK_NOT_EXISTS, at(path).int(-1).done())
+    (CHECK_NOT_EXISTS, request::any_version(path))
 }
 
 fn remove(path: &str) -> Op {
-    (REMOVE_RECURSIVE, at(path).int(10_000).done())
+    remove_at_most(path, 10_000)
 }
 
-/// Encodes the operations or the results of a multi. Each header has the error `err`, which is -1 in a request.
-fn multi(err: i32, ops: impl IntoIterator<Item = Op>) -> Vec<u8> {
-    ops.into_iter()
-        .fold(Writer::new(), |all, (op, body)| all.int(op).byte(0).int(err).raw(&body))
-        .raw(&MULTI_END)
-        .done()
+fn remove_at_most(path: &str, limit: i32) -> Op {
+    (REMOVE_RECURSIVE, Writer::new().string(path).int(limit).done())
 }
 
+/// Encodes the results of a multi, all of which have the error code `err`.
+fn multi_results(err: i32, results: impl IntoIterator<Item = Op>) -> Vec<u8> {
+    let is_end = false;
+    let mut body = Writer::new();
+    for (op, result) in results {
+        body = body.int(op).byte(is_end.into()).int(err).raw(&result);
+    }
+    body.raw(&MULTI_END).done()
+}
+
+/// Reads the feature flags, which switches the extensions on for the connection.
 fn with_extensions(mut session: Session) -> Session {
-    assert_eq!(
-        session.get(FLAGS_PATH, false).map(|(flags, _)| flags),
-        Ok(Some(vec![0xf8, 0]))
-    );
+    let (flags, _) = session.get(FLAGS_PATH, NO_WATCH).expect("the server has extensions");
+    assert_eq!(flags.as_deref(), Some(Dialect::All.flags()));
     session
 }
 
-fn request_handover(operator: &mut Session, to: NodeId) {
-    let successor = to as i64 + 1;
-    let draining = Vec::new();
-    let unchecked = Vec::new();
-    operator.send(
-        CONTROL_OP,
-        &encode(&ControlRequest::TransferLeader {
-            successor,
-            draining,
-            unchecked,
-            is_dry_run: false,
-        }),
-    );
+fn add_watch(session: &mut Session, path: &str, mode: WatchMode) {
+    let body = request::add_watch(path, mode);
+    session.call(opcode::ADD_WATCH, &body).expect("it serves");
 }
 
-/// Returns requests with the error and the body of their replies. A lost, repeated or reordered write changes a reply.
-fn round(top: &str) -> [(Op, i32, Vec<u8>); 6] {
+fn request_handover(operator: &mut Session, to: NodeId) {
+    let transfer = ControlRequest::TransferLeader {
+        successor: to as i64 + 1,
+        draining: Vec::new(),
+        unchecked: Vec::new(),
+        is_dry_run: false,
+    };
+    operator.send(CONTROL_OP, &encode(&transfer));
+}
+
+/// Returns requests that create `top` and remove it again. A lost, repeated or reordered write changes a reply.
+fn round(top: &str) -> [Exchange; 6] {
     let child = &format!("{top}/child");
-    let results = multi(
-        0,
-        [(CHECK_NOT_EXISTS, Vec::new()), (CREATE_IF_NOT_EXISTS, at(top).done())],
+    let create_new = multi([check_missing(top), create(top)]);
+    let created = multi_results(
+        code::OK,
+        [
+            (CHECK_NOT_EXISTS, Vec::new()),
+            (CREATE_IF_NOT_EXISTS, request::path(top)),
+        ],
     );
-    let read = multi(-1, [(opcode::EXISTS, at(child).byte(0).done())]);
+    let read_child = multi([(opcode::EXISTS, request::read(child, NO_WATCH))]);
+    let child_missing = multi_results(code::NO_NODE, [(opcode::EXISTS, Vec::new())]);
+
     [
-        (
-            (opcode::MULTI, multi(-1, [check_missing(top), create(top)])),
-            code::OK,
-            results,
-        ),
-        (create(top), code::OK, at(top).done()),
-        (create(child), code::OK, at(child).done()),
-        (check_missing(child), code::NODE_EXISTS, Vec::new()),
-        (remove(top), code::OK, Vec::new()),
-        (
-            (opcode::MULTI_READ, read),
-            code::OK,
-            multi(code::NO_NODE, [(opcode::EXISTS, Vec::new())]),
-        ),
+        Exchange::succeeds((opcode::MULTI, create_new), created),
+        Exchange::succeeds(create(top), request::path(top)),
+        Exchange::succeeds(create(child), request::path(child)),
+        Exchange::fails(check_missing(child), code::NODE_EXISTS),
+        Exchange::succeeds(remove(top), Vec::new()),
+        Exchange::succeeds((opcode::MULTI_READ, read_child), child_missing),
     ]
+}
+
+fn send_round(session: &mut Session, round: &[Exchange]) {
+    for exchange in round {
+        let (op, body) = &exchange.request;
+        session.send(*op, body);
+    }
+}
+
+fn assert_round_answered(session: &mut Session, round: &[Exchange]) {
+    for exchange in round {
+        let reply = session.receive_reply().expect("the connection stays open");
+        assert_eq!(reply.err, exchange.err);
+        assert_eq!(reply.body, exchange.body);
+    }
 }
 
 /// Keeps requests in flight on both followers, from before `replace` until one of them leads.
 fn requests_survive(replace: impl Fn(&mut SimEnsemble, &mut Session, [NodeId; 3])) {
     for_seeds(SEEDS, |seed| {
-        let mut ensemble = SimEnsemble::start(seed, 3, settings());
-        let roles @ [leader, one, other] = ensemble.roles();
+        let mut ensemble = SimEnsemble::start(seed, 3, Settings::with(&LINES));
+        let roles @ [leader, follower, other] = ensemble.roles();
         let mut operator = ensemble.session(leader);
-        let mut clients =
-            [one, other].map(|node| (round(&format!("/{node}")), with_extensions(ensemble.session(node))));
+        let mut clients = Vec::new();
+        for node in [follower, other] {
+            let session = with_extensions(ensemble.session(node));
+            clients.push((session, round(&format!("/{node}"))));
+        }
+
         for number in 0..20 {
-            for (round, session) in &mut clients {
-                for ((op, body), ..) in round.iter() {
-                    _ = session.send(*op, body);
-                }
+            for (session, round) in &mut clients {
+                send_round(session, round);
             }
             if number == 0 {
-                ensemble.run_for(seed.number % SEEDS * MILLI / 4);
+                // Each seed replaces the leader at another step of the first round.
+                let step = seed.number % SEEDS;
+                ensemble.run_for(step * MILLI / 4);
                 replace(&mut ensemble, &mut operator, roles);
             }
-            for (round, session) in &mut clients {
-                for (_, err, body) in &*round {
-                    assert_eq!(
-                        session.receive_reply().map(|reply| (reply.err, reply.body)),
-                        Ok((*err, body.clone()))
-                    );
-                }
+            for (session, round) in &mut clients {
+                assert_round_answered(session, round);
             }
         }
-        assert!(ensemble.status()[one].leads || ensemble.status()[other].leads);
+
+        let status = ensemble.status();
+        assert!(status[follower].leads || status[other].leads);
     });
 }
 
@@ -144,15 +193,11 @@ fn extensions_in_flight_are_answered_after_a_handover() {
 
 /// Starts slow servers with small slices.
 fn start_slow(seed: Seed, voters: usize) -> SimEnsemble {
-    let mut ensemble = SimEnsemble::prepare(
-        seed,
-        voters,
-        Settings {
-            request_len_max: Some(128 << 10),
-            ..settings()
-        },
-    );
-    ensemble.set_pace(20, 6);
+    const UNIT_COST: Micros = 20;
+    const SLICE_HALVINGS: u32 = 6;
+
+    let mut ensemble = SimEnsemble::prepare(seed, voters, accepting(128 << 10));
+    ensemble.set_pace(UNIT_COST, SLICE_HALVINGS);
     ensemble.restart(&ensemble.all());
     ensemble
 }
@@ -161,9 +206,11 @@ fn start_slow(seed: Seed, voters: usize) -> SimEnsemble {
 fn populate(ensemble: &SimEnsemble, node: NodeId) -> Session {
     let mut session = with_extensions(ensemble.session(node));
     for child in 0..FAN_OUT {
-        let below = (0..FAN_OUT).map(|number| create(&format!("/t/{child}/{number}")));
-        let ops = [create("/t"), create(&format!("/t/{child}"))].into_iter().chain(below);
-        session.call(opcode::MULTI, &multi(-1, ops)).expect("it serves");
+        let mut creates = vec![create("/t"), create(&format!("/t/{child}"))];
+        for grandchild in 0..FAN_OUT {
+            creates.push(create(&format!("/t/{child}/{grandchild}")));
+        }
+        session.call(opcode::MULTI, &multi(creates)).expect("it serves");
     }
     session
 }
@@ -184,10 +231,10 @@ fn begin_removal(ensemble: &SimEnsemble, session: &mut Session) {
 
 /// Asserts that both writes succeed, and that no server keeps the subtree.
 fn assert_removed(ensemble: &SimEnsemble, session: &mut Session) {
-    assert_eq!(
-        [(); 2].map(|()| session.receive_reply().map(|reply| reply.err)),
-        [Ok(code::OK), Ok(code::OK)]
-    );
+    for _ in 0..2 {
+        let reply = session.receive_reply().expect("the connection stays open");
+        assert_eq!(reply.err, code::OK);
+    }
     for node in ensemble.all() {
         assert!(is_removed(&mut ensemble.session(node)));
         ensemble.tree(node, |tree| tree.check());
@@ -197,58 +244,51 @@ fn assert_removed(ensemble: &SimEnsemble, session: &mut Session) {
 /// Returns whether `/t` is gone, and asserts that it is complete otherwise.
 fn is_removed(session: &mut Session) -> bool {
     session.sync();
-    let count = session
-        .call(opcode::GET_ALL_CHILDREN_NUMBER, &at("/t").done())
-        .map(|body| Reader::new(&body).int());
-    assert!(
-        [Err(code::NO_NODE), Ok(Some((FAN_OUT + FAN_OUT * FAN_OUT) as i32))].contains(&count),
-        "{count:?}"
-    );
-    count.is_err()
+    match session.call(opcode::GET_ALL_CHILDREN_NUMBER, &request::path("/t")) {
+        Ok(count) => {
+            assert_eq!(Reader::new(&count).int(), Some(DESCENDANTS as i32));
+            false
+        }
+        Err(error) => {
+            assert_eq!(error, code::NO_NODE);
+            true
+        }
+    }
 }
 
 /// Each watcher's events used to be encoded separately, in the turn that applied the removal.
 #[test]
 fn every_recursive_watcher_gets_all_events_of_a_large_removal() {
-    const PERSISTENT: i32 = 0;
-    const RECURSIVE: i32 = 1;
     for_seeds(1, |seed| {
-        let ensemble = SimEnsemble::start(
-            seed,
-            3,
-            Settings {
-                request_len_max: Some(128 << 10),
-                ..settings()
-            },
-        );
+        let ensemble = SimEnsemble::start(seed, 3, accepting(128 << 10));
         let leader = ensemble.wait_for_agreement();
         let mut session = populate(&ensemble, leader);
+
         let mut watchers: Vec<Session> = (0..50).map(|_| ensemble.session(leader)).collect();
         for watcher in &mut watchers {
-            watcher
-                .call(opcode::ADD_WATCH, &at("/t").int(RECURSIVE).done())
-                .expect("it serves");
+            add_watch(watcher, "/t", WatchMode::Recursive);
         }
-        let [mut of_parent, mut of_both] = [(); 2].map(|()| ensemble.session(leader));
-        of_parent
-            .call(opcode::ADD_WATCH, &at("/t/0").int(PERSISTENT).done())
-            .expect("it serves");
-        of_both
-            .call(opcode::ADD_WATCH, &at("/t/0").int(PERSISTENT).done())
-            .expect("it serves");
-        of_both
-            .call(opcode::ADD_WATCH, &at("/t").int(RECURSIVE).done())
-            .expect("it serves");
+        let mut of_parent = ensemble.session(leader);
+        let mut of_both = ensemble.session(leader);
+        add_watch(&mut of_parent, "/t/0", WatchMode::Persistent);
+        add_watch(&mut of_both, "/t/0", WatchMode::Persistent);
+        add_watch(&mut of_both, "/t", WatchMode::Recursive);
         let before = ensemble.status();
+
         let (op, body) = remove("/t");
         session.call(op, &body).expect("it exists");
-        watchers.iter_mut().for_each(Session::sync);
-        assert_eq!(watchers[0].events.len(), 1 + FAN_OUT + FAN_OUT * FAN_OUT);
-        assert!(watchers.iter().all(|watcher| watcher.events == watchers[0].events));
+        for watcher in &mut watchers {
+            watcher.sync();
+        }
         of_parent.sync();
         of_both.sync();
-        assert!(of_parent.events.len() == FAN_OUT + 1 && of_parent.events.iter().all(|event| event.path == "/t/0"));
-        assert_eq!(of_both.events.len(), watchers[0].events.len() + FAN_OUT);
+
+        let deletions = &watchers[0].events;
+        assert_eq!(deletions.len(), 1 + DESCENDANTS);
+        assert!(watchers.iter().all(|watcher| watcher.events == *deletions));
+        assert_eq!(of_parent.events.len(), FAN_OUT + 1);
+        assert!(of_parent.events.iter().all(|event| event.path == "/t/0"));
+        assert_eq!(of_both.events.len(), deletions.len() + FAN_OUT);
         assert_eq!(ensemble.status(), before);
     });
 }
@@ -258,8 +298,10 @@ fn a_large_removal_survives_a_handover() {
     for_seeds(3, |seed| {
         let ensemble = start_slow(seed, 3);
         let roles @ [leader, successor, _] = ensemble.roles();
-        let mut session = populate(&ensemble, roles[seed.number as usize % 3]);
+        let member = roles[seed.number as usize % 3];
+        let mut session = populate(&ensemble, member);
         let mut operator = ensemble.session(leader);
+
         begin_removal(&ensemble, &mut session);
         request_handover(&mut operator, successor);
         ensemble.wait_for("handover", |servers| servers[successor].leads);
@@ -273,6 +315,7 @@ fn a_large_removal_survives_a_stop_of_the_leader() {
         let mut ensemble = start_slow(seed, 3);
         let [leader, follower, _] = ensemble.roles();
         let mut session = populate(&ensemble, follower);
+
         begin_removal(&ensemble, &mut session);
         ensemble.terminate(leader);
         ensemble.restart(&[leader]);
@@ -285,6 +328,7 @@ fn a_standalone_server_that_stops_during_a_large_removal_keeps_all_or_nothing() 
     for_seeds(2, |seed| {
         let mut server = start_slow(seed, 1);
         let mut session = populate(&server, 0);
+
         begin_removal(&server, &mut session);
         server.terminate(0);
         let is_acknowledged = session.receive_reply().is_ok_and(|reply| reply.err == code::OK);
@@ -300,35 +344,29 @@ fn a_session_expires_during_a_large_removal_of_its_ephemerals() {
         let ensemble = start_slow(seed, 3);
         let [leader, follower, _] = ensemble.roles();
         let mut session = populate(&ensemble, follower);
-        let [mut probe, mut owner] = [4000, 6000].map(|timeout_ms| {
-            ensemble.session_with(
-                leader,
-                &Handshake {
-                    timeout_ms,
-                    ..Handshake::default()
-                },
-            )
-        });
+        let mut probe = ensemble.session_with_timeout(leader, 4000);
+        let mut owner = ensemble.session_with_timeout(leader, 6000);
         for path in ["/t/0/owned", "/t/owned", "/owned"] {
             owner.create(path, b"", EPHEMERAL).expect("it is new");
         }
+
         // Both fall silent together, so the owner expires one tick after the probe.
         owner.send(opcode::PING, &[]);
         probe.call(opcode::PING, &[]).expect("it serves");
         assert_eq!(probe.receive_reply(), Err(Received::Closed));
         ensemble.run_for(TICK - MIDWAY);
-        assert!(
-            ensemble.tree(leader, |tree| tree.get("/owned").is_some()),
-            "the owner has expired too early"
-        );
+        let is_owner_alive = ensemble.tree(leader, |tree| tree.get("/owned").is_some());
+        assert!(is_owner_alive, "the owner has expired too early");
+
         begin_removal(&ensemble, &mut session);
         assert_removed(&ensemble, &mut session);
-        assert_eq!(session.exists("/owned", false), Err(code::NO_NODE));
+        assert_eq!(session.exists("/owned", NO_WATCH), Err(code::NO_NODE));
     });
 }
 
 #[test]
 fn a_large_removal_is_not_applied_after_its_session_has_resumed() {
+    // The session's old and new member are counted from the leader.
     for (voters, from, to) in [(1, 0, 0), (3, 0, 1), (3, 1, 0), (3, 1, 2)] {
         for_seeds(1, |seed| {
             let ensemble = start_slow(seed, voters);
@@ -336,6 +374,7 @@ fn a_large_removal_is_not_applied_after_its_session_has_resumed() {
             let mut old = populate(&ensemble, (leader + from) % voters);
             ensemble.run_for(100 * MILLI);
             begin_removal(&ensemble, &mut old);
+
             let resumed = ensemble.handshake((leader + to) % voters, &old.resume_handshake());
             let mut new = with_extensions(resumed.expect("it serves"));
             let was_removed = is_removed(&mut new);
@@ -349,48 +388,46 @@ fn a_large_removal_is_not_applied_after_its_session_has_resumed() {
 #[test]
 fn a_removal_without_a_limit_continues_after_an_election() {
     for_seeds(2, |seed| {
-        let mut ensemble = SimEnsemble::start(seed, 3, settings());
+        let mut ensemble = SimEnsemble::start(seed, 3, Settings::with(&LINES));
         let [leader, follower, _] = ensemble.roles();
         let mut session = populate(&ensemble, follower);
         let proposals = ensemble.proposals();
-        for (op, body) in [(REMOVE_RECURSIVE, at("/t").int(-1).done()), check_missing("/t")] {
+
+        for (op, body) in [remove_at_most("/t", NO_LIMIT), check_missing("/t")] {
             session.send(op, &body);
         }
-        let has_second_batch = (0..10_000).any(|_| {
+        let deadline = ensemble.now() + SECOND;
+        while ensemble.proposals() < proposals + 2 {
+            assert!(ensemble.now() < deadline, "there is no second batch");
             ensemble.run_for(MILLI / 10);
-            ensemble.proposals() >= proposals + 2
-        });
-        assert!(has_second_batch && ensemble.tree(leader, |tree| tree.get("/t").is_some()));
+        }
+        assert!(ensemble.tree(leader, |tree| tree.get("/t").is_some()));
+
         ensemble.kill(&[leader]);
         ensemble.restart(&[leader]);
         assert_removed(&ensemble, &mut session);
     });
 }
 
-/// Regression: the read was taken for a short one, so the next write did not wait for it. When that write was applied, the
-/// rest of the read ran without a pause. The check `long turn` reports that.
+/// Regression: the read was taken for a short one, so the next write did not wait for it. When that write was applied,
+/// the rest of the read ran without a pause. The check `long turn` reports that.
 #[test]
 fn a_queued_multi_read_is_sliced_although_its_znode_was_missing_when_it_arrived() {
     for_seeds(SEEDS, |seed| {
-        let server = SimEnsemble::start(
-            seed,
-            1,
-            Settings {
-                request_len_max: Some(64 << 10),
-                ..settings()
-            },
-        );
+        let server = SimEnsemble::start(seed, 1, accepting(64 << 10));
         let mut session = with_extensions(server.session(0));
-        let lists = multi(
-            -1,
-            vec![(FILTERED_LIST, at("/a").byte(0).byte(ONLY_PERSISTENT).done()); 200],
-        );
-        let xids = [create("/a"), (opcode::MULTI_READ, lists), create("/b")].map(|(op, body)| session.send(op, &body));
+        let list = Writer::new().raw(&request::read("/a", NO_WATCH)).byte(ONLY_PERSISTENT);
+        let lists = multi(vec![(FILTERED_LIST, list.done()); 200]);
+
+        let mut xids = Vec::new();
+        for (op, body) in [create("/a"), (opcode::MULTI_READ, lists), create("/b")] {
+            xids.push(session.send(op, &body));
+        }
+
         for xid in xids {
-            assert_eq!(
-                session.receive_reply().map(|reply| (reply.xid, reply.err)),
-                Ok((xid, code::OK))
-            );
+            let reply = session.receive_reply().expect("the connection stays open");
+            assert_eq!(reply.xid, xid);
+            assert_eq!(reply.err, code::OK);
         }
     });
 }
@@ -403,32 +440,29 @@ fn a_streamed_multi_read_is_one_snapshot_and_keeps_its_place_in_the_session() {
         let ensemble = start_slow(seed, 3);
         let mut reader = with_extensions(ensemble.session(0));
         let mut writer = ensemble.session(0);
-        reader.create("/value", &[7; 1000], 0).expect("it is new");
-        let snapshot = reader
-            .call(opcode::GET_DATA, &at("/value").byte(1).done())
-            .expect("it exists");
+        reader.create("/value", &[7; 1000], PERSISTENT).expect("it is new");
+        let watching_get = request::read("/value", WATCH);
+        let snapshot = reader.call(opcode::GET_DATA, &watching_get).expect("it exists");
         let zxid = reader.last_zxid;
-        reader.send(
-            opcode::MULTI_READ,
-            &multi(-1, vec![(opcode::GET_DATA, at("/value").byte(0).done()); READS]),
-        );
-        reader.send(opcode::SET_DATA, &at("/value").buffer(None).int(-1).done());
+
+        let gets = vec![(opcode::GET_DATA, request::read("/value", NO_WATCH)); READS];
+        reader.send(opcode::MULTI_READ, &multi(gets));
+        reader.send(opcode::SET_DATA, &request::set_data("/value", None));
         ensemble.run_for(10 * MILLI);
         for len in 0..30 {
-            _ = writer.set("/value", &vec![8; len], -1).expect("it serves");
+            writer.set("/value", &vec![8; len], ANY_VERSION).expect("it serves");
         }
+
         let reply = reader.receive_reply().expect("the connection stays open");
-        assert_eq!((reply.zxid, reader.events.len()), (zxid, 0));
-        assert!(
-            reply.body == multi(0, vec![(opcode::GET_DATA, snapshot); READS]),
-            "the reply has other values"
-        );
+        assert_eq!(reply.zxid, zxid);
+        assert!(reader.events.is_empty());
+        let expected = multi_results(code::OK, vec![(opcode::GET_DATA, snapshot); READS]);
+        assert!(reply.body == expected, "the reply has other values");
+
         let set = reader.receive_reply().expect("the connection stays open");
-        let version = Stat::read(&mut Reader::new(&set.body))
-            .expect("the write succeeds")
-            .version;
+        let stat = Stat::read(&mut Reader::new(&set.body)).expect("the write succeeds");
         assert!(
-            version > 2,
+            stat.version > 2,
             "no write was applied during the read, so the test proves nothing"
         );
         assert_eq!(reader.events.len(), 1);

@@ -1,6 +1,7 @@
 //! State transfers that stall or break, because the learner stops reading or the leader stops sending.
 
 use super::ensemble::{Settings, SimEnsemble};
+use super::request::{ANY_VERSION, PERSISTENT};
 use super::{Seed, for_seeds};
 use sim::faults::Fault;
 use sim::network::NodeId;
@@ -9,57 +10,63 @@ use sim::schedule::{MILLI, SECOND};
 const NODES: usize = 60;
 /// Together, the values exceed the socket buffers and the leader's window.
 static VALUE: [u8; 50_000] = [7; 50_000];
+/// The server after the three voters.
+const OBSERVER: NodeId = 3;
+/// The size of the learner's new log segments, unless a test needs larger ones.
+const SEGMENT_KIB: u32 = 512;
 
-/// Returns three voters and an observer with a large state. One `learner` is down, and has none of it. The leader is returned too.
-fn before_a_transfer(seed: Seed, learner: impl Fn(NodeId) -> NodeId) -> (SimEnsemble, NodeId, NodeId) {
+/// Starts three voters and an observer, and returns the leader too.
+fn start(seed: Seed) -> (SimEnsemble, NodeId) {
     let settings = Settings {
         observers: 1,
         request_len_max: Some(64 << 10),
         ..Settings::with(&["snapCount=10"])
     };
-    let mut ensemble = SimEnsemble::start(seed, 3, settings);
+    let ensemble = SimEnsemble::start(seed, 3, settings);
     let leader = ensemble.wait_for_agreement();
-    let learner = learner(leader);
+    (ensemble, leader)
+}
+
+/// Kills `learner`, and creates a large state that it can only get from a snapshot.
+fn leave_behind(ensemble: &mut SimEnsemble, leader: NodeId, learner: NodeId) {
     let mut session = ensemble.session(leader);
     ensemble.kill(&[learner]);
     for number in 0..NODES {
-        session.create(&format!("/n{number}"), &VALUE, 0).expect("it serves");
+        session
+            .create(&format!("/n{number}"), &VALUE, PERSISTENT)
+            .expect("it serves");
         // The leader needs time for its snapshots, after which it purges its log.
         ensemble.run_for(50 * MILLI);
     }
-    (ensemble, leader, learner)
 }
 
-/// Like [`before_a_transfer`], but the learner has begun to receive the state. Its new log segments have the given size.
-fn during_a_transfer(
-    seed: Seed,
-    segment_kib: u32,
-    learner: impl Fn(NodeId) -> NodeId,
-) -> (SimEnsemble, NodeId, NodeId) {
-    let (mut ensemble, leader, learner) = before_a_transfer(seed, learner);
+/// Starts `learner` with log segments of this size, and returns when it has begun to receive the state.
+fn begin_transfer(ensemble: &mut SimEnsemble, learner: NodeId, segment_kib: u32) {
     ensemble.set_segment_kib(segment_kib);
     ensemble.spawn(&[learner]);
-    while !ensemble.disk(learner, |disk| {
-        disk.paths()
-            .iter()
-            .any(|path| path.iter().any(|part| part == "history-1"))
-    }) {
+    while !has_new_history(ensemble, learner) {
         assert!(!ensemble.status()[learner].is_serving, "the learner needed no snapshot");
         ensemble.run_for(MILLI / 10);
     }
-    assert_eq!(
-        ensemble.status()[learner].snapshots_adopted,
-        0,
-        "the transfer is already over"
-    );
-    (ensemble, leader, learner)
+
+    let snapshots_adopted = ensemble.status()[learner].snapshots_adopted;
+    assert_eq!(snapshots_adopted, 0, "the transfer is already over");
+}
+
+/// Returns whether a server has a file in the directory for the first state that it gets from a leader.
+fn has_new_history(ensemble: &SimEnsemble, node: NodeId) -> bool {
+    let paths = ensemble.disk(node, |disk| disk.paths());
+    let mut parts = paths.iter().flat_map(|path| path.iter());
+    parts.any(|part| part == "history-1")
 }
 
 fn assert_has_all_nodes(ensemble: &SimEnsemble, node: NodeId) {
     ensemble.wait_until_serving(&[node]);
-    assert!(ensemble.tree(node, |tree| {
-        (0..NODES).all(|number| tree.get(&format!("/n{number}")).is_some())
-    }));
+    ensemble.tree(node, |tree| {
+        for number in 0..NODES {
+            assert!(tree.get(&format!("/n{number}")).is_some());
+        }
+    });
 }
 
 fn is_writing_snapshot(ensemble: &SimEnsemble, node: NodeId) -> bool {
@@ -72,20 +79,25 @@ fn is_writing_snapshot(ensemble: &SimEnsemble, node: NodeId) -> bool {
 #[test]
 fn a_learner_that_does_not_read_does_not_block_the_leader() {
     for_seeds(2, |seed| {
-        let (ensemble, leader, observer) = during_a_transfer(seed, 512, |_| 3);
+        let (mut ensemble, leader) = start(seed);
+        leave_behind(&mut ensemble, leader, OBSERVER);
+        begin_transfer(&mut ensemble, OBSERVER, SEGMENT_KIB);
         let before = ensemble.status();
-        let pause = ensemble.pause(observer);
+
+        let pause = ensemble.pause(OBSERVER);
         let mut session = ensemble.session(leader);
         let began = ensemble.now();
+        let value = &VALUE[..10_000];
         for _ in 0..50 {
-            _ = session
-                .set("/n0", &VALUE[..10_000], -1)
-                .expect("the leader accepts writes")
+            session
+                .set("/n0", value, ANY_VERSION)
+                .expect("the leader accepts writes");
         }
         assert!(ensemble.now() - began < SECOND, "the writes have waited");
         assert_eq!(ensemble.status(), before);
+
         ensemble.lift(pause);
-        assert_has_all_nodes(&ensemble, observer);
+        assert_has_all_nodes(&ensemble, OBSERVER);
     });
 }
 
@@ -93,9 +105,12 @@ fn a_learner_that_does_not_read_does_not_block_the_leader() {
 #[test]
 fn a_learner_leaves_a_leader_that_falls_silent_while_it_sends_its_state() {
     for_seeds(2, |seed| {
-        let (ensemble, leader, observer) = during_a_transfer(seed, 512, |_| 3);
+        let (mut ensemble, leader) = start(seed);
+        leave_behind(&mut ensemble, leader, OBSERVER);
+        begin_transfer(&mut ensemble, OBSERVER, SEGMENT_KIB);
+
         ensemble.pause(leader);
-        assert_has_all_nodes(&ensemble, observer);
+        assert_has_all_nodes(&ensemble, OBSERVER);
     });
 }
 
@@ -103,8 +118,12 @@ fn a_learner_leaves_a_leader_that_falls_silent_while_it_sends_its_state() {
 #[test]
 fn a_follower_whose_leader_dies_during_a_snapshot_serves_again_within_two_seconds() {
     for_seeds(2, |seed| {
+        let (mut ensemble, leader) = start(seed);
+        let follower = (leader + 1) % 3;
+        leave_behind(&mut ensemble, leader, follower);
         // Filling such a segment takes 5 s.
-        let (mut ensemble, leader, follower) = during_a_transfer(seed, 8 << 10, |leader| (leader + 1) % 3);
+        begin_transfer(&mut ensemble, follower, 8 << 10);
+
         ensemble.kill(&[leader]);
         let took = ensemble.wait_until_serving(&[follower]);
         assert!(took < 2 * SECOND, "it took {took} us");
@@ -116,31 +135,33 @@ fn a_follower_whose_leader_dies_during_a_snapshot_serves_again_within_two_second
 #[test]
 fn a_leader_repeats_its_abandoned_snapshot_after_the_transfer() {
     for_seeds(2, |seed| {
-        let (mut ensemble, leader, observer) = before_a_transfer(seed, |_| 3);
+        let (mut ensemble, leader) = start(seed);
+        leave_behind(&mut ensemble, leader, OBSERVER);
         let mut session = ensemble.session(leader);
         let slow_disk = ensemble.inject(Fault::SlowDisk {
             node: leader,
             times: 256,
         });
-        let has_begun = (0..2 * NODES).any(|_| {
-            session.set("/n0", &VALUE, -1).expect("it serves");
-            is_writing_snapshot(&ensemble, leader)
-        });
-        assert!(has_begun, "no snapshot has become due");
+
+        for writes in 1.. {
+            assert!(writes <= 2 * NODES, "no snapshot has become due");
+            session.set("/n0", &VALUE, ANY_VERSION).expect("it serves");
+            if is_writing_snapshot(&ensemble, leader) {
+                break;
+            }
+        }
         // Only a second attempt can have this write.
-        session.set("/n1", b"", -1).expect("it serves");
+        session.set("/n1", b"", ANY_VERSION).expect("it serves");
         let last_zxid = ensemble.tree(leader, |tree| tree.last_zxid().to_u64());
 
-        ensemble.spawn(&[observer]);
-        assert_has_all_nodes(&ensemble, observer);
+        ensemble.spawn(&[OBSERVER]);
+        assert_has_all_nodes(&ensemble, OBSERVER);
         ensemble.lift(slow_disk);
         ensemble.run_for(2 * SECOND);
 
         let snapshots = ensemble.files(leader, "snapshot");
-        let newest = snapshots
-            .iter()
-            .filter_map(|path| storage::snapshot::seq_of(path.file_name()?.to_str()?))
-            .max();
+        let names = snapshots.iter().filter_map(|path| path.file_name()?.to_str());
+        let newest = names.filter_map(storage::snapshot::seq_of).max();
         assert!(newest >= Some(last_zxid), "{snapshots:?}");
     });
 }

@@ -6,16 +6,17 @@ use storage::Disk as _;
 use storage::mem::block_on;
 
 use super::ensemble::{INIT_LIMIT, Settings, SimEnsemble};
+use super::request::{ANY_VERSION, NO_WATCH};
 use super::{SEEDS, Seed, for_seeds};
 use sim::network::NodeId;
-use sim::schedule::SECOND;
+use sim::schedule::{Micros, SECOND};
 
 const MARKER: &str = "/data0/initialize";
 
 /// Returns three stopped members. The first has `/kept`, and the others have no data.
 fn with_two_wiped(seed: Seed) -> SimEnsemble {
     let mut ensemble = SimEnsemble::start(seed, 3, Settings::default());
-    ensemble.session(0).create("/kept", b"", 0).expect("it serves");
+    ensemble.create(0, "/kept", b"");
     ensemble.run_for(SECOND);
     ensemble.allow_data_loss();
     ensemble.kill(&[0]);
@@ -24,13 +25,14 @@ fn with_two_wiped(seed: Seed) -> SimEnsemble {
 }
 
 fn create_initialize_file(ensemble: &SimEnsemble, node: NodeId) {
-    let created = ensemble.disk(node, |disk| {
-        block_on(disk.create_dir(Path::new("/data0"))).and_then(|()| block_on(disk.write_text(MARKER.as_ref(), "")))
+    ensemble.disk(node, |disk| {
+        block_on(disk.create_dir(Path::new("/data0"))).expect("the disk works");
+        block_on(disk.write_text(Path::new(MARKER), "")).expect("the disk works");
     });
-    created.expect("the disk works");
 }
 
-fn assert_none_serves(ensemble: &SimEnsemble, time: u64) {
+/// Lets `time` pass, and asserts that no member serves meanwhile.
+fn assert_none_serves(ensemble: &SimEnsemble, time: Micros) {
     let before = ensemble.status();
     ensemble.run_for(time);
     assert!(before.iter().all(|status| !status.is_serving));
@@ -48,16 +50,15 @@ fn a_wiped_majority_waits_for_an_operator_if_another_member_has_data() {
         for node in 1..3 {
             ensemble.assert_logged(node, "has no data but another member does");
         }
+
         ensemble.kill(&[2]);
         create_initialize_file(&ensemble, 2);
         ensemble.spawn(&[2]);
         for node in 0..3 {
-            assert!(ensemble.session(node).exists("/kept", false).is_ok());
+            assert!(ensemble.session(node).exists("/kept", NO_WATCH).is_ok());
         }
-        assert!(
-            !ensemble.disk(2, |disk| disk.exists(MARKER.as_ref())),
-            "the file must be used only once"
-        );
+        let has_marker = ensemble.disk(2, |disk| disk.exists(Path::new(MARKER)));
+        assert!(!has_marker, "the file must be used only once");
     });
 }
 
@@ -79,9 +80,11 @@ fn without_autocreate_an_ensemble_starts_only_with_an_initialize_file() {
         let mut ensemble = SimEnsemble::prepare(seed.with_log(), 3, Settings::with(&["db.autocreate=false"]));
         ensemble.spawn(&[0, 1, 2]);
         assert_none_serves(&ensemble, 2 * INIT_LIMIT);
+
         for node in 0..3 {
             ensemble.assert_logged(node, "does not vote (db.autocreate=false)");
         }
+
         ensemble.kill(&[0, 1]);
         for node in 0..2 {
             create_initialize_file(&ensemble, node);
@@ -107,20 +110,22 @@ fn empty_members_wait_for_a_slow_member_that_has_data() {
     });
 }
 
-/// The survivor used to continue in an epoch that the lost members had used. A client that had seen a later zxid was then
-/// refused without an answer.
+/// The survivor used to continue in an epoch that the lost members had used. A client that had seen a later zxid was
+/// then refused without an answer.
 #[test]
 fn recovery_from_a_lost_majority_continues_above_the_lost_zxids_and_expires_lost_sessions() {
     for_seeds(SEEDS, |seed| {
         let mut ensemble = SimEnsemble::start(seed, 3, Settings::default());
-        ensemble.session(0).create("/kept", b"", 0).expect("it serves");
+        ensemble.create(0, "/kept", b"");
         ensemble.run_for(SECOND);
+
         for _ in 0..3 {
             ensemble.kill(&[0, 1, 2]);
             ensemble.restart(&[1, 2]);
         }
         let mut lost = ensemble.session(1);
-        let seen = lost.set("/kept", b"lost", -1).expect("it serves").mzxid;
+        let seen = lost.set("/kept", b"lost", ANY_VERSION).expect("it serves").mzxid;
+
         ensemble.allow_data_loss();
         ensemble.wipe(&[1, 2]);
         create_initialize_file(&ensemble, 1);
@@ -128,14 +133,16 @@ fn recovery_from_a_lost_majority_continues_above_the_lost_zxids_and_expires_lost
         ensemble.spawn(&[0]);
         ensemble.run_for(SECOND);
         ensemble.spawn(&[1, 2]);
+
         for node in 0..3 {
-            assert_eq!(
-                ensemble.session_with(node, &lost.resume_handshake()).granted.timeout_ms,
-                0,
-                "it has expired"
-            );
+            let resumed = ensemble.session_with(node, &lost.resume_handshake());
+            assert_eq!(resumed.granted.timeout_ms, 0, "it has expired");
         }
-        let next = ensemble.session(0).set("/kept", b"new", -1).expect("it serves").mzxid;
+        let next = ensemble
+            .session(0)
+            .set("/kept", b"new", ANY_VERSION)
+            .expect("it serves")
+            .mzxid;
         assert!(next > seen, "{next:#x} after {seen:#x}");
     });
 }

@@ -8,6 +8,7 @@
 
 mod ensemble;
 mod observer;
+mod request;
 mod stream;
 
 mod client_limits;
@@ -46,7 +47,7 @@ struct Seed {
 }
 
 impl Seed {
-    /// Makes the run keep the servers' log lines, for a scenario that checks what an operator is told.
+    /// Makes the run keep the servers' log lines, for a scenario that checks them.
     fn with_log(self) -> Seed {
         Seed {
             detail: Detail::Notes,
@@ -55,23 +56,33 @@ impl Seed {
     }
 }
 
-/// Runs `scenario` with the seeds from 1 to `count`, or to `RINGKEEPER_SEEDS`. A seed that fails runs again, and prints the
-/// end of its trace.
+/// Runs `scenario` with the seeds from 1 to `count`, or to `RINGKEEPER_SEEDS`. A seed that fails runs again, and prints
+/// the end of its trace.
 fn for_seeds(count: u64, scenario: impl Fn(Seed)) {
-    let count = std::env::var("RINGKEEPER_SEEDS").map_or(count, |count| count.parse().expect("it is a number"));
+    let count = match std::env::var("RINGKEEPER_SEEDS") {
+        Ok(text) => text.parse().expect("it is a number"),
+        Err(_) => count,
+    };
     assert!(count > 0, "RINGKEEPER_SEEDS must be at least 1");
+
     for number in 1..=count {
-        let fails = |detail| catch_unwind(AssertUnwindSafe(|| scenario(Seed { number, detail }))).is_err();
-        if fails(Detail::Nothing) {
-            println!("seed {number} has failed, and runs again with a trace");
-            assert!(
-                fails(Detail::Notes),
-                "seed {number} passed when it ran again, so the run is not deterministic"
-            );
-            for line in Trace::of_panicked_run().tail(TAIL_LINES) {
-                println!("{line}");
-            }
-            panic!("seed {number} has failed");
+        let fails = |detail| {
+            let run = AssertUnwindSafe(|| scenario(Seed { number, detail }));
+            catch_unwind(run).is_err()
+        };
+        if !fails(Detail::Nothing) {
+            continue;
         }
+
+        println!("seed {number} has failed, and runs again with a trace");
+        let fails_again = fails(Detail::Notes);
+        assert!(
+            fails_again,
+            "seed {number} passed when it ran again, so the run is not deterministic"
+        );
+        for line in Trace::of_panicked_run().tail(TAIL_LINES) {
+            println!("{line}");
+        }
+        panic!("seed {number} has failed");
     }
 }

@@ -4,24 +4,22 @@ use support::client::{Handshake, Received};
 use support::wire::code;
 
 use super::ensemble::{Settings, SimEnsemble};
+use super::request::{ANY_VERSION, EPHEMERAL, NO_WATCH, WATCH};
 use super::{SEEDS, for_seeds};
 use sim::schedule::SECOND;
-
-const EPHEMERAL: i32 = 1;
 
 #[test]
 fn an_isolated_member_serves_read_only_clients_until_it_has_a_leader() {
     for_seeds(SEEDS, |seed| {
         let ensemble = SimEnsemble::start(seed, 3, Settings::with(&["readonlymode.enabled=true"]));
         let [_, alone, _] = ensemble.roles();
-        ensemble.session(alone).create("/a", b"here", 0).expect("it serves");
+        ensemble.create(alone, "/a", b"here");
+
         let cut = ensemble.isolate(alone);
         ensemble.run_for(4 * SECOND);
         assert_eq!(ensemble.ask(alone, "isro"), "ro");
-        assert_eq!(
-            ensemble.handshake(alone, &Handshake::default()).err(),
-            Some(Received::Closed)
-        );
+        let refusal = ensemble.handshake(alone, &Handshake::default()).err();
+        assert_eq!(refusal, Some(Received::Closed));
 
         let read_only = Handshake {
             read_only: Some(true),
@@ -33,12 +31,12 @@ fn an_isolated_member_serves_read_only_clients_until_it_has_a_leader() {
             ..first.resume_handshake()
         };
         let mut session = ensemble.handshake(alone, &resume).expect("it knows the session");
-        assert_eq!((session.id(), session.granted.read_only), (first.id(), Some(1)));
-        assert_eq!(
-            session.get("/a", true).map(|(data, _)| data),
-            Ok(Some(b"here".to_vec()))
-        );
-        assert_eq!(session.set("/a", b"", -1), Err(code::NOT_READ_ONLY));
+        assert_eq!(session.id(), first.id());
+        assert_eq!(session.granted.read_only, Some(1));
+
+        let (data, _) = session.get("/a", WATCH).expect("it serves reads");
+        assert_eq!(data, Some(b"here".to_vec()));
+        assert_eq!(session.set("/a", b"", ANY_VERSION), Err(code::NOT_READ_ONLY));
         ensemble
             .handshake(alone, &read_only)
             .expect("it accepts such clients")
@@ -47,7 +45,7 @@ fn an_isolated_member_serves_read_only_clients_until_it_has_a_leader() {
         ensemble.lift(cut);
         assert!(session.connection().closes());
         ensemble.wait_for_agreement();
-        assert!(ensemble.session(alone).set("/a", b"", -1).is_ok());
+        assert!(ensemble.session(alone).set("/a", b"", ANY_VERSION).is_ok());
     });
 }
 
@@ -58,16 +56,15 @@ fn a_local_session_stays_on_its_member_until_it_creates_an_ephemeral() {
         let ensemble = SimEnsemble::start(seed, 3, Settings::with(&lines));
         for (here, elsewhere) in [(0, 1), (1, 2), (2, 0)] {
             let mut session = ensemble.session(here);
-            session.set("/", b"", -1).expect("a local session may write");
+            session.set("/", b"", ANY_VERSION).expect("a local session may write");
             assert_eq!(ensemble.session_with(elsewhere, &session.resume_handshake()).id(), 0);
+
             session
                 .create("/ephemeral", b"", EPHEMERAL)
                 .expect("the session becomes global");
             let mut moved = ensemble.session_with(elsewhere, &session.resume_handshake());
-            assert_eq!(
-                moved.exists("/ephemeral", false).map(|stat| stat.ephemeral_owner),
-                Ok(session.id())
-            );
+            let stat = moved.exists("/ephemeral", NO_WATCH).expect("it exists");
+            assert_eq!(stat.ephemeral_owner, session.id());
             moved.close();
         }
     });
@@ -78,20 +75,15 @@ fn a_local_session_expires_and_cannot_own_an_ephemeral_without_upgrades() {
     for_seeds(SEEDS, |seed| {
         let ensemble = SimEnsemble::start(seed, 3, Settings::with(&["localSessionsEnabled=true"]));
         let [_, follower, _] = ensemble.roles();
-        let mut session = ensemble.session_with(
-            follower,
-            &Handshake {
-                timeout_ms: 4000,
-                ..Handshake::default()
-            },
-        );
-        assert_eq!(
-            session.create("/ephemeral", b"", EPHEMERAL),
-            Err(code::EPHEMERAL_ON_LOCAL_SESSION)
-        );
+        let mut session = ensemble.session_with_timeout(follower, 4000);
+
+        let created = session.create("/ephemeral", b"", EPHEMERAL);
+        assert_eq!(created, Err(code::EPHEMERAL_ON_LOCAL_SESSION));
+
         let last_heard = ensemble.now();
         assert!(session.connection().closes());
-        assert!((3 * SECOND..7 * SECOND).contains(&(ensemble.now() - last_heard)));
+        let silence = ensemble.now() - last_heard;
+        assert!((3 * SECOND..7 * SECOND).contains(&silence));
         assert_eq!(ensemble.session_with(follower, &session.resume_handshake()).id(), 0);
     });
 }

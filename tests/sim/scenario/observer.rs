@@ -1,6 +1,6 @@
 //! Follows what the servers of a scenario report, so that a script need not ask them or read their logs.
 
-use sim::check::event::{Adoption, CheckEvent};
+use sim::check::event::CheckEvent;
 use sim::ensemble::checker::EnsembleChecker;
 use sim::ensemble::{Process, Report, Setup};
 use sim::faults::{Crash, Profile};
@@ -37,6 +37,7 @@ pub struct Observer {
 }
 
 impl Observer {
+    /// Creates the observer of servers that have reported nothing yet, with the checks switched on.
     pub fn new(config: &WorldConfig<Setup>) -> Observer {
         Observer {
             servers: vec![Status::default(); config.setup.servers],
@@ -47,10 +48,18 @@ impl Observer {
 }
 
 impl Status {
-    fn set_role(&mut self, is_serving: bool, leads: bool) {
-        self.role_changes += usize::from(is_serving || self.is_serving);
-        self.is_serving = is_serving;
+    fn on_serving(&mut self, leads: bool) {
+        self.role_changes += 1;
+        self.is_serving = true;
         self.leads = leads;
+    }
+
+    fn on_not_serving(&mut self) {
+        if self.is_serving {
+            self.role_changes += 1;
+        }
+        self.is_serving = false;
+        self.leads = false;
     }
 }
 
@@ -59,24 +68,24 @@ impl Checker<Process> for Observer {
         let status = &mut self.servers[node];
         match &report {
             Report::Exits(why) => status.exit = Some(why.clone()),
-            Report::Check(CheckEvent::Serving { leads, .. }) => status.set_role(true, *leads),
+            Report::Check(CheckEvent::Serving { leads, .. }) => status.on_serving(*leads),
             Report::Check(CheckEvent::Proposed { .. }) => self.proposals += 1,
-            Report::Check(CheckEvent::Idle) => status.set_role(false, false),
-            Report::Check(CheckEvent::AdoptsEpoch(Adoption { is_state_new: true, .. })) => {
-                status.snapshots_adopted += 1
-            }
+            Report::Check(CheckEvent::Idle) => status.on_not_serving(),
+            Report::Check(CheckEvent::AdoptsEpoch(adoption)) if adoption.is_state_new => status.snapshots_adopted += 1,
             Report::Check(CheckEvent::Promised(_)) => status.promises += 1,
             Report::Check(CheckEvent::FoundDamage) => status.damaged_starts += 1,
             _ => {}
         }
-        self.checker
-            .as_mut()
-            .map_or(Ok(()), |checker| checker.on_report(at, node, report))
+
+        match &mut self.checker {
+            Some(checker) => checker.on_report(at, node, report),
+            None => Ok(()),
+        }
     }
 
     fn on_crash(&mut self, at: Micros, node: NodeId, how: Crash) {
-        self.servers[node].set_role(false, false);
-        for checker in self.checker.iter_mut() {
+        self.servers[node].on_not_serving();
+        if let Some(checker) = &mut self.checker {
             checker.on_crash(at, node, how);
         }
     }

@@ -1,15 +1,17 @@
 //! An ensemble keeps its leader during large amounts of work, and its metrics show that no turn was long.
 
-use support::client::Handshake;
-use support::wire::{Writer, frame, length, opcode};
+use support::wire::{Writer, code, frame, multi, opcode};
 
 use super::ensemble::{Session, Settings, SimEnsemble};
+use super::request::{self, EPHEMERAL, PERSISTENT};
 use super::{Seed, for_seeds};
 use sim::ensemble::monitor::TURN_UNITS_MAX;
+use sim::model::acl;
 use sim::network::NodeId;
 use sim::schedule::{MILLI, SECOND};
 
-const EPHEMERAL: i32 = 1;
+/// The value of `zk_max_turn_work` that shows that a test has caused much work at all.
+const LARGE_TURN_UNITS_MIN: i64 = 1024;
 
 fn start(seed: Seed, layout: Option<&'static str>) -> (SimEnsemble, NodeId) {
     let settings = Settings {
@@ -25,28 +27,56 @@ fn start(seed: Seed, layout: Option<&'static str>) -> (SimEnsemble, NodeId) {
 fn assert_short_turns(ensemble: &SimEnsemble, node: NodeId, work_max: i64) {
     let work = ensemble.metric(node, "zk_max_turn_work");
     assert!(
-        (1024..=work_max).contains(&work),
+        (LARGE_TURN_UNITS_MIN..=work_max).contains(&work),
         "the largest turn did {work} units of work"
     );
 }
 
 fn create_ephemerals(session: &mut Session, count: usize) {
-    let mut multi = Writer::new();
+    let mut creates = Vec::new();
     for number in 0..count {
-        let header = multi.int(opcode::CREATE).byte(0).int(-1);
-        multi = header
-            .string(&format!("/{:x}-{number}", session.id()))
-            .buffer(None)
-            .open_acl()
-            .int(EPHEMERAL);
+        let path = format!("/{:x}-{number}", session.id());
+        creates.push((opcode::CREATE, request::create(&path, None, EPHEMERAL)));
     }
-    session
-        .call(opcode::MULTI, &multi.int(-1).byte(1).int(-1).done())
-        .expect("the names are new");
+    session.call(opcode::MULTI, &multi(creates)).expect("the names are new");
 }
 
-/// The leader closed all expired sessions in one turn. Its followers left, the next leader renewed the timeouts, and the
-/// same happened again.
+/// Creates znodes that only the session's authenticated users may access.
+fn create_private(session: &mut Session, paths: &[String]) {
+    let entries = 1;
+    let private_acl = Writer::new()
+        .int(entries)
+        .int(acl::ALL)
+        .string("auth")
+        .string("")
+        .done();
+
+    let mut creates = Vec::new();
+    for path in paths {
+        let create = Writer::new()
+            .string(path)
+            .buffer(None)
+            .raw(&private_acl)
+            .int(PERSISTENT);
+        creates.push((opcode::CREATE, create.done()));
+    }
+    session.call(opcode::MULTI, &multi(creates)).expect("they are new");
+}
+
+/// Encodes a setWatches2 that watches this many missing znodes.
+fn watch_missing(count: usize) -> Vec<u8> {
+    let exist_watches: Vec<String> = (0..count).map(|number| format!("/w{number}")).collect();
+    request::set_watches(&[&[], &exist_watches, &[], &[], &[]])
+}
+
+/// Receives this many replies, and returns their zxids.
+fn receive_zxids(session: &mut Session, count: usize) -> Vec<i64> {
+    let replies = (0..count).map(|_| session.receive_reply().expect("the connection stays open"));
+    replies.map(|reply| reply.zxid).collect()
+}
+
+/// The leader closed all expired sessions in one turn. Its followers left, the next leader renewed the timeouts, and
+/// the same happened again.
 #[test]
 fn sessions_that_expire_together_are_closed_in_slices() {
     const SESSIONS: usize = 50;
@@ -54,17 +84,14 @@ fn sessions_that_expire_together_are_closed_in_slices() {
     for_seeds(2, |seed| {
         let (ensemble, leader) = start(seed, None);
         let before = ensemble.status();
+
         for _ in 0..SESSIONS {
-            let handshake = Handshake {
-                timeout_ms: 4000,
-                ..Handshake::default()
-            };
-            create_ephemerals(&mut ensemble.session_with(leader, &handshake), EPHEMERALS);
+            let mut session = ensemble.session_with_timeout(leader, 4000);
+            create_ephemerals(&mut session, EPHEMERALS);
         }
-        assert_eq!(
-            ensemble.metric(leader, "zk_ephemerals_count"),
-            (SESSIONS * EPHEMERALS) as i64
-        );
+        let ephemerals = ensemble.metric(leader, "zk_ephemerals_count");
+        assert_eq!(ephemerals, (SESSIONS * EPHEMERALS) as i64);
+
         ensemble.run_for(7 * SECOND);
         for node in ensemble.all() {
             assert_eq!(ensemble.metric(node, "zk_ephemerals_count"), 0);
@@ -84,24 +111,19 @@ fn clients_that_restore_their_watches_together_take_turns_with_the_heartbeats() 
         let (ensemble, leader) = start(seed, Some("single"));
         let mut sessions: Vec<Session> = (0..CLIENTS).map(|_| ensemble.session(leader)).collect();
         let before = ensemble.status();
-        let start = Writer::new().long(0).int(0).int(length(WATCHES));
-        let request = (0..WATCHES)
-            .fold(start, |all, number| all.string(&format!("/w{number}")))
-            .int(0)
-            .int(0)
-            .int(0)
-            .done();
-        for session in sessions.iter_mut() {
-            _ = session.send(opcode::SET_WATCHES2, &request);
+
+        let set_watches = watch_missing(WATCHES);
+        for session in &mut sessions {
+            session.send(opcode::SET_WATCHES2, &set_watches);
         }
         for session in &mut sessions {
-            assert_eq!(session.receive_reply().expect("the connection stays open").err, 0);
+            let reply = session.receive_reply().expect("the connection stays open");
+            assert_eq!(reply.err, code::OK);
         }
         assert_eq!(ensemble.metric(leader, "zk_watch_count"), (CLIENTS * WATCHES) as i64);
-        assert!(
-            ensemble.metric(leader, "zk_client_turn_pause_count") > 0,
-            "the clients never paused for other work"
-        );
+        let pauses = ensemble.metric(leader, "zk_client_turn_pause_count");
+        assert!(pauses > 0, "the clients never paused for other work");
+
         drop(sessions);
         ensemble.run_for(500 * MILLI);
         assert_eq!(ensemble.metric(leader, "zk_watch_count"), 0);
@@ -110,28 +132,30 @@ fn clients_that_restore_their_watches_together_take_turns_with_the_heartbeats() 
     });
 }
 
-/// Regression: only a complete request kept a session alive. A busy server needs several rounds to read a large one, and the
-/// client's pings wait behind it.
+/// Regression: only a complete request kept a session alive. A busy server needs several rounds to read a large one,
+/// and the client's pings wait behind it.
 #[test]
 fn a_session_stays_alive_while_a_large_request_arrives_but_not_while_it_trickles() {
     const PART: usize = 16 << 10;
     for_seeds(2, |seed| {
         let (ensemble, leader) = start(seed, None);
-        let handshake = Handshake {
-            timeout_ms: 4000,
-            ..Handshake::default()
-        };
-        let [mut steady, mut trickling] = [(); 2].map(|()| ensemble.session_with(leader, &handshake));
-        let header = Writer::new().int(1).int(opcode::SET_DATA);
-        let request = frame(&header.string("/").buffer(Some(&[0; 3 * PART])).int(-1).done());
-        for (part, few_bytes) in request.chunks(PART).zip(request.chunks(8)) {
-            if ensemble.metric(leader, "zk_global_sessions") == 2 {
+        let mut steady = ensemble.session_with_timeout(leader, 4000);
+        let mut trickling = ensemble.session_with_timeout(leader, 4000);
+        let xid = 1;
+        let body = request::set_data("/", Some(&[0; 3 * PART]));
+        let large = frame(&Writer::new().int(xid).int(opcode::SET_DATA).raw(&body).done());
+
+        for (part, few_bytes) in large.chunks(PART).zip(large.chunks(8)) {
+            let are_both_alive = ensemble.metric(leader, "zk_global_sessions") == 2;
+            if are_both_alive {
                 trickling.connection().send(few_bytes);
             }
             steady.connection().send(part);
-            ensemble.run_for(5 * SECOND / 2);
+            ensemble.run_for(2500 * MILLI);
         }
-        assert_eq!(steady.receive_reply().expect("the connection stays open").err, 0);
+
+        let reply = steady.receive_reply().expect("the connection stays open");
+        assert_eq!(reply.err, code::OK);
         assert_eq!(ensemble.metric(leader, "zk_global_sessions"), 1);
     });
 }
@@ -146,28 +170,31 @@ fn monitoring_lists_many_ephemerals_and_watches_in_slices() {
         for_seeds(1, |seed| {
             let (ensemble, leader) = start(seed, Some(layout));
             let mut sessions: Vec<Session> = (0..CLIENTS).map(|_| ensemble.session(leader)).collect();
-            let start = Writer::new().long(0).int(0).int(length(EACH));
-            let request = (0..EACH)
-                .fold(start, |all, number| all.string(&format!("/w{number}")))
-                .int(0)
-                .int(0)
-                .int(0)
-                .done();
+            let set_watches = watch_missing(EACH);
             for session in &mut sessions {
                 create_ephemerals(session, EACH);
                 session
-                    .call(opcode::SET_WATCHES2, &request)
+                    .call(opcode::SET_WATCHES2, &set_watches)
                     .expect("the paths are valid");
             }
             ensemble.run_for(SECOND);
-            let count = |node, command, parts: [&str; 2]| {
-                let output = ensemble.ask(node, command);
-                parts.map(|part| output.matches(part).count())
-            };
-            assert_eq!(count(leader, "wchc", ["0x", "\t/w"]), [CLIENTS, TOTAL]);
-            assert_eq!(count(leader, "wchp", ["/w", "\t0x"]), [EACH, TOTAL]);
-            assert_eq!(count(leader, "dump", ["\t0x", "\t/"]), [CLIENTS, TOTAL]);
-            assert_eq!(count((leader + 1) % 3, "dump", ["ms\n", "\t/"]), [CLIENTS, TOTAL]);
+
+            let by_session = ensemble.ask(leader, "wchc");
+            assert_eq!(by_session.matches("0x").count(), CLIENTS);
+            assert_eq!(by_session.matches("\t/w").count(), TOTAL);
+
+            let by_path = ensemble.ask(leader, "wchp");
+            assert_eq!(by_path.matches("/w").count(), EACH);
+            assert_eq!(by_path.matches("\t0x").count(), TOTAL);
+
+            let leader_dump = ensemble.ask(leader, "dump");
+            assert_eq!(leader_dump.matches("\t0x").count(), CLIENTS);
+            assert_eq!(leader_dump.matches("\t/").count(), TOTAL);
+
+            let follower_dump = ensemble.ask((leader + 1) % 3, "dump");
+            assert_eq!(follower_dump.matches("ms\n").count(), CLIENTS);
+            assert_eq!(follower_dump.matches("\t/").count(), TOTAL);
+
             let totals = format!("{CLIENTS} connections watching {EACH} paths\nTotal watches:{TOTAL}\n");
             assert_eq!(ensemble.ask(leader, "wchs"), totals);
             assert_short_turns(&ensemble, leader, TURN_UNITS_MAX as i64);
@@ -185,11 +212,14 @@ fn a_list_that_lacks_a_stalled_threads_data_is_marked_as_incomplete() {
         };
         let server = SimEnsemble::start(seed, 1, settings);
         let _session = server.session(0);
+
         let stall = server.stall(0, "replica");
         assert!(server.ask(0, "cons").contains("This output is incomplete"));
+
         server.lift(stall);
         let output = server.ask(0, "cons");
-        assert!(output.contains("sid=0x") && output.ends_with(")\n\n"), "{output}");
+        assert!(output.contains("sid=0x"), "{output}");
+        assert!(output.ends_with(")\n\n"), "{output}");
     });
 }
 
@@ -198,6 +228,8 @@ fn a_list_that_lacks_a_stalled_threads_data_is_marked_as_incomplete() {
 fn clients_that_pipeline_beyond_the_limit_advance_together() {
     const CLIENTS: usize = 8;
     const WRITES: usize = 200;
+    /// The queue gives equal turns, not equal shares: a turn takes the places that are free, from 1 to this many.
+    const TURN_WRITES_MAX: i64 = 26;
     for_seeds(4, |seed| {
         let settings = Settings {
             layout: Some("single"),
@@ -206,28 +238,30 @@ fn clients_that_pipeline_beyond_the_limit_advance_together() {
         let ensemble = SimEnsemble::start(seed, 3, settings);
         let leader = ensemble.wait_for_agreement();
         let mut sessions: Vec<Session> = (0..CLIENTS).map(|_| ensemble.session(leader)).collect();
-        let set = Writer::new().string("/").buffer(None).int(-1).done();
-        for at in 0..CLIENTS * WRITES {
-            _ = sessions[at % CLIENTS].send(opcode::SET_DATA, &set);
+
+        let set = request::set_data("/", None);
+        for _ in 0..WRITES {
+            for session in &mut sessions {
+                session.send(opcode::SET_DATA, &set);
+            }
         }
-        let zxids = |session: &mut Session| Vec::from_iter((0..WRITES).map(|_| session.receive_reply().unwrap().zxid));
-        let zxids: Vec<_> = sessions.iter_mut().map(zxids).collect();
-        let first_end = zxids.iter().map(|own| own[WRITES - 1]).min().unwrap();
-        let done: Vec<_> = zxids
-            .iter()
-            .map(|own| own.partition_point(|zxid| *zxid <= first_end))
+        let zxids_by_client: Vec<_> = sessions
+            .iter_mut()
+            .map(|session| receive_zxids(session, WRITES))
             .collect();
-        // The queue gives equal turns, not equal shares: a turn takes the places that are free, from 1 to 26.
-        assert!(
-            done.iter().all(|count| *count >= WRITES / 4),
-            "when the first client was done: {done:?}"
-        );
-        let waits = zxids
-            .iter()
-            .flat_map(|own| own.windows(2).map(|pair| pair[1] - pair[0]));
-        let longest = waits.max().unwrap();
-        let round = 26 * CLIENTS as i64;
-        assert!(longest <= 2 * round, "a client waited for {longest} writes of others");
+
+        let first_end = zxids_by_client.iter().map(|zxids| zxids[WRITES - 1]).min().unwrap();
+        let round_writes_max = TURN_WRITES_MAX * CLIENTS as i64;
+        for zxids in &zxids_by_client {
+            let done = zxids.partition_point(|zxid| *zxid <= first_end);
+            assert!(done >= WRITES / 4, "only {done} writes when the first client was done");
+
+            let longest_wait = zxids.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap();
+            assert!(
+                longest_wait <= 2 * round_writes_max,
+                "a client waited for {longest_wait} writes of others"
+            );
+        }
     });
 }
 
@@ -242,37 +276,28 @@ fn withheld_events_are_sent_in_slices_when_the_client_authenticates() {
         let mut owner = ensemble.session(leader);
         let mut session = ensemble.session(leader);
         owner.call(opcode::AUTH, &log_in).expect("any digest is accepted");
+
         for batch in 0..BATCHES {
-            let mut multi = Writer::new();
-            let mut paths = Writer::new().int(length(ZNODES));
-            for path in (0..ZNODES).map(|number| format!("/{batch}-{number}")) {
-                let create = multi.int(opcode::CREATE).byte(0).int(-1).string(&path).buffer(None);
-                multi = create.int(1).int(31).string("auth").string("").int(0);
-                paths = paths.string(&path);
-            }
-            owner
-                .call(opcode::MULTI, &multi.int(-1).byte(1).int(-1).done())
-                .expect("they are new");
-            let paths = paths.done();
-            let request = Writer::new().long(0).raw(&paths).raw(&paths).raw(&paths).done();
+            let paths: Vec<String> = (0..ZNODES).map(|number| format!("/{batch}-{number}")).collect();
+            create_private(&mut owner, &paths);
             session.sync();
+            // Each znode gets a data watch, an exist watch and a child watch.
+            let set_watches = request::set_watches(&[&paths, &paths, &paths]);
             session
-                .call(opcode::SET_WATCHES, &request)
+                .call(opcode::SET_WATCHES, &set_watches)
                 .expect("the paths are valid");
         }
         assert_eq!(session.events.len(), 0);
 
-        let set = Writer::new().string("/").buffer(None).int(-1).done();
-        for (op, body) in [
-            (opcode::SET_DATA, &set),
-            (opcode::AUTH, &log_in),
-            (opcode::SET_DATA, &set),
-        ] {
-            session.send(op, body);
-        }
-        for events in [0, 0, 3 * BATCHES * ZNODES] {
-            assert_eq!(session.receive_reply().map(|reply| reply.err), Ok(0));
-            assert_eq!(session.events.len(), events);
+        let set = request::set_data("/", None);
+        session.send(opcode::SET_DATA, &set);
+        session.send(opcode::AUTH, &log_in);
+        session.send(opcode::SET_DATA, &set);
+
+        for events_before_reply in [0, 0, 3 * BATCHES * ZNODES] {
+            let reply = session.receive_reply().expect("the connection stays open");
+            assert_eq!(reply.err, code::OK);
+            assert_eq!(session.events.len(), events_before_reply);
         }
         assert_short_turns(&ensemble, leader, TURN_UNITS_MAX as i64);
     });

@@ -1,6 +1,7 @@
 //! Leader priority keeps the leader near its clients.
 
 use super::ensemble::{Settings, SimEnsemble};
+use super::request::PERSISTENT;
 use super::{SEEDS, Seed, for_seeds};
 use sim::faults::Fault;
 use sim::network::NodeId;
@@ -12,24 +13,22 @@ const HANDOVERS: &str = "zk_priority_handover_count";
 
 /// Starts two near members, and one with priority 0 at a round trip of 40 ms. The first leader is a near one.
 fn with_tie_breaker(seed: Seed) -> SimEnsemble {
-    let mut ensemble = SimEnsemble::prepare(
-        seed,
-        3,
-        Settings {
-            priorities: &[1, 1, 0],
-            ..Settings::default()
-        },
-    );
+    let settings = Settings {
+        priorities: &[1, 1, 0],
+        ..Settings::default()
+    };
+    let mut ensemble = SimEnsemble::prepare(seed, 3, settings);
     for (from, to) in [(0, FAR), (FAR, 0), (1, FAR), (FAR, 1)] {
-        ensemble.inject(Fault::SlowLink {
-            from,
-            to,
-            extra_us: 20 * MILLI,
-        });
+        ensemble.slow_link(from, to, 20 * MILLI);
     }
     ensemble.restart(&[0, 1]);
     ensemble.restart(&[FAR]);
     ensemble
+}
+
+/// Returns the other one of the two near members.
+fn other_near(near: NodeId) -> NodeId {
+    1 - near
 }
 
 #[test]
@@ -39,7 +38,7 @@ fn a_planned_restart_never_makes_the_far_member_the_leader() {
         for _ in 0..4 {
             let leader = ensemble.wait_for_agreement();
             ensemble.terminate(leader);
-            assert_eq!(ensemble.wait_for_agreement(), 1 - leader);
+            assert_eq!(ensemble.wait_for_agreement(), other_near(leader));
             ensemble.restart(&[leader]);
         }
     });
@@ -51,13 +50,10 @@ fn a_near_successor_that_misses_the_handover_still_leads() {
     for_seeds(SEEDS, |seed| {
         let mut ensemble = with_tie_breaker(seed);
         let leader = ensemble.wait_for_agreement();
-        let near = 1 - leader;
+        let near = other_near(leader);
         ensemble.run_for(SECOND);
-        ensemble.inject(Fault::SlowLink {
-            from: leader,
-            to: near,
-            extra_us: 20 * MILLI,
-        });
+
+        ensemble.slow_link(leader, near, 20 * MILLI);
         ensemble.inject(Fault::Stop { node: leader });
         ensemble.wait_for("handover", |servers| !servers[leader].leads);
         ensemble.inject(Fault::Break {
@@ -73,19 +69,22 @@ fn a_near_successor_that_misses_the_handover_still_leads() {
 fn a_near_member_leads_within_15_s_of_a_kill_and_clients_stay_connected() {
     for_seeds(SEEDS, |seed| {
         let mut ensemble = with_tie_breaker(seed);
-        let near = 1 - ensemble.wait_for_agreement();
+        let leader = ensemble.wait_for_agreement();
+        let near = other_near(leader);
         let mut sessions = [near, FAR].map(|node| ensemble.session(node));
         ensemble.run_for(SECOND);
-        ensemble.kill(&[1 - near]);
+
+        ensemble.kill(&[leader]);
         let took = ensemble.wait_for("near leader", |servers| servers[near].leads);
         assert!((10 * SECOND..15 * SECOND).contains(&took), "{took} µs");
+
         for (session, path) in sessions.iter_mut().zip(["/near", "/far"]) {
-            session.create(path, b"", 0).expect("the connection stays open");
+            session
+                .create(path, b"", PERSISTENT)
+                .expect("the connection stays open");
         }
-        assert_eq!(
-            [HANDOVERS, "zk_leader_priority"].map(|name| ensemble.metric(FAR, name)),
-            [1, 0]
-        );
+        assert_eq!(ensemble.metric(FAR, HANDOVERS), 1);
+        assert_eq!(ensemble.metric(FAR, "zk_leader_priority"), 0);
         assert_eq!(ensemble.metric(near, "zk_member_3_leader_priority"), 0);
     });
 }
@@ -96,11 +95,12 @@ fn a_handover_to_one_member_does_not_delay_that_to_another() {
     for_seeds(2, |seed| {
         let mut ensemble = with_tie_breaker(seed);
         for _ in 0..2 {
-            let near = 1 - ensemble.wait_for_agreement();
-            ensemble.kill(&[1 - near]);
+            let leader = ensemble.wait_for_agreement();
+            let near = other_near(leader);
+            ensemble.kill(&[leader]);
             let took = ensemble.wait_for("near leader", |servers| servers[near].leads);
             assert!(took < 15 * SECOND, "{took} µs");
-            ensemble.restart(&[1 - near]);
+            ensemble.restart(&[leader]);
         }
         assert_eq!(ensemble.metric(FAR, HANDOVERS), 2);
     });
@@ -120,6 +120,7 @@ fn a_preferred_member_that_is_killed_every_20_s_causes_few_handovers() {
             ensemble.kill(&[0]);
             ensemble.spawn(&[0]);
         }
+
         ensemble.wait_for("preferred leader", |servers| servers[0].leads);
         ensemble.run_for(SECOND);
         let handovers = ensemble.metric(1, HANDOVERS) + ensemble.metric(2, HANDOVERS);
@@ -130,25 +131,22 @@ fn a_preferred_member_that_is_killed_every_20_s_causes_few_handovers() {
 /// Starts an ensemble whose preferred member 2 is a follower. It must remain one while `faults` last, and then lead.
 fn waits_for_the_end_of(faults: &[Fault]) {
     for_seeds(2, |seed| {
-        let mut ensemble = SimEnsemble::prepare(
-            seed,
-            3,
-            Settings {
-                priorities: &[1, 1, 2],
-                ..Settings::default()
-            },
-        );
+        let settings = Settings {
+            priorities: &[1, 1, 2],
+            ..Settings::default()
+        };
+        let mut ensemble = SimEnsemble::prepare(seed, 3, settings);
         ensemble.restart(&[0, 1]);
         assert_eq!(ensemble.wait_for_agreement(), 1);
         ensemble.restart(&[2]);
         ensemble.run_for(SECOND);
+
         let active: Vec<_> = faults.iter().map(|fault| ensemble.inject(fault.clone())).collect();
         let before = ensemble.status();
         ensemble.run_for(25 * SECOND);
         assert_eq!(ensemble.status(), before);
-        for fault in active {
-            ensemble.lift(fault);
-        }
+
+        ensemble.lift_all(active);
         ensemble.wait_for("preferred leader", |servers| servers[2].leads);
     });
 }

@@ -1,41 +1,41 @@
 //! Container and TTL znodes are deleted when they are due, and not earlier.
 
-use support::wire::{Writer, opcode};
+use support::wire::{Writer, code, opcode};
 
 use super::ensemble::{Session, Settings, SimEnsemble};
+use super::request::{self, ANY_VERSION, NO_WATCH, PERSISTENT};
 use super::{SEEDS, for_seeds};
 use sim::schedule::SECOND;
 
-const EVERY_SECOND: [&str; 2] = ["extendedTypesEnabled=true", "-Dznode.container.checkIntervalMs=1000"];
+const ALLOWS_TTL: &str = "extendedTypesEnabled=true";
+const SWEEPS_EVERY_SECOND: &str = "-Dznode.container.checkIntervalMs=1000";
+/// The flags of a create.
+const CONTAINER: i32 = 4;
+const WITH_TTL: i32 = 5;
 
 fn create_ttl(session: &mut Session, path: &str, ttl_ms: i64) {
-    let body = Writer::new()
-        .string(path)
-        .buffer(Some(b""))
-        .open_acl()
-        .int(5)
-        .long(ttl_ms)
-        .done();
+    let create = request::create(path, Some(b""), WITH_TTL);
+    let body = Writer::new().raw(&create).long(ttl_ms).done();
     session
         .call(opcode::CREATE_TTL, &body)
         .expect("TTL znodes are allowed here");
 }
 
 fn create_container(session: &mut Session, path: &str) {
-    let body = Writer::new().string(path).buffer(Some(b"")).open_acl().int(4).done();
+    let body = request::create(path, Some(b""), CONTAINER);
     session
         .call(opcode::CREATE_CONTAINER, &body)
         .expect("containers are always allowed");
 }
 
 fn top_level(session: &mut Session) -> String {
-    session.children("/", false).expect("the root exists").join(" ")
+    session.children("/", NO_WATCH).expect("the root exists").join(" ")
 }
 
 #[test]
 fn the_next_leader_deletes_emptied_containers_and_expired_ttl_nodes() {
     for_seeds(SEEDS, |seed| {
-        let mut ensemble = SimEnsemble::start(seed, 3, Settings::with(&EVERY_SECOND));
+        let mut ensemble = SimEnsemble::start(seed, 3, Settings::with(&[ALLOWS_TTL, SWEEPS_EVERY_SECOND]));
         let [leader, follower, _] = ensemble.roles();
         let mut session = ensemble.session(follower);
         for path in ["/full", "/never-used", "/used"] {
@@ -45,10 +45,11 @@ fn the_next_leader_deletes_emptied_containers_and_expired_ttl_nodes() {
             create_ttl(&mut session, path, ttl);
         }
         for path in ["/full/child", "/parent/child", "/used/child"] {
-            session.create(path, b"", 0).expect("they may have children");
+            session.create(path, b"", PERSISTENT).expect("they may have children");
         }
+
         ensemble.kill(&[leader]);
-        session.delete("/used/child", -1).expect("it exists");
+        session.delete("/used/child", ANY_VERSION).expect("it exists");
         ensemble.run_for(8 * SECOND);
         assert_eq!(top_level(&mut session), "full long never-used parent zookeeper");
     });
@@ -57,16 +58,19 @@ fn the_next_leader_deletes_emptied_containers_and_expired_ttl_nodes() {
 #[test]
 fn set_data_renews_a_ttl() {
     for_seeds(SEEDS, |seed| {
-        let ensemble = SimEnsemble::start(seed, 1, Settings::with(&EVERY_SECOND));
+        let ensemble = SimEnsemble::start(seed, 1, Settings::with(&[ALLOWS_TTL, SWEEPS_EVERY_SECOND]));
         let mut session = ensemble.session(0);
         for path in ["/kept", "/left"] {
             create_ttl(&mut session, path, 5000);
         }
+
         ensemble.run_for(4 * SECOND);
         assert_eq!(top_level(&mut session), "kept left zookeeper");
-        session.set("/kept", b"", -1).expect("it exists");
+
+        session.set("/kept", b"", ANY_VERSION).expect("it exists");
         ensemble.run_for(4 * SECOND);
         assert_eq!(top_level(&mut session), "kept zookeeper");
+
         ensemble.run_for(4 * SECOND);
         assert_eq!(top_level(&mut session), "zookeeper");
     });
@@ -75,12 +79,14 @@ fn set_data_renews_a_ttl() {
 #[test]
 fn never_used_containers_are_deleted_if_configured() {
     for_seeds(SEEDS, |seed| {
-        let lines = [EVERY_SECOND[1], "-Dznode.container.maxNeverUsedIntervalMs=5000"];
+        let lines = [SWEEPS_EVERY_SECOND, "-Dznode.container.maxNeverUsedIntervalMs=5000"];
         let ensemble = SimEnsemble::start(seed, 1, Settings::with(&lines));
         let mut session = ensemble.session(0);
         create_container(&mut session, "/never-used");
+
         ensemble.run_for(4 * SECOND);
         assert_eq!(top_level(&mut session), "never-used zookeeper");
+
         ensemble.run_for(4 * SECOND);
         assert_eq!(top_level(&mut session), "zookeeper");
     });
@@ -89,44 +95,37 @@ fn never_used_containers_are_deleted_if_configured() {
 /// Regression: the leader deleted whatever had a path that its sweep had found, which lost acknowledged writes.
 #[test]
 fn a_znode_that_is_written_or_replaced_after_the_sweep_is_kept() {
-    for is_committed in [true, false] {
+    for stalls_log in [false, true] {
         for_seeds(2, |seed| {
-            let lines = [EVERY_SECOND[0], EVERY_SECOND[1], "-Dznode.container.maxPerMinute=60"];
+            let lines = [ALLOWS_TTL, SWEEPS_EVERY_SECOND, "-Dznode.container.maxPerMinute=60"];
             let layout = Some("replica+serve=0/log=1");
-            let server = SimEnsemble::start(
-                seed,
-                1,
-                Settings {
-                    layout,
-                    ..Settings::with(&lines)
-                },
-            );
+            let settings = Settings {
+                layout,
+                ..Settings::with(&lines)
+            };
+            let server = SimEnsemble::start(seed, 1, settings);
             let mut session = server.session(0);
             for path in ["/first", "/renewed", "/replaced"] {
                 create_ttl(&mut session, path, 4500);
             }
             // One sweep finds all three, and deletes one each second.
-            while session.exists("/first", false).is_ok() {
+            while session.exists("/first", NO_WATCH).is_ok() {
                 server.run_for(SECOND / 10);
             }
-            let stall = (!is_committed).then(|| server.stall(0, "log"));
-            session.send(
-                opcode::SET_DATA,
-                &Writer::new().string("/renewed").buffer(None).int(-1).done(),
-            );
-            session.send(opcode::DELETE, &Writer::new().string("/replaced").int(-1).done());
-            session.send(
-                opcode::CREATE,
-                &Writer::new().string("/replaced").buffer(None).open_acl().int(0).done(),
-            );
+
+            // With a stalled log, the writes are still uncommitted when the znodes are due.
+            let stall = stalls_log.then(|| server.stall(0, "log"));
+            session.send(opcode::SET_DATA, &request::set_data("/renewed", None));
+            session.send(opcode::DELETE, &request::any_version("/replaced"));
+            session.send(opcode::CREATE, &request::create("/replaced", None, PERSISTENT));
             server.run_for(3 * SECOND);
-            for stall in stall {
+            if let Some(stall) = stall {
                 server.lift(stall);
             }
-            assert_eq!(
-                [(); 3].map(|()| session.receive_reply().expect("it serves").err),
-                [0; 3]
-            );
+
+            for _ in 0..3 {
+                assert_eq!(session.receive_reply().expect("it serves").err, code::OK);
+            }
             server.run_for(SECOND / 10);
             assert_eq!(top_level(&mut session), "renewed replaced zookeeper");
         });

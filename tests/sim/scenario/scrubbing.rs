@@ -3,9 +3,10 @@
 use std::path::Path;
 
 use storage::MemDisk;
-use support::wire::{Writer, opcode};
+use support::wire::{code, opcode};
 
 use super::ensemble::{Session, Settings, SimEnsemble};
+use super::request::{self, ANY_VERSION, NO_WATCH, PERSISTENT};
 use super::{Seed, for_seeds};
 use sim::network::NodeId;
 use sim::schedule::{MILLI, Micros, SECOND};
@@ -18,16 +19,16 @@ static VALUE: [u8; 3000] = [7; 3000];
 const IN_CLOSED: &str = "/node05";
 const IN_OPEN: &str = "/node28";
 /// Purging is off, so that a restart meets the damaged files.
-const EAGER: [&str; 2] = ["autopurge.purgeInterval=0", "ringkeeper.scrub.pauseMs=100"];
+const NO_PURGING: &str = "autopurge.purgeInterval=0";
+const EAGER: [&str; 2] = [NO_PURGING, "ringkeeper.scrub.pauseMs=100"];
 /// Enough time to find damage, and to write the snapshot that replaces it.
 const HEALING_TIME: Micros = 3 * SECOND;
 const DAMAGED_FILES: &str = "zk_scrub_damaged_files_count";
 
 fn fill(session: &mut Session) {
     for number in 0..NODES {
-        _ = session
-            .create(&format!("/node{number:02}"), &VALUE, 0)
-            .expect("it serves")
+        let path = format!("/node{number:02}");
+        session.create(&path, &VALUE, PERSISTENT).expect("it serves");
     }
 }
 
@@ -39,7 +40,8 @@ fn start_filled(seed: Seed, lines: &[&str]) -> (SimEnsemble, Session) {
 }
 
 fn overwrite(disk: &MemDisk, path: &Path, offset: usize) {
-    disk.corrupt(path, |bytes| bytes[offset..][..6].copy_from_slice(b"damage"));
+    const GARBAGE: &[u8] = b"damage";
+    disk.corrupt(path, |bytes| bytes[offset..][..GARBAGE.len()].copy_from_slice(GARBAGE));
 }
 
 fn damage_creation(ensemble: &SimEnsemble, node: NodeId, znode: &str) {
@@ -50,13 +52,10 @@ fn damage_creation(ensemble: &SimEnsemble, node: NodeId, znode: &str) {
 fn assert_has_all_nodes(ensemble: &SimEnsemble, node: NodeId) {
     let mut session = ensemble.session(node);
     for number in 0..NODES {
-        let (data, _) = session
-            .get(&format!("/node{number:02}"), false)
-            .expect("the znode was acknowledged");
-        assert!(
-            data.is_some_and(|data| data == VALUE),
-            "the data of znode {number} has changed"
-        );
+        let path = format!("/node{number:02}");
+        let (data, _) = session.get(&path, NO_WATCH).expect("the znode was acknowledged");
+        let is_intact = data.is_some_and(|data| data == VALUE);
+        assert!(is_intact, "the data of znode {number} has changed");
     }
 }
 
@@ -66,28 +65,48 @@ fn assert_survives_kill(server: &mut SimEnsemble) {
     assert_has_all_nodes(server, 0);
 }
 
+/// What happens to a log segment.
+#[derive(Clone, Copy)]
+enum SegmentDamage {
+    /// The record that creates a znode is overwritten.
+    Record,
+    Header,
+    Removed,
+    Emptied,
+}
+
+impl SegmentDamage {
+    const ALL: [SegmentDamage; 4] = [Self::Record, Self::Header, Self::Removed, Self::Emptied];
+
+    /// Damages the segment of a standalone server that has the creation of `znode`.
+    fn apply(self, server: &SimEnsemble, znode: &str) {
+        const IN_HEADER: usize = 20;
+        let (segment, in_record) = server.find_in_log(0, znode).expect("the znode is in the log");
+        server.damage(0, |disk| match self {
+            SegmentDamage::Record => overwrite(disk, &segment, in_record),
+            SegmentDamage::Header => overwrite(disk, &segment, IN_HEADER),
+            SegmentDamage::Removed => disk.remove_unrecorded(&segment),
+            SegmentDamage::Emptied => disk.corrupt(&segment, Vec::clear),
+        });
+    }
+}
+
 #[test]
 fn a_standalone_server_restarts_with_all_data_after_a_segment_was_damaged() {
-    let damages: [fn(&MemDisk, &Path, usize); 4] = [
-        overwrite,
-        |disk, path, _| overwrite(disk, path, 20),
-        |disk, path, _| disk.remove_unrecorded(path),
-        |disk, path, _| disk.corrupt(path, Vec::clear),
-    ];
-    for (znode, damage) in [IN_CLOSED, IN_OPEN]
-        .into_iter()
-        .flat_map(|znode| damages.map(|damage| (znode, damage)))
-    {
-        for_seeds(SEEDS, |seed| {
-            let (mut server, mut session) = start_filled(seed, &EAGER);
-            let (segment, offset) = server.find_in_log(0, znode).expect("the znode is in the log");
-            server.damage(0, |disk| damage(disk, &segment, offset));
-            server.run_for(HEALING_TIME);
-            assert_eq!(server.metric(0, DAMAGED_FILES), 1);
-            session.create("/later", b"", 0).expect("it serves");
-            assert_survives_kill(&mut server);
-            assert!(server.session(0).exists("/later", false).is_ok());
-        });
+    for znode in [IN_CLOSED, IN_OPEN] {
+        for damage in SegmentDamage::ALL {
+            for_seeds(SEEDS, |seed| {
+                let (mut server, mut session) = start_filled(seed, &EAGER);
+
+                damage.apply(&server, znode);
+                server.run_for(HEALING_TIME);
+                assert_eq!(server.metric(0, DAMAGED_FILES), 1);
+
+                session.create("/later", b"", PERSISTENT).expect("it serves");
+                assert_survives_kill(&mut server);
+                assert!(server.session(0).exists("/later", NO_WATCH).is_ok());
+            });
+        }
     }
 }
 
@@ -99,25 +118,19 @@ fn a_damaged_snapshot_is_replaced_at_the_same_zxid_and_set_aside_at_a_later_one(
         session.close();
         damage_creation(&server, 0, IN_CLOSED);
         server.run_for(HEALING_TIME);
+
         let snapshots = server.files(0, "snapshot.");
         server.damage(0, |disk| overwrite(disk, &snapshots[0], 30_000));
         server.run_for(HEALING_TIME);
-        assert_eq!(
-            (server.metric(0, DAMAGED_FILES), server.files(0, "snapshot.")),
-            (2, snapshots.clone())
-        );
+        assert_eq!(server.metric(0, DAMAGED_FILES), 2);
+        assert_eq!(server.files(0, "snapshot."), snapshots);
         server.assert_logged(0, "a chunk's checksum is wrong");
 
         server.session(0).close();
         server.damage(0, |disk| overwrite(disk, &snapshots[0], 0));
         server.run_for(HEALING_TIME);
-        assert_eq!(
-            (
-                server.metric(0, DAMAGED_FILES),
-                server.files(0, "damaged-snapshot").len()
-            ),
-            (3, 1)
-        );
+        assert_eq!(server.metric(0, DAMAGED_FILES), 3);
+        assert_eq!(server.files(0, "damaged-snapshot").len(), 1);
         assert!(!server.files(0, "snapshot.").contains(&snapshots[0]));
         assert_survives_kill(&mut server);
     });
@@ -127,15 +140,14 @@ fn a_damaged_snapshot_is_replaced_at_the_same_zxid_and_set_aside_at_a_later_one(
 #[test]
 fn a_purge_never_leaves_only_damaged_snapshots() {
     for_seeds(SEEDS, |seed| {
-        let (mut server, mut session) = start_filled(
-            seed.with_log(),
-            &[EAGER[0], "ringkeeper.scrub.pauseMs=0", "snapCount=2"],
-        );
+        let lines = [NO_PURGING, "ringkeeper.scrub.pauseMs=0", "snapCount=2"];
+        let (mut server, mut session) = start_filled(seed.with_log(), &lines);
         while server.files(0, "snapshot.").len() < 4 {
-            session.set("/node00", &VALUE, -1).expect("it serves");
+            session.set("/node00", &VALUE, ANY_VERSION).expect("it serves");
             server.run_for(10 * MILLI);
         }
         assert_eq!(server.metric(0, "zk_scrub_bytes_count"), 0, "the scrubber is disabled");
+
         server.kill(&[0]);
         let snapshots = server.files(0, "snapshot.");
         server.damage(0, |disk| {
@@ -143,9 +155,9 @@ fn a_purge_never_leaves_only_damaged_snapshots() {
                 overwrite(disk, path, 5000);
             }
         });
-        for line in ["snapCount=100000", "autopurge.purgeInterval=1"] {
-            server.set(line);
-        }
+
+        server.set("snapCount=100000");
+        server.set("autopurge.purgeInterval=1");
         server.restart(&[0]);
         server.run_for(HEALING_TIME);
         server.assert_logged(0, "nothing is purged until the next snapshot");
@@ -162,6 +174,7 @@ fn a_member_heals_without_a_leader_and_then_leads_a_follower_past_the_damage() {
         fill(&mut ensemble.session(leader));
         ensemble.run_for(10 * MILLI);
         ensemble.kill(&[leader]);
+
         damage_creation(&ensemble, damaged, IN_CLOSED);
         ensemble.run_for(HEALING_TIME);
         ensemble.kill(&[damaged]);
@@ -170,11 +183,8 @@ fn a_member_heals_without_a_leader_and_then_leads_a_follower_past_the_damage() {
         assert_has_all_nodes(&ensemble, lagging);
         assert_eq!(ensemble.status()[lagging].snapshots_adopted, 1);
         ensemble.run_for(HEALING_TIME);
-        assert_eq!(
-            ensemble.metric(lagging, DAMAGED_FILES),
-            0,
-            "its generation was replaced, not damaged"
-        );
+        let damaged_files = ensemble.metric(lagging, DAMAGED_FILES);
+        assert_eq!(damaged_files, 0, "its generation was replaced, not damaged");
     });
 }
 
@@ -183,43 +193,28 @@ fn a_member_heals_without_a_leader_and_then_leads_a_follower_past_the_damage() {
 fn healing_waits_until_the_damaged_segment_is_committed() {
     for_seeds(SEEDS, |seed| {
         let layout = Some("replica+link+serve=0/log=1");
-        let mut ensemble = SimEnsemble::start(
-            seed,
-            3,
-            Settings {
-                layout,
-                ..Settings::with(&EAGER)
-            },
-        );
+        let settings = Settings {
+            layout,
+            ..Settings::with(&EAGER)
+        };
+        let mut ensemble = SimEnsemble::start(seed, 3, settings);
         let [leader, first, second] = ensemble.roles();
         let mut session = ensemble.session(leader);
         fill(&mut session);
+
         let stalls = [first, second].map(|node| ensemble.stall(node, "log"));
-        session.send(
-            opcode::CREATE,
-            &Writer::new()
-                .string("/uncommitted")
-                .buffer(None)
-                .open_acl()
-                .int(0)
-                .done(),
-        );
+        session.send(opcode::CREATE, &request::create("/uncommitted", None, PERSISTENT));
         // One sync in a hundred takes up to 15 ms, and the write may have to wait for an earlier one.
         ensemble.run_for(40 * MILLI);
         assert!(ensemble.find_in_log(leader, "/uncommitted").is_some());
+
         damage_creation(&ensemble, leader, IN_OPEN);
         ensemble.run_for(HEALING_TIME);
-        assert_eq!(
-            (
-                ensemble.metric(leader, DAMAGED_FILES),
-                ensemble.files(leader, "snapshot.").len()
-            ),
-            (1, 0)
-        );
-        for stall in stalls {
-            ensemble.lift(stall);
-        }
-        assert_eq!(session.receive_reply().expect("there is a quorum").err, 0);
+        assert_eq!(ensemble.metric(leader, DAMAGED_FILES), 1);
+        assert!(ensemble.files(leader, "snapshot.").is_empty());
+
+        ensemble.lift_all(stalls);
+        assert_eq!(session.receive_reply().expect("there is a quorum").err, code::OK);
         ensemble.run_for(HEALING_TIME);
 
         ensemble.kill(&[0, 1, 2]);

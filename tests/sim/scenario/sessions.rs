@@ -2,22 +2,35 @@
 
 use std::io::{Read as _, Write as _};
 
-use support::client::Handshake;
+use support::client::{Handshake, Reply};
 use support::proxied::{Proxied, Watches};
-use support::wire::{Writer, code, opcode};
+use support::wire::{code, opcode};
 
 use super::ensemble::{Settings, SimEnsemble};
+use super::request::{self, ANY_VERSION, NO_WATCH};
 use super::{SEEDS, for_seeds};
 use sim::ensemble::server::STOPPED;
 use sim::ensemble::{CLIENT_PORT, ELECTION_PORT, QUORUM_PORT};
 use sim::faults::Fault;
+use sim::model::wire::NOTIFICATION_XID;
 use sim::schedule::{MILLI, SECOND};
+
+/// Asserts that `frames` are an event and a successful reply for each of the first writes, and for at least one.
+/// Returns the number of those writes.
+fn assert_recovered_in_order(frames: &[Reply], write_xids: &[i32]) -> usize {
+    let expected: Vec<i32> = write_xids.iter().flat_map(|xid| [NOTIFICATION_XID, *xid]).collect();
+    let found: Vec<i32> = frames.iter().map(|frame| frame.xid).collect();
+    assert!(found.len() >= 2, "{frames:?}");
+    assert!(expected.starts_with(&found), "{frames:?}");
+    assert!(frames.iter().all(|frame| frame.err == code::OK), "{frames:?}");
+    frames.len() / 2
+}
 
 #[test]
 fn a_write_in_flight_is_either_recovered_or_never_applied_wherever_its_session_moves() {
     for_seeds(3, |seed| {
         let ensemble = SimEnsemble::start(seed, 3, Settings::default());
-        ensemble.session(0).create("/count", b"", 0).expect("it serves");
+        ensemble.create(0, "/count", b"");
         // Like the proxy's health checks, these connections start the rings.
         let _checks = [0, 1, 2].map(|node| Proxied::open_on(ensemble.connection(node)));
         let mut session = Proxied::open_on(ensemble.connection(0));
@@ -25,32 +38,27 @@ fn a_write_in_flight_is_either_recovered_or_never_applied_wherever_its_session_m
             persistent: &["/count"],
             ..Watches::default()
         };
-        let set = Writer::new().string("/count");
         let mut after = session.watch(watches);
+        let set = request::set_data("/count", None);
+
         let mut recovered = 0;
-        let set = set.buffer(None).int(-1).done();
         // Every ordered pair of members, including each member with itself.
         for member in [0, 1, 1, 2, 2, 0, 2, 1, 0] {
             let xids: Vec<i32> = (0..200).map(|_| session.send(opcode::SET_DATA, &set)).collect();
             session.until(xids[0]);
-            let mut new = session.moved_to(ensemble.connection(member));
-            let frames = new.resume(after, watches, &xids).expect("the member has the history");
-            let prefix = xids.iter().flat_map(|xid| [-1, *xid]).take(frames.len().max(2));
-            assert!(frames.iter().map(|frame| frame.xid).eq(prefix), "{frames:?}");
-            assert!(frames.iter().all(|frame| frame.err == code::OK), "{frames:?}");
-            recovered += frames.len() / 2;
-            let late;
-            (late, after) = new.sync();
+
+            let mut moved = session.moved_to(ensemble.connection(member));
+            let frames = moved.resume(after, watches, &xids).expect("the member has the history");
+            recovered += assert_recovered_in_order(&frames, &xids);
+
+            let (late, zxid) = moved.sync();
             assert_eq!(late, [], "a write of the old connection was applied after the resume");
-            session = new;
+            after = zxid;
+            session = moved;
         }
-        assert_eq!(
-            ensemble
-                .session(0)
-                .exists("/count", false)
-                .map(|stat| stat.version as usize),
-            Ok(recovered)
-        );
+
+        let stat = ensemble.session(0).exists("/count", NO_WATCH).expect("it exists");
+        assert_eq!(stat.version as usize, recovered);
     });
 }
 
@@ -63,11 +71,11 @@ fn a_proxy_cannot_take_a_session_back_from_its_client() {
             ensemble.session(0).close();
             let mut abandoned = Proxied::open_on(ensemble.connection(0));
             let (_, old) = abandoned.sync();
+
             let mut current = abandoned.moved_to(ensemble.connection(0));
             assert!(!abandoned.is_movable_to(ensemble.connection(0), old));
-            let new = current
-                .call(opcode::SET_DATA, &Writer::new().string("/").buffer(None).int(-1).done())
-                .zxid;
+
+            let new = current.call(opcode::SET_DATA, &request::set_data("/", None)).zxid;
             assert!(!abandoned.is_movable_to(ensemble.connection(0), old));
             assert!(current.is_movable_to(ensemble.connection(0), new));
         });
@@ -83,10 +91,12 @@ fn a_proxy_cannot_take_a_session_back_after_the_members_have_restarted() {
         let mut abandoned = Proxied::open_on(ensemble.connection(0));
         let (_, old) = abandoned.sync();
         abandoned.moved_to(ensemble.connection(0));
+
         for _ in 0..100 {
-            writer.set("/", &[0; 1000], -1).expect("it serves");
+            writer.set("/", &[0; 1000], ANY_VERSION).expect("it serves");
         }
         ensemble.run_for(SECOND);
+
         ensemble.kill(&[0, 1, 2]);
         ensemble.restart(&[0, 1, 2]);
         let [_, follower, _] = ensemble.roles();
@@ -100,51 +110,49 @@ fn a_follower_knows_the_resumes_that_a_restarted_leader_has_forgotten() {
     for_seeds(2, |seed| {
         let mut ensemble = SimEnsemble::start(seed, 3, Settings::with(&["snapCount=20"]));
         assert_eq!(ensemble.wait_for_agreement(), 2);
-        let [idle, mut abandoned] = [(); 2].map(|()| Proxied::open_on(ensemble.connection(0)));
+        let idle = Proxied::open_on(ensemble.connection(0));
+        let mut abandoned = Proxied::open_on(ensemble.connection(0));
         let (_, old) = abandoned.sync();
         abandoned.moved_to(ensemble.connection(0));
+
         let mut writer = ensemble.session(0);
         for _ in 0..100 {
-            writer.set("/", &[0; 1000], -1).expect("it serves");
+            writer.set("/", &[0; 1000], ANY_VERSION).expect("it serves");
         }
         ensemble.run_for(SECOND);
+
         ensemble.kill(&[1]);
         ensemble.restart(&[1]);
         ensemble.kill(&[2]);
         assert_eq!(ensemble.wait_for_agreement(), 1);
+
         ensemble.run_for(10 * MILLI);
         assert!(!abandoned.is_movable_to(ensemble.connection(0), old));
         assert!(idle.is_movable_to(ensemble.connection(0), old));
     });
 }
 
-/// Regression: the next leader took the session's first timeout from the tree, although the client had stayed connected.
+/// Regression: the next leader took the session's first timeout from the tree, although the client had stayed
+/// connected.
 #[test]
 fn a_renegotiated_timeout_outlasts_an_election() {
     for_seeds(SEEDS, |seed| {
         let mut ensemble = SimEnsemble::start(seed, 3, Settings::default());
-        let [leader, one, other] = ensemble.roles();
+        let [leader, follower, other] = ensemble.roles();
         // One of these members becomes the leader.
-        let sessions = [one, other].map(|node| {
-            let first = ensemble.session_with(
-                node,
-                &Handshake {
-                    timeout_ms: 4000,
-                    ..Handshake::default()
-                },
-            );
-            ensemble.session_with(
-                node,
-                &Handshake {
-                    timeout_ms: 30_000,
-                    ..first.resume_handshake()
-                },
-            )
+        let sessions = [follower, other].map(|node| {
+            let first = ensemble.session_with_timeout(node, 4000);
+            let resume = Handshake {
+                timeout_ms: 30_000,
+                ..first.resume_handshake()
+            };
+            ensemble.session_with(node, &resume)
         });
+
         ensemble.kill(&[leader]);
         ensemble.run_for(10 * SECOND);
         for mut session in sessions {
-            assert!(session.exists("/", false).is_ok());
+            assert!(session.exists("/", NO_WATCH).is_ok());
         }
     });
 }
@@ -155,22 +163,17 @@ fn a_followers_report_does_not_restore_an_earlier_timeout() {
     for_seeds(SEEDS, |seed| {
         let ensemble = SimEnsemble::start(seed, 3, Settings::default());
         let [_, follower, _] = ensemble.roles();
-        let mut first = ensemble.session_with(
-            follower,
-            &Handshake {
-                timeout_ms: 4000,
-                ..Handshake::default()
-            },
-        );
+        let mut first = ensemble.session_with_timeout(follower, 4000);
         ensemble.run_for(SECOND);
-        first.exists("/", false).expect("the root exists");
+        first.exists("/", NO_WATCH).expect("the root exists");
+
         let resume = Handshake {
             timeout_ms: 30_000,
             ..first.resume_handshake()
         };
         let mut second = ensemble.handshake(follower, &resume).expect("the session is open");
         ensemble.run_for(10 * SECOND);
-        assert!(second.exists("/", false).is_ok());
+        assert!(second.exists("/", NO_WATCH).is_ok());
     });
 }
 
@@ -179,14 +182,16 @@ fn a_followers_report_does_not_restore_an_earlier_timeout() {
 fn a_deposed_leader_does_not_report_a_session_of_its_successor_as_expired() {
     for_seeds(SEEDS, |seed| {
         let ensemble = SimEnsemble::start(seed, 3, Settings::default());
-        let [leader, one, other] = ensemble.roles();
+        let [leader, follower, other] = ensemble.roles();
         let mut connection = ensemble.connection(leader);
+
         let paused = ensemble.pause(leader);
         ensemble.isolate(leader);
-        ensemble.wait_for("new leader", |servers| servers[one].leads || servers[other].leads);
+        ensemble.wait_for_leader_among(&[follower, other]);
+
         let resume = Handshake {
             last_zxid_seen: 0,
-            ..ensemble.session(one).resume_handshake()
+            ..ensemble.session(follower).resume_handshake()
         };
         connection.send_frame(&resume.encode());
         ensemble.run_for(10 * MILLI);
@@ -201,12 +206,10 @@ fn silent_connections_are_closed_on_every_port() {
         let ensemble = SimEnsemble::start(seed, 3, Settings::default());
         let leader = ensemble.wait_for_agreement();
         let before = ensemble.status();
+
         for port in [CLIENT_PORT, QUORUM_PORT, ELECTION_PORT] {
-            assert_eq!(
-                ensemble.stream(leader, port).read(&mut [0]).ok(),
-                Some(0),
-                "port {port}"
-            );
+            let received = ensemble.stream(leader, port).read(&mut [0]);
+            assert_eq!(received.ok(), Some(0), "port {port}");
         }
         assert_eq!(ensemble.status(), before);
     });
@@ -217,21 +220,19 @@ fn another_protocol_on_the_client_port_is_refused_at_once() {
     for_seeds(2, |seed| {
         let server = SimEnsemble::start(seed, 1, Settings::default());
         let mut session = server.session(0);
-        for greeting in [
-            &b"GET / HTTP/1.1\r\n\r\n"[..],
-            &[0x16, 3, 1, 0, 5, 1, 0, 0, 1, 0],
-            &[0xff; 8],
-            &[0; 4],
-        ] {
+        let http = b"GET / HTTP/1.1\r\n\r\n";
+        let tls = [0x16, 3, 1, 0, 5, 1, 0, 0, 1, 0];
+        let negative_length = [0xff; 8];
+        let empty_frame = [0; 4];
+
+        for greeting in [&http[..], &tls, &negative_length, &empty_frame] {
             let mut stream = server.stream(0, CLIENT_PORT);
             let began = server.now();
-            stream
-                .write_all(greeting)
-                .and_then(|()| stream.read_to_end(&mut Vec::new()))
-                .expect("it closes");
+            stream.write_all(greeting).expect("a write cannot fail");
+            stream.read_to_end(&mut Vec::new()).expect("it closes");
             assert!(server.now() - began < 2 * SECOND, "{greeting:?}");
         }
-        assert!(session.exists("/", false).is_ok());
+        assert!(session.exists("/", NO_WATCH).is_ok());
     });
 }
 
@@ -239,103 +240,116 @@ fn another_protocol_on_the_client_port_is_refused_at_once() {
 fn an_address_has_at_most_max_client_cnxns_connections() {
     for_seeds(SEEDS, |seed| {
         let server = SimEnsemble::start(seed, 1, Settings::with(&["maxClientCnxns=2"]));
-        let [first, _second] = [(); 2].map(|()| server.session(0));
+        let first = server.session(0);
+        let _second = server.session(0);
         assert!(server.handshake(0, &Handshake::default()).is_err());
         first.close();
         assert_ne!(server.session(0).id(), 0);
     });
 }
 
-/// Regression: the leader's reply to the resume overtook the commits that waited for room on the link. The follower then answered
-/// a request with the result of an older one.
+/// Regression: the leader's reply to the resume overtook the commits that waited for room on the link. The follower
+/// then answered a request with the result of an older one.
 #[test]
 fn a_follower_that_is_behind_completes_a_resume_after_the_previous_connections_writes() {
     for_seeds(SEEDS, |seed| {
         let ensemble = SimEnsemble::start(seed, 3, Settings::default());
         let [leader, follower, _] = ensemble.roles();
         let mut old = ensemble.session(leader);
-        ensemble.inject(Fault::SlowLink {
-            from: leader,
-            to: follower,
-            extra_us: 20 * MILLI,
-        });
+        ensemble.slow_link(leader, follower, 20 * MILLI);
+
         // Together, they exceed the link's buffers.
         let writes = 20;
         for _ in 0..writes {
-            old.set("/", &[7; 10_000], -1).expect("it serves");
+            old.set("/", &[7; 10_000], ANY_VERSION).expect("it serves");
         }
+
         let resume = Handshake {
             last_zxid_seen: 0,
             ..old.resume_handshake()
         };
         let mut new = ensemble.handshake(follower, &resume).expect("the follower answers");
-        assert_eq!(new.exists("/", false).expect("the root exists").version, writes);
+        assert_eq!(new.exists("/", NO_WATCH).expect("the root exists").version, writes);
     });
 }
 
 #[test]
 fn a_server_under_load_stops_within_a_second_and_keeps_every_acknowledged_write() {
-    for lines in [["forceSync=yes"], ["forceSync=no"]] {
+    for force_sync in ["forceSync=yes", "forceSync=no"] {
         for_seeds(SEEDS, |seed| {
-            let mut server = SimEnsemble::start(seed, 1, Settings::with(&lines));
-            if lines == ["forceSync=no"] {
+            let mut server = SimEnsemble::start(seed, 1, Settings::with(&[force_sync]));
+            if force_sync == "forceSync=no" {
                 // The checks require a sync before each commit.
                 server.allow_data_loss();
             }
             let mut session = server.session(0);
             server.inject(Fault::SlowDisk { node: 0, times: 20 });
-            let set = Writer::new().string("/").buffer(Some(&[7; 2000])).int(-1).done();
+            let set = request::set_data("/", Some(&[7; 2000]));
             for _ in 0..300 {
-                _ = session.send(opcode::SET_DATA, &set);
+                session.send(opcode::SET_DATA, &set);
             }
             session.receive_reply().expect("it serves");
+            let mut acknowledged = 1;
+
             let began = server.now();
             server.terminate(0);
-            assert!(server.now() - began < SECOND, "it took {} us", server.now() - began);
-            let acknowledged = 1 + std::iter::from_fn(|| session.receive_reply().ok()).count();
+            let took = server.now() - began;
+            assert!(took < SECOND, "it took {took} us");
+
+            while session.receive_reply().is_ok() {
+                acknowledged += 1;
+            }
             server.restart(&[0]);
-            assert!(server.session(0).exists("/", false).expect("the root exists").version as usize >= acknowledged);
+            let stat = server.session(0).exists("/", NO_WATCH).expect("the root exists");
+            assert!(stat.version >= acknowledged);
         });
     }
 }
 
-/// Regression: a failure after SIGTERM was not recorded, so the server waited for its timeouts and reported another cause.
+/// Regression: a failure after SIGTERM was not recorded, so the server waited for its timeouts and reported another
+/// cause.
 #[test]
 fn a_disk_that_fails_during_a_stop_ends_it_at_once() {
     for_seeds(SEEDS, |seed| {
         let mut server = SimEnsemble::start(seed, 1, Settings::default());
         let mut session = server.session(0);
+
         // The sync takes at least 3 ms, so it outlasts the signal, and at most 750 ms.
         server.inject(Fault::SlowDisk { node: 0, times: 50 });
         server.inject(Fault::FailingSync { node: 0, skip: 0 });
         let before = server.proposals();
-        session.send(opcode::SET_DATA, &Writer::new().string("/").buffer(None).int(-1).done());
+        session.send(opcode::SET_DATA, &request::set_data("/", None));
         while server.proposals() == before {
             server.run_for(MILLI);
         }
+
         let began = server.now();
         server.inject(Fault::Stop { node: 0 });
         let cause = server.wait_for_exit(0);
         assert!(cause.contains("the state of the disk is unknown"), "{cause}");
-        assert!(server.now() - began < SECOND, "it took {} us", server.now() - began);
+        let took = server.now() - began;
+        assert!(took < SECOND, "it took {took} us");
     });
 }
 
-/// Regression: the follower went on logging proposals after it had told its log to end. The check `shutdown` reports that.
+/// Regression: the follower went on logging proposals after it had told its log to end. The check `shutdown` reports
+/// that.
 #[test]
 fn a_follower_stops_while_the_leader_keeps_proposing() {
     for_seeds(SEEDS, |seed| {
         let mut ensemble = SimEnsemble::start(seed, 3, Settings::default());
         let [leader, follower, _] = ensemble.roles();
         let mut session = ensemble.session(leader);
+
         let stall = ensemble.stall(follower, "replica");
         for _ in 0..50 {
-            session.set("/", b"", -1).expect("it serves");
+            session.set("/", b"", ANY_VERSION).expect("it serves");
         }
+
         ensemble.inject(Fault::Stop { node: follower });
         ensemble.lift(stall);
         while ensemble.status()[follower].exit.is_none() {
-            session.set("/", b"", -1).expect("it serves");
+            session.set("/", b"", ANY_VERSION).expect("it serves");
         }
         assert_eq!(ensemble.wait_for_exit(follower), STOPPED);
     });

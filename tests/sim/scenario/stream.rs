@@ -32,30 +32,34 @@ impl Run {
         // The first step only collects the reports of what the script has just done.
         let mut limit = 0;
         loop {
-            let has_stepped = self
-                .world
-                .step(&mut self.observer, limit)
-                .unwrap_or_else(|problem| panic!("{problem}"));
-            if is_reached(self) || (!has_stepped && limit == end) {
-                return is_reached(self);
+            let step = self.world.step(&mut self.observer, limit);
+            let has_stepped = step.unwrap_or_else(|problem| panic!("{problem}"));
+            if is_reached(self) {
+                return true;
+            }
+            if !has_stepped && limit == end {
+                return false;
             }
             limit = end;
         }
     }
 
+    fn script_node(&self) -> NodeId {
+        self.observer.servers.len()
+    }
+
     fn endpoint(&self, conn: StreamId) -> Option<&Endpoint> {
-        let Some(Process::Remote(remote)) = self.world.node(self.observer.servers.len()) else {
+        let Some(Process::Remote(remote)) = self.world.node(self.script_node()) else {
             return None;
         };
         remote.endpoint(conn)
     }
 
     fn act<T>(&mut self, act: impl FnOnce(&mut Remote, &mut Context<'_, Process>) -> T) -> T {
-        self.world
-            .act(self.observer.servers.len(), |process, context| match process {
-                Process::Remote(remote) => act(remote, context),
-                _ => unreachable!("the last node is the script's"),
-            })
+        self.world.act(self.script_node(), |process, context| match process {
+            Process::Remote(remote) => act(remote, context),
+            _ => unreachable!("the last node is the script's"),
+        })
     }
 }
 
@@ -68,11 +72,10 @@ pub struct SimStream {
 impl SimStream {
     /// Connects to a port of a server. If that fails, the stream is at its end.
     pub fn connect(run: &Rc<RefCell<Run>>, node: NodeId, port: u16) -> SimStream {
-        let world = &mut *run.borrow_mut();
-        let conn = world.act(|_, context| context.dial(node, port, SECOND));
-        world.until(LIMIT, |run| {
-            run.endpoint(conn).is_some_and(|end| end.has_opened || end.has_ended)
-        });
+        let mut borrowed = run.borrow_mut();
+        let conn = borrowed.act(|_, context| context.dial(node, port, SECOND));
+        let is_decided = |end: &Endpoint| end.has_opened || end.has_ended;
+        borrowed.until(LIMIT, |run| run.endpoint(conn).is_some_and(is_decided));
         SimStream {
             run: Rc::clone(run),
             conn,
@@ -83,11 +86,12 @@ impl SimStream {
 impl Read for SimStream {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let run = &mut *self.run.borrow_mut();
-        let is_readable = |run: &Run| {
-            run.endpoint(self.conn)
-                .is_some_and(|end| end.has_ended || !end.received.is_empty())
-        };
-        if !is_readable(run) && !run.until(LIMIT, is_readable) {
+        let has_input = |end: &Endpoint| end.has_ended || !end.received.is_empty();
+        let is_readable = |run: &Run| run.endpoint(self.conn).is_some_and(has_input);
+        if !is_readable(run) {
+            run.until(LIMIT, is_readable);
+        }
+        if !is_readable(run) {
             return Err(io::ErrorKind::TimedOut.into());
         }
         run.act(|remote, _| remote.endpoint_mut(self.conn).received.read(buffer))
@@ -96,9 +100,8 @@ impl Read for SimStream {
 
 impl Write for SimStream {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.run
-            .borrow_mut()
-            .act(|_, context| context.send(self.conn, bytes.to_vec()));
+        let mut run = self.run.borrow_mut();
+        run.act(|_, context| context.send(self.conn, bytes.to_vec()));
         Ok(bytes.len())
     }
 

@@ -1,7 +1,9 @@
 //! Members leave an elected leader that they cannot reach, long before `initLimit`.
 
 use super::ensemble::{INIT_LIMIT, Settings, SimEnsemble};
+use super::request::NO_WATCH;
 use super::{SEEDS, for_seeds};
+use sim::check::members::set_of;
 use sim::faults::Fault;
 use sim::schedule::{MILLI, SECOND};
 
@@ -16,13 +18,15 @@ fn a_successor_with_a_stale_address_is_replaced() {
             ensemble.inject(Fault::StaleDns { node, target: 2 });
         }
         ensemble.restart(&[2]);
-        ensemble.session(2).create("/before", b"", 0).expect("it is new");
+        ensemble.create(2, "/before", b"");
         let leader = ensemble.wait_for_agreement();
+
         let began = ensemble.now();
         ensemble.terminate(leader);
         ensemble.spawn(&[leader]);
         assert_ne!(ensemble.wait_for_agreement(), 2);
-        assert!(ensemble.now() - began < INIT_LIMIT / 3, "{} µs", ensemble.now() - began);
+        let took = ensemble.now() - began;
+        assert!(took < INIT_LIMIT / 3, "{took} µs");
     });
 }
 
@@ -36,47 +40,45 @@ fn a_leader_that_can_send_but_not_receive_is_replaced() {
             let mut ensemble = SimEnsemble::start(seed, 5, Settings::default());
             assert_eq!(ensemble.wait_for_agreement(), 4);
             ensemble.run_for(SECOND);
+
             // The leader hears member 1 earlier than the others, so that only that member may have completed a step.
             for (from, delay_ms) in [(0, 10), (1, 40), (2, 40)] {
-                ensemble.inject(Fault::SlowLink {
-                    from,
-                    to: DEAF,
-                    extra_us: delay_ms * MILLI,
-                });
+                ensemble.slow_link(from, DEAF, delay_ms * MILLI);
             }
+
             ensemble.kill(&[4]);
             ensemble.run_for((1 + 20 * step) * MILLI);
+            let voters = [0, 1, 2];
             ensemble.inject(Fault::OneWay {
-                from: 0b111,
-                to: 1 << DEAF,
+                from: set_of(voters),
+                to: set_of([DEAF]),
             });
-            let took = ensemble.wait_for("other leader", |servers| {
-                servers[..DEAF].iter().any(|server| server.leads)
-            });
+
+            let took = ensemble.wait_for_leader_among(&voters);
             assert!(took < INIT_LIMIT / 3, "step {step}: {took} µs");
         }
     });
 }
 
-/// Regression: in a rolling update, two members had new addresses that the others did not know. They elected themselves in
-/// turn, thousands of times, although both could have followed the third.
+/// Regression: in a rolling update, two members had new addresses that the others did not know. They elected themselves
+/// in turn, thousands of times, although both could have followed the third.
 #[test]
 fn the_only_member_that_a_quorum_reaches_leads_within_seconds() {
     for_seeds(SEEDS, |seed| {
         let mut ensemble = SimEnsemble::start(seed, 3, Settings::default());
-        ensemble.session(0).create("/before", b"", 0).expect("it is new");
+        ensemble.create(0, "/before", b"");
         ensemble.run_for(SECOND);
+
         ensemble.kill(&[1, 2]);
         for (node, target) in [(0, 1), (0, 2), (1, 2), (2, 1)] {
             ensemble.inject(Fault::StaleDns { node, target });
         }
         ensemble.spawn(&[1, 2]);
         ensemble.run_for(8 * SECOND);
+
         let status = ensemble.status();
-        assert!(
-            status[0].leads && status.iter().all(|server| server.is_serving),
-            "{status:?}"
-        );
+        assert!(status[0].leads, "{status:?}");
+        assert!(status.iter().all(|server| server.is_serving), "{status:?}");
         for node in ensemble.all() {
             let elections = ensemble.metric(node, "zk_looking_count");
             assert!(elections <= 10, "n{node} began {elections} elections");
@@ -90,13 +92,14 @@ fn several_unreachable_winners_yield_in_turn() {
     for_seeds(SEEDS, |seed| {
         let mut ensemble = SimEnsemble::start(seed, 7, Settings::default());
         let leader = ensemble.wait_for_agreement();
-        let followers: Vec<_> = ensemble.all().into_iter().filter(|node| *node != leader).collect();
+        let followers = ensemble.all_but(&[leader]);
         for &target in &followers[1..] {
             for &node in followers.iter().filter(|node| **node != target) {
                 ensemble.inject(Fault::StaleDns { node, target });
             }
         }
         ensemble.run_for(SECOND);
+
         ensemble.kill(&[leader]);
         let took = ensemble.wait_for("other leader", |servers| servers[followers[0]].leads);
         assert!(took < INIT_LIMIT, "{took} µs");
@@ -111,6 +114,7 @@ fn a_winner_that_its_only_voter_cannot_reach_votes_for_that_voter() {
         assert_eq!(ensemble.wait_for_agreement(), 2);
         ensemble.inject(Fault::StaleDns { node: 0, target: 1 });
         ensemble.run_for(SECOND);
+
         ensemble.kill(&[2]);
         let took = ensemble.wait_for("other leader", |servers| servers[0].leads);
         assert!(took < 3 * SECOND, "{took} µs");
@@ -124,17 +128,19 @@ fn an_unreachable_winner_never_yields_to_a_shorter_history() {
         let mut ensemble = SimEnsemble::start(seed, 3, Settings::default());
         assert_eq!(ensemble.wait_for_agreement(), 2);
         ensemble.kill(&[0]);
-        ensemble.session(2).create("/acknowledged", b"", 0).expect("it is new");
+        ensemble.create(2, "/acknowledged", b"");
         ensemble.kill(&[2]);
+
         let stale = ensemble.inject(Fault::StaleDns { node: 0, target: 1 });
         ensemble.spawn(&[0]);
         ensemble.run_for(20 * SECOND);
         assert!(ensemble.status().iter().all(|server| !server.is_serving));
+
         ensemble.lift(stale);
         assert_eq!(ensemble.wait_for_agreement(), 1);
         ensemble
             .session(0)
-            .exists("/acknowledged", false)
+            .exists("/acknowledged", NO_WATCH)
             .expect("it was acknowledged");
         let elections = ensemble.metric(0, "zk_looking_count");
         assert!(elections <= 10, "{elections} elections");
@@ -146,15 +152,13 @@ fn an_unreachable_winner_never_yields_to_a_shorter_history() {
 fn a_restarted_member_that_reaches_only_the_leader_joins_it() {
     for_seeds(SEEDS, |seed| {
         let mut ensemble = SimEnsemble::start(seed, 3, Settings::default());
-        let [_, one, other] = ensemble.roles();
-        ensemble.session(one).create("/before", b"", 0).expect("it is new");
-        ensemble.inject(Fault::Partition {
-            one: 1 << one,
-            other: 1 << other,
-        });
-        ensemble.kill(&[one]);
-        ensemble.spawn(&[one]);
-        let took = ensemble.wait_until_serving(&[one]);
+        let [_, follower, other] = ensemble.roles();
+        ensemble.create(follower, "/before", b"");
+
+        ensemble.partition([follower], [other]);
+        ensemble.kill(&[follower]);
+        ensemble.spawn(&[follower]);
+        let took = ensemble.wait_until_serving(&[follower]);
         assert!(took < 2 * SECOND, "{took} µs");
     });
 }
@@ -164,16 +168,16 @@ fn the_leader_warns_about_a_voter_that_could_not_take_over() {
     for_seeds(1, |seed| {
         let ensemble = SimEnsemble::start(seed.with_log(), 3, Settings::default());
         assert_eq!(ensemble.wait_for_agreement(), 2);
+
         let stale = ensemble.inject(Fault::StaleDns { node: 0, target: 1 });
         ensemble.run_for(16 * SECOND);
         ensemble.assert_logged(
             2,
             "member 2 could not take over as leader: member 1 cannot connect to its quorum port",
         );
-        assert_eq!(
-            [1, 2].map(|id| ensemble.metric(2, &format!("zk_member_{id}_reachable"))),
-            [1, 0]
-        );
+        assert_eq!(ensemble.metric(2, "zk_member_1_reachable"), 1);
+        assert_eq!(ensemble.metric(2, "zk_member_2_reachable"), 0);
+
         ensemble.lift(stale);
         ensemble.run_for(7 * SECOND);
         ensemble.assert_logged(2, "the other voters reach the quorum port of member 2 again");
@@ -185,12 +189,11 @@ fn the_leader_warns_about_a_voter_that_could_not_take_over() {
 fn the_hub_of_a_star_leads() {
     for_seeds(SEEDS, |seed| {
         let ensemble = SimEnsemble::start(seed, 5, Settings::default());
+        // Only the links of member 0 remain.
         for node in 1..4 {
-            ensemble.inject(Fault::Partition {
-                one: 1 << node,
-                other: 0b1_1111 & !((2 << node) - 1),
-            });
+            ensemble.partition([node], node + 1..5);
         }
+
         ensemble.wait_for("hub", |servers| {
             servers[0].leads && servers.iter().all(|server| server.is_serving)
         });
@@ -203,10 +206,7 @@ fn a_paused_voter_does_not_keep_a_member_a_candidate() {
     for_seeds(SEEDS, |seed| {
         let ensemble = SimEnsemble::start(seed, 4, Settings::default());
         ensemble.pause(1);
-        ensemble.inject(Fault::Partition {
-            one: 1 << 0,
-            other: 1 << 3,
-        });
+        ensemble.partition([0], [3]);
         ensemble.wait_for("other leader", |servers| servers[2].leads);
     });
 }
@@ -219,11 +219,9 @@ fn a_paused_voter_that_joined_late_does_not_keep_a_member_a_candidate() {
         ensemble.restart(&[0, 2, 3]);
         ensemble.restart(&[1]);
         assert_eq!(ensemble.wait_for_agreement(), 3);
+
         ensemble.pause(1);
-        ensemble.inject(Fault::Partition {
-            one: 1 << 0,
-            other: 1 << 3,
-        });
+        ensemble.partition([0], [3]);
         ensemble.wait_for("other leader", |servers| servers[2].leads);
     });
 }
@@ -235,11 +233,9 @@ fn a_member_that_reaches_only_the_leader_follows_it() {
         let mut ensemble = SimEnsemble::start(seed, 5, Settings::default());
         let leader = ensemble.wait_for_agreement();
         let member = (leader + 1) % 5;
+
         ensemble.kill(&[member]);
-        ensemble.inject(Fault::Partition {
-            one: 1 << member,
-            other: 0b1_1111 & !(1 << member | 1 << leader),
-        });
+        ensemble.partition([member], ensemble.all_but(&[member, leader]));
         ensemble.restart(&[member]);
     });
 }
@@ -250,17 +246,14 @@ fn a_member_in_a_minority_follows_a_leader_that_it_reaches() {
     for_seeds(SEEDS, |seed| {
         let ensemble = SimEnsemble::start(seed, 7, Settings::default());
         assert_eq!(ensemble.wait_for_agreement(), 6);
-        ensemble.session(0).create("/before", b"", 0).expect("it is new");
-        ensemble.inject(Fault::Partition {
-            one: 0b000_0011,
-            other: 0b011_1100,
-        });
-        let cut = ensemble.inject(Fault::Partition {
-            one: 0b000_0011,
-            other: 0b100_0000,
-        });
+        ensemble.create(0, "/before", b"");
+
+        let minority = [0, 1];
+        ensemble.partition(minority, [2, 3, 4, 5]);
+        let cut_from_leader = ensemble.partition(minority, [6]);
         ensemble.run_for(8 * SECOND);
-        ensemble.lift(cut);
-        ensemble.wait_until_serving(&[0, 1]);
+
+        ensemble.lift(cut_from_leader);
+        ensemble.wait_until_serving(&minority);
     });
 }
