@@ -1,7 +1,7 @@
 //! Runs blocking or CPU-heavy calls on ordinary threads, so that no executor waits for them.
 //!
-//! Each kind of call has its own [`ThreadPool`], so calls that hang (such as DNS lookups) cannot starve the others. The futures
-//! do not depend on a particular executor: the admin port's tokio runtime uses them too.
+//! Each kind of call has its own [`ThreadPool`], so calls that hang (such as DNS lookups) cannot starve the others. The
+//! futures do not depend on a particular executor: the admin port's tokio runtime uses them too.
 
 use std::collections::VecDeque;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -37,14 +37,23 @@ pub enum BlockingError {
     Panicked,
 }
 
+/// The part of a pool that its threads share.
 struct Shared {
     name: &'static str,
     threads_max: usize,
     calls_max: usize,
-    /// Whether the last thread stays for as long as the pool exists.
-    keeps_a_thread: bool,
+    idle: Idle,
     state: Mutex<State>,
+    /// Signalled when a call is added to the queue.
     queued: Condvar,
+}
+
+/// What becomes of a pool's threads after [`IDLE_TIMEOUT`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Idle {
+    AllExit,
+    /// The last thread stays for as long as the pool exists.
+    OneStays,
 }
 
 #[derive(Default)]
@@ -58,36 +67,34 @@ struct State {
 impl ThreadPool {
     /// Creates a pool that runs up to `calls_max` calls at once, and rejects further ones. `name` is the threads' name.
     pub fn parallel(name: &'static str, calls_max: usize) -> ThreadPool {
-        ThreadPool::new(name, calls_max, calls_max, false)
+        ThreadPool::new(name, calls_max, calls_max, Idle::AllExit)
     }
 
     /// Creates a pool that runs one call at a time, and queues the others. The caller must bound their number, for
     /// example by submitting at most one for each connection.
     pub fn serial(name: &'static str) -> ThreadPool {
-        ThreadPool::new(name, 1, usize::MAX, false)
+        ThreadPool::new(name, 1, usize::MAX, Idle::AllExit)
     }
 
     /// Creates a pool that runs one call at a time, and rejects further ones while `calls_max` have not finished.
     pub fn serial_bounded(name: &'static str, calls_max: usize) -> ThreadPool {
-        ThreadPool::new(name, 1, calls_max, false)
+        ThreadPool::new(name, 1, calls_max, Idle::AllExit)
     }
 
     /// Creates a pool that runs up to `threads_max` calls at once, and queues the others. After its first call it never
     /// rejects one, even if the process cannot start any more threads.
     pub(crate) fn persistent(name: &'static str, threads_max: usize) -> ThreadPool {
-        ThreadPool::new(name, threads_max, usize::MAX, true)
+        ThreadPool::new(name, threads_max, usize::MAX, Idle::OneStays)
     }
 
-    fn new(name: &'static str, threads_max: usize, calls_max: usize, keeps_a_thread: bool) -> ThreadPool {
-        let state = Mutex::default();
-        let queued = Condvar::new();
+    fn new(name: &'static str, threads_max: usize, calls_max: usize, idle: Idle) -> ThreadPool {
         ThreadPool(Arc::new(Shared {
             name,
             threads_max,
             calls_max,
-            keeps_a_thread,
-            state,
-            queued,
+            idle,
+            state: Mutex::default(),
+            queued: Condvar::new(),
         }))
     }
 
@@ -123,24 +130,26 @@ impl ThreadPool {
         if state.calls == self.0.calls_max {
             return Err(BlockingError::Busy(state.calls));
         }
+
         if let Some(environment) = environment::current() {
             state.calls += 1;
             let shared = Arc::clone(&self.0);
             environment.run_blocking(self.0.name, Box::new(move || shared.finish(call)));
             return Ok(());
         }
-        if state.threads <= state.calls && state.threads < self.0.threads_max {
+
+        let are_all_busy = state.threads <= state.calls;
+        if are_all_busy && state.threads < self.0.threads_max {
             let shared = Arc::clone(&self.0);
-            match thread::Builder::new()
-                .name(self.0.name.into())
-                .spawn(move || shared.work())
-            {
+            let builder = thread::Builder::new().name(self.0.name.into());
+            match builder.spawn(move || shared.work()) {
                 Ok(_) => state.threads += 1,
                 Err(error) if state.threads == 0 => return Err(BlockingError::Spawn(error)),
                 // The call waits for one of the existing threads.
                 Err(_) => {}
             }
         }
+
         state.calls += 1;
         state.queue.push_back(Box::new(call));
         // Unlock first, or the woken thread would wait again, for the lock.
@@ -162,14 +171,11 @@ pub fn pause(time: Duration) {
 /// # Errors
 /// The resolver fails, or does not know the name.
 pub fn resolve(host: &str) -> io::Result<Vec<SocketAddr>> {
-    match environment::current() {
-        Some(environment) => Ok(environment
-            .resolve(host)?
-            .into_iter()
-            .map(|ip| SocketAddr::new(ip, 0))
-            .collect()),
-        None => Ok((host, 0).to_socket_addrs()?.collect()),
-    }
+    let Some(environment) = environment::current() else {
+        return Ok((host, 0).to_socket_addrs()?.collect());
+    };
+    let ips = environment.resolve(host)?;
+    Ok(ips.into_iter().map(|ip| SocketAddr::new(ip, 0)).collect())
 }
 
 impl fmt::Debug for ThreadPool {
@@ -183,10 +189,13 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The loop of one thread.
+    /// Runs queued calls on this thread, until it has been idle for too long.
     fn work(self: Arc<Self>) {
         // A new thread inherits the CPU of a pinned executor. Leave that CPU to the executor, if we are allowed to.
-        let _ = sched_getaffinity(Some(getpid())).and_then(|cpus| sched_setaffinity(None, &cpus));
+        if let Ok(cpus) = sched_getaffinity(Some(getpid())) {
+            let _ = sched_setaffinity(None, &cpus);
+        }
+
         loop {
             let waited = self
                 .queued
@@ -194,12 +203,13 @@ impl Shared {
             let (mut state, _) = waited.unwrap_or_else(PoisonError::into_inner);
             let Some(call) = state.queue.pop_front() else {
                 let has_pool = Arc::strong_count(&self) > 1;
-                if self.keeps_a_thread && has_pool && state.threads == 1 {
+                if self.idle == Idle::OneStays && has_pool && state.threads == 1 {
                     continue;
                 }
                 state.threads -= 1;
                 return;
             };
+
             drop(state);
             // The panic hook has logged the panic, and the caller sees its channel close.
             self.finish(|| drop(catch_unwind(AssertUnwindSafe(call))));
@@ -229,6 +239,7 @@ mod tests {
             pool.spawn(move || _ = barrier.wait()).unwrap();
         }
         assert!(matches!(block_on(pool.run(|| 7)), Err(BlockingError::Busy(3))));
+
         barrier.wait();
         while pool.0.state().calls > 0 {
             thread::yield_now();
@@ -242,6 +253,7 @@ mod tests {
         let (release, released) = mpsc::channel();
         let (sender, ran) = mpsc::channel();
         pool.spawn(move || released.recv().unwrap()).unwrap();
+
         for number in 0..4 {
             let sender = sender.clone();
             let call = move || sender.send(number).unwrap();

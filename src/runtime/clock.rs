@@ -30,12 +30,14 @@ pub fn wall_clock() -> SystemTime {
 #[inline]
 pub fn uptime_at(instant: Instant) -> Duration {
     static ORIGIN: LazyLock<(Duration, Instant)> = LazyLock::new(|| {
-        (
-            Duration::try_from(clock_gettime(ClockId::Monotonic)).expect("the uptime is positive"),
-            Instant::now(),
-        )
+        let uptime = Duration::try_from(clock_gettime(ClockId::Monotonic)).expect("the uptime is positive");
+        (uptime, Instant::now())
     });
-    let (uptime, origin) = environment::current().map_or_else(|| *ORIGIN, |it| (Duration::ZERO, it.booted()));
+
+    let (uptime, origin) = match environment::current() {
+        Some(environment) => (Duration::ZERO, environment.booted()),
+        None => *ORIGIN,
+    };
     uptime + instant.saturating_duration_since(origin)
 }
 

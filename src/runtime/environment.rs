@@ -2,7 +2,8 @@
 //!
 //! While a thread has [entered](enter) an [`Environment`], this crate and `random` call that instead of the operating
 //! system. The code above them does not change, and no Cargo feature is involved, so the simulator runs the same code
-//! as a release. Tasks and timers are not replaced: a [`SimulatedExecutor`] is the built-in event loop without its poll.
+//! as a release. Tasks and timers are not replaced: a [`SimulatedExecutor`] is the built-in event loop without its
+//! poll.
 //!
 //! Files are left out, because `storage` has its own interface for them.
 
@@ -69,22 +70,21 @@ thread_local! {
     static CURRENT: RefCell<Option<Rc<dyn Environment>>> = const { RefCell::new(None) };
 }
 
-/// Runs `act` with `environment` instead of the real machine.
+/// Runs `call` with `environment` instead of the real machine.
 ///
 /// # Panics
 /// If this thread has already entered an environment.
-pub fn enter<T>(environment: Rc<dyn Environment>, act: impl FnOnce() -> T) -> T {
-    assert!(
-        CURRENT.replace(Some(environment)).is_none(),
-        "environments are not nested"
-    );
-    random::set_source(Some(|| {
-        current()
-            .expect("the source is removed with the environment")
-            .random_bits()
-    }));
+pub fn enter<T>(environment: Rc<dyn Environment>, call: impl FnOnce() -> T) -> T {
+    let previous = CURRENT.replace(Some(environment));
+    assert!(previous.is_none(), "environments are not nested");
+    random::set_source(Some(random_bits));
     let _leave = LeaveOnDrop;
-    act()
+    call()
+}
+
+fn random_bits() -> u64 {
+    let environment = current().expect("the source is removed with the environment");
+    environment.random_bits()
 }
 
 /// Returns the environment that this thread has entered.

@@ -65,12 +65,16 @@ pub(crate) struct Registration {
 }
 
 impl EventLoop {
+    /// Creates a loop on io_uring that keeps polling for `spin` before it sleeps.
     pub fn on_io_uring(spin: Duration) -> io::Result<Rc<EventLoop>> {
-        EventLoop::new(Poller::Uring(Rc::new(Ring::new()?.into())), spin)
+        let ring = Rc::new(RefCell::new(Ring::new()?));
+        EventLoop::new(Poller::Uring(ring), spin)
     }
 
+    /// Creates a loop on epoll that keeps polling for `spin` before it sleeps.
     pub fn on_epoll(spin: Duration) -> io::Result<Rc<EventLoop>> {
-        EventLoop::new(Poller::Epoll(Epoll::new()?.into()), spin)
+        let epoll = RefCell::new(Epoll::new()?);
+        EventLoop::new(Poller::Epoll(epoll), spin)
     }
 
     fn new(poller: Poller, spin: Duration) -> io::Result<Rc<EventLoop>> {
@@ -81,6 +85,7 @@ impl EventLoop {
         )?;
         poller.watch(&Source::wake_up(eventfd.try_clone()?))?;
         poller.watch(&Source::wake_up(timerfd.try_clone()?))?;
+
         let scheduler = Rc::new(Scheduler::new(Some(eventfd)));
         let timers = Timers::new(Some(timerfd));
         Ok(Rc::new(EventLoop {
@@ -140,13 +145,16 @@ impl EventLoop {
             if is_main_woken && let Poll::Ready(output) = main.as_mut().poll(&mut Context::from_waker(&waker)) {
                 return output;
             }
-            let has_run = self.scheduler.run_tasks(TASKS_PER_POLL_MAX) > 0 || is_main_woken;
+            let tasks_run = self.scheduler.run_tasks(TASKS_PER_POLL_MAX);
+
             let now = Instant::now();
-            if has_run {
+            if tasks_run > 0 || is_main_woken {
                 last_busy = now;
             }
+
             self.timers.fire(now);
-            self.poll(now - last_busy >= self.spin);
+            let may_sleep = now - last_busy >= self.spin;
+            self.poll(may_sleep);
             self.timers.fire(Instant::now());
             self.scheduler.collect_tasks();
         }

@@ -57,14 +57,12 @@ impl Executor {
     /// # Errors
     /// The driver is unavailable.
     pub fn new(driver: Option<Driver>) -> Result<Executor, RuntimeError> {
-        Executor::planned(
-            &tuning::Executor {
-                roles: Role::ALL.to_vec(),
-                pin: Pin::Anywhere,
-                spin_us: 0,
-            },
-            driver,
-        )
+        let planned = tuning::Executor {
+            roles: Role::ALL.to_vec(),
+            pin: Pin::Anywhere,
+            spin_us: 0,
+        };
+        Executor::planned(&planned, driver)
     }
 
     /// Creates an executor of a layout plan, and pins this thread as planned.
@@ -80,25 +78,20 @@ impl Executor {
             (None, 0) => (&[Driver::Uring, Driver::Epoll], "the executor sleeps when idle"),
             (None, _) => (&[Driver::Glommio, Driver::Uring, Driver::Epoll], "the executor polls"),
         };
+
         let mut failures = Vec::new();
         for &driver in candidates {
             match DriverState::new(planned, driver) {
-                Ok(state) if failures.is_empty() => {
-                    return Ok(Executor {
-                        state,
-                        driver,
-                        reason: preference.into(),
-                    });
-                }
                 Ok(state) => {
-                    let reasons: Vec<String> = failures.iter().map(RuntimeError::to_string).collect();
-                    return Ok(Executor {
-                        state,
-                        driver,
-                        reason: reasons.join("; "),
-                    });
+                    let reason = if failures.is_empty() {
+                        preference.to_owned()
+                    } else {
+                        let reasons: Vec<String> = failures.iter().map(RuntimeError::to_string).collect();
+                        reasons.join("; ")
+                    };
+                    return Ok(Executor { state, driver, reason });
                 }
-                Err(error) => failures.push(error),
+                Err(cause) => failures.push(RuntimeError { driver, cause }),
             }
         }
         Err(failures.pop().expect("there is at least one candidate"))
@@ -131,27 +124,30 @@ impl Executor {
 }
 
 impl DriverState {
-    fn new(planned: &tuning::Executor, driver: Driver) -> Result<DriverState, RuntimeError> {
+    fn new(planned: &tuning::Executor, driver: Driver) -> io::Result<DriverState> {
         let spin = Duration::from_micros(planned.spin_us.into());
-        let state = match driver {
-            Driver::Glommio => glommio_driver::builder(planned)
-                .and_then(glommio_driver::make)
-                .map(|executor| DriverState::Glommio {
-                    executor,
+        match driver {
+            Driver::Glommio => {
+                let builder = glommio_driver::builder(planned)?;
+                Ok(DriverState::Glommio {
+                    executor: glommio_driver::make(builder)?,
                     has_many_sockets: planned.holds(Role::Serve),
-                }),
-            Driver::Uring => pin(&planned.pin)
-                .and_then(|()| EventLoop::on_io_uring(spin))
-                .map(DriverState::EventLoop),
-            Driver::Epoll => pin(&planned.pin)
-                .and_then(|()| EventLoop::on_epoll(spin))
-                .map(DriverState::EventLoop),
-        };
-        state.map_err(|cause| RuntimeError { driver, cause })
+                })
+            }
+            Driver::Uring => {
+                pin(&planned.pin)?;
+                EventLoop::on_io_uring(spin).map(DriverState::EventLoop)
+            }
+            Driver::Epoll => {
+                pin(&planned.pin)?;
+                EventLoop::on_epoll(spin).map(DriverState::EventLoop)
+            }
+        }
     }
 }
 
 impl RuntimeError {
+    /// Returns the error that reports glommio as unavailable because of `cause`.
     pub(crate) fn of_glommio(cause: io::Error) -> RuntimeError {
         RuntimeError {
             driver: Driver::Glommio,

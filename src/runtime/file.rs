@@ -111,14 +111,17 @@ impl File {
     /// # Panics
     /// If `range` is out of bounds.
     pub async fn write_at(&self, buffer: Vec<u8>, range: Range<usize>, offset: u64) -> (Vec<u8>, io::Result<usize>) {
-        let Some(ring) = EventLoop::current_ring().filter(|_| !worker::is_missing()) else {
-            return self.write_on_thread(buffer, range, offset).await;
+        let ring = match EventLoop::current_ring() {
+            Some(ring) if !worker::is_missing() => ring,
+            _ => return self.write_on_thread(buffer, range, offset).await,
         };
+
         let completion = ring
             .borrow_mut()
             .write(Arc::clone(&self.file), buffer, range.clone(), offset);
         match completion.await.expect("the ring outlives its tasks") {
-            // The request has ended, and the retry writes all of its bytes again, so its result depends on no earlier one.
+            // The request has ended, and the retry writes all of its bytes again, so its result depends on no earlier
+            // one.
             (buffer, Err(error)) if Errno::from_io_error(&error) == Some(Errno::CANCELED) => {
                 worker::set_missing();
                 self.write_on_thread(buffer, range, offset).await
@@ -127,7 +130,8 @@ impl File {
         }
     }
 
-    /// Like [`write_at`](File::write_at), but never through io_uring, which updates the file's times on the calling thread.
+    /// Like [`write_at`](File::write_at), but never through io_uring, which updates the file's times on the calling
+    /// thread.
     ///
     /// # Panics
     /// If `range` is out of bounds.
@@ -155,18 +159,21 @@ impl File {
         if !uses_io_uring || !worker::start().await {
             return self.unblock(fs::File::sync_data).await;
         }
+
         let Some(ring) = ring else {
             let file = self
                 .for_glommio
                 .get_or_init(|| adopt(self.duplicate.take().expect("the file was bound to glommio")));
             return file.fdatasync().await.map_err(into_io_error);
         };
+
         let completion = ring.borrow_mut().sync_data(Arc::clone(&self.file));
-        completion.await.expect("the ring outlives its tasks").1.map(drop)
+        let (_, synced) = completion.await.expect("the ring outlives its tasks");
+        synced.map(drop)
     }
 
-    /// Closes the file on a file thread, because closing waits for the server of a network file system. Errors of earlier
-    /// writes are reported by a sync, not by this.
+    /// Closes the file on a file thread, because closing waits for the server of a network file system. Errors of
+    /// earlier writes are reported by a sync, not by this.
     ///
     /// # Errors
     /// No thread can be started. The file is closed anyway.

@@ -41,6 +41,7 @@ pub(crate) fn builder(planned: &tuning::Executor) -> io::Result<LocalExecutorBui
         Pin::Anywhere => Placement::Unbound,
         Pin::Among(cpus) => Placement::Fenced(online()?.filter(|location| cpus.contains(&location.cpu))),
     };
+
     let builder = LocalExecutorBuilder::new(placement)
         .name("ringkeeper")
         .ring_depth(RING_DEPTH)
@@ -56,9 +57,8 @@ pub(crate) fn builder(planned: &tuning::Executor) -> io::Result<LocalExecutorBui
 pub(crate) fn make(builder: LocalExecutorBuilder) -> io::Result<LocalExecutor> {
     // glommio would remember a failed probe for the rest of the process, even a temporary one.
     uring::probe()?;
-    if let Some(limit) = getrlimit(Resource::Memlock)
-        .current
-        .filter(|&limit| limit < LOCKED_MEMORY_MIN_BYTES)
+    if let Some(limit) = getrlimit(Resource::Memlock).current
+        && limit < LOCKED_MEMORY_MIN_BYTES
     {
         let limit_kib = limit >> 10;
         let needed_kib = LOCKED_MEMORY_MIN_BYTES >> 10;
@@ -72,7 +72,11 @@ pub(crate) fn make(builder: LocalExecutorBuilder) -> io::Result<LocalExecutor> {
 /// Runs a future on an executor. One with few sockets cannot reach the limit on completions, and needs no [`pulse`].
 pub(crate) fn run<T>(executor: &LocalExecutor, has_many_sockets: bool, future: impl Future<Output = T>) -> T {
     executor.run(async {
-        let _pulses = has_many_sockets.then(|| PULSES.map(|period| glommio::spawn_local(pulse(period))));
+        let _pulses = if has_many_sockets {
+            Some(PULSES.map(|period| glommio::spawn_local(pulse(period))))
+        } else {
+            None
+        };
         future.await
     })
 }

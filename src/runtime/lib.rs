@@ -1,8 +1,8 @@
 //! Executors: threads that run tasks and wait for timers, sockets, files and other threads.
 //!
 //! Code that runs on an [`Executor`] uses [`spawn`], [`sleep`], [`socket`] and [`file`], and works with every
-//! [`Driver`]. There are three drivers: glommio, and the built-in event loop on either io_uring or epoll. No other crate
-//! depends on a driver.
+//! [`Driver`]. There are three drivers: glommio, and the built-in event loop on either io_uring or epoll. No other
+//! crate depends on a driver.
 //!
 //! Every [`Waker`](std::task::Waker) may be used from any thread, so ordinary channels connect executors with each
 //! other, whatever their drivers are, and with the threads of [`blocking`].

@@ -40,8 +40,9 @@ impl Mutex {
 impl Drop for MutexGuard<'_> {
     fn drop(&mut self) {
         self.0.is_locked.set(false);
-        let waiting = std::mem::take(&mut *self.0.waiting.borrow_mut());
-        waiting.into_iter().for_each(Waker::wake);
+        for waker in self.0.waiting.take() {
+            waker.wake();
+        }
     }
 }
 

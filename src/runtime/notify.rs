@@ -49,11 +49,10 @@ impl Notify {
 mod tests {
     use super::*;
     use futures_lite::future;
-    use std::rc::Rc;
 
     #[test]
     fn early_notifications_are_kept_and_merged() {
-        let bell = Rc::new(Notify::default());
+        let bell = Notify::default();
         bell.notify();
         bell.notify();
         future::block_on(bell.wait());

@@ -69,7 +69,9 @@ impl<Q, A> RequestChannel<Q, A> {
                 return None;
             }
             state.waiting.push_back(QueuedRequest { body, reply });
-            state.waker.take().into_iter().for_each(Waker::wake);
+            if let Some(waker) = state.waker.take() {
+                waker.wake();
+            }
         }
         answered.await.ok()
     }

@@ -37,6 +37,12 @@ enum StreamKind {
     Simulated(Box<dyn SimulatedStream>),
 }
 
+impl StreamKind {
+    fn glommio(stream: TcpStream) -> StreamKind {
+        StreamKind::Glommio(Box::new(SharedStream::new(stream)))
+    }
+}
+
 /// A connected socket that no executor uses yet. Dropping it closes the connection.
 pub struct Unbound(UnboundKind);
 
@@ -67,11 +73,12 @@ impl Stream {
     /// # Errors
     /// The kernel is out of memory, or the user has reached `fs.epoll.max_user_watches`.
     pub fn new(socket: impl Into<Unbound>) -> io::Result<Stream> {
-        Ok(Stream(match (socket.into().0, EventLoop::current()) {
+        let kind = match (socket.into().0, EventLoop::current()) {
             (UnboundKind::Simulated(stream), _) => StreamKind::Simulated(stream),
             (UnboundKind::Os(socket), Some(event_loop)) => StreamKind::EventLoop(event_loop.register(socket)?),
-            (UnboundKind::Os(socket), None) => StreamKind::Glommio(Box::new(SharedStream::new(adopt(socket)))),
-        }))
+            (UnboundKind::Os(socket), None) => StreamKind::glommio(adopt(socket)),
+        };
+        Ok(Stream(kind))
     }
 
     /// Connects to `address`.
@@ -89,12 +96,12 @@ impl Stream {
         }
         let Some(event_loop) = EventLoop::current() else {
             let stream = TcpStream::connect_timeout(address, timeout).await?;
-            return Ok(Stream(StreamKind::Glommio(Box::new(SharedStream::new(stream)))));
+            return Ok(Stream(StreamKind::glommio(stream)));
         };
-        let connected = crate::timeout(timeout, connect(event_loop, address)).await;
-        let registration =
-            connected.ok_or_else(|| io::Error::new(io::ErrorKind::TimedOut, "connection timed out"))??;
-        Ok(Stream(StreamKind::EventLoop(registration)))
+        let Some(connected) = crate::timeout(timeout, connect(event_loop, address)).await else {
+            return Err(io::Error::new(io::ErrorKind::TimedOut, "connection timed out"));
+        };
+        Ok(Stream(StreamKind::EventLoop(connected?)))
     }
 
     /// Reads into `buffer`, or wakes the task when that is possible. 0 means the end of the stream.
@@ -102,7 +109,8 @@ impl Stream {
         match &self.0 {
             StreamKind::Glommio(stream) => Pin::new(&mut *stream.io()).poll_read(cx, buffer),
             StreamKind::EventLoop(Registration { source, .. }) => {
-                let (len, _) = ready!(source.poll_read(cx, || net::recv(source, &mut *buffer, RecvFlags::DONTWAIT)))?;
+                let receive = || net::recv(source, &mut *buffer, RecvFlags::DONTWAIT);
+                let (len, _) = ready!(source.poll_read(cx, receive))?;
                 if 0 < len && len < buffer.len() {
                     source.on_drained();
                 }
@@ -129,13 +137,11 @@ impl Stream {
     /// [`WouldBlock`](io::ErrorKind::WouldBlock) if the socket has no room. Otherwise the connection is broken.
     pub fn try_write(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         match (self.backend(), slices) {
-            (Backend::Os(socket), [one]) => Ok(net::send(socket, one, SEND_FLAGS)?),
-            (Backend::Os(socket), _) => Ok(net::sendmsg(
-                socket,
-                slices,
-                &mut SendAncillaryBuffer::default(),
-                SEND_FLAGS,
-            )?),
+            (Backend::Os(socket), [only]) => Ok(net::send(socket, only, SEND_FLAGS)?),
+            (Backend::Os(socket), _) => {
+                let mut ancillary = SendAncillaryBuffer::default();
+                Ok(net::sendmsg(socket, slices, &mut ancillary, SEND_FLAGS)?)
+            }
             (Backend::Simulated(stream), _) => match stream.poll_write(None, slices) {
                 Poll::Ready(written) => written,
                 Poll::Pending => Err(io::ErrorKind::WouldBlock.into()),
@@ -171,10 +177,9 @@ impl Stream {
     pub fn has_peer_closed(&self) -> bool {
         match self.backend() {
             Backend::Os(socket) => {
-                poll(
-                    &mut [PollFd::new(&socket, PollFlags::RDHUP)],
-                    Some(&Timespec::default()),
-                ) == Ok(1)
+                let mut watched = [PollFd::new(&socket, PollFlags::RDHUP)];
+                let no_wait = Timespec::default();
+                poll(&mut watched, Some(&no_wait)) == Ok(1)
             }
             Backend::Simulated(stream) => stream.has_peer_closed(),
         }
@@ -225,6 +230,7 @@ enum Backend<'s> {
     Simulated(&'s dyn SimulatedStream),
 }
 
+/// Connects a new socket to `address` on the built-in event loop, without a timeout.
 async fn connect(event_loop: Rc<EventLoop>, address: SocketAddr) -> io::Result<Registration> {
     let family = if address.is_ipv6() {
         AddressFamily::INET6
@@ -237,12 +243,14 @@ async fn connect(event_loop: Rc<EventLoop>, address: SocketAddr) -> io::Result<R
         SocketFlags::CLOEXEC | SocketFlags::NONBLOCK,
         None,
     )?;
+
     // Connect before registering, because an unconnected socket reports a hang-up.
     match net::connect(&socket, &address) {
         Ok(()) | Err(Errno::INPROGRESS) => {}
         Err(error) => return Err(error.into()),
     }
     let registration = event_loop.register(socket)?;
+
     // Calling `connect` again returns the outcome of the first call.
     let outcome = || match net::connect(&registration.source, &address) {
         Err(Errno::ALREADY) => Err(Errno::AGAIN),
@@ -260,10 +268,11 @@ impl Listener {
     /// The process is out of file descriptors or memory.
     pub fn new(socket: OwnedFd) -> io::Result<Listener> {
         ioctl_fionbio(&socket, true)?;
-        Ok(Listener(match EventLoop::current() {
+        let kind = match EventLoop::current() {
             Some(event_loop) => ListenerKind::EventLoop(event_loop.register(socket)?),
             None => ListenerKind::Glommio(PollableFd::new(socket).map_err(into_io_error)?),
-        }))
+        };
+        Ok(Listener(kind))
     }
 
     /// Listens at `address`. `open` creates the listening socket, unless the machine is simulated.
@@ -305,13 +314,14 @@ impl Listener {
                 }
             },
             ListenerKind::EventLoop(Registration { source, .. }) => {
-                poll_fn(|cx| source.poll_read(cx, || net::accept_with(source, SocketFlags::CLOEXEC)))
-                    .await
-                    .map(Unbound::from)
+                let accept = || net::accept_with(source, SocketFlags::CLOEXEC);
+                let socket = poll_fn(|cx| source.poll_read(cx, accept)).await?;
+                Ok(Unbound::from(socket))
             }
-            ListenerKind::Simulated(listener) => Ok(Unbound(UnboundKind::Simulated(
-                poll_fn(|cx| listener.poll_accept(cx)).await,
-            ))),
+            ListenerKind::Simulated(listener) => {
+                let stream = poll_fn(|cx| listener.poll_accept(cx)).await;
+                Ok(Unbound(UnboundKind::Simulated(stream)))
+            }
         }
     }
 }

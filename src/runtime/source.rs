@@ -45,14 +45,12 @@ impl Source {
     }
 
     fn new(fd: OwnedFd, interest: EventFlags) -> Rc<Source> {
-        // The first event reports the state at the time of registration.
-        let is_readable = Cell::new(false);
-        let has_ended = Cell::new(false);
         Rc::new(Source {
             fd,
             interest,
-            is_readable,
-            has_ended,
+            // The first event reports the state at the time of registration.
+            is_readable: Cell::new(false),
+            has_ended: Cell::new(false),
             reader: RefCell::default(),
             writer: RefCell::default(),
         })
@@ -65,10 +63,14 @@ impl Source {
         }
         if events.intersects(EventFlags::IN | ENDED) {
             self.is_readable.set(true);
-            self.reader.take().into_iter().for_each(Waker::wake);
+            if let Some(reader) = self.reader.take() {
+                reader.wake();
+            }
         }
-        if events.intersects(EventFlags::OUT | ENDED) {
-            self.writer.take().into_iter().for_each(Waker::wake);
+        if events.intersects(EventFlags::OUT | ENDED)
+            && let Some(writer) = self.writer.take()
+        {
+            writer.wake();
         }
     }
 

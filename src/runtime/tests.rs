@@ -32,17 +32,23 @@ pub(crate) fn watched(test: impl FnOnce() + Send + 'static) {
         Err(RecvTimeoutError::Timeout),
         "the executor hangs"
     );
-    thread.join().unwrap_or_else(|payload| panic::resume_unwind(payload));
+
+    if let Err(payload) = thread.join() {
+        panic::resume_unwind(payload);
+    }
+}
+
+fn plan(pin: Pin, spin_us: u32) -> tuning::Executor {
+    // Without the serve role glommio has no periodic wake-up.
+    tuning::Executor {
+        roles: vec![Role::Log],
+        pin,
+        spin_us,
+    }
 }
 
 fn executor(driver: Driver, spin_us: u32) -> Executor {
-    // Without the serve role glommio has no periodic wake-up.
-    let planned = tuning::Executor {
-        roles: vec![Role::Log],
-        pin: Pin::Anywhere,
-        spin_us,
-    };
-    Executor::planned(&planned, Some(driver)).unwrap()
+    Executor::planned(&plan(Pin::Anywhere, spin_us), Some(driver)).unwrap()
 }
 
 fn run_on(driver: Driver, test: impl AsyncFnOnce() + Send + 'static) {
@@ -80,18 +86,16 @@ fn cases() -> ProptestConfig {
 #[test]
 fn auto_uses_glommio_only_for_an_executor_that_polls() {
     let chosen = |spin_us| {
-        let planned = tuning::Executor {
-            roles: vec![Role::Log],
-            pin: Pin::Anywhere,
-            spin_us,
-        };
+        let planned = plan(Pin::Anywhere, spin_us);
         Executor::planned(&planned, None).unwrap().driver()
     };
+
     // On a host without io_uring, these report the cause.
     for driver in Driver::ALL {
         drop(executor(driver, 0));
     }
-    assert_eq!((chosen(100), chosen(0)), (Driver::Glommio, Driver::Uring));
+    assert_eq!(chosen(100), Driver::Glommio);
+    assert_eq!(chosen(0), Driver::Uring);
 }
 
 #[test]
@@ -100,13 +104,10 @@ fn every_driver_pins_its_thread() {
         watched(move || {
             let allowed = || rustix::thread::sched_getaffinity(None).unwrap();
             let cpu = (0..).find(|&cpu| allowed().is_set(cpu)).unwrap();
-            let planned = tuning::Executor {
-                roles: vec![Role::Log],
-                pin: Pin::To(cpu),
-                spin_us: 0,
-            };
+            let planned = plan(Pin::To(cpu), 0);
             Executor::planned(&planned, Some(driver)).unwrap().run(async {
-                assert!(allowed().count() == 1 && allowed().is_set(cpu), "{driver}");
+                assert_eq!(allowed().count(), 1, "{driver}");
+                assert!(allowed().is_set(cpu), "{driver}");
             });
         });
     }

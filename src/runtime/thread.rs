@@ -27,14 +27,16 @@ where
 {
     let (sender, result) = oneshot::channel();
     if let Some(environment) = environment::current() {
-        environment.start_executor(name, Box::pin(async move { drop(sender.send(main().await)) }));
+        let run = async move { drop(sender.send(main().await)) };
+        environment.start_executor(name, Box::pin(run));
     } else {
-        thread::Builder::new()
-            .name(name.chars().take(NAME_LEN_MAX).collect())
-            .spawn(move || {
-                let _guard = ExitOnPanic;
-                drop(sender.send(create().and_then(|executor| executor.run(main()))));
-            })?;
+        let run = move || {
+            let _guard = ExitOnPanic;
+            let result = create().and_then(|executor| executor.run(main()));
+            drop(sender.send(result));
+        };
+        let name = name.chars().take(NAME_LEN_MAX).collect();
+        thread::Builder::new().name(name).spawn(run)?;
     }
     Ok(ExecutorThread(result))
 }
@@ -54,6 +56,7 @@ impl<E> ExecutorThread<E> {
     }
 }
 
+/// Exits the process if it is dropped during a panic.
 struct ExitOnPanic;
 
 impl Drop for ExitOnPanic {

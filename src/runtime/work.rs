@@ -16,7 +16,9 @@ pub const SLICE_UNITS: u64 = 1024;
 const BYTES_PER_UNIT: usize = 1024;
 
 thread_local! {
+    /// The units of work that this thread has done.
     static DONE: Cell<u64> = const { Cell::new(0) };
+    /// How often the size of a slice is halved.
     static HALVINGS: Cell<u32> = const { Cell::new(0) };
 }
 
@@ -70,7 +72,7 @@ impl Slice {
         DONE.get().wrapping_sub(self.done_before)
     }
 
-    /// Whether the remaining work must wait for a later turn.
+    /// Returns whether the remaining work must wait for a later turn.
     #[inline]
     pub fn is_used_up(self) -> bool {
         fills_slice(self.units())

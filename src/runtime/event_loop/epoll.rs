@@ -15,6 +15,7 @@ use crate::source::Source;
 /// The most events that one poll returns. The kernel keeps the others for the next one.
 const EVENTS_MAX: usize = 1024;
 
+/// An epoll instance, and the sources that it watches. The key of a source is the data of its events.
 pub(crate) struct Epoll {
     fd: OwnedFd,
     sources: Slab<Rc<Source>>,
@@ -22,6 +23,7 @@ pub(crate) struct Epoll {
 }
 
 impl Epoll {
+    /// Creates an epoll instance that watches nothing yet.
     pub fn new() -> io::Result<Epoll> {
         let fd = epoll::create(CreateFlags::CLOEXEC)?;
         Ok(Epoll {
@@ -40,12 +42,13 @@ impl Epoll {
 
     /// Stops reporting a source's events. Closing it is not enough, because a child process may have a copy.
     pub fn unwatch(&mut self, key: usize) {
-        epoll::delete(&self.fd, &*self.sources.remove(key)).expect("the source is registered and open");
+        let source = self.sources.remove(key);
+        epoll::delete(&self.fd, &*source).expect("the source is registered and open");
     }
 
     /// Delivers the events that have arrived. If `sleeps`, waits for one first.
     pub fn poll(&mut self, sleeps: bool) {
-        let timeout = (!sleeps).then(Timespec::default);
+        let timeout = if sleeps { None } else { Some(Timespec::default()) };
         match epoll::wait(&self.fd, spare_capacity(&mut self.events), timeout.as_ref()) {
             Ok(_) | Err(Errno::INTR) => {}
             Err(error) => panic!("epoll_wait failed: {error}"),

@@ -9,11 +9,11 @@
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::future::poll_fn;
+use std::mem;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Wake, Waker};
-use std::{iter, mem};
 
 use async_task::{Runnable, Task};
 use futures_lite::future;
@@ -21,6 +21,7 @@ use slab::Slab;
 
 use super::EventLoop;
 
+/// The tasks of one event loop.
 pub(crate) struct Scheduler {
     runnable: RefCell<VecDeque<Runnable>>,
     /// Tasks that continue after the next poll for events.
@@ -36,6 +37,7 @@ struct Remote {
     eventfd: Option<OwnedFd>,
 }
 
+/// The wake-ups that the loop has not collected yet.
 struct Inbox {
     tasks: Vec<Runnable>,
     is_main_woken: bool,
@@ -49,7 +51,8 @@ struct AliveGuard {
 }
 
 impl Scheduler {
-    /// Creates a scheduler. Other threads write to `eventfd` to end the loop's sleep; a loop that never sleeps needs none.
+    /// Creates a scheduler. Other threads write to `eventfd` to end the loop's sleep; a loop that never sleeps needs
+    /// none.
     pub fn new(eventfd: Option<OwnedFd>) -> Scheduler {
         let inbox = Mutex::new(Inbox {
             tasks: Vec::new(),
@@ -77,7 +80,9 @@ impl Scheduler {
             Poll::Pending
         });
         let remote = Arc::clone(&self.remote);
-        let (runnable, task) = async_task::spawn_local(future::or(future, holds_guard), move |it| remote.schedule(it));
+
+        let schedule = move |runnable| remote.schedule(runnable);
+        let (runnable, task) = async_task::spawn_local(future::or(future, holds_guard), schedule);
         self.alive.borrow_mut().insert(runnable.waker());
         runnable.run();
         task
@@ -87,9 +92,10 @@ impl Scheduler {
     pub async fn yield_now(&self) {
         let mut has_yielded = false;
         poll_fn(|cx| {
-            if mem::replace(&mut has_yielded, true) {
+            if has_yielded {
                 return Poll::Ready(());
             }
+            has_yielded = true;
             self.yielded.borrow_mut().push(cx.waker().clone());
             Poll::Pending
         })
@@ -108,10 +114,13 @@ impl Scheduler {
 
     /// Runs tasks until none is runnable, or `count_max` have run. Returns how many have run.
     pub fn run_tasks(&self, count_max: usize) -> usize {
-        iter::from_fn(|| self.runnable.borrow_mut().pop_front())
-            .take(count_max)
-            .map(Runnable::run)
-            .count()
+        for count in 0..count_max {
+            let Some(task) = self.runnable.borrow_mut().pop_front() else {
+                return count;
+            };
+            task.run();
+        }
+        count_max
     }
 
     /// Returns whether there is nothing to run. If so, the next wake-up from another thread writes to the eventfd.
@@ -137,7 +146,9 @@ impl Scheduler {
         inbox.is_sleeping = false;
         self.runnable.borrow_mut().extend(inbox.tasks.drain(..));
         drop(inbox);
-        self.yielded.borrow_mut().drain(..).for_each(Waker::wake);
+        for waker in self.yielded.borrow_mut().drain(..) {
+            waker.wake();
+        }
     }
 
     /// Drops the future of every task. This must happen on the loop's thread, because the futures are not `Send`.
@@ -177,7 +188,7 @@ impl Remote {
         add(&mut inbox);
         let was_sleeping = mem::take(&mut inbox.is_sleeping);
         drop(inbox);
-        if let Some(eventfd) = self.eventfd.as_ref().filter(|_| was_sleeping) {
+        if was_sleeping && let Some(eventfd) = &self.eventfd {
             rustix::io::write(eventfd, &1_u64.to_ne_bytes()).expect("the counter cannot reach 2^64");
         }
     }

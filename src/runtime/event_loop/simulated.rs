@@ -48,14 +48,13 @@ impl SimulatedExecutor {
         let scheduler = &self.event_loop.scheduler;
         self.event_loop.timers.fire(crate::now());
         scheduler.collect_tasks();
-        if scheduler.take_main_wake_up()
-            && main
-                .as_mut()
-                .poll(&mut Context::from_waker(&scheduler.main_waker()))
-                .is_ready()
-        {
-            self.main = None;
-            return;
+
+        if scheduler.take_main_wake_up() {
+            let waker = scheduler.main_waker();
+            if main.as_mut().poll(&mut Context::from_waker(&waker)).is_ready() {
+                self.main = None;
+                return;
+            }
         }
         scheduler.run_tasks(TASKS_PER_POLL_MAX);
     }

@@ -1,8 +1,8 @@
 //! The event loop's timers: an ordered map of deadlines, behind one timerfd.
 //!
 //! Invariant: while the loop sleeps, the timerfd expires no later than the earliest deadline. It may expire earlier,
-//! because it is not changed when a timer is cancelled. Most timers are cancelled, so most sleeps need no system call to
-//! set it.
+//! because it is not changed when a timer is cancelled. Most timers are cancelled, so most sleeps need no system call
+//! to set it.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -16,6 +16,7 @@ use rustix::time::{Itimerspec, TimerfdTimerFlags, Timespec, timerfd_settime};
 /// A deadline, and a serial number that orders timers with the same deadline.
 type Key = (Instant, u64);
 
+/// The waiting timers of one executor.
 pub(crate) struct Timers {
     waiting: RefCell<BTreeMap<Key, Waker>>,
     serial: Cell<u64>,
@@ -25,7 +26,10 @@ pub(crate) struct Timers {
 }
 
 /// Removes a timer when its future is dropped.
-struct CancelOnDrop<'t>(&'t Timers, Key);
+struct CancelOnDrop<'t> {
+    timers: &'t Timers,
+    key: Key,
+}
 
 impl Timers {
     /// Creates the timers. `timerfd` ends the loop's sleep; a simulated loop and glommio need none.
@@ -40,17 +44,20 @@ impl Timers {
 
     /// Returns the earliest deadline.
     pub fn earliest(&self) -> Option<Instant> {
-        self.waiting
-            .borrow()
-            .first_key_value()
-            .map(|(&(deadline, _), _)| deadline)
+        let waiting = self.waiting.borrow();
+        let (&(deadline, _), _) = waiting.first_key_value()?;
+        Some(deadline)
     }
 
     /// Completes after `deadline`. It yields even if the deadline has passed, so that a loop of short sleeps cannot
     /// starve other tasks.
     pub async fn wait_until(&self, deadline: Instant) {
-        let key = (deadline, self.serial.replace(self.serial.get() + 1));
-        let _cancel = CancelOnDrop(self, key);
+        let serial = self.serial.get();
+        self.serial.set(serial + 1);
+        let key = (deadline, serial);
+        let _cancel = CancelOnDrop { timers: self, key };
+
+        // The timer has fired once its entry is gone.
         self.waiting.borrow_mut().insert(key, Waker::noop().clone());
         poll_fn(|cx| match self.waiting.borrow_mut().get_mut(&key) {
             Some(waker) => {
@@ -65,10 +72,14 @@ impl Timers {
     /// Wakes the timers whose deadline is at or before `now`, earliest first.
     pub fn fire(&self, now: Instant) {
         let mut waiting = self.waiting.borrow_mut();
-        while let Some(timer) = waiting.first_entry().filter(|timer| timer.key().0 <= now) {
+        while let Some(timer) = waiting.first_entry()
+            && timer.key().0 <= now
+        {
             timer.remove().wake();
         }
-        self.armed.set(self.armed.get().filter(|&armed| armed > now));
+        if self.armed.get().is_some_and(|armed| armed <= now) {
+            self.armed.set(None);
+        }
     }
 
     /// Makes the timerfd expire no later than the earliest deadline.
@@ -79,6 +90,7 @@ impl Timers {
         if self.armed.get().is_some_and(|armed| armed <= earliest) {
             return;
         }
+
         // A value of zero would disarm the timerfd.
         let left = earliest
             .saturating_duration_since(Instant::now())
@@ -92,6 +104,7 @@ impl Timers {
         self.armed.set(Some(earliest));
     }
 
+    /// Returns the number of timers that have neither fired nor been cancelled.
     #[cfg(test)]
     pub fn len(&self) -> usize {
         self.waiting.borrow().len()
@@ -100,6 +113,6 @@ impl Timers {
 
 impl Drop for CancelOnDrop<'_> {
     fn drop(&mut self) {
-        self.0.waiting.borrow_mut().remove(&self.1);
+        self.timers.waiting.borrow_mut().remove(&self.key);
     }
 }

@@ -1,12 +1,12 @@
 //! Tracks whether this executor has an io_uring worker: the kernel thread that runs its syncs and blocking writes.
 //!
-//! If the kernel cannot start the first worker, it fails the waiting requests with ECANCELED. A limit on processes causes
-//! that, and so can a signal on older kernels. Once there is a worker, requests queue for it, and the kernel keeps it
-//! while it is idle.
+//! If the kernel cannot start the first worker, it fails the waiting requests with ECANCELED. A limit on processes
+//! causes that, and so can a signal on older kernels. Once there is a worker, requests queue for it, and the kernel
+//! keeps it while it is idle.
 //!
-//! A cancelled sync cannot be told from a failed one, which must not be repeated: glommio reports ECANCELED as ETIMEDOUT,
-//! which a disk can return too, and a FUSE file system can return any error. The first sync is therefore a probe, on a
-//! descriptor without data. If the probe is cancelled, the executor uses its file threads from then on.
+//! A cancelled sync cannot be told from a failed one, which must not be repeated: glommio reports ECANCELED as
+//! ETIMEDOUT, which a disk can return too, and a FUSE file system can return any error. The first sync is therefore a
+//! probe, on a descriptor without data. If the probe is cancelled, the executor uses its file threads from then on.
 
 use std::cell::Cell;
 use std::io;
@@ -32,12 +32,15 @@ pub(super) async fn start() -> bool {
     let Ok(probe) = eventfd(0, EventfdFlags::CLOEXEC) else {
         return false;
     };
+
     let synced = if let Some(ring) = EventLoop::current_ring() {
         let completion = ring.borrow_mut().sync_data(Arc::new(probe.into()));
-        completion.await.expect("the ring outlives its tasks").1.map(drop)
+        let (_, synced) = completion.await.expect("the ring outlives its tasks");
+        synced.map(drop)
     } else {
         adopt::<BufferedFile>(probe).fdatasync().await.map_err(into_io_error)
     };
+
     // An eventfd cannot be synced, but only a worker finds that out.
     match synced {
         Err(error) if error.kind() != io::ErrorKind::InvalidInput => set_missing(),
@@ -53,7 +56,8 @@ pub(super) fn is_missing() -> bool {
 
 /// Records a cancellation. The ring is not tried again, because the kernel takes about 30 ms to give up each time.
 pub(super) fn set_missing() {
-    if HAS_WORKER.replace(Some(false)) != Some(false) {
+    if !is_missing() {
+        HAS_WORKER.set(Some(false));
         tracing::warn!(
             "the kernel cannot start an io_uring worker, so ordinary threads write and sync files until the next \
              restart; check the limit on processes (pids.max, TasksMax or ulimit -u)"

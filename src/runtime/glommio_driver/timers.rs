@@ -22,7 +22,8 @@ use crate::event_loop::timers::Timers;
 const ALARM_MAX: Duration = Duration::from_secs(3600);
 
 /// Beyond this many alarms, a new one is at most half as far away as the earliest. [`ALARM_MAX`] is below 2⁴² ns, so
-/// 43 more can follow. With more than 256 timers, glommio switches to a wheel that first steps through its whole uptime.
+/// 43 more can follow. With more than 256 timers, glommio switches to a wheel that first steps through its whole
+/// uptime.
 const EXACT_ALARMS_MAX: usize = 64;
 
 thread_local! {
@@ -52,11 +53,13 @@ pub(super) async fn suspend_until(time: Instant) {
     suspend_once().await;
 }
 
+/// Returns the number of timers that wait on this executor.
 #[cfg(test)]
 pub(crate) fn waiting_count() -> usize {
     GlommioTimers::current().timers.len()
 }
 
+/// Returns the number of alarms that are set on this executor.
 #[cfg(test)]
 pub(crate) fn alarm_count() -> usize {
     GlommioTimers::current().alarms.borrow().len()
@@ -104,6 +107,7 @@ impl GlommioTimers {
         glommio::spawn_local(Rc::clone(self).alarm(time)).detach();
     }
 
+    /// Fires the timers that are due at `time`, and sets an alarm for the next one.
     async fn alarm(self: Rc<Self>, time: Instant) {
         suspend_until(time).await;
         self.alarms.borrow_mut().retain(|&other| other != time);

@@ -10,6 +10,7 @@ use glommio::net::TcpStream;
 pub(crate) struct SharedStream(RefCell<TcpStream>);
 
 impl SharedStream {
+    /// Wraps a stream that belongs to the current glommio executor.
     pub fn new(stream: TcpStream) -> SharedStream {
         SharedStream(RefCell::new(stream))
     }

@@ -4,8 +4,8 @@
 //! system call that waits. The kernel defers its work on completions to that call (`DEFER_TASKRUN`), so it never
 //! interrupts a running task.
 //!
-//! Invariant: the descriptor and the buffer of a request are owned by its [`Operation`], which is removed only after the
-//! request's last completion. If the ring is dropped earlier, the buffer is leaked.
+//! Invariant: the descriptor and the buffer of a request are owned by its [`Operation`], which is removed only after
+//! the request's last completion. If the ring is dropped earlier, the buffer is leaked.
 #![expect(
     unsafe_code,
     reason = "the kernel accesses a request's buffer after the call that submits it"
@@ -37,6 +37,7 @@ const CANCELLATION: u64 = u64::MAX;
 /// The buffer of a file operation, and the number of bytes written.
 pub(crate) type Completion = (Vec<u8>, io::Result<usize>);
 
+/// An io_uring instance, and the operations that are in progress on it.
 pub(crate) struct Ring {
     ring: IoUring,
     /// The key of an operation is the `user_data` of its request.
@@ -45,6 +46,7 @@ pub(crate) struct Ring {
     queued: VecDeque<squeue::Entry>,
 }
 
+/// What a request keeps alive until its last completion.
 enum Operation {
     Watch {
         source: Rc<Source>,
@@ -101,13 +103,12 @@ impl Ring {
 
     /// Starts reporting the events of `source`. Returns the key for [`unwatch`](Ring::unwatch).
     pub fn watch(&mut self, source: Rc<Source>) -> usize {
-        self.start(
-            poll_request(&source),
-            Operation::Watch {
-                source,
-                is_cancelled: false,
-            },
-        )
+        let request = poll_request(&source);
+        let operation = Operation::Watch {
+            source,
+            is_cancelled: false,
+        };
+        self.start(request, operation)
     }
 
     /// Stops reporting a source's events. The source is released by a later poll.
@@ -117,8 +118,8 @@ impl Ring {
         };
         *is_cancelled = true;
         // `PollRemove` would fail while an event of the poll is being delivered.
-        self.queued
-            .push_back(opcode::AsyncCancel::new(key as u64).build().user_data(CANCELLATION));
+        let request = opcode::AsyncCancel::new(key as u64).build();
+        self.queued.push_back(request.user_data(CANCELLATION));
     }
 
     /// Starts writing `buffer[range]` at `offset`.
@@ -131,13 +132,10 @@ impl Ring {
     ) -> oneshot::Receiver<Completion> {
         let bytes = buffer[range.clone()].as_ptr();
         let len = u32::try_from(range.len()).unwrap_or(u32::MAX);
-        self.start_on_file(
-            opcode::Write::new(Fd(file.as_raw_fd()), bytes, len)
-                .offset(offset)
-                .build(),
-            file,
-            buffer,
-        )
+        let request = opcode::Write::new(Fd(file.as_raw_fd()), bytes, len)
+            .offset(offset)
+            .build();
+        self.start_on_file(request, file, buffer)
     }
 
     /// Starts an fdatasync.
@@ -155,14 +153,12 @@ impl Ring {
         buffer: Vec<u8>,
     ) -> oneshot::Receiver<Completion> {
         let (done, completion) = oneshot::channel();
-        self.start(
-            request,
-            Operation::File {
-                _file: file,
-                buffer,
-                done,
-            },
-        );
+        let operation = Operation::File {
+            _file: file,
+            buffer,
+            done,
+        };
+        self.start(request, operation);
         completion
     }
 
@@ -178,9 +174,14 @@ impl Ring {
         // A cancellation has two completions. Without room for them, closed sockets would pile up in the queue.
         let completed_max = COMPLETIONS_MAX as usize + 2 * self.queued.len();
         let mut completed = self.deliver_completions();
-        while completed < completed_max && (self.needs_the_kernel() || (sleeps && completed == 0)) {
+        while completed < completed_max {
+            let awaits_event = sleeps && completed == 0;
+            if !self.needs_the_kernel() && !awaits_event {
+                return;
+            }
+
             let submissions = self.fill_submission_queue();
-            let waits = sleeps && completed == 0 && self.queued.is_empty();
+            let waits = awaits_event && self.queued.is_empty();
             let has_succeeded = self.enter(submissions, waits);
             let delivered = self.deliver_completions();
             completed += delivered;
@@ -200,16 +201,17 @@ impl Ring {
     /// Moves requests to the submission queue while there is room. Returns the queue's length.
     fn fill_submission_queue(&mut self) -> u32 {
         let mut submissions = self.ring.submission();
-        // SAFETY:
-        // - alive: a request refers only to the descriptor and the buffer of its `Operation`. That is removed only in
-        //   `complete`, after the kernel has finished with both, and `drop` leaks the buffers of the remaining ones;
-        // - not moved: the buffer is a `Vec`, whose contents stay in place when the slab grows;
-        // - not modified: nothing accesses the buffer while its `Operation` owns it.
-        while self
-            .queued
-            .front()
-            .is_some_and(|request| unsafe { submissions.push(request) }.is_ok())
-        {
+        while let Some(request) = self.queued.front() {
+            // SAFETY:
+            // - alive: a request refers only to the descriptor and the buffer of its `Operation`. That is removed only
+            //   in `complete`, after the kernel has finished with both, and `drop` leaks the buffers of the remaining
+            //   ones;
+            // - not moved: the buffer is a `Vec`, whose contents stay in place when the slab grows;
+            // - not modified: nothing accesses the buffer while its `Operation` owns it.
+            let pushed = unsafe { submissions.push(request) };
+            if pushed.is_err() {
+                break;
+            }
             self.queued.pop_front();
         }
         submissions.len() as u32
@@ -220,28 +222,21 @@ impl Ring {
         let mut flags = EnterFlags::GETEVENTS;
         // Otherwise the kernel reports an idle server's time as iowait. The flag exists since Linux 6.15.
         flags.set(EnterFlags::NO_IOWAIT, self.ring.params().is_feature_no_iowait());
+        let submitter = self.ring.submitter();
         // SAFETY:
         // - no argument: the flags ask for none, and none is passed;
         // - the submitted requests are valid, as argued in `fill_submission_queue`.
-        match unsafe {
-            self.ring
-                .submitter()
-                .enter::<()>(submissions, waits.into(), flags.bits(), None)
-        } {
-            Ok(_) => true,
-            Err(error)
-                if matches!(
-                    Errno::from_io_error(&error),
-                    Some(Errno::INTR | Errno::AGAIN | Errno::BUSY)
-                ) =>
-            {
-                false
-            }
-            Err(error) => panic!("io_uring_enter failed: {error}"),
+        let entered = unsafe { submitter.enter::<()>(submissions, waits.into(), flags.bits(), None) };
+
+        let Err(error) = entered else { return true };
+        match Errno::from_io_error(&error) {
+            Some(Errno::INTR | Errno::AGAIN | Errno::BUSY) => false,
+            _ => panic!("io_uring_enter failed: {error}"),
         }
     }
 
-    /// Handles the posted completions, and returns their number. Linux 6.1 may post those of file operations at any time.
+    /// Handles the posted completions, and returns their number. Linux 6.1 may post those of file operations at any
+    /// time.
     fn deliver_completions(&mut self) -> usize {
         let mut count = 0;
         loop {
@@ -253,6 +248,7 @@ impl Ring {
         }
     }
 
+    /// Passes one completion to its operation, and removes the operation after its last one.
     fn complete(&mut self, completion: &cqueue::Entry) {
         if completion.user_data() == CANCELLATION {
             return;
@@ -260,6 +256,7 @@ impl Ring {
         let key = completion.user_data() as usize;
         let is_last = !cqueue::more(completion.flags());
         let result = u32::try_from(completion.result()).map_err(|_| io::Error::from_raw_os_error(-completion.result()));
+
         match &self.operations[key] {
             Operation::Watch {
                 source,
@@ -267,15 +264,18 @@ impl Ring {
             } => {
                 source.on_event(result.map_or(EventFlags::empty(), EventFlags::from_bits_retain));
                 if is_last {
-                    // The kernel ends a multishot poll if the completion queue overflows, or if it is short of memory. A
-                    // new poll reports the current state.
+                    // The kernel ends a multishot poll if the completion queue overflows, or if it is short of memory.
+                    // A new poll reports the current state.
                     self.queued.push_back(poll_request(source).user_data(key as u64));
                 }
             }
             _ if !is_last => {}
             _ => match self.operations.remove(key) {
                 // The caller may have been cancelled.
-                Operation::File { buffer, done, .. } => drop(done.send((buffer, result.map(|len| len as usize)))),
+                Operation::File { buffer, done, .. } => {
+                    let written = result.map(|len| len as usize);
+                    drop(done.send((buffer, written)));
+                }
                 Operation::Watch { source, .. } => drop(source),
             },
         }
@@ -311,8 +311,8 @@ mod tests {
 
     use super::*;
 
-    /// Regression test: when thousands of sessions reconnected, tasks closed sockets faster than polls released them, and
-    /// the process ran out of descriptors.
+    /// Regression test: when thousands of sessions reconnected, tasks closed sockets faster than polls released them,
+    /// and the process ran out of descriptors.
     #[test]
     fn one_poll_releases_a_burst_of_closed_sockets() {
         let mut ring = Ring::new().unwrap();

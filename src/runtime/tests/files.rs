@@ -13,13 +13,26 @@ use super::on_each_driver;
 use crate::file::{File, unblock};
 use crate::{spawn, yield_now};
 
+fn temporary_file() -> File {
+    File::new(tempfile::tempfile().unwrap()).unwrap()
+}
+
+/// Checks that the sync of a pipe fails with the kernel's error.
+async fn assert_pipe_cannot_be_synced() {
+    let (_, writer) = std::io::pipe().unwrap();
+    let pipe = File::new(OwnedFd::from(writer).into()).unwrap();
+    assert_eq!(pipe.sync_data().await.unwrap_err().kind(), ErrorKind::InvalidInput);
+}
+
 #[test]
 fn a_write_stores_its_range_and_returns_its_buffer() {
     on_each_driver(async || {
         let named = tempfile::NamedTempFile::new().unwrap();
         let file = File::new(named.reopen().unwrap()).unwrap();
         let (buffer, written) = file.write_at(b"abcdef".to_vec(), 1..4, 2).await;
-        assert_eq!((buffer.as_slice(), written.unwrap()), (b"abcdef".as_slice(), 3));
+        assert_eq!(buffer.as_slice(), b"abcdef".as_slice());
+        assert_eq!(written.unwrap(), 3);
+
         file.sync_data().await.unwrap();
         file.close().await.unwrap();
         assert_eq!(fs::read(named.path()).unwrap(), b"\0\0bcd");
@@ -31,10 +44,9 @@ fn the_kernels_errors_reach_the_caller() {
     on_each_driver(async || {
         let full = File::new(fs::OpenOptions::new().write(true).open("/dev/full").unwrap()).unwrap();
         let (buffer, written) = full.write_at(vec![1; 8], 0..8, 0).await;
-        assert_eq!((buffer.len(), written.unwrap_err().kind()), (8, ErrorKind::StorageFull));
-        // A pipe cannot be synced.
-        let pipe = File::new(OwnedFd::from(std::io::pipe().unwrap().1).into()).unwrap();
-        assert_eq!(pipe.sync_data().await.unwrap_err().kind(), ErrorKind::InvalidInput);
+        assert_eq!(buffer.len(), 8);
+        assert_eq!(written.unwrap_err().kind(), ErrorKind::StorageFull);
+        assert_pipe_cannot_be_synced().await;
     });
 }
 
@@ -43,11 +55,7 @@ fn a_sync_does_not_wait_for_another_file_operation() {
     on_each_driver(async || {
         let (release, released) = mpsc::channel();
         let stalled = spawn(unblock(move || Ok(released.recv())));
-        File::new(tempfile::tempfile().unwrap())
-            .unwrap()
-            .sync_data()
-            .await
-            .unwrap();
+        temporary_file().sync_data().await.unwrap();
         release.send(()).unwrap();
         stalled.await.unwrap().unwrap();
     });
@@ -61,11 +69,7 @@ fn a_sync_completes_although_the_executor_never_sleeps() {
                 yield_now().await;
             }
         });
-        File::new(tempfile::tempfile().unwrap())
-            .unwrap()
-            .sync_data()
-            .await
-            .unwrap();
+        temporary_file().sync_data().await.unwrap();
     });
 }
 
@@ -74,14 +78,22 @@ fn a_sync_completes_although_the_executor_never_sleeps() {
 fn a_cancelled_write_cannot_reach_a_file_that_is_opened_later() {
     on_each_driver(async || {
         for _ in 0..100 {
-            let file = File::new(tempfile::tempfile().unwrap()).unwrap();
+            let file = temporary_file();
             future::poll_once(file.write_at(vec![1; 4096], 0..4096, 0)).await;
             drop(file);
-            let next = File::new(tempfile::tempfile().unwrap()).unwrap();
+            let next = temporary_file();
             next.sync_data().await.unwrap();
             assert_eq!(next.as_std().metadata().unwrap().len(), 0);
         }
     });
+}
+
+/// When an executor syncs for the first time, and so starts its io_uring worker.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum FirstSync {
+    BeforeLimit,
+    BeforeWrite,
+    AfterWrite,
 }
 
 /// Regression test: io_uring cancelled the requests for which it could not start a worker, and the server exited.
@@ -102,24 +114,26 @@ fn writes_and_syncs_succeed_at_the_limit_on_processes() {
         );
         return;
     }
-    for (syncs_before_limit, syncs_before_write) in [(false, false), (false, true), (true, true)] {
+
+    for first_sync in [FirstSync::AfterWrite, FirstSync::BeforeWrite, FirstSync::BeforeLimit] {
         on_each_driver(async move || {
-            let file = File::new(tempfile::tempfile().unwrap()).unwrap();
+            let file = temporary_file();
             // A server has a file thread from opening its files.
             unblock(|| Ok(())).await.unwrap();
-            if syncs_before_limit {
+            if first_sync == FirstSync::BeforeLimit {
                 file.sync_data().await.unwrap();
             }
             let limit = forbid_new_threads();
-            if syncs_before_write {
+            if first_sync != FirstSync::AfterWrite {
                 file.sync_data().await.unwrap();
             }
-            assert_eq!(file.write_at(b"abcdef".to_vec(), 1..4, 2).await.1.unwrap(), 3);
+
+            let (_, written) = file.write_at(b"abcdef".to_vec(), 1..4, 2).await;
+            assert_eq!(written.unwrap(), 3);
             future::try_zip(file.sync_data(), file.sync_data()).await.unwrap();
             assert_eq!(std::io::read_to_string(file.as_std()).unwrap(), "\0\0bcd");
             file.close().await.unwrap();
-            let pipe = File::new(OwnedFd::from(std::io::pipe().unwrap().1).into()).unwrap();
-            assert_eq!(pipe.sync_data().await.unwrap_err().kind(), ErrorKind::InvalidInput);
+            assert_pipe_cannot_be_synced().await;
             setrlimit(Resource::Nproc, limit).unwrap();
         });
     }
@@ -127,19 +141,17 @@ fn writes_and_syncs_succeed_at_the_limit_on_processes() {
 
 /// Keeps this thread from starting others, and returns the previous limit.
 fn forbid_new_threads() -> Rlimit {
+    const NOBODY: u32 = 65534;
     if getuid().is_root() {
         // Root is exempt from the limit.
-        rustix::thread::set_thread_uid(Uid::from_raw(65534)).unwrap();
+        rustix::thread::set_thread_uid(Uid::from_raw(NOBODY)).unwrap();
     }
     let limit = getrlimit(Resource::Nproc);
-    setrlimit(
-        Resource::Nproc,
-        Rlimit {
-            current: Some(0),
-            ..limit
-        },
-    )
-    .unwrap();
+    let lowered = Rlimit {
+        current: Some(0),
+        ..limit
+    };
+    setrlimit(Resource::Nproc, lowered).unwrap();
     assert!(thread::Builder::new().spawn(|| ()).is_err());
     limit
 }

@@ -58,7 +58,7 @@ proptest! {
     ) {
         run_on(driver, async move || {
             let (stream, mut peer) = accept(&listen()).await;
-            let sent: Vec<u8> = pieces.iter().flat_map(|piece| piece.0.clone()).collect();
+            let sent: Vec<u8> = pieces.iter().flat_map(|(piece, _)| piece.clone()).collect();
             thread::spawn(move || {
                 for (piece, pause_us) in pieces {
                     thread::sleep(Duration::from_micros(pause_us));
@@ -92,6 +92,7 @@ fn a_write_waits_until_the_peer_reads() {
         while let Some(len) = future::poll_once(write()).await {
             written += len.unwrap();
         }
+
         let reader = thread::spawn(move || peer.read_exact(&mut vec![0; written + 1]).map(|()| peer));
         assert!(write().await.unwrap() > 0);
         reader.join().unwrap().unwrap();
@@ -105,6 +106,7 @@ fn connect_succeeds_or_reports_why_not() {
         let stream = Stream::connect(address, HANG).await.unwrap();
         let accepted = Stream::new(listener.accept().await.unwrap()).unwrap();
         assert_eq!(accepted.try_write(&[IoSlice::new(b"hello")]).unwrap(), 5);
+
         drop(accepted);
         assert_eq!(read_to_end(&stream, 8).await, b"hello");
         // The accepted connection keeps the port in use, so no other test can start listening there.
@@ -133,14 +135,12 @@ fn a_dropped_stream_is_closed_even_if_an_event_is_pending() {
 #[test]
 fn thousands_of_sockets_can_be_ready_at_once() {
     let limit = getrlimit(Resource::Nofile);
-    setrlimit(
-        Resource::Nofile,
-        Rlimit {
-            current: limit.maximum,
-            ..limit
-        },
-    )
-    .unwrap();
+    let raised = Rlimit {
+        current: limit.maximum,
+        ..limit
+    };
+    setrlimit(Resource::Nofile, raised).unwrap();
+
     on_event_loop(async || {
         let listening = listen();
         let mut readers = Vec::new();
@@ -150,12 +150,14 @@ fn thousands_of_sockets_can_be_ready_at_once() {
             readers.push(spawn(async move { read_to_end(&stream, 8).await }));
             peers.push(peer);
         }
+
         for byte in 0..3 {
-            for peer in peers.iter_mut() {
+            for peer in &mut peers {
                 peer.write_all(&[byte]).unwrap();
             }
             yield_now().await;
         }
+
         drop(peers);
         for reader in readers {
             assert_eq!(reader.await, [0, 1, 2]);

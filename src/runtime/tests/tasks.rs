@@ -36,8 +36,8 @@ fn busy_wait(time_us: u64) {
 proptest! {
     #![proptest_config(cases())]
 
-    /// Two executors take turns, so each wake-up is the only thing that can end the other's sleep. The pauses move it to
-    /// just before, during and after the start of that sleep.
+    /// Two executors take turns, so each wake-up is the only thing that can end the other's sleep. The pauses move it
+    /// to just before, during and after the start of that sleep.
     #[test]
     fn no_wake_up_between_executors_is_lost(
         drivers in [any_driver(), any_driver()],
@@ -62,10 +62,12 @@ proptest! {
                 executor(driver, spin_us).run(async { if is_main { turns.await } else { spawn(turns).await } });
             })
         };
+
         watched(move || {
-            for thread in [play(drivers[0], left, to_right), play(drivers[1], right, to_left)] {
-                thread.join().unwrap();
-            }
+            let left_thread = play(drivers[0], left, to_right);
+            let right_thread = play(drivers[1], right, to_left);
+            left_thread.join().unwrap();
+            right_thread.join().unwrap();
         });
     }
 
@@ -91,27 +93,33 @@ proptest! {
                 });
                 (task, fate, signal)
             };
+
             let started: Vec<_> = tasks.iter().map(start).collect();
             for _ in 0..yields_before {
                 yield_now().await;
             }
+
             for (task, fate, signal) in started {
                 let mut awaited = None;
                 match fate {
                     Fate::Awaited => awaited = Some(task),
                     Fate::Detached => task.detach(),
                     Fate::Dropped => drop(task),
-                    Fate::Cancelled => assert!(task.cancel().await.is_none() && signal.is_canceled()),
+                    Fate::Cancelled => {
+                        assert!(task.cancel().await.is_none());
+                        assert!(signal.is_canceled());
+                    }
                 }
                 let _ = signal.send(());
                 if let Some(task) = awaited {
                     task.await;
                 }
             }
+
             while Rc::strong_count(&completed) > 1 {
                 yield_now().await;
             }
-            let survivors = tasks.iter().filter(|task| matches!(task.1, Fate::Awaited | Fate::Detached));
+            let survivors = tasks.iter().filter(|(_, fate)| matches!(fate, Fate::Awaited | Fate::Detached));
             assert_eq!(completed.get(), survivors.count());
         });
     }
@@ -160,14 +168,21 @@ fn remaining_tasks_are_dropped_even_while_another_thread_wakes_them() {
             let held = Rc::new(());
             let start = Barrier::new(2);
             let (signals, signalled): (Vec<_>, Vec<_>) = (0..100).map(|_| oneshot::channel::<()>()).unzip();
+
             thread::scope(|scope| {
                 scope.spawn(|| {
                     start.wait();
                     drop(signals);
                 });
                 executor(driver, 0).run(async {
-                    for (signalled, held) in signalled.into_iter().map(|signalled| (signalled, Rc::clone(&held))) {
-                        spawn(async move { drop((held, signalled.await, future::pending::<()>().await)) }).detach();
+                    for signalled in signalled {
+                        let held = Rc::clone(&held);
+                        let task = spawn(async move {
+                            let _held = held;
+                            let _ = signalled.await;
+                            future::pending::<()>().await;
+                        });
+                        task.detach();
                     }
                     start.wait();
                 });

@@ -35,14 +35,20 @@ proptest! {
                     assert!(Instant::now() >= deadline);
                     fired.borrow_mut().push(delay_us);
                 });
-                (!is_cancelled).then_some(task)
+                // Dropping a task cancels its timer.
+                if is_cancelled { None } else { Some(task) }
             };
-            for task in timers.iter().filter_map(start).collect::<Vec<_>>() {
+
+            let tasks: Vec<_> = timers.iter().filter_map(start).collect();
+            for task in tasks {
                 task.await;
             }
             sleep_until(begin + Duration::from_millis(3)).await;
-            let mut expected: Vec<u64> = timers.iter().filter(|timer| !timer.1).map(|timer| timer.0).collect();
+
+            let remaining = timers.iter().filter(|(_, is_cancelled)| !is_cancelled);
+            let mut expected: Vec<u64> = remaining.map(|(delay_us, _)| *delay_us).collect();
             expected.sort_unstable();
+
             let waiting = match EventLoop::current() {
                 Some(event_loop) => event_loop.timers.len(),
                 None => glommio_driver::timers::waiting_count(),
@@ -116,6 +122,7 @@ fn a_timer_holds_one_waker_however_often_it_is_polled() {
             assert!(timer.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
         }
         assert_eq!(Arc::strong_count(&counted), 2);
+
         drop(timer);
         assert_eq!(Arc::strong_count(&counted), 1);
     });
@@ -143,6 +150,8 @@ fn descending_deadlines_need_few_of_glommios_timers_and_all_fire() {
         for index in (0..1_000).rev() {
             sleepers.push(spawn(sleep_until(first + Duration::from_micros(index))));
         }
+
+        // `EXACT_ALARMS_MAX`, plus the 43 halvings that can follow.
         assert!(glommio_driver::timers::alarm_count() <= 64 + 43);
         for sleeper in sleepers {
             sleeper.await;
