@@ -94,6 +94,7 @@ impl Connection {
                 sockopt::set_socket_keepalive(socket, true)?;
             }
         }
+
         let peer = canonical(stream.peer_addr()?);
         Ok(Connection {
             stream,
@@ -185,17 +186,20 @@ impl Connection {
         let Some(sealed) = self.tls.get() else {
             return self.poll_socket(cx, inbox);
         };
-        let mut rest = sealed.plaintext.borrow_mut();
-        let early = rest.bytes().len();
-        if early == 0 {
+
+        let mut plaintext = sealed.plaintext.borrow_mut();
+        let buffered_len = plaintext.bytes().len();
+        if buffered_len == 0 {
             return self.poll_tls(cx, sealed, inbox);
         }
-        inbox.append(rest.bytes());
-        rest.skip(early);
-        rest.release_idle_memory();
-        Poll::Ready(Ok(early))
+
+        inbox.append(plaintext.bytes());
+        plaintext.skip(buffered_len);
+        plaintext.release_idle_memory();
+        Poll::Ready(Ok(buffered_len))
     }
 
+    /// Receives from the socket until it can decrypt something into `plain`, or the stream ends.
     fn poll_tls(&self, cx: &mut Context<'_>, sealed: &TlsStream, plain: &mut ReceiveBuffer) -> Poll<io::Result<usize>> {
         loop {
             let opened = sealed.decrypt(plain);
@@ -207,13 +211,16 @@ impl Connection {
             if let Some(count_bytes) = opened? {
                 return Poll::Ready(Ok(count_bytes));
             }
+
             plain.release_idle_memory();
-            if ready!(self.poll_socket(cx, &mut sealed.inbox.borrow_mut()))? == 0 {
+            let received_len = ready!(self.poll_socket(cx, &mut sealed.inbox.borrow_mut()))?;
+            if received_len == 0 {
                 return Poll::Ready(Ok(0));
             }
         }
     }
 
+    /// Makes one receive from the socket into `inbox`, without decrypting it.
     fn poll_socket(&self, cx: &mut Context<'_>, inbox: &mut ReceiveBuffer) -> Poll<io::Result<usize>> {
         if self.is_closed() {
             // The kernel would still return bytes that arrived before the close.
@@ -251,12 +258,12 @@ impl Connection {
             let received = match self.tls.get() {
                 None => blocks.poll_receive(len_max_bytes, |room| self.stream.poll_read(cx, room)),
                 Some(sealed) => {
-                    let mut rest = sealed.plaintext.borrow_mut();
-                    if rest.bytes().is_empty() {
-                        ready!(self.poll_tls(cx, sealed, &mut rest))?;
+                    let mut plaintext = sealed.plaintext.borrow_mut();
+                    if plaintext.bytes().is_empty() {
+                        ready!(self.poll_tls(cx, sealed, &mut plaintext))?;
                     }
-                    let received = blocks.poll_receive(len_max_bytes, |room| Poll::Ready(Ok(rest.take(room))));
-                    rest.release_idle_memory();
+                    let received = blocks.poll_receive(len_max_bytes, |room| Poll::Ready(Ok(plaintext.take(room))));
+                    plaintext.release_idle_memory();
                     received
                 }
             };
@@ -321,6 +328,7 @@ impl Connection {
             return Ok(());
         }
         let _reset = ResetOnDrop(&self.is_flushing);
+
         while self.pending_bytes() > 0 {
             match self.send()? {
                 Some(_) if self.pending_bytes() == 0 => break,
@@ -351,7 +359,8 @@ impl Connection {
         }
     }
 
-    /// Makes one non-blocking attempt to send the front of the outgoing buffer. Returns `None` if the socket has no room.
+    /// Makes one non-blocking attempt to send the front of the outgoing buffer. Returns `None` if the socket has no
+    /// room.
     fn send(&self) -> io::Result<Option<usize>> {
         let mut outbox = self.outgoing()?;
         let mut slices = [IoSlice::new(&[]); SLICES_MAX];
@@ -392,16 +401,18 @@ impl Connection {
     /// # Cancel safety
     /// If cancelled, the connection may still be open.
     pub async fn finish(&self, inbox: &mut ReceiveBuffer, timeout: Duration) {
-        let farewell = async {
+        let shut_down = async {
             self.flush().await?;
             while self.is_flushing.get() && !self.is_closed() {
                 runtime::sleep(FLUSH_POLL_INTERVAL).await;
             }
+
             if let Some(sealed) = self.tls.get() {
                 sealed.end();
                 self.flush().await?;
             }
             self.stream.shutdown(Shutdown::Write)?;
+
             while poll_fn(|cx| self.poll_socket(cx, inbox)).await? > 0 {
                 inbox.skip(inbox.bytes().len());
                 if self.last_receive_was_full.take() {
@@ -410,8 +421,9 @@ impl Connection {
             }
             io::Result::Ok(())
         };
+
         // The connection is closed regardless of an error or a timeout.
-        let _ = runtime::timeout(timeout, farewell).await;
+        let _ = runtime::timeout(timeout, shut_down).await;
         self.close();
     }
 }
@@ -430,6 +442,7 @@ fn canonical(mut address: SocketAddr) -> SocketAddr {
     address
 }
 
+/// Clears a flag when it is dropped, and so also when its future is cancelled.
 struct ResetOnDrop<'c>(&'c Cell<bool>);
 
 impl Drop for ResetOnDrop<'_> {

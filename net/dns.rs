@@ -1,8 +1,8 @@
 //! Resolves host names with the system's blocking resolver, on separate threads, and remembers the last answers.
 //!
-//! Every connection between members looks its host up again, because the addresses of members can change. If the lookup fails or takes
-//! longer than [`PATIENCE`], the last known answer is used, so an election does not depend on DNS. The members' hosts
-//! are also looked up in the background, because a member may never have dialled its next leader.
+//! Every connection between members looks its host up again, because the addresses of members can change. If the lookup
+//! fails or takes longer than [`PATIENCE`], the last known answer is used, so an election does not depend on DNS. The
+//! members' hosts are also looked up in the background, because a member may never have dialled its next leader.
 //!
 //! The proxy opens many connections, so it uses [`Resolver::cached`], where only the first use of a name waits for DNS.
 //!
@@ -105,15 +105,15 @@ impl Resolver {
             Some(address) => vec![SocketAddr::new(address, port)],
             None => self.known.addresses.get(&self.pool, host, Purpose::Connect).await?,
         };
-        for address in addresses.iter_mut() {
+        for address in &mut addresses {
             address.set_port(port);
         }
         addresses.sort_by_key(SocketAddr::is_ipv6);
         Ok(addresses)
     }
 
-    /// Returns the last known addresses of `host`, starting with the [preferred](Resolver::prefer) one. If they are old, a
-    /// lookup starts in the background.
+    /// Returns the last known addresses of `host`, starting with the [preferred](Resolver::prefer) one. If they are
+    /// old, a lookup starts in the background.
     ///
     /// # Errors
     /// No lookup has succeeded yet.
@@ -123,7 +123,9 @@ impl Resolver {
         }
         loop {
             let known = self.known.addresses.remembered(host);
-            if known.running_since.is_none() && known.finished_at.is_none_or(|at| runtime::since(at) >= REFRESH_AFTER) {
+            let needs_lookup =
+                known.running_since.is_none() && known.finished_at.is_none_or(|at| runtime::since(at) >= REFRESH_AFTER);
+            if needs_lookup {
                 drop(self.known.addresses.start(&self.pool, host));
             }
             match (known.answer, known.error) {
@@ -139,11 +141,9 @@ impl Resolver {
 
     /// Records that one of a host's addresses has accepted a connection.
     pub fn prefer(&self, host: &str, address: IpAddr) {
-        self.known
-            .addresses
-            .lock()
-            .entry(host.into())
-            .and_modify(|known| known.preferred = Some(address));
+        if let Some(known) = self.known.addresses.lock().get_mut(host) {
+            known.preferred = Some(address);
+        }
     }
 
     /// Starts a lookup of `host` in the background, unless one is running. Returns `false` if `host` is an IP address.
@@ -160,30 +160,31 @@ impl Resolver {
     ///
     /// The owner of an address controls its reverse record, so the record alone proves nothing.
     pub async fn confirmed_name(&self, address: IpAddr) -> Option<String> {
-        let name = self
-            .known
-            .names
-            .get(&self.pool, &address.to_string(), Purpose::Check)
-            .await
-            .ok()?;
+        let text = address.to_string();
+        let name = self.known.names.get(&self.pool, &text, Purpose::Check).await.ok()?;
         // The resolver parses a name that looks like an address, instead of confirming it.
-        (literal(&name).is_none() && self.has_address(&name, address).await).then_some(name)
+        if literal(&name).is_some() {
+            return None;
+        }
+        let is_confirmed = self.has_address(&name, address).await;
+        is_confirmed.then_some(name)
     }
 
-    /// Whether `host` resolves to `address`.
+    /// Returns whether `host` resolves to `address`.
     pub async fn has_address(&self, host: &str, address: IpAddr) -> bool {
         if let Some(literal) = literal(host) {
             return literal == address;
         }
-        let found = self.known.addresses.get(&self.pool, host, Purpose::Check).await;
-        found.is_ok_and(|found| found.iter().any(|found| found.ip() == address))
+        let answer = self.known.addresses.get(&self.pool, host, Purpose::Check).await;
+        answer.is_ok_and(|addresses| addresses.iter().any(|found| found.ip() == address))
     }
 }
 
 /// What an answer is needed for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Purpose {
-    /// To dial or listen. A withdrawn address is still worth a try: Kubernetes withdraws those of pods that are not ready.
+    /// To dial or listen. A withdrawn address is still worth a try: Kubernetes withdraws those of pods that are not
+    /// ready.
     Connect,
     /// To check the identity of a peer.
     Check,
@@ -196,6 +197,7 @@ struct Lookups<T> {
     by_name: Mutex<BTreeMap<Box<str>, Remembered<T>>>,
 }
 
+/// What is known about one name.
 #[derive(Clone, Debug, Default)]
 struct Remembered<T> {
     /// The last successful answer.
@@ -206,9 +208,11 @@ struct Remembered<T> {
     running_since: Option<Instant>,
     /// When the last lookup began.
     requested_at: Option<Instant>,
-    /// When the last lookup ended, and its error.
+    /// When the last lookup ended.
     finished_at: Option<Instant>,
+    /// The error of the last lookup, if it failed.
     error: Option<LookupError>,
+    /// The address that last accepted a connection.
     preferred: Option<IpAddr>,
     /// Whether it is, or was, the host of a member.
     is_member: bool,
@@ -224,11 +228,6 @@ impl<T: Clone + Default + Send + 'static> Lookups<T> {
 
     /// Looks `name` up, and falls back to its last known answer.
     async fn get(self: &Arc<Self>, pool: &ThreadPool, name: &str, purpose: Purpose) -> Answer<T> {
-        let usable = |known: Remembered<T>| {
-            known
-                .answer
-                .filter(|_| purpose == Purpose::Connect || !known.is_withdrawn)
-        };
         let known = self.remembered(name);
         let waited = known.running_since.map_or(Duration::ZERO, runtime::since);
         let is_old = known.requested_at.is_none_or(|at| runtime::since(at) > CHECK_AGE_MAX);
@@ -237,14 +236,15 @@ impl<T: Clone + Default + Send + 'static> Lookups<T> {
         } else {
             PATIENCE
         };
-        if usable(known).is_none() {
+        if known.into_usable(purpose).is_none() {
             return self.start(pool, name).await;
         }
         if let Some(patience) = patience.checked_sub(waited) {
             // The lookup stores its result before it completes.
             timeout(patience, self.start(pool, name)).await;
         }
-        usable(self.remembered(name)).ok_or_else(|| LookupError::NoSuchHost("it was withdrawn".into()))
+        let answer = self.remembered(name).into_usable(purpose);
+        answer.ok_or_else(|| LookupError::NoSuchHost("it was withdrawn".into()))
     }
 
     /// Starts a lookup. It runs even if the returned future is dropped.
@@ -253,18 +253,21 @@ impl<T: Clone + Default + Send + 'static> Lookups<T> {
         let owned = name.to_owned();
         let now = runtime::now();
         self.update(name, |known| {
-            (known.running_since, known.requested_at) = (known.running_since.or(Some(now)), Some(now))
+            known.running_since.get_or_insert(now);
+            known.requested_at = Some(now);
         });
-        let this = Arc::clone(self);
+
+        let lookups = Arc::clone(self);
         let started = pool.spawn(move || {
-            let answer = (this.look_up)(&owned);
-            this.update(&owned, |known| known.record(&answer));
+            let answer = (lookups.look_up)(&owned);
+            lookups.update(&owned, |known| known.record(&answer));
             drop(sender.send(answer));
         });
         let started = started.map_err(|error| LookupError::Unavailable(error.to_string()));
         if let Err(error) = &started {
             self.update(name, |known| known.record(&Err(error.clone())));
         }
+
         async {
             started?;
             answer
@@ -291,13 +294,26 @@ impl<T: Clone + Default + Send + 'static> Lookups<T> {
 }
 
 impl<T: Clone> Remembered<T> {
+    /// Returns the last successful answer, unless it was withdrawn and is needed for a check.
+    fn into_usable(self, purpose: Purpose) -> Option<T> {
+        if purpose == Purpose::Check && self.is_withdrawn {
+            return None;
+        }
+        self.answer
+    }
+
+    /// Stores the result of a lookup that has just ended.
     fn record(&mut self, answer: &Answer<T>) {
         self.running_since = None;
         self.finished_at = Some(runtime::now());
         self.error = answer.clone().err();
         match answer {
-            Ok(answer) => (self.answer, self.is_withdrawn) = (Some(answer.clone()), false),
-            Err(error) => self.is_withdrawn |= matches!(error, LookupError::NoSuchHost(_)),
+            Ok(answer) => {
+                self.answer = Some(answer.clone());
+                self.is_withdrawn = false;
+            }
+            Err(LookupError::NoSuchHost(_)) => self.is_withdrawn = true,
+            Err(LookupError::Unavailable(_)) => {}
         }
     }
 }
@@ -315,7 +331,6 @@ fn unbracketed(host: &str) -> &str {
 
 fn look_up_addresses(host: &str) -> Answer<Vec<SocketAddr>> {
     let addresses = blocking::resolve(unbracketed(host))?;
-
     if addresses.is_empty() {
         Err(LookupError::NoSuchHost("it has no address".into()))
     } else {
@@ -360,38 +375,35 @@ mod tests {
         let lookups = Lookups::new(|_| NEXT.lock().unwrap().clone().unwrap());
         let pool = ThreadPool::serial("test");
         let executor = Executor::new(None).unwrap();
-        let after = async |answer: Answer<u8>| {
+        let checked_after = async |answer: Answer<u8>, dialled: u8| {
             *NEXT.lock().unwrap() = Some(answer);
             drop(lookups.start(&pool, "a").await);
-            (
-                lookups.get(&pool, "a", Purpose::Connect).await.ok(),
-                lookups.get(&pool, "a", Purpose::Check).await.ok(),
-            )
+            assert_eq!(lookups.get(&pool, "a", Purpose::Connect).await, Ok(dialled));
+            lookups.get(&pool, "a", Purpose::Check).await.ok()
         };
+        let outage = || Err(io::Error::other("Temporary failure in name resolution").into());
+        let withdrawal = Err(io::Error::other("Name or service not known").into());
+
         executor.run(async {
-            let is_down = || Err(io::Error::other("Temporary failure in name resolution").into());
-            assert_eq!(after(Ok(1)).await, (Some(1), Some(1)));
-            assert_eq!(after(is_down()).await, (Some(1), Some(1)));
-            assert_eq!(
-                after(Err(io::Error::other("Name or service not known").into())).await,
-                (Some(1), None)
-            );
-            assert_eq!(after(is_down()).await, (Some(1), None));
-            assert_eq!(after(Ok(2)).await, (Some(2), Some(2)));
+            assert_eq!(checked_after(Ok(1), 1).await, Some(1));
+            assert_eq!(checked_after(outage(), 1).await, Some(1));
+            assert_eq!(checked_after(withdrawal, 1).await, None);
+            assert_eq!(checked_after(outage(), 1).await, None);
+            assert_eq!(checked_after(Ok(2), 2).await, Some(2));
         });
     }
 
     #[test]
     fn cached_addresses_outlast_an_outage_and_start_with_the_preferred_one() {
         let addresses = Lookups::new(|_| Err(LookupError::Unavailable("down".into())));
-        let resolver = Resolver::new(
-            ThreadPool::serial("test"),
-            KnownNames {
-                addresses: Arc::clone(&addresses),
-                ..KnownNames::default()
-            },
-        );
-        let [first, second] = [1, 2].map(|last| SocketAddr::from(([127, 0, 0, last], 0)));
+        let known = KnownNames {
+            addresses: Arc::clone(&addresses),
+            ..KnownNames::default()
+        };
+        let resolver = Resolver::new(ThreadPool::serial("test"), known);
+        let first = SocketAddr::from(([127, 0, 0, 1], 0));
+        let second = SocketAddr::from(([127, 0, 0, 2], 0));
+
         Executor::new(None).unwrap().run(async {
             assert_eq!(resolver.cached("a").await, Err(LookupError::Unavailable("down".into())));
             addresses.update("a", |known| known.record(&Ok(vec![first, second])));
@@ -408,7 +420,8 @@ mod tests {
         for name in 0..REMEMBERED_MAX {
             lookups.update(&name.to_string(), |known| known.record(&Ok(())));
         }
-        assert!(lookups.lock().len() == 2 && lookups.remembered("member").is_member);
+        assert_eq!(lookups.lock().len(), 2);
+        assert!(lookups.remembered("member").is_member);
     }
 
     #[test]

@@ -76,6 +76,7 @@ pub struct Listener {
     inner: socket::Listener,
     connection: ConnectionOptions,
     pool: Rc<Pool>,
+    /// Counts the attempts to accept, modulo [`ATTEMPTS_PER_YIELD`].
     attempts: Cell<u32>,
 }
 
@@ -110,7 +111,8 @@ impl Listener {
         let mut listeners = Vec::new();
         let mut missing = None;
         for address in at {
-            match Listener::bind(ListenAddress::At(scope::complete(*address)?), options, pool) {
+            let scoped = scope::complete(*address)?;
+            match Listener::bind(ListenAddress::At(scoped), options, pool) {
                 Ok(listener) => listeners.push(listener),
                 Err(error) if is_missing(&error) => {
                     tracing::info!(%address, %error, "skipping a listen address that this host does not have");
@@ -163,6 +165,7 @@ impl Listener {
             if self.attempts.get() == 0 {
                 runtime::yield_now().await;
             }
+
             let error = match self.inner.accept().await {
                 Ok(socket) => {
                     return Ok(Accepted {
@@ -172,9 +175,11 @@ impl Listener {
                 }
                 Err(error) => error,
             };
+
             match error.raw_os_error().map(Errno::from_raw_os_error) {
                 Some(Errno::MFILE | Errno::NFILE | Errno::NOBUFS | Errno::NOMEM) => {
-                    if !std::mem::replace(&mut is_reported, true) {
+                    if !is_reported {
+                        is_reported = true;
                         tracing::warn!(%error, pause = ?EXHAUSTED_PAUSE, "cannot accept connections, trying again");
                     }
                     runtime::sleep(EXHAUSTED_PAUSE).await;
@@ -212,20 +217,26 @@ impl Accepted {
 pub fn bind_std(address: SocketAddr) -> io::Result<TcpListener> {
     let listen = |address| listen_at(address, &ListenOptions::default());
     let socket = if address.ip() == Ipv4Addr::UNSPECIFIED {
-        listen((Ipv6Addr::UNSPECIFIED, address.port()).into())
-            .or_else(|error| listen(address).inspect(|_| tracing::info!(%address, %error, "listening without IPv6")))
+        match listen((Ipv6Addr::UNSPECIFIED, address.port()).into()) {
+            Ok(socket) => socket,
+            Err(error) => {
+                let socket = listen(address)?;
+                tracing::info!(%address, %error, "listening without IPv6");
+                socket
+            }
+        }
     } else {
-        listen(address)
+        listen(address)?
     };
-    let listener = TcpListener::from(socket?);
+
+    let listener = TcpListener::from(socket);
     listener.set_nonblocking(true)?;
     Ok(listener)
 }
 
+/// Returns whether a bind has failed because this host lacks the address or its family.
 fn is_missing(error: &io::Error) -> bool {
-    error
-        .raw_os_error()
-        .is_some_and(|error| ADDRESS_UNAVAILABLE.contains(&Errno::from_raw_os_error(error)))
+    Errno::from_io_error(error).is_some_and(|errno| ADDRESS_UNAVAILABLE.contains(&errno))
 }
 
 fn listen_at(address: SocketAddr, options: &ListenOptions) -> Result<OwnedFd, Errno> {

@@ -60,7 +60,9 @@ pub enum Decrypted {
 
 /// The result of one rustls step.
 enum Step {
+    /// rustls has decrypted a record, needs more input, or has seen the end.
     Opened(Decrypted),
+    /// rustls has produced or released a message, and must be called again.
     Again,
 }
 
@@ -78,9 +80,8 @@ impl Session {
     /// # Errors
     /// If `settings` are inconsistent.
     pub fn client(settings: Arc<ClientConfig>, name: ServerName<'static>) -> Result<Session, Error> {
-        Ok(Session::new(Side::Client(UnbufferedClientConnection::new(
-            settings, name,
-        )?)))
+        let connection = UnbufferedClientConnection::new(settings, name)?;
+        Ok(Session::new(Side::Client(connection)))
     }
 
     fn new(side: Side) -> Session {
@@ -128,6 +129,7 @@ impl Session {
             if self.is_ended {
                 return (used, Ok(Decrypted::End));
             }
+
             // Pass one new record at a time, to track how far rustls has read. For an incomplete record, it checks only
             // the header.
             let record = record_len(&received[used + self.held_bytes..]);
@@ -140,6 +142,7 @@ impl Session {
             let (count, opened) = self.process(&mut received[used..end], outgoing, take);
             used += count;
             self.held_bytes -= count;
+
             match opened {
                 Err(error) => self.fail(error, outgoing),
                 Ok(_) if self.held_bytes > HELD_MAX_BYTES => {
@@ -174,10 +177,16 @@ impl Session {
     /// Ends the session, and adds the alert for the peer to `outgoing`.
     fn fail(&mut self, error: Error, outgoing: &mut Vec<u8>) {
         // rustls ignores its input while it has data to send, so an empty slice is safe.
-        while self.state().wants_write() && self.step(&mut [], outgoing, &mut |_| {}).1.is_ok() {}
+        while self.state().wants_write() {
+            let (_, step) = self.step(&mut [], outgoing, &mut |_| {});
+            if step.is_err() {
+                break;
+            }
+        }
         self.failure = Some(error);
     }
 
+    /// Calls rustls once. Returns the number of bytes consumed, and the outcome.
     fn step(
         &mut self,
         received: &mut [u8],
@@ -210,6 +219,7 @@ impl Session {
         self.write(received, outgoing, OVERHEAD_MAX, Write::End)
     }
 
+    /// Appends the records for `write` to `outgoing`. `room` is their estimated length.
     fn write(
         &mut self,
         received: &mut [u8],
@@ -241,6 +251,7 @@ impl fmt::Debug for Session {
     }
 }
 
+/// What is sent to the peer: application data, or `close_notify`.
 #[derive(Clone, Copy)]
 enum Write<'p> {
     Bytes(&'p [u8]),
@@ -259,21 +270,24 @@ fn write_to<Data>(
         ..
     } = status
     else {
-        return match handle(status, outgoing, &mut |_| {}).1? {
+        let (_, step) = handle(status, outgoing, &mut |_| {});
+        return match step? {
             Step::Again => Ok(false),
             Step::Opened(Decrypted::End) if matches!(write, Write::End) => Ok(true),
             Step::Opened(Decrypted::End) => Err(Error::General("the TLS connection is closed".into())),
             Step::Opened(_) => Err(Error::HandshakeNotComplete),
         };
     };
-    append(outgoing, room, |room| match write {
+
+    let appended = append(outgoing, room, |room| match write {
         Write::Bytes(plain) => traffic.encrypt(plain, room),
         Write::End => traffic.queue_close_notify(room),
-    })
-    .map_err(|error| Error::General(error.to_string()))?;
+    });
+    appended.map_err(|error| Error::General(error.to_string()))?;
     Ok(true)
 }
 
+/// Does what rustls's state asks for. Returns the number of bytes consumed, and the outcome.
 fn handle<Data>(
     status: UnbufferedStatus<'_, '_, Data>,
     outgoing: &mut Vec<u8>,
@@ -339,11 +353,18 @@ fn append<E: RequiredSize>(
     let len = outgoing.len();
     loop {
         outgoing.resize(len + room, 0);
-        let written = write(&mut outgoing[len..]);
-        outgoing.truncate(len + written.as_ref().copied().unwrap_or(0));
-        match written {
-            Ok(_) => return Ok(()),
-            Err(error) => room = error.required().filter(|required| *required > room).ok_or(error)?,
+        let error = match write(&mut outgoing[len..]) {
+            Ok(written_len) => {
+                outgoing.truncate(len + written_len);
+                return Ok(());
+            }
+            Err(error) => error,
+        };
+
+        outgoing.truncate(len);
+        match error.required() {
+            Some(required) if required > room => room = required,
+            _ => return Err(error),
         }
     }
 }

@@ -45,14 +45,17 @@ impl Blocks {
             len_max_bytes > 0,
             "a zero-length receive is indistinguishable from the end of the stream"
         );
+
         let mut block = self.0.borrow_mut();
         if block.len() < ROOM_MIN_BYTES.min(len_max_bytes) {
             *block = BytesMut::zeroed(BLOCK_BYTES);
         }
+
         let room = block.len().min(len_max_bytes).min(RECEIVE_MAX_BYTES);
         let count_bytes = ready!(receive(&mut block[..room]))?;
         assert!(count_bytes <= room, "received more than there was room for");
-        Poll::Ready(Ok((block.split_to(count_bytes).freeze(), count_bytes == room)))
+        let bytes = block.split_to(count_bytes).freeze();
+        Poll::Ready(Ok((bytes, count_bytes == room)))
     }
 }
 
@@ -60,57 +63,68 @@ impl Blocks {
 mod tests {
     use super::*;
 
-    fn take(blocks: &Blocks, len_max: usize, with: u8, len: usize) -> (Bytes, usize) {
+    /// A limit that is higher than any receive.
+    const UNLIMITED: usize = 1 << 20;
+
+    struct Received {
+        bytes: Bytes,
+        /// The space that the receive was given.
+        offered: usize,
+    }
+
+    /// Receives `len` bytes that all have the value `byte`.
+    fn receive(blocks: &Blocks, len_max: usize, byte: u8, len: usize) -> Received {
         let mut offered = 0;
-        let taken = blocks.poll_receive(len_max, |room| {
+        let polled = blocks.poll_receive(len_max, |room| {
             offered = room.len();
-            room[..len].fill(with);
+            room[..len].fill(byte);
             Poll::Ready(Ok(len))
         });
-        match taken {
-            Poll::Ready(Ok((bytes, was_full))) => {
-                assert_eq!(was_full, len == offered);
-                (bytes, offered)
-            }
-            other => panic!("{other:?}"),
-        }
+        let Poll::Ready(Ok((bytes, was_full))) = polled else {
+            panic!("{polled:?}")
+        };
+        assert_eq!(was_full, len == offered);
+        Received { bytes, offered }
     }
 
     #[test]
     fn small_slices_share_a_block_and_keep_their_contents() {
         let blocks = Blocks::new();
-        let slices: Vec<Bytes> = (0..=255).map(|with| take(&blocks, 1 << 20, with, 100).0).collect();
-        for (with, slice) in slices.iter().enumerate() {
-            assert_eq!(slice.as_ref(), [with as u8; 100], "slice {with}");
+        let slices: Vec<Bytes> = (0..=255)
+            .map(|byte| receive(&blocks, UNLIMITED, byte, 100).bytes)
+            .collect();
+
+        for (byte, slice) in slices.iter().enumerate() {
+            assert_eq!(slice.as_ref(), [byte as u8; 100], "slice {byte}");
         }
-        let ends: usize = slices
-            .windows(2)
-            .filter(|pair| pair[0].as_ptr_range().end != pair[1].as_ptr())
-            .count();
-        assert_eq!(ends, 0, "all 25 KB come from one block");
+        for pair in slices.windows(2) {
+            assert_eq!(
+                pair[0].as_ptr_range().end,
+                pair[1].as_ptr(),
+                "all 25 KB come from one block"
+            );
+        }
     }
 
     #[test]
     fn offered_space_is_limited_by_the_request_and_the_receive_maximum() {
         let blocks = Blocks::new();
-        assert_eq!(take(&blocks, 10, 1, 10).1, 10);
-        assert_eq!(take(&blocks, 1 << 20, 2, RECEIVE_MAX_BYTES).1, RECEIVE_MAX_BYTES);
+        let offered = |len_max, len| receive(&blocks, len_max, 1, len).offered;
+
+        assert_eq!(offered(10, 10), 10);
+        assert_eq!(offered(UNLIMITED, RECEIVE_MAX_BYTES), RECEIVE_MAX_BYTES);
         let rest = BLOCK_BYTES - RECEIVE_MAX_BYTES - 10;
-        assert_eq!(take(&blocks, 1 << 20, 3, rest - 100).1, rest, "the rest of the block");
-        assert_eq!(
-            take(&blocks, 100, 4, 100).1,
-            100,
-            "a little room is enough when little is wanted"
-        );
-        assert_eq!(take(&blocks, 1 << 20, 5, 1).1, RECEIVE_MAX_BYTES, "a new block");
+        assert_eq!(offered(UNLIMITED, rest - 100), rest, "the rest of the block");
+        assert_eq!(offered(100, 100), 100, "a little room is enough when little is wanted");
+        assert_eq!(offered(UNLIMITED, 1), RECEIVE_MAX_BYTES, "a new block");
     }
 
     #[test]
     fn a_pending_receive_consumes_no_space() {
         let blocks = Blocks::new();
-        let first = take(&blocks, 1 << 20, 1, 5).0;
-        assert!(blocks.poll_receive(1 << 20, |_| Poll::Pending).is_pending());
-        let second = take(&blocks, 1 << 20, 2, 5).0;
+        let first = receive(&blocks, UNLIMITED, 1, 5).bytes;
+        assert!(blocks.poll_receive(UNLIMITED, |_| Poll::Pending).is_pending());
+        let second = receive(&blocks, UNLIMITED, 2, 5).bytes;
         assert_eq!(first.as_ptr_range().end, second.as_ptr());
     }
 }

@@ -93,6 +93,7 @@ impl ReceiveBuffer {
         count
     }
 
+    /// Returns the pool from which this buffer takes its blocks.
     pub(crate) fn pool(&self) -> &Rc<Pool> {
         &self.pool
     }
@@ -150,8 +151,8 @@ impl ReceiveBuffer {
         let mut rest = self.bytes();
         std::iter::from_fn(move || match frame::split(rest, len_max_bytes) {
             Ok(Split::Frame { body_len }) => {
-                let body;
-                (body, rest) = rest[HEADER_LEN..].split_at(body_len);
+                let (body, after) = rest[HEADER_LEN..].split_at(body_len);
+                rest = after;
                 Some(body)
             }
             Ok(Split::Partial { .. }) | Err(_) => None,
@@ -183,9 +184,11 @@ impl ReceiveBuffer {
     fn make_room(&mut self) {
         if self.head > 0 {
             self.block.copy_within(self.head.., 0);
-            (self.head, self.tail) = (0, self.tail - self.head);
+            self.tail -= self.head;
+            self.head = 0;
             return;
         }
+
         // Grow no further than the end of the frame, so that data after a large frame goes into a normal-size block
         // again.
         let wanted = match frame::split(self.bytes(), usize::MAX) {
@@ -216,8 +219,10 @@ impl ReceiveBuffer {
         if self.block.len() < usual || waiting > usual / COPY_OUT_DIVISOR {
             return;
         }
-        let stowed = self.bytes().to_vec();
-        self.pool.give_receive(std::mem::replace(&mut self.block, stowed));
+
+        let leftover = self.bytes().to_vec();
+        let block = std::mem::replace(&mut self.block, leftover);
+        self.pool.give_receive(block);
         self.head = 0;
         self.tail = waiting;
     }
@@ -240,11 +245,8 @@ mod tests {
 
     #[test]
     fn frames_are_reassembled_from_any_split() {
-        let bodies: Vec<Vec<u8>> = [0, 1, 100, BLOCK_BYTES - 4, BLOCK_BYTES, 50_000, 3]
-            .iter()
-            .enumerate()
-            .map(|(nr, len)| vec![u8::try_from(nr).unwrap(); *len])
-            .collect();
+        let lens = [0, 1, 100, BLOCK_BYTES - 4, BLOCK_BYTES, 50_000, 3];
+        let bodies: Vec<Vec<u8>> = (0..).zip(lens).map(|(byte, len)| vec![byte; len]).collect();
         let stream: Vec<u8> = bodies.iter().flat_map(|body| frame_of(body)).collect();
         for step in [1, 3, 4, 5, 1000, 16_384, 70_000] {
             let mut buffer = ReceiveBuffer::new(&Pool::new());
@@ -253,6 +255,7 @@ mod tests {
                 buffer.append(piece);
                 let upcoming: Vec<Vec<u8>> = buffer.upcoming(100_000).map(<[u8]>::to_vec).collect();
                 assert!(bodies[seen.len()..].starts_with(&upcoming), "split every {step} bytes");
+
                 let whole = seen.len() + upcoming.len();
                 while let Some(frame) = buffer.next_frame(100_000).unwrap() {
                     seen.push(frame.bytes().to_vec());
@@ -270,12 +273,14 @@ mod tests {
         let mut buffer = ReceiveBuffer::new(&Pool::new());
         buffer.append(&[0, 0x0f, 0xff, 0xff, 1]);
         assert_eq!(buffer.next_frame(frame::LEN_MAX_DEFAULT), Ok(None));
+
         buffer.release_idle_memory();
         assert!(
             buffer.block.capacity() < 64,
             "{} bytes held for 5",
             buffer.block.capacity()
         );
+
         buffer.append(&vec![0; 40_000]);
         assert!(buffer.block.len() <= 2 * 40_005);
     }
@@ -295,6 +300,7 @@ mod tests {
         buffer.append(&frame_of(b"x"));
         let lent = buffer.block.as_ptr();
         assert_eq!(buffer.next_frame(10).unwrap().map(Frame::bytes), Some(&b"x"[..]));
+
         buffer.release_idle_memory();
         let returned = pool.take_receive();
         assert_eq!(returned.as_ptr(), lent);

@@ -23,6 +23,7 @@ pub const SHARED_MIN_BYTES: usize = 8 * 1024;
 /// Sent bytes are removed from the block once they reach this size and make up half of the block.
 const COMPACT_MIN_BYTES: usize = BLOCK_BYTES;
 
+/// A large value that is sent from its own memory.
 #[derive(Debug)]
 struct SharedValue {
     /// The offset in `small` at which the value is inserted.
@@ -35,7 +36,9 @@ struct SharedValue {
 #[derive(Debug)]
 pub struct ReplyBuffer {
     pool: Rc<Pool>,
+    /// Everything except the shared values, in the order in which it is sent.
     small: Vec<u8>,
+    /// The length of the part of `small` that has been sent.
     small_sent: usize,
     shared: VecDeque<SharedValue>,
     /// Total length of the values in `shared`.
@@ -141,6 +144,7 @@ impl ReplyBuffer {
         });
     }
 
+    /// Takes a block from the pool, unless the buffer has one.
     fn take_block(&mut self) {
         if self.small.capacity() == 0 {
             self.small = self.pool.take_reply();
@@ -151,6 +155,7 @@ impl ReplyBuffer {
     /// used.
     pub fn slices<'b>(&'b self, out: &mut [IoSlice<'b>], mut len_max_bytes: usize) -> usize {
         let mut used = 0;
+        // Adds a slice, and returns whether there is room for more.
         let mut push = |bytes: &'b [u8]| {
             let bytes = &bytes[..bytes.len().min(len_max_bytes)];
             if bytes.is_empty() {
@@ -162,6 +167,7 @@ impl ReplyBuffer {
             len_max_bytes -= bytes.len();
             len_max_bytes > 0
         };
+
         let mut small_at = self.small_sent;
         for shared in &self.shared {
             if !push(&self.small[small_at..shared.small_end]) || !push(&shared.bytes) {
@@ -191,10 +197,12 @@ impl ReplyBuffer {
             }
             self.shared.pop_front();
         }
+
         self.small_sent += count_bytes;
         self.release_sent();
     }
 
+    /// Returns the block to the pool if everything is sent. Otherwise drops its sent part, if that is large.
     fn release_sent(&mut self) {
         if self.is_empty() {
             self.pool.give_reply(std::mem::take(&mut self.small));
@@ -202,7 +210,7 @@ impl ReplyBuffer {
             self.shared = VecDeque::new();
         } else if self.small_sent >= COMPACT_MIN_BYTES && self.small_sent >= self.small.len() / 2 {
             self.small.drain(..self.small_sent);
-            for shared in self.shared.iter_mut() {
+            for shared in &mut self.shared {
                 shared.small_end -= self.small_sent;
             }
             self.small_sent = 0;
@@ -268,9 +276,9 @@ impl ReplyFrame<'_> {
     /// If the body is too long for a frame. A small multiRead of large values can cause this.
     pub fn try_finish(mut self) -> Result<usize, ReplyTooLarge> {
         let body_len = self.body_len();
-        let raw = i32::try_from(body_len).map_err(|_| ReplyTooLarge)?;
+        let prefix = i32::try_from(body_len).map_err(|_| ReplyTooLarge)?;
         let start = self.start;
-        self.writer().patch_i32(start, raw);
+        self.writer().patch_i32(start, prefix);
         self.is_finished = true;
         Ok(body_len)
     }
@@ -306,13 +314,15 @@ mod tests {
             let mut slices = [IoSlice::new(&[]); 3];
             let used = buffer.slices(&mut slices, step);
             let sent: Vec<u8> = slices[..used].iter().flat_map(|slice| slice.to_vec()).collect();
-            assert!(!sent.is_empty() && sent.len() <= step);
+            assert!(!sent.is_empty());
+            assert!(sent.len() <= step);
             buffer.advance(sent.len());
             out.extend(sent);
         }
         out
     }
 
+    /// Appends a frame with values of these lengths to `buffer`, and its bytes to `expected`.
     fn fill(buffer: &mut ReplyBuffer, expected: &mut Vec<u8>, values: &[usize]) {
         let mut frame = buffer.frame();
         let mut body = Vec::new();
@@ -337,11 +347,8 @@ mod tests {
                 expected.extend_from_slice(&piece);
                 buffer.raw_shared(Bytes::from(piece));
             }
-            assert_eq!(
-                (buffer.small.len(), buffer.shared.len()),
-                (17, 3),
-                "small pieces are stored contiguously"
-            );
+            assert_eq!(buffer.small.len(), 17, "small pieces are stored contiguously");
+            assert_eq!(buffer.shared.len(), 3, "small pieces are stored contiguously");
             assert!(drain(&mut buffer, step) == expected, "in steps of {step}");
         }
     }
@@ -361,11 +368,8 @@ mod tests {
             }
             assert_eq!(buffer.pending_bytes(), expected.len());
             assert!(drain(&mut buffer, step) == expected, "in steps of {step}");
-            assert_eq!(
-                (buffer.small.capacity(), buffer.shared.capacity()),
-                (0, 0),
-                "an idle buffer holds no memory"
-            );
+            assert_eq!(buffer.small.capacity(), 0, "an idle buffer holds no memory");
+            assert_eq!(buffer.shared.capacity(), 0, "an idle buffer holds no memory");
         }
     }
 
@@ -380,6 +384,7 @@ mod tests {
         drop(frame);
         fill(&mut buffer, &mut expected, &[3]);
         assert_eq!(drain(&mut buffer, 100), expected);
+
         drop(buffer.frame());
         assert_eq!(buffer.small.capacity(), 0);
     }

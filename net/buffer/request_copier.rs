@@ -35,16 +35,18 @@ impl RequestCopier {
         if body.is_empty() || body.len() > SHARED_COPY_MAX_BYTES {
             return Bytes::copy_from_slice(body);
         }
+
         let from_here = &frame.with_rest()[from..];
-        let at = self
-            .distance_to_end
-            .checked_sub(from_here.len())
-            .filter(|at| at + body.len() <= self.copy.len());
-        let at = at.unwrap_or_else(|| {
-            self.copy = Bytes::copy_from_slice(&from_here[..from_here.len().min(SHARED_COPY_MAX_BYTES)]);
-            self.distance_to_end = from_here.len();
-            0
-        });
+        let at = match self.distance_to_end.checked_sub(from_here.len()) {
+            Some(at) if at + body.len() <= self.copy.len() => at,
+            // The shared copy does not hold the whole body, so a new one starts here.
+            _ => {
+                let len = from_here.len().min(SHARED_COPY_MAX_BYTES);
+                self.copy = Bytes::copy_from_slice(&from_here[..len]);
+                self.distance_to_end = from_here.len();
+                0
+            }
+        };
         self.copy.slice(at..at + body.len())
     }
 
@@ -56,28 +58,21 @@ impl RequestCopier {
 
 #[cfg(test)]
 mod tests {
-    use std::rc::Rc;
-
     use super::*;
     use crate::buffer::{Pool, ReceiveBuffer};
 
     fn frames_of(bodies: &[Vec<u8>]) -> Vec<u8> {
-        bodies
-            .iter()
-            .flat_map(|body| [&u32::try_from(body.len()).unwrap().to_be_bytes(), body.as_slice()].concat())
-            .collect()
+        let mut bytes = Vec::new();
+        for body in bodies {
+            bytes.extend_from_slice(&u32::try_from(body.len()).unwrap().to_be_bytes());
+            bytes.extend_from_slice(body);
+        }
+        bytes
     }
 
     fn received(bytes: &[u8]) -> ReceiveBuffer {
-        let mut buffer = ReceiveBuffer::new(&Rc::clone(&Pool::new()));
-        let mut rest = bytes;
-        while !rest.is_empty() {
-            let space = buffer.space();
-            let count = space.len().min(rest.len());
-            space[..count].copy_from_slice(&rest[..count]);
-            buffer.received(count);
-            rest = &rest[count..];
-        }
+        let mut buffer = ReceiveBuffer::new(&Pool::new());
+        buffer.append(bytes);
         buffer
     }
 

@@ -60,43 +60,45 @@ impl Handshakes {
         let plain = loop {
             received.extend_from_slice(first.bytes());
             first.skip(first.bytes().len());
-            let stage = self
-                .0
-                .run(move || advance(session, received))
-                .await
-                .map_err(io::Error::other)?;
-            session = stage.session;
-            received = stage.received;
-            if !stage.outgoing.is_empty() {
-                connection.outbox().raw(&stage.outgoing);
+            let step = self.0.run(move || advance(session, received));
+            let output = step.await.map_err(io::Error::other)?;
+            session = output.session;
+            received = output.received;
+
+            if !output.outgoing.is_empty() {
+                connection.outbox().raw(&output.outgoing);
                 connection.flush().await?;
             }
-            if stage.result.map_err(io::Error::other)? == Decrypted::End {
+            if output.result.map_err(io::Error::other)? == Decrypted::End {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
             if !session.is_handshaking() {
-                break stage.plain;
+                break output.plain;
             }
-            loop {
-                if connection.receive(&mut first).await? == 0 {
-                    return Err(io::ErrorKind::UnexpectedEof.into());
-                }
-                let len = received.len() + first.bytes().len();
-                if len > HELD_MAX_BYTES {
-                    return Err(io::Error::other("the TLS handshake exceeds the size limit"));
-                }
-                if !received.is_empty() || record_len(first.bytes()).is_some() {
-                    break;
-                }
-            }
+            receive_more(connection, &mut first, received.len()).await?;
         };
+
         first.append(&received);
-        let sealed = TlsStream::new(session, first, &plain);
-        assert!(
-            connection.tls.set(Box::new(sealed)).is_ok(),
-            "a connection has one handshake"
-        );
+        let stream = Box::new(TlsStream::new(session, first, &plain));
+        let was_unset = connection.tls.set(stream).is_ok();
+        assert!(was_unset, "a connection has one handshake");
         Ok(())
+    }
+}
+
+/// Receives into `inbox` until another step of the handshake can make progress. `held_len` is the number of bytes that
+/// the last step has left unconsumed.
+async fn receive_more(connection: &Connection, inbox: &mut ReceiveBuffer, held_len: usize) -> io::Result<()> {
+    loop {
+        if connection.receive(inbox).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        if held_len + inbox.bytes().len() > HELD_MAX_BYTES {
+            return Err(io::Error::other("the TLS handshake exceeds the size limit"));
+        }
+        if held_len > 0 || record_len(inbox.bytes()).is_some() {
+            return Ok(());
+        }
     }
 }
 
@@ -104,9 +106,8 @@ impl Handshakes {
 fn advance(mut session: Session, mut received: Vec<u8>) -> HandshakeOutput {
     let mut outgoing = Vec::new();
     let mut plain = Vec::new();
-    let (used, result) = session.decrypt(&mut received, &mut outgoing, &mut |bytes| {
-        plain.extend_from_slice(bytes)
-    });
+    let mut take = |bytes: &[u8]| plain.extend_from_slice(bytes);
+    let (used, result) = session.decrypt(&mut received, &mut outgoing, &mut take);
     received.drain(..used);
     HandshakeOutput {
         session,

@@ -24,7 +24,8 @@ impl Connection {
         self.stream.has_peer_closed()
     }
 
-    /// Closes the connection so that dropping it sends a reset. Bytes that the kernel has not sent by then are discarded.
+    /// Closes the connection so that dropping it sends a reset. Bytes that the kernel has not sent by then are
+    /// discarded.
     pub fn reset_on_drop(&self) {
         // An orderly shutdown remains if the option cannot be set.
         if self.stream.reset_on_drop().is_ok() {

@@ -15,6 +15,14 @@ use runtime::{Driver, Executor};
 use super::*;
 use crate::listener::{ListenAddress, ListenOptions, Listener};
 
+/// A reply without a record. It takes [`HEADER_FRAME_LEN`] bytes.
+const HEADER: ReplyHeader = ReplyHeader {
+    xid: 1,
+    zxid: 2,
+    err: 0,
+};
+const HEADER_FRAME_LEN: usize = 20;
+
 /// Runs `server` with one accepted connection, and `client` with the other end on its own thread. Does so on each
 /// driver, and returns the client's result, which must be the same on all.
 fn with_peer<C, R, S, F>(client: C, server: S) -> R
@@ -30,14 +38,14 @@ where
             let loopback = ListenAddress::At("127.0.0.1:0".parse().unwrap());
             let listener = Listener::bind(loopback, &ListenOptions::default(), &pool).unwrap();
             let address = listener.local_addr().unwrap();
+
             let client = thread::spawn(move || client(Peer::connect(address).unwrap()));
             let connection = Rc::new(listener.accept().await.unwrap());
             server(connection, ReceiveBuffer::new(&pool)).await;
+
             // Keep the executor running, because it closes a dropped socket only when it next polls.
-            runtime::file::unblock(move || Ok(client.join()))
-                .await
-                .unwrap()
-                .unwrap()
+            let joined = runtime::file::unblock(move || Ok(client.join())).await.unwrap();
+            joined.unwrap()
         })
     });
     assert!(others.iter().all(|other| *other == first), "the drivers differ");
@@ -76,6 +84,7 @@ fn frames_are_answered_and_the_end_is_seen() {
         peer.read_to_end(&mut answers).unwrap();
         answers
     };
+
     let answers = with_peer(client, |connection, mut inbox| async move {
         while let Some(frame) = next_frame(&connection, &mut inbox).await {
             connection.outbox().raw(&frame);
@@ -96,6 +105,7 @@ fn a_slow_reader_gets_everything_in_order() {
         answers
     };
     let value = |nr: usize| Bytes::from(vec![u8::try_from(nr).unwrap(); 100_000 * (nr % 3) + 10]);
+
     let answers = with_peer(client, |connection, _| async move {
         for nr in 0..VALUES / 2 {
             answer(&connection, &value(nr));
@@ -105,22 +115,24 @@ fn a_slow_reader_gets_everything_in_order() {
             flushed = connection.try_flush().unwrap();
         }
         assert_eq!(flushed, Flushed::Remainder, "the data exceeds any socket buffer");
+
         let flushing = {
             let connection = Rc::clone(&connection);
             runtime::spawn(async move { connection.flush().await.unwrap() })
         };
         yield_now().await;
+
         for nr in VALUES / 2..VALUES {
             answer(&connection, &value(nr));
         }
         assert_eq!(connection.try_flush().unwrap(), Flushed::Underway);
+
         MAY_READ.wait();
         flushing.await;
-        assert_eq!(
-            (connection.pending_bytes(), connection.try_flush().unwrap()),
-            (0, Flushed::All)
-        );
+        assert_eq!(connection.pending_bytes(), 0);
+        assert_eq!(connection.try_flush().unwrap(), Flushed::All);
     });
+
     let mut inbox = proto::jute::Reader::new(&answers);
     for nr in 0..VALUES {
         let mut frame = proto::jute::Reader::new(inbox.buffer().unwrap().unwrap());
@@ -137,6 +149,7 @@ fn close_wakes_the_reader_and_the_writer() {
         let mut sink = Vec::new();
         let _ = peer.read_to_end(&mut sink);
     };
+
     with_peer(client, |connection, mut inbox| async move {
         for _ in 0..100 {
             answer(&connection, &Bytes::from(vec![0; 100_000]));
@@ -149,6 +162,7 @@ fn close_wakes_the_reader_and_the_writer() {
             let connection = Rc::clone(&connection);
             runtime::spawn(async move { connection.receive(&mut inbox).await })
         };
+
         runtime::sleep(Duration::from_millis(20)).await;
         connection.close();
         connection.close();
@@ -167,6 +181,7 @@ fn a_closed_connection_receives_nothing_more() {
         SENT.wait();
         written.unwrap();
     };
+
     with_peer(client, |connection, mut inbox| async move {
         SENT.wait();
         connection.close();
@@ -180,6 +195,7 @@ fn a_flooding_peer_does_not_starve_other_tasks() {
         let flood = vec![0; 1 << 20];
         while peer.write_all(&flood).is_ok() {}
     };
+
     with_peer(client, |connection, mut inbox| async move {
         let received = Rc::new(Cell::new(0));
         let reader = {
@@ -192,6 +208,7 @@ fn a_flooding_peer_does_not_starve_other_tasks() {
                 }
             })
         };
+
         // A sleep would never return if the reader monopolised the executor.
         while received.get() < 16 << 20 {
             assert_eq!(Rc::strong_count(&received), 2, "the reader has ended early");
@@ -211,6 +228,7 @@ fn a_cancelled_flush_leaves_the_rest_to_the_next_one() {
         peer.read_to_end(&mut answers).unwrap();
         answers.len()
     };
+
     let received = with_peer(client, |connection, _| async move {
         for _ in 0..100 {
             answer(&connection, &Bytes::from(vec![0; 100_000]));
@@ -233,33 +251,27 @@ fn the_last_reply_arrives_despite_unread_input() {
         peer.read_to_end(&mut answer).unwrap();
         answer
     };
+
     let answer = with_peer(client, |connection, mut inbox| async move {
         connection.receive(&mut inbox).await.unwrap();
-        connection.outbox().reply_header(ReplyHeader {
-            xid: 1,
-            zxid: 2,
-            err: 0,
-        });
+        connection.outbox().reply_header(HEADER);
         connection.finish(&mut inbox, Duration::from_secs(5)).await;
     });
-    assert_eq!(answer.len(), 20);
+    assert_eq!(answer.len(), HEADER_FRAME_LEN);
 }
 
 #[test]
 fn finish_times_out_if_the_peer_does_not_close() {
     static MAY_CLOSE: Barrier = Barrier::new(2);
     let client = |mut peer: Peer| {
-        let mut answer = [0; 20];
+        let mut answer = [0; HEADER_FRAME_LEN];
         let read = peer.read_exact(&mut answer);
         MAY_CLOSE.wait();
         read.unwrap();
     };
+
     with_peer(client, |connection, mut inbox| async move {
-        connection.outbox().reply_header(ReplyHeader {
-            xid: 1,
-            zxid: 2,
-            err: 0,
-        });
+        connection.outbox().reply_header(HEADER);
         connection.finish(&mut inbox, Duration::from_millis(20)).await;
         assert!(connection.is_closed());
         MAY_CLOSE.wait();

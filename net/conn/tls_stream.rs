@@ -26,6 +26,7 @@ const ENCRYPT_MAX_BYTES: usize = 64 * 1024;
 /// requests.
 const DECRYPT_MAX_BYTES: usize = 8 * 1024;
 
+/// The TLS session of a connection, with its buffers.
 #[derive(Debug)]
 pub(super) struct TlsStream {
     session: RefCell<Session>,
@@ -43,17 +44,17 @@ impl TlsStream {
     pub(super) fn new(session: Session, inbox: ReceiveBuffer, plain: &[u8]) -> TlsStream {
         let pool = inbox.pool();
         let outbox = ReplyBuffer::new(pool);
-        let mut rest = ReceiveBuffer::new(pool);
-        rest.append(plain);
-        let session = RefCell::new(session);
+        let mut plaintext = ReceiveBuffer::new(pool);
+        plaintext.append(plain);
         TlsStream {
-            session,
+            session: RefCell::new(session),
             inbox: RefCell::new(inbox),
             outbox: RefCell::new(outbox),
-            plaintext: RefCell::new(rest),
+            plaintext: RefCell::new(plaintext),
         }
     }
 
+    /// Returns a copy of the peer's certificate chain, leaf first, if it has presented one.
     pub(super) fn peer_certificates(&self) -> Option<Vec<CertificateDer<'static>>> {
         self.session.borrow().peer_certificates().map(<[_]>::to_vec)
     }
@@ -64,6 +65,7 @@ impl TlsStream {
         let mut inbox = self.inbox.borrow_mut();
         let mut outbox = self.outbox.borrow_mut();
         let mut session = self.session.borrow_mut();
+
         let mut count = 0;
         while count < DECRYPT_MAX_BYTES {
             let mut take = |bytes: &[u8]| {
@@ -106,17 +108,17 @@ impl TlsStream {
     pub(super) fn end(&self) {
         let mut session = self.session.borrow_mut();
         let mut inbox = self.inbox.borrow_mut();
+        let mut outbox = self.outbox.borrow_mut();
         // This fails if the keys are exhausted. The peer then sees the socket close instead.
-        let _ = self
-            .outbox
-            .borrow_mut()
-            .append(|outgoing| session.send_close_notify(inbox.bytes_mut(), outgoing));
+        let _ = outbox.append(|outgoing| session.send_close_notify(inbox.bytes_mut(), outgoing));
     }
 
+    /// Returns the length of the ciphertext that is not yet sent.
     pub(super) fn unsent_bytes(&self) -> usize {
         self.outbox.borrow().pending_bytes()
     }
 
+    /// Discards the ciphertext that is not yet sent.
     pub(super) fn clear(&self) {
         self.outbox.borrow_mut().clear();
     }

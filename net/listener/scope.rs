@@ -19,6 +19,7 @@ pub(super) fn complete(mut address: SocketAddr) -> io::Result<SocketAddr> {
     Ok(address)
 }
 
+/// Returns the index of the only interface that has `address` in `table`, the contents of [`ADDRESSES_PATH`].
 fn interface_of(address: Ipv6Addr, table: &str) -> io::Result<u32> {
     let index_in = |line: &str| {
         let mut words = line.split_whitespace();
@@ -48,6 +49,8 @@ mod tests {
     #[test]
     fn an_address_must_be_on_exactly_one_interface() {
         let found = |address: &str| interface_of(address.parse().unwrap(), TABLE).ok();
-        assert_eq!(["fe80::1", "fe80::2", "fe80::3"].map(found), [None, Some(26), None]);
+        assert_eq!(found("fe80::1"), None, "two interfaces have it");
+        assert_eq!(found("fe80::2"), Some(0x1a));
+        assert_eq!(found("fe80::3"), None, "no interface has it");
     }
 }

@@ -1,6 +1,6 @@
 //! Tests of listening on loopback.
 
-use std::{net::TcpStream as Peer, process::Command, thread};
+use std::{net::TcpStream as Peer, os::fd::AsRawFd, process::Command, thread};
 
 use runtime::{Driver, Executor};
 use rustix::process::{Resource, Rlimit};
@@ -25,6 +25,7 @@ fn the_wildcard_accepts_ipv4_and_ipv6() {
         if address.is_ipv6() {
             addresses.push("::1");
         }
+
         for ip in addresses {
             let target = SocketAddr::new(ip.parse().unwrap(), address.port());
             let client = thread::spawn(move || Peer::connect(target).unwrap());
@@ -56,10 +57,12 @@ fn bind_each_skips_addresses_that_the_host_lacks() {
             let at: Vec<SocketAddr> = addresses.iter().map(|address| address.parse().unwrap()).collect();
             Listener::bind_each(&at, &ListenOptions::default(), &pool)
         };
+
         // Reserved for documentation (RFC 5737): no host has it.
         let missing = "192.0.2.1:0";
         assert_eq!(bind(&["127.0.0.1:0", missing, "127.0.0.2:0"]).unwrap().len(), 2);
         assert_eq!(bind(&[missing]).unwrap_err().kind(), io::ErrorKind::AddrNotAvailable);
+
         let taken = bind(&["127.0.0.1:0"]).unwrap();
         let taken = taken[0].local_addr().unwrap().to_string();
         assert_eq!(
@@ -79,12 +82,13 @@ fn accepting_survives_exhausted_descriptors() {
         run(accept_without_descriptors);
         return;
     }
+
     let name = thread::current().name().unwrap().to_owned();
     let child = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", &name])
         .env(CHILD_MARK, "1")
-        .output();
-    let child = child.unwrap();
+        .output()
+        .unwrap();
     assert!(child.status.success(), "{}", String::from_utf8_lossy(&child.stdout));
     assert!(String::from_utf8_lossy(&child.stdout).contains("1 passed"));
 }
@@ -98,12 +102,14 @@ fn a_backlog_of_connections_does_not_starve_other_tasks() {
             .map(|_| Peer::connect(target).unwrap())
             .collect();
         listener.accept_any().await.unwrap();
+
         let has_run = Rc::new(Cell::new(false));
         let flag = Rc::clone(&has_run);
         let _other = runtime::spawn(async move {
             runtime::sleep(Duration::ZERO).await;
             flag.set(true);
         });
+
         for _ in 0..2 * ATTEMPTS_PER_YIELD {
             listener.accept_any().await.unwrap();
         }
@@ -115,20 +121,21 @@ async fn accept_without_descriptors() {
     let listener = Listener::bind(ANY, &ListenOptions::default(), &Pool::new()).unwrap();
     let target = SocketAddr::new(Ipv4Addr::LOCALHOST.into(), listener.local_addr().unwrap().port());
     let client = Peer::connect(target).unwrap();
+
+    // Lower the limit to just above the descriptors in use, and take the remaining ones.
     let limit = rustix::process::getrlimit(Resource::Nofile);
     let mut spare = vec![client.try_clone().unwrap()];
-    let used = u64::try_from(std::os::fd::AsRawFd::as_raw_fd(&spare[0])).unwrap();
-    rustix::process::setrlimit(
-        Resource::Nofile,
-        Rlimit {
-            current: Some(used + 8),
-            ..limit
-        },
-    )
-    .unwrap();
+    let used = u64::try_from(spare[0].as_raw_fd()).unwrap();
+    let lowered = Rlimit {
+        current: Some(used + 8),
+        ..limit
+    };
+    rustix::process::setrlimit(Resource::Nofile, lowered).unwrap();
+
     while let Ok(another) = client.try_clone() {
         spare.push(another);
     }
+
     let freeing = runtime::spawn(async move {
         runtime::sleep(EXHAUSTED_PAUSE * 2).await;
         drop(spare);
@@ -137,6 +144,7 @@ async fn accept_without_descriptors() {
         listener.accept().await.unwrap().peer_addr(),
         client.local_addr().unwrap()
     );
+
     freeing.await;
     rustix::process::setrlimit(Resource::Nofile, limit).unwrap();
 }
