@@ -1,14 +1,15 @@
 //! The disk interface: the few operations that the log and the snapshots need, and their guarantees.
 //!
-//! It is implemented by [`OsDisk`](crate::os::OsDisk) (real files) and [`MemDisk`](crate::mem::MemDisk) (in memory, with
-//! fault injection).
+//! It is implemented by [`OsDisk`](crate::os::OsDisk) (real files) and [`MemDisk`](crate::mem::MemDisk) (in memory,
+//! with fault injection).
 //!
 //! - `write_durable` and `sync` make a file's contents durable, but not its name. `sync_dir` makes names durable, but
 //!   not contents.
 //! - Unsynced writes may survive a crash completely, partly or not at all, and in any order.
 //! - After a failed `write_durable` or `sync`, the state of the file's unsynced bytes is permanently unknown.
 //!
-//! The log and the snapshots are read through memory maps. Locking is in [`lock`](crate::lock), and all policy is left to the callers.
+//! The log and the snapshots are read through memory maps. Locking is in [`lock`](crate::lock), and all policy is left
+//! to the callers.
 
 use std::future::Future;
 use std::io;
@@ -79,7 +80,7 @@ pub struct Entry {
     pub len: u64,
 }
 
-/// What a name leads to. A file that replaces another under the same name has other metadata.
+/// Identifies a file or directory. A file that replaces another under the same name has different metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Metadata {
     /// Whether it is a directory.
@@ -171,7 +172,8 @@ pub trait Disk: Clone + 'static {
     /// Maps a whole file for reading. This crate never truncates a mapped file; see [`DiskMap`] for what happens if
     /// another process does.
     fn map(&self, path: &Path) -> io::Result<Self::Map>;
-    /// Like [`map`](Disk::map), but only the calling task waits for the disk, and dropping the map does not wait for it.
+    /// Like [`map`](Disk::map), but only the calling task waits for the disk, and dropping the map does not wait for
+    /// it.
     fn map_async(&self, path: &Path) -> impl Future<Output = io::Result<Self::Map>> {
         async { self.map(path) }
     }
@@ -245,7 +247,8 @@ pub trait DiskFile: 'static {
     }
     /// Makes all bytes of this file durable.
     fn sync(&self) -> impl Future<Output = io::Result<()>>;
-    /// Closes the file, without reporting errors of unsynced writes. Dropping it also closes it, but may block the thread.
+    /// Closes the file, without reporting errors of unsynced writes. Dropping it also closes it, but may block the
+    /// thread.
     fn close(self) -> impl Future<Output = io::Result<()>>;
 }
 
@@ -326,23 +329,11 @@ pub async fn write_zeros_while<F: DiskFile>(
 /// Treats a missing file as successfully removed. An earlier attempt may have removed it and still failed, which must
 /// not block later purges.
 pub(crate) fn ignore_not_found(removed: io::Result<()>) -> io::Result<()> {
-    removed.or_else(|error| {
-        if error.kind() == io::ErrorKind::NotFound {
-            Ok(())
-        } else {
-            Err(error)
-        }
-    })
+    match removed {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
 }
-
-/// Joins `dir` and `name`.
-pub(crate) fn join(dir: &Path, name: &str) -> PathBuf {
-    dir.join(name)
-}
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{FreeSpace as Free, OpenMode as Open};
 
 /// A file to verify, as [`Disk::scrub_target`](crate::Disk::scrub_target) returns it.
 #[derive(Debug)]
@@ -351,6 +342,7 @@ pub struct ScrubTarget {
     pub(crate) contents: Contents,
 }
 
+/// Where the bytes of a [`ScrubTarget`] come from.
 #[derive(Debug)]
 pub(crate) enum Contents {
     /// The file is opened when it is verified.
@@ -360,6 +352,7 @@ pub(crate) enum Contents {
 }
 
 impl ScrubTarget {
+    /// Creates a target for a real file, without opening it yet.
     pub(crate) fn on_disk(path: &Path) -> ScrubTarget {
         ScrubTarget {
             path: path.to_owned(),
@@ -367,6 +360,7 @@ impl ScrubTarget {
         }
     }
 
+    /// Creates a target that holds a copy of a file's bytes. `None` means that the file does not exist.
     pub(crate) fn in_memory(path: &Path, bytes: Option<Vec<u8>>) -> ScrubTarget {
         ScrubTarget {
             path: path.to_owned(),
@@ -374,3 +368,7 @@ impl ScrubTarget {
         }
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{FreeSpace as Free, OpenMode as Open};

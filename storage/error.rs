@@ -102,6 +102,7 @@ pub enum OpenError {
 pub type VisitError = Box<dyn Error + Send + Sync>;
 
 impl OpenError {
+    /// Returns a function for `map_err` that adds the failed operation and its file to an I/O error.
     pub(crate) fn io(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> OpenError {
         move |source| OpenError::Io {
             doing,
@@ -187,6 +188,17 @@ pub struct PurgeError {
     pub source: io::Error,
 }
 
+impl PurgeError {
+    /// Returns a function for `map_err` that adds the failed operation and its file to an I/O error.
+    pub(crate) fn io(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> PurgeError {
+        move |source| PurgeError {
+            doing,
+            path: path.to_owned(),
+            source,
+        }
+    }
+}
+
 /// Why a repair did nothing, or stopped before it changed the log.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -256,17 +268,16 @@ pub enum SnapshotError {
 }
 
 impl SnapshotError {
+    /// Returns a function for `map_err` that adds the failed operation and its file to an I/O error. A full disk
+    /// becomes [`NoSpace`](SnapshotError::NoSpace).
     pub(crate) fn io(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> SnapshotError {
-        move |source| match is_no_space(&source) {
-            true => SnapshotError::NoSpace {
-                path: path.to_owned(),
-                source,
-            },
-            false => SnapshotError::Io {
-                doing,
-                path: path.to_owned(),
-                source,
-            },
+        move |source| {
+            let path = path.to_owned();
+            if is_no_space(&source) {
+                SnapshotError::NoSpace { path, source }
+            } else {
+                SnapshotError::Io { doing, path, source }
+            }
         }
     }
 }
@@ -302,7 +313,10 @@ impl fmt::Display for SnapshotError {
                     "none of the {count} snapshots in {dir} can be read: restore one from a backup"
                 )?;
                 // Include the causes in the message. The list is short, because few snapshots are kept.
-                causes.iter().try_for_each(|cause| write!(f, "; {cause}"))
+                for cause in causes {
+                    write!(f, "; {cause}")?;
+                }
+                Ok(())
             }
         }
     }

@@ -21,7 +21,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::disk::{Disk, join};
+use crate::disk::Disk;
 use crate::error::GenerationError;
 use crate::{segment, snapshot};
 
@@ -29,7 +29,7 @@ use crate::{segment, snapshot};
 pub fn generation_dir(base: &Path, number: u64) -> PathBuf {
     match number {
         0 => base.to_owned(),
-        number => join(base, &format!("history-{number}")),
+        number => base.join(format!("history-{number}")),
     }
 }
 
@@ -57,22 +57,17 @@ pub async fn remove_generation<D: Disk>(disk: &D, dir: &Path) -> Result<(), Gene
         entries => entries.map_err(GenerationError::at("list", dir))?,
     };
     for entry in entries.iter().filter(|entry| is_state(&entry.name)) {
-        let path = join(dir, &entry.name);
+        let path = dir.join(&entry.name);
         disk.remove(&path).await.map_err(GenerationError::at("remove", &path))?;
     }
+
     // Sync now, because startup no longer cleans this directory once later generations exist.
     disk.sync_dir(dir)
         .await
         .map_err(GenerationError::at("sync the directory", dir))?;
+
     match disk.remove_dir(dir).await {
-        Err(error)
-            if matches!(
-                error.kind(),
-                io::ErrorKind::DirectoryNotEmpty | io::ErrorKind::ResourceBusy
-            ) =>
-        {
-            Ok(())
-        }
+        Err(error) if is_still_in_use(&error) => Ok(()),
         removed => removed.map_err(GenerationError::at("remove the directory", dir)),
     }
 }
@@ -87,22 +82,32 @@ pub async fn move_generation<D: Disk>(disk: &D, dir: &Path, to: &Path) -> Result
         entries => entries.map_err(GenerationError::at("list", dir))?,
     };
     for entry in entries.iter().filter(|entry| is_state(&entry.name)) {
-        let path = join(dir, &entry.name);
-        disk.rename(&path, &join(to, &entry.name))
+        let path = dir.join(&entry.name);
+        disk.rename(&path, &to.join(&entry.name))
             .await
             .map_err(GenerationError::at("move", &path))?;
     }
+
     disk.sync_dir(to)
         .await
         .map_err(GenerationError::at("sync the directory", to))
 }
 
+/// Returns whether a directory could not be removed because it holds other files or is a mount point.
+fn is_still_in_use(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::DirectoryNotEmpty | io::ErrorKind::ResourceBusy
+    )
+}
+
 /// Returns whether a file with this name belongs to a log or its snapshots.
 fn is_state(name: &str) -> bool {
-    let is_log = segment::index_of(name)
-        .or(segment::new_number_of(name))
-        .or(segment::spare_number_of(name));
-    is_log.is_some() || snapshot::seq_of(name).is_some() || snapshot::is_left_over(name)
+    let is_log = segment::index_of(name).is_some()
+        || segment::new_number_of(name).is_some()
+        || segment::spare_number_of(name).is_some();
+    let is_snapshot = snapshot::seq_of(name).is_some() || snapshot::is_left_over(name);
+    is_log || is_snapshot
 }
 
 #[cfg(test)]

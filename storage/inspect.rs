@@ -6,7 +6,7 @@
 use std::io;
 use std::path::Path;
 
-use crate::disk::{Disk, join};
+use crate::disk::Disk;
 use crate::error::OpenError;
 use crate::log::LogOptions;
 use crate::recover;
@@ -41,6 +41,7 @@ pub async fn inspect<D: Disk>(disk: &D, dir: &Path) -> io::Result<LogPresence> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(LogPresence::Nothing),
         entries => entries?,
     };
+
     let mut indices: Vec<u64> = entries
         .iter()
         .filter_map(|entry| segment::index_of(&entry.name))
@@ -56,13 +57,16 @@ pub async fn inspect<D: Disk>(disk: &D, dir: &Path) -> io::Result<LogPresence> {
             LogPresence::Nothing
         });
     }
+
     // The newest segment may be prepared but unused, and then has no header yet.
     for index in indices.into_iter().rev() {
-        if let HeaderStatus::Header(header) = segment::mapped_header(&disk.map(&join(dir, &segment::name(index)))?) {
-            return Ok(LogPresence::Log(Some(LogSummary {
+        let map = disk.map(&dir.join(segment::name(index)))?;
+        if let HeaderStatus::Header(header) = segment::mapped_header(&map) {
+            let summary = LogSummary {
                 salt: header.home.salt,
                 prev_seq: header.prev_seq,
-            })));
+            };
+            return Ok(LogPresence::Log(Some(summary)));
         }
     }
     Ok(LogPresence::Log(None))
@@ -94,6 +98,7 @@ mod tests {
         let disk = MemDisk::new();
         let dir = Path::new("/log");
         assert_eq!(block_on(inspect(&disk, dir)).unwrap(), LogPresence::Nothing);
+
         let (log, ..) = open(&disk);
         write(&log, 1..=400);
         let LogPresence::Log(Some(sign)) = block_on(inspect(&disk, dir)).unwrap() else {
@@ -114,10 +119,12 @@ mod tests {
         let dir = Path::new("/log");
         let (log, ..) = open(&disk);
         write(&log, 1..=3);
+
         for path in disk.paths() {
             disk.corrupt(&path, |bytes| bytes[20] ^= 1);
         }
         assert_eq!(block_on(inspect(&disk, dir)).unwrap(), LogPresence::Log(None));
+
         for path in disk.paths() {
             block_on(disk.rename(&path, &dir.join("new.0000000000000001"))).unwrap();
         }

@@ -19,6 +19,9 @@ use crate::os::create_dir_durably;
 /// File name of the lock.
 pub const LOCK_NAME: &str = "lock";
 
+/// The most bytes that are read of the owner's process id.
+const PID_LEN_MAX_BYTES: u64 = 16;
+
 /// The lock on a directory. Dropping it releases the lock.
 #[derive(Debug)]
 pub struct DirLock {
@@ -34,10 +37,11 @@ impl DirLock {
     /// If another process holds the lock, or a system call fails.
     pub fn take(dir: &Path) -> Result<DirLock, LockError> {
         let path = dir.join(LOCK_NAME);
-        let fail = |doing: &'static str, at: &Path| {
-            let path = at.to_owned();
+        let fail = |doing: &'static str, path: &Path| {
+            let path = path.to_owned();
             move |source: io::Error| LockError::Io { doing, path, source }
         };
+
         create_dir_durably(dir).map_err(fail("create the directory", dir))?;
         let mut file = OpenOptions::new()
             .read(true)
@@ -46,16 +50,16 @@ impl DirLock {
             .truncate(false)
             .open(&path)
             .map_err(fail("open the lock", &path))?;
+
         match flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => {}
             Err(rustix::io::Errno::WOULDBLOCK) => {
-                return Err(LockError::Held {
-                    pid: read_pid(&mut file),
-                    path,
-                });
+                let pid = read_pid(&mut file);
+                return Err(LockError::Held { path, pid });
             }
             Err(error) => return Err(fail("lock", &path)(error.into())),
         }
+
         match write_pid(&mut file) {
             // The lock works without the process id, and a server can still serve reads from a full disk.
             Err(error) if is_no_space(&error) => {}
@@ -75,7 +79,7 @@ fn write_pid(file: &mut File) -> io::Result<()> {
 /// Reads the owner's process id. Returns `None` if there is none, as when the owner is still writing it.
 fn read_pid(file: &mut File) -> Option<u32> {
     let mut text = String::new();
-    file.take(16).read_to_string(&mut text).ok()?;
+    file.take(PID_LEN_MAX_BYTES).read_to_string(&mut text).ok()?;
     text.trim().parse().ok()
 }
 
@@ -110,19 +114,22 @@ mod tests {
     /// Regression: the sync of the new name failed, because it opens the parent for reading.
     #[test]
     fn directory_is_created_in_a_parent_that_is_not_readable() {
+        const NOBODY: u32 = 65534;
         let parent = tempfile::tempdir().unwrap();
         let set_mode = |mode| std::fs::set_permissions(parent.path(), PermissionsExt::from_mode(mode)).unwrap();
         set_mode(0o333);
         let dir = parent.path().join("data");
+
         let taken = std::thread::spawn(move || {
             // Root can read any directory.
             if rustix::process::geteuid().is_root() {
-                rustix::thread::set_thread_uid(rustix::process::Uid::from_raw(65534)).unwrap();
+                rustix::thread::set_thread_uid(rustix::process::Uid::from_raw(NOBODY)).unwrap();
             }
             DirLock::take(&dir)
         });
         let taken = taken.join().unwrap();
         set_mode(0o700);
+
         taken.unwrap();
     }
 

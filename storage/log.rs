@@ -32,7 +32,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use crate::disk::{BLOCK, Disk, DiskFile, FreeSpace, Strategy, Wait, block_up, join};
+use crate::disk::{BLOCK, Disk, DiskFile, FreeSpace, Strategy, Wait, block_up};
 use crate::error::{AppendError, OpenError, SyncError};
 use crate::record::{self, BATCH_HEADER_LEN, Position, SegmentId};
 use crate::segment::{self, BATCHES_AT, SEGMENT_LEN_MAX, SEGMENT_LEN_MIN};
@@ -88,11 +88,11 @@ impl LogOptions {
         self
     }
 
+    /// Checks that the lengths are within their limits, and fit each other.
     pub(crate) fn check(&self) -> Result<(), OpenError> {
         let wrong = |reason| Err(OpenError::Options { reason });
-        if !(SEGMENT_LEN_MIN..=SEGMENT_LEN_MAX).contains(&self.segment_len)
-            || !self.segment_len.is_multiple_of(BLOCK as u64)
-        {
+        let is_in_range = (SEGMENT_LEN_MIN..=SEGMENT_LEN_MAX).contains(&self.segment_len);
+        if !is_in_range || !self.segment_len.is_multiple_of(BLOCK as u64) {
             return wrong("a log segment must be 64 KiB to 1 GiB long and a multiple of 4 KiB");
         }
         if self.record_len_max > RECORD_LEN_MAX {
@@ -139,9 +139,9 @@ pub struct Log<D: Disk> {
     pub(crate) next_len: Cell<u64>,
     /// The segment length needed by a record that was rejected because the next segment is too short, or 0.
     pub(crate) wanted_len: Cell<u64>,
-    /// The free bytes needed in addition to the allocated ones, as of the last check. The next field records whether
-    /// they were lacking.
+    /// The free bytes needed in addition to the allocated ones, as of the last check.
     free_wanted: Cell<u64>,
+    /// Whether the disk had less than `free_wanted` at that check.
     is_low_on_space: Cell<bool>,
 }
 
@@ -188,6 +188,7 @@ impl<D: Disk> Log<D> {
         if payload_len > self.options.record_len_max {
             return Err(AppendError::TooLong);
         }
+
         let state = &mut *self.state.borrow_mut();
         assert!(!self.truncating.get(), "nothing is appended while the log is truncated");
         assert!(
@@ -198,6 +199,7 @@ impl<D: Disk> Log<D> {
         if state.failed.is_some() {
             return Err(AppendError::Failed);
         }
+
         let len = record::record_len(payload_len);
         if !self.fits_pending_limit(state, len) {
             return Err(AppendError::Busy);
@@ -224,6 +226,7 @@ impl<D: Disk> Log<D> {
             self.wanted_len.set(0);
             return state.roll(self.next_len.get());
         }
+
         self.hurry();
         if needed > self.options.segment_len.max(self.wanted_len.get()) {
             self.wanted_len.set(needed);
@@ -246,7 +249,12 @@ impl<D: Disk> Log<D> {
             "a segment is closed between other operations"
         );
         let state = &mut *self.state.borrow_mut();
-        if state.failed.is_none() && state.active.home == id && !state.roll(self.next_len.get()) {
+        let is_active = state.failed.is_none() && state.active.home == id;
+        if !is_active {
+            return;
+        }
+        let has_rolled = state.roll(self.next_len.get());
+        if !has_rolled {
             self.hurry();
         }
     }
@@ -287,11 +295,13 @@ impl<D: Disk> Log<D> {
     pub async fn sync_by(&self, wait: Wait) -> Result<u64, SyncError> {
         assert!(!self.syncing.replace(true), "one sync at a time");
         let guard = SyncGuard { log: self };
+
         // The limit on pending bytes ends this loop, because the open chunk is not written in the meantime.
         while self.state.borrow().sealed_count() > 0 {
             self.write_chunk(ChunkKind::Sealed, wait).await?;
         }
         self.write_chunk(ChunkKind::Open, wait).await?;
+
         std::mem::forget(guard);
         self.syncing.set(false);
         Ok(self.state.borrow().durable_seq)
@@ -336,10 +346,11 @@ impl<D: Disk> Log<D> {
     pub fn has_room_for(&self, payload_len: usize) -> bool {
         let state = self.state.borrow();
         let len = record::record_len(payload_len);
+        let fits_next_segment = || state.next.is_some() && segment_len_for(len) <= self.next_len.get();
         payload_len <= self.options.record_len_max
             && state.failed.is_none()
             && self.fits_pending_limit(&state, len)
-            && (state.fits(len) || (state.next.is_some() && segment_len_for(len) <= self.next_len.get()))
+            && (state.fits(len) || fits_next_segment())
     }
 
     /// Returns whether the disk was low on free space at the last [check](Log::check_free_space).
@@ -371,8 +382,10 @@ impl<D: Disk> Log<D> {
         self.disk.free_async(&self.options.dir).await
     }
 
+    /// Records the result of a check of the free space. Returns whether the free space is known.
     fn note_free_space(&self, free: Option<FreeSpace>) -> bool {
         let Some(free) = free else { return false };
+
         let longest = segment_len_for(record::record_len(self.options.record_len_max));
         let for_longest = if longest > self.options.segment_len { longest } else { 0 };
         let for_copies = if free.is_copied {
@@ -380,6 +393,7 @@ impl<D: Disk> Log<D> {
         } else {
             0
         };
+
         self.free_wanted.set(for_longest + for_copies);
         self.is_low_on_space.set(free.bytes < self.free_wanted.get());
         true
@@ -401,21 +415,23 @@ impl<D: Disk> Log<D> {
     }
 
     /// Writes the next chunk of the given kind, if there is one.
-    async fn write_chunk(&self, take: ChunkKind, wait: Wait) -> Result<(), SyncError> {
+    async fn write_chunk(&self, kind: ChunkKind, wait: Wait) -> Result<(), SyncError> {
         let taken = {
             let state = &mut *self.state.borrow_mut();
             if let Some(failed) = &state.failed {
                 return Err(failed.clone());
             }
-            state.take(take)
+            state.take(kind)
         };
         let Some((chunk, len)) = taken else { return Ok(()) };
+
         let done = Position {
             index: chunk.home.index,
             offset: chunk.end(),
         };
         let last_seq = chunk.last_seq;
         let count = chunk.count;
+
         let written = chunk
             .file
             .write_durable(chunk.buffer, len, chunk.file_offset, wait)
@@ -424,12 +440,14 @@ impl<D: Disk> Log<D> {
             Ok(()) => self.state.borrow_mut().on_durable(done, last_seq, count > 0),
             Err(source) => return Err(self.fail("write and sync", done.index, source)),
         }
+
         if self.free_wanted.get() > 0 {
             self.check_free_space();
         }
         Ok(())
     }
 
+    /// Closes the log, and returns the error for this failure. The log keeps its first error for later syncs.
     fn fail(&self, doing: &'static str, index: u64, source: io::Error) -> SyncError {
         let path = self.segment_path(index);
         let error = SyncError {
@@ -441,10 +459,12 @@ impl<D: Disk> Log<D> {
         error
     }
 
+    /// Returns the path of segment `index`, whether or not it exists.
     pub(crate) fn segment_path(&self, index: u64) -> PathBuf {
-        join(&self.options.dir, &segment::name(index))
+        self.options.dir.join(segment::name(index))
     }
 
+    /// Returns the directory that holds the segments.
     pub(crate) fn dir(&self) -> &Path {
         &self.options.dir
     }

@@ -73,26 +73,23 @@ pub async fn save<D: Disk>(disk: &D, dir: &Path, name: &str, value: &[u8]) -> io
 /// If the value does not survive a round trip, which is a bug.
 pub fn fuzz_mirrored(bytes: &[u8]) {
     drop(decode(bytes));
-    assert_eq!(
-        decode(&encode(bytes)),
-        Contents::Value {
-            value: bytes.to_vec(),
-            is_redundant: true
-        }
-    );
+    let expected = Contents::Value {
+        value: bytes.to_vec(),
+        is_redundant: true,
+    };
+    assert_eq!(decode(&encode(bytes)), expected);
 }
 
+/// Returns the contents of a file with two copies of `value`.
 fn encode(value: &[u8]) -> Vec<u8> {
-    let mut copy = [
-        &MAGIC[..],
-        &VERSION.to_le_bytes(),
-        &[0; 4],
-        &(value.len() as u64).to_le_bytes(),
-        value,
-    ]
-    .concat();
+    let mut copy = vec![0; VALUE_AT];
+    copy[0..8].copy_from_slice(MAGIC);
+    copy[8..12].copy_from_slice(&VERSION.to_le_bytes());
+    copy[16..24].copy_from_slice(&(value.len() as u64).to_le_bytes());
+    copy.extend_from_slice(value);
     let crc = crc(&copy);
     copy[12..16].copy_from_slice(&crc.to_le_bytes());
+
     copy.resize(copy.len().next_multiple_of(BLOCK), 0);
     copy.repeat(2)
 }
@@ -105,7 +102,8 @@ fn crc(copy: &[u8]) -> u32 {
 }
 
 fn decode(bytes: &[u8]) -> Contents {
-    let [first, second] = [bytes, &bytes[bytes.len() / 2..]].map(decode_copy);
+    let first = decode_copy(bytes);
+    let second = decode_copy(&bytes[bytes.len() / 2..]);
     let is_redundant = first == second;
     match first.or(second) {
         Some((VERSION, value)) => Contents::Value { value, is_redundant },
@@ -116,11 +114,17 @@ fn decode(bytes: &[u8]) -> Contents {
 
 /// Returns the format version and the value of the copy at the start of `bytes`, if it is intact.
 fn decode_copy(bytes: &[u8]) -> Option<(u32, Vec<u8>)> {
-    let len = usize::try_from(u64_at(bytes.get(..VALUE_AT)?, 16)).ok()?;
+    let header = bytes.get(..VALUE_AT)?;
+    let value_len = usize::try_from(u64_at(header, 16)).ok()?;
+    let end = VALUE_AT.checked_add(value_len)?;
+
     // Copy before checking, because a mapped page can turn into zeros at any time.
-    let mut copy = bytes.get(..VALUE_AT.checked_add(len)?)?.to_vec();
-    let is_intact = copy.starts_with(MAGIC) && u32_at(&copy, 12) == crc(&copy);
-    is_intact.then(|| (u32_at(&copy, 8), copy.split_off(VALUE_AT)))
+    let mut copy = bytes.get(..end)?.to_vec();
+    if !copy.starts_with(MAGIC) || u32_at(&copy, 12) != crc(&copy) {
+        return None;
+    }
+    let version = u32_at(&copy, 8);
+    Some((version, copy.split_off(VALUE_AT)))
 }
 
 #[cfg(test)]
@@ -142,6 +146,7 @@ mod tests {
         let path = Path::new("/data/file");
         block_on(disk.create_dir(dir)).unwrap();
         assert_eq!(read(&disk, path).unwrap(), Contents::Missing);
+
         for value in [&[7; 3 * BLOCK][..], b"", b"short"] {
             block_on(save(&disk, dir, "file", value)).unwrap();
             assert_eq!(read(&disk.crash(), path).unwrap(), intact(value, true));
@@ -160,16 +165,12 @@ mod tests {
             let mut flipped = bytes.clone();
             zeroed[at..at + BLOCK].fill(0);
             flipped[at + 20] ^= 0x80;
-            assert_eq!(
-                [decode(&zeroed), decode(&flipped)],
-                [intact(&value, false), intact(&value, false)]
-            );
+            assert_eq!(decode(&zeroed), intact(&value, false));
+            assert_eq!(decode(&flipped), intact(&value, false));
         }
         assert_eq!(decode(&bytes[..bytes.len() / 2]), intact(&value, false));
-        assert_eq!(
-            [decode(&[]), decode(&vec![0; bytes.len()])],
-            [Contents::Damaged, Contents::Damaged]
-        );
+        assert_eq!(decode(&[]), Contents::Damaged);
+        assert_eq!(decode(&vec![0; bytes.len()]), Contents::Damaged);
     }
 
     #[test]

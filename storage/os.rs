@@ -3,12 +3,12 @@
 //!
 //! These operations use plain system calls instead:
 //!
-//! - Buffered writes to a file whose syncs are fast. A worker thread costs more than the copy into the page cache. Such a
-//!   write may occasionally wait for the journal.
-//! - Writes and syncs with [`Wait::Blocking`], which is used when no other task would be delayed. A worker thread and its two
-//!   wake-ups cost a third of a sync.
-//! - `map`, `free` and the other methods that are not async. A server that is serving uses the async ones, except that a log
-//!   whose space cannot be allocated in advance checks the free space after each batch.
+//! - Buffered writes to a file whose syncs are fast. A worker thread costs more than the copy into the page cache. Such
+//!   a write may occasionally wait for the journal.
+//! - Writes and syncs with [`Wait::Blocking`], which is used when no other task would be delayed. A worker thread and
+//!   its two wake-ups cost a third of a sync.
+//! - `map`, `free` and the other methods that are not async. A server that is serving uses the async ones, except that
+//!   a log whose space cannot be allocated in advance checks the free space after each batch.
 //!
 //! There are fallbacks for file systems that lack a feature:
 //!
@@ -40,6 +40,7 @@ use crate::disk::{Disk, Entry, FreeSpace, Metadata, OpenMode, Strategy};
 use crate::lock::segments::SegmentLock;
 use crate::scrub::ScrubTarget;
 use crate::sys::map::ReadMap;
+use file::is_direct;
 pub use file::{AlignedBuffer, OsBuffer, OsFile};
 use space::SpaceTracker;
 
@@ -47,9 +48,13 @@ use space::SpaceTracker;
 const RECLAIM_STEP_BYTES: u64 = 4 << 20;
 const RECLAIM_INTERVAL: Duration = Duration::from_millis(10);
 
+/// The permissions of a new file: its owner may write it, and its group may read it.
+const FILE_MODE: u32 = 0o640;
+
 /// The operating system's file system.
 #[derive(Clone, Default)]
 pub struct OsDisk {
+    /// Whether the lack of O_DIRECT has been logged.
     warned: Rc<Cell<bool>>,
     space: Rc<SpaceTracker>,
 }
@@ -62,7 +67,10 @@ impl OsDisk {
 
     fn warn_indirect(&self, path: &Path) {
         if !self.warned.replace(true) {
-            tracing::warn!(path = %path.display(), "O_DIRECT is not available: writing through the page cache, which is slower");
+            tracing::warn!(
+                path = %path.display(),
+                "O_DIRECT is not available: writing through the page cache, which is slower"
+            );
         }
     }
 }
@@ -90,10 +98,12 @@ impl Disk for OsDisk {
             Strategy::Mapped if is_copy_on_write().await? => Strategy::Buffered,
             strategy => strategy,
         };
+
         let ((file, lock), strategy) = match open_file(path, open, strategy).await {
-            Err(error) if !flags(strategy).is_empty() && error.kind() == io::ErrorKind::InvalidInput => {
+            Err(error) if is_direct(strategy) && error.kind() == io::ErrorKind::InvalidInput => {
                 self.warn_indirect(path);
-                (open_file(path, open, Strategy::Buffered).await?, Strategy::Buffered)
+                let opened = open_file(path, open, Strategy::Buffered).await?;
+                (opened, Strategy::Buffered)
             }
             opened => (opened?, strategy),
         };
@@ -105,7 +115,8 @@ impl Disk for OsDisk {
     }
 
     async fn free_async(&self, dir: &Path) -> Option<FreeSpace> {
-        self.space.free(&unblock_at(dir, |dir| Ok(statfs(dir)?)).await.ok()?)
+        let statistics = unblock_at(dir, |dir| Ok(statfs(dir)?)).await.ok()?;
+        self.space.free(&statistics)
     }
 
     fn overwrites_in_place(&self, dir: &Path) -> bool {
@@ -215,15 +226,28 @@ async fn unblock_at<T: Send + 'static>(path: &Path, call: fn(&Path) -> io::Resul
 pub(crate) fn create_dir_durably(dir: &Path) -> io::Result<()> {
     let missing: Vec<&Path> = dir.ancestors().take_while(|dir| !dir.exists()).collect();
     fs::create_dir_all(dir)?;
-    match missing.iter().copied().chain([dir]).try_for_each(sync_parent) {
+    let synced = sync_parents(&missing).and_then(|()| sync_parent(dir));
+    match synced {
         // The parent is not accessible to us, so the creator of `dir` is responsible for syncing it.
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied && missing.is_empty() => Ok(()),
         // A directory that we may write but not read cannot be opened, so its whole file system is synced.
-        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(rustix::fs::syncfs(fs::File::open(dir)?)?),
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+            let opened = fs::File::open(dir)?;
+            Ok(rustix::fs::syncfs(opened)?)
+        }
         synced => synced,
     }
 }
 
+/// Makes the directory entry of each of `dirs` durable.
+fn sync_parents(dirs: &[&Path]) -> io::Result<()> {
+    for dir in dirs {
+        sync_parent(dir)?;
+    }
+    Ok(())
+}
+
+/// Lists the regular files in `dir` whose names are UTF-8, sorted by name.
 fn list_files(dir: &Path) -> io::Result<Vec<Entry>> {
     let mut entries = Vec::new();
     for entry in fs::read_dir(dir)? {
@@ -233,7 +257,9 @@ fn list_files(dir: &Path) -> io::Result<Vec<Entry>> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             metadata => metadata?,
         };
-        if let (true, Ok(name)) = (metadata.is_file(), entry.file_name().into_string()) {
+        if metadata.is_file()
+            && let Ok(name) = entry.file_name().into_string()
+        {
             entries.push(Entry {
                 name,
                 len: metadata.len(),
@@ -251,6 +277,7 @@ fn remove_and_reclaim(path: &Path) -> io::Result<()> {
     fs::remove_file(path)?;
     // Otherwise a crash could bring the file back with only part of its content.
     sync_parent(path)?;
+
     // If the thread is unavailable or its queue is full, closing the file frees all its space at once.
     RECLAIMING.fetch_add(1, Ordering::Relaxed);
     if RECLAIM_QUEUE.try_send(file).is_err() {
@@ -310,8 +337,9 @@ async fn open_file(path: &Path, open: OpenMode, strategy: Strategy) -> io::Resul
         .write(true)
         .create(is_fresh)
         .truncate(is_fresh)
-        .mode(0o640);
+        .mode(FILE_MODE);
     options.custom_flags(flags(strategy).bits().cast_signed());
+
     unblock(move || {
         let file = options.open(&path)?;
         let lock = SegmentLock::take(&file, &path);

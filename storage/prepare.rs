@@ -24,7 +24,7 @@ use std::time::Duration;
 use probe::Probe;
 
 use crate::disk::{
-    BLOCK, Disk, DiskFile, OpenMode, Strategy, ignore_not_found, join, write_padded, write_zeros, write_zeros_while,
+    BLOCK, Disk, DiskFile, OpenMode, Strategy, ignore_not_found, write_padded, write_zeros, write_zeros_while,
 };
 use crate::error::{PrepareError, PurgeError, is_no_space};
 use crate::log::{InProgress, Log, LogOptions, Prepared, SegmentInfo, State};
@@ -33,8 +33,8 @@ use crate::segment;
 /// The number of spares that a start keeps.
 pub const SPARES_MAX: usize = 1;
 
-/// A purge keeps as many spares as it frees segments, because about that many are needed before the next purge. These are
-/// the limits, unless one segment is larger.
+/// A purge keeps as many spares as it frees segments, because about that many are needed before the next purge. These
+/// are the limits, unless one segment is larger.
 const PURGE_SPARES_MAX: u64 = 4;
 const PURGE_SPARES_MAX_BYTES: u64 = 256 << 20;
 /// Spares must not take the space that the next snapshot needs.
@@ -47,8 +47,17 @@ const FILL_PAUSE: Duration = Duration::from_micros(2_500);
 /// slice.
 const FILL_PAUSE_AHEAD: Duration = Duration::from_millis(40);
 
-/// A failed step: the operation as a verb, and the underlying error.
-pub(crate) type FailedStep = (&'static str, io::Error);
+/// A step in the preparation of a segment that has failed.
+pub(crate) struct FailedStep {
+    /// The operation, as a verb.
+    pub doing: &'static str,
+    pub source: io::Error,
+}
+
+/// Returns a function for `map_err` that names the step that has failed.
+fn failed(doing: &'static str) -> impl FnOnce(io::Error) -> FailedStep {
+    move |source| FailedStep { doing, source }
+}
 
 impl<D: Disk> Log<D> {
     /// Prepares the next segment, unless it is already prepared.
@@ -65,11 +74,12 @@ impl<D: Disk> Log<D> {
     /// # Cancel safety
     /// Cancel safe: the next call or the next start reuses or removes a partly prepared file.
     pub async fn prepare_next(&self) -> Result<(), PrepareError> {
-        let _doing = InProgress::begin(&self.preparing, "one segment is made at a time");
+        let _in_progress = InProgress::begin(&self.preparing, "one segment is made at a time");
         let options = LogOptions {
             segment_len: self.next_len_wanted(),
             ..self.options.clone()
         };
+
         let (index, spare) = {
             let state = &mut *self.state.borrow_mut();
             if self.has_next(state) {
@@ -86,17 +96,17 @@ impl<D: Disk> Log<D> {
             state.next = None;
             (state.active.home.index + 1, spare)
         };
+
         let made = match spare {
             Some(number) => reuse(&self.disk, &options, number, index).await,
             None => {
-                make(&self.disk, &options, index, &[], async |filled| {
-                    self.pace_filling(filled).await
-                })
-                .await
+                let pace = async |filled| self.pace_filling(filled).await;
+                make(&self.disk, &options, index, &[], pace).await
             }
         };
         self.check_free_space_async().await;
         let file = made.map_err(|step| self.prepare_error(index, options.segment_len, step))?;
+
         let state = &mut *self.state.borrow_mut();
         assert_eq!(
             state.active.home.index + 1,
@@ -118,7 +128,8 @@ impl<D: Disk> Log<D> {
         self.is_urgent.set(true);
     }
 
-    /// Returns the free space that [`prepare_next`](Log::prepare_next) would take. It takes none if it can reuse a spare.
+    /// Returns the free space that [`prepare_next`](Log::prepare_next) would take. It takes none if it can reuse a
+    /// spare.
     pub fn next_allocation_bytes(&self) -> u64 {
         let state = self.state.borrow();
         let len = self.next_len_wanted();
@@ -165,46 +176,60 @@ impl<D: Disk> Log<D> {
     /// If another purge or a truncation is in progress.
     pub async fn purge_before(&self, seq: u64) -> Result<usize, PurgeError> {
         assert!(!self.truncating.get(), "nothing is purged while the log is truncated");
-        let _doing = InProgress::begin(&self.purging, "one purge at a time");
+        let _in_progress = InProgress::begin(&self.purging, "one purge at a time");
         self.remove_dead().await?;
+
+        let spares_max = self.spares_max().await;
         let mut purged = 0;
-        let free_bytes = self
-            .disk
-            .free_async(self.dir())
-            .await
-            .map_or(u64::MAX, |free| free.bytes);
-        let spare_bytes = PURGE_SPARES_MAX_BYTES.min(free_bytes / FREE_PER_SPARE_BYTE);
-        let spares_max = (spare_bytes / self.options.segment_len).clamp(1, PURGE_SPARES_MAX) as usize;
         while let Some(index) = self.purgeable(seq) {
-            let path = self.segment_path(index);
-            let fail = |doing| {
-                let path = path.clone();
-                move |source| PurgeError { doing, path, source }
-            };
-            // Remove the segment from the table before the first await, so that no new cursor can start to read it.
-            let leaving = PurgeGuard {
-                log: self,
-                part: self.state.borrow_mut().segments.pop_front(),
-            };
-            // A cursor can keep reading a mapped file after it is unlinked, but not after it is shrunk or overwritten.
-            let free = !self.state.borrow().is_pinned(index);
-            let keep =
-                free && self.state.borrow().spares.len() < spares_max.min(purged + 1) && self.reusable(&path).await;
-            if keep {
-                let spare = join(self.dir(), &segment::spare_name(index));
-                self.disk.rename(&path, &spare).await.map_err(fail("rename"))?;
-            } else if free {
-                ignore_not_found(self.disk.remove_large(&path).await).map_err(fail("remove"))?;
-            } else {
-                ignore_not_found(self.disk.remove(&path).await).map_err(fail("remove"))?;
-            }
-            leaving.commit();
-            if keep {
-                self.state.borrow_mut().spares.push(index);
-            }
+            self.purge_oldest(index, spares_max.min(purged + 1)).await?;
             purged += 1;
         }
         Ok(purged)
+    }
+
+    /// Returns the most spares that a purge may keep, given the free space.
+    async fn spares_max(&self) -> usize {
+        let free = self.disk.free_async(self.dir()).await;
+        let free_bytes = free.map_or(u64::MAX, |free| free.bytes);
+        let spare_bytes = PURGE_SPARES_MAX_BYTES.min(free_bytes / FREE_PER_SPARE_BYTE);
+        (spare_bytes / self.options.segment_len).clamp(1, PURGE_SPARES_MAX) as usize
+    }
+
+    /// Purges the oldest segment, whose index is `index`. It becomes a spare if there are fewer than `spares_max`.
+    async fn purge_oldest(&self, index: u64, spares_max: usize) -> Result<(), PurgeError> {
+        let path = self.segment_path(index);
+        // Remove the segment from the table before the first await, so that no new cursor can start to read it.
+        let oldest = self.state.borrow_mut().segments.pop_front();
+        let guard = PurgeGuard {
+            log: self,
+            part: oldest,
+        };
+
+        // A cursor can keep reading a mapped file after it is unlinked, but not after it is shrunk or overwritten.
+        let is_pinned = self.state.borrow().is_pinned(index);
+        let needs_spare = self.state.borrow().spares.len() < spares_max;
+        let becomes_spare = !is_pinned && needs_spare && self.reusable(&path).await;
+        if becomes_spare {
+            let spare = self.dir().join(segment::spare_name(index));
+            self.disk
+                .rename(&path, &spare)
+                .await
+                .map_err(PurgeError::io("rename", &path))?;
+        } else {
+            let removed = if is_pinned {
+                self.disk.remove(&path).await
+            } else {
+                self.disk.remove_large(&path).await
+            };
+            ignore_not_found(removed).map_err(PurgeError::io("remove", &path))?;
+        }
+
+        guard.commit();
+        if becomes_spare {
+            self.state.borrow_mut().spares.push(index);
+        }
+        Ok(())
     }
 
     /// Pauses between two slices of the zero fill, and returns whether to continue filling.
@@ -218,28 +243,23 @@ impl<D: Disk> Log<D> {
             let active = &self.state.borrow().active;
             (active.cursor.offset, active.segment_len)
         };
-        if used > segment_len / 2 || self.is_urgent.get() || self.wanted_len.get() > self.options.segment_len {
+        let is_half_full = used > segment_len / 2;
+        let needs_longer_segment = self.wanted_len.get() > self.options.segment_len;
+        if is_half_full || self.is_urgent.get() || needs_longer_segment {
             return false;
         }
-        self.disk
-            .rest(if filled > 2 * used {
-                FILL_PAUSE_AHEAD
-            } else {
-                FILL_PAUSE
-            })
-            .await;
+
+        let is_ahead = filled > 2 * used;
+        let pause = if is_ahead { FILL_PAUSE_AHEAD } else { FILL_PAUSE };
+        self.disk.rest(pause).await;
         true
     }
 
-    /// How many segments [`purge_before`](Log::purge_before) would remove for `seq` once everything is durable.
+    /// Returns how many segments [`purge_before`](Log::purge_before) would remove for `seq` once everything is durable.
     pub fn segments_before(&self, seq: u64) -> usize {
-        self.state
-            .borrow()
-            .segments
-            .iter()
-            .skip(1)
-            .take_while(|next| next.prev_seq < seq)
-            .count()
+        let state = self.state.borrow();
+        let successors = state.segments.iter().skip(1);
+        successors.take_while(|next| next.prev_seq < seq).count()
     }
 
     /// Returns the highest seq of the oldest segment, unless that is the active one. Only a purge above it frees space.
@@ -264,7 +284,8 @@ impl<D: Disk> Log<D> {
             .is_ok_and(|map| map.len() as u64 == self.options.segment_len)
     }
 
-    fn prepare_error(&self, index: u64, wanted: u64, (doing, source): FailedStep) -> PrepareError {
+    fn prepare_error(&self, index: u64, wanted: u64, step: FailedStep) -> PrepareError {
+        let FailedStep { doing, source } = step;
         if is_no_space(&source) {
             Probe::NoSpaceForSegment.reach();
             return PrepareError::NoSpace {
@@ -312,12 +333,13 @@ pub(crate) async fn make<D: Disk>(
     head: &[u8],
     goes_on: impl AsyncFn(u64) -> bool,
 ) -> Result<D::File, FailedStep> {
-    let path = join(&options.dir, &segment::new_name(index));
+    let path = options.dir.join(segment::new_name(index));
     // Do not use the log's strategy, which may sync every write.
     let file = disk
         .open(&path, OpenMode::Fresh, Strategy::Direct)
         .await
-        .map_err(|source| ("create", source))?;
+        .map_err(failed("create"))?;
+
     let filled = fill(&file, options, head, goes_on).await;
     drop(file);
     if let Err(step) = filled {
@@ -328,55 +350,56 @@ pub(crate) async fn make<D: Disk>(
     install(disk, options, &path, index).await
 }
 
+/// Gives a new segment its full length, with `head` followed by zeros, and syncs it.
 async fn fill<F: DiskFile>(
     file: &F,
     options: &LogOptions,
     head: &[u8],
     goes_on: impl AsyncFn(u64) -> bool,
 ) -> Result<(), FailedStep> {
-    let is_reserved = file
-        .reserve(options.segment_len)
-        .await
-        .map_err(|source| ("allocate", source))?;
-    write_padded(file, head, 0).await.map_err(|source| ("write", source))?;
+    let is_reserved = file.reserve(options.segment_len).await.map_err(failed("allocate"))?;
+    write_padded(file, head, 0).await.map_err(failed("write"))?;
+
     // Without a reservation, the file only grows by writing, so it must be filled to its full length.
     let goes_on = async |filled| goes_on(filled).await || !is_reserved;
     let filled = write_zeros_while(file, head.len() as u64, options.segment_len, goes_on).await;
-    filled.map_err(|source| ("fill", source))?;
-    file.sync().await.map_err(|source| ("sync", source))
+    filled.map_err(failed("fill"))?;
+    file.sync().await.map_err(failed("sync"))
 }
 
 /// Turns a spare into segment `index`. Once its header is wiped, nothing in it can be mistaken for log data.
 async fn reuse<D: Disk>(disk: &D, options: &LogOptions, number: u64, index: u64) -> Result<D::File, FailedStep> {
     Probe::SpareSegmentReused.reach();
-    let path = join(&options.dir, &segment::spare_name(number));
+    let path = options.dir.join(segment::spare_name(number));
     // A crash must not bring back the file's old name next to its new one. Purging the old name would then recycle a
     // file that is in use.
     disk.sync_dir(&options.dir)
         .await
-        .map_err(|source| ("sync the directory of", source))?;
+        .map_err(failed("sync the directory of"))?;
+
     let file = disk
         .open(&path, OpenMode::Existing, Strategy::Direct)
         .await
-        .map_err(|source| ("open", source))?;
+        .map_err(failed("open"))?;
     write_zeros(&file, 0, BLOCK as u64)
         .await
-        .map_err(|source| ("wipe the header of", source))?;
-    file.sync().await.map_err(|source| ("sync", source))?;
+        .map_err(failed("wipe the header of"))?;
+    file.sync().await.map_err(failed("sync"))?;
     drop(file);
+
     install(disk, options, &path, index).await
 }
 
 /// Renames a finished segment into the log, and opens it for appending.
 async fn install<D: Disk>(disk: &D, options: &LogOptions, from: &Path, index: u64) -> Result<D::File, FailedStep> {
-    let path = join(&options.dir, &segment::name(index));
-    disk.rename(from, &path).await.map_err(|source| ("rename", source))?;
+    let path = options.dir.join(segment::name(index));
+    disk.rename(from, &path).await.map_err(failed("rename"))?;
     disk.sync_dir(&options.dir)
         .await
-        .map_err(|source| ("sync the directory of", source))?;
+        .map_err(failed("sync the directory of"))?;
     disk.open(&path, OpenMode::Existing, options.strategy)
         .await
-        .map_err(|source| ("open", source))
+        .map_err(failed("open"))
 }
 
 #[cfg(test)]

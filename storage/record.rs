@@ -68,6 +68,11 @@ pub struct Batch {
 }
 
 impl Batch {
+    /// Returns whether this is the last batch of its segment.
+    pub(crate) fn closes_segment(&self) -> bool {
+        self.flags & FLAG_CLOSES != 0
+    }
+
     /// Writes the header of a batch that starts at `offset` of its segment.
     pub fn encode(&self, offset: u64, out: &mut [u8]) {
         assert!(offset.is_multiple_of(ALIGN as u64), "batch at {offset}");
@@ -135,14 +140,17 @@ pub fn encode_record(chain: u32, seq: u64, parts: &[&[u8]], out: &mut [u8]) -> u
         "the output must have the record's length"
     );
     let stored_len = u32::try_from(payload_len).expect("the log refuses longer records");
+
     out[0..4].copy_from_slice(&stored_len.to_le_bytes());
     out[8..16].copy_from_slice(&seq.to_le_bytes());
+
     let mut at = RECORD_HEADER_LEN;
     for part in parts {
         out[at..at + part.len()].copy_from_slice(part);
         at += part.len();
     }
     out[at..].fill(0);
+
     let crc = record_crc(chain, &out[0..4], &out[8..at]);
     out[4..8].copy_from_slice(&crc.to_le_bytes());
     crc
@@ -173,6 +181,7 @@ pub fn decode_record(chain: u32, bytes: &[u8]) -> Option<Record<'_>> {
     let payload_len = u32_at(header, 0) as usize;
     let payload = bytes.get(RECORD_HEADER_LEN..)?.get(..payload_len)?;
     let padding = bytes.get(RECORD_HEADER_LEN + payload_len..record_len(payload_len))?;
+
     let crc = record_crc(chain, &header[0..4], &bytes[8..RECORD_HEADER_LEN + payload_len]);
     if crc != u32_at(header, 4) || padding.iter().any(|&byte| byte != 0) {
         return None;
@@ -237,19 +246,20 @@ pub fn check_first_records(batch: &Batch, bytes: &[u8], last_seq: u64) -> Result
     Ok(end)
 }
 
+/// Checks the record at offset `at`, which must follow `before`. Returns its end, and the offset after it.
 fn check_record(before: BatchEnd, bytes: &[u8], at: usize) -> Result<(BatchEnd, usize), BadRecord> {
     let bad = BadRecord { offset: at };
-    let record = decode_record(before.chain, bytes.get(at..).ok_or(bad)?).ok_or(bad)?;
+    let rest = bytes.get(at..).ok_or(bad)?;
+    let record = decode_record(before.chain, rest).ok_or(bad)?;
     if record.seq <= before.last_seq {
         return Err(bad);
     }
-    Ok((
-        BatchEnd {
-            chain: record.chain,
-            last_seq: record.seq,
-        },
-        at + record_len(record.payload.len()),
-    ))
+
+    let end = BatchEnd {
+        chain: record.chain,
+        last_seq: record.seq,
+    };
+    Ok((end, at + record_len(record.payload.len())))
 }
 
 /// Iterates over the records of a batch that has passed [`check_records`].
@@ -271,9 +281,9 @@ pub(crate) fn fuzz_seal(mut chain: u32, mut bytes: &mut [u8]) -> u32 {
         if bytes.len() < record_len(payload_len) {
             break;
         }
-        let (this, rest) = bytes.split_at_mut(record_len(payload_len));
-        chain = record_crc(chain, &this[0..4], &this[8..RECORD_HEADER_LEN + payload_len]);
-        this[4..8].copy_from_slice(&chain.to_le_bytes());
+        let (record, rest) = bytes.split_at_mut(record_len(payload_len));
+        chain = record_crc(chain, &record[0..4], &record[8..RECORD_HEADER_LEN + payload_len]);
+        record[4..8].copy_from_slice(&chain.to_le_bytes());
         bytes = rest;
     }
     chain
@@ -299,6 +309,7 @@ pub fn fuzz_record(bytes: &[u8]) {
         chain: 0,
         end_chain,
     };
+
     let _ = check_records(&batch, bytes, 0);
     if check_records(&batch, &sealed, 0).is_ok() {
         assert_eq!(

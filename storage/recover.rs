@@ -47,23 +47,22 @@
 #[cfg(test)]
 mod crash;
 mod finish;
+mod select;
 #[cfg(test)]
 mod tests;
+mod walk;
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 
-use crate::disk::{Disk, DiskMap, UNREADABLE, block_down, join};
+use crate::disk::{Disk, DiskMap, UNREADABLE};
 use crate::error::{OpenError, VisitError};
 use crate::log::{Log, LogOptions, SegmentInfo, State};
-use crate::record::{self, FLAG_CLOSES, Position, SegmentId};
-use crate::segment::{self, BATCHES_AT, Cursor, Header, HeaderStatus, Next};
+use crate::segment::{self, Cursor, Header, HeaderStatus};
 use finish::make_writable;
 pub(crate) use finish::{create, wipe};
-use probe::Probe;
-
-/// Bytes read between two calls of the progress callback.
-const PROGRESS_STEP: u64 = 1 << 20;
+use select::{SegmentGroups, group_segments, known_segments, list_segments};
+use walk::Walk;
 
 const ENDS_BEFORE_SNAPSHOT: &str = "it ends before the newest snapshot, so its last records are lost";
 
@@ -130,10 +129,13 @@ pub struct LogScan {
 /// The end of the log.
 #[derive(Debug)]
 pub(crate) struct End {
+    /// The header of the last segment in use.
     pub header: Header,
+    /// The position after its last valid batch.
     pub cursor: Cursor,
     /// The last batch, from the start of the first block that was written with it.
     pub last_write: Vec<u8>,
+    /// Whether the last batch closes the segment.
     pub closed: bool,
     /// Whether the last batch holds records.
     pub unproven: bool,
@@ -148,6 +150,13 @@ pub(crate) enum LogScanError {
     Damage(Damage),
     /// An error that a repair cannot fix.
     Other(OpenError),
+}
+
+impl LogScanError {
+    /// Returns the error for damage that a repair fixes by setting segment `index` and all later ones aside.
+    fn whole_segment(index: u64, error: OpenError) -> LogScanError {
+        LogScanError::Damage(Damage { index, keep: 0, error })
+    }
 }
 
 impl From<LogScanError> for OpenError {
@@ -172,6 +181,35 @@ struct SegmentFile {
     path: PathBuf,
     len: u64,
     header: HeaderStatus,
+}
+
+impl SegmentFile {
+    /// Returns the error for damage at `offset`. `keep` is as in [`Damage`].
+    fn corrupt(&self, offset: u64, keep: u64, reason: &'static str) -> LogScanError {
+        let error = OpenError::Corrupt {
+            path: self.path.clone(),
+            offset,
+            reason,
+        };
+        LogScanError::Damage(Damage {
+            index: self.index,
+            keep,
+            error,
+        })
+    }
+
+    /// Returns the error for damage at the start of the segment, of which a repair keeps nothing.
+    fn corrupt_header(&self, reason: &'static str) -> LogScanError {
+        self.corrupt(0, 0, reason)
+    }
+
+    /// Checks that all pages of the segment's `map` accessed so far were readable. `keep` is as in [`Damage`].
+    fn check_readable(&self, map: &impl DiskMap, keep: u64) -> Result<(), LogScanError> {
+        match map.lost() {
+            None => Ok(()),
+            Some(offset) => Err(self.corrupt(offset, keep, UNREADABLE)),
+        }
+    }
 }
 
 impl<D: Disk> Log<D> {
@@ -224,12 +262,15 @@ async fn open<D: Disk>(
     disk.create_dir(dir)
         .await
         .map_err(OpenError::io("create the directory", dir))?;
-    let mut exam = read(find(disk, options, from_seq).await?)?;
+
+    let reader = find(disk, options, from_seq).await?;
+    let mut exam = read(reader)?;
     if exam.end.is_none() {
         create(disk, options, 1, from_seq).await?;
         exam = examine(disk, options, from_seq).await?;
         exam.recovered.created = true;
     }
+
     let end = exam.end.take().expect("a log was found or made");
     let state = make_writable(disk, options, end, exam.segments).await?;
     Ok((state, exam.recovered))
@@ -237,47 +278,43 @@ async fn open<D: Disk>(
 
 /// Reads and verifies the log without returning records or changing anything.
 pub(crate) async fn examine<D: Disk>(disk: &D, options: &LogOptions, from_seq: u64) -> Result<LogScan, LogScanError> {
-    find(disk, options, from_seq).await?.examine(|_, _| Ok(()), |_, _| ())
+    let reader = find(disk, options, from_seq).await?;
+    let ignore_record = |_: u64, _: &[u8]| Ok(());
+    let ignore_progress = |_, _| ();
+    reader.examine(ignore_record, ignore_progress)
 }
 
 /// Applies the first table, and maps the segments that must be read.
 async fn find<D: Disk>(disk: &D, options: &LogOptions, from_seq: u64) -> Result<LogReader<D::Map>, LogScanError> {
     let dir = options.dir.clone();
-    let SegmentGroups { lower, used, unused } = group_segments(disk, list_segments(disk, &dir).await?, from_seq)?;
-    let Some((_, first)) = used.first() else {
-        if from_seq > 0 && !options.may_create_after_snapshot {
+    let files = list_segments(disk, &dir).await?;
+    let SegmentGroups { lower, used, unused } = group_segments(disk, files, from_seq)?;
+
+    match used.first() {
+        None if from_seq > 0 && !options.may_create_after_snapshot => {
             return Err(OpenError::NoLog { dir, from_seq }.into());
         }
-        return Ok(LogReader {
-            dir,
-            from_seq,
-            lower,
-            used: Vec::new(),
-            unused,
-        });
-    };
-    if first.prev_seq > from_seq {
-        let error = OpenError::Gap {
-            dir,
-            from_seq,
-            log_after_seq: first.prev_seq,
-        };
-        return Err(LogScanError::Damage(Damage {
-            index: first.home.index,
-            keep: 0,
-            error,
-        }));
+        Some((_, first)) if first.prev_seq > from_seq => {
+            let error = OpenError::Gap {
+                dir,
+                from_seq,
+                log_after_seq: first.prev_seq,
+            };
+            return Err(LogScanError::whole_segment(first.home.index, error));
+        }
+        _ => {}
     }
-    let map = |(file, header): (SegmentFile, Header)| match disk.map(&file.path) {
-        Ok(map) => Ok(MappedSegment { file, header, map }),
-        Err(source) => Err(OpenError::io("map", &file.path)(source)),
-    };
-    let used = used.into_iter().map(map).collect::<Result<_, OpenError>>()?;
+
+    let mut mapped = Vec::new();
+    for (file, header) in used {
+        let map = disk.map(&file.path).map_err(OpenError::io("map", &file.path))?;
+        mapped.push(MappedSegment { file, header, map });
+    }
     Ok(LogReader {
         dir,
         from_seq,
         lower,
-        used,
+        used: mapped,
         unused,
     })
 }
@@ -346,20 +383,20 @@ impl<M: DiskMap> LogReader<M> {
                 segments: VecDeque::new(),
             });
         }
+
         let segments = known_segments(&lower, &used);
-        let total = used.iter().map(|used| used.file.len).sum();
-        let mut walk = Walk {
-            from_seq,
-            visit,
-            progress,
-            done: 0,
-            reported: 0,
-            total,
-            records: 0,
-        };
+        let bytes = used.iter().map(|used| used.file.len).sum();
+        let mut walk = Walk::new(from_seq, bytes, visit, progress);
         let end = walk.segments(used)?;
-        let after = unused.iter().any(|file| file.index == end.header.home.index + 1);
-        let recovered = conclude(&dir, from_seq, &end, after, walk.records, total)?;
+        check_end(&dir, from_seq, &end, &unused)?;
+
+        let recovered = Recovered {
+            last_seq: end.cursor.last_seq,
+            records: walk.visited_records(),
+            bytes,
+            created: false,
+            cut: torn_tail(&dir, &end),
+        };
         Ok(LogScan {
             recovered,
             segments,
@@ -369,365 +406,33 @@ impl<M: DiskMap> LogReader<M> {
 }
 
 /// Applies the rows of the second table that concern the last segment in use.
-fn conclude(
-    dir: &Path,
-    from_seq: u64,
-    end: &End,
-    file_after: bool,
-    records: u64,
-    bytes: u64,
-) -> Result<Recovered, LogScanError> {
+fn check_end(dir: &Path, from_seq: u64, end: &End, unused: &[SegmentFile]) -> Result<(), LogScanError> {
     let index = end.header.home.index;
-    let path = join(dir, &segment::name(index));
     if end.cursor.last_seq < from_seq {
         let error = OpenError::Corrupt {
-            path,
+            path: dir.join(segment::name(index)),
             offset: end.cursor.offset,
             reason: ENDS_BEFORE_SNAPSHOT,
         };
-        return Err(LogScanError::Damage(Damage { index, keep: 0, error }));
+        return Err(LogScanError::whole_segment(index, error));
     }
-    if end.closed && !file_after {
-        let error = OpenError::Missing {
-            path: join(dir, &segment::name(index + 1)),
-        };
-        return Err(LogScanError::Damage(Damage {
-            index: index + 1,
-            keep: 0,
-            error,
-        }));
+
+    let has_successor = unused.iter().any(|file| file.index == index + 1);
+    if end.closed && !has_successor {
+        let path = dir.join(segment::name(index + 1));
+        return Err(LogScanError::whole_segment(index + 1, OpenError::Missing { path }));
     }
-    let offset = end.cursor.offset;
-    let cut = end.torn_end.map(|torn_end| TornTail {
-        path,
-        offset,
-        len: torn_end - offset,
-    });
-    Ok(Recovered {
-        last_seq: end.cursor.last_seq,
-        records,
-        bytes,
-        created: false,
-        cut,
+    Ok(())
+}
+
+/// Describes the torn batch after `end`, if there is one.
+fn torn_tail(dir: &Path, end: &End) -> Option<TornTail> {
+    let torn_end = end.torn_end?;
+    Some(TornTail {
+        path: dir.join(segment::name(end.header.home.index)),
+        offset: end.cursor.offset,
+        len: torn_end - end.cursor.offset,
     })
-}
-
-async fn list_segments<D: Disk>(disk: &D, dir: &Path) -> Result<Vec<SegmentFile>, OpenError> {
-    let entries = disk.list(dir).await.map_err(OpenError::io("list", dir))?;
-    let mut files = Vec::new();
-    for entry in entries {
-        let Some(index) = segment::index_of(&entry.name) else {
-            continue;
-        };
-        let path = join(dir, &entry.name);
-        let found = segment::mapped_header(&disk.map(&path).map_err(OpenError::io("map", &path))?);
-        files.push(SegmentFile {
-            index,
-            path,
-            len: entry.len,
-            header: found,
-        });
-    }
-    // Names have a fixed width, but do not rely on the order in which the disk lists them.
-    files.sort_by_key(|file| file.index);
-    Ok(files)
-}
-
-/// The segments of a directory, grouped by how recovery treats them.
-struct SegmentGroups {
-    /// The segments before the first one to read, oldest first.
-    lower: Vec<SegmentFile>,
-    /// The segments to read, oldest first.
-    used: Vec<(SegmentFile, Header)>,
-    /// The segments after the last one in use.
-    unused: Vec<SegmentFile>,
-}
-
-fn group_segments<D: Disk>(
-    disk: &D,
-    mut files: Vec<SegmentFile>,
-    from_seq: u64,
-) -> Result<SegmentGroups, LogScanError> {
-    let mut used: Vec<(SegmentFile, Header)> = Vec::new();
-    let mut unused = Vec::new();
-    while let Some(candidate) = files.pop() {
-        if let Some((_, newer)) = used.last() {
-            if newer.prev_seq <= from_seq {
-                files.push(candidate);
-                break;
-            }
-            if candidate.index > newer.prev_index() {
-                Probe::TruncatedSegmentSkipped.reach();
-                continue;
-            }
-            missing_between(&candidate, newer)?;
-        }
-        match header_if_used(disk, &candidate, !used.is_empty())? {
-            Some(header) => used.push((candidate, header)),
-            None => unused.push(candidate),
-        }
-    }
-    if let (true, Some(first)) = (used.is_empty(), unused.last()) {
-        return Err(corrupt(first, 0, 0, "the segment header is missing or corrupt"));
-    }
-    used.reverse();
-    Ok(SegmentGroups {
-        lower: files,
-        used,
-        unused,
-    })
-}
-
-fn missing_between(candidate: &SegmentFile, newer: &Header) -> Result<(), LogScanError> {
-    let wanted = newer.prev_index();
-    if candidate.index == wanted {
-        return Ok(());
-    }
-    let error = OpenError::Missing {
-        path: candidate.path.with_file_name(segment::name(wanted)),
-    };
-    Err(LogScanError::Damage(Damage {
-        index: wanted,
-        keep: 0,
-        error,
-    }))
-}
-
-/// Applies the first table to one segment. Returns its header if it is in use, or `None` if it is unused.
-fn header_if_used<D: Disk>(disk: &D, file: &SegmentFile, newer_used: bool) -> Result<Option<Header>, LogScanError> {
-    match file.header {
-        HeaderStatus::Header(header) if header.home.index != file.index => Err(corrupt(
-            file,
-            0,
-            0,
-            "the header belongs to another segment: files were swapped or renamed",
-        )),
-        HeaderStatus::Header(header) if file.len < header.segment_len => {
-            Err(corrupt(file, file.len, 0, "the file is shorter than expected"))
-        }
-        HeaderStatus::Header(header) => Ok(Some(header)),
-        HeaderStatus::Version(version) => Err(OpenError::Version {
-            path: file.path.clone(),
-            version,
-        }
-        .into()),
-        HeaderStatus::Unreadable => Err(corrupt(file, 0, 0, UNREADABLE)),
-        HeaderStatus::Empty | HeaderStatus::Damaged => {
-            let map = disk.map(&file.path).map_err(OpenError::io("map", &file.path))?;
-            let start = Position {
-                index: file.index,
-                offset: 0,
-            };
-            if newer_used || segment::proof_of_loss(&map, None, start).is_some() {
-                return Err(corrupt(file, 0, 0, "the segment header is missing or corrupt"));
-            }
-            check_readable(file, &map, 0)?;
-            Ok(None)
-        }
-    }
-}
-
-fn corrupt(file: &SegmentFile, offset: u64, keep: u64, reason: &'static str) -> LogScanError {
-    let error = OpenError::Corrupt {
-        path: file.path.clone(),
-        offset,
-        reason,
-    };
-    LogScanError::Damage(Damage {
-        index: file.index,
-        keep,
-        error,
-    })
-}
-
-/// Checks that all pages of a segment accessed so far were readable. `keep` is as in [`Damage`].
-fn check_readable(file: &SegmentFile, map: &impl DiskMap, keep: u64) -> Result<(), LogScanError> {
-    match map.lost() {
-        None => Ok(()),
-        Some(offset) => Err(corrupt(file, offset, keep, UNREADABLE)),
-    }
-}
-
-/// A scan over the segments in use.
-struct Walk<V, P> {
-    from_seq: u64,
-    visit: V,
-    progress: P,
-    done: u64,
-    reported: u64,
-    total: u64,
-    records: u64,
-}
-
-impl<V: FnMut(u64, &[u8]) -> Result<(), VisitError>, P: FnMut(u64, u64)> Walk<V, P> {
-    fn segments<M: DiskMap>(&mut self, used: Vec<MappedSegment<M>>) -> Result<End, LogScanError> {
-        let mut end: Option<End> = None;
-        let newer: Vec<Header> = used.iter().skip(1).map(|used| used.header).collect();
-        for (at, MappedSegment { file, header, map }) in used.into_iter().enumerate() {
-            if let Some(before) = &end {
-                check_link(&file, &header, before)?;
-            }
-            end = Some(self.segment(&file, &header, &map, newer.get(at))?);
-            self.report(file.len - self.done.min(file.len), true);
-            self.done = 0;
-            self.reported += file.len;
-        }
-        Ok(end.expect("at least one segment is in use"))
-    }
-
-    /// Applies the second table to one segment.
-    fn segment(
-        &mut self,
-        file: &SegmentFile,
-        header: &Header,
-        bytes: &impl DiskMap,
-        newer: Option<&Header>,
-    ) -> Result<End, LogScanError> {
-        let mut cursor = Cursor::start(header);
-        let mut last = (0, 0);
-        let mut last_at = cursor.offset;
-        let cut_at = newer.and_then(Header::cut_at);
-        let (bad_offset, torn_end) = loop {
-            if cut_at.is_some_and(|cut_at| cursor.offset >= cut_at) {
-                break (cursor.offset, None);
-            }
-            match segment::next(header.home, bytes, &cursor, cut_at) {
-                Next::Batch { batch, records, behind } => {
-                    self.visit_records(file, records, || check_readable(file, bytes, cursor.offset))?;
-                    self.report(behind.offset, false);
-                    last = (batch.count, batch.flags);
-                    last_at = cursor.offset;
-                    cursor = behind;
-                    if batch.flags & FLAG_CLOSES != 0 {
-                        break (cursor.offset, None);
-                    }
-                }
-                Next::Nothing => break (cursor.offset, None),
-                Next::Broken { bad_offset, end } => break (bad_offset, Some(end)),
-            }
-        };
-        let closed = last.1 & FLAG_CLOSES != 0;
-        let ends_here = closed || cut_at == Some(cursor.offset);
-        let place = Position {
-            index: file.index,
-            offset: cursor.offset,
-        };
-        let is_loss =
-            !ends_here && (newer.is_some() || segment::proof_of_loss(bytes, Some(header.home.salt), place).is_some());
-        // The segment's header is written with its first batch.
-        let written_from = if last_at == BATCHES_AT { 0 } else { block_down(last_at) };
-        let last_write = bytes[written_from as usize..cursor.offset as usize].to_vec();
-        // Check after all reads above, because a lost page looks like the end of the log.
-        check_readable(file, bytes, cursor.offset)?;
-        if is_loss {
-            Probe::DamageInOlderSegment.reach_if(newer.is_some());
-            Probe::DamageProvenInLastSegment.reach_if(newer.is_none());
-            return Err(corrupt(file, bad_offset, cursor.offset, "corrupt batch"));
-        }
-        Ok(End {
-            header: *header,
-            cursor,
-            last_write,
-            closed,
-            unproven: last.0 > 0,
-            torn_end,
-        })
-    }
-
-    fn visit_records(
-        &mut self,
-        file: &SegmentFile,
-        records: &[u8],
-        all_read: impl Fn() -> Result<(), LogScanError>,
-    ) -> Result<(), LogScanError> {
-        for (seq, payload) in record::records(records).filter(|(seq, _)| *seq > self.from_seq) {
-            self.records += 1;
-            let visited = (self.visit)(seq, payload);
-            all_read()?;
-            visited.map_err(|source| OpenError::Refused {
-                path: file.path.clone(),
-                seq,
-                source,
-            })?;
-        }
-        // Check again, because a lost page may have ended the loop early.
-        all_read()
-    }
-
-    /// Reports progress. `offset` is the scan's position in its segment.
-    fn report(&mut self, offset: u64, whole: bool) {
-        if whole {
-            (self.progress)((self.reported + self.done + offset).min(self.total), self.total);
-        } else if offset >= self.done + PROGRESS_STEP {
-            self.done = offset;
-            (self.progress)(self.reported + self.done, self.total);
-        }
-    }
-}
-
-/// Checks that a segment's header matches the end of the previous segment.
-fn check_link(file: &SegmentFile, header: &Header, before: &End) -> Result<(), LogScanError> {
-    let found = (
-        before.cursor.offset,
-        before.cursor.chain,
-        before.cursor.last_seq,
-        before.header.home.salt,
-    );
-    let said = (header.prev_end, header.link, header.prev_seq, header.home.salt);
-    if found == said {
-        Ok(())
-    } else {
-        Err(corrupt(file, 0, 0, "it does not follow the segment before it"))
-    }
-}
-
-/// Builds the segment table. If a segment below the scanned range has an invalid header, it takes the `prev_seq` of its
-/// successor, so that no segment is purged too early.
-fn known_segments<M>(lower: &[SegmentFile], used: &[MappedSegment<M>]) -> VecDeque<SegmentInfo> {
-    let mut known = VecDeque::<SegmentInfo>::new();
-    for (at, MappedSegment { file, header, .. }) in used.iter().enumerate() {
-        let cut_at = used.get(at + 1).and_then(|newer| newer.header.cut_at());
-        known.push_back(SegmentInfo {
-            index: file.index,
-            prev_seq: header.prev_seq,
-            cut_at,
-            linked: true,
-        });
-    }
-    let oldest = &used[0].header;
-    let salt = oldest.home.salt;
-    let mut prev_index = oldest.prev_index();
-    let mut prev_seq = oldest.prev_seq;
-    let mut cut_at = oldest.cut_at();
-    for file in lower.iter().rev() {
-        if file.index > prev_index {
-            continue; // Dropped by a truncation.
-        }
-        let header = match file.header {
-            HeaderStatus::Header(header)
-                if header.home
-                    == (SegmentId {
-                        salt,
-                        index: file.index,
-                    }) =>
-            {
-                Some(header)
-            }
-            _ => None,
-        };
-        let newer = known.front_mut().expect("a segment is in use");
-        newer.linked = header.is_some() && file.index == prev_index;
-        prev_seq = header.map_or(prev_seq, |header| header.prev_seq);
-        known.push_front(SegmentInfo {
-            index: file.index,
-            prev_seq,
-            cut_at,
-            linked: true,
-        });
-        prev_index = header.map_or(file.index.saturating_sub(1), |header| header.prev_index());
-        cut_at = header.and_then(|header| header.cut_at());
-    }
-    known
 }
 
 // Names from earlier releases.

@@ -11,8 +11,8 @@
 //! A save writes and syncs the value twice, with the next two numbers: first in the slot that does not hold the newest
 //! value, and then in the other one.
 //!
-//! Invariant: the newest durable value is never overwritten with another, and a value whose save has returned is in both
-//! slots. Damage to one slot therefore loses nothing. Even numbers are in slot 0, and odd numbers in slot 1.
+//! Invariant: the newest durable value is never overwritten with another, and a value whose save has returned is in
+//! both slots. Damage to one slot therefore loses nothing. Even numbers are in slot 0, and odd numbers in slot 1.
 //!
 //! The file is created under a temporary name, with number 0 meaning that nothing was saved. A save changes neither its
 //! length nor its name, so the directory is synced only when the register is opened.
@@ -43,6 +43,7 @@ pub struct Register<D: Disk> {
     path: PathBuf,
     /// The number of the newest value.
     number: Cell<u64>,
+    /// Whether a save is in progress.
     saving: Cell<bool>,
     /// Set after a failed or cancelled save, and while a save is in progress.
     closed: Cell<bool>,
@@ -59,7 +60,8 @@ impl<D: Disk> Register<D> {
     /// none. The directory must exist, and the caller must hold its lock.
     ///
     /// The value is synced before it is returned, because it may have been in the page cache only. An existing
-    /// register is not written. Its owner calls [`restore_redundancy`](Register::restore_redundancy) before it acts on the value.
+    /// register is not written. Its owner calls [`restore_redundancy`](Register::restore_redundancy) before it acts on
+    /// the value.
     ///
     /// # Errors
     /// See [`RegisterError`]. A damaged register is not changed.
@@ -72,10 +74,12 @@ impl<D: Disk> Register<D> {
             found => found,
         };
         let map = found.map_err(RegisterError::io("map", path))?;
+
         let slot = newest(&map, path)?;
         let holds_value = |place| matches!(decode(&map, place), SlotStatus::Slot(other) if other.value == slot.value);
         let is_redundant = holds_value(0) && holds_value(1);
         drop(map);
+
         let file = disk
             .open(path, OpenMode::Existing, Strategy::Buffered)
             .await
@@ -85,6 +89,7 @@ impl<D: Disk> Register<D> {
         disk.sync_dir(dir_of(path))
             .await
             .map_err(RegisterError::io("sync the directory of", path))?;
+
         let register = Register {
             file,
             path: path.to_owned(),
@@ -115,18 +120,19 @@ impl<D: Disk> Register<D> {
         if self.closed.replace(true) {
             return Err(RegisterError::Closed);
         }
+
         // The register stays closed unless the save completes, so an error or a cancellation leaves it closed.
         for _ in 0..2 {
             let number = self.number.get() + 1;
             let mut buffer = self.file.buffer(BLOCK);
             encode(number, Some(value), &mut buffer.as_mut()[..BLOCK]);
-            let written = self
-                .file
+            self.file
                 .write_durable(buffer, BLOCK, offset_of(number), Wait::Async)
-                .await;
-            written.map_err(RegisterError::io("write and sync", &self.path))?;
+                .await
+                .map_err(RegisterError::io("write and sync", &self.path))?;
             self.number.set(number);
         }
+
         self.is_redundant.set(true);
         self.is_written.set(true);
         self.value.replace(Some(value.to_vec()));
@@ -134,31 +140,40 @@ impl<D: Disk> Register<D> {
         Ok(())
     }
 
-    /// Makes both slots on the disk hold the value. One may be damaged, or a save may have been interrupted or have failed.
+    /// Makes both slots on the disk hold the value. One may be damaged, or a save may have been interrupted or have
+    /// failed.
     ///
     /// # Errors
     /// As [`save`](Register::save).
     pub async fn restore_redundancy(&self) -> Result<(), RegisterError> {
         if !self.is_written.get() {
-            if self.closed.replace(true) {
-                return Err(RegisterError::Closed);
-            }
-            let number = self.number.get();
-            let mut block = vec![0; BLOCK];
-            encode(number, self.value().as_deref(), &mut block);
-            rewrite(&self.file, &block, offset_of(number))
-                .await
-                .map_err(RegisterError::io("rewrite", &self.path))?;
-            self.is_written.set(true);
-            self.closed.set(false);
+            self.rewrite_newest_slot().await?;
         }
-        match self.value().filter(|_| !self.is_redundant.get()) {
-            Some(value) => {
-                Probe::RegisterSlotRepaired.reach();
-                self.save(&value).await
-            }
-            None => Ok(()),
+        if !self.is_redundant.get()
+            && let Some(value) = self.value()
+        {
+            Probe::RegisterSlotRepaired.reach();
+            self.save(&value).await?;
         }
+        Ok(())
+    }
+
+    /// Writes the newest slot again, because after a failed sync it may be in the page cache only.
+    async fn rewrite_newest_slot(&self) -> Result<(), RegisterError> {
+        if self.closed.replace(true) {
+            return Err(RegisterError::Closed);
+        }
+
+        let number = self.number.get();
+        let mut block = vec![0; BLOCK];
+        encode(number, self.value().as_deref(), &mut block);
+        rewrite(&self.file, &block, offset_of(number))
+            .await
+            .map_err(RegisterError::io("rewrite", &self.path))?;
+
+        self.is_written.set(true);
+        self.closed.set(false);
+        Ok(())
     }
 
     /// Returns the last saved value, or `None` if there is none.
@@ -199,6 +214,7 @@ fn dir_of(path: &Path) -> &Path {
         .unwrap_or(Path::new("."))
 }
 
+/// Returns the offset of the slot that holds the value with this number.
 fn offset_of(number: u64) -> u64 {
     number % 2 * BLOCK as u64
 }
@@ -212,6 +228,7 @@ async fn make<D: Disk>(disk: &D, path: &Path) -> Result<(), RegisterError> {
         .open(&tmp, OpenMode::Fresh, Strategy::Buffered)
         .await
         .map_err(RegisterError::io("create", &tmp))?;
+
     let mut bytes = vec![0; 2 * BLOCK];
     encode(0, None, &mut bytes[..BLOCK]);
     file.allocate(bytes.len() as u64)
@@ -220,6 +237,7 @@ async fn make<D: Disk>(disk: &D, path: &Path) -> Result<(), RegisterError> {
     write_padded(&file, &bytes, 0)
         .await
         .map_err(RegisterError::io("write", &tmp))?;
+
     file.sync().await.map_err(RegisterError::io("sync", &tmp))?;
     drop(file);
     disk.rename(&tmp, path).await.map_err(RegisterError::io("rename", &tmp))
@@ -251,6 +269,7 @@ enum SlotStatus {
     Nothing,
 }
 
+/// Decodes slot 0 or 1 of a register's file.
 fn decode(bytes: &[u8], place: usize) -> SlotStatus {
     let Some(slot) = bytes.get(place * BLOCK..place * BLOCK + SLOT_LEN) else {
         return SlotStatus::Nothing;
@@ -261,14 +280,14 @@ fn decode(bytes: &[u8], place: usize) -> SlotStatus {
     if u32_at(slot, 8) != VERSION {
         return SlotStatus::Version(u32_at(slot, 8));
     }
+
     let number = u64_at(slot, 16);
     let len = u32_at(slot, 24) as usize;
-    let Some(value) = slot.get(VALUE_AT..VALUE_AT + len).filter(|_| len <= VALUE_LEN_MAX) else {
-        return SlotStatus::Nothing;
-    };
-    if number % 2 != place as u64 {
+    let is_in_its_slot = number % 2 == place as u64;
+    if len > VALUE_LEN_MAX || !is_in_its_slot {
         return SlotStatus::Nothing;
     }
+    let value = &slot[VALUE_AT..VALUE_AT + len];
     SlotStatus::Slot(Slot {
         number,
         value: (number > 0).then(|| value.to_vec()),
@@ -278,8 +297,8 @@ fn decode(bytes: &[u8], place: usize) -> SlotStatus {
 /// Returns the valid slot with the highest number. An unreadable slot reads as zeros, which are invalid.
 fn newest(bytes: &impl DiskMap, path: &Path) -> Result<Slot, RegisterError> {
     let mut best: Option<Slot> = None;
-    for slot in [0, 1].map(|place| decode(bytes, place)) {
-        match slot {
+    for place in 0..2 {
+        match decode(bytes, place) {
             SlotStatus::Slot(slot) if best.as_ref().is_none_or(|best| slot.number > best.number) => best = Some(slot),
             SlotStatus::Slot(_) | SlotStatus::Nothing => {}
             SlotStatus::Version(version) => {
@@ -308,6 +327,7 @@ pub fn fuzz_register(bytes: &[u8]) {
         let crc = slot_crc(slot);
         slot[12..16].copy_from_slice(&crc.to_le_bytes());
     }
+
     let Ok(slot) = newest(&image.as_slice(), path) else {
         return;
     };

@@ -14,7 +14,7 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::disk::{BLOCK, Disk, DiskFile, DiskMap, OpenMode, Strategy, UNREADABLE, block_down, join, write_padded};
+use crate::disk::{BLOCK, Disk, DiskFile, DiskMap, Entry, OpenMode, Strategy, UNREADABLE, block_down, write_padded};
 use crate::error::{OpenError, RepairError};
 use crate::log::LogOptions;
 use crate::prepare;
@@ -48,9 +48,10 @@ pub async fn repair<D: Disk>(disk: &D, options: &LogOptions, from_seq: u64) -> R
         Err(LogScanError::Other(error)) => return Err(RepairError::Hopeless(error)),
         Err(LogScanError::Damage(damage)) => damage,
     };
-    let knife = Repairer { disk, options };
-    let saved = knife.cut(&damage).await?;
-    let last_seq = knife.finish(from_seq).await?;
+
+    let repairer = Repairer { disk, options };
+    let saved = repairer.cut(&damage).await?;
+    let last_seq = repairer.finish(from_seq).await?;
     Ok(Repaired {
         damage: damage.error,
         last_seq,
@@ -64,15 +65,14 @@ struct Repairer<'a, D: Disk> {
 }
 
 impl<D: Disk> Repairer<'_, D> {
+    /// Removes everything after the damage from the log, newest first. Returns the files in which it was saved.
     async fn cut(&self, damage: &Damage) -> Result<Vec<PathBuf>, RepairError> {
         let mut saved = Vec::new();
-        let names = self.indices().await?;
-        for &index in names
-            .iter()
-            .rev()
-            .filter(|&&index| index > damage.index || damage.keep == 0 && index == damage.index)
-        {
-            saved.push(self.set_aside(index).await?);
+        for index in self.indices().await?.into_iter().rev() {
+            let keeps_nothing = index > damage.index || (index == damage.index && damage.keep == 0);
+            if keeps_nothing {
+                saved.push(self.set_aside(index).await?);
+            }
         }
         if damage.keep > 0 {
             saved.push(self.cut_within(damage.index, damage.keep).await?);
@@ -83,6 +83,7 @@ impl<D: Disk> Repairer<'_, D> {
     /// Makes the truncated log usable, and returns its last seq. The log may now end with a closing batch, or be gone
     /// entirely.
     async fn finish(&self, from_seq: u64) -> Result<u64, RepairError> {
+        // The first round may have to create a segment, and the second verifies the result.
         for _ in 0..2 {
             match recover::examine(self.disk, self.options, from_seq).await {
                 Ok(exam) if exam.end.is_some() => return Ok(exam.recovered.last_seq),
@@ -92,10 +93,11 @@ impl<D: Disk> Repairer<'_, D> {
                     index,
                     error: OpenError::Missing { .. },
                     ..
-                })) => self.add(index).await?,
+                })) => self.add_successor(index).await?,
                 Err(error) => return Err(RepairError::Hopeless(error.into())),
             }
         }
+
         let path = self.options.dir.clone();
         let source = std::io::Error::other("the recreated log cannot be read");
         Err(RepairError::Io {
@@ -125,6 +127,7 @@ impl<D: Disk> Repairer<'_, D> {
             // This page was readable a moment ago. The next repair finds the new damage and truncates before it.
             return Err(io("read", &path)(std::io::Error::other(UNREADABLE)));
         }
+
         let copy = self
             .disk
             .open(&saved, OpenMode::Fresh, Strategy::Buffered)
@@ -141,6 +144,7 @@ impl<D: Disk> Repairer<'_, D> {
         copy.sync().await.map_err(io("sync", &saved))?;
         self.sync_dir().await?;
         drop(map);
+
         let file = self
             .disk
             .open(&path, OpenMode::Existing, self.options.strategy)
@@ -156,11 +160,7 @@ impl<D: Disk> Repairer<'_, D> {
     /// Creates a new first segment. Its index is above all earlier ones, so that a saved segment cannot be mistaken for
     /// it.
     async fn recreate_log(&self, from_seq: u64) -> Result<(), RepairError> {
-        let names = self
-            .disk
-            .list(&self.options.dir)
-            .await
-            .map_err(io("list", &self.options.dir))?;
+        let names = self.list().await?;
         let highest = names
             .iter()
             .filter_map(|entry| saved_index(&entry.name))
@@ -172,25 +172,20 @@ impl<D: Disk> Repairer<'_, D> {
     }
 
     /// Creates the empty segment that must follow a closed one.
-    async fn add(&self, index: u64) -> Result<(), RepairError> {
-        let path = self.path(index);
-        let fail = |(doing, source)| RepairError::Io {
-            doing,
-            path: path.clone(),
-            source,
-        };
-        prepare::make(self.disk, self.options, index, &[], async |_| true)
-            .await
-            .map_err(fail)?;
+    async fn add_successor(&self, index: u64) -> Result<(), RepairError> {
+        let made = prepare::make(self.disk, self.options, index, &[], async |_| true).await;
+        made.map_err(|step| io(step.doing, &self.path(index))(step.source))?;
         Ok(())
     }
 
+    async fn list(&self) -> Result<Vec<Entry>, RepairError> {
+        let dir = &self.options.dir;
+        self.disk.list(dir).await.map_err(io("list", dir))
+    }
+
+    /// Returns the indices of the segments, oldest first.
     async fn indices(&self) -> Result<Vec<u64>, RepairError> {
-        let entries = self
-            .disk
-            .list(&self.options.dir)
-            .await
-            .map_err(io("list", &self.options.dir))?;
+        let entries = self.list().await?;
         let mut indices: Vec<u64> = entries
             .iter()
             .filter_map(|entry| segment::index_of(&entry.name))
@@ -207,25 +202,21 @@ impl<D: Disk> Repairer<'_, D> {
     }
 
     fn path(&self, index: u64) -> PathBuf {
-        join(&self.options.dir, &segment::name(index))
+        self.options.dir.join(segment::name(index))
     }
 
     /// Returns an unused name for saved data. An existing file may be the only copy of what an interrupted repair has
     /// wiped.
     async fn saved_path(&self, index: u64, offset: u64) -> Result<PathBuf, RepairError> {
-        let names = self
-            .disk
-            .list(&self.options.dir)
-            .await
-            .map_err(io("list", &self.options.dir))?;
-        let first = format!("cut.{index:016x}.{offset:08x}");
-        let others = (2..).map(|number| format!("{first}.{number}"));
-        let mut all = std::iter::once(first.clone()).chain(others);
-        let free = all.find(|name| names.iter().all(|entry| entry.name != *name));
-        Ok(join(
-            &self.options.dir,
-            &free.expect("an unbounded sequence has an unused name"),
-        ))
+        let entries = self.list().await?;
+        let first_choice = format!("cut.{index:016x}.{offset:08x}");
+        let mut name = first_choice.clone();
+        let mut suffix = 1;
+        while entries.iter().any(|entry| entry.name == name) {
+            suffix += 1;
+            name = format!("{first_choice}.{suffix}");
+        }
+        Ok(self.options.dir.join(name))
     }
 }
 

@@ -20,9 +20,9 @@ use std::path::PathBuf;
 pub use crate::disk::ScrubTarget;
 use crate::disk::{BLOCK, Disk};
 use crate::log::Log;
-use crate::record::{BATCH_HEADER_LEN, Batch, FLAG_CLOSES, SegmentId};
+use crate::record::{BATCH_HEADER_LEN, Batch, SegmentId};
 use crate::segment::{self, Cursor, Header, HeaderStatus, Next};
-use crate::snapshot::{self, ChunkScan, TAIL_LEN_MAX};
+use crate::snapshot::{self, ChunkScan, DamageAt, TAIL_LEN_MAX};
 pub use error::VerifyError;
 use error::damaged;
 use target::Reader;
@@ -34,10 +34,12 @@ pub struct DurableSegment {
     pub path: PathBuf,
     /// The log's salt and the segment's index.
     pub id: SegmentId,
-    /// The highest seq up to its end. Once the segment is closed, recovery from a snapshot at this seq does not read it.
+    /// The highest seq up to its end. Once the segment is closed, recovery from a snapshot at this seq does not read
+    /// it.
     pub last_seq: u64,
     /// The durable end, if no later segment is durable yet.
     open_end: Option<u64>,
+    /// The offset at which the segment ends, if it was truncated.
     cut_at: Option<u64>,
 }
 
@@ -45,27 +47,26 @@ impl<D: Disk> Log<D> {
     /// Returns the segments that have durable data, oldest first.
     pub fn durable_segments(&self) -> Vec<DurableSegment> {
         let state = self.state.borrow();
-        let mut last_seqs = state.readable().skip(1).map(|next| next.prev_seq);
-        let durable = state
-            .readable()
-            .take_while(|part| part.index <= state.durable.index)
-            .map(|part| {
-                let open_end = (part.index == state.durable.index).then_some(state.durable.offset);
-                DurableSegment {
-                    path: self.segment_path(part.index),
-                    id: SegmentId {
-                        index: part.index,
-                        ..state.active.home
-                    },
-                    last_seq: last_seqs
-                        .next()
-                        .filter(|_| open_end.is_none())
-                        .unwrap_or(state.durable_seq),
-                    open_end,
-                    cut_at: part.cut_at,
-                }
+        let mut successors = state.readable().skip(1);
+        let mut segments = Vec::new();
+        for part in state.readable().take_while(|part| part.index <= state.durable.index) {
+            let is_open = part.index == state.durable.index;
+            let last_seq = match successors.next() {
+                Some(successor) if !is_open => successor.prev_seq,
+                _ => state.durable_seq,
+            };
+            segments.push(DurableSegment {
+                path: self.segment_path(part.index),
+                id: SegmentId {
+                    index: part.index,
+                    ..state.active.home
+                },
+                last_seq,
+                open_end: is_open.then_some(state.durable.offset),
+                cut_at: part.cut_at,
             });
-        durable.collect()
+        }
+        segments
     }
 }
 
@@ -75,7 +76,8 @@ impl DurableSegment {
         self.open_end.is_some()
     }
 
-    /// Verifies the segment in `target`, and returns its end. `previous` is the end of the segment before it, if that is known.
+    /// Verifies the segment in `target`, and returns its end. `previous` is the end of the segment before it, if that
+    /// is known.
     ///
     /// `on_read` is called with the length of each read, and may sleep. One batch at a time is held in memory.
     ///
@@ -90,20 +92,15 @@ impl DurableSegment {
         let end = self.cut_at.or(self.open_end);
         let mut file = target.open(end, on_read)?;
         let header = self.verify_header(&mut file, previous)?;
+
         let mut cursor = Cursor::start(&header);
         let limit = end.unwrap_or(header.segment_len);
         while end.is_none_or(|end| cursor.offset < end) {
-            let records_at = cursor.offset + BATCH_HEADER_LEN as u64;
-            let batch = Batch::decode(cursor.offset, file.read(cursor.offset..limit.min(records_at))?);
-            let batch_end = records_at
-                + batch
-                    .filter(|batch| batch.home == self.id)
-                    .map_or(0, |batch| batch.len.into());
-            let bytes = file.read(cursor.offset..limit.min(batch_end))?;
+            let bytes = self.read_batch(&mut file, cursor.offset, limit)?;
             match segment::next_in(self.id, bytes, &cursor, self.cut_at) {
                 Next::Batch { batch, behind, .. } => {
                     cursor = behind;
-                    if batch.flags & FLAG_CLOSES != 0 {
+                    if batch.closes_segment() {
                         break;
                     }
                 }
@@ -111,6 +108,7 @@ impl DurableSegment {
                 Next::Broken { bad_offset, .. } => return Err(damaged(&self.path, bad_offset, "corrupt record")),
             }
         }
+
         if cursor.last_seq != self.last_seq {
             return Err(damaged(
                 &self.path,
@@ -121,6 +119,17 @@ impl DurableSegment {
         Ok(cursor)
     }
 
+    /// Reads the batch at `offset`, but nothing from `limit` on. If its header is invalid, only that is returned.
+    fn read_batch<'f>(&self, file: &'f mut Reader<'_>, offset: u64, limit: u64) -> Result<&'f [u8], VerifyError> {
+        let records_at = offset + BATCH_HEADER_LEN as u64;
+        let header = file.read(offset..limit.min(records_at))?;
+        let records_len = match Batch::decode(offset, header) {
+            Some(batch) if batch.home == self.id => u64::from(batch.len),
+            _ => 0,
+        };
+        file.read(offset..limit.min(records_at + records_len))
+    }
+
     fn verify_header(&self, file: &mut Reader<'_>, previous: Option<Cursor>) -> Result<Header, VerifyError> {
         let header = match segment::header(file.read(0..BLOCK as u64)?) {
             HeaderStatus::Header(header) if header.home == self.id => header,
@@ -129,12 +138,7 @@ impl DurableSegment {
         if file.file_len() < header.segment_len {
             return Err(damaged(&self.path, file.file_len(), direct::TOO_SHORT));
         }
-        let expected = Cursor {
-            offset: header.prev_end,
-            chain: header.link,
-            last_seq: header.prev_seq,
-        };
-        if previous.is_some_and(|previous| previous != expected) {
+        if previous.is_some_and(|previous| previous != header.prev_cursor()) {
             return Err(damaged(&self.path, 0, "it does not follow the segment before it"));
         }
         Ok(header)
@@ -148,18 +152,19 @@ impl DurableSegment {
 /// # Errors
 /// See [`VerifyError`].
 pub fn verify_snapshot(target: &ScrubTarget, seq: u64, on_read: &mut dyn FnMut(u64)) -> Result<(), VerifyError> {
-    let at = |(offset, reason): (usize, &str)| damaged(&target.path, offset as u64, reason);
+    let to_error = |damage: DamageAt| damaged(&target.path, damage.offset as u64, damage.reason);
     let mut file = target.open(None, on_read)?;
     let len = file.file_len();
     let head = file.read(0..len.min(BLOCK as u64))?.to_vec();
     let tail = file.read(len.saturating_sub(TAIL_LEN_MAX as u64)..len)?;
-    let mut scan = ChunkScan::new(&head, tail, len as usize).map_err(at)?;
+
+    let mut scan = ChunkScan::new(&head, tail, len as usize).map_err(to_error)?;
     if scan.seq() != seq {
-        return Err(at(snapshot::OTHER_SEQ));
+        return Err(to_error(snapshot::OTHER_SEQ));
     }
-    while let Some(chunk) = scan.next_range() {
-        scan.check(file.read(chunk.start as u64..chunk.end as u64)?)
-            .map_err(at)?;
+    while let Some(range) = scan.next_range() {
+        let chunk = file.read(range.start as u64..range.end as u64)?;
+        scan.check(chunk).map_err(to_error)?;
     }
     Ok(())
 }

@@ -58,6 +58,27 @@ pub struct Header {
 }
 
 impl Header {
+    /// Returns the header of a log's first segment, which has no predecessor.
+    pub(crate) fn first(home: SegmentId, segment_len: u64, prev_seq: u64) -> Header {
+        Header {
+            home,
+            segment_len,
+            prev_seq,
+            prev_end: 0,
+            link: 0,
+            cut: 0,
+        }
+    }
+
+    /// Returns the position at which the previous segment must end.
+    pub(crate) fn prev_cursor(&self) -> Cursor {
+        Cursor {
+            offset: self.prev_end,
+            chain: self.link,
+            last_seq: self.prev_seq,
+        }
+    }
+
     /// Returns the index of the previous segment.
     pub fn prev_index(&self) -> u64 {
         self.home.index.saturating_sub(u64::from(self.cut.max(1)))
@@ -194,9 +215,10 @@ pub enum Next<'a> {
 /// checked and returned.
 pub fn next<'a>(home: SegmentId, bytes: &'a [u8], cursor: &Cursor, cut_at: Option<u64>) -> Next<'a> {
     let at = usize::try_from(cursor.offset).expect("offsets within a file that is mapped");
-    bytes
-        .get(at..)
-        .map_or(Next::Nothing, |rest| next_in(home, rest, cursor, cut_at))
+    match bytes.get(at..) {
+        Some(rest) => next_in(home, rest, cursor, cut_at),
+        None => Next::Nothing,
+    }
 }
 
 /// Like [`next`], but `rest` holds only the bytes from `cursor` on.
@@ -204,6 +226,7 @@ pub(crate) fn next_in<'a>(home: SegmentId, rest: &'a [u8], cursor: &Cursor, cut_
     let Some(batch) = Batch::decode(cursor.offset, rest).filter(|batch| batch.home == home) else {
         return Next::Nothing;
     };
+
     let body = &rest[BATCH_HEADER_LEN..];
     let begin = cursor.offset + BATCH_HEADER_LEN as u64;
     let whole_end = begin + u64::from(batch.len);
@@ -220,9 +243,11 @@ pub(crate) fn next_in<'a>(home: SegmentId, rest: &'a [u8], cursor: &Cursor, cut_
             end,
         };
     }
-    let checked = match end == whole_end {
-        true => record::check_records(&batch, records, cursor.last_seq),
-        false => record::check_first_records(&batch, records, cursor.last_seq),
+
+    let checked = if end == whole_end {
+        record::check_records(&batch, records, cursor.last_seq)
+    } else {
+        record::check_first_records(&batch, records, cursor.last_seq)
     };
     match checked {
         Ok(last) => {
@@ -247,48 +272,56 @@ pub(crate) fn next_in<'a>(home: SegmentId, rest: &'a [u8], cursor: &Cursor, cut_
 pub fn proof_of_loss(bytes: &[u8], salt: Option<u64>, damage: Position) -> Option<Position> {
     let from = usize::try_from(damage.offset).expect("offsets within a file that is mapped");
     let is_proof = |at: usize| {
-        let batch = Batch::decode(at as u64, &bytes[at..])?;
-        let ours = batch.home.index == damage.index && salt.is_none_or(|salt| salt == batch.home.salt);
-        (ours && batch.durable > damage).then_some(Position {
-            index: damage.index,
-            offset: at as u64,
-        })
+        let Some(batch) = Batch::decode(at as u64, &bytes[at..]) else {
+            return false;
+        };
+        let is_of_segment = batch.home.index == damage.index && salt.is_none_or(|salt| salt == batch.home.salt);
+        is_of_segment && batch.durable > damage
     };
-    // Skip blocks of zeros: no header starts in one, and most of the range was never written.
-    let blocks = (from / BLOCK * BLOCK..bytes.len())
-        .step_by(BLOCK)
-        .map(|at| at..bytes.len().min(at + BLOCK));
-    let written = blocks.filter(|block| bytes[block.clone()] != ZEROS[..block.len()]);
-    let places = written.flat_map(|block| block.step_by(record::ALIGN));
-    places.filter(|&at| at >= from).find_map(is_proof)
+
+    for block_at in (from / BLOCK * BLOCK..bytes.len()).step_by(BLOCK) {
+        let block_end = bytes.len().min(block_at + BLOCK);
+        // Skip blocks of zeros: no header starts in one, and most of the range was never written.
+        if bytes[block_at..block_end] == ZEROS[..block_end - block_at] {
+            continue;
+        }
+        let mut offsets = (block_at..block_end).step_by(record::ALIGN);
+        if let Some(at) = offsets.find(|&at| at >= from && is_proof(at)) {
+            return Some(Position {
+                index: damage.index,
+                offset: at as u64,
+            });
+        }
+    }
+    None
 }
 
-/// File name of the segment with this index.
+/// Returns the file name of the segment with this index.
 pub fn name(index: u64) -> String {
     format!("segment.{index:016x}")
 }
 
-/// File name of a spare.
+/// Returns the file name of a purged segment that is kept for reuse.
 pub fn spare_name(number: u64) -> String {
     format!("spare.{number:016x}")
 }
 
-/// File name of a segment that is being created. A leftover one can be removed.
+/// Returns the file name of a segment that is being created. A leftover one can be removed.
 pub fn new_name(number: u64) -> String {
     format!("new.{number:016x}")
 }
 
-/// The index in the name of a segment, or `None` for any other file.
+/// Returns the index in the name of a segment, or `None` for any other file.
 pub fn index_of(name: &str) -> Option<u64> {
     number_after(name, "segment.")
 }
 
-/// The number in the name of a spare, or `None` for any other file.
+/// Returns the number in the name of a spare, or `None` for any other file.
 pub fn spare_number_of(name: &str) -> Option<u64> {
     number_after(name, "spare.")
 }
 
-/// The number in the name of a segment that is being created, or `None` for any other file.
+/// Returns the number in the name of a segment that is being created, or `None` for any other file.
 pub fn new_number_of(name: &str) -> Option<u64> {
     number_after(name, "new.")
 }
@@ -297,41 +330,38 @@ pub fn new_number_of(name: &str) -> Option<u64> {
 /// names have the same number.
 pub(crate) fn number_after(name: &str, prefix: &str) -> Option<u64> {
     let digits = name.strip_prefix(prefix)?;
-    let plain = digits.len() == 16
-        && digits
-            .bytes()
-            .all(|byte| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte));
-    plain.then(|| u64::from_str_radix(digits, 16).ok())?
+    let is_lower_hex = digits.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
+    if digits.len() != 16 || !is_lower_hex {
+        return None;
+    }
+    u64::from_str_radix(digits, 16).ok()
 }
 
 /// Fuzz entry point: parses arbitrary bytes as a segment, both unchanged and with corrected CRCs. It must terminate
 /// without panicking.
 pub fn fuzz_segment(bytes: &[u8]) {
     fuzz_walk(bytes);
+
     let home = SegmentId { salt: 1, index: 1 };
     let mut image = vec![0; BLOCK];
-    Header {
-        home,
-        segment_len: bytes.len() as u64,
-        prev_seq: 0,
-        prev_end: 0,
-        link: 0,
-        cut: 0,
-    }
-    .encode(&mut image);
+    Header::first(home, bytes.len() as u64, 0).encode(&mut image);
     image.extend_from_slice(bytes);
+
     let mut at = BLOCK;
     let mut chain = 0;
     while let Some(fields) = image.get(at..at + BATCH_HEADER_LEN) {
-        let [len, count, flags] = [48, 52, 56].map(|field| record::u32_at(fields, field));
+        let len = record::u32_at(fields, 48);
+        let count = record::u32_at(fields, 52);
+        let flags = record::u32_at(fields, 56);
         let durable = Position {
             index: record::u64_at(fields, 24),
             offset: record::u64_at(fields, 32),
         };
+
         let begin = at + BATCH_HEADER_LEN;
         let end = image.len().min(begin + len as usize);
         let end_chain = record::fuzz_seal(chain, &mut image[begin..end]);
-        Batch {
+        let batch = Batch {
             home,
             durable,
             len,
@@ -339,26 +369,28 @@ pub fn fuzz_segment(bytes: &[u8]) {
             flags,
             chain,
             end_chain,
-        }
-        .encode(at as u64, &mut image[at..]);
+        };
+        batch.encode(at as u64, &mut image[at..]);
         at = end.next_multiple_of(record::ALIGN);
         chain = end_chain;
     }
     fuzz_walk(&image);
 }
 
+/// Scans a segment as recovery does, and again with each batch truncated after its first record.
 fn fuzz_walk(bytes: &[u8]) {
     let HeaderStatus::Header(head) = header(bytes) else {
         proof_of_loss(bytes, None, Position { index: 1, offset: 0 });
         return;
     };
     let mut cursor = Cursor::start(&head);
-    let mut half = Vec::new();
+    let mut truncations = Vec::new();
     while let Next::Batch { batch, records, behind } = next(head.home, bytes, &cursor, None) {
         if let Some((_, first)) = record::records(records).next() {
             let cut_at = cursor.offset + (BATCH_HEADER_LEN + record::record_len(first.len())) as u64;
-            half.push((cursor, cut_at));
+            truncations.push((cursor, cut_at));
         }
+
         let seqs: Vec<u64> = record::records(records).map(|(seq, _)| seq).collect();
         assert!(
             seqs.is_sorted() && seqs.len() == batch.count as usize,
@@ -367,7 +399,8 @@ fn fuzz_walk(bytes: &[u8]) {
         assert!(behind.offset > cursor.offset, "the scan advances");
         cursor = behind;
     }
-    for (before, cut_at) in half {
+
+    for (before, cut_at) in truncations {
         let Next::Batch { records, behind, .. } = next(head.home, bytes, &before, Some(cut_at)) else {
             panic!("a prefix of a valid batch is valid");
         };
@@ -376,14 +409,12 @@ fn fuzz_walk(bytes: &[u8]) {
             "the batch is truncated after its first record"
         );
     }
-    proof_of_loss(
-        bytes,
-        Some(head.home.salt),
-        Position {
-            index: head.home.index,
-            offset: cursor.offset,
-        },
-    );
+
+    let end = Position {
+        index: head.home.index,
+        offset: cursor.offset,
+    };
+    proof_of_loss(bytes, Some(head.home.salt), end);
 }
 
 #[cfg(test)]

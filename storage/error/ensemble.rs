@@ -76,6 +76,7 @@ pub struct GenerationError {
 }
 
 impl GenerationError {
+    /// Returns a function for `map_err` that adds the failed operation and its file to an I/O error.
     pub(crate) fn at(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> GenerationError {
         move |source| GenerationError {
             doing,
@@ -117,6 +118,7 @@ pub enum RegisterError {
 }
 
 impl RegisterError {
+    /// Returns a function for `map_err` that adds the failed operation and its file to an I/O error.
     pub(crate) fn io(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> RegisterError {
         move |source| RegisterError::Io {
             doing,
@@ -136,7 +138,7 @@ impl fmt::Display for RegisterError {
                 }
                 f.write_str(
                     ". This server's saved epochs are unknown: restore the file from a backup, or let the \
-                         server rejoin with empty directories",
+                     server rejoin with empty directories",
                 )
             }
             RegisterError::Version { path, version } => {

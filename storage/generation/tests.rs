@@ -3,37 +3,49 @@
 use std::io::ErrorKind;
 
 use super::*;
-use crate::log::tests::{expected, payload, write};
+use crate::disk::{OpenMode, Strategy};
+use crate::log::tests::{Seen, crash_point, expected, open_unread, open_with, payload, write};
 use crate::log::{Log, LogOptions};
-use crate::mem::{Call, Image, MemDisk, block_on};
+use crate::mem::{Call, MemDisk, block_on};
 use crate::register::Register;
 use crate::snapshot::{SnapshotWriter, Snapshots};
 
 const BASE: &str = "/data";
+/// The seq of the member's own snapshot.
+const OWN: u64 = 40;
 /// The last seq of the old log. The incoming snapshot is older.
 const OLD_LAST: u64 = 160;
+/// The seq of the leader's snapshot.
 const FOREIGN: u64 = 90;
 
-fn options(dir: &Path, may_create: bool) -> LogOptions {
+fn options(dir: &Path) -> LogOptions {
     LogOptions {
         dir: dir.to_owned(),
-        may_create_after_snapshot: may_create,
         salt: dir.as_os_str().len() as u64,
         ..crate::log::tests::options()
     }
 }
 
-type Seen = Vec<(u64, Vec<u8>)>;
+/// Returns options with which a log is created after a snapshot.
+fn creating_options(dir: &Path) -> LogOptions {
+    LogOptions {
+        may_create_after_snapshot: true,
+        ..options(dir)
+    }
+}
 
-/// What a member recovers at startup: its snapshot's seq (0 if none) and bytes, and the log after it.
+/// What a member recovers at startup: its snapshot, and the log after it.
 struct Member {
     register: Register<MemDisk>,
-    number: u64,
-    state: (u64, Vec<u8>),
+    generation: u64,
+    /// 0 if there is no snapshot.
+    snapshot_seq: u64,
+    snapshot: Vec<u8>,
     log: Log<MemDisk>,
     seen: Seen,
 }
 
+/// Returns the seq and the bytes of the newest snapshot, or 0 and no bytes if there is none.
 fn read_snapshot(snapshots: &Snapshots<MemDisk>) -> (u64, Vec<u8>) {
     let loaded = snapshots.load(|reader| {
         let mut bytes = Vec::new();
@@ -42,36 +54,39 @@ fn read_snapshot(snapshots: &Snapshots<MemDisk>) -> (u64, Vec<u8>) {
         }
         Ok(bytes)
     });
-    loaded
-        .unwrap()
-        .map(|loaded| (loaded.seq, loaded.state))
-        .unwrap_or_default()
+    match loaded.unwrap() {
+        Some(loaded) => (loaded.seq, loaded.state),
+        None => (0, Vec::new()),
+    }
 }
 
+/// Recovers the generation that the register names, after removing its two neighbours.
 fn start(disk: &MemDisk) -> Member {
     block_on(async {
         let base = Path::new(BASE);
         disk.create_dir(base).await.unwrap();
         let (register, value) = Register::open(disk, &base.join("register")).await.unwrap();
-        let number = value.map_or(0, |bytes| u64::from(bytes[0]));
-        for other in [number.checked_sub(1), Some(number + 1)].into_iter().flatten() {
-            remove_generation(disk, &generation_dir(base, other)).await.unwrap();
+        let generation = value.map_or(0, |bytes| u64::from(bytes[0]));
+
+        if generation > 0 {
+            remove_generation(disk, &generation_dir(base, generation - 1))
+                .await
+                .unwrap();
         }
-        let dir = generation_dir(base, number);
+        remove_generation(disk, &generation_dir(base, generation + 1))
+            .await
+            .unwrap();
+
+        let dir = generation_dir(base, generation);
         let snapshots = Snapshots::open(disk.clone(), &dir).await.unwrap();
-        let state = read_snapshot(&snapshots);
-        let mut seen = Seen::new();
-        let visit = |seq, payload: &[u8]| {
-            seen.push((seq, payload.to_vec()));
-            Ok(())
-        };
+        let (snapshot_seq, snapshot) = read_snapshot(&snapshots);
         // A snapshot without a log is an error here too, because the log is created before the switch.
-        let opened = Log::open(disk.clone(), options(&dir, false), state.0, visit, |_, _| ()).await;
-        let (log, _) = opened.unwrap();
+        let (log, _, seen) = open_with(disk, options(&dir), snapshot_seq).unwrap();
         Member {
             register,
-            number,
-            state,
+            generation,
+            snapshot_seq,
+            snapshot,
             log,
             seen,
         }
@@ -86,119 +101,129 @@ async fn write_snapshot(disk: &MemDisk, dir: &Path, seq: u64, bytes: &[u8]) {
 
 /// Adopts a state at `seq`.
 async fn switch(disk: &MemDisk, member: Member, seq: u64) -> Result<(), GenerationError> {
-    let dir = generation_dir(Path::new(BASE), member.number + 1);
+    let dir = generation_dir(Path::new(BASE), member.generation + 1);
     prepare_generation(disk, &dir).await?;
     write_snapshot(disk, &dir, seq, b"the leader's").await;
-    Log::open(disk.clone(), options(&dir, true), seq, |_, _| Ok(()), |_, _| ())
-        .await
-        .unwrap();
-    member.register.save(&[member.number as u8 + 1]).await.unwrap();
+    open_unread(disk.clone(), creating_options(&dir), seq).await.unwrap();
+
+    member.register.save(&[member.generation as u8 + 1]).await.unwrap();
+
     drop(member.log);
-    remove_generation(disk, &generation_dir(Path::new(BASE), member.number)).await
+    remove_generation(disk, &generation_dir(Path::new(BASE), member.generation)).await
 }
 
 /// Returns the disk of a member with its own state in generation 0.
 fn old_member() -> MemDisk {
     let disk = MemDisk::new();
     let member = start(&disk);
-    write(&member.log, 1..=40);
-    block_on(write_snapshot(&disk, Path::new(BASE), 40, b"own"));
-    write(&member.log, 41..=OLD_LAST);
+    write(&member.log, 1..=OWN);
+    block_on(write_snapshot(&disk, Path::new(BASE), OWN, b"own"));
+    write(&member.log, OWN + 1..=OLD_LAST);
     disk.copy()
 }
 
+/// Returns whether the member has the state of [`old_member`].
 fn is_old(member: &Member) -> bool {
-    let same = member.state == (40, b"own".to_vec()) && member.seen == expected(41..=OLD_LAST);
-    assert!(!same || member.number == 0);
-    same
+    let has_own_snapshot = member.snapshot_seq == OWN && member.snapshot == b"own";
+    let has_old_state = has_own_snapshot && member.seen == expected(OWN + 1..=OLD_LAST);
+    if has_old_state {
+        assert_eq!(member.generation, 0);
+    }
+    has_old_state
 }
 
+/// Returns whether the member has the leader's snapshot, and the records after it up to `upto`.
 fn is_new(member: &Member, upto: u64) -> bool {
-    member.number == 1
-        && member.state == (FOREIGN, b"the leader's".to_vec())
-        && member.seen == expected(FOREIGN + 1..=upto)
-}
-
-fn what(image: &Image) -> String {
-    format!("operation {}, fates {}", image.ops, image.choice)
+    let has_foreign_snapshot = member.snapshot_seq == FOREIGN && member.snapshot == b"the leader's";
+    member.generation == 1 && has_foreign_snapshot && member.seen == expected(FOREIGN + 1..=upto)
 }
 
 #[test]
 fn every_crash_of_a_switch_leaves_one_state_or_the_other() {
+    const SWITCHED: u64 = 1;
+    const APPENDED: u64 = 2;
     let disk = old_member();
     let member = start(&disk);
     let disk_before = disk.recorded();
     block_on(switch(&disk, member, FOREIGN)).unwrap();
-    disk.note(1);
+    disk.note(SWITCHED);
     let member = start(&disk);
     assert!(is_new(&member, FOREIGN));
+
     write(&member.log, FOREIGN + 1..=FOREIGN + 2);
-    disk.note(2);
-    let mut olds = 0;
-    let mut news = 0;
-    let mut twice = 0;
+    disk.note(APPENDED);
+
+    let mut old_states = 0;
+    let mut new_states = 0;
+    let mut second_crashes = 0;
     disk.images(|image| {
+        let what = crash_point(&image);
         let member = start(&image.disk);
-        if is_old(&member) {
-            assert!(image.noted == 0, "{}", what(&image));
-            olds += 1;
+        let was_old = is_old(&member);
+        if was_old {
+            assert_eq!(image.noted, 0, "{what}");
+            old_states += 1;
         } else {
-            let upto = if image.noted == 2 {
+            let upto = if image.noted == APPENDED {
                 FOREIGN + 2
             } else {
                 member.log.last_seq()
             };
-            assert!(is_new(&member, upto) && upto <= FOREIGN + 2, "{}", what(&image));
-            news += 1;
+            assert!(is_new(&member, upto), "{what}");
+            assert!(upto <= FOREIGN + 2, "{what}");
+            new_states += 1;
         }
-        // Crash again during that startup, then repeat the switch from the recovered state.
-        if image.noted == 0 && image.ops >= disk_before && image.ops % 3 == 0 {
-            let was_old = is_old(&member);
-            image.disk.images(|second| {
-                let member = start(&second.disk);
-                assert!(
-                    if was_old {
-                        is_old(&member)
-                    } else {
-                        is_new(&member, FOREIGN)
-                    },
-                    "{}",
-                    what(&image)
-                );
-                twice += 1;
-            });
+
+        // For every third operation of the switch, crash again during that startup.
+        let is_during_switch = image.noted == 0 && image.ops >= disk_before;
+        if !is_during_switch || image.ops % 3 != 0 {
+            return;
+        }
+        image.disk.images(|second| {
+            let member = start(&second.disk);
             if was_old {
-                block_on(switch(&image.disk, member, FOREIGN)).unwrap();
-                assert!(is_new(&start(&image.disk.crash()), FOREIGN), "{}", what(&image));
+                assert!(is_old(&member), "{what}");
+            } else {
+                assert!(is_new(&member, FOREIGN), "{what}");
             }
+            second_crashes += 1;
+        });
+
+        // Repeat the switch from the recovered state.
+        if was_old {
+            block_on(switch(&image.disk, member, FOREIGN)).unwrap();
+            assert!(is_new(&start(&image.disk.crash()), FOREIGN), "{what}");
         }
     });
-    assert!(olds > 20 && news > 20 && twice > 50, "{olds} {news} {twice}");
+    assert!(old_states > 20, "{old_states}");
+    assert!(new_states > 20, "{new_states}");
+    assert!(second_crashes > 50, "{second_crashes}");
 }
 
 #[test]
 fn the_old_state_is_removed_and_other_files_remain() {
     let disk = old_member();
-    block_on(async {
-        for name in ["lock", "cut.0000000000000001.00001000"] {
-            let path = Path::new(BASE).join(name);
-            disk.open(&path, crate::disk::OpenMode::Fresh, crate::disk::Strategy::Buffered)
-                .await
-                .unwrap();
-        }
-    });
+    for name in ["lock", "cut.0000000000000001.00001000"] {
+        let path = Path::new(BASE).join(name);
+        block_on(disk.open(&path, OpenMode::Fresh, Strategy::Buffered)).unwrap();
+    }
+
     block_on(switch(&disk, start(&disk), FOREIGN)).unwrap();
     let disk = disk.crash();
-    let base = |path: &PathBuf| path.parent() == Some(Path::new(BASE));
-    let left: Vec<PathBuf> = disk.paths().into_iter().filter(base).collect();
+    let is_in_base = |path: &PathBuf| path.parent() == Some(Path::new(BASE));
+    let left: Vec<PathBuf> = disk.paths().into_iter().filter(is_in_base).collect();
     let names = ["cut.0000000000000001.00001000", "lock", "register"];
     assert_eq!(left, names.map(|name| Path::new(BASE).join(name)));
+
     // A generation whose directory holds no other files is removed with its directory.
     block_on(switch(&disk, start(&disk), 200)).unwrap();
     let error = block_on(disk.list(&generation_dir(Path::new(BASE), 1))).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::NotFound);
+
     let member = start(&disk);
-    assert_eq!((member.number, member.state.0, member.log.last_seq()), (2, 200, 200));
+    assert_eq!(member.generation, 2);
+    assert_eq!(member.snapshot_seq, 200);
+    assert_eq!(member.log.last_seq(), 200);
 }
 
 #[test]
@@ -210,27 +235,20 @@ fn leftovers_of_an_earlier_attempt_are_not_part_of_the_new_state() {
         let dir = generation_dir(Path::new(BASE), 1);
         prepare_generation(&disk, &dir).await.unwrap();
         write_snapshot(&disk, &dir, FOREIGN + 50, b"of the first try").await;
-        Log::open(
-            disk.clone(),
-            options(&dir, true),
-            FOREIGN + 50,
-            |_, _| Ok(()),
-            |_, _| (),
-        )
-        .await
-        .unwrap();
+        open_unread(disk.clone(), creating_options(&dir), FOREIGN + 50)
+            .await
+            .unwrap();
     });
+
     let disk_before = disk.recorded();
     block_on(switch(&disk, member, FOREIGN)).unwrap();
     disk.note(1);
+
     disk.images(|image| {
         if image.ops >= disk_before {
             let member = start(&image.disk);
-            assert!(
-                is_old(&member) && image.noted == 0 || is_new(&member, FOREIGN),
-                "{}",
-                what(&image)
-            );
+            let has_not_switched = is_old(&member) && image.noted == 0;
+            assert!(has_not_switched || is_new(&member, FOREIGN), "{}", crash_point(&image));
         }
     });
 }
@@ -242,15 +260,20 @@ fn removal_can_be_repeated_after_every_failure() {
             let disk = old_member();
             block_on(switch(&disk, start(&disk), FOREIGN)).unwrap();
             let member = start(&disk);
-            assert_eq!(member.number, 1);
+            assert_eq!(member.generation, 1);
+
             block_on(async {
                 let next = generation_dir(Path::new(BASE), 2);
                 prepare_generation(&disk, &next).await.unwrap();
                 write_snapshot(&disk, &next, 7, b"").await;
+
                 disk.fail(call, skip, 1, ErrorKind::PermissionDenied);
                 let first = remove_generation(&disk, &next).await;
                 disk.clear_faults();
-                assert!(first.is_ok() || first.unwrap_err().source.kind() == ErrorKind::PermissionDenied);
+                if let Err(error) = first {
+                    assert_eq!(error.source.kind(), ErrorKind::PermissionDenied);
+                }
+
                 remove_generation(&disk, &next).await.unwrap();
                 assert_eq!(disk.list(&next).await.unwrap_err().kind(), ErrorKind::NotFound);
             });
@@ -263,28 +286,25 @@ fn a_new_log_after_a_snapshot_accepts_the_following_records() {
     // Create, reopen and append to the log, with a crash at every operation.
     let disk = MemDisk::new();
     let dir = Path::new("/new");
-    let open = |disk: &MemDisk| {
-        let mut seen = Seen::new();
-        let visit = |seq, payload: &[u8]| {
-            seen.push((seq, payload.to_vec()));
-            Ok(())
-        };
-        let opened = block_on(Log::open(disk.clone(), options(dir, true), 500, visit, |_, _| ())).unwrap();
-        (opened.0, seen)
-    };
-    let (log, _) = open(&disk);
-    assert_eq!((log.oldest(), log.last_seq(), log.durable_seq()), (500, 500, 500));
+    let reopen = |disk: &MemDisk| open_with(disk, creating_options(dir), 500).unwrap();
+    let (log, ..) = reopen(&disk);
+    assert_eq!(log.oldest(), 500);
+    assert_eq!(log.last_seq(), 500);
+    assert_eq!(log.durable_seq(), 500);
+
     write(&log, 501..=503);
     disk.note(503);
     drop(log);
-    let (log, seen) = open(&disk);
+    let (log, _, seen) = reopen(&disk);
     assert_eq!(seen, expected(501..=503));
     write(&log, 504..=505);
     disk.note(505);
+
     disk.images(|image| {
-        let (log, seen) = open(&image.disk);
+        let (log, _, seen) = reopen(&image.disk);
         let last = log.last_seq();
-        assert!(last >= image.noted && seen == expected(501..=last), "{}", what(&image));
+        assert!(last >= image.noted, "{}", crash_point(&image));
+        assert_eq!(seen, expected(501..=last), "{}", crash_point(&image));
         block_on(log.prepare_next()).unwrap();
         log.append(last + 1, &payload(last + 1)).unwrap();
         assert_eq!(block_on(log.sync()).unwrap(), last + 1);

@@ -1,15 +1,17 @@
 //! Keeps the next owner of a directory from using the log while a write of the previous owner is in flight.
 //!
-//! A direct write through io_uring outlives its process, and so the directory's lock. If it reached the disk after the next
-//! owner had written the same block, acknowledged records would be lost. The write keeps its file open, so a lock on that
-//! open file lasts as long as the write.
+//! A direct write through io_uring outlives its process, and so the directory's lock. If it reached the disk after the
+//! next owner had written the same block, acknowledged records would be lost. The write keeps its file open, so a lock
+//! on that open file lasts as long as the write.
 //!
 //! Invariant: only a file with a [`SegmentLock`] is written through io_uring.
 //!
-//! The lock is shared, and covers one byte far beyond the end of the file, so it does not hinder a program that copies the
-//! file. The byte's offset is derived from the directory's inode, so a hard link in another directory does not appear locked.
+//! The lock is shared, and covers one byte far beyond the end of the file, so it does not hinder a program that copies
+//! the file. The byte's offset is derived from the directory's inode, so a hard link in another directory does not
+//! appear locked.
 
 use std::cell::Cell;
+use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -26,13 +28,14 @@ use crate::sys::byte_lock::{self, Extent};
 /// The lowest offset of a locked byte. The highest is the last one that a file can have.
 const OFFSET_MIN: i64 = 1 << 62;
 
-/// Only the newest segments are open: the prepared one, the active one, and full ones whose last batch is not durable yet.
+/// Only the newest segments are open: the prepared one, the active one, and full ones whose last batch is not durable
+/// yet.
 const OPEN_SEGMENTS_MAX: usize = 4;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// A wait is logged after this time, and then at the interval below. Even on a healthy disk, the kernel may need tens of
-/// milliseconds to release the requests of a killed process.
+/// A wait is logged after this time, and then at the interval below. Even on a healthy disk, the kernel may need tens
+/// of milliseconds to release the requests of a killed process.
 const LOG_AFTER: Duration = Duration::from_millis(500);
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -52,23 +55,26 @@ impl SegmentLock {
         if !is_segment(path) {
             return None;
         }
-        let take = || -> io::Result<SegmentLock> {
-            let file = file.try_clone()?;
-            let offset = offset_for(path)?;
-            byte_lock::lock(&file, offset)?;
-            let lock = SegmentLock {
-                file,
-                offset,
-                writes: Cell::new(0),
-            };
-            match byte_lock::oldest(&lock.file, offset)? {
-                Some(Extent::Wider) => Err(io::Error::other("the lock of another program would hide ours")),
-                Some(Extent::Byte) | None => Ok(lock),
-            }
-        };
-        take()
+        SegmentLock::lock(file, path)
             .inspect_err(|error| tracing::debug!(path = %path.display(), %error, "cannot lock the segment"))
             .ok()
+    }
+
+    fn lock(file: &File, path: &Path) -> io::Result<SegmentLock> {
+        let file = file.try_clone()?;
+        let offset = offset_for(path)?;
+        byte_lock::lock(&file, offset)?;
+
+        // From here on, an error drops the lock and so releases it.
+        let lock = SegmentLock {
+            file,
+            offset,
+            writes: Cell::new(0),
+        };
+        match byte_lock::oldest(&lock.file, offset)? {
+            Some(Extent::Wider) => Err(io::Error::other("the lock of another program would hide ours")),
+            Some(Extent::Byte) | None => Ok(lock),
+        }
     }
 
     /// Runs a write to the locked file. If it is cancelled, the lock lasts until the kernel has released the file.
@@ -89,7 +95,8 @@ impl Drop for SegmentLock {
     }
 }
 
-/// Blocks until no write to a segment in a subdirectory of `base` is in flight. The caller must hold the lock on `base`.
+/// Blocks until no write to a segment in a subdirectory of `base` is in flight. The caller must hold the lock on
+/// `base`.
 ///
 /// There is no time limit, because it is never safe to continue earlier. Files that cannot be opened are skipped: they
 /// cannot be written either, and recovery reports them.
@@ -98,6 +105,7 @@ pub(super) fn wait_for_writes(base: &Path) {
     if logs.iter().all(Vec::is_empty) {
         return;
     }
+
     let (waiting, ended) = mpsc::channel();
     thread::scope(|scope| {
         // Without this thread, only the log line is missing.
@@ -150,8 +158,8 @@ fn is_locked(path: &Path) -> bool {
     }
 }
 
-/// Waits for direct writes that hold no lock, such as those of version 0.2.0. ext4 and XFS complete all direct I/O on a file
-/// before they allocate space in it. The first byte is already allocated, so the file's contents do not change.
+/// Waits for direct writes that hold no lock, such as those of version 0.2.0. ext4 and XFS complete all direct I/O on a
+/// file before they allocate space in it. The first byte is already allocated, so the file's contents do not change.
 fn wait_for_direct_io(path: &Path) -> io::Result<()> {
     let file = File::options().write(true).open(path)?;
     let modified = file.metadata()?.modified()?;
@@ -173,9 +181,8 @@ fn segments_in(dir: &Path) -> Vec<PathBuf> {
 }
 
 fn is_segment(path: &Path) -> bool {
-    path.file_name()
-        .and_then(|name| segment::index_of(name.to_str()?))
-        .is_some()
+    let name = path.file_name().and_then(OsStr::to_str);
+    name.and_then(segment::index_of).is_some()
 }
 
 /// Returns the paths in `dir`, or none if it is not a readable directory.

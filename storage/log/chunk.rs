@@ -21,10 +21,14 @@ pub(super) struct Chunk<F: DiskFile> {
     pub file_offset: u64,
     /// The position of the batch header in the buffer. It is preceded by the earlier bytes of its first block.
     batch_at: usize,
+    /// The length of the buffer's filled part.
     used: usize,
+    /// The number of records.
     pub count: u32,
     pub flags: u32,
+    /// The CRC of the record before this batch.
     chain_before: u32,
+    /// The CRC of the last record so far.
     pub chain: u32,
     pub last_seq: u64,
     /// Whether the write also covers the next block, for a copy of this empty batch.
@@ -35,25 +39,25 @@ impl<F: DiskFile> Chunk<F> {
     /// Starts an empty batch at the end of the active segment. The first batch of a segment also carries the segment's
     /// `header`.
     pub fn open(active: &Active<F>, header: Option<Header>, room_len: usize) -> Chunk<F> {
-        let before = header.map_or(active.tail.len(), |_| BATCHES_AT as usize);
-        let file_offset = if header.is_some() {
-            0
-        } else {
-            block_down(active.cursor.offset)
+        let (file_offset, batch_at) = match header {
+            Some(_) => (0, BATCHES_AT as usize),
+            None => (block_down(active.cursor.offset), active.tail.len()),
         };
-        let needed = before + BATCH_HEADER_LEN + room_len;
+
+        let needed = batch_at + BATCH_HEADER_LEN + room_len;
         let mut buffer = active.file.buffer(needed.max(BUFFER_LEN).next_multiple_of(BLOCK));
         match header {
             Some(header) => header.encode(buffer.as_mut()),
-            None => buffer.as_mut()[..before].copy_from_slice(&active.tail),
+            None => buffer.as_mut()[..batch_at].copy_from_slice(&active.tail),
         }
+
         Chunk {
             file: Rc::clone(&active.file),
             home: active.home,
             buffer,
             file_offset,
-            batch_at: before,
-            used: before + BATCH_HEADER_LEN,
+            batch_at,
+            used: batch_at + BATCH_HEADER_LEN,
             count: 0,
             flags: 0,
             chain_before: active.cursor.chain,
@@ -75,7 +79,7 @@ impl<F: DiskFile> Chunk<F> {
         self.buffer = larger;
     }
 
-    /// Adds a record.
+    /// Encodes a record at the end of the batch. `len` is its encoded length.
     pub fn push(&mut self, seq: u64, parts: &[&[u8]], len: usize) {
         self.reserve(len);
         let room = &mut self.buffer.as_mut()[self.used..self.used + len];
@@ -101,16 +105,17 @@ impl<F: DiskFile> Chunk<F> {
             chain: self.chain_before,
             end_chain: self.chain,
         };
-        let used = self.used;
-        let at = self.batch_at;
-        let len = block_up(used as u64) as usize + if self.has_witness { BLOCK } else { 0 };
+
+        let witness_len = if self.has_witness { BLOCK } else { 0 };
+        let len = block_up(self.used as u64) as usize + witness_len;
+
         let bytes = self.buffer.as_mut();
-        batch.encode(self.file_offset + at as u64, &mut bytes[at..]);
-        bytes[used..len].fill(0);
+        batch.encode(self.file_offset + self.batch_at as u64, &mut bytes[self.batch_at..]);
+        bytes[self.used..len].fill(0);
         if self.has_witness {
             // At the end of its block, the copy is overwritten before the log reaches it.
-            let at = len - BATCH_HEADER_LEN;
-            batch.encode(self.file_offset + at as u64, &mut bytes[at..]);
+            let witness_at = len - BATCH_HEADER_LEN;
+            batch.encode(self.file_offset + witness_at as u64, &mut bytes[witness_at..]);
         }
         len
     }

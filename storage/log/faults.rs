@@ -2,20 +2,13 @@
 //! retried.
 
 use std::io;
-use std::path::PathBuf;
 use std::pin::pin;
 
 use futures_lite::future::block_on;
 
-use super::Log;
-use super::tests::{SEGMENT_LEN, expected, open, options, payload, write};
+use super::tests::{SEGMENT_LEN, expected, open, open_unread, options, path, payload, replayed, write};
 use crate::error::{AppendError, PrepareError};
 use crate::mem::{Call, MemDisk, poll_once};
-use crate::segment;
-
-fn path(index: u64) -> PathBuf {
-    PathBuf::from("/log").join(segment::name(index))
-}
 
 #[test]
 fn failed_sync_is_permanent_and_never_retried() {
@@ -24,9 +17,11 @@ fn failed_sync_is_permanent_and_never_retried() {
         let (log, ..) = open(&disk);
         write(&log, 1..=3);
         log.append(4, b"four").unwrap();
+
         disk.fail(call, 0, 1, io::ErrorKind::Other);
         let error = block_on(log.sync()).unwrap_err();
         assert!(error.to_string().contains(&path(1).display().to_string()), "{error}");
+
         let before = disk.recorded();
         assert!(block_on(log.sync()).is_err());
         assert!(block_on(log.mark()).is_err());
@@ -34,7 +29,7 @@ fn failed_sync_is_permanent_and_never_retried() {
         assert_eq!(log.append(5, b"five"), Err(AppendError::Failed));
         assert!(!log.has_room());
         assert_eq!(log.durable_seq(), 3, "nothing more is acknowledged");
-        assert_eq!(open(&disk.crash()).2[..3], expected(1..=3));
+        assert_eq!(replayed(&disk.crash())[..3], expected(1..=3));
     }
 }
 
@@ -53,12 +48,14 @@ fn records_found_after_a_failed_sync_survive_a_power_failure() {
                 log.append(seq, &payload(seq)).unwrap();
             }
         };
+
         for _ in 0..batches {
             append_batch();
             while log.pending() > 0 {
                 block_on(log.sync()).unwrap();
             }
         }
+
         append_batch();
         disk.fail(Call::Sync, skip, 1, io::ErrorKind::Other);
         while log.pending() > 0 && block_on(log.sync()).is_ok() {}
@@ -66,13 +63,14 @@ fn records_found_after_a_failed_sync_survive_a_power_failure() {
 
         let (log, recovered, _) = open(&disk);
         assert_eq!(
-            open(&disk.crash()).2,
+            replayed(&disk.crash()),
             expected(1..=recovered.last_seq),
             "{batches}, {skip}"
         );
+
         let last = recovered.last_seq + 2;
         write(&log, last - 1..=last);
-        assert_eq!(open(&disk.crash()).2, expected(1..=last), "{batches}, {skip}");
+        assert_eq!(replayed(&disk.crash()), expected(1..=last), "{batches}, {skip}");
     }
 }
 
@@ -85,11 +83,12 @@ fn opening_waits_until_the_last_batch_can_be_written_again() {
     block_on(log.sync()).unwrap_err();
     disk.copy_on_write();
     disk.set_free(Some(0));
-    let mut opening = pin!(Log::open(disk.clone(), options(), 0, |_, _| Ok(()), |_, _| ()));
+    let mut opening = pin!(open_unread(disk.clone(), options(), 0));
     assert!(poll_once(opening.as_mut()).is_pending());
+
     disk.set_free(None);
     block_on(opening).unwrap();
-    assert_eq!(open(&disk.crash()).2, expected([1]));
+    assert_eq!(replayed(&disk.crash()), expected([1]));
 }
 
 #[test]
@@ -99,6 +98,7 @@ fn full_disk_rejects_writes_until_space_is_freed() {
     disk.set_free(Some(1000));
     let error = block_on(log.prepare_next()).unwrap_err();
     assert!(matches!(error, PrepareError::NoSpace { .. }), "{error}");
+
     let mut acked = 0;
     let refused = loop {
         match log.append(acked + 1, &payload(acked + 1)) {
@@ -107,7 +107,8 @@ fn full_disk_rejects_writes_until_space_is_freed() {
         }
     };
     assert_eq!(refused, AppendError::NoSpace);
-    assert!(acked > 50 && !log.has_room());
+    assert!(acked > 50);
+    assert!(!log.has_room());
     assert!(block_on(log.prepare_next()).is_err());
     assert_eq!(
         disk.paths().len(),
@@ -116,15 +117,16 @@ fn full_disk_rejects_writes_until_space_is_freed() {
         disk.paths()
     );
     assert_eq!(
-        open(&disk.crash()).2,
+        replayed(&disk.crash()),
         expected(1..=acked),
         "nothing acknowledged is lost"
     );
+
     disk.set_free(Some(3 * SEGMENT_LEN));
     block_on(log.prepare_next()).unwrap();
     assert!(log.has_room());
     write(&log, acked + 1..=acked + 50);
-    assert_eq!(open(&disk.crash()).2, expected(1..=acked + 50));
+    assert_eq!(replayed(&disk.crash()), expected(1..=acked + 50));
 }
 
 #[test]
@@ -139,6 +141,7 @@ fn has_room_turns_false_before_a_maximum_length_record_is_rejected() {
         block_on(log.sync()).unwrap();
     }
     assert!(log.has_room_for(10), "short ones still fit");
+
     log.append(seq + 1, b"close a session").unwrap();
     block_on(log.sync()).unwrap();
 }
@@ -156,15 +159,14 @@ fn full_disk_is_detected_at_every_step_of_preparing_a_segment() {
         let disk = MemDisk::new();
         let (log, ..) = open(&disk);
         write(&log, 1..=2);
-        let (log, ..) = {
-            drop(log);
-            disk.remove_unrecorded(&path(2));
-            open(&disk)
-        };
+        drop(log);
+        disk.remove_unrecorded(&path(2));
+        let (log, ..) = open(&disk);
+
         disk.fail(call, 0, 1, io::ErrorKind::StorageFull);
         let error = block_on(log.prepare_next()).unwrap_err();
         assert!(matches!(error, PrepareError::NoSpace { .. }), "{call:?}: {error}");
         write(&log, 3..=200);
-        assert_eq!(open(&disk.crash()).2, expected(1..=200), "{call:?}");
+        assert_eq!(replayed(&disk.crash()), expected(1..=200), "{call:?}");
     }
 }

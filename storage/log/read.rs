@@ -29,9 +29,9 @@ use std::sync::Arc;
 
 use super::Log;
 use super::state::{SegmentInfo, State};
-use crate::disk::{Disk, DiskMap, UNREADABLE, Wait, join};
+use crate::disk::{Disk, DiskMap, UNREADABLE, Wait};
 use crate::error::ReadError;
-use crate::record::{self, BATCH_HEADER_LEN, Batch, FLAG_CLOSES, SegmentId};
+use crate::record::{self, BATCH_HEADER_LEN, Batch, SegmentId};
 use crate::segment::{self, Cursor, Header, HeaderStatus};
 use background::run_blocking;
 
@@ -66,9 +66,10 @@ impl<D: Disk> Log<D> {
         if self.state.borrow().truncations != truncations {
             return Err(ReadError::Truncated);
         }
+        let (scan, _) = scan?;
         Ok(LogCursor {
             view,
-            scan: scan?.0,
+            scan,
             after: seq,
             truncations,
         })
@@ -81,12 +82,11 @@ impl<D: Disk> Log<D> {
     pub fn locate(&self, seq: u64) -> Result<Located, ReadError> {
         let mut cursor = self.read_after(seq)?;
         let at_or_below = cursor.scan.at().last_seq;
-        Ok(Located {
-            at_or_below,
-            above: cursor.next()?.map(|(above, _)| above),
-        })
+        let above = cursor.next()?.map(|(above, _)| above);
+        Ok(Located { at_or_below, above })
     }
 
+    /// Returns a view that shares the log's state, so that a reader need not borrow the log.
     pub(super) fn view(&self) -> LogView<D> {
         LogView {
             disk: self.disk.clone(),
@@ -121,18 +121,22 @@ impl<D: Disk> LogCursor<D> {
     )]
     pub fn next(&mut self) -> Result<Option<(u64, &[u8])>, ReadError> {
         self.check()?;
-        let found = loop {
+        let payload = loop {
             match self.scan.step()? {
                 Some((seq, payload)) if seq > self.after => {
                     self.after = seq;
                     break payload;
                 }
                 Some(_) => {}
-                None if run_blocking(self.advance(Wait::Blocking))? => {}
-                None => return Ok(None),
+                None => {
+                    let has_more = run_blocking(self.advance(Wait::Blocking))?;
+                    if !has_more {
+                        return Ok(None);
+                    }
+                }
             }
         };
-        Ok(Some((self.after, &self.scan.map[found])))
+        Ok(Some((self.after, &self.scan.map[payload])))
     }
 
     /// Checks that the last returned record stayed readable while it was used. The disk may lose a page at any time.
@@ -151,6 +155,7 @@ impl<D: Disk> LogCursor<D> {
         self.after
     }
 
+    /// Fails if the log was closed or truncated since this cursor was created.
     fn check(&self) -> Result<(), ReadError> {
         let state = self.view.state.borrow();
         if state.failed.is_some() {
@@ -165,24 +170,37 @@ impl<D: Disk> LogCursor<D> {
     /// Called at the end of the current scan. Remaps the segment or moves to the next one, and returns whether there is
     /// more to read.
     async fn advance(&mut self, wait: Wait) -> Result<bool, ReadError> {
-        if !self.scan.ended() {
-            let Some((part, limit)) = self.view.segment(self.scan.segment.index) else {
-                return self.skip_purged(wait).await;
-            };
-            if limit == Some(self.scan.limit) {
-                return Ok(false);
-            }
-            let place = self.scan.position;
-            self.scan = Scan::open(&self.view, part, wait).await?;
-            self.scan.position = place;
-            return Ok(true);
+        if self.scan.ended() {
+            self.open_next_segment(wait).await
+        } else {
+            self.remap_segment(wait).await
         }
+    }
+
+    /// Maps the current segment again if more of it has become durable. Returns whether there is more to read.
+    async fn remap_segment(&mut self, wait: Wait) -> Result<bool, ReadError> {
+        let Some(current) = self.view.segment(self.scan.segment.index) else {
+            return self.skip_purged(wait).await;
+        };
+        if current.durable_end == Some(self.scan.limit) {
+            return Ok(false);
+        }
+
+        let position = self.scan.position;
+        self.scan = Scan::open(&self.view, current.info, wait).await?;
+        self.scan.position = position;
+        Ok(true)
+    }
+
+    /// Moves to the next segment if that has durable data. Returns whether there is more to read.
+    async fn open_next_segment(&mut self, wait: Wait) -> Result<bool, ReadError> {
         let Some(part) = self.view.segment_after(self.scan.segment.index) else {
             return Ok(false);
         };
         if self.view.segment(self.scan.segment.index).is_none() {
             return self.skip_purged(wait).await;
         }
+
         let next = Scan::open(&self.view, part, wait).await?;
         next.must_follow(&self.scan)?;
         self.scan = next;
@@ -197,10 +215,11 @@ impl<D: Disk> LogCursor<D> {
         if self.view.state.borrow().oldest() > self.after {
             return Err(self.view.purged());
         }
+
         let (scan, _) = Scan::after(&self.view, self.after, wait).await?;
-        let before = self.scan.at();
-        let behind = scan.at();
-        if before.last_seq == behind.last_seq && before.chain != behind.chain {
+        let old = self.scan.at();
+        let new = scan.at();
+        if old.last_seq == new.last_seq && old.chain != new.chain {
             return Err(scan.damaged("it does not follow the segments before it"));
         }
         self.scan = scan;
@@ -215,6 +234,13 @@ pub(super) struct LogView<D: Disk> {
     state: Rc<RefCell<State<D::File>>>,
 }
 
+/// A segment that has durable data.
+struct ReadableSegment {
+    info: SegmentInfo,
+    /// The end of that data, if the segment may still grow.
+    durable_end: Option<u64>,
+}
+
 impl<D: Disk> LogView<D> {
     fn purged(&self) -> ReadError {
         ReadError::Purged {
@@ -222,13 +248,17 @@ impl<D: Disk> LogView<D> {
         }
     }
 
-    /// Returns the segment `index` if it has durable data, with its durable end if it may still grow.
-    fn segment(&self, index: u64) -> Option<(SegmentInfo, Option<u64>)> {
+    /// Returns the segment `index` if it has durable data.
+    fn segment(&self, index: u64) -> Option<ReadableSegment> {
         let state = self.state.borrow();
         let part = state
             .readable()
             .find(|part| part.index == index && index <= state.durable.index)?;
-        Some((*part, (index == state.durable.index).then_some(state.durable.offset)))
+        let durable_end = (index == state.durable.index).then_some(state.durable.offset);
+        Some(ReadableSegment {
+            info: *part,
+            durable_end,
+        })
     }
 
     /// Returns the first segment after `index` that has durable data.
@@ -282,6 +312,7 @@ pub(super) struct Scan<M> {
     /// Whether more data may become durable after `limit`.
     grows: bool,
     position: ScanPosition,
+    /// Keeps the segment's file from being reused while it is mapped.
     pin: Arc<()>,
 }
 
@@ -302,8 +333,9 @@ impl<M: DiskMap + Send + Sync + 'static> Scan<M> {
         Ok((scan, above))
     }
 
+    /// Maps a segment, verifies its header, and starts a scan before its first batch.
     async fn open<D: Disk<Map = M>>(reach: &LogView<D>, part: SegmentInfo, wait: Wait) -> Result<Scan<M>, ReadError> {
-        let path = join(&reach.dir, &segment::name(part.index));
+        let path = reach.dir.join(segment::name(part.index));
         // Map the file before reading the durable end. Everything durable by then is in the map.
         let pin = reach.state.borrow_mut().pin(part.index);
         let map = match reach.map(&path, wait).await {
@@ -317,36 +349,33 @@ impl<M: DiskMap + Send + Sync + 'static> Scan<M> {
                 });
             }
         };
+
         let shared = Arc::clone(&map);
-        let header = reach
+        let status = reach
             .access(&path, wait, move || segment::mapped_header(&*shared))
             .await?;
-        let salt = reach.state.borrow().active.home.salt;
+        let id = SegmentId {
+            salt: reach.state.borrow().active.home.salt,
+            index: part.index,
+        };
         let damaged = |reason| ReadError::Damaged {
             path: path.clone(),
             offset: 0,
             reason,
         };
-        let header = match header {
-            HeaderStatus::Header(header)
-                if header.home
-                    == (SegmentId {
-                        salt,
-                        index: part.index,
-                    }) =>
-            {
-                header
-            }
+        let header = match status {
+            HeaderStatus::Header(header) if header.home == id => header,
             HeaderStatus::Unreadable => return Err(damaged(UNREADABLE)),
             _ => return Err(damaged("the segment header is corrupt")),
         };
-        let durable = reach.segment(part.index).and_then(|(_, limit)| limit);
-        let limit = part.cut_at.or(durable).unwrap_or(map.len() as u64);
-        let grows = durable.is_some();
+
+        let durable_end = reach.segment(part.index).and_then(|segment| segment.durable_end);
+        let limit = part.cut_at.or(durable_end).unwrap_or(map.len() as u64);
         if limit > map.len() as u64 {
             return Err(damaged("the file is shorter than expected"));
         }
-        let place = ScanPosition {
+
+        let position = ScanPosition {
             at: Cursor::start(&header),
             batch: None,
             closed: false,
@@ -357,8 +386,8 @@ impl<M: DiskMap + Send + Sync + 'static> Scan<M> {
             header,
             map,
             limit,
-            grows,
-            position: place,
+            grows: durable_end.is_some(),
+            position,
             pin,
         })
     }
@@ -375,6 +404,7 @@ impl<M: DiskMap> Scan<M> {
         }
     }
 
+    /// Returns the index of the segment that is being scanned.
     pub(super) fn index(&self) -> u64 {
         self.segment.index
     }
@@ -410,45 +440,46 @@ impl<M: DiskMap> Scan<M> {
     fn step(&mut self) -> Result<Option<(u64, Range<usize>)>, ReadError> {
         while !self.ended() && self.position.at.offset < self.limit {
             match self.position.batch {
-                None => self.enter()?,
-                Some(batch) => return self.record(batch).map(Some),
+                None => self.read_batch_header()?,
+                Some(batch) => return self.read_record(batch).map(Some),
             }
         }
-        let whole = self.position.batch.is_none() && self.grows;
-        if whole || self.ended() {
+        let is_at_durable_end = self.position.batch.is_none() && self.grows;
+        if is_at_durable_end || self.ended() {
             Ok(None)
         } else {
             Err(self.damaged("the segment ends before its closing batch"))
         }
     }
 
-    /// Reads the header of a batch.
-    fn enter(&mut self) -> Result<(), ReadError> {
-        let ScanPosition { at, .. } = self.position;
+    /// Reads the header of the next batch, and makes that the current one.
+    fn read_batch_header(&mut self) -> Result<(), ReadError> {
+        let at = self.position.at;
         let bytes = &self.map[..self.limit as usize];
         let found = Batch::decode(at.offset, &bytes[at.offset as usize..]);
         let Some(batch) = found.filter(|batch| batch.home == self.header.home && batch.chain == at.chain) else {
             return Err(self.damaged("corrupt batch"));
         };
-        let begin = at.offset + BATCH_HEADER_LEN as u64;
-        let closes = batch.flags & FLAG_CLOSES != 0;
-        self.position.at.offset = begin;
-        let end = begin + u64::from(batch.len);
+
+        let records_at = at.offset + BATCH_HEADER_LEN as u64;
+        self.position.at.offset = records_at;
         self.update_batch(CurrentBatch {
             left: batch.count,
-            end,
+            end: records_at + u64::from(batch.len),
             end_chain: batch.end_chain,
-            closes,
+            closes: batch.closes_segment(),
         })
     }
 
-    fn record(&mut self, batch: CurrentBatch) -> Result<(u64, Range<usize>), ReadError> {
+    /// Reads the next record of `batch`, and returns its seq and the range of its payload in the map.
+    fn read_record(&mut self, batch: CurrentBatch) -> Result<(u64, Range<usize>), ReadError> {
         let at = self.position.at;
         let end = self.limit.min(batch.end) as usize;
         let bytes = self.map.get(at.offset as usize..end).unwrap_or_default();
         let Some(found) = record::decode_record(at.chain, bytes).filter(|record| record.seq > at.last_seq) else {
             return Err(self.damaged("corrupt record"));
         };
+
         let begin = at.offset as usize + record::RECORD_HEADER_LEN;
         let seq = found.seq;
         let payload = begin..begin + found.payload.len();
@@ -482,21 +513,15 @@ impl<M: DiskMap> Scan<M> {
 
     /// Checks, as recovery does, that this segment's header matches the end of the previous segment.
     fn must_follow(&self, before: &Scan<M>) -> Result<(), ReadError> {
-        let at = before.position.at;
-        let found = (before.segment.index, at.offset, at.chain, at.last_seq);
-        let said = (
-            self.header.prev_index(),
-            self.header.prev_end,
-            self.header.link,
-            self.header.prev_seq,
-        );
-        if found == said {
+        let is_successor = self.header.prev_index() == before.segment.index;
+        if is_successor && self.header.prev_cursor() == before.position.at {
             Ok(())
         } else {
             Err(self.damaged("it does not follow the segment before it"))
         }
     }
 
+    /// Returns the error for damage at the scan's position. If a page was lost, it reports that as the cause instead.
     fn damaged(&self, reason: &'static str) -> ReadError {
         let (offset, reason) = match self.map.lost() {
             Some(offset) => (offset, UNREADABLE),

@@ -23,11 +23,14 @@ pub(crate) struct State<F: DiskFile> {
     /// Chunks of full segments, oldest first. They are written before the open one.
     sealed: VecDeque<Chunk<F>>,
     open: Option<Chunk<F>>,
+    /// The encoded length of the records that wait for a sync.
     pub pending_len: usize,
+    /// The position up to which the log is durable.
     pub durable: Position,
     pub durable_seq: u64,
     /// Whether the last batch holds records that no later batch proves durable.
     pub(super) unproven: bool,
+    /// The error that has closed the log.
     pub failed: Option<SyncError>,
     /// Every segment of the log, oldest first, the active one last.
     pub segments: VecDeque<SegmentInfo>,
@@ -108,10 +111,11 @@ impl<F: DiskFile> State<F> {
     /// Opens an empty batch if the last batch holds records that are not yet proven durable, and nothing else is
     /// pending.
     ///
-    /// The batch usually shares a block with those records. It is therefore repeated in the next block, as a witness that
-    /// survives the loss of that block.
+    /// The batch usually shares a block with those records. It is therefore repeated in the next block, as a witness
+    /// that survives the loss of that block.
     pub(super) fn begin_mark(&mut self) {
-        if self.open.is_none() && self.sealed.is_empty() && self.unproven && self.fits(0) {
+        let is_idle = self.open.is_none() && self.sealed.is_empty();
+        if is_idle && self.unproven && self.fits(0) {
             let mut chunk = Chunk::open(&self.active, None, 0);
             chunk.has_witness = block_up(chunk.end()) < self.active.segment_len;
             self.active.cursor.offset = chunk.end();
@@ -127,6 +131,8 @@ impl<F: DiskFile> State<F> {
         !self.active.closed && end <= self.active.segment_len
     }
 
+    /// Adds a record of the encoded length `len` to the open chunk, opening one if necessary. It must
+    /// [fit](State::fits).
     pub(super) fn push(&mut self, seq: u64, parts: &[&[u8]], len: usize) {
         let active = &mut self.active;
         let chunk = self.open.get_or_insert_with(|| Chunk::open(active, None, len));
@@ -151,32 +157,16 @@ impl<F: DiskFile> State<F> {
             self.active.home.index + 1,
             "segment indices are consecutive"
         );
+
         if !self.active.closed {
             let mut last = self.open.take().unwrap_or_else(|| Chunk::open(&self.active, None, 0));
             last.flags |= FLAG_CLOSES;
             self.active.cursor.offset = last.end();
             self.sealed.push_back(last);
         }
-        let Cursor {
-            offset: prev_end,
-            chain: link,
-            last_seq: prev_seq,
-        } = self.active.cursor;
-        let home = SegmentId {
-            salt: self.active.home.salt,
-            index: next.index,
-        };
-        self.begin(
-            next.file,
-            Header {
-                home,
-                segment_len,
-                prev_seq,
-                prev_end,
-                link,
-                cut: 0,
-            },
-        );
+
+        let header = self.next_header(next.index, segment_len, self.active.cursor);
+        self.begin(next.file, header);
         true
     }
 
@@ -199,6 +189,7 @@ impl<F: DiskFile> State<F> {
             end.last_seq < self.durable_seq,
             "a truncation removes at least one record"
         );
+
         let dead: Vec<u64> = self
             .segments
             .iter()
@@ -209,30 +200,31 @@ impl<F: DiskFile> State<F> {
         let last = self.segments.back_mut().expect("at least one segment remains");
         assert_eq!(last.index, index, "the truncation point is in a segment of the log");
         last.cut_at = Some(end.offset);
-        let home = SegmentId {
-            salt: self.active.home.salt,
-            index: next.index,
-        };
+
         let cut = u32::try_from(next.index - index).expect("a disk cannot hold 2^32 segments");
-        let Cursor {
-            offset: prev_end,
-            chain: link,
-            last_seq: prev_seq,
-        } = end;
-        self.begin(
-            next.file,
-            Header {
-                home,
-                segment_len,
-                prev_seq,
-                prev_end,
-                link,
-                cut,
-            },
-        );
-        self.durable_seq = prev_seq;
+        let header = Header {
+            cut,
+            ..self.next_header(next.index, segment_len, end)
+        };
+        self.begin(next.file, header);
+        self.durable_seq = end.last_seq;
         self.truncations += 1;
         dead
+    }
+
+    /// Returns the header of a new segment `index` that continues the log after `end`.
+    fn next_header(&self, index: u64, segment_len: u64, end: Cursor) -> Header {
+        Header {
+            home: SegmentId {
+                salt: self.active.home.salt,
+                index,
+            },
+            segment_len,
+            prev_seq: end.last_seq,
+            prev_end: end.offset,
+            link: end.chain,
+            cut: 0,
+        }
     }
 
     /// Makes a new segment the active one, and opens its first batch, which carries the header.
@@ -247,6 +239,7 @@ impl<F: DiskFile> State<F> {
         };
         self.open = Some(Chunk::open(&self.active, Some(header), 0));
         self.active.cursor.offset += BATCH_HEADER_LEN as u64;
+
         self.segments.push_back(SegmentInfo {
             index: header.home.index,
             prev_seq: header.prev_seq,
@@ -285,14 +278,14 @@ impl<F: DiskFile> State<F> {
     }
 
     /// Removes a chunk and completes it for writing. Returns it with the number of bytes to write.
-    pub(super) fn take(&mut self, take: ChunkKind) -> Option<(Chunk<F>, usize)> {
-        let mut chunk = match take {
+    pub(super) fn take(&mut self, kind: ChunkKind) -> Option<(Chunk<F>, usize)> {
+        let mut chunk = match kind {
             ChunkKind::Sealed => self.sealed.pop_front()?,
             ChunkKind::Open => self.open.take()?,
         };
         let len = chunk.seal(self.durable);
         self.pending_len -= chunk.records_len();
-        if matches!(take, ChunkKind::Open) {
+        if matches!(kind, ChunkKind::Open) {
             assert_eq!(
                 chunk.end(),
                 self.active.cursor.offset,
@@ -304,6 +297,7 @@ impl<F: DiskFile> State<F> {
         Some((chunk, len))
     }
 
+    /// Records that a chunk is durable. It ends at `done`, and `last_seq` is the highest seq up to there.
     pub(super) fn on_durable(&mut self, done: Position, last_seq: u64, has_records: bool) {
         assert!(
             done > self.durable,

@@ -9,7 +9,7 @@ use futures_lite::future::{block_on, poll_once};
 
 use super::*;
 use crate::Recovered;
-use crate::mem::{Call, MemDisk};
+use crate::mem::{Call, Image, MemDisk};
 
 pub(crate) const SEGMENT_LEN: u64 = 64 * 1024;
 
@@ -22,9 +22,36 @@ pub(crate) fn options() -> LogOptions {
     options
 }
 
-type Seen = Vec<(u64, Vec<u8>)>;
+/// Records with their seqs.
+pub(crate) type Seen = Vec<(u64, Vec<u8>)>;
 
-fn open_with(disk: &MemDisk, options: LogOptions, from_seq: u64) -> Result<(Log<MemDisk>, Recovered, Seen), OpenError> {
+/// Returns the path of a segment of the log that [`options`] describes.
+pub(crate) fn path(index: u64) -> PathBuf {
+    Path::new("/log").join(segment::name(index))
+}
+
+/// Describes a crash image, for the message of a failed assertion.
+pub(crate) fn crash_point(image: &Image) -> String {
+    format!("operation {}, fates {}", image.ops, image.choice)
+}
+
+/// Opens a log on any disk, and ignores its records.
+pub(crate) async fn open_unread<D: Disk>(
+    disk: D,
+    options: LogOptions,
+    from_seq: u64,
+) -> Result<(Log<D>, Recovered), OpenError> {
+    let ignore_record = |_: u64, _: &[u8]| Ok(());
+    let ignore_progress = |_, _| ();
+    Log::open(disk, options, from_seq, ignore_record, ignore_progress).await
+}
+
+/// Opens a log, and collects its records above `from_seq`.
+pub(crate) fn open_with(
+    disk: &MemDisk,
+    options: LogOptions,
+    from_seq: u64,
+) -> Result<(Log<MemDisk>, Recovered, Seen), OpenError> {
     let mut seen = Seen::new();
     let visit = |seq, payload: &[u8]| {
         seen.push((seq, payload.to_vec()));
@@ -34,24 +61,22 @@ fn open_with(disk: &MemDisk, options: LogOptions, from_seq: u64) -> Result<(Log<
     Ok((log, recovered, seen))
 }
 
+/// Like [`open_with`], with the usual [`options`].
 pub(crate) fn open_from(disk: &MemDisk, from_seq: u64) -> Result<(Log<MemDisk>, Recovered, Seen), OpenError> {
     open_with(disk, options(), from_seq)
 }
 
 /// Opens the log with a segment length that may differ from that of the existing segments.
 fn open_with_segment_len(disk: &MemDisk, segment_len: u64, from_seq: u64) -> (Log<MemDisk>, Seen) {
-    let (log, _, seen) = open_with(
-        disk,
-        LogOptions {
-            segment_len,
-            ..options()
-        },
-        from_seq,
-    )
-    .unwrap();
+    let options = LogOptions {
+        segment_len,
+        ..options()
+    };
+    let (log, _, seen) = open_with(disk, options, from_seq).unwrap();
     (log, seen)
 }
 
+/// Returns the number of purged segments that are kept for reuse.
 pub(crate) fn spares(disk: &MemDisk) -> usize {
     disk.paths()
         .iter()
@@ -59,8 +84,20 @@ pub(crate) fn spares(disk: &MemDisk) -> usize {
         .count()
 }
 
+/// Opens a log that must be intact, and collects all its records.
 pub(crate) fn open(disk: &MemDisk) -> (Log<MemDisk>, Recovered, Seen) {
     open_from(disk, 0).unwrap()
+}
+
+/// Returns all records that recovery finds on `disk`.
+pub(crate) fn replayed(disk: &MemDisk) -> Seen {
+    replayed_from(disk, 0)
+}
+
+/// Returns the records above `from_seq` that recovery finds on `disk`.
+pub(crate) fn replayed_from(disk: &MemDisk, from_seq: u64) -> Seen {
+    let (_, _, seen) = open_from(disk, from_seq).unwrap();
+    seen
 }
 
 /// Returns a payload whose content and length depend on `seq`.
@@ -70,6 +107,7 @@ pub(crate) fn payload(seq: u64) -> Vec<u8> {
     bytes
 }
 
+/// Returns the records that [`write`] appends for these seqs.
 pub(crate) fn expected(seqs: impl IntoIterator<Item = u64>) -> Seen {
     seqs.into_iter().map(|seq| (seq, payload(seq))).collect()
 }
@@ -88,15 +126,16 @@ fn synced_records_are_read_back_in_order() {
     let disk = MemDisk::new();
     let (log, recovered, _) = open(&disk);
     assert!(recovered.created);
+
     write(&log, 1..=50);
     drop(log);
     let (log, recovered, seen) = open(&disk);
     assert_eq!(seen, expected(1..=50));
-    assert_eq!(
-        (recovered.last_seq, recovered.created, recovered.cut),
-        (50, false, None)
-    );
-    assert_eq!((log.last_seq(), log.durable_seq()), (50, 50));
+    assert_eq!(recovered.last_seq, 50);
+    assert!(!recovered.created);
+    assert_eq!(recovered.cut, None);
+    assert_eq!(log.last_seq(), 50);
+    assert_eq!(log.durable_seq(), 50);
 }
 
 #[test]
@@ -141,8 +180,11 @@ fn append_during_a_sync_is_written_by_the_next_sync() {
     disk.hold_syncs();
     let mut sync = Box::pin(log.sync());
     assert!(block_on(poll_once(&mut sync)).is_none());
+
     log.append(2, b"two").unwrap();
-    assert_eq!((log.last_seq(), log.durable_seq()), (2, 0));
+    assert_eq!(log.last_seq(), 2);
+    assert_eq!(log.durable_seq(), 0);
+
     disk.release_syncs();
     assert_eq!(block_on(sync).unwrap(), 1);
     assert_eq!(log.durable_seq(), 1);
@@ -166,7 +208,7 @@ fn parts_are_one_payload() {
     let (log, ..) = open(&disk);
     log.append_parts(1, &[b"head", b"", b"body"]).unwrap();
     block_on(log.sync()).unwrap();
-    assert_eq!(open(&disk).2, vec![(1, b"headbody".to_vec())]);
+    assert_eq!(replayed(&disk), vec![(1, b"headbody".to_vec())]);
 }
 
 #[test]
@@ -179,11 +221,12 @@ fn maximum_length_record_is_accepted_and_a_longer_one_rejected() {
         log.append(1, &[longest.as_slice(), b"x"].concat()),
         Err(AppendError::TooLong)
     );
+
     log.append(1, &longest).unwrap();
     block_on(log.sync()).unwrap();
     log.append(2, b"").unwrap();
     block_on(log.sync()).unwrap();
-    assert_eq!(open(&disk).2, vec![(1, longest), (2, vec![])]);
+    assert_eq!(replayed(&disk), vec![(1, longest), (2, vec![])]);
 }
 
 #[test]
@@ -201,6 +244,7 @@ fn appends_beyond_the_pending_limit_are_rejected_until_a_sync() {
     assert_eq!(refused, AppendError::Busy);
     assert!(log.pending() <= options().pending_len_max, "{}", log.pending());
     assert!(!log.has_room());
+
     block_on(log.sync()).unwrap();
     log.append(seq, &[0; 4000]).unwrap();
 }
@@ -221,6 +265,7 @@ fn dropped_sync_closes_the_log() {
     disk.hold_syncs();
     let mut sync = Box::pin(log.sync());
     assert!(block_on(poll_once(&mut sync)).is_none());
+
     drop(sync);
     disk.release_syncs();
     assert_eq!(log.append(2, b"two"), Err(AppendError::Failed));
@@ -232,9 +277,11 @@ fn next_wanted_wakes_when_the_segment_is_taken() {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
     assert!(block_on(poll_once(log.next_wanted())).is_some());
+
     block_on(log.prepare_next()).unwrap();
     let mut wanted = Box::pin(log.next_wanted());
     assert!(block_on(poll_once(&mut wanted)).is_none());
+
     for seq in 1..=10 {
         log.append(seq, &[0; 12_000]).unwrap();
         block_on(log.sync()).unwrap();
@@ -264,6 +311,7 @@ fn rollover_wakes_the_task_that_prepares_segments() {
     let waker = Waker::from(Arc::clone(&bell));
     let mut wanted = pin!(log.next_wanted());
     assert!(wanted.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
+
     while log.state.borrow().active.home.index == 1 {
         assert!(!bell.0.load(Ordering::Relaxed), "the prepared segment is still unused");
         log.append(log.last_seq() + 1, &[0; 12_000]).unwrap();
@@ -277,22 +325,20 @@ fn invalid_options_are_rejected_or_clamped() {
     let disk = MemDisk::new();
     let mut wrong = options();
     wrong.segment_len = 5000;
-    let error = block_on(Log::open(disk, wrong, 0, |_, _| Ok(()), |_, _| ()))
-        .err()
-        .unwrap();
+    let error = block_on(open_unread(disk, wrong, 0)).err().unwrap();
     assert!(matches!(error, OpenError::Options { .. }), "{error}");
+
     let mapped = LogOptions::new("/log", 1).with_segment_len(1);
     assert!(mapped.check().is_ok(), "{mapped:?}");
     assert!(LogOptions::new("/log", 1).with_segment_len(u64::MAX).check().is_ok());
+
     let huge = LogOptions {
         record_len_max: usize::MAX,
         ..LogOptions::new("/log", 1)
-    }
-    .with_segment_len(0);
-    assert!(
-        huge.check().is_ok() && huge.record_len_max == RECORD_LEN_MAX,
-        "{huge:?}"
-    );
+    };
+    let clamped = huge.with_segment_len(0);
+    assert!(clamped.check().is_ok(), "{clamped:?}");
+    assert_eq!(clamped.record_len_max, RECORD_LEN_MAX);
 }
 
 #[test]
@@ -313,9 +359,11 @@ fn purged_segments_are_used_again() {
     write(&log, 1..=600);
     let before = disk.paths().len();
     assert!(before > 5);
+
     let purged = block_on(log.purge_before(500)).unwrap();
     assert!(purged > 2, "{purged}");
     assert_eq!(spares(&disk), purged.min(4));
+
     write(&log, 601..=1200);
     assert_eq!(spares(&disk), 0, "the spares were reused");
     block_on(log.purge_before(880)).unwrap();
@@ -333,9 +381,11 @@ fn segments_of_another_length_are_not_used_again() {
     write(&log, 1..=400);
     assert!(block_on(log.purge_before(150)).unwrap() > 0);
     assert_eq!(spares(&disk), 1);
+
     drop(log);
     let (log, _) = open_with_segment_len(&disk, 2 * SEGMENT_LEN, 390);
     assert_eq!(spares(&disk), 0);
+
     write(&log, 401..=450);
     assert!(block_on(log.purge_before(390)).unwrap() > 0);
     assert_eq!(spares(&disk), 0);
@@ -349,7 +399,6 @@ fn required_next_segment_of_another_length_is_kept_until_replaced() {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
     write(&log, 1..=150);
-    let path = |index| log.segment_path(index);
     // Simulate the loss of segment 2's first batch. The closing batch of segment 1 requires the file to exist.
     disk.corrupt(&path(2), |bytes| bytes.fill(0));
     disk.remove_unrecorded(&path(3));
@@ -357,15 +406,14 @@ fn required_next_segment_of_another_length_is_kept_until_replaced() {
     let (longer, seen) = open_with_segment_len(&disk, 2 * SEGMENT_LEN, 0);
     let last_seq = seen.len() as u64;
     assert_eq!(seen, expected(1..=last_seq));
+
     drop(longer);
     let disk = disk.crash();
     let (longer, seen) = open_with_segment_len(&disk, 2 * SEGMENT_LEN, 0);
     assert_eq!(seen, expected(1..=last_seq));
     write(&longer, last_seq + 1..=200);
-    assert_eq!(
-        open_with_segment_len(&disk.crash(), 2 * SEGMENT_LEN, 0).1,
-        expected(1..=200)
-    );
+    let (_, seen) = open_with_segment_len(&disk.crash(), 2 * SEGMENT_LEN, 0);
+    assert_eq!(seen, expected(1..=200));
 }
 
 #[test]
@@ -380,6 +428,7 @@ fn no_segment_is_purged_before_its_successor_is_durable() {
         block_on(log.sync()).unwrap();
     }
     assert_eq!(block_on(log.purge_before(u64::MAX)).unwrap(), 0);
+
     block_on(log.sync()).unwrap();
     assert_eq!(block_on(log.purge_before(u64::MAX)).unwrap(), 1);
 }
@@ -387,6 +436,7 @@ fn no_segment_is_purged_before_its_successor_is_durable() {
 #[test]
 fn filling_stops_when_the_segment_is_needed_soon() {
     const LONG: u64 = 1 << 20;
+    // Returns the disk operations that prepare a segment, once the active one is used up to `used_len`.
     let operations = |used_len: u64| {
         let disk = MemDisk::new();
         let (log, _) = open_with_segment_len(&disk, LONG, 0);
@@ -427,7 +477,7 @@ fn failed_purge_can_be_called_again() {
     disk.fail(Call::Rename, 0, 1, io::ErrorKind::PermissionDenied);
     assert!(block_on(log.purge_before(400)).is_err());
     block_on(log.purge_before(400)).unwrap();
-    assert_eq!(open_from(&disk, 399).unwrap().2, expected([400]));
+    assert_eq!(replayed_from(&disk, 399), expected([400]));
 }
 
 #[test]

@@ -46,10 +46,11 @@ impl<D: Disk> Log<D> {
     /// sync.
     pub async fn truncate_after(&self, seq: u64) -> Result<Truncated, TruncateError> {
         assert!(!self.purging.get(), "nothing is truncated while the log is purged");
-        let _doing = InProgress::begin(&self.truncating, "one truncation at a time");
+        let _in_progress = InProgress::begin(&self.truncating, "one truncation at a time");
         if seq < self.oldest() {
             return Err(ReadError::Purged { oldest: self.oldest() }.into());
         }
+
         // Sync first, which is simpler than removing pending records from their chunks and segments. Truncation is
         // rare.
         self.sync().await?;
@@ -59,6 +60,7 @@ impl<D: Disk> Log<D> {
                 removed: false,
             });
         };
+
         self.hurry();
         self.prepare_next().await?;
         {
@@ -67,6 +69,7 @@ impl<D: Disk> Log<D> {
             state.dead.extend(dead);
         }
         self.sync().await?;
+
         // Prove the new header durable. Otherwise its loss would silently bring back the truncated records.
         self.state.borrow_mut().unproven = true;
         self.mark().await?;
@@ -92,12 +95,7 @@ impl<D: Disk> Log<D> {
     pub(crate) async fn remove_dead(&self) -> Result<(), PurgeError> {
         while let Some(index) = self.first_dead() {
             let path = self.segment_path(index);
-            let removed = self.disk.remove(&path).await;
-            removed.map_err(|source| PurgeError {
-                doing: "remove",
-                path,
-                source,
-            })?;
+            self.disk.remove(&path).await.map_err(PurgeError::io("remove", &path))?;
             self.state.borrow_mut().dead.retain(|&other| other != index);
         }
         Ok(())

@@ -37,6 +37,7 @@ mod tests {
         let mut sync = pin!(log.sync());
         assert!(poll_once(sync.as_mut()).is_pending());
         assert!(poll_once(sync.as_mut()).is_pending());
+
         disk.release_syncs();
         assert_eq!(block_on(sync).unwrap(), 1);
     }
@@ -55,15 +56,18 @@ mod tests {
             let (log, recovered, seen) = open(&disk);
             assert!(recovered.last_seq >= last, "round {round}");
             assert_eq!(seen, expected(1..=recovered.last_seq));
+
             for seq in recovered.last_seq + 1..=recovered.last_seq + 9 {
                 block_on(log.prepare_next()).unwrap();
                 log.append(seq, &payload(seq)).unwrap();
             }
             last = block_on(log.sync()).unwrap();
+
             log.append(last + 1, &payload(last + 1)).unwrap();
             disk.hold_syncs();
             assert!(poll_once(pin!(log.sync())).is_pending());
             assert_eq!(disk.recorded(), 0);
+
             let mut turn = round;
             disk = disk.crash_with(|count| {
                 turn += 1;

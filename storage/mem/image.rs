@@ -72,6 +72,7 @@ impl Durable {
         }
     }
 
+    /// Adds an operation to the unsynced ones. A sync instead makes those that it covers durable.
     pub(super) fn record(&mut self, op: &Op) {
         match op {
             Op::CreateDir { dir } => {
@@ -86,11 +87,11 @@ impl Durable {
         }
     }
 
-    fn make_durable(&mut self, covered: impl Fn(&Op) -> bool) {
-        let (settled, open) = std::mem::take(&mut self.unsynced).into_iter().partition(covered);
-        self.unsynced = open;
-        let settled: Vec<Op> = settled;
-        for op in settled.iter() {
+    /// Applies the unsynced operations that a sync covers, in their order.
+    fn make_durable(&mut self, is_covered: impl Fn(&Op) -> bool) {
+        let (covered, rest): (Vec<Op>, Vec<Op>) = std::mem::take(&mut self.unsynced).into_iter().partition(is_covered);
+        self.unsynced = rest;
+        for op in &covered {
             self.apply(op, Fate::Whole);
         }
     }
@@ -141,7 +142,7 @@ impl Durable {
     /// Returns the state after all recorded operations.
     fn now(inner: &Inner) -> Durable {
         let mut durable = inner.base.clone();
-        for op in inner.history.iter() {
+        for op in &inner.history {
             durable.record(op);
         }
         durable
@@ -159,6 +160,7 @@ impl Durable {
     }
 }
 
+/// Returns the file whose sync makes `op` durable, if there is one.
 fn file_of(op: &Op) -> Option<FileId> {
     match op {
         Op::Write { file, .. } | Op::Allocate { file, .. } => Some(*file),
@@ -166,6 +168,7 @@ fn file_of(op: &Op) -> Option<FileId> {
     }
 }
 
+/// Returns the directory whose sync makes `op` durable, if there is one.
 fn dir_of(op: &Op) -> Option<&Path> {
     match op {
         Op::Create { path, .. } | Op::Remove { path } => path.parent(),
@@ -198,18 +201,18 @@ fn choices(ops: &[Op]) -> Vec<Vec<Fate>> {
         "too many operations without a sync: {}",
         ops.len()
     );
-    let mut all = vec![Vec::new()];
+
+    let mut combinations = vec![Vec::new()];
     for op in ops {
-        let longer = |choice: Vec<Fate>| {
-            fates(op, torn).iter().map(move |&fate| {
-                let mut choice = choice.clone();
-                choice.push(fate);
-                choice
-            })
-        };
-        all = all.into_iter().flat_map(longer).collect();
+        let mut extended = Vec::new();
+        for earlier in &combinations {
+            for &fate in fates(op, torn) {
+                extended.push([earlier.as_slice(), &[fate]].concat());
+            }
+        }
+        combinations = extended;
     }
-    all
+    combinations
 }
 
 impl MemDisk {
@@ -241,7 +244,8 @@ impl MemDisk {
         }
     }
 
-    /// Calls `look` with the path and the bytes of each file as [`crash`](MemDisk::crash) would leave it, without a copy.
+    /// Calls `look` with the path and the bytes of each file as [`crash`](MemDisk::crash) would leave it, without a
+    /// copy.
     ///
     /// # Panics
     /// If the disk has a history.

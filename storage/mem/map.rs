@@ -20,10 +20,11 @@ enum Bytes {
 impl MemMap {
     /// Creates a map of `bytes` in which the pages at the offsets `lost` are unreadable.
     pub(super) fn new(bytes: &[u8], lost: &[usize]) -> io::Result<MemMap> {
-        Ok(MemMap(match lost {
+        let bytes = match lost {
             [] => Bytes::Whole(bytes.to_vec()),
             lost => Bytes::Lossy(ReadMap::with_losses(bytes, lost)?),
-        }))
+        };
+        Ok(MemMap(bytes))
     }
 }
 

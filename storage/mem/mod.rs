@@ -14,6 +14,7 @@
 //! the same way, which is why a failed sync must never be retried.
 
 mod drive;
+mod file;
 mod image;
 mod map;
 mod space;
@@ -27,12 +28,11 @@ use std::rc::Rc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-use crate::disk::{
-    BLOCK, Disk, DiskFile, Entry, FreeSpace, Metadata, OpenMode, Strategy, Wait, block_down, write_padded,
-};
+use crate::disk::{Disk, DiskFile, Entry, FreeSpace, Metadata, OpenMode, Strategy, block_down, write_padded};
 use crate::scrub::ScrubTarget;
 
 pub use drive::{block_on, poll_once};
+pub use file::MemFile;
 use image::Durable;
 pub use image::{Image, SECTOR};
 pub use map::MemMap;
@@ -116,8 +116,10 @@ pub enum Call {
 #[derive(Clone, Copy, Debug)]
 struct Fault {
     call: Call,
+    /// The number of matching calls that still succeed first.
     skip: usize,
     error: io::ErrorKind,
+    /// The number of matching calls that then fail.
     times: usize,
 }
 
@@ -202,7 +204,9 @@ impl MemDisk {
     pub fn release_syncs(&self) {
         let inner = &mut *self.inner.borrow_mut();
         inner.held = None;
-        inner.waiting.drain(..).for_each(Waker::wake);
+        for waker in inner.waiting.drain(..) {
+            waker.wake();
+        }
     }
 
     /// Changes the bytes of a file directly, without recording an operation.
@@ -240,12 +244,12 @@ impl MemDisk {
     ///
     /// # Panics
     /// If either does not exist.
-    pub fn swap(&self, one: &Path, other: &Path) {
+    pub fn swap(&self, first: &Path, second: &Path) {
         let inner = &mut *self.inner.borrow_mut();
-        let first = inner.names[one];
-        let second = inner.names[other];
-        inner.names.insert(one.to_owned(), second);
-        inner.names.insert(other.to_owned(), first);
+        let first_file = inner.names[first];
+        let second_file = inner.names[second];
+        inner.names.insert(first.to_owned(), second_file);
+        inner.names.insert(second.to_owned(), first_file);
     }
 
     /// Removes a file directly, without recording an operation.
@@ -256,7 +260,7 @@ impl MemDisk {
         self.inner.borrow_mut().names.remove(path).expect("a file to remove");
     }
 
-    /// Number of operations recorded so far.
+    /// Returns the number of operations recorded so far.
     pub fn recorded(&self) -> usize {
         self.inner.borrow().history.len()
     }
@@ -297,14 +301,13 @@ impl MemDisk {
         }
     }
 
+    /// Counts a call towards the planned faults, and returns the error of the first one that is due.
     fn begin(&self, call: Call) -> io::Result<()> {
         let inner = &mut *self.inner.borrow_mut();
-        for (at, fault) in inner
-            .faults
-            .iter_mut()
-            .enumerate()
-            .filter(|(_, fault)| fault.call == call)
-        {
+        for (at, fault) in inner.faults.iter_mut().enumerate() {
+            if fault.call != call {
+                continue;
+            }
             if fault.skip > 0 {
                 fault.skip -= 1;
                 continue;
@@ -340,6 +343,7 @@ impl MemDisk {
         Ok(())
     }
 
+    /// Waits while syncs are [held](MemDisk::hold_syncs).
     async fn wait_if_held(&self) {
         poll_fn(|context| {
             let inner = &mut *self.inner.borrow_mut();
@@ -359,17 +363,40 @@ impl MemDisk {
 
 impl Inner {
     fn record(&mut self, op: Op) {
-        match self.forgetful {
-            true => self.base.record(&op),
-            false => self.history.push(op),
+        if self.forgetful {
+            self.base.record(&op);
+        } else {
+            self.history.push(op);
         }
     }
 
+    /// Returns whether there is a file or directory below `dir`.
     fn is_used(&self, dir: &Path) -> bool {
-        self.names
-            .keys()
-            .chain(&self.dirs)
-            .any(|path| path != dir && path.starts_with(dir))
+        self.all_paths().any(|path| path != dir && path.starts_with(dir))
+    }
+
+    /// Returns the paths of all files, and then of all directories.
+    fn all_paths(&self) -> impl Iterator<Item = &PathBuf> {
+        self.names.keys().chain(&self.dirs)
+    }
+
+    /// Creates an empty file, which replaces any other at `path`.
+    fn create(&mut self, path: &Path) -> io::Result<FileId> {
+        if path.parent().is_none_or(|dir| !self.dirs.contains(dir)) {
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        if self.free == Some(0) {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+
+        let file = self.files.len();
+        self.files.push(Vec::new());
+        self.names.insert(path.to_owned(), file);
+        self.record(Op::Create {
+            file,
+            path: path.to_owned(),
+        });
+        Ok(file)
     }
 }
 
@@ -408,44 +435,26 @@ impl Disk for MemDisk {
         if !inner.dirs.contains(dir) {
             return Err(io::ErrorKind::NotFound.into());
         }
-        let inside = inner.names.iter().filter(|(path, _)| path.parent() == Some(dir));
-        Ok(inside
-            .map(|(path, &file)| {
-                let name = path
-                    .file_name()
-                    .expect("files have names")
-                    .to_string_lossy()
-                    .into_owned();
-                Entry {
-                    name,
+
+        let mut entries = Vec::new();
+        for (path, &file) in &inner.names {
+            if path.parent() == Some(dir) {
+                let name = path.file_name().expect("files have names");
+                entries.push(Entry {
+                    name: name.to_string_lossy().into_owned(),
                     len: inner.files[file].len() as u64,
-                }
-            })
-            .collect())
+                });
+            }
+        }
+        Ok(entries)
     }
 
     async fn open(&self, path: &Path, open: OpenMode, _strategy: Strategy) -> io::Result<MemFile> {
         self.begin(Call::Open)?;
-        let known = self.inner.borrow().names.get(path).copied();
-        let file = match (open, known) {
-            (OpenMode::Existing, known) => known.ok_or(io::ErrorKind::NotFound)?,
-            (OpenMode::Fresh, _) => {
-                let inner = &mut *self.inner.borrow_mut();
-                if path.parent().is_none_or(|dir| !inner.dirs.contains(dir)) {
-                    return Err(io::ErrorKind::NotFound.into());
-                }
-                if inner.free == Some(0) {
-                    return Err(io::ErrorKind::StorageFull.into());
-                }
-                inner.files.push(Vec::new());
-                let file = inner.files.len() - 1;
-                inner.names.insert(path.to_owned(), file);
-                inner.record(Op::Create {
-                    file,
-                    path: path.to_owned(),
-                });
-                file
-            }
+        let inner = &mut *self.inner.borrow_mut();
+        let file = match open {
+            OpenMode::Existing => *inner.names.get(path).ok_or(io::ErrorKind::NotFound)?,
+            OpenMode::Fresh => inner.create(path)?,
         };
         Ok(MemFile {
             disk: self.clone(),
@@ -499,12 +508,13 @@ impl Disk for MemDisk {
         self.begin(Call::Map)?;
         let inner = self.inner.borrow();
         let file = *inner.names.get(path).ok_or(io::ErrorKind::NotFound)?;
-        let lost = inner
+        let lost: Vec<usize> = inner
             .lost
             .iter()
             .filter(|(other, _)| *other == file)
-            .map(|(_, offset)| *offset as usize);
-        MemMap::new(&inner.files[file], &lost.collect::<Vec<usize>>())
+            .map(|(_, offset)| *offset as usize)
+            .collect();
+        MemMap::new(&inner.files[file], &lost)
     }
 
     fn metadata(&self, path: &Path) -> io::Result<Metadata> {
@@ -529,20 +539,16 @@ impl Disk for MemDisk {
     fn names(&self, dir: &Path) -> io::Result<Vec<String>> {
         self.metadata(dir)?;
         let inner = self.inner.borrow();
-        let inside = inner
-            .names
-            .keys()
-            .chain(&inner.dirs)
-            .filter(|path| path.parent() == Some(dir));
-        Ok(inside
-            .filter_map(|path| Some(path.file_name()?.to_string_lossy().into_owned()))
-            .collect())
+        let inside = inner.all_paths().filter(|path| path.parent() == Some(dir));
+        let names = inside.filter_map(|path| path.file_name());
+        Ok(names.map(|name| name.to_string_lossy().into_owned()).collect())
     }
 
     /// Removes the zeros that fill the last block.
     fn read_text(&self, path: &Path) -> io::Result<Vec<u8>> {
         let mut bytes = self.bytes(path).ok_or(io::ErrorKind::NotFound)?;
-        bytes.truncate(bytes.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1));
+        let text_len = bytes.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1);
+        bytes.truncate(text_len);
         Ok(bytes)
     }
 
@@ -563,69 +569,5 @@ impl Disk for MemDisk {
 
     fn scrub_target(&self, path: &Path) -> ScrubTarget {
         ScrubTarget::in_memory(path, self.bytes(path))
-    }
-}
-
-/// A file of a [`MemDisk`].
-pub struct MemFile {
-    disk: MemDisk,
-    file: FileId,
-}
-
-impl DiskFile for MemFile {
-    type Buffer = Vec<u8>;
-
-    fn buffer(&self, len: usize) -> Vec<u8> {
-        // Non-zero, to expose code that writes bytes it has not initialised.
-        vec![0xA5; len.next_multiple_of(BLOCK)]
-    }
-
-    async fn write(&self, buffer: Vec<u8>, len: usize, offset: u64) -> io::Result<()> {
-        assert!(
-            len.is_multiple_of(BLOCK) && offset.is_multiple_of(BLOCK as u64),
-            "writes are whole blocks"
-        );
-        self.disk.begin(Call::Write)?;
-        self.disk.check_copy_space(self.file, offset, len)?;
-        self.disk.grow(self.file, offset + len as u64)?;
-        let inner = &mut *self.disk.inner.borrow_mut();
-        let at = usize::try_from(offset).expect("the file has grown to this offset");
-        inner.files[self.file][at..at + len].copy_from_slice(&buffer[..len]);
-        inner
-            .lost
-            .retain(|(file, lost)| *file != self.file || !(offset..offset + len as u64).contains(lost));
-        inner.record(Op::Write {
-            file: self.file,
-            offset,
-            data: Rc::from(&buffer[..len]),
-        });
-        Ok(())
-    }
-
-    async fn write_durable(&self, buffer: Vec<u8>, len: usize, offset: u64, _wait: Wait) -> io::Result<()> {
-        self.disk.wait_for_copy_space(self.file, offset, len).await;
-        self.write(buffer, len, offset).await?;
-        self.sync().await
-    }
-
-    async fn allocate(&self, len: u64) -> io::Result<()> {
-        self.disk.begin(Call::Allocate)?;
-        self.disk.grow(self.file, len)?;
-        self.disk.record(Op::Allocate { file: self.file, len });
-        Ok(())
-    }
-
-    async fn sync(&self) -> io::Result<()> {
-        self.disk.wait_if_held().await;
-        if let Err(error) = self.disk.begin(Call::Sync) {
-            self.disk.record(Op::Lose { file: self.file });
-            return Err(error);
-        }
-        self.disk.record(Op::Sync { file: self.file });
-        Ok(())
-    }
-
-    async fn close(self) -> io::Result<()> {
-        Ok(())
     }
 }

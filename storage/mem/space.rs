@@ -1,14 +1,15 @@
-//! Simulates a volume of a limited size, and a copy-on-write file system such as btrfs or ZFS, where overwriting needs free
-//! space.
+//! Simulates a volume of a limited size, and a copy-on-write file system such as btrfs or ZFS, where overwriting needs
+//! free space.
 
 use std::future::poll_fn;
 use std::io;
-use std::task::{Poll, Waker};
+use std::task::Poll;
 
 use super::{FileId, Inner, MemDisk};
 use crate::disk::FreeSpace;
 
 impl Inner {
+    /// Returns the bytes by which the files may still grow in total, or `None` if there is no capacity limit.
     pub(super) fn unused_capacity(&self) -> Option<u64> {
         let capacity = self.capacity?;
         let used: usize = self.names.values().map(|file| self.files[*file].len()).sum();
@@ -22,7 +23,7 @@ impl MemDisk {
         self.inner.borrow_mut().capacity = bytes;
     }
 
-    /// Returns that limit.
+    /// Returns the limit from [`set_capacity`](MemDisk::set_capacity).
     pub fn capacity(&self) -> Option<u64> {
         self.inner.borrow().capacity
     }
@@ -33,12 +34,17 @@ impl MemDisk {
         self.inner.borrow_mut().is_copy_on_write = true;
     }
 
+    /// Returns the lower of the free bytes and the unused capacity. Only a disk with a capacity or with copy-on-write
+    /// reports its free space.
     pub(super) fn free_space(&self) -> Option<FreeSpace> {
         let inner = self.inner.borrow();
         if inner.capacity.is_none() && !inner.is_copy_on_write {
             return None;
         }
-        let bytes = inner.free.into_iter().chain(inner.unused_capacity()).min()?;
+        let bytes = match (inner.free, inner.unused_capacity()) {
+            (Some(free), Some(unused)) => free.min(unused),
+            (free, unused) => free.or(unused)?,
+        };
         Some(FreeSpace {
             bytes,
             total_bytes: inner.capacity.unwrap_or(u64::MAX),
@@ -49,9 +55,9 @@ impl MemDisk {
     /// Fails if an overwrite has no free space for its copy.
     pub(super) fn check_copy_space(&self, file: FileId, offset: u64, len: usize) -> io::Result<()> {
         let inner = self.inner.borrow();
-        let is_over = offset < inner.files[file].len() as u64;
+        let is_overwrite = offset < inner.files[file].len() as u64;
         let has_room = inner.free.is_none_or(|free| free >= len as u64);
-        if inner.is_copy_on_write && is_over && !has_room {
+        if inner.is_copy_on_write && is_overwrite && !has_room {
             Err(io::ErrorKind::StorageFull.into())
         } else {
             Ok(())
@@ -73,6 +79,8 @@ impl MemDisk {
     /// Wakes the waiting writes, because space may have been freed.
     pub(super) fn wake_writers(&self) {
         let waiting = std::mem::take(&mut self.inner.borrow_mut().waiting);
-        waiting.into_iter().for_each(Waker::wake);
+        for waker in waiting {
+            waker.wake();
+        }
     }
 }

@@ -23,8 +23,8 @@ const SPARE_BUFFERS_MAX: usize = 2;
 /// Longer buffers are not kept, so that the batch after a disk stall does not hold its memory on a quiet server.
 const SPARE_LEN_MAX_BYTES: usize = 4 << 20;
 
-/// A write can block its thread on the file system's journal, even through io_uring. It therefore starts on the executor only
-/// within `FAST_FOR` of a sync that took at most `FAST_SYNC_MAX`.
+/// A write can block its thread on the file system's journal, even through io_uring. It therefore starts on the
+/// executor only within `FAST_FOR` of a sync that took at most `FAST_SYNC_MAX`.
 const FAST_SYNC_MAX: Duration = Duration::from_millis(20);
 const FAST_FOR: Duration = Duration::from_secs(1);
 
@@ -76,6 +76,7 @@ enum Route {
 }
 
 impl OsFile {
+    /// Binds a file that was opened for `strategy` to the current executor.
     pub(super) fn new(
         file: fs::File,
         lock: Option<SegmentLock>,
@@ -100,12 +101,13 @@ impl OsFile {
 
     /// Writes `memory[range]` at `offset`.
     ///
-    /// A retry writes all bytes again, and with O_DSYNC also syncs them again. Its result therefore depends on no earlier
-    /// attempt, unlike that of a repeated sync.
+    /// A retry writes all bytes again, and with O_DSYNC also syncs them again. Its result therefore depends on no
+    /// earlier attempt, unlike that of a repeated sync.
     async fn put(&self, memory: &mut Vec<u8>, range: Range<usize>, offset: u64, wait: Wait) -> io::Result<()> {
         if self.strategy == Strategy::Mapped {
             return self.store(&memory[range], offset);
         }
+
         let mut route = self.route(wait);
         let mut was_short = false;
         let mut retries = 0;
@@ -130,12 +132,14 @@ impl OsFile {
                     _ => return Err(error),
                 },
             }
+
             if wait == Wait::Async {
                 route = Route::Thread;
             }
         }
     }
 
+    /// Chooses how the first attempt of a write reaches the kernel.
     fn route(&self, wait: Wait) -> Route {
         let is_fast = || self.fast_at.get().is_some_and(|at| at.elapsed() < FAST_FOR);
         match wait {
@@ -203,20 +207,18 @@ impl DiskFile for OsFile {
     fn buffer(&self, len: usize) -> OsBuffer {
         let padding = if is_direct(self.strategy) { BLOCK } else { 0 };
         let len = len.next_multiple_of(BLOCK) + padding;
-        let memory = self
-            .spare
-            .borrow_mut()
-            .pop()
+        let spare = self.spare.borrow_mut().pop();
+        let memory = spare
             .filter(|memory| memory.len() >= len)
             .unwrap_or_else(|| vec![0; len]);
         if !is_direct(self.strategy) {
             return OsBuffer::Heap(memory);
         }
-        let start = memory.as_ptr().addr().next_multiple_of(BLOCK) - memory.as_ptr().addr();
-        OsBuffer::Direct(AlignedBuffer {
-            aligned: start..start + memory.len() - padding,
-            memory,
-        })
+
+        let address = memory.as_ptr().addr();
+        let start = address.next_multiple_of(BLOCK) - address;
+        let aligned = start..start + memory.len() - padding;
+        OsBuffer::Direct(AlignedBuffer { memory, aligned })
     }
 
     async fn write(&self, buffer: OsBuffer, len: usize, offset: u64) -> io::Result<()> {
@@ -230,6 +232,7 @@ impl DiskFile for OsFile {
         let (mut memory, range) = buffer.into_prefix(len);
         let write_syncs = self.strategy == Strategy::DirectDsync;
         let began = Instant::now();
+
         let mut waiting = None;
         while let Err(error) = self.put(&mut memory, range.clone(), offset, wait).await {
             // A write that also syncs is not retried: it is unknown which of the two ran out of space.
@@ -240,12 +243,15 @@ impl DiskFile for OsFile {
         }
         drop(waiting);
         self.keep(memory);
-        match wait {
-            _ if write_syncs => {}
-            Wait::Blocking => self.file.as_std().sync_data()?,
-            Wait::Async => self.sync().await?,
+
+        if !write_syncs {
+            match wait {
+                Wait::Blocking => self.file.as_std().sync_data()?,
+                Wait::Async => self.sync().await?,
+            }
         }
-        self.fast_at.set((began.elapsed() <= FAST_SYNC_MAX).then_some(began));
+        let was_fast = began.elapsed() <= FAST_SYNC_MAX;
+        self.fast_at.set(was_fast.then_some(began));
         Ok(())
     }
 
@@ -253,8 +259,8 @@ impl DiskFile for OsFile {
         if self.reserve(len).await? {
             return Ok(());
         }
-        let has_len = self.file.unblock(fs::File::metadata).await?.len();
-        write_zeros(self, block_up(has_len), len).await
+        let file_len = self.file.unblock(fs::File::metadata).await?.len();
+        write_zeros(self, block_up(file_len), len).await
     }
 
     async fn reserve(&self, len: u64) -> io::Result<bool> {
@@ -309,6 +315,7 @@ impl AsMut<[u8]> for OsBuffer {
     }
 }
 
-fn is_direct(strategy: Strategy) -> bool {
+/// Returns whether a strategy opens its files with O_DIRECT.
+pub(super) fn is_direct(strategy: Strategy) -> bool {
     matches!(strategy, Strategy::Direct | Strategy::DirectDsync)
 }

@@ -18,9 +18,11 @@ use rustix::fs::{IFlags, StatFs, ioctl_getflags, ioctl_setflags, statfs};
 
 use crate::disk::FreeSpace;
 
-/// The statfs(2) magic numbers of copy-on-write file systems: btrfs, ZFS, bcachefs.
-const COPY_ON_WRITE_MAGICS: [u64; 3] = [BTRFS, 0x2fc1_2fc1, 0xca45_1a4e];
+/// The statfs(2) magic numbers of copy-on-write file systems.
+const COPY_ON_WRITE_MAGICS: [u64; 3] = [BTRFS, ZFS, BCACHEFS];
 const BTRFS: u64 = 0x9123_683e;
+const ZFS: u64 = 0x2fc1_2fc1;
+const BCACHEFS: u64 = 0xca45_1a4e;
 /// ext2 and ext3 have the same number.
 const EXT4: u64 = 0xef53;
 
@@ -38,8 +40,8 @@ pub(super) struct SpaceTracker {
 }
 
 impl SpaceTracker {
-    /// Returns the free space of a file system. While a write is waiting for space, it is zero, whatever the file system
-    /// reports.
+    /// Returns the free space of a file system. While a write is waiting for space, it is zero, whatever the file
+    /// system reports.
     pub fn free(&self, found: &StatFs) -> Option<FreeSpace> {
         // ramfs is unlimited, and reports zero blocks.
         if found.f_blocks == 0 {
@@ -65,7 +67,7 @@ impl SpaceTracker {
         if waiting.is_none() {
             tracing::error!(
                 "cannot overwrite {}, because the copy-on-write file system has no free space: {error}. The \
-                     write is not acknowledged; free some space, and writes resume automatically",
+                 write is not acknowledged; free some space, and writes resume automatically",
                 path.display()
             );
             self.waiting.set(self.waiting.get() + 1);
@@ -87,17 +89,16 @@ impl Drop for Waiting<'_> {
 
 /// Returns whether `path`, which need not exist yet, is on a copy-on-write file system.
 pub(super) fn is_copy_on_write(path: &Path) -> bool {
-    path.parent()
-        .is_some_and(|dir| statfs(dir).is_ok_and(|found| is_copying(&found)))
+    let Some(dir) = path.parent() else { return false };
+    statfs(dir).is_ok_and(|found| is_copying(&found))
 }
 
 /// Returns whether `dir`, which need not exist yet, is on ext4. XFS shares the blocks of a file with its copies.
 pub(super) fn never_shares_blocks(dir: &Path) -> bool {
-    Path::new(".")
-        .join(dir)
-        .ancestors()
-        .find_map(|dir| statfs(dir).ok())
-        .is_some_and(|found| magic(&found) == EXT4)
+    // The prefix gives a relative path an ancestor that exists.
+    let dir = Path::new(".").join(dir);
+    let nearest = dir.ancestors().find_map(|dir| statfs(dir).ok());
+    nearest.is_some_and(|found| magic(&found) == EXT4)
 }
 
 fn is_copying(found: &StatFs) -> bool {

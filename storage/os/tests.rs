@@ -7,6 +7,7 @@ use runtime::{Driver, Executor};
 use super::*;
 use crate::disk::{BLOCK, DiskFile, Wait, write_zeros};
 use crate::generation::{generation_dir, prepare_generation, remove_generation};
+use crate::log::tests::open_unread;
 use crate::log::{Log, LogOptions};
 use crate::register::Register;
 use crate::snapshot::{SnapshotReader, SnapshotWriter, Snapshots};
@@ -26,6 +27,11 @@ fn options(dir: &Path, strategy: Strategy) -> LogOptions {
     options.with_segment_len(512 * 1024)
 }
 
+/// Returns a payload of up to 9,000 bytes, whose content and length depend on `seq`.
+fn long_payload(seq: u64) -> Vec<u8> {
+    vec![seq as u8; seq as usize * 83 % 9000]
+}
+
 /// Writes across segments, purges and reopens the log, on real files.
 async fn run(dir: &Path, strategy: Strategy) {
     let mut last = 0;
@@ -35,20 +41,17 @@ async fn run(dir: &Path, strategy: Strategy) {
             seen.push((seq, payload.len()));
             Ok(())
         };
+
         let from = if round == 2 { last - 5 } else { 0 };
         let (log, recovered) = Log::open(OsDisk::new(), options(dir, strategy), from, visit, |_, _| ())
             .await
             .expect("open");
         assert_eq!(recovered.last_seq, last);
-        assert_eq!(
-            seen,
-            (from + 1..=last)
-                .map(|seq| (seq, seq as usize * 83 % 9000))
-                .collect::<Vec<_>>()
-        );
+        let expected_lens: Vec<_> = (from + 1..=last).map(|seq| (seq, long_payload(seq).len())).collect();
+        assert_eq!(seen, expected_lens);
+
         for seq in last + 1..=last + 200 {
-            log.append(seq, &vec![seq as u8; seq as usize * 83 % 9000])
-                .expect("append");
+            log.append(seq, &long_payload(seq)).expect("append");
             if seq % 3 == 0 {
                 assert_eq!(log.sync().await.expect("sync"), seq);
                 log.prepare_next().await.expect("prepare");
@@ -56,6 +59,7 @@ async fn run(dir: &Path, strategy: Strategy) {
         }
         last = log.sync().await.expect("sync");
         log.mark().await.expect("mark");
+
         if round == 1 {
             assert!(log.purge_before(last - 5).await.expect("purge") > 0);
         }
@@ -65,54 +69,61 @@ async fn run(dir: &Path, strategy: Strategy) {
 /// Runs the operations of an ensemble member on real files: a cursor keeps reading while its segment is purged, and the
 /// log is truncated and continued.
 async fn run_member(dir: &Path, strategy: Strategy) {
-    let payload = |seq: u64| vec![seq as u8; seq as usize * 83 % 9000];
-    let (log, _) = Log::open(OsDisk::new(), options(dir, strategy), 0, |_, _| Ok(()), |_, _| ())
+    let (log, _) = open_unread(OsDisk::new(), options(dir, strategy), 0)
         .await
         .expect("open");
     let write = async |from: u64, to: u64| {
         for seq in from..=to {
             log.prepare_next().await.expect("prepare");
-            log.append(seq, &payload(seq)).expect("append");
+            log.append(seq, &long_payload(seq)).expect("append");
             log.sync().await.expect("sync");
         }
     };
     write(1, 400).await;
+
     let mut cursor = log.read_after(20).expect("a cursor");
     let mut tail = log.read_after(400).expect("a cursor");
     assert!(log.purge_before(300).await.expect("purge") > 1);
     // The purged segments are now reused, except for the one that the cursor has mapped.
     write(401, 700).await;
+
     let mut next = 21;
     while let Ok(Some((seq, bytes))) = cursor.next() {
-        assert_eq!((seq, bytes), (next, payload(next).as_slice()), "{strategy:?}");
+        assert_eq!(seq, next, "{strategy:?}");
+        assert_eq!(bytes, long_payload(next).as_slice(), "{strategy:?}");
         next += 1;
     }
     assert!(
         (100..300).contains(&next),
         "the cursor reads to the end of its segment, not beyond: {next}"
     );
+
     for seq in 401..=700 {
         assert_eq!(
             tail.next().expect("readable"),
-            Some((seq, payload(seq).as_slice())),
+            Some((seq, long_payload(seq).as_slice())),
             "{strategy:?}"
         );
     }
     assert!(tail.next().expect("readable").is_none());
+
     assert_eq!(log.truncate_after(555).await.expect("truncate").last_seq, 555);
     assert!(tail.next().is_err());
     write(556, 560).await;
+
     let oldest = log.oldest();
     drop(log);
-    let (log, recovered) = Log::open(OsDisk::new(), options(dir, strategy), oldest, |_, _| Ok(()), |_, _| ())
+    let (log, recovered) = open_unread(OsDisk::new(), options(dir, strategy), oldest)
         .await
         .expect("open");
-    assert_eq!((recovered.last_seq, recovered.records), (560, 560 - oldest));
+    assert_eq!(recovered.last_seq, 560);
+    assert_eq!(recovered.records, 560 - oldest);
+
     let mut cursor = log.read_after(550).expect("a cursor");
     for seq in 551..=560 {
         assert_eq!(
             cursor.next().expect("readable"),
-            Some((seq, payload(seq).as_slice())),
+            Some((seq, long_payload(seq).as_slice())),
             "{strategy:?}"
         );
     }
@@ -128,15 +139,9 @@ fn every_strategy_reads_back_and_truncates() {
 #[test]
 fn records_are_read_in_the_background_across_segments_until_a_truncation() {
     on_each_driver(async |dir| {
-        let opened = Log::open(
-            OsDisk::new(),
-            options(dir, Strategy::Buffered),
-            0,
-            |_, _| Ok(()),
-            |_, _| (),
-        )
-        .await;
-        let (log, _) = opened.expect("open");
+        let options = options(dir, Strategy::Buffered);
+        let (log, _) = open_unread(OsDisk::new(), options, 0).await.expect("open");
+
         let record = |seq: u64| (seq, vec![seq as u8; 1000]);
         let last = 3 * log.options().segment_len / 1000;
         for (seq, payload) in (1..=last).map(record) {
@@ -146,6 +151,7 @@ fn records_are_read_in_the_background_across_segments_until_a_truncation() {
             }
         }
         log.sync().await.expect("sync");
+
         let mut cursor = log.read_after_async(7).await.expect("a cursor");
         let mut seen = Vec::new();
         while cursor.after() < last {
@@ -156,6 +162,7 @@ fn records_are_read_in_the_background_across_segments_until_a_truncation() {
         assert!(seen.into_iter().eq((8..=last).map(record)));
         assert_eq!(cursor.next_records(1).await.expect("readable"), []);
         assert_eq!(log.locate_async(last - 1).await.expect("readable").above, Some(last));
+
         log.truncate_after(9).await.expect("truncate");
         assert!(matches!(cursor.next_records(1).await, Err(crate::ReadError::Truncated)));
     });
@@ -168,27 +175,28 @@ fn register_and_generations_on_real_files() {
         let path = dir.join("register");
         let (register, found) = Register::open(&disk, &path).await.expect("a register");
         assert_eq!(found, None);
+
         register.save(b"one").await.expect("save");
         register.save(b"two").await.expect("save");
         drop(register);
-        assert_eq!(
-            Register::open(&disk, &path).await.expect("a register").1,
-            Some(b"two".to_vec())
-        );
+        let (_, found) = Register::open(&disk, &path).await.expect("a register");
+        assert_eq!(found, Some(b"two".to_vec()));
+
         let next = generation_dir(dir, 1);
         prepare_generation(&disk, &next).await.expect("make");
-        let made = LogOptions {
+        let new_log = LogOptions {
             may_create_after_snapshot: true,
             dir: next.clone(),
             ..options(&next, Strategy::Buffered)
         };
-        Log::open(disk.clone(), made, 9, |_, _| Ok(()), |_, _| ())
-            .await
-            .expect("a log");
+        open_unread(disk.clone(), new_log, 9).await.expect("a log");
+
         remove_generation(&disk, dir)
             .await
             .expect("a directory without a generation is no error");
-        assert!(next.exists() && path.exists());
+        assert!(next.exists());
+        assert!(path.exists());
+
         remove_generation(&disk, &next).await.expect("remove");
         assert!(!next.exists());
         remove_generation(&disk, &next).await.expect("again");
@@ -223,12 +231,11 @@ fn direct_writes_can_overwrite_a_file() {
 fn strategy_may_change_between_starts() {
     on_each_driver(async |dir| {
         for (at, strategy) in Strategy::ALL.into_iter().cycle().take(9).enumerate() {
-            let (log, recovered) = Log::open(OsDisk::new(), options(dir, strategy), 0, |_, _| Ok(()), |_, _| ())
-                .await
-                .unwrap();
+            let (log, recovered) = open_unread(OsDisk::new(), options(dir, strategy), 0).await.unwrap();
             assert_eq!(recovered.last_seq, at as u64);
             log.append(at as u64 + 1, b"payload").unwrap();
-            log.sync_by([Wait::Async, Wait::Blocking][at % 2]).await.unwrap();
+            let wait = if at % 2 == 0 { Wait::Async } else { Wait::Blocking };
+            log.sync_by(wait).await.unwrap();
         }
     });
 }
@@ -241,13 +248,15 @@ fn snapshot_is_written_and_read_with_real_files() {
         let bytes: Vec<u8> = (0..1_000_000u32).map(|n| (n % 251) as u8).collect();
         writer.write(&bytes).await.unwrap();
         writer.finish(b"meta").await.unwrap();
+
         let snapshots = Snapshots::open(disk.clone(), dir).await.unwrap();
         let mut reader = SnapshotReader::open(&disk, &snapshots.path(5)).unwrap();
         let mut back = Vec::new();
         while let Some(chunk) = reader.next_chunk().unwrap() {
             back.extend_from_slice(chunk);
         }
-        assert_eq!((back == bytes, reader.metadata()), (true, b"meta".as_slice()));
+        assert!(back == bytes);
+        assert_eq!(reader.metadata(), b"meta");
     });
 }
 
@@ -291,23 +300,19 @@ fn file_system_without_direct_io_is_served_through_the_page_cache() {
 
 #[test]
 fn a_large_file_is_unlinked_at_once_and_its_space_freed_gradually() {
-    let dir = tempfile::tempdir().expect("a directory of ours");
+    let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("large");
-    fs::write(&path, vec![1; 3 * RECLAIM_STEP_BYTES as usize]).expect("written");
-    let held = fs::File::open(&path).expect("it is there");
-    Executor::new(None)
-        .unwrap()
-        .run(OsDisk::new().remove_large(&path))
-        .expect("removed");
+    fs::write(&path, vec![1; 3 * RECLAIM_STEP_BYTES as usize]).unwrap();
+    let still_open = fs::File::open(&path).unwrap();
+    let remove = || Executor::new(None).unwrap().run(OsDisk::new().remove_large(&path));
+
+    remove().unwrap();
+
     assert!(!path.exists());
-    while held.metadata().expect("still open").len() > 0 {
+    while still_open.metadata().unwrap().len() > 0 {
         thread::sleep(Duration::from_millis(1));
     }
-    let missing = Executor::new(None)
-        .unwrap()
-        .run(OsDisk::new().remove_large(&path))
-        .expect_err("it has gone");
-    assert_eq!(missing.kind(), io::ErrorKind::NotFound);
+    assert_eq!(remove().unwrap_err().kind(), io::ErrorKind::NotFound);
 }
 
 /// Regression: reads for many learners occupied all file threads, and a sync waited for them.
@@ -325,6 +330,7 @@ fn stalled_reads_do_not_delay_a_sync() {
             releases.push(release);
             reads.push(read);
         }
+
         disk.sync_dir(dir).await.expect("sync");
         drop(releases);
         for read in reads {

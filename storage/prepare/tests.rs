@@ -6,21 +6,22 @@ use std::pin::pin;
 use futures_lite::future::{block_on, poll_once};
 
 use crate::error::{AppendError, PrepareError};
-use crate::log::tests::{SEGMENT_LEN, expected, open, options, payload, spares, write};
+use crate::log::tests::{SEGMENT_LEN, Seen, expected, open, open_with, options, payload, replayed, spares, write};
 use crate::log::{Log, LogOptions};
 use crate::mem::{Call, MemDisk};
 
 /// A record length of ten normal segments.
 const LONG: usize = 10 * SEGMENT_LEN as usize;
 
-fn open_by(disk: &MemDisk, options: LogOptions) -> (Log<MemDisk>, Vec<(u64, Vec<u8>)>) {
-    let mut seen = Vec::new();
-    let visit = |seq, payload: &[u8]| {
-        seen.push((seq, payload.to_vec()));
-        Ok(())
-    };
-    let (log, _) = block_on(Log::open(disk.clone(), options, 0, visit, |_, _| ())).expect("a log");
+fn open_by(disk: &MemDisk, options: LogOptions) -> (Log<MemDisk>, Seen) {
+    let (log, _, seen) = open_with(disk, options, 0).expect("a log");
     (log, seen)
+}
+
+/// Returns the records that recovery finds on `disk` with these options.
+fn replayed_by(disk: &MemDisk, options: &LogOptions) -> Seen {
+    let (_, seen) = open_by(disk, options.clone());
+    seen
 }
 
 #[test]
@@ -34,19 +35,22 @@ fn segment_is_filled_to_its_end_where_nothing_can_be_allocated() {
     let disk = MemDisk::new();
     disk.fail(Call::Allocate, 0, usize::MAX, io::ErrorKind::Unsupported);
     let (log, _) = open_by(&disk, options.clone());
+
     while log.state.borrow().active.cursor.offset < options.segment_len * 3 / 4 {
         log.append(log.last_seq() + 1, &payload(log.last_seq() + 1)).unwrap();
         block_on(log.sync()).unwrap();
     }
+
     block_on(log.prepare_next()).unwrap();
     assert_eq!(
         disk.bytes(&log.segment_path(2)).unwrap().len() as u64,
         options.segment_len
     );
+
     let last = log.last_seq() + 1000;
     write(&log, log.last_seq() + 1..=last);
     assert_eq!(log.state.borrow().active.home.index, 2);
-    assert_eq!(open_by(&disk.crash(), options).1, expected(1..=last));
+    assert_eq!(replayed_by(&disk.crash(), &options), expected(1..=last));
 }
 
 /// Regression: such a record waited until the whole next segment had been filled at the throttled rate.
@@ -88,22 +92,22 @@ fn batch_waits_for_copy_on_write_space_and_further_writes_are_rejected() {
     disk.copy_on_write();
     disk.set_free(Some(options().pending_len_max as u64 - 1));
     assert!(log.check_free_space(), "the free space must be checked periodically");
-    assert!(
-        log.is_low_on_space() && !log.has_room(),
-        "the maximum pending data would not fit"
-    );
+    assert!(log.is_low_on_space(), "the maximum pending data would not fit");
+    assert!(!log.has_room(), "the maximum pending data would not fit");
+
     // Another process fills the disk after the check.
     disk.set_free(Some(0));
     log.append(4, &payload(4)).unwrap();
     let mut sync = pin!(log.sync());
     assert!(block_on(poll_once(&mut sync)).is_none());
-    assert_eq!(open(&disk.crash()).2, expected(1..=3), "nothing acknowledged is lost");
+    assert_eq!(replayed(&disk.crash()), expected(1..=3), "nothing acknowledged is lost");
     assert!(block_on(poll_once(&mut sync)).is_none());
+
     disk.set_free(Some(SEGMENT_LEN));
     assert_eq!(block_on(sync).unwrap(), 4);
     assert!(log.has_room());
     write(&log, 5..=9);
-    assert_eq!(open(&disk.crash()).2, expected(1..=9));
+    assert_eq!(replayed(&disk.crash()), expected(1..=9));
 }
 
 #[test]
@@ -116,17 +120,20 @@ fn oversized_record_gets_its_own_segment() {
     let (log, _) = open_by(&disk, options.clone());
     write(&log, 1..=5);
     assert!(log.has_room(), "normal records are accepted");
+
     let mut seen = expected(1..=5);
     for seq in [6, 7, 20, 300] {
         let long = vec![seq as u8; LONG - seq as usize];
         write(&log, log.last_seq() + 1..seq);
         seen.extend(expected(seen.len() as u64 + 1..seq));
         block_on(log.prepare_next()).unwrap();
+
         assert_eq!(log.append(seq, &long), Err(AppendError::NoSpace));
         assert!(
             block_on(poll_once(log.next_wanted())).is_some(),
             "a longer segment is requested"
         );
+
         block_on(log.prepare_next()).unwrap();
         assert!(block_on(poll_once(log.next_wanted())).is_none());
         log.append(seq, &long).unwrap();
@@ -136,19 +143,22 @@ fn oversized_record_gets_its_own_segment() {
             "no other record may be pending with it"
         );
         assert_eq!(block_on(log.sync()).unwrap(), seq);
+
         seen.push((seq, long));
-        assert!(open_by(&disk.crash(), options.clone()).1 == seen, "{seq}");
+        assert!(replayed_by(&disk.crash(), &options) == seen, "{seq}");
     }
+
     write(&log, 301..=400);
     seen.extend(expected(301..=400));
     for seed in 0..20 {
-        assert!(open_by(&disk.crash_by(seed), options.clone()).1 == seen, "{seed}");
+        assert!(replayed_by(&disk.crash_by(seed), &options) == seen, "{seed}");
     }
+
     block_on(log.truncate_after(299)).unwrap();
     write(&log, 300..=310);
     seen.truncate(299);
     seen.extend(expected(300..=310));
-    assert!(open_by(&disk.crash(), options).1 == seen);
+    assert!(replayed_by(&disk.crash(), &options) == seen);
     assert!(block_on(log.purge_before(310)).unwrap() > 3);
     assert!(disk.paths().len() - spares(&disk) < 4, "{:?}", disk.paths());
 }
@@ -159,24 +169,26 @@ fn crash_around_an_oversized_record_keeps_acknowledged_records() {
         record_len_max: LONG,
         ..options()
     };
+
     for seed in 0..100 {
         let disk = MemDisk::new();
         let (log, _) = open_by(&disk, options.clone());
         write(&log, 1..=5);
+
         assert!(log.append(6, &[7; LONG]).is_err());
         disk.fail(Call::SyncDir, 0, (seed % 2) as usize + 1, io::ErrorKind::Other);
         // The short prepared segment may have been replaced by now.
         assert!(block_on(log.prepare_next()).is_err());
-        assert!(
-            open_by(&disk.crash_by(seed), options.clone()).1 == expected(1..=5),
-            "{seed}"
-        );
+        assert!(replayed_by(&disk.crash_by(seed), &options) == expected(1..=5), "{seed}");
+
         disk.clear_faults();
         block_on(log.prepare_next()).unwrap();
         log.append(6, &[7; LONG]).unwrap();
         disk.hold_syncs();
         assert!(block_on(poll_once(log.sync())).is_none());
+
         let (_, seen) = open_by(&disk.crash_by(seed), options.clone());
-        assert!(seen[..5] == expected(1..=5) && seen.len() <= 6, "{seed}");
+        assert!(seen[..5] == expected(1..=5), "{seed}");
+        assert!(seen.len() <= 6, "{seed}");
     }
 }

@@ -41,14 +41,12 @@ fn every_bit_flip_in_a_header_is_detected() {
 fn record_is_valid_only_after_its_predecessor() {
     let mut bytes = vec![0xFF; record_len(5)];
     let chain = encode_record(77, 9, &[b"he", b"llo"], &mut bytes);
-    assert_eq!(
-        decode_record(77, &bytes),
-        Some(Record {
-            seq: 9,
-            payload: b"hello",
-            chain
-        })
-    );
+    let record = Record {
+        seq: 9,
+        payload: b"hello",
+        chain,
+    };
+    assert_eq!(decode_record(77, &bytes), Some(record));
     assert_eq!(decode_record(78, &bytes), None);
 }
 
@@ -76,30 +74,24 @@ fn batch_holds_exactly_its_records() {
         end_chain,
         ..batch()
     };
-    assert_eq!(
-        check_records(&good, &bytes, 9),
-        Ok(BatchEnd {
-            chain: end_chain,
-            last_seq: 12
-        })
-    );
+
+    let end = BatchEnd {
+        chain: end_chain,
+        last_seq: 12,
+    };
+    assert_eq!(check_records(&good, &bytes, 9), Ok(end));
+
     let seqs: Vec<u64> = records(&bytes).map(|(seq, _)| seq).collect();
     assert_eq!(seqs, [10, 12]);
     // Seqs must increase, starting from the one before the batch.
-    assert_eq!(check_records(&good, &bytes, 10), Err(BadRecord { offset: 0 }));
-    assert_eq!(
-        check_records(&Batch { count: 1, ..good }, &bytes, 9),
-        Err(BadRecord { offset: 24 })
-    );
-    assert_eq!(
-        check_records(&Batch { count: 3, ..good }, &bytes, 9),
-        Err(BadRecord { offset: 48 })
-    );
-    assert_eq!(
-        check_records(&Batch { end_chain: 1, ..good }, &bytes, 9),
-        Err(BadRecord { offset: 48 })
-    );
-    assert_eq!(check_records(&good, &bytes[..40], 9), Err(BadRecord { offset: 24 }));
+    let bad_at = |offset| Err(BadRecord { offset });
+    assert_eq!(check_records(&good, &bytes, 10), bad_at(0));
+
+    // The header must match the records, and they must be complete.
+    assert_eq!(check_records(&Batch { count: 1, ..good }, &bytes, 9), bad_at(24));
+    assert_eq!(check_records(&Batch { count: 3, ..good }, &bytes, 9), bad_at(48));
+    assert_eq!(check_records(&Batch { end_chain: 1, ..good }, &bytes, 9), bad_at(48));
+    assert_eq!(check_records(&good, &bytes[..40], 9), bad_at(24));
 }
 
 #[test]

@@ -6,12 +6,21 @@ use futures_lite::future::{block_on, poll_once};
 use proptest::prelude::*;
 
 use crate::log::Log;
-use crate::log::tests::{expected, open, open_from, payload, write};
+use crate::log::tests::{crash_point, expected, open, open_from, payload, write};
 use crate::mem::MemDisk;
-use crate::recover::Recovered;
 
-/// Opens every crash image of the run. If `twice` is set, also opens every crash image of each recovery.
-fn check_images(disk: &MemDisk, oldest_snapshot: impl Fn(u64) -> u64, twice: bool) -> usize {
+/// Which crashes a test checks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Crashes {
+    /// Every crash image of the run.
+    Once,
+    /// Also every crash image of each recovery from those.
+    Twice,
+}
+
+/// Opens the crash images of a run, and returns their number. `oldest_snapshot` maps the acknowledged seq to the seq
+/// that recovery starts from.
+fn check_images(disk: &MemDisk, oldest_snapshot: impl Fn(u64) -> u64, crashes: Crashes) -> usize {
     let mut images = 0;
     disk.images(|image| {
         images += 1;
@@ -19,27 +28,22 @@ fn check_images(disk: &MemDisk, oldest_snapshot: impl Fn(u64) -> u64, twice: boo
         if image.noted < from_seq {
             return; // The log did not exist yet, or did not reach the snapshot.
         }
-        let what = format!("operation {}, fates {}", image.ops, image.choice);
-        let seen = match open_from(&image.disk, from_seq) {
-            Ok((log, _, seen)) => {
-                check_seen(&seen, from_seq, image.noted, &what);
-                drop(log);
-                seen
-            }
-            Err(error) => panic!("{what}: {error}"),
+
+        let what = crash_point(&image);
+        let recover = |disk: &MemDisk| {
+            let (_, _, seen) = open_from(disk, from_seq).unwrap_or_else(|error| panic!("{what}: {error}"));
+            seen
         };
-        if twice {
+        let seen = recover(&image.disk);
+        check_seen(&seen, from_seq, image.noted, &what);
+
+        if crashes == Crashes::Twice {
             // The records that one recovery has returned must survive a crash during that recovery.
-            let shown = from_seq + seen.len() as u64;
-            image.disk.note(shown);
+            let returned_seq = from_seq + seen.len() as u64;
+            image.disk.note(returned_seq);
             image.disk.images(|second| {
-                let (_, _, again) = open_from(&second.disk, from_seq).unwrap_or_else(|error| panic!("{what}: {error}"));
-                check_seen(
-                    &again,
-                    from_seq,
-                    if second.noted > 0 { shown } else { image.noted },
-                    &what,
-                );
+                let acked = if second.noted > 0 { returned_seq } else { image.noted };
+                check_seen(&recover(&second.disk), from_seq, acked, &what);
             });
         }
     });
@@ -73,7 +77,7 @@ fn every_crash_of_a_small_log_recovers() {
     let (log, ..) = open(&disk);
     run(&disk, &log, 6, 1);
     run(&disk, &log, 4, 9);
-    assert!(check_images(&disk, |_| 0, true) > 100);
+    assert!(check_images(&disk, |_| 0, Crashes::Twice) > 100);
 }
 
 #[test]
@@ -82,6 +86,7 @@ fn every_crash_around_a_new_segment_recovers() {
     let (log, ..) = open(&disk);
     write(&log, 1..=115);
     let disk = disk.copy();
+
     let (log, ..) = open(&disk);
     disk.note(115);
     block_on(log.prepare_next()).unwrap();
@@ -90,7 +95,7 @@ fn every_crash_around_a_new_segment_recovers() {
     block_on(log.prepare_next()).unwrap();
     run(&disk, &log, 2, 30);
     assert!(disk.paths().len() >= 3);
-    assert!(check_images(&disk, |_| 0, false) > 100);
+    assert!(check_images(&disk, |_| 0, Crashes::Once) > 100);
 }
 
 /// Records a run with two purges, after the second of which a purged segment is reused.
@@ -99,9 +104,11 @@ fn run_with_purges() -> MemDisk {
     let (log, ..) = open(&disk);
     write(&log, 1..=500);
     let disk = disk.copy();
+
     let (log, ..) = open(&disk);
     disk.note(500);
     assert!(block_on(log.purge_before(480)).unwrap() >= 3);
+
     block_on(log.prepare_next()).unwrap();
     run(&disk, &log, 8, 20);
     assert!(block_on(log.purge_before(600)).unwrap() > 0);
@@ -117,7 +124,7 @@ fn kept_snapshot(acked: u64) -> u64 {
 
 #[test]
 fn every_crash_around_a_purge_recovers() {
-    assert!(check_images(&run_with_purges(), kept_snapshot, false) > 100);
+    assert!(check_images(&run_with_purges(), kept_snapshot, Crashes::Once) > 100);
 }
 
 #[test]
@@ -130,14 +137,16 @@ fn log_continues_after_every_crash_around_a_purge() {
             return;
         }
         images += 1;
+
         let (log, ..) = open_from(&image.disk, from_seq).unwrap();
         for _ in 0..3 {
             block_on(log.prepare_next()).unwrap();
             run(&image.disk, &log, 4, 20);
             block_on(log.purge_before(from_seq)).unwrap();
         }
-        let (_, recovered, seen) = open_from(&image.disk, from_seq)
-            .unwrap_or_else(|error| panic!("operation {}, fates {}: {error}", image.ops, image.choice));
+
+        let (_, recovered, seen) =
+            open_from(&image.disk, from_seq).unwrap_or_else(|error| panic!("{}: {error}", crash_point(&image)));
         assert_eq!(recovered.last_seq, log.last_seq());
         assert_eq!(seen, expected(from_seq + 1..=log.last_seq()));
     });
@@ -150,6 +159,7 @@ fn every_crash_while_it_opens_recovers() {
     let disk = MemDisk::new();
     let (log, ..) = open(&disk);
     write(&log, 1..=5);
+
     for seq in 6..=12 {
         log.append(seq, &payload(seq)).unwrap();
     }
@@ -157,11 +167,12 @@ fn every_crash_while_it_opens_recovers() {
     assert!(block_on(poll_once(log.sync())).is_none());
     drop(log);
     disk.release_syncs();
+
     let (log, recovered, _) = open(&disk);
     disk.note(recovered.last_seq);
     run(&disk, &log, 3, 2);
     block_on(log.mark()).unwrap();
-    assert!(check_images(&disk, |_| 0, true) > 50);
+    assert!(check_images(&disk, |_| 0, Crashes::Twice) > 50);
 }
 
 /// One step of a random run.
@@ -211,8 +222,8 @@ fn step() -> impl Strategy<Value = Step> {
 struct World {
     disk: MemDisk,
     log: Option<Log<MemDisk>>,
-    /// Every record that is or may be in the log, from seq 1 on. Each payload includes the value of `restarts` when it was
-    /// appended.
+    /// Every record that is or may be in the log, from seq 1 on. Each payload includes the value of `restarts` when it
+    /// was appended.
     model: Vec<Vec<u8>>,
     acked: usize,
     snapshot: usize,
@@ -249,10 +260,8 @@ impl World {
             }
             Step::Truncate(part) => {
                 let target = self.target(part);
-                assert_eq!(
-                    block_on(self.log().truncate_after(target as u64)).unwrap().last_seq as usize,
-                    target
-                );
+                let truncated = block_on(self.log().truncate_after(target as u64)).unwrap();
+                assert_eq!(truncated.last_seq as usize, target);
                 self.model.truncate(target);
                 self.acked = target;
                 // From now on, the same seqs get different payloads.
@@ -297,6 +306,7 @@ impl World {
         drop(log);
         self.disk.release_syncs();
         self.disk = self.disk.crash_by(seed);
+
         let (log, recovered, _) = open_from(&self.disk, self.snapshot as u64).expect("the log opens after a crash");
         drop(log);
         if done || recovered.last_seq as usize == target {
@@ -318,14 +328,10 @@ impl World {
 
     fn restart(&mut self) {
         let (log, recovered, seen) = open_from(&self.disk, self.snapshot as u64).expect("the log opens after a crash");
-        let Recovered { last_seq, .. } = recovered;
-        let last = last_seq as usize;
-        assert!(
-            last >= self.acked && last <= self.model.len(),
-            "{last} of {} to {}",
-            self.acked,
-            self.model.len()
-        );
+        let last = recovered.last_seq as usize;
+        let possible = self.acked..=self.model.len();
+        assert!(possible.contains(&last), "{last} is not in {possible:?}");
+
         self.model.truncate(last);
         let payloads: Vec<&Vec<u8>> = seen.iter().map(|(_, payload)| payload).collect();
         assert_eq!(payloads, self.model[self.snapshot..].iter().collect::<Vec<_>>());

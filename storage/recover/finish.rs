@@ -10,7 +10,7 @@ use probe::Probe;
 
 use super::End;
 use crate::disk::{
-    BLOCK, Disk, DiskFile, OpenMode, block_down, block_up, ignore_not_found, join, rewrite, write_padded, write_zeros,
+    BLOCK, Disk, DiskFile, OpenMode, block_down, block_up, ignore_not_found, rewrite, write_padded, write_zeros,
 };
 use crate::error::OpenError;
 use crate::log::{Active, LogOptions, Prepared, SegmentInfo, State};
@@ -25,20 +25,11 @@ pub(crate) async fn create<D: Disk>(
     index: u64,
     prev_seq: u64,
 ) -> Result<(), OpenError> {
-    let path = join(&options.dir, &segment::name(index));
-    let fail = |(doing, source)| OpenError::io(doing, &path)(source);
     let home = SegmentId {
         salt: options.salt,
         index,
     };
-    let header = Header {
-        home,
-        segment_len: options.segment_len,
-        prev_seq,
-        prev_end: 0,
-        link: 0,
-        cut: 0,
-    };
+    let header = Header::first(home, options.segment_len, prev_seq);
     let batch = Batch {
         home,
         durable: Position {
@@ -51,12 +42,14 @@ pub(crate) async fn create<D: Disk>(
         chain: header.link,
         end_chain: header.link,
     };
+
     let mut bytes = vec![0; 2 * BLOCK];
     header.encode(&mut bytes);
     batch.encode(BATCHES_AT, &mut bytes[BLOCK..]);
-    prepare::make(disk, options, index, &bytes, async |_| true)
-        .await
-        .map_err(fail)?;
+
+    let path = options.dir.join(segment::name(index));
+    let made = prepare::make(disk, options, index, &bytes, async |_| true).await;
+    made.map_err(|step| OpenError::io(step.doing, &path)(step.source))?;
     Ok(())
 }
 
@@ -69,13 +62,15 @@ pub(super) async fn make_writable<D: Disk>(
     segments: VecDeque<SegmentInfo>,
 ) -> Result<State<D::File>, OpenError> {
     let Header { home, segment_len, .. } = end.header;
-    let path = join(&options.dir, &segment::name(home.index));
+    let path = options.dir.join(segment::name(home.index));
     let file = disk
         .open(&path, OpenMode::Existing, options.strategy)
         .await
         .map_err(OpenError::io("open", &path))?;
+
     let written_from = end.cursor.offset - end.last_write.len() as u64;
-    let tail = end.last_write[(block_down(end.cursor.offset) - written_from) as usize..].to_vec();
+    let tail_at = (block_down(end.cursor.offset) - written_from) as usize;
+    let tail = end.last_write[tail_at..].to_vec();
     rewrite(&file, &end.last_write, written_from)
         .await
         .map_err(OpenError::io("rewrite the last batch of", &path))?;
@@ -87,7 +82,8 @@ pub(super) async fn make_writable<D: Disk>(
     }
     // This also covers a wipe that the previous process did not live to sync.
     file.sync().await.map_err(OpenError::io("sync", &path))?;
-    let (next, spares) = clean_directory(disk, options, &segments, end.closed).await?;
+
+    let Adopted { next, spares } = clean_directory(disk, options, &segments, end.closed).await?;
     let active = Active {
         file: Rc::new(file),
         home,
@@ -116,48 +112,61 @@ pub(crate) async fn wipe<F: DiskFile>(file: &F, tail: &[u8], offset: u64, end: u
     write_zeros(file, block_up(offset), block_up(end)).await
 }
 
-type Cleared<F> = (Option<Prepared<F>>, Vec<u64>);
+/// The files outside the log that recovery keeps for later use.
+struct Adopted<F: DiskFile> {
+    next: Option<Prepared<F>>,
+    spares: Vec<u64>,
+}
 
 /// Adopts the prepared segment after the active one, keeps a spare, and removes the other segment files that are not
-/// part of the log.
+/// part of the log. `closed` is whether the active segment has its closing batch.
 async fn clean_directory<D: Disk>(
     disk: &D,
     options: &LogOptions,
     segments: &VecDeque<SegmentInfo>,
     closed: bool,
-) -> Result<Cleared<D::File>, OpenError> {
+) -> Result<Adopted<D::File>, OpenError> {
     let dir = &options.dir;
     let active_index = segments.back().expect("a log has a segment").index;
     let mut next = None;
     let mut spares = Vec::new();
+
     for entry in disk.list(dir).await.map_err(OpenError::io("list", dir))? {
-        let whole = entry.len == options.segment_len;
-        let path = join(dir, &entry.name);
-        match (segment::index_of(&entry.name), segment::spare_number_of(&entry.name)) {
-            // A lower segment that is not in the table was dropped by a truncation, which the sync above has made
+        let has_segment_len = entry.len == options.segment_len;
+        let path = dir.join(&entry.name);
+        if let Some(index) = segment::index_of(&entry.name) {
+            // A lower segment that is not in the table was dropped by a truncation, which the caller's sync has made
             // durable.
-            (Some(index), _) if segments.iter().any(|part| part.index == index) => continue,
-            (Some(index), _) if index == active_index + 1 && whole => {
+            if segments.iter().any(|part| part.index == index) {
+                continue;
+            }
+            let is_successor = index == active_index + 1;
+            if is_successor && has_segment_len {
                 next = Some(take_next(disk, options, &path, index).await?);
                 continue;
             }
             // Keep it until it is replaced, because the active segment's closing batch requires it to exist.
-            (Some(index), _) if index == active_index + 1 && closed => continue,
-            (_, Some(number)) if whole && spares.len() < SPARES_MAX => {
+            if is_successor && closed {
+                continue;
+            }
+        } else if let Some(number) = segment::spare_number_of(&entry.name) {
+            if has_segment_len && spares.len() < SPARES_MAX {
                 spares.push(number);
                 continue;
             }
-            (None, None) if segment::new_number_of(&entry.name).is_none() => continue,
-            _ => {}
+        } else if segment::new_number_of(&entry.name).is_none() {
+            continue; // The file does not belong to the log.
         }
+
         // A cancelled preparation may have renamed its file since the directory was listed.
         ignore_not_found(disk.remove(&path).await).map_err(OpenError::io("remove", &path))?;
     }
+
     // Always sync, because the previous process may have died between a rename and its directory sync.
     disk.sync_dir(dir)
         .await
         .map_err(OpenError::io("sync the directory", dir))?;
-    Ok((next, spares))
+    Ok(Adopted { next, spares })
 }
 
 /// Opens a prepared segment, and wipes the segment header and batch header that a torn first batch may have left.

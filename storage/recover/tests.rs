@@ -1,21 +1,21 @@
 //! One test for each row of the recovery tables, and for each kind of disk fault.
 
+mod crashes;
+
 use std::io;
 use std::path::PathBuf;
 
-use futures_lite::future::{block_on, poll_once};
+use futures_lite::future::block_on;
 
 use super::*;
 use crate::disk::{BLOCK, DiskFile, OpenMode};
 use crate::log::Log;
-use crate::log::tests::{SEGMENT_LEN, expected, open, open_from, options, payload, write};
+use crate::log::tests::{
+    SEGMENT_LEN, expected, open, open_from, open_unread, options, path, replayed, replayed_from, write,
+};
 use crate::mem::{Call, MemDisk};
-use crate::record::BATCH_HEADER_LEN;
-use crate::segment::BATCHES_AT;
-
-fn path(index: u64) -> PathBuf {
-    PathBuf::from("/log").join(segment::name(index))
-}
+use crate::record::{BATCH_HEADER_LEN, SegmentId};
+use crate::segment::{BATCHES_AT, Next};
 
 /// Writes a log of `count` records, one per batch. A large count spans several segments.
 fn written(count: u64) -> MemDisk {
@@ -38,6 +38,7 @@ fn assert_corrupt(disk: &MemDisk, index: u64) {
         "{error}"
     );
     assert!(error.to_string().contains("repair"), "{error}");
+
     let after: Vec<_> = disk.paths().iter().map(|path| disk.bytes(path)).collect();
     assert!(before == after, "nothing may be changed before the operator decides");
 }
@@ -57,153 +58,29 @@ fn batches(disk: &MemDisk, index: u64) -> Vec<u64> {
     offsets
 }
 
+/// Returns the number of segments that have a valid header.
 fn in_use(disk: &MemDisk) -> u64 {
     let used = |path: &&PathBuf| matches!(segment::header(&disk.bytes(path).unwrap()), HeaderStatus::Header(_));
     disk.paths().iter().filter(used).count() as u64
 }
 
-/// Returns a disk that crashed while it wrote the records `waiting`. `seed` decides which sectors were written.
-fn torn(count: u64, waiting: std::ops::RangeInclusive<u64>, seed: u64) -> MemDisk {
-    let disk = MemDisk::new();
-    let (log, ..) = open(&disk);
-    write(&log, 1..=count);
-    for seq in waiting {
-        log.append(seq, &payload(seq)).unwrap();
-    }
-    disk.hold_syncs();
-    assert!(block_on(poll_once(log.sync())).is_none());
-    disk.crash_by(seed)
-}
-
-#[test]
-fn torn_tail_is_discarded() {
-    let mut cuts = 0;
-    for seed in 0..40 {
-        let disk = torn(10, 11..=30, seed);
-        let (log, recovered, seen) = open(&disk);
-        if seen.len() == 30 {
-            continue; // The whole batch reached the disk.
-        }
-        assert_eq!(seen, expected(1..=10));
-        cuts += u64::from(recovered.cut.is_some());
-        // Reuse the same seqs with other payloads. The discarded records must not come back, now or after the next
-        // start.
-        log.append(11, b"eleven").unwrap();
-        block_on(log.sync()).unwrap();
-        let (_, recovered, seen) = open(&disk.crash());
-        assert_eq!(seen.len(), 11);
-        assert_eq!((seen[10].1.as_slice(), recovered.cut), (b"eleven".as_slice(), None));
-    }
-    assert!(cuts > 5, "{cuts}");
-}
-
-#[test]
-fn torn_tail_is_wiped_on_disk() {
-    let disk = (0..40)
-        .map(|seed| torn(10, 11..=30, seed))
-        .find(|disk| open(&disk.copy()).1.cut.is_some())
-        .unwrap();
-    let (_, recovered, _) = open(&disk);
-    let cut = recovered.cut.unwrap();
-    let bytes = disk.crash().bytes(&cut.path).unwrap();
-    assert!(
-        bytes[cut.offset as usize..(cut.offset + cut.len) as usize]
-            .iter()
-            .all(|&byte| byte == 0)
-    );
-    assert_eq!(open(&disk).1.cut, None, "the tail is wiped only once");
-}
-
-#[test]
-fn torn_first_batch_of_a_segment_does_not_come_back_under_the_next_header() {
-    // If only the segment header is lost, its batch remains intact, and could become valid under the header of the next
-    // attempt.
-    let disk = MemDisk::new();
-    let (log, ..) = open(&disk);
-    block_on(log.prepare_next()).unwrap();
-    for seq in 1..=13 {
-        log.append(seq, &[1; 4500]).unwrap();
-        block_on(log.sync()).unwrap();
-    }
-    let disk = disk.copy();
-    let (log, ..) = open(&disk);
-    log.append(14, &[b'o'; 3000]).unwrap();
-    assert_eq!(block_on(log.sync()).unwrap(), 14);
-    assert_eq!(in_use(&disk), 2, "the log rolled over");
-    let mut headless = Vec::new();
-    disk.images(|image| {
-        let bytes = image.disk.bytes(&path(2)).unwrap();
-        let is_headless = bytes[..BLOCK].iter().all(|byte| *byte == 0) && bytes[BLOCK..].contains(&b'o');
-        headless.extend(is_headless.then_some(image.disk));
-    });
-    let mut images = 0;
-    for disk in headless {
-        let (log, _, seen) = open(&disk);
-        assert_eq!(seen.len(), 13);
-        block_on(log.prepare_next()).unwrap();
-        log.append(14, &[b'n'; 3000]).unwrap();
-        block_on(log.sync()).unwrap();
-        disk.images(|image| {
-            images += 1;
-            let seen = open(&image.disk).2;
-            assert!(
-                seen.len() == 13 || seen[13].1 == [b'n'; 3000],
-                "after {}, {}",
-                image.ops,
-                image.choice
-            );
-        });
-    }
-    assert!(images > 10, "{images}");
-}
-
-#[test]
-fn name_that_a_killed_server_did_not_sync_is_made_durable_before_it_is_used() {
-    let disk = MemDisk::new();
-    let (log, ..) = open(&disk);
-    write(&log, 1..=5);
-    let disk = {
-        let disk = disk.copy();
-        disk.remove_unrecorded(&path(2));
-        disk.copy()
-    };
-    let (log, ..) = open(&disk);
-    disk.fail(Call::SyncDir, 0, 1, io::ErrorKind::Other);
-    assert!(block_on(log.prepare_next()).is_err());
-    drop(log);
-    let (log, ..) = open(&disk);
-    for seq in 6..=200 {
-        write(&log, [seq]);
-        // Check immediately, because preparing the following segment syncs the directory anyway.
-        assert_eq!(open(&disk.crash()).1.last_seq, seq);
-    }
-}
-
 #[test]
 fn purge_is_not_misled_by_a_damaged_header_below_the_snapshot() {
-    // A flipped bit, the header of another segment, the header of another log.
     let salt = options().salt;
-    for home in [
-        None,
-        Some(SegmentId { salt, index: 1 }),
-        Some(SegmentId {
-            salt: salt + 1,
-            index: 2,
-        }),
-    ] {
+    let other_segment = SegmentId { salt, index: 1 };
+    let other_log = SegmentId {
+        salt: salt + 1,
+        index: 2,
+    };
+
+    // `None` flips a bit instead of replacing the header.
+    for home in [None, Some(other_segment), Some(other_log)] {
         let disk = written(400);
         disk.corrupt(&path(2), |bytes| match home {
             None => bytes[20] ^= 1,
-            Some(home) => Header {
-                home,
-                segment_len: SEGMENT_LEN,
-                prev_seq: 1,
-                prev_end: 0,
-                link: 0,
-                cut: 0,
-            }
-            .encode(bytes),
+            Some(home) => Header::first(home, SEGMENT_LEN, 1).encode(bytes),
         });
+
         let (log, ..) = open_from(&disk, 390).unwrap();
         assert_eq!(
             block_on(log.purge_before(50)).unwrap(),
@@ -218,35 +95,6 @@ fn purge_is_not_misled_by_a_damaged_header_below_the_snapshot() {
 }
 
 #[test]
-fn lost_unsynced_writes_cost_nothing_that_was_acknowledged() {
-    let disk = MemDisk::new();
-    let (log, ..) = open(&disk);
-    write(&log, 1..=10);
-    log.append(11, b"waits").unwrap();
-    disk.hold_syncs();
-    assert!(block_on(poll_once(log.sync())).is_none());
-    assert_eq!(open(&disk.crash()).2, expected(1..=10));
-}
-
-#[test]
-fn unsynced_records_of_a_killed_server_are_synced_during_recovery() {
-    let disk = MemDisk::new();
-    let (log, ..) = open(&disk);
-    write(&log, 1..=10);
-    log.append(11, &payload(11)).unwrap();
-    disk.hold_syncs();
-    let mut sync = Box::pin(log.sync());
-    assert!(block_on(poll_once(&mut sync)).is_none());
-    // kill -9: the write is in the page cache, where the next process finds it.
-    drop(sync);
-    drop(log);
-    disk.release_syncs();
-    assert_eq!(open(&disk).2, expected(1..=11));
-    // The power fails right after the new server has served record 11 to its clients.
-    assert_eq!(open(&disk.crash()).2, expected(1..=11));
-}
-
-#[test]
 fn bit_flip_before_the_last_batch_is_reported_as_corruption() {
     let whole = written(6);
     let offsets = batches(&whole, 1);
@@ -256,6 +104,7 @@ fn bit_flip_before_the_last_batch_is_reported_as_corruption() {
         disk.corrupt(&path(1), |bytes| bytes[at as usize] ^= 1 << (at % 8));
         assert_corrupt(&disk, 1);
     }
+
     for at in 0..64 {
         let disk = whole.copy();
         disk.corrupt(&path(1), |bytes| bytes[at] ^= 1 << (at % 8));
@@ -299,13 +148,16 @@ fn mark_proves_the_last_batch() {
     let offset = batches(&disk, 1)[6] as usize;
     let unmarked = disk.copy();
     unmarked.corrupt(&path(1), |bytes| bytes[offset + 100] ^= 1);
+
     // A known limit: without a later batch, this cannot be distinguished from a torn tail.
-    assert_eq!(open(&unmarked).2, expected(1..=5));
+    assert_eq!(replayed(&unmarked), expected(1..=5));
     let restarted = disk.copy();
-    block_on(open(&restarted).0.mark()).unwrap();
+    let (restarted_log, ..) = open(&restarted);
+    block_on(restarted_log.mark()).unwrap();
     block_on(log.mark()).unwrap();
+
     for marked in [disk.copy(), restarted] {
-        assert_eq!(open(&marked).2, expected(1..=6));
+        assert_eq!(replayed(&marked), expected(1..=6));
         marked.corrupt(&path(1), |bytes| bytes[offset + 100] ^= 1);
         assert_corrupt(&marked, 1);
     }
@@ -347,6 +199,7 @@ fn successor_of_a_closed_segment_must_exist() {
     let last = in_use(&whole);
     whole.remove_unrecorded(&path(last + 1));
     assert!(open_from(&whole.copy(), 0).is_ok(), "a prepared segment may be missing");
+
     whole.remove_unrecorded(&path(last));
     let error = error(&whole);
     assert!(
@@ -397,7 +250,8 @@ fn shortened_segments_are_reported() {
             // A known limit: if the newest segment is shorter than its header, it looks like one that was only
             // prepared.
             if index == last && len < BLOCK {
-                assert!(result.unwrap().1.last_seq > 0);
+                let (_, recovered, _) = result.unwrap();
+                assert!(recovered.last_seq > 0);
                 continue;
             }
             let error = result.err().unwrap();
@@ -428,7 +282,7 @@ fn short_prepared_segment_is_recreated() {
         let (log, _, seen) = open(&disk);
         assert_eq!(seen, expected(1..=5));
         write(&log, 6..=200);
-        assert_eq!(open(&disk.crash()).2, expected(1..=200));
+        assert_eq!(replayed(&disk.crash()), expected(1..=200));
     }
 }
 
@@ -437,6 +291,7 @@ fn header_lost_before_proven_batches_is_damage() {
     let disk = written(300);
     let last = in_use(&disk);
     assert!(batches(&disk, last).len() > 3);
+
     for value in [0, 0xEE] {
         let disk = disk.copy();
         disk.corrupt(&path(last), |bytes| bytes[..BLOCK].fill(value));
@@ -463,13 +318,14 @@ fn snapshot_without_a_log_is_an_error() {
     let disk = MemDisk::new();
     let error = open_from(&disk, 77).err().unwrap();
     assert!(matches!(error, OpenError::NoLog { from_seq: 77, .. }), "{error}");
+
     let mut import = options();
     import.may_create_after_snapshot = true;
-    let (log, recovered) = block_on(Log::open(disk.clone(), import, 77, |_, _| Ok(()), |_, _| ())).unwrap();
+    let (log, recovered) = block_on(open_unread(disk.clone(), import, 77)).unwrap();
     assert!(recovered.created);
     log.append(78, b"first").unwrap();
     block_on(log.sync()).unwrap();
-    assert_eq!(open_from(&disk, 77).unwrap().2, [(78, b"first".to_vec())]);
+    assert_eq!(replayed_from(&disk, 77), [(78, b"first".to_vec())]);
 }
 
 #[test]
@@ -477,7 +333,7 @@ fn damage_below_the_snapshot_does_not_matter() {
     let disk = written(400);
     disk.corrupt(&path(1), |bytes| bytes[5000] ^= 1);
     disk.remove_unrecorded(&path(2));
-    assert_eq!(open_from(&disk, 390).unwrap().2, expected(391..=400));
+    assert_eq!(replayed_from(&disk, 390), expected(391..=400));
 }
 
 #[test]
@@ -486,7 +342,7 @@ fn fallback_to_an_older_snapshot_needs_the_log_from_there() {
     let (log, ..) = open_from(&disk, 390).unwrap();
     // Snapshots at 200 and 390 are kept: the log must reach back to the older.
     block_on(log.purge_before(200)).unwrap();
-    assert_eq!(open_from(&disk, 200).unwrap().2, expected(201..=400));
+    assert_eq!(replayed_from(&disk, 200), expected(201..=400));
 }
 
 #[test]
@@ -497,15 +353,17 @@ fn directory_without_permission_is_named() {
         disk.fail(call, 0, 1, io::ErrorKind::PermissionDenied);
         let error = error(&disk);
         assert!(matches!(error, OpenError::Io { .. }), "{error}");
+
         let text = error.to_string();
-        assert!(text.contains("/log") && text.contains("check its owner"), "{text}");
-        assert_eq!(open(&disk).2, expected(1..=3), "nothing was harmed");
+        assert!(text.contains("/log"), "{text}");
+        assert!(text.contains("check its owner"), "{text}");
+        assert_eq!(replayed(&disk), expected(1..=3), "nothing was harmed");
     }
 }
 
 #[test]
 fn io_errors_during_recovery_lose_no_data() {
-    let whole = torn(100, 101..=110, 3);
+    let whole = crashes::torn(100, 101..=110, 3);
     let calls = [
         Call::CreateDir,
         Call::List,
@@ -516,13 +374,18 @@ fn io_errors_during_recovery_lose_no_data() {
         Call::SyncDir,
         Call::Remove,
     ];
+
     for call in calls {
         for skip in 0..6 {
             let disk = whole.copy();
             disk.fail(call, skip, 1, io::ErrorKind::Other);
             let _ = open_from(&disk, 0);
             disk.clear_faults();
-            assert_eq!(open(&disk.crash()).2[..100], expected(1..=100), "{call:?} after {skip}");
+            assert_eq!(
+                replayed(&disk.crash())[..100],
+                expected(1..=100),
+                "{call:?} after {skip}"
+            );
         }
     }
 }
@@ -549,15 +412,12 @@ fn record_rejected_by_the_caller_fails_recovery() {
 fn progress_rises_to_the_total() {
     let disk = written(300);
     let mut calls = Vec::new();
-    block_on(Log::open(
-        disk,
-        options(),
-        0,
-        |_, _| Ok(()),
-        |done, total| calls.push((done, total)),
-    ))
-    .unwrap();
-    assert!(calls.len() >= 3 && calls.is_sorted(), "{calls:?}");
+    let progress = |done, total| calls.push((done, total));
+
+    block_on(Log::open(disk, options(), 0, |_, _| Ok(()), progress)).unwrap();
+
+    assert!(calls.len() >= 3, "{calls:?}");
+    assert!(calls.is_sorted(), "{calls:?}");
     let (done, total) = *calls.last().unwrap();
     assert_eq!(done, total);
 }
@@ -574,8 +434,10 @@ fn left_overs_of_a_crash_are_removed_and_other_files_are_not() {
         "notes.txt",
     ] {
         let file = block_on(disk.open(&dir.join(name), OpenMode::Fresh, options().strategy)).unwrap();
-        block_on(file.allocate(if name.starts_with("spare") { SEGMENT_LEN } else { 10 })).unwrap();
+        let len = if name.starts_with("spare") { SEGMENT_LEN } else { 10 };
+        block_on(file.allocate(len)).unwrap();
     }
+
     open(&disk);
     let names: Vec<String> = disk
         .paths()
@@ -603,6 +465,7 @@ fn storage_reads_no_clock() {
         ["System", "Time"].concat(),
         ["time", "::now"].concat(),
     ];
+
     while let Some(path) = files.pop() {
         if path.is_dir() {
             files.extend(std::fs::read_dir(&path).unwrap().map(|entry| entry.unwrap().path()));
@@ -626,5 +489,6 @@ fn leftover_file_that_vanishes_is_ignored() {
     let leftover = PathBuf::from("/log").join(segment::new_name(9));
     block_on(disk.open(&leftover, OpenMode::Fresh, options().strategy)).unwrap();
     disk.fail(Call::Remove, 0, 1, io::ErrorKind::NotFound);
-    assert_eq!(open(&disk).0.last_seq(), 3);
+    let (log, ..) = open(&disk);
+    assert_eq!(log.last_seq(), 3);
 }

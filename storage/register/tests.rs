@@ -4,6 +4,7 @@ use std::io::ErrorKind;
 use std::pin::pin;
 
 use super::*;
+use crate::log::tests::crash_point;
 use crate::mem::{Call, MemDisk, block_on, poll_once};
 
 const PATH: &str = "/data/register";
@@ -16,6 +17,12 @@ fn disk() -> MemDisk {
 
 fn open(disk: &MemDisk) -> Result<(Register<MemDisk>, Option<Vec<u8>>), RegisterError> {
     block_on(Register::open(disk, Path::new(PATH)))
+}
+
+/// Opens the register, and returns its value.
+fn stored(disk: &MemDisk) -> Option<Vec<u8>> {
+    let (_, value) = open(disk).unwrap();
+    value
 }
 
 /// Returns the value for save number `number`.
@@ -36,23 +43,23 @@ fn number(found: Option<&[u8]>, upto: u64) -> u64 {
 fn saved_value_survives_a_crash() {
     let disk = disk();
     let (register, found) = open(&disk).unwrap();
-    assert_eq!((found, register.value()), (None, None));
-    assert_eq!(open(&disk.crash()).unwrap().1, None);
+    assert_eq!(found, None);
+    assert_eq!(register.value(), None);
+    assert_eq!(stored(&disk.crash()), None);
+
     for number in 1..=20 {
         block_on(register.save(&value(number))).unwrap();
         assert_eq!(register.value(), Some(value(number)));
         let (again, found) = open(&disk.crash()).unwrap();
-        assert_eq!((found, again.value()), (Some(value(number)), Some(value(number))));
+        assert_eq!(found, Some(value(number)));
+        assert_eq!(again.value(), Some(value(number)));
     }
     let (register, _) = open(&disk).unwrap();
     block_on(register.save(&[])).unwrap();
-    assert_eq!(
-        open(&disk.crash()).unwrap().1,
-        Some(vec![]),
-        "an empty value is a value"
-    );
+    assert_eq!(stored(&disk.crash()), Some(vec![]), "an empty value is a value");
+
     block_on(register.save(&[7; VALUE_LEN_MAX])).unwrap();
-    assert_eq!(open(&disk.crash()).unwrap().1, Some(vec![7; VALUE_LEN_MAX]));
+    assert_eq!(stored(&disk.crash()), Some(vec![7; VALUE_LEN_MAX]));
 }
 
 #[test]
@@ -77,22 +84,21 @@ fn every_crash_leaves_the_value_before_or_after() {
     let mut images = 0;
     disk.images(|image| {
         images += 1;
-        let what = format!("operation {}, fates {}", image.ops, image.choice);
+        let what = crash_point(&image);
         let (register, found) = open(&image.disk).unwrap_or_else(|error| panic!("{what}: {error}"));
         let found = number(found.as_deref(), 4);
-        assert!(
-            found >= image.noted && found <= image.noted + 1,
-            "{what}: {found} after {}",
-            image.noted
-        );
+        assert!(found >= image.noted, "{what}: {found} after {}", image.noted);
+        assert!(found <= image.noted + 1, "{what}: {found} after {}", image.noted);
+
         // A value that was returned once must survive, and must be durable before the next save overwrites the other
         // slot.
         block_on(register.save(&value(5))).unwrap();
         image.disk.images(|second| {
-            let again = number(open(&second.disk).unwrap().1.as_deref(), 5);
-            let shown = second.ops > 0 || image.noted > 0;
+            let again = number(stored(&second.disk).as_deref(), 5);
+            let was_returned = second.ops > 0 || image.noted > 0;
+            let is_earlier_value = !was_returned && again <= found;
             assert!(
-                again == found || again == 5 || !shown && again <= found,
+                again == found || again == 5 || is_earlier_value,
                 "{what}: {found}, then {again}"
             );
         });
@@ -107,12 +113,13 @@ fn unsynced_value_is_synced_before_it_is_returned() {
     block_on(register.save(&value(1))).unwrap();
     disk.hold_syncs();
     assert!(poll_once(pin!(register.save(&value(2)))).is_pending());
+
     disk.release_syncs();
     drop(register);
     // The process was killed. The next one finds its write in the page cache.
     let (_, found) = open(&disk).unwrap();
     assert_eq!(found, Some(value(2)));
-    assert_eq!(open(&disk.crash()).unwrap().1, Some(value(2)));
+    assert_eq!(stored(&disk.crash()), Some(value(2)));
 }
 
 #[test]
@@ -127,15 +134,16 @@ fn a_save_whose_first_write_is_torn_at_any_byte_leaves_the_previous_value() {
         for len in 0..SLOT_LEN {
             let torn = before.copy();
             torn.corrupt(path, |bytes| {
-                bytes[BLOCK..][..len].copy_from_slice(&after[BLOCK..][..len])
+                bytes[BLOCK..][..len].copy_from_slice(&after[BLOCK..][..len]);
             });
-            let whole = torn.bytes(path).unwrap()[BLOCK..] == after[BLOCK..];
-            let expected = if whole {
-                Some(value(number))
-            } else {
-                (number > 1).then(|| value(number - 1))
+
+            let is_complete = torn.bytes(path).unwrap()[BLOCK..] == after[BLOCK..];
+            let expected = match number {
+                _ if is_complete => Some(value(number)),
+                1 => None,
+                _ => Some(value(number - 1)),
             };
-            assert_eq!(open(&torn).unwrap().1, expected, "{len} bytes of number {number}");
+            assert_eq!(stored(&torn), expected, "{len} bytes of number {number}");
         }
     }
 }
@@ -148,16 +156,18 @@ fn damage_to_one_slot_loses_nothing_and_is_repaired() {
     let (register, _) = open(&disk).unwrap();
     block_on(register.save(&value(1))).unwrap();
     block_on(register.save(&value(2))).unwrap();
+
     for place in 0..2 {
         for bit in 0..8 * SLOT_LEN {
             let damaged = disk.copy();
             damaged.corrupt(path, |bytes| bytes[place * BLOCK + bit / 8] ^= 1 << (bit % 8));
             let (register, found) = open(&damaged).unwrap();
             assert_eq!(found, Some(value(2)), "bit {bit} of slot {place}");
+
             block_on(register.restore_redundancy()).unwrap();
             damaged.corrupt(path, |bytes| bytes[(1 - place) * BLOCK] ^= 1);
             assert_eq!(
-                open(&damaged).unwrap().1,
+                stored(&damaged),
                 Some(value(2)),
                 "bit {bit} of slot {place}, and then the other"
             );
@@ -192,7 +202,7 @@ fn slot_at_the_wrong_offset_is_ignored() {
     let (register, _) = open(&disk).unwrap();
     block_on(register.save(&value(1))).unwrap();
     disk.corrupt(Path::new(PATH), |bytes| bytes.copy_within(BLOCK.., 0));
-    assert_eq!(open(&disk).unwrap().1, Some(value(1)));
+    assert_eq!(stored(&disk), Some(value(1)));
     disk.corrupt(Path::new(PATH), |bytes| bytes[BLOCK] ^= 1);
     assert!(matches!(open(&disk).err().unwrap(), RegisterError::Damaged { .. }));
 }
@@ -231,8 +241,9 @@ fn failed_or_dropped_save_closes_it() {
         }
         assert!(matches!(block_on(register.save(&value(3))), Err(RegisterError::Closed)));
         assert_eq!(register.value(), Some(value(1)));
+
         for seed in 0..20 {
-            let found = number(open(&disk.crash_by(seed)).unwrap().1.as_deref(), 3);
+            let found = number(stored(&disk.crash_by(seed)).as_deref(), 3);
             assert!(found == 1 || found == 2, "{found}");
         }
     }
@@ -258,16 +269,19 @@ fn value_found_after_failed_syncs_survives_a_power_failure() {
     let (register, found) = open(&disk).unwrap();
     assert_eq!(found, Some(value(2)), "it is in the page cache");
     block_on(register.restore_redundancy()).unwrap();
-    assert_eq!(open(&disk.crash()).unwrap().1, found);
+    assert_eq!(stored(&disk.crash()), found);
 }
 
 /// `check-config` opens the registers of a running server.
 #[test]
 fn opening_an_existing_register_writes_nothing() {
     let disk = disk();
-    block_on(open(&disk).unwrap().0.save(&value(1))).unwrap();
+    let (register, _) = open(&disk).unwrap();
+    block_on(register.save(&value(1))).unwrap();
+    drop(register);
+
     disk.fail(Call::Write, 0, 1, ErrorKind::Other);
-    assert_eq!(open(&disk).unwrap().1, Some(value(1)));
+    assert_eq!(stored(&disk), Some(value(1)));
 }
 
 #[test]
@@ -292,8 +306,9 @@ fn failed_open_can_be_tried_again() {
                 Err(error) => panic!("{error}"),
             };
             assert_eq!(found, None);
+
             block_on(register.save(&value(1))).unwrap();
-            assert_eq!(open(&disk.crash()).unwrap().1, Some(value(1)), "{call:?} {skip}");
+            assert_eq!(stored(&disk.crash()), Some(value(1)), "{call:?} {skip}");
         }
     }
 }
@@ -306,6 +321,7 @@ fn any_bytes_can_be_read() {
     let bytes = disk.bytes(Path::new(PATH)).unwrap();
     fuzz_register(&bytes);
     fuzz_register(&[]);
+
     for at in 0..64 {
         for byte in [0, 1, 0x7F, 0xFF] {
             let mut damaged = bytes.clone();

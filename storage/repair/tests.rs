@@ -5,12 +5,8 @@ use std::collections::HashSet;
 use futures_lite::future::block_on;
 
 use super::*;
-use crate::log::tests::{expected, open, open_from, options, write};
+use crate::log::tests::{crash_point, expected, open, open_from, options, path, replayed_from, write};
 use crate::mem::MemDisk;
-
-fn path(index: u64) -> PathBuf {
-    PathBuf::from("/log").join(segment::name(index))
-}
 
 fn written(count: u64) -> MemDisk {
     let disk = MemDisk::new();
@@ -28,13 +24,15 @@ fn repaired(disk: &MemDisk, from_seq: u64) -> (Repaired, u64) {
     for saved in &report.saved {
         assert!(disk.bytes(saved).is_some(), "{}", saved.display());
     }
+
     let disk = disk.crash();
     let (log, recovered, seen) = open_from(&disk, from_seq).unwrap();
     assert_eq!(seen, expected(from_seq + 1..=recovered.last_seq));
     assert_eq!(recovered.last_seq, report.last_seq);
+
     write(&log, recovered.last_seq + 1..=recovered.last_seq + 200);
     assert_eq!(
-        open_from(&disk.crash(), from_seq).unwrap().2,
+        replayed_from(&disk.crash(), from_seq),
         expected(from_seq + 1..=recovered.last_seq + 200)
     );
     (report, recovered.last_seq)
@@ -56,10 +54,12 @@ fn damage_in_the_last_segment_is_truncated_and_saved() {
     let disk = written(10);
     let whole = disk.bytes(&path(1)).unwrap();
     disk.corrupt(&path(1), |bytes| bytes[6000] ^= 1);
+
     let (report, last_seq) = repaired(&disk, 0);
     assert!((1..10).contains(&last_seq), "{last_seq}");
     let saved = disk.bytes(report.saved.last().unwrap()).unwrap();
-    assert!(saved.len() > 50_000 && saved[..] != whole[whole.len() - saved.len()..]);
+    assert!(saved.len() > 50_000);
+    assert!(saved[..] != whole[whole.len() - saved.len()..]);
     assert!(
         saved.windows(100).any(|part| part == &whole[6100..6200]),
         "the bytes after the damage are saved"
@@ -103,11 +103,11 @@ fn log_that_ends_before_the_snapshot_is_recreated_after_it() {
 
 #[test]
 fn missing_log_is_not_repaired_by_guessing() {
-    let error = {
-        let disk = MemDisk::new();
-        block_on(disk.create_dir(Path::new("/log"))).unwrap();
-        block_on(repair(&disk, &options(), 5)).unwrap_err()
-    };
+    let disk = MemDisk::new();
+    block_on(disk.create_dir(Path::new("/log"))).unwrap();
+
+    let error = block_on(repair(&disk, &options(), 5)).unwrap_err();
+
     assert!(
         matches!(error, RepairError::Hopeless(OpenError::NoLog { .. })),
         "{error}"
@@ -145,10 +145,15 @@ fn removed_data_survives_a_power_failure_at_any_point() {
     disk.corrupt(&path(2), |bytes| bytes[30_000] ^= 1);
     let disk = disk.copy();
     // The samples lie after the damage, and include several record headers so that they are unique.
-    let samples =
-        (2..=disk.paths().len() as u64).map(|index| disk.bytes(&path(index)).unwrap()[31_000..33_000].to_vec());
-    let samples: Vec<Vec<u8>> = samples.filter(|sample| sample.iter().any(|byte| *byte != 0)).collect();
+    let mut samples = Vec::new();
+    for index in 2..=disk.paths().len() as u64 {
+        let sample = disk.bytes(&path(index)).unwrap()[31_000..33_000].to_vec();
+        if sample.iter().any(|byte| *byte != 0) {
+            samples.push(sample);
+        }
+    }
     assert!(samples.len() >= 2);
+
     block_on(repair(&disk, &options(), 0)).unwrap();
     let check = |disk: &MemDisk, what: &str| {
         let files: Vec<Vec<u8>> = disk.paths().iter().map(|path| disk.bytes(path).unwrap()).collect();
@@ -159,8 +164,9 @@ fn removed_data_survives_a_power_failure_at_any_point() {
             assert!(is_kept, "{what}: of segment {}", number + 2);
         }
     };
+
     disk.images(|image| {
-        let what = format!("operation {}, fates {}", image.ops, image.choice);
+        let what = crash_point(&image);
         check(&image.disk, &what);
         // Part of the segment may be wiped. The next repair must not overwrite what the first one saved.
         if open_from(&image.disk, 0).is_err() {
@@ -174,39 +180,33 @@ fn removed_data_survives_a_power_failure_at_any_point() {
 fn second_repair_keeps_the_files_saved_by_the_first() {
     let disk = written(10);
     let mut kept: Vec<(PathBuf, Vec<u8>)> = Vec::new();
-    let mut begun = HashSet::new();
+    let mut damaged_paths = HashSet::new();
     for _ in 0..3 {
-        let newest = disk
-            .paths()
-            .into_iter()
-            .rfind(|path| path.to_string_lossy().contains("/segment."))
-            .unwrap();
-        let used = disk
-            .paths()
-            .into_iter()
-            .find(|path| path.to_string_lossy().contains("/segment."))
-            .unwrap();
+        let mut segments = disk.paths();
+        segments.retain(|path| path.to_string_lossy().contains("/segment."));
+        let used = segments.first().unwrap();
+        let newest = segments.last().unwrap();
         if newest != used {
-            disk.remove_unrecorded(&newest);
+            disk.remove_unrecorded(newest);
         }
-        disk.corrupt(&used, |bytes| bytes[20] ^= 1);
+        disk.corrupt(used, |bytes| bytes[20] ^= 1);
+        let is_new_index = damaged_paths.insert(used.clone());
         assert!(
-            begun.insert(used),
+            is_new_index,
             "an index is never reused, so an old segment cannot replace a new one"
         );
+
         let report = block_on(repair(&disk, &options(), 0)).unwrap();
-        kept.extend(
-            report
-                .saved
-                .iter()
-                .map(|path| (path.clone(), disk.bytes(path).unwrap())),
-        );
-        write(&open(&disk).0, 1..=10);
+        for path in report.saved {
+            let bytes = disk.bytes(&path).unwrap();
+            kept.push((path, bytes));
+        }
+        let (log, ..) = open(&disk);
+        write(&log, 1..=10);
     }
+
     assert!(kept.len() >= 3, "{kept:?}");
-    assert!(
-        kept.iter()
-            .all(|(path, bytes)| disk.bytes(path).as_ref() == Some(bytes)),
-        "nothing was overwritten"
-    );
+    for (path, bytes) in &kept {
+        assert!(disk.bytes(path).as_ref() == Some(bytes), "nothing was overwritten");
+    }
 }

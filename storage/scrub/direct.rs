@@ -1,8 +1,8 @@
 //! Reads a file in small pieces from the disk instead of the page cache, where a good copy could hide damage.
 //!
 //! Some file systems reject O_DIRECT. Others accept it and use the page cache anyway, as ext4 does with `data=journal`.
-//! Unless reads are known to be direct, each piece is therefore evicted from the page cache before and after it is read.
-//! The kernel then reads it from the disk too, unless a process has it mapped or the disk does not have it yet.
+//! Unless reads are known to be direct, each piece is therefore evicted from the page cache before and after it is
+//! read. The kernel then reads it from the disk too, unless a process has it mapped or the disk does not have it yet.
 
 use std::fs::File;
 use std::io;
@@ -49,6 +49,7 @@ impl<'a> DirectReader<'a> {
     ) -> Result<DirectReader<'a>, VerifyError> {
         let file = File::open(path).map_err(|source| failed(path, 0, source))?;
         let file_len = file.metadata().map_err(|source| failed(path, 0, source))?.len();
+
         let has_direct_flag = fcntl_setfl(&file, OFlags::DIRECT).is_ok();
         // Without O_DIRECT, the kernel must not read ahead into the page cache. It is only advice, and may fail.
         let _ = fadvise(&file, 0, None, Advice::Random);
@@ -57,6 +58,7 @@ impl<'a> DirectReader<'a> {
             // The eviction of a piece skips a cached folio that is larger than the piece.
             let _ = fadvise(&file, 0, None, Advice::DontNeed);
         }
+
         let read_end = block_up(end.unwrap_or(file_len));
         let memory = vec![0; READ_LEN_MAX + BLOCK];
         Ok(DirectReader {
@@ -90,7 +92,9 @@ impl<'a> DirectReader<'a> {
             self.window_at += unused;
             self.extend_window()?;
         }
-        let [start, end] = [range.start, range.end].map(|offset| offset.saturating_sub(self.window_at) as usize);
+
+        let start = range.start.saturating_sub(self.window_at) as usize;
+        let end = range.end.saturating_sub(self.window_at) as usize;
         Ok(self.window.get(start..end).unwrap_or_default())
     }
 
@@ -98,25 +102,23 @@ impl<'a> DirectReader<'a> {
         self.window_at + self.window.len() as u64
     }
 
+    /// Appends the next piece of the file to the window.
     fn extend_window(&mut self) -> Result<(), VerifyError> {
         let offset = self.window_end();
         let mut read = self.read_piece(offset);
         // Some file systems accept the flag, but reject the read.
-        if self.has_direct_flag
-            && read
-                .as_ref()
-                .is_err_and(|error| error.kind() == io::ErrorKind::InvalidInput)
-        {
+        if self.has_direct_flag && is_rejected(&read) {
             self.has_direct_flag = false;
             self.may_use_cache = true;
-            read = fcntl_setfl(&self.file, OFlags::empty())
-                .map_err(Into::into)
-                .and_then(|()| self.read_piece(offset));
+            fcntl_setfl(&self.file, OFlags::empty()).map_err(|errno| failed(self.path, offset, errno.into()))?;
+            read = self.read_piece(offset);
         }
-        match read.map_err(|source| failed(self.path, offset, source))? {
-            0 => return Err(damaged(self.path, offset, TOO_SHORT)),
-            len => (self.on_read)(len as u64),
+
+        let len = read.map_err(|source| failed(self.path, offset, source))?;
+        if len == 0 {
+            return Err(damaged(self.path, offset, TOO_SHORT));
         }
+        (self.on_read)(len as u64);
         Ok(())
     }
 
@@ -128,6 +130,7 @@ impl<'a> DirectReader<'a> {
                 let _ = fadvise(&self.file, offset, NonZeroU64::new(wanted), Advice::DontNeed);
             }
         };
+
         let aligned = self.memory.as_ptr().align_offset(BLOCK);
         let buffer = &mut self.memory[aligned..aligned + wanted as usize];
         evict();
@@ -138,9 +141,14 @@ impl<'a> DirectReader<'a> {
     }
 }
 
-/// Returns whether a read of a single byte is rejected. A disk transfers only whole sectors, so a file system that serves
-/// such a read despite O_DIRECT may be using the page cache.
+/// Returns whether a read of a single byte is rejected. A disk transfers only whole sectors, so a file system that
+/// serves such a read despite O_DIRECT may be using the page cache.
 fn rejects_unaligned_reads(file: &File) -> bool {
-    file.read_at(&mut [0], 1)
+    is_rejected(&file.read_at(&mut [0], 1))
+}
+
+/// Returns whether a read has failed with EINVAL, as one does that breaks the rules of O_DIRECT.
+fn is_rejected(read: &io::Result<usize>) -> bool {
+    read.as_ref()
         .is_err_and(|error| error.kind() == io::ErrorKind::InvalidInput)
 }

@@ -29,6 +29,7 @@ pub enum VerifyError {
     },
 }
 
+/// Returns the error for damage at `offset` of the file at `path`.
 pub(super) fn damaged(path: &Path, offset: u64, reason: &str) -> VerifyError {
     VerifyError::Damaged {
         path: path.to_owned(),

@@ -7,7 +7,7 @@ use futures_lite::future::block_on;
 use tempfile::TempDir;
 
 use super::*;
-use crate::log::tests::{expected, open, open_from, write};
+use crate::log::tests::{expected, open, open_from, replayed_from, write};
 use crate::mem::MemDisk;
 use crate::snapshot::{CHUNK_LEN, SnapshotWriter};
 
@@ -38,10 +38,13 @@ fn damage_offset<T: std::fmt::Debug>(result: Result<T, VerifyError>) -> u64 {
 fn verify_all(disk: &MemDisk, log: &Log<MemDisk>, dir: &TempDir) -> Vec<Cursor> {
     let mut ends = Vec::new();
     for segment in log.durable_segments() {
-        let end = verify(&copy(disk, &segment, dir, |_| ()), ends.last().copied());
-        let in_memory = segment.verify(&disk.scrub_target(&segment.path), ends.last().copied(), &mut |_| ());
-        assert_eq!(in_memory.ok(), end.as_ref().ok().copied());
-        ends.push(end.expect("the segment is intact"));
+        let previous = ends.last().copied();
+        let on_disk = verify(&copy(disk, &segment, dir, |_| ()), previous);
+        let in_memory = segment.verify(&disk.scrub_target(&segment.path), previous, &mut |_| ());
+
+        let end = on_disk.expect("the segment is intact");
+        assert_eq!(in_memory.ok(), Some(end));
+        ends.push(end);
     }
     ends
 }
@@ -55,23 +58,24 @@ fn closed_truncated_and_open_segments_pass_and_a_change_in_any_used_block_does_n
     block_on(log.truncate_after(180)).unwrap();
     write(&log, 400..=450);
     log.append(451, b"not durable").unwrap();
+
     let ends = verify_all(&disk, &log, &dir);
-    assert_eq!(
-        ends.iter().map(|end| end.last_seq).skip(1).collect::<Vec<_>>(),
-        [180, 450]
-    );
+    let last_seqs: Vec<u64> = ends.iter().map(|end| end.last_seq).collect();
+    assert_eq!(last_seqs[1..], [180, 450]);
+
     for (segment, end) in log.durable_segments().iter().zip(&ends) {
         for at in (20..end.offset).step_by(BLOCK).chain([end.offset - 1]) {
             let changed = copy(&disk, segment, &dir, |bytes| bytes[at as usize] ^= 1);
             let offset = damage_offset(verify(&changed, None));
             assert!((at.saturating_sub(1024)..=at).contains(&offset), "{offset} for {at}");
         }
+
         let shortened = copy(&disk, segment, &dir, |bytes| bytes.truncate(bytes.len() - 1));
         damage_offset(verify(&shortened, None));
-        assert_eq!(
-            damage_offset(verify(&copy(&disk, segment, &dir, |_| ()), Some(*end))),
-            0
-        );
+
+        // A segment does not follow its own end.
+        let intact = copy(&disk, segment, &dir, |_| ());
+        assert_eq!(damage_offset(verify(&intact, Some(*end))), 0);
     }
 }
 
@@ -82,16 +86,18 @@ fn recovery_does_not_read_a_segment_that_was_closed_early() {
     let (log, ..) = open(&disk);
     write(&log, 1..=10);
     let damaged = log.durable_segments().remove(0);
+
     log.close_segment(damaged.id);
     block_on(log.sync()).unwrap();
     log.close_segment(damaged.id);
     assert_eq!(verify_all(&disk, &log, &dir).len(), 2);
+
     disk.corrupt(&damaged.path, |bytes| bytes.fill(7));
     drop(log);
     let (log, ..) = open_from(&disk, damaged.last_seq).unwrap();
     write(&log, 11..=12);
     drop(log);
-    assert_eq!(open_from(&disk, damaged.last_seq).unwrap().2, expected(11..=12));
+    assert_eq!(replayed_from(&disk, damaged.last_seq), expected(11..=12));
 }
 
 #[test]
@@ -106,12 +112,14 @@ fn a_snapshot_is_read_in_small_pieces_and_a_change_in_any_block_is_found() {
         writer.write(&vec![1; CHUNK_LEN + 5000]).await.unwrap();
         writer.finish(b"metadata").await.unwrap();
     });
+
     let intact = disk.map(&disk.paths()[0]).unwrap().to_vec();
     let path = dir.path().join("snapshot");
     let verify = |bytes: &[u8], seq| {
         fs::write(&path, bytes).unwrap();
         verify_snapshot(&ScrubTarget::on_disk(&path), seq, &mut |len| assert!(len <= 64 << 10))
     };
+
     verify(&intact, 7).unwrap();
     assert_eq!(damage_offset(verify(&intact, 8)), 16);
     for at in (BLOCK - 1..intact.len()).step_by(BLOCK) {
@@ -119,6 +127,7 @@ fn a_snapshot_is_read_in_small_pieces_and_a_change_in_any_block_is_found() {
         changed[at] ^= 1;
         assert!(damage_offset(verify(&changed, 7)) <= at as u64);
     }
+
     for len in [0, 1, BLOCK, 2 * BLOCK, intact.len() - 1] {
         damage_offset(verify(&intact[..len], 7));
     }

@@ -37,6 +37,7 @@ fn empty_damaged_and_newer_headers_are_distinguished() {
     assert_eq!(header(&[1; BLOCK - 1]), HeaderStatus::Empty);
     assert_eq!(header(&[0; BLOCK]), HeaderStatus::Empty);
     assert_eq!(header(&[1; BLOCK]), HeaderStatus::Damaged);
+
     let mut newer = vec![0; BLOCK];
     head().encode(&mut newer);
     newer[8..12].copy_from_slice(&9u32.to_le_bytes());
@@ -51,6 +52,7 @@ fn names_are_read_exactly_as_they_are_written() {
     assert_eq!(index_of(&name(u64::MAX)), Some(u64::MAX));
     assert_eq!(spare_number_of(&spare_name(7)), Some(7));
     assert_eq!(new_number_of(&new_name(7)), Some(7));
+
     for other in [
         "segment.ab",
         "segment.00000000000000AB",
@@ -79,7 +81,7 @@ fn image() -> (Vec<u8>, Vec<Cursor>) {
             offset,
         };
         let len = (end - begin) as u32;
-        Batch {
+        let batch = Batch {
             home: head().home,
             durable,
             len,
@@ -87,8 +89,8 @@ fn image() -> (Vec<u8>, Vec<Cursor>) {
             flags: 0,
             chain,
             end_chain,
-        }
-        .encode(offset, &mut bytes[offset as usize..]);
+        };
+        batch.encode(offset, &mut bytes[offset as usize..]);
         cursors.push(Cursor {
             offset: end as u64,
             chain: end_chain,
@@ -120,6 +122,7 @@ fn walk_rejects_batches_of_another_log_segment_or_chain() {
     };
     assert_eq!(next(other_log, &bytes, &cursors[0], None), Next::Nothing);
     assert_eq!(next(other_segment, &bytes, &cursors[0], None), Next::Nothing);
+
     let other_chain = Cursor { chain: 9, ..cursors[0] };
     assert!(matches!(
         next(head().home, &bytes, &other_chain, None),
@@ -130,18 +133,16 @@ fn walk_rejects_batches_of_another_log_segment_or_chain() {
 #[test]
 fn proof_of_loss_is_found_for_every_batch_but_the_last() {
     let (bytes, cursors) = image();
-    let proof = |at: usize, salt| {
-        proof_of_loss(
-            &bytes,
-            salt,
-            Position {
-                index: head().home.index,
-                offset: cursors[at].offset,
-            },
-        )
+    let proof = |batch: usize, salt| {
+        let damage = Position {
+            index: head().home.index,
+            offset: cursors[batch].offset,
+        };
+        proof_of_loss(&bytes, salt, damage).map(|proof| proof.offset)
     };
-    assert_eq!(proof(0, Some(3)).map(|place| place.offset), Some(cursors[1].offset));
-    assert_eq!(proof(1, None).map(|place| place.offset), Some(cursors[2].offset));
+
+    assert_eq!(proof(0, Some(3)), Some(cursors[1].offset));
+    assert_eq!(proof(1, None), Some(cursors[2].offset));
     assert_eq!(proof(2, Some(3)), None);
     assert_eq!(proof(0, Some(4)), None, "another log's batches prove nothing");
 }
@@ -165,10 +166,11 @@ fn proof_of_loss_is_found_at_any_offset_among_zeros() {
         chain: 0,
         end_chain: 0,
     };
+
     for at in (0..3 * BLOCK).step_by(record::ALIGN) {
         let mut bytes = vec![0; 3 * BLOCK + BATCH_HEADER_LEN];
         batch.encode(at as u64, &mut bytes[at..]);
-        let found = proof_of_loss(&bytes, None, damage).map(|place| place.offset);
+        let found = proof_of_loss(&bytes, None, damage).map(|proof| proof.offset);
         assert_eq!(found, (at >= 8).then_some(at as u64), "at {at}");
     }
 }
@@ -182,6 +184,7 @@ fn arbitrary_bytes_do_not_cause_a_panic() {
         fuzz_segment(&damaged[..8192]);
     }
     fuzz_segment(&[]);
+
     for len in 0..64 {
         fuzz_record(&bytes[4096..4096 + len]);
         fuzz_segment(&bytes[4096..5000 + len]);

@@ -20,7 +20,7 @@ mod read;
 mod store;
 mod write;
 
-pub(crate) use read::{ChunkScan, OTHER_SEQ, TAIL_LEN_MAX};
+pub(crate) use read::{ChunkScan, DamageAt, OTHER_SEQ, TAIL_LEN_MAX};
 pub use read::{SnapshotReader, fuzz_snapshot};
 pub use store::{LoadError, Loaded, Snapshots};
 pub use write::SnapshotWriter;
@@ -44,12 +44,12 @@ pub const METADATA_LEN_MAX: usize = 64 * 1024;
 const PREFIX: &str = "snapshot.";
 const TMP_SUFFIX: &str = ".tmp";
 
-/// File name of the snapshot at `seq`.
+/// Returns the file name of the snapshot at `seq`.
 pub fn name(seq: u64) -> String {
     format!("{PREFIX}{seq:016x}")
 }
 
-/// The seq in the name of a complete snapshot, or `None` for any other file.
+/// Returns the seq in the name of a complete snapshot, or `None` for any other file.
 pub fn seq_of(name: &str) -> Option<u64> {
     number_after(name, PREFIX)
 }

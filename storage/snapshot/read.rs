@@ -16,7 +16,7 @@ use crate::record::{u32_at, u64_at};
 pub(crate) const TAIL_LEN_MAX: usize = trailer_blocks(METADATA_LEN_MAX) * BLOCK;
 
 /// The damage of a snapshot that has another one's name.
-pub(crate) const OTHER_SEQ: DamageAt = (
+pub(crate) const OTHER_SEQ: DamageAt = damage_at(
     16,
     "the seq in its header differs from its name: files were swapped or renamed",
 );
@@ -33,8 +33,9 @@ pub struct SnapshotReader<M> {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ChunkScan {
     frame: Frame,
-    /// The number of the next chunk. `chain` is the CRC of the previous one.
+    /// The number of the next chunk.
     chunk: u32,
+    /// The CRC of the previous chunk, or of the header.
     chain: u32,
     payload_read: u64,
     finished: bool,
@@ -53,7 +54,26 @@ struct Frame {
 }
 
 /// The offset and description of some damage.
-pub(crate) type DamageAt = (usize, &'static str);
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct DamageAt {
+    pub offset: usize,
+    pub reason: &'static str,
+}
+
+const fn damage_at(offset: usize, reason: &'static str) -> DamageAt {
+    DamageAt { offset, reason }
+}
+
+impl DamageAt {
+    /// Returns the error for this damage in the file at `path`.
+    pub fn in_file(self, path: &Path) -> SnapshotError {
+        SnapshotError::Damaged {
+            path: path.to_owned(),
+            offset: self.offset as u64,
+            reason: self.reason,
+        }
+    }
+}
 
 impl<M: DiskMap> SnapshotReader<M> {
     /// Opens the snapshot at `path`, and verifies its header, trailer and footer.
@@ -72,7 +92,7 @@ impl<M: DiskMap> SnapshotReader<M> {
     pub fn new(bytes: M, path: &Path) -> Result<SnapshotReader<M>, SnapshotError> {
         let scan = ChunkScan::new(&bytes, &bytes, bytes.len());
         check_readable(&bytes, path)?;
-        let scan = scan.map_err(|wrong| damaged(path, wrong))?;
+        let scan = scan.map_err(|damage| damage.in_file(path))?;
         Ok(SnapshotReader {
             path: path.to_owned(),
             bytes,
@@ -114,7 +134,7 @@ impl<M: DiskMap> SnapshotReader<M> {
         let mut scan = self.scan;
         let payload = scan.check(&self.bytes[range]);
         self.confirm()?;
-        let payload = payload.map_err(|wrong| damaged(&self.path, wrong))?;
+        let payload = payload.map_err(|damage| damage.in_file(&self.path))?;
         self.scan = scan;
         Ok(Some(payload))
     }
@@ -129,8 +149,8 @@ impl<M: DiskMap> SnapshotReader<M> {
 }
 
 impl ChunkScan {
-    /// Verifies the header, trailer and footer of a file of `len` bytes. `head` holds at least its first block and `tail`
-    /// at least its last [`TAIL_LEN_MAX`] bytes, or all of a shorter file.
+    /// Verifies the header, trailer and footer of a file of `len` bytes. `head` holds at least its first block and
+    /// `tail` at least its last [`TAIL_LEN_MAX`] bytes, or all of a shorter file.
     pub fn new(head: &[u8], tail: &[u8], len: usize) -> Result<ChunkScan, DamageAt> {
         let frame = frame(head, tail, len)?;
         Ok(ChunkScan {
@@ -149,8 +169,11 @@ impl ChunkScan {
 
     /// Returns where the next chunk is stored in the file, or `None` after the last.
     pub fn next_range(&self) -> Option<Range<usize>> {
+        if self.finished {
+            return None;
+        }
         let end = self.frame.trailer_at.min(self.next_at().saturating_add(CHUNK_LEN));
-        (!self.finished).then_some(self.next_at().min(end)..end)
+        Some(self.next_at().min(end)..end)
     }
 
     /// Verifies the bytes in [`next_range`](ChunkScan::next_range), moves past them, and returns their payload.
@@ -158,29 +181,35 @@ impl ChunkScan {
         let at = self.next_at();
         let (header, body) = chunk
             .split_at_checked(CHUNK_HEADER_LEN)
-            .ok_or((at, "a chunk is missing"))?;
+            .ok_or(damage_at(at, "a chunk is missing"))?;
         let len = u32_at(header, 4) as usize;
         let number = u32_at(header, 8);
         let flags = u32_at(header, 12);
-        let (payload, padding) = body.split_at_checked(len).ok_or((at, "a chunk's length is wrong"))?;
+        let (payload, padding) = body
+            .split_at_checked(len)
+            .ok_or(damage_at(at, "a chunk's length is wrong"))?;
+
         let crc = chunk_crc(self.chain, &header[4..], payload);
         if crc != u32_at(header, 0) || number != self.chunk {
-            return Err((at, "a chunk's checksum is wrong"));
+            return Err(damage_at(at, "a chunk's checksum is wrong"));
         }
+
         let finished = flags & CHUNK_LAST != 0;
         let payload_read = self.payload_read + len as u64;
         if finished {
-            let matches = block_up((at + CHUNK_HEADER_LEN + len) as u64) as usize == self.frame.trailer_at
+            let end = block_up((at + CHUNK_HEADER_LEN + len) as u64) as usize;
+            let matches_trailer = end == self.frame.trailer_at
                 && u64::from(number) + 1 == self.frame.chunks
                 && payload_read == self.frame.payload_len
                 && crc == self.frame.chain
                 && padding.iter().all(|&byte| byte == 0);
-            if !matches {
-                return Err((at, "the chunks do not match the trailer"));
+            if !matches_trailer {
+                return Err(damage_at(at, "the chunks do not match the trailer"));
             }
         } else if CHUNK_HEADER_LEN + len != CHUNK_LEN {
-            return Err((at, "a chunk is too short"));
+            return Err(damage_at(at, "a chunk is too short"));
         }
+
         *self = ChunkScan {
             frame: self.frame,
             chunk: self.chunk + 1,
@@ -207,64 +236,64 @@ fn check_readable(map: &impl DiskMap, path: &Path) -> Result<(), SnapshotError> 
     }
 }
 
-fn damaged(path: &Path, (offset, reason): DamageAt) -> SnapshotError {
-    SnapshotError::Damaged {
-        path: path.to_owned(),
-        offset: offset as u64,
-        reason,
-    }
-}
-
 /// Reads header, footer and trailer. No length is used before it is checked against the file's.
 fn frame(head: &[u8], tail: &[u8], len: usize) -> Result<Frame, DamageAt> {
     let (seq, header_crc) = header(head)?;
-    let footer_at = len.checked_sub(FOOTER_LEN).filter(|_| len >= 2 * BLOCK);
-    let footer_at = footer_at.ok_or((len, "the file is too short"))?;
+    if len < 2 * BLOCK {
+        return Err(damage_at(len, "the file is too short"));
+    }
     let tail_at = len - tail.len();
+
+    let footer_at = len - FOOTER_LEN;
     let footer = &tail[footer_at - tail_at..];
     if &footer[0..8] != FOOTER_MAGIC || u32_at(footer, 12) != crc32fast::hash(&footer[..12]) {
-        return Err((footer_at, "the footer is damaged, or the file was truncated"));
+        return Err(damage_at(footer_at, "the footer is damaged, or the file was truncated"));
     }
     let blocks = u32_at(footer, 8) as usize;
     if blocks == 0 || blocks > trailer_blocks(METADATA_LEN_MAX) || !len.is_multiple_of(BLOCK) {
-        return Err((footer_at, "the footer has an invalid length"));
+        return Err(damage_at(footer_at, "the footer has an invalid length"));
     }
-    let trailer_at = (len - BLOCK).checked_sub(blocks * BLOCK).map(|at| at + BLOCK);
-    let trailer_at = trailer_at.ok_or((footer_at, "the trailer is longer than the file"))?;
+    // The first block belongs to the header.
+    if blocks * BLOCK > len - BLOCK {
+        return Err(damage_at(footer_at, "the trailer is longer than the file"));
+    }
+
+    let trailer_at = len - blocks * BLOCK;
     let trailer = &tail[trailer_at - tail_at..footer_at - tail_at];
     let metadata_len = u32_at(trailer, 32) as usize;
-    let end = TRAILER_HEADER_LEN + metadata_len;
     if &trailer[0..8] != TRAILER_MAGIC || metadata_len > METADATA_LEN_MAX || trailer_blocks(metadata_len) != blocks {
-        return Err((trailer_at, "the trailer is damaged"));
+        return Err(damage_at(trailer_at, "the trailer is damaged"));
     }
-    if u32_at(trailer, 8) != crc32fast::hash(&trailer[12..end]) || trailer[end..].iter().any(|&byte| byte != 0) {
-        return Err((trailer_at, "the trailer's checksum is wrong"));
+    let (fields, padding) = trailer.split_at(TRAILER_HEADER_LEN + metadata_len);
+    if u32_at(fields, 8) != crc32fast::hash(&fields[12..]) || padding.iter().any(|&byte| byte != 0) {
+        return Err(damage_at(trailer_at, "the trailer's checksum is wrong"));
     }
-    let chain = u32_at(trailer, 12);
-    let payload_len = u64_at(trailer, 16);
-    let chunks = u64_at(trailer, 24);
+
     Ok(Frame {
         seq,
         header_crc,
-        chain,
-        payload_len,
-        chunks,
+        chain: u32_at(fields, 12),
+        payload_len: u64_at(fields, 16),
+        chunks: u64_at(fields, 24),
         trailer_at,
         metadata_len,
     })
 }
 
+/// Verifies the header in the first block, and returns its seq and its CRC.
 fn header(bytes: &[u8]) -> Result<(u64, u32), DamageAt> {
-    let header = bytes.get(..BLOCK).ok_or((bytes.len(), "the file is too short"))?;
+    let header = bytes
+        .get(..BLOCK)
+        .ok_or(damage_at(bytes.len(), "the file is too short"))?;
     let crc = u32_at(header, 12);
     if &header[0..8] != MAGIC || crc != crc32fast::hash(&header[16..32]) {
-        return Err((0, "the header is damaged"));
+        return Err(damage_at(0, "the header is damaged"));
     }
     if header[32..].iter().any(|&byte| byte != 0) {
-        return Err((32, "the header is damaged"));
+        return Err(damage_at(32, "the header is damaged"));
     }
     if u32_at(header, 8) != VERSION || u32_at(header, 24) as usize != CHUNK_LEN {
-        return Err((8, "this program does not support its format version"));
+        return Err(damage_at(8, "this program does not support its format version"));
     }
     Ok((u64_at(header, 16), crc))
 }
@@ -273,33 +302,44 @@ fn header(bytes: &[u8]) -> Result<(u64, u32), DamageAt> {
 /// footer. The reader must terminate without panicking or allocating.
 pub fn fuzz_snapshot(bytes: &[u8]) {
     fuzz_walk(bytes);
+
     let mut image = bytes.to_vec();
     image.resize(bytes.len().next_multiple_of(BLOCK).max(2 * BLOCK), 0);
+    correct_header(&mut image);
+    correct_footer_and_trailer(&mut image);
+    fuzz_walk(&image);
+}
+
+/// Makes the header of a fuzzed file valid, whatever its seq.
+fn correct_header(image: &mut [u8]) {
     image[0..8].copy_from_slice(MAGIC);
     image[8..12].copy_from_slice(&VERSION.to_le_bytes());
     image[24..28].copy_from_slice(&(CHUNK_LEN as u32).to_le_bytes());
     let crc = crc32fast::hash(&image[16..32]);
     image[12..16].copy_from_slice(&crc.to_le_bytes());
     image[32..BLOCK].fill(0);
-    let footer = image.len() - FOOTER_LEN;
-    image[footer..footer + 8].copy_from_slice(FOOTER_MAGIC);
-    let blocks = u32_at(&image, footer + 8) as usize;
-    let crc = crc32fast::hash(&image[footer..footer + 12]);
-    image[footer + 12..].copy_from_slice(&crc.to_le_bytes());
-    if let Some(at) = image
-        .len()
-        .checked_sub(blocks.saturating_mul(BLOCK))
-        .filter(|&at| at < footer)
-    {
-        image[at..at + 8].copy_from_slice(TRAILER_MAGIC);
-        let end = (at + TRAILER_HEADER_LEN)
-            .saturating_add(u32_at(&image, at + 32) as usize)
-            .min(footer);
-        image[end..footer].fill(0);
-        let crc = crc32fast::hash(&image[at + 12..end]);
-        image[at + 8..at + 12].copy_from_slice(&crc.to_le_bytes());
+}
+
+/// Gives the footer and the trailer of a fuzzed file valid magics and CRCs, whatever lengths they claim.
+fn correct_footer_and_trailer(image: &mut [u8]) {
+    let footer_at = image.len() - FOOTER_LEN;
+    let footer = &mut image[footer_at..];
+    footer[0..8].copy_from_slice(FOOTER_MAGIC);
+    let crc = crc32fast::hash(&footer[..12]);
+    footer[12..16].copy_from_slice(&crc.to_le_bytes());
+
+    let trailer_len = (u32_at(footer, 8) as usize).saturating_mul(BLOCK);
+    if trailer_len == 0 || trailer_len > image.len() {
+        return;
     }
-    fuzz_walk(&image);
+    let trailer_at = image.len() - trailer_len;
+    let trailer = &mut image[trailer_at..footer_at];
+    trailer[0..8].copy_from_slice(TRAILER_MAGIC);
+    let metadata_len = u32_at(trailer, 32) as usize;
+    let end = TRAILER_HEADER_LEN.saturating_add(metadata_len).min(trailer.len());
+    trailer[end..].fill(0);
+    let crc = crc32fast::hash(&trailer[12..end]);
+    trailer[8..12].copy_from_slice(&crc.to_le_bytes());
 }
 
 fn fuzz_walk(bytes: &[u8]) {

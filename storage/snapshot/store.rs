@@ -14,7 +14,7 @@
 use std::path::{Path, PathBuf};
 
 use super::{OTHER_SEQ, SnapshotReader, is_left_over, name, seq_of};
-use crate::disk::{Disk, ignore_not_found, join};
+use crate::disk::{Disk, ignore_not_found};
 use crate::error::{PurgeError, SnapshotError, VisitError};
 
 /// The snapshots in one directory.
@@ -46,13 +46,16 @@ impl<D: Disk> Snapshots<D> {
         disk.create_dir(dir)
             .await
             .map_err(SnapshotError::io("create the directory", dir))?;
+
         let mut seqs = Vec::new();
         for entry in disk.list(dir).await.map_err(SnapshotError::io("list", dir))? {
             if is_left_over(&entry.name) {
-                let path = join(dir, &entry.name);
+                let path = dir.join(&entry.name);
                 disk.remove(&path).await.map_err(SnapshotError::io("remove", &path))?;
             }
-            seqs.extend(seq_of(&entry.name));
+            if let Some(seq) = seq_of(&entry.name) {
+                seqs.push(seq);
+            }
         }
         seqs.sort_unstable();
         Ok(Snapshots {
@@ -69,7 +72,7 @@ impl<D: Disk> Snapshots<D> {
 
     /// Returns the path of the snapshot at `seq`.
     pub fn path(&self, seq: u64) -> PathBuf {
-        join(&self.dir, &name(seq))
+        self.dir.join(name(seq))
     }
 
     /// Loads the newest readable snapshot, or returns `None` if there are no snapshots. `load` is tried with each one,
@@ -88,13 +91,13 @@ impl<D: Disk> Snapshots<D> {
                 Err(error) => unreadable.push(error),
             }
         }
-        match unreadable.is_empty() {
-            true => Ok(None),
-            false => Err(SnapshotError::NoneReadable {
-                dir: self.dir.clone(),
-                causes: unreadable,
-            }),
+        if unreadable.is_empty() {
+            return Ok(None);
         }
+        Err(SnapshotError::NoneReadable {
+            dir: self.dir.clone(),
+            causes: unreadable,
+        })
     }
 
     fn load_one<T>(
@@ -105,13 +108,9 @@ impl<D: Disk> Snapshots<D> {
         let path = self.path(seq);
         let mut reader = SnapshotReader::open(&self.disk, &path)?;
         if reader.seq() != seq {
-            let (offset, reason) = OTHER_SEQ;
-            return Err(SnapshotError::Damaged {
-                path,
-                offset: offset as u64,
-                reason,
-            });
+            return Err(OTHER_SEQ.in_file(&path));
         }
+
         let state = load(&mut reader).map_err(|error| match error {
             LoadError::Read(error) => error,
             LoadError::Refused(source) => SnapshotError::Refused {
@@ -119,6 +118,7 @@ impl<D: Disk> Snapshots<D> {
                 source,
             },
         })?;
+
         // Also verify the chunks that the caller did not read, or the state might be incomplete.
         while reader.next_chunk()?.is_some() {}
         Ok(state)
@@ -126,8 +126,8 @@ impl<D: Disk> Snapshots<D> {
 
     /// Registers a snapshot that was completed after this directory was opened.
     pub fn add(&mut self, seq: u64) {
-        if let Err(place) = self.seqs.binary_search(&seq) {
-            self.seqs.insert(place, seq);
+        if let Err(at) = self.seqs.binary_search(&seq) {
+            self.seqs.insert(at, seq);
         }
     }
 
@@ -138,14 +138,11 @@ impl<D: Disk> Snapshots<D> {
     /// # Errors
     /// Some snapshots may have been removed. Retry, and do not truncate the log until this succeeds.
     pub async fn truncate_after(&mut self, seq: u64) -> Result<Option<u64>, PurgeError> {
-        while let Some(&newest) = self.seqs.last().filter(|&&newest| newest > seq) {
+        while let Some(&newest) = self.seqs.last()
+            && newest > seq
+        {
             let path = self.path(newest);
-            let removed = self.disk.remove(&path).await;
-            removed.map_err(|source| PurgeError {
-                doing: "remove",
-                path,
-                source,
-            })?;
+            self.disk.remove(&path).await.map_err(PurgeError::io("remove", &path))?;
             self.seqs.pop();
         }
         self.sync_dir().await?;
@@ -162,11 +159,7 @@ impl<D: Disk> Snapshots<D> {
         while self.seqs.len() > keep.max(1) {
             let path = self.path(self.seqs[0]);
             let removed = ignore_not_found(self.disk.remove_large(&path).await);
-            removed.map_err(|source| PurgeError {
-                doing: "remove",
-                path,
-                source,
-            })?;
+            removed.map_err(PurgeError::io("remove", &path))?;
             self.seqs.remove(0);
         }
         self.sync_dir().await?;
@@ -175,11 +168,7 @@ impl<D: Disk> Snapshots<D> {
 
     async fn sync_dir(&self) -> Result<(), PurgeError> {
         let synced = self.disk.sync_dir(&self.dir).await;
-        synced.map_err(|source| PurgeError {
-            doing: "sync the directory",
-            path: self.dir.clone(),
-            source,
-        })
+        synced.map_err(PurgeError::io("sync the directory", &self.dir))
     }
 }
 

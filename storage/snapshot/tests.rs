@@ -8,6 +8,7 @@ use futures_lite::future::block_on;
 use super::*;
 use crate::disk::{Disk, DiskMap};
 use crate::error::SnapshotError;
+use crate::log::tests::crash_point;
 use crate::mem::{Call, MemDisk};
 use crate::record::u32_at;
 
@@ -66,7 +67,8 @@ fn every_length_survives_a_round_trip_with_its_metadata() {
         let disk = disk();
         block_on(write(&disk, 9, &payload(len))).unwrap();
         let mut reader = SnapshotReader::open(&disk, &dir().join(name(9))).unwrap();
-        assert_eq!((reader.seq(), reader.payload_len()), (9, len as u64));
+        assert_eq!(reader.seq(), 9);
+        assert_eq!(reader.payload_len(), len as u64);
         assert_eq!(reader.metadata(), 9u64.to_le_bytes());
         assert!(read(&mut reader).unwrap() == payload(len), "length {len}");
         assert_eq!(reader.payload_read(), len as u64);
@@ -80,6 +82,7 @@ fn every_bit_flip_is_detected() {
     block_on(write(&disk, 9, &payload(CHUNK_LEN + 5000))).unwrap();
     let path = dir().join(name(9));
     let image = disk.bytes(&path).unwrap();
+
     // Test every framing byte, but only a sample of the payload, whose checksum treats all bytes alike.
     let interesting = (0..image.len()).filter(|at| at % 997 == 0 || at % BLOCK < 40 || at % BLOCK >= BLOCK - 20);
     for at in interesting {
@@ -96,6 +99,7 @@ fn shortened_or_extended_file_is_rejected() {
     block_on(write(&disk, 9, &payload(CHUNK_LEN + 5000))).unwrap();
     let path = dir().join(name(9));
     let image = disk.bytes(&path).unwrap();
+
     for len in (0..image.len()).filter(|len| len % 512 < 3) {
         let result = SnapshotReader::new(&image[..len], &path).and_then(|mut reader| read(&mut reader));
         assert!(result.is_err(), "cut to {len}");
@@ -113,7 +117,8 @@ fn unreadable_snapshot_falls_back_to_the_one_before() {
     disk.corrupt(&dir().join(name(30)), |bytes| bytes[BLOCK + 100] ^= 1);
     disk.corrupt(&dir().join(name(20)), |bytes| bytes.truncate(0));
     let loaded = load(&disk).unwrap().unwrap();
-    assert_eq!((loaded.seq, loaded.state), (10, payload(10_000)));
+    assert_eq!(loaded.seq, 10);
+    assert_eq!(loaded.state, payload(10_000));
     assert_eq!(loaded.unreadable.len(), 2);
     assert!(
         loaded.unreadable[0].to_string().contains(&name(30)),
@@ -133,7 +138,8 @@ fn damage_in_chunks_that_the_caller_skips_is_detected() {
         .load(|reader| Ok(reader.next_chunk()?.is_some()))
         .unwrap()
         .unwrap();
-    assert_eq!((loaded.seq, loaded.state), (10, true));
+    assert_eq!(loaded.seq, 10);
+    assert!(loaded.state);
 }
 
 #[test]
@@ -239,12 +245,14 @@ fn purge_keeps_the_newest_and_returns_the_oldest_kept_seq() {
     let disk = disk();
     let mut snapshots = block_on(Snapshots::open(disk.clone(), &dir())).unwrap();
     assert_eq!(block_on(snapshots.purge(3)).unwrap(), None);
+
     for seq in [10, 20, 30, 40, 50] {
         block_on(write(&disk, seq, b"state")).unwrap();
         snapshots.add(seq);
     }
     assert_eq!(block_on(snapshots.purge(3)).unwrap(), Some(30));
     assert_eq!(snapshots.seqs(), [30, 40, 50]);
+
     let kept = [30, 40, 50].map(|seq| dir().join(name(seq)));
     assert_eq!(
         disk.crash().paths(),
@@ -277,21 +285,20 @@ fn crash_images_hold_the_snapshot_whole_or_the_one_before() {
     let mut images = 0;
     disk.images(|image| {
         images += 1;
-        let loaded = load(&image.disk).unwrap_or_else(|error| panic!("op {}, {}: {error}", image.ops, image.choice));
+        let what = crash_point(&image);
+        let loaded = load(&image.disk).unwrap_or_else(|error| panic!("{what}: {error}"));
         let seq = loaded.as_ref().map_or(0, |loaded| loaded.seq);
-        assert!(seq >= image.noted, "op {}, {}: {seq}", image.ops, image.choice);
+        assert!(seq >= image.noted, "{what}: {seq}");
+
         match loaded {
             Some(loaded) if seq == 20 => assert!(loaded.state == payload(2 * CHUNK_LEN)),
             Some(loaded) => assert_eq!(loaded.state, b"ten"),
             None => {}
         }
-        assert!(
-            image
-                .disk
-                .paths()
-                .iter()
-                .all(|path| path.extension().is_none_or(|ext| ext != "tmp"))
-        );
+
+        for path in image.disk.paths() {
+            assert!(path.extension().is_none_or(|extension| extension != "tmp"), "{what}");
+        }
     });
     assert!(images > 50, "{images}");
 }

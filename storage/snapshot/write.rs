@@ -6,7 +6,7 @@ use super::{
     CHUNK_HEADER_LEN, CHUNK_LAST, CHUNK_LEN, FOOTER_LEN, FOOTER_MAGIC, MAGIC, METADATA_LEN_MAX, TMP_SUFFIX,
     TRAILER_HEADER_LEN, TRAILER_MAGIC, VERSION, chunk_crc, name, trailer_blocks,
 };
-use crate::disk::{BLOCK, Disk, DiskFile, OpenMode, Strategy, block_up, join, write_padded};
+use crate::disk::{BLOCK, Disk, DiskFile, OpenMode, Strategy, block_up, write_padded};
 use crate::error::SnapshotError;
 
 /// A snapshot that is being written.
@@ -21,9 +21,13 @@ pub struct SnapshotWriter<D: Disk> {
     file: D::File,
     /// The chunk that is being filled. It starts with space for its header.
     buffer: <D::File as DiskFile>::Buffer,
+    /// The length of the buffer's filled part.
     used: usize,
+    /// The number of chunks written.
     chunks: u32,
+    /// The CRC of the last chunk written, or of the header.
     chain: u32,
+    /// The payload bytes in the chunks written.
     payload_len: u64,
 }
 
@@ -33,12 +37,13 @@ impl<D: Disk> SnapshotWriter<D> {
     /// # Errors
     /// If the file cannot be created or written. A `.tmp` file may remain.
     pub async fn create(disk: D, dir: &Path, seq: u64) -> Result<SnapshotWriter<D>, SnapshotError> {
-        let tmp = join(dir, &format!("{}{TMP_SUFFIX}", name(seq)));
+        let tmp = dir.join(format!("{}{TMP_SUFFIX}", name(seq)));
         // Bypass the page cache, because gigabytes of dirty pages would delay every sync of the log.
         let file = disk
             .open(&tmp, OpenMode::Fresh, Strategy::Direct)
             .await
             .map_err(SnapshotError::io("create", &tmp))?;
+
         let mut header = [0; BLOCK];
         header[0..8].copy_from_slice(MAGIC);
         header[8..12].copy_from_slice(&VERSION.to_le_bytes());
@@ -46,6 +51,7 @@ impl<D: Disk> SnapshotWriter<D> {
         header[24..28].copy_from_slice(&(CHUNK_LEN as u32).to_le_bytes());
         let chain = crc32fast::hash(&header[16..32]);
         header[12..16].copy_from_slice(&chain.to_le_bytes());
+
         let buffer = file.buffer(CHUNK_LEN);
         let writer = SnapshotWriter {
             disk,
@@ -59,6 +65,7 @@ impl<D: Disk> SnapshotWriter<D> {
             chain,
             payload_len: 0,
         };
+
         match write_padded(&writer.file, &header, 0).await {
             Ok(()) => Ok(writer),
             Err(source) => {
@@ -128,16 +135,20 @@ impl<D: Disk> SnapshotWriter<D> {
         self.payload_len + (self.used - CHUNK_HEADER_LEN) as u64
     }
 
+    /// Writes the last chunk and the trailer, and makes the file durable under its final name.
     async fn complete(&mut self, metadata: &[u8]) -> Result<(), SnapshotError> {
         let last_used = self.used;
         self.flush(CHUNK_LAST).await?;
-        let trailer_at = BLOCK as u64 + u64::from(self.chunks - 1) * CHUNK_LEN as u64 + block_up(last_used as u64);
+
+        let last_chunk_at = BLOCK as u64 + u64::from(self.chunks - 1) * CHUNK_LEN as u64;
+        let trailer_at = last_chunk_at + block_up(last_used as u64);
         let trailer = self.trailer(metadata);
         write_padded(&self.file, &trailer, trailer_at)
             .await
             .map_err(SnapshotError::io("write", &self.tmp))?;
         self.file.sync().await.map_err(SnapshotError::io("sync", &self.tmp))?;
-        let path = join(&self.dir, &name(self.seq));
+
+        let path = self.dir.join(name(self.seq));
         self.disk
             .rename(&self.tmp, &path)
             .await
@@ -163,18 +174,21 @@ impl<D: Disk> SnapshotWriter<D> {
             &chunk[CHUNK_HEADER_LEN..self.used],
         );
         chunk[0..4].copy_from_slice(&self.chain.to_le_bytes());
+
         let full = std::mem::replace(&mut self.buffer, self.file.buffer(CHUNK_LEN));
         let offset = BLOCK as u64 + u64::from(self.chunks) * CHUNK_LEN as u64;
         self.file
             .write(full, len, offset)
             .await
             .map_err(SnapshotError::io("write", &self.tmp))?;
+
         self.chunks += 1;
         self.payload_len += payload_len as u64;
         self.used = CHUNK_HEADER_LEN;
         Ok(())
     }
 
+    /// Returns the blocks of the trailer, which end with the footer.
     fn trailer(&self, metadata: &[u8]) -> Vec<u8> {
         let blocks = trailer_blocks(metadata.len());
         let mut trailer = vec![0; blocks * BLOCK];
@@ -186,6 +200,7 @@ impl<D: Disk> SnapshotWriter<D> {
         trailer[TRAILER_HEADER_LEN..TRAILER_HEADER_LEN + metadata.len()].copy_from_slice(metadata);
         let crc = crc32fast::hash(&trailer[12..TRAILER_HEADER_LEN + metadata.len()]);
         trailer[8..12].copy_from_slice(&crc.to_le_bytes());
+
         let footer_at = trailer.len() - FOOTER_LEN;
         let footer = &mut trailer[footer_at..];
         footer[0..8].copy_from_slice(FOOTER_MAGIC);

@@ -1,5 +1,6 @@
-//! Shared locks on one byte of a file. They belong to the open file description (`F_OFD_SETLK`), so the kernel keeps them
-//! until the last descriptor is closed and the last request that uses the file has ended. No call waits for another lock.
+//! Shared locks on one byte of a file. They belong to the open file description (`F_OFD_SETLK`), so the kernel keeps
+//! them until the last descriptor is closed and the last request that uses the file has ended. No call waits for
+//! another lock.
 #![expect(unsafe_code, reason = "rustix has no open file description locks")]
 
 use std::ffi::{c_int, c_short};

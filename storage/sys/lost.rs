@@ -57,6 +57,16 @@ impl MapEntry {
         start <= address && address < end && self.end.load(Ordering::Acquire) == end
     }
 
+    /// Takes this entry for the map at the address `start`, if it is free.
+    fn try_claim(&self, start: usize) -> bool {
+        if self.start.load(Ordering::Relaxed) != 0 {
+            return false;
+        }
+        self.start
+            .compare_exchange(0, start, Ordering::AcqRel, Ordering::Relaxed)
+            .is_ok()
+    }
+
     /// Replaces the page at `address` with zeros. Returns false if the kernel has no memory for that.
     fn replace(&self, address: usize, page_len: usize) -> bool {
         let page = address - address % page_len;
@@ -88,20 +98,15 @@ impl MapRegistration {
         let range = map.as_ptr_range();
         let start = range.start.expose_provenance();
         let end = range.end.addr();
-        let take = |place: &&MapEntry| {
-            place.start.load(Ordering::Relaxed) == 0
-                && place
-                    .start
-                    .compare_exchange(0, start, Ordering::AcqRel, Ordering::Relaxed)
-                    .is_ok()
-        };
-        let place = TABLE
-            .iter()
-            .find(take)
-            .ok_or_else(|| io::Error::other("too many files are mapped"))?;
-        place.lost.store(NONE, Ordering::Relaxed);
-        place.end.store(end, Ordering::Release);
-        Ok(MapRegistration(place))
+
+        for entry in &TABLE {
+            if entry.try_claim(start) {
+                entry.lost.store(NONE, Ordering::Relaxed);
+                entry.end.store(end, Ordering::Release);
+                return Ok(MapRegistration(entry));
+            }
+        }
+        Err(io::Error::other("too many files are mapped"))
     }
 
     /// Returns the offset of the first page that was accessed and could not be read. It covers all reads before this
@@ -139,8 +144,8 @@ static HANDLER_CONTEXT: OnceLock<HandlerContext> = OnceLock::new();
 
 /// Installs the handler, once.
 fn install_handler() {
-    static TAKEN: Once = Once::new();
-    TAKEN.call_once(|| {
+    static INSTALLED: Once = Once::new();
+    INSTALLED.call_once(|| {
         // SAFETY:
         // - These are C structs, for which all zeros is a valid value. The calls only read and write them, and they
         //   outlive the calls.
@@ -166,18 +171,22 @@ fn install_handler() {
 extern "C" fn on_signal(_signal: c_int, info: *mut libc::siginfo_t, _context: *mut c_void) {
     // SAFETY: the kernel passes a valid `siginfo_t` to a handler with SA_SIGINFO, and for SIGBUS it has an address.
     let (code, address) = unsafe { ((*info).si_code, (*info).si_addr().addr()) };
-    let Some(before) = HANDLER_CONTEXT.get() else { return };
+    let Some(context) = HANDLER_CONTEXT.get() else { return };
+
     // Signals with other codes were sent by a process, and have no address.
     let is_fault = code > 0;
-    let place = TABLE.iter().find(|place| is_fault && place.contains(address));
-    if place.is_some_and(|place| place.replace(address, before.page_len)) {
+    if is_fault
+        && let Some(entry) = TABLE.iter().find(|entry| entry.contains(address))
+        && entry.replace(address, context.page_len)
+    {
         return;
     }
+
     // SAFETY: both calls are async-signal-safe, and the action came from the kernel. A fault is raised again when its
     // instruction is repeated. A signal that was sent by a process is raised again here, and is delivered when this
     // handler returns.
     unsafe {
-        libc::sigaction(libc::SIGBUS, &raw const before.action, ptr::null_mut());
+        libc::sigaction(libc::SIGBUS, &raw const context.action, ptr::null_mut());
         if !is_fault {
             libc::raise(libc::SIGBUS);
         }

@@ -40,7 +40,9 @@ struct Mapping {
 
 impl Drop for Mapping {
     fn drop(&mut self) {
-        if let Some(map) = self.map.take().filter(|_| self.is_unmapped_in_background) {
+        if self.is_unmapped_in_background
+            && let Some(map) = self.map.take()
+        {
             // If the queue is full or no thread can be started, the call is dropped here, and the map with it.
             let _ = UNMAPPER.spawn(move || drop(map));
         }
@@ -51,7 +53,9 @@ impl ReadMap {
     /// Maps the file, and advises the kernel that it will be read sequentially.
     pub fn open(path: &Path) -> io::Result<ReadMap> {
         let read = ReadMap::of(&File::open(path)?)?;
-        if let Some(map) = read.map.map.as_ref().filter(|map| !map.is_empty()) {
+        if let Some(map) = &read.map.map
+            && !map.is_empty()
+        {
             map.advise(Advice::Sequential)?;
         }
         Ok(read)
@@ -87,9 +91,10 @@ impl ReadMap {
     pub fn with_losses(bytes: &[u8], losses: &[usize]) -> io::Result<ReadMap> {
         let memory = || memfd_create("losses", MemfdFlags::CLOEXEC).map(File::from);
         let mut file = memory()?;
-        let nothing = memory()?;
+        let empty_file = memory()?;
         file.write_all(bytes)?;
         let read = ReadMap::of(&file)?;
+
         let page_len = page_len();
         for &at in losses {
             let page = read[at - at % page_len..].as_ptr().cast_mut().cast();
@@ -100,7 +105,7 @@ impl ReadMap {
             //   registered.
             let mapped = unsafe {
                 let kind = libc::MAP_SHARED | libc::MAP_FIXED;
-                libc::mmap(page, page_len, libc::PROT_READ, kind, nothing.as_raw_fd(), 0)
+                libc::mmap(page, page_len, libc::PROT_READ, kind, empty_file.as_raw_fd(), 0)
             };
             if mapped == libc::MAP_FAILED {
                 return Err(io::Error::last_os_error());
@@ -176,6 +181,7 @@ impl DerefMut for WriteMap {
 #[cfg(test)]
 mod tests {
     use std::fs;
+    use std::os::unix::process::ExitStatusExt;
     use std::thread;
 
     use super::*;
@@ -186,13 +192,8 @@ mod tests {
     fn file(dir: &tempfile::TempDir) -> std::path::PathBuf {
         let path = dir.path().join("file");
         let page_len = page_len();
-        fs::write(
-            &path,
-            (0..PAGES * page_len)
-                .map(|at| (at / page_len + 1) as u8)
-                .collect::<Vec<u8>>(),
-        )
-        .unwrap();
+        let bytes: Vec<u8> = (0..PAGES * page_len).map(|at| (at / page_len + 1) as u8).collect();
+        fs::write(&path, bytes).unwrap();
         path
     }
 
@@ -209,23 +210,20 @@ mod tests {
         let map = ReadMap::open(&path).unwrap();
         let other = ReadMap::open(&path).unwrap();
         cut(&path, 3);
-        assert_eq!(
-            (map[3 * page_len - 1], map.lost()),
-            (3, None),
-            "a lost page is reported only after an access"
-        );
-        assert_eq!((map[6 * page_len + 5], map.lost()), (0, Some(6 * page_len as u64)));
+        assert_eq!(map[3 * page_len - 1], 3);
+        assert_eq!(map.lost(), None, "a lost page is reported only after an access");
+        assert_eq!(map[6 * page_len + 5], 0);
+        assert_eq!(map.lost(), Some(6 * page_len as u64));
         assert_eq!(map[3 * page_len..].iter().max(), Some(&0));
         assert_eq!(
             map.lost(),
             Some(3 * page_len as u64),
             "the lowest lost offset is reported"
         );
-        assert_eq!(
-            (map[0], other[0], other.lost()),
-            (1, 1, None),
-            "each map tracks its own losses"
-        );
+        assert_eq!(map[0], 1);
+        assert_eq!(other[0], 1);
+        assert_eq!(other.lost(), None, "each map tracks its own losses");
+
         drop(map);
         assert_eq!(
             ReadMap::open(&path).unwrap().lost(),
@@ -238,35 +236,42 @@ mod tests {
     fn threads_lose_pages_at_once_while_others_map() {
         let dir = tempfile::tempdir().unwrap();
         let path = file(&dir);
-        let page_len = page_len();
         thread::scope(|scope| {
             for number in 0..4 {
                 let path = &path;
                 scope.spawn(move || {
                     for round in 0..200 {
-                        let at = (number + round) % PAGES;
-                        let bytes = fs::read(path).unwrap();
-                        let map = ReadMap::with_losses(&bytes, &[at * page_len]).unwrap();
-                        let whole = ReadMap::open(path).unwrap();
-                        let read = thread::scope(|scope| {
-                            let readers = [(); 2].map(|()| scope.spawn(|| (map.to_vec(), map.lost())));
-                            readers.map(|reader| reader.join().unwrap())
-                        });
-                        for (found, lost) in read {
-                            assert_eq!(
-                                lost,
-                                Some((at * page_len) as u64),
-                                "every thread that saw the zeros also sees the loss"
-                            );
-                            assert!(found.iter().zip(&bytes).enumerate().all(|(place, (found, byte))| {
-                                *found == if place / page_len == at { 0 } else { *byte }
-                            }));
-                        }
-                        assert!(*whole == bytes[..] && whole.lost().is_none());
+                        read_with_lost_page(path, (number + round) % PAGES);
                     }
                 });
             }
         });
+    }
+
+    /// Reads a map that lacks `page` on two threads, while an intact map of the same file exists.
+    fn read_with_lost_page(path: &Path, page: usize) {
+        let lost_at = page * page_len();
+        let bytes = fs::read(path).unwrap();
+        let map = ReadMap::with_losses(&bytes, &[lost_at]).unwrap();
+        let intact = ReadMap::open(path).unwrap();
+        let mut expected = bytes.clone();
+        expected[lost_at..][..page_len()].fill(0);
+
+        thread::scope(|scope| {
+            for _ in 0..2 {
+                scope.spawn(|| {
+                    let found = map.to_vec();
+                    assert_eq!(
+                        map.lost(),
+                        Some(lost_at as u64),
+                        "every thread that saw the zeros also sees the loss"
+                    );
+                    assert!(found == expected);
+                });
+            }
+        });
+        assert!(*intact == bytes[..]);
+        assert_eq!(intact.lost(), None);
     }
 
     #[test]
@@ -275,9 +280,11 @@ mod tests {
         let path = file(&dir);
         let (_release, released) = std::sync::mpsc::channel::<()>();
         UNMAPPER.spawn(move || _ = released.recv()).unwrap();
+
         for _ in 0..2 * UNMAP_QUEUE_LEN_MAX {
             drop(ReadMap::open(&path).unwrap().unmapped_in_background());
         }
+
         let mapped = fs::read_to_string("/proc/self/maps")
             .unwrap()
             .matches(path.to_str().unwrap())
@@ -298,6 +305,7 @@ mod tests {
         let error = map.check().unwrap_err().to_string();
         assert!(error.contains(&format!("byte {}", 2 * page_len)), "{error}");
         assert!(map.check().is_err(), "the failure is permanent");
+
         drop(map);
         assert_eq!(fs::read(&path).unwrap()[0], 7);
     }
@@ -313,6 +321,7 @@ mod tests {
             // SAFETY: no other process knows the file, and the access after its truncation is the subject of this test.
             let other = unsafe { Mmap::map(&File::open(&path).unwrap()).unwrap() };
             cut(&path, 1);
+
             // Avoid leaving a core file.
             let none = rustix::process::Rlimit {
                 current: Some(0),
@@ -322,13 +331,10 @@ mod tests {
             assert_eq!(watched.last(), Some(&0));
             std::process::exit(i32::from(*other.last().unwrap()));
         }
+
         let name = "sys::map::tests::another_fault_still_ends_the_process";
         let mut command = std::process::Command::new(std::env::current_exe().unwrap());
-        let ended = command.args([name, "--exact"]).env(CHILD, "1").output().unwrap().status;
-        assert_eq!(
-            std::os::unix::process::ExitStatusExt::signal(&ended),
-            Some(libc::SIGBUS),
-            "{ended}"
-        );
+        let status = command.args([name, "--exact"]).env(CHILD, "1").output().unwrap().status;
+        assert_eq!(status.signal(), Some(libc::SIGBUS), "{status}");
     }
 }

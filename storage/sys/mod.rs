@@ -1,4 +1,5 @@
-//! The only unsafe code in this crate: memory-mapped files, the handling of their unreadable pages, and locks on open files.
+//! The only unsafe code in this crate: memory-mapped files, the handling of their unreadable pages, and locks on open
+//! files.
 
 pub(crate) mod byte_lock;
 mod lost;

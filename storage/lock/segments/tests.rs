@@ -1,4 +1,5 @@
-//! Tests of the locks on segments. A descriptor that stays open takes the place of a write that the kernel has not completed.
+//! Tests of the locks on segments. A descriptor that stays open takes the place of a write that the kernel has not
+//! completed.
 
 use std::future::pending;
 use std::time::UNIX_EPOCH;
@@ -28,11 +29,13 @@ fn the_directory_lock_waits_for_an_unfinished_write() {
         block_on(poll_once(lock.during(pending::<()>())));
         drop(lock);
         assert!(is_locked(&path));
+
         thread::scope(|scope| {
             let next_owner = scope.spawn(|| {
                 let _lock = DirLock::take(base.path()).unwrap();
                 is_locked(&path)
             });
+
             // This only gives a wrong implementation the time to fail.
             thread::sleep(20 * POLL_INTERVAL);
             drop(in_flight);
@@ -56,6 +59,7 @@ fn a_segment_is_locked_exactly_while_it_is_open() {
                         .unwrap();
                 }
                 assert!(is_locked(&path), "{driver}, {strategy:?}");
+
                 drop(file);
                 assert!(!is_locked(&path), "{driver}, {strategy:?}");
             });
@@ -90,10 +94,12 @@ fn the_locks_of_a_backup_program_do_not_conflict() {
     let base = tempfile::tempdir().unwrap();
     let (file, path) = create_segment(base.path(), "log");
     let lock = SegmentLock::take(&file, &path).unwrap();
+
     let backup = File::open(&path).unwrap();
     flock(&backup, FlockOperation::NonBlockingLockExclusive).unwrap();
     fcntl_lock(&backup, FlockOperation::NonBlockingLockShared).unwrap();
     assert!(is_locked(&path));
+
     drop(lock);
     // Closing any descriptor of the file releases this process's POSIX locks.
     fcntl_lock(&backup, FlockOperation::NonBlockingLockShared).unwrap();
@@ -101,6 +107,7 @@ fn the_locks_of_a_backup_program_do_not_conflict() {
         SegmentLock::take(&file, &path).is_none(),
         "the older lock would hide it"
     );
+
     fcntl_lock(&backup, FlockOperation::NonBlockingLockShared).unwrap();
     DirLock::take(base.path()).unwrap();
 }

@@ -33,16 +33,15 @@ impl<D: Disk> Log<D> {
     pub async fn locate_async(&self, seq: u64) -> Result<Located, ReadError> {
         let mut cursor = self.read_after_async(seq).await?;
         let at_or_below = cursor.scan.at().last_seq;
-        Ok(Located {
-            at_or_below,
-            above: cursor.next_records(1).await?.first().map(|(above, _)| *above),
-        })
+        let records = cursor.next_records(1).await?;
+        let above = records.first().map(|(above, _)| *above);
+        Ok(Located { at_or_below, above })
     }
 }
 
 impl<D: Disk> LogCursor<D> {
-    /// Returns copies of the next durable records with their seqs, or nothing if there are none yet. It stops at the end
-    /// of a segment, or after the record that reaches `len_bytes`. Only the calling task waits for the disk.
+    /// Returns copies of the next durable records with their seqs, or nothing if there are none yet. It stops at the
+    /// end of a segment, or after the record that reaches `len_bytes`. Only the calling task waits for the disk.
     ///
     /// # Errors
     /// As [`next`](LogCursor::next). Intact records before damage are returned first.
@@ -57,8 +56,13 @@ impl<D: Disk> LogCursor<D> {
             let records = self.view.run(&mut self.scan, Wait::Async, copy).await;
             self.check()?;
             let records = records?;
-            self.after = records.last().map_or(after, |(seq, _)| *seq);
-            if !records.is_empty() || !self.advance(Wait::Async).await? {
+
+            if let Some((last_seq, _)) = records.last() {
+                self.after = *last_seq;
+                return Ok(records);
+            }
+            let has_more = self.advance(Wait::Async).await?;
+            if !has_more {
                 return Ok(records);
             }
         }
@@ -66,7 +70,7 @@ impl<D: Disk> LogCursor<D> {
 }
 
 impl<D: Disk> LogView<D> {
-    /// Maps a segment.
+    /// Maps the segment at `path`. `wait` selects whether the thread blocks.
     pub(super) async fn map(&self, path: &Path, wait: Wait) -> io::Result<D::Map> {
         match wait {
             Wait::Blocking => self.disk.map(path),
@@ -100,9 +104,11 @@ impl<D: Disk> LogView<D> {
         call: impl FnOnce(&mut Scan<D::Map>) -> Result<T, ReadError> + Send + 'static,
     ) -> Result<T, ReadError> {
         let mut copy = scan.share();
-        let (result, position) = self
-            .access(&scan.path, wait, move || (call(&mut copy), copy.position))
-            .await?;
+        let call_on_copy = move || {
+            let result = call(&mut copy);
+            (result, copy.position)
+        };
+        let (result, position) = self.access(&scan.path, wait, call_on_copy).await?;
         scan.position = position;
         result
     }
@@ -132,6 +138,7 @@ impl<M: DiskMap> Scan<M> {
         Ok(records)
     }
 
+    /// Copies the next record, and checks afterwards that its pages were readable.
     fn copy_next(&mut self) -> Result<Option<(u64, Vec<u8>)>, ReadError> {
         let record = self.step()?.map(|(seq, payload)| (seq, self.map[payload].to_vec()));
         if self.map.lost().is_some() {

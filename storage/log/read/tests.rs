@@ -1,17 +1,15 @@
 //! Tests that cursors return every durable record once and in order, while the log is appended to, purged and
 //! truncated.
 
-use std::pin::pin;
-use std::task::{Context, Waker};
+mod model;
 
-use proptest::prelude::*;
+use std::pin::pin;
 
 use super::*;
-use crate::log::tests::{expected, open, open_from, payload, write};
-use crate::mem::{Call, MemDisk, block_on};
+use crate::log::tests::{Seen, expected, open, open_from, payload, spares, write};
+use crate::mem::{Call, MemDisk, block_on, poll_once};
 
-type Seen = Vec<(u64, Vec<u8>)>;
-
+/// Reads all records that the cursor has not returned yet.
 fn rest(cursor: &mut LogCursor<MemDisk>) -> Result<Seen, ReadError> {
     let mut seen = Seen::new();
     while let Some((seq, payload)) = cursor.next()? {
@@ -39,15 +37,13 @@ fn written(last: u64) -> (MemDisk, Log<MemDisk>) {
     (disk, log)
 }
 
+/// Returns the records of [`written`] with the seqs `10 * from` to `10 * to`.
 fn tens(from: u64, to: u64) -> Seen {
     expected((from..=to).map(|number| number * 10))
 }
 
-fn spares(disk: &MemDisk) -> usize {
-    disk.paths()
-        .iter()
-        .filter(|path| path.to_string_lossy().contains("/spare."))
-        .count()
+fn located(at_or_below: u64, above: Option<u64>) -> Located {
+    Located { at_or_below, above }
 }
 
 #[test]
@@ -73,33 +69,15 @@ fn everything_above_any_seq_is_read() {
 #[test]
 fn neighbours_of_any_seq_are_found() {
     let (_, log) = written(300);
-    assert_eq!(
-        log.locate(5).unwrap(),
-        Located {
-            at_or_below: 0,
-            above: Some(10)
-        }
-    );
+    assert_eq!(log.locate(5).unwrap(), located(0, Some(10)));
     for number in 1..300 {
-        let at_or_below = number * 10;
-        let above = Some(number * 10 + 10);
-        assert_eq!(log.locate(number * 10).unwrap(), Located { at_or_below, above });
-        assert_eq!(log.locate(number * 10 + 9).unwrap(), Located { at_or_below, above });
+        let seq = number * 10;
+        assert_eq!(log.locate(seq).unwrap(), located(seq, Some(seq + 10)));
+        assert_eq!(log.locate(seq + 9).unwrap(), located(seq, Some(seq + 10)));
     }
-    assert_eq!(
-        log.locate(3000).unwrap(),
-        Located {
-            at_or_below: 3000,
-            above: None
-        }
-    );
-    assert_eq!(
-        log.locate(9999).unwrap(),
-        Located {
-            at_or_below: 3000,
-            above: None
-        }
-    );
+    assert_eq!(log.locate(3000).unwrap(), located(3000, None));
+    assert_eq!(log.locate(9999).unwrap(), located(3000, None));
+
     log.append(3010, b"waits").unwrap();
     assert_eq!(log.locate(3000).unwrap().above, None, "pending records are not visible");
 }
@@ -114,6 +92,7 @@ fn cursor_at_the_end_continues_after_new_records() {
         block_on(log.prepare_next()).unwrap();
         log.append(seq, &payload(seq)).unwrap();
         assert!(cursor.next().unwrap().is_none(), "not durable yet");
+
         if seq % 4 == 0 {
             block_on(log.sync()).unwrap();
             seen.extend(rest(&mut cursor).unwrap());
@@ -131,6 +110,7 @@ fn unsynced_rollover_is_not_read() {
     block_on(log.prepare_next()).unwrap();
     let mut cursor = log.read_after(110).unwrap();
     assert_eq!(rest(&mut cursor).unwrap(), expected(111..=120));
+
     while log.state.borrow().segments.len() == 1 {
         let seq = log.last_seq() + 1;
         log.append(seq, &payload(seq)).unwrap();
@@ -146,6 +126,7 @@ fn purged_range_is_an_error_but_a_mapped_segment_is_read_to_its_end() {
     let mut early = log.read_after(0).unwrap();
     let mut late = log.read_after(3900).unwrap();
     assert_eq!(early.next().unwrap().unwrap().0, 10);
+
     let purged = block_on(log.purge_before(3900)).unwrap();
     assert!(purged > 1);
     assert_eq!(
@@ -153,6 +134,7 @@ fn purged_range_is_an_error_but_a_mapped_segment_is_read_to_its_end() {
         purged - 1,
         "the segment being read is not kept as a spare, but the next one is"
     );
+
     let oldest = log.oldest();
     for number in 2.. {
         match early.next() {
@@ -181,23 +163,17 @@ fn purged_range_is_an_error_but_a_mapped_segment_is_read_to_its_end() {
 fn segment_being_purged_is_hidden_from_new_cursors() {
     let (disk, log) = written(1000);
     disk.hold_syncs();
-    let meanwhile = {
+    let oldest_during_purge = {
         // The first segments become spares, and the purge is cancelled while removing the next.
         let mut purge = pin!(log.purge_before(9900));
-        assert!(
-            purge
-                .as_mut()
-                .poll(&mut Context::from_waker(Waker::noop()))
-                .is_pending()
-        );
+        assert!(poll_once(purge.as_mut()).is_pending());
         log.oldest()
     };
     let oldest = log.oldest();
-    assert!(
-        0 < oldest && oldest < meanwhile,
-        "a cancelled purge restores its segment"
-    );
+    assert!(0 < oldest, "a cancelled purge restores its segment");
+    assert!(oldest < oldest_during_purge, "a cancelled purge restores its segment");
     assert_eq!(read(&log, oldest), tens(oldest / 10 + 1, 1000));
+
     disk.release_syncs();
     assert!(block_on(log.purge_before(9900)).unwrap() > 1);
 }
@@ -223,6 +199,7 @@ fn cursor_continues_after_its_fully_read_segment_is_purged() {
     }
     let last = log.last_seq();
     assert_eq!(cursor.after(), last - 1);
+
     write(&log, last + 1..=last + 5);
     assert_eq!(block_on(log.purge_before(last + 5)).unwrap(), 1);
     assert_eq!(log.oldest(), last - 1);
@@ -237,6 +214,7 @@ fn cursor_beyond_the_durable_end_ignores_purges_below_it() {
     write(&log, 1..=5);
     let mut cursor = log.read_after(290).unwrap();
     assert_eq!(rest(&mut cursor).unwrap(), []);
+
     write(&log, 6..=300);
     assert!(block_on(log.purge_before(285)).unwrap() > 0);
     assert!(log.oldest() > 5);
@@ -264,6 +242,7 @@ fn segment_being_read_is_not_reused() {
     let cursor = log.read_after(0).unwrap();
     assert_eq!(block_on(log.purge_before(1500)).unwrap(), 1);
     assert_eq!(spares(&disk), 0, "removed");
+
     drop(cursor);
     let (disk, log) = written(300);
     drop(log.read_after(0).unwrap());
@@ -279,23 +258,12 @@ fn truncation_ends_cursors_and_the_next_one_reads_the_new_log() {
     block_on(log.truncate_after(1505)).unwrap();
     assert!(matches!(cursor.next(), Err(ReadError::Truncated)));
     assert_eq!(read(&log, 0), tens(1, 150));
-    assert_eq!(
-        log.locate(1500).unwrap(),
-        Located {
-            at_or_below: 1500,
-            above: None
-        }
-    );
+    assert_eq!(log.locate(1500).unwrap(), located(1500, None));
+
     write(&log, 1501..=1700);
     assert!(matches!(cursor.next(), Err(ReadError::Truncated)));
     assert_eq!(read(&log, 1400), [tens(141, 150), expected(1501..=1700)].concat());
-    assert_eq!(
-        log.locate(1500).unwrap(),
-        Located {
-            at_or_below: 1500,
-            above: Some(1501)
-        }
-    );
+    assert_eq!(log.locate(1500).unwrap(), located(1500, Some(1501)));
 }
 
 #[test]
@@ -304,6 +272,7 @@ fn truncated_log_is_read_after_a_restart() {
     block_on(log.truncate_after(1505)).unwrap();
     write(&log, 1501..=1700);
     drop(log);
+
     // Recovery reads only the last segment, but its segment table must still record where the first one was truncated.
     for from_seq in [0, 1550, 1700] {
         let (log, ..) = open_from(&disk.copy(), from_seq).unwrap();
@@ -327,6 +296,7 @@ fn segments_below_a_gap_are_not_offered() {
     assert_eq!(log.oldest(), second);
     assert!(matches!(log.read_after(0).err().unwrap(), ReadError::Purged { .. }));
     assert_eq!(read(&log, second), tens(second / 10 + 1, 500));
+
     block_on(log.purge_before(5000)).unwrap();
     assert_eq!(read(&log, log.oldest()), tens(log.oldest() / 10 + 1, 500));
 }
@@ -359,6 +329,7 @@ fn swapped_or_emptied_segment_is_damage() {
     disk.swap(&paths[1], &paths[2]);
     let mut cursor = log.read_after(0).unwrap();
     assert!(matches!(rest(&mut cursor).unwrap_err(), ReadError::Damaged { .. }));
+
     disk.swap(&paths[1], &paths[2]);
     disk.corrupt(&paths[1], |bytes| bytes.truncate(10_000));
     assert!(matches!(
@@ -370,20 +341,23 @@ fn swapped_or_emptied_segment_is_damage() {
 #[test]
 fn segment_of_another_history_is_damage() {
     // The foreign segment has the same index, salt and seqs, but follows different records.
-    let other = |change: &[u8]| {
+    let write_history = |has_other_start: bool| {
         let disk = MemDisk::new();
         let (log, ..) = open(&disk);
         for seq in 1..=300 {
             block_on(log.prepare_next()).unwrap();
             let mut bytes = payload(seq);
-            bytes[0] ^= change[usize::from(seq > 5)];
+            if has_other_start && seq <= 5 {
+                bytes[0] ^= 1;
+            }
             log.append(seq, &bytes).unwrap();
             block_on(log.sync()).unwrap();
         }
         (disk, log)
     };
-    let (disk, log) = other(&[0, 0]);
-    let (foreign, _) = other(&[1, 0]);
+    let (disk, log) = write_history(false);
+    let (foreign, _) = write_history(true);
+
     let path = log.segment_path(2);
     disk.corrupt(&path, |bytes| *bytes = foreign.bytes(&path).unwrap());
     assert!(matches!(
@@ -400,12 +374,14 @@ fn failed_map_can_be_retried() {
         log.read_after(0).err().unwrap(),
         ReadError::Io { doing: "map", .. }
     ));
+
     disk.fail(Call::Map, 1, 1, std::io::ErrorKind::OutOfMemory);
     let mut cursor = log.read_after(0).unwrap();
     assert!(matches!(
         rest(&mut cursor).unwrap_err(),
         ReadError::Io { doing: "map", .. }
     ));
+
     let after = cursor.after() / 10;
     assert_eq!(rest(&mut cursor).unwrap(), tens(after + 1, 300));
 }
@@ -419,148 +395,4 @@ fn closed_log_is_not_read() {
     assert!(block_on(log.sync()).is_err());
     assert!(matches!(cursor.next(), Err(ReadError::Closed)));
     assert!(matches!(log.read_after(0).err().unwrap(), ReadError::Closed));
-}
-
-#[derive(Clone, Debug)]
-enum Step {
-    Append(u8),
-    Sync,
-    Mark,
-    Prepare,
-    Purge(u8),
-    Truncate(u8),
-    Restart,
-    /// Creates a cursor at this fraction of the log.
-    Begin(u8),
-    /// Reads this many records with each cursor.
-    Read(u8),
-}
-
-fn step() -> impl Strategy<Value = Step> {
-    prop_oneof![
-        6 => (1u8..30).prop_map(Step::Append),
-        5 => Just(Step::Sync),
-        1 => Just(Step::Mark),
-        4 => Just(Step::Prepare),
-        1 => any::<u8>().prop_map(Step::Purge),
-        1 => any::<u8>().prop_map(Step::Truncate),
-        1 => Just(Step::Restart),
-        3 => any::<u8>().prop_map(Step::Begin),
-        5 => (1u8..60).prop_map(Step::Read),
-    ]
-}
-
-/// A log, a model of its expected contents, and cursors, each with the truncation count at its creation.
-struct World {
-    disk: MemDisk,
-    log: Log<MemDisk>,
-    model: Vec<Vec<u8>>,
-    durable: usize,
-    purged: usize,
-    truncations: u32,
-    cursors: Vec<(LogCursor<MemDisk>, u32)>,
-}
-
-impl World {
-    fn take(&mut self, step: &Step) {
-        let part = |part: u8, from: usize, to: usize| from + (to - from) * usize::from(part) / 255;
-        match *step {
-            Step::Append(count) => self.append(count),
-            Step::Sync => self.durable = block_on(self.log.sync()).unwrap() as usize,
-            Step::Mark => {
-                block_on(self.log.mark()).unwrap();
-                self.durable = self.model.len();
-            }
-            Step::Prepare => block_on(self.log.prepare_next()).unwrap(),
-            Step::Purge(fraction) => {
-                block_on(self.log.purge_before(part(fraction, self.purged, self.durable) as u64)).unwrap();
-                self.purged = self.log.oldest() as usize;
-            }
-            Step::Truncate(fraction) => {
-                let target = part(fraction, self.purged, self.model.len());
-                let truncated = block_on(self.log.truncate_after(target as u64)).unwrap();
-                assert_eq!(truncated.last_seq as usize, target);
-                self.truncations += u32::from(truncated.removed);
-                self.model.truncate(target);
-                self.durable = target;
-            }
-            Step::Restart => {
-                self.cursors.clear();
-                let (log, recovered, _) = open_from(&self.disk.crash(), self.purged as u64).unwrap();
-                assert_eq!(recovered.last_seq as usize, self.durable);
-                self.model.truncate(self.durable);
-                self.disk = log.disk.clone();
-                self.log = log;
-            }
-            Step::Begin(fraction) => {
-                let from = part(fraction, self.purged, self.model.len()) as u64;
-                self.cursors
-                    .push((self.log.read_after(from).unwrap(), self.truncations));
-                if self.cursors.len() > 4 {
-                    self.cursors.remove(0);
-                }
-            }
-            Step::Read(count) => self.read(count),
-        }
-    }
-
-    fn append(&mut self, count: u8) {
-        for _ in 0..count {
-            let seq = self.model.len() as u64 + 1;
-            let bytes = [payload(seq).as_slice(), &self.truncations.to_le_bytes()].concat();
-            match self.log.append(seq, &bytes) {
-                Ok(()) => self.model.push(bytes),
-                Err(_) => return,
-            }
-        }
-    }
-
-    fn read(&mut self, count: u8) {
-        let model = &self.model;
-        let durable = self.durable;
-        let purged = self.purged;
-        let truncations = self.truncations;
-        self.cursors.retain_mut(|(cursor, born)| {
-            for _ in 0..count {
-                let after = cursor.after() as usize;
-                match cursor.next() {
-                    Ok(Some((seq, payload))) => {
-                        assert_eq!(*born, truncations);
-                        assert_eq!((seq as usize, payload), (after + 1, model[after].as_slice()));
-                    }
-                    Ok(None) => {
-                        assert!(after >= durable, "{after} of {durable}");
-                        return true;
-                    }
-                    Err(ReadError::Truncated) => {
-                        assert!(*born < truncations);
-                        return false;
-                    }
-                    Err(ReadError::Purged { .. }) => {
-                        assert!(after < purged);
-                        return false;
-                    }
-                    Err(error) => panic!("{error}"),
-                }
-            }
-            true
-        });
-    }
-}
-
-proptest! {
-    #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
-
-    #[test]
-    fn cursors_match_the_model_under_random_operations(steps in proptest::collection::vec(step(), 1..150)) {
-        let disk = MemDisk::new();
-        let (log, ..) = open(&disk);
-        let model = Vec::new();
-        let cursors = Vec::new();
-        let mut world = World { disk, log, model, durable: 0, purged: 0, truncations: 0, cursors };
-        for step in &steps {
-            world.take(step);
-        }
-        world.take(&Step::Read(255));
-    }
 }

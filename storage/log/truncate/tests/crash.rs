@@ -1,0 +1,149 @@
+//! Tests that a crash at any point of a truncation leaves either the old log or the truncated one.
+
+use std::path::Path;
+
+use super::{newer, newly, write_newer, written};
+use crate::log::tests::{crash_point, expected, open, open_from};
+use crate::mem::{MemDisk, block_on};
+use crate::snapshot::{SnapshotWriter, Snapshots};
+
+/// Whether the next segment exists before the truncation.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum NextSegment {
+    Prepared,
+    Missing,
+}
+
+/// Truncates to `seq`, appends more, and checks every crash image. Each must hold the old log or the truncated one.
+/// Once the truncation has returned, it must be the truncated one, with every record acknowledged since.
+fn check_crashes(before: &MemDisk, last: u64, seq: u64, next: NextSegment) -> usize {
+    let disk = before.copy();
+    let (log, ..) = open(&disk);
+    if next == NextSegment::Prepared {
+        block_on(log.prepare_next()).unwrap();
+    }
+
+    block_on(log.truncate_after(seq)).unwrap();
+    disk.note(seq);
+    for number in 1..=3 {
+        block_on(log.prepare_next()).unwrap();
+        log.append(seq + number, &newer(seq + number)).unwrap();
+        disk.note(block_on(log.sync()).unwrap());
+    }
+
+    let mut images = 0;
+    disk.images(|image| {
+        images += 1;
+        let what = format!("after {seq} of {last}, {}", crash_point(&image));
+        let (log, recovered, seen) = open_from(&image.disk, 0).unwrap_or_else(|error| panic!("{what}: {error}"));
+        if image.noted == 0 && recovered.last_seq == last {
+            assert_eq!(seen, expected(1..=last), "{what}: the old log");
+        } else {
+            let found = recovered.last_seq;
+            assert!(found >= seq.max(image.noted), "{what}: {found}");
+            assert!(found <= seq + 3, "{what}: {found}");
+            assert_eq!(
+                seen,
+                [expected(1..=seq), newly(seq + 1..=found)].concat(),
+                "{what}: the truncated log"
+            );
+        }
+
+        write_newer(&log, [recovered.last_seq + 1]);
+        // The records that one recovery has returned must survive a second crash, during or after that recovery.
+        image.disk.images(|second| {
+            let what = format!("{what}, then {}", crash_point(&second));
+            let (.., again) = open_from(&second.disk, 0).unwrap_or_else(|error| panic!("{what}: {error}"));
+            let with_new_record = [seen.clone(), newly([recovered.last_seq + 1])].concat();
+            let may_be_old = second.ops < image.disk.recorded() && image.noted == 0 && recovered.last_seq == seq;
+            let is_old = may_be_old && again == expected(1..=last);
+            assert!(again == seen || again == with_new_record || is_old, "{what}");
+        });
+    });
+    images
+}
+
+#[test]
+fn every_crash_of_a_truncation_leaves_one_log_or_the_other() {
+    let short = written(31);
+    let long = written(300);
+    let mut images = 0;
+    for seq in [0, 1, 3, 14, 30] {
+        images += check_crashes(&short, 31, seq, NextSegment::Missing);
+        images += check_crashes(&short, 31, seq, NextSegment::Prepared);
+    }
+
+    for seq in [0, 40, 126, 200] {
+        images += check_crashes(&long, 300, seq, NextSegment::Prepared);
+    }
+    images += check_crashes(&long, 300, 299, NextSegment::Missing);
+    assert!(images > 500, "{images}");
+}
+
+#[test]
+fn every_crash_of_a_truncation_into_a_recycled_segment_recovers() {
+    // The log continues in a recycled segment that held other records of this log.
+    let disk = written(500);
+    let (log, ..) = open(&disk);
+    assert!(block_on(log.purge_before(300)).unwrap() > 0);
+
+    block_on(log.prepare_next()).unwrap();
+    let disk = disk.copy();
+    let oldest = log.oldest();
+    let (log, ..) = open_from(&disk, oldest).unwrap();
+
+    block_on(log.truncate_after(450)).unwrap();
+    disk.note(450);
+    write_newer(&log, 451..=453);
+    disk.note(453);
+
+    disk.images(|image| {
+        let (_, recovered, seen) = open_from(&image.disk, oldest).unwrap();
+        let last = recovered.last_seq;
+        let truncated = [expected(oldest + 1..=450), newly(451..=last)].concat();
+        let is_old = image.noted == 0 && seen == expected(oldest + 1..=500);
+        let is_truncated = seen == truncated && last >= image.noted;
+        assert!(is_old || is_truncated, "operation {}: {last}", image.ops);
+    });
+}
+
+#[test]
+fn later_snapshots_are_removed_first_and_every_crash_leaves_a_consistent_state() {
+    let disk = written(300);
+    // Use a separate directory, so that the log's directory syncs do not make the removal of snapshots durable.
+    let dir = Path::new("/snapshots");
+    block_on(Snapshots::open(disk.clone(), dir)).unwrap();
+
+    for seq in [50, 150, 250] {
+        let writer = block_on(SnapshotWriter::create(disk.clone(), dir, seq)).unwrap();
+        block_on(writer.finish(b"")).unwrap();
+    }
+    let disk = disk.copy();
+
+    let (log, ..) = open_from(&disk, 250).unwrap();
+    let mut snapshots = block_on(Snapshots::open(disk.clone(), dir)).unwrap();
+    assert_eq!(block_on(snapshots.truncate_after(100)).unwrap(), Some(50));
+    assert_eq!(snapshots.seqs(), [50]);
+    block_on(log.truncate_after(100)).unwrap();
+    disk.note(100);
+
+    // Append beyond the removed snapshots. If one came back, startup would succeed with the wrong state.
+    for seq in 101..=260 {
+        block_on(log.prepare_next()).unwrap();
+        log.append(seq, &newer(seq)).unwrap();
+        if seq % 20 == 0 {
+            disk.note(block_on(log.sync()).unwrap());
+        }
+    }
+
+    disk.images(|image| {
+        let snapshots = block_on(Snapshots::open(image.disk.clone(), dir)).unwrap();
+        let from = *snapshots.seqs().last().unwrap();
+        let (.., seen) = open_from(&image.disk, from).unwrap();
+        let last = from + seen.len() as u64;
+        let is_old = image.noted == 0 && seen == expected(from + 1..=300);
+        let truncated = [expected(51..=100), newly(101..=last)].concat();
+        let is_truncated = from == 50 && seen == truncated && last >= image.noted;
+        assert!(is_old || is_truncated, "operation {}: {from} to {last}", image.ops);
+    });
+}
