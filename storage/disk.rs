@@ -122,7 +122,7 @@ pub struct FreeSpace {
     /// The size of the file system.
     pub total_bytes: u64,
     /// Whether overwriting existing blocks needs free space (copy-on-write).
-    pub is_copied: bool,
+    pub is_copy_on_write: bool,
 }
 
 /// A file system. Cloning is cheap, and clones refer to the same disk.

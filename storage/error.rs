@@ -17,10 +17,10 @@ pub use ensemble::{GenerationError, ReadError, RegisterError, TruncateError};
 #[non_exhaustive]
 pub enum OpenError {
     /// A system call failed.
-    #[error("cannot {doing} {path}: {source}{}", io_advice(.source))]
+    #[error("cannot {action} {path}: {source}{}", io_advice(.source))]
     Io {
         /// The operation that failed, as a verb: "map", "sync".
-        doing: &'static str,
+        action: &'static str,
         /// The affected file.
         path: PathBuf,
         /// The underlying error.
@@ -103,9 +103,9 @@ pub type VisitError = Box<dyn Error + Send + Sync>;
 
 impl OpenError {
     /// Returns a function for `map_err` that adds the failed operation and its file to an I/O error.
-    pub(crate) fn io(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> OpenError {
+    pub(crate) fn io(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> OpenError {
         move |source| OpenError::Io {
-            doing,
+            action,
             path: path.to_owned(),
             source,
         }
@@ -137,13 +137,13 @@ pub enum AppendError {
 /// success.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error(
-    "cannot {doing} {path}: {source}{}; the log is closed, because a failed sync cannot be retried safely. Check the \
+    "cannot {action} {path}: {source}{}; the log is closed, because a failed sync cannot be retried safely. Check the \
      disk, then restart the server",
     io_advice(.source)
 )]
 pub struct SyncError {
     /// The operation that failed, as a verb: "write", "sync".
-    pub doing: &'static str,
+    pub action: &'static str,
     /// The affected segment.
     pub path: PathBuf,
     /// The error of the first failure.
@@ -165,10 +165,10 @@ pub enum PrepareError {
         source: io::Error,
     },
     /// A system call failed.
-    #[error("cannot {doing} {path}: {source}{}", io_advice(.source))]
+    #[error("cannot {action} {path}: {source}{}", io_advice(.source))]
     Io {
         /// The operation that failed, as a verb.
-        doing: &'static str,
+        action: &'static str,
         /// The affected file.
         path: PathBuf,
         /// The underlying error.
@@ -178,10 +178,10 @@ pub enum PrepareError {
 
 /// Why old files could not be removed. They do no harm, and the caller can retry after the next snapshot.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot {doing} {path}: {source}{}", io_advice(.source))]
+#[error("cannot {action} {path}: {source}{}", io_advice(.source))]
 pub struct PurgeError {
     /// The operation that failed, as a verb.
-    pub doing: &'static str,
+    pub action: &'static str,
     /// The affected file.
     pub path: PathBuf,
     /// The underlying error.
@@ -190,9 +190,9 @@ pub struct PurgeError {
 
 impl PurgeError {
     /// Returns a function for `map_err` that adds the failed operation and its file to an I/O error.
-    pub(crate) fn io(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> PurgeError {
+    pub(crate) fn io(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> PurgeError {
         move |source| PurgeError {
-            doing,
+            action,
             path: path.to_owned(),
             source,
         }
@@ -210,10 +210,10 @@ pub enum RepairError {
     #[error("the log cannot be repaired by truncating it: nothing was changed")]
     Hopeless(#[source] OpenError),
     /// A system call failed.
-    #[error("cannot {doing} {path}: {source}{}", io_advice(.source))]
+    #[error("cannot {action} {path}: {source}{}", io_advice(.source))]
     Io {
         /// The operation that failed, as a verb.
-        doing: &'static str,
+        action: &'static str,
         /// The affected file.
         path: PathBuf,
         /// The underlying error.
@@ -236,7 +236,7 @@ pub enum SnapshotError {
     /// A system call failed.
     Io {
         /// The operation that failed, as a verb.
-        doing: &'static str,
+        action: &'static str,
         /// The affected file.
         path: PathBuf,
         /// The underlying error.
@@ -270,13 +270,13 @@ pub enum SnapshotError {
 impl SnapshotError {
     /// Returns a function for `map_err` that adds the failed operation and its file to an I/O error. A full disk
     /// becomes [`NoSpace`](SnapshotError::NoSpace).
-    pub(crate) fn io(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> SnapshotError {
+    pub(crate) fn io(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> SnapshotError {
         move |source| {
             let path = path.to_owned();
             if is_no_space(&source) {
                 SnapshotError::NoSpace { path, source }
             } else {
-                SnapshotError::Io { doing, path, source }
+                SnapshotError::Io { action, path, source }
             }
         }
     }
@@ -288,8 +288,8 @@ impl fmt::Display for SnapshotError {
             SnapshotError::NoSpace { path, .. } => {
                 write!(f, "no space for the snapshot {}: free some disk space", path.display())
             }
-            SnapshotError::Io { doing, path, source } => {
-                write!(f, "cannot {doing} {}: {source}{}", path.display(), io_advice(source))
+            SnapshotError::Io { action, path, source } => {
+                write!(f, "cannot {action} {}: {source}{}", path.display(), io_advice(source))
             }
             SnapshotError::Damaged { path, offset, reason } => {
                 write!(
@@ -350,10 +350,10 @@ pub enum LockError {
         pid: Option<u32>,
     },
     /// A system call failed.
-    #[error("cannot {doing} {path}: {source}{}", io_advice(.source))]
+    #[error("cannot {action} {path}: {source}{}", io_advice(.source))]
     Io {
         /// The operation that failed, as a verb.
-        doing: &'static str,
+        action: &'static str,
         /// The affected file.
         path: PathBuf,
         /// The underlying error.

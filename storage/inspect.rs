@@ -63,7 +63,7 @@ pub async fn inspect<D: Disk>(disk: &D, dir: &Path) -> io::Result<LogPresence> {
         let map = disk.map(&dir.join(segment::name(index)))?;
         if let HeaderStatus::Header(header) = segment::mapped_header(&map) {
             let summary = LogSummary {
-                salt: header.home.salt,
+                salt: header.segment_id.salt,
                 prev_seq: header.prev_seq,
             };
             return Ok(LogPresence::Log(Some(summary)));

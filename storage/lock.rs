@@ -37,9 +37,9 @@ impl DirLock {
     /// If another process holds the lock, or a system call fails.
     pub fn take(dir: &Path) -> Result<DirLock, LockError> {
         let path = dir.join(LOCK_NAME);
-        let fail = |doing: &'static str, path: &Path| {
+        let fail = |action: &'static str, path: &Path| {
             let path = path.to_owned();
-            move |source: io::Error| LockError::Io { doing, path, source }
+            move |source: io::Error| LockError::Io { action, path, source }
         };
 
         create_dir_durably(dir).map_err(fail("create the directory", dir))?;

@@ -249,7 +249,7 @@ impl<D: Disk> Log<D> {
             "a segment is closed between other operations"
         );
         let state = &mut *self.state.borrow_mut();
-        let is_active = state.failed.is_none() && state.active.home == id;
+        let is_active = state.failed.is_none() && state.active.segment_id == id;
         if !is_active {
             return;
         }
@@ -388,7 +388,7 @@ impl<D: Disk> Log<D> {
 
         let longest = segment_len_for(record::record_len(self.options.record_len_max));
         let for_longest = if longest > self.options.segment_len { longest } else { 0 };
-        let for_copies = if free.is_copied {
+        let for_copies = if free.is_copy_on_write {
             self.options.pending_len_max as u64
         } else {
             0
@@ -426,7 +426,7 @@ impl<D: Disk> Log<D> {
         let Some((chunk, len)) = taken else { return Ok(()) };
 
         let done = Position {
-            index: chunk.home.index,
+            index: chunk.segment_id.index,
             offset: chunk.end(),
         };
         let last_seq = chunk.last_seq;
@@ -448,10 +448,10 @@ impl<D: Disk> Log<D> {
     }
 
     /// Closes the log, and returns the error for this failure. The log keeps its first error for later syncs.
-    fn fail(&self, doing: &'static str, index: u64, source: io::Error) -> SyncError {
+    fn fail(&self, action: &'static str, index: u64, source: io::Error) -> SyncError {
         let path = self.segment_path(index);
         let error = SyncError {
-            doing,
+            action,
             path,
             source: Rc::new(source),
         };
@@ -494,7 +494,7 @@ struct SyncGuard<'a, D: Disk> {
 
 impl<D: Disk> Drop for SyncGuard<'_, D> {
     fn drop(&mut self) {
-        let index = self.log.state.borrow().active.home.index;
+        let index = self.log.state.borrow().active.segment_id.index;
         // After an error this has no effect, because the first error is kept.
         self.log
             .fail("finish the sync of", index, io::Error::from(io::ErrorKind::Interrupted));

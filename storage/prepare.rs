@@ -50,13 +50,13 @@ const FILL_PAUSE_AHEAD: Duration = Duration::from_millis(40);
 /// A step in the preparation of a segment that has failed.
 pub(crate) struct FailedStep {
     /// The operation, as a verb.
-    pub doing: &'static str,
+    pub action: &'static str,
     pub source: io::Error,
 }
 
 /// Returns a function for `map_err` that names the step that has failed.
-fn failed(doing: &'static str) -> impl FnOnce(io::Error) -> FailedStep {
-    move |source| FailedStep { doing, source }
+fn failed(action: &'static str) -> impl FnOnce(io::Error) -> FailedStep {
+    move |source| FailedStep { action, source }
 }
 
 impl<D: Disk> Log<D> {
@@ -94,7 +94,7 @@ impl<D: Disk> Log<D> {
             // Discard a prepared segment that is too short. The longer one replaces its file, and after an error it is
             // unknown whether that has happened.
             state.next = None;
-            (state.active.home.index + 1, spare)
+            (state.active.segment_id.index + 1, spare)
         };
 
         let made = match spare {
@@ -109,7 +109,7 @@ impl<D: Disk> Log<D> {
 
         let state = &mut *self.state.borrow_mut();
         assert_eq!(
-            state.active.home.index + 1,
+            state.active.segment_id.index + 1,
             index,
             "the log cannot roll over without a next segment"
         );
@@ -285,7 +285,7 @@ impl<D: Disk> Log<D> {
     }
 
     fn prepare_error(&self, index: u64, wanted: u64, step: FailedStep) -> PrepareError {
-        let FailedStep { doing, source } = step;
+        let FailedStep { action, source } = step;
         if is_no_space(&source) {
             Probe::NoSpaceForSegment.reach();
             return PrepareError::NoSpace {
@@ -295,7 +295,7 @@ impl<D: Disk> Log<D> {
             };
         }
         PrepareError::Io {
-            doing,
+            action,
             path: self.segment_path(index),
             source,
         }

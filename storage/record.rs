@@ -52,7 +52,7 @@ pub struct SegmentId {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Batch {
     /// The segment that the batch belongs to.
-    pub home: SegmentId,
+    pub segment_id: SegmentId,
     /// Everything before this position was durable when the batch was written.
     pub durable: Position,
     /// Length of the records, in bytes.
@@ -77,8 +77,8 @@ impl Batch {
     pub fn encode(&self, offset: u64, out: &mut [u8]) {
         assert!(offset.is_multiple_of(ALIGN as u64), "batch at {offset}");
         out[0..4].copy_from_slice(&MAGIC.to_le_bytes());
-        out[8..16].copy_from_slice(&self.home.salt.to_le_bytes());
-        out[16..24].copy_from_slice(&self.home.index.to_le_bytes());
+        out[8..16].copy_from_slice(&self.segment_id.salt.to_le_bytes());
+        out[16..24].copy_from_slice(&self.segment_id.index.to_le_bytes());
         out[24..32].copy_from_slice(&self.durable.index.to_le_bytes());
         out[32..40].copy_from_slice(&self.durable.offset.to_le_bytes());
         out[40..44].copy_from_slice(&self.chain.to_le_bytes());
@@ -99,7 +99,7 @@ impl Batch {
             return None;
         }
         Some(Batch {
-            home: SegmentId {
+            segment_id: SegmentId {
                 salt: u64_at(bytes, 8),
                 index: u64_at(bytes, 16),
             },
@@ -297,11 +297,11 @@ pub fn fuzz_record(bytes: &[u8]) {
     };
     let mut sealed = bytes.to_vec();
     let end_chain = fuzz_seal(0, &mut sealed);
-    let home = SegmentId { salt: 1, index: 1 };
+    let segment_id = SegmentId { salt: 1, index: 1 };
     let len = bytes.len() as u32;
     let count = u32::from(*count);
     let batch = Batch {
-        home,
+        segment_id,
         durable: Position::default(),
         len,
         count,

@@ -300,7 +300,7 @@ async fn find<D: Disk>(disk: &D, options: &LogOptions, from_seq: u64) -> Result<
                 from_seq,
                 log_after_seq: first.prev_seq,
             };
-            return Err(LogScanError::whole_segment(first.home.index, error));
+            return Err(LogScanError::whole_segment(first.segment_id.index, error));
         }
         _ => {}
     }
@@ -407,7 +407,7 @@ impl<M: DiskMap> LogReader<M> {
 
 /// Applies the rows of the second table that concern the last segment in use.
 fn check_end(dir: &Path, from_seq: u64, end: &End, unused: &[SegmentFile]) -> Result<(), LogScanError> {
-    let index = end.header.home.index;
+    let index = end.header.segment_id.index;
     if end.cursor.last_seq < from_seq {
         let error = OpenError::Corrupt {
             path: dir.join(segment::name(index)),
@@ -429,7 +429,7 @@ fn check_end(dir: &Path, from_seq: u64, end: &End, unused: &[SegmentFile]) -> Re
 fn torn_tail(dir: &Path, end: &End) -> Option<TornTail> {
     let torn_end = end.torn_end?;
     Some(TornTail {
-        path: dir.join(segment::name(end.header.home.index)),
+        path: dir.join(segment::name(end.header.segment_id.index)),
         offset: end.cursor.offset,
         len: torn_end - end.cursor.offset,
     })

@@ -101,7 +101,7 @@ impl<D: Disk> Repairer<'_, D> {
         let path = self.options.dir.clone();
         let source = std::io::Error::other("the recreated log cannot be read");
         Err(RepairError::Io {
-            doing: "repair",
+            action: "repair",
             path,
             source,
         })
@@ -174,7 +174,7 @@ impl<D: Disk> Repairer<'_, D> {
     /// Creates the empty segment that must follow a closed one.
     async fn add_successor(&self, index: u64) -> Result<(), RepairError> {
         let made = prepare::make(self.disk, self.options, index, &[], async |_| true).await;
-        made.map_err(|step| io(step.doing, &self.path(index))(step.source))?;
+        made.map_err(|step| io(step.action, &self.path(index))(step.source))?;
         Ok(())
     }
 
@@ -226,9 +226,9 @@ fn saved_index(name: &str) -> Option<u64> {
     u64::from_str_radix(digits, 16).ok()
 }
 
-fn io(doing: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> RepairError {
+fn io(action: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> RepairError {
     move |source| RepairError::Io {
-        doing,
+        action,
         path: path.to_owned(),
         source,
     }

@@ -59,7 +59,7 @@ impl<D: Disk> Log<D> {
                 path: self.segment_path(part.index),
                 id: SegmentId {
                     index: part.index,
-                    ..state.active.home
+                    ..state.active.segment_id
                 },
                 last_seq,
                 open_end: is_open.then_some(state.durable.offset),
@@ -124,7 +124,7 @@ impl DurableSegment {
         let records_at = offset + BATCH_HEADER_LEN as u64;
         let header = file.read(offset..limit.min(records_at))?;
         let records_len = match Batch::decode(offset, header) {
-            Some(batch) if batch.home == self.id => u64::from(batch.len),
+            Some(batch) if batch.segment_id == self.id => u64::from(batch.len),
             _ => 0,
         };
         file.read(offset..limit.min(records_at + records_len))
@@ -132,7 +132,7 @@ impl DurableSegment {
 
     fn verify_header(&self, file: &mut Reader<'_>, previous: Option<Cursor>) -> Result<Header, VerifyError> {
         let header = match segment::header(file.read(0..BLOCK as u64)?) {
-            HeaderStatus::Header(header) if header.home == self.id => header,
+            HeaderStatus::Header(header) if header.segment_id == self.id => header,
             _ => return Err(damaged(&self.path, 0, "the segment header is missing or corrupt")),
         };
         if file.file_len() < header.segment_len {

@@ -43,7 +43,7 @@ pub const SEGMENT_LEN_MAX: u64 = 1 << 30;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header {
     /// The log's salt and this segment's index.
-    pub home: SegmentId,
+    pub segment_id: SegmentId,
     /// Length of the file, in bytes.
     pub segment_len: u64,
     /// The highest seq before this segment.
@@ -59,9 +59,9 @@ pub struct Header {
 
 impl Header {
     /// Returns the header of a log's first segment, which has no predecessor.
-    pub(crate) fn first(home: SegmentId, segment_len: u64, prev_seq: u64) -> Header {
+    pub(crate) fn first(segment_id: SegmentId, segment_len: u64, prev_seq: u64) -> Header {
         Header {
-            home,
+            segment_id,
             segment_len,
             prev_seq,
             prev_end: 0,
@@ -81,7 +81,7 @@ impl Header {
 
     /// Returns the index of the previous segment.
     pub fn prev_index(&self) -> u64 {
-        self.home.index.saturating_sub(u64::from(self.cut.max(1)))
+        self.segment_id.index.saturating_sub(u64::from(self.cut.max(1)))
     }
 
     /// Returns the offset at which the previous segment was truncated, if it was.
@@ -94,9 +94,9 @@ impl Header {
         block[..BLOCK].fill(0);
         block[0..8].copy_from_slice(MAGIC);
         block[8..12].copy_from_slice(&VERSION.to_le_bytes());
-        block[16..24].copy_from_slice(&self.home.index.to_le_bytes());
+        block[16..24].copy_from_slice(&self.segment_id.index.to_le_bytes());
         block[24..32].copy_from_slice(&self.segment_len.to_le_bytes());
-        block[32..40].copy_from_slice(&self.home.salt.to_le_bytes());
+        block[32..40].copy_from_slice(&self.segment_id.salt.to_le_bytes());
         block[40..48].copy_from_slice(&self.prev_seq.to_le_bytes());
         block[48..56].copy_from_slice(&self.prev_end.to_le_bytes());
         block[56..60].copy_from_slice(&self.link.to_le_bytes());
@@ -152,7 +152,7 @@ pub fn header(bytes: &[u8]) -> HeaderStatus {
     }
     match record::u32_at(block, 8) {
         VERSION => HeaderStatus::Header(Header {
-            home: SegmentId {
+            segment_id: SegmentId {
                 salt: record::u64_at(block, 32),
                 index: record::u64_at(block, 16),
             },
@@ -213,17 +213,17 @@ pub enum Next<'a> {
 
 /// Reads the batch at `cursor`. If the segment was truncated at `cut_at`, only the records before that offset are
 /// checked and returned.
-pub fn next<'a>(home: SegmentId, bytes: &'a [u8], cursor: &Cursor, cut_at: Option<u64>) -> Next<'a> {
+pub fn next<'a>(segment_id: SegmentId, bytes: &'a [u8], cursor: &Cursor, cut_at: Option<u64>) -> Next<'a> {
     let at = usize::try_from(cursor.offset).expect("offsets within a file that is mapped");
     match bytes.get(at..) {
-        Some(rest) => next_in(home, rest, cursor, cut_at),
+        Some(rest) => next_in(segment_id, rest, cursor, cut_at),
         None => Next::Nothing,
     }
 }
 
 /// Like [`next`], but `rest` holds only the bytes from `cursor` on.
-pub(crate) fn next_in<'a>(home: SegmentId, rest: &'a [u8], cursor: &Cursor, cut_at: Option<u64>) -> Next<'a> {
-    let Some(batch) = Batch::decode(cursor.offset, rest).filter(|batch| batch.home == home) else {
+pub(crate) fn next_in<'a>(segment_id: SegmentId, rest: &'a [u8], cursor: &Cursor, cut_at: Option<u64>) -> Next<'a> {
+    let Some(batch) = Batch::decode(cursor.offset, rest).filter(|batch| batch.segment_id == segment_id) else {
         return Next::Nothing;
     };
 
@@ -275,7 +275,8 @@ pub fn proof_of_loss(bytes: &[u8], salt: Option<u64>, damage: Position) -> Optio
         let Some(batch) = Batch::decode(at as u64, &bytes[at..]) else {
             return false;
         };
-        let is_of_segment = batch.home.index == damage.index && salt.is_none_or(|salt| salt == batch.home.salt);
+        let is_of_segment =
+            batch.segment_id.index == damage.index && salt.is_none_or(|salt| salt == batch.segment_id.salt);
         is_of_segment && batch.durable > damage
     };
 
@@ -342,9 +343,9 @@ pub(crate) fn number_after(name: &str, prefix: &str) -> Option<u64> {
 pub fn fuzz_segment(bytes: &[u8]) {
     fuzz_walk(bytes);
 
-    let home = SegmentId { salt: 1, index: 1 };
+    let segment_id = SegmentId { salt: 1, index: 1 };
     let mut image = vec![0; BLOCK];
-    Header::first(home, bytes.len() as u64, 0).encode(&mut image);
+    Header::first(segment_id, bytes.len() as u64, 0).encode(&mut image);
     image.extend_from_slice(bytes);
 
     let mut at = BLOCK;
@@ -362,7 +363,7 @@ pub fn fuzz_segment(bytes: &[u8]) {
         let end = image.len().min(begin + len as usize);
         let end_chain = record::fuzz_seal(chain, &mut image[begin..end]);
         let batch = Batch {
-            home,
+            segment_id,
             durable,
             len,
             count,
@@ -385,7 +386,7 @@ fn fuzz_walk(bytes: &[u8]) {
     };
     let mut cursor = Cursor::start(&head);
     let mut truncations = Vec::new();
-    while let Next::Batch { batch, records, behind } = next(head.home, bytes, &cursor, None) {
+    while let Next::Batch { batch, records, behind } = next(head.segment_id, bytes, &cursor, None) {
         if let Some((_, first)) = record::records(records).next() {
             let cut_at = cursor.offset + (BATCH_HEADER_LEN + record::record_len(first.len())) as u64;
             truncations.push((cursor, cut_at));
@@ -401,7 +402,7 @@ fn fuzz_walk(bytes: &[u8]) {
     }
 
     for (before, cut_at) in truncations {
-        let Next::Batch { records, behind, .. } = next(head.home, bytes, &before, Some(cut_at)) else {
+        let Next::Batch { records, behind, .. } = next(head.segment_id, bytes, &before, Some(cut_at)) else {
             panic!("a prefix of a valid batch is valid");
         };
         assert!(
@@ -411,10 +412,10 @@ fn fuzz_walk(bytes: &[u8]) {
     }
 
     let end = Position {
-        index: head.home.index,
+        index: head.segment_id.index,
         offset: cursor.offset,
     };
-    proof_of_loss(bytes, Some(head.home.salt), end);
+    proof_of_loss(bytes, Some(head.segment_id.salt), end);
 }
 
 #[cfg(test)]

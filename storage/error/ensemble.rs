@@ -35,10 +35,10 @@ pub enum ReadError {
         reason: &'static str,
     },
     /// A system call failed.
-    #[error("cannot {doing} {path}: {source}{}", io_advice(.source))]
+    #[error("cannot {action} {path}: {source}{}", io_advice(.source))]
     Io {
         /// The operation that failed, as a verb.
-        doing: &'static str,
+        action: &'static str,
         /// The affected file.
         path: PathBuf,
         /// The underlying error.
@@ -65,10 +65,10 @@ pub enum TruncateError {
 
 /// Why a generation could not be created or removed. The operation can be retried.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot {doing} {path}: {source}{}", io_advice(.source))]
+#[error("cannot {action} {path}: {source}{}", io_advice(.source))]
 pub struct GenerationError {
     /// The operation that failed, as a verb.
-    pub doing: &'static str,
+    pub action: &'static str,
     /// The affected file or directory.
     pub path: PathBuf,
     /// The underlying error.
@@ -77,9 +77,9 @@ pub struct GenerationError {
 
 impl GenerationError {
     /// Returns a function for `map_err` that adds the failed operation and its file to an I/O error.
-    pub(crate) fn at(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> GenerationError {
+    pub(crate) fn at(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> GenerationError {
         move |source| GenerationError {
-            doing,
+            action,
             path: path.to_owned(),
             source,
         }
@@ -107,7 +107,7 @@ pub enum RegisterError {
     /// A system call failed. After a failed save, the register is permanently closed.
     Io {
         /// The operation that failed, as a verb.
-        doing: &'static str,
+        action: &'static str,
         /// The affected file.
         path: PathBuf,
         /// The underlying error.
@@ -119,9 +119,9 @@ pub enum RegisterError {
 
 impl RegisterError {
     /// Returns a function for `map_err` that adds the failed operation and its file to an I/O error.
-    pub(crate) fn io(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> RegisterError {
+    pub(crate) fn io(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> RegisterError {
         move |source| RegisterError::Io {
-            doing,
+            action,
             path: path.to_owned(),
             source,
         }
@@ -148,8 +148,8 @@ impl fmt::Display for RegisterError {
                     path.display()
                 )
             }
-            RegisterError::Io { doing, path, source } => {
-                write!(f, "cannot {doing} {}: {source}{}", path.display(), io_advice(source))
+            RegisterError::Io { action, path, source } => {
+                write!(f, "cannot {action} {}: {source}{}", path.display(), io_advice(source))
             }
             RegisterError::Closed => f.write_str("the register is closed because an earlier save failed"),
         }

@@ -15,7 +15,7 @@ const BUFFER_LEN: usize = 32 * 1024;
 /// One batch that is waiting to be written to its segment.
 pub(super) struct Chunk<F: DiskFile> {
     pub file: Rc<F>,
-    pub home: SegmentId,
+    pub segment_id: SegmentId,
     pub buffer: F::Buffer,
     /// The file offset of the buffer's first byte; a multiple of [`BLOCK`].
     pub file_offset: u64,
@@ -53,7 +53,7 @@ impl<F: DiskFile> Chunk<F> {
 
         Chunk {
             file: Rc::clone(&active.file),
-            home: active.home,
+            segment_id: active.segment_id,
             buffer,
             file_offset,
             batch_at,
@@ -97,7 +97,7 @@ impl<F: DiskFile> Chunk<F> {
     /// Completes the header and pads the last block. Returns the number of bytes to write, a multiple of [`BLOCK`].
     pub fn seal(&mut self, durable: Position) -> usize {
         let batch = Batch {
-            home: self.home,
+            segment_id: self.segment_id,
             durable,
             len: u32::try_from(self.records_len()).expect("a segment is at most 1 GiB"),
             count: self.count,
@@ -134,7 +134,7 @@ impl<F: DiskFile> Chunk<F> {
 /// The segment that is appended to.
 pub(crate) struct Active<F: DiskFile> {
     pub file: Rc<F>,
-    pub home: SegmentId,
+    pub segment_id: SegmentId,
     pub segment_len: u64,
     /// The position after the last appended record, durable or not.
     pub cursor: Cursor,

@@ -343,7 +343,7 @@ impl<M: DiskMap + Send + Sync + 'static> Scan<M> {
             Err(_) if reach.segment(part.index).is_none() => return Err(reach.purged()),
             Err(source) => {
                 return Err(ReadError::Io {
-                    doing: "map",
+                    action: "map",
                     path,
                     source,
                 });
@@ -355,7 +355,7 @@ impl<M: DiskMap + Send + Sync + 'static> Scan<M> {
             .access(&path, wait, move || segment::mapped_header(&*shared))
             .await?;
         let id = SegmentId {
-            salt: reach.state.borrow().active.home.salt,
+            salt: reach.state.borrow().active.segment_id.salt,
             index: part.index,
         };
         let damaged = |reason| ReadError::Damaged {
@@ -364,7 +364,7 @@ impl<M: DiskMap + Send + Sync + 'static> Scan<M> {
             reason,
         };
         let header = match status {
-            HeaderStatus::Header(header) if header.home == id => header,
+            HeaderStatus::Header(header) if header.segment_id == id => header,
             HeaderStatus::Unreadable => return Err(damaged(UNREADABLE)),
             _ => return Err(damaged("the segment header is corrupt")),
         };
@@ -457,7 +457,8 @@ impl<M: DiskMap> Scan<M> {
         let at = self.position.at;
         let bytes = &self.map[..self.limit as usize];
         let found = Batch::decode(at.offset, &bytes[at.offset as usize..]);
-        let Some(batch) = found.filter(|batch| batch.home == self.header.home && batch.chain == at.chain) else {
+        let Some(batch) = found.filter(|batch| batch.segment_id == self.header.segment_id && batch.chain == at.chain)
+        else {
             return Err(self.damaged("corrupt batch"));
         };
 

@@ -78,12 +78,12 @@ impl<F: DiskFile> State<F> {
     pub fn new(active: Active<F>, segments: VecDeque<SegmentInfo>, unproven: bool) -> State<F> {
         assert_eq!(
             segments.back().map(|last| last.index),
-            Some(active.home.index),
+            Some(active.segment_id.index),
             "the active segment is the last one"
         );
         State {
             durable: Position {
-                index: active.home.index,
+                index: active.segment_id.index,
                 offset: active.cursor.offset,
             },
             durable_seq: active.cursor.last_seq,
@@ -154,7 +154,7 @@ impl<F: DiskFile> State<F> {
         let Some(next) = self.next.take() else { return false };
         assert_eq!(
             next.index,
-            self.active.home.index + 1,
+            self.active.segment_id.index + 1,
             "segment indices are consecutive"
         );
 
@@ -178,7 +178,7 @@ impl<F: DiskFile> State<F> {
         let next = self.next.take().expect("the caller has prepared the next segment");
         assert_eq!(
             next.index,
-            self.active.home.index + 1,
+            self.active.segment_id.index + 1,
             "segment indices are consecutive"
         );
         assert!(
@@ -215,8 +215,8 @@ impl<F: DiskFile> State<F> {
     /// Returns the header of a new segment `index` that continues the log after `end`.
     fn next_header(&self, index: u64, segment_len: u64, end: Cursor) -> Header {
         Header {
-            home: SegmentId {
-                salt: self.active.home.salt,
+            segment_id: SegmentId {
+                salt: self.active.segment_id.salt,
                 index,
             },
             segment_len,
@@ -231,7 +231,7 @@ impl<F: DiskFile> State<F> {
     fn begin(&mut self, file: Rc<F>, header: Header) {
         self.active = Active {
             file,
-            home: header.home,
+            segment_id: header.segment_id,
             segment_len: header.segment_len,
             cursor: Cursor::start(&header),
             closed: false,
@@ -241,7 +241,7 @@ impl<F: DiskFile> State<F> {
         self.active.cursor.offset += BATCH_HEADER_LEN as u64;
 
         self.segments.push_back(SegmentInfo {
-            index: header.home.index,
+            index: header.segment_id.index,
             prev_seq: header.prev_seq,
             cut_at: None,
             linked: true,

@@ -312,7 +312,7 @@ fn rollover_wakes_the_task_that_prepares_segments() {
     let mut wanted = pin!(log.next_wanted());
     assert!(wanted.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
 
-    while log.state.borrow().active.home.index == 1 {
+    while log.state.borrow().active.segment_id.index == 1 {
         assert!(!bell.0.load(Ordering::Relaxed), "the prepared segment is still unused");
         log.append(log.last_seq() + 1, &[0; 12_000]).unwrap();
         block_on(log.sync()).unwrap();
@@ -422,7 +422,7 @@ fn no_segment_is_purged_before_its_successor_is_durable() {
     block_on(log.prepare_next()).unwrap();
     for seq in 1.. {
         log.append(seq, &[0; 12_000]).unwrap();
-        if log.state.borrow().active.home.index == 2 {
+        if log.state.borrow().active.segment_id.index == 2 {
             break;
         }
         block_on(log.sync()).unwrap();

@@ -48,7 +48,7 @@ impl MemDisk {
         Some(FreeSpace {
             bytes,
             total_bytes: inner.capacity.unwrap_or(u64::MAX),
-            is_copied: inner.is_copy_on_write,
+            is_copy_on_write: inner.is_copy_on_write,
         })
     }
 

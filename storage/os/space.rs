@@ -36,7 +36,7 @@ pub(super) struct SpaceTracker {
     waiting: Cell<usize>,
     /// Whether a write to allocated blocks has ever run out of space, which means that they are shared with a snapshot
     /// or a clone.
-    is_copied: Cell<bool>,
+    is_copy_on_write: Cell<bool>,
 }
 
 impl SpaceTracker {
@@ -47,7 +47,7 @@ impl SpaceTracker {
         if found.f_blocks == 0 {
             return None;
         }
-        let is_copied = self.is_copied.get() || is_copying(found);
+        let is_copy_on_write = self.is_copy_on_write.get() || is_copying(found);
         let block_len = u64::try_from(found.f_bsize).unwrap_or(0);
         let bytes = if self.waiting.get() > 0 {
             0
@@ -57,7 +57,7 @@ impl SpaceTracker {
         Some(FreeSpace {
             bytes,
             total_bytes: found.f_blocks.saturating_mul(block_len),
-            is_copied,
+            is_copy_on_write,
         })
     }
 
@@ -71,7 +71,7 @@ impl SpaceTracker {
                 path.display()
             );
             self.waiting.set(self.waiting.get() + 1);
-            self.is_copied.set(true);
+            self.is_copy_on_write.set(true);
             *waiting = Some(Waiting(self));
         }
         runtime::sleep(RETRY_DELAY).await;

@@ -49,7 +49,7 @@ fn segment_is_filled_to_its_end_where_nothing_can_be_allocated() {
 
     let last = log.last_seq() + 1000;
     write(&log, log.last_seq() + 1..=last);
-    assert_eq!(log.state.borrow().active.home.index, 2);
+    assert_eq!(log.state.borrow().active.segment_id.index, 2);
     assert_eq!(replayed_by(&disk.crash(), &options), expected(1..=last));
 }
 

@@ -4,7 +4,7 @@ use super::*;
 
 fn batch() -> Batch {
     Batch {
-        home: SegmentId {
+        segment_id: SegmentId {
             salt: 0x1122_3344_5566_7788,
             index: 7,
         },

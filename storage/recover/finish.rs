@@ -25,13 +25,13 @@ pub(crate) async fn create<D: Disk>(
     index: u64,
     prev_seq: u64,
 ) -> Result<(), OpenError> {
-    let home = SegmentId {
+    let segment_id = SegmentId {
         salt: options.salt,
         index,
     };
-    let header = Header::first(home, options.segment_len, prev_seq);
+    let header = Header::first(segment_id, options.segment_len, prev_seq);
     let batch = Batch {
-        home,
+        segment_id,
         durable: Position {
             index,
             offset: BATCHES_AT,
@@ -49,7 +49,7 @@ pub(crate) async fn create<D: Disk>(
 
     let path = options.dir.join(segment::name(index));
     let made = prepare::make(disk, options, index, &bytes, async |_| true).await;
-    made.map_err(|step| OpenError::io(step.doing, &path)(step.source))?;
+    made.map_err(|step| OpenError::io(step.action, &path)(step.source))?;
     Ok(())
 }
 
@@ -61,8 +61,12 @@ pub(super) async fn make_writable<D: Disk>(
     end: End,
     segments: VecDeque<SegmentInfo>,
 ) -> Result<State<D::File>, OpenError> {
-    let Header { home, segment_len, .. } = end.header;
-    let path = options.dir.join(segment::name(home.index));
+    let Header {
+        segment_id,
+        segment_len,
+        ..
+    } = end.header;
+    let path = options.dir.join(segment::name(segment_id.index));
     let file = disk
         .open(&path, OpenMode::Existing, options.strategy)
         .await
@@ -86,7 +90,7 @@ pub(super) async fn make_writable<D: Disk>(
     let Adopted { next, spares } = clean_directory(disk, options, &segments, end.closed).await?;
     let active = Active {
         file: Rc::new(file),
-        home,
+        segment_id,
         segment_len,
         cursor: end.cursor,
         closed: end.closed,

@@ -100,7 +100,7 @@ fn check_is_predecessor(candidate: &SegmentFile, newer: &Header) -> Result<(), L
 /// Applies the first table to one segment. Returns its header if it is in use, or `None` if it is unused.
 fn header_if_used<D: Disk>(disk: &D, file: &SegmentFile, is_newer_used: bool) -> Result<Option<Header>, LogScanError> {
     match file.header {
-        HeaderStatus::Header(header) if header.home.index != file.index => {
+        HeaderStatus::Header(header) if header.segment_id.index != file.index => {
             Err(file.corrupt_header("the header belongs to another segment: files were swapped or renamed"))
         }
         HeaderStatus::Header(header) if file.len < header.segment_len => {
@@ -143,7 +143,7 @@ pub(super) fn known_segments<M>(lower: &[SegmentFile], used: &[MappedSegment<M>]
 
     // Go back through the lower segments. These variables hold what each one's successor records about it.
     let oldest = &used[0].header;
-    let salt = oldest.home.salt;
+    let salt = oldest.segment_id.salt;
     let mut prev_index = oldest.prev_index();
     let mut prev_seq = oldest.prev_seq;
     let mut cut_at = oldest.cut_at();
@@ -157,7 +157,7 @@ pub(super) fn known_segments<M>(lower: &[SegmentFile], used: &[MappedSegment<M>]
             index: file.index,
         };
         let header = match file.header {
-            HeaderStatus::Header(header) if header.home == id => Some(header),
+            HeaderStatus::Header(header) if header.segment_id == id => Some(header),
             _ => None,
         };
         let newer = known.front_mut().expect("a segment is in use");

@@ -51,7 +51,7 @@ fn batches(disk: &MemDisk, index: u64) -> Vec<u64> {
     };
     let mut cursor = Cursor::start(&header);
     let mut offsets = vec![cursor.offset];
-    while let Next::Batch { behind, .. } = segment::next(header.home, &bytes, &cursor, None) {
+    while let Next::Batch { behind, .. } = segment::next(header.segment_id, &bytes, &cursor, None) {
         cursor = behind;
         offsets.push(cursor.offset);
     }
@@ -74,22 +74,22 @@ fn purge_is_not_misled_by_a_damaged_header_below_the_snapshot() {
     };
 
     // `None` flips a bit instead of replacing the header.
-    for home in [None, Some(other_segment), Some(other_log)] {
+    for segment_id in [None, Some(other_segment), Some(other_log)] {
         let disk = written(400);
-        disk.corrupt(&path(2), |bytes| match home {
+        disk.corrupt(&path(2), |bytes| match segment_id {
             None => bytes[20] ^= 1,
-            Some(home) => Header::first(home, SEGMENT_LEN, 1).encode(bytes),
+            Some(segment_id) => Header::first(segment_id, SEGMENT_LEN, 1).encode(bytes),
         });
 
         let (log, ..) = open_from(&disk, 390).unwrap();
         assert_eq!(
             block_on(log.purge_before(50)).unwrap(),
             0,
-            "{home:?}: the first segment has seq 50"
+            "{segment_id:?}: the first segment has seq 50"
         );
         assert!(
             block_on(log.purge_before(390)).unwrap() >= 2,
-            "{home:?}: covered segments are still purged"
+            "{segment_id:?}: covered segments are still purged"
         );
     }
 }

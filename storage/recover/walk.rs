@@ -88,7 +88,8 @@ impl<V: FnMut(u64, &[u8]) -> Result<(), VisitError>, P: FnMut(u64, u64)> Walk<V,
             index: file.index,
             offset: cursor.offset,
         };
-        let has_proof = || newer.is_some() || segment::proof_of_loss(map, Some(header.home.salt), position).is_some();
+        let has_proof =
+            || newer.is_some() || segment::proof_of_loss(map, Some(header.segment_id.salt), position).is_some();
         let is_loss = !ends_here && has_proof();
 
         // The segment's header is written with its first batch.
@@ -130,7 +131,7 @@ impl<V: FnMut(u64, &[u8]) -> Result<(), VisitError>, P: FnMut(u64, u64)> Walk<V,
         };
 
         while !stop.closed && cut_at.is_none_or(|cut_at| stop.cursor.offset < cut_at) {
-            match segment::next(segment.header.home, &segment.map, &stop.cursor, cut_at) {
+            match segment::next(segment.header.segment_id, &segment.map, &stop.cursor, cut_at) {
                 Next::Batch { batch, records, behind } => {
                     self.visit_records(segment, stop.cursor.offset, records)?;
                     self.progress.advance_to(behind.offset);
@@ -200,7 +201,7 @@ impl<P: FnMut(u64, u64)> Progress<P> {
 
 /// Checks that a segment's header matches the end of the previous segment.
 fn check_link(file: &SegmentFile, header: &Header, before: &End) -> Result<(), LogScanError> {
-    let is_same_log = header.home.salt == before.header.home.salt;
+    let is_same_log = header.segment_id.salt == before.header.segment_id.salt;
     if is_same_log && header.prev_cursor() == before.cursor {
         Ok(())
     } else {

@@ -4,7 +4,7 @@ use super::*;
 
 fn head() -> Header {
     Header {
-        home: SegmentId { salt: 3, index: 0xAB },
+        segment_id: SegmentId { salt: 3, index: 0xAB },
         segment_len: 65536,
         prev_seq: 99,
         prev_end: 640,
@@ -77,12 +77,12 @@ fn image() -> (Vec<u8>, Vec<Cursor>) {
         let end = begin + record::record_len(10);
         let end_chain = record::encode_record(chain, seq, &[b"0123456789"], &mut bytes[begin..end]);
         let durable = Position {
-            index: head().home.index,
+            index: head().segment_id.index,
             offset,
         };
         let len = (end - begin) as u32;
         let batch = Batch {
-            home: head().home,
+            segment_id: head().segment_id,
             durable,
             len,
             count: 1,
@@ -104,28 +104,31 @@ fn image() -> (Vec<u8>, Vec<Cursor>) {
 fn walk_stops_where_nothing_was_written() {
     let (bytes, cursors) = image();
     for pair in cursors.windows(2) {
-        let Next::Batch { behind, .. } = next(head().home, &bytes, &pair[0], None) else {
+        let Next::Batch { behind, .. } = next(head().segment_id, &bytes, &pair[0], None) else {
             panic!("a batch")
         };
         assert_eq!(behind, pair[1]);
     }
-    assert_eq!(next(head().home, &bytes, &cursors[3], None), Next::Nothing);
+    assert_eq!(next(head().segment_id, &bytes, &cursors[3], None), Next::Nothing);
 }
 
 #[test]
 fn walk_rejects_batches_of_another_log_segment_or_chain() {
     let (bytes, cursors) = image();
-    let other_log = SegmentId { salt: 4, ..head().home };
+    let other_log = SegmentId {
+        salt: 4,
+        ..head().segment_id
+    };
     let other_segment = SegmentId {
         index: 0xAC,
-        ..head().home
+        ..head().segment_id
     };
     assert_eq!(next(other_log, &bytes, &cursors[0], None), Next::Nothing);
     assert_eq!(next(other_segment, &bytes, &cursors[0], None), Next::Nothing);
 
     let other_chain = Cursor { chain: 9, ..cursors[0] };
     assert!(matches!(
-        next(head().home, &bytes, &other_chain, None),
+        next(head().segment_id, &bytes, &other_chain, None),
         Next::Broken { .. }
     ));
 }
@@ -135,7 +138,7 @@ fn proof_of_loss_is_found_for_every_batch_but_the_last() {
     let (bytes, cursors) = image();
     let proof = |batch: usize, salt| {
         let damage = Position {
-            index: head().home.index,
+            index: head().segment_id.index,
             offset: cursors[batch].offset,
         };
         proof_of_loss(&bytes, salt, damage).map(|proof| proof.offset)
@@ -149,15 +152,15 @@ fn proof_of_loss_is_found_for_every_batch_but_the_last() {
 
 #[test]
 fn proof_of_loss_is_found_at_any_offset_among_zeros() {
-    let home = head().home;
+    let segment_id = head().segment_id;
     let damage = Position {
-        index: home.index,
+        index: segment_id.index,
         offset: 8,
     };
     let batch = Batch {
-        home,
+        segment_id,
         durable: Position {
-            index: home.index,
+            index: segment_id.index,
             offset: 16,
         },
         len: 0,

@@ -90,7 +90,7 @@ impl<D: Disk> LogView<D> {
             Wait::Async => self.disk.unblock(call).await,
         };
         result.map_err(|source| ReadError::Io {
-            doing: "read",
+            action: "read",
             path: path.to_owned(),
             source,
         })

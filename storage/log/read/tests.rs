@@ -193,7 +193,7 @@ fn cursor_continues_after_its_fully_read_segment_is_purged() {
     let (log, ..) = open(&disk);
     let mut cursor = log.read_after(0).unwrap();
     let mut seen = Seen::new();
-    while log.state.borrow().active.home.index == 1 {
+    while log.state.borrow().active.segment_id.index == 1 {
         seen.extend(rest(&mut cursor).unwrap());
         write(&log, [log.last_seq() + 1]);
     }
@@ -372,14 +372,14 @@ fn failed_map_can_be_retried() {
     disk.fail(Call::Map, 0, 1, std::io::ErrorKind::OutOfMemory);
     assert!(matches!(
         log.read_after(0).err().unwrap(),
-        ReadError::Io { doing: "map", .. }
+        ReadError::Io { action: "map", .. }
     ));
 
     disk.fail(Call::Map, 1, 1, std::io::ErrorKind::OutOfMemory);
     let mut cursor = log.read_after(0).unwrap();
     assert!(matches!(
         rest(&mut cursor).unwrap_err(),
-        ReadError::Io { doing: "map", .. }
+        ReadError::Io { action: "map", .. }
     ));
 
     let after = cursor.after() / 10;

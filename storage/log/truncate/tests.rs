@@ -217,7 +217,7 @@ fn loss_of_the_truncation_header_is_detected() {
     let disk = written(400);
     let (log, ..) = open(&disk);
     block_on(log.truncate_after(50)).unwrap();
-    let path = log.segment_path(log.state.borrow().active.home.index);
+    let path = log.segment_path(log.state.borrow().active.segment_id.index);
 
     disk.corrupt(&path, |bytes| bytes[..4096].fill(0));
     let error = open_from(&disk.copy(), 0).err().unwrap();
