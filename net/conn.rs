@@ -183,14 +183,14 @@ impl Connection {
 
     /// Like [`receive`](Self::receive), but the caller must let other tasks run between calls that succeed.
     pub fn poll_receive(&self, cx: &mut Context<'_>, inbox: &mut ReceiveBuffer) -> Poll<io::Result<usize>> {
-        let Some(sealed) = self.tls.get() else {
+        let Some(tls) = self.tls.get() else {
             return self.poll_socket(cx, inbox);
         };
 
-        let mut plaintext = sealed.plaintext.borrow_mut();
+        let mut plaintext = tls.plaintext.borrow_mut();
         let buffered_len = plaintext.bytes().len();
         if buffered_len == 0 {
-            return self.poll_tls(cx, sealed, inbox);
+            return self.poll_tls(cx, tls, inbox);
         }
 
         inbox.append(plaintext.bytes());
@@ -200,20 +200,20 @@ impl Connection {
     }
 
     /// Receives from the socket until it can decrypt something into `plain`, or the stream ends.
-    fn poll_tls(&self, cx: &mut Context<'_>, sealed: &TlsStream, plain: &mut ReceiveBuffer) -> Poll<io::Result<usize>> {
+    fn poll_tls(&self, cx: &mut Context<'_>, tls: &TlsStream, plain: &mut ReceiveBuffer) -> Poll<io::Result<usize>> {
         loop {
-            let opened = sealed.decrypt(plain);
-            if sealed.unsent_bytes() > 0 {
+            let decrypted = tls.decrypt(plain);
+            if tls.unsent_bytes() > 0 {
                 // TLS produced a response of its own. Any part not sent now goes out before the next data. A broken
                 // connection is detected by the read.
                 let _ = self.try_flush();
             }
-            if let Some(count_bytes) = opened? {
+            if let Some(count_bytes) = decrypted? {
                 return Poll::Ready(Ok(count_bytes));
             }
 
             plain.release_idle_memory();
-            let received_len = ready!(self.poll_socket(cx, &mut sealed.inbox.borrow_mut()))?;
+            let received_len = ready!(self.poll_socket(cx, &mut tls.inbox.borrow_mut()))?;
             if received_len == 0 {
                 return Poll::Ready(Ok(0));
             }
@@ -257,10 +257,10 @@ impl Connection {
             }
             let received = match self.tls.get() {
                 None => blocks.poll_receive(len_max_bytes, |room| self.stream.poll_read(cx, room)),
-                Some(sealed) => {
-                    let mut plaintext = sealed.plaintext.borrow_mut();
+                Some(tls) => {
+                    let mut plaintext = tls.plaintext.borrow_mut();
                     if plaintext.bytes().is_empty() {
-                        ready!(self.poll_tls(cx, sealed, &mut plaintext))?;
+                        ready!(self.poll_tls(cx, tls, &mut plaintext))?;
                     }
                     let received = blocks.poll_receive(len_max_bytes, |room| Poll::Ready(Ok(plaintext.take(room))));
                     plaintext.release_idle_memory();
@@ -284,7 +284,7 @@ impl Connection {
 
     /// Returns the number of bytes not yet written to the socket.
     pub fn pending_bytes(&self) -> usize {
-        self.outbox.borrow().pending_bytes() + self.tls.get().map_or(0, |sealed| sealed.unsent_bytes())
+        self.outbox.borrow().pending_bytes() + self.tls.get().map_or(0, |tls| tls.unsent_bytes())
     }
 
     /// Closes the connection and discards unsent bytes to free their memory.
@@ -294,8 +294,8 @@ impl Connection {
     pub fn abandon(&self) {
         self.close();
         self.outbox.borrow_mut().clear();
-        if let Some(sealed) = self.tls.get() {
-            sealed.clear();
+        if let Some(tls) = self.tls.get() {
+            tls.clear();
         }
     }
 
@@ -355,7 +355,7 @@ impl Connection {
         let outbox = self.outbox.borrow_mut();
         match self.tls.get() {
             None => Ok(outbox),
-            Some(sealed) => sealed.encrypt(outbox),
+            Some(tls) => tls.encrypt(outbox),
         }
     }
 
@@ -407,8 +407,8 @@ impl Connection {
                 runtime::sleep(FLUSH_POLL_INTERVAL).await;
             }
 
-            if let Some(sealed) = self.tls.get() {
-                sealed.end();
+            if let Some(tls) = self.tls.get() {
+                tls.end();
                 self.flush().await?;
             }
             self.stream.shutdown(Shutdown::Write)?;

@@ -61,7 +61,7 @@ pub enum Decrypted {
 /// The result of one rustls step.
 enum Step {
     /// rustls has decrypted a record, needs more input, or has seen the end.
-    Opened(Decrypted),
+    Done(Decrypted),
     /// rustls has produced or released a message, and must be called again.
     Again,
 }
@@ -139,18 +139,18 @@ impl Session {
             } else {
                 received.len()
             };
-            let (count, opened) = self.process(&mut received[used..end], outgoing, take);
+            let (count, decrypted) = self.process(&mut received[used..end], outgoing, take);
             used += count;
             self.held_bytes -= count;
 
-            match opened {
+            match decrypted {
                 Err(error) => self.fail(error, outgoing),
                 Ok(_) if self.held_bytes > HELD_MAX_BYTES => {
                     self.fail(InvalidMessage::HandshakePayloadTooLarge.into(), outgoing);
                 }
                 Ok(Decrypted::End) => self.is_ended = true,
                 Ok(Decrypted::Nothing) if record.is_some() => {}
-                Ok(opened) => return (used, Ok(opened)),
+                Ok(decrypted) => return (used, Ok(decrypted)),
             }
         }
     }
@@ -168,7 +168,7 @@ impl Session {
             used += count;
             match step {
                 Ok(Step::Again) => {}
-                Ok(Step::Opened(opened)) => return (used, Ok(opened)),
+                Ok(Step::Done(decrypted)) => return (used, Ok(decrypted)),
                 Err(error) => return (used, Err(error)),
             }
         }
@@ -273,9 +273,9 @@ fn write_to<Data>(
         let (_, step) = handle(status, outgoing, &mut |_| {});
         return match step? {
             Step::Again => Ok(false),
-            Step::Opened(Decrypted::End) if matches!(write, Write::End) => Ok(true),
-            Step::Opened(Decrypted::End) => Err(Error::General("the TLS connection is closed".into())),
-            Step::Opened(_) => Err(Error::HandshakeNotComplete),
+            Step::Done(Decrypted::End) if matches!(write, Write::End) => Ok(true),
+            Step::Done(Decrypted::End) => Err(Error::General("the TLS connection is closed".into())),
+            Step::Done(_) => Err(Error::HandshakeNotComplete),
         };
     };
 
@@ -301,7 +301,7 @@ fn handle<Data>(
                 used += record.discard;
                 take(record.payload);
             }
-            Ok(Step::Opened(Decrypted::Bytes))
+            Ok(Step::Done(Decrypted::Bytes))
         }
         ConnectionState::EncodeTlsData(mut data) => {
             append(outgoing, RECORD_MAX, |room| data.encode(room))
@@ -313,8 +313,8 @@ fn handle<Data>(
             data.done();
             Ok(Step::Again)
         }
-        ConnectionState::BlockedHandshake | ConnectionState::WriteTraffic(_) => Ok(Step::Opened(Decrypted::Nothing)),
-        ConnectionState::PeerClosed | ConnectionState::Closed => Ok(Step::Opened(Decrypted::End)),
+        ConnectionState::BlockedHandshake | ConnectionState::WriteTraffic(_) => Ok(Step::Done(Decrypted::Nothing)),
+        ConnectionState::PeerClosed | ConnectionState::Closed => Ok(Step::Done(Decrypted::End)),
         // Early data is never allowed, and no other state is known.
         _ => Err(Error::General("unexpected state of a TLS connection".into())),
     });

@@ -301,7 +301,7 @@ pub async fn write_zeros<F: DiskFile>(file: &F, from: u64, to: u64) -> io::Resul
     write_zeros_while(file, from, to, async |_| true).await
 }
 
-/// Like [`write_zeros`], but stops when `goes_on` returns false. It is called after each slice with the offset reached,
+/// Like [`write_zeros`], but stops when `should_continue` returns false. It is called after each slice with the offset reached,
 /// and may sleep.
 ///
 /// # Errors
@@ -310,7 +310,7 @@ pub async fn write_zeros_while<F: DiskFile>(
     file: &F,
     from: u64,
     to: u64,
-    goes_on: impl AsyncFn(u64) -> bool,
+    should_continue: impl AsyncFn(u64) -> bool,
 ) -> io::Result<()> {
     let mut at = from;
     while at < to {
@@ -319,7 +319,7 @@ pub async fn write_zeros_while<F: DiskFile>(
         buffer.as_mut()[..len].fill(0);
         file.write(buffer, len, at).await?;
         at += len as u64;
-        if !goes_on(at).await {
+        if !should_continue(at).await {
             break;
         }
     }

@@ -41,7 +41,7 @@ pub async fn prepare_generation<D: Disk>(disk: &D, dir: &Path) -> Result<(), Gen
     remove_generation(disk, dir).await?;
     disk.create_dir(dir)
         .await
-        .map_err(GenerationError::at("create the directory", dir))
+        .map_err(GenerationError::io("create the directory", dir))
 }
 
 /// Removes the segments and snapshots in `dir`, and `dir` itself if it is then empty. The lock, registers and files
@@ -54,21 +54,21 @@ pub async fn prepare_generation<D: Disk>(disk: &D, dir: &Path) -> Result<(), Gen
 pub async fn remove_generation<D: Disk>(disk: &D, dir: &Path) -> Result<(), GenerationError> {
     let entries = match disk.list(dir).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        entries => entries.map_err(GenerationError::at("list", dir))?,
+        entries => entries.map_err(GenerationError::io("list", dir))?,
     };
     for entry in entries.iter().filter(|entry| is_state(&entry.name)) {
         let path = dir.join(&entry.name);
-        disk.remove(&path).await.map_err(GenerationError::at("remove", &path))?;
+        disk.remove(&path).await.map_err(GenerationError::io("remove", &path))?;
     }
 
     // Sync now, because startup no longer cleans this directory once later generations exist.
     disk.sync_dir(dir)
         .await
-        .map_err(GenerationError::at("sync the directory", dir))?;
+        .map_err(GenerationError::io("sync the directory", dir))?;
 
     match disk.remove_dir(dir).await {
         Err(error) if is_still_in_use(&error) => Ok(()),
-        removed => removed.map_err(GenerationError::at("remove the directory", dir)),
+        removed => removed.map_err(GenerationError::io("remove the directory", dir)),
     }
 }
 
@@ -79,18 +79,18 @@ pub async fn remove_generation<D: Disk>(disk: &D, dir: &Path) -> Result<(), Gene
 pub async fn move_generation<D: Disk>(disk: &D, dir: &Path, to: &Path) -> Result<(), GenerationError> {
     let entries = match disk.list(dir).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        entries => entries.map_err(GenerationError::at("list", dir))?,
+        entries => entries.map_err(GenerationError::io("list", dir))?,
     };
     for entry in entries.iter().filter(|entry| is_state(&entry.name)) {
         let path = dir.join(&entry.name);
         disk.rename(&path, &to.join(&entry.name))
             .await
-            .map_err(GenerationError::at("move", &path))?;
+            .map_err(GenerationError::io("move", &path))?;
     }
 
     disk.sync_dir(to)
         .await
-        .map_err(GenerationError::at("sync the directory", to))
+        .map_err(GenerationError::io("sync the directory", to))
 }
 
 /// Returns whether a directory could not be removed because it holds other files or is a mount point.

@@ -77,8 +77,8 @@ pub async fn inspect<D: Disk>(disk: &D, dir: &Path) -> io::Result<LogPresence> {
 /// # Errors
 /// If the log could not be opened for a state that ends at `from_seq`.
 pub async fn last_seq<D: Disk>(disk: &D, dir: &Path, from_seq: u64) -> Result<u64, OpenError> {
-    let exam = recover::examine(disk, &LogOptions::new(dir, 0), from_seq).await?;
-    Ok(exam.recovered.last_seq)
+    let scan = recover::examine(disk, &LogOptions::new(dir, 0), from_seq).await?;
+    Ok(scan.recovered.last_seq)
 }
 
 // Names from earlier releases.
@@ -101,12 +101,12 @@ mod tests {
 
         let (log, ..) = open(&disk);
         write(&log, 1..=400);
-        let LogPresence::Log(Some(sign)) = block_on(inspect(&disk, dir)).unwrap() else {
+        let LogPresence::Log(Some(summary)) = block_on(inspect(&disk, dir)).unwrap() else {
             panic!("there is a log")
         };
-        assert_eq!(sign.salt, options().salt);
-        assert!((1..400).contains(&sign.prev_seq), "{sign:?}");
-        assert_eq!(block_on(last_seq(&disk, dir, sign.prev_seq)).unwrap(), 400);
+        assert_eq!(summary.salt, options().salt);
+        assert!((1..400).contains(&summary.prev_seq), "{summary:?}");
+        assert_eq!(block_on(last_seq(&disk, dir, summary.prev_seq)).unwrap(), 400);
         assert!(
             block_on(last_seq(&disk, dir, 401)).is_err(),
             "the state is newer than the log"

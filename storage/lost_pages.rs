@@ -58,29 +58,29 @@ fn lost_page_is_never_mistaken_for_the_end_of_the_log_and_is_repairable() {
 /// Loses one page on a copy of `whole`. Checks that opening the log reports that page, and that a repair succeeds.
 fn check_lost_page(whole: &MemDisk, index: u64, page: u64) {
     let disk = whole.copy();
-    let what = format!("page {page} of segment {index}");
+    let case = format!("page {page} of segment {index}");
     disk.lose_page(&path(index), page * PAGE);
     let before = files(&disk);
 
     let Err(error) = open_from(&disk, 0) else {
-        panic!("the log opened although {what} is unreadable");
+        panic!("the log opened although {case} is unreadable");
     };
     let error = error.to_string();
     let location = format!("{} at byte {}", path(index).display(), page * PAGE);
 
     for part in [location.as_str(), UNREADABLE, "repair the log"] {
-        assert!(error.contains(part), "{what}: {part} in {error}");
+        assert!(error.contains(part), "{case}: {part} in {error}");
     }
-    assert!(files(&disk) == before, "{what}: nothing is changed");
+    assert!(files(&disk) == before, "{case}: nothing is changed");
 
-    let repaired = block_on(repair(&disk, &options(), 0)).unwrap_or_else(|error| panic!("{what}: {error}"));
+    let repaired = block_on(repair(&disk, &options(), 0)).unwrap_or_else(|error| panic!("{case}: {error}"));
     assert!(
         repaired.last_seq >= prev_seq(whole, index),
-        "{what}: only later records are removed"
+        "{case}: only later records are removed"
     );
 
     let (log, _, seen) = open(&disk.crash());
-    assert_eq!(seen, expected(1..=repaired.last_seq), "{what}");
+    assert_eq!(seen, expected(1..=repaired.last_seq), "{case}");
     write(&log, repaired.last_seq + 1..=repaired.last_seq + 100);
 }
 
@@ -169,11 +169,11 @@ fn a_log_is_identified_by_its_newest_readable_header() {
     let disk = written();
     let newest = disk.paths().len() as u64 - 1;
     disk.lose_page(&path(newest), 0);
-    let LogPresence::Log(Some(sign)) = block_on(inspect(&disk, Path::new("/log"))).unwrap() else {
+    let LogPresence::Log(Some(summary)) = block_on(inspect(&disk, Path::new("/log"))).unwrap() else {
         panic!("there is a log")
     };
-    assert_eq!(sign.salt, options().salt);
-    assert_eq!(sign.prev_seq, prev_seq(&disk, newest - 1));
+    assert_eq!(summary.salt, options().salt);
+    assert_eq!(summary.prev_seq, prev_seq(&disk, newest - 1));
 }
 
 #[test]

@@ -203,7 +203,7 @@ impl<D: Disk> Log<D> {
         let oldest = self.state.borrow_mut().segments.pop_front();
         let guard = PurgeGuard {
             log: self,
-            part: oldest,
+            info: oldest,
         };
 
         // A cursor can keep reading a mapped file after it is unlinked, but not after it is shrunk or overwritten.
@@ -305,19 +305,19 @@ impl<D: Disk> Log<D> {
 /// A segment that is being purged. It is put back into the table if the purge fails or is cancelled.
 struct PurgeGuard<'a, D: Disk> {
     log: &'a Log<D>,
-    part: Option<SegmentInfo>,
+    info: Option<SegmentInfo>,
 }
 
 impl<D: Disk> PurgeGuard<'_, D> {
     fn commit(mut self) {
-        self.part = None;
+        self.info = None;
     }
 }
 
 impl<D: Disk> Drop for PurgeGuard<'_, D> {
     fn drop(&mut self) {
-        if let Some(part) = self.part {
-            self.log.state.borrow_mut().segments.push_front(part);
+        if let Some(info) = self.info {
+            self.log.state.borrow_mut().segments.push_front(info);
         }
     }
 }
@@ -331,7 +331,7 @@ pub(crate) async fn make<D: Disk>(
     options: &LogOptions,
     index: u64,
     head: &[u8],
-    goes_on: impl AsyncFn(u64) -> bool,
+    should_continue: impl AsyncFn(u64) -> bool,
 ) -> Result<D::File, FailedStep> {
     let path = options.dir.join(segment::new_name(index));
     // Do not use the log's strategy, which may sync every write.
@@ -340,7 +340,7 @@ pub(crate) async fn make<D: Disk>(
         .await
         .map_err(failed("create"))?;
 
-    let filled = fill(&file, options, head, goes_on).await;
+    let filled = fill(&file, options, head, should_continue).await;
     drop(file);
     if let Err(step) = filled {
         // Free the space for other uses. If the removal fails, the next attempt or the next start cleans up.
@@ -355,14 +355,14 @@ async fn fill<F: DiskFile>(
     file: &F,
     options: &LogOptions,
     head: &[u8],
-    goes_on: impl AsyncFn(u64) -> bool,
+    should_continue: impl AsyncFn(u64) -> bool,
 ) -> Result<(), FailedStep> {
     let is_reserved = file.reserve(options.segment_len).await.map_err(failed("allocate"))?;
     write_padded(file, head, 0).await.map_err(failed("write"))?;
 
     // Without a reservation, the file only grows by writing, so it must be filled to its full length.
-    let goes_on = async |filled| goes_on(filled).await || !is_reserved;
-    let filled = write_zeros_while(file, head.len() as u64, options.segment_len, goes_on).await;
+    let should_continue = async |filled| should_continue(filled).await || !is_reserved;
+    let filled = write_zeros_while(file, head.len() as u64, options.segment_len, should_continue).await;
     filled.map_err(failed("fill"))?;
     file.sync().await.map_err(failed("sync"))
 }

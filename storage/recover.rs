@@ -264,16 +264,16 @@ async fn open<D: Disk>(
         .map_err(OpenError::io("create the directory", dir))?;
 
     let reader = find(disk, options, from_seq).await?;
-    let mut exam = read(reader)?;
-    if exam.end.is_none() {
+    let mut scan = read(reader)?;
+    if scan.end.is_none() {
         create(disk, options, 1, from_seq).await?;
-        exam = examine(disk, options, from_seq).await?;
-        exam.recovered.created = true;
+        scan = examine(disk, options, from_seq).await?;
+        scan.recovered.created = true;
     }
 
-    let end = exam.end.take().expect("a log was found or made");
-    let state = make_writable(disk, options, end, exam.segments).await?;
-    Ok((state, exam.recovered))
+    let end = scan.end.take().expect("a log was found or made");
+    let state = make_writable(disk, options, end, scan.segments).await?;
+    Ok((state, scan.recovered))
 }
 
 /// Reads and verifies the log without returning records or changing anything.

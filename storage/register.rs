@@ -76,7 +76,8 @@ impl<D: Disk> Register<D> {
         let map = found.map_err(RegisterError::io("map", path))?;
 
         let slot = newest(&map, path)?;
-        let holds_value = |place| matches!(decode(&map, place), SlotStatus::Slot(other) if other.value == slot.value);
+        let holds_value =
+            |slot_index| matches!(decode(&map, slot_index), SlotStatus::Slot(other) if other.value == slot.value);
         let is_redundant = holds_value(0) && holds_value(1);
         drop(map);
 
@@ -270,8 +271,8 @@ enum SlotStatus {
 }
 
 /// Decodes slot 0 or 1 of a register's file.
-fn decode(bytes: &[u8], place: usize) -> SlotStatus {
-    let Some(slot) = bytes.get(place * BLOCK..place * BLOCK + SLOT_LEN) else {
+fn decode(bytes: &[u8], slot_index: usize) -> SlotStatus {
+    let Some(slot) = bytes.get(slot_index * BLOCK..slot_index * BLOCK + SLOT_LEN) else {
         return SlotStatus::Nothing;
     };
     if &slot[0..8] != MAGIC || u32_at(slot, 12) != slot_crc(slot) {
@@ -283,7 +284,7 @@ fn decode(bytes: &[u8], place: usize) -> SlotStatus {
 
     let number = u64_at(slot, 16);
     let len = u32_at(slot, 24) as usize;
-    let is_in_its_slot = number % 2 == place as u64;
+    let is_in_its_slot = number % 2 == slot_index as u64;
     if len > VALUE_LEN_MAX || !is_in_its_slot {
         return SlotStatus::Nothing;
     }
@@ -297,8 +298,8 @@ fn decode(bytes: &[u8], place: usize) -> SlotStatus {
 /// Returns the valid slot with the highest number. An unreadable slot reads as zeros, which are invalid.
 fn newest(bytes: &impl DiskMap, path: &Path) -> Result<Slot, RegisterError> {
     let mut best: Option<Slot> = None;
-    for place in 0..2 {
-        match decode(bytes, place) {
+    for slot_index in 0..2 {
+        match decode(bytes, slot_index) {
             SlotStatus::Slot(slot) if best.as_ref().is_none_or(|best| slot.number > best.number) => best = Some(slot),
             SlotStatus::Slot(_) | SlotStatus::Nothing => {}
             SlotStatus::Version(version) => {

@@ -86,7 +86,7 @@ impl<D: Disk> Repairer<'_, D> {
         // The first round may have to create a segment, and the second verifies the result.
         for _ in 0..2 {
             match recover::examine(self.disk, self.options, from_seq).await {
-                Ok(exam) if exam.end.is_some() => return Ok(exam.recovered.last_seq),
+                Ok(scan) if scan.end.is_some() => return Ok(scan.recovered.last_seq),
                 Ok(_) => self.recreate_log(from_seq).await?,
                 Err(LogScanError::Other(OpenError::NoLog { .. })) => self.recreate_log(from_seq).await?,
                 Err(LogScanError::Damage(Damage {

@@ -49,21 +49,21 @@ impl<D: Disk> Log<D> {
         let state = self.state.borrow();
         let mut successors = state.readable().skip(1);
         let mut segments = Vec::new();
-        for part in state.readable().take_while(|part| part.index <= state.durable.index) {
-            let is_open = part.index == state.durable.index;
+        for info in state.readable().take_while(|info| info.index <= state.durable.index) {
+            let is_open = info.index == state.durable.index;
             let last_seq = match successors.next() {
                 Some(successor) if !is_open => successor.prev_seq,
                 _ => state.durable_seq,
             };
             segments.push(DurableSegment {
-                path: self.segment_path(part.index),
+                path: self.segment_path(info.index),
                 id: SegmentId {
-                    index: part.index,
+                    index: info.index,
                     ..state.active.segment_id
                 },
                 last_seq,
                 open_end: is_open.then_some(state.durable.offset),
-                cut_at: part.cut_at,
+                cut_at: info.cut_at,
             });
         }
         segments
@@ -98,8 +98,8 @@ impl DurableSegment {
         while end.is_none_or(|end| cursor.offset < end) {
             let bytes = self.read_batch(&mut file, cursor.offset, limit)?;
             match segment::next_in(self.id, bytes, &cursor, self.cut_at) {
-                Next::Batch { batch, behind, .. } => {
-                    cursor = behind;
+                Next::Batch { batch, after, .. } => {
+                    cursor = after;
                     if batch.closes_segment() {
                         break;
                     }

@@ -198,7 +198,7 @@ pub enum Next<'a> {
         /// Its records.
         records: &'a [u8],
         /// The position after it.
-        behind: Cursor,
+        after: Cursor,
     },
     /// No valid batch header of this segment. Either nothing was written here, or the header is damaged.
     Nothing,
@@ -251,12 +251,12 @@ pub(crate) fn next_in<'a>(segment_id: SegmentId, rest: &'a [u8], cursor: &Cursor
     };
     match checked {
         Ok(last) => {
-            let behind = Cursor {
+            let after = Cursor {
                 offset: end,
                 chain: last.chain,
                 last_seq: last.last_seq,
             };
-            Next::Batch { batch, records, behind }
+            Next::Batch { batch, records, after }
         }
         Err(bad) => Next::Broken {
             bad_offset: begin + bad.offset as u64,
@@ -386,7 +386,7 @@ fn fuzz_walk(bytes: &[u8]) {
     };
     let mut cursor = Cursor::start(&head);
     let mut truncations = Vec::new();
-    while let Next::Batch { batch, records, behind } = next(head.segment_id, bytes, &cursor, None) {
+    while let Next::Batch { batch, records, after } = next(head.segment_id, bytes, &cursor, None) {
         if let Some((_, first)) = record::records(records).next() {
             let cut_at = cursor.offset + (BATCH_HEADER_LEN + record::record_len(first.len())) as u64;
             truncations.push((cursor, cut_at));
@@ -397,16 +397,16 @@ fn fuzz_walk(bytes: &[u8]) {
             seqs.is_sorted() && seqs.len() == batch.count as usize,
             "checked records are sorted and match the count"
         );
-        assert!(behind.offset > cursor.offset, "the scan advances");
-        cursor = behind;
+        assert!(after.offset > cursor.offset, "the scan advances");
+        cursor = after;
     }
 
     for (before, cut_at) in truncations {
-        let Next::Batch { records, behind, .. } = next(head.segment_id, bytes, &before, Some(cut_at)) else {
+        let Next::Batch { records, after, .. } = next(head.segment_id, bytes, &before, Some(cut_at)) else {
             panic!("a prefix of a valid batch is valid");
         };
         assert!(
-            record::records(records).count() == 1 && behind.offset == cut_at,
+            record::records(records).count() == 1 && after.offset == cut_at,
             "the batch is truncated after its first record"
         );
     }

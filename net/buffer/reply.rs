@@ -326,8 +326,8 @@ mod tests {
     fn fill(buffer: &mut ReplyBuffer, expected: &mut Vec<u8>, values: &[usize]) {
         let mut frame = buffer.frame();
         let mut body = Vec::new();
-        for (nr, len) in values.iter().enumerate() {
-            let value = vec![u8::try_from(nr).unwrap(); *len];
+        for (number, len) in values.iter().enumerate() {
+            let value = vec![u8::try_from(number).unwrap(); *len];
             frame.writer().i32(7);
             body.extend_from_slice(&7i32.to_be_bytes());
             frame.shared_buffer(&Bytes::from(value.clone()));
@@ -342,8 +342,8 @@ mod tests {
         for step in [1, 4096, 1 << 20] {
             let mut buffer = ReplyBuffer::new(&Pool::new());
             let mut expected = Vec::new();
-            for (nr, len) in [SHARED_MIN_BYTES, 3, 0, 20_000, 20_000, 7, 7].into_iter().enumerate() {
-                let piece = vec![u8::try_from(nr).unwrap(); len];
+            for (number, len) in [SHARED_MIN_BYTES, 3, 0, 20_000, 20_000, 7, 7].into_iter().enumerate() {
+                let piece = vec![u8::try_from(number).unwrap(); len];
                 expected.extend_from_slice(&piece);
                 buffer.raw_shared(Bytes::from(piece));
             }

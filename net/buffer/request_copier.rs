@@ -79,15 +79,19 @@ mod tests {
     #[test]
     fn copies_equal_the_received_bytes() {
         let lens = [8, 9, 100, 8, 5_000, 9_000, 3_000, 20_000, 30, 16_392, 17];
-        let bodies: Vec<Vec<u8>> = lens.iter().enumerate().map(|(nr, &len)| vec![nr as u8; len]).collect();
+        let bodies: Vec<Vec<u8>> = lens
+            .iter()
+            .enumerate()
+            .map(|(number, &len)| vec![number as u8; len])
+            .collect();
         // Try every subset of the frames.
         for chosen in 0..1_u32 << lens.len() {
             let mut buffer = received(&frames_of(&bodies));
-            let mut kept = RequestCopier::default();
-            for (nr, body) in bodies.iter().enumerate() {
+            let mut copier = RequestCopier::default();
+            for (number, body) in bodies.iter().enumerate() {
                 let frame = buffer.next_frame(100_000).unwrap().unwrap();
-                if chosen & (1 << nr) != 0 {
-                    assert_eq!(kept.body(frame, 8), body[8..], "frame {nr} of choice {chosen:b}");
+                if chosen & (1 << number) != 0 {
+                    assert_eq!(copier.body(frame, 8), body[8..], "frame {number} of choice {chosen:b}");
                 }
             }
         }
@@ -97,8 +101,8 @@ mod tests {
     fn small_requests_share_and_large_ones_do_not() {
         let bodies = [vec![1; 100], vec![2; 200], vec![3; SHARED_COPY_MAX_BYTES + 1]];
         let mut buffer = received(&frames_of(&bodies));
-        let mut kept = RequestCopier::default();
-        let mut next = || kept.body(buffer.next_frame(100_000).unwrap().unwrap(), 0);
+        let mut copier = RequestCopier::default();
+        let mut next = || copier.body(buffer.next_frame(100_000).unwrap().unwrap(), 0);
         let first = next();
         let second = next();
         let large = next();

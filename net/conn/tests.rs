@@ -104,11 +104,11 @@ fn a_slow_reader_gets_everything_in_order() {
         peer.read_to_end(&mut answers).unwrap();
         answers
     };
-    let value = |nr: usize| Bytes::from(vec![u8::try_from(nr).unwrap(); 100_000 * (nr % 3) + 10]);
+    let value = |number: usize| Bytes::from(vec![u8::try_from(number).unwrap(); 100_000 * (number % 3) + 10]);
 
     let answers = with_peer(client, |connection, _| async move {
-        for nr in 0..VALUES / 2 {
-            answer(&connection, &value(nr));
+        for number in 0..VALUES / 2 {
+            answer(&connection, &value(number));
         }
         let mut flushed = Flushed::All;
         for _ in 0..1000 {
@@ -122,8 +122,8 @@ fn a_slow_reader_gets_everything_in_order() {
         };
         yield_now().await;
 
-        for nr in VALUES / 2..VALUES {
-            answer(&connection, &value(nr));
+        for number in VALUES / 2..VALUES {
+            answer(&connection, &value(number));
         }
         assert_eq!(connection.try_flush().unwrap(), Flushed::Underway);
 
@@ -134,9 +134,9 @@ fn a_slow_reader_gets_everything_in_order() {
     });
 
     let mut inbox = proto::jute::Reader::new(&answers);
-    for nr in 0..VALUES {
+    for number in 0..VALUES {
         let mut frame = proto::jute::Reader::new(inbox.buffer().unwrap().unwrap());
-        assert!(frame.buffer().unwrap().unwrap() == value(nr), "value {nr}");
+        assert!(frame.buffer().unwrap().unwrap() == value(number), "value {number}");
     }
     assert!(inbox.rest().is_empty());
 }

@@ -72,9 +72,9 @@ impl TlsStream {
                 count += bytes.len();
                 plain.append(bytes);
             };
-            let (used, opened) = outbox.append(|outgoing| session.decrypt(inbox.bytes_mut(), outgoing, &mut take));
+            let (used, decrypted) = outbox.append(|outgoing| session.decrypt(inbox.bytes_mut(), outgoing, &mut take));
             inbox.skip(used);
-            match opened.map_err(io::Error::other)? {
+            match decrypted.map_err(io::Error::other)? {
                 Decrypted::Bytes => {}
                 Decrypted::Nothing if count == 0 => return Ok(None),
                 Decrypted::End if count == 0 => return Ok(Some(0)),

@@ -52,11 +52,11 @@ mod tests {
 
     #[test]
     fn early_notifications_are_kept_and_merged() {
-        let bell = Notify::default();
-        bell.notify();
-        bell.notify();
-        future::block_on(bell.wait());
-        let pending = future::block_on(future::poll_once(bell.wait()));
+        let notify = Notify::default();
+        notify.notify();
+        notify.notify();
+        future::block_on(notify.wait());
+        let pending = future::block_on(future::poll_once(notify.wait()));
         assert!(pending.is_none(), "two notifications before a wait are merged");
     }
 }

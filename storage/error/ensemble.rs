@@ -77,7 +77,7 @@ pub struct GenerationError {
 
 impl GenerationError {
     /// Returns a function for `map_err` that adds the failed operation and its file to an I/O error.
-    pub(crate) fn at(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> GenerationError {
+    pub(crate) fn io(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> GenerationError {
         move |source| GenerationError {
             action,
             path: path.to_owned(),

@@ -157,11 +157,11 @@ fn every_crash_of_a_switch_leaves_one_state_or_the_other() {
     let mut new_states = 0;
     let mut second_crashes = 0;
     disk.images(|image| {
-        let what = crash_point(&image);
+        let case = crash_point(&image);
         let member = start(&image.disk);
         let was_old = is_old(&member);
         if was_old {
-            assert_eq!(image.noted, 0, "{what}");
+            assert_eq!(image.noted, 0, "{case}");
             old_states += 1;
         } else {
             let upto = if image.noted == APPENDED {
@@ -169,8 +169,8 @@ fn every_crash_of_a_switch_leaves_one_state_or_the_other() {
             } else {
                 member.log.last_seq()
             };
-            assert!(is_new(&member, upto), "{what}");
-            assert!(upto <= FOREIGN + 2, "{what}");
+            assert!(is_new(&member, upto), "{case}");
+            assert!(upto <= FOREIGN + 2, "{case}");
             new_states += 1;
         }
 
@@ -182,9 +182,9 @@ fn every_crash_of_a_switch_leaves_one_state_or_the_other() {
         image.disk.images(|second| {
             let member = start(&second.disk);
             if was_old {
-                assert!(is_old(&member), "{what}");
+                assert!(is_old(&member), "{case}");
             } else {
-                assert!(is_new(&member, FOREIGN), "{what}");
+                assert!(is_new(&member, FOREIGN), "{case}");
             }
             second_crashes += 1;
         });
@@ -192,7 +192,7 @@ fn every_crash_of_a_switch_leaves_one_state_or_the_other() {
         // Repeat the switch from the recovered state.
         if was_old {
             block_on(switch(&image.disk, member, FOREIGN)).unwrap();
-            assert!(is_new(&start(&image.disk.crash()), FOREIGN), "{what}");
+            assert!(is_new(&start(&image.disk.crash()), FOREIGN), "{case}");
         }
     });
     assert!(old_states > 20, "{old_states}");

@@ -194,14 +194,14 @@ impl<D: Disk> LogCursor<D> {
 
     /// Moves to the next segment if that has durable data. Returns whether there is more to read.
     async fn open_next_segment(&mut self, wait: Wait) -> Result<bool, ReadError> {
-        let Some(part) = self.view.segment_after(self.scan.segment.index) else {
+        let Some(info) = self.view.segment_after(self.scan.segment.index) else {
             return Ok(false);
         };
         if self.view.segment(self.scan.segment.index).is_none() {
             return self.skip_purged(wait).await;
         }
 
-        let next = Scan::open(&self.view, part, wait).await?;
+        let next = Scan::open(&self.view, info, wait).await?;
         next.must_follow(&self.scan)?;
         self.scan = next;
         Ok(true)
@@ -251,12 +251,12 @@ impl<D: Disk> LogView<D> {
     /// Returns the segment `index` if it has durable data.
     fn segment(&self, index: u64) -> Option<ReadableSegment> {
         let state = self.state.borrow();
-        let part = state
+        let info = state
             .readable()
-            .find(|part| part.index == index && index <= state.durable.index)?;
+            .find(|info| info.index == index && index <= state.durable.index)?;
         let durable_end = (index == state.durable.index).then_some(state.durable.offset);
         Some(ReadableSegment {
-            info: *part,
+            info: *info,
             durable_end,
         })
     }
@@ -266,7 +266,7 @@ impl<D: Disk> LogView<D> {
         let state = self.state.borrow();
         state
             .readable()
-            .find(|part| part.index > index && part.index <= state.durable.index)
+            .find(|info| info.index > index && info.index <= state.durable.index)
             .copied()
     }
 
@@ -275,7 +275,7 @@ impl<D: Disk> LogView<D> {
         let state = self.state.borrow();
         let found = state
             .readable()
-            .rfind(|part| part.index <= state.durable.index && part.prev_seq <= seq);
+            .rfind(|info| info.index <= state.durable.index && info.prev_seq <= seq);
         found.copied()
     }
 }
@@ -320,27 +320,27 @@ impl<M: DiskMap + Send + Sync + 'static> Scan<M> {
     /// Starts a scan just before the first record above `seq` in the segment that holds the records around `seq`. Also
     /// returns the seq of that record, if there is one.
     pub(super) async fn after<D: Disk<Map = M>>(
-        reach: &LogView<D>,
+        view: &LogView<D>,
         seq: u64,
         wait: Wait,
     ) -> Result<(Scan<M>, Option<u64>), ReadError> {
-        if reach.state.borrow().failed.is_some() {
+        if view.state.borrow().failed.is_some() {
             return Err(ReadError::Closed);
         }
-        let part = reach.segment_containing(seq).ok_or_else(|| reach.purged())?;
-        let mut scan = Scan::open(reach, part, wait).await?;
-        let above = reach.run(&mut scan, wait, move |scan| scan.seek(seq)).await?;
+        let info = view.segment_containing(seq).ok_or_else(|| view.purged())?;
+        let mut scan = Scan::open(view, info, wait).await?;
+        let above = view.run(&mut scan, wait, move |scan| scan.seek(seq)).await?;
         Ok((scan, above))
     }
 
     /// Maps a segment, verifies its header, and starts a scan before its first batch.
-    async fn open<D: Disk<Map = M>>(reach: &LogView<D>, part: SegmentInfo, wait: Wait) -> Result<Scan<M>, ReadError> {
-        let path = reach.dir.join(segment::name(part.index));
+    async fn open<D: Disk<Map = M>>(view: &LogView<D>, info: SegmentInfo, wait: Wait) -> Result<Scan<M>, ReadError> {
+        let path = view.dir.join(segment::name(info.index));
         // Map the file before reading the durable end. Everything durable by then is in the map.
-        let pin = reach.state.borrow_mut().pin(part.index);
-        let map = match reach.map(&path, wait).await {
+        let pin = view.state.borrow_mut().pin(info.index);
+        let map = match view.map(&path, wait).await {
             Ok(map) => Arc::new(map),
-            Err(_) if reach.segment(part.index).is_none() => return Err(reach.purged()),
+            Err(_) if view.segment(info.index).is_none() => return Err(view.purged()),
             Err(source) => {
                 return Err(ReadError::Io {
                     action: "map",
@@ -351,12 +351,12 @@ impl<M: DiskMap + Send + Sync + 'static> Scan<M> {
         };
 
         let shared = Arc::clone(&map);
-        let status = reach
+        let status = view
             .access(&path, wait, move || segment::mapped_header(&*shared))
             .await?;
         let id = SegmentId {
-            salt: reach.state.borrow().active.segment_id.salt,
-            index: part.index,
+            salt: view.state.borrow().active.segment_id.salt,
+            index: info.index,
         };
         let damaged = |reason| ReadError::Damaged {
             path: path.clone(),
@@ -369,8 +369,8 @@ impl<M: DiskMap + Send + Sync + 'static> Scan<M> {
             _ => return Err(damaged("the segment header is corrupt")),
         };
 
-        let durable_end = reach.segment(part.index).and_then(|segment| segment.durable_end);
-        let limit = part.cut_at.or(durable_end).unwrap_or(map.len() as u64);
+        let durable_end = view.segment(info.index).and_then(|segment| segment.durable_end);
+        let limit = info.cut_at.or(durable_end).unwrap_or(map.len() as u64);
         if limit > map.len() as u64 {
             return Err(damaged("the file is shorter than expected"));
         }
@@ -381,7 +381,7 @@ impl<M: DiskMap + Send + Sync + 'static> Scan<M> {
             closed: false,
         };
         Ok(Scan {
-            segment: part,
+            segment: info,
             path,
             header,
             map,

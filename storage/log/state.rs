@@ -193,10 +193,10 @@ impl<F: DiskFile> State<F> {
         let dead: Vec<u64> = self
             .segments
             .iter()
-            .map(|part| part.index)
+            .map(|info| info.index)
             .filter(|&other| other > index)
             .collect();
-        self.segments.retain(|part| part.index <= index);
+        self.segments.retain(|info| info.index <= index);
         let last = self.segments.back_mut().expect("at least one segment remains");
         assert_eq!(last.index, index, "the truncation point is in a segment of the log");
         last.cut_at = Some(end.offset);
@@ -253,7 +253,7 @@ impl<F: DiskFile> State<F> {
 
     /// Returns the unbroken run of segments that ends with the active one.
     pub fn readable(&self) -> impl DoubleEndedIterator<Item = &SegmentInfo> {
-        let first = self.segments.iter().rposition(|part| !part.linked).unwrap_or(0);
+        let first = self.segments.iter().rposition(|info| !info.linked).unwrap_or(0);
         self.segments.range(first..)
     }
 

@@ -307,17 +307,17 @@ impl Wake for FlagWaker {
 fn rollover_wakes_the_task_that_prepares_segments() {
     let (log, ..) = open(&MemDisk::new());
     block_on(log.prepare_next()).unwrap();
-    let bell = Arc::new(FlagWaker::default());
-    let waker = Waker::from(Arc::clone(&bell));
+    let flag = Arc::new(FlagWaker::default());
+    let waker = Waker::from(Arc::clone(&flag));
     let mut wanted = pin!(log.next_wanted());
     assert!(wanted.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
 
     while log.state.borrow().active.segment_id.index == 1 {
-        assert!(!bell.0.load(Ordering::Relaxed), "the prepared segment is still unused");
+        assert!(!flag.0.load(Ordering::Relaxed), "the prepared segment is still unused");
         log.append(log.last_seq() + 1, &[0; 12_000]).unwrap();
         block_on(log.sync()).unwrap();
     }
-    assert!(bell.0.load(Ordering::Relaxed));
+    assert!(flag.0.load(Ordering::Relaxed));
 }
 
 #[test]

@@ -156,7 +156,7 @@ impl Durable {
         for &file in self.names.values() {
             files[file] = self.files.get(&file).cloned().unwrap_or_default();
         }
-        MemDisk::from_durable(self.dirs.clone(), self.names.clone(), files, inner.forgetful)
+        MemDisk::from_durable(self.dirs.clone(), self.names.clone(), files, inner.is_without_history)
     }
 }
 
@@ -216,9 +216,9 @@ fn choices(ops: &[Op]) -> Vec<Vec<Fate>> {
 }
 
 impl MemDisk {
-    /// Calls `look` with every disk that a crash at any point of the recorded run could have left. For a disk without
+    /// Calls `visit` with every disk that a crash at any point of the recorded run could have left. For a disk without
     /// history, it covers only a crash at the present point.
-    pub fn images(&self, mut look: impl FnMut(Image)) {
+    pub fn images(&self, mut visit: impl FnMut(Image)) {
         let inner = self.inner.borrow();
         let mut durable = inner.base.clone();
         let mut noted = 0;
@@ -229,7 +229,7 @@ impl MemDisk {
                 for (op, &fate) in unsynced.iter().zip(&choice) {
                     image.apply(op, fate);
                 }
-                look(Image {
+                visit(Image {
                     ops,
                     noted,
                     disk: image.disk(&inner),
@@ -244,19 +244,19 @@ impl MemDisk {
         }
     }
 
-    /// Calls `look` with the path and the bytes of each file as [`crash`](MemDisk::crash) would leave it, without a
+    /// Calls `visit` with the path and the bytes of each file as [`crash`](MemDisk::crash) would leave it, without a
     /// copy.
     ///
     /// # Panics
     /// If the disk has a history.
-    pub fn visit_durable(&self, mut look: impl FnMut(&Path, &[u8])) {
+    pub fn visit_durable(&self, mut visit: impl FnMut(&Path, &[u8])) {
         let inner = self.inner.borrow();
         assert!(
-            inner.forgetful,
+            inner.is_without_history,
             "only a disk without history keeps its durable state current"
         );
         for (path, file) in &inner.base.names {
-            look(path, inner.base.files.get(file).map_or(&[], Vec::as_slice));
+            visit(path, inner.base.files.get(file).map_or(&[], Vec::as_slice));
         }
     }
 

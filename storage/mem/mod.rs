@@ -138,7 +138,7 @@ struct Inner {
     base: Durable,
     history: Vec<Op>,
     /// Whether operations are applied directly to `base`, leaving `history` empty.
-    forgetful: bool,
+    is_without_history: bool,
     faults: Vec<Fault>,
     /// The offsets of unreadable blocks.
     lost: BTreeSet<(FileId, u64)>,
@@ -165,7 +165,7 @@ impl MemDisk {
     /// returns does not record either.
     pub fn without_history() -> MemDisk {
         let disk = MemDisk::new();
-        disk.inner.borrow_mut().forgetful = true;
+        disk.inner.borrow_mut().is_without_history = true;
         disk
     }
 
@@ -276,7 +276,7 @@ impl MemDisk {
         let inner = self.inner.borrow();
         let dirs = inner.dirs.clone();
         let names = inner.names.clone();
-        let copy = MemDisk::from_durable(dirs, names, inner.files.clone(), inner.forgetful);
+        let copy = MemDisk::from_durable(dirs, names, inner.files.clone(), inner.is_without_history);
         copy.inner.borrow_mut().lost.clone_from(&inner.lost);
         copy
     }
@@ -285,7 +285,7 @@ impl MemDisk {
         dirs: BTreeSet<PathBuf>,
         names: BTreeMap<PathBuf, FileId>,
         files: Vec<Vec<u8>>,
-        forgetful: bool,
+        is_without_history: bool,
     ) -> MemDisk {
         let base = Durable::all(&dirs, &names, &files);
         let inner = Inner {
@@ -293,7 +293,7 @@ impl MemDisk {
             names,
             files,
             base,
-            forgetful,
+            is_without_history,
             ..Inner::default()
         };
         MemDisk {
@@ -363,7 +363,7 @@ impl MemDisk {
 
 impl Inner {
     fn record(&mut self, op: Op) {
-        if self.forgetful {
+        if self.is_without_history {
             self.base.record(&op);
         } else {
             self.history.push(op);

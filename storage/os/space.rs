@@ -42,21 +42,21 @@ pub(super) struct SpaceTracker {
 impl SpaceTracker {
     /// Returns the free space of a file system. While a write is waiting for space, it is zero, whatever the file
     /// system reports.
-    pub fn free(&self, found: &StatFs) -> Option<FreeSpace> {
+    pub fn free(&self, statistics: &StatFs) -> Option<FreeSpace> {
         // ramfs is unlimited, and reports zero blocks.
-        if found.f_blocks == 0 {
+        if statistics.f_blocks == 0 {
             return None;
         }
-        let is_copy_on_write = self.is_copy_on_write.get() || is_copying(found);
-        let block_len = u64::try_from(found.f_bsize).unwrap_or(0);
+        let is_copy_on_write = self.is_copy_on_write.get() || copies_on_write(statistics);
+        let block_len = u64::try_from(statistics.f_bsize).unwrap_or(0);
         let bytes = if self.waiting.get() > 0 {
             0
         } else {
-            found.f_bavail.saturating_mul(block_len)
+            statistics.f_bavail.saturating_mul(block_len)
         };
         Some(FreeSpace {
             bytes,
-            total_bytes: found.f_blocks.saturating_mul(block_len),
+            total_bytes: statistics.f_blocks.saturating_mul(block_len),
             is_copy_on_write,
         })
     }
@@ -90,7 +90,7 @@ impl Drop for Waiting<'_> {
 /// Returns whether `path`, which need not exist yet, is on a copy-on-write file system.
 pub(super) fn is_copy_on_write(path: &Path) -> bool {
     let Some(dir) = path.parent() else { return false };
-    statfs(dir).is_ok_and(|found| is_copying(&found))
+    statfs(dir).is_ok_and(|statistics| copies_on_write(&statistics))
 }
 
 /// Returns whether `dir`, which need not exist yet, is on ext4. XFS shares the blocks of a file with its copies.
@@ -98,21 +98,21 @@ pub(super) fn never_shares_blocks(dir: &Path) -> bool {
     // The prefix gives a relative path an ancestor that exists.
     let dir = Path::new(".").join(dir);
     let nearest = dir.ancestors().find_map(|dir| statfs(dir).ok());
-    nearest.is_some_and(|found| magic(&found) == EXT4)
+    nearest.is_some_and(|statistics| magic(&statistics) == EXT4)
 }
 
-fn is_copying(found: &StatFs) -> bool {
-    COPY_ON_WRITE_MAGICS.contains(&magic(found))
+fn copies_on_write(statistics: &StatFs) -> bool {
+    COPY_ON_WRITE_MAGICS.contains(&magic(statistics))
 }
 
-fn magic(found: &StatFs) -> u64 {
+fn magic(statistics: &StatFs) -> u64 {
     // The magic number has 32 bits, and is sign-extended on some platforms.
-    found.f_type as u64 & 0xffff_ffff
+    statistics.f_type as u64 & 0xffff_ffff
 }
 
 /// On btrfs, disables copy-on-write for a file, which must be empty. If that fails, writes to the file need free space.
 pub(super) fn overwrite_in_place(path: &Path) {
-    if !statfs(path).is_ok_and(|found| magic(&found) == BTRFS) {
+    if !statfs(path).is_ok_and(|statistics| magic(&statistics) == BTRFS) {
         return;
     }
     let marked = File::open(path).and_then(|file| {

@@ -251,11 +251,11 @@ fn snapshot_is_written_and_read_with_real_files() {
 
         let snapshots = Snapshots::open(disk.clone(), dir).await.unwrap();
         let mut reader = SnapshotReader::open(&disk, &snapshots.path(5)).unwrap();
-        let mut back = Vec::new();
+        let mut read_back = Vec::new();
         while let Some(chunk) = reader.next_chunk().unwrap() {
-            back.extend_from_slice(chunk);
+            read_back.extend_from_slice(chunk);
         }
-        assert!(back == bytes);
+        assert!(read_back == bytes);
         assert_eq!(reader.metadata(), b"meta");
     });
 }

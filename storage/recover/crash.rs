@@ -29,13 +29,13 @@ fn check_images(disk: &MemDisk, oldest_snapshot: impl Fn(u64) -> u64, crashes: C
             return; // The log did not exist yet, or did not reach the snapshot.
         }
 
-        let what = crash_point(&image);
+        let case = crash_point(&image);
         let recover = |disk: &MemDisk| {
-            let (_, _, seen) = open_from(disk, from_seq).unwrap_or_else(|error| panic!("{what}: {error}"));
+            let (_, _, seen) = open_from(disk, from_seq).unwrap_or_else(|error| panic!("{case}: {error}"));
             seen
         };
         let seen = recover(&image.disk);
-        check_seen(&seen, from_seq, image.noted, &what);
+        check_seen(&seen, from_seq, image.noted, &case);
 
         if crashes == Crashes::Twice {
             // The records that one recovery has returned must survive a crash during that recovery.
@@ -43,21 +43,21 @@ fn check_images(disk: &MemDisk, oldest_snapshot: impl Fn(u64) -> u64, crashes: C
             image.disk.note(returned_seq);
             image.disk.images(|second| {
                 let acked = if second.noted > 0 { returned_seq } else { image.noted };
-                check_seen(&recover(&second.disk), from_seq, acked, &what);
+                check_seen(&recover(&second.disk), from_seq, acked, &case);
             });
         }
     });
     images
 }
 
-fn check_seen(seen: &[(u64, Vec<u8>)], from_seq: u64, acked: u64, what: &str) {
+fn check_seen(seen: &[(u64, Vec<u8>)], from_seq: u64, acked: u64, case: &str) {
     let last = from_seq + seen.len() as u64;
     assert_eq!(
         seen,
         expected(from_seq + 1..=last),
-        "{what}: only what was appended, in order"
+        "{case}: only what was appended, in order"
     );
-    assert!(last >= acked, "{what}: acknowledged up to {acked}, found up to {last}");
+    assert!(last >= acked, "{case}: acknowledged up to {acked}, found up to {last}");
 }
 
 /// Appends and syncs `batches` batches of `size` records, and notes each acknowledged seq.
@@ -188,7 +188,7 @@ enum Step {
     Truncate(u8),
     /// The power fails during a truncation, after `syncs` syncs.
     CrashTruncating {
-        part: u8,
+        fraction: u8,
         syncs: usize,
         seed: u64,
     },
@@ -212,7 +212,7 @@ fn step() -> impl Strategy<Value = Step> {
         1 => any::<u8>().prop_map(Step::Purge),
         1 => any::<u8>().prop_map(Step::Truncate),
         1 => (any::<u8>(), 0usize..6, any::<u64>())
-            .prop_map(|(part, syncs, seed)| Step::CrashTruncating { part, syncs, seed }),
+            .prop_map(|(fraction, syncs, seed)| Step::CrashTruncating { fraction, syncs, seed }),
         1 => any::<bool>().prop_map(|syncing| Step::Kill { syncing }),
         3 => (any::<bool>(), any::<u64>()).prop_map(|(syncing, seed)| Step::Crash { syncing, seed }),
     ]
@@ -254,12 +254,12 @@ impl World {
             Step::Sync => self.acked = block_on(self.log().sync()).unwrap() as usize,
             Step::Mark => block_on(self.log().mark()).unwrap(),
             Step::Prepare => block_on(self.log().prepare_next()).unwrap(),
-            Step::Purge(part) => {
-                self.snapshot = self.snapshot.max(self.acked * usize::from(part) / 256);
+            Step::Purge(fraction) => {
+                self.snapshot = self.snapshot.max(self.acked * usize::from(fraction) / 256);
                 block_on(self.log().purge_before(self.snapshot as u64)).unwrap();
             }
-            Step::Truncate(part) => {
-                let target = self.target(part);
+            Step::Truncate(fraction) => {
+                let target = self.target(fraction);
                 let truncated = block_on(self.log().truncate_after(target as u64)).unwrap();
                 assert_eq!(truncated.last_seq as usize, target);
                 self.model.truncate(target);
@@ -267,7 +267,7 @@ impl World {
                 // From now on, the same seqs get different payloads.
                 self.restarts += 1;
             }
-            Step::CrashTruncating { part, syncs, seed } => self.crash_truncating(part, syncs, seed),
+            Step::CrashTruncating { fraction, syncs, seed } => self.crash_truncating(fraction, syncs, seed),
             Step::Kill { syncing } => {
                 self.stop(syncing);
                 self.restart();
@@ -292,14 +292,14 @@ impl World {
         }
     }
 
-    fn target(&self, part: u8) -> usize {
-        self.snapshot + (self.model.len() - self.snapshot) * usize::from(part) / 255
+    fn target(&self, fraction: u8) -> usize {
+        self.snapshot + (self.model.len() - self.snapshot) * usize::from(fraction) / 255
     }
 
     /// Crashes during a truncation. The result must be the old log with every acknowledged record, or the log up to the
     /// target.
-    fn crash_truncating(&mut self, part: u8, syncs: usize, seed: u64) {
-        let target = self.target(part);
+    fn crash_truncating(&mut self, fraction: u8, syncs: usize, seed: u64) {
+        let target = self.target(fraction);
         let log = self.log.take().expect("open between steps");
         self.disk.hold_syncs_after(syncs);
         let done = block_on(poll_once(log.truncate_after(target as u64))).is_some();

@@ -141,7 +141,7 @@ async fn clean_directory<D: Disk>(
         if let Some(index) = segment::index_of(&entry.name) {
             // A lower segment that is not in the table was dropped by a truncation, which the caller's sync has made
             // durable.
-            if segments.iter().any(|part| part.index == index) {
+            if segments.iter().any(|info| info.index == index) {
                 continue;
             }
             let is_successor = index == active_index + 1;

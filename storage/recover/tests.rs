@@ -51,8 +51,8 @@ fn batches(disk: &MemDisk, index: u64) -> Vec<u64> {
     };
     let mut cursor = Cursor::start(&header);
     let mut offsets = vec![cursor.offset];
-    while let Next::Batch { behind, .. } = segment::next(header.segment_id, &bytes, &cursor, None) {
-        cursor = behind;
+    while let Next::Batch { after, .. } = segment::next(header.segment_id, &bytes, &cursor, None) {
+        cursor = after;
         offsets.push(cursor.offset);
     }
     offsets

@@ -132,11 +132,11 @@ impl<V: FnMut(u64, &[u8]) -> Result<(), VisitError>, P: FnMut(u64, u64)> Walk<V,
 
         while !stop.closed && cut_at.is_none_or(|cut_at| stop.cursor.offset < cut_at) {
             match segment::next(segment.header.segment_id, &segment.map, &stop.cursor, cut_at) {
-                Next::Batch { batch, records, behind } => {
+                Next::Batch { batch, records, after } => {
                     self.visit_records(segment, stop.cursor.offset, records)?;
-                    self.progress.advance_to(behind.offset);
+                    self.progress.advance_to(after.offset);
                     stop.last_batch_at = stop.cursor.offset;
-                    stop.cursor = behind;
+                    stop.cursor = after;
                     stop.closed = batch.closes_segment();
                     stop.has_records = batch.count > 0;
                 }

@@ -84,11 +84,11 @@ fn every_crash_leaves_the_value_before_or_after() {
     let mut images = 0;
     disk.images(|image| {
         images += 1;
-        let what = crash_point(&image);
-        let (register, found) = open(&image.disk).unwrap_or_else(|error| panic!("{what}: {error}"));
+        let case = crash_point(&image);
+        let (register, found) = open(&image.disk).unwrap_or_else(|error| panic!("{case}: {error}"));
         let found = number(found.as_deref(), 4);
-        assert!(found >= image.noted, "{what}: {found} after {}", image.noted);
-        assert!(found <= image.noted + 1, "{what}: {found} after {}", image.noted);
+        assert!(found >= image.noted, "{case}: {found} after {}", image.noted);
+        assert!(found <= image.noted + 1, "{case}: {found} after {}", image.noted);
 
         // A value that was returned once must survive, and must be durable before the next save overwrites the other
         // slot.
@@ -99,7 +99,7 @@ fn every_crash_leaves_the_value_before_or_after() {
             let is_earlier_value = !was_returned && again <= found;
             assert!(
                 again == found || again == 5 || is_earlier_value,
-                "{what}: {found}, then {again}"
+                "{case}: {found}, then {again}"
             );
         });
     });
@@ -157,19 +157,19 @@ fn damage_to_one_slot_loses_nothing_and_is_repaired() {
     block_on(register.save(&value(1))).unwrap();
     block_on(register.save(&value(2))).unwrap();
 
-    for place in 0..2 {
+    for slot_index in 0..2 {
         for bit in 0..8 * SLOT_LEN {
             let damaged = disk.copy();
-            damaged.corrupt(path, |bytes| bytes[place * BLOCK + bit / 8] ^= 1 << (bit % 8));
+            damaged.corrupt(path, |bytes| bytes[slot_index * BLOCK + bit / 8] ^= 1 << (bit % 8));
             let (register, found) = open(&damaged).unwrap();
-            assert_eq!(found, Some(value(2)), "bit {bit} of slot {place}");
+            assert_eq!(found, Some(value(2)), "bit {bit} of slot {slot_index}");
 
             block_on(register.restore_redundancy()).unwrap();
-            damaged.corrupt(path, |bytes| bytes[(1 - place) * BLOCK] ^= 1);
+            damaged.corrupt(path, |bytes| bytes[(1 - slot_index) * BLOCK] ^= 1);
             assert_eq!(
                 stored(&damaged),
                 Some(value(2)),
-                "bit {bit} of slot {place}, and then the other"
+                "bit {bit} of slot {slot_index}, and then the other"
             );
         }
     }

@@ -155,23 +155,23 @@ fn removed_data_survives_a_power_failure_at_any_point() {
     assert!(samples.len() >= 2);
 
     block_on(repair(&disk, &options(), 0)).unwrap();
-    let check = |disk: &MemDisk, what: &str| {
+    let check = |disk: &MemDisk, case: &str| {
         let files: Vec<Vec<u8>> = disk.paths().iter().map(|path| disk.bytes(path).unwrap()).collect();
         for (number, sample) in samples.iter().enumerate() {
             let is_kept = files
                 .iter()
                 .any(|bytes| bytes.windows(sample.len()).any(|part| part == sample));
-            assert!(is_kept, "{what}: of segment {}", number + 2);
+            assert!(is_kept, "{case}: of segment {}", number + 2);
         }
     };
 
     disk.images(|image| {
-        let what = crash_point(&image);
-        check(&image.disk, &what);
+        let case = crash_point(&image);
+        check(&image.disk, &case);
         // Part of the segment may be wiped. The next repair must not overwrite what the first one saved.
         if open_from(&image.disk, 0).is_err() {
             block_on(repair(&image.disk, &options(), 0)).unwrap();
-            check(&image.disk, &what);
+            check(&image.disk, &case);
         }
     });
 }

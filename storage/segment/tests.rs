@@ -104,10 +104,10 @@ fn image() -> (Vec<u8>, Vec<Cursor>) {
 fn walk_stops_where_nothing_was_written() {
     let (bytes, cursors) = image();
     for pair in cursors.windows(2) {
-        let Next::Batch { behind, .. } = next(head().segment_id, &bytes, &pair[0], None) else {
+        let Next::Batch { after, .. } = next(head().segment_id, &bytes, &pair[0], None) else {
             panic!("a batch")
         };
-        assert_eq!(behind, pair[1]);
+        assert_eq!(after, pair[1]);
     }
     assert_eq!(next(head().segment_id, &bytes, &cursors[3], None), Next::Nothing);
 }

@@ -285,10 +285,10 @@ fn crash_images_hold_the_snapshot_whole_or_the_one_before() {
     let mut images = 0;
     disk.images(|image| {
         images += 1;
-        let what = crash_point(&image);
-        let loaded = load(&image.disk).unwrap_or_else(|error| panic!("{what}: {error}"));
+        let case = crash_point(&image);
+        let loaded = load(&image.disk).unwrap_or_else(|error| panic!("{case}: {error}"));
         let seq = loaded.as_ref().map_or(0, |loaded| loaded.seq);
-        assert!(seq >= image.noted, "{what}: {seq}");
+        assert!(seq >= image.noted, "{case}: {seq}");
 
         match loaded {
             Some(loaded) if seq == 20 => assert!(loaded.state == payload(2 * CHUNK_LEN)),
@@ -297,7 +297,7 @@ fn crash_images_hold_the_snapshot_whole_or_the_one_before() {
         }
 
         for path in image.disk.paths() {
-            assert!(path.extension().is_none_or(|extension| extension != "tmp"), "{what}");
+            assert!(path.extension().is_none_or(|extension| extension != "tmp"), "{case}");
         }
     });
     assert!(images > 50, "{images}");

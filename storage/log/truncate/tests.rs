@@ -16,7 +16,7 @@ fn newer(seq: u64) -> Vec<u8> {
 }
 
 /// Returns the records that [`write_newer`] appends for these seqs.
-fn newly(seqs: impl IntoIterator<Item = u64>) -> Seen {
+fn newer_records(seqs: impl IntoIterator<Item = u64>) -> Seen {
     seqs.into_iter().map(|seq| (seq, newer(seq))).collect()
 }
 
@@ -75,7 +75,7 @@ fn later_records_are_removed_and_the_log_continues() {
         assert_eq!(replayed(&disk.crash()), expected(1..=seq), "after {seq}");
 
         write_newer(&log, seq + 1..=seq + 150);
-        let seen = [expected(1..=seq), newly(seq + 1..=seq + 150)].concat();
+        let seen = [expected(1..=seq), newer_records(seq + 1..=seq + 150)].concat();
         assert_eq!(replayed(&disk.crash()), seen, "after {seq}");
     }
 }
@@ -108,7 +108,7 @@ fn log_can_be_truncated_repeatedly() {
     block_on(log.truncate_after(150)).unwrap();
     write(&log, 151..=300);
     drop(log);
-    let seen = [expected(1..=2), newly(3..=150), expected(151..=300)].concat();
+    let seen = [expected(1..=2), newer_records(3..=150), expected(151..=300)].concat();
     let (log, _, found) = open(&disk);
     assert_eq!(found, seen);
     assert!(block_on(log.purge_before(290)).unwrap() > 1);
@@ -154,7 +154,10 @@ fn pending_records_are_removed_too() {
         assert_eq!(log.last_seq(), seq);
         assert_eq!(log.pending(), 0);
         write_newer(&log, [seq + 1]);
-        assert_eq!(replayed(&disk.crash()), [expected(1..=seq), newly([seq + 1])].concat());
+        assert_eq!(
+            replayed(&disk.crash()),
+            [expected(1..=seq), newer_records([seq + 1])].concat()
+        );
     }
 }
 
@@ -177,7 +180,10 @@ fn below_the_oldest_record_nothing_is_changed() {
     assert_eq!(block_on(log.truncate_after(oldest)).unwrap(), removed_after(oldest));
 
     write_newer(&log, oldest + 1..=oldest + 9);
-    assert_eq!(replayed_from(&disk.crash(), oldest), newly(oldest + 1..=oldest + 9));
+    assert_eq!(
+        replayed_from(&disk.crash(), oldest),
+        newer_records(oldest + 1..=oldest + 9)
+    );
 }
 
 #[test]
@@ -208,7 +214,10 @@ fn truncated_segments_are_removed_and_damage_after_the_end_is_ignored() {
     let end = disk.bytes(&path).unwrap().len();
     disk.corrupt(&path, |bytes| bytes[end / 2..].fill(0xEE));
     write_newer(&log, [51]);
-    assert_eq!(replayed(&disk.crash()), [expected(1..=50), newly([51])].concat());
+    assert_eq!(
+        replayed(&disk.crash()),
+        [expected(1..=50), newer_records([51])].concat()
+    );
 }
 
 #[test]
@@ -286,15 +295,15 @@ fn every_failing_call_leaves_one_log_or_the_other() {
                 disk.fail(call, skip, 1, kind);
                 let result = block_on(log.truncate_after(100));
                 disk.clear_faults();
-                let what = format!("{call:?} {skip}: {result:?}");
+                let case = format!("{call:?} {skip}: {result:?}");
                 match &result {
-                    Ok(truncated) => assert_eq!(truncated.last_seq, 100, "{what}"),
-                    Err(TruncateError::Sync(_)) => assert_eq!(log.append(500, b""), Err(AppendError::Failed), "{what}"),
+                    Ok(truncated) => assert_eq!(truncated.last_seq, 100, "{case}"),
+                    Err(TruncateError::Sync(_)) => assert_eq!(log.append(500, b""), Err(AppendError::Failed), "{case}"),
                     Err(_) => {
-                        assert_eq!(log.last_seq(), 300, "{what}");
-                        assert_eq!(replayed(&disk.crash()), expected(1..=300), "{what}");
+                        assert_eq!(log.last_seq(), 300, "{case}");
+                        assert_eq!(replayed(&disk.crash()), expected(1..=300), "{case}");
                         let retried = block_on(log.truncate_after(100)).unwrap();
-                        assert_eq!(retried.last_seq, 100, "{what}: again");
+                        assert_eq!(retried.last_seq, 100, "{case}: again");
                     }
                 }
                 if result.is_err() {
@@ -305,8 +314,8 @@ fn every_failing_call_leaves_one_log_or_the_other() {
                 for disk in [disk.crash(), disk.copy()] {
                     let (log, recovered, seen) = open(&disk);
                     let is_old = result.is_err() && recovered.last_seq == 300;
-                    assert!(recovered.last_seq == 100 || is_old, "{what}");
-                    assert_eq!(seen, expected(1..=recovered.last_seq), "{what}");
+                    assert!(recovered.last_seq == 100 || is_old, "{case}");
+                    assert_eq!(seen, expected(1..=recovered.last_seq), "{case}");
                     write_newer(&log, [recovered.last_seq + 1]);
                 }
             }
@@ -368,7 +377,7 @@ fn dropped_truncation_leaves_one_log_or_the_other() {
 
         for disk in [disk.crash(), disk.copy()] {
             let seen = replayed(&disk);
-            let newer = [expected(1..=100), newly([101])].concat();
+            let newer = [expected(1..=100), newer_records([101])].concat();
             assert!(
                 seen == newer || seen == expected(1..=100) || seen == expected(1..=300),
                 "{syncs}"

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::{newer, newly, write_newer, written};
+use super::{newer, newer_records, write_newer, written};
 use crate::log::tests::{crash_point, expected, open, open_from};
 use crate::mem::{MemDisk, block_on};
 use crate::snapshot::{SnapshotWriter, Snapshots};
@@ -34,30 +34,30 @@ fn check_crashes(before: &MemDisk, last: u64, seq: u64, next: NextSegment) -> us
     let mut images = 0;
     disk.images(|image| {
         images += 1;
-        let what = format!("after {seq} of {last}, {}", crash_point(&image));
-        let (log, recovered, seen) = open_from(&image.disk, 0).unwrap_or_else(|error| panic!("{what}: {error}"));
+        let case = format!("after {seq} of {last}, {}", crash_point(&image));
+        let (log, recovered, seen) = open_from(&image.disk, 0).unwrap_or_else(|error| panic!("{case}: {error}"));
         if image.noted == 0 && recovered.last_seq == last {
-            assert_eq!(seen, expected(1..=last), "{what}: the old log");
+            assert_eq!(seen, expected(1..=last), "{case}: the old log");
         } else {
             let found = recovered.last_seq;
-            assert!(found >= seq.max(image.noted), "{what}: {found}");
-            assert!(found <= seq + 3, "{what}: {found}");
+            assert!(found >= seq.max(image.noted), "{case}: {found}");
+            assert!(found <= seq + 3, "{case}: {found}");
             assert_eq!(
                 seen,
-                [expected(1..=seq), newly(seq + 1..=found)].concat(),
-                "{what}: the truncated log"
+                [expected(1..=seq), newer_records(seq + 1..=found)].concat(),
+                "{case}: the truncated log"
             );
         }
 
         write_newer(&log, [recovered.last_seq + 1]);
         // The records that one recovery has returned must survive a second crash, during or after that recovery.
         image.disk.images(|second| {
-            let what = format!("{what}, then {}", crash_point(&second));
-            let (.., again) = open_from(&second.disk, 0).unwrap_or_else(|error| panic!("{what}: {error}"));
-            let with_new_record = [seen.clone(), newly([recovered.last_seq + 1])].concat();
+            let case = format!("{case}, then {}", crash_point(&second));
+            let (.., again) = open_from(&second.disk, 0).unwrap_or_else(|error| panic!("{case}: {error}"));
+            let with_new_record = [seen.clone(), newer_records([recovered.last_seq + 1])].concat();
             let may_be_old = second.ops < image.disk.recorded() && image.noted == 0 && recovered.last_seq == seq;
             let is_old = may_be_old && again == expected(1..=last);
-            assert!(again == seen || again == with_new_record || is_old, "{what}");
+            assert!(again == seen || again == with_new_record || is_old, "{case}");
         });
     });
     images
@@ -100,7 +100,7 @@ fn every_crash_of_a_truncation_into_a_recycled_segment_recovers() {
     disk.images(|image| {
         let (_, recovered, seen) = open_from(&image.disk, oldest).unwrap();
         let last = recovered.last_seq;
-        let truncated = [expected(oldest + 1..=450), newly(451..=last)].concat();
+        let truncated = [expected(oldest + 1..=450), newer_records(451..=last)].concat();
         let is_old = image.noted == 0 && seen == expected(oldest + 1..=500);
         let is_truncated = seen == truncated && last >= image.noted;
         assert!(is_old || is_truncated, "operation {}: {last}", image.ops);
@@ -142,7 +142,7 @@ fn later_snapshots_are_removed_first_and_every_crash_leaves_a_consistent_state()
         let (.., seen) = open_from(&image.disk, from).unwrap();
         let last = from + seen.len() as u64;
         let is_old = image.noted == 0 && seen == expected(from + 1..=300);
-        let truncated = [expected(51..=100), newly(101..=last)].concat();
+        let truncated = [expected(51..=100), newer_records(101..=last)].concat();
         let is_truncated = from == 50 && seen == truncated && last >= image.noted;
         assert!(is_old || is_truncated, "operation {}: {from} to {last}", image.ops);
     });
