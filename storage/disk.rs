@@ -301,8 +301,8 @@ pub async fn write_zeros<F: DiskFile>(file: &F, from: u64, to: u64) -> io::Resul
     write_zeros_while(file, from, to, async |_| true).await
 }
 
-/// Like [`write_zeros`], but stops when `should_continue` returns false. It is called after each slice with the offset reached,
-/// and may sleep.
+/// Like [`write_zeros`], but stops when `should_continue` returns false. It is called after each slice with the
+/// offset reached, and may sleep.
 ///
 /// # Errors
 /// If a write fails.

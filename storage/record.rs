@@ -3,9 +3,10 @@
 //!
 //! ```text
 //! batch   0 magic u32   4 crc u32          8 salt u64          16 segment index u64
-//!        24 durable segment index u64     32 durable offset u64    (everything before it was durable when this was written)
-//!        40 chain u32 (crc of the record before)   44 end chain u32 (crc of its last record)   48 len u32 (of its records)
-//!        52 count u32                     56 flags u32             60 zero
+//!        24 durable segment index u64     32 durable offset u64
+//!           (everything before that position was durable when this batch was written)
+//!        40 chain u32 (crc of the record before)    44 end chain u32 (crc of its last record)
+//!        48 len u32 (of its records)      52 count u32        56 flags u32        60 zero
 //! record  0 len u32 (of the payload)  4 crc u32  8 seq u64  16 payload, padded with zeros to 8 bytes
 //! ```
 //!

@@ -14,7 +14,7 @@
 //! valid, file too short         any                any                      Corrupt: file was shortened
 //! newer format                  any                any                      Version
 //! unreadable                    any                any                      Corrupt: it may have been durable
-//! empty or damaged              no                 no                       unused: prepared, or its first batch was torn
+//! empty or damaged              no                 no                       unused: prepared, or a torn first batch
 //! empty or damaged              no                 yes                      Corrupt: the header was durable
 //! empty or damaged              yes                any                      Corrupt: the header was durable
 //! any                           yes, truncates it  any                      not part of the log: removed

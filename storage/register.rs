@@ -3,7 +3,8 @@
 //!
 //! ```text
 //! slot n at n * BLOCK, for n = 0 and 1
-//!     0 magic "ringslot"    8 version u32    12 crc u32    16 number u64    24 len u32    28 zero    32 value, zeros to 512
+//!     0 magic "ringslot"    8 version u32    12 crc u32    16 number u64    24 len u32    28 zero
+//!    32 value, zeros to 512
 //! ```
 //!
 //! Numbers are little-endian. The CRC covers bytes 8..12 and 16..512. A slot fits into one 512-byte sector.

@@ -139,7 +139,12 @@ impl<D: Disk> Repairer<'_, D> {
                 .map_err(io("write", &saved))?;
         }
         if let Some(offset) = map.lost() {
-            tracing::warn!(path = %path.display(), offset, "unreadable pages are saved as zeros in {}", saved.display());
+            tracing::warn!(
+                path = %path.display(),
+                offset,
+                "unreadable pages are saved as zeros in {}",
+                saved.display()
+            );
         }
         copy.sync().await.map_err(io("sync", &saved))?;
         self.sync_dir().await?;

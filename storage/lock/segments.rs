@@ -152,7 +152,11 @@ fn is_locked(path: &Path) -> bool {
     match probe() {
         Ok(oldest) => oldest == Some(Extent::Byte),
         Err(error) => {
-            tracing::warn!(path = %path.display(), %error, "cannot check for unfinished writes of the previous process");
+            tracing::warn!(
+                path = %path.display(),
+                %error,
+                "cannot check for unfinished writes of the previous process"
+            );
             false
         }
     }

@@ -5,8 +5,10 @@
 //! block 0   0 magic "ringsnap"   8 version u32   12 crc u32   16 seq u64   24 chunk_len u32   28 zero
 //! chunk k   at BLOCK + k * chunk_len:   0 crc u32   4 len u32   8 number u32   12 flags u32 (1: the last)   16 payload
 //! trailer   at the next block after the last chunk's payload:
-//!           0 magic "ringtail"   8 crc u32   12 chain u32   16 payload_len u64   24 chunks u64   32 metadata_len u32   36 metadata
-//! footer    the last 16 bytes of the trailer's last block:   0 magic "ringfoot"   8 blocks of the trailer u32   12 crc u32
+//!           0 magic "ringtail"   8 crc u32   12 chain u32   16 payload_len u64   24 chunks u64
+//!          32 metadata_len u32   36 metadata
+//! footer    the last 16 bytes of the trailer's last block:
+//!           0 magic "ringfoot"   8 blocks of the trailer u32   12 crc u32
 //! ```
 //!
 //! Numbers are little-endian. Each chunk's CRC continues that of the previous chunk, and the first continues the

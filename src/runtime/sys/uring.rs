@@ -74,7 +74,8 @@ pub(crate) fn probe() -> io::Result<()> {
 fn explain(error: io::Error) -> io::Error {
     let cause = match Errno::from_io_error(&error) {
         Some(Errno::PERM | Errno::ACCESS | Errno::NOSYS) => {
-            "io_uring is blocked by a seccomp filter, a security module or kernel.io_uring_disabled, or the kernel lacks it"
+            "io_uring is blocked by a seccomp filter, a security module or kernel.io_uring_disabled, or the \
+             kernel lacks it"
         }
         Some(Errno::NOMEM) => "the limit on locked memory is too low for io_uring",
         _ => return error,
