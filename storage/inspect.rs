@@ -6,7 +6,7 @@
 use std::io;
 use std::path::Path;
 
-use crate::disk::{Disk, join};
+use crate::disk::Disk;
 use crate::error::OpenError;
 use crate::log::LogOptions;
 use crate::recover;
@@ -41,6 +41,7 @@ pub async fn inspect<D: Disk>(disk: &D, dir: &Path) -> io::Result<LogPresence> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(LogPresence::Nothing),
         entries => entries?,
     };
+
     let mut indices: Vec<u64> = entries
         .iter()
         .filter_map(|entry| segment::index_of(&entry.name))
@@ -56,13 +57,16 @@ pub async fn inspect<D: Disk>(disk: &D, dir: &Path) -> io::Result<LogPresence> {
             LogPresence::Nothing
         });
     }
+
     // The newest segment may be prepared but unused, and then has no header yet.
     for index in indices.into_iter().rev() {
-        if let HeaderStatus::Header(header) = segment::mapped_header(&disk.map(&join(dir, &segment::name(index)))?) {
-            return Ok(LogPresence::Log(Some(LogSummary {
-                salt: header.home.salt,
+        let map = disk.map(&dir.join(segment::name(index)))?;
+        if let HeaderStatus::Header(header) = segment::mapped_header(&map) {
+            let summary = LogSummary {
+                salt: header.segment_id.salt,
                 prev_seq: header.prev_seq,
-            })));
+            };
+            return Ok(LogPresence::Log(Some(summary)));
         }
     }
     Ok(LogPresence::Log(None))
@@ -73,8 +77,8 @@ pub async fn inspect<D: Disk>(disk: &D, dir: &Path) -> io::Result<LogPresence> {
 /// # Errors
 /// If the log could not be opened for a state that ends at `from_seq`.
 pub async fn last_seq<D: Disk>(disk: &D, dir: &Path, from_seq: u64) -> Result<u64, OpenError> {
-    let exam = recover::examine(disk, &LogOptions::new(dir, 0), from_seq).await?;
-    Ok(exam.recovered.last_seq)
+    let scan = recover::examine(disk, &LogOptions::new(dir, 0), from_seq).await?;
+    Ok(scan.recovered.last_seq)
 }
 
 // Names from earlier releases.
@@ -94,14 +98,15 @@ mod tests {
         let disk = MemDisk::new();
         let dir = Path::new("/log");
         assert_eq!(block_on(inspect(&disk, dir)).unwrap(), LogPresence::Nothing);
+
         let (log, ..) = open(&disk);
         write(&log, 1..=400);
-        let LogPresence::Log(Some(sign)) = block_on(inspect(&disk, dir)).unwrap() else {
+        let LogPresence::Log(Some(summary)) = block_on(inspect(&disk, dir)).unwrap() else {
             panic!("there is a log")
         };
-        assert_eq!(sign.salt, options().salt);
-        assert!((1..400).contains(&sign.prev_seq), "{sign:?}");
-        assert_eq!(block_on(last_seq(&disk, dir, sign.prev_seq)).unwrap(), 400);
+        assert_eq!(summary.salt, options().salt);
+        assert!((1..400).contains(&summary.prev_seq), "{summary:?}");
+        assert_eq!(block_on(last_seq(&disk, dir, summary.prev_seq)).unwrap(), 400);
         assert!(
             block_on(last_seq(&disk, dir, 401)).is_err(),
             "the state is newer than the log"
@@ -114,10 +119,12 @@ mod tests {
         let dir = Path::new("/log");
         let (log, ..) = open(&disk);
         write(&log, 1..=3);
+
         for path in disk.paths() {
             disk.corrupt(&path, |bytes| bytes[20] ^= 1);
         }
         assert_eq!(block_on(inspect(&disk, dir)).unwrap(), LogPresence::Log(None));
+
         for path in disk.paths() {
             block_on(disk.rename(&path, &dir.join("new.0000000000000001"))).unwrap();
         }

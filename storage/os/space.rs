@@ -18,9 +18,11 @@ use rustix::fs::{IFlags, StatFs, ioctl_getflags, ioctl_setflags, statfs};
 
 use crate::disk::FreeSpace;
 
-/// The statfs(2) magic numbers of copy-on-write file systems: btrfs, ZFS, bcachefs.
-const COPY_ON_WRITE_MAGICS: [u64; 3] = [BTRFS, 0x2fc1_2fc1, 0xca45_1a4e];
+/// The statfs(2) magic numbers of copy-on-write file systems.
+const COPY_ON_WRITE_MAGICS: [u64; 3] = [BTRFS, ZFS, BCACHEFS];
 const BTRFS: u64 = 0x9123_683e;
+const ZFS: u64 = 0x2fc1_2fc1;
+const BCACHEFS: u64 = 0xca45_1a4e;
 /// ext2 and ext3 have the same number.
 const EXT4: u64 = 0xef53;
 
@@ -34,28 +36,28 @@ pub(super) struct SpaceTracker {
     waiting: Cell<usize>,
     /// Whether a write to allocated blocks has ever run out of space, which means that they are shared with a snapshot
     /// or a clone.
-    is_copied: Cell<bool>,
+    is_copy_on_write: Cell<bool>,
 }
 
 impl SpaceTracker {
-    /// Returns the free space of a file system. While a write is waiting for space, it is zero, whatever the file system
-    /// reports.
-    pub fn free(&self, found: &StatFs) -> Option<FreeSpace> {
+    /// Returns the free space of a file system. While a write is waiting for space, it is zero, whatever the file
+    /// system reports.
+    pub fn free(&self, statistics: &StatFs) -> Option<FreeSpace> {
         // ramfs is unlimited, and reports zero blocks.
-        if found.f_blocks == 0 {
+        if statistics.f_blocks == 0 {
             return None;
         }
-        let is_copied = self.is_copied.get() || is_copying(found);
-        let block_len = u64::try_from(found.f_bsize).unwrap_or(0);
+        let is_copy_on_write = self.is_copy_on_write.get() || copies_on_write(statistics);
+        let block_len = u64::try_from(statistics.f_bsize).unwrap_or(0);
         let bytes = if self.waiting.get() > 0 {
             0
         } else {
-            found.f_bavail.saturating_mul(block_len)
+            statistics.f_bavail.saturating_mul(block_len)
         };
         Some(FreeSpace {
             bytes,
-            total_bytes: found.f_blocks.saturating_mul(block_len),
-            is_copied,
+            total_bytes: statistics.f_blocks.saturating_mul(block_len),
+            is_copy_on_write,
         })
     }
 
@@ -65,11 +67,11 @@ impl SpaceTracker {
         if waiting.is_none() {
             tracing::error!(
                 "cannot overwrite {}, because the copy-on-write file system has no free space: {error}. The \
-                     write is not acknowledged; free some space, and writes resume automatically",
+                 write is not acknowledged; free some space, and writes resume automatically",
                 path.display()
             );
             self.waiting.set(self.waiting.get() + 1);
-            self.is_copied.set(true);
+            self.is_copy_on_write.set(true);
             *waiting = Some(Waiting(self));
         }
         runtime::sleep(RETRY_DELAY).await;
@@ -87,31 +89,30 @@ impl Drop for Waiting<'_> {
 
 /// Returns whether `path`, which need not exist yet, is on a copy-on-write file system.
 pub(super) fn is_copy_on_write(path: &Path) -> bool {
-    path.parent()
-        .is_some_and(|dir| statfs(dir).is_ok_and(|found| is_copying(&found)))
+    let Some(dir) = path.parent() else { return false };
+    statfs(dir).is_ok_and(|statistics| copies_on_write(&statistics))
 }
 
 /// Returns whether `dir`, which need not exist yet, is on ext4. XFS shares the blocks of a file with its copies.
 pub(super) fn never_shares_blocks(dir: &Path) -> bool {
-    Path::new(".")
-        .join(dir)
-        .ancestors()
-        .find_map(|dir| statfs(dir).ok())
-        .is_some_and(|found| magic(&found) == EXT4)
+    // The prefix gives a relative path an ancestor that exists.
+    let dir = Path::new(".").join(dir);
+    let nearest = dir.ancestors().find_map(|dir| statfs(dir).ok());
+    nearest.is_some_and(|statistics| magic(&statistics) == EXT4)
 }
 
-fn is_copying(found: &StatFs) -> bool {
-    COPY_ON_WRITE_MAGICS.contains(&magic(found))
+fn copies_on_write(statistics: &StatFs) -> bool {
+    COPY_ON_WRITE_MAGICS.contains(&magic(statistics))
 }
 
-fn magic(found: &StatFs) -> u64 {
+fn magic(statistics: &StatFs) -> u64 {
     // The magic number has 32 bits, and is sign-extended on some platforms.
-    found.f_type as u64 & 0xffff_ffff
+    statistics.f_type as u64 & 0xffff_ffff
 }
 
 /// On btrfs, disables copy-on-write for a file, which must be empty. If that fails, writes to the file need free space.
 pub(super) fn overwrite_in_place(path: &Path) {
-    if !statfs(path).is_ok_and(|found| magic(&found) == BTRFS) {
+    if !statfs(path).is_ok_and(|statistics| magic(&statistics) == BTRFS) {
         return;
     }
     let marked = File::open(path).and_then(|file| {
