@@ -143,7 +143,8 @@ impl AdminClient {
             let mut sender = AdminClient::open(stream, host).await?;
             let response = sender
                 .send(Request::get("/live").header(HOST, &self.host), Bytes::new())
-                .await?;
+                .await
+                .map_err(|error| error.to_string())?;
             Ok((sender, response))
         };
         match exchange.await {
@@ -158,7 +159,7 @@ impl AdminClient {
     /// Starts TLS, if it is enabled, and HTTP.
     async fn open(stream: TcpStream, host: &str) -> Result<Connection, String> {
         let Some(settings) = transport::settings() else {
-            return Connection::open(stream).await;
+            return Connection::open(stream).await.map_err(|error| error.to_string());
         };
         let name = transport::server_name(host.trim_matches(['[', ']'])).map_err(|error| error.to_string())?;
         let sealed = timeout(CONNECT_TIMEOUT, TlsConnector::from(settings).connect(name, stream)).await;
@@ -168,6 +169,7 @@ impl AdminClient {
                 .map_err(|error| with_cause(&error))?,
         )
         .await
+        .map_err(|error| error.to_string())
     }
 
     /// Sends a GET request and returns the response as soon as its headers arrive.
@@ -264,7 +266,8 @@ impl AdminClient {
         }
         let answer = timeout(silence, sender.send(request, body))
             .await
-            .map_err(|late| late.to_string())??;
+            .map_err(|late| late.to_string())?
+            .map_err(|error| error.to_string())?;
         self.sender = Some(sender);
         Ok(answer)
     }
@@ -305,4 +308,5 @@ pub async fn read_body(answer: Response<Incoming>) -> Result<Bytes, String> {
     timeout(RESPONSE_TIMEOUT, http_client::read_body(answer, BODY_LEN_MAX))
         .await
         .map_err(|late| late.to_string())?
+        .map_err(|error| error.to_string())
 }

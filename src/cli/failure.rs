@@ -4,6 +4,7 @@ use std::fmt::Display;
 
 use client::core::Failure;
 use client::error::{ClientError, describe_code};
+use output::stdout::PrintError;
 use tree::code::Code;
 
 /// Why a `cli` command failed.
@@ -39,6 +40,12 @@ impl From<String> for CliError {
             hint: None,
             is_session_loss: false,
         }
+    }
+}
+
+impl From<PrintError> for CliError {
+    fn from(error: PrintError) -> CliError {
+        CliError::from(error.to_string())
     }
 }
 

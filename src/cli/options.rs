@@ -4,7 +4,7 @@ use std::slice::Iter;
 use std::str::FromStr;
 use std::time::Duration;
 
-use output::duration::to_millis;
+use output::duration::{DurationError, to_millis};
 
 use crate::failure::CliError;
 
@@ -49,7 +49,7 @@ pub enum OptionError {
         /// The value as the user typed it.
         value: String,
         /// The message of the duration parser.
-        reason: String,
+        reason: DurationError,
     },
 }
 
@@ -168,7 +168,7 @@ impl ParsedArgs {
     pub(super) fn duration_ms(
         &self,
         name: &str,
-        parse: fn(&str) -> Result<Duration, String>,
+        parse: fn(&str) -> Result<Duration, DurationError>,
     ) -> Result<Option<i64>, OptionError> {
         let Some(value) = self.value(name) else {
             return Ok(None);

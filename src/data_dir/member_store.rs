@@ -344,7 +344,7 @@ async fn remove<D: Disk>(disk: &D, paths: &DataPaths) -> Result<(), storage::Gen
         remove_generation(disk, dir).await?;
         let parent = dir.parent().unwrap_or(Path::new("/"));
         let fail = |source| storage::GenerationError {
-            doing: "sync the directory",
+            action: "sync the directory",
             path: parent.to_owned(),
             source,
         };

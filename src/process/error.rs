@@ -95,7 +95,7 @@ mod tests {
         assert!(RunError::Recovery(damage.into()).is_permanent());
 
         let failed_call = OpenError::Io {
-            doing: "map",
+            action: "map",
             path,
             source: io::Error::from(io::ErrorKind::OutOfMemory),
         };
@@ -106,7 +106,7 @@ mod tests {
     fn each_cause_appears_once() {
         let source = io::Error::other("the disk is gone");
         let io = OpenError::Io {
-            doing: "open",
+            action: "open",
             path: PathBuf::from("/data/1"),
             source,
         };

@@ -139,7 +139,7 @@ enum BenchError {
     NoResult,
     /// Stdout cannot be written. Holds the message of the `output` crate.
     #[error("{0}")]
-    Print(String),
+    Print(output::stdout::PrintError),
 }
 
 impl BenchError {

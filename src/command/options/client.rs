@@ -194,7 +194,7 @@ async fn signalled(signals: &mut mpsc::UnboundedReceiver<i32>) -> Result<ExitCod
 /// # Errors
 /// If `text` is not a duration, or does not fit the protocol.
 pub fn session_timeout_ms(text: &str) -> Result<u32, String> {
-    let timeout = duration::millis(text)?;
+    let timeout = duration::millis(text).map_err(|error| error.to_string())?;
     u32::try_from(duration::to_millis(timeout)).map_err(|_| "expected at most 49 days".to_owned())
 }
 

@@ -31,7 +31,7 @@ pub enum TlsError {
     MissingTls,
     /// A file cannot be read, or has no usable certificates or keys. Holds the message of the `tls` crate.
     #[error("{0}")]
-    Files(String),
+    Files(tls::files::FilesError),
 }
 
 impl TlsArguments {

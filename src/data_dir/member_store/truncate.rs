@@ -189,7 +189,7 @@ where
     async fn check_snapshot(&self, seq: u64, reload: bool) -> Result<Option<Tree>, SnapshotError> {
         let path = self.paths.borrow().snapshots().join(storage::snapshot::name(seq));
         let failed = |action, source| SnapshotError::Io {
-            doing: action,
+            action,
             path: path.clone(),
             source,
         };

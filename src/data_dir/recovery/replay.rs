@@ -111,7 +111,7 @@ pub fn replay<M: DiskMap + Send>(
     let read = |pass: &mut dyn FnMut(&mut Batch)| decode(reader, hasher, progress, pass);
     let spawned = read_ahead(threads, read, |batch| applier.apply(batch));
     let scan = spawned.map_err(|source| OpenError::Io {
-        doing: "start a thread to read",
+        action: "start a thread to read",
         path: "the log".into(),
         source,
     })??;

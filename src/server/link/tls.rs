@@ -38,7 +38,10 @@ impl Peers {
         self.tls_handshake(connection, session, first).await?;
 
         let chain = connection.peer_certificates();
-        tls.certificates.check_for(chain, Purpose::Server).await?;
+        tls.certificates
+            .check_for(chain, Purpose::Server)
+            .await
+            .map_err(LinkError::other)?;
         if tls.rules.checks_servers {
             self.verify_host(connection, &[host.into()], tls.rules.reverse_dns)
                 .await?;
@@ -67,7 +70,10 @@ impl Peers {
 
         let session = Session::server(tls.certificates.server(first.bytes())).map_err(LinkError::other)?;
         self.tls_handshake(connection, session, first).await?;
-        tls.certificates.check(connection.peer_certificates()).await?;
+        tls.certificates
+            .check(connection.peer_certificates())
+            .await
+            .map_err(LinkError::other)?;
         if tls.rules.checks_clients {
             let hosts = self.hosts.borrow().clone();
             self.verify_host(connection, &hosts, tls.rules.reverse_dns).await?;

@@ -74,7 +74,7 @@ pub(super) struct Render {
 }
 
 fn time_limit(text: &str) -> Result<Duration, String> {
-    let limit = duration::seconds(text)?;
+    let limit = duration::seconds(text).map_err(|error| error.to_string())?;
     if limit.is_zero() {
         return Err("expected more than 0; omit the option for no limit".to_owned());
     }

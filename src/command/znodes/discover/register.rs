@@ -70,7 +70,7 @@ pub(super) struct Register {
 }
 
 fn interval(text: &str) -> Result<Duration, String> {
-    let interval = duration::seconds(text)?;
+    let interval = duration::seconds(text).map_err(|error| error.to_string())?;
     if interval < INTERVAL_MIN {
         return Err(format!("expected at least {INTERVAL_MIN:?}"));
     }

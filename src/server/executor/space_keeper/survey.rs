@@ -114,7 +114,7 @@ mod tests {
             log_volume: FreeSpace {
                 bytes: free,
                 total_bytes: 16_000,
-                is_copied: false,
+                is_copy_on_write: false,
             },
             snapshot_volume_bytes,
             snapshot_bytes: 500,
