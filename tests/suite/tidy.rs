@@ -7,6 +7,7 @@ mod cycles;
 mod docs;
 mod functions;
 mod owners;
+mod readability;
 mod settings;
 
 use std::collections::BTreeMap;
@@ -61,11 +62,11 @@ fn relative(path: &Path) -> String {
         .into_owned()
 }
 
-fn rust() -> BTreeMap<String, String> {
+fn rust_files() -> BTreeMap<String, String> {
     files(&[".rs"])
 }
 
-fn none(problems: Vec<String>) {
+fn assert_no_problems(problems: Vec<String>) {
     assert!(problems.is_empty(), "\n{}", problems.join("\n"));
 }
 
@@ -82,8 +83,8 @@ fn code(line: &str) -> &str {
 
 #[test]
 fn every_rust_file_has_a_header() {
-    let silent = rust().into_iter().filter(|(_, text)| !text.starts_with("//! "));
-    none(
+    let silent = rust_files().into_iter().filter(|(_, text)| !text.starts_with("//! "));
+    assert_no_problems(
         silent
             .map(|(path, _)| format!("{path}: must open with a //! header"))
             .collect(),
@@ -93,7 +94,7 @@ fn every_rust_file_has_a_header() {
 #[test]
 fn files_stay_short() {
     let mut problems = Vec::new();
-    for (path, text) in rust() {
+    for (path, text) in rust_files() {
         let lines = text.lines().count();
         if lines > FILE_LINES_MAX {
             problems.push(format!("{path}: {lines} lines, {FILE_LINES_MAX} allowed"));
@@ -105,7 +106,7 @@ fn files_stay_short() {
             problems.push(format!("{path}: {lines} lines, {FOREIGN_LINES_MAX} allowed"));
         }
     }
-    none(problems);
+    assert_no_problems(problems);
 }
 
 #[test]
@@ -116,10 +117,10 @@ fn no_file_has_a_catch_all_name() {
             .file_stem()
             .map(|stem| stem.to_string_lossy().into_owned())
     };
-    let found = rust()
+    let found = rust_files()
         .into_keys()
         .filter(|path| named(path).is_some_and(|stem| vague.contains(&stem.as_str())));
-    none(found.map(|path| format!("{path}: name it after its one job")).collect());
+    assert_no_problems(found.map(|path| format!("{path}: name it after its one job")).collect());
 }
 
 #[test]
@@ -150,7 +151,7 @@ fn simulated_code_reads_clocks_only_through_the_runtime() {
         "src/proxy/service",
     ];
     let mut problems = Vec::new();
-    for (path, text) in rust() {
+    for (path, text) in rust_files() {
         let is_simulated = simulated.iter().any(|start| path.starts_with(start));
         if !is_simulated || path.contains("tests") || not_simulated.iter().any(|start| path.starts_with(start)) {
             continue;
@@ -164,13 +165,13 @@ fn simulated_code_reads_clocks_only_through_the_runtime() {
             }
         }
     }
-    none(problems);
+    assert_no_problems(problems);
 }
 
 #[test]
 fn unsafe_stays_in_sys() {
     let mut problems = Vec::new();
-    for (path, text) in rust() {
+    for (path, text) in rust_files() {
         let in_sys = path.contains("/sys/") || path.ends_with("/sys.rs");
         let mut argued = false;
         for (number, line) in text.lines().enumerate() {
@@ -188,7 +189,7 @@ fn unsafe_stays_in_sys() {
             }
         }
     }
-    none(problems);
+    assert_no_problems(problems);
 }
 
 #[test]
@@ -228,7 +229,7 @@ fn no_work_is_marked_as_unfinished() {
             }
         }
     }
-    none(problems);
+    assert_no_problems(problems);
 }
 
 #[test]
@@ -270,12 +271,12 @@ fn text_has_no_tabs_no_trailing_blanks_and_no_machine_paths() {
             problems.push(format!("{path}: no newline at the end"));
         }
     }
-    none(problems);
+    assert_no_problems(problems);
 }
 
 #[test]
 fn every_parser_of_outside_bytes_is_fuzzed() {
-    let sources = rust();
+    let sources = rust_files();
     let targets: String = sources
         .iter()
         .filter(|(path, _)| path.starts_with("tests/fuzz/"))
@@ -298,7 +299,7 @@ fn every_parser_of_outside_bytes_is_fuzzed() {
         }
     }
     assert!(parsers > 0, "no parser has a fuzz function");
-    none(problems);
+    assert_no_problems(problems);
 }
 
 #[test]
@@ -325,7 +326,7 @@ fn the_readme_names_the_test_command() {
 #[test]
 fn tests_cited_in_the_list_of_defects_exist() {
     let list = fs::read_to_string(root().join("src/zab/DEFECTS.md")).expect("the list is there");
-    let sources = rust();
+    let sources = rust_files();
     let mut problems = Vec::new();
     let rows = list.lines().filter(|line| line.starts_with("| ")).skip(1);
     for (row, evidence) in rows.filter_map(|row| Some((row, row.trim_end_matches(" |").rsplit_once(" | ")?.1))) {
@@ -335,5 +336,5 @@ fn tests_cited_in_the_list_of_defects_exist() {
             problems.push(format!("src/zab/DEFECTS.md: no such test: {row}"));
         }
     }
-    none(problems);
+    assert_no_problems(problems);
 }

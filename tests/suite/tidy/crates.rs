@@ -5,7 +5,7 @@ use std::fs;
 
 use toml::{Table, Value};
 
-use super::{code, none, root, rust, without_tests};
+use super::{assert_no_problems, code, root, rust_files, without_tests};
 
 /// Crates without access to clocks, files, sockets or threads.
 pub(super) const PURE: [&str; 4] = ["src/ids", "src/probe", "src/tree", "src/zab"];
@@ -145,7 +145,7 @@ fn dependencies_follow_the_arrows() {
             problems.push(format!("{member} is missing from this test's table"));
         }
     }
-    none(problems);
+    assert_no_problems(problems);
 }
 
 #[test]
@@ -193,7 +193,7 @@ fn crates_stay_clear_of_heavy_dependencies() {
                 .map(|name| format!("{package} needs {name}")),
         );
     }
-    none(problems);
+    assert_no_problems(problems);
 }
 
 /// The lock file also lists the dependencies of tests and benchmarks, and uses the real names of renamed ones.
@@ -235,7 +235,7 @@ fn pure_crates_do_not_use_std() {
                 problems.push(format!("{path}: {attribute} is missing"));
             }
         }
-        for (path, text) in rust().into_iter().filter(|(path, _)| path.starts_with(folder)) {
+        for (path, text) in rust_files().into_iter().filter(|(path, _)| path.starts_with(folder)) {
             let is_test = path.ends_with("tests.rs") || path.contains("/tests/") || path.ends_with("model.rs");
             for (number, line) in without_tests(&text).enumerate() {
                 if !is_test && code(line).contains("std::") && !code(line).contains("#![") {
@@ -244,7 +244,7 @@ fn pure_crates_do_not_use_std() {
             }
         }
     }
-    none(problems);
+    assert_no_problems(problems);
 }
 
 #[test]
@@ -266,5 +266,5 @@ fn every_dependency_of_the_workspace_has_a_reason() {
             _ => {}
         }
     }
-    none(problems);
+    assert_no_problems(problems);
 }

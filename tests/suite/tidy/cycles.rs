@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::crates::product_folders;
-use super::{code, none, rust, without_tests};
+use super::{assert_no_problems, code, rust_files, without_tests};
 
 /// A module's path from the crate's root.
 type Module = Vec<String>;
@@ -118,7 +118,7 @@ fn file_dependencies(folder: &str, sources: &BTreeMap<String, String>) -> BTreeM
 
 #[test]
 fn no_files_form_a_dependency_cycle() {
-    let sources = rust();
+    let sources = rust_files();
     let arrows: BTreeMap<_, _> = product_folders()
         .flat_map(|folder| file_dependencies(folder, &sources))
         .collect();
@@ -126,7 +126,7 @@ fn no_files_form_a_dependency_cycle() {
         arrows.values().map(BTreeSet::len).sum::<usize>() > 500,
         "imports are parsed incorrectly"
     );
-    none(in_cycles(arrows));
+    assert_no_problems(in_cycles(arrows));
 }
 
 /// A module may use only the modules of earlier rows. The roles share a row, except that the replica sends the link's messages.
@@ -155,7 +155,7 @@ fn the_servers_modules_depend_on_each_other_in_one_direction() {
             .expect("the module has a layer")
     };
     let mut problems = Vec::new();
-    for (path, others) in file_dependencies("src/server", &rust()) {
+    for (path, others) in file_dependencies("src/server", &rust_files()) {
         let own = module(&path);
         let upward = others
             .iter()
@@ -163,7 +163,7 @@ fn the_servers_modules_depend_on_each_other_in_one_direction() {
             .filter(|it| *it != own && layer(it) >= layer(&own));
         problems.extend(upward.map(|other| format!("{path}: {own} must not use {other}")));
     }
-    none(problems);
+    assert_no_problems(problems);
 }
 
 fn in_cycles(mut arrows: BTreeMap<String, BTreeSet<String>>) -> Vec<String> {

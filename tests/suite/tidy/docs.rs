@@ -5,7 +5,7 @@ use std::path::{Component, Path, PathBuf};
 
 use regex::Regex;
 
-use super::{files, none, root};
+use super::{assert_no_problems, files, root};
 
 /// Returns the lines of a page that are outside code blocks.
 fn prose(page: &str) -> impl Iterator<Item = &str> {
@@ -68,7 +68,7 @@ fn every_link_leads_to_a_file_and_a_heading() {
             }
         }
     }
-    none(problems);
+    assert_no_problems(problems);
 }
 
 #[test]
@@ -82,7 +82,7 @@ fn the_index_lists_every_page_of_the_manual() {
     let unlisted = pages
         .keys()
         .filter(|path| path.starts_with("docs/") && *path != INDEX && !listed.contains(*path));
-    none(unlisted.map(|path| format!("{path}: add it to {INDEX}")).collect());
+    assert_no_problems(unlisted.map(|path| format!("{path}: add it to {INDEX}")).collect());
 }
 
 #[test]
@@ -95,7 +95,7 @@ fn pages_named_in_the_code_exist() {
             .filter(|page| !root().join(page.as_str()).exists());
         problems.extend(missing.map(|page| format!("{path}: {} does not exist", page.as_str())));
     }
-    none(problems);
+    assert_no_problems(problems);
 }
 
 #[test]
@@ -109,5 +109,5 @@ fn no_page_cites_a_commit() {
             .filter(|found| found.as_str().contains(char::is_alphabetic));
         problems.extend(cited.map(|found| format!("{path}: name a version instead of {}", found.as_str())));
     }
-    none(problems);
+    assert_no_problems(problems);
 }

@@ -1,6 +1,6 @@
 //! No function may exceed 70 lines. A function that does not fit on one screen usually does two things.
 
-use super::{none, rust};
+use super::{assert_no_problems, rust_files};
 
 /// The maximum length of a function, from its signature to its closing brace.
 const FUNCTION_LINES_MAX: usize = 70;
@@ -27,7 +27,7 @@ fn starts_function(line: &str) -> bool {
 fn functions_stay_short() {
     let mut problems = Vec::new();
     let mut count = 0;
-    for (path, text) in rust() {
+    for (path, text) in rust_files() {
         let lines: Vec<&str> = text.lines().collect();
         for (start, line) in lines.iter().enumerate().filter(|(_, line)| starts_function(line)) {
             let indent = &line[..line.len() - line.trim_start().len()];
@@ -51,5 +51,5 @@ fn functions_stay_short() {
         }
     }
     assert!(count > 1000, "only {count} functions were found: the parser is broken");
-    none(problems);
+    assert_no_problems(problems);
 }

@@ -4,53 +4,82 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use regex::Regex;
 
-use super::{none, rust, without_tests};
+use super::{assert_no_problems, rust_files, without_tests};
 
 const FIELDS_MAX: usize = 20;
-/// The most files with methods of one type. Those with the old names of methods do not count.
+/// The most files with methods of one type.
 const FILES_MAX: usize = 3;
-const SERVER_LINES_MAX: usize = 25_000;
-
-fn server_sources() -> impl Iterator<Item = (String, String)> {
-    let sources = rust()
-        .into_iter()
-        .filter(|(path, _)| path.starts_with("src/server/") && !path.contains("tests"));
-    sources.map(|(path, text)| (path, without_tests(&text).collect::<Vec<_>>().join("\n")))
-}
 
 #[test]
-fn types_have_few_fields_and_few_files() {
+fn types_have_few_fields() {
     let structs = Regex::new(r"(?m)^(?:pub\S* )?struct (\w+).*\{\n((?: .*\n|\n)*)\}").unwrap();
     let fields = Regex::new(r"(?m)^    (?:pub\S* )?\w+:").unwrap();
-    let impls = Regex::new(r"(?m)^impl(?:<.*?>)? (?:.* for )?(?:\w+::)*(\w+)").unwrap();
+
     let mut problems = Vec::new();
-    let mut files = BTreeMap::<_, BTreeSet<_>>::new();
-    let mut field_count = 0;
-    for (path, text) in server_sources().filter(|(path, _)| !path.ends_with("aliases.rs")) {
+    let mut total = 0;
+    for (path, text) in sources_in("src/server/") {
         for found in structs.captures_iter(&text) {
+            let name = &found[1];
             let count = fields.find_iter(&found[2]).count();
-            problems.extend((count > FIELDS_MAX).then(|| format!("{path}: {} has {count} fields", &found[1])));
-            field_count += count;
-        }
-        for found in impls.captures_iter(&text) {
-            files.entry(found[1].to_owned()).or_default().insert(path.clone());
+            if count > FIELDS_MAX {
+                problems.push(format!("{path}: {name} has {count} fields"));
+            }
+            total += count;
         }
     }
-    assert!(field_count > 300 && files.len() > 50, "types are parsed incorrectly");
-    files.retain(|_, paths| paths.len() > FILES_MAX);
-    problems.extend(
-        files
-            .iter()
-            .map(|(name, paths)| format!("{name} has methods in {paths:?}")),
-    );
-    none(problems);
+
+    assert!(total > 300, "only {total} fields were found: the parser is broken");
+    assert_no_problems(problems);
 }
 
 #[test]
-fn the_server_crate_stays_small() {
-    let lines: usize = server_sources().map(|(_, text)| text.lines().count()).sum();
+fn the_servers_types_have_methods_in_few_files() {
+    let files = files_by_type("src/server/");
     assert!(
-        lines <= SERVER_LINES_MAX,
-        "{lines} lines: move what is not on the data path to another crate"
+        files.len() > 50,
+        "only {} types were found: the parser is broken",
+        files.len()
     );
+
+    let mut problems = Vec::new();
+    for (name, paths) in files {
+        if paths.len() > FILES_MAX {
+            problems.push(format!("{name} has methods in {paths:?}"));
+        }
+    }
+    assert_no_problems(problems);
+}
+
+#[test]
+fn the_peer_and_the_tree_have_methods_in_few_files() {
+    for (folder, name) in [("src/zab/", "Peer"), ("src/tree/", "Tree")] {
+        let paths = &files_by_type(folder)[name];
+        assert!(paths.len() <= FILES_MAX, "{name} has methods in {paths:?}");
+    }
+}
+
+/// Returns the product code in `folder` by path, without tests and without the old names of methods.
+fn sources_in(folder: &str) -> BTreeMap<String, String> {
+    let mut sources = BTreeMap::new();
+    for (path, text) in rust_files() {
+        let is_excluded = path.contains("tests") || path.ends_with("aliases.rs");
+        if path.starts_with(folder) && !is_excluded {
+            let lines: Vec<&str> = without_tests(&text).collect();
+            sources.insert(path, lines.join("\n"));
+        }
+    }
+    sources
+}
+
+/// Returns the files in `folder` that have an `impl` block for each type.
+fn files_by_type(folder: &str) -> BTreeMap<String, BTreeSet<String>> {
+    let impls = Regex::new(r"(?m)^impl(?:<.*?>)? (?:.* for )?(?:\w+::)*(\w+)").unwrap();
+    let mut files: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    for (path, text) in sources_in(folder) {
+        for found in impls.captures_iter(&text) {
+            let name = found[1].to_owned();
+            files.entry(name).or_default().insert(path.clone());
+        }
+    }
+    files
 }

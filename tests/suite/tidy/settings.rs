@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use super::crates::PURE;
-use super::{code, none, rust, without_tests};
+use super::{assert_no_problems, code, rust_files, without_tests};
 
 /// The directory that builds the configuration.
 const CONFIG: &str = "src/config";
@@ -23,7 +23,7 @@ const NO_CONFIGURATION: [&str; 3] = ["Property", "ParseError", "LoadError"];
 /// Returns the code of all files that `is_meant` accepts, without comments and tests.
 fn source(is_meant: impl Fn(&str) -> bool) -> BTreeMap<String, String> {
     let is_test = |path: &str| path.ends_with("tests.rs") || path.contains("/tests/");
-    let meant = rust()
+    let meant = rust_files()
         .into_iter()
         .filter(|(path, _)| path.starts_with("src/") && !is_test(path) && is_meant(path));
     meant
@@ -81,7 +81,7 @@ fn every_supported_key_is_read() {
         }
     }
     assert!(count > 50, "only {count} keys were found: the parser is broken");
-    none(problems);
+    assert_no_problems(problems);
 }
 
 /// Returns the public fields of a file's structs, as pairs of type and field name.
@@ -129,5 +129,5 @@ fn every_field_of_the_configuration_is_read_by_the_server() {
         }
     }
     assert!(count > 50, "only {count} fields were found: the parser is broken");
-    none(problems);
+    assert_no_problems(problems);
 }
