@@ -22,7 +22,7 @@ use support::server::{Server, Settings, free_address};
 use support::wait::until;
 
 use crate::command_line::commands::ringkeeper;
-use crate::security::tls::authority;
+use crate::security::tls::{authority, with_stores};
 use crate::{start, under_test};
 
 /// The levels of docs/reference/admin-port.md.
@@ -53,14 +53,14 @@ const PATHS: [(Level, &str); 4] = [
 const COMMANDS: [(Level, &str); 2] = [
     (
         Status,
-        "configuration conf config dirs get_trace_mask gtmk hash is_read_only isro last_snapshot lsnp leader lead monitor mntr \
-         observers obsr restore rest ruok server_stats srvr voting_view watch_summary wchs zabstate",
+        "configuration conf config dirs get_trace_mask gtmk hash is_read_only isro last_snapshot lsnp leader lead \
+         monitor mntr observers obsr restore rest ruok server_stats srvr voting_view watch_summary wchs zabstate",
     ),
     (
         Data,
         "connection_stat_reset crst connections cons dump environment env envi initial_configuration icfg \
-         observer_connection_stat_reset orst set_trace_mask stmk stat_reset srst stats stat system_properties sysp watches wchc \
-         watches_by_path wchp",
+         observer_connection_stat_reset orst set_trace_mask stmk stat_reset srst stats stat system_properties sysp \
+         watches wchc watches_by_path wchp",
     ),
 ];
 
@@ -70,16 +70,23 @@ const SUPER: &str = "digest super:secret";
 const LOGINS: &str = "Server { a.DigestLoginModule required user_bob=\"pw\"; };";
 const MADE_UP: &str = "digest mallory:anything";
 
+/// Returns the level of each route, which is a method and a path.
 fn routes() -> BTreeMap<String, Level> {
-    let paths = PATHS
-        .iter()
-        .flat_map(|(level, all)| all.split(", ").map(|route| (route.to_owned(), *level)));
-    let commands = COMMANDS
-        .iter()
-        .flat_map(|(level, all)| all.split(' ').map(|name| (format!("GET /commands/{name}"), *level)));
-    paths.chain(commands).collect()
+    let mut routes = BTreeMap::new();
+    for (level, list) in PATHS {
+        for route in list.split(", ") {
+            routes.insert(route.to_owned(), level);
+        }
+    }
+    for (level, list) in COMMANDS {
+        for name in list.split(' ') {
+            routes.insert(format!("GET /commands/{name}"), level);
+        }
+    }
+    routes
 }
 
+/// An HTTP client of the admin port.
 #[derive(Clone, Default)]
 struct Caller {
     authorization: Option<String>,
@@ -111,24 +118,17 @@ impl Caller {
         let stores = authority.settings("zookeeper.ssl.", name.unwrap_or("alice"));
         let mut defines: Vec<Define> = stores.map(|(name, value)| Define { name, value }).collect();
         defines.push(Define::parse("secureClientPort=1"));
-        let stores = config::load(None, &defines)
-            .expect("the stores are valid")
-            .config
-            .local
-            .tls
-            .expect("TLS is on")
-            .stores;
+        let loaded = config::load(None, &defines).expect("the stores are valid");
+        let stores = loaded.config.local.tls.expect("TLS is on").stores;
+
         let anonymous = StoreContents {
             identities: Vec::new(),
             trusted: stores.contents.trusted.clone(),
         };
         let contents = if name.is_some() { &*stores.contents } else { &anonymous };
+        let config = tls::client(contents, &stores.rules, false).expect("the key is valid");
         Caller {
-            tls: Some(
-                tls::client(contents, &stores.rules, false)
-                    .expect("the key is valid")
-                    .into(),
-            ),
+            tls: Some(config.into()),
             ..self
         }
     }
@@ -136,15 +136,16 @@ impl Caller {
     /// Sends a request. The response is empty if the server closes the connection without one.
     fn send(&self, admin: SocketAddr, route: &str, body: &str) -> String {
         let host = self.host.map_or_else(|| admin.to_string(), str::to_owned);
-        let authorization = self
-            .authorization
-            .as_ref()
-            .map_or_else(String::new, |it| format!("Authorization: {it}\r\n"));
+        let authorization = match &self.authorization {
+            Some(credentials) => format!("Authorization: {credentials}\r\n"),
+            None => String::new(),
+        };
         let request = format!(
-            "{route} HTTP/1.0\r\nHost: {host}\r\n{authorization}Content-Type: application/json\r\nringkeeper-page: 1\r\n\
-             Content-Length: {}\r\n\r\n{body}",
+            "{route} HTTP/1.0\r\nHost: {host}\r\n{authorization}Content-Type: application/json\r\n\
+             ringkeeper-page: 1\r\nContent-Length: {}\r\n\r\n{body}",
             body.len()
         );
+
         let stream = TcpStream::connect(admin).expect("it listens");
         match self.tls.clone() {
             Some(config) => {
@@ -166,8 +167,14 @@ impl Caller {
             assert!(!matches!(status, Some("404" | "405")), "{route}: {response}");
             !matches!(status, None | Some("401" | "403"))
         };
-        let is_wrong = |(route, level): &(String, Level)| is_admitted(route) != (Some(*level) <= highest);
-        let wrong: Vec<_> = routes().into_iter().filter(is_wrong).collect();
+
+        let mut wrong = Vec::new();
+        for (route, level) in routes() {
+            let is_allowed = highest.is_some_and(|highest| level <= highest);
+            if is_admitted(&route) != is_allowed {
+                wrong.push((route, level));
+            }
+        }
         assert!(
             wrong.is_empty(),
             "{:?} must reach exactly {highest:?}: {wrong:?}",
@@ -179,23 +186,17 @@ impl Caller {
 fn exchange(mut stream: impl Read + Write, request: &str) -> String {
     let mut response = Vec::new();
     // A rejected handshake appears as an error from either call.
-    let _ = stream
-        .write_all(request.as_bytes())
-        .and_then(|()| stream.read_to_end(&mut response));
+    if stream.write_all(request.as_bytes()).is_ok() {
+        let _ = stream.read_to_end(&mut response);
+    }
     String::from_utf8_lossy(&response).into_owned()
 }
 
-fn base(admin: SocketAddr) -> Settings {
+fn admin_settings(admin: SocketAddr) -> Settings {
     Settings::new()
         .admin_port(admin)
         .line("DigestAuthenticationProvider.superDigest", SUPER_DIGEST)
         .logged()
-}
-
-fn with_stores(settings: Settings, authority: &Authority, prefix: &str) -> Settings {
-    authority
-        .settings(prefix, "server")
-        .fold(settings, |settings, (key, value)| settings.line(&key, value))
 }
 
 /// Starts a server whose client port the harness may not be able to use.
@@ -219,18 +220,13 @@ fn every_route_of_the_server_has_a_level_here() {
 #[test]
 fn without_required_authentication_the_root_acl_decides() {
     let admin = free_address();
-    let server = start(base(admin));
+    let server = start(admin_settings(admin));
     Caller::default().reaches(admin, Some(Data));
     Caller::with("nonsense").reaches(admin, Some(Data));
     Caller::with("ip").reaches(admin, Some(Root));
-    cli(
-        &server,
-        &[
-            "setAcl",
-            "/",
-            &format!("world:anyone:r,digest:{}:cdrwa", digest("backup:pw")),
-        ],
-    );
+
+    let acl = format!("world:anyone:r,digest:{}:cdrwa", digest("backup:pw"));
+    cli(&server, &["setAcl", "/", &acl]);
     Caller::with("ip").reaches(admin, Some(Data));
     Caller::with(MADE_UP).reaches(admin, Some(Data));
     Caller::with("digest backup:pw").reaches(admin, Some(Root));
@@ -245,7 +241,7 @@ fn without_required_authentication_the_root_acl_decides() {
 #[test]
 fn an_unknown_host_name_reaches_only_public_routes() {
     let admin = free_address();
-    let _server = start(base(admin).line("ringkeeper.admin.hostNames", "*.zk.example"));
+    let _server = start(admin_settings(admin).line("ringkeeper.admin.hostNames", "*.zk.example"));
     for caller in [
         Caller::default(),
         Caller::with("ip"),
@@ -255,6 +251,7 @@ fn an_unknown_host_name_reaches_only_public_routes() {
         caller.at("rebound.example:8080").reaches(admin, Some(Public));
     }
     Caller::with("ip").at("zookeeper:8080").reaches(admin, Some(Status));
+
     let cross_site = Caller::with("ip\r\nSec-Fetch-Site: cross-site");
     for route in [
         "GET /commands/stmk?traceMask=5",
@@ -266,6 +263,7 @@ fn an_unknown_host_name_reaches_only_public_routes() {
             "{route}"
         );
     }
+
     Caller::with(SUPER)
         .at("rebound.example:8080")
         .reaches(admin, Some(Root));
@@ -278,10 +276,11 @@ fn required_sasl_applies_to_the_admin_port() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let logins = folder.path().join("logins.conf");
     fs::write(&logins, LOGINS).expect("it is writable");
-    let settings = base(admin)
+    let settings = admin_settings(admin)
         .line("ringkeeper.loginFile", logins.display())
         .line("sessionRequireClientSASLAuth", true);
     let server = start(settings);
+
     for header in ["ip", MADE_UP, "sasl bob:wrong", "sasl eve:pw", "x509"] {
         Caller::with(header).reaches(admin, Some(Status));
     }
@@ -290,11 +289,8 @@ fn required_sasl_applies_to_the_admin_port() {
     Caller::browser("bob:pw").reaches(admin, Some(Data));
     Caller::with("sasl bob:pw").reaches(admin, Some(Root));
     Caller::with(SUPER).reaches(admin, Some(Root));
-    assert!(
-        Caller::default()
-            .send(admin, "GET /", "")
-            .contains("www-authenticate: Basic")
-    );
+    let challenge = Caller::default().send(admin, "GET /", "");
+    assert!(challenge.contains("www-authenticate: Basic"), "{challenge}");
 
     let report = ringkeeper(
         &["doctor", "--auth", "sasl:bob:pw", "--output", "-"],
@@ -318,11 +314,10 @@ fn required_sasl_applies_to_the_admin_port() {
 #[test]
 fn an_enforced_digest_applies_to_the_admin_port() {
     let admin = free_address();
-    let _server = start(
-        base(admin)
-            .line("enforce.auth.enabled", true)
-            .line("enforce.auth.schemes", "digest"),
-    );
+    let settings = admin_settings(admin)
+        .line("enforce.auth.enabled", true)
+        .line("enforce.auth.schemes", "digest");
+    let _server = start(settings);
     Caller::default().reaches(admin, Some(Status));
     Caller::with("ip").reaches(admin, Some(Status));
     Caller::with(MADE_UP).reaches(admin, Some(Root));
@@ -331,13 +326,17 @@ fn an_enforced_digest_applies_to_the_admin_port() {
 #[test]
 fn required_client_certificates_apply_to_the_admin_port() {
     let authority = authority();
-    let tls_only = |admin| with_stores(base(admin), &authority, "ssl.").line("secureClientPort", free_address().port());
+    let tls_only =
+        |admin| with_stores(admin_settings(admin), &authority, "ssl.").line("secureClientPort", free_address().port());
     let enforced = |admin| {
         tls_only(admin)
             .line("enforce.auth.enabled", true)
             .line("enforce.auth.schemes", "x509")
     };
-    let [first, second, third] = [(); 3].map(|()| free_address());
+
+    let first = free_address();
+    let second = free_address();
+    let third = free_address();
     for (settings, admin) in [
         (tls_only(first).without_plain_port(), first),
         (enforced(second), second),
@@ -353,6 +352,7 @@ fn required_client_certificates_apply_to_the_admin_port() {
         }
         Caller::with(SUPER).reaches(admin, Some(Root));
     }
+
     // A plain port on the loopback address is open to this host only. A proxy's header makes the caller a remote one.
     let _server = start(tls_only(third).line("IPAuthenticationProvider.usexforwardedfor", true));
     Caller::with("ip").reaches(third, Some(Root));
@@ -366,15 +366,17 @@ fn need_client_auth_protects_data_even_where_plain_http_is_accepted() {
     let alice = Caller::with("x509").over_tls(&authority, Some("alice"));
     for switch in [None, Some("admin.portUnification"), Some("admin.forceHttps")] {
         let admin = free_address();
-        let settings = with_stores(base(admin), &authority, "ssl.quorum.").line("admin.needClientAuth", true);
-        let server = start(
-            switch
-                .into_iter()
-                .fold(settings, |settings, key| settings.line(key, true)),
-        );
+        let mut settings =
+            with_stores(admin_settings(admin), &authority, "ssl.quorum.").line("admin.needClientAuth", true);
+        if let Some(key) = switch {
+            settings = settings.line(key, true);
+        }
+        let server = start(settings);
+
         let is_forced = switch == Some("admin.forceHttps");
+        let highest_without_tls = if is_forced { None } else { Some(Status) };
         for caller in [Caller::with("ip"), Caller::with(SUPER)] {
-            caller.reaches(admin, (!is_forced).then_some(Status));
+            caller.reaches(admin, highest_without_tls);
         }
         // The log is written in the background, and the warning precedes the driver's line.
         server.drivers();
@@ -398,16 +400,13 @@ fn a_certificate_gives_an_identity_only_if_the_client_port_accepts_it() {
     let clients = authority();
     for (client_authority, highest) in [(&clients, Status), (&members, Root)] {
         let admin = free_address();
-        let settings = with_stores(
-            with_stores(base(admin), &members, "ssl.quorum."),
-            client_authority,
-            "ssl.",
-        )
-        .line("secureClientPort", free_address().port())
-        .without_plain_port()
-        .line("X509AuthenticationProvider.superUser", "CN=alice,O=Example")
-        .line("admin.portUnification", true)
-        .line("admin.needClientAuth", true);
+        let settings = with_stores(admin_settings(admin), &members, "ssl.quorum.");
+        let settings = with_stores(settings, client_authority, "ssl.")
+            .line("secureClientPort", free_address().port())
+            .without_plain_port()
+            .line("X509AuthenticationProvider.superUser", "CN=alice,O=Example")
+            .line("admin.portUnification", true)
+            .line("admin.needClientAuth", true);
         let _server = start_by_admin_port(settings, admin);
         Caller::with("x509")
             .over_tls(&members, Some("alice"))
@@ -424,7 +423,8 @@ fn a_certificate_and_sasl_are_both_needed_where_clients_need_both() {
     let admin = free_address();
     let logins = authority.path("logins.conf");
     fs::write(&logins, LOGINS).expect("it is writable");
-    let settings = with_stores(with_stores(base(admin), &authority, "ssl.quorum."), &authority, "ssl.")
+    let settings = with_stores(admin_settings(admin), &authority, "ssl.quorum.");
+    let settings = with_stores(settings, &authority, "ssl.")
         .line("secureClientPort", free_address().port())
         .without_plain_port()
         .line("ringkeeper.loginFile", logins.display())
@@ -445,12 +445,11 @@ fn a_certificate_and_sasl_are_both_needed_where_clients_need_both() {
 fn the_metrics_port_has_only_public_routes() {
     let metrics = free_address();
     let provider = "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider";
-    let settings = Settings::new().line("metricsProvider.className", provider);
-    let _server = start(
-        settings
-            .line("metricsProvider.httpHost", metrics.ip())
-            .line("metricsProvider.httpPort", metrics.port()),
-    );
+    let settings = Settings::new()
+        .line("metricsProvider.className", provider)
+        .line("metricsProvider.httpHost", metrics.ip())
+        .line("metricsProvider.httpPort", metrics.port());
+    let _server = start(settings);
     for (route, level) in routes() {
         let response = Caller::with("ip").send(metrics, &route, "");
         let is_absent = matches!(response.split(' ').nth(1), Some("404" | "405"));
@@ -462,10 +461,10 @@ fn the_metrics_port_has_only_public_routes() {
 fn an_exposed_admin_port_logs_a_warning_while_the_root_acl_is_open() {
     const WARNING: &str = "is reachable from other hosts";
     let admin = free_address();
-    let server = start(base(admin).line("admin.serverAddress", "0.0.0.0"));
+    let mut server = start(admin_settings(admin).line("admin.serverAddress", "0.0.0.0"));
     until("the server warns", || server.log().contains(WARNING));
+
     cli(&server, &["setAcl", "/", "world:anyone:r"]);
-    let mut server = server;
     server.kill();
     server.restart();
     // The check runs on the admin thread, and reads the root's ACL before this request is handled.
@@ -480,15 +479,16 @@ fn an_exposed_admin_port_logs_a_warning_while_the_root_acl_is_open() {
 #[test]
 fn snapshot_log_and_restore_requests_are_logged_and_audited_with_the_caller() {
     let admin = free_address();
-    let server = start(
-        base(admin)
-            .line("audit.enable", true)
-            .line("ringkeeper.audit.file", "audit.log"),
-    );
+    let settings = admin_settings(admin)
+        .line("audit.enable", true)
+        .line("ringkeeper.audit.file", "audit.log");
+    let server = start(settings);
+
     let (_, _, snapshot) = get_as(admin, "/commands/snapshot", Some(SUPER));
     assert_eq!(get_as(admin, "/log?after=0x0", Some("digest backup:hunter2")).0, 200);
     assert_eq!(get_as(admin, "/log?after=0x0", None).0, 401);
     assert_eq!(post(admin, "/commands/restore", &snapshot).0, 200);
+
     let audit = fs::read_to_string(server.directory().join("audit.log")).expect("the server wrote it");
     let lines: Vec<&str> = audit
         .lines()
@@ -505,14 +505,14 @@ fn snapshot_log_and_restore_requests_are_logged_and_audited_with_the_caller() {
         line("", "restore", "success"),
     ];
     assert_eq!(lines, expected);
+
     until("the restore is logged", || {
         server.log().contains("restore request succeeded")
     });
     let log = server.log();
-    assert!(
-        log.contains("log request failed") && log.contains("backup,127.0.0.1") && !log.contains("hunter2"),
-        "{log}"
-    );
+    assert!(log.contains("log request failed"), "{log}");
+    assert!(log.contains("backup,127.0.0.1"), "{log}");
+    assert!(!log.contains("hunter2"), "{log}");
 }
 
 /// Returns `user:hash`, made by the command in docs/operating/security.md.
@@ -527,7 +527,8 @@ fn digest(password: &str) -> String {
     let hash = run(Command::new("sh").args(["-c", &script]), Duration::from_secs(60))
         .expect_success("openssl")
         .stdout;
-    format!("{}:{}", password.split(':').next().unwrap_or_default(), hash.trim())
+    let (user, _) = password.split_once(':').expect("it starts with the user");
+    format!("{user}:{}", hash.trim())
 }
 
 /// `superDigest` without its prefix used to be ignored, and was then shown in full.
@@ -538,19 +539,13 @@ fn the_short_super_digest_key_works_and_stays_secret() {
     let server = start(Settings::new().admin_port(admin).line("superDigest", &hash));
     cli(&server, &["create", "/closed", "", "digest:other:x:cdrwa"]);
     cli(&server, &["--auth", "digest:super:secret", "get", "/closed"]);
+
     for route in ["GET /commands/icfg", "GET /page/settings"] {
         assert!(!Caller::default().send(admin, route, "").contains(&hash), "{route}");
     }
-    let checked = ringkeeper(
-        &[
-            "check-config",
-            "-Dzookeeper.DigestAuthenticationProvider.superDigest=super:secret",
-        ],
-        Some(&server.config_path()),
-    );
-    assert!(
-        format!("{}{}", checked.stdout, checked.stderr).contains("matches no password"),
-        "{}",
-        checked.stdout
-    );
+
+    let unhashed = "-Dzookeeper.DigestAuthenticationProvider.superDigest=super:secret";
+    let checked = ringkeeper(&["check-config", unhashed], Some(&server.config_path()));
+    let output = checked.stdout + &checked.stderr;
+    assert!(output.contains("matches no password"), "{output}");
 }

@@ -5,7 +5,10 @@ use std::fs;
 use support::client::Session;
 use support::server::{Kind, Server, Settings};
 use support::wait::until;
-use support::wire::{Writer, opcode};
+use support::wire::create_mode::{
+    CONTAINER, EPHEMERAL, EPHEMERAL_SEQUENTIAL, PERSISTENT, PERSISTENT_SEQUENTIAL, PERSISTENT_WITH_TTL,
+};
+use support::wire::{self, ALL_PERMISSIONS, ANY_VERSION, Writer, opcode, record};
 
 use crate::under_test;
 
@@ -22,116 +25,125 @@ fn settings(kind: &Kind) -> Settings {
     }
 }
 
+fn log_in(session: &mut Session, credentials: &str) {
+    let auth_type = 0;
+    let request = Writer::new().int(auth_type).string("digest").string(credentials);
+    assert!(session.call(opcode::AUTH, &request.done()).is_ok());
+}
+
 /// Sends every kind of audited request from an authenticated client.
 fn send_audited_requests(server: &Server) {
+    const READ_AND_CREATE: i32 = 5;
     let mut session = Session::open(server.address());
-    let bob = Writer::new().int(0).string("digest").buffer(Some(b"bob:secret")).done();
-    assert!(session.call(opcode::AUTH, &bob).is_ok());
-    for (path, flags) in [
-        ("/p", 0),
-        ("/e", 1),
-        ("/p/s", 2),
-        ("/es", 3),
-        ("/c", 4),
-        ("/no/x", 0),
-        ("/p", 0),
-        ("/a\tb", 0),
+    log_in(&mut session, "bob:secret");
+
+    // Some of these fail.
+    for (path, mode) in [
+        ("/p", PERSISTENT),
+        ("/e", EPHEMERAL),
+        ("/p/s", PERSISTENT_SEQUENTIAL),
+        ("/es", EPHEMERAL_SEQUENTIAL),
+        ("/c", CONTAINER),
+        ("/no/x", PERSISTENT),
+        ("/p", PERSISTENT),
+        ("/a\tb", PERSISTENT),
     ] {
-        let _ = session.create(path, b"", flags);
+        let _ = session.create(path, b"", mode);
     }
+    let ttl_ms = 60_000;
     let ttl = Writer::new()
-        .string("/t")
-        .buffer(Some(b""))
-        .open_acl()
-        .int(5)
-        .long(60_000)
-        .done();
-    assert!(session.call(opcode::CREATE_TTL, &ttl).is_ok());
-    assert!(session.set("/p", b"x", -1).is_ok() && session.set("/p", b"x", 77).is_err());
-    let acl = Writer::new()
-        .string("/c")
-        .int(2)
-        .int(31)
-        .string("world")
-        .string("anyone");
-    let acl = acl.int(5).string("ip").string("10.0.0.0/8").int(-1).done();
-    assert!(session.call(opcode::SET_ACL, &acl).is_ok());
-    assert!(session.delete("/t", -1).is_ok() && session.delete("/p", -1).is_err());
-    let end = |multi: Writer| multi.int(-1).byte(1).int(-1).done();
-    let create = |multi: Writer, path: &str| {
-        multi
-            .int(opcode::CREATE)
-            .byte(0)
-            .int(-1)
-            .string(path)
-            .buffer(Some(b""))
-            .open_acl()
-            .int(0)
-    };
-    let delete = |multi: Writer, path: &str| multi.int(opcode::DELETE).byte(0).int(-1).string(path).int(-1);
-    let good = end(delete(create(create(Writer::new(), "/m1"), "/m2"), "/m1"));
-    assert!(session.call(opcode::MULTI, &good).is_ok());
-    let bad = end(delete(create(Writer::new(), "/m3"), "/none"));
-    assert!(session.call(opcode::MULTI, &bad).is_ok());
+        .raw(&record::create("/t", b"", PERSISTENT_WITH_TTL))
+        .long(ttl_ms);
+    assert!(session.call(opcode::CREATE_TTL, &ttl.done()).is_ok());
+    assert!(session.set("/p", b"x", ANY_VERSION).is_ok());
+    assert!(session.set("/p", b"x", 77).is_err());
+
+    let acl_entries = 2;
+    let acl = Writer::new().string("/c").int(acl_entries);
+    let acl = acl.int(ALL_PERMISSIONS).string("world").string("anyone");
+    let acl = acl.int(READ_AND_CREATE).string("ip").string("10.0.0.0/8");
+    assert!(session.call(opcode::SET_ACL, &acl.int(ANY_VERSION).done()).is_ok());
+    assert!(session.delete("/t", ANY_VERSION).is_ok());
+    assert!(session.delete("/p", ANY_VERSION).is_err());
+
+    let create = |path| (opcode::CREATE, record::create(path, b"", PERSISTENT));
+    let delete = |path| (opcode::DELETE, record::delete(path, ANY_VERSION));
+    let succeeding = wire::multi([create("/m1"), create("/m2"), delete("/m1")]);
+    assert!(session.call(opcode::MULTI, &succeeding).is_ok());
+    let failing = wire::multi([create("/m3"), delete("/none")]);
+    assert!(session.call(opcode::MULTI, &failing).is_ok());
+
+    // Reads are not audited.
     let _ = session.get("/p", false);
     session.close();
 }
 
+/// Returns the level and the fields of an audit line, without the session id.
+fn event(line: &str) -> String {
+    let level = ["INFO", "ERROR"]
+        .into_iter()
+        .find(|level| line.contains(level))
+        .unwrap_or_default();
+    let start = line
+        .find("session=0x")
+        .or_else(|| line.find("user="))
+        .expect("each has a user");
+    let mut fields: Vec<&str> = line[start..].split('\t').collect();
+    for field in &mut fields {
+        if field.starts_with("session=") {
+            *field = "session=…";
+        }
+    }
+    format!("{level} {}", fields.join("\t"))
+}
+
 /// Returns the audit events in a log, without the fields that differ between runs.
 fn events(text: &str) -> Vec<String> {
-    let begin = |line: &str| line.find("session=0x").or_else(|| line.find("user="));
     let audited = text.lines().filter(|line| line.contains("Slf4jAuditLogger"));
-    let event = |line: &str| {
-        let level = ["INFO", "ERROR"]
-            .into_iter()
-            .find(|level| line.contains(level))
-            .unwrap_or_default();
-        let fields = line[begin(line).expect("each has a user")..].split('\t');
-        let fields = fields.map(|field| {
-            if field.starts_with("session=") {
-                "session=…"
-            } else {
-                field
-            }
-        });
-        format!("{level} {}", fields.collect::<Vec<_>>().join("\t"))
-    };
     let mut events: Vec<String> = audited.map(event).collect();
+
     // A session's ephemeral znodes are deleted in no specified order.
-    let is_of_end = |line: &String| line.contains("OnSessionClose");
-    let first = events.iter().position(is_of_end).unwrap_or(events.len());
-    let last = events.iter().rposition(is_of_end).map_or(first, |last| last + 1);
-    events[first..last].sort();
+    let is_of_session_close = |line: &String| line.contains("OnSessionClose");
+    let first = events.iter().position(is_of_session_close);
+    let last = events.iter().rposition(is_of_session_close);
+    if let (Some(first), Some(last)) = (first, last) {
+        events[first..=last].sort();
+    }
     events
+}
+
+/// Sends the audited requests to a server of this kind, and returns its audit events.
+fn audit_events_of(kind: &Kind) -> Vec<String> {
+    let mut server = Server::start(kind, settings(kind));
+    send_audited_requests(&server);
+    until("both ephemerals are gone", || {
+        server.log().matches("OnSessionClose").count() == 2
+    });
+    server.terminate();
+
+    let mut events = events(&server.log());
+    for event in &mut events {
+        // ZooKeeper lists users in arbitrary order.
+        *event = event.replace("user=127.0.0.1,bob", "user=bob,127.0.0.1");
+    }
+    events
+}
+
+/// Returns the `operation` field of each event.
+fn operations(events: &[String]) -> Vec<&str> {
+    let fields = events.iter().flat_map(|event| event.split('\t'));
+    fields.filter_map(|field| field.strip_prefix("operation=")).collect()
 }
 
 #[test]
 fn audit_lines_match_zookeeper() {
-    let ours = under_test();
-    let theirs = Kind::ZooKeeper395;
-    let [said, expected] = [&ours, &theirs].map(|kind| {
-        let mut server = Server::start(kind, settings(kind));
-        send_audited_requests(&server);
-        until("both ephemerals are gone", || {
-            server.log().matches("OnSessionClose").count() == 2
-        });
-        server.terminate();
-        events(&server.log())
-    });
-    // ZooKeeper lists users in arbitrary order, and does not escape a tab in a path.
-    let expected: Vec<String> = expected
-        .iter()
-        .map(|line| {
-            line.replace("user=127.0.0.1,bob", "user=bob,127.0.0.1")
-                .replace("/a\tb", "/a\\u0009b")
-        })
-        .collect();
-    let said: Vec<String> = said
-        .iter()
-        .map(|line| line.replace("user=127.0.0.1,bob", "user=bob,127.0.0.1"))
-        .collect();
+    let ours = audit_events_of(&under_test());
+    let theirs = audit_events_of(&Kind::ZooKeeper395);
+
+    // ZooKeeper does not escape a tab in a path.
+    let expected: Vec<String> = theirs.iter().map(|line| line.replace("/a\tb", "/a\\u0009b")).collect();
     assert!(expected.len() > 20, "{expected:#?}");
-    assert_eq!(said, expected);
+    assert_eq!(ours, expected);
 }
 
 /// The audit log has its own file, which is renamed while the server runs.
@@ -144,11 +156,11 @@ fn a_file_can_be_rotated() {
     let settings = settings.line("ringkeeper.audit.digestUsers", false);
     let mut server = Server::start(&under_test(), settings);
     let mut session = Session::open(server.address());
-    let admin = Writer::new().int(0).string("digest").buffer(Some(b"admin:x")).done();
-    assert!(session.call(opcode::AUTH, &admin).is_ok());
-    assert!(session.create("/before", b"", 0).is_ok());
+    log_in(&mut session, "admin:x");
+    assert!(session.create("/before", b"", PERSISTENT).is_ok());
     // The line is written before the reply is sent.
     assert!(fs::read_to_string(&file).is_ok_and(|text| text.contains("znode=/before\t")));
+
     fs::rename(&file, &old).expect("it is ours");
     server.send_signal("HUP");
     // The new file exists a moment before the server switches to it.
@@ -157,17 +169,11 @@ fn a_file_can_be_rotated() {
         let mut open = fs::read_dir(&descriptors).expect("it runs").flatten();
         !open.any(|entry| fs::read_link(entry.path()).is_ok_and(|path| path.ends_with("audit.log.1")))
     });
-    assert!(session.create("/behind", b"", 0).is_ok());
+    assert!(session.create("/behind", b"", PERSISTENT).is_ok());
     server.terminate();
-    let [first, second] = [&old, &file].map(|file| events(&fs::read_to_string(file).expect("it is a file")));
-    let operations = |events: &[String]| {
-        let field = |event: &String| {
-            event
-                .split('\t')
-                .find_map(|field| field.strip_prefix("operation=").map(str::to_owned))
-        };
-        events.iter().filter_map(field).collect::<Vec<_>>()
-    };
+
+    let first = events(&fs::read_to_string(&old).expect("it is a file"));
+    let second = events(&fs::read_to_string(&file).expect("it is a file"));
     assert_eq!(operations(&first), ["serverStart", "create"]);
     assert!(first[1].contains("user=127.0.0.1\t"), "{first:?}");
     assert_eq!(operations(&second), ["create", "serverStop"]);

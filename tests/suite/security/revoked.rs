@@ -10,14 +10,24 @@ use std::time::Duration;
 
 use support::certificates::{Authority, LOOPBACK};
 use support::command;
-use support::ensemble::{self, Ensemble};
+use support::ensemble::Ensemble;
 use support::needs;
 use support::server::{Kind, Server, free_address};
 
-use crate::security::tls::{authority, member_lines, openssl_is_served, settings};
+use crate::security::tls::{authority, member_settings, openssl_is_served, settings};
 use crate::under_test;
 
-/// Serves a file over HTTP until the tests end. `/hops/N` redirects N times first, and `/to/ADDRESS` redirects to that address.
+/// Returns where the test's HTTP server redirects `path` to, if it does.
+fn redirect_target(path: &str) -> Option<String> {
+    if let Some(hops) = path.strip_prefix("/hops/") {
+        let remaining = hops.parse::<u32>().ok()?.checked_sub(1)?;
+        return Some(format!("/hops/{remaining}"));
+    }
+    path.strip_prefix("/to/").map(str::to_owned)
+}
+
+/// Serves a file over HTTP until the tests end. `/hops/N` redirects N times first, and `/to/ADDRESS` redirects to that
+/// address.
 fn publish(file: PathBuf) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").expect("loopback is there");
     let address = listener.local_addr().expect("it is bound");
@@ -29,13 +39,8 @@ fn publish(file: PathBuf) -> SocketAddr {
                 .first()
                 .and_then(|line| line.split(' ').nth(1))
                 .unwrap_or_default();
-            let hops = path
-                .strip_prefix("/hops/")
-                .and_then(|hops| hops.parse::<u32>().ok()?.checked_sub(1));
-            let location = hops
-                .map(|hops| format!("/hops/{hops}"))
-                .or(path.strip_prefix("/to/").map(str::to_owned));
-            let (status, body) = match location {
+
+            let (status, body) = match redirect_target(path) {
                 Some(location) => (format!("302 Found\r\nLocation: {location}"), Vec::new()),
                 None => ("200 OK".to_owned(), fs::read(&file).unwrap_or_default()),
             };
@@ -50,32 +55,24 @@ fn publish(file: PathBuf) -> SocketAddr {
     address
 }
 
+/// Issues the certificate `name`, whose revocation list is at `address`.
+fn issue_with_crl(authority: &Authority, name: &str, address: &str) {
+    let extension = format!("crlDistributionPoints=URI:{address}");
+    authority.issue(name, &format!("/CN={name}"), &extension);
+}
+
 /// An OCSP responder for a certificate authority.
 struct Responder(Child);
 
 impl Responder {
     fn start(authority: &Authority, address: SocketAddr) -> Self {
         let mut command = needs::program("openssl");
-        command.args([
-            "ocsp",
-            "-index",
-            "index.txt",
-            "-CA",
-            "ca.pem",
-            "-rsigner",
-            "ca.pem",
-            "-rkey",
-            "ca.key",
-            "-port",
-        ]);
-        command.arg(address.port().to_string()).current_dir(authority.path(""));
-        Self(
-            command
-                .stdout(Stdio::null())
-                .stderr(Stdio::null())
-                .spawn()
-                .expect("there is OpenSSL"),
-        )
+        command.args(["ocsp", "-index", "index.txt", "-CA", "ca.pem"]);
+        command.args(["-rsigner", "ca.pem", "-rkey", "ca.key"]);
+        command.args(["-port", &address.port().to_string()]);
+        command.current_dir(authority.path(""));
+        command.stdout(Stdio::null()).stderr(Stdio::null());
+        Self(command.spawn().expect("there is OpenSSL"))
     }
 }
 
@@ -103,37 +100,20 @@ fn revoked_certificates_are_refused_as_by_zookeeper() {
     }
     authority.revoke(&["dave", "frank"], &["carol", "erin"]);
     let _responder = Responder::start(&authority, responder);
+
     for kind in [under_test(), Kind::ZooKeeper395] {
-        // The certificates of alice and of the server have no revocation information.
-        for (key, expected) in [
-            (
-                "ssl.crl",
-                [
-                    ("server", false),
-                    ("alice", false),
-                    ("carol", true),
-                    ("dave", false),
-                    ("erin", false),
-                    ("frank", false),
-                ],
-            ),
-            (
-                "ssl.ocsp",
-                [
-                    ("server", false),
-                    ("alice", false),
-                    ("carol", true),
-                    ("dave", false),
-                    ("erin", true),
-                    ("frank", false),
-                ],
-            ),
-        ] {
+        for (key, accepted) in [("ssl.crl", &["carol"][..]), ("ssl.ocsp", &["carol", "erin"])] {
             let (settings, secure) = settings(&authority);
             let server = Server::start(&kind, settings.line(key, true));
-            for (name, expected) in expected {
-                let is_let_in = openssl_is_served(&authority, secure, Some(name), &[]);
-                assert_eq!(is_let_in, expected, "{name}, {key}, {kind}\n{}", server.log_tail(9));
+            // The certificates of alice and of the server have no revocation information.
+            for name in ["server", "alice", "carol", "dave", "erin", "frank"] {
+                let is_served = openssl_is_served(&authority, secure, Some(name), &[]);
+                assert_eq!(
+                    is_served,
+                    accepted.contains(&name),
+                    "{name}, {key}, {kind}\n{}",
+                    server.log_tail(9)
+                );
             }
         }
     }
@@ -148,36 +128,26 @@ fn crls_are_read_from_files_and_after_redirects() {
     command::run(Command::new("mkfifo").arg(&pipe), Duration::from_secs(60)).expect_success("mkfifo");
     let http = publish(list.clone());
     let file = format!("file://{}", list.display());
+    let pem_file = format!("file:{}", authority.path("list.pem").display());
+    let redirect = format!("http://{http}/to/http://{}/hops/3", publish(list));
+
+    // Each case has the certificate's name, the address of its CRL, and whether it is accepted.
     let cases = [
         ("file", file.clone(), true),
-        (
-            "pem-file",
-            format!("file:{}", authority.path("list.pem").display()),
-            true,
-        ),
+        ("pem-file", pem_file, true),
         ("revoked-file", file.clone(), false),
         ("missing-file", format!("{file}.missing"), false),
-        (
-            "redirect",
-            format!("http://{http}/to/http://{}/hops/3", publish(list)),
-            true,
-        ),
+        ("redirect", redirect, true),
         ("revoked-redirect", format!("http://{http}/hops/1"), false),
         ("too-many-redirects", format!("http://{http}/hops/21"), false),
         ("redirect-to-file", format!("http://{http}/to/{file}"), false),
     ];
-    let issue = |name: &str, address: &str| {
-        authority.issue(
-            name,
-            &format!("/CN={name}"),
-            &format!("crlDistributionPoints=URI:{address}"),
-        );
-    };
-    for (name, address, _) in cases.iter() {
-        issue(name, address);
+    for (name, address, _) in &cases {
+        issue_with_crl(&authority, name, address);
     }
-    issue("pipe", &format!("file://{}", pipe.display()));
+    issue_with_crl(&authority, "pipe", &format!("file://{}", pipe.display()));
     authority.revoke(&["revoked-file", "revoked-redirect"], &[]);
+
     for kind in [under_test(), Kind::ZooKeeper395] {
         let (settings, secure) = settings(&authority);
         let server = Server::start(&kind, settings.line("ssl.crl", true));
@@ -205,26 +175,29 @@ fn revocation_is_checked_on_the_validated_path() {
         "req -new -key {} -subj /CN=Middle -out middle.csr",
         key.display()
     ));
-    for (name, days, more) in [
+
+    for (name, days, usage) in [
         ("good", 30, ""),
         ("revoked", 30, ""),
         ("expired", -1, ""),
         ("expired-revoked", -1, ""),
         ("for-servers", 30, "extendedKeyUsage=serverAuth"),
     ] {
-        let extensions = format!("basicConstraints=CA:TRUE\n{}\n{more}", list_of(&root));
+        let extensions = format!("basicConstraints=CA:TRUE\n{}\n{usage}", list_of(&root));
         fs::write(root.path("extensions"), extensions).expect("it is the test's directory");
         root.openssl(format!(
             "x509 -req -in middle.csr -CA ca.pem -CAkey ca.key -days {days} -extfile extensions -out {name}.crt"
         ));
     }
     root.revoke(&["revoked", "expired-revoked"], &[]);
+
     fs::copy(root.path("good.crt"), middle.path("ca.pem")).expect("it was made");
     middle.issue("carol", "/CN=carol", &list_of(&middle));
     middle.revoke(&[], &[]);
     for file in ["carol.crt", "carol.key"] {
         fs::copy(middle.path(file), root.path(file)).expect("it was made");
     }
+
     let (settings, secure) = settings(&root);
     let server = Server::start(&under_test(), settings.line("ssl.crl", true));
     for (chain, expected) in [
@@ -246,30 +219,24 @@ fn an_unresponsive_crl_server_does_not_block_other_clients() {
     let silent = TcpListener::bind("127.0.0.1:0").expect("loopback is there");
     let lists = publish(authority.path("ca.crl"));
     for (name, address) in [("carol", lists), ("dave", silent.local_addr().expect("it is bound"))] {
-        authority.issue(
-            name,
-            &format!("/CN={name}"),
-            &format!("crlDistributionPoints=URI:http://{address}/"),
-        );
+        issue_with_crl(&authority, name, &format!("http://{address}/"));
     }
     authority.revoke(&[], &["carol", "dave"]);
+
     let (settings, secure) = settings(&authority);
     let settings = settings.line("ssl.crl", true).line("nio.sessionlessCnxnTimeout", 8000);
     let server = Server::start(&under_test(), settings);
     thread::scope(|scope| {
-        let waits = scope.spawn(|| openssl_is_served(&authority, secure, Some("dave"), &[]));
-        let _asked = silent.accept().expect("the server asks for the list");
+        let dave = scope.spawn(|| openssl_is_served(&authority, secure, Some("dave"), &[]));
+        let _list_request = silent.accept().expect("the server asks for the list");
         assert!(
             openssl_is_served(&authority, secure, Some("carol"), &[]),
             "{}",
             server.log_tail(9)
         );
+        assert!(!dave.is_finished(), "dave's certificate must still be under validation");
         assert!(
-            !waits.is_finished(),
-            "dave's certificate must still be under validation"
-        );
-        assert!(
-            !waits.join().expect("it ends"),
+            !dave.join().expect("it ends"),
             "a certificate whose CRL never arrived must be rejected"
         );
     });
@@ -282,18 +249,18 @@ fn a_member_whose_certificate_was_revoked_cannot_join() {
         "{LOOPBACK}\ncrlDistributionPoints=URI:http://{}/",
         publish(authority.path("ca.crl"))
     );
-    for name in ["server", "stolen"].iter() {
+    for name in ["server", "stolen"] {
         authority.issue(name, &format!("/CN={name}"), &extensions);
     }
     authority.revoke(&["stolen"], &[]);
-    let more = ["sslQuorum", "ssl.quorum.crl"].map(|key| (key.to_owned(), "true".to_owned()));
-    let lines = member_lines(&authority).into_iter().chain(more);
-    let settings = lines.fold(ensemble::Settings::new(), |settings, (key, value)| {
-        settings.line(&key, value)
-    });
+
+    let settings = member_settings(&authority)
+        .line("sslQuorum", true)
+        .line("ssl.quorum.crl", true);
     let mut ensemble = Ensemble::prepare(&[under_test(), under_test(), under_test()], settings);
     let stolen = authority.path("stolen.p12").display().to_string();
     ensemble.change_settings(2, |settings| settings.line("ssl.quorum.keyStore.location", stolen));
+
     for index in 0..3 {
         ensemble.spawn(index);
     }
@@ -301,8 +268,7 @@ fn a_member_whose_certificate_was_revoked_cannot_join() {
     ensemble.wait_for("a log line about the revocation", |ensemble| {
         ensemble
             .logs()
-            .contains("its certificate, or that of an issuer, is revoked")
-            .then_some(())
+            .find("its certificate, or that of an issuer, is revoked")
     });
     assert_eq!(ensemble.mode(2), None, "{}", ensemble.logs());
 }

@@ -1,7 +1,8 @@
 //! Runs the keys, certificates and stores that keytool and openssl produce against ZooKeeper 3.9.5 and against us.
 //!
-//! `clients/tls_matrix.sh` creates the files and lists the expected results. ZooKeeper reads its stores and their password files
-//! for every connection, so two servers are enough for all cases: one for PEM, and one for PKCS12, which reads JKS too.
+//! `clients/tls_matrix.sh` creates the files and lists the expected results. ZooKeeper reads its stores and their
+//! password files for every connection, so two servers are enough for all cases: one for PEM, and one for PKCS12, which
+//! reads JKS too.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -24,21 +25,41 @@ const LIMIT: Duration = Duration::from_secs(600);
 /// The name of a store, and its password.
 type Store<'c> = (&'c str, &'c str);
 
-/// A key store and a trust store that work everywhere, for PEM and for PKCS12.
-const DEFAULTS: [[Store<'static>; 2]; 2] = [
-    [("P-256.pem", ""), ("roots.pem", "")],
-    [("default.p12", PASSWORD), ("trust.p12", PASSWORD)],
-];
+/// The type of the stores that a server is configured with.
+#[derive(Clone, Copy)]
+enum Format {
+    Pem,
+    Pkcs12,
+}
+
+impl Format {
+    fn name(self) -> &'static str {
+        match self {
+            Format::Pem => "PEM",
+            Format::Pkcs12 => "PKCS12",
+        }
+    }
+
+    /// Returns a key store and a trust store that work everywhere.
+    fn default_stores(self) -> [Store<'static>; 2] {
+        match self {
+            Format::Pem => [("P-256.pem", ""), ("roots.pem", "")],
+            Format::Pkcs12 => [("default.p12", PASSWORD), ("trust.p12", PASSWORD)],
+        }
+    }
+}
 
 /// One line of the script's output.
 struct Case<'c> {
     line: &'c str,
     client: &'c str,
-    /// The index into [`DEFAULTS`].
-    format: usize,
+    format: Format,
+    /// The key store and the trust store.
     stores: [Store<'c>; 2],
+    /// The TLS versions with which each server must serve the client.
     zookeeper: &'c str,
     ringkeeper: &'c str,
+    /// If those differ, a phrase with which the manual describes the difference.
     phrase: &'c str,
 }
 
@@ -47,9 +68,13 @@ impl<'c> Case<'c> {
         let [role, name, password, zookeeper, ringkeeper, phrase] = line.split('|').collect::<Vec<_>>()[..] else {
             panic!("not a case: {line}")
         };
-        let format = usize::from(role != "client" && !name.ends_with(".pem"));
+        let format = if role == "client" || name.ends_with(".pem") {
+            Format::Pem
+        } else {
+            Format::Pkcs12
+        };
         let mut client = "P-256";
-        let mut stores = DEFAULTS[format];
+        let mut stores = format.default_stores();
         match role {
             "client" => client = name,
             "keyStore" => stores[0] = (name, password),
@@ -77,7 +102,7 @@ struct Subject<'d> {
 }
 
 impl<'d> Subject<'d> {
-    fn start(kind: &Kind, files: &'d Path, format: usize) -> Self {
+    fn start(kind: &Kind, files: &'d Path, format: Format) -> Self {
         let stores = TempDir::new().expect("a temporary directory can be made");
         let secure = free_address();
         let mut settings = Settings::new()
@@ -96,15 +121,16 @@ impl<'d> Subject<'d> {
                     &format!("ssl.{store}.passwordPath"),
                     path.with_extension("password").display(),
                 )
-                .line(&format!("ssl.{store}.type"), ["PEM", "PKCS12"][format]);
+                .line(&format!("ssl.{store}.type"), format.name());
         }
+
         let mut subject = Subject {
             files,
             server: Server::prepare(kind, settings),
             secure,
             stores,
         };
-        subject.install(DEFAULTS[format]);
+        subject.install(format.default_stores());
         subject.server.restart();
         subject
     }
@@ -132,37 +158,42 @@ impl<'d> Subject<'d> {
         // Loading the authorities of the system would take longer than the handshake.
         openssl.env("SSL_CERT_FILE", "/dev/null");
         // Level 0 leaves the decision about weak keys to the server.
-        openssl.args([
-            "s_client",
-            "-quiet",
-            "-cipher",
-            "DEFAULT@SECLEVEL=0",
-            "-connect",
-            &self.secure.to_string(),
-        ]);
+        openssl.args(["s_client", "-quiet", "-cipher", "DEFAULT@SECLEVEL=0"]);
+        openssl.args(["-connect", &self.secure.to_string()]);
         for (option, ending) in [("-cert", "crt"), ("-key", "key"), ("-cert_chain", "chain")] {
             openssl.arg(option).arg(format!("{client}.{ending}"));
         }
+
         let input = fs::File::open(self.files.join("ruok")).expect("the test has written it");
-        command::run_with_stdin(openssl.arg(version).current_dir(self.files), input, LIMIT).stdout == "imok"
+        openssl.arg(version).current_dir(self.files);
+        command::run_with_stdin(&mut openssl, input, LIMIT).stdout == "imok"
     }
 }
 
 fn mismatches_of_zookeeper(files: &Path, cases: &[Case<'_>]) -> Vec<String> {
-    let subjects = [0, 1].map(|format| Subject::start(&Kind::ZooKeeper395, files, format));
-    let mismatch = |case: &Case<'_>| {
-        subjects[case.format].install(case.stores);
-        let found = subjects[case.format].probe(case.client);
-        (found != case.zookeeper).then(|| format!("{}: ZooKeeper: {found}", case.line))
-    };
-    cases.iter().filter_map(mismatch).collect()
+    let pem = Subject::start(&Kind::ZooKeeper395, files, Format::Pem);
+    let pkcs12 = Subject::start(&Kind::ZooKeeper395, files, Format::Pkcs12);
+    let mut mismatches = Vec::new();
+    for case in cases {
+        let subject = match case.format {
+            Format::Pem => &pem,
+            Format::Pkcs12 => &pkcs12,
+        };
+        subject.install(case.stores);
+        let found = subject.probe(case.client);
+        if found != case.zookeeper {
+            mismatches.push(format!("{}: ZooKeeper: {found}", case.line));
+        }
+    }
+    mismatches
 }
 
-fn mismatches_of_ringkeeper<'c>(files: &Path, cases: &[Case<'c>]) -> Vec<String> {
-    let mut subject = Subject::start(&under_test(), files, 0);
-    let mut installed = DEFAULTS[0];
+fn mismatches_of_ringkeeper(files: &Path, cases: &[Case<'_>]) -> Vec<String> {
+    let mut subject = Subject::start(&under_test(), files, Format::Pem);
+    let mut installed = Format::Pem.default_stores();
     let mut is_running = true;
-    let mismatch = |case: &Case<'c>| {
+    let mut mismatches = Vec::new();
+    for case in cases {
         if case.stores != installed {
             subject.server.kill();
             subject.install(case.stores);
@@ -170,9 +201,11 @@ fn mismatches_of_ringkeeper<'c>(files: &Path, cases: &[Case<'c>]) -> Vec<String>
             is_running = subject.server.try_restart().is_ok();
         }
         let found = if is_running { subject.probe(case.client) } else { "no" };
-        (found != case.ringkeeper).then(|| format!("{}: {found}: {}", case.line, subject.server.log_tail(1)))
-    };
-    cases.iter().filter_map(mismatch).collect()
+        if found != case.ringkeeper {
+            mismatches.push(format!("{}: {found}: {}", case.line, subject.server.log_tail(1)));
+        }
+    }
+    mismatches
 }
 
 #[test]
@@ -191,12 +224,11 @@ fn results_match_zookeeper_or_are_documented() {
 
     let mut mismatches = thread::scope(|scope| {
         let of_zookeeper = scope.spawn(|| mismatches_of_zookeeper(files, &cases));
-        [
-            mismatches_of_ringkeeper(files, &cases),
-            of_zookeeper.join().expect("it does not panic"),
-        ]
-        .concat()
+        let mut mismatches = mismatches_of_ringkeeper(files, &cases);
+        mismatches.extend(of_zookeeper.join().expect("it does not panic"));
+        mismatches
     });
+
     let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/certificates.md"))
         .expect("it is there");
     let (_, differences) = page

@@ -1,4 +1,5 @@
-//! TLS records that ordinary clients do not send: handshake messages in fragments, empty or out of place, between requests.
+//! TLS records that ordinary clients do not send: handshake messages in fragments, empty or out of place, between
+//! requests.
 
 use std::fs;
 use std::io::{Read as _, Write as _};
@@ -9,7 +10,7 @@ use std::time::Duration;
 use ::tls::settings::{ClientAuth, StoreContents, TlsRules, client};
 use ::tls::store;
 use rustls::ContentType::{self, Alert, ApplicationData, Handshake};
-use rustls::crypto::cipher::{InboundOpaqueMessage, OutboundPlainMessage};
+use rustls::crypto::cipher::{AeadKey, InboundOpaqueMessage, Iv, OutboundPlainMessage};
 use rustls::{ClientConfig, ClientConnection, ConnectionTrafficSecrets, ProtocolVersion};
 use support::server::Server;
 
@@ -20,6 +21,9 @@ use crate::under_test;
 const LIMIT: Duration = Duration::from_secs(120);
 
 type Record = (ContentType, &'static [u8]);
+
+/// The length of a record's header, which ends with the length of its body.
+const HEADER_LEN: usize = 5;
 
 const REQUEST: Record = (ApplicationData, b"ruok");
 const KEY_UPDATE_HEAD: Record = (Handshake, &[24, 0]);
@@ -36,45 +40,52 @@ const RECORDS: [Record; 7] = [
     (Alert, &[1, 0]),
 ];
 
+/// Returns the sequence number, the key and the IV of one direction of a connection.
+fn unpack((sequence, secrets): (u64, ConnectionTrafficSecrets)) -> (u64, AeadKey, Iv) {
+    match secrets {
+        ConnectionTrafficSecrets::Aes128Gcm { key, iv } => (sequence, key, iv),
+        _ => panic!("no other cipher was offered"),
+    }
+}
+
 /// Sends `records` at once after a TLS 1.3 handshake, and returns the application data that comes back.
 fn exchange(config: &Arc<ClientConfig>, server: SocketAddr, records: &[Record]) -> Vec<u8> {
     let mut socket = TcpStream::connect(server).expect("it listens");
     socket.set_read_timeout(Some(LIMIT)).expect("the timeout is not zero");
     let mut session = ClientConnection::new(Arc::clone(config), server.ip().into()).expect("the settings fit");
     session.complete_io(&mut socket).expect("the handshake succeeds");
+
     let cipher = session
         .negotiated_cipher_suite()
         .and_then(|suite| suite.tls13())
         .expect("TLS 1.3")
         .aead_alg;
     let secrets = session.dangerous_extract_secrets().expect("the settings allow it");
-    let [(first_sent, key, iv), (mut sequence, their_key, their_iv)] =
-        [secrets.tx, secrets.rx].map(|side| match side {
-            (sequence, ConnectionTrafficSecrets::Aes128Gcm { key, iv }) => (sequence, key, iv),
-            _ => panic!("no other cipher was offered"),
-        });
+    let (first_sent, key, iv) = unpack(secrets.tx);
+    let (mut sequence, their_key, their_iv) = unpack(secrets.rx);
     let mut encrypter = cipher.encrypter(key, iv);
     let mut decrypter = cipher.decrypter(their_key, their_iv);
+
     let version = ProtocolVersion::TLSv1_2;
-    let sent = records
-        .iter()
-        .zip(first_sent..)
-        .flat_map(|(&(typ, payload), sequence)| {
-            let message = OutboundPlainMessage {
-                typ,
-                version,
-                payload: payload.into(),
-            };
-            encrypter.encrypt(message, sequence).expect("it is short").encode()
-        });
+    let mut sent = Vec::new();
+    for (sequence, &(typ, payload)) in (first_sent..).zip(records) {
+        let message = OutboundPlainMessage {
+            typ,
+            version,
+            payload: payload.into(),
+        };
+        sent.extend(encrypter.encrypt(message, sequence).expect("it is short").encode());
+    }
     // The server may hang up at any point.
-    let _ = socket
-        .write_all(&sent.collect::<Vec<u8>>())
-        .and_then(|()| socket.shutdown(Shutdown::Write));
-    let mut header = [0; 5];
+    if socket.write_all(&sent).is_ok() {
+        let _ = socket.shutdown(Shutdown::Write);
+    }
+
+    let mut header = [0; HEADER_LEN];
     let mut answer = Vec::new();
     while socket.read_exact(&mut header).is_ok() {
-        let mut body = vec![0; u16::from_be_bytes([header[3], header[4]]).into()];
+        let [.., len_high, len_low] = header;
+        let mut body = vec![0; u16::from_be_bytes([len_high, len_low]).into()];
         socket.read_exact(&mut body).expect("a short record comes whole");
         match decrypter.decrypt(InboundOpaqueMessage::new(ApplicationData, version, &mut body), sequence) {
             Ok(message) if message.typ == ApplicationData => answer.extend_from_slice(message.payload),
@@ -91,23 +102,27 @@ fn no_record_sequence_affects_more_than_its_own_connection() {
     let authority = tls::authority();
     let (settings, secure) = tls::settings(&authority);
     let server = Server::start(&under_test(), settings.line("ssl.clientAuth", "none"));
+
     let store = store::open(&fs::read(authority.path("ca.pem")).expect("it was made"), "").expect("it is PEM");
     let contents = StoreContents {
         identities: Vec::new(),
         trusted: [store.trusted, store.certificates].concat(),
     };
     let ciphers = vec!["TLS_AES_128_GCM_SHA256".into()];
+    let only_tls_1_3 = [false, true];
     let rules = TlsRules {
-        versions: [false, true],
+        versions: only_tls_1_3,
         ciphers,
         client_auth: ClientAuth::None,
     };
     let mut config = client(&contents, &rules, false).expect("the cipher exists");
     config.enable_secret_extraction = true;
     let config = Arc::new(config);
+
     // The first record may arrive with the handshake; the others are read by the thread that answers.
     let split = [(ApplicationData, &b"ru"[..]), (ApplicationData, b"ok"), KEY_UPDATE_HEAD];
     assert_eq!(exchange(&config, secure, &split), b"imok", "{}", server.log());
+
     for first in RECORDS {
         for second in RECORDS {
             for third in RECORDS {

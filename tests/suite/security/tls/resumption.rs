@@ -1,9 +1,10 @@
 //! Resumed TLS sessions, on every port, while the clock of the process under test passes the end of a certificate.
 //!
-//! Regression: a resumed handshake did not verify the chain, so a peer kept its identity after its certificate had expired.
+//! Regression: a resumed handshake did not verify the chain, so a peer kept its identity after its certificate had
+//! expired.
 
 use std::fs;
-use std::io::{self, Read as _, Write as _};
+use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
 use std::process::Command;
@@ -14,18 +15,19 @@ use rustls::client::{Resumption, Tls12Resumption};
 use rustls::{AlertDescription, ClientConfig, ClientConnection, Error, HandshakeKind, ProtocolVersion};
 use support::certificates::{Authority, LOOPBACK};
 use support::client::{FRAME_LIMIT, Handshake};
-use support::ensemble::{self, Ensemble};
+use support::ensemble::Ensemble;
 use support::needs;
 use support::proxy::Proxy;
 use support::server::free_address;
 use support::wire::frame;
 
-use super::{authority, member_lines};
+use super::{authority, member_settings, with_stores};
 use crate::{start, under_test};
 
 /// A wall clock for chosen processes, through libfaketime.
 ///
-/// It starts an hour before the certificate `brief` expires. The step past that is too short to outdate a session ticket.
+/// It starts an hour before the certificate `brief` expires. The step past that is too short to outdate a session
+/// ticket.
 struct Clock(PathBuf);
 
 impl Clock {
@@ -50,9 +52,8 @@ impl Clock {
 
     fn set(&self, offset: &str) {
         let next = self.0.with_extension("next");
-        fs::write(&next, offset)
-            .and_then(|()| fs::rename(&next, &self.0))
-            .expect("it is the test's directory");
+        fs::write(&next, offset).expect("it is the test's directory");
+        fs::rename(&next, &self.0).expect("it is the test's directory");
     }
 
     fn environment(&self) -> [(&str, &str); 5] {
@@ -75,12 +76,14 @@ impl Clock {
 
 /// Returns a client for each way to resume: by session id and by ticket in TLS 1.2, and by ticket in TLS 1.3.
 fn clients(authority: &Authority, key: &str) -> [Arc<ClientConfig>; 3] {
+    const ONLY_TLS_1_2: [bool; 2] = [true, false];
+    const ONLY_TLS_1_3: [bool; 2] = [false, true];
     let contents = ::tls::files::read(Some(&authority.path("ca.pem")), Some(&authority.path(key)), None);
     let contents = contents.expect("the files were made");
     let ways = [
-        ([true, false], Tls12Resumption::SessionIdOnly),
-        ([true, false], Tls12Resumption::SessionIdOrTickets),
-        ([false, true], Tls12Resumption::Disabled),
+        (ONLY_TLS_1_2, Tls12Resumption::SessionIdOnly),
+        (ONLY_TLS_1_2, Tls12Resumption::SessionIdOrTickets),
+        (ONLY_TLS_1_3, Tls12Resumption::Disabled),
     ];
     ways.map(|(versions, way)| {
         let rules = TlsRules {
@@ -101,17 +104,18 @@ fn handshake(client: &Arc<ClientConfig>, port: SocketAddr) -> Result<HandshakeKi
         .set_read_timeout(Some(FRAME_LIMIT))
         .expect("the timeout is not zero");
     let mut session = ClientConnection::new(Arc::clone(client), port.ip().into())?;
+
     // In TLS 1.3 the server verifies the client last, and then sends a ticket.
-    while session.is_handshaking()
-        || (session.protocol_version() == Some(ProtocolVersion::TLSv1_3) && session.tls13_tickets_received() == 0)
-    {
+    let awaits_ticket = |session: &ClientConnection| {
+        session.protocol_version() == Some(ProtocolVersion::TLSv1_3) && session.tls13_tickets_received() == 0
+    };
+    while session.is_handshaking() || awaits_ticket(&session) {
         match session.complete_io(&mut socket) {
             Ok(transferred) => assert_ne!(transferred, (0, 0), "{port} closed the connection without an alert"),
-            Err(error) => {
-                return Err(error
-                    .downcast()
-                    .unwrap_or_else(|error: io::Error| panic!("{port}: {error}")));
-            }
+            Err(error) => match error.downcast::<Error>() {
+                Ok(refusal) => return Err(refusal),
+                Err(error) => panic!("{port}: {error}"),
+            },
         }
     }
     Ok(session.handshake_kind().expect("the handshake is complete"))
@@ -119,15 +123,11 @@ fn handshake(client: &Arc<ClientConfig>, port: SocketAddr) -> Result<HandshakeKi
 
 /// Checks that each port resumes a session exactly while the client's certificate is valid.
 fn check_ports(authority: &Authority, clock: &Clock, ports: &[(&str, SocketAddr)]) {
+    let expired = Error::AlertReceived(AlertDescription::CertificateExpired);
+    let outcomes_after_expiry = [("alice.pem", Ok(HandshakeKind::Resumed)), ("brief.pem", Err(expired))];
     let mut cases = Vec::new();
     for (name, port) in ports {
-        for (key, later) in [
-            ("alice.pem", Ok(HandshakeKind::Resumed)),
-            (
-                "brief.pem",
-                Err(Error::AlertReceived(AlertDescription::CertificateExpired)),
-            ),
-        ] {
+        for (key, later) in &outcomes_after_expiry {
             for (way, client) in clients(authority, key).into_iter().enumerate() {
                 let case = format!("{name} port, {key}, way {way}");
                 assert_eq!(handshake(&client, *port), Ok(HandshakeKind::Full), "{case}");
@@ -136,12 +136,16 @@ fn check_ports(authority: &Authority, clock: &Clock, ports: &[(&str, SocketAddr)
             }
         }
     }
+
     clock.pass_expiry();
-    let mismatches = cases.into_iter().filter_map(|(case, client, port, expected)| {
+    let mut mismatches = Vec::new();
+    for (case, client, port, expected) in cases {
         let found = handshake(&client, port);
-        (found != expected).then(|| format!("{case}: {found:?}"))
-    });
-    assert_eq!(mismatches.collect::<Vec<_>>(), [""; 0]);
+        if found != expected {
+            mismatches.push(format!("{case}: {found:?}"));
+        }
+    }
+    assert!(mismatches.is_empty(), "{mismatches:#?}");
 }
 
 #[test]
@@ -149,29 +153,23 @@ fn no_port_of_a_member_resumes_with_an_expired_certificate() {
     let authority = authority();
     let secure = free_address();
     let clock = Clock::new(&authority);
-    let lines = member_lines(&authority)
-        .into_iter()
-        .chain(authority.settings("ssl.", "server"));
-    let settings = lines.fold(ensemble::Settings::new(), |settings, (key, value)| {
-        settings.line(&key, value)
-    });
-    let settings = settings
+    let settings = member_settings(&authority)
+        .each(|member| with_stores(member, &authority, "ssl."))
         .line("sslQuorum", true)
-        .line("ssl.quorum.hostnameVerification", false);
-    let settings = settings
+        .line("ssl.quorum.hostnameVerification", false)
         .admin_port()
         .line("admin.portUnification", true)
         .line("admin.needClientAuth", true);
     let mut ensemble = Ensemble::prepare(&[under_test(), under_test(), under_test()], settings);
     ensemble.change_settings(1, |settings| {
-        let settings = settings
+        settings
             .line("secureClientPort", secure.port())
-            .line("secureClientPortAddress", secure.ip());
-        clock
-            .environment()
-            .into_iter()
-            .fold(settings, |settings, (key, value)| settings.environment(key, value))
+            .line("secureClientPortAddress", secure.ip())
     });
+    for (key, value) in clock.environment() {
+        ensemble.change_settings(1, |settings| settings.environment(key, value));
+    }
+
     for index in 0..2 {
         ensemble.spawn(index);
     }
@@ -211,11 +209,10 @@ fn an_outgoing_connection_does_not_resume_with_an_expired_server() {
         client
             .set_read_timeout(Some(FRAME_LIMIT))
             .expect("the timeout is not zero");
-        client
-            .write_all(&frame(&Handshake::default().encode()))
-            .and_then(|()| client.read_exact(&mut [0; 4]))
-            .is_ok()
+        let request = frame(&Handshake::default().encode());
+        client.write_all(&request).is_ok() && client.read_exact(&mut [0; 4]).is_ok()
     };
+
     assert!(gets_session(), "{}", proxy.log());
     clock.pass_expiry();
     assert!(!gets_session(), "{}", proxy.log());

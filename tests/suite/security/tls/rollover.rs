@@ -19,6 +19,7 @@ fn a_server_sends_the_certificate_of_a_key_rollover() {
     let parts =
         ["own.key", "own.crt", "ca.pem", "new.crt"].map(|name| fs::read(authority.path(name)).expect("it was made"));
     fs::write(authority.path("own.pem"), parts.concat()).expect("it is the test's directory");
+
     let (settings, secure) = settings(&authority);
     let _server = start(settings.line("ssl.keyStore.location", authority.path("own.pem").display()));
     assert!(openssl_is_served(&authority, secure, Some("alice"), &[]));
