@@ -17,11 +17,22 @@ use std::env;
 use std::path::{Path, PathBuf};
 
 use support::driver::Driver;
+use support::ensemble::Ensemble;
 use support::on_each_driver;
 use support::scenario::{self, Run};
 use support::server::Kind;
 
 use crate::number;
+
+/// Makes the member list of each stopped member include the client ports.
+pub fn list_client_ports(ensemble: &mut Ensemble) {
+    let lines: Vec<String> = (0..ensemble.size()).map(|index| ensemble.line(index)).collect();
+    for index in 0..ensemble.size() {
+        for (key, value) in lines.iter().filter_map(|line| line.split_once('=')) {
+            ensemble.change_settings(index, |settings| settings.line(key, value));
+        }
+    }
+}
 
 fn env_or(name: &str, default: &str) -> String {
     env::var(name).unwrap_or_else(|_| default.to_owned())
@@ -29,43 +40,50 @@ fn env_or(name: &str, default: &str) -> String {
 
 /// Returns the path of the Ringkeeper binary: this build, unless `RINGKEEPER_SERVER` names another one.
 fn ringkeeper() -> PathBuf {
-    let ours = env!("CARGO_BIN_EXE_ringkeeper");
-    env::var("RINGKEEPER_SERVER")
-        .ok()
-        .filter(|name| Path::new(name).exists())
-        .map_or(ours.into(), PathBuf::from)
+    match env::var("RINGKEEPER_SERVER") {
+        Ok(name) if Path::new(&name).exists() => PathBuf::from(name),
+        _ => PathBuf::from(env!("CARGO_BIN_EXE_ringkeeper")),
+    }
 }
 
-fn run_scenarios(members: &str, other: Option<&str>, scenarios: &str) {
-    run_with_observers(members, 0, other, scenarios);
+/// Prepares a run with these `members`, whose names are separated by commas.
+fn run_of(members: &str) -> Run {
+    println!("members {members}");
+    let kinds = Kind::parse_list(members, &ringkeeper()).unwrap_or_else(|problem| panic!("{problem}"));
+    Run::new(&kinds, number("RINGKEEPER_SEED", 1))
+}
+
+fn run_scenarios(members: &str, scenarios: &str) {
+    run_each(&run_of(members), scenarios);
 }
 
 /// Runs the scenarios. The last `observers` members are observers.
-fn run_with_observers(members: &str, observers: usize, other: Option<&str>, scenarios: &str) {
-    let parse = |name: &str| Kind::parse(name, ringkeeper).unwrap_or_else(|problem| panic!("{problem}"));
-    let kinds = Kind::parse_list(members, &ringkeeper()).unwrap_or_else(|problem| panic!("{problem}"));
-    let mut run = Run::new(&kinds, number("RINGKEEPER_SEED", 1));
+fn run_with_observers(members: &str, observers: usize, scenarios: &str) {
+    let mut run = run_of(members);
     run.observers = observers;
-    if let Some(other) = other {
-        run.other = parse(other);
-    }
-    run_each(&run, members, scenarios);
+    run_each(&run, scenarios);
+}
+
+/// Runs the scenarios. `other` names the kind that `rolling` replaces the members with.
+fn run_with_replacement(members: &str, other: &str, scenarios: &str) {
+    let mut run = run_of(members);
+    run.other = Kind::parse(other, ringkeeper).unwrap_or_else(|problem| panic!("{problem}"));
+    run_each(&run, scenarios);
 }
 
 /// Runs the scenarios on which durability depends, with one Ringkeeper member for each of `drivers`.
 fn run_on_drivers(drivers: [Driver; 3]) {
-    let kinds = drivers.map(|_| Kind::Ringkeeper(ringkeeper()));
-    let run = Run {
-        drivers: drivers.to_vec(),
-        ..Run::new(&kinds, number("RINGKEEPER_SEED", 1))
-    };
-    run_each(&run, &format!("{drivers:?}"), "smoke,outage,undecided,slow-disk");
+    println!("drivers {drivers:?}");
+    let mut run = run_of("ringkeeper,ringkeeper,ringkeeper");
+    run.drivers = drivers.to_vec();
+    run_each(&run, "smoke,outage,undecided,slow-disk");
 }
 
-fn run_each(run: &Run, members: &str, scenarios: &str) {
+fn run_each(run: &Run, scenarios: &str) {
     for name in scenarios.split(',') {
-        println!("{name}, {members}, seed {}", run.seed);
-        scenario::named(name).unwrap_or_else(|| panic!("no scenario is called {name}"))(run);
+        println!("{name}, seed {}", run.seed);
+        let scenario = scenario::named(name).unwrap_or_else(|| panic!("no scenario is called {name}"));
+        scenario(run);
     }
 }
 
@@ -73,22 +91,24 @@ fn run_each(run: &Run, members: &str, scenarios: &str) {
 #[test]
 fn configured_members_survive_the_scenarios() {
     let members = env_or("RINGKEEPER_MEMBERS", "zookeeper395,zookeeper395,zookeeper395");
-    let other = env::var("RINGKEEPER_OTHER").ok();
-    run_scenarios(&members, other.as_deref(), &env_or("RINGKEEPER_SCENARIOS", "smoke"));
+    let scenarios = env_or("RINGKEEPER_SCENARIOS", "smoke");
+    match env::var("RINGKEEPER_OTHER") {
+        Ok(other) => run_with_replacement(&members, &other, &scenarios),
+        Err(_) => run_scenarios(&members, &scenarios),
+    }
 }
 
 #[test]
 fn three_members_survive_crashes_and_restarts() {
     run_scenarios(
         "ringkeeper,ringkeeper,ringkeeper",
-        None,
         "smoke,short-absence,uncommitted,undecided",
     );
 }
 
 #[test]
 fn three_members_survive_partitions_and_a_stalled_disk() {
-    run_scenarios("ringkeeper,ringkeeper,ringkeeper", None, "cut-links,slow-disk");
+    run_scenarios("ringkeeper,ringkeeper,ringkeeper", "cut-links,slow-disk");
 }
 
 on_each_driver!(three_members_keep_acknowledged_writes);
@@ -104,49 +124,49 @@ fn members_on_glommio_uring_and_epoll_form_one_ensemble() {
 
 #[test]
 fn five_members_survive_the_loss_of_their_leader() {
-    run_scenarios("ringkeeper,ringkeeper,ringkeeper,ringkeeper,ringkeeper", None, "smoke");
+    run_scenarios("ringkeeper,ringkeeper,ringkeeper,ringkeeper,ringkeeper", "smoke");
 }
 
 #[test]
 fn leaders_hand_over_on_a_planned_stop_and_at_the_end_of_an_epoch() {
-    run_scenarios("ringkeeper,ringkeeper,ringkeeper", None, "planned-stop,epoch-ends");
+    run_scenarios("ringkeeper,ringkeeper,ringkeeper", "planned-stop,epoch-ends");
 }
 
 #[test]
 fn leaders_hand_over_beside_a_zookeeper_member() {
-    run_scenarios("ringkeeper,ringkeeper,zookeeper395", None, "planned-stop,epoch-ends");
+    run_scenarios("ringkeeper,ringkeeper,zookeeper395", "planned-stop,epoch-ends");
 }
 
 #[test]
 fn groups_and_weights_determine_the_quorum() {
-    run_scenarios("ringkeeper,ringkeeper,ringkeeper,ringkeeper,ringkeeper", None, "groups");
+    run_scenarios("ringkeeper,ringkeeper,ringkeeper,ringkeeper,ringkeeper", "groups");
 }
 
 #[test]
 fn groups_and_weights_determine_the_quorum_beside_a_zookeeper_member() {
-    run_scenarios("ringkeeper,ringkeeper,zookeeper395", None, "groups");
+    run_scenarios("ringkeeper,ringkeeper,zookeeper395", "groups");
 }
 
 #[test]
 fn ringkeeper_and_zookeeper_3_9_form_one_ensemble() {
-    run_scenarios("ringkeeper,zookeeper395,zookeeper395", None, "smoke,short-absence");
+    run_scenarios("ringkeeper,zookeeper395,zookeeper395", "smoke,short-absence");
 }
 
 #[test]
 fn ringkeeper_and_zookeeper_3_8_form_one_ensemble() {
-    run_scenarios("ringkeeper,ringkeeper,zookeeper380", None, "smoke,uncommitted");
+    run_scenarios("ringkeeper,ringkeeper,zookeeper380", "smoke,uncommitted");
 }
 
 /// Members, including the leader, are removed, stopped and added again.
 #[test]
 fn membership_changes_while_clients_keep_working() {
-    run_with_observers("ringkeeper,ringkeeper,ringkeeper,ringkeeper", 1, None, "members");
+    run_with_observers("ringkeeper,ringkeeper,ringkeeper,ringkeeper", 1, "members");
 }
 
 /// The ZooKeeper member both follows and leads.
 #[test]
 fn membership_changes_beside_a_zookeeper_member() {
-    run_with_observers("ringkeeper,ringkeeper,zookeeper395,ringkeeper", 1, None, "members");
+    run_with_observers("ringkeeper,ringkeeper,zookeeper395,ringkeeper", 1, "members");
 }
 
 #[test]
@@ -154,23 +174,22 @@ fn observers_of_both_kinds_keep_up_with_a_ringkeeper_leader() {
     run_with_observers(
         "ringkeeper,ringkeeper,ringkeeper,ringkeeper,zookeeper395",
         2,
-        None,
         "smoke,short-absence",
     );
 }
 
 #[test]
 fn a_ringkeeper_observer_keeps_up_with_a_zookeeper_leader() {
-    run_with_observers("zookeeper395,zookeeper395,zookeeper395,ringkeeper", 1, None, "smoke");
+    run_with_observers("zookeeper395,zookeeper395,zookeeper395,ringkeeper", 1, "smoke");
 }
 
 /// A live ZooKeeper ensemble is replaced by Ringkeeper one member at a time, and then replaced back, under load.
 #[test]
 fn an_ensemble_migrates_from_zookeeper_and_back() {
-    run_scenarios("zookeeper395,zookeeper395,zookeeper395", Some("ringkeeper"), "rolling");
+    run_with_replacement("zookeeper395,zookeeper395,zookeeper395", "ringkeeper", "rolling");
 }
 
 #[test]
 fn an_ensemble_migrates_from_zookeeper_3_6_and_back() {
-    run_scenarios("zookeeper363,zookeeper363,zookeeper363", Some("ringkeeper"), "rolling");
+    run_with_replacement("zookeeper363,zookeeper363,zookeeper363", "ringkeeper", "rolling");
 }

@@ -7,13 +7,12 @@ use std::time::Duration;
 use support::client::{Handshake, Session};
 use support::command::Finished;
 use support::ensemble::{Ensemble, Settings};
-use support::server;
 use support::transcript::Transcript;
+use support::wire::create_mode::{EPHEMERAL, PERSISTENT};
 
 use crate::command_line::commands::ringkeeper;
 use crate::under_test;
 
-const EPHEMERAL: i32 = 1;
 /// The digest of `super:secret`.
 const SUPER_DIGEST: &str = "super:lK75jTNcA+U9vtVEw5vB51mj/w4=";
 
@@ -23,9 +22,10 @@ fn servers() -> Ensemble {
         .line("syncLimit", 60)
         .line("ringkeeper.suspectAfterMs", 10_000);
     let mut ensemble = Ensemble::prepare(&[under_test(), under_test(), under_test()], settings);
-    let unlisted = |own: server::Settings| (1..=3).fold(own, |own, sid| own.without(&format!("server.{sid}")));
     for index in 0..3 {
-        ensemble.change_settings(index, unlisted);
+        for sid in 1..=3 {
+            ensemble.change_settings(index, |settings| settings.without(&format!("server.{sid}")));
+        }
     }
     ensemble
 }
@@ -34,27 +34,22 @@ fn servers() -> Ensemble {
 fn start_member(ensemble: &mut Ensemble, index: usize) {
     let mut lines = vec![ensemble.line(0), ensemble.line(index)];
     lines.dedup();
-    ensemble.change_settings(index, |own| {
-        let own = own.line("standaloneEnabled", false).line("reconfigEnabled", true);
-        let own = own.line("DigestAuthenticationProvider.superDigest", SUPER_DIGEST);
-        lines
-            .iter()
-            .filter_map(|line| line.split_once('='))
-            .fold(own, |own, (key, value)| own.line(key, value))
+    ensemble.change_settings(index, |settings| {
+        settings
+            .line("standaloneEnabled", false)
+            .line("reconfigEnabled", true)
+            .line("DigestAuthenticationProvider.superDigest", SUPER_DIGEST)
     });
+    for (key, value) in lines.iter().filter_map(|line| line.split_once('=')) {
+        ensemble.change_settings(index, |settings| settings.line(key, value));
+    }
     ensemble.restart(index);
 }
 
-fn reconfig(ensemble: &Ensemble, words: &[&str]) -> Finished {
+fn reconfig(ensemble: &Ensemble, options: &[&str]) -> Finished {
     let server = ensemble.address(0).to_string();
-    ringkeeper(
-        &[
-            &["reconfig", "--server", &server, "--auth", "digest:super:secret"],
-            words,
-        ]
-        .concat(),
-        None,
-    )
+    let command = ["reconfig", "--server", &server, "--auth", "digest:super:secret"];
+    ringkeeper(&[&command, options].concat(), None)
 }
 
 /// Counts up the version of `/counter` on one connection, until the sender is dropped. Every write must succeed.
@@ -82,22 +77,25 @@ fn a_standalone_server_grows_to_three_members_without_losing_a_session_or_a_writ
     )
     .on(&ensemble)
     .varying("version=[0-9a-f]+|[0-9]+ transactions");
+
     ensemble.spawn(0);
-    ensemble.session(0).create("/counter", b"", 0).expect("it serves");
+    ensemble
+        .session(0)
+        .create("/counter", b"", PERSISTENT)
+        .expect("it serves");
     let patient = Handshake {
         timeout_ms: 120_000,
         ..Handshake::default()
     };
     let mut session = Session::handshake(ensemble.address(0), &patient).expect("it serves");
     session.create("/ephemeral", b"", EPHEMERAL).expect("it serves");
+
     // The error used to name only reconfigEnabled, which does not help a standalone server.
     for options in [&["--remove", "1"][..], &["--remove", "1", "--dry-run"]] {
         let Finished { status, stdout, stderr } = reconfig(&ensemble, options);
         let text = stdout + &stderr;
-        assert!(
-            status.code() == Some(1) && text.contains("first restart it as an ensemble of one"),
-            "{text}"
-        );
+        assert_eq!(status.code(), Some(1), "{text}");
+        assert!(text.contains("first restart it as an ensemble of one"), "{text}");
     }
 
     ensemble.terminate(0);
@@ -106,10 +104,12 @@ fn a_standalone_server_grows_to_three_members_without_losing_a_session_or_a_writ
     for index in [1, 2] {
         start_member(&mut ensemble, index);
     }
+
     // A new member used to save a list without itself, and then could not start again.
     ensemble.terminate(2);
     ensemble.restart(2);
     assert!(!ensemble.member(2).log().contains("was removed"), "{}", ensemble.logs());
+
     transcript.repeat_next();
     transcript.finish();
     drop(running);
@@ -132,19 +132,16 @@ fn reconfig_explains_its_refusals_and_allows_a_single_voter() {
     start_member(&mut ensemble, 0);
     let second = ensemble.line(1);
     let early = reconfig(&ensemble, &["--add", &second, "--dry-run"]);
+    assert_eq!(early.status.code(), Some(1), "{early:?}");
+    assert!(early.stdout.contains("is not connected: start it first"), "{early:?}");
+    let premature = reconfig(&ensemble, &["--add", &second]);
     assert!(
-        early.status.code() == Some(1) && early.stdout.contains("is not connected: start it first"),
-        "{early:?}"
+        premature.stderr.contains("start the missing members first"),
+        "{premature:?}"
     );
-    assert!(
-        reconfig(&ensemble, &["--add", &second])
-            .stderr
-            .contains("start the missing members first")
-    );
-    let without_client = reconfig(
-        &ensemble,
-        &["--add", second.split(';').next().expect("there is a first part")],
-    );
+
+    let (peer_ports, _) = second.split_once(';').expect("the line has a client port");
+    let without_client = reconfig(&ensemble, &["--add", peer_ports]);
     assert!(
         without_client.stderr.contains("with all three ports"),
         "{without_client:?}"

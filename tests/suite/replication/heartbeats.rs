@@ -1,7 +1,7 @@
 //! A member keeps its role while one of its executors is stalled, but not for longer than `syncLimit`.
 //!
-//! The tests stop one thread of a member with ptrace, which to the other threads looks like a long turn or a blocking call.
-//! The cases that need neither TLS nor ZooKeeper are in `tests/sim/scenario`.
+//! The tests stop one thread of a member with ptrace, which to the other threads looks like a long turn or a blocking
+//! call. The cases that need neither TLS nor ZooKeeper are in `tests/sim/scenario`.
 
 use std::fs;
 use std::process::{Child, Stdio};
@@ -13,6 +13,7 @@ use support::namespace::first_line;
 use support::needs;
 use support::peers;
 use support::server::Kind;
+use support::wire::ANY_VERSION;
 
 use crate::security::tls;
 use crate::under_test;
@@ -56,10 +57,10 @@ impl StoppedThread {
         let has_role = |thread: &fs::DirEntry| {
             fs::read_to_string(thread.path().join("comm")).is_ok_and(|name| name.contains(role))
         };
+        let thread_id = threads.find(has_role).expect("a thread has the role").file_name();
+
         let mut tracer = peers::python();
-        tracer
-            .args(["-c", STOP_THREAD])
-            .arg(threads.find(has_role).expect("a thread has the role").file_name());
+        tracer.args(["-c", STOP_THREAD]).arg(thread_id);
         let mut tracer = tracer
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -78,7 +79,7 @@ impl Drop for StoppedThread {
 }
 
 /// Returns settings for one executor, with a `syncLimit` that no test reaches.
-fn patient() -> Settings {
+fn patient_settings() -> Settings {
     Settings::new()
         .line("syncLimit", 200)
         .property("ringkeeper.layout", "single")
@@ -95,60 +96,60 @@ fn elections(ensemble: &Ensemble) -> Vec<usize> {
         .collect()
 }
 
-/// Stalls `role` on member `index`, and checks that no member has started an election and that all still serve their clients.
-fn survives_a_stall(ensemble: &Ensemble, index: usize, role: &str) {
+/// Stalls `role` on member `index`, and checks that no member has started an election and that all still serve their
+/// clients.
+fn assert_survives_stall(ensemble: &Ensemble, index: usize, role: &str) {
     let running = (0..ensemble.size()).filter(|index| ensemble.is_running(*index));
     let mut sessions: Vec<_> = running.map(|index| ensemble.session(index)).collect();
     let before = elections(ensemble);
+
     let stopped = StoppedThread::of(ensemble, index, role);
     thread::sleep(STALL);
     assert_eq!(elections(ensemble), before, "{}", ensemble.logs());
     ensemble.wait_for("log line about the stall", |ensemble| {
-        ensemble
-            .member(index)
-            .log()
-            .contains("this member is stalled: sending heartbeats")
-            .then_some(())
+        let log = ensemble.member(index).log();
+        log.find("this member is stalled: sending heartbeats")
     });
+
     drop(stopped);
     for session in &mut sessions {
-        assert!(session.set("/", b"", -1).is_ok(), "{}", ensemble.logs());
+        assert!(session.set("/", b"", ANY_VERSION).is_ok(), "{}", ensemble.logs());
     }
     assert_eq!(elections(ensemble), before, "{}", ensemble.logs());
 }
 
 /// Stalls the leader, and then the only follower that is left, which the leader needs for its quorum.
-fn both_roles_survive(settings: Settings, role: &str) {
+fn assert_both_roles_survive(settings: Settings, role: &str) {
     let mut ensemble = start(3, settings);
     let leader = ensemble.wait_for_agreement();
-    survives_a_stall(&ensemble, leader, role);
+    assert_survives_stall(&ensemble, leader, role);
     ensemble.kill((leader + 1) % 3);
-    survives_a_stall(&ensemble, (leader + 2) % 3, role);
+    assert_survives_stall(&ensemble, (leader + 2) % 3, role);
 }
 
 #[test]
 fn stalled_members_keep_their_roles_with_quorum_tls() {
     let authority = tls::authority();
-    let lines = tls::member_lines(&authority).into_iter();
-    both_roles_survive(
-        lines.fold(patient().line("sslQuorum", true), |all, (key, value)| {
-            all.line(&key, value)
-        }),
-        "replica",
-    );
+    let mut settings = patient_settings().line("sslQuorum", true);
+    for (key, value) in tls::member_lines(&authority) {
+        settings = settings.line(&key, value);
+    }
+    assert_both_roles_survive(settings, "replica");
 }
 
 #[test]
 fn a_stalled_follower_keeps_a_zookeeper_leader_without_heartbeats() {
     let kinds = [under_test(), Kind::ZooKeeper395];
-    let ensemble = Ensemble::start(&kinds, patient().line("standaloneEnabled", false));
+    let ensemble = Ensemble::start(&kinds, patient_settings().line("standaloneEnabled", false));
     assert_eq!(ensemble.wait_for_agreement(), 1, "the higher id wins");
     let mut session = ensemble.session(0);
     let before = elections(&ensemble);
+
     let stopped = StoppedThread::of(&ensemble, 0, "replica");
     thread::sleep(STALL);
     drop(stopped);
-    assert!(session.set("/", b"", -1).is_ok(), "{}", ensemble.logs());
+
+    assert!(session.set("/", b"", ANY_VERSION).is_ok(), "{}", ensemble.logs());
     assert_eq!(elections(&ensemble), before, "{}", ensemble.logs());
     assert!(
         !ensemble.member(0).log().contains("sending heartbeats"),
@@ -160,17 +161,18 @@ fn a_stalled_follower_keeps_a_zookeeper_leader_without_heartbeats() {
 /// Each copy or checksum of such a value is one long turn.
 #[test]
 fn values_of_40_mb_cost_no_client_its_connection() {
-    let settings = patient()
+    let settings = patient_settings()
         .property("jute.maxbuffer", 41_000_000)
         .property("ringkeeper.log.segmentSizeKb", 131_072);
     let ensemble = start(3, settings);
     ensemble.wait_for_agreement();
     let mut sessions = [0, 1, 2].map(|index| ensemble.session(index));
     let before = elections(&ensemble);
+
     let value = vec![7; 40_000_000];
     for session in &mut sessions {
         session.connection().set_limit(ensemble::LIMIT);
-        assert!(session.set("/", &value, -1).is_ok(), "{}", ensemble.logs());
+        assert!(session.set("/", &value, ANY_VERSION).is_ok(), "{}", ensemble.logs());
     }
     assert_eq!(elections(&ensemble), before, "{}", ensemble.logs());
 }

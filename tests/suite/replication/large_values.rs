@@ -5,14 +5,15 @@
 
 use std::fs;
 use std::io::{Read, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::thread;
 use std::time::Duration;
 
 use support::client::Session;
 use support::ensemble::{self, Ensemble};
 use support::server::{Server, Settings, free_address};
-use support::wire::{Writer, opcode};
+use support::wire::create_mode::PERSISTENT;
+use support::wire::{ANY_VERSION, code, opcode, record};
 
 use crate::under_test;
 
@@ -38,12 +39,8 @@ fn elections(member: &Server) -> usize {
 
 fn write(mut session: Session, path: &str) {
     session.connection().set_limit(ensemble::LIMIT);
-    session.create(path, b"", 0).expect("the name is new");
-    let body = Writer::new()
-        .string(path)
-        .buffer(Some(&vec![7; VALUE_LEN]))
-        .int(-1)
-        .done();
+    session.create(path, b"", PERSISTENT).expect("the name is new");
+    let body = record::set_data(path, &vec![7; VALUE_LEN], ANY_VERSION);
     for _ in 0..REQUESTS {
         session.send(opcode::SET_DATA, &body);
     }
@@ -51,7 +48,7 @@ fn write(mut session: Session, path: &str) {
         let reply = session
             .receive_reply()
             .unwrap_or_else(|end| panic!("{path}: {end:?} instead of a reply"));
-        assert_eq!(reply.err, 0, "{path}");
+        assert_eq!(reply.err, code::OK, "{path}");
     }
 }
 
@@ -66,6 +63,7 @@ fn many_megabyte_writes_do_not_disconnect_a_follower() {
     let slow = (leader + 1) % MEMBERS;
     let counts = |ensemble: &Ensemble| [0, 1, 2].map(|index| elections(ensemble.member(index)));
     let before = counts(&ensemble);
+
     ensemble.stop(slow);
     thread::scope(|scope| {
         for writer in 0..WRITERS {
@@ -74,6 +72,7 @@ fn many_megabyte_writes_do_not_disconnect_a_follower() {
         }
     });
     ensemble.cont(slow);
+
     let mut session = ensemble.session(slow);
     session.connection().set_limit(ensemble::LIMIT);
     session.sync();
@@ -90,11 +89,10 @@ fn slow_proxy(to: SocketAddr) -> SocketAddr {
     let address = listener.local_addr().expect("it is bound");
     thread::spawn(move || {
         for caller in listener.incoming().flatten() {
-            let Ok(called) = TcpStream::connect(to) else { continue };
-            let pair = [(&caller, &called), (&called, &caller)];
-            for (source, target) in pair.map(|(from, to)| (from.try_clone(), to.try_clone())) {
-                let source = source.expect("the socket can be duplicated");
-                let target = target.expect("the socket can be duplicated");
+            let Ok(callee) = TcpStream::connect(to) else { continue };
+            for (source, target) in [(&caller, &callee), (&callee, &caller)] {
+                let source = source.try_clone().expect("the socket can be duplicated");
+                let target = target.try_clone().expect("the socket can be duplicated");
                 thread::spawn(move || trickle(source, target));
             }
         }
@@ -113,34 +111,31 @@ fn trickle(mut source: TcpStream, mut target: TcpStream) {
         }
     }
     // Shut down both sides. Ignore errors, because one may already be closed.
-    let _ = (
-        source.shutdown(std::net::Shutdown::Both),
-        target.shutdown(std::net::Shutdown::Both),
-    );
+    let _ = source.shutdown(Shutdown::Both);
+    let _ = target.shutdown(Shutdown::Both);
 }
 
 /// Starts members that reach each other's quorum port through slow proxies.
 fn far_members() -> Vec<Server> {
-    let quorum = [(); MEMBERS].map(|()| free_address());
-    let election = [(); MEMBERS].map(|()| free_address());
-    let ways = quorum.map(slow_proxy);
-    let mut members: Vec<Server> = (0..MEMBERS)
-        .map(|me| {
-            let mut settings = Settings::new().logged().line("initLimit", 40).line("syncLimit", 20);
-            for (other, way) in ways.iter().enumerate() {
-                let port = if other == me { quorum[me] } else { *way };
-                settings = settings.line(
-                    &format!("server.{}", other + 1),
-                    format!("{port}:{}", election[other].port()),
-                );
-            }
-            let member = Server::prepare(&under_test(), settings);
-            fs::create_dir_all(member.data_dir()).expect("the directory is ours");
-            fs::write(member.data_dir().join("myid"), format!("{}\n", me + 1)).expect("the directory is ours");
-            member
-        })
-        .collect();
-    for member in members.iter_mut() {
+    let quorum: [SocketAddr; MEMBERS] = std::array::from_fn(|_| free_address());
+    let election: [SocketAddr; MEMBERS] = std::array::from_fn(|_| free_address());
+    let proxies = quorum.map(slow_proxy);
+
+    let mut members = Vec::new();
+    for (own, own_address) in quorum.iter().enumerate() {
+        let mut settings = Settings::new().logged().line("initLimit", 40).line("syncLimit", 20);
+        for (other, proxy) in proxies.iter().enumerate() {
+            let route = if other == own { own_address } else { proxy };
+            let addresses = format!("{route}:{}", election[other].port());
+            settings = settings.line(&format!("server.{}", other + 1), addresses);
+        }
+        let member = Server::prepare(&under_test(), settings);
+        fs::create_dir_all(member.data_dir()).expect("the directory is ours");
+        fs::write(member.data_dir().join("myid"), format!("{}\n", own + 1)).expect("the directory is ours");
+        members.push(member);
+    }
+
+    for member in &mut members {
         member.spawn().unwrap_or_else(|problem| panic!("{problem}"));
     }
     for member in &mut members {
@@ -160,7 +155,7 @@ fn a_slow_transfer_is_not_mistaken_for_a_silent_member() {
     let before = counts();
     for (index, member) in members.iter().enumerate() {
         let mut session = Session::open(member.address());
-        let created = session.create(&format!("/from-{index}"), &vec![7; VALUE_LEN], 0);
+        let created = session.create(&format!("/from-{index}"), &vec![7; VALUE_LEN], PERSISTENT);
         assert!(created.is_ok(), "{created:?}\n{}", member.log_tail(30));
     }
     let logs: Vec<String> = members.iter().map(|member| member.log_tail(20)).collect();

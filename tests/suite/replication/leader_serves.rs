@@ -2,6 +2,7 @@
 
 use support::client::{Handshake, Received, Session};
 use support::ensemble::{Ensemble, Settings};
+use support::wire::create_mode::PERSISTENT;
 
 use crate::under_test;
 
@@ -9,8 +10,7 @@ use crate::under_test;
 /// clients stay connected.
 #[test]
 fn a_leader_leaves_clients_to_the_others() {
-    let kind_of_all = under_test();
-    let kinds = [kind_of_all.clone(), kind_of_all.clone(), kind_of_all];
+    let kinds = [under_test(), under_test(), under_test()];
     let mut ensemble = Ensemble::start(&kinds, Settings::new().line("leaderServes", "no"));
     let first = ensemble.wait_for_agreement();
     let refused = Session::handshake(ensemble.address(first), &Handshake::default());
@@ -18,22 +18,27 @@ fn a_leader_leaves_clients_to_the_others() {
 
     let others: Vec<usize> = (0..3).filter(|index| *index != first).collect();
     let mut sessions: Vec<Session> = others.iter().map(|index| ensemble.session(*index)).collect();
-    sessions[0].create("/before", b"", 0).expect("a follower forwards it");
+    sessions[0]
+        .create("/before", b"", PERSISTENT)
+        .expect("a follower forwards it");
+
     ensemble.terminate(first);
     let next = ensemble.wait_for_leader();
-    let at = others
+    let position = others
         .iter()
         .position(|index| *index == next)
         .expect("one of the others leads");
-    let mut left = sessions.remove(at);
-    let mut kept = sessions.remove(0);
+    let mut at_leader = sessions.remove(position);
+    let mut at_follower = sessions.remove(0);
+
     assert!(
-        left.connection().closes(),
+        at_leader.connection().closes(),
         "the new leader must close its client connections"
     );
-    kept.create("/after", b"", 0)
+    at_follower
+        .create("/after", b"", PERSISTENT)
         .expect("a follower keeps its clients when the leader changes");
-    let mut moved = ensemble.moved(&left, others[1 - at]);
+    let mut moved = ensemble.moved(&at_leader, others[1 - position]);
     moved.sync();
     assert_eq!(
         moved.children("/", false).expect("the root"),

@@ -5,7 +5,8 @@
 use support::client::{Handshake, Received, Session};
 use support::ensemble::{Ensemble, Settings};
 use support::server::Kind;
-use support::wire::{Reader, Writer, opcode};
+use support::wire::create_mode::PERSISTENT;
+use support::wire::{ANY_VERSION, Reader, opcode, record};
 
 use crate::under_test;
 
@@ -19,18 +20,19 @@ fn reader(ensemble: &Ensemble, member: usize) -> Session {
         ..Handshake::default()
     };
     let mut session = Session::handshake(ensemble.address(member), &handshake).expect("it serves");
-    session.create("/value", b"old", 0).expect("it is new");
+    session.create("/value", b"old", PERSISTENT).expect("it is new");
     session
 }
 
 fn send_sync_and_get(session: &mut Session) {
-    session.send(opcode::SYNC, &Writer::new().string("/").done());
-    session.send(opcode::GET_DATA, &Writer::new().string("/value").byte(0).done());
+    session.send(opcode::SYNC, &record::path("/"));
+    session.send(opcode::GET_DATA, &record::read("/value", false));
 }
 
 /// Returns the data that was read after the sync, or `None` if the member closed the connection instead.
 fn receive_sync_and_get(session: &mut Session) -> Option<String> {
-    match session.receive_reply().and_then(|_| session.receive_reply()) {
+    let read = session.receive_reply().and_then(|_sync| session.receive_reply());
+    match read {
         Ok(reply) => {
             let data = Reader::new(&reply.body).buffer().flatten().expect("the znode has data");
             Some(String::from_utf8_lossy(data).into_owned())
@@ -56,6 +58,7 @@ fn a_java_follower_confirms_the_leader_and_no_write_overtakes_a_sync() {
         1,
         "of two empty members, the one with the higher id wins"
     );
+
     for member in 0..2 {
         let mut session = reader(&ensemble, member);
         session.sync();
@@ -64,24 +67,18 @@ fn a_java_follower_confirms_the_leader_and_no_write_overtakes_a_sync() {
             send_sync_and_get(&mut session);
             session.send(
                 opcode::SET_DATA,
-                &Writer::new()
-                    .string("/value")
-                    .buffer(Some(value.as_bytes()))
-                    .int(-1)
-                    .done(),
+                &record::set_data("/value", value.as_bytes(), ANY_VERSION),
             );
         }
-        for before in std::iter::once("old")
-            .chain(values.iter().map(String::as_str))
-            .take(values.len())
-        {
-            assert_eq!(
-                receive_sync_and_get(&mut session).as_deref(),
-                Some(before),
-                "on member {member}"
-            );
+
+        // Each read returns what the previous write has set.
+        let mut previous = "old";
+        for value in &values {
+            let read = receive_sync_and_get(&mut session);
+            assert_eq!(read.as_deref(), Some(previous), "on member {member}");
             session.receive_reply().expect("the write is answered");
+            previous = value;
         }
-        session.delete("/value", -1).expect("it exists");
+        session.delete("/value", ANY_VERSION).expect("it exists");
     }
 }

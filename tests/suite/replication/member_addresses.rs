@@ -10,11 +10,13 @@ use support::command::run;
 use support::ensemble::{Ensemble, LIMIT, Settings};
 use support::network;
 use support::server::{Kind, free_address};
+use support::wire::ANY_VERSION;
 
+use crate::replication::reconfig::served_list;
 use crate::security::tls;
 use crate::under_test;
 
-fn three(kind: &Kind, settings: Settings) -> Ensemble {
+fn prepare_three(kind: &Kind, settings: Settings) -> Ensemble {
     Ensemble::prepare(&[kind.clone(), kind.clone(), kind.clone()], settings)
 }
 
@@ -27,10 +29,15 @@ fn start_all(ensemble: &mut Ensemble) -> usize {
 }
 
 /// Kills the leader, and checks that the others accept a write.
-fn fails_over(ensemble: &mut Ensemble) {
+fn assert_fails_over(ensemble: &mut Ensemble) {
     let leader = ensemble.wait_for_agreement();
     ensemble.kill(leader);
-    assert!(ensemble.session(ensemble.wait_for_leader()).set("/", b"", -1).is_ok());
+    assert_accepts_write(ensemble);
+}
+
+fn assert_accepts_write(ensemble: &Ensemble) {
+    let mut session = ensemble.session(ensemble.wait_for_leader());
+    assert!(session.set("/", b"", ANY_VERSION).is_ok());
 }
 
 /// Returns a server that resolves names with the file `hosts` in `dir`, and then with a name server on loopback.
@@ -48,29 +55,30 @@ fn with_own_resolver(dir: &Path) -> Kind {
         fs::write(dir.join(name), text).expect("the directory is ours");
         mounts += &format!("mount --bind {} /etc/{name} && ", dir.join(name).display());
     }
+
     let script = format!(
         "#!/bin/sh\nexec unshare --mount sh -c '{mounts}exec \"$@\"' sh {} \"$@\"\n",
         binary.display()
     );
     fs::write(dir.join("script"), script).expect("the directory is ours");
     // A file that this process has written could still be open in a forked child, and could then not be executed.
-    run(
-        Command::new("install").args(["script", "server"]).current_dir(dir),
-        LIMIT,
-    )
-    .expect_success("install");
+    let mut install = Command::new("install");
+    install.args(["script", "server"]).current_dir(dir);
+    run(&mut install, LIMIT).expect_success("install");
     Kind::Ringkeeper(dir.join("server"))
 }
 
 /// Starts members that are listed by name, and resolve names with the file `hosts` in `dir`.
 fn listed_by_name(dir: &Path, settings: Settings) -> Ensemble {
-    let mut ensemble = three(&with_own_resolver(dir), settings);
-    for (index, other) in (0..3).flat_map(|index| (0..3).map(move |other| (index, other))) {
-        let sid = other + 1;
-        let quorum = ensemble.quorum_address(other);
-        let election = ensemble.election_address(other);
+    let mut ensemble = prepare_three(&with_own_resolver(dir), settings);
+    for listed in 0..3 {
+        let sid = listed + 1;
+        let quorum = ensemble.quorum_address(listed);
+        let election = ensemble.election_address(listed);
         let line = format!("m{sid}.test:{}:{}", quorum.port(), election.port());
-        ensemble.change_settings(index, |settings| settings.line(&format!("server.{sid}"), line));
+        for index in 0..3 {
+            ensemble.change_settings(index, |settings| settings.line(&format!("server.{sid}"), &line));
+        }
     }
     start_all(&mut ensemble);
     ensemble
@@ -82,6 +90,7 @@ fn members_listen_on_the_address_to_which_their_name_has_moved() {
     network::within(0, |_| {
         let dir = tempfile::tempdir().expect("there is room");
         let mut ensemble = listed_by_name(dir.path(), Settings::new());
+
         // The third address belongs to no host, so that member must stay where it is.
         let hosts = "127.0.0.11 m1.test\n127.0.0.12 m2.test\n192.0.2.13 m3.test\n";
         fs::write(dir.path().join("hosts"), hosts).expect("the directory is ours");
@@ -91,30 +100,41 @@ fn members_listen_on_the_address_to_which_their_name_has_moved() {
                 TcpStream::connect(old).expect("a member with the old address in its cache can still connect");
             }
         }
+
         let warning = "cannot listen on 192.0.2.13";
         ensemble.wait_for(warning, |ensemble| {
             ensemble.member(2).log().contains(warning).then_some(())
         });
         TcpStream::connect(ensemble.election_address(2)).expect("it keeps its address");
+
         ensemble.kill(2);
-        assert!(ensemble.session(ensemble.wait_for_leader()).set("/", b"", -1).is_ok());
+        assert_accepts_write(&ensemble);
     });
 }
 
+/// What happens to a DNS query.
+enum Dns {
+    Refuses,
+    Hangs,
+}
+
 /// Starts members that are listed by name, takes DNS away, and kills the leader.
-fn fails_over_without_dns(settings: Settings, does_dns_hang: bool) {
+fn assert_fails_over_without_dns(settings: Settings, dns: Dns) {
     network::within(0, |_| {
         let dir = tempfile::tempdir().expect("there is room");
         let mut ensemble = listed_by_name(dir.path(), settings);
-        let _silent = does_dns_hang.then(|| UdpSocket::bind("127.0.0.1:53").expect("the network is ours"));
+        let _silent_name_server = match dns {
+            Dns::Refuses => None,
+            Dns::Hangs => Some(UdpSocket::bind("127.0.0.1:53").expect("the network is ours")),
+        };
         fs::write(dir.path().join("hosts"), "").expect("the directory is ours");
-        fails_over(&mut ensemble);
+        assert_fails_over(&mut ensemble);
     });
 }
 
 #[test]
 fn a_leader_is_replaced_while_dns_fails() {
-    fails_over_without_dns(Settings::new(), false);
+    assert_fails_over_without_dns(Settings::new(), Dns::Refuses);
 }
 
 /// The certificate names only the members' reverse DNS name, so the host check needs DNS too.
@@ -122,21 +142,21 @@ fn a_leader_is_replaced_while_dns_fails() {
 fn a_leader_is_replaced_with_quorum_tls_while_dns_hangs() {
     let authority = tls::authority();
     authority.issue("node", "/CN=node", "subjectAltName=DNS:node.test");
-    let settings = Settings::new().line("sslQuorum", true).line("fips-mode", false);
-    let lines = authority.settings("ssl.quorum.", "node");
-    fails_over_without_dns(
-        lines.fold(settings, |settings, (key, value)| settings.line(&key, value)),
-        true,
-    );
+    let mut settings = Settings::new().line("sslQuorum", true).line("fips-mode", false);
+    for (key, value) in authority.settings("ssl.quorum.", "node") {
+        settings = settings.line(&key, value);
+    }
+    assert_fails_over_without_dns(settings, Dns::Hangs);
 }
 
-/// Accepts and closes connections on `address` for a few seconds, and checks that they come with backoff and that `member`
-/// logs the problem, but not every time.
+/// Accepts and closes connections on `address` for a few seconds, and checks that they come with backoff and that
+/// `member` logs the problem, but not every time.
 fn expect_backoff(ensemble: &mut Ensemble, address: SocketAddr, member: usize) {
     // Eight connections take a member with backoff a little over a second.
     const CONNECTIONS: u64 = 9;
     let proxy = TcpListener::bind(address).expect("the port is free");
     proxy.set_nonblocking(true).expect("it is a socket");
+
     let begun = Instant::now();
     ensemble.spawn(member);
     for _ in 0..CONNECTIONS {
@@ -147,16 +167,19 @@ fn expect_backoff(ensemble: &mut Ensemble, address: SocketAddr, member: usize) {
         "{CONNECTIONS} connections in {:?}",
         begun.elapsed()
     );
+
     let line = format!("{address}: connections are accepted and closed without a reply");
     let lines = ensemble.wait_for(&line, |ensemble| {
-        Some(ensemble.member(member).log().matches(&line).count()).filter(|lines| *lines > 0)
+        let count = ensemble.member(member).log().matches(&line).count();
+        (count > 0).then_some(count)
     });
-    assert!(lines as u64 <= 1 + begun.elapsed().as_secs() / 5, "{}", ensemble.logs());
+    let lines_max = 1 + begun.elapsed().as_secs() / 5;
+    assert!(lines as u64 <= lines_max, "{}", ensemble.logs());
 }
 
 #[test]
 fn a_proxy_on_the_election_port_of_a_dead_member_is_redialled_with_backoff() {
-    let mut ensemble = three(&under_test(), Settings::new());
+    let mut ensemble = prepare_three(&under_test(), Settings::new());
     let address = ensemble.election_address(0);
     expect_backoff(&mut ensemble, address, 2);
     ensemble.restart(0);
@@ -164,7 +187,7 @@ fn a_proxy_on_the_election_port_of_a_dead_member_is_redialled_with_backoff() {
 
 #[test]
 fn a_proxy_on_the_quorum_port_of_the_leader_is_redialled_with_backoff() {
-    let mut ensemble = three(&under_test(), Settings::new());
+    let mut ensemble = prepare_three(&under_test(), Settings::new());
     for index in 1..3 {
         ensemble.spawn(index);
     }
@@ -181,21 +204,18 @@ fn reconfigurable() -> Ensemble {
     let settings = Settings::new()
         .line("reconfigEnabled", true)
         .line("standaloneEnabled", false);
-    let mut ensemble = three(&under_test(), settings.property("zookeeper.skipACL", "yes"));
+    let mut ensemble = prepare_three(&under_test(), settings.property("zookeeper.skipACL", "yes"));
     start_all(&mut ensemble);
     ensemble
 }
 
 /// Returns a `server.N` line with new quorum and election ports for each member.
 fn moved_lines(ensemble: &Ensemble) -> Vec<String> {
-    let line = |index| {
-        format!(
-            "server.{}={}:{}:participant;{}",
-            index + 1,
-            free_address(),
-            free_address().port(),
-            ensemble.address(index)
-        )
+    let line = |index: usize| {
+        let quorum = free_address();
+        let election = free_address().port();
+        let client = ensemble.address(index);
+        format!("server.{}={quorum}:{election}:participant;{client}", index + 1)
     };
     (0..3).map(line).collect()
 }
@@ -211,7 +231,8 @@ fn list_file(ensemble: &Ensemble, index: usize) -> Option<String> {
 /// Waits until member `index` has saved exactly `lines`.
 fn wait_until_saved(ensemble: &Ensemble, index: usize, lines: &[String]) {
     ensemble.wait_for("saved member list", |ensemble| {
-        (fs::read_to_string(list_file(ensemble, index)?).ok()? == lines.join("\n")).then_some(())
+        let saved = fs::read_to_string(list_file(ensemble, index)?).ok()?;
+        (saved == lines.join("\n")).then_some(())
     });
 }
 
@@ -255,33 +276,25 @@ fn edit(ensemble: &Ensemble, index: usize, lines: &[String]) {
     fs::write(&list, lines.join("\n")).expect("the directory is ours");
     let text = fs::read_to_string(&file).expect("the member has run");
     let saved = list_file(ensemble, index).expect("the member has saved a list");
-    fs::write(file, text.replace(&saved, list.to_str().expect("the path is UTF-8"))).expect("the directory is ours");
-}
-
-fn served_list(ensemble: &Ensemble, index: usize) -> Vec<String> {
-    let (data, _) = ensemble
-        .session(index)
-        .get("/zookeeper/config", false)
-        .expect("it is world-readable");
-    let text = String::from_utf8(data.expect("it has data")).expect("it is text");
-    text.lines()
-        .filter(|line| line.starts_with("server."))
-        .map(str::to_owned)
-        .collect()
+    let edited = text.replace(&saved, list.to_str().expect("the path is UTF-8"));
+    fs::write(file, edited).expect("the directory is ours");
 }
 
 #[test]
 fn a_reconfig_moves_the_quorum_and_election_ports() {
     let mut ensemble = reconfigurable();
     reconfigure(&ensemble, &moved_lines(&ensemble));
-    for old in (0..3).flat_map(|index| [ensemble.quorum_address(index), ensemble.election_address(index)]) {
-        ensemble.wait_for("closed port", |_| TcpStream::connect(old).err());
+    for index in 0..3 {
+        for old in [ensemble.quorum_address(index), ensemble.election_address(index)] {
+            ensemble.wait_for("closed port", |_| TcpStream::connect(old).err());
+        }
     }
+
     // The previous leader needs the new election ports to rejoin.
     let leader = ensemble.wait_for_agreement();
     ensemble.kill(leader);
     ensemble.restart(leader);
-    fails_over(&mut ensemble);
+    assert_fails_over(&mut ensemble);
 }
 
 #[test]
@@ -289,23 +302,17 @@ fn a_member_takes_its_new_port_once_that_is_free() {
     let ensemble = reconfigurable();
     let follower = (ensemble.wait_for_leader() + 1) % 3;
     let old = ensemble.quorum_address(follower);
-    let taken = TcpListener::bind(free_address()).expect("the port is free");
-    let taken = taken
-        .local_addr()
-        .map(|address| (address.to_string(), taken))
-        .expect("it is bound");
-    let line = |index| {
-        ensemble
-            .line(index)
-            .replace(';', ":participant;")
-            .replace(&old.to_string(), &taken.0)
+    let listener = TcpListener::bind(free_address()).expect("the port is free");
+    let address = listener.local_addr().expect("it is bound").to_string();
+    let moved_line = |index| {
+        let line = ensemble.line(index).replace(';', ":participant;");
+        line.replace(&old.to_string(), &address)
     };
-    reconfigure(&ensemble, &[0, 1, 2].map(line));
-    let line = format!("cannot listen on {}", taken.0);
-    ensemble.wait_for(&line, |ensemble| {
-        ensemble.member(follower).log().contains(&line).then_some(())
-    });
-    let (address, listener) = taken;
+
+    reconfigure(&ensemble, &[0, 1, 2].map(moved_line));
+    let warning = format!("cannot listen on {address}");
+    ensemble.wait_for(&warning, |ensemble| ensemble.member(follower).log().find(&warning));
+
     drop(listener);
     ensemble.wait_for("open port", |_| TcpStream::connect(&address).ok());
 }
@@ -323,8 +330,10 @@ fn a_survivor_that_is_listed_alone_serves() {
         });
         ensemble.kill(0);
     }
+
     // The saved list can also be edited in place.
-    fs::write(list_file(&ensemble, 1).expect("it has saved a list"), &lines[1]).expect("the directory is ours");
+    let saved = list_file(&ensemble, 1).expect("it has saved a list");
+    fs::write(saved, &lines[1]).expect("the directory is ours");
     ensemble.restart(1);
     assert_eq!(served_list(&ensemble, 1), lines[1..2]);
 }

@@ -15,12 +15,16 @@ use support::client::{Handshake, Received, Session};
 use support::ensemble::{Ensemble, Settings};
 use support::four_letter;
 use support::server::Kind;
-use support::wire::{Reader, Stat, Writer, code, opcode};
+use support::wire::create_mode::{PERSISTENT, PERSISTENT_SEQUENTIAL};
+use support::wire::{self, ALL_PERMISSIONS, ANY_VERSION, MultiHeader, Reader, Stat, Writer, code, opcode, record};
 use tree::acl::Identity;
 use zab::message::{Hello, Packet};
 
 use crate::replication::modes::kill_all_but;
 use crate::under_test;
+
+/// A session timeout that outlasts every test.
+const LONG_TIMEOUT_MS: i32 = 600_000;
 
 /// Resumes the session on member `to`. The session's last seen zxid includes the zxids of ping replies.
 fn moved(ensemble: &Ensemble, session: &Session, to: usize) -> Session {
@@ -46,64 +50,70 @@ fn clients_of_an_idle_java_leader_are_accepted() {
     let kinds = [Kind::ZooKeeper395, under_test(), under_test()];
     // Long timeouts, because the session must outlast server restarts.
     let settings = Settings::new()
-        .line("maxSessionTimeout", 600_000)
+        .line("maxSessionTimeout", LONG_TIMEOUT_MS)
         .property("readonlymode.enabled", true);
     let mut ensemble = Ensemble::start(&kinds, settings);
     let patient = Handshake {
-        timeout_ms: 600_000,
+        timeout_ms: LONG_TIMEOUT_MS,
         ..Handshake::default()
     };
     let leader = ensemble.wait_for_agreement();
     let mut session = Session::handshake(ensemble.address(leader), &patient).expect("the leader accepts clients");
+
     ensemble.make_leader(0);
     session = ensemble.moved(&session, 0);
-    let beginning = ping(&mut session);
+    let epoch_start = ping(&mut session);
+    assert!(epoch_start > 0, "the epoch must have no writes: {epoch_start:#x}");
     assert!(
-        beginning > 0 && beginning.trailing_zeros() >= 32,
-        "the epoch must have no writes: {beginning:#x}"
+        epoch_start.trailing_zeros() >= 32,
+        "the epoch must have no writes: {epoch_start:#x}"
     );
+
     for ours in [1, 2] {
         session = moved(&ensemble, &session, ours);
-        let more = Handshake {
-            last_zxid_seen: beginning + 1,
+        let ahead = Handshake {
+            last_zxid_seen: epoch_start + 1,
             ..session.resume_handshake()
         };
-        let refused = Session::handshake(ensemble.address(ours), &more);
+        let refused = Session::handshake(ensemble.address(ours), &ahead);
         assert_eq!(
             refused.err(),
             Some(Received::Closed),
             "this client has seen a zxid that was never written"
         );
     }
+
     // An isolated member also has everything from before that epoch.
     kill_all_but(&mut ensemble, 1);
-    for (last_zxid_seen, is_taken) in [(beginning, true), (beginning + 1, false)] {
-        let reads = Handshake {
+    for (last_zxid_seen, is_accepted) in [(epoch_start, true), (epoch_start + 1, false)] {
+        let read_only = Handshake {
             last_zxid_seen,
             read_only: Some(true),
             ..Handshake::default()
         };
         assert_eq!(
-            Session::handshake(ensemble.address(1), &reads).is_ok(),
-            is_taken,
+            Session::handshake(ensemble.address(1), &read_only).is_ok(),
+            is_accepted,
             "{last_zxid_seen:#x}"
         );
     }
+
     // The next epoch has no writes either, and a Ringkeeper member leads it.
     ensemble.spawn(2);
     let leader = ensemble.wait_for_leader();
     for ours in [leader, 3 - leader] {
         session = ensemble.moved(&session, ours);
     }
+
     // A Java follower accepts a client that has seen no more than a Ringkeeper member reports. A client that has seen
     // the Java leader's zxid has to wait for the first write, as in a pure Java ensemble.
     ensemble.restart(0);
-    let of_ours = Handshake {
+    let handshake = Handshake {
         last_zxid_seen: ping(&mut session),
         ..session.resume_handshake()
     };
-    let taken = Session::handshake(ensemble.address(0), &of_ours).expect("the follower has seen the same zxid");
-    assert_eq!(taken.id(), session.id());
+    let resumed = Session::handshake(ensemble.address(0), &handshake).expect("the follower has seen the same zxid");
+    assert_eq!(resumed.id(), session.id());
 }
 
 /// A fake observer without a tree, which forwards any request with any identities.
@@ -124,10 +134,12 @@ impl Observer {
             .find_map(|line| line.strip_prefix("Zxid: 0x"))
             .expect("a line of srvr");
         let last = Zxid::from_u64(u64::from_str_radix(last, 16).expect("a number"));
+
         let stream = TcpStream::connect(ensemble.quorum_address(leader)).expect("a leader listens");
         stream
             .set_read_timeout(Some(Duration::from_secs(60)))
             .expect("the timeout is not zero");
+
         let decoder = Decoder::new(Limits::from_settings(1 << 20, None));
         let session = SessionId::new(0x0900_0000_0000_0000 + leader as i64);
         let mut observer = Self {
@@ -137,6 +149,7 @@ impl Observer {
             session,
             cxid: 0,
         };
+
         let accepted_epoch = Epoch::new(0);
         let hello = Hello {
             sid: Sid::new(9),
@@ -149,19 +162,23 @@ impl Observer {
         observer.send(&PeerPacket::Zab(Packet::Hello(hello)));
         loop {
             match observer.receive() {
-                Packet::LeaderInfo { .. } => observer.send(&PeerPacket::Zab(Packet::AckEpoch {
-                    last,
-                    current_epoch: None,
-                })),
-                Packet::NewLeader { epoch, .. } => observer.send(&PeerPacket::Zab(Packet::Ack {
-                    zxid: Zxid::new(epoch, 0),
-                })),
+                Packet::LeaderInfo { .. } => {
+                    let ack = Packet::AckEpoch {
+                        last,
+                        current_epoch: None,
+                    };
+                    observer.send(&PeerPacket::Zab(ack));
+                }
+                Packet::NewLeader { epoch, .. } => {
+                    let zxid = Zxid::new(epoch, 0);
+                    observer.send(&PeerPacket::Zab(Packet::Ack { zxid }));
+                }
                 Packet::UpToDate => break,
                 Packet::Snap { .. } => panic!("the leader sent a snapshot to an up-to-date observer"),
                 _ => {}
             }
         }
-        observer.forward(opcode::CREATE_SESSION, &600_000_i32.to_be_bytes(), &[]);
+        observer.forward(opcode::CREATE_SESSION, &LONG_TIMEOUT_MS.to_be_bytes(), &[]);
         observer
     }
 
@@ -180,13 +197,14 @@ impl Observer {
                     PeerPacket::Zab(Packet::Ping { last }) => {
                         self.send(&PeerPacket::Pong {
                             last,
-                            touched: vec![(self.session, 600_000)],
+                            touched: vec![(self.session, LONG_TIMEOUT_MS)],
                         });
                     }
                     PeerPacket::Zab(packet) => return packet,
                     _ => {}
                 }
             }
+
             let mut bytes = [0; 4096];
             let len = self.stream.read(&mut bytes).expect("the leader keeps sending");
             assert!(len > 0, "the leader has closed the connection");
@@ -195,107 +213,112 @@ impl Observer {
     }
 
     /// Forwards a request and describes the resulting transaction: its error code, the ACL of a create, or its type.
-    fn forward(&mut self, opcode: i32, body: &[u8], who: &[(&str, &str)]) -> String {
+    fn forward(&mut self, opcode: i32, body: &[u8], ids: &[Id<'_>]) -> String {
         self.cxid += 1;
-        let identities = Some(who.iter().map(|(scheme, id)| Identity::new(scheme, id)).collect());
-        let session = self.session;
-        let cxid = Xid::new(self.cxid);
-        self.send(&PeerPacket::Request(ForwardedRequest {
-            session,
-            cxid,
+        let identities = ids.iter().map(|(scheme, id)| Identity::new(scheme, id)).collect();
+        let request = ForwardedRequest {
+            session: self.session,
+            cxid: Xid::new(self.cxid),
             opcode,
             body: body.to_vec().into(),
-            identities,
-        }));
+            identities: Some(identities),
+        };
+        self.send(&PeerPacket::Request(request));
+
         loop {
             let Packet::Inform { entry, .. } = self.receive() else {
                 continue;
             };
             let mut reader = Reader::new(&entry);
-            let head = (reader.long(), reader.int(), reader.long(), reader.long(), reader.int());
-            if (head.0, head.1) != (Some(session.to_i64()), Some(self.cxid)) {
-                continue;
+            let session = reader.long();
+            let cxid = reader.int();
+            if session == Some(self.session.to_i64()) && cxid == Some(self.cxid) {
+                let _zxid = reader.long();
+                let _time = reader.long();
+                return describe_txn(reader);
             }
-            return match head.4.expect("a type") {
-                -1 => format!("error {}", reader.int().expect("a code")),
-                opcode::CREATE => {
-                    reader.string().expect("a path");
-                    reader.buffer().expect("data");
-                    let entry = |reader: &mut Reader<'_>| Some((reader.int()?, reader.string()?, reader.string()?));
-                    format!("{:?}", reader.vector(entry).flatten().expect("a list"))
-                }
-                kind => format!("transaction {kind}"),
-            };
         }
     }
+}
+
+/// Describes a transaction, of which `reader` has the type and the record.
+fn describe_txn(mut reader: Reader<'_>) -> String {
+    match reader.int().expect("a type") {
+        opcode::ERROR => format!("error {}", reader.int().expect("a code")),
+        opcode::CREATE => {
+            reader.string().expect("a path");
+            reader.buffer().expect("data");
+            let acl_entry = |reader: &mut Reader<'_>| Some((reader.int()?, reader.string()?, reader.string()?));
+            let acl = reader.vector(acl_entry).flatten().expect("a list");
+            format!("{acl:?}")
+        }
+        kind => format!("transaction {kind}"),
+    }
+}
+
+/// A scheme and an id.
+type Id<'a> = (&'a str, &'a str);
+
+const ALICE: Id<'_> = ("x509", "CN=alice,O=Example");
+const BOB: Id<'_> = ("sasl", "bob/host@REALM");
+/// The identity that every client has.
+const LOOPBACK: Id<'_> = ("ip", "127.0.0.1");
+const CUSTOM: Id<'_> = ("custom", "x");
+const SUPER: Id<'_> = ("super", "CN=root");
+
+/// Encodes a create whose ACL grants everything to one identity.
+fn create_for(path: &str, (scheme, id): Id<'_>) -> Vec<u8> {
+    let acl_entries = 1;
+    let request = Writer::new().string(path).buffer(Some(b"")).int(acl_entries);
+    let request = request.int(ALL_PERMISSIONS).string(scheme).string(id);
+    request.int(PERSISTENT).done()
 }
 
 /// Returns a transcript of how a leader handles forwarded requests from clients that authenticated with certificates or
 /// SASL.
 fn identity_transcript(ensemble: &Ensemble, leader: usize) -> Vec<String> {
-    const ALICE: (&str, &str) = ("x509", "CN=alice,O=Example");
-    const BOB: (&str, &str) = ("sasl", "bob/host@REALM");
-    const NOBODY: (&str, &str) = ("ip", "127.0.0.1");
     let mut observer = Observer::join(ensemble, leader);
     let mut lines = Vec::new();
-    let create = |path: &str, (scheme, id): (&str, &str)| {
-        let list = Writer::new()
-            .string(path)
-            .buffer(Some(b""))
-            .int(1)
-            .int(31)
-            .string(scheme)
-            .string(id);
-        list.int(0).done()
-    };
-    let everybody = [
-        NOBODY,
-        ALICE,
-        ("custom", "x"),
-        BOB,
-        ("super", "CN=root"),
-        ("digest", "u:h"),
-    ];
-    let groups = [&everybody[..], &everybody[..1], &everybody[2..3], &everybody[4..5]];
-    for (at, who) in groups.into_iter().enumerate() {
-        let answer = observer.forward(
-            opcode::CREATE,
-            &create(&format!("/auth-{leader}-{at}"), ("auth", "")),
-            who,
-        );
-        lines.push(format!("auth of {who:?}: {answer}"));
+
+    // Which identities does an `auth` ACL expand to?
+    let all = [LOOPBACK, ALICE, CUSTOM, BOB, SUPER, ("digest", "u:h")];
+    let callers: [&[Id<'_>]; 4] = [&all, &[LOOPBACK], &[CUSTOM], &[SUPER]];
+    for (index, ids) in callers.into_iter().enumerate() {
+        let create = create_for(&format!("/auth-{leader}-{index}"), ("auth", ""));
+        let outcome = observer.forward(opcode::CREATE, &create, ids);
+        lines.push(format!("auth of {ids:?}: {outcome}"));
     }
-    let ids = [
+
+    // Which ids are valid in an ACL, and which identities match them?
+    let owners = [
         ALICE,
         BOB,
         ("x509", ""),
         ("x509", "alice"),
         ("sasl", ""),
         ("sasl", "a@b@c"),
-        ("custom", "x"),
+        CUSTOM,
         ("key", ""),
     ];
-    for (at, id) in ids.into_iter().enumerate() {
-        let path = format!("/of-{leader}-{at}");
-        lines.push(format!(
-            "a node of {id:?}: {}",
-            observer.forward(opcode::CREATE, &create(&path, id), &[NOBODY])
-        ));
-        let set = Writer::new().string(&path).buffer(Some(b"")).int(-1).done();
-        for who in [
-            NOBODY,
-            ALICE,
-            BOB,
-            ("x509", "super"),
-            ("sasl", "super"),
-            ("super", ""),
-            ("sasl", "bob"),
-            ("custom", "x"),
-        ] {
-            lines.push(format!(
-                "{who:?} sets it: {}",
-                observer.forward(opcode::SET_DATA, &set, &[NOBODY, who])
-            ));
+    let writers = [
+        LOOPBACK,
+        ALICE,
+        BOB,
+        ("x509", "super"),
+        ("sasl", "super"),
+        ("super", ""),
+        ("sasl", "bob"),
+        CUSTOM,
+    ];
+    for (index, owner) in owners.into_iter().enumerate() {
+        let path = format!("/of-{leader}-{index}");
+        let outcome = observer.forward(opcode::CREATE, &create_for(&path, owner), &[LOOPBACK]);
+        lines.push(format!("a node of {owner:?}: {outcome}"));
+
+        let set = record::set_data(&path, b"", ANY_VERSION);
+        for writer in writers {
+            let outcome = observer.forward(opcode::SET_DATA, &set, &[LOOPBACK, writer]);
+            lines.push(format!("{writer:?} sets it: {outcome}"));
         }
     }
     lines
@@ -307,35 +330,30 @@ fn identity_transcript(ensemble: &Ensemble, leader: usize) -> Vec<String> {
 fn identities_forwarded_by_java_members_are_honored() {
     let kinds = [Kind::ZooKeeper395, under_test(), under_test()];
     let provider = |name: &str| format!("org.apache.zookeeper.server.auth.{name}AuthenticationProvider");
-    let settings = Settings::new().property("zookeeper.authProvider.1", provider("SASL"));
-    let mut ensemble = Ensemble::start(
-        &kinds,
-        settings.property("zookeeper.authProvider.x509", provider("X509")),
-    );
+    let settings = Settings::new()
+        .property("zookeeper.authProvider.1", provider("SASL"))
+        .property("zookeeper.authProvider.x509", provider("X509"));
+    let mut ensemble = Ensemble::start(&kinds, settings);
+
     ensemble.make_leader(0);
     let expected = identity_transcript(&ensemble, 0);
     ensemble.make_leader(1);
     let found = identity_transcript(&ensemble, 1);
+
     assert_eq!(found.join("\n"), expected.join("\n"));
-    assert!(found[0].contains("alice") && found[0].contains("bob"), "{}", found[0]);
+    assert!(found[0].contains("alice"), "{}", found[0]);
+    assert!(found[0].contains("bob"), "{}", found[0]);
 }
 
 /// Returns writes that crash a ZooKeeper process, and crash it again on every start.
 fn fatal_writes() -> Vec<(i32, Vec<u8>)> {
-    let create = |path: &str| Writer::new().string(path).buffer(Some(b"")).open_acl().int(0).done();
-    let delete = |path: &str| Writer::new().string(path).int(-1).done();
+    let create = |path: &str| record::create(path, b"", PERSISTENT);
+    let delete = |path: &str| record::delete(path, ANY_VERSION);
     let set = |data: Option<&[u8]>| {
-        Writer::new()
-            .string("/zookeeper/quota/q/zookeeper_stats")
-            .buffer(data)
-            .int(-1)
-            .done()
+        let stats = "/zookeeper/quota/q/zookeeper_stats";
+        Writer::new().string(stats).buffer(data).int(ANY_VERSION).done()
     };
-    let multi = Writer::new()
-        .int(opcode::CREATE)
-        .byte(0)
-        .int(-1)
-        .raw(&create("/zookeeper/quota/zookeeper_limits"));
+    let multi = wire::multi([(opcode::CREATE, create("/zookeeper/quota/zookeeper_limits"))]);
     vec![
         (opcode::CREATE, create("/zookeeper/quota/zookeeper_limits")),
         (opcode::CREATE, create("/zookeeper/zookeeper_limits")),
@@ -343,7 +361,7 @@ fn fatal_writes() -> Vec<(i32, Vec<u8>)> {
         (opcode::CREATE, create("/zookeeper/quota/ /zookeeper_limits")),
         (opcode::SET_DATA, set(None)),
         (opcode::SET_DATA, set(Some(b"nonsense"))),
-        (opcode::MULTI, multi.int(-1).byte(1).int(-1).done()),
+        (opcode::MULTI, multi),
     ]
 }
 
@@ -361,29 +379,35 @@ fn writes_that_crash_java_members_are_refused_in_a_mixed_ensemble() {
         "/zookeeper/quota/ ",
         "/zookeeper/quota/q",
     ] {
-        session.create(path, b"", 0).expect("it has a parent");
+        session.create(path, b"", PERSISTENT).expect("it has a parent");
     }
     for name in ["zookeeper_limits", "zookeeper_stats"] {
         session
-            .create(&format!("/zookeeper/quota/q/{name}"), b"count=9,bytes=9", 0)
+            .create(&format!("/zookeeper/quota/q/{name}"), b"count=9,bytes=9", PERSISTENT)
             .expect("an ordinary quota");
     }
+
     ensemble.make_leader(2);
     for member in [2, 0, 1] {
         let mut session = ensemble.session(member);
         for (op, body) in fatal_writes() {
             let answer = match session.call(op, &body) {
-                // The code follows the header of the first result, which is the one that failed.
-                Ok(results) if op == opcode::MULTI => Reader::new(&results[5..]).int().expect("a code"),
+                // The first result is the one that failed.
+                Ok(results) if op == opcode::MULTI => {
+                    MultiHeader::read(&mut Reader::new(&results)).expect("a result").err
+                }
                 Ok(_) => code::OK,
                 Err(code) => code,
             };
             assert_eq!(answer, code::BAD_ARGUMENTS, "member {member}, opcode {op}: {body:02x?}");
             // A successful write shows that the answering member has applied everything before it.
-            session.set("/q", b"1", -1).expect("the member is still running");
+            session
+                .set("/q", b"1", ANY_VERSION)
+                .expect("the member is still running");
         }
         session.close();
     }
+
     ensemble
         .member(2)
         .wait_for_log("would permanently crash ZooKeeper members");
@@ -399,14 +423,17 @@ fn the_limits_of_java_members_apply_only_while_there_are_some() {
     let mut session = ensemble.session(2);
     for path in ["/q", "/zookeeper/quota/q", limits, "/zookeeper/quota/q/zookeeper_stats"] {
         session
-            .create(path, b"count=2147483647,bytes=9000000000", 0)
+            .create(path, b"count=2147483647,bytes=9000000000", PERSISTENT)
             .expect("it has a parent");
     }
-    let write = |ensemble: &Ensemble| {
+
+    let write_beyond_limits = |ensemble: &Ensemble| {
         let mut session = ensemble.session(2);
-        let large = session.set(limits, b"count=2147483648,bytes=-1", -1).map(drop);
-        let deep = session.create(&"/a".repeat(2_001), b"", 0).map(drop);
-        session.set("/q", b"covered", -1).expect("the ensemble has a quorum");
+        let large = session.set(limits, b"count=2147483648,bytes=-1", ANY_VERSION).map(drop);
+        let deep = session.create(&"/a".repeat(2_001), b"", PERSISTENT).map(drop);
+        session
+            .set("/q", b"covered", ANY_VERSION)
+            .expect("the ensemble has a quorum");
         [large, deep]
     };
     let kill_first = |ensemble: &mut Ensemble| {
@@ -416,11 +443,12 @@ fn the_limits_of_java_members_apply_only_while_there_are_some() {
             metrics.contains("zk_learners\t1\n").then_some(())
         });
     };
-    assert_eq!(write(&ensemble), [Err(code::BAD_ARGUMENTS); 2]);
+
+    assert_eq!(write_beyond_limits(&ensemble), [Err(code::BAD_ARGUMENTS); 2]);
     ensemble.check_equal();
     kill_first(&mut ensemble);
     assert_eq!(
-        write(&ensemble),
+        write_beyond_limits(&ensemble),
         [Err(code::BAD_ARGUMENTS); 2],
         "ZooKeeper may come back"
     );
@@ -429,7 +457,7 @@ fn the_limits_of_java_members_apply_only_while_there_are_some() {
     assert_eq!(ensemble.wait_for_agreement(), 2);
     kill_first(&mut ensemble);
     assert_eq!(
-        write(&ensemble),
+        write_beyond_limits(&ensemble),
         [Ok(()), Err(code::NO_NODE)],
         "the member that is down runs Ringkeeper"
     );
@@ -452,44 +480,26 @@ fn create2_in_a_multi_returns_its_stat_and_survives_a_rollback() {
 
 /// Pipelines two multis with different kinds of create, and checks that exactly each create2 returns its stat.
 fn check_create2_in_multi(ensemble: &Ensemble, member: usize) {
-    const SEQUENTIAL: i32 = 2;
     let mut session = ensemble.session(member);
     let multis = [[opcode::CREATE2, opcode::CREATE], [opcode::CREATE, opcode::CREATE2]];
     for ops in multis {
-        let create = |multi: Writer, op| {
-            multi
-                .int(op)
-                .byte(0)
-                .int(-1)
-                .string("/n")
-                .buffer(Some(b"value"))
-                .open_acl()
-                .int(SEQUENTIAL)
-        };
-        session.send(
-            opcode::MULTI,
-            &ops.into_iter()
-                .fold(Writer::new(), create)
-                .int(-1)
-                .byte(1)
-                .int(-1)
-                .done(),
-        );
+        let creates = ops.map(|op| (op, record::create("/n", b"value", PERSISTENT_SEQUENTIAL)));
+        session.send(opcode::MULTI, &wire::multi(creates));
     }
-    for (ops, reply) in multis.map(|ops| (ops, session.receive_reply().expect("the member serves"))) {
+    let replies = multis.map(|_| session.receive_reply().expect("the member serves"));
+
+    for (ops, reply) in multis.into_iter().zip(replies) {
         let mut reader = Reader::new(&reply.body);
         for op in ops {
-            assert_eq!(
-                (reader.int(), reader.byte(), reader.int()),
-                (Some(op), Some(0), Some(0)),
-                "member {member}"
-            );
+            let header = MultiHeader::read(&mut reader).expect("a result");
+            assert_eq!(header.op, op, "member {member}");
+            assert!(!header.is_end, "member {member}");
+            assert_eq!(header.err, code::OK, "member {member}");
+
             let path = reader.string().expect("a path");
             if op == opcode::CREATE2 {
-                assert_eq!(
-                    Stat::read(&mut reader),
-                    Some(session.exists(&path, false).expect("it was created"))
-                );
+                let stat = session.exists(&path, false).expect("it was created");
+                assert_eq!(Stat::read(&mut reader), Some(stat));
             }
         }
     }

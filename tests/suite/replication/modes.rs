@@ -15,7 +15,8 @@ use std::time::Duration;
 use support::client::{Handshake, Received, Session};
 use support::ensemble::{Ensemble, Settings};
 use support::server::Kind;
-use support::wire::{Writer, code, opcode};
+use support::wire::create_mode::{CONTAINER, EPHEMERAL, PERSISTENT};
+use support::wire::{self, ANY_VERSION, PASSWORD_LEN, Reader, Writer, code, opcode, record};
 use support::{command, four_letter, peers};
 
 use crate::under_test;
@@ -33,54 +34,46 @@ fn read_only_handshake() -> Handshake {
 
 /// Returns named requests that assume that the znode `/a` exists.
 fn requests() -> Vec<(&'static str, i32, Vec<u8>)> {
-    let path = || Writer::new().string("/a");
-    let create = |flags| {
-        Writer::new()
-            .string("/new")
-            .buffer(Some(b""))
-            .open_acl()
-            .int(flags)
-            .done()
-    };
-    let end_of_multi = |writer: Writer| writer.int(-1).byte(1).int(-1).done();
-    let in_multi = |op| Writer::new().int(op).byte(0).int(-1);
+    const RECURSIVE_WATCH: i32 = 1;
+    let path = record::path("/a");
+    let read = record::read("/a", false);
+    let watching_read = record::read("/a", true);
+    let multi_read = wire::multi([(opcode::GET_DATA, read.clone())]);
+    let add_watch = Writer::new().string("/a").int(RECURSIVE_WATCH).done();
+
+    let create = |mode| record::create("/new", b"", mode);
+    let delete = record::delete("/a", ANY_VERSION);
+    let set_data = Writer::new().string("/a").buffer(None).int(ANY_VERSION).done();
+    let set_acl = Writer::new().string("/a").open_acl().int(ANY_VERSION).done();
+    let multi = wire::multi([(opcode::DELETE, delete.clone())]);
+    let reconfig = Writer::new()
+        .string("")
+        .string("")
+        .string("")
+        .long(ANY_VERSION.into())
+        .done();
+
     vec![
-        ("exists", opcode::EXISTS, path().byte(1).done()),
-        ("getData", opcode::GET_DATA, path().byte(1).done()),
-        ("getChildren2", opcode::GET_CHILDREN2, path().byte(0).done()),
-        ("getACL", opcode::GET_ACL, path().done()),
-        ("getEphemerals", opcode::GET_EPHEMERALS, path().done()),
-        ("getAllChildrenNumber", opcode::GET_ALL_CHILDREN_NUMBER, path().done()),
-        (
-            "multiRead",
-            opcode::MULTI_READ,
-            end_of_multi(in_multi(opcode::GET_DATA).string("/a").byte(0)),
-        ),
-        ("addWatch", opcode::ADD_WATCH, path().int(1).done()),
+        ("exists", opcode::EXISTS, watching_read.clone()),
+        ("getData", opcode::GET_DATA, watching_read),
+        ("getChildren2", opcode::GET_CHILDREN2, read),
+        ("getACL", opcode::GET_ACL, path.clone()),
+        ("getEphemerals", opcode::GET_EPHEMERALS, path.clone()),
+        ("getAllChildrenNumber", opcode::GET_ALL_CHILDREN_NUMBER, path.clone()),
+        ("multiRead", opcode::MULTI_READ, multi_read),
+        ("addWatch", opcode::ADD_WATCH, add_watch),
         ("whoAmI", opcode::WHO_AM_I, Vec::new()),
         ("ping", opcode::PING, Vec::new()),
-        ("create", opcode::CREATE, create(0)),
-        ("ephemeral", opcode::CREATE, create(1)),
-        ("create2", opcode::CREATE2, create(0)),
-        ("createContainer", opcode::CREATE_CONTAINER, create(4)),
-        ("delete", opcode::DELETE, path().int(-1).done()),
-        ("setData", opcode::SET_DATA, path().buffer(None).int(-1).done()),
-        (
-            "setACL",
-            opcode::SET_ACL,
-            path().int(1).int(31).string("world").string("anyone").int(-1).done(),
-        ),
-        ("sync", opcode::SYNC, path().done()),
-        (
-            "multi",
-            opcode::MULTI,
-            end_of_multi(in_multi(opcode::DELETE).string("/a").int(-1)),
-        ),
-        (
-            "reconfig",
-            opcode::RECONFIG,
-            Writer::new().string("").string("").string("").long(-1).done(),
-        ),
+        ("create", opcode::CREATE, create(PERSISTENT)),
+        ("ephemeral", opcode::CREATE, create(EPHEMERAL)),
+        ("create2", opcode::CREATE2, create(PERSISTENT)),
+        ("createContainer", opcode::CREATE_CONTAINER, create(CONTAINER)),
+        ("delete", opcode::DELETE, delete),
+        ("setData", opcode::SET_DATA, set_data),
+        ("setACL", opcode::SET_ACL, set_acl),
+        ("sync", opcode::SYNC, path),
+        ("multi", opcode::MULTI, multi),
+        ("reconfig", opcode::RECONFIG, reconfig),
     ]
 }
 
@@ -121,64 +114,63 @@ fn isolated_member_transcript(ensemble: &mut Ensemble, alone: usize) -> Vec<Stri
     let address = ensemble.address(alone);
     let mut global = ensemble.session(alone);
     global
-        .create(&format!("/ephemeral-{alone}"), b"", 1)
+        .create(&format!("/ephemeral-{alone}"), b"", EPHEMERAL)
         .expect("the first ephemeral makes the session global");
     kill_all_but(ensemble, alone);
+
     let mut lines = Vec::new();
-    let mut tell = |what: &str, outcome: String| lines.push(format!("{what}: {outcome}"));
+    let mut note = |what: &str, outcome: String| lines.push(format!("{what}: {outcome}"));
     for read_only in [None, Some(false)] {
-        tell(
-            &format!("a client with read_only {read_only:?}"),
-            outcome(
-                address,
-                &Handshake {
-                    read_only,
-                    ..read_only_handshake()
-                },
-            )
-            .0,
-        );
+        let handshake = Handshake {
+            read_only,
+            ..Handshake::default()
+        };
+        let (refused, _) = outcome(address, &handshake);
+        note(&format!("a client with read_only {read_only:?}"), refused);
     }
     let global = Handshake {
         read_only: Some(true),
         ..global.resume_handshake()
     };
-    tell("a global session", outcome(address, &global).0);
+    note("a global session", outcome(address, &global).0);
     let unknown = Handshake {
         session_id: 0x0900_0000_0000_0001,
-        password: Some(vec![7; 16]),
+        password: Some(vec![7; PASSWORD_LEN]),
         ..read_only_handshake()
     };
-    tell("an unknown session", outcome(address, &unknown).0);
+    note("an unknown session", outcome(address, &unknown).0);
+
     let (granted, session) = outcome(address, &read_only_handshake());
-    tell("a client that only reads", granted);
+    note("a client that only reads", granted);
     let mut session = session.expect("the session is granted");
     for (name, op, body) in requests() {
-        tell(name, format!("{:?}", session.call(op, &body).map(|_| ())));
+        note(name, format!("{:?}", session.call(op, &body).map(|_| ())));
     }
     let srvr = four_letter::ask(address, "srvr").expect("it answers");
-    let is_told = |line: &&str| line.starts_with("READ-ONLY") || line.starts_with("Mode");
-    for line in srvr.lines().filter(is_told) {
-        tell("srvr", line.to_owned());
+    let is_about_mode = |line: &&str| line.starts_with("READ-ONLY") || line.starts_with("Mode");
+    for line in srvr.lines().filter(is_about_mode) {
+        note("srvr", line.to_owned());
     }
+
     let again = Handshake {
         read_only: Some(true),
         ..session.resume_handshake()
     };
     let (granted, again) = outcome(address, &again);
-    tell("the same session again", granted);
-    tell("its first connection", format!("{:?}", session.connection().receive()));
+    note("the same session again", granted);
+    note("its first connection", format!("{:?}", session.connection().receive()));
     let mut again = again.expect("the member knows the session");
     assert_eq!(again.id(), session.id());
     Session::handshake(address, &read_only_handshake())
         .expect("another session is granted")
         .close();
+
     bring_back(ensemble, alone);
-    tell(
+    note(
         "the connection when there is a quorum",
         format!("{:?}", again.connection().receive()),
     );
-    tell("isro", four_letter::ask(address, "isro").expect("it answers"));
+    note("isro", four_letter::ask(address, "isro").expect("it answers"));
     lines
 }
 
@@ -189,14 +181,16 @@ fn an_isolated_member_responds_like_zookeeper() {
         .line("localSessionsEnabled", true)
         .line("localSessionsUpgradingEnabled", true);
     let mut ensemble = Ensemble::start(&[Kind::ZooKeeper395, under_test(), under_test()], settings);
-    ensemble.session(0).create("/a", b"here", 0).expect("a fresh ensemble");
+    ensemble
+        .session(0)
+        .create("/a", b"here", PERSISTENT)
+        .expect("a fresh ensemble");
+
     let original = isolated_member_transcript(&mut ensemble, 0);
     let ours = isolated_member_transcript(&mut ensemble, 1);
     assert_eq!(ours, original, "{}", ensemble.logs());
-    assert!(
-        ours.contains(&format!("setData: {:?}", Err::<(), i32>(code::NOT_READ_ONLY))),
-        "{ours:#?}"
-    );
+    let refused_write: Result<(), i32> = Err(code::NOT_READ_ONLY);
+    assert!(ours.contains(&format!("setData: {refused_write:?}")), "{ours:#?}");
 }
 
 /// Without local sessions, ZooKeeper sends a malformed handshake response, so no read-only client can connect.
@@ -204,24 +198,25 @@ fn an_isolated_member_responds_like_zookeeper() {
 fn defect_9_read_only_clients_can_connect_to_an_isolated_member() {
     let settings = Settings::new().line("readonlymode.enabled", true);
     let mut ensemble = Ensemble::start(&[under_test(), under_test(), under_test()], settings);
-    ensemble.session(0).create("/a", b"here", 0).expect("a fresh ensemble");
+    ensemble
+        .session(0)
+        .create("/a", b"here", PERSISTENT)
+        .expect("a fresh ensemble");
     ensemble.session(1).sync();
     kill_all_but(&mut ensemble, 1);
+
     for (line, expected) in [
         (&["get", "/a"][..], "here"),
         (&["set", "/a", "x"], "Not a read-only call: /a"),
     ] {
         let mut zkcli = peers::java(128, None);
-        zkcli.args([
-            "org.apache.zookeeper.ZooKeeperMain",
-            "-r",
-            "-server",
-            &ensemble.address(1).to_string(),
-        ]);
+        let server = ensemble.address(1).to_string();
+        zkcli.args(["org.apache.zookeeper.ZooKeeperMain", "-r", "-server", &server]);
         let finished = command::run(zkcli.args(line), LIMIT);
-        let told = finished.stdout + &finished.stderr;
-        assert!(told.lines().any(|told| told == expected), "{line:?}: {told}");
+        let output = finished.stdout + &finished.stderr;
+        assert!(output.lines().any(|printed| printed == expected), "{line:?}: {output}");
     }
+
     let addresses: Vec<String> = ensemble.addresses().iter().map(SocketAddr::to_string).collect();
     let mut kazoo = peers::python()
         .arg(peers::sources().join("kazoo_read_only.py"))
@@ -229,10 +224,11 @@ fn defect_9_read_only_clients_can_connect_to_an_isolated_member() {
         .stdout(Stdio::piped())
         .spawn()
         .expect("Python runs");
-    let mut told = BufReader::new(kazoo.stdout.take().expect("stdout is piped"));
+    let mut output = BufReader::new(kazoo.stdout.take().expect("stdout is piped"));
     let mut line = String::new();
-    told.read_line(&mut line).expect("the output is UTF-8");
+    output.read_line(&mut line).expect("the output is UTF-8");
     assert_eq!(line.trim(), "reads");
+
     bring_back(&mut ensemble, 1);
     assert!(
         kazoo.wait().expect("it is ours").success(),
@@ -240,81 +236,78 @@ fn defect_9_read_only_clients_can_connect_to_an_isolated_member() {
     );
 }
 
+/// Returns the `mntr` line with the number of a member's sessions of this `kind`: local or global.
+fn session_count(address: SocketAddr, kind: &str) -> String {
+    let metrics = four_letter::ask(address, "mntr").expect("it answers");
+    let name = format!("zk_{kind}_sessions\t");
+    let line = metrics.lines().find(|line| line.starts_with(&name));
+    line.expect("a gauge").to_owned()
+}
+
+/// Tries to resume `session` at `address`, and describes the result.
+fn resume_outcome(session: &Session, address: SocketAddr) -> &'static str {
+    match outcome(address, &session.resume_handshake()) {
+        (_, None) => "expired",
+        (_, Some(moved)) if moved.id() == session.id() => "known",
+        (_, Some(_)) => "another session",
+    }
+}
+
+/// Creates an ephemeral in a multi, and returns whether that succeeded.
+fn creates_ephemeral_in_multi(session: &mut Session) -> bool {
+    let create = Writer::new().string("/m").buffer(None).open_acl().int(EPHEMERAL);
+    let multi = wire::multi([(opcode::CREATE, create.done())]);
+    let results = session
+        .call(opcode::MULTI, &multi)
+        .expect("a multi reports errors in its results");
+    Reader::new(&results).int() == Some(opcode::CREATE)
+}
+
 /// Returns a transcript of the life cycle of sessions on one member.
-fn session_transcript(ensemble: &Ensemble, at: usize, upgrades: bool) -> Vec<String> {
-    let here = ensemble.address(at);
-    let elsewhere = ensemble.address((at + 1) % ensemble.size());
-    let is_known = |session: &Session, address| {
-        outcome(address, &session.resume_handshake())
-            .1
-            .map_or(
-                "expired",
-                |moved| if moved.id() == session.id() { "known" } else { "?" },
-            )
-    };
-    let count = |what: &str| {
-        let told = four_letter::ask(here, "mntr").expect("it answers");
-        let line = told
-            .lines()
-            .find(|line| line.starts_with(&format!("zk_{what}_sessions\t")));
-        line.expect("a gauge").to_owned()
-    };
+fn session_transcript(ensemble: &Ensemble, member: usize, upgrades: bool) -> Vec<String> {
+    let here = ensemble.address(member);
+    let neighbour = (member + 1) % ensemble.size();
+    let counts = || format!("{} {}", session_count(here, "local"), session_count(here, "global"));
     // This member may not yet have applied the end of sessions on other members.
     ensemble.wait_for("end of all sessions", |_| {
-        count("global").ends_with("\t0").then_some(())
+        session_count(here, "global").ends_with("\t0").then_some(())
     });
     let mut lines = Vec::new();
-    let mut session = ensemble.session(at);
-    lines.push(format!("new: {} {}", count("local"), count("global")));
-    lines.push(format!("create: {:?}", session.create("/plain", b"", 0)));
-    lines.push(format!(
-        "set: {:?}",
-        session.set("/plain", b"x", 0).map(|stat| stat.version)
-    ));
+
+    // A local session.
+    let mut session = ensemble.session(member);
+    lines.push(format!("new: {}", counts()));
+    let created = session.create("/plain", b"", PERSISTENT);
+    lines.push(format!("create: {created:?}"));
+    let version = session.set("/plain", b"x", 0).map(|stat| stat.version);
+    lines.push(format!("set: {version:?}"));
     session.sync();
-    lines.push(format!("elsewhere: {}", is_known(&session, elsewhere)));
-    lines.push(format!(
-        "still read: {:?}",
-        session.exists("/plain", false).map(|stat| stat.version)
-    ));
-    lines.push(format!("ephemeral: {:?}", session.create("/ephemeral", b"", 1)));
-    lines.push(format!("then: {} {}", count("local"), count("global")));
-    lines.push(format!("delete: {:?}", session.delete("/plain", -1)));
+    let elsewhere = resume_outcome(&session, ensemble.address(neighbour));
+    lines.push(format!("elsewhere: {elsewhere}"));
+    let version = session.exists("/plain", false).map(|stat| stat.version);
+    lines.push(format!("still read: {version:?}"));
+
+    // An ephemeral makes it global, if upgrades are enabled.
+    let created = session.create("/ephemeral", b"", EPHEMERAL);
+    lines.push(format!("ephemeral: {created:?}"));
+    lines.push(format!("then: {}", counts()));
+    let deleted = session.delete("/plain", ANY_VERSION);
+    lines.push(format!("delete: {deleted:?}"));
     if upgrades {
-        let mut moved = ensemble.moved(&session, (at + 1) % ensemble.size());
-        lines.push(format!(
-            "owner: {}",
-            moved.exists("/ephemeral", false).expect("it lives").ephemeral_owner == moved.id()
-        ));
+        let mut moved = ensemble.moved(&session, neighbour);
+        let owner = moved.exists("/ephemeral", false).expect("it lives").ephemeral_owner;
+        lines.push(format!("owner: {}", owner == moved.id()));
         session = moved;
     }
     session.close();
-    let mut other = ensemble.session(at);
+
+    // The same applies to an ephemeral in a multi.
+    let mut other = ensemble.session(member);
     ensemble.wait_for("end of the ephemeral", |_| other.exists("/ephemeral", false).err());
-    let in_multi = |flags: i32| {
-        Writer::new()
-            .int(opcode::CREATE)
-            .byte(0)
-            .int(-1)
-            .string("/m")
-            .buffer(None)
-            .open_acl()
-            .int(flags)
-    };
-    let multi = in_multi(1).int(-1).byte(1).int(-1).done();
-    let answer = other
-        .call(opcode::MULTI, &multi)
-        .expect("a multi reports errors in its results");
-    lines.push(format!(
-        "multi: {}",
-        if answer[..4] == opcode::CREATE.to_be_bytes() {
-            "made"
-        } else {
-            "refused"
-        }
-    ));
+    let is_created = creates_ephemeral_in_multi(&mut other);
+    lines.push(format!("multi: {is_created}"));
     other.close();
-    lines.push(format!("closed: {} {}", count("local"), count("global")));
+    lines.push(format!("closed: {}", counts()));
     lines
 }
 
@@ -325,22 +318,28 @@ fn local_sessions_are_the_same_at_every_member_under_every_leader() {
             .line("localSessionsEnabled", true)
             .line("localSessionsUpgradingEnabled", upgrades);
         let mut ensemble = Ensemble::start(&[Kind::ZooKeeper395, under_test(), under_test()], settings);
-        let mut told = Vec::new();
+
+        let mut transcripts = Vec::new();
         for leader in [0, 1] {
             ensemble.make_leader(leader);
-            for at in 0..ensemble.size() {
-                println!("upgrades {upgrades}, member {leader} leads, at member {at}");
-                told.push(session_transcript(&ensemble, at, upgrades));
+            for member in 0..ensemble.size() {
+                println!("upgrades {upgrades}, member {leader} leads, at member {member}");
+                transcripts.push(session_transcript(&ensemble, member, upgrades));
             }
         }
-        for other in &told {
-            assert_eq!(other, &told[0], "{}", ensemble.logs());
+
+        for other in &transcripts {
+            assert_eq!(other, &transcripts[0], "{}", ensemble.logs());
         }
         let ephemeral = if upgrades {
             Ok("/ephemeral".to_owned())
         } else {
             Err(code::EPHEMERAL_ON_LOCAL_SESSION)
         };
-        assert!(told[0].contains(&format!("ephemeral: {ephemeral:?}")), "{:#?}", told[0]);
+        assert!(
+            transcripts[0].contains(&format!("ephemeral: {ephemeral:?}")),
+            "{:#?}",
+            transcripts[0]
+        );
     }
 }

@@ -11,39 +11,57 @@ use std::time::Duration;
 use support::command::{Finished, run};
 use support::ensemble::{Ensemble, Settings};
 use support::server::Kind;
-use support::wire::Writer;
+use support::wire::{ANY_VERSION, Writer};
 
 /// How long a command may take. Only a hang comes close to it.
 const LIMIT: Duration = Duration::from_secs(60);
 /// The digest of `super:secret`.
 const SUPER_DIGEST: &str = "super:lK75jTNcA+U9vtVEw5vB51mj/w4=";
+const AUTH: [&str; 2] = ["--auth", "digest:super:secret"];
 
 /// Returns settings with which any client may change the members, and only a killed leader is replaced.
-fn dynamic() -> Settings {
-    let settings = Settings::new()
+fn reconfigurable() -> Settings {
+    Settings::new()
         .line("reconfigEnabled", true)
-        .property("zookeeper.skipACL", "yes");
-    settings
+        .property("zookeeper.skipACL", "yes")
         .line("syncLimit", 120)
         .line("ringkeeper.suspectAfterMs", 20_000)
 }
 
+fn add_request(lines: &str) -> Vec<u8> {
+    encode_reconfig(Some(lines), None, None)
+}
+
+fn remove_request(sids: &str) -> Vec<u8> {
+    encode_reconfig(None, Some(sids), None)
+}
+
+fn replace_request(lines: &str) -> Vec<u8> {
+    encode_reconfig(None, None, Some(lines))
+}
+
 /// Encodes the body of a reconfig request that applies to any version.
-fn change(joining: Option<&str>, leaving: Option<&str>, members: Option<&str>) -> Vec<u8> {
-    let texts = [joining, leaving, members].into_iter();
-    texts
-        .fold(Writer::new(), |writer, text| writer.buffer(text.map(str::as_bytes)))
-        .long(-1)
+fn encode_reconfig(joining: Option<&str>, leaving: Option<&str>, members: Option<&str>) -> Vec<u8> {
+    Writer::new()
+        .buffer(joining.map(str::as_bytes))
+        .buffer(leaving.map(str::as_bytes))
+        .buffer(members.map(str::as_bytes))
+        .long(ANY_VERSION.into())
         .done()
 }
 
-/// Returns the `server.N` lines that a member serves in `/zookeeper/config`.
-fn served_list(ensemble: &Ensemble, index: usize) -> Vec<String> {
+/// Returns the text that a member serves in `/zookeeper/config`.
+fn served_config(ensemble: &Ensemble, index: usize) -> String {
     let (data, _) = ensemble
         .session(index)
         .get("/zookeeper/config", false)
         .expect("it is world-readable");
-    let text = String::from_utf8(data.expect("it has data")).expect("it is text");
+    String::from_utf8(data.expect("it has data")).expect("it is text")
+}
+
+/// Returns the `server.N` lines that a member serves in `/zookeeper/config`.
+pub fn served_list(ensemble: &Ensemble, index: usize) -> Vec<String> {
+    let text = served_config(ensemble, index);
     text.lines()
         .filter(|line| line.starts_with("server."))
         .map(str::to_owned)
@@ -52,14 +70,34 @@ fn served_list(ensemble: &Ensemble, index: usize) -> Vec<String> {
 
 /// Runs `reconfig` directly against the leader. Members on one host share no client port, so the command could not find
 /// the leader itself.
-fn reconfig(ensemble: &Ensemble, words: &[&str]) -> Finished {
+fn reconfig(ensemble: &Ensemble, options: &[&str]) -> Finished {
     let server = ensemble.address(ensemble.wait_for_leader()).to_string();
-    run(
-        Command::new(env!("CARGO_BIN_EXE_ringkeeper"))
-            .args(["reconfig", "--server", &server])
-            .args(words),
-        LIMIT,
-    )
+    let mut command = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
+    command.args(["reconfig", "--server", &server]).args(options);
+    run(&mut command, LIMIT)
+}
+
+/// Checks what dry runs report about three changes. `leader_sid` is the id of the current leader.
+fn check_previews(ensemble: &Ensemble, leader_sid: &str) {
+    let preview = |options: &[&str]| reconfig(ensemble, &[&AUTH, options, &["--dry-run"]].concat());
+
+    let handover = preview(&["--remove", leader_sid]).expect_success("a dry run");
+    for phrase in [
+        "2 voters instead of 3",
+        "is the current leader",
+        "hand over to another",
+        "The leader would accept the change.",
+    ] {
+        assert!(handover.stdout.contains(phrase), "{phrase}\n{}", handover.stdout);
+    }
+
+    let stranger = preview(&["--add", "server.9=127.0.0.1:1:2;3"]).expect_success("a dry run");
+    let warning = "server.9  joins and votes; is not connected";
+    assert!(stranger.stdout.contains(warning), "{stranger:?}");
+
+    let too_few = preview(&["--remove", "1", "--remove", "2"]);
+    assert_eq!(too_few.status.code(), Some(1), "{too_few:?}");
+    assert!(too_few.stdout.contains("has 1, but needs at least 2"), "{too_few:?}");
 }
 
 #[test]
@@ -72,38 +110,13 @@ fn reconfig_previews_and_applies_a_membership_change() {
     let leader = ensemble.wait_for_leader();
     let sid = (leader + 1).to_string();
 
-    let auth = ["--auth", "digest:super:secret"];
-    let foreseen = |words: &[&str]| reconfig(&ensemble, &[&auth, words, &["--dry-run"]].concat());
-    let handed_over = foreseen(&["--remove", &sid]).expect_success("a dry run");
-    for said in [
-        "2 voters instead of 3",
-        "is the current leader",
-        "hand over to another",
-        "The leader would accept the change.",
-    ] {
-        assert!(handed_over.stdout.contains(said), "{said}\n{}", handed_over.stdout);
-    }
-    let stranger = foreseen(&["--add", "server.9=127.0.0.1:1:2;3"]).expect_success("a dry run");
-    assert!(
-        stranger.stdout.contains("server.9  joins and votes; is not connected"),
-        "{}",
-        stranger.stdout
-    );
-    let few = foreseen(&["--remove", "1", "--remove", "2"]);
-    assert!(
-        few.status.code() == Some(1) && few.stdout.contains("has 1, but needs at least 2"),
-        "{}",
-        few.stdout
-    );
-
+    check_previews(&ensemble, &sid);
     let refused = reconfig(&ensemble, &["--remove", &sid]);
-    assert!(
-        refused.status.code() == Some(1) && refused.stderr.contains("no permission to write"),
-        "{}",
-        refused.stderr
-    );
+    assert_eq!(refused.status.code(), Some(1), "{}", refused.stderr);
+    assert!(refused.stderr.contains("no permission to write"), "{}", refused.stderr);
     assert_eq!(ensemble.wait_for_leader(), leader, "nothing may have changed so far");
-    let changed = reconfig(&ensemble, &[&auth[..], &["--remove", &sid]].concat()).expect_success("a change of members");
+
+    let changed = reconfig(&ensemble, &[&AUTH[..], &["--remove", &sid]].concat()).expect_success("a change of members");
     assert!(
         !changed.stdout.contains(&format!("server.{sid}=")),
         "{}",
@@ -118,38 +131,36 @@ fn reconfig_previews_and_applies_a_membership_change() {
         ensemble.wait_for("the updated configuration files", |_| {
             let text = fs::read_to_string(&file).ok()?;
             let list = text.lines().find_map(|line| line.strip_prefix("dynamicConfigFile="))?;
-            (fs::read_to_string(list).ok()?.lines().count() == staying.len()).then_some(())
+            let lines = fs::read_to_string(list).ok()?.lines().count();
+            (lines == staying.len()).then_some(())
         });
     }
+
     // The removed member leads until it has handed over.
     ensemble.wait_for("a leader among the remaining members", |ensemble| {
         ensemble.leader().filter(|leader| staying.contains(leader))
     });
+
     for index in 0..ensemble.size() {
         ensemble.kill(index);
     }
-    for index in staying.iter() {
+    for index in &staying {
         ensemble.spawn(*index);
     }
-    for index in staying.iter() {
+    for index in &staying {
         ensemble.wait_until_serving(*index);
     }
-    let (shown, _) = ensemble
-        .session(staying[0])
-        .get("/zookeeper/config", false)
-        .expect("the configuration is world-readable");
-    assert_eq!(shown.as_deref(), Some(changed.stdout.trim_end().as_bytes()));
+    assert_eq!(served_config(&ensemble, staying[0]), changed.stdout.trim_end());
 }
 
 /// Returns the reason why a change was refused, or would be refused.
 fn refusal(finished: &Finished) -> String {
-    let said = finished
-        .stdout
-        .split_once("The leader would reject the change: ")
-        .map(|(_, why)| why.trim_end().trim_end_matches('.'));
-    let said = said.or_else(|| finished.stderr.trim_end().strip_prefix("error: refused: "));
     assert_eq!(finished.status.code(), Some(1), "{finished:?}");
-    said.unwrap_or_else(|| panic!("{finished:?}")).to_owned()
+    if let Some((_, reason)) = finished.stdout.split_once("The leader would reject the change: ") {
+        return reason.trim_end().trim_end_matches('.').to_owned();
+    }
+    let reason = finished.stderr.trim_end().strip_prefix("error: refused: ");
+    reason.unwrap_or_else(|| panic!("{finished:?}")).to_owned()
 }
 
 /// A dry run used to succeed although the change lacked permission, or although reconfiguration was disabled.
@@ -163,36 +174,28 @@ fn a_dry_run_reports_the_same_refusal_and_changes_nothing() {
                 .property("zookeeper.DigestAuthenticationProvider.superDigest", SUPER_DIGEST);
             let ensemble = Ensemble::start(&[kind.clone(), kind.clone(), kind.clone()], settings);
             let leader = ensemble.wait_for_leader();
-            let members = || {
-                ensemble
-                    .session(leader)
-                    .get("/zookeeper/config", false)
-                    .expect("the configuration is world-readable")
-                    .0
-            };
-            let before = members();
-            let other = ((leader + 1) % 3 + 1).to_string();
-            let auth = ["--auth", "digest:super:secret"];
-            let outdated = [&auth[..], &["--if-version", "7777"]].concat();
+            let before = served_config(&ensemble, leader);
+            let follower_sid = ((leader + 1) % 3 + 1).to_string();
+
+            let outdated = [&AUTH[..], &["--if-version", "7777"]].concat();
             let cases = [
                 (&[][..], "no permission to write"),
                 (&outdated, "version does not match"),
             ];
-            for (words, why) in cases {
-                let words = [words, &["--remove", &other]].concat();
-                let foreseen = refusal(&reconfig(&ensemble, &[&words[..], &["--dry-run"]].concat()));
-                assert_eq!(
-                    foreseen,
-                    refusal(&reconfig(&ensemble, &words)),
-                    "{kind}, enabled {enabled}, {words:?}"
-                );
-                assert!(
-                    foreseen.contains(if enabled { why } else { "reconfigEnabled=false" }),
-                    "{kind}: {foreseen}"
-                );
+            for (options, reason) in cases {
+                let change = [options, &["--remove", &follower_sid]].concat();
+                let dry_run = [&change[..], &["--dry-run"]].concat();
+                let previewed = refusal(&reconfig(&ensemble, &dry_run));
+                let actual = refusal(&reconfig(&ensemble, &change));
+                assert_eq!(previewed, actual, "{kind}, enabled {enabled}, {change:?}");
+
+                let expected = if enabled { reason } else { "reconfigEnabled=false" };
+                assert!(previewed.contains(expected), "{kind}: {previewed}");
             }
-            reconfig(&ensemble, &[&auth[..], &["--remove", &other, "--dry-run"]].concat());
-            assert_eq!(members(), before, "{kind}");
+
+            let valid_dry_run = [&AUTH[..], &["--remove", &follower_sid, "--dry-run"]].concat();
+            reconfig(&ensemble, &valid_dry_run);
+            assert_eq!(served_config(&ensemble, leader), before, "{kind}");
         }
     }
 }
@@ -207,32 +210,21 @@ fn a_lock_holder_discovers_members_outside_its_connect_string() {
     let lines: Vec<String> = (0..ensemble.size()).map(|index| ensemble.line(index)).collect();
     let folder = tempfile::tempdir().expect("there is room");
     let list = folder.path().join("members");
-    fs::write(&list, lines.join("\n")).expect("ours");
+    fs::write(&list, lines.join("\n")).expect("the test owns it");
     reconfig(&ensemble, &["--members", list.to_str().expect("plain")])
         .expect_success("the same members with their ports");
+
     let first = ensemble.address(0).to_string();
     let mut lock = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
-    lock.args([
-        "lock",
-        "/l",
-        "--server",
-        &first,
-        "--session-timeout",
-        "10s",
-        "--",
-        "sh",
-        "-c",
-    ]);
-    // The holder's member is killed, and its session must survive.
-    let mut lock = lock
-        .arg("echo held; sleep 12; exit 7")
-        .stdout(Stdio::piped())
-        .spawn()
-        .expect("it runs");
+    lock.args(["lock", "/l", "--server", &first, "--session-timeout", "10s"]);
+    lock.args(["--", "sh", "-c", "echo held; sleep 12; exit 7"]);
+    let mut lock = lock.stdout(Stdio::piped()).spawn().expect("it runs");
     let mut line = String::new();
     BufReader::new(lock.stdout.take().expect("a pipe"))
         .read_line(&mut line)
         .expect("the command prints a line");
+
+    // The holder's member is killed, and its session must survive.
     ensemble.kill(0);
     assert_eq!(
         lock.wait().expect("it is ours").code(),

@@ -11,11 +11,13 @@ use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
+use support::certificates::Authority;
 use support::command::{Finished, run, run_with_stdin};
 use support::ensemble::{Ensemble, Settings};
 use support::needs;
 use support::server::Kind;
 use support::transcript::Transcript;
+use support::wire::create_mode::PERSISTENT;
 use tempfile::TempDir;
 
 use crate::command_line::commands::ringkeeper;
@@ -39,7 +41,7 @@ fn start(size: usize, settings: Settings) -> Ensemble {
     let ensemble = Ensemble::start(&vec![under_test(); size], settings);
     write(&ensemble, 0, "/kept");
     for index in 0..size {
-        assert!(has(&ensemble, index, "/kept"));
+        assert!(has_znode(&ensemble, index, "/kept"));
     }
     ensemble
 }
@@ -48,12 +50,13 @@ fn start(size: usize, settings: Settings) -> Ensemble {
 fn write(ensemble: &Ensemble, index: usize, path: &str) -> i64 {
     ensemble.wait_for("a write", |ensemble| {
         let mut session = ensemble.session(index);
-        session.create(path, b"data", 0).ok();
+        // An earlier attempt may have created it.
+        let _ = session.create(path, b"data", PERSISTENT);
         Some(session.exists(path, false).ok()?.mzxid)
     })
 }
 
-fn has(ensemble: &Ensemble, index: usize, path: &str) -> bool {
+fn has_znode(ensemble: &Ensemble, index: usize, path: &str) -> bool {
     let mut session = ensemble.session(index);
     session.sync();
     session.exists(path, false).is_ok()
@@ -68,6 +71,7 @@ fn stop(ensemble: &mut Ensemble, index: usize) {
     }
 }
 
+/// Starts a member, and waits until it takes part in elections.
 pub fn spawn_until_looking(ensemble: &mut Ensemble, index: usize) {
     let starts = |ensemble: &Ensemble| ensemble.member(index).log().matches("listening for elections").count();
     let before = starts(ensemble);
@@ -78,25 +82,23 @@ pub fn spawn_until_looking(ensemble: &mut Ensemble, index: usize) {
 }
 
 fn recover(ensemble: &Ensemble, index: usize, options: &[&str]) -> Finished {
-    ringkeeper(
-        &[&["recover"], options].concat(),
-        Some(&ensemble.member(index).config_path()),
-    )
+    let config = ensemble.member(index).config_path();
+    ringkeeper(&[&["recover"], options].concat(), Some(&config))
 }
 
 /// Repeats a dry run until it prints `text`. The other members need a moment to notice that their leader is gone.
 fn dry_run_until(ensemble: &Ensemble, index: usize, options: &[&str], text: &str) -> Finished {
     ensemble.wait_for(text, |ensemble| {
         let finished = recover(ensemble, index, &[options, &["--dry-run"]].concat());
-        (finished.stdout.contains(text) || finished.stderr.contains(text)).then_some(finished)
+        let is_printed = finished.stdout.contains(text) || finished.stderr.contains(text);
+        is_printed.then_some(finished)
     })
 }
 
+#[track_caller]
 fn assert_fails(finished: &Finished, code: i32, text: &str) {
-    assert!(
-        finished.status.code() == Some(code) && finished.stderr.contains(text),
-        "{text}: {finished:?}"
-    );
+    assert_eq!(finished.status.code(), Some(code), "{text}: {finished:?}");
+    assert!(finished.stderr.contains(text), "{text}: {finished:?}");
 }
 
 fn state_dir(ensemble: &Ensemble, index: usize) -> PathBuf {
@@ -116,12 +118,18 @@ fn rejoin_after_refusal(ensemble: &mut Ensemble, index: usize) {
         ensemble.logs()
     );
     let log = ensemble.member(index).log_tail(1);
-    assert!(
-        log.contains("`ringkeeper recover`") && log.contains(JOIN_ADVICE),
-        "{log}"
-    );
+    assert!(log.contains("`ringkeeper recover`"), "{log}");
+    assert!(log.contains(JOIN_ADVICE), "{log}");
     fs::remove_dir_all(state_dir(ensemble, index)).expect("the directory is ours");
     ensemble.restart(index);
+}
+
+/// Checks that a member has the writes from before the loss and after the recovery, and not the lost one.
+#[track_caller]
+fn assert_has_recovered_history(ensemble: &Ensemble, index: usize) {
+    assert!(has_znode(ensemble, index, "/kept"));
+    assert!(!has_znode(ensemble, index, "/lost"));
+    assert!(has_znode(ensemble, index, "/new"));
 }
 
 #[test]
@@ -132,6 +140,7 @@ fn the_documented_steps_keep_the_survivors_data_and_increase_zxids() {
         EXIT_DATA_DIRECTORY,
         "stop that server first",
     );
+
     stop(&mut ensemble, 0);
     let lost = write(&ensemble, 1, "/lost");
     for index in [1, 2] {
@@ -149,13 +158,11 @@ fn the_documented_steps_keep_the_survivors_data_and_increase_zxids() {
     transcript.run_next();
     assert_eq!(epochs(&ensemble, 0), before);
     transcript.run_next();
+
     let after = epochs(&ensemble, 0);
     let again = recover(&ensemble, 0, &["--yes"]).expect_success("a second run");
-    assert!(
-        again.stdout.contains("already been recovered") && epochs(&ensemble, 0) == after,
-        "{}",
-        again.stdout
-    );
+    assert!(again.stdout.contains("already been recovered"), "{}", again.stdout);
+    assert_eq!(epochs(&ensemble, 0), after, "{}", again.stdout);
 
     spawn_until_looking(&mut ensemble, 0);
     // The lost member is further ahead, and takes part in the first election.
@@ -164,17 +171,29 @@ fn the_documented_steps_keep_the_survivors_data_and_increase_zxids() {
     ensemble.restart(1);
     transcript.repeat_next();
     assert!(write(&ensemble, 1, "/new") > lost);
+
     ensemble.member(2).wait_for_log(JOIN_ADVICE);
     assert_eq!(epochs(&ensemble, 2), old);
     rejoin_after_refusal(&mut ensemble, 2);
+
     // The new ensemble does not depend on the survivor.
     stop(&mut ensemble, 0);
     for index in [1, 2] {
-        assert_eq!(
-            ["/kept", "/lost", "/new"].map(|path| has(&ensemble, index, path)),
-            [true, false, true]
-        );
+        assert_has_recovered_history(&ensemble, index);
     }
+}
+
+/// Returns settings that require TLS and SASL between members.
+fn secured_settings(authority: &Authority, login_file: &str) -> Settings {
+    let mut settings = settings().property("java.security.auth.login.config", login_file);
+    for (key, value) in tls::member_lines(authority) {
+        settings = settings.line(&key, value);
+    }
+    settings
+        .line("sslQuorum", true)
+        .line("quorum.auth.enableSasl", true)
+        .line("quorum.auth.learnerRequireSasl", true)
+        .line("quorum.auth.serverRequireSasl", true)
 }
 
 /// Members with a lower id answer on the command's connection, and those with a higher id connect back.
@@ -187,19 +206,10 @@ fn recover_asks_the_other_members_over_tls_and_sasl_and_refuses_a_needless_loss(
     );
     fs::write(authority.path("members.conf"), &logins).expect("the directory is ours");
     let login_file = authority.path("members.conf").display().to_string();
-    let switches = [
-        "sslQuorum",
-        "quorum.auth.enableSasl",
-        "quorum.auth.learnerRequireSasl",
-        "quorum.auth.serverRequireSasl",
-    ];
-    let lines = tls::member_lines(&authority)
-        .into_iter()
-        .chain(switches.map(|key| (key.into(), "true".into())));
-    let settings = lines.fold(settings(), |settings, (key, value)| settings.line(&key, value));
-    let mut ensemble = start(5, settings.property("java.security.auth.login.config", &login_file));
+    let mut ensemble = start(5, secured_settings(&authority, &login_file));
+
     let login = format!("-Djava.security.auth.login.config={login_file}");
-    let refuses = |ensemble: &Ensemble, index: usize, text: &str| {
+    let assert_refuses = |ensemble: &Ensemble, index: usize, text: &str| {
         dry_run_until(ensemble, index, &[&login], text);
         let before = epochs(ensemble, index);
         assert_fails(&recover(ensemble, index, &[&login, "--yes"]), EXIT_REFUSED, text);
@@ -210,6 +220,7 @@ fn recover_asks_the_other_members_over_tls_and_sasl_and_refuses_a_needless_loss(
         stop(&mut ensemble, index);
     }
     write(&ensemble, 2, "/later");
+
     // Neither a rejected login nor a TLS handshake that times out shows that a member is lost.
     let plain = TcpListener::bind(ensemble.election_address(4)).expect("that member is stopped");
     let wrong_login = authority.path("wrong.conf");
@@ -221,39 +232,32 @@ fn recover_asks_the_other_members_over_tls_and_sasl_and_refuses_a_needless_loss(
         "--assume-lost 1,3,4,5",
     );
     drop(plain);
-    refuses(&ensemble, 1, "has a leader");
+
+    assert_refuses(&ensemble, 1, "has a leader");
     ensemble.kill(3);
-    refuses(&ensemble, 1, "running members that have data (1, 3)");
+    assert_refuses(&ensemble, 1, "running members that have data (1, 3)");
     ensemble.kill(0);
-    refuses(&ensemble, 1, "member 3 is further ahead");
+    assert_refuses(&ensemble, 1, "member 3 is further ahead");
 
     // Member 2 now votes for member 3. That vote must not count once member 3 is gone.
     spawn_until_looking(&mut ensemble, 1);
-    refuses(&ensemble, 4, "running members that have data (2, 3)");
+    assert_refuses(&ensemble, 4, "running members that have data (2, 3)");
     ensemble.terminate(2);
-    dry_run_until(
-        &ensemble,
-        4,
-        &[&login],
-        "member 2   has nothing that the survivor lacks",
-    )
-    .expect_success("dry run");
+    let verdict = "member 2   has nothing that the survivor lacks";
+    dry_run_until(&ensemble, 4, &[&login], verdict).expect_success("dry run");
 
     let done = recover(&ensemble, 2, &[&login, "--yes"]).expect_success("recover");
-    assert_eq!(
-        done.stdout.matches("could not be asked: cannot connect").count(),
-        3,
-        "{}",
-        done.stdout
-    );
+    let unreachable = done.stdout.matches("could not be asked: cannot connect").count();
+    assert_eq!(unreachable, 3, "{}", done.stdout);
+
     spawn_until_looking(&mut ensemble, 2);
-    refuses(&ensemble, 4, "member 3 already belongs to a recovered ensemble");
+    assert_refuses(&ensemble, 4, "member 3 already belongs to a recovered ensemble");
     for index in [0, 3] {
         ensemble.wipe(index);
         ensemble.spawn(index);
     }
     rejoin_after_refusal(&mut ensemble, 1);
-    assert!(has(&ensemble, 1, "/later"));
+    assert!(has_znode(&ensemble, 1, "/later"));
 }
 
 #[test]
@@ -266,8 +270,10 @@ fn recover_asks_zookeeper_members_and_lets_an_empty_one_join() {
     for index in [1, 2, 3] {
         ensemble.kill(index);
     }
+
     ensemble.spawn(1);
     dry_run_until(&ensemble, 0, &[], "member 2 is further ahead");
+
     ensemble.kill(1);
     for index in [1, 2] {
         ensemble.wipe(index);
@@ -281,9 +287,11 @@ fn recover_asks_zookeeper_members_and_lets_an_empty_one_join() {
         &[],
         "member 2   has no usable data\nmember 3   has no usable data",
     );
+
     recover(&ensemble, 3, &["--yes"]).expect_success("recover");
     ensemble.spawn(3);
-    assert!(has(&ensemble, 1, "/later") && has(&ensemble, 2, "/later"));
+    assert!(has_znode(&ensemble, 1, "/later"));
+    assert!(has_znode(&ensemble, 2, "/later"));
     assert_fails(&recover(&ensemble, 0, &["--yes"]), EXIT_REFUSED, "has a leader");
 }
 
@@ -293,11 +301,9 @@ fn recover_on_terminal(zoo_cfg: &Path, answer: &str) -> Finished {
     fs::write(dir.path().join("typed"), answer).expect("the directory is ours");
     let typed = fs::File::open(dir.path().join("typed")).expect("it was just written");
     let line = format!("{BINARY} recover {}", zoo_cfg.display());
-    run_with_stdin(
-        needs::program("script").args(["-qec", &line, "/dev/null"]),
-        typed,
-        LIMIT,
-    )
+    let mut script = needs::program("script");
+    script.args(["-qec", &line, "/dev/null"]);
+    run_with_stdin(&mut script, typed, LIMIT)
 }
 
 /// The members' kernels accept the connections, which was once treated like a refused connection.
@@ -308,6 +314,7 @@ fn recover_refuses_next_to_a_frozen_quorum_unless_each_member_is_assumed_lost() 
     for index in [1, 2] {
         ensemble.stop(index);
     }
+
     let before = epochs(&ensemble, 0);
     assert_fails(
         &recover(&ensemble, 0, &["--yes", "--assume-lost", "2"]),
@@ -315,6 +322,7 @@ fn recover_refuses_next_to_a_frozen_quorum_unless_each_member_is_assumed_lost() 
         "pass --assume-lost 3",
     );
     assert_eq!(epochs(&ensemble, 0), before);
+
     for index in [1, 2] {
         ensemble.cont(index);
     }
@@ -329,6 +337,7 @@ fn recover_notices_members_that_start_while_it_waits_for_confirmation() {
     for index in 0..3 {
         ensemble.terminate(index);
     }
+
     let before = epochs(&ensemble, 0);
     let screen = ensemble.member(0).directory().join("screen");
     let line = format!("{BINARY} recover {}", ensemble.member(0).config_path().display());
@@ -336,9 +345,8 @@ fn recover_notices_members_that_start_while_it_waits_for_confirmation() {
     script.args(["-qefc", &line]).arg(&screen);
     let (typed, mut keyboard) = io::pipe().unwrap();
     let command = thread::spawn(move || run_with_stdin(&mut script, typed, LIMIT));
-    ensemble.wait_for("the prompt", |_| {
-        fs::read_to_string(&screen).ok()?.contains("type yes").then_some(())
-    });
+    ensemble.wait_for("the prompt", |_| fs::read_to_string(&screen).ok()?.find("type yes"));
+
     for index in [1, 2] {
         ensemble.spawn(index);
     }
@@ -346,10 +354,8 @@ fn recover_notices_members_that_start_while_it_waits_for_confirmation() {
     keyboard.write_all(b"yes\n").unwrap();
     let finished = command.join().unwrap();
     assert_eq!(finished.status.code(), Some(EXIT_REFUSED), "{finished:?}");
-    assert!(
-        finished.stdout.contains("nothing was changed") && epochs(&ensemble, 0) == before,
-        "{finished:?}"
-    );
+    assert!(finished.stdout.contains("nothing was changed"), "{finished:?}");
+    assert_eq!(epochs(&ensemble, 0), before, "{finished:?}");
 }
 
 /// Empty members once elected the survivor with the higher id, even if it was behind.
@@ -361,10 +367,12 @@ fn empty_members_vote_for_neither_of_two_recovered_survivors() {
     for index in [0, 2, 3] {
         ensemble.terminate(index);
     }
+
     for index in [0, 1] {
         let done = recover(&ensemble, index, &["--yes"]).expect_success("recover");
         assert!(done.stdout.contains("recover no other member"), "{}", done.stdout);
     }
+
     for index in [0, 1] {
         spawn_until_looking(&mut ensemble, index);
     }
@@ -377,11 +385,12 @@ fn empty_members_vote_for_neither_of_two_recovered_survivors() {
             .wait_for_log("two members were recovered separately");
     }
     assert_eq!(ensemble.leader(), None);
+
     ensemble.terminate(1);
     ensemble.wipe(1);
     ensemble.restart(1);
     for index in 0..4 {
-        assert!(has(&ensemble, index, "/later"));
+        assert!(has_znode(&ensemble, index, "/later"));
     }
 }
 
@@ -394,39 +403,35 @@ fn a_recovered_survivor_serves_alone_after_its_member_list_is_edited() {
         text.lines()
             .find_map(|line| line.strip_prefix("dynamicConfigFile=").map(PathBuf::from))
     });
+
     stop(&mut ensemble, 0);
     let lost = write(&ensemble, 1, "/lost");
     for index in [1, 2] {
         ensemble.kill(index);
     }
+
     let before = epochs(&ensemble, 0);
     let declined = recover_on_terminal(&zoo_cfg, "y\n");
-    assert!(
-        declined.status.code() == Some(EXIT_REFUSED) && epochs(&ensemble, 0) == before,
-        "{declined:?}"
-    );
+    assert_eq!(declined.status.code(), Some(EXIT_REFUSED), "{declined:?}");
+    assert_eq!(epochs(&ensemble, 0), before, "{declined:?}");
     recover_on_terminal(&zoo_cfg, "yes\n").expect_success("recover");
 
     fs::write(list, ensemble.line(0)).expect("the file is ours");
     let text = fs::read_to_string(&zoo_cfg).expect("the file is ours");
-    let kept = text.lines().filter(|line| !line.starts_with("clientPort"));
-    fs::write(
-        &zoo_cfg,
-        kept.chain(["standaloneEnabled=false"]).collect::<Vec<_>>().join("\n"),
-    )
-    .expect("it is ours");
+    let mut lines: Vec<&str> = text.lines().filter(|line| !line.starts_with("clientPort")).collect();
+    lines.push("standaloneEnabled=false");
+    fs::write(&zoo_cfg, lines.join("\n")).expect("it is ours");
+
     ensemble.restart(0);
     assert!(write(&ensemble, 0, "/new") > lost);
     ensemble.spawn(1);
     ensemble
         .member(1)
         .wait_for_log("stop each member that still has its old data");
+
     ensemble.kill(0);
     ensemble.restart(0);
-    assert_eq!(
-        ["/kept", "/lost", "/new"].map(|path| has(&ensemble, 0, path)),
-        [true, false, true]
-    );
+    assert_has_recovered_history(&ensemble, 0);
     assert_eq!(ensemble.mode(1), None);
 }
 
@@ -437,12 +442,14 @@ fn recover_is_audited_keeps_the_owner_and_rejects_servers_that_cannot_be_a_survi
         ensemble.terminate(index);
     }
     assert_fails(&recover(&ensemble, 2, &["--yes"]), EXIT_REFUSED, "it has no vote");
+
     fs::remove_dir_all(state_dir(&ensemble, 1)).expect("the directory is ours");
     assert_fails(
         &recover(&ensemble, 1, &["--yes"]),
         EXIT_DATA_DIRECTORY,
         "no usable data",
     );
+
     let alone = ensemble.member(1).directory().join("alone.cfg");
     let text = format!(
         "dataDir={}\nclientPort={}\n",
@@ -457,7 +464,8 @@ fn recover_is_audited_keeps_the_owner_and_rejects_servers_that_cannot_be_a_survi
     );
 
     let home = ensemble.member(0).directory();
-    if home.metadata().expect("it exists").uid() == 0 {
+    let is_root = home.metadata().expect("it exists").uid() == 0;
+    if is_root {
         run(Command::new("chown").args(["-R", "65534"]).arg(home), LIMIT).expect_success("chown");
     }
     let file = home.join("audit.log");
@@ -465,21 +473,19 @@ fn recover_is_audited_keeps_the_owner_and_rejects_servers_that_cannot_be_a_survi
     let audit = format!("-Dringkeeper.audit.file={}", file.display());
     let done = recover(&ensemble, 0, &["--yes", "--assume-lost", "2", &audit]);
     let done = done.expect_success("recover");
-    assert!(
-        done.stdout.contains("member 3   could not be asked: an observer"),
-        "{}",
-        done.stdout
-    );
-    assert!(
-        done.stdout.contains("member 2   may be running, but did not answer"),
-        "{}",
-        done.stdout
-    );
+    for verdict in [
+        "member 3   could not be asked: an observer",
+        "member 2   may be running, but did not answer",
+    ] {
+        assert!(done.stdout.contains(verdict), "{}", done.stdout);
+    }
+
     let audited = fs::read_to_string(&file).expect("the audit log exists");
     assert!(
         audited.trim_end().ends_with("operation=recover\tresult=success"),
         "{audited}"
     );
+
     let owner = home.metadata().expect("it exists").uid().to_string();
     let others = run(Command::new("find").arg(home).args(["!", "-uid", &owner]), LIMIT).expect_success("find");
     assert_eq!(others.stdout, "");
@@ -496,8 +502,11 @@ fn a_member_with_damaged_data_has_no_usable_data_and_joins_after_the_documented_
         .write(true)
         .open(segment)
         .expect("the member has a log");
-    file.write_all_at(&[0; 4096], 4096).expect("the file is ours");
+    const BLOCK_LEN: usize = 4096;
+    file.write_all_at(&[0; BLOCK_LEN], BLOCK_LEN as u64)
+        .expect("the file is ours");
     ensemble.wipe(2);
+
     spawn_until_looking(&mut ensemble, 1);
     dry_run_until(&ensemble, 0, &[], "member 2   has no usable data").expect_success("a dry run");
     ensemble.terminate(1);
@@ -508,5 +517,5 @@ fn a_member_with_damaged_data_has_no_usable_data_and_joins_after_the_documented_
         spawn_until_looking(&mut ensemble, index);
     }
     rejoin_after_refusal(&mut ensemble, 1);
-    assert!(has(&ensemble, 1, "/kept"));
+    assert!(has_znode(&ensemble, 1, "/kept"));
 }

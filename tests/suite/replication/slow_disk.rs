@@ -9,13 +9,11 @@ use support::driver::Driver;
 use support::ensemble::{Ensemble, Settings};
 use support::needs;
 use support::server::Kind;
+use support::wire::ANY_VERSION;
+use support::wire::create_mode::PERSISTENT;
 
 /// The system calls for files and directories that can wait for a disk.
 const DISK_CALLS: &str = "fsync,fdatasync,fallocate,getdents64,statfs,/^(mkdir|rmdir|rename|unlink)";
-
-fn three() -> [Kind; 3] {
-    [(); 3].map(|()| Kind::Ringkeeper(env!("CARGO_BIN_EXE_ringkeeper").into()))
-}
 
 fn count_lines(ensemble: &Ensemble, index: usize, line: &str) -> usize {
     ensemble.member(index).log().matches(line).count()
@@ -28,26 +26,20 @@ impl SlowDisk {
     fn attach(process: u32, trace: &Path) -> SlowDisk {
         needs::ptrace();
         let mut strace = needs::program("strace");
-        strace.args([
-            "-f",
-            "-y",
-            "-e",
-            &format!("trace={DISK_CALLS}"),
-            "-e",
-            "inject=fsync,fdatasync:delay_enter=700000",
-        ]);
+        strace.args(["-f", "-y"]);
+        strace.args(["-e", &format!("trace={DISK_CALLS}")]);
+        strace.args(["-e", "inject=fsync,fdatasync:delay_enter=700000"]);
         strace.arg("-o").arg(trace).args(["-p", &process.to_string()]);
-        let mut strace = SlowDisk(
-            strace
-                .stderr(Stdio::piped())
-                .spawn()
-                .expect("tests/setup installs strace"),
-        );
+        let child = strace
+            .stderr(Stdio::piped())
+            .spawn()
+            .expect("tests/setup installs strace");
+        let mut strace = SlowDisk(child);
+
         // The pipe stays open, because strace also reports each new thread.
+        let mut messages = BufReader::new(strace.0.stderr.as_mut().expect("it is piped"));
         let mut message = String::new();
-        BufReader::new(strace.0.stderr.as_mut().expect("it is piped"))
-            .read_line(&mut message)
-            .expect("it is text");
+        messages.read_line(&mut message).expect("it is text");
         assert!(message.contains("attached"), "{message}");
         strace
     }
@@ -80,24 +72,25 @@ fn the_replica_does_not_wait_for_a_slow_disk_during_a_snapshot_and_a_purge() {
         .line("snapCount", 10)
         .line("syncLimit", 120)
         .line("ringkeeper.suspectAfterMs", 20_000);
-    let ensemble = Ensemble::start(&three(), settings.drivers(&[Driver::Epoll; 3]));
+    let kinds = vec![Kind::Ringkeeper(env!("CARGO_BIN_EXE_ringkeeper").into()); 3];
+    let ensemble = Ensemble::start(&kinds, settings.drivers(&[Driver::Epoll; 3]));
     let leader = ensemble.wait_for_leader();
     let mut session = ensemble.session(leader);
     let process = ensemble.member(leader).process_id().expect("it runs");
     let replica = replica_thread(process);
     let trace = ensemble.member(leader).directory().join("trace");
+
     let _slow = SlowDisk::attach(process, &trace);
-    session.create("/node", b"", 0).expect("it serves");
+    session.create("/node", b"", PERSISTENT).expect("it serves");
     // A snapshot starts only after the purge that follows the previous one.
     ensemble.wait_for("two snapshots", |ensemble| {
-        session.set("/node", &[0; 1000], -1).expect("it serves");
+        session.set("/node", &[0; 1000], ANY_VERSION).expect("it serves");
         (count_lines(ensemble, leader, "snapshot written") >= 2).then_some(())
     });
+
     let calls = fs::read_to_string(&trace).expect("strace has written it");
-    assert!(
-        calls.contains("DELAYED") && calls.contains("getdents64"),
-        "no purge was traced:\n{calls}"
-    );
+    assert!(calls.contains("DELAYED"), "no purge was traced:\n{calls}");
+    assert!(calls.contains("getdents64"), "no purge was traced:\n{calls}");
     let by_replica: Vec<&str> = calls
         .lines()
         .filter(|line| line.split(' ').next() == Some(&replica))

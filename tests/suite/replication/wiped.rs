@@ -1,8 +1,11 @@
 //! A member whose data differs from that of a new ensemble. `tests/sim/scenario` has more cases with empty members.
 
-use support::client::Session;
 use support::ensemble::{Ensemble, Settings};
 use support::server::Kind;
+use support::wire::create_mode::PERSISTENT;
+
+use crate::command_line::commands::ringkeeper;
+use crate::replication::recover::spawn_until_looking;
 
 /// The exit code for an unusable data directory.
 const EXIT_DATA_DIRECTORY: i32 = 3;
@@ -18,18 +21,19 @@ fn with_two_wiped(settings: Settings) -> Ensemble {
     ensemble.kill(2);
     ensemble.wait_for_leader();
     let mut session = ensemble.session(0);
-    assert_eq!(session.create("/kept", b"data", 0).as_deref(), Ok("/kept"));
+    assert_eq!(session.create("/kept", b"data", PERSISTENT).as_deref(), Ok("/kept"));
+
     for index in 0..2 {
         ensemble.kill(index);
     }
-    for index in [1, 2].iter() {
-        ensemble.wipe(*index);
+    for index in [1, 2] {
+        ensemble.wipe(index);
     }
     ensemble
 }
 
 fn has_kept(ensemble: &Ensemble, index: usize) -> bool {
-    let mut session: Session = ensemble.session(index);
+    let mut session = ensemble.session(index);
     session.sync();
     session.get("/kept", false).is_ok()
 }
@@ -37,10 +41,11 @@ fn has_kept(ensemble: &Ensemble, index: usize) -> bool {
 #[test]
 fn a_member_with_data_stops_instead_of_joining_a_new_ensemble() {
     let mut ensemble = with_two_wiped(Settings::new());
-    for index in [1, 2].iter() {
-        ensemble.spawn(*index);
+    for index in [1, 2] {
+        ensemble.spawn(index);
     }
     ensemble.wait_for_leader();
+
     ensemble.spawn(0);
     assert_eq!(
         ensemble.wait_for_exit(0),
@@ -51,22 +56,19 @@ fn a_member_with_data_stops_instead_of_joining_a_new_ensemble() {
     let log = ensemble.member(0).log();
     let last = log.trim_end().lines().last().unwrap_or_default();
     assert!(last.contains("Joining it would discard the data"), "{last}");
+
     // Following the advice in the message recovers the data.
     for index in [1, 2] {
         ensemble.kill(index);
         ensemble.wipe(index);
     }
-    crate::command_line::commands::ringkeeper(&["recover", "--yes"], Some(&ensemble.member(0).config_path()))
-        .expect_success("recover");
-    let starts = |ensemble: &Ensemble| ensemble.member(0).log().matches("listening for elections").count();
-    let before = starts(&ensemble);
-    ensemble.spawn(0);
-    ensemble.wait_for("the election port", |ensemble| {
-        (starts(ensemble) > before).then_some(())
-    });
-    for index in [1, 2].iter() {
-        ensemble.spawn(*index);
+    ringkeeper(&["recover", "--yes"], Some(&ensemble.member(0).config_path())).expect_success("recover");
+    spawn_until_looking(&mut ensemble, 0);
+    for index in [1, 2] {
+        ensemble.spawn(index);
     }
     ensemble.wait_until_all_serve();
-    assert!((0..3).all(|index| has_kept(&ensemble, index)));
+    for index in 0..3 {
+        assert!(has_kept(&ensemble, index), "member {index}");
+    }
 }

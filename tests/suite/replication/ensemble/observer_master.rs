@@ -1,4 +1,5 @@
-//! ZooKeeper observers that use `observerMasterPort`. They used to be cut off when the last ZooKeeper follower was replaced.
+//! ZooKeeper observers that use `observerMasterPort`. They used to be cut off when the last ZooKeeper follower was
+//! replaced.
 
 use std::fs;
 use std::net::TcpStream;
@@ -8,23 +9,28 @@ use support::ensemble::{Ensemble, Settings};
 use support::four_letter::metric;
 use support::scenario::{self, Run};
 use support::server::{Kind, free_address};
+use support::wire::ANY_VERSION;
+use support::wire::create_mode::EPHEMERAL;
 
 use crate::security::tls;
 use crate::under_test;
 
 #[test]
 fn voters_migrate_before_their_observers() {
-    let mut run = Run::new(&vec![Kind::ZooKeeper395; 5], 1);
+    let seed = 1;
+    let mut run = Run::new(&vec![Kind::ZooKeeper395; 5], seed);
     run.observers = 2;
     run.observer_master_port = Some(free_address().port());
     run.other = under_test();
-    scenario::named("rolling").expect("it exists")(&run);
+    let rolling = scenario::named("rolling").expect("it exists");
+    rolling(&run);
 }
 
 /// Returns settings that require TLS and SASL between five members.
 fn secured(authority: &Authority) -> Settings {
     let hosts = [2, 3, 4, 5].map(|host| format!(",IP:127.0.0.{host}")).concat();
     authority.issue("server", "/CN=localhost", &format!("{LOOPBACK}{hosts}"));
+
     let module = "org.apache.zookeeper.server.auth.DigestLoginModule required";
     let logins = format!(
         "QuorumServer {{ {module} user_m=\"p\"; }};\nQuorumLearner {{ {module} username=\"m\" password=\"p\"; }};\n"
@@ -37,14 +43,17 @@ fn secured(authority: &Authority) -> Settings {
         "quorum.auth.learnerRequireSasl",
         "quorum.auth.serverRequireSasl",
     ];
-    let lines = tls::member_lines(authority)
-        .into_iter()
-        .chain(switches.map(|key| (key.into(), "true".into())));
-    let settings = Settings::new().property("java.security.auth.login.config", login_file.display());
-    lines.fold(settings, |settings, (key, value)| settings.line(&key, value))
+
+    let mut settings =
+        tls::member_settings(authority).property("java.security.auth.login.config", login_file.display());
+    for key in switches {
+        settings = settings.line(key, true);
+    }
+    settings
 }
 
-/// An observer picks a voter at random, so only member 0 gets the port here. Member 3 is an observer that migrated first.
+/// An observer picks a voter at random, so only member 0 gets the port here. Member 3 is an observer that migrated
+/// first.
 #[test]
 fn an_observer_keeps_its_session_under_every_leader_with_tls_and_sasl() {
     let authority = Authority::new();
@@ -63,16 +72,20 @@ fn an_observer_keeps_its_session_under_every_leader_with_tls_and_sasl() {
     for member in 0..kinds.len() {
         ensemble.spawn(member);
     }
+
     let mut session = ensemble.session(4);
-    session.create("/held", b"", 1).expect("it does not exist yet");
+    session.create("/held", b"", EPHEMERAL).expect("it does not exist yet");
     for leader in [2, 1, 0] {
         ensemble.wait_for_agreement();
         ensemble.make_leader(leader);
         session = ensemble.moved(&session, 4);
-        session.set("/held", b"", -1).expect("the ephemeral znode still exists");
+        session
+            .set("/held", b"", ANY_VERSION)
+            .expect("the ephemeral znode still exists");
         session.sync();
         assert_eq!(metric(ensemble.address(4), "zk_observer_master_id"), 1);
     }
+
     ensemble.member(0).wait_for_log("relaying an observer to the leader");
     ensemble.check_equal();
     assert!(

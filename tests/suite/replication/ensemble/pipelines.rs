@@ -1,6 +1,7 @@
 //! Histories of clients that pipeline long reads, short reads, multis, writes and closes on one connection.
 //!
-//! Each test runs in the default layout of a small host and in that of a large one. `RINGKEEPER_SEED` selects the requests.
+//! Each test runs in the default layout of a small host and in that of a large one. `RINGKEEPER_SEED` selects the
+//! requests.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -11,6 +12,7 @@ use support::history::pipeline::load::{Load, SUPER_DIGEST};
 use support::server;
 
 use crate::command_line::commands::ringkeeper;
+use crate::replication::recover::spawn_until_looking;
 use crate::{number, start, under_test};
 
 /// The sessions of a run without faults, and those before and after each fault.
@@ -47,15 +49,22 @@ enum Host {
     Large,
 }
 
+/// Whether a server runs alone or in an ensemble, where it also has the link role.
+#[derive(Clone, Copy)]
+enum Deployment {
+    Standalone,
+    Member,
+}
+
 /// Adds the layout that `auto` chooses on `host`. A large host's executors share the CPUs of this machine.
-fn configure(settings: server::Settings, host: Host, is_member: bool) -> server::Settings {
+fn configure(settings: server::Settings, host: Host, deployment: Deployment) -> server::Settings {
     let cpus: Vec<usize> = tuning::Machine::read().cpus().iter().map(|cpu| cpu.id).collect();
     let first = cpus[0];
     let last = cpus[cpus.len() - 1];
-    let layout = match (host, is_member) {
+    let layout = match (host, deployment) {
         (Host::Small, _) => "single".to_owned(),
-        (Host::Large, false) => format!("replica={first}/log={first}/serve={last}"),
-        (Host::Large, true) => format!("replica={first}/log={first}/link={last}/serve={last}"),
+        (Host::Large, Deployment::Standalone) => format!("replica={first}/log={first}/serve={last}"),
+        (Host::Large, Deployment::Member) => format!("replica={first}/log={first}/link={last}/serve={last}"),
     };
     settings
         .property("ringkeeper.layout", layout)
@@ -66,9 +75,9 @@ fn configure(settings: server::Settings, host: Host, is_member: bool) -> server:
 fn start_ensemble(host: Host) -> (Ensemble, Load) {
     let settings = Settings::new()
         .line("syncLimit", 120)
-        .line("ringkeeper.suspectAfterMs", 20_000);
-    let kinds = [under_test(), under_test(), under_test()];
-    let ensemble = Ensemble::start(&kinds, settings.each(|each| configure(each, host, true)));
+        .line("ringkeeper.suspectAfterMs", 20_000)
+        .each(|settings| configure(settings, host, Deployment::Member));
+    let ensemble = Ensemble::start(&[under_test(), under_test(), under_test()], settings);
     let load = Load::new(&ensemble.addresses(), number("RINGKEEPER_SEED", 1));
     (ensemble, load)
 }
@@ -91,7 +100,7 @@ fn finish_with_failovers(mut ensemble: Ensemble, mut load: Load) {
 }
 
 fn a_standalone_server_keeps_the_order_of_each_session(host: Host) {
-    let mut server = start(configure(server::Settings::new(), host, false));
+    let mut server = start(configure(server::Settings::new(), host, Deployment::Standalone));
     let mut load = Load::new(&[server.address()], number("RINGKEEPER_SEED", 1));
     load.run(SESSIONS);
     load.run_around(SESSIONS_AROUND_FAULT, || {
@@ -110,7 +119,8 @@ fn an_ensemble_keeps_the_order_of_each_session(host: Host) {
 /// The promise of a healed member was never counted again, so it could not form a quorum with one other member.
 fn an_ensemble_survives_its_leader_after_a_member_has_healed(host: Host) {
     let (mut ensemble, mut load) = start_ensemble(host);
-    let damaged = usize::from(ensemble.wait_for_agreement() == 0);
+    let leader = ensemble.wait_for_agreement();
+    let damaged = if leader == 0 { 1 } else { 0 };
     load.run_around(SESSIONS_AROUND_FAULT, || {
         ensemble.terminate(damaged);
         let segment = ensemble
@@ -118,10 +128,13 @@ fn an_ensemble_survives_its_leader_after_a_member_has_healed(host: Host) {
             .data_dir()
             .join("version-2/ringkeeper/log/segment.0000000000000001");
         let file = File::options().write(true).open(segment).expect("the member has a log");
-        file.write_all_at(&[0; 4096], 4096).expect("the file is ours");
+        const BLOCK_LEN: usize = 4096;
+        file.write_all_at(&[0; BLOCK_LEN], BLOCK_LEN as u64)
+            .expect("the file is ours");
         ensemble.restart(damaged);
         ensemble.member(damaged).wait_for_log("healed: ");
     });
+
     // Between equal histories the higher id wins, so the healed member must follow the next leader.
     ensemble.check_equal();
     replace_leader(&mut ensemble);
@@ -137,7 +150,7 @@ fn an_ensemble_survives_its_leader_after_a_recovery(host: Host) {
             ensemble.kill(index);
         }
         ringkeeper(&["recover", "--yes"], Some(&ensemble.member(0).config_path())).expect_success("recover");
-        crate::replication::recover::spawn_until_looking(&mut ensemble, 0);
+        spawn_until_looking(&mut ensemble, 0);
         for index in [1, 2] {
             ensemble.wipe(index);
             ensemble.spawn(index);

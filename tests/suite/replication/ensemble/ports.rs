@@ -17,36 +17,37 @@ const CROWD: usize = 80;
 const SHORT_WAIT: Duration = Duration::from_millis(500);
 
 /// Starts only the first of three members.
-fn alone() -> Ensemble {
+fn start_alone() -> Ensemble {
     let kind = under_test();
     let mut ensemble = Ensemble::prepare(&[kind.clone(), kind.clone(), kind], Settings::new());
     ensemble.spawn(0);
     ensemble
 }
 
-/// Opens a connection and sends `words` on it.
-fn unknown_peer(ensemble: &Ensemble, address: SocketAddr, words: &[u8]) -> Connection {
+/// Opens a connection and sends `bytes` on it.
+fn unknown_peer(ensemble: &Ensemble, address: SocketAddr, bytes: &[u8]) -> Connection {
     let mut connection = ensemble.wait_for("open port", |_| Connection::try_open(address).ok());
-    connection.send(words);
+    connection.send(bytes);
     connection
 }
 
 /// A connection that sent nothing used to stay open forever.
 #[test]
 fn a_peer_that_does_not_identify_itself_is_disconnected() {
-    let ensemble = alone();
-    let ports = [ensemble.election_address(0), ensemble.quorum_address(0)];
+    let ensemble = start_alone();
     // Nothing, half of the election port's first message, and half of a length prefix.
-    let strangers = ports.map(|port| [&b""[..], b"\xff\xff\xff\xff\xff\xff", b"\0\0"].map(|words| (port, words)));
-    let mut strangers: Vec<_> = strangers
-        .into_iter()
-        .flatten()
-        .map(|(port, words)| (port, words, unknown_peer(&ensemble, port, words)))
-        .collect();
-    for (port, words, connection) in &mut strangers {
+    let beginnings: [&[u8]; 3] = [b"", b"\xff\xff\xff\xff\xff\xff", b"\0\0"];
+    let mut strangers = Vec::new();
+    for port in [ensemble.election_address(0), ensemble.quorum_address(0)] {
+        for bytes in beginnings {
+            strangers.push((port, bytes, unknown_peer(&ensemble, port, bytes)));
+        }
+    }
+
+    for (port, bytes, connection) in &mut strangers {
         assert!(
             connection.closes(),
-            "{port} keeps a connection open that sent {words:02x?}\n{}",
+            "{port} keeps a connection open that sent {bytes:02x?}\n{}",
             ensemble.logs()
         );
     }
@@ -54,7 +55,7 @@ fn a_peer_that_does_not_identify_itself_is_disconnected() {
 
 #[test]
 fn many_silent_connections_do_not_lock_members_out() {
-    let ensemble = alone();
+    let ensemble = start_alone();
     for port in [ensemble.election_address(0), ensemble.quorum_address(0)] {
         let mut crowd: Vec<Connection> = (0..CROWD).map(|_| unknown_peer(&ensemble, port, b"")).collect();
         assert_eq!(
@@ -75,7 +76,7 @@ fn many_silent_connections_do_not_lock_members_out() {
 /// The member used to search for a leader without logging anything.
 #[test]
 fn a_lone_member_logs_the_unreachable_members() {
-    let ensemble = alone();
+    let ensemble = start_alone();
     for index in [1, 2] {
         let address = ensemble.election_address(index);
         let line = format!(

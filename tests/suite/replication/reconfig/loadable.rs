@@ -11,14 +11,13 @@ use ids::Sid;
 use support::ensemble::Ensemble;
 use support::random::Random;
 use support::server::{Kind, free_address};
-use support::wire::opcode;
+use support::wire::{code, opcode};
 use zab::change::MembershipChange;
 use zab::config::EnsembleConfig;
 
-use super::{change, dynamic, served_list};
+use super::{add_request, reconfigurable, replace_request, served_list};
 use crate::under_test;
 
-const BAD_ARGUMENTS: i32 = -8;
 const SERVERS: u64 = 4;
 
 /// Returns a member's line with a second address.
@@ -33,24 +32,29 @@ fn saved_list(ensemble: &Ensemble, index: usize, text: &str) -> PathBuf {
         let list = zoo_cfg
             .lines()
             .find_map(|line| line.strip_prefix("dynamicConfigFile="))?;
-        fs::read_to_string(list).ok()?.contains(text).then(|| list.into())
+        let saved = fs::read_to_string(list).ok()?;
+        saved.contains(text).then(|| list.into())
     })
 }
 
 #[test]
 fn the_leader_refuses_a_line_with_two_addresses() {
-    let ensemble = Ensemble::start(&[(); 3].map(|()| under_test()), dynamic());
+    let ensemble = Ensemble::start(&vec![under_test(); 3], reconfigurable());
     let line = with_two_addresses(&ensemble.line(0));
     let list = [line.clone(), ensemble.line(1), ensemble.line(2)].join(",");
-    for body in [change(Some(&line), None, None), change(None, None, Some(&list))] {
-        assert_eq!(ensemble.session(0).call(opcode::RECONFIG, &body), Err(BAD_ARGUMENTS));
+    for request in [add_request(&line), replace_request(&list)] {
+        assert_eq!(
+            ensemble.session(0).call(opcode::RECONFIG, &request),
+            Err(code::BAD_ARGUMENTS)
+        );
     }
 }
 
-/// Regression: Strimzi gives every member the client address `127.0.0.1:12181`, and the leader took that for a conflict.
+/// Regression: Strimzi gives every member the client address `127.0.0.1:12181`, and the leader took that for a
+/// conflict.
 #[test]
 fn the_leader_accepts_members_that_share_a_client_address() {
-    let ensemble = Ensemble::start(&[(); 3].map(|()| under_test()), dynamic());
+    let ensemble = Ensemble::start(&vec![under_test(); 3], reconfigurable());
     let client = free_address();
     let observer = |sid| {
         format!(
@@ -62,7 +66,7 @@ fn the_leader_accepts_members_that_share_a_client_address() {
     let joining = [observer(4), observer(5)].join(",");
     ensemble
         .session(0)
-        .call(opcode::RECONFIG, &change(Some(&joining), None, None))
+        .call(opcode::RECONFIG, &add_request(&joining))
         .expect("it is valid");
     assert_eq!(served_list(&ensemble, 0).len(), 5);
 }
@@ -70,7 +74,7 @@ fn the_leader_accepts_members_that_share_a_client_address() {
 /// The first list replaces `clientPort` in zoo.cfg, and the second one has no client ports.
 #[test]
 fn a_member_restarts_after_its_client_port_has_left_the_list() {
-    let mut ensemble = Ensemble::start(&[(); 3].map(|()| under_test()), dynamic());
+    let mut ensemble = Ensemble::start(&vec![under_test(); 3], reconfigurable());
     let with_ports = [0, 1, 2].map(|index| ensemble.line(index));
     let without = with_ports
         .clone()
@@ -78,10 +82,11 @@ fn a_member_restarts_after_its_client_port_has_left_the_list() {
     for (lines, saved) in [(with_ports, ";"), (without, "participant\n")] {
         ensemble
             .session(0)
-            .call(opcode::RECONFIG, &change(None, None, Some(&lines.join(","))))
+            .call(opcode::RECONFIG, &replace_request(&lines.join(",")))
             .expect("it is valid");
         saved_list(&ensemble, 0, saved);
     }
+
     ensemble.kill(0);
     ensemble.restart(0);
 }
@@ -89,42 +94,44 @@ fn a_member_restarts_after_its_client_port_has_left_the_list() {
 /// An earlier release has saved the list.
 #[test]
 fn a_saved_line_with_two_addresses_can_be_corrected_in_its_file() {
-    let mut ensemble = Ensemble::start(&[(); 3].map(|()| under_test()), dynamic());
+    let mut ensemble = Ensemble::start(&vec![under_test(); 3], reconfigurable());
     let list = saved_list(&ensemble, 0, "server.3=");
     ensemble.kill(0);
+
     let correct = fs::read_to_string(&list).expect("it is saved");
     let second = format!("|{}:{}:participant", free_address(), free_address().port());
     fs::write(&list, correct.replacen(":participant", &second, 1)).expect("it is ours");
+
     ensemble.spawn(0);
     assert_ne!(ensemble.wait_for_exit(0), Some(0));
     let log = ensemble.member(0).log();
-    assert!(
-        log.contains(&format!("{}:1: server.1", list.display())) && log.contains("remove the others"),
-        "{log}"
-    );
+    assert!(log.contains(&format!("{}:1: server.1", list.display())), "{log}");
+    assert!(log.contains("remove the others"), "{log}");
+
     fs::write(&list, correct).expect("it is ours");
     ensemble.restart(0);
 }
 
 #[test]
 fn a_member_restarts_after_a_zookeeper_leader_has_committed_two_addresses() {
-    let mut ensemble = Ensemble::prepare(&[under_test(), Kind::ZooKeeper395, Kind::ZooKeeper395], dynamic());
+    let mut ensemble = Ensemble::prepare(
+        &[under_test(), Kind::ZooKeeper395, Kind::ZooKeeper395],
+        reconfigurable(),
+    );
     for index in [1, 2] {
-        ensemble.change_settings(index, |own| {
-            own.property("zookeeper.multiAddress.enabled", true)
+        ensemble.change_settings(index, |settings| {
+            settings
+                .property("zookeeper.multiAddress.enabled", true)
                 .property("zookeeper.multiAddress.reachabilityCheckEnabled", false)
         });
         ensemble.spawn(index);
     }
     let leader = ensemble.wait_for_leader();
     ensemble.restart(0);
-    let line = with_two_addresses(&format!(
-        "server.4={}:{};{}",
-        free_address(),
-        free_address().port(),
-        free_address()
-    ));
-    let body = change(Some(&line.replace(';', ":observer;")), None, None);
+
+    let peers = format!("{}:{}", free_address(), free_address().port());
+    let line = with_two_addresses(&format!("server.4={peers};{}", free_address()));
+    let body = add_request(&line.replace(';', ":observer;"));
     ensemble
         .session(leader)
         .call(opcode::RECONFIG, &body)
@@ -132,54 +139,58 @@ fn a_member_restarts_after_a_zookeeper_leader_has_committed_two_addresses() {
     ensemble
         .member(0)
         .wait_for_log("cannot save the new member list: server 4 has several addresses");
+
     ensemble.kill(0);
     ensemble.restart(0);
     assert!(served_list(&ensemble, 0).iter().any(|line| line.contains('|')));
 }
 
+/// Returns a host with a quorum port and an election port.
+fn random_address(random: &mut Random, sid: u64) -> String {
+    const ODD_HOSTS: [&str; 13] = [
+        "[::1]",
+        "[a]",
+        "0.0.0.0",
+        "version=1",
+        "#",
+        "!a",
+        "a=b",
+        "é",
+        "\u{feff}",
+        "${a}",
+        "a\\b",
+        "a b",
+        "",
+    ];
+    let host = match random.below(40) {
+        0 => "h".repeat(random.pick(&[255, 256, 3000])),
+        1..8 => random.pick(&ODD_HOSTS).to_owned(),
+        _ => format!("h{sid}"),
+    };
+    let quorum_port = 1 + random.below(40);
+    let election_port = 41 + random.below(40);
+    format!("{host}:{quorum_port}:{election_port}")
+}
+
 /// Returns a line for server `sid`, which is often unusual and sometimes invalid. Client hosts are addresses, because
 /// loading a configuration resolves them.
 fn random_line(random: &mut Random, sid: u64) -> String {
-    let address = |random: &mut Random| {
-        let odd = [
-            "[::1]",
-            "[a]",
-            "0.0.0.0",
-            "version=1",
-            "#",
-            "!a",
-            "a=b",
-            "é",
-            "\u{feff}",
-            "${a}",
-            "a\\b",
-            "a b",
-            "",
-        ];
-        let host = match random.below(40) {
-            0 => "h".repeat(random.pick(&[255, 256, 3000])),
-            1..8 => random.pick(&odd).to_owned(),
-            _ => format!("h{sid}"),
-        };
-        format!("{host}:{}:{}", 1 + random.below(40), 41 + random.below(40))
-    };
     let second = if random.chance(4) {
-        format!("|{}", address(random))
+        format!("|{}", random_address(random, sid))
     } else {
         String::new()
     };
     let role = random.pick(&["", "", "", ":participant", ":observer", ":OBSERVER"]);
     let client = random.pick(&["", ";", ";218", ";218", ";0.0.0.0:218", ";127.0.0.1:218", ";[::1]:218"]);
+    // This digit completes the port.
     let port = if client.len() > 1 {
         random.pick(&[0, sid]).to_string()
     } else {
         String::new()
     };
-    format!(
-        "server.{}{sid}={}{second}{role}{client}{port}",
-        random.pick(&["", "", "0"]),
-        address(random)
-    )
+    let padding = random.pick(&["", "", "0"]);
+    let address = random_address(random, sid);
+    format!("server.{padding}{sid}={address}{second}{role}{client}{port}")
 }
 
 /// Returns the lines for some servers, and in a whole list sometimes groups and weights.
@@ -195,14 +206,16 @@ fn random_lines(random: &mut Random, is_whole: bool) -> String {
             groups[random.below(2)].push(sid.to_string());
         }
         if has_groups && random.chance(40) {
-            lines.push(format!(
-                "weight.{sid}={}",
-                random.pick(&[0, 0, 1, 2, 1_u64 << 40, (1 << 40) + 1])
-            ));
+            let weight = random.pick(&[0, 0, 1, 2, 1_u64 << 40, (1 << 40) + 1]);
+            lines.push(format!("weight.{sid}={weight}"));
         }
     }
-    let groups = groups.iter().zip(1..).filter(|(sids, _)| !sids.is_empty());
-    lines.extend(groups.map(|(sids, group)| format!("group.{group}={}", sids.join(":"))));
+
+    for (group, sids) in (1..).zip(groups) {
+        if !sids.is_empty() {
+            lines.push(format!("group.{group}={}", sids.join(":")));
+        }
+    }
     lines.join(",")
 }
 
@@ -218,6 +231,7 @@ fn save_and_load(dir: &Path, sid: Sid, list: &EnsembleConfig) {
         ClientPort::Unlisted(None, 2181)
     };
     ::config::rewrite(&file, &text, client).expect("it is ours");
+
     let loaded = ::config::load(Some(&file), &[]).unwrap_or_else(|error| panic!("{error}\n{text}"));
     let membership = loaded
         .config
@@ -230,14 +244,16 @@ fn save_and_load(dir: &Path, sid: Sid, list: &EnsembleConfig) {
 fn every_accepted_change_loads_again() {
     let mut accepted = 0;
     for seed in 0..40 {
-        // Each save syncs four times, which takes no time in memory.
         let mut random = Random::new(seed);
+        // Each save syncs four times, which takes no time in memory.
         let dir = tempfile::tempdir_in("/dev/shm").expect("there is room");
         let is_standalone_enabled = random.chance(50);
+        let voters_min = if is_standalone_enabled { 2 } else { 1 };
         let settings =
             format!("initLimit=5\nsyncLimit=2\nreconfigEnabled=true\nstandaloneEnabled={is_standalone_enabled}");
         let text = format!("dataDir={}\nclientPort=2181\n{settings}", dir.path().display());
         fs::write(dir.path().join("zoo.cfg"), text).expect("it is ours");
+
         let mut list = EnsembleConfig::parse("server.1=h1:1:2\nserver.2=h2:1:2").expect("it is valid");
         for version in 1..100 {
             let is_whole = random.chance(50);
@@ -248,7 +264,7 @@ fn every_accepted_change_loads_again() {
                 leaving: Some(&leaving),
                 members: is_whole.then_some(&lines),
             };
-            let Ok(next) = change.apply(&list, version, 1 + usize::from(is_standalone_enabled)) else {
+            let Ok(next) = change.apply(&list, version, voters_min) else {
                 continue;
             };
             list = EnsembleConfig::clone(&next);
@@ -275,16 +291,20 @@ fn every_list_that_starts_is_accepted_as_a_change() {
             continue;
         };
         let list = loaded.config.membership.expect("it is an ensemble").text();
+
         // These load, but the ensemble never has a quorum, or a member has a name that DNS does not allow.
         let has_quorum = EnsembleConfig::parse(&list).is_ok_and(|list| list.verifier().is_quorum(|_| true));
         if !has_quorum || list.contains(&"h".repeat(256)) {
             continue;
         }
+
         let change = MembershipChange {
             members: Some(&list),
             ..MembershipChange::default()
         };
-        assert_eq!(change.apply(&current, 1, 1).map(drop), Ok(()), "{list}");
+        let version = 1;
+        let voters_min = 1;
+        assert_eq!(change.apply(&current, version, voters_min).map(drop), Ok(()), "{list}");
         started += 1;
     }
     assert!(started > 100, "only {started} lists start");

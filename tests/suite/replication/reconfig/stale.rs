@@ -9,14 +9,15 @@ use std::thread;
 use std::time::Duration;
 
 use support::ensemble::Ensemble;
-use support::wire::opcode;
+use support::wire::create_mode::PERSISTENT;
+use support::wire::{ANY_VERSION, opcode};
 
-use super::{change, dynamic, served_list};
+use super::{add_request, reconfigurable, remove_request, served_list};
 use crate::command_line::commands::ringkeeper;
 use crate::under_test;
 
 /// How long members without a quorum are watched. With the fault, they elected a leader within half a second.
-const WATCH: Duration = Duration::from_secs(3);
+const OBSERVATION_TIME: Duration = Duration::from_secs(3);
 /// The exit code for a data directory that cannot be used.
 const EXIT_DATA_DIRECTORY: i32 = 3;
 
@@ -29,12 +30,12 @@ enum Stale {
     ReadOnly,
 }
 
-fn base(ensemble: &Ensemble, index: usize) -> PathBuf {
+fn storage_dir(ensemble: &Ensemble, index: usize) -> PathBuf {
     ensemble.member(index).data_dir().join("version-2/ringkeeper")
 }
 
 fn stored_list(ensemble: &Ensemble, index: usize) -> PathBuf {
-    base(ensemble, index).join("committed-members")
+    storage_dir(ensemble, index).join("committed-members")
 }
 
 /// Returns how often `text` occurs in a file.
@@ -46,7 +47,7 @@ fn count_in(path: PathBuf, text: &str) -> usize {
 
 /// Returns the path of a member's only log segment.
 fn segment(ensemble: &Ensemble, index: usize) -> PathBuf {
-    let paths = ["history-1", "log"].map(|dir| base(ensemble, index).join(dir).join("segment.0000000000000001"));
+    let paths = ["history-1", "log"].map(|dir| storage_dir(ensemble, index).join(dir).join("segment.0000000000000001"));
     paths
         .into_iter()
         .find(|path| path.exists())
@@ -54,20 +55,21 @@ fn segment(ensemble: &Ensemble, index: usize) -> PathBuf {
 }
 
 /// Starts three members, and adds two more. Each of those lists the first three and itself.
-fn grown(stale: Stale) -> Ensemble {
-    let settings = dynamic()
+fn start_grown(stale: Stale) -> Ensemble {
+    let settings = reconfigurable()
         .property("jute.maxbuffer", 8192)
         .property("ringkeeper.log.segmentSizeKb", 1152);
-    let mut ensemble = Ensemble::prepare(&[(); 5].map(|()| under_test()), settings);
+    let mut ensemble = Ensemble::prepare(&vec![under_test(); 5], settings);
     for index in 0..5 {
         for other in [3, 4].into_iter().filter(|other| *other != index) {
-            ensemble.change_settings(index, |own| own.without(&format!("server.{}", other + 1)));
+            ensemble.change_settings(index, |settings| settings.without(&format!("server.{}", other + 1)));
         }
         if stale == Stale::ReadOnly {
             // Unlike permissions, this also stops root.
             fs::create_dir(ensemble.member(index).config_path().with_extension("cfg.tmp")).expect("it is ours");
         }
     }
+
     for index in 0..3 {
         ensemble.spawn(index);
     }
@@ -77,13 +79,18 @@ fn grown(stale: Stale) -> Ensemble {
     for index in 3..5 {
         ensemble.restart(index);
     }
+
     let joining = format!("{},{}", ensemble.line(3), ensemble.line(4));
     ensemble
         .session(0)
-        .call(opcode::RECONFIG, &change(Some(&joining), None, None))
+        .call(opcode::RECONFIG, &add_request(&joining))
         .expect("all members run");
+
     // A member logs a transaction only after it has stored the lists that took effect earlier.
-    ensemble.session(0).create("/grown", b"", 0).expect("it serves");
+    ensemble
+        .session(0)
+        .create("/grown", b"", PERSISTENT)
+        .expect("it serves");
     for index in 0..5 {
         ensemble.wait_for("the write", |ensemble| {
             (count_in(segment(ensemble, index), "/grown") > 0).then_some(())
@@ -113,7 +120,7 @@ fn spawn(ensemble: &mut Ensemble, stale: Stale, members: &[usize]) {
 /// Starts members with their first zoo.cfg, and waits until they serve.
 fn restart(ensemble: &mut Ensemble, stale: Stale, members: &[usize]) {
     spawn(ensemble, stale, members);
-    for index in members.iter() {
+    for index in members {
         ensemble.wait_until_serving(*index);
     }
 }
@@ -128,7 +135,8 @@ fn log_a_removal_on_a_minority(ensemble: &mut Ensemble) -> ([usize; 2], [usize; 
     for index in majority {
         ensemble.stop(index);
     }
-    session.send(opcode::RECONFIG, &change(None, Some("4,5"), None));
+
+    session.send(opcode::RECONFIG, &remove_request("4,5"));
     let end = format!("{}:participant\nversion=", ensemble.election_address(2).port());
     for index in minority {
         ensemble.wait_for("the removal", |ensemble| {
@@ -149,7 +157,8 @@ fn assert_no_leader(ensemble: &mut Ensemble, stale: Stale, members: &[usize]) {
             (elections(ensemble, *index) > before).then_some(())
         });
     }
-    thread::sleep(WATCH);
+
+    thread::sleep(OBSERVATION_TIME);
     assert!(
         members.iter().all(|index| ensemble.mode(*index).is_none()),
         "a minority serves\n{}",
@@ -160,13 +169,16 @@ fn assert_no_leader(ensemble: &mut Ensemble, stale: Stale, members: &[usize]) {
 #[test]
 fn a_minority_with_read_only_files_elects_no_leader() {
     let stale = Stale::ReadOnly;
-    let mut ensemble = grown(stale);
+    let mut ensemble = start_grown(stale);
     let (minority, majority) = log_a_removal_on_a_minority(&mut ensemble);
     assert_no_leader(&mut ensemble, stale, &minority);
     kill_all(&mut ensemble);
 
     restart(&mut ensemble, stale, &majority);
-    ensemble.session(3).create("/later", b"", 0).expect("it serves");
+    ensemble
+        .session(3)
+        .create("/later", b"", PERSISTENT)
+        .expect("it serves");
     restart(&mut ensemble, stale, &minority);
     assert!(ensemble.check_equal().nodes.contains_key("/later"));
 
@@ -179,24 +191,28 @@ fn a_minority_with_read_only_files_elects_no_leader() {
 /// An earlier release stores no list, and leaves an existing one as it is.
 #[test]
 fn the_log_supplies_the_list_if_the_stored_one_is_missing_or_stale() {
-    let mut ensemble = grown(Stale::Generated);
+    let mut ensemble = start_grown(Stale::Generated);
     let lists = [0, 1, 2].map(|index| fs::read(stored_list(&ensemble, index)).expect("it is stored"));
-    let ([one, other], _) = log_a_removal_on_a_minority(&mut ensemble);
+    let ([with_stale_list, without_list], _) = log_a_removal_on_a_minority(&mut ensemble);
+
     // An empty member stores the first list.
     let first = {
-        let aside = ensemble.member(one).directory().join("aside");
-        fs::rename(base(&ensemble, one), &aside).expect("it is ours");
-        spawn(&mut ensemble, Stale::Generated, &[one]);
-        let first = ensemble.wait_for("the first list", |ensemble| fs::read(stored_list(ensemble, one)).ok());
+        let aside = ensemble.member(with_stale_list).directory().join("aside");
+        fs::rename(storage_dir(&ensemble, with_stale_list), &aside).expect("it is ours");
+        spawn(&mut ensemble, Stale::Generated, &[with_stale_list]);
+        let first = ensemble.wait_for("the first list", |ensemble| {
+            fs::read(stored_list(ensemble, with_stale_list)).ok()
+        });
         kill_all(&mut ensemble);
-        fs::remove_dir_all(base(&ensemble, one)).expect("it is ours");
-        fs::rename(aside, base(&ensemble, one)).expect("it is ours");
+        fs::remove_dir_all(storage_dir(&ensemble, with_stale_list)).expect("it is ours");
+        fs::rename(aside, storage_dir(&ensemble, with_stale_list)).expect("it is ours");
         first
     };
-    fs::write(stored_list(&ensemble, one), first).expect("it is ours");
-    fs::remove_file(stored_list(&ensemble, other)).expect("it is ours");
-    assert_no_leader(&mut ensemble, Stale::Generated, &[one, other]);
-    for index in [one, other] {
+
+    fs::write(stored_list(&ensemble, with_stale_list), first).expect("it is ours");
+    fs::remove_file(stored_list(&ensemble, without_list)).expect("it is ours");
+    assert_no_leader(&mut ensemble, Stale::Generated, &[with_stale_list, without_list]);
+    for index in [with_stale_list, without_list] {
         ensemble.wait_for("the list", |ensemble| {
             fs::read(stored_list(ensemble, index))
                 .ok()
@@ -207,8 +223,9 @@ fn the_log_supplies_the_list_if_the_stored_one_is_missing_or_stale() {
 
 #[test]
 fn one_damaged_copy_of_the_list_is_rewritten_and_two_stop_the_member() {
-    let mut ensemble = grown(Stale::Generated);
+    let mut ensemble = start_grown(Stale::Generated);
     kill_all(&mut ensemble);
+
     let intact = fs::read(stored_list(&ensemble, 2)).expect("it is stored");
     let half = intact.len() / 2;
     for (index, damaged) in [(2, 0..half), (3, half..2 * half), (4, 0..2 * half)] {
@@ -216,6 +233,7 @@ fn one_damaged_copy_of_the_list_is_rewritten_and_two_stop_the_member() {
         bytes[damaged].fill(0);
         fs::write(stored_list(&ensemble, index), bytes).expect("it is ours");
     }
+
     spawn(&mut ensemble, Stale::Generated, &[2, 3, 4]);
     assert_eq!(ensemble.wait_for_exit(4), Some(EXIT_DATA_DIRECTORY));
     assert!(
@@ -230,6 +248,7 @@ fn one_damaged_copy_of_the_list_is_rewritten_and_two_stop_the_member() {
                 .filter(|list| *list == intact)
         });
     }
+
     // The error gives this advice.
     fs::copy(stored_list(&ensemble, 2), stored_list(&ensemble, 4)).expect("it is ours");
     restart(&mut ensemble, Stale::Generated, &[4]);
@@ -238,23 +257,22 @@ fn one_damaged_copy_of_the_list_is_rewritten_and_two_stop_the_member() {
 /// Neither the file nor the last list in the log has the two new members.
 #[test]
 fn recover_uses_the_stored_list_and_an_edit_replaces_it() {
-    let mut ensemble = grown(Stale::ReadOnly);
+    let mut ensemble = start_grown(Stale::ReadOnly);
     let ([survivor, _], _) = log_a_removal_on_a_minority(&mut ensemble);
     let file = ensemble.member(survivor).config_path();
     let recovered = ringkeeper(&["recover", "--yes"], Some(&file)).expect_success("recover");
     assert!(recovered.stdout.contains("member 5"), "{recovered:?}");
 
-    let others = (0..3)
-        .filter(|index| *index != survivor)
-        .map(|index| format!("server.{}", index + 1));
-    ensemble.change_settings(survivor, |own| {
-        others
-            .fold(own, |own, key| own.without(&key))
-            .line("standaloneEnabled", false)
-    });
+    for other in (0..3).filter(|index| *index != survivor) {
+        ensemble.change_settings(survivor, |settings| settings.without(&format!("server.{}", other + 1)));
+    }
+    ensemble.change_settings(survivor, |settings| settings.line("standaloneEnabled", false));
     for _ in 0..2 {
         restart(&mut ensemble, Stale::ReadOnly, &[survivor]);
-        ensemble.session(survivor).set("/grown", b"", -1).expect("it serves");
+        ensemble
+            .session(survivor)
+            .set("/grown", b"", ANY_VERSION)
+            .expect("it serves");
         assert_eq!(served_list(&ensemble, survivor).len(), 1);
         assert_eq!(count_in(stored_list(&ensemble, survivor), "server.5="), 0);
         ensemble.kill(survivor);
@@ -263,12 +281,16 @@ fn recover_uses_the_stored_list_and_an_edit_replaces_it() {
 
 #[test]
 fn detach_and_a_start_without_reconfiguration_remove_the_stored_list() {
-    let mut ensemble = grown(Stale::ReadOnly);
+    let mut ensemble = start_grown(Stale::ReadOnly);
     kill_all(&mut ensemble);
-    assert!((0..2).all(|index| stored_list(&ensemble, index).exists()));
+
+    assert!(stored_list(&ensemble, 0).exists());
+    assert!(stored_list(&ensemble, 1).exists());
+
     ringkeeper(&["detach"], Some(&ensemble.member(0).config_path())).expect_success("detach");
     assert!(!stored_list(&ensemble, 0).exists());
-    ensemble.change_settings(1, |own| own.line("reconfigEnabled", false));
+
+    ensemble.change_settings(1, |settings| settings.line("reconfigEnabled", false));
     ensemble.spawn(1);
     ensemble.wait_for("the removal", |ensemble| {
         (!stored_list(ensemble, 1).exists()).then_some(())

@@ -1,5 +1,5 @@
-//! Sessions after a loss of acknowledged writes. A client whose lock was among them used to resume its session, and kept
-//! acting as the holder while a second client took the lock.
+//! Sessions after a loss of acknowledged writes. A client whose lock was among them used to resume its session, and
+//! kept acting as the holder while a second client took the lock.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -11,15 +11,14 @@ use support::ensemble::Ensemble;
 use support::http::{get_as, post};
 use support::proxy::Proxy;
 use support::server::{self, Kind, Server, free_address};
-use support::wait::until;
-use support::wire::{Writer, code, opcode};
+use support::wait::{self, until};
+use support::wire::create_mode::{EPHEMERAL, PERSISTENT};
+use support::wire::{ANY_VERSION, PASSWORD_LEN, code, opcode, record};
 use tempfile::TempDir;
 
 use super::{BINARY, recover, settings, spawn_until_looking, start, stop};
 use crate::backups::backup::{Following, backup, cli_on_backup, restore_elsewhere};
 use crate::command_line::commands::{binary, ringkeeper};
-
-const EPHEMERAL: i32 = 1;
 
 /// Two clients from before the loss, each with an ephemeral znode. Only the holder sees a write that is then lost.
 struct Pair {
@@ -38,26 +37,24 @@ fn pairs<const COUNT: usize>(address: SocketAddr) -> [Pair; COUNT] {
         session.create(&own_path(&session), b"", EPHEMERAL).expect("it serves");
         session
     };
-    let mut pairs = [(); COUNT].map(|()| Pair {
+    let mut pairs = std::array::from_fn(|_| Pair {
         holder: open(),
         bystander: open(),
     });
-    for pair in pairs.iter_mut() {
+    for pair in &mut pairs {
         pair.bystander.sync();
     }
     pairs
 }
 
 fn resume(address: SocketAddr, handshake: &Handshake) -> Session {
-    let mut resumed = None;
-    until("the handshake is answered", || {
-        resumed = Session::handshake(address, handshake).ok();
-        resumed.is_some()
-    });
-    resumed.expect("it was answered")
+    wait::value("the handshake is answered", || {
+        Session::handshake(address, handshake).ok()
+    })
 }
 
 impl Pair {
+    /// Moves the holder to `address`, where it takes a lock.
     fn lock(&mut self, address: SocketAddr) {
         self.holder = resume(address, &self.holder.resume_handshake());
         self.holder
@@ -70,21 +67,24 @@ impl Pair {
         let kept = self.bystander.resume_handshake();
         let wrong_password = Handshake {
             last_zxid_seen: lost.last_zxid_seen,
-            password: Some(vec![1; 16]),
+            password: Some(vec![1; PASSWORD_LEN]),
             ..kept.clone()
         };
+
         assert_eq!(resume(address, &wrong_password).id(), 0);
         assert_eq!(
             resume(address, &lost).id(),
             0,
             "a client that has seen a lost write has resumed its session"
         );
+
         let mut bystander = resume(address, &kept);
         assert_eq!(
             bystander.id(),
             self.bystander.id(),
             "a client that has seen nothing lost must keep its session"
         );
+
         until("the holder's session is closed", || {
             bystander.exists(&own_path(&self.holder), false) == Err(code::NO_NODE)
         });
@@ -98,13 +98,14 @@ fn wait_for_snapshot(server: &Server) {
     let count = || server.log().matches("snapshot written").count();
     let before = count();
     until("two snapshots are written", || {
-        session.set("/", b"", -1).is_ok() && count() >= before + 2
+        let is_written = session.set("/", b"", ANY_VERSION).is_ok();
+        is_written && count() >= before + 2
     });
 }
 
 /// Lets the holders take their locks through `address`, and then wipes members 1 and 2.
 fn lose_majority(ensemble: &mut Ensemble, pairs: &mut [Pair], address: SocketAddr) {
-    for pair in pairs.iter_mut() {
+    for pair in pairs {
         pair.lock(address);
     }
     for index in [1, 2] {
@@ -122,15 +123,18 @@ fn after_recover_every_member_expires_exactly_the_sessions_that_have_seen_a_lost
     stop(&mut ensemble, 0);
     let address = ensemble.address(1);
     lose_majority(&mut ensemble, &mut pairs, address);
+
     recover(&ensemble, 0, &["--yes"]).expect_success("recover");
     for index in 0..3 {
         spawn_until_looking(&mut ensemble, index);
     }
     ensemble.wait_for_agreement();
+
     // The first client arrives before the first write of the new ensemble.
     for index in (0..3).rev() {
         pairs[index].assert_only_the_holder_expires(ensemble.address(index));
     }
+
     let proxy = Proxy::start(BINARY, &ensemble.addresses(), &[]);
     pairs[3].assert_only_the_holder_expires(proxy.address());
     drop(proxy);
@@ -159,13 +163,13 @@ fn after_initialize_the_proxy_does_not_move_a_session_that_has_seen_a_lost_write
     let proxy = Proxy::start(BINARY, &ensemble.addresses(), &[]);
     stop(&mut ensemble, 0);
     lose_majority(&mut ensemble, &mut pairs, proxy.address());
+
     spawn_until_looking(&mut ensemble, 0);
     fs::create_dir_all(ensemble.member(1).data_dir()).expect("the directory is ours");
     fs::write(ensemble.member(1).data_dir().join("initialize"), "").expect("the directory is ours");
     ensemble.restart(1);
-    let moved = pairs[0]
-        .holder
-        .try_call(opcode::SYNC, &Writer::new().string("/").done());
+
+    let moved = pairs[0].holder.try_call(opcode::SYNC, &record::path("/"));
     assert!(
         moved.is_err(),
         "the proxy has moved a session that has seen a lost write"
@@ -189,9 +193,10 @@ fn a_restored_ensemble_expires_exactly_the_sessions_that_have_seen_a_lost_write(
     let backups = TempDir::new().unwrap();
     let mut pairs = pairs::<3>(ensemble.address(0));
     backup(ensemble.admin_address(0), backups.path()).expect_success("backup");
-    for pair in pairs.iter_mut() {
+    for pair in &mut pairs {
         pair.lock(ensemble.address(0));
     }
+
     for index in 0..3 {
         ensemble.kill(index);
     }
@@ -201,9 +206,10 @@ fn a_restored_ensemble_expires_exactly_the_sessions_that_have_seen_a_lost_write(
     for index in 0..3 {
         ensemble.spawn(index);
     }
+
     ensemble.wait_for_agreement();
-    for index in 0..3 {
-        pairs[index].assert_only_the_holder_expires(ensemble.address(index));
+    for (index, pair) in pairs.iter().enumerate() {
+        pair.assert_only_the_holder_expires(ensemble.address(index));
     }
 }
 
@@ -219,16 +225,14 @@ fn take_lock(address: SocketAddr, session: &Handshake) -> (Session, i64) {
 fn assert_lock_passes_on(address: SocketAddr, session: &Handshake, roll_back: impl FnOnce()) {
     let (holder, token) = take_lock(address, session);
     // The order holds for one election per second. An epoch is the time in seconds, plus or minus whole days.
-    let now_s = || {
-        SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .expect("it is later")
-            .as_secs()
-            .cast_signed()
-    };
+    const DAY_S: i64 = 86_400;
+    let epoch = token >> 32;
     until("the clock has caught up with the elections", || {
-        !(1..10).contains(&((token >> 32) - now_s()).rem_euclid(86_400))
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("it is later");
+        let ahead_s = (epoch - now.as_secs().cast_signed()).rem_euclid(DAY_S);
+        !(1..10).contains(&ahead_s)
     });
+
     roll_back();
     let (mut next, next_token) = take_lock(address, &Handshake::default());
     assert!(next_token > token, "the token {next_token:#x} follows {token:#x}");
@@ -237,7 +241,26 @@ fn assert_lock_passes_on(address: SocketAddr, session: &Handshake, roll_back: im
         0,
         "the lock has two holders"
     );
-    next.delete("/lock", -1).expect("it holds the lock");
+    next.delete("/lock", ANY_VERSION).expect("it holds the lock");
+}
+
+/// Kills all members, restores them in parallel, and waits until they agree on a leader.
+fn restore_all(ensemble: &mut Ensemble, backups: &Path) {
+    for index in 0..3 {
+        ensemble.kill(index);
+    }
+    thread::scope(|scope| {
+        for index in 0..3 {
+            let data_dir = ensemble.member(index).data_dir();
+            let config = ensemble.member(index).config_path();
+            scope.spawn(move || restore_to(&data_dir, &config, backups));
+        }
+    });
+
+    for index in 0..3 {
+        ensemble.spawn(index);
+    }
+    ensemble.wait_for_agreement();
 }
 
 /// Both restores used the same zxids. The second round restores data whose epochs are ahead of the clock.
@@ -249,26 +272,9 @@ fn a_second_restore_of_an_ensemble_ends_the_locks_of_the_first() {
         let session = resume(address, &Handshake::default()).resume_handshake();
         let backups = TempDir::new().unwrap();
         backup(ensemble.admin_address(0), backups.path()).expect_success("backup");
-        let mut restore_all = || {
-            for index in 0..3 {
-                ensemble.kill(index);
-            }
-            thread::scope(|scope| {
-                for index in 0..3 {
-                    let server = ensemble.member(index);
-                    let backups = backups.path();
-                    let data_dir = server.data_dir();
-                    let config = server.config_path();
-                    scope.spawn(move || restore_to(&data_dir, &config, backups));
-                }
-            });
-            for index in 0..3 {
-                ensemble.spawn(index);
-            }
-            ensemble.wait_for_agreement();
-        };
-        restore_all();
-        assert_lock_passes_on(address, &session, restore_all);
+
+        restore_all(&mut ensemble, backups.path());
+        assert_lock_passes_on(address, &session, || restore_all(&mut ensemble, backups.path()));
     }
 }
 
@@ -304,6 +310,7 @@ fn the_restore_of_an_old_timeline_continues_above_a_restore_of_the_whole_backup(
         restore_to(&server.data_dir(), &server.config_path(), dir);
         server.restart();
     };
+
     let older = TempDir::new().unwrap();
     backup(admin, older.path()).expect_success("backup");
     drop(resume(address, &Handshake::default()));
@@ -312,6 +319,7 @@ fn the_restore_of_an_old_timeline_continues_above_a_restore_of_the_whole_backup(
     let timeline = entries
         .find(|path| path.join("version-2").is_dir())
         .expect("a backup has a timeline");
+
     // This state lacks the end of that timeline, so its backup begins a new one.
     restore_from(older.path());
     backup(admin, backups.path()).expect_success("backup");
@@ -327,13 +335,15 @@ fn a_restore_to_the_wrong_zxid_can_be_corrected() {
     let address = ensemble.address(0);
     let admin = ensemble.admin_address(0);
     let backups = backups.path();
-    let has = |path: &str| cli_on_backup(backups, &format!("ls {path}")).status.success();
+    let is_in_backup = |path: &str| cli_on_backup(backups, &format!("ls {path}")).status.success();
     let mut session = resume(address, &Handshake::default());
     backup(admin, backups).expect_success("backup");
-    let [wrong, right] = ["/a", "/b"].map(|path| {
-        session.create(path, b"", 0).expect("it serves");
+    let mut create = |path| {
+        session.create(path, b"", PERSISTENT).expect("it serves");
         format!("{:#x}", session.exists(path, false).expect("it exists").czxid)
-    });
+    };
+    let wrong = create("/a");
+    let right = create("/b");
     backup(admin, backups).expect_success("backup");
 
     for index in 0..3 {
@@ -348,14 +358,15 @@ fn a_restore_to_the_wrong_zxid_can_be_corrected() {
         ensemble.spawn(index);
     }
     ensemble.wait_for_agreement();
+
     let following = Following::start(admin, backups);
     until("a new timeline begins with the restored state", || {
-        has("/a") && !has("/b")
+        is_in_backup("/a") && !is_in_backup("/b")
     });
     resume(address, &Handshake::default())
-        .create("/after", b"", 0)
+        .create("/after", b"", PERSISTENT)
         .expect("it serves");
-    until("it continues in the new epoch", || has("/after"));
+    until("it continues in the new epoch", || is_in_backup("/after"));
     drop(following);
 
     let restored = restore_elsewhere(backups, &right, "").expect_success("restore");
@@ -393,6 +404,7 @@ fn a_proxy_follows_its_addresses_to_the_restored_ensemble() {
     let backups = TempDir::new().unwrap();
     let proxy = Proxy::start(binary(), &ensemble.addresses(), &["--threads=2"]);
     backup(ensemble.admin_address(0), backups.path()).expect_success("backup");
+
     for index in 0..3 {
         ensemble.kill(index);
     }
@@ -403,12 +415,10 @@ fn a_proxy_follows_its_addresses_to_the_restored_ensemble() {
     for index in 0..2 {
         ensemble.spawn(index);
     }
+
     proxy.wait_until_ready();
-    assert!(
-        resume(proxy.address(), &Handshake::default())
-            .exists("/kept", false)
-            .is_ok()
-    );
+    let mut session = resume(proxy.address(), &Handshake::default());
+    assert!(session.exists("/kept", false).is_ok());
 }
 
 /// Overwrites the record of the first lock in a stopped server's log, and repairs the log.
@@ -417,11 +427,11 @@ fn damage_and_repair(server: &Server) {
         .data_dir()
         .join("version-2/ringkeeper/log/segment.0000000000000001");
     let mut bytes = fs::read(&segment).expect("the server has a log");
-    let at = bytes
+    let offset = bytes
         .windows(6)
         .position(|window| window == b"/lock-")
         .expect("the lock is logged");
-    bytes[at] ^= 1;
+    bytes[offset] ^= 1;
     fs::write(&segment, bytes).expect("the file is ours");
     ringkeeper(&["repair", "--accept-loss"], Some(&server.config_path())).expect_success("repair");
 }
@@ -431,10 +441,11 @@ fn damage_and_repair(server: &Server) {
 fn a_repaired_ensemble_expires_exactly_the_sessions_that_have_seen_a_lost_write() {
     let mut ensemble = start(3, settings());
     let mut pairs = pairs::<3>(ensemble.address(0));
-    for pair in pairs.iter_mut() {
+    for pair in &mut pairs {
         pair.lock(ensemble.address(0));
     }
     ensemble.check_equal();
+
     for index in 0..3 {
         ensemble.terminate(index);
     }
@@ -445,24 +456,26 @@ fn a_repaired_ensemble_expires_exactly_the_sessions_that_have_seen_a_lost_write(
         ensemble.spawn(index);
     }
     ensemble.wait_for_agreement();
-    for index in 0..3 {
-        pairs[index].assert_only_the_holder_expires(ensemble.address(index));
+    for (index, pair) in pairs.iter().enumerate() {
+        pair.assert_only_the_holder_expires(ensemble.address(index));
     }
 }
 
-/// Checks a standalone server after `lose`, and after a restart from a snapshot. `lose` gets the server, its admin address,
-/// and a function that lets the holders take their locks.
+/// Checks a standalone server after `lose`, and after a restart from a snapshot. `lose` gets the server, its admin
+/// address, and a function that lets the holders take their locks.
 fn check_standalone(lose: impl FnOnce(&mut Server, SocketAddr, &mut dyn FnMut())) {
     let admin = free_address();
     let mut server = crate::start(server::Settings::new().admin_port(admin));
     let address = server.address();
     let mut pairs = pairs::<2>(address);
-    lose(&mut server, admin, &mut || {
-        for pair in pairs.iter_mut() {
+    let mut take_locks = || {
+        for pair in &mut pairs {
             pair.lock(address);
         }
-    });
+    };
+    lose(&mut server, admin, &mut take_locks);
     pairs[0].assert_only_the_holder_expires(address);
+
     server.kill();
     server.change_settings(|settings| settings.line("snapCount", 20));
     server.restart();
@@ -506,19 +519,17 @@ fn a_repaired_server_expires_exactly_the_sessions_that_have_seen_a_lost_write() 
 
 #[test]
 fn zookeeper_loads_a_snapshot_that_records_lost_writes() {
-    let [(mut ours, our_admin), (java, java_admin)] =
-        [&crate::under_test(), &Kind::ZooKeeper395].map(crate::backups::backup::start);
+    let (mut ours, our_admin) = crate::backups::backup::start(&crate::under_test());
+    let (java, java_admin) = crate::backups::backup::start(&Kind::ZooKeeper395);
     let [mut pair] = pairs(ours.address());
     pair.lock(ours.address());
     ours.terminate();
     damage_and_repair(&ours);
     ours.restart();
+
     let (_, _, snapshot) = get_as(our_admin, "/commands/snapshot", Some("ip"));
     assert!(snapshot.windows(8).any(|window| window == b"zxid-gap"));
     assert_eq!(post(java_admin, "/commands/restore", &snapshot).0, 200);
-    assert!(
-        Session::open(java.address())
-            .exists(&own_path(&pair.bystander), false)
-            .is_ok()
-    );
+    let mut session = Session::open(java.address());
+    assert!(session.exists(&own_path(&pair.bystander), false).is_ok());
 }
