@@ -6,7 +6,8 @@ use support::client::Session;
 use support::four_letter::metric;
 use support::server::{Server, Settings};
 use support::wait::until;
-use support::wire::{Writer, code, opcode};
+use support::wire::create_mode::{PERSISTENT, PERSISTENT_SEQUENTIAL};
+use support::wire::{ANY_VERSION, code, opcode, record};
 
 use crate::command_line::commands::ringkeeper;
 use crate::requests::budget::rss_mib;
@@ -14,34 +15,34 @@ use crate::requests::layouts::on_each_layout;
 use crate::start;
 
 const KEY: &str = "ringkeeper.dataMemoryMb";
-const SEQUENTIAL: i32 = 2;
+/// The value of `zk_writes_refused` at the data limit.
+const DATA_LIMIT: i64 = 5;
 const BATCH: usize = 128;
 
 /// Creates a batch of sequential znodes, and returns whether all succeeded.
 fn create_batch(session: &mut Session, prefix: &str, len: usize) -> bool {
-    let create = Writer::new()
-        .string(prefix)
-        .buffer(Some(&vec![7; len]))
-        .int(1)
-        .int(31)
-        .string("world");
-    let create = create.string("anyone").int(SEQUENTIAL).done();
+    let create = record::create(prefix, &vec![7; len], PERSISTENT_SEQUENTIAL);
     for _ in 0..BATCH {
-        _ = session.send(opcode::CREATE, &create);
+        session.send(opcode::CREATE, &create);
     }
-    (0..BATCH)
-        .filter(|_| session.receive_reply().expect("it stays connected").err == code::OK)
-        .count()
-        == BATCH
+
+    let mut have_all_succeeded = true;
+    for _ in 0..BATCH {
+        let reply = session.receive_reply().expect("it stays connected");
+        have_all_succeeded &= reply.err == code::OK;
+    }
+    have_all_succeeded
 }
 
+/// Creates znodes with values of `len` bytes until one is rejected.
 fn fill(server: &Server, len: usize) -> Session {
     let mut session = Session::open(server.address());
-    assert!(
-        (0..2_000).any(|_| !create_batch(&mut session, "/n", len)),
-        "no create was rejected"
-    );
-    session
+    for _ in 0..2_000 {
+        if !create_batch(&mut session, "/n", len) {
+            return session;
+        }
+    }
+    panic!("no create was rejected");
 }
 
 #[test]
@@ -52,7 +53,7 @@ fn the_estimate_covers_the_memory_of_a_full_tree() {
         let before = rss_mib(&server);
         fill(&server, len);
         let grown = rss_mib(&server) - before;
-        // The rest of the 70 % in `auto`.
+        // `auto` gives the data 70% of the memory, so the estimate may be too low by that ratio.
         assert!(
             (LIMIT_MIB / 2..=LIMIT_MIB * 10 / 7).contains(&grown),
             "{grown} MiB with values of {len} B"
@@ -69,7 +70,7 @@ fn the_limit_outlasts_a_restart_and_is_reloaded() {
         server.restart();
         let mut session = Session::open(server.address());
         assert_eq!(
-            session.create("/more", &[0; 10_000], 0),
+            session.create("/more", &[0; 10_000], PERSISTENT),
             Err(code::SYSTEM_ERROR),
             "{layout}"
         );
@@ -80,7 +81,7 @@ fn the_limit_outlasts_a_restart_and_is_reloaded() {
         until("auto applies", || {
             metric(server.address(), "zk_data_memory_limit_bytes") > 1 << 20
         });
-        session.create("/more", &[0; 10_000], 0).unwrap();
+        session.create("/more", &[0; 10_000], PERSISTENT).unwrap();
     });
 }
 
@@ -90,26 +91,27 @@ fn long_child_lists_are_counted_and_logged_once() {
     let mut session = Session::open(server.address());
     // The first list is sent at once, and the second in slices.
     for (parent, name_len, count) in [("/long", 5_000, BATCH), ("/many", 30, 16_384), ("/short", 1, BATCH)] {
-        session.create(parent, b"", 0).unwrap();
+        session.create(parent, b"", PERSISTENT).unwrap();
         let prefix = format!("{parent}/{}", "n".repeat(name_len));
-        assert!((0..count / BATCH).all(|_| create_batch(&mut session, &prefix, 0)));
+        for _ in 0..count / BATCH {
+            assert!(create_batch(&mut session, &prefix, 0));
+        }
         for _ in 0..2 {
             assert_eq!(session.children(parent, false).unwrap().len(), count);
         }
     }
-    assert_eq!(
-        ["zk_long_child_list_count", "zk_wide_znode_count"].map(|name| metric(server.address(), name)),
-        [4, 1]
-    );
-    server.wait_for_log("a child list has 720900 bytes");
-    let counts = ["/long", "/many", "/short", "has 16384 children"].map(|text| {
-        server
-            .log()
-            .lines()
-            .filter(|line| line.contains("a Java client cannot") && line.contains(text))
-            .count()
-    });
-    assert_eq!(counts, [1, 2, 0, 1]);
+
+    assert_eq!(metric(server.address(), "zk_long_child_list_count"), 4);
+    assert_eq!(metric(server.address(), "zk_wide_znode_count"), 1);
+    let log = server.wait_for_log("a child list has 720900 bytes");
+    let warnings: Vec<&str> = log
+        .lines()
+        .filter(|line| line.contains("a Java client cannot"))
+        .collect();
+    for (text, expected) in [("/long", 1), ("/many", 2), ("/short", 0), ("has 16384 children", 1)] {
+        let count = warnings.iter().filter(|line| line.contains(text)).count();
+        assert_eq!(count, expected, "{text} in {warnings:#?}");
+    }
 }
 
 /// Regression: the server closed the connection of every command, so nothing could find or delete the children.
@@ -118,23 +120,32 @@ fn commands_handle_a_child_list_that_exceeds_the_memory_of_connections() {
     const CHILDREN: usize = 12_000;
     let server = start(Settings::new().line("ringkeeper.connectionMemoryMb", 9));
     let mut session = Session::open(server.address());
-    session.create("/leak", b"", 0).unwrap();
+    session.create("/leak", b"", PERSISTENT).unwrap();
     let prefix = format!("/leak/{}", "n".repeat(990));
-    assert!((0..CHILDREN / 500).all(|_| session.create_many(&prefix, b"", 500)));
+    for _ in 0..CHILDREN / 500 {
+        assert!(session.create_many(&prefix, b"", 500));
+    }
+
     let cli = |words: &[&str]| {
         let address = server.connect_string();
         ringkeeper(&[&["cli", "--server", &address], words].concat(), None)
             .expect_success(words[0])
             .stdout
     };
+
     let names: Vec<String> = serde_json::from_str(&cli(&["--json", "ls", "/leak"])).unwrap();
-    assert!(names.len() == CHILDREN && names.is_sorted_by(|a, b| a < b));
+    assert_eq!(names.len(), CHILDREN);
+    assert!(names.is_sorted_by(|name, next| name < next));
     assert_eq!(cli(&["ls", "/leak"]), format!("[{}]\n", names.join(", ")));
     assert_eq!(cli(&["ls", "-R", "/leak"]).lines().count(), CHILDREN + 1);
     assert_eq!(cli(&["find", "/leak"]).lines().count(), CHILDREN + 1);
     assert!(cli(&["du", "/"]).contains(&(CHILDREN + 1).to_string()));
-    assert_eq!(cli(&["export", "/leak"]).matches(&prefix[6..]).count(), CHILDREN);
+    assert_eq!(
+        cli(&["export", "/leak"]).matches(&prefix["/leak/".len()..]).count(),
+        CHILDREN
+    );
     assert_eq!(session.children("/leak", false), Err(code::MARSHALLING_ERROR));
+
     cli(&["deleteall", "/leak"]);
     assert_eq!(session.exists("/leak", false), Err(code::NO_NODE));
 }
@@ -146,6 +157,7 @@ fn status_names_the_limit_and_keeps_its_exit_code() {
     let mut session = fill(&server, 10_000);
     let status =
         || ringkeeper(&["status", "--server", &server.connect_string(), "--json"], None).expect_success("status");
+
     let refused = status();
     assert!(
         refused
@@ -157,12 +169,11 @@ fn status_names_the_limit_and_keeps_its_exit_code() {
         refused.stdout.contains(r#""writes_refused":"the data has"#),
         "{refused:?}"
     );
-    assert_eq!(metric(server.address(), "zk_writes_refused"), 5);
+    assert_eq!(metric(server.address(), "zk_writes_refused"), DATA_LIMIT);
+
     for number in 0..10 {
-        session.delete(&format!("/n{number:010}"), -1).unwrap();
+        session.delete(&format!("/n{number:010}"), ANY_VERSION).unwrap();
     }
-    assert_eq!(
-        (status().stderr.as_str(), metric(server.address(), "zk_writes_refused")),
-        ("", 0)
-    );
+    assert_eq!(status().stderr.as_str(), "");
+    assert_eq!(metric(server.address(), "zk_writes_refused"), 0);
 }

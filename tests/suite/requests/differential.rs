@@ -13,24 +13,22 @@ use crate::{number, under_test};
 
 #[test]
 fn random_sequences_get_the_same_answers() {
-    assert_no_divergence(
-        &Subject {
-            kind: under_test(),
-            proxy: None,
-        },
-        20,
-    );
+    let subject = Subject {
+        kind: under_test(),
+        proxy: None,
+    };
+    let default_seeds = 20;
+    assert_no_divergence(&subject, default_seeds);
 }
 
 #[test]
 fn random_sequences_get_the_same_answers_through_the_proxy() {
-    assert_no_divergence(
-        &Subject {
-            kind: under_test(),
-            proxy: Some(binary()),
-        },
-        6,
-    );
+    let subject = Subject {
+        kind: under_test(),
+        proxy: Some(binary()),
+    };
+    let default_seeds = 6;
+    assert_no_divergence(&subject, default_seeds);
 }
 
 fn assert_no_divergence(subject: &Subject, default_seeds: u64) {

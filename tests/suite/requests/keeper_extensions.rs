@@ -9,19 +9,29 @@ use std::net::SocketAddr;
 use support::client::Session;
 use support::proxied::Proxied;
 use support::server::{Server, Settings};
-use support::wire::{Writer, code, opcode};
+use support::wire::create_mode::{CONTAINER, EPHEMERAL, PERSISTENT, PERSISTENT_SEQUENTIAL};
+use support::wire::{ANY_VERSION, Writer, code, opcode, record};
 
 const SETTING: &str = "ringkeeper.keeperExtensions";
 const FLAGS: &str = "/keeper/feature_flags";
+/// The feature flags that announce the extensions for reads, and all extensions.
 const READS: [u8; 2] = [0xc0, 0];
 const ALL: [u8; 2] = [0xf8, 0];
 
+// The opcodes of the extensions.
 const FILTERED_LIST: i32 = 500;
 const CHECK_NOT_EXISTS: i32 = 501;
 const CREATE_IF_NOT_EXISTS: i32 = 502;
 const REMOVE_RECURSIVE: i32 = 503;
 
-const EPHEMERAL: i32 = 1;
+// The filters of a filtered list.
+const LIST_ALL: u8 = 0;
+const LIST_PERSISTENT: u8 = 1;
+const LIST_EPHEMERAL: u8 = 2;
+
+/// The limit of a recursive delete that may delete any number of znodes.
+const NO_LIMIT: i32 = -1;
+const NO_PERMISSIONS: i32 = 0;
 
 /// An opcode, and the record of a request or of its result.
 type Op = (i32, Vec<u8>);
@@ -46,18 +56,22 @@ fn call(session: &mut Session, (op, record): Op) -> Result<Vec<u8>, i32> {
 }
 
 fn read(op: i32, path: &str) -> Op {
-    (op, Writer::new().string(path).byte(0).done())
+    (op, record::read(path, false))
 }
 
-fn filtered(path: &str, kind: u8) -> Op {
-    (FILTERED_LIST, Writer::new().string(path).byte(0).byte(kind).done())
+fn filtered(path: &str, filter: u8) -> Op {
+    let request = Writer::new().raw(&record::read(path, false)).byte(filter);
+    (FILTERED_LIST, request.done())
 }
 
-fn create(op: i32, path: &str, flags: i32) -> Op {
-    (
-        op,
-        Writer::new().string(path).string("new").open_acl().int(flags).done(),
-    )
+fn create(op: i32, path: &str, mode: i32) -> Op {
+    (op, record::create(path, b"new", mode))
+}
+
+/// Encodes an auth request with a digest identity.
+fn digest_auth() -> Vec<u8> {
+    let auth_type = 0;
+    Writer::new().int(auth_type).string("digest").string("a:b").done()
 }
 
 /// Encodes an operation that has a path, and a version or a limit.
@@ -67,42 +81,48 @@ fn numbered(op: i32, path: &str, number: i32) -> Op {
 
 /// Encodes a multi or its reply from operations with their error codes.
 fn with_codes(ops: impl IntoIterator<Item = (Op, i32)>) -> Vec<u8> {
-    let all = ops.into_iter().fold(Writer::new(), |all, ((op, record), err)| {
-        all.int(op).byte(0).int(err).raw(&record)
-    });
-    all.int(-1).byte(1).int(-1).done()
+    let mut writer = Writer::new();
+    for ((op, record), err) in ops {
+        writer = multi_header(writer, op, err).raw(&record);
+    }
+    // Without operations, a multi consists of its end marker.
+    writer.raw(&support::wire::multi([])).done()
 }
 
+fn multi_header(writer: Writer, op: i32, err: i32) -> Writer {
+    let is_end = false;
+    writer.int(op).byte(is_end.into()).int(err)
+}
+
+/// Encodes a multi, or the reply to one that has succeeded.
 fn batch(ops: impl IntoIterator<Item = Op>) -> Vec<u8> {
-    with_codes(ops.into_iter().map(|op| (op, 0)))
+    with_codes(ops.into_iter().map(|op| (op, code::OK)))
 }
 
 /// Encodes a reply in which each result is an error in ZooKeeper's form.
 fn errors(codes: &[i32]) -> Vec<u8> {
-    with_codes(codes.iter().map(|code| ((-1, code.to_be_bytes().into()), *code)))
+    let error = |code: i32| (opcode::ERROR, code.to_be_bytes().into());
+    with_codes(codes.iter().map(|code| (error(*code), *code)))
 }
 
+/// Creates `parent` with `count` children.
 fn add_children(session: &mut Session, parent: &str, count: usize) {
-    let paths = [parent.to_owned()]
-        .into_iter()
-        .chain((0..count).map(|number| format!("{parent}/{number}")));
-    session
-        .call(
-            opcode::MULTI,
-            &batch(paths.map(|path| create(opcode::CREATE, &path, 0))),
-        )
-        .expect("it serves");
+    let mut creates = vec![create(opcode::CREATE, parent, PERSISTENT)];
+    for number in 0..count {
+        creates.push(create(opcode::CREATE, &format!("{parent}/{number}"), PERSISTENT));
+    }
+    session.call(opcode::MULTI, &batch(creates)).expect("it serves");
 }
 
 /// Encodes a setACL that gives everyone these permissions.
 fn permissions(path: &str, bits: i32) -> Vec<u8> {
-    Writer::new()
-        .string(path)
-        .int(1)
+    let acl_entries = 1;
+    let request = Writer::new().string(path).int(acl_entries);
+    request
         .int(bits)
         .string("world")
         .string("anyone")
-        .int(-1)
+        .int(ANY_VERSION)
         .done()
 }
 
@@ -117,21 +137,16 @@ fn the_setting_decides_what_is_offered() {
     let server = crate::start(Settings::new().line(SETTING, "off"));
     let mut session = Session::open(server.address());
     assert_eq!(data(&mut session, FLAGS), Err(code::NO_NODE));
-    assert_eq!(call(&mut session, filtered("/", 0)), Err(code::UNIMPLEMENTED));
+    assert_eq!(call(&mut session, filtered("/", LIST_ALL)), Err(code::UNIMPLEMENTED));
 
     for (server, path, announced) in [
         (crate::start(Settings::new()), FLAGS, &READS[..]),
         (start(Settings::new()), "/keeper/api_version", b"2"),
     ] {
         let mut session = Session::open(server.address());
-        session
-            .call(
-                opcode::AUTH,
-                &Writer::new().int(0).string("digest").string("a:b").done(),
-            )
-            .unwrap();
+        session.call(opcode::AUTH, &digest_auth()).unwrap();
         assert_eq!(data(&mut session, path), Ok(announced.into()));
-        assert!(call(&mut session, filtered("/", 0)).is_ok());
+        assert!(call(&mut session, filtered("/", LIST_ALL)).is_ok());
         assert_eq!(
             call(&mut session, numbered(REMOVE_RECURSIVE, "/a", 1)),
             Err(code::UNIMPLEMENTED)
@@ -168,12 +183,11 @@ fn a_proxy_that_does_not_know_the_extensions_gets_none() {
 fn an_ordinary_znode_hides_the_flags_with_a_warning() {
     let server = start(Settings::new().logged());
     let mut owner = Session::open(server.address());
-    owner
-        .create("/keeper", b"", 0)
-        .and_then(|_| owner.create(FLAGS, b"own", 0))
-        .unwrap();
+    owner.create("/keeper", b"", PERSISTENT).unwrap();
+    owner.create(FLAGS, b"own", PERSISTENT).unwrap();
+
     let mut session = Session::open(server.address());
     assert_eq!(data(&mut session, FLAGS), Ok(b"own".into()));
-    assert_eq!(call(&mut session, filtered("/", 0)), Err(code::UNIMPLEMENTED));
+    assert_eq!(call(&mut session, filtered("/", LIST_ALL)), Err(code::UNIMPLEMENTED));
     server.wait_for_log("an ordinary znode hides");
 }

@@ -6,14 +6,19 @@
 //! Speed is not tested, because the executors share two CPUs here. A layout's benefit is measured on machines with more
 //! cores.
 
+use std::collections::BTreeSet;
 use std::net::TcpListener;
+use std::process::Command;
 use std::time::Duration;
+use std::{fs, thread};
 
 use support::client::{Handshake, Received, Reply, Session};
+use support::command::without_host_env;
 use support::four_letter::ask;
 use support::server::{Server, Settings};
 use support::wait::until;
-use support::wire::{code, opcode};
+use support::wire::create_mode::{EPHEMERAL, PERSISTENT, PERSISTENT_SEQUENTIAL};
+use support::wire::{ANY_VERSION, code, opcode, record};
 
 use crate::start;
 
@@ -23,8 +28,8 @@ const SESSIONS: usize = 6;
 /// Enough rounds to expose a message that arrives too late.
 const ROUNDS: usize = 200;
 
-const EPHEMERAL: i32 = 1;
-const SEQUENTIAL: i32 = 2;
+/// The type of the watch notification for changed data.
+const DATA_CHANGED: i32 = 3;
 
 /// Returns layouts for two CPUs. They also work with one CPU, because an explicit layout may use a CPU twice.
 fn layouts() -> Vec<String> {
@@ -41,6 +46,7 @@ fn layouts() -> Vec<String> {
     ]
 }
 
+/// Runs `test` with the name and the settings of each layout.
 pub fn on_each_layout(test: impl Fn(&str, Settings)) {
     for layout in layouts() {
         println!("layout {layout}");
@@ -53,11 +59,8 @@ fn sessions(server: &Server) -> Vec<Session> {
 }
 
 fn value_of(session: &mut Session, path: &str) -> Vec<u8> {
-    session
-        .get(path, false)
-        .expect("the node is there")
-        .0
-        .expect("it has a value")
+    let (data, _) = session.get(path, false).expect("the node is there");
+    data.expect("it has a value")
 }
 
 #[test]
@@ -65,7 +68,7 @@ fn a_write_is_visible_to_other_sessions_after_a_sync() {
     on_each_layout(|layout, settings| {
         let server = start(settings);
         let mut sessions = sessions(&server);
-        sessions[0].create("/counter", b"0", 0).unwrap();
+        sessions[0].create("/counter", b"0", PERSISTENT).unwrap();
         for round in 0..ROUNDS {
             let writer = round % SESSIONS;
             let text = round.to_string();
@@ -84,29 +87,28 @@ fn requests_of_one_connection_are_answered_in_their_order() {
     on_each_layout(|layout, settings| {
         let server = start(settings);
         let mut sessions = sessions(&server);
-        sessions[0].create("/node", b"", 0).unwrap();
+        sessions[0].create("/node", b"", PERSISTENT).unwrap();
         for session in &mut sessions {
             session.sync();
-            let get = support::wire::Writer::new().string("/node").byte(0).done();
-            let bad = support::wire::Writer::new().string("/node").done();
-            let mut asked = Vec::new();
+            let get = record::read("/node", false);
+            let set = record::set_data("/node", b"x", ANY_VERSION);
+            let only_a_path = record::path("/node");
+            let mut expected = Vec::new();
+            let mut send = |op, request: &[u8], err| expected.push((session.send(op, request), err));
             for round in 0..ROUNDS {
-                let set = support::wire::Writer::new()
-                    .string("/node")
-                    .buffer(Some(b"x"))
-                    .int(-1)
-                    .done();
-                asked.push((session.send(opcode::SET_DATA, &set), 0));
-                asked.push((session.send(opcode::GET_DATA, &get), 0));
+                send(opcode::SET_DATA, &set, code::OK);
+                send(opcode::GET_DATA, &get, code::OK);
                 if round % 7 == 0 {
-                    asked.push((session.send(opcode::SET_DATA, &bad), code::MARSHALLING_ERROR));
-                    asked.push((session.send(opcode::SYNC, &bad), 0));
+                    send(opcode::SET_DATA, &only_a_path, code::MARSHALLING_ERROR);
+                    send(opcode::SYNC, &only_a_path, code::OK);
                 }
             }
+
             let mut zxid = 0;
-            for (xid, err) in asked {
+            for (xid, err) in expected {
                 let reply = session.receive_reply().expect(layout);
-                assert_eq!((reply.xid, reply.err), (xid, err), "{layout}");
+                assert_eq!(reply.xid, xid, "{layout}");
+                assert_eq!(reply.err, err, "{layout}");
                 assert!(reply.zxid >= zxid, "{layout}: the zxids of replies decreased");
                 zxid = reply.zxid;
             }
@@ -119,14 +121,18 @@ fn watchers_on_every_core_are_notified_before_they_can_see_the_change() {
     on_each_layout(|layout, settings| {
         let server = start(settings);
         let mut sessions = sessions(&server);
-        sessions[0].create("/watched", b"", 0).unwrap();
+        sessions[0].create("/watched", b"", PERSISTENT).unwrap();
         for round in 0..20 {
             for session in &mut sessions {
                 session.sync();
                 session.get("/watched", true).unwrap();
             }
+
             let text = format!("round {round}");
-            sessions[round % SESSIONS].set("/watched", text.as_bytes(), -1).unwrap();
+            sessions[round % SESSIONS]
+                .set("/watched", text.as_bytes(), ANY_VERSION)
+                .unwrap();
+
             for session in &mut sessions {
                 session.sync();
                 assert_eq!(value_of(session, "/watched"), text.as_bytes(), "{layout}");
@@ -151,7 +157,7 @@ fn a_session_moves_between_cores_and_its_old_connection_ends() {
         session.create("/mine", b"", EPHEMERAL).unwrap();
         for round in 0..10 {
             let text = round.to_string();
-            session.set("/mine", text.as_bytes(), -1).expect(layout);
+            session.set("/mine", text.as_bytes(), ANY_VERSION).expect(layout);
             // The client has seen its own write, so every core must return it immediately.
             let mut moved = session.reattach(server.address()).expect("the session lives");
             assert_eq!(moved.id(), session.id(), "{layout}");
@@ -163,6 +169,7 @@ fn a_session_moves_between_cores_and_its_old_connection_ends() {
             );
             session = moved;
         }
+
         session.close();
         let mut other = Session::open(server.address());
         other.sync();
@@ -181,6 +188,7 @@ fn a_silent_session_expires_for_every_core() {
             session.sync();
             session.exists("/ephemeral", true).expect(layout);
         }
+
         // The timeout becomes short only after the watches are set, which may take any time.
         let short = Handshake {
             timeout_ms: 1000,
@@ -192,6 +200,7 @@ fn a_silent_session_expires_for_every_core() {
             Received::Closed,
             "{layout}: an expired session's connection"
         );
+
         for session in &mut sessions {
             until("the ephemeral is deleted", || {
                 session.exists("/ephemeral", false) == Err(code::NO_NODE)
@@ -210,22 +219,23 @@ fn a_silent_session_expires_for_every_core() {
 fn sequence_numbers_are_unique_across_cores() {
     on_each_layout(|layout, settings| {
         let server = start(settings);
-        let names = std::thread::scope(|scope| {
-            let workers: Vec<_> = (0..SESSIONS)
-                .map(|_| {
-                    scope.spawn(|| {
-                        let mut session = Session::open(server.address());
-                        (0..50)
-                            .map(|_| session.create("/s-", b"", SEQUENTIAL).unwrap())
-                            .collect::<Vec<_>>()
-                    })
-                })
-                .collect();
-            workers
-                .into_iter()
-                .flat_map(|worker| worker.join().unwrap())
-                .collect::<std::collections::BTreeSet<_>>()
+        let create_sequentials = || {
+            let mut session = Session::open(server.address());
+            let mut names = Vec::new();
+            for _ in 0..50 {
+                names.push(session.create("/s-", b"", PERSISTENT_SEQUENTIAL).unwrap());
+            }
+            names
+        };
+
+        let mut names = BTreeSet::new();
+        thread::scope(|scope| {
+            let workers: Vec<_> = (0..SESSIONS).map(|_| scope.spawn(create_sequentials)).collect();
+            for worker in workers {
+                names.extend(worker.join().unwrap());
+            }
         });
+
         assert_eq!(names.len(), SESSIONS * 50, "{layout}");
         let last = format!("/s-{:010}", SESSIONS * 50 - 1);
         assert_eq!(names.last(), Some(&last), "{layout}");
@@ -240,9 +250,12 @@ fn limits_count_the_connections_of_all_cores() {
         let mut sessions = Vec::new();
         // The connection of the readiness probe may still be counted.
         until("all connections below the limit are accepted", || {
-            sessions.extend(connect());
+            if let Ok(session) = connect() {
+                sessions.push(session);
+            }
             sessions.len() == SESSIONS
         });
+
         assert!(connect().is_err(), "{layout}: one too many");
         sessions.pop().expect("there are several").close();
         until("a new connection is accepted after one has closed", || {
@@ -256,15 +269,16 @@ fn four_letter_reports_cover_all_cores() {
     on_each_layout(|layout, settings| {
         let server = start(settings);
         let mut sessions = sessions(&server);
-        sessions[0].create("/watched", b"", 0).unwrap();
+        sessions[0].create("/watched", b"", PERSISTENT).unwrap();
         for session in &mut sessions {
             session.sync();
             session.get("/watched", true).unwrap();
         }
+
         let ask = |word: &str| ask(server.address(), word).unwrap();
-        let own = format!("zk_num_alive_connections\t{}\n", SESSIONS + 1);
+        let connections_line = format!("zk_num_alive_connections\t{}\n", SESSIONS + 1);
         until("the connections of earlier commands are closed", || {
-            ask("mntr").contains(&own)
+            ask("mntr").contains(&connections_line)
         });
         let mntr = ask("mntr");
         for expected in [
@@ -275,9 +289,10 @@ fn four_letter_reports_cover_all_cores() {
         ] {
             assert!(mntr.contains(&expected), "{layout}: {expected:?} is missing in\n{mntr}");
         }
+
         let watches = format!("{SESSIONS} connections watching 1 paths\nTotal watches:{SESSIONS}\n");
         assert_eq!(ask("wchs"), watches, "{layout}");
-        let count = |word: &str, of: fn(&str) -> bool| ask(word).lines().filter(|line| of(line)).count();
+        let count = |word: &str, matches: fn(&str) -> bool| ask(word).lines().filter(|line| matches(line)).count();
         assert_eq!(count("wchp", |line| line.starts_with("\t0x")), SESSIONS, "{layout}");
         assert_eq!(count("wchc", |line| line.starts_with("0x")), SESSIONS, "{layout}");
         assert_eq!(count("cons", |line| line.contains("sid=0x")), SESSIONS, "{layout}");
@@ -285,16 +300,34 @@ fn four_letter_reports_cover_all_cores() {
             count("dump", |line| line.contains("sessionId: 0x")) >= SESSIONS,
             "{layout}"
         );
+
         assert_eq!(ask("srst"), "Server stats reset.\n", "{layout}");
         assert!(
             ask("srvr").contains("Received: 1\n"),
             "{layout}: every core has reset its counts"
         );
+
         assert_eq!(ask("crst"), "Connection stats reset.\n", "{layout}");
         // An earlier command's connection may still be listed, without a session.
         let is_reset = |line: &str| line.contains("sid=0x") && line.contains("recved=0,");
         assert_eq!(count("cons", is_reset), SESSIONS, "{layout}");
     });
+}
+
+/// Creates small and large znodes whose paths start with `prefix`, and returns the paths.
+fn create_mixed(server: &Server, prefix: &str) -> Vec<String> {
+    let mut session = Session::open(server.address());
+    let large = vec![7; 20_000];
+    let mut paths = Vec::new();
+    for number in 0..30 {
+        let value: &[u8] = if number % 5 == 0 { &large } else { b"small" };
+        paths.push(
+            session
+                .create(&format!("{prefix}{number}"), value, PERSISTENT)
+                .expect("it serves"),
+        );
+    }
+    paths
 }
 
 #[test]
@@ -305,28 +338,18 @@ fn what_was_acknowledged_survives_a_kill_and_a_stop() {
         let mut owner = Session::open(server.address());
         owner.create("/owned", b"", EPHEMERAL).unwrap();
         for round in 0..4 {
-            std::thread::scope(|scope| {
-                let workers: Vec<_> = (0..3)
-                    .map(|worker| {
-                        let server = &server;
-                        scope.spawn(move || {
-                            let mut session = Session::open(server.address());
-                            let large = vec![7; 20_000];
-                            (0..30)
-                                .map(|at| {
-                                    let path = format!("/r{round}w{worker}n{at}");
-                                    session
-                                        .create(&path, if at % 5 == 0 { &large } else { b"small" }, 0)
-                                        .unwrap()
-                                })
-                                .collect::<Vec<_>>()
-                        })
-                    })
-                    .collect();
+            thread::scope(|scope| {
+                let server = &server;
+                let mut workers = Vec::new();
+                for worker in 0..3 {
+                    let prefix = format!("/r{round}w{worker}n");
+                    workers.push(scope.spawn(move || create_mixed(server, &prefix)));
+                }
                 for worker in workers {
                     kept.extend(worker.join().unwrap());
                 }
             });
+
             if round % 2 == 0 {
                 server.kill();
             } else {
@@ -336,6 +359,7 @@ fn what_was_acknowledged_survives_a_kill_and_a_stop() {
                     server.log_tail(20)
                 );
             }
+
             server.restart();
             owner = owner.reattach(server.address()).expect("sessions survive");
             assert!(owner.exists("/owned", false).is_ok(), "{layout}: with their ephemerals");
@@ -358,19 +382,18 @@ fn a_second_server_on_the_same_port_does_not_start() {
         let port = first.address().port();
         let config = first.directory().join("second.cfg");
         let data = first.directory().join("second");
-        std::fs::write(
-            &config,
-            format!(
-                "dataDir={}\nclientPort={port}\nclientPortAddress=127.0.0.1\n",
-                data.display()
-            ),
-        )
-        .unwrap();
-        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
+        let text = format!(
+            "dataDir={}\nclientPort={port}\nclientPortAddress=127.0.0.1\n",
+            data.display()
+        );
+        fs::write(&config, text).unwrap();
+
+        let mut command = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
         command
             .args(["server", &format!("-Dringkeeper.layout={layout}")])
             .arg(config);
-        let output = support::command::without_host_env(&mut command).output().unwrap();
+        let output = without_host_env(&mut command).output().unwrap();
+
         let log = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success(), "{layout}: {log}");
         assert!(log.contains("cannot listen on 127.0.0.1"), "{layout}: {log}");
@@ -381,24 +404,22 @@ fn a_second_server_on_the_same_port_does_not_start() {
 fn many_small_requests_on_every_core_do_not_deadlock() {
     on_each_layout(|layout, settings| {
         let server = start(settings);
-        Session::open(server.address()).create("/busy", b"", 0).unwrap();
-        std::thread::scope(|scope| {
+        Session::open(server.address())
+            .create("/busy", b"", PERSISTENT)
+            .unwrap();
+        thread::scope(|scope| {
             for _ in 0..SESSIONS {
                 scope.spawn(|| {
                     let mut session = Session::open(server.address());
                     session.sync();
                     session.connection().set_limit(Duration::from_secs(60));
-                    let body = support::wire::Writer::new()
-                        .string("/busy")
-                        .buffer(Some(&[1; 2000]))
-                        .int(-1)
-                        .done();
+                    let body = record::set_data("/busy", &[1; 2000], ANY_VERSION);
                     for _ in 0..20 {
                         for _ in 0..200 {
                             session.send(opcode::SET_DATA, &body);
                         }
                         for _ in 0..200 {
-                            assert_eq!(session.receive_reply().expect(layout).err, 0);
+                            assert_eq!(session.receive_reply().expect(layout).err, code::OK);
                         }
                     }
                 });
@@ -414,13 +435,14 @@ fn every_one_of_many_watchers_is_notified() {
     on_each_layout(|layout, settings| {
         let server = start(settings);
         let mut writer = Session::open(server.address());
-        writer.create("/watched", b"", 0).unwrap();
+        writer.create("/watched", b"", PERSISTENT).unwrap();
         let mut watchers: Vec<Session> = (0..WATCHERS).map(|_| Session::open(server.address())).collect();
         for watcher in &mut watchers {
             watcher.sync();
             watcher.get("/watched", true).unwrap();
         }
-        writer.set("/watched", b"new", -1).unwrap();
+
+        writer.set("/watched", b"new", ANY_VERSION).unwrap();
         // No watcher sends a request, which would start another turn.
         for watcher in &mut watchers {
             let Received::Frame(frame) = watcher.connection().receive() else {
@@ -429,7 +451,8 @@ fn every_one_of_many_watchers_is_notified() {
             let event = Reply::decode(&frame)
                 .and_then(|reply| reply.as_event())
                 .expect("no reply is outstanding");
-            assert_eq!((event.kind, event.path.as_str()), (3, "/watched"), "{layout}");
+            assert_eq!(event.kind, DATA_CHANGED, "{layout}");
+            assert_eq!(event.path.as_str(), "/watched", "{layout}");
         }
     });
 }

@@ -3,7 +3,8 @@
 use support::client::Session;
 use support::four_letter::ask;
 use support::server::{self, Server};
-use support::wire::{Writer, length, opcode};
+use support::wire::create_mode::PERSISTENT;
+use support::wire::{ANY_VERSION, Writer, code, length, opcode};
 
 use crate::under_test;
 
@@ -11,15 +12,18 @@ const NODE_DATA_CHANGED: i32 = 3;
 
 /// Encodes a setWatches2 with exists watches on `count` missing znodes, followed by persistent watches.
 fn set_watches(count: usize, persistent: &[&str]) -> Vec<u8> {
-    let start = Writer::new().long(0).int(0).int(length(count));
-    let exist = (0..count).fold(start, |writer, number| writer.string(&format!("/w{number}")));
-    persistent
-        .iter()
-        .fold(exist.int(0).int(length(persistent.len())), |writer, path| {
-            writer.string(path)
-        })
-        .int(0)
-        .done()
+    let last_zxid = 0;
+    let no_watches = 0;
+    // The lists are those of data, exists, child, persistent and recursive watches.
+    let mut request = Writer::new().long(last_zxid).int(no_watches).int(length(count));
+    for number in 0..count {
+        request = request.string(&format!("/w{number}"));
+    }
+    request = request.int(no_watches).int(length(persistent.len()));
+    for path in persistent {
+        request = request.string(path);
+    }
+    request.int(no_watches).done()
 }
 
 /// A persistent watch has no missed events, so a write that overtook its slice would never be reported.
@@ -27,22 +31,23 @@ fn set_watches(count: usize, persistent: &[&str]) -> Vec<u8> {
 fn a_long_set_watches_keeps_its_place_between_two_writes() {
     let server = Server::start(&under_test(), server::Settings::new());
     let mut session = Session::open(server.address());
-    session.create("/a", b"", 0).expect("the name is new");
-    let set = Writer::new().string("/a").buffer(None).int(-1).done();
-    let requests = [
-        (opcode::SET_DATA, &set),
-        (opcode::SET_WATCHES2, &set_watches(50_000, &["/a"])),
-        (opcode::SET_DATA, &set),
-    ];
-    let xids = requests.map(|(op, body)| session.send(op, body));
-    for (xid, events) in xids.into_iter().zip([0, 0, 1]) {
+    session.create("/a", b"", PERSISTENT).expect("the name is new");
+
+    let set = Writer::new().string("/a").buffer(None).int(ANY_VERSION).done();
+    let watches = set_watches(50_000, &["/a"]);
+    let first_set_xid = session.send(opcode::SET_DATA, &set);
+    let watches_xid = session.send(opcode::SET_WATCHES2, &watches);
+    let second_set_xid = session.send(opcode::SET_DATA, &set);
+
+    for (xid, events) in [(first_set_xid, 0), (watches_xid, 0), (second_set_xid, 1)] {
         let reply = session.receive_reply().expect("the connection stays open");
-        assert_eq!((reply.xid, reply.err, session.events.len()), (xid, 0, events));
+        assert_eq!(reply.xid, xid);
+        assert_eq!(reply.err, code::OK);
+        assert_eq!(session.events.len(), events);
     }
-    assert_eq!(
-        (session.events[0].kind, &*session.events[0].path),
-        (NODE_DATA_CHANGED, "/a")
-    );
+    assert_eq!(session.events[0].kind, NODE_DATA_CHANGED);
+    assert_eq!(&*session.events[0].path, "/a");
+
     // Both values must come from one report, because a longer turn may happen between two.
     let report = ask(server.address(), "mntr").expect("mntr is allowed here");
     let value = |name| {

@@ -3,25 +3,24 @@
 use support::client::Session;
 use support::server::Settings;
 use support::wait::until;
-use support::wire::{Writer, code, opcode};
+use support::wire::create_mode::{CONTAINER, PERSISTENT, PERSISTENT_WITH_TTL};
+use support::wire::{self, ANY_VERSION, NODE_DELETED, Writer, code, opcode, record};
 
 use crate::start;
 
+fn ttl_request(path: &str, ttl_ms: i64) -> Vec<u8> {
+    let create = record::create(path, b"", PERSISTENT_WITH_TTL);
+    Writer::new().raw(&create).long(ttl_ms).done()
+}
+
 fn create_ttl(session: &mut Session, path: &str, ttl_ms: i64) {
-    let body = Writer::new()
-        .string(path)
-        .buffer(Some(b""))
-        .open_acl()
-        .int(5)
-        .long(ttl_ms)
-        .done();
     session
-        .call(opcode::CREATE_TTL, &body)
+        .call(opcode::CREATE_TTL, &ttl_request(path, ttl_ms))
         .expect("TTL nodes are allowed here");
 }
 
 fn create_container(session: &mut Session, path: &str) {
-    let body = Writer::new().string(path).buffer(Some(b"")).open_acl().int(4).done();
+    let body = record::create(path, b"", CONTAINER);
     session
         .call(opcode::CREATE_CONTAINER, &body)
         .expect("containers are always allowed");
@@ -38,33 +37,33 @@ fn emptied_containers_and_expired_ttl_nodes_are_deleted() {
         .property("znode.container.checkIntervalMs", 100);
     let mut server = start(settings);
     let mut session = Session::open(server.address());
+
     for path in ["/used", "/never-used", "/full"] {
         create_container(&mut session, path);
     }
     create_ttl(&mut session, "/short", 300);
     create_ttl(&mut session, "/long", 1_000_000);
+
     // One transaction creates both, because the parent is due as long as it has no child.
-    let add = |multi: Writer, op, path| multi.int(op).byte(0).int(-1).string(path).buffer(Some(b"")).open_acl();
-    let parent = add(Writer::new(), opcode::CREATE_TTL, "/parent").int(5).long(1);
-    let both = add(parent, opcode::CREATE, "/parent/child")
-        .int(0)
-        .int(-1)
-        .byte(1)
-        .int(-1);
+    let both = wire::multi([
+        (opcode::CREATE_TTL, ttl_request("/parent", 1)),
+        (opcode::CREATE, record::create("/parent/child", b"", PERSISTENT)),
+    ]);
     session
-        .call(opcode::MULTI, &both.done())
+        .call(opcode::MULTI, &both)
         .expect("a multi reports errors in its results");
     session
         .exists("/parent/child", false)
         .expect("TTL nodes may have children");
     session
-        .create("/full/child", b"", 0)
+        .create("/full/child", b"", PERSISTENT)
         .expect("containers may have children");
     session
-        .create("/used/child", b"", 0)
+        .create("/used/child", b"", PERSISTENT)
         .expect("containers may have children");
+
     session.exists("/used", true).expect("it is there");
-    session.delete("/used/child", -1).expect("it is there");
+    session.delete("/used/child", ANY_VERSION).expect("it is there");
     until("the emptied container is deleted", || is_gone(&mut session, "/used"));
     until("the expired TTL znode is deleted", || is_gone(&mut session, "/short"));
     session.sync();
@@ -73,19 +72,25 @@ fn emptied_containers_and_expired_ttl_nodes_are_deleted() {
         .iter()
         .map(|event| (event.kind, event.path.as_str()))
         .collect();
-    assert_eq!(events, [(2, "/used")], "reaping must fire watches like a delete");
+    assert_eq!(
+        events,
+        [(NODE_DELETED, "/used")],
+        "reaping must fire watches like a delete"
+    );
+
     // The reaper has run since these znodes were created, and must have left them, because they are not due.
     for path in ["/never-used", "/full", "/long", "/parent"] {
         assert!(session.exists(path, false).is_ok(), "{path} was deleted too early");
     }
+
     // Znodes are also reaped after a restart.
     server.kill();
     server.restart();
     let mut session = session
         .reattach(server.address())
         .expect("the session outlives the crash");
-    session.delete("/parent/child", -1).expect("it is there");
-    session.delete("/full/child", -1).expect("it is there");
+    session.delete("/parent/child", ANY_VERSION).expect("it is there");
+    session.delete("/full/child", ANY_VERSION).expect("it is there");
     until("the childless TTL znode is deleted", || {
         is_gone(&mut session, "/parent")
     });

@@ -25,6 +25,7 @@ fn zookeeper_applies_the_writes_as_a_follower_and_gets_none_as_the_leader() {
         .line("localSessionsUpgradingEnabled", true);
     let mut ensemble = Ensemble::start(&[under_test(), under_test(), Kind::ZooKeeper395], settings);
     ensemble.make_leader(0);
+
     let mut session = open(ensemble.address(1));
     check_multis(&mut session);
     let through_java = batch([numbered(REMOVE_RECURSIVE, "/a", 1)]);
@@ -38,12 +39,14 @@ fn zookeeper_applies_the_writes_as_a_follower_and_gets_none_as_the_leader() {
     // The write waits at the frozen leader, so its member would repeat it under the next one.
     ensemble.wait_for_agreement();
     ensemble.stop(0);
-    session.send(CREATE_IF_NOT_EXISTS, &create(CREATE_IF_NOT_EXISTS, "/lost", 0).1);
+    let (op, request) = create(CREATE_IF_NOT_EXISTS, "/lost", PERSISTENT);
+    session.send(op, &request);
     ensemble.kill(0);
     assert_eq!(ensemble.wait_for_leader(), JAVA);
     assert!(session.connection().closes());
-    let mut session = ensemble.wait_for("a session", |it| {
-        Session::handshake(it.address(1), &Default::default()).ok()
+
+    let mut session = ensemble.wait_for("a session", |ensemble| {
+        Session::handshake(ensemble.address(1), &Default::default()).ok()
     });
     assert_eq!(data(&mut session, FLAGS), Ok(READS.into()));
     assert_eq!(session.exists("/lost", false), Err(code::NO_NODE));
@@ -61,11 +64,16 @@ fn the_proxy_moves_a_session_only_to_a_member_with_its_extensions() {
     proxy.wait_for("all members are in step", |proxy| {
         proxy.sum("member_status", "in_step") == 3
     });
+
     let mut sessions: Vec<Session> = (0..12).map(|_| Session::open(proxy.address())).collect();
     sessions.retain_mut(|session| data(session, FLAGS) == Ok(ALL.into()));
     let id = format!("sid={:#x},", sessions[0].id());
-    let first = usize::from(four_letter::ask(ensemble.address(1), "cons").unwrap().contains(&id));
-    ensemble.kill(first);
-    sessions.iter_mut().for_each(check_multis);
+    let on_second = four_letter::ask(ensemble.address(1), "cons").unwrap().contains(&id);
+    let member = if on_second { 1 } else { 0 };
+
+    ensemble.kill(member);
+    for session in &mut sessions {
+        check_multis(session);
+    }
     assert!(proxy.metric("moves_total") > 0);
 }

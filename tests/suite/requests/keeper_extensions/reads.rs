@@ -12,18 +12,37 @@ use crate::command_line::commands::binary;
 
 const VALUE_LEN: usize = 1_000_000;
 
+/// Decodes the reply to a filtered list. Returns the names, and the znode's number of children.
 fn names(record: &[u8]) -> (Vec<String>, i32) {
     let mut reader = Reader::new(record);
     let names = reader.vector(Reader::string).flatten().expect("a list");
-    (names, Stat::read(&mut reader).expect("a stat").num_children)
+    let stat = Stat::read(&mut reader).expect("a stat");
+    (names, stat.num_children)
+}
+
+/// Creates `count` znodes with large values, and returns their paths.
+fn create_values(session: &mut Session, count: usize) -> Vec<String> {
+    let mut paths = Vec::new();
+    for _ in 0..count {
+        paths.push(
+            session
+                .create("/v", &vec![7; VALUE_LEN], PERSISTENT_SEQUENTIAL)
+                .expect("it serves"),
+        );
+    }
+    paths
 }
 
 /// Returns the reply that a multiRead of `reads` must get now.
 fn one_by_one(session: &mut Session, reads: &[Op]) -> Vec<u8> {
-    with_codes(reads.iter().map(|(op, request)| match session.call(*op, request) {
-        Ok(record) => ((*op, record), 0),
-        Err(code) => ((*op, Vec::new()), code),
-    }))
+    let mut results = Vec::new();
+    for (op, request) in reads {
+        results.push(match session.call(*op, request) {
+            Ok(record) => ((*op, record), code::OK),
+            Err(code) => ((*op, Vec::new()), code),
+        });
+    }
+    with_codes(results)
 }
 
 /// Sends a multiRead whose reply exceeds the socket buffers, and reads its length. Returns a buffer for the rest.
@@ -44,22 +63,33 @@ fn a_list_is_filtered_by_the_owners_of_the_children() {
     let mut session = open(server.address());
     add_children(&mut session, "/p", 3000);
     session.create("/p/owned", b"", EPHEMERAL).unwrap();
-    call(&mut session, create(opcode::CREATE_CONTAINER, "/p/container", 4)).unwrap();
-    let [all, persistent, ephemeral] = [0, 1, 2].map(|kind| names(&call(&mut session, filtered("/p", kind)).unwrap()));
-    assert_eq!(
-        (all.0.len(), persistent.0.len(), ephemeral),
-        (3002, 3001, (vec!["owned".into()], 3002))
-    );
+    call(
+        &mut session,
+        create(opcode::CREATE_CONTAINER, "/p/container", CONTAINER),
+    )
+    .unwrap();
 
-    session
-        .call(FILTERED_LIST, &Writer::new().string("/p").byte(1).byte(2).done())
-        .unwrap();
-    session.delete("/p/0", -1).unwrap();
+    let mut list = |filter| names(&call(&mut session, filtered("/p", filter)).unwrap());
+    let (all, _) = list(LIST_ALL);
+    assert_eq!(all.len(), 3002);
+    let (persistent, _) = list(LIST_PERSISTENT);
+    assert_eq!(persistent.len(), 3001);
+    let (ephemeral, children) = list(LIST_EPHEMERAL);
+    assert_eq!(ephemeral, ["owned"]);
+    assert_eq!(children, 3002);
+
+    // The watch also fires for a child that the filter leaves out.
+    let watching_list = Writer::new().raw(&record::read("/p", true)).byte(LIST_EPHEMERAL);
+    session.call(FILTERED_LIST, &watching_list.done()).unwrap();
+    session.delete("/p/0", ANY_VERSION).unwrap();
     assert_eq!(session.events.pop_front().map(|event| event.path), Some("/p".into()));
 
-    set_permissions(&mut session, "/p/1", 0);
-    let codes = [0, 2, 3].map(|kind| call(&mut session, filtered("/p", kind)).err());
-    assert_eq!(codes, [None, Some(code::NO_AUTH), Some(code::MARSHALLING_ERROR)]);
+    set_permissions(&mut session, "/p/1", NO_PERMISSIONS);
+    let mut error_of = |filter| call(&mut session, filtered("/p", filter)).err();
+    let unknown_filter = 3;
+    assert_eq!(error_of(LIST_ALL), None);
+    assert_eq!(error_of(LIST_EPHEMERAL), Some(code::NO_AUTH));
+    assert_eq!(error_of(unknown_filter), Some(code::MARSHALLING_ERROR));
 }
 
 #[test]
@@ -68,21 +98,20 @@ fn each_result_of_a_multi_read_is_that_of_the_single_read() {
     let mut session = open(server.address());
     add_children(&mut session, "/long", 2000);
     add_children(&mut session, "/short", 2);
-    set_permissions(&mut session, "/short/0", 0);
+    set_permissions(&mut session, "/short/0", NO_PERMISSIONS);
+
     for path in ["/", "/long", "/short", "/short/0", "/none"] {
-        let plain = [
+        let ops = [
             opcode::EXISTS,
             opcode::GET_DATA,
             opcode::GET_CHILDREN,
             opcode::GET_CHILDREN2,
-        ]
-        .map(|op| read(op, path));
-        for reads in [plain.to_vec(), [0, 1, 2].map(|kind| filtered(path, kind)).into()] {
-            assert_eq!(
-                Ok(one_by_one(&mut session, &reads)),
-                session.call(opcode::MULTI_READ, &batch(reads)),
-                "{path}"
-            );
+        ];
+        let plain_reads = ops.map(|op| read(op, path));
+        let lists = [LIST_ALL, LIST_PERSISTENT, LIST_EPHEMERAL].map(|filter| filtered(path, filter));
+        for reads in [plain_reads.to_vec(), lists.to_vec()] {
+            let expected = one_by_one(&mut session, &reads);
+            assert_eq!(session.call(opcode::MULTI_READ, &batch(reads)), Ok(expected), "{path}");
         }
     }
 }
@@ -92,26 +121,20 @@ fn only_a_multi_read_may_exceed_the_request_limit() {
     let server = start(Settings::new());
     let proxy = Proxy::start(binary(), &[server.address()], &[]);
     for address in [server.address(), proxy.address()] {
-        let reply = open(address).call(
-            opcode::MULTI_READ,
-            &batch(repeat_n(read(opcode::EXISTS, "/none"), 100_000)),
-        );
-        assert!(
-            reply
-                == Ok(with_codes(repeat_n(
-                    ((opcode::EXISTS, Vec::new()), code::NO_NODE),
-                    100_000
-                )))
-        );
+        let reads = repeat_n(read(opcode::EXISTS, "/none"), 100_000);
+        let reply = open(address).call(opcode::MULTI_READ, &batch(reads));
+        let no_node = ((opcode::EXISTS, Vec::new()), code::NO_NODE);
+        assert!(reply == Ok(with_codes(repeat_n(no_node, 100_000))));
+
         let too_long = [
             (open(address), 1 << 20, opcode::MULTI),
             (open(address), (64 << 20) + 1, opcode::MULTI_READ),
             (Session::open(address), 1 << 20, opcode::MULTI_READ),
         ];
         for (mut session, len, op) in too_long {
-            session
-                .connection()
-                .send(&Writer::new().int(length(len)).int(1).int(op).done());
+            let xid = 1;
+            let start_of_frame = Writer::new().int(length(len)).int(xid).int(op).done();
+            session.connection().send(&start_of_frame);
             assert!(session.connection().closes());
         }
     }
@@ -125,22 +148,21 @@ fn a_reply_above_all_memory_limits_has_one_state_and_keeps_its_place() {
         let mut session = open(address);
         let mut writer = open(server.address());
         add_children(&mut session, "/p", 1);
-        session.set("/p", &vec![7; VALUE_LEN], -1).unwrap();
+
+        session.set("/p", &vec![7; VALUE_LEN], ANY_VERSION).unwrap();
         session.exists("/p", true).unwrap();
-        let reads: Vec<Op> = repeat_n(read(opcode::GET_DATA, "/p"), 60)
-            .chain([filtered("/p", 0), filtered("/p", 1)])
-            .collect();
+        let mut reads = vec![read(opcode::GET_DATA, "/p"); 60];
+        reads.extend([filtered("/p", LIST_ALL), filtered("/p", LIST_PERSISTENT)]);
         let expected = one_by_one(&mut session, &reads);
+
         let mut rest = begin_streaming(&mut session, &reads);
-        let later = session.send(
-            opcode::AUTH,
-            &Writer::new().int(0).string("digest").string("a:b").done(),
-        );
+        let later = session.send(opcode::AUTH, &digest_auth());
         call(&mut writer, numbered(REMOVE_RECURSIVE, "/p", 2)).unwrap();
 
         session.connection().stream().read_exact(&mut rest).unwrap();
         assert!(Reply::decode(&rest).unwrap().body == expected);
-        assert_eq!((session.receive_reply().unwrap().xid, session.events.len()), (later, 1));
+        assert_eq!(session.receive_reply().unwrap().xid, later);
+        assert_eq!(session.events.len(), 1);
     }
 }
 
@@ -149,9 +171,7 @@ fn a_client_that_stops_reading_cannot_keep_old_values_in_memory() {
     let server = start(Settings::new().line("ringkeeper.connectionMemoryMb", 32).logged());
     let mut session = open(server.address());
     let mut writer = open(server.address());
-    let paths: Vec<String> = (0..10)
-        .map(|_| writer.create("/v", &vec![7; VALUE_LEN], 2).unwrap())
-        .collect();
+    let paths = create_values(&mut writer, 10);
     let too_long = batch(repeat_n(read(opcode::GET_DATA, &paths[0]), 2200));
     assert_eq!(
         session.call(opcode::MULTI_READ, &too_long),
@@ -165,8 +185,8 @@ fn a_client_that_stops_reading_cannot_keep_old_values_in_memory() {
         .map(|path| read(opcode::GET_DATA, path))
         .collect();
     let mut rest = begin_streaming(&mut session, &reads);
-    for path in paths.iter() {
-        writer.delete(path, -1).unwrap();
+    for path in &paths {
+        writer.delete(path, ANY_VERSION).unwrap();
     }
     server.wait_for_log("too much data has changed");
     assert!(session.connection().stream().read_exact(&mut rest).is_err());
@@ -178,12 +198,11 @@ fn writes_to_other_subtrees_do_not_end_a_streamed_reply() {
     let server = start(Settings::new().line("ringkeeper.connectionMemoryMb", 32));
     let mut session = open(server.address());
     let mut writer = open(server.address());
-    let paths: Vec<String> = (0..11)
-        .map(|_| writer.create("/v", &vec![7; VALUE_LEN], 2).unwrap())
-        .collect();
+    let paths = create_values(&mut writer, 11);
+
     let mut rest = begin_streaming(&mut session, &vec![read(opcode::GET_DATA, &paths[0]); 60]);
-    for path in paths.iter() {
-        writer.delete(path, -1).unwrap();
+    for path in &paths {
+        writer.delete(path, ANY_VERSION).unwrap();
     }
     session.connection().stream().read_exact(&mut rest).unwrap();
 }
@@ -194,8 +213,9 @@ fn the_proxy_finishes_a_streamed_reply_of_a_member_that_has_paused() {
     let server = start(Settings::new());
     let proxy = Proxy::start(binary(), &[server.address()], &["--max-buffer-bytes", "16MiB"]);
     let mut session = open(proxy.address());
-    session.create("/v", &vec![7; VALUE_LEN], 0).unwrap();
+    session.create("/v", &vec![7; VALUE_LEN], PERSISTENT).unwrap();
     let mut rest = begin_streaming(&mut session, &vec![read(opcode::GET_DATA, "/v"); 60]);
+
     server.send_signal("STOP");
     proxy.wait_for("the member is silent", |proxy| {
         proxy.sum("member_status", "silent") == 1

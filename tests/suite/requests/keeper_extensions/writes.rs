@@ -2,43 +2,57 @@
 
 use support::four_letter;
 use support::wait::until;
+use support::wire::ALL_PERMISSIONS;
+use support::wire::record::path;
 
 use super::*;
 
+/// The permission to set a znode's ACL.
 const ADMIN: i32 = 16;
-const ALL_PERMISSIONS: i32 = 31;
-
-fn path(path: &str) -> Vec<u8> {
-    Writer::new().string(path).done()
-}
 
 /// Runs a multi with every kind of result, and one that fails.
 pub fn check_multis(session: &mut Session) {
     add_children(session, "/m", 3000);
     let failing = [
         numbered(REMOVE_RECURSIVE, "/m", 3001),
-        numbered(CHECK_NOT_EXISTS, "/", -1),
-        numbered(opcode::CHECK, "/", -1),
+        numbered(CHECK_NOT_EXISTS, "/", ANY_VERSION),
+        numbered(opcode::CHECK, "/", ANY_VERSION),
     ];
     assert_eq!(
         session.call(opcode::MULTI, &batch(failing)),
-        Ok(errors(&[0, code::NODE_EXISTS, code::RUNTIME_INCONSISTENCY]))
+        Ok(errors(&[code::OK, code::NODE_EXISTS, code::RUNTIME_INCONSISTENCY]))
     );
 
     let ops = [
-        (create(CREATE_IF_NOT_EXISTS, "/m", 0), path("/m")),
+        (create(CREATE_IF_NOT_EXISTS, "/m", PERSISTENT), path("/m")),
         (create(CREATE_IF_NOT_EXISTS, "/m/0/new", EPHEMERAL), path("/m/0/new")),
-        (numbered(opcode::DELETE, "/m/1", -1), Vec::new()),
+        (numbered(opcode::DELETE, "/m/1", ANY_VERSION), Vec::new()),
         (numbered(REMOVE_RECURSIVE, "/m", 3001), Vec::new()),
-        (numbered(CHECK_NOT_EXISTS, "/m/0", -1), Vec::new()),
-        (create(opcode::CREATE, "/m", 0), path("/m")),
+        (numbered(CHECK_NOT_EXISTS, "/m/0", ANY_VERSION), Vec::new()),
+        (create(opcode::CREATE, "/m", PERSISTENT), path("/m")),
         (numbered(opcode::DELETE, "/m", 0), Vec::new()),
     ];
     let expected = batch(ops.clone().map(|((op, _), result)| (op, result)));
-    assert_eq!(
-        session.call(opcode::MULTI, &batch(ops.map(|(request, _)| request))),
-        Ok(expected)
-    );
+    let request = batch(ops.map(|(request, _)| request));
+    assert_eq!(session.call(opcode::MULTI, &request), Ok(expected));
+}
+
+/// Returns the operation and the znode of an audit line about a successful change.
+fn audited_change(line: &str) -> Option<String> {
+    if !line.contains("znode=") || !line.contains("result=success") {
+        return None;
+    }
+    let (_, rest) = line.split_once("operation=")?;
+    let fields: Vec<&str> = rest.split('\t').take(2).collect();
+    Some(fields.join(" "))
+}
+
+/// Creates `/q` with 2,020 descendants, which is more than one transaction of 8 KiB can delete.
+fn create_large_subtree(session: &mut Session) {
+    add_children(session, "/q", 0);
+    for number in 0..20 {
+        add_children(session, &format!("/q/{number}"), 100);
+    }
 }
 
 #[test]
@@ -53,36 +67,28 @@ fn single_writes_have_keepers_results_and_are_audited() {
     for (request, result) in [
         (numbered(CHECK_NOT_EXISTS, "/a/b", 0), Ok(Vec::new())),
         (numbered(REMOVE_RECURSIVE, "/a/b", 0), Ok(Vec::new())),
-        (create(CREATE_IF_NOT_EXISTS, "/a/b", 0), Err(code::NO_NODE)),
-        (create(CREATE_IF_NOT_EXISTS, "/a", 2), Err(code::BAD_ARGUMENTS)),
-        (create(CREATE_IF_NOT_EXISTS, "/a", 0), Ok(path("/a"))),
+        (create(CREATE_IF_NOT_EXISTS, "/a/b", PERSISTENT), Err(code::NO_NODE)),
+        (
+            create(CREATE_IF_NOT_EXISTS, "/a", PERSISTENT_SEQUENTIAL),
+            Err(code::BAD_ARGUMENTS),
+        ),
+        (create(CREATE_IF_NOT_EXISTS, "/a", PERSISTENT), Ok(path("/a"))),
         (create(CREATE_IF_NOT_EXISTS, "/a", EPHEMERAL), Ok(path("/a"))),
-        (create(CREATE_IF_NOT_EXISTS, "/a/b", 0), Ok(path("/a/b"))),
+        (create(CREATE_IF_NOT_EXISTS, "/a/b", PERSISTENT), Ok(path("/a/b"))),
         (numbered(CHECK_NOT_EXISTS, "/a", 0), Err(code::NODE_EXISTS)),
         (numbered(CHECK_NOT_EXISTS, "/a", 1), Ok(Vec::new())),
         ((REMOVE_RECURSIVE, path("/a")), Err(code::MARSHALLING_ERROR)),
         (numbered(REMOVE_RECURSIVE, "/a", 1), Err(code::NOT_EMPTY)),
-        (numbered(REMOVE_RECURSIVE, "/a", -1), Ok(Vec::new())),
+        (numbered(REMOVE_RECURSIVE, "/a", NO_LIMIT), Ok(Vec::new())),
     ] {
         assert_eq!(call(&mut session, request.clone()), result, "{request:?}");
     }
+
     server.wait_for_log("operation=delete\tznode=/a\tresult=success");
     let log = server.log();
-    let successes = log
-        .lines()
-        .filter(|line| line.contains("znode=") && line.contains("result=success"));
-    let changes = successes.filter_map(|line| {
-        Some(
-            line.split_once("operation=")?
-                .1
-                .split('\t')
-                .take(2)
-                .collect::<Vec<_>>()
-                .join(" "),
-        )
-    });
+    let changes: Vec<String> = log.lines().filter_map(audited_change).collect();
     assert_eq!(
-        changes.collect::<Vec<_>>(),
+        changes,
         [
             "create znode=/a",
             "create znode=/a/b",
@@ -99,25 +105,22 @@ fn an_existing_ancestor_in_a_multi_needs_no_permission() {
     let mut session = open(server.address());
     add_children(&mut session, "/a", 1);
     for path in ["/", "/a"] {
-        set_permissions(&mut session, path, 0);
+        set_permissions(&mut session, path, NO_PERMISSIONS);
     }
+
     let mut create_all = |paths: [&str; 3]| {
-        session.call(
-            opcode::MULTI,
-            &batch(paths.map(|it| create(CREATE_IF_NOT_EXISTS, it, 0))),
-        )
+        let creates = paths.map(|path| create(CREATE_IF_NOT_EXISTS, path, PERSISTENT));
+        session.call(opcode::MULTI, &batch(creates))
     };
     let allowed = ["/a", "/a/0", "/a/0/b"];
-    assert_eq!(
-        create_all(allowed),
-        Ok(batch(allowed.map(|it| (CREATE_IF_NOT_EXISTS, path(it)))))
-    );
+    let results = allowed.map(|created| (CREATE_IF_NOT_EXISTS, path(created)));
+    assert_eq!(create_all(allowed), Ok(batch(results)));
     assert_eq!(
         create_all(["/a", "/a/1", "/a/1/b"]),
-        Ok(errors(&[0, code::NO_AUTH, code::RUNTIME_INCONSISTENCY]))
+        Ok(errors(&[code::OK, code::NO_AUTH, code::RUNTIME_INCONSISTENCY]))
     );
     assert_eq!(
-        call(&mut session, create(CREATE_IF_NOT_EXISTS, "/a", 0)),
+        call(&mut session, create(CREATE_IF_NOT_EXISTS, "/a", PERSISTENT)),
         Err(code::NO_AUTH)
     );
 }
@@ -127,14 +130,12 @@ fn an_existing_ancestor_in_a_multi_needs_no_permission() {
 fn a_recursive_delete_without_a_limit_may_exceed_one_transaction() {
     let server = start(Settings::new().property("jute.maxbuffer", 8192));
     let mut session = open(server.address());
-    add_children(&mut session, "/q", 0);
-    for number in 0..20 {
-        add_children(&mut session, &format!("/q/{number}"), 100);
-    }
+    create_large_subtree(&mut session);
+
     let drop_if = |path, version| {
         batch([
             numbered(opcode::CHECK, path, version),
-            numbered(REMOVE_RECURSIVE, "/q", -1),
+            numbered(REMOVE_RECURSIVE, "/q", NO_LIMIT),
         ])
     };
     for (request, code) in [
@@ -151,17 +152,19 @@ fn a_recursive_delete_without_a_limit_may_exceed_one_transaction() {
         Err(code::NOT_EMPTY)
     );
     assert_eq!(
-        call(&mut session, numbered(REMOVE_RECURSIVE, "/", -1)),
+        call(&mut session, numbered(REMOVE_RECURSIVE, "/", NO_LIMIT)),
         Err(code::BAD_ARGUMENTS)
     );
+
     // The first batch must wait for this write, which forbids it.
     server.send_signal("STOP");
     session.send(opcode::SET_ACL, &permissions("/", ADMIN));
     session.send(opcode::MULTI, &drop_if("/q", 0));
     server.send_signal("CONT");
+    session.receive_reply().expect("setACL is answered");
     assert_eq!(
-        [(); 2].map(|()| session.receive_reply().unwrap().body)[1],
-        errors(&[0, code::NO_AUTH])
+        session.receive_reply().unwrap().body,
+        errors(&[code::OK, code::NO_AUTH])
     );
     set_permissions(&mut session, "/", ALL_PERMISSIONS);
     assert_eq!(
@@ -170,12 +173,10 @@ fn a_recursive_delete_without_a_limit_may_exceed_one_transaction() {
     );
 
     session.send(opcode::MULTI, &drop_if("/q/19/0", 0));
-    session.send(opcode::CREATE, &create(opcode::CREATE, "/q", 0).1);
-    let replies = [
-        batch([opcode::CHECK, REMOVE_RECURSIVE].map(|op| (op, Vec::new()))),
-        path("/q"),
-    ];
-    assert_eq!([(); 2].map(|()| session.receive_reply().unwrap().body), replies);
+    session.send(opcode::CREATE, &record::create("/q", b"new", PERSISTENT));
+    let dropped = batch([(opcode::CHECK, Vec::new()), (REMOVE_RECURSIVE, Vec::new())]);
+    assert_eq!(session.receive_reply().unwrap().body, dropped);
+    assert_eq!(session.receive_reply().unwrap().body, path("/q"));
 }
 
 #[test]
@@ -183,27 +184,29 @@ fn a_long_recursive_delete_keeps_its_place_fires_watches_and_survives_a_crash() 
     let mut server = start(Settings::new());
     let mut session = open(server.address());
     add_children(&mut session, "/t", 9998);
-    session
-        .exists("/t", true)
-        .and_then(|_| session.exists("/t/5", true))
-        .unwrap();
+    session.exists("/t", true).unwrap();
+    session.exists("/t/5", true).unwrap();
+
     let requests = [
-        (create(opcode::CREATE, "/t/0/before", 0), 0),
-        (read(opcode::EXISTS, "/t/1"), 0),
-        (numbered(REMOVE_RECURSIVE, "/t", 10_000), 0),
+        (create(opcode::CREATE, "/t/0/before", PERSISTENT), code::OK),
+        (read(opcode::EXISTS, "/t/1"), code::OK),
+        (numbered(REMOVE_RECURSIVE, "/t", 10_000), code::OK),
         (read(opcode::EXISTS, "/t/1"), code::NO_NODE),
-        (create(opcode::CREATE, "/t", 0), 0),
+        (create(opcode::CREATE, "/t", PERSISTENT), code::OK),
     ];
-    for expected in requests.map(|((op, record), err)| (session.send(op, &record), err)) {
-        assert_eq!(
-            session.receive_reply().map(|reply| (reply.xid, reply.err)),
-            Ok(expected)
-        );
+    let mut expected_replies = Vec::new();
+    for ((op, request), err) in requests {
+        let xid = session.send(op, &request);
+        expected_replies.push((xid, err));
     }
-    assert_eq!(
-        session.events.iter().map(|event| &*event.path).collect::<Vec<_>>(),
-        ["/t/5", "/t"]
-    );
+
+    for expected in expected_replies {
+        let reply = session.receive_reply().unwrap();
+        assert_eq!((reply.xid, reply.err), expected);
+    }
+    let notified: Vec<&str> = session.events.iter().map(|event| &*event.path).collect();
+    assert_eq!(notified, ["/t/5", "/t"]);
+
     server.kill();
     server.restart();
     assert_eq!(open(server.address()).children("/t", false), Ok(Vec::new()));
@@ -214,12 +217,11 @@ fn a_long_recursive_delete_keeps_its_place_fires_watches_and_survives_a_crash() 
 fn pruning_ends_with_its_connection() {
     let server = start(Settings::new().property("jute.maxbuffer", 8192));
     let mut session = open(server.address());
-    add_children(&mut session, "/q", 0);
-    for number in 0..20 {
-        add_children(&mut session, &format!("/q/{number}"), 100);
-    }
+    create_large_subtree(&mut session);
+
     server.send_signal("STOP");
-    session.send(REMOVE_RECURSIVE, &numbered(REMOVE_RECURSIVE, "/q", -1).1);
+    let (op, request) = numbered(REMOVE_RECURSIVE, "/q", NO_LIMIT);
+    session.send(op, &request);
     drop(session);
     server.send_signal("CONT");
     until("the connection is gone", || {

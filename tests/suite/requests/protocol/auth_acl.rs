@@ -3,39 +3,29 @@
 use support::client::Session;
 use support::ensemble::{self, Ensemble};
 use support::server::{Kind, Settings};
-use support::wire::{Reader, Writer, code, opcode};
+use support::wire::create_mode::PERSISTENT;
+use support::wire::{self, ALL_PERMISSIONS, MultiHeader, Reader, Writer, code, opcode};
 
+use super::auth_record;
 use crate::{start, under_test};
-
-const ALL_PERMISSIONS: i32 = 31;
 
 /// Gives the session the digest identity of `user`.
 pub(super) fn log_in(session: &mut Session, user: &str) {
-    let packet = Writer::new()
-        .int(0)
-        .string("digest")
-        .string(&format!("{user}:secret"))
-        .done();
-    session.call(opcode::AUTH, &packet).expect("any digest is accepted");
+    let request = auth_record("digest", Some(format!("{user}:secret").as_bytes()));
+    session.call(opcode::AUTH, &request).expect("any digest is accepted");
 }
 
 /// Encodes a create whose ACL has one entry.
 pub(super) fn create(path: &str, scheme: &str, id: &[u8]) -> Vec<u8> {
-    Writer::new()
-        .string(path)
-        .buffer(None)
-        .int(1)
-        .int(ALL_PERMISSIONS)
-        .string(scheme)
-        .buffer(Some(id))
-        .int(0)
-        .done()
+    let acl_entries = 1;
+    let request = Writer::new().string(path).buffer(None).int(acl_entries);
+    let request = request.int(ALL_PERMISSIONS).string(scheme).buffer(Some(id));
+    request.int(PERSISTENT).done()
 }
 
 /// Encodes a multi or a multiRead whose operations all have one opcode.
 pub(super) fn multi(op: i32, bodies: impl Iterator<Item = Vec<u8>>) -> Vec<u8> {
-    let ops = bodies.fold(Writer::new(), |multi, body| multi.int(op).byte(0).int(-1).raw(&body));
-    ops.int(-1).byte(1).int(-1).done()
+    wire::multi(bodies.map(|body| (op, body)))
 }
 
 /// Creates `count` znodes with the `auth` ACL in one multi. An error is that of the operation that failed.
@@ -43,16 +33,21 @@ fn create_many(session: &mut Session, prefix: &str, count: usize) -> Result<(), 
     let creates = (0..count).map(|number| create(&format!("{prefix}{number}"), "auth", b""));
     let results = session.call(opcode::MULTI, &multi(opcode::CREATE, creates))?;
     let mut reader = Reader::new(&results);
-    while let (Some(-1), Some(0), Some(_), Some(err)) = (reader.int(), reader.byte(), reader.int(), reader.int()) {
+    loop {
+        let header = MultiHeader::read(&mut reader).expect("a result or the end");
+        // In a failed multi, every result is an error.
+        if header.is_end || header.op != opcode::ERROR {
+            return Ok(());
+        }
+        let err = reader.int().expect("an error code");
         if err != code::OK {
             return Err(err);
         }
     }
-    Ok(())
 }
 
-/// Regression: all `auth` entries of a request shared 256 KiB, so ClickHouse could not insert 5,000 rows into a KeeperMap.
-/// With the longer name, the transaction would be more than ZooKeeper accepts from its leader.
+/// Regression: all `auth` entries of a request shared 256 KiB, so ClickHouse could not insert 5,000 rows into a
+/// KeeperMap. With the longer name, the transaction would be more than ZooKeeper accepts from its leader.
 #[test]
 fn a_multi_may_expand_to_what_every_member_accepts() {
     // No member fails in this test, however long a multi takes on a busy host.
@@ -64,16 +59,20 @@ fn a_multi_may_expand_to_what_every_member_accepts() {
     ensemble.spawn(1);
     let follower = 1 - ensemble.wait_for_leader();
     ensemble.restart(2);
+
     let mut session = ensemble.session(follower);
     log_in(&mut session, "clickhouse");
     assert_eq!(create_many(&mut session, "/a", 5_000), Ok(()));
     log_in(&mut session, &"u".repeat(290));
     assert_eq!(create_many(&mut session, "/b", 5_000), Err(code::BAD_ARGUMENTS));
     assert_eq!(create_many(&mut session, "/c", 4_900), Ok(()));
+
     let mut java = ensemble.session(2);
     java.sync();
-    let found = ["/a4999", "/b0", "/c4899"].map(|path| java.exists(path, false).map(drop));
-    assert_eq!(found, [Err(code::NO_AUTH), Err(code::NO_NODE), Err(code::NO_AUTH)]);
+    // A znode that exists is not readable for this session.
+    assert_eq!(java.exists("/a4999", false), Err(code::NO_AUTH));
+    assert_eq!(java.exists("/b0", false), Err(code::NO_NODE));
+    assert_eq!(java.exists("/c4899", false), Err(code::NO_AUTH));
 }
 
 #[test]
@@ -85,7 +84,8 @@ fn a_short_multi_may_not_expand_to_megabytes() {
     assert_eq!(create_many(&mut session, "/a", 25), Ok(()));
 }
 
-/// Regression: each invalid byte of an id becomes three bytes. The transaction did not fit in the log, and the server exited.
+/// Regression: each invalid byte of an id becomes three bytes. The transaction did not fit in the log, and the server
+/// exited.
 #[test]
 fn a_write_that_does_not_fit_in_the_log_is_rejected() {
     let server = start(Settings::new());
@@ -95,5 +95,5 @@ fn a_write_that_does_not_fit_in_the_log_is_rejected() {
         session.call(opcode::CREATE, &create("/a", "digest", &id)),
         Err(code::BAD_ARGUMENTS)
     );
-    assert_eq!(session.create("/a", b"", 0), Ok("/a".to_owned()));
+    assert_eq!(session.create("/a", b"", PERSISTENT), Ok("/a".to_owned()));
 }

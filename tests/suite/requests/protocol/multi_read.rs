@@ -4,14 +4,15 @@ use std::iter::repeat_n;
 
 use support::client::Session;
 use support::server::Settings;
-use support::wire::{Writer, code, opcode};
+use support::wire::create_mode::PERSISTENT;
+use support::wire::{code, opcode, record};
 
 use super::auth_acl::{create, multi};
 use crate::start;
 
 /// Sends a multiRead that reads `path` `count` times.
 fn read(session: &mut Session, op: i32, path: &str, count: usize) -> Result<(), i32> {
-    let body = Writer::new().string(path).byte(0).done();
+    let body = record::read(path, false);
     session
         .call(opcode::MULTI_READ, &multi(op, repeat_n(body, count)))
         .map(drop)
@@ -21,11 +22,10 @@ fn read(session: &mut Session, op: i32, path: &str, count: usize) -> Result<(), 
 #[test]
 fn the_number_of_reads_can_be_limited() {
     for limit in [3, 1000] {
-        let server = start(
-            Settings::new()
-                .line("multiRead.maxOps", limit)
-                .line("multiRead.maxResponseBytes", -1),
-        );
+        let settings = Settings::new()
+            .line("multiRead.maxOps", limit)
+            .line("multiRead.maxResponseBytes", -1);
+        let server = start(settings);
         let mut session = Session::open(server.address());
         for path in ["/", "/missing"] {
             assert_eq!(
@@ -41,12 +41,13 @@ fn the_number_of_reads_can_be_limited() {
 fn the_data_and_the_names_in_a_reply_can_be_limited() {
     let server = start(Settings::new().property("zookeeper.multiRead.maxResponseBytes", 16_000));
     let mut session = Session::open(server.address());
-    session.create("/small", &[0; 8], 0).expect("it is new");
-    session.create("/large", &[0; 8_000], 0).expect("it is new");
+    session.create("/small", &[0; 8], PERSISTENT).expect("it is new");
+    session.create("/large", &[0; 8_000], PERSISTENT).expect("it is new");
     let children = (1000..3000).map(|name| create(&format!("/small/{name}"), "world", b"anyone"));
     session
         .call(opcode::MULTI, &multi(opcode::CREATE, children))
         .expect("they are new");
+
     let at_limit = [
         (opcode::GET_DATA, "/large", 2),
         (opcode::GET_DATA, "/small", 2000),

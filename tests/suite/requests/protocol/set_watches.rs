@@ -2,11 +2,13 @@
 
 use support::client::{Received, Session};
 use support::server::{Server, Settings};
-use support::wire::{Writer, length, opcode};
+use support::wire::create_mode::PERSISTENT;
+use support::wire::{ANY_VERSION, NOTIFICATION_XID, Writer, code, length, opcode};
 
 use super::auth_acl::{create, log_in};
 use crate::start;
 
+// The types of watch events.
 const CREATED: i32 = 1;
 const DELETED: i32 = 2;
 const DATA_CHANGED: i32 = 3;
@@ -26,11 +28,13 @@ fn create_private(server: &Server, paths: &[&str]) -> Session {
 
 /// Restores data, exists and child watches, for a client that has seen no change.
 fn set_watches(session: &mut Session, lists: [&[&str]; 3]) {
-    let mut request = Writer::new().long(0);
+    let last_zxid = 0;
+    let mut request = Writer::new().long(last_zxid);
     for paths in lists {
-        request = paths
-            .iter()
-            .fold(request.int(length(paths.len())), |request, path| request.string(path));
+        request = request.int(length(paths.len()));
+        for path in paths {
+            request = request.string(path);
+        }
     }
     session
         .call(opcode::SET_WATCHES, &request.done())
@@ -40,17 +44,16 @@ fn set_watches(session: &mut Session, lists: [&[&str]; 3]) {
 fn assert_events(session: &mut Session, expected: &[(i32, &str)]) {
     session.sync();
     let events = std::mem::take(&mut session.events);
-    assert_eq!(
-        Vec::from_iter(events.iter().map(|event| (event.kind, &*event.path))),
-        expected
-    );
+    let found: Vec<_> = events.iter().map(|event| (event.kind, &*event.path)).collect();
+    assert_eq!(found, expected);
 }
 
 #[test]
 fn missed_events_wait_for_an_identity_that_may_read_the_znode() {
     let server = start(Settings::new());
     let mut owner = create_private(&server, &["/a", "/b", "/c"]);
-    owner.create("/open", b"", 0).expect("it is new");
+    owner.create("/open", b"", PERSISTENT).expect("it is new");
+
     let mut session = Session::open(server.address());
     set_watches(&mut session, [&["/a", "/a", "/open", "/gone"], &["/b"], &["/c"]]);
     assert_events(&mut session, &[(DATA_CHANGED, "/open"), (DELETED, "/gone")]);
@@ -62,6 +65,7 @@ fn missed_events_wait_for_an_identity_that_may_read_the_znode() {
         &mut session,
         &[(DATA_CHANGED, "/a"), (CREATED, "/b"), (CHILDREN_CHANGED, "/c")],
     );
+
     log_in(&mut session, "another");
     assert_events(&mut session, &[]);
     set_watches(&mut session, [&[], &["/b"], &[]]);
@@ -74,18 +78,15 @@ fn a_znode_that_is_deleted_before_the_client_authenticates_is_reported_as_delete
     let mut owner = create_private(&server, &["/a"]);
     let mut session = Session::open(server.address());
     set_watches(&mut session, [&["/a"], &[], &[]]);
-    owner.delete("/a", -1).expect("it exists");
+    owner.delete("/a", ANY_VERSION).expect("it exists");
     assert_events(&mut session, &[]);
+
     log_in(&mut session, "owner");
     let event = session.connection().receive();
-    let expected = Writer::new()
-        .int(-1)
-        .long(-1)
-        .int(0)
-        .int(DELETED)
-        .int(3)
-        .string("/a")
-        .done();
+    let no_zxid = -1;
+    let connected_state = 3;
+    let header = Writer::new().int(NOTIFICATION_XID).long(no_zxid).int(code::OK);
+    let expected = header.int(DELETED).int(connected_state).string("/a").done();
     assert_eq!(
         event,
         Received::Frame(expected),
