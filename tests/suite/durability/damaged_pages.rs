@@ -9,6 +9,7 @@
 
 use std::fs::{self, File};
 use std::io::Write as _;
+use std::ops::Range;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -19,6 +20,8 @@ use support::command::run;
 use support::four_letter::ask;
 use support::server::{Server, Settings, free_address};
 use support::wait::until;
+use support::wire::ANY_VERSION;
+use support::wire::create_mode::PERSISTENT;
 
 use crate::{start, under_test};
 
@@ -37,16 +40,35 @@ const DISK_ERROR: &str = "the disk cannot read this page";
 /// open.
 fn files(server: &Server, folder: &str, prefix: &str) -> Vec<PathBuf> {
     let folder = server.data_dir_from_here().join("version-2/ringkeeper").join(folder);
-    let entries = fs::read_dir(folder)
-        .expect("the server has made it")
-        .map(|entry| entry.expect("listed").path());
-    let named = |path: &PathBuf| {
-        path.file_name()
-            .is_some_and(|name| name.to_string_lossy().starts_with(prefix))
-    };
-    let mut found: Vec<PathBuf> = entries.filter(named).collect();
+    let mut found = Vec::new();
+    for entry in fs::read_dir(folder).expect("the server has made it") {
+        let entry = entry.expect("listed");
+        if entry.file_name().to_string_lossy().starts_with(prefix) {
+            found.push(entry.path());
+        }
+    }
     found.sort();
     found
+}
+
+fn first_segment(server: &Server) -> PathBuf {
+    files(server, "log", "segment.").remove(0)
+}
+
+/// Returns the snapshots that have been written completely, oldest first.
+fn complete_snapshots(server: &Server) -> Vec<PathBuf> {
+    let mut snapshots = files(server, "snapshots", "snapshot.");
+    snapshots.retain(|path| path.extension().is_some_and(|extension| extension != "tmp"));
+    snapshots
+}
+
+/// Returns whether a file has more than a page, and the disk has allocated all of it.
+fn is_fully_allocated(path: &Path) -> bool {
+    const STAT_BLOCK_LEN: u64 = 512;
+    let Ok(file) = path.metadata() else {
+        return false;
+    };
+    file.len() > PAGE && file.blocks() * STAT_BLOCK_LEN >= file.len()
 }
 
 /// Returns the path of the file that fills the disk.
@@ -59,34 +81,37 @@ fn lose_page(server: &Server, file: &Path, offset: u64) {
     let offset = offset.to_string();
     let len = PAGE.to_string();
     let mut punch = Command::new("fallocate");
-    run(
-        punch
-            .args(["--punch-hole", "--offset", &offset, "--length", &len])
-            .arg(file),
-        LIMIT,
-    )
-    .expect_success("fallocate");
+    punch.args(["--punch-hole", "--offset", &offset, "--length", &len]);
+    run(punch.arg(file), LIMIT).expect_success("fallocate");
+
     let mut ballast = File::create(ballast(server)).expect("an empty file needs no space");
     while ballast.write_all(&[1; PAGE as usize]).is_ok() {}
 }
 
 /// Returns the offset after the file's last non-zero byte.
-fn used(file: &Path) -> u64 {
+fn used_len(file: &Path) -> u64 {
     let bytes = fs::read(file).expect("readable");
-    bytes
-        .iter()
-        .rposition(|byte| *byte != 0)
-        .expect("something was written") as u64
-        + 1
+    let last_used = bytes.iter().rposition(|byte| *byte != 0);
+    last_used.expect("something was written") as u64 + 1
 }
 
 fn node(number: usize) -> String {
     format!("/node{number:03}")
 }
 
-fn create(session: &mut Session, numbers: std::ops::Range<usize>) {
+fn create(session: &mut Session, numbers: Range<usize>) {
     for number in numbers {
-        session.create(&node(number), &[7; 1000], 0).expect("it serves");
+        session
+            .create(&node(number), &[7; 1000], PERSISTENT)
+            .expect("it serves");
+    }
+}
+
+#[track_caller]
+fn assert_has_all_nodes(session: &mut Session) {
+    for number in 0..NODES {
+        let path = node(number);
+        assert!(session.exists(&path, false).is_ok(), "{path} is lost");
     }
 }
 
@@ -95,32 +120,29 @@ fn a_log_with_a_page_that_cannot_be_read_is_refused_and_repaired_on_request() {
     let mut server = start(Settings::new().disk_mib(DISK_MIB));
     create(&mut Session::open(server.address()), 0..NODES);
     server.kill();
-    let log = files(&server, "log", "segment.").remove(0);
-    let at = used(&log) / 2 / PAGE * PAGE;
-    lose_page(&server, &log, at);
+    let log = first_segment(&server);
+    let middle_page = used_len(&log) / 2 / PAGE * PAGE;
+    lose_page(&server, &log, middle_page);
+
     for _ in 0..2 {
         let before = server.log().len();
         let ended = server.try_restart().expect_err("it must not start without its data");
-        let said = &server.log()[before..];
-        assert!(ended.contains("exit status: 1"), "{ended}\n{said}");
+        let output = &server.log()[before..];
+        assert!(ended.contains("exit status: 1"), "{ended}\n{output}");
         let name = log.file_name().expect("a segment").to_string_lossy();
-        for part in [
-            format!("{name} at byte {at}: {DISK_ERROR}"),
-            "ringkeeper repair ".to_owned(),
-        ] {
-            assert!(said.contains(&part), "{part} in\n{said}");
-        }
+        let damage = format!("{name} at byte {middle_page}: {DISK_ERROR}");
+        assert!(output.contains(&damage), "{damage} in\n{output}");
+        assert!(output.contains("ringkeeper repair "), "{output}");
     }
 
     // `repair` needs space for a copy of the truncated part. With free space, the page becomes readable again, as
     // zeros.
     fs::remove_file(ballast(&server)).expect("it is ours");
     let mut repair = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
-    let mut repair = server
-        .disk()
-        .expect("it has one")
-        .inside(repair.arg("repair").arg(server.config_path()));
-    run(&mut repair, LIMIT).expect_success("repair");
+    repair.arg("repair").arg(server.config_path());
+    let disk = server.disk().expect("it has one");
+    run(&mut disk.inside(&repair), LIMIT).expect_success("repair");
+
     server.restart();
     let mut session = Session::open(server.address());
     let kept = (0..NODES)
@@ -137,45 +159,40 @@ fn a_snapshot_with_an_unreadable_page_falls_back_to_the_previous_one() {
     let mut server = start(Settings::new().disk_mib(AMPLE_DISK_MIB).line("snapCount", 10));
     let mut session = Session::open(server.address());
     create(&mut session, 0..NODES);
-    let complete = |server: &Server| {
-        let names = files(server, "snapshots", "snapshot.");
-        names
-            .into_iter()
-            .filter(|path| path.extension().is_some_and(|name| name != "tmp"))
-            .collect::<Vec<_>>()
-    };
     until("there are two snapshots", || {
-        session.set(&node(0), &[8; 100_000], -1).expect("it serves");
-        complete(&server).len() >= 2
+        session.set(&node(0), &[8; 100_000], ANY_VERSION).expect("it serves");
+        complete_snapshots(&server).len() >= 2
     });
     server.kill();
     assert!(!server.log().contains("space is short"), "{}", server.log());
-    let newest = complete(&server).pop().expect("there are two");
+
+    let newest = complete_snapshots(&server).pop().expect("there are two");
     // The next start would first delete unfinished snapshots, which would free space for the page.
-    let begun = files(&server, "snapshots", "snapshot.")
-        .into_iter()
-        .filter(|path| path.extension().is_some_and(|name| name == "tmp"));
-    for path in begun {
-        fs::remove_file(path).expect("it is ours");
+    for path in files(&server, "snapshots", "snapshot.") {
+        if path.extension().is_some_and(|extension| extension == "tmp") {
+            fs::remove_file(path).expect("it is ours");
+        }
     }
     lose_page(&server, &newest, PAGE);
+
     let before = server.log().len();
     server.restart();
     until("the fallback is logged", || {
         server.log()[before..].contains("falling back to the previous snapshot")
     });
-    let said = &server.log()[before..];
+
+    let output = &server.log()[before..];
     let name = newest.file_name().expect("a snapshot").to_string_lossy();
     assert!(
-        said.contains(&format!("{name} is damaged at byte {PAGE}: {DISK_ERROR}")),
-        "{name} in\n{said}"
+        output.contains(&format!("{name} is damaged at byte {PAGE}: {DISK_ERROR}")),
+        "{name} in\n{output}"
     );
     let mut session = Session::open(server.address());
-    assert!((0..NODES).all(|number| session.exists(&node(number), false).is_ok()));
+    assert_has_all_nodes(&mut session);
 }
 
 /// Starts three members, each with its own in-memory disk.
-fn members() -> Vec<Server> {
+fn start_members() -> Vec<Server> {
     let mut settings = Settings::new()
         .disk_mib(DISK_MIB)
         .line("initLimit", 20)
@@ -186,20 +203,21 @@ fn members() -> Vec<Server> {
         let address = format!("127.0.0.1:{}:{}", free_address().port(), free_address().port());
         settings = settings.line(&format!("server.{member}"), address);
     }
-    let member = |id: usize| {
+
+    let mut members = Vec::new();
+    for id in 1..=3 {
         let mut server = Server::prepare(&under_test(), settings.clone());
         fs::write(server.data_dir_from_here().join("myid"), format!("{id}\n")).expect("its directory is ours");
         server.spawn().expect("it starts");
-        server
-    };
-    let mut members: Vec<Server> = (1..=3).map(member).collect();
+        members.push(server);
+    }
     for member in &mut members {
         member.wait_until_serving().expect("it serves");
     }
     members
 }
 
-fn leads(server: &Server) -> bool {
+fn is_leader(server: &Server) -> bool {
     ask(server.address(), "srvr").is_ok_and(|answer| answer.contains("Mode: leader"))
 }
 
@@ -207,47 +225,47 @@ fn leads(server: &Server) -> bool {
 /// them from disk.
 #[test]
 fn a_leader_with_an_unreadable_page_syncs_a_learner_and_keeps_serving() {
-    let mut members = members();
-    let learner = members.iter().position(|member| !leads(member)).expect("one leads");
+    let mut members = start_members();
+    let learner = members.iter().position(|member| !is_leader(member)).expect("one leads");
     create(&mut Session::open(members[learner].address()), 0..50);
+
     members[learner].kill();
-    let log = |member: &Server| files(member, "log", "segment.").remove(0);
-    let known: Vec<u64> = members.iter().map(|member| used(&log(member))).collect();
+    let learner_log_ends: Vec<u64> = members.iter().map(|member| used_len(&first_segment(member))).collect();
     let others: Vec<usize> = (0..members.len()).filter(|member| *member != learner).collect();
     create(&mut Session::open(members[others[0]].address()), 50..NODES);
-    for member in others.iter() {
-        members[*member].kill();
+
+    for &member in &others {
+        members[member].kill();
     }
-    for member in others.iter() {
-        members[*member].spawn().expect("it starts");
+    for &member in &others {
+        members[member].spawn().expect("it starts");
     }
-    for member in others.iter() {
-        members[*member].wait_until_serving().expect("it serves");
+    for &member in &others {
+        members[member].wait_until_serving().expect("it serves");
     }
 
     let leader = *others
         .iter()
-        .find(|member| leads(&members[**member]))
+        .find(|member| is_leader(&members[**member]))
         .expect("one of them leads");
     let mut session = Session::open(members[leader].address());
     // Wait until the next segment is fully allocated. A failed allocation would free its space again.
     until("the next segment is allocated", || {
-        let others = files(&members[leader], "log", "")
-            .into_iter()
-            .filter(|path| *path != log(&members[leader]));
-        others
-            .filter_map(|path| path.metadata().ok())
-            .any(|file| file.len() > PAGE && file.blocks() * 512 >= file.len())
+        let current = first_segment(&members[leader]);
+        let log_files = files(&members[leader], "log", "");
+        log_files
+            .iter()
+            .any(|path| *path != current && is_fully_allocated(path))
     });
-    lose_page(
-        &members[leader],
-        &log(&members[leader]),
-        known[leader].next_multiple_of(PAGE) + 10 * PAGE,
-    );
+    // The page has transactions that the learner lacks.
+    let lost_page = learner_log_ends[leader].next_multiple_of(PAGE) + 10 * PAGE;
+    lose_page(&members[leader], &first_segment(&members[leader]), lost_page);
+
     members[learner].restart();
     let mut at_learner = Session::open(members[learner].address());
     at_learner.sync();
-    assert!((0..NODES).all(|number| at_learner.exists(&node(number), false).is_ok()));
+    assert_has_all_nodes(&mut at_learner);
+
     assert_eq!(
         members[leader].ended(),
         None,
@@ -257,7 +275,7 @@ fn a_leader_with_an_unreadable_page_syncs_a_learner_and_keeps_serving() {
         members[leader].log().contains(DISK_ERROR)
     });
     session
-        .set(&node(0), b"it leads on", -1)
+        .set(&node(0), b"it leads on", ANY_VERSION)
         .expect("the same session at the same leader");
-    assert!(leads(&members[leader]));
+    assert!(is_leader(&members[leader]));
 }

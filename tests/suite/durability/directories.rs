@@ -17,6 +17,7 @@ use support::client::{Handshake, Session};
 use support::command::{Finished, run};
 use support::server::{Server, Settings, free_address};
 use support::wait::until;
+use support::wire::create_mode::PERSISTENT;
 
 use crate::command_line::commands::ringkeeper;
 use crate::{start, under_test};
@@ -25,7 +26,7 @@ use crate::{start, under_test};
 const LIMIT: Duration = Duration::from_secs(120);
 
 /// Starts a server with a separate log directory. Returns the server and that directory.
-fn with_log_dir(settings: Settings) -> (Server, PathBuf) {
+fn start_with_log_dir(settings: Settings) -> (Server, PathBuf) {
     let mut server = Server::prepare(&under_test(), settings);
     let log_dir = server.directory().join("log disk");
     server.change_settings(|settings| settings.line("dataLogDir", log_dir.display()));
@@ -33,31 +34,36 @@ fn with_log_dir(settings: Settings) -> (Server, PathBuf) {
     (server, log_dir)
 }
 
-fn put(server: &Server, path: &str) {
-    Session::open(server.address()).create(path, b"", 0).expect("it serves");
+fn create_znode(server: &Server, path: &str) {
+    Session::open(server.address())
+        .create(path, b"", PERSISTENT)
+        .expect("it serves");
 }
 
-fn has(server: &Server, path: &str) -> bool {
+fn has_znode(server: &Server, path: &str) -> bool {
     Session::open(server.address()).exists(path, false).is_ok()
 }
 
 /// Checks that two starts in a row are refused, and returns the output of the second.
-fn refused(server: &mut Server) -> String {
-    let mut said = String::new();
+fn expect_refusal(server: &mut Server) -> String {
+    let mut output = String::new();
     for attempt in ["first", "second"] {
         let before = server.log().len();
         let ended = server.try_restart().expect_err("it must not start without its data");
-        said = server.log()[before..].to_owned();
-        assert!(ended.contains("exit status: 3"), "{attempt} start: {ended}\n{said}");
+        output = server.log()[before..].to_owned();
+        assert!(ended.contains("exit status: 3"), "{attempt} start: {ended}\n{output}");
     }
-    said
+    output
 }
 
 /// Runs the part of a message from `from` (inclusive) to the end of its line, as an operator would paste it.
-fn paste(said: &str, from: &str) {
-    let (_, rest) = said.rsplit_once(from).unwrap_or_else(|| panic!("{from} in\n{said}"));
+fn run_suggestion(output: &str, from: &str) {
+    let (_, rest) = output
+        .rsplit_once(from)
+        .unwrap_or_else(|| panic!("{from} in\n{output}"));
     let line = rest.lines().next().expect("a line");
-    run(Command::new("sh").args(["-c", &format!("{from}{line}")]), LIMIT).expect_success("the suggested command");
+    let command = format!("{from}{line}");
+    run(Command::new("sh").args(["-c", &command]), LIMIT).expect_success("the suggested command");
 }
 
 fn repair(server: &Server, options: &[&str]) -> Finished {
@@ -65,67 +71,102 @@ fn repair(server: &Server, options: &[&str]) -> Finished {
 }
 
 /// Returns the path of the snapshot or log directory `name` under a configured directory.
-fn below(dir: &Path, name: &str) -> PathBuf {
+fn subdirectory(dir: &Path, name: &str) -> PathBuf {
     dir.join("version-2/ringkeeper").join(name)
+}
+
+/// Returns the zxid of the newest complete snapshot in `folder`.
+fn newest_snapshot_zxid(folder: &Path) -> Option<i64> {
+    let zxid_of = |entry: fs::DirEntry| {
+        let name = entry.file_name();
+        let digits = name.to_str()?.strip_prefix("snapshot.")?;
+        i64::from_str_radix(digits, 16).ok()
+    };
+    let entries = fs::read_dir(folder).expect("the test owns it").flatten();
+    entries.filter_map(zxid_of).max()
+}
+
+/// Removes the member list from `settings`.
+fn as_standalone(settings: Settings) -> Settings {
+    settings
+        .without("server.1")
+        .without("server.2")
+        .without("standaloneEnabled")
+}
+
+/// Makes `settings` those of an ensemble whose only member has this `id`.
+fn as_only_member(settings: Settings, id: u32) -> Settings {
+    let address = format!("127.0.0.1:{}:{}", free_address().port(), free_address().port());
+    as_standalone(settings)
+        .line("standaloneEnabled", "false")
+        .line(&format!("server.{id}"), address)
+        .line("initLimit", 10)
+        .line("syncLimit", 5)
 }
 
 #[test]
 fn adding_or_removing_a_log_directory_requires_moving_the_log() {
     let mut server = start(Settings::new());
-    put(&server, "/first");
+    create_znode(&server, "/first");
     server.kill();
+
     let log_dir = server.directory().join("it's new");
     server.change_settings(|settings| settings.line("dataLogDir", log_dir.display()));
-    let said = refused(&mut server);
+    let output = expect_refusal(&mut server);
     assert!(
-        said.contains("and no dataLogDir"),
-        "the message must name the setting to remove: {said}"
+        output.contains("and no dataLogDir"),
+        "the message must name the setting to remove: {output}"
     );
 
     // The first fix: restore the previous setting.
     server.change_settings(|settings| settings.without("dataLogDir"));
     server.restart();
-    assert!(has(&server, "/first"));
-    put(&server, "/second");
+    assert!(has_znode(&server, "/first"));
+    create_znode(&server, "/second");
     server.kill();
 
     // The second fix: move the log.
     server.change_settings(|settings| settings.line("dataLogDir", log_dir.display()));
-    paste(&refused(&mut server), "mv -T ");
+    run_suggestion(&expect_refusal(&mut server), "mv -T ");
     server.restart();
-    assert!(has(&server, "/first") && has(&server, "/second"));
-    put(&server, "/third");
+    assert!(has_znode(&server, "/first"));
+    assert!(has_znode(&server, "/second"));
+    create_znode(&server, "/third");
     server.kill();
 
     server.change_settings(|settings| settings.without("dataLogDir"));
-    let said = refused(&mut server);
+    let output = expect_refusal(&mut server);
     assert!(
-        said.contains(&format!("dataLogDir={}", log_dir.display())),
-        "the message must name the setting to restore: {said}"
+        output.contains(&format!("dataLogDir={}", log_dir.display())),
+        "the message must name the setting to restore: {output}"
     );
-    paste(&said, "mv -T ");
+
+    run_suggestion(&output, "mv -T ");
     server.restart();
-    assert!(has(&server, "/third"));
+    assert!(has_znode(&server, "/third"));
 }
 
 #[test]
 fn a_disk_that_is_not_mounted_yet_prevents_the_start() {
-    let (mut server, log_dir) = with_log_dir(Settings::new());
-    put(&server, "/kept");
+    let (mut server, log_dir) = start_with_log_dir(Settings::new());
+    create_znode(&server, "/kept");
     server.kill();
+
     for dir in [server.data_dir(), log_dir.clone()] {
         let away = dir.with_extension("unmounted");
-        fs::rename(&dir, &away).expect("ours");
-        fs::create_dir(&dir).expect("ours");
-        let said = refused(&mut server);
-        assert!(said.contains("check that the disk is mounted"), "{said}");
+        fs::rename(&dir, &away).expect("the test owns it");
+        fs::create_dir(&dir).expect("the test owns it");
+        let output = expect_refusal(&mut server);
+        assert!(output.contains("check that the disk is mounted"), "{output}");
+
         // A mount would hide the files that the failed starts left.
-        fs::remove_dir_all(&dir).expect("ours");
-        fs::rename(&away, &dir).expect("ours");
+        fs::remove_dir_all(&dir).expect("the test owns it");
+        fs::rename(&away, &dir).expect("the test owns it");
         server.restart();
-        assert!(has(&server, "/kept"));
+        assert!(has_znode(&server, "/kept"));
         server.kill();
     }
+
     // When the directories are swapped, neither holds what it should.
     let data_dir = server.data_dir();
     let swapped = |settings: Settings| {
@@ -134,211 +175,198 @@ fn a_disk_that_is_not_mounted_yet_prevents_the_start() {
             .line("dataLogDir", data_dir.display())
     };
     server.change_settings(swapped);
-    let said = refused(&mut server);
-    let right = format!("to dataDir={} and dataLogDir={}", data_dir.display(), log_dir.display());
-    assert!(said.contains(&right), "{right} in\n{said}");
+
+    let output = expect_refusal(&mut server);
+    let correction = format!("to dataDir={} and dataLogDir={}", data_dir.display(), log_dir.display());
+    assert!(output.contains(&correction), "{correction} in\n{output}");
 }
 
 #[test]
 fn directories_can_be_moved_together_or_symlinked() {
-    let (mut server, log_dir) = with_log_dir(Settings::new());
-    put(&server, "/kept");
+    let (mut server, log_dir) = start_with_log_dir(Settings::new());
+    create_znode(&server, "/kept");
     server.kill();
+
     let data_dir = server.data_dir();
     let home = server.directory().join("moved");
-    fs::create_dir(&home).expect("ours");
-    fs::rename(&data_dir, home.join("data")).expect("ours");
-    fs::rename(&log_dir, home.join("log")).expect("ours");
-    symlink(home.join("data"), &data_dir).expect("ours");
+    fs::create_dir(&home).expect("the test owns it");
+    fs::rename(&data_dir, home.join("data")).expect("the test owns it");
+    fs::rename(&log_dir, home.join("log")).expect("the test owns it");
+    symlink(home.join("data"), &data_dir).expect("the test owns it");
     let moved = home.join("log");
     server.change_settings(|settings| settings.line("dataLogDir", moved.display()));
+
     server.restart();
-    assert!(has(&server, "/kept"));
+    assert!(has_znode(&server, "/kept"));
     server.kill();
 
     // Both settings name the same directory, one of them through a symlink.
     let mut server = start(Settings::new());
-    put(&server, "/kept");
+    create_znode(&server, "/kept");
     server.kill();
-    let name = server.directory().join("name");
-    symlink(server.data_dir(), &name).expect("ours");
-    server.change_settings(|settings| settings.line("dataLogDir", name.display()));
+
+    let link = server.directory().join("name");
+    symlink(server.data_dir(), &link).expect("the test owns it");
+    server.change_settings(|settings| settings.line("dataLogDir", link.display()));
     server.restart();
-    assert!(has(&server, "/kept"));
+    assert!(has_znode(&server, "/kept"));
 }
 
 #[test]
 fn a_log_from_another_server_or_an_older_copy_is_refused() {
-    let (mut server, log_dir) = with_log_dir(Settings::new());
-    let (mut other, other_log_dir) = with_log_dir(Settings::new());
-    put(&server, "/old");
+    let (mut server, log_dir) = start_with_log_dir(Settings::new());
+    let (mut other, other_log_dir) = start_with_log_dir(Settings::new());
+    create_znode(&server, "/old");
     server.kill();
     other.kill();
-    let log = below(&log_dir, "log");
+
+    let log = subdirectory(&log_dir, "log");
     let copy = log.with_extension("copy");
     run(Command::new("cp").arg("-a").args([&log, &copy]), LIMIT).expect_success("cp");
+
     server.restart();
-    put(&server, "/new");
+    create_znode(&server, "/new");
     server.kill();
     server.restart();
     server.kill();
 
     let away = log.with_extension("away");
-    fs::rename(&log, &away).expect("ours");
-    fs::rename(below(&other_log_dir, "log"), &log).expect("ours");
-    let said = refused(&mut server);
-    assert!(said.contains("does not belong to the data"), "{said}");
-    fs::remove_dir_all(&log).expect("ours");
-    fs::rename(&copy, &log).expect("ours");
-    let said = refused(&mut server);
-    assert!(said.contains("the log is an older copy"), "{said}");
-    fs::remove_dir_all(&log).expect("ours");
-    fs::rename(&away, &log).expect("ours");
+    fs::rename(&log, &away).expect("the test owns it");
+    fs::rename(subdirectory(&other_log_dir, "log"), &log).expect("the test owns it");
+    let output = expect_refusal(&mut server);
+    assert!(output.contains("does not belong to the data"), "{output}");
+
+    fs::remove_dir_all(&log).expect("the test owns it");
+    fs::rename(&copy, &log).expect("the test owns it");
+    let output = expect_refusal(&mut server);
+    assert!(output.contains("the log is an older copy"), "{output}");
+
+    fs::remove_dir_all(&log).expect("the test owns it");
+    fs::rename(&away, &log).expect("the test owns it");
     server.restart();
-    assert!(has(&server, "/old") && has(&server, "/new"));
+    assert!(has_znode(&server, "/old"));
+    assert!(has_znode(&server, "/new"));
 }
 
 #[test]
 fn another_members_data_is_refused_but_a_standalone_server_can_become_a_member() {
     let mut server = start(Settings::new());
-    put(&server, "/alone");
+    create_znode(&server, "/alone");
     server.kill();
     let my_id = server.data_dir().join("myid");
-    let alone = |settings: Settings| {
-        settings
-            .without("server.1")
-            .without("server.2")
-            .without("standaloneEnabled")
-    };
-    let member = |id: u32| {
-        let line = format!("127.0.0.1:{}:{}", free_address().port(), free_address().port());
-        let key = format!("server.{id}");
-        move |settings: Settings| {
-            let settings = alone(settings).line("standaloneEnabled", "false").line(&key, line);
-            settings.line("initLimit", 10).line("syncLimit", 5)
-        }
-    };
-    fs::write(&my_id, "1").expect("ours");
-    server.change_settings(member(1));
+
+    fs::write(&my_id, "1").expect("the test owns it");
+    server.change_settings(|settings| as_only_member(settings, 1));
     server.restart();
-    assert!(has(&server, "/alone"));
-    put(&server, "/member");
+    assert!(has_znode(&server, "/alone"));
+    create_znode(&server, "/member");
     server.kill();
 
-    fs::write(&my_id, "2").expect("ours");
-    server.change_settings(member(2));
-    let said = refused(&mut server);
-    assert!(said.contains("holds the data of member 1"), "{said}");
-    let (_, command) = said.rsplit_once("write it back: ").expect("a command");
-    let command = command
-        .split_once("; or better")
-        .map_or(command, |(command, _)| command);
+    fs::write(&my_id, "2").expect("the test owns it");
+    server.change_settings(|settings| as_only_member(settings, 2));
+    let output = expect_refusal(&mut server);
+    assert!(output.contains("holds the data of member 1"), "{output}");
+
+    let (_, command) = output.rsplit_once("write it back: ").expect("a command");
+    let command = match command.split_once("; or better") {
+        Some((first_choice, _)) => first_choice,
+        None => command,
+    };
     run(Command::new("sh").args(["-c", command]), LIMIT).expect_success("the suggested command");
-    server.change_settings(member(1));
+
+    server.change_settings(|settings| as_only_member(settings, 1));
     server.restart();
-    assert!(has(&server, "/member"));
+    assert!(has_znode(&server, "/member"));
     server.kill();
 
-    server.change_settings(alone);
+    server.change_settings(as_standalone);
     server.restart();
-    assert!(has(&server, "/alone") && has(&server, "/member"));
+    assert!(has_znode(&server, "/alone"));
+    assert!(has_znode(&server, "/member"));
 }
 
 #[test]
 fn a_first_start_that_was_interrupted_starts_again() {
-    let (mut server, _) = with_log_dir(Settings::new());
+    let (mut server, _) = start_with_log_dir(Settings::new());
     for after_ms in [0, 5, 10, 20, 40, 80, 160, 320] {
         server.kill();
-        let entries = fs::read_dir(server.directory()).expect("ours").flatten();
+        let entries = fs::read_dir(server.directory()).expect("the test owns it").flatten();
         for dir in entries.map(|entry| entry.path()).filter(|path| path.is_dir()) {
-            fs::remove_dir_all(dir).expect("ours");
+            fs::remove_dir_all(dir).expect("the test owns it");
         }
         server.kill_during_start(Duration::from_millis(after_ms));
         server.restart();
-        put(&server, "/served");
+        create_znode(&server, "/served");
     }
 }
 
 #[test]
 fn a_lost_log_is_abandoned_only_with_accept_loss() {
-    let (mut server, log_dir) = with_log_dir(Settings::new().line("snapCount", 100));
+    let (mut server, log_dir) = start_with_log_dir(Settings::new().line("snapCount", 100));
     let mut session = Session::open(server.address());
-    let mut last = 0;
-    let snapshots = below(&server.data_dir(), "snapshots");
-    let newest = || {
-        let names = fs::read_dir(&snapshots)
-            .expect("ours")
-            .flatten()
-            .map(|entry| entry.file_name());
-        let zxids = names.filter_map(|name| i64::from_str_radix(name.to_str()?.strip_prefix("snapshot.")?, 16).ok());
-        zxids.max()
-    };
+    let snapshots = subdirectory(&server.data_dir(), "snapshots");
+    let mut created = 0;
     until("a snapshot is written", || {
-        last += 1;
-        session.create(&format!("/node{last}"), b"", 0).expect("it serves");
-        newest().is_some()
+        created += 1;
+        session
+            .create(&format!("/node{created}"), b"", PERSISTENT)
+            .expect("it serves");
+        newest_snapshot_zxid(&snapshots).is_some()
     });
-    session.create("/lost", b"", 0).expect("it serves");
+
+    session.create("/lost", b"", PERSISTENT).expect("it serves");
     let seen = session.last_zxid;
     server.kill();
-    let kept = newest().expect("it is there");
+    let kept = newest_snapshot_zxid(&snapshots).expect("it is there");
     assert!(kept < seen);
-    let log = below(&log_dir, "log");
-    let lost = log.with_extension("lost");
-    fs::rename(&log, &lost).expect("ours");
 
-    let said = refused(&mut server);
-    assert!(
-        said.contains(&format!("ringkeeper repair {}", server.config_path().display())),
-        "{said}"
-    );
-    let asked = repair(&server, &[]);
-    assert_eq!(asked.status.code(), Some(1), "{}{}", asked.stdout, asked.stderr);
-    assert!(
-        asked
-            .stdout
-            .contains(&format!("every transaction after zxid 0x{kept:x}")),
-        "{}",
-        asked.stdout
-    );
-    assert!(
-        asked.stderr.contains("--accept-loss") && asked.stderr.contains("nothing was changed"),
-        "{}",
-        asked.stderr
-    );
-    refused(&mut server);
+    let log = subdirectory(&log_dir, "log");
+    let lost = log.with_extension("lost");
+    fs::rename(&log, &lost).expect("the test owns it");
+
+    let output = expect_refusal(&mut server);
+    let suggestion = format!("ringkeeper repair {}", server.config_path().display());
+    assert!(output.contains(&suggestion), "{output}");
+
+    let preview = repair(&server, &[]);
+    let loss = format!("every transaction after zxid 0x{kept:x}");
+    assert_eq!(preview.status.code(), Some(1), "{preview:?}");
+    assert!(preview.stdout.contains(&loss), "{preview:?}");
+    assert!(preview.stderr.contains("--accept-loss"), "{preview:?}");
+    assert!(preview.stderr.contains("nothing was changed"), "{preview:?}");
+    expect_refusal(&mut server);
 
     repair(&server, &["--accept-loss"]).expect_success("repair");
-    assert_eq!(
-        repair(&server, &["--accept-loss"]).status.code(),
-        Some(1),
-        "there is nothing to repair any more"
-    );
+    let repeated = repair(&server, &["--accept-loss"]);
+    assert_eq!(repeated.status.code(), Some(1), "there is nothing to repair any more");
     server.restart();
+
     // A client that has seen lost transactions can reconnect, and no zxid that it has seen is reused.
-    let again = Handshake {
+    let handshake = Handshake {
         last_zxid_seen: seen,
         ..Handshake::default()
     };
-    let mut session = Session::handshake(server.address(), &again).expect("the client is accepted");
+    let mut session = Session::handshake(server.address(), &handshake).expect("the client is accepted");
     assert!(session.exists("/node1", false).is_ok());
     assert!(session.exists("/lost", false).is_err());
-    session.create("/after", b"", 0).expect("it serves");
-    let made = session.exists("/after", false).expect("just made").czxid;
+
+    session.create("/after", b"", PERSISTENT).expect("it serves");
+    let zxid = session.exists("/after", false).expect("just made").czxid;
     assert!(
-        made > seen,
-        "zxid 0x{made:x} is reused: zxids up to 0x{seen:x} were issued before"
+        zxid > seen,
+        "zxid 0x{zxid:x} is reused: zxids up to 0x{seen:x} were issued before"
     );
+
     server.kill();
     server.restart();
-    assert!(has(&server, "/after"));
+    assert!(has_znode(&server, "/after"));
     server.kill();
 
     // The lost disk returns, but its log has diverged from the current history.
-    fs::remove_dir_all(&log).expect("ours");
-    fs::rename(&lost, &log).expect("ours");
-    let said = refused(&mut server);
-    assert!(said.contains("does not belong to the data"), "{said}");
+    fs::remove_dir_all(&log).expect("the test owns it");
+    fs::rename(&lost, &log).expect("the test owns it");
+    let output = expect_refusal(&mut server);
+    assert!(output.contains("does not belong to the data"), "{output}");
 }
 
 #[test]
@@ -347,9 +375,10 @@ fn repairing_a_missing_directory_changes_nothing() {
     server.kill_during_start(Duration::ZERO);
     let _ = fs::remove_dir_all(server.data_dir());
     assert_eq!(repair(&server, &["--accept-loss"]).status.code(), Some(1));
+
     server.restart();
     let mut session = Session::open(server.address());
-    session.create("/first", b"", 0).expect("it serves");
+    session.create("/first", b"", PERSISTENT).expect("it serves");
     assert!(
         session.last_zxid < 10,
         "0x{:x}: a server that lost nothing must not skip zxids",
@@ -359,18 +388,21 @@ fn repairing_a_missing_directory_changes_nothing() {
 
 #[test]
 fn a_complete_log_is_enough_without_the_data_directory() {
-    let (mut server, _) = with_log_dir(Settings::new());
-    put(&server, "/kept");
+    let (mut server, _) = start_with_log_dir(Settings::new());
+    create_znode(&server, "/kept");
     server.kill();
-    fs::remove_dir_all(server.data_dir()).expect("ours");
-    refused(&mut server);
+    fs::remove_dir_all(server.data_dir()).expect("the test owns it");
+
+    expect_refusal(&mut server);
     assert_eq!(repair(&server, &[]).status.code(), Some(1));
+
     let repaired = repair(&server, &["--accept-loss"]).expect_success("repair");
     assert!(
         repaired.stdout.contains("the log is complete from its beginning"),
         "{}",
         repaired.stdout
     );
+
     server.restart();
-    assert!(has(&server, "/kept"));
+    assert!(has_znode(&server, "/kept"));
 }

@@ -8,7 +8,8 @@ use support::client::{Handshake, Received, Session};
 use support::four_letter::metric;
 use support::server::Settings;
 use support::wait::until;
-use support::wire::{Writer, code, opcode};
+use support::wire::create_mode::{EPHEMERAL, PERSISTENT};
+use support::wire::{self, ANY_VERSION, Writer, code, opcode, record};
 
 use crate::requests::layouts::on_each_layout;
 use crate::start;
@@ -16,33 +17,47 @@ use crate::start;
 /// The length of a value. A few such values fill one of the short segments used in tests.
 const LARGE: usize = 900_000;
 
-const EPHEMERAL: i32 = 1;
+/// Returns the value of the znode `/n<number>`.
+fn value(number: usize) -> Vec<u8> {
+    vec![number as u8; 100_000]
+}
+
+/// Sends batches of `setData` requests without waiting in between, and checks that each succeeds.
+fn write_in_batches(session: &mut Session, request: &[u8], layout: &str) {
+    const BATCHES: usize = 5;
+    const BATCH_LEN: usize = 12;
+    for _ in 0..BATCHES {
+        let mut xids = Vec::new();
+        for _ in 0..BATCH_LEN {
+            xids.push(session.send(opcode::SET_DATA, request));
+        }
+        for xid in xids {
+            let reply = session.receive_reply().expect(layout);
+            assert_eq!(reply.xid, xid, "{layout}");
+            assert_eq!(reply.err, code::OK, "{layout}");
+        }
+    }
+}
 
 #[test]
 fn writes_wait_while_a_segment_is_made() {
     on_each_layout(|layout, settings| {
         let server = start(settings);
-        Session::open(server.address()).create("/large", b"", 0).unwrap();
-        let body = Writer::new()
-            .string("/large")
-            .buffer(Some(&vec![7; LARGE]))
-            .int(-1)
-            .done();
+        Session::open(server.address())
+            .create("/large", b"", PERSISTENT)
+            .unwrap();
+        let request = record::set_data("/large", &vec![7; LARGE], ANY_VERSION);
+
+        // More than two segments' worth of data is outstanding at once.
         thread::scope(|scope| {
             for _ in 0..4 {
                 scope.spawn(|| {
                     let mut session = Session::open(server.address());
-                    // More than two segments' worth of data is outstanding at once.
-                    for _ in 0..5 {
-                        let asked: Vec<i32> = (0..12).map(|_| session.send(opcode::SET_DATA, &body)).collect();
-                        for xid in asked {
-                            let reply = session.receive_reply().expect(layout);
-                            assert_eq!((reply.xid, reply.err), (xid, code::OK), "{layout}");
-                        }
-                    }
+                    write_in_batches(&mut session, &request, layout);
                 });
             }
         });
+
         assert_eq!(metric(server.address(), "zk_log_has_room"), 1, "{layout}");
     });
 }
@@ -50,7 +65,7 @@ fn writes_wait_while_a_segment_is_made() {
 /// Creates `/n<number>`, starting at `first`, until a create is refused. Returns the number of the refused one.
 fn write_until_refused(session: &mut Session, first: usize) -> usize {
     for number in first..first + 1000 {
-        match session.create(&format!("/n{number}"), &vec![number as u8; 100_000], 0) {
+        match session.create(&format!("/n{number}"), &value(number), PERSISTENT) {
             Ok(_) => {}
             Err(code::SYSTEM_ERROR) => return number,
             Err(other) => panic!("/n{number} was refused with {other}"),
@@ -62,7 +77,7 @@ fn write_until_refused(session: &mut Session, first: usize) -> usize {
 fn assert_holds(session: &mut Session, count: usize) {
     for number in 0..count {
         let (data, _) = session.get(&format!("/n{number}"), false).expect("it was acknowledged");
-        assert_eq!(data, Some(vec![number as u8; 100_000]));
+        assert_eq!(data, Some(value(number)));
     }
 }
 
@@ -73,6 +88,7 @@ fn full_disk_refuses_writes_serves_reads_and_recovers() {
         let mut server = start(settings.disk_mib(64).line("ringkeeper.dataMemoryMb", 0));
         let ballast = server.data_dir_from_here().join("ballast");
         fs::write(&ballast, vec![0; 25 << 20]).expect("the disk has this much");
+
         let mut session = Session::open(server.address());
         let refused = write_until_refused(&mut session, 0);
         assert!(
@@ -80,17 +96,14 @@ fn full_disk_refuses_writes_serves_reads_and_recovers() {
             "{layout}: refused {refused} though two segments hold more"
         );
         assert_eq!(metric(server.address(), "zk_log_has_room"), 0, "{layout}");
-        assert!(
-            metric(server.address(), "zk_writes_refused_no_space_count") > 0,
-            "{layout}"
-        );
+        let refusals = metric(server.address(), "zk_writes_refused_no_space_count");
+        assert!(refusals > 0, "{layout}");
+
         assert_holds(&mut session, refused);
         session.sync();
-        assert_eq!(session.delete("/n0", -1), Err(code::SYSTEM_ERROR), "{layout}");
-        assert_eq!(
-            Session::handshake(server.address(), &Handshake::default()).unwrap_err(),
-            Received::Closed
-        );
+        assert_eq!(session.delete("/n0", ANY_VERSION), Err(code::SYSTEM_ERROR), "{layout}");
+        let new_session = Session::handshake(server.address(), &Handshake::default());
+        assert_eq!(new_session.unwrap_err(), Received::Closed);
 
         fs::remove_file(&ballast).expect("it is ours");
         until("writes are accepted again", || {
@@ -103,9 +116,10 @@ fn full_disk_refuses_writes_serves_reads_and_recovers() {
             "{layout}"
         );
         session
-            .create(&format!("/n{refused}"), &vec![refused as u8; 100_000], 0)
+            .create(&format!("/n{refused}"), &value(refused), PERSISTENT)
             .expect(layout);
         Session::open(server.address()).close();
+
         server.kill();
         server.restart();
         let mut session = session.reattach(server.address()).expect("sessions survive a crash");
@@ -118,24 +132,27 @@ fn many_sessions_that_expire_at_once_are_all_closed() {
     /// Closing this many sessions lists more paths than may be queued for the log at once.
     const SESSIONS: usize = 800;
     const EPHEMERALS: usize = 20;
+
     let mut server = start(Settings::new());
     let handshake = Handshake {
         timeout_ms: 6_000,
         ..Handshake::default()
     };
     let name = "e".repeat(1000);
+
     for number in 0..SESSIONS {
         let mut session = Session::handshake(server.address(), &handshake).expect("it grants sessions");
-        let mut multi = Writer::new();
+        let mut creates = Vec::new();
         for ephemeral in 0..EPHEMERALS {
             let path = format!("/{name}{number}-{ephemeral}");
-            multi = multi.int(opcode::CREATE).byte(0).int(-1);
-            multi = multi.string(&path).buffer(None).open_acl().int(EPHEMERAL);
+            let create = Writer::new().string(&path).buffer(None).open_acl().int(EPHEMERAL);
+            creates.push((opcode::CREATE, create.done()));
         }
         session
-            .call(opcode::MULTI, &multi.int(-1).byte(1).int(-1).done())
+            .call(opcode::MULTI, &wire::multi(creates))
             .expect("all paths are new");
     }
+
     // After a restart, all sessions start their full timeout at the same time.
     server.kill();
     server.restart();
@@ -144,6 +161,7 @@ fn many_sessions_that_expire_at_once_are_all_closed() {
         witness.call(opcode::PING, &[]).expect("the server is running");
         metric(server.address(), "zk_global_sessions") == 1
     });
+
     assert_eq!(metric(server.address(), "zk_ephemerals_count"), 0);
     assert_eq!(witness.children("/", false).unwrap(), ["zookeeper"]);
 }

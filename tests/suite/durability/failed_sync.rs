@@ -1,4 +1,5 @@
-//! A sync of the log fails in a running server. The write must not be acknowledged, and the server must exit with code 1.
+//! A sync of the log fails in a running server. The write must not be acknowledged, and the server must exit with code
+//! 1.
 //!
 //! A disk that fails is tested on each driver. On epoll, syncs are ordinary system calls, so strace can also make a
 //! single one fail, which shows that it is not retried. An interrupted write, in contrast, is retried.
@@ -13,8 +14,9 @@ use support::driver::Driver;
 use support::needs;
 use support::on_each_driver;
 use support::server::{Kind, Server, Settings};
-use support::wait::until;
-use support::wire::{Writer, opcode};
+use support::wait;
+use support::wire::create_mode::PERSISTENT;
+use support::wire::{ANY_VERSION, code, opcode, record};
 
 use crate::command_line::commands::binary;
 
@@ -24,33 +26,23 @@ const STRATEGIES: [&str; 2] = ["buffered", "blocking"];
 /// Starts a server, and returns it with a session that has created `/kept`.
 fn start(settings: Settings, strategy: &str) -> (Server, Session) {
     println!("strategy {strategy}");
-    let server = Server::start(
-        &Kind::Ringkeeper(binary()),
-        settings.property("ringkeeper.log.strategy", strategy),
-    );
+    let settings = settings.property("ringkeeper.log.strategy", strategy);
+    let server = Server::start(&Kind::Ringkeeper(binary()), settings);
     let mut session = Session::open(server.address());
-    session.create("/kept", b"before", 0).expect("the disk works");
+    session.create("/kept", b"before", PERSISTENT).expect("the disk works");
     (server, session)
 }
 
 /// Sends a write, and checks that the server exits without acknowledging it.
 fn write_and_expect_exit(server: &mut Server, session: &mut Session) {
-    let reply = session.try_call(
-        opcode::SET_DATA,
-        &Writer::new().string("/kept").buffer(Some(b"after")).int(-1).done(),
-    );
-    assert!(
-        !reply.is_ok_and(|reply| reply.err == 0),
-        "the write was acknowledged\n{}",
-        server.log()
-    );
-    let mut status = None;
-    until("the server exits", || {
-        status = server.ended();
-        status.is_some()
-    });
+    let request = record::set_data("/kept", b"after", ANY_VERSION);
+    let reply = session.try_call(opcode::SET_DATA, &request);
+    let is_acknowledged = reply.is_ok_and(|reply| reply.err == code::OK);
+    assert!(!is_acknowledged, "the write was acknowledged\n{}", server.log());
+
+    let status = wait::value("the server exits", || server.ended());
     let log = server.log();
-    assert_eq!(status.and_then(|status| status.code()), Some(1), "{log}");
+    assert_eq!(status.code(), Some(1), "{log}");
     assert!(log.contains("a failed sync cannot be retried safely"), "{log}");
 }
 
@@ -58,17 +50,15 @@ on_each_driver!(a_disk_that_fails_stops_the_server);
 
 fn a_disk_that_fails_stops_the_server(driver: Driver) {
     for strategy in STRATEGIES.into_iter().chain(["direct-dsync"]) {
-        let (mut server, mut session) = start(
-            Settings::new().driver(driver).file_system(FileSystem::Ext4, 512),
-            strategy,
-        );
+        let settings = Settings::new().driver(driver).file_system(FileSystem::Ext4, 512);
+        let (mut server, mut session) = start(settings, strategy);
         server.disk().expect("it has its own").fail();
         write_and_expect_exit(&mut server, &mut session);
     }
 }
 
-/// Attaches strace, which injects `fault` into the calls of `system_call` on the server's first segment. It ends with the
-/// server, and records the calls in the file `trace` in the server's directory.
+/// Attaches strace, which injects `fault` into the calls of `system_call` on the server's first segment. It ends with
+/// the server, and records the calls in the file `trace` in the server's directory.
 fn inject(server: &Server, system_call: &str, fault: &str) -> Child {
     let log_dir = fs::canonicalize(server.data_dir().join("version-2/ringkeeper/log")).expect("it has a log");
     let segments = fs::read_dir(log_dir)
@@ -78,29 +68,23 @@ fn inject(server: &Server, system_call: &str, fault: &str) -> Child {
         .filter(|path| path.to_string_lossy().contains("/segment."))
         .min()
         .expect("it has one");
+
     let mut strace = needs::program("strace");
-    strace.args([
-        "-f",
-        "-e",
-        &format!("trace={system_call}"),
-        "-e",
-        &format!("inject={system_call}:{fault}"),
-    ]);
-    strace
-        .arg("-o")
-        .arg(server.directory().join("trace"))
-        .arg("-P")
-        .arg(first);
+    strace.arg("-f");
+    strace.args(["-e", &format!("trace={system_call}")]);
+    strace.args(["-e", &format!("inject={system_call}:{fault}")]);
+    strace.arg("-o").arg(server.directory().join("trace"));
+    strace.arg("-P").arg(first);
     strace.args(["-p", &server.process_id().expect("it runs").to_string()]);
     let mut strace = strace
         .stderr(Stdio::piped())
         .spawn()
         .expect("tests/setup installs strace");
+
     // The pipe stays open, because strace also reports each new thread.
     let mut message = String::new();
-    BufReader::new(strace.stderr.as_mut().expect("it is piped"))
-        .read_line(&mut message)
-        .expect("it is text");
+    let mut messages = BufReader::new(strace.stderr.as_mut().expect("it is piped"));
+    messages.read_line(&mut message).expect("it is text");
     assert!(message.contains("attached"), "{message}");
     strace
 }
@@ -132,18 +116,19 @@ fn an_interrupted_write_is_retried() {
         let settings = Settings::new().driver(Driver::Epoll);
         // strace counts the calls of each thread, and this layout makes all direct writes on one.
         let settings = settings.property("ringkeeper.layout", format!("serve+replica={cpu}/log={cpu}"));
+
         let (mut server, mut session) = start(settings, strategy);
         let mut strace = inject(&server, "pwrite64", &format!("{fault}:when=1"));
-        session.create("/retried", b"", 0).expect(fault);
+        session.create("/retried", b"", PERSISTENT).expect(fault);
+
         server.kill();
         strace.wait().expect("strace ends with the server");
         let trace = fs::read_to_string(server.directory().join("trace")).expect("strace has written it");
         assert!(trace.contains("INJECTED"), "{trace}");
+
         server.restart();
-        assert!(
-            Session::open(server.address()).exists("/retried", false).is_ok(),
-            "{fault}"
-        );
+        let retried = Session::open(server.address()).exists("/retried", false);
+        assert!(retried.is_ok(), "{fault}");
     }
 }
 

@@ -10,7 +10,8 @@ use support::ensemble::{self, Ensemble};
 use support::four_letter::metric;
 use support::server::{Server, Settings};
 use support::wait::until;
-use support::wire::code;
+use support::wire::create_mode::PERSISTENT;
+use support::wire::{ANY_VERSION, code};
 
 use crate::requests::layouts::on_each_layout;
 use crate::{start, under_test};
@@ -19,6 +20,8 @@ use crate::{start, under_test};
 const DISK_MIB: u64 = 320;
 
 const VALUE_LEN: usize = 60_000;
+/// The number of znodes that a test creates before it fills the disk.
+const INITIAL_NODES: usize = 50;
 
 fn path(number: usize) -> String {
     format!("/n{number}")
@@ -30,16 +33,16 @@ fn value(number: usize) -> Vec<u8> {
 
 /// Returns settings with short segments, so that a few writes fill one.
 fn settings(system: FileSystem) -> Settings {
-    let settings = Settings::new()
+    Settings::new()
         .property("jute.maxbuffer", 65_536)
-        .property("ringkeeper.log.segmentSizeKb", 2048);
-    settings.file_system(system, DISK_MIB)
+        .property("ringkeeper.log.segmentSizeKb", 2048)
+        .file_system(system, DISK_MIB)
 }
 
 /// Creates znodes, numbered from `first`, until a create is rejected. Returns the number of the rejected one.
 fn write_until_refused(session: &mut Session, first: usize) -> usize {
     for number in first..first + 1000 {
-        match session.create(&path(number), &value(number), 0) {
+        match session.create(&path(number), &value(number), PERSISTENT) {
             Ok(_) => {}
             Err(code::SYSTEM_ERROR) => return number,
             Err(other) => panic!("{} was refused with {other}", path(number)),
@@ -55,9 +58,19 @@ fn assert_holds(session: &mut Session, count: usize) {
     }
 }
 
-fn crash(server: &mut Server) {
+fn create_initial_nodes(session: &mut Session) {
+    for number in 0..INITIAL_NODES {
+        session
+            .create(&path(number), &value(number), PERSISTENT)
+            .expect("there is room");
+    }
+}
+
+/// Kills and restarts the server, and returns the resumed session.
+fn crash_and_resume(server: &mut Server, session: &Session) -> Session {
     server.kill();
     server.restart();
+    session.reattach(server.address()).expect("sessions survive a crash")
 }
 
 /// A full btrfs used to stop the server and prevent its restart, and on ext3 the server never started.
@@ -67,24 +80,19 @@ fn a_full_disk_refuses_writes_and_keeps_acknowledged_data_on_every_file_system()
         println!("{system:?}");
         let mut server = start(settings(system));
         let mut session = Session::open(server.address());
-        for number in 0..50 {
-            drop(session.create(&path(number), &value(number), 0).expect("there is room"));
-        }
+        create_initial_nodes(&mut session);
+        // A ramfs has no size limit, so it cannot be filled.
         if system == FileSystem::Ramfs {
-            crash(&mut server);
-            assert_holds(
-                &mut session.reattach(server.address()).expect("sessions survive a crash"),
-                50,
-            );
+            assert_holds(&mut crash_and_resume(&mut server, &session), INITIAL_NODES);
             continue;
         }
+
         let ballast = server.disk().expect("it has its own").fill();
-        let refused = write_until_refused(&mut session, 50);
+        let refused = write_until_refused(&mut session, INITIAL_NODES);
         assert!(refused < 200, "{refused}");
         assert_holds(&mut session, refused);
 
-        crash(&mut server);
-        let mut session = session.reattach(server.address()).expect("sessions survive a crash");
+        let mut session = crash_and_resume(&mut server, &session);
         assert_holds(&mut session, refused);
         let refused = write_until_refused(&mut session, refused);
 
@@ -93,37 +101,35 @@ fn a_full_disk_refuses_writes_and_keeps_acknowledged_data_on_every_file_system()
             metric(server.address(), "zk_log_has_room") == 1
         });
         session
-            .create(&path(refused), &value(refused), 0)
+            .create(&path(refused), &value(refused), PERSISTENT)
             .expect("there is room");
-        crash(&mut server);
-        assert_holds(
-            &mut session.reattach(server.address()).expect("sessions survive a crash"),
-            refused + 1,
-        );
+        assert_holds(&mut crash_and_resume(&mut server, &session), refused + 1);
     }
 }
 
 /// Regression: the disk rejected direct writes of 4 KiB, so the server could not create its log.
 #[test]
 fn a_disk_with_large_sectors_is_written_through_the_page_cache() {
-    let mut server = Server::prepare(
-        &under_test(),
-        settings(FileSystem::XfsLargeSectors).line("snapCount", 10),
-    );
+    let settings = settings(FileSystem::XfsLargeSectors).line("snapCount", 10);
+    let mut server = Server::prepare(&under_test(), settings);
     let mut count = 0;
     for strategy in ["auto", "direct", "direct-dsync", "mapped"] {
         server.change_settings(|settings| settings.property("ringkeeper.log.strategy", strategy));
         server.restart();
         let mut session = Session::open(server.address());
         assert_holds(&mut session, count);
+
         // This is more than a segment holds.
         for number in count..count + 40 {
-            session.create(&path(number), &value(number), 0).expect(strategy);
+            session
+                .create(&path(number), &value(number), PERSISTENT)
+                .expect(strategy);
         }
         count += 40;
         server.wait_for_log("snapshot written");
         server.kill();
     }
+
     server.restart();
     assert_holds(&mut Session::open(server.address()), count);
     let log = server.wait_for_log("O_DIRECT is not available");
@@ -135,27 +141,28 @@ fn a_disk_with_large_sectors_is_written_through_the_page_cache() {
 fn a_snapshotted_btrfs_fills_up_and_recovers() {
     let mut server = start(settings(FileSystem::Btrfs));
     let mut session = Session::open(server.address());
-    for number in 0..50 {
-        drop(session.create(&path(number), &value(number), 0).expect("there is room"));
-    }
+    create_initial_nodes(&mut session);
+
     let disk = server.disk().expect("it has its own");
     disk.run(r#"btrfs -q subvolume snapshot "$1" "$1/snapshot""#);
     let ballast = disk.fill();
     until("it sees that the disk is full", || {
         metric(server.address(), "zk_log_has_room") == 0
     });
-    assert_eq!(session.create(&path(50), b"", 0), Err(code::SYSTEM_ERROR));
-    assert_holds(&mut session, 50);
+    assert_eq!(
+        session.create(&path(INITIAL_NODES), b"", PERSISTENT),
+        Err(code::SYSTEM_ERROR)
+    );
+    assert_holds(&mut session, INITIAL_NODES);
+
     fs::remove_file(&ballast).expect("it is ours");
     until("writes are accepted again", || {
         metric(server.address(), "zk_log_has_room") == 1
     });
-    session.create(&path(50), &value(50), 0).expect("there is room");
-    crash(&mut server);
-    assert_holds(
-        &mut session.reattach(server.address()).expect("sessions survive a crash"),
-        51,
-    );
+    session
+        .create(&path(INITIAL_NODES), &value(INITIAL_NODES), PERSISTENT)
+        .expect("there is room");
+    assert_holds(&mut crash_and_resume(&mut server, &session), INITIAL_NODES + 1);
 }
 
 /// A server that allowed 50 MB requests used to need 764 MiB of disk to start.
@@ -168,34 +175,29 @@ fn requests_longer_than_a_segment_are_accepted_on_a_small_volume() {
             .file_system(FileSystem::Ext4, 512);
         let mut server = start(settings);
         let mut session = Session::open(server.address());
-        session.create("/small", b"before", 0).expect(layout);
-        session.create("/long", &vec![7; LONG], 0).expect(layout);
+        session.create("/small", b"before", PERSISTENT).expect(layout);
+        session.create("/long", &vec![7; LONG], PERSISTENT).expect(layout);
+
         thread::scope(|scope| {
             for writer in 0..3 {
                 let mut session = Session::open(server.address());
                 scope.spawn(move || {
-                    session.set("/small", b"beside", -1).expect(layout);
+                    session.set("/small", b"beside", ANY_VERSION).expect(layout);
                     session
-                        .create(&format!("/long-{writer}"), &vec![writer; LONG / 4], 0)
+                        .create(&format!("/long-{writer}"), &vec![writer; LONG / 4], PERSISTENT)
                         .expect(layout);
                 });
             }
         });
-        crash(&mut server);
-        let mut session = session.reattach(server.address()).expect("sessions survive a crash");
-        assert!(
-            session.get("/long", false).expect(layout).0 == Some(vec![7; LONG]),
-            "{layout}"
-        );
-        assert_eq!(
-            session.get("/small", false).expect(layout).0,
-            Some(b"beside".to_vec()),
-            "{layout}"
-        );
-        assert!(
-            (0..3).all(|writer| session.exists(&format!("/long-{writer}"), false).is_ok()),
-            "{layout}"
-        );
+
+        let mut session = crash_and_resume(&mut server, &session);
+        let (long, _) = session.get("/long", false).expect(layout);
+        assert!(long == Some(vec![7; LONG]), "{layout}");
+        let (small, _) = session.get("/small", false).expect(layout);
+        assert_eq!(small, Some(b"beside".to_vec()), "{layout}");
+        for writer in 0..3 {
+            assert!(session.exists(&format!("/long-{writer}"), false).is_ok(), "{layout}");
+        }
     });
 }
 
@@ -205,20 +207,19 @@ fn a_member_answers_reads_while_its_disk_stalls() {
     for strategy in ["auto", "buffered"] {
         let settings = ensemble::Settings::new()
             .disks_that_stall()
-            .line("ringkeeper.log.strategy", strategy);
-        let ensemble = Ensemble::start(
-            &[under_test(), under_test(), under_test()],
-            settings.line("ringkeeper.layout", "single"),
-        );
+            .line("ringkeeper.log.strategy", strategy)
+            .line("ringkeeper.layout", "single");
+        let ensemble = Ensemble::start(&[under_test(), under_test(), under_test()], settings);
         let leader = ensemble.wait_for_agreement();
         let follower = (leader + 1) % 3;
         let mut writer = ensemble.session(leader);
         let mut reader = ensemble.session(follower);
+
         let _stall = ensemble.stall_disk(follower);
         // The member relies on its last fast sync for this long.
         thread::sleep(Duration::from_secs(1));
         for number in 0..3 {
-            writer.create(&path(number), b"", 0).expect("two disks work");
+            writer.create(&path(number), b"", PERSISTENT).expect("two disks work");
             until("the follower has the znode", || {
                 reader.exists(&path(number), false).is_ok()
             });

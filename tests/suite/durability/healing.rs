@@ -10,32 +10,39 @@ use std::process::Command;
 
 use support::ensemble::{Ensemble, Settings};
 use support::four_letter::ask;
+use support::http;
 use support::server::Kind;
+use support::wire::create_mode::PERSISTENT;
 
-/// The log lines of a member that finds damage at startup, that has healed, and that has no leader to heal from.
+use self::image::{BLOCK, Image};
+use crate::command_line::commands;
+
+/// The log line of a member that finds damage at startup.
 const DAMAGED: &str = "this member's data is damaged: ";
+/// The log line of a member that has healed.
 const HEALED: &str = "healed: ";
+/// The log line of a member that has no leader to heal from.
 const WAITING: &str = "have not elected a leader from which it could fetch";
 
 fn ringkeeper() -> Kind {
     Kind::Ringkeeper(env!("CARGO_BIN_EXE_ringkeeper").into())
 }
 
-fn three() -> [Kind; 3] {
-    [(); 3].map(|()| ringkeeper())
+fn three_members() -> [Kind; 3] {
+    [ringkeeper(), ringkeeper(), ringkeeper()]
 }
 
 /// Returns settings with the smallest log segments, and with which only a killed leader is replaced.
 fn settings() -> Settings {
-    let settings = Settings::new()
+    Settings::new()
         .line("syncLimit", 120)
-        .line("ringkeeper.suspectAfterMs", 20_000);
-    settings
+        .line("ringkeeper.suspectAfterMs", 20_000)
         .property("jute.maxbuffer", 8192)
         .property("ringkeeper.log.segmentSizeKb", 1152)
 }
 
-fn base(ensemble: &Ensemble, index: usize) -> PathBuf {
+/// Returns the directory below which a member stores its log, snapshots and registers.
+fn storage_dir(ensemble: &Ensemble, index: usize) -> PathBuf {
     ensemble.member(index).data_dir_from_here().join("version-2/ringkeeper")
 }
 
@@ -46,23 +53,26 @@ fn first_segment(dir: &Path) -> PathBuf {
 /// Overwrites the first block of records in a member's log, and returns the damaged file's contents.
 fn damage_log(ensemble: &Ensemble, index: usize) -> Vec<u8> {
     // A ZooKeeper leader may send a snapshot to a new member, which begins a new generation.
-    let paths = ["history-1", "log"].map(|name| first_segment(&base(ensemble, index).join(name)));
+    let paths = ["history-1", "log"].map(|name| first_segment(&storage_dir(ensemble, index).join(name)));
     let path = paths
         .into_iter()
         .find(|path| path.exists())
         .expect("the member has a log");
     let mut bytes = fs::read(&path).expect("the member has a log");
-    bytes[4096..8192].fill(0);
+    bytes[BLOCK..2 * BLOCK].fill(0);
     fs::write(&path, &bytes).expect("the file is ours");
     bytes
 }
 
 /// Returns three members of which the last has missed the creation of `/kept`. All have stopped.
 fn stopped_with_one_behind(settings: Settings) -> Ensemble {
-    let mut ensemble = Ensemble::start(&three(), settings);
+    let mut ensemble = Ensemble::start(&three_members(), settings);
     ensemble.kill(2);
     ensemble.wait_for_leader();
-    ensemble.session(0).create("/kept", b"value", 0).expect("it serves");
+    ensemble
+        .session(0)
+        .create("/kept", b"value", PERSISTENT)
+        .expect("it serves");
     for index in [0, 1] {
         ensemble.terminate(index);
     }
@@ -73,16 +83,9 @@ fn stopped_with_one_behind(settings: Settings) -> Ensemble {
 fn spawn_damaged(ensemble: &mut Ensemble, index: usize) {
     let before = ensemble.member(index).log().len();
     ensemble.spawn(index);
-    ensemble.wait_for("election", |ensemble| {
-        ensemble.member(index).log()[before..]
-            .contains("looking for a leader")
-            .then_some(())
-    });
-    assert!(
-        ensemble.member(index).log()[before..].contains(DAMAGED),
-        "{}",
-        ensemble.logs()
-    );
+    let new_log = |ensemble: &Ensemble| ensemble.member(index).log().split_off(before);
+    ensemble.wait_for("election", |ensemble| new_log(ensemble).find("looking for a leader"));
+    assert!(new_log(ensemble).contains(DAMAGED), "{}", ensemble.logs());
 }
 
 fn assert_not_serving(ensemble: &Ensemble, index: usize) {
@@ -95,6 +98,7 @@ fn assert_not_serving(ensemble: &Ensemble, index: usize) {
 fn a_damaged_member_does_not_form_a_quorum_with_one_that_is_behind() {
     let mut ensemble = stopped_with_one_behind(settings().admin_port());
     let damaged = damage_log(&ensemble, 0);
+
     let mut export = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
     export
         .arg("export")
@@ -105,36 +109,36 @@ fn a_damaged_member_does_not_form_a_quorum_with_one_that_is_behind() {
         errors.contains("the log is damaged"),
         "only the server starts with an empty state: {errors}"
     );
+
     ensemble.change_settings(0, |settings| settings.property("readonlymode.enabled", true));
     for _ in 0..2 {
-        let waits = ensemble.member(0).log().matches(WAITING).count();
+        let count_waits = |ensemble: &Ensemble| ensemble.member(0).log().matches(WAITING).count();
+        let waits_before = count_waits(&ensemble);
         for index in [0, 2] {
             ensemble.spawn(index);
         }
-        ensemble.wait_for(WAITING, |ensemble| {
-            (ensemble.member(0).log().matches(WAITING).count() > waits).then_some(())
-        });
-        let get = |path: &str| support::http::get(ensemble.admin_address(0), path).1;
-        assert!(get("/ready").contains("data is damaged") && get("/metrics").contains("\nself_heal_waiting 1"));
+        ensemble.wait_for(WAITING, |ensemble| (count_waits(ensemble) > waits_before).then_some(()));
+
+        let (_, readiness) = http::get(ensemble.admin_address(0), "/ready");
+        assert!(readiness.contains("data is damaged"), "{readiness}");
+        let (_, metrics) = http::get(ensemble.admin_address(0), "/metrics");
+        assert!(metrics.contains("\nself_heal_waiting 1"), "{metrics}");
+
         for index in [0, 2] {
             assert_not_serving(&ensemble, index);
             ensemble.kill(index);
         }
     }
+
     for index in 0..3 {
         ensemble.spawn(index);
     }
     ensemble.wait_until_all_serve();
     assert!(ensemble.check_equal().nodes.contains_key("/kept"));
-    assert_eq!(
-        fs::read(first_segment(&base(&ensemble, 0).join("damaged"))).ok(),
-        Some(damaged)
-    );
-    assert!(
-        ask(ensemble.address(0), "mntr")
-            .unwrap()
-            .contains("zk_self_heal_count\t1\n")
-    );
+    let set_aside = first_segment(&storage_dir(&ensemble, 0).join("damaged"));
+    assert_eq!(fs::read(set_aside).ok(), Some(damaged));
+    let metrics = ask(ensemble.address(0), "mntr").unwrap();
+    assert!(metrics.contains("zk_self_heal_count\t1\n"), "{metrics}");
 
     ensemble.kill(1);
     ensemble.kill(0);
@@ -145,44 +149,49 @@ fn a_damaged_member_does_not_form_a_quorum_with_one_that_is_behind() {
     );
 }
 
-/// Such a log is valid, but shorter. The member used to win the election with it, because its epoch is the latest, and the
-/// others then truncated theirs.
+/// Such a log is valid, but shorter. The member used to win the election with it, because its epoch is the latest, and
+/// the others then truncated theirs.
 #[test]
 fn a_member_whose_log_has_lost_its_end_or_all_segments_heals() {
     let mut ensemble = stopped_with_one_behind(settings());
-    let image = image::Image::of(base(&ensemble, 0));
-    let segment = first_segment(&base(&ensemble, 0).join("log"));
+    let dir = storage_dir(&ensemble, 0);
+    let config = ensemble.member(0).config_path();
+    let image = Image::of(dir.clone());
+
+    // The log has lost its end.
+    let segment = first_segment(&dir.join("log"));
     let mut bytes = fs::read(&segment).unwrap();
     let value_at = bytes.windows(5).position(|window| window == b"value").unwrap();
     bytes[value_at..].fill(0);
     fs::write(&segment, &bytes).unwrap();
     spawn_damaged(&mut ensemble, 0);
     ensemble.kill(0);
+
     for command in [&["recover", "--dry-run"][..], &["detach"]] {
-        let refused = crate::command_line::commands::ringkeeper(command, Some(&ensemble.member(0).config_path()));
-        assert!(
-            refused.status.code() == Some(3) && refused.stderr.contains("had already reached"),
-            "{refused:?}"
-        );
+        let refused = commands::ringkeeper(command, Some(&config));
+        assert_eq!(refused.status.code(), Some(3), "{refused:?}");
+        assert!(refused.stderr.contains("had already reached"), "{refused:?}");
     }
     assert!(fs::read(&segment).unwrap() == bytes, "the damaged file was changed");
 
+    // The register with the epochs is missing.
     image.restore();
-    fs::remove_file(base(&ensemble, 0).join("epochs")).unwrap();
+    fs::remove_file(dir.join("epochs")).unwrap();
     ensemble.spawn(0);
     assert_eq!(ensemble.wait_for_exit(0), Some(3));
     ensemble.member(0).wait_for_log("epochs is missing");
     ensemble.kill(0);
 
+    // The log has lost all segments.
     image.restore();
     let prepared = segment.with_file_name("new.0000000000000002");
     let _ = fs::remove_file(segment.with_file_name("segment.0000000000000002"));
     // A crash during an earlier attempt to heal has left a log of the next generation.
-    fs::create_dir(base(&ensemble, 0).join("history-1")).unwrap();
-    fs::copy(&segment, first_segment(&base(&ensemble, 0).join("history-1"))).unwrap();
+    fs::create_dir(dir.join("history-1")).unwrap();
+    fs::copy(&segment, first_segment(&dir.join("history-1"))).unwrap();
     fs::rename(&segment, prepared).unwrap();
-    crate::command_line::commands::ringkeeper(&["check-config"], Some(&ensemble.member(0).config_path()))
-        .expect_success("check-config");
+
+    commands::ringkeeper(&["check-config"], Some(&config)).expect_success("check-config");
     spawn_damaged(&mut ensemble, 0);
     for index in [2, 1] {
         ensemble.spawn(index);
@@ -195,7 +204,10 @@ fn a_member_whose_log_has_lost_its_end_or_all_segments_heals() {
 fn a_damaged_member_heals_from_a_zookeeper_leader() {
     let kinds = [ringkeeper(), Kind::ZooKeeper395, Kind::ZooKeeper395];
     let mut ensemble = Ensemble::start(&kinds, Settings::new().line("syncLimit", 120));
-    ensemble.session(0).create("/kept", b"value", 0).expect("it serves");
+    ensemble
+        .session(0)
+        .create("/kept", b"value", PERSISTENT)
+        .expect("it serves");
     ensemble.terminate(0);
     damage_log(&ensemble, 0);
     ensemble.restart(0);

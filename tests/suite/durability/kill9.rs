@@ -22,7 +22,8 @@ use support::driver::Driver;
 use support::on_each_driver;
 use support::random::Random;
 use support::server::Settings;
-use support::wire::{Reader, Writer, opcode};
+use support::wire::create_mode::{EPHEMERAL, PERSISTENT, PERSISTENT_SEQUENTIAL};
+use support::wire::{self, ANY_VERSION, Reader, code, opcode, record};
 
 use crate::{number, start};
 
@@ -45,12 +46,32 @@ enum Sent {
     Pair(u64),
 }
 
+/// The bounds on the number in a znode that a writer sets to ever higher numbers.
+#[derive(Clone, Copy, Debug)]
+struct Bounds {
+    acknowledged: u64,
+    sent: u64,
+}
+
+impl Bounds {
+    fn exactly(number: u64) -> Self {
+        Self {
+            acknowledged: number,
+            sent: number,
+        }
+    }
+
+    fn contains(self, number: u64) -> bool {
+        (self.acknowledged..=self.sent).contains(&number)
+    }
+}
+
 /// A writing session, and what it knows to be durable.
 struct WriterSession {
     index: usize,
     session: Session,
     random: Random,
-    next: u64,
+    next_number: u64,
     /// The path and value of each znode whose create was acknowledged and for which no delete was sent.
     kept: BTreeMap<String, String>,
     /// The paths whose delete was acknowledged.
@@ -59,31 +80,31 @@ struct WriterSession {
     undecided: BTreeSet<String>,
     /// The values of unanswered creates.
     unanswered: BTreeSet<String>,
-    counter: (u64, u64),
-    pair: (u64, u64),
+    counter: Bounds,
+    pair: Bounds,
 }
 
 impl WriterSession {
     fn new(index: usize, mut session: Session, seed: u64) -> Self {
         for name in ["counter", "left", "right"] {
             session
-                .create(&format!("/{name}{index}"), b"0", 0)
+                .create(&format!("/{name}{index}"), b"0", PERSISTENT)
                 .expect("a fresh server");
         }
         session
-            .create(&format!("/ephemeral{index}"), b"", 1)
+            .create(&format!("/ephemeral{index}"), b"", EPHEMERAL)
             .expect("a fresh server");
         Self {
             index,
             session,
             random: Random::new(seed ^ index as u64),
-            next: 1,
+            next_number: 1,
             kept: BTreeMap::new(),
             removed: BTreeSet::new(),
             undecided: BTreeSet::new(),
             unanswered: BTreeSet::new(),
-            counter: (0, 0),
-            pair: (0, 0),
+            counter: Bounds::exactly(0),
+            pair: Bounds::exactly(0),
         }
     }
 
@@ -91,67 +112,84 @@ impl WriterSession {
     fn write(&mut self) {
         loop {
             let count = 1 + self.random.below(BATCH_MAX);
-            let batch: Vec<Sent> = (0..count).map(|_| self.send()).collect();
-            for (place, sent) in batch.iter().enumerate() {
-                match self.session.receive_reply() {
-                    Ok(reply) => self.answered(sent, &reply),
-                    Err(_) => return batch[place..].iter().for_each(|sent| self.lost(sent)),
-                }
+            let mut batch = Vec::new();
+            for _ in 0..count {
+                batch.push(self.send());
+            }
+
+            for (index, sent) in batch.iter().enumerate() {
+                let Ok(reply) = self.session.receive_reply() else {
+                    for unanswered in &batch[index..] {
+                        self.on_lost(unanswered);
+                    }
+                    return;
+                };
+                self.on_reply(sent, &reply);
             }
         }
     }
 
+    /// Sends a random write.
     fn send(&mut self) -> Sent {
-        let number = self.next;
-        self.next += 1;
-        let text = number.to_string();
+        let number = self.next_number;
+        self.next_number += 1;
         match self.random.below(4) {
-            0 if !self.kept.is_empty() => {
-                let place = self.random.below(self.kept.len());
-                let path = self
-                    .kept
-                    .keys()
-                    .nth(place)
-                    .expect("the place lies below the count")
-                    .clone();
-                // From now on the znode may be gone.
-                self.kept.remove(&path);
-                self.session
-                    .send(opcode::DELETE, &Writer::new().string(&path).int(-1).done());
-                Sent::Delete(path)
-            }
-            1 => {
-                self.counter.1 = number;
-                self.session
-                    .send(opcode::SET_DATA, &set_data(&format!("/counter{}", self.index), &text));
-                Sent::Counter(number)
-            }
-            2 => {
-                self.pair.1 = number;
-                let mut body = Writer::new();
-                for half in ["left", "right"] {
-                    body = body.int(opcode::SET_DATA).byte(0).int(-1);
-                    body = body.raw(&set_data(&format!("/{half}{}", self.index), &text));
-                }
-                self.session.send(opcode::MULTI, &body.int(-1).byte(1).int(-1).done());
-                Sent::Pair(number)
-            }
-            _ => {
-                let value = format!("{}:{number}", self.index);
-                let body = Writer::new()
-                    .string("/numbers/n-")
-                    .buffer(Some(value.as_bytes()))
-                    .open_acl()
-                    .int(2)
-                    .done();
-                self.session.send(opcode::CREATE, &body);
-                Sent::Sequential(value)
-            }
+            0 if !self.kept.is_empty() => self.send_delete(),
+            1 => self.send_counter(number),
+            2 => self.send_pair(number),
+            _ => self.send_sequential(number),
         }
     }
 
-    fn answered(&mut self, sent: &Sent, reply: &Reply) {
-        assert_eq!(reply.err, 0, "{sent:?} was refused");
+    fn send_delete(&mut self) -> Sent {
+        let index = self.random.below(self.kept.len());
+        let path = self.kept.keys().nth(index).expect("it is in range").clone();
+        // From now on the znode may be gone.
+        self.kept.remove(&path);
+        self.session.send(opcode::DELETE, &record::delete(&path, ANY_VERSION));
+        Sent::Delete(path)
+    }
+
+    fn send_counter(&mut self, number: u64) -> Sent {
+        self.counter.sent = number;
+        let request = self.set_request("counter", number);
+        self.session.send(opcode::SET_DATA, &request);
+        Sent::Counter(number)
+    }
+
+    fn send_pair(&mut self, number: u64) -> Sent {
+        self.pair.sent = number;
+        let request = wire::multi([
+            (opcode::SET_DATA, self.set_request("left", number)),
+            (opcode::SET_DATA, self.set_request("right", number)),
+        ]);
+        self.session.send(opcode::MULTI, &request);
+        Sent::Pair(number)
+    }
+
+    fn send_sequential(&mut self, number: u64) -> Sent {
+        let value = format!("{}:{number}", self.index);
+        let request = record::create("/numbers/n-", value.as_bytes(), PERSISTENT_SEQUENTIAL);
+        self.session.send(opcode::CREATE, &request);
+        Sent::Sequential(value)
+    }
+
+    /// Encodes a request that sets this writer's znode `name` to `number`.
+    fn set_request(&self, name: &str, number: u64) -> Vec<u8> {
+        let path = format!("/{name}{}", self.index);
+        record::set_data(&path, number.to_string().as_bytes(), ANY_VERSION)
+    }
+
+    /// Reads the number in this writer's znode `name`.
+    fn read_number(&mut self, name: &str) -> u64 {
+        let path = format!("/{name}{}", self.index);
+        let (data, _) = self.session.get(&path, false).expect("made before the first kill");
+        let text = String::from_utf8(data.unwrap_or_default()).expect("text was written");
+        text.parse().expect("a number was written")
+    }
+
+    fn on_reply(&mut self, sent: &Sent, reply: &Reply) {
+        assert_eq!(reply.err, code::OK, "{sent:?} was refused");
         match sent {
             Sent::Sequential(value) => {
                 let path = Reader::new(&reply.body).string().expect("a CreateResponse");
@@ -162,12 +200,13 @@ impl WriterSession {
             Sent::Delete(path) => {
                 self.removed.insert(path.clone());
             }
-            Sent::Counter(number) => self.counter.0 = *number,
-            Sent::Pair(number) => self.pair.0 = *number,
+            Sent::Counter(number) => self.counter.acknowledged = *number,
+            Sent::Pair(number) => self.pair.acknowledged = *number,
         }
     }
 
-    fn lost(&mut self, sent: &Sent) {
+    /// Records a request whose connection ended before the reply. It may or may not have taken effect.
+    fn on_lost(&mut self, sent: &Sent) {
         match sent {
             Sent::Sequential(value) => {
                 self.unanswered.insert(value.clone());
@@ -181,43 +220,27 @@ impl WriterSession {
 
     /// Compares what the server has with what this writer knows.
     fn check(&mut self) {
-        let index = self.index;
-        let read = |session: &mut Session, name: &str| {
-            let (data, _) = session
-                .get(&format!("/{name}{index}"), false)
-                .expect("made before the first kill");
-            String::from_utf8(data.unwrap_or_default())
-                .ok()
-                .and_then(|text| text.parse::<u64>().ok())
-        };
-        let counter = read(&mut self.session, "counter").expect("a number was written");
+        let counter = self.read_number("counter");
         assert!(
-            (self.counter.0..=self.counter.1).contains(&counter),
+            self.counter.contains(counter),
             "counter {counter}, known {:?}",
             self.counter
         );
-        let left = read(&mut self.session, "left");
-        let right = read(&mut self.session, "right");
-        assert_eq!(left, right, "a multi is torn");
-        let pair = left.expect("a number was written");
-        assert!(
-            (self.pair.0..=self.pair.1).contains(&pair),
-            "pair {pair}, known {:?}",
-            self.pair
-        );
-        let owner = self
-            .session
-            .exists(&format!("/ephemeral{index}"), false)
-            .map(|stat| stat.ephemeral_owner);
-        assert_eq!(owner, Ok(self.session.id()), "the ephemeral of writer {index}");
-        // All earlier writes are now decided, so the values just read are the new baseline.
-        self.counter = (counter, counter);
-        self.pair = (pair, pair);
-    }
-}
 
-fn set_data(path: &str, text: &str) -> Vec<u8> {
-    Writer::new().string(path).buffer(Some(text.as_bytes())).int(-1).done()
+        let left = self.read_number("left");
+        let right = self.read_number("right");
+        assert_eq!(left, right, "a multi is torn");
+        assert!(self.pair.contains(left), "pair {left}, known {:?}", self.pair);
+
+        let index = self.index;
+        let ephemeral = self.session.exists(&format!("/ephemeral{index}"), false);
+        let owner = ephemeral.map(|stat| stat.ephemeral_owner);
+        assert_eq!(owner, Ok(self.session.id()), "the ephemeral of writer {index}");
+
+        // All earlier writes are now decided, so the values just read are the new baseline.
+        self.counter = Bounds::exactly(counter);
+        self.pair = Bounds::exactly(left);
+    }
 }
 
 /// Compares the server's sequential znodes with what all writers know.
@@ -226,23 +249,23 @@ fn check_numbers(session: &mut Session, writers: &mut [WriterSession]) {
     for name in session.children("/numbers", false).expect("made before the first kill") {
         let path = format!("/numbers/{name}");
         let (data, _) = session.get(&path, false).expect("no writer is deleting now");
-        found.insert(
-            path,
-            String::from_utf8(data.unwrap_or_default()).expect("text was written"),
-        );
+        let value = String::from_utf8(data.unwrap_or_default()).expect("text was written");
+        found.insert(path, value);
     }
+
     let mut explained = BTreeSet::new();
-    let mut given = BTreeSet::new();
-    for writer in writers.iter_mut() {
+    let mut assigned = BTreeSet::new();
+    for writer in writers {
         for (path, value) in &writer.kept {
             assert_eq!(found.get(path), Some(value), "{path} was acknowledged");
-            assert!(given.insert(path.clone()), "{path} was assigned to two writers");
+            assert!(assigned.insert(path.clone()), "{path} was assigned to two writers");
             explained.insert(path.clone());
         }
         for path in &writer.removed {
             assert!(!found.contains_key(path), "{path} came back");
-            assert!(given.insert(path.clone()), "{path} was assigned to two writers");
+            assert!(assigned.insert(path.clone()), "{path} was assigned to two writers");
         }
+
         explained.extend(writer.undecided.iter().cloned());
         // The outcome of each unanswered delete is known now.
         for path in std::mem::take(&mut writer.undecided) {
@@ -252,16 +275,18 @@ fn check_numbers(session: &mut Session, writers: &mut [WriterSession]) {
                 writer.removed.insert(path);
             }
         }
+
         // An unanswered create that took effect must survive from now on.
         for (path, value) in &found {
             if writer.unanswered.remove(value) {
-                assert!(given.insert(path.clone()), "{path} was assigned twice");
+                assert!(assigned.insert(path.clone()), "{path} was assigned twice");
                 explained.insert(path.clone());
                 writer.kept.insert(path.clone(), value.clone());
             }
         }
         writer.unanswered.clear();
     }
+
     let unexplained: Vec<_> = found.keys().filter(|path| !explained.contains(*path)).collect();
     assert!(unexplained.is_empty(), "no writer created these: {unexplained:?}");
 }
@@ -273,14 +298,16 @@ fn kills_lose_nothing_that_was_acknowledged(driver: Driver) {
     let rounds = number("RINGKEEPER_ROUNDS", 5);
     println!("seed {seed}, {rounds} rounds");
     let mut random = Random::new(seed);
+
     // Take frequent snapshots, so that recovery reads both snapshots and logs. ZooKeeper needs twice as many writes for
     // one.
     let mut server = start(Settings::new().line("snapCount", 500).driver(driver));
-    let mut judge = Session::open(server.address());
-    judge.create("/numbers", b"", 0).expect("a fresh server");
+    let mut checker = Session::open(server.address());
+    checker.create("/numbers", b"", PERSISTENT).expect("a fresh server");
     let mut writers: Vec<WriterSession> = (0..WRITERS)
         .map(|index| WriterSession::new(index, Session::open(server.address()), seed))
         .collect();
+
     for round in 0..rounds {
         let pause = Duration::from_millis(random.below(KILL_AFTER_MAX_MS) as u64);
         thread::scope(|scope| {
@@ -290,29 +317,32 @@ fn kills_lose_nothing_that_was_acknowledged(driver: Driver) {
             thread::sleep(pause);
             server.kill();
         });
+
         // Sometimes kill the server again while it recovers.
         if random.chance(30) {
             server.kill_during_start(Duration::from_millis(random.below(150) as u64));
         }
         server.restart();
-        judge = judge
+
+        checker = checker
             .reattach(server.address())
             .expect("the checking session is still alive");
         for writer in &mut writers {
-            let again = writer
+            let resumed = writer
                 .session
                 .reattach(server.address())
                 .expect("the restarted server accepts the session");
             assert_eq!(
-                again.id(),
+                resumed.id(),
                 writer.session.id(),
                 "round {round}: the session of writer {}",
                 writer.index
             );
-            writer.session = again;
+            writer.session = resumed;
             writer.check();
         }
-        check_numbers(&mut judge, &mut writers);
+
+        check_numbers(&mut checker, &mut writers);
         let kept: usize = writers.iter().map(|writer| writer.kept.len()).sum();
         println!("round {round}: killed after {pause:?}, {kept} sequential nodes kept");
     }

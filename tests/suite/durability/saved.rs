@@ -10,15 +10,17 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs};
 
-use support::client::Session;
+use support::client::{Handshake, Session};
 use support::ensemble::dump::Dump;
 use support::ensemble::{self, Ensemble};
 use support::server::{Kind, Server, Settings};
-use support::wire::{Writer, opcode};
+use support::wire::create_mode::{CONTAINER, EPHEMERAL, PERSISTENT, PERSISTENT_SEQUENTIAL, PERSISTENT_WITH_TTL};
+use support::wire::{ALL_PERMISSIONS, ANY_VERSION, Writer, opcode, record};
 
 use crate::under_test;
 
@@ -45,18 +47,15 @@ fn versions() -> Vec<String> {
 /// Returns the binary and name of the version to create archives for, if one is requested.
 fn to_save() -> Option<(Kind, String)> {
     let kind = Kind::Ringkeeper(PathBuf::from(env::var_os("RINGKEEPER_SAVE")?));
-    Some((
-        kind,
-        env::var("RINGKEEPER_SAVE_AS").expect("RINGKEEPER_SAVE_AS names the version"),
-    ))
+    let version = env::var("RINGKEEPER_SAVE_AS").expect("RINGKEEPER_SAVE_AS names the version");
+    Some((kind, version))
 }
 
 /// Returns settings with small segments and frequent snapshots, so that a little data produces every kind of file.
 fn settings() -> Settings {
-    let settings = Settings::new()
+    Settings::new()
         .property("zookeeper.extendedTypesEnabled", true)
-        .property("jute.maxbuffer", 65_536);
-    settings
+        .property("jute.maxbuffer", 65_536)
         .line("snapCount", 100)
         .line("ringkeeper.log.segmentSizeKb", 2048)
 }
@@ -91,72 +90,26 @@ fn unpack(server: &Server, version: &str, name: &str) {
 
 /// Creates every kind of znode, data and ACL. Makes hundreds of changes, so that there are both snapshots and a log.
 pub fn fill(session: &mut Session) {
-    let mut create = |op: i32, path: &str, data: Option<&[u8]>, acl: Option<Writer>, flags: i32, ttl: Option<i64>| {
-        let body = Writer::new().string(path).buffer(data);
-        let body = acl
-            .map_or_else(|| body.clone().open_acl(), |acl| body.clone().raw(&acl.done()))
-            .int(flags);
-        let body = ttl.map_or_else(|| body.clone(), |ttl| body.clone().long(ttl));
-        session
-            .call(op, &body.done())
-            .unwrap_or_else(|code| panic!("{path}: {code:?}"));
-    };
-    let plain = opcode::CREATE;
-    create(plain, "/plain", Some(b"data"), None, 0, None);
-    create(plain, "/null", None, None, 0, None);
-    create(plain, "/large", Some(&[b'x'; 20_000]), None, 0, None);
-    create(plain, "/sequence", Some(b""), None, 0, None);
-    for _ in 0..3 {
-        create(plain, "/sequence/n-", Some(b"n"), None, 2, None);
-    }
-    create(plain, "/ephemeral", Some(b"mine"), None, 1, None);
-    create(CREATE_CONTAINER, "/container", Some(b""), None, 4, None);
-    create(plain, "/container/child", Some(b""), None, 0, None);
-    // Its child keeps this znode from expiring, however old the archive is.
-    create(CREATE_TTL, "/ttl", Some(b""), None, 5, Some(1_000_000));
-    create(plain, "/ttl/child", Some(b""), None, 0, None);
-    let user = Writer::new().int(2).int(17).string("world").string("anyone");
-    let user = user
-        .int(31)
-        .string("digest")
-        .string("user:Tj7CnPCfpjwKb4zrJZ6sDZ0zvjs=");
-    create(plain, "/guarded", Some(b"secret"), Some(user), 0, None);
-    create(plain, "/zookeeper/quota/plain", None, None, 0, None);
-    create(
-        plain,
-        "/zookeeper/quota/plain/zookeeper_limits",
-        Some(b"count=5,bytes=1000"),
-        None,
-        0,
-        None,
-    );
-    create(
-        plain,
-        "/zookeeper/quota/plain/zookeeper_stats",
-        Some(b"count=1,bytes=4"),
-        None,
-        0,
-        None,
-    );
+    create_every_kind(session);
+    create_quota(session);
+
     let mut path = String::new();
     for level in 0..40 {
         write!(path, "/level{level}").expect("writing to a String cannot fail");
-        create(plain, &path, Some(b""), None, 0, None);
+        create(session, &path, Some(b""), PERSISTENT);
     }
-    create(plain, "/many", Some(b""), None, 0, None);
+
+    create(session, "/many", Some(b""), PERSISTENT);
     for number in 0..250 {
-        create(
-            plain,
-            &format!("/many/{number}"),
-            Some(number.to_string().as_bytes()),
-            None,
-            0,
-            None,
-        );
+        let data = number.to_string();
+        create(session, &format!("/many/{number}"), Some(data.as_bytes()), PERSISTENT);
     }
     for number in (0..250).step_by(3) {
-        session.delete(&format!("/many/{number}"), -1).expect("it is there");
+        session
+            .delete(&format!("/many/{number}"), ANY_VERSION)
+            .expect("it is there");
     }
+
     for version in 0..30 {
         session
             .set("/plain", format!("version {version}").as_bytes(), version)
@@ -164,12 +117,62 @@ pub fn fill(session: &mut Session) {
     }
 }
 
-const CREATE_CONTAINER: i32 = 19;
-const CREATE_TTL: i32 = 21;
+fn create_every_kind(session: &mut Session) {
+    /// The permission bits that allow reading and administering.
+    const READ_AND_ADMIN: i32 = 17;
+    const TTL_MS: i64 = 1_000_000;
+
+    create(session, "/plain", Some(b"data"), PERSISTENT);
+    create(session, "/null", None, PERSISTENT);
+    create(session, "/large", Some(&[b'x'; 20_000]), PERSISTENT);
+    create(session, "/sequence", Some(b""), PERSISTENT);
+    for _ in 0..3 {
+        create(session, "/sequence/n-", Some(b"n"), PERSISTENT_SEQUENTIAL);
+    }
+    create(session, "/ephemeral", Some(b"mine"), EPHEMERAL);
+
+    let container = record::create("/container", b"", CONTAINER);
+    session.call(opcode::CREATE_CONTAINER, &container).expect("/container");
+    create(session, "/container/child", Some(b""), PERSISTENT);
+
+    // Its child keeps this znode from expiring, however old the archive is.
+    let ttl = Writer::new()
+        .raw(&record::create("/ttl", b"", PERSISTENT_WITH_TTL))
+        .long(TTL_MS);
+    session.call(opcode::CREATE_TTL, &ttl.done()).expect("/ttl");
+    create(session, "/ttl/child", Some(b""), PERSISTENT);
+
+    let user = "user:Tj7CnPCfpjwKb4zrJZ6sDZ0zvjs=";
+    let acl_entries = 2;
+    let guarded = Writer::new()
+        .string("/guarded")
+        .buffer(Some(b"secret"))
+        .int(acl_entries);
+    let guarded = guarded.int(READ_AND_ADMIN).string("world").string("anyone");
+    let guarded = guarded.int(ALL_PERMISSIONS).string("digest").string(user);
+    session
+        .call(opcode::CREATE, &guarded.int(PERSISTENT).done())
+        .expect("/guarded");
+}
+
+/// Sets a quota on `/plain`.
+fn create_quota(session: &mut Session) {
+    let limits = "/zookeeper/quota/plain/zookeeper_limits";
+    let stats = "/zookeeper/quota/plain/zookeeper_stats";
+    create(session, "/zookeeper/quota/plain", None, PERSISTENT);
+    create(session, limits, Some(b"count=5,bytes=1000"), PERSISTENT);
+    create(session, stats, Some(b"count=1,bytes=4"), PERSISTENT);
+}
+
+/// Creates a znode with the open ACL. Unlike with [`Session::create`], its data may be null.
+fn create(session: &mut Session, path: &str, data: Option<&[u8]>, mode: i32) {
+    let request = Writer::new().string(path).buffer(data).open_acl().int(mode);
+    session.call(opcode::CREATE, &request.done()).expect(path);
+}
 
 /// Opens a session whose timeout outlasts a restart.
-pub fn long_session(address: std::net::SocketAddr) -> Session {
-    let handshake = support::client::Handshake {
+pub fn long_session(address: SocketAddr) -> Session {
+    let handshake = Handshake {
         timeout_ms: SESSION_TIMEOUT_MS,
         ..Default::default()
     };
@@ -213,8 +216,8 @@ fn save_one(kind: &Kind, version: &str) {
 }
 
 fn ensemble_settings() -> ensemble::Settings {
-    let settings = ensemble::Settings::new().property("zookeeper.extendedTypesEnabled", true);
-    settings
+    ensemble::Settings::new()
+        .property("zookeeper.extendedTypesEnabled", true)
         .property("jute.maxbuffer", 65_536)
         .line("snapCount", 100)
         .line("ringkeeper.log.segmentSizeKb", 2048)
@@ -242,7 +245,10 @@ fn a_released_servers_directory_opens_without_loss() {
         server.restart();
         let mut session = Session::open(server.address());
         compare(&Dump::of(&mut session).expect("the tree is readable"), &version, "one");
-        session.create("/later", b"", 0).expect("the server accepts writes");
+        session
+            .create("/later", b"", PERSISTENT)
+            .expect("the server accepts writes");
+
         server.kill();
         server.restart();
         Session::open(server.address())
@@ -264,10 +270,12 @@ fn a_released_ensembles_directories_open_without_loss() {
         }
         ensemble.wait_until_all_serve();
         compare(&ensemble.check_equal(), &version, "three");
+
         ensemble
             .session(0)
-            .create("/later", b"", 0)
+            .create("/later", b"", PERSISTENT)
             .expect("the ensemble accepts writes");
+
         for index in 0..MEMBERS {
             ensemble.kill(index);
         }

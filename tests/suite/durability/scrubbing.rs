@@ -16,6 +16,8 @@ use support::four_letter::metric;
 use support::needs;
 use support::server::{Server, Settings, free_address};
 use support::wait::until;
+use support::wire::ANY_VERSION;
+use support::wire::create_mode::PERSISTENT;
 
 use crate::backups::backup::{backup, cli_on_backup};
 use crate::durability::saved::long_session;
@@ -33,22 +35,21 @@ const FOUND: &str = "the scrubber found that";
 const HEALED: &str = "the damage is healed";
 
 /// Adds small segments, and a scrubber that hardly pauses. Purging is off, so that a restart meets the damaged files.
-fn eager(settings: Settings) -> Settings {
-    let settings = settings.line(PURGE, 0);
-    let settings = settings
+fn with_eager_scrubber(settings: Settings) -> Settings {
+    settings
+        .line(PURGE, 0)
         .logged()
         .property("jute.maxbuffer", 65_536)
-        .line("ringkeeper.log.segmentSizeKb", 2048);
-    settings
+        .line("ringkeeper.log.segmentSizeKb", 2048)
         .line("ringkeeper.scrub.rateKb", 32_768)
         .line("ringkeeper.scrub.pauseMs", 20)
 }
 
 fn fill(session: &mut Session) {
     for number in 0..NODES {
-        _ = session
-            .create(&format!("/node{number:02}"), &VALUE, 0)
-            .expect("it serves")
+        session
+            .create(&format!("/node{number:02}"), &VALUE, PERSISTENT)
+            .expect("it serves");
     }
 }
 
@@ -79,44 +80,46 @@ fn assert_survives_kill(server: &mut Server) {
     assert_has_all_nodes(server);
 }
 
+/// Returns the entries of a directory, or none if `dir` is not a readable directory.
+fn entries(dir: &Path) -> Vec<fs::DirEntry> {
+    match fs::read_dir(dir) {
+        Ok(entries) => entries.flatten().collect(),
+        Err(_) => Vec::new(),
+    }
+}
+
 /// Returns the complete files of all generations whose names start with `prefix`, sorted.
 fn files(server: &Server, prefix: &str) -> Vec<PathBuf> {
-    let list = |dir: PathBuf| {
-        fs::read_dir(dir)
-            .into_iter()
-            .flatten()
-            .flatten()
-            .map(|entry| entry.path())
-    };
-    let is_wanted = |name: &str| name.starts_with(prefix) && !name.ends_with(".tmp");
-    let all = list(server.data_dir_from_here().join("version-2/ringkeeper")).flat_map(list);
-    let mut found: Vec<_> = all
-        .filter(|path| path.file_name().is_some_and(|name| is_wanted(&name.to_string_lossy())))
-        .collect();
+    let mut found = Vec::new();
+    for folder in entries(&server.data_dir_from_here().join("version-2/ringkeeper")) {
+        for file in entries(&folder.path()) {
+            let name = file.file_name().to_string_lossy().into_owned();
+            if name.starts_with(prefix) && !name.ends_with(".tmp") {
+                found.push(file.path());
+            }
+        }
+    }
     found.sort();
     found
 }
 
 /// Returns the segment and the offset at which the creation of `znode` is logged.
-fn find(server: &Server, znode: &str) -> Option<(PathBuf, u64)> {
-    files(server, "segment.").into_iter().find_map(|path| {
-        let offset = fs::read(&path)
-            .ok()?
-            .windows(znode.len())
-            .position(|bytes| bytes == znode.as_bytes())?;
-        Some((path, offset as u64))
-    })
-}
-
-fn logged(server: &Server, znode: &str) -> (PathBuf, u64) {
-    find(server, znode).expect("the znode is in the log")
+fn find_in_log(server: &Server, znode: &str) -> (PathBuf, u64) {
+    for path in files(server, "segment.") {
+        let Ok(bytes) = fs::read(&path) else {
+            continue;
+        };
+        if let Some(offset) = bytes.windows(znode.len()).position(|window| window == znode.as_bytes()) {
+            return (path, offset as u64);
+        }
+    }
+    panic!("{znode} is not in the log");
 }
 
 fn overwrite(path: &Path, offset: u64) {
     let file = File::options().write(true).open(path).expect("the file is ours");
-    file.write_all_at(b"damage", offset)
-        .and_then(|()| file.sync_all())
-        .expect("the disk works");
+    file.write_all_at(b"damage", offset).expect("the disk works");
+    file.sync_all().expect("the disk works");
 }
 
 fn wait_until_healed(server: &Server, times: usize) {
@@ -136,11 +139,10 @@ fn assert_reported(server: &Server, count: usize, path: &Path) {
     wait_for_a_pass(server);
     let log = server.log();
     let reports: Vec<&str> = log.lines().filter(|line| line.contains(FOUND)).collect();
-    assert_eq!(
-        (reports.len(), metric(server.address(), "zk_scrub_damaged_files_count")),
-        (count, count as i64),
-        "{log}"
-    );
+    assert_eq!(reports.len(), count, "{log}");
+    let damaged_files = metric(server.address(), "zk_scrub_damaged_files_count");
+    assert_eq!(damaged_files, count as i64, "{log}");
+
     let name = path.file_name().expect("it is a file").to_string_lossy();
     assert!(
         reports[count - 1].contains(&format!("{name} is damaged at byte ")),
@@ -151,50 +153,43 @@ fn assert_reported(server: &Server, count: usize, path: &Path) {
 /// The scrubber is slower than the writes, so files are purged, shortened and reused while it reads them.
 #[test]
 fn files_that_are_purged_during_a_pass_are_not_reported() {
-    let server = start(
-        eager(Settings::new())
-            .without(PURGE)
-            .line("snapCount", 10)
-            .line("ringkeeper.scrub.rateKb", 4096),
-    );
+    let settings = with_eager_scrubber(Settings::new())
+        .without(PURGE)
+        .line("snapCount", 10)
+        .line("ringkeeper.scrub.rateKb", 4096);
+    let server = start(settings);
     let mut session = long_session(server.address());
-    session.create("/a", b"", 0).expect("it serves");
+    session.create("/a", b"", PERSISTENT).expect("it serves");
+
     until("passes and purges have overlapped", || {
         for _ in 0..10 {
-            _ = session.set("/a", &VALUE, -1).expect("it serves");
+            session.set("/a", &VALUE, ANY_VERSION).expect("it serves");
         }
-        metric(server.address(), "zk_scrub_bytes_count") > 6 << 20 && server.log().matches("log purged").count() >= 5
+        let scrubbed_len = metric(server.address(), "zk_scrub_bytes_count");
+        let purges = server.log().matches("log purged").count();
+        scrubbed_len > 6 << 20 && purges >= 5
     });
     wait_for_a_pass(&server);
-    assert_eq!(
-        metric(server.address(), "zk_scrub_damaged_files_count"),
-        0,
-        "{}",
-        server.log()
-    );
-    assert!(metric(server.address(), "zk_scrub_last_pass_time_seconds") > 1_700_000_000);
+
+    let damaged_files = metric(server.address(), "zk_scrub_damaged_files_count");
+    assert_eq!(damaged_files, 0, "{}", server.log());
+    let last_pass = metric(server.address(), "zk_scrub_last_pass_time_seconds");
+    assert!(last_pass > 1_700_000_000, "{last_pass} is not a recent Unix time");
     assert!(!server.log().contains("incomplete"), "{}", server.log());
 }
 
 #[test]
 fn a_read_error_is_damage_and_the_file_is_not_reused() {
     needs::ptrace();
-    let (mut server, _session) = start_filled(eager(Settings::new()).without(PURGE));
-    let segment = fs::canonicalize(logged(&server, IN_CLOSED).0).expect("it exists");
+    let (mut server, _session) = start_filled(with_eager_scrubber(Settings::new()).without(PURGE));
+    let (segment, _) = find_in_log(&server, IN_CLOSED);
+    let segment = fs::canonicalize(segment).expect("it exists");
+
     let mut strace = needs::program("strace");
-    strace.args([
-        "-f",
-        "-o",
-        "/dev/null",
-        "-e",
-        "trace=pread64",
-        "-e",
-        "inject=pread64:error=EIO",
-        "-P",
-    ]);
-    strace
-        .arg(&segment)
-        .args(["-p", &server.process_id().expect("it runs").to_string()]);
+    strace.args(["-f", "-o", "/dev/null"]);
+    strace.args(["-e", "trace=pread64", "-e", "inject=pread64:error=EIO"]);
+    strace.arg("-P").arg(&segment);
+    strace.args(["-p", &server.process_id().expect("it runs").to_string()]);
     let mut strace = strace
         .stderr(Stdio::piped())
         .spawn()
@@ -203,6 +198,7 @@ fn a_read_error_is_damage_and_the_file_is_not_reused() {
     let mut messages = BufReader::new(strace.stderr.take().expect("it is piped")).lines();
     let message = messages.next().expect("strace reports the result").expect("it is text");
     assert!(message.contains("attached"), "{message}");
+
     wait_until_healed(&server, 1);
     assert_reported(&server, 1, &segment);
     assert!(
@@ -212,6 +208,7 @@ fn a_read_error_is_damage_and_the_file_is_not_reused() {
     );
     server.wait_for_log("log purged");
     assert!(files(&server, "spare.").is_empty());
+
     server.kill();
     strace.wait().expect("strace ends with the server");
 }
@@ -228,10 +225,11 @@ fn the_scrubber_reads_the_disk_if_the_file_system_ignores_direct_io() {
 }
 
 fn assert_finds_damage_below_the_cache(system: FileSystem) {
-    let (server, _session) = start_filled(eager(Settings::new()).file_system(system, 64));
+    let (server, _session) = start_filled(with_eager_scrubber(Settings::new()).file_system(system, 64));
     // Freezing moves the data from the journal to its final place.
     drop(server.disk().expect("it has one").stall());
-    let (segment, _) = logged(&server, IN_CLOSED);
+    let (segment, _) = find_in_log(&server, IN_CLOSED);
+
     // The loop device stores the file system in an image, so a change there leaves the cached file intact.
     let script = format!(
         r#"set -e; device=$(findmnt --noheadings --output SOURCE "$1")
@@ -241,6 +239,7 @@ fn assert_finds_damage_below_the_cache(system: FileSystem) {
         done"#
     );
     server.disk().expect("it has one").run(&script);
+
     wait_until_healed(&server, 1);
     assert_reported(&server, 1, &segment);
 
@@ -249,19 +248,16 @@ fn assert_finds_damage_below_the_cache(system: FileSystem) {
     }
     // Snapshots are written with O_DIRECT, so only the scrubber could have cached this one.
     let snapshot = files(&server, "snapshot.").remove(0);
-    let cached = run(
-        needs::program("fincore")
-            .args(["--noheadings", "--output", "PAGES"])
-            .arg(snapshot),
-        LIMIT,
-    );
-    assert_eq!(cached.expect_success("fincore").stdout.trim(), "0");
+    let mut fincore = needs::program("fincore");
+    fincore.args(["--noheadings", "--output", "PAGES"]).arg(snapshot);
+    let cached_pages = run(&mut fincore, LIMIT).expect_success("fincore");
+    assert_eq!(cached_pages.stdout.trim(), "0");
 }
 
 #[test]
 fn damage_is_found_on_a_file_system_without_direct_io() {
-    let (mut server, _session) = start_filled(eager(Settings::new()).file_system(FileSystem::Ramfs, 64));
-    let (segment, offset) = logged(&server, IN_CLOSED);
+    let (mut server, _session) = start_filled(with_eager_scrubber(Settings::new()).file_system(FileSystem::Ramfs, 64));
+    let (segment, offset) = find_in_log(&server, IN_CLOSED);
     overwrite(&segment, offset);
     wait_until_healed(&server, 1);
     assert_reported(&server, 1, &segment);
@@ -271,18 +267,18 @@ fn damage_is_found_on_a_file_system_without_direct_io() {
 #[test]
 fn a_backup_reports_the_gap_that_a_damaged_segment_leaves() {
     let admin = free_address();
-    let server = start(eager(Settings::new()).admin_port(admin));
+    let server = start(with_eager_scrubber(Settings::new()).admin_port(admin));
     let backups = server.directory().join("backups");
     let mut session = long_session(server.address());
     backup(admin, &backups).expect_success("a backup");
+
     fill(&mut session);
-    let (segment, offset) = logged(&server, IN_CLOSED);
+    let (segment, offset) = find_in_log(&server, IN_CLOSED);
     overwrite(&segment, offset);
     wait_until_healed(&server, 1);
+
     let second = backup(admin, &backups).expect_success("a backup");
     assert!(second.stderr.contains("a new timeline begins"), "{}", second.stderr);
-    assert_eq!(
-        cli_on_backup(&backups, &format!("get {IN_CLOSED}")).stdout.len(),
-        VALUE.len() + 1
-    );
+    let read = cli_on_backup(&backups, &format!("get {IN_CLOSED}"));
+    assert_eq!(read.stdout.len(), VALUE.len() + "\n".len());
 }

@@ -10,12 +10,14 @@ use std::path::Path;
 use support::client::Session;
 use support::server::{Server, Settings};
 use support::wait::until;
+use support::wire::ANY_VERSION;
+use support::wire::create_mode::PERSISTENT;
 
 use crate::{start, under_test};
 
 /// The number of znodes, and the length of each value.
 const NODES: usize = 40;
-const LEN: usize = 500_000;
+const VALUE_LEN: usize = 500_000;
 /// The number of transactions between two snapshots, if no other bound applied.
 const SNAP_COUNT: usize = 10;
 /// The bound on disk use, as a multiple of the data. Three snapshots are kept and one is being written, each with a log
@@ -23,7 +25,7 @@ const SNAP_COUNT: usize = 10;
 const TIMES_THE_DATA: u64 = 6;
 /// The size of three log segments, which take their full length even when empty: the current one, the next, and a
 /// purged one.
-const SEGMENTS: u64 = 3 * (17_408 << 10);
+const SEGMENTS_LEN: u64 = 3 * (17_408 << 10);
 
 /// Returns the sorted names of the snapshots, including an unfinished one.
 fn snapshots(server: &Server) -> Vec<String> {
@@ -38,22 +40,23 @@ fn snapshots(server: &Server) -> Vec<String> {
 
 /// Returns the disk space used by everything in a directory.
 fn bytes_on_disk(folder: &Path) -> u64 {
-    let entries = fs::read_dir(folder).expect("it is there").flatten();
-    let take = |path: &Path| {
+    const STAT_BLOCK_LEN: u64 = 512;
+    let mut total = 0;
+    for entry in fs::read_dir(folder).expect("it is there").flatten() {
+        let path = entry.path();
         if path.is_dir() {
-            bytes_on_disk(path)
-        } else {
-            path.metadata().map_or(0, |file| file.blocks() * 512)
+            total += bytes_on_disk(&path);
+        } else if let Ok(file) = path.metadata() {
+            total += file.blocks() * STAT_BLOCK_LEN;
         }
-    };
-    entries.map(|entry| take(&entry.path())).sum()
+    }
+    total
 }
 
 /// Returns the newest snapshot's name, whether or not it is complete.
 fn newest(server: &Server) -> Option<String> {
-    snapshots(server)
-        .pop()
-        .map(|name| name.trim_end_matches(".tmp").to_owned())
+    let name = snapshots(server).pop()?;
+    Some(name.trim_end_matches(".tmp").to_owned())
 }
 
 /// Overwrites a large value until a new snapshot has been completed. It pauses while a snapshot is being written,
@@ -62,12 +65,12 @@ fn write_until_snapshot(server: &Server, session: &mut Session) {
     let await_completion = || {
         until("the snapshot is complete", || {
             !snapshots(server).iter().any(|name| name.ends_with(".tmp"))
-        })
+        });
     };
     await_completion();
     let before = newest(server);
     while newest(server) == before {
-        session.set("/n0", &[1; LEN], -1).expect("it serves");
+        session.set("/n0", &[1; VALUE_LEN], ANY_VERSION).expect("it serves");
     }
     await_completion();
 }
@@ -77,24 +80,29 @@ fn small_writes_do_not_write_large_data_again_and_again() {
     let mut server = start(Settings::new().line("snapCount", SNAP_COUNT));
     let mut session = Session::open(server.address());
     for number in 0..NODES {
-        session.create(&format!("/n{number}"), &[0; LEN], 0).expect("it serves");
+        session
+            .create(&format!("/n{number}"), &[0; VALUE_LEN], PERSISTENT)
+            .expect("it serves");
     }
     write_until_snapshot(&server, &mut session);
     let settled = newest(&server);
+
     for _ in 0..20 * SNAP_COUNT {
-        session.set("/n1", b"small", -1).expect("it serves");
+        session.set("/n1", b"small", ANY_VERSION).expect("it serves");
     }
     assert_eq!(newest(&server), settled, "a few KiB of log must not trigger a snapshot");
+
     // More snapshots are written once there is enough new log. Without purging, these would exceed the bound.
     for _ in 0..TIMES_THE_DATA {
         write_until_snapshot(&server, &mut session);
     }
-    let bound = TIMES_THE_DATA * (NODES * LEN) as u64 + SEGMENTS;
+    let bound = TIMES_THE_DATA * (NODES * VALUE_LEN) as u64 + SEGMENTS_LEN;
     // A snapshot that started late has a longer log, which is kept until later snapshots replace it.
     until("old files are purged", || {
         write_until_snapshot(&server, &mut session);
         bytes_on_disk(&server.data_dir()) < bound
     });
+
     server.kill();
     server.restart();
     let (small, _) = Session::open(server.address()).get("/n1", false).expect("it is there");
@@ -109,9 +117,11 @@ fn digests_can_be_enabled_and_disabled_between_starts() {
         server.change_settings(|settings| settings.line("digest.enabled", is_enabled));
         server.restart();
         let mut session = Session::open(server.address());
-        assert_eq!(session.create("/n0", b"", 0).is_ok(), round == 0);
+        assert_eq!(session.create("/n0", b"", PERSISTENT).is_ok(), round == 0);
         write_until_snapshot(&server, &mut session);
-        session.set("/n0", b"after the snapshot", -1).expect("it serves");
+        session
+            .set("/n0", b"after the snapshot", ANY_VERSION)
+            .expect("it serves");
         assert!(server.terminate().success());
     }
     let log = server.log();

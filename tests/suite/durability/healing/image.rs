@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 
 use support::random::Random;
 
-const BLOCK: usize = 4096;
+/// The length of the unit in which files are damaged.
+pub const BLOCK: usize = 4096;
 
 /// What happens to a block.
 #[derive(Clone, Copy, Debug)]
@@ -38,38 +39,41 @@ pub struct Image {
 }
 
 impl Image {
+    /// Reads all files below `dir`.
     pub fn of(dir: PathBuf) -> Image {
-        let read = |path: PathBuf| (path.clone(), fs::read(path).expect("the member has stopped"));
-        Image {
-            files: files_below(&dir).into_iter().map(read).collect(),
-            dir,
+        let mut files = BTreeMap::new();
+        for path in files_below(&dir) {
+            let bytes = fs::read(&path).expect("the member has stopped");
+            files.insert(path, bytes);
         }
+        Image { dir, files }
     }
 
     /// Returns every block of every file.
     pub fn blocks(&self) -> Vec<Block<'_>> {
-        let blocks = self.files.iter().flat_map(|(path, bytes)| {
+        let mut blocks = Vec::new();
+        for (path, bytes) in &self.files {
             let kind = kind_of(path);
             let age = self.newest_first(kind).take_while(|(other, _)| *other != path).count();
-            let last = bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0) / BLOCK;
-            let block = move |number: usize| Block {
-                kind,
-                age,
-                offset: number * BLOCK,
-                is_at_edge: number < 2 || number.abs_diff(last) <= 1,
-            };
-            (0..bytes.len().div_ceil(BLOCK)).map(block)
-        });
-        blocks.collect()
+            let last_written = bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0) / BLOCK;
+            for number in 0..bytes.len().div_ceil(BLOCK) {
+                blocks.push(Block {
+                    kind,
+                    age,
+                    offset: number * BLOCK,
+                    is_at_edge: number < 2 || number.abs_diff(last_written) <= 1,
+                });
+            }
+        }
+        blocks
     }
 
     /// Writes the files back. Existing ones are overwritten in place, so that the directory is not taken for a copy.
     pub fn restore(&self) {
-        for path in files_below(&self.dir)
-            .into_iter()
-            .filter(|path| !self.files.contains_key(path))
-        {
-            fs::remove_file(path).expect("the file is ours");
+        for path in files_below(&self.dir) {
+            if !self.files.contains_key(&path) {
+                fs::remove_file(path).expect("the file is ours");
+            }
         }
         for (path, bytes) in &self.files {
             fs::create_dir_all(path.parent().expect("it is below a directory")).expect("the directory is ours");
@@ -79,8 +83,9 @@ impl Image {
 
     /// Damages a block of the restored files. Returns false if that changes nothing.
     pub fn damage(&self, block: Block<'_>, fault: Fault) -> bool {
+        let is_register_start = block.offset == 0 && ["epochs", "identity"].contains(&block.kind);
         // This would destroy both copies in a register.
-        if matches!(fault, Fault::ZerosToEnd) && block.offset == 0 && ["epochs", "identity"].contains(&block.kind) {
+        if is_register_start && matches!(fault, Fault::ZerosToEnd) {
             return false;
         }
         let Some((path, original)) = self.newest_first(block.kind).nth(block.age) else {
@@ -90,6 +95,7 @@ impl Image {
         let Some(target) = bytes.chunks_mut(BLOCK).nth(block.offset / BLOCK) else {
             return false;
         };
+
         let mut random = Random::new((block.offset + block.age) as u64);
         match fault {
             Fault::Zeros => target.fill(0),
@@ -105,6 +111,7 @@ impl Image {
                 target[at] ^= 1 << random.below(8);
             }
         }
+
         fs::write(path, &bytes).expect("the file is ours");
         bytes != *original
     }
@@ -121,10 +128,14 @@ fn kind_of(path: &Path) -> &str {
 }
 
 fn files_below(dir: &Path) -> Vec<PathBuf> {
-    let paths = fs::read_dir(dir)
-        .expect("the member has run")
-        .map(|entry| entry.expect("it is listed").path());
-    paths
-        .flat_map(|path| if path.is_dir() { files_below(&path) } else { vec![path] })
-        .collect()
+    let mut files = Vec::new();
+    for entry in fs::read_dir(dir).expect("the member has run") {
+        let path = entry.expect("it is listed").path();
+        if path.is_dir() {
+            files.extend(files_below(&path));
+        } else {
+            files.push(path);
+        }
+    }
+    files
 }

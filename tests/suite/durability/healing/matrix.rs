@@ -5,11 +5,15 @@
 //! `RINGKEEPER_DAMAGE_STEP=1` takes every block with every fault. The tests print their counts.
 
 use std::collections::BTreeMap;
+use std::fs;
+use std::ops::Range;
 
 use support::ensemble::Ensemble;
+use support::wire::ANY_VERSION;
+use support::wire::create_mode::PERSISTENT;
 
 use super::image::{Block, Fault, Image};
-use super::{DAMAGED, HEALED, assert_not_serving, base, damage_log, settings, three};
+use super::{DAMAGED, HEALED, assert_not_serving, damage_log, settings, storage_dir, three_members};
 use crate::number;
 
 const FAULTS: [Fault; 4] = [Fault::Zeros, Fault::Garbage, Fault::BitFlip, Fault::ZerosToEnd];
@@ -21,7 +25,7 @@ const WRITES: usize = 220;
 type Counts = BTreeMap<(String, &'static str), usize>;
 
 fn print(counts: &Counts) {
-    for ((kind, outcome), count) in counts.iter() {
+    for ((kind, outcome), count) in counts {
         println!("{count:6} {kind}: {outcome}");
     }
 }
@@ -30,13 +34,14 @@ fn value(write: usize) -> Vec<u8> {
     vec![write as u8 + 1; 6000]
 }
 
-fn write(ensemble: &Ensemble, writes: std::ops::Range<usize>) {
+fn write(ensemble: &Ensemble, writes: Range<usize>) {
     let mut session = ensemble.session(0);
     for write in writes {
         let path = format!("/{}", write % NODES);
-        match write < NODES {
-            true => drop(session.create(&path, &value(write), 0).expect("it serves")),
-            false => drop(session.set(&path, &value(write), -1).expect("it serves")),
+        if write < NODES {
+            session.create(&path, &value(write), PERSISTENT).expect("it serves");
+        } else {
+            session.set(&path, &value(write), ANY_VERSION).expect("it serves");
         }
     }
     session.close();
@@ -58,11 +63,13 @@ fn assert_has_all_writes(ensemble: &Ensemble, index: usize, case: &str) {
 /// Returns three members of which the last has missed the final write. All have stopped. The others have snapshots, and
 /// need both a closed and an open segment to recover.
 fn filled() -> Ensemble {
-    let mut ensemble = Ensemble::start(&three(), settings().line("snapCount", 40));
+    let mut ensemble = Ensemble::start(&three_members(), settings().line("snapCount", 40));
     write(&ensemble, 0..WRITES / 3);
     for index in 0..3 {
-        drop(ensemble.member(index).wait_for_log("snapshot written"));
+        ensemble.member(index).wait_for_log("snapshot written");
     }
+
+    // No snapshot covers the remaining writes.
     for index in 0..3 {
         ensemble.kill(index);
         ensemble.change_settings(index, |settings| settings.line("snapCount", 1_000_000));
@@ -72,6 +79,7 @@ fn filled() -> Ensemble {
     }
     ensemble.wait_until_all_serve();
     write(&ensemble, WRITES / 3..WRITES - 1);
+
     ensemble.kill(2);
     ensemble.wait_for_leader();
     write(&ensemble, WRITES - 1..WRITES);
@@ -81,40 +89,41 @@ fn filled() -> Ensemble {
     ensemble
 }
 
+/// Returns the blocks to damage, each with its fault.
 fn cases(image: &Image) -> Vec<(Block<'_>, Fault)> {
     let step = number("RINGKEEPER_DAMAGE_STEP", 97) as usize;
-    let blocks = image
-        .blocks()
-        .into_iter()
-        .enumerate()
-        .filter(|(at, block)| block.is_at_edge || at % step == 0);
-    let faults = |at: usize| {
-        FAULTS
-            .into_iter()
-            .cycle()
-            .skip(at)
-            .take(if step == 1 { FAULTS.len() } else { 1 })
-    };
-    blocks
-        .flat_map(|(at, block)| faults(at).map(move |fault| (block, fault)))
-        .collect()
+    let faults_per_block = if step == 1 { FAULTS.len() } else { 1 };
+
+    let mut cases = Vec::new();
+    for (index, block) in image.blocks().into_iter().enumerate() {
+        if block.is_at_edge || index % step == 0 {
+            for nth in 0..faults_per_block {
+                cases.push((block, FAULTS[(index + nth) % FAULTS.len()]));
+            }
+        }
+    }
+    cases
 }
 
 /// Starts a member, and returns the zxid and epoch with which it votes, or `None` if it has found damage.
 fn start(ensemble: &mut Ensemble, index: usize) -> Option<String> {
     // A log with thousands of starts would take longer to read than a case takes to run.
-    std::fs::write(ensemble.member(index).directory().join("server.log"), "").expect("it is ours");
+    fs::write(ensemble.member(index).directory().join("server.log"), "").expect("it is ours");
     ensemble.spawn(index);
-    ensemble.wait_for("election", |ensemble| {
+
+    let (log, history) = ensemble.wait_for("election", |ensemble| {
         let log = ensemble.member(index).log();
-        let (history, _) = log.split_once("looking for a leader")?.1.split_once('\n')?;
-        Some((!log.contains(DAMAGED)).then(|| history.to_owned()))
-    })
+        let (_, rest) = log.split_once("looking for a leader")?;
+        let (history, _) = rest.split_once('\n')?;
+        let history = history.to_owned();
+        Some((log, history))
+    });
+    if log.contains(DAMAGED) { None } else { Some(history) }
 }
 
 /// Damages the first member in every way, while the others run.
 fn damage_one_member(ensemble: &mut Ensemble, counts: &mut Counts) {
-    let image = Image::of(base(ensemble, 0));
+    let image = Image::of(storage_dir(ensemble, 0));
     let intact = start(ensemble, 0).expect("nothing is damaged yet");
     for (block, fault) in cases(&image) {
         ensemble.kill(0);
@@ -122,12 +131,14 @@ fn damage_one_member(ensemble: &mut Ensemble, counts: &mut Counts) {
         if !image.damage(block, fault) {
             continue;
         }
+
         let case = format!("{fault:?} in {block:?}");
         let history = start(ensemble, 0);
         assert!(
             history.as_ref().is_none_or(|history| *history == intact),
             "{case}: {history:?} instead of {intact}"
         );
+
         ensemble.wait_until_serving(0);
         assert_has_all_writes(ensemble, 0, &case);
         let outcome = if history.is_some() {
@@ -154,13 +165,13 @@ fn damage_to_any_block_of_one_member_heals_without_loss() {
     damage_one_member(&mut ensemble, &mut counts);
 
     // A member that has fetched the state has other files, and no second snapshot to fall back to.
-    std::fs::remove_dir_all(base(&ensemble, 0).join("snapshots")).unwrap();
+    fs::remove_dir_all(storage_dir(&ensemble, 0).join("snapshots")).unwrap();
     damage_log(&ensemble, 0);
     ensemble.restart(0);
     ensemble.member(0).wait_for_log(HEALED);
     write(&ensemble, WRITES - NODES..WRITES);
     ensemble.terminate(0);
-    std::fs::remove_dir_all(base(&ensemble, 0).join("damaged")).unwrap();
+    fs::remove_dir_all(storage_dir(&ensemble, 0).join("damaged")).unwrap();
     damage_one_member(&mut ensemble, &mut counts);
 
     print(&counts);
@@ -177,17 +188,23 @@ fn damage_to_any_block_of_one_member_heals_without_loss() {
 fn damage_to_a_majority_never_loses_data_silently() {
     let mut ensemble = filled();
     let mut counts = Counts::new();
-    let images = [0, 1, 2].map(|index| Image::of(base(&ensemble, index)));
+    let images = [0, 1, 2].map(|index| Image::of(storage_dir(&ensemble, index)));
     for (block, fault) in cases(&images[0]) {
-        images.iter().for_each(Image::restore);
-        if !images[0].damage(block, fault) || !images[1].damage(block, fault) {
+        for image in &images {
+            image.restore();
+        }
+        let are_both_damaged = images[0].damage(block, fault) && images[1].damage(block, fault);
+        if !are_both_damaged {
             continue;
         }
+
         let case = format!("{fault:?} in {block:?}");
-        let voters = [2, 0, 1]
-            .into_iter()
-            .filter(|index| start(&mut ensemble, *index).is_some())
-            .count();
+        let mut voters = 0;
+        for index in [2, 0, 1] {
+            if start(&mut ensemble, index).is_some() {
+                voters += 1;
+            }
+        }
         let outcome = if voters < 2 {
             for index in 0..3 {
                 assert_not_serving(&ensemble, index);
@@ -198,11 +215,13 @@ fn damage_to_a_majority_never_loses_data_silently() {
             assert_has_all_writes(&ensemble, 2, &case);
             "served all data"
         };
+
         *counts.entry((block.kind.to_owned(), outcome)).or_default() += 1;
         for index in 0..3 {
             ensemble.kill(index);
         }
     }
+
     print(&counts);
     assert!(
         counts.contains_key(&("segment".to_owned(), "reported the damage and did not serve")),

@@ -9,7 +9,8 @@ use support::client::Session;
 use support::driver::Driver;
 use support::server::{Kind, Server, Settings};
 use support::wait::until;
-use support::wire::{Writer, opcode};
+use support::wire::create_mode::PERSISTENT;
+use support::wire::{ANY_VERSION, opcode, record};
 use support::{needs, peers};
 
 use crate::command_line::commands::binary;
@@ -63,36 +64,43 @@ impl Drop for HoldingDisk {
 
 /// Returns whether one of the server's file threads is in a call, which would keep the process from exiting.
 fn has_busy_file_thread(server: &Server) -> bool {
-    let threads = fs::read_dir(format!("/proc/{}/task", server.process_id().expect("it runs"))).expect("it runs");
-    let mut states = threads
-        .flatten()
-        .filter_map(|thread| fs::read_to_string(thread.path().join("stat")).ok());
-    states.any(|state| state.contains("(files)") && !state.contains("(files) S"))
+    let process_id = server.process_id().expect("it runs");
+    let threads = fs::read_dir(format!("/proc/{process_id}/task")).expect("it runs");
+    for thread in threads.flatten() {
+        let Ok(stat) = fs::read_to_string(thread.path().join("stat")) else {
+            continue;
+        };
+        // The thread's name is followed by its state, which is `S` while it waits for work.
+        if stat.contains("(files)") && !stat.contains("(files) S") {
+            return true;
+        }
+    }
+    false
 }
 
 /// Makes the disk hold back a write that the server has submitted to io_uring.
 fn hold_a_write(server: &Server, disk: &mut HoldingDisk) {
     let mut session = Session::open(server.address());
-    session.create("/before", b"", 0).expect("it serves");
+    session.create("/before", b"", PERSISTENT).expect("it serves");
+
     let mut attempt = 0;
     // The server uses io_uring only after a fast sync.
     until("a write goes through io_uring", || {
         attempt += 1;
         let marker = format!("<marker-{attempt}>");
         disk.command(&format!("hold {marker}"), "armed");
-        let request = Writer::new()
-            .string("/before")
-            .buffer(Some(marker.as_bytes()))
-            .int(-1)
-            .done();
+
+        let request = record::set_data("/before", marker.as_bytes(), ANY_VERSION);
         session.send(opcode::SET_DATA, &request);
         disk.expect("held");
+
         if !has_busy_file_thread(server) {
             return true;
         }
+
         disk.command("release", "released");
         session.receive_reply().expect("it serves");
-        session.set("/before", b"", -1).expect("it serves");
+        session.set("/before", b"", ANY_VERSION).expect("it serves");
         false
     });
 }
@@ -111,10 +119,8 @@ fn a_write_without_a_lock_cannot_overwrite_acknowledged_data() {
         let old = log.with_extension("old");
         fs::rename(log, &old).expect("it has a log");
         fs::create_dir(log).expect("the name is free");
-        for entry in fs::read_dir(&old)
-            .expect("it is readable")
-            .map(|entry| entry.expect("listed"))
-        {
+        for entry in fs::read_dir(&old).expect("it is readable") {
+            let entry = entry.expect("listed");
             fs::rename(entry.path(), log.join(entry.file_name())).expect("it is on the same disk");
         }
     });
@@ -124,15 +130,16 @@ fn a_write_without_a_lock_cannot_overwrite_acknowledged_data() {
 fn assert_acknowledged_write_survives(after_kill: fn(&Path)) {
     needs::namespaces();
     needs::fuse();
-    let settings = Settings::new().driver(Driver::Uring).disk_mib(1);
-    let settings = settings
+    let settings = Settings::new()
+        .driver(Driver::Uring)
+        .disk_mib(1)
         .property("ringkeeper.layout", "single")
-        .property("ringkeeper.log.segmentSizeKb", 2048);
-    let settings = settings
+        .property("ringkeeper.log.segmentSizeKb", 2048)
         .property("ringkeeper.log.strategy", "direct-dsync")
         .property("jute.maxbuffer", 4096);
     let mut server = Server::prepare(&Kind::Ringkeeper(binary()), settings);
     let mut disk = HoldingDisk::mount(&server);
+
     server.restart();
     hold_a_write(&server, &mut disk);
     server.kill();
@@ -149,9 +156,10 @@ fn assert_acknowledged_write_survives(after_kill: fn(&Path)) {
     if has_waited {
         disk.command("release", "released");
     }
+
     server.wait_until_serving().expect("it starts");
     Session::open(server.address())
-        .create("/acknowledged", b"", 0)
+        .create("/acknowledged", b"", PERSISTENT)
         .expect("it serves");
     server.kill();
     if !has_waited {
