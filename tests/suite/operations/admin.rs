@@ -10,9 +10,13 @@ use support::client::{Handshake, Session};
 use support::http::{exchange, get, get_as, post};
 use support::server::{Kind, Server, Settings, free_address};
 use support::wait::until;
-use support::wire::{Writer, opcode};
+use support::wire::create_mode::{EPHEMERAL, PERSISTENT};
+use support::wire::{ANY_VERSION, code, opcode, record};
 
 use crate::under_test;
+
+/// A header that authenticates a request by the address that it comes from.
+const IP_AUTH: Option<&str> = Some("ip");
 
 fn start(kind: &Kind) -> (Server, SocketAddr) {
     let admin = free_address();
@@ -45,7 +49,7 @@ fn collect_differences(java: &Value, ours: &Value, at: &str, found: &mut Vec<Str
             }
         }
         (Value::Array(java), Value::Array(ours)) => {
-            if let Some((java, ours)) = java.first().zip(ours.first()) {
+            if let (Some(java), Some(ours)) = (java.first(), ours.first()) {
                 collect_differences(java, ours, at, found);
             } else if java.len() != ours.len() {
                 found.push(format!("{at}: {} elements instead of {}", ours.len(), java.len()));
@@ -62,43 +66,58 @@ fn collect_differences(java: &Value, ours: &Value, at: &str, found: &mut Vec<Str
 /// Commands whose field names are specific to a JVM.
 const JVM_COMMANDS: [&str; 3] = ["environment", "system_properties", "monitor"];
 
+/// Returns the command names that are linked on the page `/commands`.
+fn command_names(page: &str) -> Vec<&str> {
+    let links = page.lines().filter_map(|line| line.strip_suffix("</a>"));
+    links
+        .filter_map(|link| link.rsplit_once('>'))
+        .map(|(_, name)| name)
+        .collect()
+}
+
+fn run_command(admin: SocketAddr, name: &str) -> Value {
+    let (status, body) = get(admin, &format!("/commands/{name}?traceMask=7"));
+    assert_eq!(status, 200, "{name}");
+    serde_json::from_str(&body).unwrap_or_else(|error| panic!("{name}: {error}: {body}"))
+}
+
+/// Opens a session with an ephemeral and a watch, so that no report is empty.
+fn session_with_watch(server: &Server) -> Session {
+    let mut session = Session::open(server.address());
+    session.create("/e", b"", EPHEMERAL).expect("it serves");
+    session.exists("/e", true).expect("it is there");
+    session
+}
+
 #[test]
 fn command_responses_have_the_same_fields_as_zookeepers() {
-    let servers = [start(&Kind::ZooKeeper395), start(&under_test())];
-    let _sessions = servers.each_ref().map(|(server, _)| {
-        let mut session = Session::open(server.address());
-        session.create("/e", b"", 1).expect("it serves");
-        session.exists("/e", true).expect("it is there");
-        session
-    });
-    let [java, ours] = servers.each_ref().map(|(_, admin)| *admin);
-    let list = get(java, "/commands").1;
-    let names: Vec<&str> = list
-        .lines()
-        .filter_map(|line| line.strip_suffix("</a>")?.rsplit_once('>'))
-        .map(|(_, name)| name)
-        .collect();
-    assert!(names.len() > 25, "{list}");
-    assert_eq!(get(ours, "/commands").1.trim(), list.trim());
-    let mut found = Vec::new();
-    for name in names
-        .into_iter()
-        .filter(|name| !["snapshot", "restore"].contains(name) && !JVM_COMMANDS.contains(name))
-    {
-        let answers = [java, ours].map(|address| {
-            let (status, body) = get(address, &format!("/commands/{name}?traceMask=7"));
-            assert_eq!(status, 200, "{name}");
-            serde_json::from_str::<Value>(&body).unwrap_or_else(|error| panic!("{name}: {error}: {body}"))
-        });
-        collect_differences(&answers[0], &answers[1], name, &mut found);
+    let (java_server, java) = start(&Kind::ZooKeeper395);
+    let (our_server, ours) = start(&under_test());
+    let _java_session = session_with_watch(&java_server);
+    let _our_session = session_with_watch(&our_server);
+
+    let (_, java_list) = get(java, "/commands");
+    let names = command_names(&java_list);
+    assert!(names.len() > 25, "{java_list}");
+    let (_, our_list) = get(ours, "/commands");
+    assert_eq!(our_list.trim(), java_list.trim());
+
+    let mut differences = Vec::new();
+    for name in names {
+        if ["snapshot", "restore"].contains(&name) || JVM_COMMANDS.contains(&name) {
+            continue;
+        }
+        let java_response = run_command(java, name);
+        let our_response = run_command(ours, name);
+        collect_differences(&java_response, &our_response, name, &mut differences);
     }
-    assert_eq!(found, [""; 0]);
-    assert!(get(ours, "/commands/nonsense").1.contains("Unknown command: nonsense"));
-    let shown = get(ours, "/commands/icfg").1;
-    assert!(
-        shown.contains("tickTime=") && !shown.contains("nobodys-business"),
-        "{shown}"
-    );
+    assert!(differences.is_empty(), "{differences:#?}");
+
+    let (_, unknown) = get(ours, "/commands/nonsense");
+    assert!(unknown.contains("Unknown command: nonsense"), "{unknown}");
+    let (_, config) = get(ours, "/commands/icfg");
+    assert!(config.contains("tickTime="), "{config}");
+    assert!(!config.contains("nobodys-business"), "{config}");
 }
 
 /// Returns the value of a response header.
@@ -107,70 +126,96 @@ fn header(head: &str, name: &str) -> Option<String> {
         .find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(": ")?.to_owned()))
 }
 
+/// The parts of a response to the `snapshot` command that must equal ZooKeeper's.
+#[derive(Debug, PartialEq)]
+struct SnapshotResponse {
+    status: u16,
+    error: Option<Value>,
+    has_snapshot: bool,
+    last_zxid: Option<String>,
+    content_type: Option<String>,
+}
+
+fn request_snapshot(admin: SocketAddr, auth: Option<&str>) -> SnapshotResponse {
+    const TOO_MANY_REQUESTS: u16 = 429;
+    // Both servers rate-limit snapshots. Rejected requests do not count towards the limit.
+    let (status, head, body) = loop {
+        let (status, head, body) = get_as(admin, "/commands/snapshot?streaming=true", auth);
+        if status != TOO_MANY_REQUESTS {
+            break (status, head, body);
+        }
+    };
+    let json = serde_json::from_slice::<Value>(&body).ok();
+    let has_announced_size = header(&head, "snapshot_size") == Some(body.len().to_string());
+    SnapshotResponse {
+        status,
+        error: json.map(|json| json["error"].clone()),
+        has_snapshot: body.starts_with(b"ZKSN") && has_announced_size,
+        last_zxid: header(&head, "last_zxid"),
+        content_type: header(&head, "content-type"),
+    }
+}
+
 #[test]
 fn snapshot_authorization_matches_zookeeper() {
-    let servers = [start(&Kind::ZooKeeper395), start(&under_test())];
-    let [java, ours] = servers.each_ref().map(|(server, admin)| {
-        Session::open(server.address()).create("/e", b"", 0).expect("it serves");
-        [None, Some("nonsense x"), Some("digest"), Some("digest a:b"), Some("ip")].map(|auth| {
-            // Both servers rate-limit snapshots. Rejected requests do not count towards the limit.
-            let (status, head, body) = loop {
-                let answer = get_as(*admin, "/commands/snapshot?streaming=true", auth);
-                if answer.0 != 429 {
-                    break answer;
-                }
-            };
-            let is_one = body.starts_with(b"ZKSN") && header(&head, "snapshot_size") == Some(body.len().to_string());
-            let error = serde_json::from_slice::<Value>(&body)
-                .ok()
-                .map(|body| body["error"].clone());
-            (
-                auth,
-                status,
-                error,
-                is_one,
-                header(&head, "last_zxid"),
-                header(&head, "content-type"),
-            )
-        })
-    });
-    assert_eq!(ours, java);
+    let (java_server, java_admin) = start(&Kind::ZooKeeper395);
+    let (our_server, our_admin) = start(&under_test());
+    let auths = [None, Some("nonsense x"), Some("digest"), Some("digest a:b"), IP_AUTH];
+    let responses_of = |server: &Server, admin| {
+        Session::open(server.address())
+            .create("/e", b"", PERSISTENT)
+            .expect("it serves");
+        auths.map(|auth| request_snapshot(admin, auth))
+    };
+
+    let java = responses_of(&java_server, java_admin);
+    let ours = responses_of(&our_server, our_admin);
+    assert_eq!(ours, java, "for {auths:?}");
+    let [.., authorized] = &ours;
+    assert!(authorized.has_snapshot, "{ours:?}");
+
     // With DNS rebinding, a web site would otherwise get the permissions of the browser's host.
     let request = "GET /commands/snapshot HTTP/1.0\r\nHost: rebound.example:8080\r\nAuthorization: ip\r\n\r\n";
-    assert_eq!(exchange(servers[1].1, request.as_bytes()).0, 401);
-    assert!(ours[4].3, "{ours:?}");
+    let (status, _, _) = exchange(our_admin, request.as_bytes());
+    assert_eq!(status, 401);
+}
+
+/// Opens a session on a server that may be restarting.
+fn try_session(server: &Server) -> Option<Session> {
+    Session::handshake_within(server.address(), &Handshake::default(), Duration::from_secs(5)).ok()
 }
 
 #[test]
 fn restoring_an_uploaded_snapshot_replaces_the_tree() {
     let (server, admin) = start(&under_test());
     let mut session = Session::open(server.address());
-    session.create("/a", b"", 0).expect("it serves");
-    let (_, _, snapshot) = get_as(admin, "/commands/snapshot?streaming=true", Some("ip"));
-    assert_eq!(
-        post(admin, "/commands/restore", &snapshot[..snapshot.len() / 2]).0,
-        500,
-        "a truncated snapshot must be rejected"
-    );
-    assert_eq!(post(admin, "/commands/restore", &snapshot).0, 429);
+    session.create("/a", b"", PERSISTENT).expect("it serves");
+    let (_, _, snapshot) = get_as(admin, "/commands/snapshot?streaming=true", IP_AUTH);
+
+    let (status, _) = post(admin, "/commands/restore", &snapshot[..snapshot.len() / 2]);
+    assert_eq!(status, 500, "a truncated snapshot must be rejected");
+    let (status, _) = post(admin, "/commands/restore", &snapshot);
+    assert_eq!(status, 429, "restores are rate-limited");
     assert!(session.exists("/a", false).is_ok(), "nothing has changed");
+
     for (server, admin) in [start_unlimited(&Kind::ZooKeeper395), start_unlimited(&under_test())] {
         let kind = server.kind().clone();
         let mut session = Session::open(server.address());
-        session.create("/kept", b"1", 0).expect("it serves");
-        let (_, _, snapshot) = get_as(admin, "/commands/snapshot?streaming=true", Some("ip"));
-        session.create("/gone", b"", 0).expect("it serves");
+        session.create("/kept", b"1", PERSISTENT).expect("it serves");
+        let (_, _, snapshot) = get_as(admin, "/commands/snapshot?streaming=true", IP_AUTH);
+        session.create("/gone", b"", PERSISTENT).expect("it serves");
+
         let (status, body) = post(admin, "/commands/restore", &snapshot);
         let body: Value = serde_json::from_str(&body).expect("JSON");
-        assert!(
-            status == 200 && body["last_zxid"].is_number() && body["error"].is_null(),
-            "{kind}: {status} {body}"
-        );
+        assert_eq!(status, 200, "{kind}: {body}");
+        assert!(body["last_zxid"].is_number(), "{kind}: {body}");
+        assert!(body["error"].is_null(), "{kind}: {body}");
+
         until("the old state is gone", || {
-            let connection = Session::handshake_within(server.address(), &Handshake::default(), Duration::from_secs(5));
-            connection.is_ok_and(|mut session| {
-                session.exists("/gone", false).is_err() && session.exists("/kept", false).is_ok()
-            })
+            let Some(mut session) = try_session(&server) else {
+                return false;
+            };
+            session.exists("/gone", false).is_err() && session.exists("/kept", false).is_ok()
         });
         // A client that has seen a later zxid than the snapshot's can still reconnect.
         if !kind.is_java() {
@@ -183,25 +228,25 @@ fn restoring_an_uploaded_snapshot_replaces_the_tree() {
 #[test]
 fn no_write_to_the_old_tree_is_acknowledged_after_a_restore() {
     let (mut server, admin) = start_unlimited(&under_test());
-    let (_, _, snapshot) = get_as(admin, "/commands/snapshot", Some("ip"));
+    let (_, _, snapshot) = get_as(admin, "/commands/snapshot", IP_AUTH);
     let mut session = Session::open(server.address());
+
     assert_eq!(post(admin, "/commands/restore", &snapshot).0, 200);
-    let set_root = Writer::new().string("/").buffer(Some(b"late")).int(-1).done();
+    let set_root = record::set_data("/", b"late", ANY_VERSION);
     assert!(
         session.try_call(opcode::SET_DATA, &set_root).is_err(),
         "the old connection must be closed"
     );
+
     server.wait_until_serving().expect("it starts again");
-    assert_ne!(
-        Session::open(server.address())
-            .get("/", false)
-            .expect("the root exists")
-            .0,
-        Some(b"late".to_vec())
-    );
+    let (root_data, _) = Session::open(server.address())
+        .get("/", false)
+        .expect("the root exists");
+    assert_ne!(root_data, Some(b"late".to_vec()));
 }
 
-/// A disconnect used to cancel the restart but not the restore, which then discarded all later writes at the next start.
+/// A disconnect used to cancel the restart but not the restore, which then discarded all later writes at the next
+/// start.
 #[test]
 fn a_restore_whose_caller_disconnects_takes_effect_at_once() {
     let (server, admin) = start_unlimited(&under_test());
@@ -209,11 +254,12 @@ fn a_restore_whose_caller_disconnects_takes_effect_at_once() {
     // Enough data that saving it outlasts the connection.
     for number in 0..20 {
         session
-            .create(&format!("/large{number}"), &vec![7; 500_000], 0)
+            .create(&format!("/large{number}"), &vec![7; 500_000], PERSISTENT)
             .expect("it serves");
     }
-    let (_, _, snapshot) = get_as(admin, "/commands/snapshot", Some("ip"));
-    session.create("/later", b"", 0).expect("it serves");
+    let (_, _, snapshot) = get_as(admin, "/commands/snapshot", IP_AUTH);
+    session.create("/later", b"", PERSISTENT).expect("it serves");
+
     let mut stream = TcpStream::connect(admin).expect("it listens");
     let head = format!(
         "POST /commands/restore HTTP/1.1\r\nAuthorization: ip\r\nContent-Length: {}\r\n\r\n",
@@ -222,52 +268,52 @@ fn a_restore_whose_caller_disconnects_takes_effect_at_once() {
     stream
         .write_all(&[head.as_bytes(), &snapshot].concat())
         .expect("it reads");
-    let saved = |name: &str| server.data_dir().join("version-2").join(name).exists();
+    let exists = |name: &str| server.data_dir().join("version-2").join(name).exists();
     until("the restore begins", || {
-        ["ringkeeper.importing", "ringkeeper.restored", "ringkeeper.replaced"].map(saved) != [false; 3]
+        let stages = ["ringkeeper.importing", "ringkeeper.restored", "ringkeeper.replaced"];
+        stages.into_iter().any(exists)
     });
     drop(stream);
+
     until("the restored tree is served", || {
-        let connection = Session::handshake_within(server.address(), &Handshake::default(), Duration::from_secs(5));
-        let exists = Writer::new().string("/later").byte(0).done();
-        connection.is_ok_and(|mut session| {
-            session
-                .try_call(opcode::EXISTS, &exists)
-                .is_ok_and(|reply| reply.err != 0)
-        })
+        let Some(mut session) = try_session(&server) else {
+            return false;
+        };
+        let reply = session.try_call(opcode::EXISTS, &record::read("/later", false));
+        reply.is_ok_and(|reply| reply.err != code::OK)
     });
 }
 
 /// Our snapshot lacked the section from which ZooKeeper's `restore` reads the zxid, and left ZooKeeper at zxid 0.
 #[test]
 fn zookeeper_restores_our_snapshot_at_its_zxid() {
-    let [(ours, our_admin), (java, java_admin)] = [&under_test(), &Kind::ZooKeeper395].map(start_unlimited);
+    let (ours, our_admin) = start_unlimited(&under_test());
+    let (java, java_admin) = start_unlimited(&Kind::ZooKeeper395);
     let mut session = Session::open(ours.address());
-    session.create("/kept", b"1", 0).expect("it serves");
+    session.create("/kept", b"1", PERSISTENT).expect("it serves");
     let zxid = session.exists("/kept", false).expect("it exists").czxid;
-    let (_, _, snapshot) = get_as(our_admin, "/commands/snapshot", Some("ip"));
+
+    let (_, _, snapshot) = get_as(our_admin, "/commands/snapshot", IP_AUTH);
     let (status, body) = post(java_admin, "/commands/restore", &snapshot);
-    assert_eq!(
-        (
-            status,
-            serde_json::from_str::<Value>(&body).expect("JSON")["last_zxid"].as_i64()
-        ),
-        (200, Some(zxid))
-    );
-    assert_eq!(
-        Session::open(java.address()).get("/kept", false).expect("it exists").0,
-        Some(b"1".to_vec())
-    );
+
+    assert_eq!(status, 200, "{body}");
+    let response: Value = serde_json::from_str(&body).expect("JSON");
+    assert_eq!(response["last_zxid"].as_i64(), Some(zxid));
+    let (data, _) = Session::open(java.address()).get("/kept", false).expect("it exists");
+    assert_eq!(data, Some(b"1".to_vec()));
 }
 
 #[test]
 fn metrics_are_in_prometheus_format_and_health_probes_respond() {
     let (server, admin) = start(&under_test());
     let mut session = Session::open(server.address());
-    session.create("/zookeeper/quota/a", b"", 0).expect("it serves");
     session
-        .create("/zookeeper/quota/a/zookeeper_limits", b"count=5,bytes=-1", 0)
+        .create("/zookeeper/quota/a", b"", PERSISTENT)
         .expect("it serves");
+    session
+        .create("/zookeeper/quota/a/zookeeper_limits", b"count=5,bytes=-1", PERSISTENT)
+        .expect("it serves");
+
     let (status, text) = get(admin, "/metrics");
     assert_eq!(status, 200);
     let mut kinds = BTreeSet::new();
@@ -282,6 +328,7 @@ fn metrics_are_in_prometheus_format_and_health_probes_respond() {
             assert!(value.parse::<f64>().is_ok(), "{line}");
         }
     }
+
     for kind in [
         "znode_count gauge",
         "outstanding_requests gauge",
@@ -296,6 +343,7 @@ fn metrics_are_in_prometheus_format_and_health_probes_respond() {
         text.contains("\nquota_count_limit_per_namespace{key=\"a\",} 5.0\n"),
         "{text}"
     );
+
     assert_eq!(get(admin, "/live").0, 200);
     assert_eq!(get(admin, "/ready"), (200, "standalone\n".to_owned()));
     assert_eq!(get(admin, "/etc/passwd").0, 404);

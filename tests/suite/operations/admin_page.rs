@@ -15,11 +15,13 @@ use support::browser::Browser;
 use support::client::Session;
 use support::command;
 use support::ensemble::{self, Ensemble};
-use support::http::get;
+use support::http::{exchange, get};
 use support::peers;
 use support::server::{Server, Settings, free_address};
-use support::wire::{Writer, opcode};
+use support::wire::create_mode::PERSISTENT;
+use support::wire::{ALL_PERMISSIONS, Writer, opcode};
 
+use crate::replication::ensemble::list_client_ports;
 use crate::security::admin_access::SUPER_DIGEST;
 use crate::security::tls::authority;
 use crate::{start, under_test};
@@ -33,13 +35,7 @@ fn prepare_three() -> Ensemble {
         .admin_port()
         .line("ringkeeper.suspectAfterMs", 60_000);
     let mut ensemble = Ensemble::prepare(&[under_test(), under_test(), under_test()], settings);
-    let lines: Vec<String> = (0..3).map(|index| ensemble.line(index)).collect();
-    for index in 0..3 {
-        let own = lines.iter().filter_map(|line| line.split_once('='));
-        ensemble.change_settings(index, |settings| {
-            own.fold(settings, |settings, (key, value)| settings.line(key, value))
-        });
-    }
+    list_client_ports(&mut ensemble);
     ensemble
 }
 
@@ -65,6 +61,7 @@ fn the_page_shows_how_an_ensemble_loses_its_leader_and_gets_another() {
     }
     let leader = ensemble.wait_for_agreement();
     let here = (leader + 1) % 3;
+    // The headline starts with "Server" or has "server" in its middle.
     let name = |index: usize| format!("erver {} ", index + 1);
     let directory = ensemble.member(here).directory().join("browser");
     let mut browser = Browser::open(&directory, &format!("http://{}/", ensemble.admin_address(here)));
@@ -79,16 +76,14 @@ fn the_page_shows_how_an_ensemble_loses_its_leader_and_gets_another() {
     let uptime_before_ms = uptime_ms();
     ensemble.kill(leader);
     let next = ensemble.wait_for_leader();
-    let parts = [
-        format!("{}is the leader", name(next)),
-        format!("{}is not responding", name(leader)),
-        "If one more member fails".to_owned(),
-    ];
-    wait_for_headline(&mut browser, &parts.each_ref().map(String::as_str));
+    let new_leader = format!("{}is the leader", name(next));
+    let old_leader = format!("{}is not responding", name(leader));
+    wait_for_headline(&mut browser, &[&new_leader, &old_leader, "If one more member fails"]);
     browser.wait_for("document.querySelector('#members tbody').innerText.includes('not responding')");
     // Regression: the uptime restarted with each election.
     assert!(uptime_ms() >= uptime_before_ms);
 
+    // The three indices add up to 3.
     let other = 3 - leader - here;
     ensemble.kill(other);
     wait_for_headline(
@@ -122,14 +117,25 @@ fn open(server: &Server, page: SocketAddr, hash: &str) -> Browser {
 
 /// Creates a znode that only this identity may read.
 fn create_for(session: &mut Session, path: &str, scheme: &str, id: &str) {
-    let acl = Writer::new().int(1).int(31).string(scheme).string(id).done();
-    let body = Writer::new()
-        .string(path)
-        .buffer(Some(b"a secret"))
-        .raw(&acl)
-        .int(0)
-        .done();
-    session.call(opcode::CREATE, &body).expect("the path is free");
+    let acl_entries = 1;
+    let request = Writer::new().string(path).buffer(Some(b"a secret")).int(acl_entries);
+    let request = request.int(ALL_PERMISSIONS).string(scheme).string(id).int(PERSISTENT);
+    session.call(opcode::CREATE, &request.done()).expect("the path is free");
+}
+
+/// Makes the page's script request a change as `user`. Returns the problem that the server reports, or null.
+fn change_as(browser: &mut Browser, user: &str, path: &str, change: &Value) -> Value {
+    let body = json!({ "path": path, "user": user, "what": change }).to_string();
+    let headers = json!({ "content-type": "application/json", "ringkeeper-page": "1" });
+    let request = json!({ "method": "POST", "headers": headers, "body": body });
+    let script = format!("fetch('/page/change', {request}).then((answer) => answer.json())");
+    browser.value(&script)["problem"].clone()
+}
+
+#[track_caller]
+fn assert_rejected(problem: &Value, reason: &str) {
+    let text = problem.as_str().expect("the change is rejected");
+    assert!(text.contains(reason), "{text}");
 }
 
 #[test]
@@ -139,15 +145,19 @@ fn user_data_is_never_rendered_as_markup() {
     let name = "<img src=x onerror=alert(1)>";
     let data = "</pre><script>document.title='owned'</script>";
     session
-        .create(&format!("/{name}"), data.as_bytes(), 0)
+        .create(&format!("/{name}"), data.as_bytes(), PERSISTENT)
         .expect("markup is a name like any other");
-    session.create("/binary", &[0, 255, b'a'], 0).expect("the path is free");
+    session
+        .create("/binary", &[0, 255, b'a'], PERSISTENT)
+        .expect("the path is free");
+
     let mut browser = open(&server, page, "#tree=/");
     let link = format!("[...document.querySelectorAll('#children a')].find((link) => link.textContent === {name:?})");
     browser.wait_for(&format!("{link}?.click(), {link} !== undefined"));
     browser.wait_for(&format!("document.querySelector('#data').textContent === {data:?}"));
     browser.value("location.hash = '#tree=/binary'");
     browser.wait_for("document.querySelector('#data').textContent.includes('00 ff 61')");
+
     assert_eq!(
         browser.value("document.querySelectorAll('img, pre *, #children script').length"),
         0
@@ -162,43 +172,21 @@ fn the_tree_is_shown_and_changed_with_the_page_users_permissions() {
     let mut session = Session::open(server.address());
     create_for(&mut session, "/here", "ip", "127.0.0.1");
     create_for(&mut session, "/bob", "digest", "bob:ikIaKsbtGweaHnb/jKn7OHqbunM=");
+
     let mut browser = open(&server, page, "#tree=/here");
     let problem = "document.querySelector('#problem').textContent";
     browser.wait_for(&format!(
         "{problem}.includes('does not allow this user to read the node')"
     ));
-    let mut change = |path: &str, user: &str, what: Value| {
-        let body = json!({ "path": path, "user": user, "what": what }).to_string();
-        let headers = json!({ "content-type": "application/json", "ringkeeper-page": "1" });
-        let request = json!({ "method": "POST", "headers": headers, "body": body });
-        browser.value(&format!(
-            "fetch('/page/change', {request}).then((answer) => answer.json())"
-        ))["problem"]
-            .clone()
-    };
+
     let set = json!({ "set": { "data": "mine", "version": 0 } });
-    let denied = "does not allow this user to make the change";
-    for user in ["", "bob:wrong"] {
-        assert!(
-            change("/bob", user, set.clone())
-                .as_str()
-                .expect("the change is rejected")
-                .contains(denied)
-        );
+    for (user, path) in [("", "/bob"), ("bob:wrong", "/bob"), ("", "/here")] {
+        let problem = change_as(&mut browser, user, path, &set);
+        assert_rejected(&problem, "does not allow this user to make the change");
     }
-    assert!(
-        change("/here", "", set.clone())
-            .as_str()
-            .expect("the change is rejected")
-            .contains(denied)
-    );
-    assert_eq!(change("/bob", "bob:pw", set.clone()), Value::Null);
-    assert!(
-        change("/bob", "bob:pw", set)
-            .as_str()
-            .expect("the change is rejected")
-            .contains("was modified in the meantime")
-    );
+    assert_eq!(change_as(&mut browser, "bob:pw", "/bob", &set), Value::Null);
+    let repeated = change_as(&mut browser, "bob:pw", "/bob", &set);
+    assert_rejected(&repeated, "was modified in the meantime");
 
     // Through the forms: read bob's znode, create a child, and delete the child.
     browser.value("location.hash = '#tree=/bob'; document.querySelector('[name=user]').value = 'bob:pw'");
@@ -206,7 +194,10 @@ fn the_tree_is_shown_and_changed_with_the_page_users_permissions() {
     browser.wait_for("document.querySelector('#place [name=path]').value === '/bob'");
     browser.value("document.querySelector('#place').requestSubmit()");
     browser.wait_for("document.querySelector('#data').textContent === 'mine'");
-    browser.value("document.querySelector('#change [name=name]').value = 'child'; document.querySelector('#change').requestSubmit()");
+    browser.value(
+        "document.querySelector('#change [name=name]').value = 'child'; \
+         document.querySelector('#change').requestSubmit()",
+    );
     browser.wait_for("document.querySelector('#children a')?.click(), location.hash === '#tree=/bob/child'");
     browser.wait_for("document.querySelector('#above').textContent.includes('child')");
     browser.wait_for("document.querySelector('#change [name=delete]').click(), location.hash === '#tree=/bob'");
@@ -220,61 +211,66 @@ fn request(page: SocketAddr, head: &str, body: &str) -> (u16, String) {
         "{head}\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}",
         body.len()
     );
-    let (status, head, body) = support::http::exchange(page, text.as_bytes());
+    let (status, head, body) = exchange(page, text.as_bytes());
     (status, head + &String::from_utf8_lossy(&body))
 }
 
 #[test]
 fn other_sites_learn_nothing_and_change_nothing() {
     let (_server, page) = start_one(Settings::new());
-    let question = r#"{"path":"/"}"#;
-    let json = "Content-Type: application/json\r\nringkeeper-page: 1";
-    assert_eq!(
-        request(page, &format!("GET /page/now HTTP/1.1\r\nHost: {page}"), "").0,
-        200
-    );
-    assert_eq!(
-        request(
-            page,
-            &format!("POST /page/node HTTP/1.1\r\nHost: {page}\r\n{json}"),
-            question
-        )
-        .0,
-        200
-    );
+    let query = r#"{"path":"/"}"#;
+    let page_headers = format!("Host: {page}\r\nContent-Type: application/json\r\nringkeeper-page: 1");
+
+    // The page's own requests.
+    let (status, _) = request(page, &format!("GET /page/now HTTP/1.1\r\nHost: {page}"), "");
+    assert_eq!(status, 200);
+    let (status, _) = request(page, &format!("POST /page/node HTTP/1.1\r\n{page_headers}"), query);
+    assert_eq!(status, 200);
+
     // DNS rebinding: another site's name resolves to this address.
-    assert_eq!(
-        request(page, "GET /page/now HTTP/1.1\r\nHost: rebound.example", "").0,
-        403
-    );
+    let (status, _) = request(page, "GET /page/now HTTP/1.1\r\nHost: rebound.example", "");
+    assert_eq!(status, 403);
+
     // A request that an HTML form can send.
     let form = format!("POST /page/node HTTP/1.1\r\nHost: {page}\r\nContent-Type: text/plain");
-    assert_eq!(request(page, &form, question).0, 403);
+    let (status, _) = request(page, &form, query);
+    assert_eq!(status, 403);
+
+    // A CORS preflight.
     let (status, answer) = request(page, &format!("OPTIONS /page/node HTTP/1.1\r\nHost: {page}"), "");
-    assert!(
-        status == 404 && !answer.to_lowercase().contains("access-control"),
-        "{answer}"
-    );
+    assert_eq!(status, 404, "{answer}");
+    assert!(!answer.to_lowercase().contains("access-control"), "{answer}");
+
+    // The page is read-only by default.
     let change = r#"{"path":"/a","user":"","what":{"create":{"data":""}}}"#;
-    let (status, answer) = request(
-        page,
-        &format!("POST /page/change HTTP/1.1\r\nHost: {page}\r\n{json}"),
-        change,
-    );
-    assert!(status == 403 && answer.contains("ringkeeper.page.writable"), "{answer}");
+    let (status, answer) = request(page, &format!("POST /page/change HTTP/1.1\r\n{page_headers}"), change);
+    assert_eq!(status, 403, "{answer}");
+    assert!(answer.contains("ringkeeper.page.writable"), "{answer}");
 }
 
 /// A script that returns the lowest contrast between any text and the background, by the WCAG 2 formula.
 const CONTRAST: &str = "(() => {
     const light = (colour) => {
         const parts = colour.match(/[\\d.]+/g).slice(0, 3).map((part) => part / 255);
-        const [red, green, blue] = parts.map((part) => part <= 0.04045 ? part / 12.92 : ((part + 0.055) / 1.055) ** 2.4);
+        const linear = (part) => part <= 0.04045 ? part / 12.92 : ((part + 0.055) / 1.055) ** 2.4;
+        const [red, green, blue] = parts.map(linear);
         return 0.2126 * red + 0.7152 * green + 0.0722 * blue + 0.05;
     };
     const ground = light(getComputedStyle(document.body).backgroundColor);
-    const texts = [...document.querySelectorAll('body *')].filter((one) => one.checkVisibility() && one.innerText);
-    const contrasts = texts.map((one) => light(getComputedStyle(one).color)).map((ink) => Math.max(ink / ground, ground / ink));
+    const hasText = (element) => element.checkVisibility() && element.innerText;
+    const texts = [...document.querySelectorAll('body *')].filter(hasText);
+    const inks = texts.map((element) => light(getComputedStyle(element).color));
+    const contrasts = inks.map((ink) => Math.max(ink / ground, ground / ink));
     return { least: Math.min(...contrasts), isDark: ground < 0.2 };
+})()";
+
+/// The lowest contrast that WCAG 2 allows for text at level AA.
+const CONTRAST_MIN: f64 = 4.5;
+
+/// A script that returns the name of the focused control, and the style of its focus ring.
+const FOCUS: &str = "(() => {
+    const { id, name, type, hash, role } = document.activeElement;
+    return { what: hash || id || name || type || role, ring: getComputedStyle(document.activeElement).outlineStyle };
 })()";
 
 #[test]
@@ -282,36 +278,41 @@ fn the_page_is_readable_in_dark_mode_and_usable_by_keyboard() {
     let (server, page) = start_one(Settings::new());
     let mut browser = open(&server, page, "");
     browser.wait_for("document.querySelector('h1').textContent === 'This server is running in standalone mode.'");
+
     for scheme in ["light", "dark"] {
         let feature = json!({ "name": "prefers-color-scheme", "value": scheme });
         browser.call("Emulation.setEmulatedMedia", json!({ "features": [feature] }));
         let found = browser.value(CONTRAST);
         assert_eq!(found["isDark"], scheme == "dark");
         assert!(
-            found["least"].as_f64().is_some_and(|least| least >= 4.5),
+            found["least"].as_f64().is_some_and(|least| least >= CONTRAST_MIN),
             "{scheme}: {found}"
         );
     }
+
     // The tree is loaded when it becomes visible.
-    browser.wait_for("document.querySelector('#tree').scrollIntoView({ behavior: 'instant' }), !document.querySelector('#node').hidden");
+    browser.wait_for(
+        "document.querySelector('#tree').scrollIntoView({ behavior: 'instant' }), \
+         !document.querySelector('#node').hidden",
+    );
+
     // The Tab key must reach every control from the top of the page.
     let mut reached = Vec::new();
     for _ in 0..40 {
         browser.press("Tab");
-        let focus = browser.value(
-            "(({ id, name, type, hash, role }) => ({ what: hash || id || name || type || role, ring: getComputedStyle(document.activeElement).outlineStyle }))(document.activeElement)",
-        );
+        let focus = browser.value(FOCUS);
         assert!(
             focus["ring"] != "none" || focus["what"].is_null(),
             "no focus ring: {focus}"
         );
         reached.push(focus["what"].as_str().unwrap_or_default().to_owned());
     }
+
     for what in [
         "#members", "#tree", "window", "slider", "path", "user", "submit", "data",
     ] {
         assert!(
-            reached.iter().any(|one| one == what),
+            reached.iter().any(|control| control == what),
             "{what} is not reached: {reached:?}"
         );
     }
@@ -336,6 +337,7 @@ fn the_page_changes_nodes_where_clients_need_tls() {
     }
     let file = folder.path().join("zoo.cfg");
     std::fs::write(&file, text).expect("it is ours");
+
     let mut server = Command::new(env!("CARGO_BIN_EXE_ringkeeper"))
         .arg("server")
         .arg(&file)
@@ -347,6 +349,7 @@ fn the_page_changes_nodes_where_clients_need_tls() {
         assert!(began.elapsed() < LIMIT, "it does not become ready");
         thread::sleep(Duration::from_millis(20));
     }
+
     let head = format!(
         "POST /page/change HTTP/1.1\r\nHost: {page}\r\nAuthorization: digest super:secret\r\n\
          Content-Type: application/json\r\nringkeeper-page: 1"
@@ -354,5 +357,6 @@ fn the_page_changes_nodes_where_clients_need_tls() {
     let (status, answer) = request(page, &head, r#"{"path":"/a","user":"","what":{"create":{"data":""}}}"#);
     server.kill().expect("the child is ours to kill");
     server.wait().expect("the child is ours to wait for");
-    assert!(status == 200 && answer.contains(r#""problem":null"#), "{answer}");
+    assert_eq!(status, 200, "{answer}");
+    assert!(answer.contains(r#""problem":null"#), "{answer}");
 }

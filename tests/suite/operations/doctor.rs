@@ -5,17 +5,15 @@ use std::fs;
 use support::client::Session;
 use support::server::{Server, Settings, free_address};
 use support::wait::until;
+use support::wire::create_mode::PERSISTENT;
 
 use crate::command_line::commands::ringkeeper;
 use crate::under_test;
 
 fn doctor_report(server: &Server) -> String {
-    let output = server.directory().join("told.txt");
-    ringkeeper(
-        &["doctor", "--output", &output.display().to_string()],
-        Some(&server.config_path()),
-    )
-    .expect_success("doctor");
+    let output = server.directory().join("report.txt");
+    let arguments = ["doctor", "--output", &output.display().to_string()];
+    ringkeeper(&arguments, Some(&server.config_path())).expect_success("doctor");
     fs::read_to_string(&output).expect("it was written")
 }
 
@@ -23,16 +21,15 @@ fn doctor_report(server: &Server) -> String {
 fn doctor_reports_on_running_and_stopped_servers() {
     let settings = Settings::new()
         .admin_port(free_address())
-        .property("zookeeper.no.such.key", 1);
-    let mut server = Server::start(
-        &under_test(),
-        settings.line("DigestAuthenticationProvider.superDigest", "super:nobodys-business"),
-    );
+        .property("zookeeper.no.such.key", 1)
+        .line("DigestAuthenticationProvider.superDigest", "super:nobodys-business");
+    let mut server = Server::start(&under_test(), settings);
     Session::open(server.address())
-        .create("/a", b"of-a-customer", 0)
+        .create("/a", b"of-a-customer", PERSISTENT)
         .expect("it serves");
     server.send_signal("USR1");
     until("the signal is handled", || server.log().contains("ignoring SIGUSR1"));
+
     let text = doctor_report(&server);
     for part in [
         "==== host\n",
@@ -46,17 +43,14 @@ fn doctor_reports_on_running_and_stopped_servers() {
     ] {
         assert!(text.contains(part), "{part} is missing in\n{text}");
     }
-    assert!(
-        !text.contains("nobodys-business") && !text.contains("of-a-customer"),
-        "{text}"
-    );
+    assert!(!text.contains("nobodys-business"), "{text}");
+    assert!(!text.contains("of-a-customer"), "{text}");
 
     server.kill();
     let text = doctor_report(&server);
-    assert!(
-        text.contains("request failed: ") && text.contains("clientPort="),
-        "{text}"
-    );
-    fs::write(server.config_path(), "clientPort=many\n").expect("ours");
+    assert!(text.contains("request failed: "), "{text}");
+    assert!(text.contains("clientPort="), "{text}");
+
+    fs::write(server.config_path(), "clientPort=many\n").expect("the test owns it");
     assert!(doctor_report(&server).contains("==== configuration errors\n"));
 }

@@ -12,12 +12,14 @@ use serde_json::{Value, json};
 use support::client::{Connection, Handshake, Received, Session};
 use support::command::Finished;
 use support::ensemble::{Ensemble, Settings};
-use support::http::{get_as, post};
+use support::http::{get, post};
 use support::server::{self, Kind, Server, free_address};
 use support::wait::until;
-use support::wire::{Writer, opcode};
+use support::wire::create_mode::{EPHEMERAL, PERSISTENT};
+use support::wire::{self, Writer, opcode};
 
 use crate::command_line::commands::ringkeeper;
+use crate::replication::ensemble::list_client_ports;
 use crate::{start, under_test};
 
 const PING_XID: i32 = -2;
@@ -25,17 +27,15 @@ const PING_XID: i32 = -2;
 /// Starts members that know each other's client ports.
 fn ensemble_of(kinds: &[Kind], settings: Settings) -> Ensemble {
     let mut ensemble = Ensemble::prepare(kinds, settings.admin_port());
-    let lines: Vec<String> = (0..kinds.len()).map(|index| ensemble.line(index)).collect();
+    list_client_ports(&mut ensemble);
     for index in 0..kinds.len() {
-        let entries = lines.iter().filter_map(|line| line.split_once('='));
-        ensemble.change_settings(index, |own| entries.fold(own, |own, (key, value)| own.line(key, value)));
         ensemble.spawn(index);
     }
     ensemble.wait_until_all_serve();
     ensemble
 }
 
-fn three(settings: Settings) -> Ensemble {
+fn start_three(settings: Settings) -> Ensemble {
     ensemble_of(&[under_test(), under_test(), under_test()], settings)
 }
 
@@ -45,21 +45,27 @@ fn standalone_with_two_frontends() -> (Server, SocketAddr) {
     let first = cpus[0].id;
     let last = cpus[cpus.len() - 1].id;
     let layout = format!("replica+log+serve={first}/serve={last}");
-    (
-        start(
-            server::Settings::new()
-                .admin_port(admin)
-                .property("ringkeeper.layout", layout),
-        ),
-        admin,
-    )
+    let settings = server::Settings::new()
+        .admin_port(admin)
+        .property("ringkeeper.layout", layout);
+    (start(settings), admin)
 }
 
-/// Opens a session as `ringkeeper proxy` does.
-fn proxy_connection(address: SocketAddr, is_health_check: bool) -> Connection {
+/// Opens a session as `ringkeeper proxy` does for a client.
+fn proxy_connection(address: SocketAddr) -> Connection {
+    connect_as_proxy(address, ProxyHello { is_health_check: false })
+}
+
+/// Opens a session as `ringkeeper proxy` does to check a member's health.
+fn health_check_connection(address: SocketAddr) -> Connection {
+    connect_as_proxy(address, ProxyHello { is_health_check: true })
+}
+
+fn connect_as_proxy(address: SocketAddr, hello: ProxyHello) -> Connection {
     let mut connection = Connection::open(address);
-    let request = Handshake::default().encode();
-    connection.send_frame(&ProxyHello { is_health_check }.append_to(decode(&request).expect("it is a handshake")));
+    let handshake = Handshake::default().encode();
+    let request = decode(&handshake).expect("it is a handshake");
+    connection.send_frame(&hello.append_to(request));
     assert!(matches!(connection.receive(), Received::Frame(_)));
     connection
 }
@@ -67,20 +73,25 @@ fn proxy_connection(address: SocketAddr, is_health_check: bool) -> Connection {
 /// Opens a session whose first request never arrives completely.
 fn busy_session(address: SocketAddr) -> Session {
     let mut session = Session::open(address);
-    session.connection().send(&Writer::new().int(8).int(PING_XID).done());
+    let ping_len = 8;
+    let half_a_ping = Writer::new().int(ping_len).int(PING_XID).done();
+    session.connection().send(&half_a_ping);
     session
 }
 
 fn is_open(connection: &mut Connection) -> bool {
-    connection.send_frame(&Writer::new().int(PING_XID).int(opcode::PING).done());
+    connection.send_frame(&wire::request(PING_XID, opcode::PING, &[]));
     matches!(connection.receive(), Received::Frame(_))
 }
 
 fn count_open(sessions: &mut [Session]) -> usize {
-    sessions
-        .iter_mut()
-        .map(|session| usize::from(is_open(session.connection())))
-        .sum()
+    let mut count = 0;
+    for session in sessions {
+        if is_open(session.connection()) {
+            count += 1;
+        }
+    }
+    count
 }
 
 fn drain(admin: SocketAddr, options: &[&str]) -> Finished {
@@ -89,10 +100,8 @@ fn drain(admin: SocketAddr, options: &[&str]) -> Finished {
 
 #[track_caller]
 fn assert_fails(finished: &Finished, reason: &str) {
-    assert!(
-        finished.status.code() == Some(1) && finished.stderr.contains(reason),
-        "{finished:?}"
-    );
+    assert_eq!(finished.status.code(), Some(1), "{finished:?}");
+    assert!(finished.stderr.contains(reason), "{finished:?}");
 }
 
 fn gauge(address: SocketAddr, name: &str) -> u64 {
@@ -101,13 +110,16 @@ fn gauge(address: SocketAddr, name: &str) -> u64 {
 
 #[test]
 fn shed_connections_closes_a_share_of_the_direct_connections() {
+    const SESSIONS: usize = 64;
     let (server, admin) = standalone_with_two_frontends();
     let shed = |path: &str, body: &str| {
         let (status, text) = post(admin, &format!("/commands/{path}"), body.as_bytes());
         (status, serde_json::from_str::<Value>(&text).unwrap())
     };
-    let mut sessions: Vec<Session> = (0..64).map(|_| Session::open(server.address())).collect();
-    let mut proxied = [true, false].map(|is_health_check| proxy_connection(server.address(), is_health_check));
+    let mut sessions: Vec<Session> = (0..SESSIONS).map(|_| Session::open(server.address())).collect();
+    let mut health_check = health_check_connection(server.address());
+    let mut proxied = proxy_connection(server.address());
+
     for (body, error) in [
         ("", "Missing required field: percentage"),
         (r#"{"percentage": 101}"#, "Percentage must be between 0 and 100"),
@@ -116,31 +128,26 @@ fn shed_connections_closes_a_share_of_the_direct_connections() {
         (&" ".repeat(4097), "Invalid JSON or failed to read request body"),
     ] {
         let (status, response) = shed("shed", body);
-        assert!(
-            status == 400 && response["error"].as_str().unwrap().starts_with(error),
-            "{response}"
-        );
+        assert_eq!(status, 400, "{response}");
+        assert!(response["error"].as_str().unwrap().starts_with(error), "{response}");
     }
+
     let none =
         json!({ "command": "shed_connections", "error": null, "connections_shed": 0, "percentage_requested": 0 });
     assert_eq!(shed("shed", r#"{"percentage": 0}"#), (200, none));
 
-    let half = shed("shed_connections", r#"{"percentage": "50"}"#).1["connections_shed"]
-        .as_u64()
-        .unwrap() as usize;
-    assert!(
-        (1..64).contains(&half) && count_open(&mut sessions) == 64 - half,
-        "{half}"
-    );
-    assert_eq!(
-        shed("shed_connections", r#"{"percentage": 100}"#).1["connections_shed"],
-        64 - half
-    );
-    assert_eq!(
-        (count_open(&mut sessions), gauge(server.address(), "connections_shed")),
-        (0, 64)
-    );
-    assert!(proxied.iter_mut().all(is_open));
+    let (_, response) = shed("shed_connections", r#"{"percentage": "50"}"#);
+    let half = response["connections_shed"].as_u64().unwrap() as usize;
+    assert!((1..SESSIONS).contains(&half), "{half}");
+    assert_eq!(count_open(&mut sessions), SESSIONS - half);
+
+    let (_, response) = shed("shed_connections", r#"{"percentage": 100}"#);
+    assert_eq!(response["connections_shed"], SESSIONS - half);
+    assert_eq!(count_open(&mut sessions), 0);
+    assert_eq!(gauge(server.address(), "connections_shed"), SESSIONS as u64);
+
+    assert!(is_open(&mut health_check));
+    assert!(is_open(&mut proxied));
     assert_eq!(sessions[0].reattach(server.address()).unwrap().id(), sessions[0].id());
 }
 
@@ -148,29 +155,33 @@ fn shed_connections_closes_a_share_of_the_direct_connections() {
 fn a_drain_closes_health_checks_first_and_proxied_connections_last() {
     let (server, admin) = standalone_with_two_frontends();
     assert_fails(&drain(admin, &[]), "standalone server");
+
     let _busy = busy_session(server.address());
-    let mut proxied = [false; 2].map(|is_health_check| proxy_connection(server.address(), is_health_check));
-    let mut direct: Vec<Session> = (0..10).map(|_| Session::open(server.address())).collect();
-    let mut health = [true; 2].map(|is_health_check| proxy_connection(server.address(), is_health_check));
+    let address = server.address();
+    let mut proxied = [proxy_connection(address), proxy_connection(address)];
+    let mut direct: Vec<Session> = (0..10).map(|_| Session::open(address)).collect();
+    let mut health = [health_check_connection(address), health_check_connection(address)];
+
     let began = Instant::now();
     thread::scope(|scope| {
         let command = scope.spawn(|| drain(admin, &["--force", "--rate", "10"]));
         until("all are closed", || {
             // Each group is checked before the one that must be closed earlier, so a delay cannot fail the test.
             let proxied_closed = proxied.iter_mut().map(is_open).filter(|is_open| !is_open).count();
-            let direct_closed = 10 - count_open(&mut direct);
+            let direct_closed = direct.len() - count_open(&mut direct);
             let is_any_health_open = health.iter_mut().any(is_open);
             let elapsed = began.elapsed();
-            assert!(
-                proxied_closed == 0 || direct_closed == 10 && elapsed >= Duration::from_secs(4),
-                "{elapsed:?}"
-            );
-            let earliest = Duration::from_millis(1000 + 100 * direct_closed as u64);
-            assert!(
-                direct_closed == 0 || !is_any_health_open && elapsed >= earliest,
-                "{direct_closed}, {elapsed:?}"
-            );
-            proxied_closed == 2
+
+            if proxied_closed > 0 {
+                assert_eq!(direct_closed, direct.len(), "{elapsed:?}");
+                assert!(elapsed >= Duration::from_secs(4), "{elapsed:?}");
+            }
+            if direct_closed > 0 {
+                let earliest = Duration::from_millis(1000 + 100 * direct_closed as u64);
+                assert!(!is_any_health_open, "{direct_closed}, {elapsed:?}");
+                assert!(elapsed >= earliest, "{direct_closed}, {elapsed:?}");
+            }
+            proxied_closed == proxied.len()
         });
         command.join().unwrap().expect_success("drain");
     });
@@ -178,52 +189,41 @@ fn a_drain_closes_health_checks_first_and_proxied_connections_last() {
 
 #[test]
 fn a_drained_leader_follows_and_refuses_clients_until_the_drain_is_undone() {
-    let mut ensemble = three(Settings::new());
+    let mut ensemble = start_three(Settings::new());
     let leader = ensemble.wait_for_agreement();
     let address = ensemble.address(leader);
     let admin = ensemble.admin_address(leader);
     let other = (leader + 1) % 3;
-    let mut own = ensemble.session(leader);
+    let mut client = ensemble.session(leader);
     let mut bystander = ensemble.session(other);
-    own.create("/ephemeral", b"", 1).unwrap();
+    client.create("/ephemeral", b"", EPHEMERAL).unwrap();
 
-    assert!(
-        drain(admin, &[])
-            .expect_success("drain")
-            .stdout
-            .ends_with("is drained\n")
-    );
+    let drained = drain(admin, &[]).expect_success("drain");
+    assert!(drained.stdout.ends_with("is drained\n"), "{drained:?}");
     assert_ne!(ensemble.wait_for_agreement(), leader);
-    assert!(own.connection().closes());
-    assert!(matches!(own.reattach(address), Err(Received::Closed)));
-    assert!(matches!(
-        Session::handshake(address, &Handshake::default()),
-        Err(Received::Closed)
-    ));
-    ensemble.moved(&own, other).exists("/ephemeral", false).unwrap();
+    assert!(client.connection().closes());
+    assert!(matches!(client.reattach(address), Err(Received::Closed)));
+    let new_session = Session::handshake(address, &Handshake::default());
+    assert!(matches!(new_session, Err(Received::Closed)));
+    ensemble.moved(&client, other).exists("/ephemeral", false).unwrap();
     bystander
-        .create("/after", b"", 0)
+        .create("/after", b"", PERSISTENT)
         .expect("the clients of other members stay connected");
 
-    assert_eq!(
-        (get_as(admin, "/ready", None).0, get_as(admin, "/live", None).0),
-        (503, 200)
-    );
+    assert_eq!(get(admin, "/ready").0, 503);
+    assert_eq!(get(admin, "/live").0, 200);
     assert_eq!(gauge(address, "draining"), 1);
-    assert!(
-        String::from_utf8(get_as(admin, "/metrics", None).2)
-            .unwrap()
-            .contains("\ndraining 1")
-    );
+    let (_, metrics) = get(admin, "/metrics");
+    assert!(metrics.contains("\ndraining 1"), "{metrics}");
+
     let status = ringkeeper(&["status", "--server", &address.to_string()], None);
-    assert!(
-        status.stdout.contains("follower (draining)") && !status.status.success(),
-        "{status:?}"
-    );
+    assert!(status.stdout.contains("follower (draining)"), "{status:?}");
+    assert!(!status.status.success(), "{status:?}");
 
     drain(admin, &["--undo"]).expect_success("undo");
-    assert_eq!((get_as(admin, "/ready", None).0, gauge(address, "draining")), (200, 0));
-    ensemble.moved(&own, leader).exists("/after", false).unwrap();
+    assert_eq!(get(admin, "/ready").0, 200);
+    assert_eq!(gauge(address, "draining"), 0);
+    ensemble.moved(&client, leader).exists("/after", false).unwrap();
 
     drain(admin, &[]).expect_success("drain");
     ensemble.terminate(leader);
@@ -234,42 +234,44 @@ fn a_drained_leader_follows_and_refuses_clients_until_the_drain_is_undone() {
 /// Regression: the destination was checked only at the start, so all sessions expired once it failed.
 #[test]
 fn a_drain_ends_when_the_last_member_that_accepts_clients_fails() {
-    let mut ensemble = three(Settings::new());
+    let mut ensemble = start_three(Settings::new());
     for index in [0, 1] {
         drain(ensemble.admin_address(index), &[]).expect_success("drain");
     }
     ensemble.kill(2);
+
+    let accepts_clients = |index| Session::handshake(ensemble.address(index), &Handshake::default()).is_ok();
     until("a drained member accepts clients", || {
-        [0, 1]
-            .iter()
-            .any(|index| Session::handshake(ensemble.address(*index), &Handshake::default()).is_ok())
+        accepts_clients(0) || accepts_clients(1)
     });
 }
 
 #[test]
 fn a_server_without_snapshot_and_restore_routes_cannot_be_drained_unless_that_is_enabled() {
     let admin = free_address();
-    let closed = || {
-        let settings = server::Settings::new().admin_port(admin);
-        settings
+    let without_routes = || {
+        server::Settings::new()
+            .admin_port(admin)
             .line("admin.snapshot.enabled", false)
             .line("admin.restore.enabled", false)
     };
-    let server = start(closed());
+    let server = start(without_routes());
     assert_fails(&drain(admin, &["--force"]), "ringkeeper.admin.balance.enabled");
     drop(server);
-    let _server = start(closed().line("ringkeeper.admin.balance.enabled", true));
+
+    let _server = start(without_routes().line("ringkeeper.admin.balance.enabled", true));
     drain(admin, &["--force"]).expect_success("drain");
 }
 
 #[test]
 fn leadership_ends_at_the_only_member_that_is_not_draining() {
-    let ensemble = three(Settings::new());
+    let ensemble = start_three(Settings::new());
     let first = ensemble.wait_for_agreement();
     // Without a preference, the leader would hand over to the higher of the two others.
     let others: Vec<usize> = (0..3).filter(|index| *index != first).collect();
     let lower = others[0];
     let higher = others[1];
+
     drain(ensemble.admin_address(higher), &["--force"]).expect_success("drain of a follower");
     drain(ensemble.admin_address(first), &["--force"]).expect_success("drain of the leader");
     ensemble.wait_for("handover", |ensemble| {
@@ -278,7 +280,7 @@ fn leadership_ends_at_the_only_member_that_is_not_draining() {
 
     let last = ensemble.admin_address(lower);
     assert_fails(&drain(last, &[]), "no other member is known to accept clients");
-    assert_eq!(get_as(last, "/ready", None).0, 200);
+    assert_eq!(get(last, "/ready").0, 200);
     assert_fails(
         &drain(last, &["--force", "--timeout", "2"]),
         "leadership not handed over",

@@ -11,16 +11,23 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use support::client::Session;
-use support::four_letter::metric;
-use support::four_letter::{ask, ask_bytes};
+use support::four_letter::{ask, ask_bytes, metric};
 use support::server::{Kind, Server, Settings};
 use support::wait::until;
-use support::wire::{Writer, opcode};
+use support::wire::create_mode::{EPHEMERAL, PERSISTENT};
+use support::wire::{ANY_VERSION, Writer, opcode};
 
 use crate::{start, under_test};
 
 /// How long the outputs may take to agree. This is well below the session timeout, and only a bug comes close to it.
 const LIMIT: Duration = Duration::from_secs(15);
+
+/// The output of one command on both servers.
+#[derive(Debug)]
+struct Outputs {
+    zookeeper: String,
+    ours: String,
+}
 
 /// Two servers with the same history, and the sessions that created it.
 struct Pair {
@@ -32,38 +39,39 @@ struct Pair {
 impl Pair {
     fn start() -> Self {
         let settings = Settings::new().line("maxSessionTimeout", 60_000);
-        let original = Server::start(&Kind::ZooKeeper395, settings.clone());
+        let zookeeper = Server::start(&Kind::ZooKeeper395, settings.clone());
         let ours = Server::start(&under_test(), settings);
-        let sessions = [history(&original), history(&ours)];
+        let sessions = [history(&zookeeper), history(&ours)];
         Self {
-            zookeeper: original,
+            zookeeper,
             ours,
             sessions,
         }
     }
 
     /// Returns both servers' output for a command, with each session id replaced by the session's index.
-    fn ask(&self, command: &str) -> [String; 2] {
-        let one = |server: &Server, sessions: &[Session]| {
+    fn ask(&self, command: &str) -> Outputs {
+        let ask_server = |server: &Server, sessions: &[Session]| {
             let mut text = ask(server.address(), command).unwrap_or_else(|error| panic!("{command}: {error}"));
             for (index, session) in sessions.iter().enumerate() {
                 text = text.replace(&format!("{:x}", session.id()), &format!("<session {index}>"));
             }
             text
         };
-        [
-            one(&self.zookeeper, &self.sessions[0]),
-            one(&self.ours, &self.sessions[1]),
-        ]
+        Outputs {
+            zookeeper: ask_server(&self.zookeeper, &self.sessions[0]),
+            ours: ask_server(&self.ours, &self.sessions[1]),
+        }
     }
 
     /// Repeats a command until both outputs are equal after `mask`. The servers notice closed connections at different
     /// times.
-    fn agree(&self, command: &str, mask: impl Fn(&str) -> String) -> [String; 2] {
+    fn agree(&self, command: &str, mask: impl Fn(&str) -> String) -> Outputs {
         let deadline = Instant::now() + LIMIT;
         loop {
             let answers = self.ask(command);
-            let [original, ours] = [mask(&answers[0]), mask(&answers[1])];
+            let original = mask(&answers.zookeeper);
+            let ours = mask(&answers.ours);
             if original == ours {
                 return answers;
             }
@@ -81,44 +89,52 @@ impl Pair {
 fn history(server: &Server) -> Vec<Session> {
     let mut first = Session::open(server.address());
     let mut second = Session::open(server.address());
-    first.create("/a", b"value", 0).expect("a fresh server");
-    first.create("/a/e", b"", 1).expect("a fresh server");
-    second.create("/b", b"", 0).expect("a fresh server");
+    first.create("/a", b"value", PERSISTENT).expect("a fresh server");
+    first.create("/a/e", b"", EPHEMERAL).expect("a fresh server");
+    second.create("/b", b"", PERSISTENT).expect("a fresh server");
     second.get("/a", true).expect("just created");
     second.exists("/nothing", true).expect_err("never created");
     second.children("/", true).expect("always there");
     first.get("/b", true).expect("just created");
-    first.create("/a", b"", 0).expect_err("it is there");
-    let watch = Writer::new().string("/b").int(1).done();
+    first.create("/a", b"", PERSISTENT).expect_err("it is there");
+
+    let recursive_mode = 1;
+    let watch = Writer::new().string("/b").int(recursive_mode).done();
     second.call(opcode::ADD_WATCH, &watch).expect("always possible");
     vec![first, second]
 }
 
 /// Replaces each number by `#`. This includes decimal fractions, and hexadecimal numbers that start with `0x`.
 pub fn masked(text: &str) -> String {
-    let mut out = String::new();
+    let mut masked = String::new();
     let mut rest = text;
     while let Some(first) = rest.chars().next() {
-        let hex = rest
-            .strip_prefix("0x")
-            .map(|tail| tail.find(|c: char| !c.is_ascii_hexdigit()).unwrap_or(tail.len()) + 2);
-        let decimal = rest
-            .find(|c: char| !c.is_ascii_digit() && c != '.')
-            .unwrap_or(rest.len());
-        let length = match hex {
-            Some(length) if length > 2 => length,
-            _ if first.is_ascii_digit() => decimal,
-            _ => 0,
-        };
-        if length > 0 {
-            out.push('#');
-            rest = &rest[length..];
+        if first.is_ascii_digit() {
+            masked.push('#');
+            rest = skip_number(rest);
         } else {
-            out.push(first);
+            masked.push(first);
             rest = &rest[first.len_utf8()..];
         }
     }
-    out
+    masked
+}
+
+/// Returns what follows the number at the start of `text`.
+fn skip_number(text: &str) -> &str {
+    let is_hex_digit = |character: char| character.is_ascii_hexdigit();
+    match text.strip_prefix("0x") {
+        Some(digits) if digits.starts_with(is_hex_digit) => digits.trim_start_matches(is_hex_digit),
+        _ => text.trim_start_matches(|character: char| character.is_ascii_digit() || character == '.'),
+    }
+}
+
+/// Masks the numbers in a field, unless its key, which precedes `separator`, is one of `exact_keys`.
+pub fn masked_unless(field: &str, separator: char, exact_keys: &[&str]) -> String {
+    match field.split_once(separator) {
+        Some((key, _)) if exact_keys.contains(&key) => field.to_owned(),
+        _ => masked(field),
+    }
 }
 
 /// Returns the key of each line, which is the part before `separator`.
@@ -134,12 +150,14 @@ fn fixed_answers_are_the_same() {
     for command in ["ruok", "isro", "gtmk", "crst", "srst"] {
         pair.agree(command, str::to_owned);
     }
-    assert_eq!(pair.ask("ruok")[1], "imok");
+    assert_eq!(pair.ask("ruok").ours, "imok");
+
     for server in [&pair.zookeeper, &pair.ours] {
         let mut command = b"stmk".to_vec();
         command.extend(2_i64.to_be_bytes());
         assert_eq!(ask_bytes(server.address(), &command, LIMIT).expect("an answer"), "2");
         assert_eq!(ask(server.address(), "gtmk").expect("an answer"), "2");
+
         // A newline after a command, or a pause in the middle of one, makes no difference.
         assert_eq!(ask(server.address(), "ruok\n").expect("an answer"), "imok");
         let mut slow = TcpStream::connect(server.address()).expect("it listens");
@@ -160,19 +178,15 @@ fn srvr_and_stat_have_the_same_form_and_counts() {
     for command in ["srvr", "stat"] {
         let answers = pair.agree(command, |text| {
             let lines = text.lines().filter(|line| !line.starts_with("Zookeeper version:"));
-            let lines = lines.map(|line| match line.split_once(':') {
-                Some((key, _)) if exact.contains(&key) => line.to_owned(),
-                _ => masked(line),
-            });
+            let lines = lines.map(|line| masked_unless(line, ':', &exact));
             sorted_clients(lines.collect())
         });
-        let version = answers[1].lines().next().unwrap_or_default();
+
+        let version = answers.ours.lines().next().unwrap_or_default();
         let number = version.strip_prefix("Zookeeper version: ").unwrap_or_default();
-        assert!(
-            number.starts_with("3.9.") && number.contains(", built on "),
-            "{version}"
-        );
-        assert!(answers[1].ends_with('\n'));
+        assert!(number.starts_with("3.9."), "{version}");
+        assert!(number.contains(", built on "), "{version}");
+        assert!(answers.ours.ends_with('\n'));
     }
 }
 
@@ -186,93 +200,98 @@ fn sorted_clients(mut lines: Vec<String>) -> String {
     lines.join("\n")
 }
 
+/// Returns the lines of a server's `conf` output, without its port, its directory and the sizes of its files.
+fn masked_conf(text: &str, server: &Server) -> Vec<String> {
+    let text = text
+        .replace(&server.data_dir().display().to_string(), "<data>")
+        .replace(&server.address().port().to_string(), "<port>");
+    let mask_size = |line: &str| match line.split_once('=') {
+        Some((key @ ("dataDirSize" | "dataLogSize"), size)) => {
+            assert!(size.parse::<u64>().is_ok(), "{line}");
+            format!("{key}=<size>")
+        }
+        _ => line.to_owned(),
+    };
+    text.lines().map(mask_size).collect()
+}
+
 #[test]
 fn conf_has_the_same_lines() {
     let pair = Pair::start();
-    let ports = [
-        pair.zookeeper.address().port().to_string(),
-        pair.ours.address().port().to_string(),
-    ];
-    let directories = [pair.zookeeper.data_dir(), pair.ours.data_dir()];
     let answers = pair.ask("conf");
-    let mut masked = Vec::new();
-    for ((text, port), directory) in answers.iter().zip(ports).zip(directories) {
-        let text = text
-            .replace(&directory.display().to_string(), "<data>")
-            .replace(&port, "<port>");
-        let lines = text.lines().map(|line| match line.split_once('=') {
-            Some((key @ ("dataDirSize" | "dataLogSize"), size)) => {
-                assert!(size.parse::<u64>().is_ok(), "{line}");
-                format!("{key}=<size>")
-            }
-            _ => line.to_owned(),
-        });
-        masked.push(lines.collect::<Vec<_>>());
-    }
+    let original = masked_conf(&answers.zookeeper, &pair.zookeeper);
+    let ours = masked_conf(&answers.ours, &pair.ours);
+
     // Ringkeeper's own lines, which describe the layout, follow those that ZooKeeper has.
-    let (common, own) = masked[1].split_at(masked[0].len().min(masked[1].len()));
-    assert_eq!(common, masked[0], "conf");
+    let (common, own) = ours.split_at(original.len().min(ours.len()));
+    assert_eq!(common, original, "conf");
     assert!(own.iter().all(|line| line.starts_with("ringkeeper.")), "{own:?}");
+}
+
+/// Masks the numbers in a line of `cons` that may differ between the servers.
+fn masked_connection(line: &str) -> String {
+    const EXACT: [&str; 8] = ["queued", "recved", "sent", "sid", "lop", "to", "lcxid", "lzxid"];
+    let Some((head, fields)) = line.split_once('(') else {
+        return line.to_owned();
+    };
+    let fields = fields.trim_end_matches(')').split(',');
+    let fields: Vec<String> = fields.map(|field| masked_unless(field, '=', &EXACT)).collect();
+    format!("{}({})", masked(head), fields.join(","))
 }
 
 #[test]
 fn cons_has_the_same_fields() {
     let pair = Pair::start();
-    let exact = ["queued", "recved", "sent", "sid", "lop", "to", "lcxid", "lzxid"];
     let answers = pair.agree("cons", |text| {
-        let lines = text.lines().map(|line| {
-            let Some((head, fields)) = line.split_once('(') else {
-                return line.to_owned();
-            };
-            let fields: Vec<String> = fields
-                .trim_end_matches(')')
-                .split(',')
-                .map(|field| match field.split_once('=') {
-                    Some((key, _)) if exact.contains(&key) => field.to_owned(),
-                    _ => masked(field),
-                })
-                .collect();
-            format!("{}({})", masked(head), fields.join(","))
-        });
+        let lines = text.lines().map(masked_connection);
         sorted_clients(lines.collect())
     });
-    assert!(answers[1].ends_with("\n\n"), "an empty line ends the report");
+    assert!(answers.ours.ends_with("\n\n"), "an empty line ends the report");
+}
+
+/// Returns which lines the output of `dump` has, with their indentation. The expiry buckets depend on timing, so only
+/// the format of their dates is checked.
+fn masked_dump(text: &str) -> String {
+    let mut section = "";
+    let mut lines = BTreeSet::new();
+    for line in text.lines() {
+        if let Some((_, date)) = line.split_once(" expire at ") {
+            check_date(date.trim_end_matches(':'));
+            continue;
+        }
+        if line.ends_with("dump:") {
+            section = line;
+        }
+        // The connection block includes the connection that sent `dump`, and others that are still closing.
+        if line.contains("ip: /") {
+            continue;
+        }
+
+        let is_count = line.contains(" Sets (") || line.starts_with("Session Sets");
+        if is_count {
+            lines.insert(masked(line));
+        } else {
+            lines.insert(format!("{section} {}", masked(line)));
+        }
+    }
+    Vec::from_iter(lines).join("\n")
 }
 
 #[test]
 fn dump_lists_sessions_and_ephemerals() {
     let pair = Pair::start();
-    // The expiry buckets depend on timing, so compare only which lines exist, with their indentation.
-    let answers = pair.agree("dump", |text| {
-        let mut section = String::new();
-        let mut lines = Vec::new();
-        for line in text.lines() {
-            if let Some((_, date)) = line.split_once(" expire at ") {
-                check_date(date.trim_end_matches(':'));
-                continue;
-            }
-            if line.ends_with("dump:") {
-                section = line.to_owned();
-            }
-            // The connection block includes the connection that sent `dump`, and others that are still closing.
-            let counted = line.contains(" Sets (") || line.starts_with("Session Sets");
-            lines.push(if counted {
-                masked(line)
-            } else {
-                format!("{section} {}", masked(line))
-            });
-        }
-        let connections = |line: &String| line.contains("ip: /");
-        let kept: BTreeSet<String> = lines.into_iter().filter(|line| !connections(line)).collect();
-        kept.into_iter().collect::<Vec<_>>().join("\n")
-    });
-    assert!(answers[1].contains("\t/a/e\n"), "{}", answers[1]);
-    assert!(answers[1].contains("Session Sets ("), "{}", answers[1]);
-    assert!(answers[1].contains("\tip: /127.0.0.1:"), "{}", answers[1]);
+    let answers = pair.agree("dump", masked_dump);
+
+    assert!(answers.ours.contains("\t/a/e\n"), "{}", answers.ours);
+    assert!(answers.ours.contains("Session Sets ("), "{}", answers.ours);
+    assert!(answers.ours.contains("\tip: /127.0.0.1:"), "{}", answers.ours);
+
     // Both servers expire the `dump` connection at the end of the same interval, unless an interval ends between the
     // two requests.
     until("both servers expire the connection at the same time", || {
-        let [original, ours] = pair.ask("dump").map(|text| dump_connection_expiry(&text));
+        let dumps = pair.ask("dump");
+        let original = dump_connection_expiry(&dumps.zookeeper);
+        let ours = dump_connection_expiry(&dumps.ours);
         (original - ours).abs() <= 1
     });
 }
@@ -286,8 +305,11 @@ fn dump_connection_expiry(dump: &str) -> i32 {
         .rsplit_once(" expire at ")
         .expect("the connection has an expiry time");
     let time = date.split(' ').nth(3).expect("a date has a time");
-    time.split(':')
-        .fold(0, |sum, part| sum * 60 + part.parse::<i32>().expect("a number"))
+    let parts: Vec<i32> = time.split(':').map(|part| part.parse().expect("a number")).collect();
+    let [hours, minutes, seconds] = parts[..] else {
+        panic!("not a time: {time}")
+    };
+    (hours * 60 + minutes) * 60 + seconds
 }
 
 /// Checks that a date has the format `EEE MMM dd HH:mm:ss zzz yyyy`.
@@ -300,63 +322,62 @@ fn check_date(date: &str) {
         ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"].contains(&day),
         "{date}"
     );
-    assert!(
-        "JanFebMarAprMayJunJulAugSepOctNovDec".contains(month) && month.len() == 3,
-        "{date}"
-    );
-    assert!(
-        number.len() == 2 && time.len() == 8 && !zone.is_empty() && year.len() == 4,
-        "{date}"
-    );
+    assert!("JanFebMarAprMayJunJulAugSepOctNovDec".contains(month), "{date}");
+    assert_eq!(month.len(), 3, "{date}");
+    assert_eq!(number.len(), 2, "{date}");
+    assert_eq!(time.len(), 8, "{date}");
+    assert!(!zone.is_empty(), "{date}");
+    assert_eq!(year.len(), 4, "{date}");
 }
 
 #[test]
 fn watch_reports_name_the_same_watches() {
+    const ANY_WATCH: i32 = 3;
     let mut pair = Pair::start();
     compare_watch_reports(&pair);
+
     // A connection whose data watches had fired used to be missing. One that removes its last watch is not listed.
     for (server, sessions) in [&pair.zookeeper, &pair.ours].into_iter().zip(&mut pair.sessions) {
-        const ANY_WATCH: i32 = 3;
-        sessions[0].set("/b", b"", -1).expect("it exists");
-        let [mut removing, mut of_children] = [(); 2].map(|()| Session::open(server.address()));
+        sessions[0].set("/b", b"", ANY_VERSION).expect("it exists");
+        let mut removing = Session::open(server.address());
+        let mut child_watcher = Session::open(server.address());
         removing.get("/a", true).expect("it exists");
-        removing
-            .call(
-                opcode::REMOVE_WATCHES,
-                &Writer::new().string("/a").int(ANY_WATCH).done(),
-            )
-            .expect("it is set");
-        of_children.children("/a", true).expect("it exists");
-        sessions.extend([removing, of_children]);
+        let removal = Writer::new().string("/a").int(ANY_WATCH).done();
+        removing.call(opcode::REMOVE_WATCHES, &removal).expect("it is set");
+        child_watcher.children("/a", true).expect("it exists");
+        sessions.extend([removing, child_watcher]);
     }
     compare_watch_reports(&pair);
-    for sessions in pair.sessions.iter_mut() {
+
+    for sessions in &mut pair.sessions {
         sessions.remove(0).close();
     }
     compare_watch_reports(&pair);
 }
 
+/// Sorts the blocks of a watch report, and the indented lines within each. Their order is unspecified.
+fn sorted_blocks(text: &str) -> String {
+    let mut blocks: Vec<Vec<&str>> = Vec::new();
+    for line in text.lines() {
+        if line.starts_with('\t') {
+            blocks.last_mut().expect("a block opens before its lines").push(line);
+        } else {
+            blocks.push(vec![line]);
+        }
+    }
+    for block in &mut blocks {
+        block[1..].sort_unstable();
+    }
+    blocks.sort();
+    blocks.concat().join("\n")
+}
+
 fn compare_watch_reports(pair: &Pair) {
     pair.agree("wchs", str::to_owned);
     for command in ["wchc", "wchp"] {
-        // The order of the blocks, and of the lines within them, is unspecified.
-        pair.agree(command, |text| {
-            let mut blocks: Vec<Vec<&str>> = Vec::new();
-            for line in text.lines() {
-                match line.strip_prefix('\t') {
-                    Some(_) => blocks.last_mut().expect("a block opens before its lines").push(line),
-                    None => blocks.push(vec![line]),
-                }
-            }
-            for block in blocks.iter_mut() {
-                block[1..].sort_unstable();
-            }
-            blocks.sort();
-            let lines: Vec<&str> = blocks.into_iter().flatten().collect();
-            lines.join("\n")
-        });
+        pair.agree(command, sorted_blocks);
     }
-    assert!(pair.ask("wchc")[1].ends_with("\n\n"));
+    assert!(pair.ask("wchc").ours.ends_with("\n\n"));
 }
 
 /// Substrings of the names of ZooKeeper metrics for components that Ringkeeper does not have.
@@ -419,24 +440,26 @@ fn mntr_has_every_zookeeper_metric() {
         "zk_num_alive_connections",
     ];
     let answers = pair.agree("mntr", |text| {
-        let lines = text
-            .lines()
-            .filter(|line| exact.contains(&line.split('\t').next().unwrap_or_default()));
-        let mut lines: Vec<&str> = lines.collect();
+        let is_exact = |line: &&str| exact.contains(&line.split('\t').next().unwrap_or_default());
+        let mut lines: Vec<&str> = text.lines().filter(is_exact).collect();
         lines.sort_unstable();
         lines.join("\n")
     });
-    let [original, ours] = [keys(&answers[0], '\t'), keys(&answers[1], '\t')];
-    let absent = |key: &str| ABSENT.iter().any(|part| key.contains(part));
+
+    let original = keys(&answers.zookeeper, '\t');
+    let ours = keys(&answers.ours, '\t');
+    let is_absent = |key: &str| ABSENT.iter().any(|part| key.contains(part));
     let missing: Vec<_> = original
         .iter()
-        .filter(|key| !ours.contains(key) && !absent(key))
+        .filter(|key| !ours.contains(key) && !is_absent(key))
         .collect();
     assert!(missing.is_empty(), "missing: {missing:?}");
+
     assert_eq!(ours[..2], ["zk_version", "zk_server_state"]);
-    for line in answers[1].lines().skip(2) {
+    for line in answers.ours.lines().skip(2) {
         let (key, value) = line.split_once('\t').unwrap_or_else(|| panic!("no tab: {line}"));
-        assert!(key.starts_with("zk_") && value.parse::<f64>().is_ok(), "{line}");
+        assert!(key.starts_with("zk_"), "{line}");
+        assert!(value.parse::<f64>().is_ok(), "{line}");
     }
 }
 
@@ -455,45 +478,48 @@ fn a_dropped_connection_is_counted_and_a_closed_session_is_not() {
 fn envi_keeps_what_tools_read() {
     let pair = Pair::start();
     let answers = pair.ask("envi");
-    assert!(answers[1].starts_with("Environment:\n"), "{}", answers[1]);
-    assert_eq!(keys(&answers[1], '='), keys(&answers[0], '='));
+    assert!(answers.ours.starts_with("Environment:\n"), "{}", answers.ours);
+    assert_eq!(keys(&answers.ours, '='), keys(&answers.zookeeper, '='));
     for key in ["os.name", "os.arch", "os.version", "user.name", "user.home"] {
         let value = |text: &str| {
             text.lines()
                 .find_map(|line| line.strip_prefix(key)?.strip_prefix('='))
                 .map(str::to_owned)
         };
-        assert_eq!(value(&answers[1]), value(&answers[0]), "{key}");
+        assert_eq!(value(&answers.ours), value(&answers.zookeeper), "{key}");
     }
 }
 
 #[test]
 fn dirs_and_hash_have_zookeepers_format() {
     let mut pair = Pair::start();
-    assert_eq!(masked(&pair.ask("dirs")[1]), "datadir_size: #\nlogdir_size: #\n");
+    assert_eq!(masked(&pair.ask("dirs").ours), "datadir_size: #\nlogdir_size: #\n");
+
     // Snapshots and log share a directory here.
     pair.agree("dirs", |text| {
         let sizes: BTreeSet<&str> = text.lines().filter_map(|line| line.split(' ').nth(1)).collect();
         format!("{} size", sizes.len())
     });
+
     // A digest is kept for every zxid that is a multiple of 128.
     for sessions in &mut pair.sessions {
         for _ in 0..300 {
-            sessions[0].set("/a", b"", -1).expect("it is there");
+            sessions[0].set("/a", b"", ANY_VERSION).expect("it is there");
         }
     }
+
     // Digests include timestamps, so only the zxids can be compared.
     pair.agree("hash", |text| {
-        text.lines()
-            .map(|line| {
-                let (zxid, digest) = line.split_once(": ").unwrap_or_else(|| panic!("no digest: {line}"));
-                assert!(digest.parse::<i64>().is_ok() || digest.parse::<u64>().is_ok(), "{line}");
-                zxid.to_owned()
-            })
-            .collect::<Vec<_>>()
-            .join("\n")
+        let mut zxids = Vec::new();
+        for line in text.lines() {
+            let (zxid, digest) = line.split_once(": ").unwrap_or_else(|| panic!("no digest: {line}"));
+            assert!(digest.parse::<i64>().is_ok() || digest.parse::<u64>().is_ok(), "{line}");
+            zxids.push(zxid);
+        }
+        zxids.join("\n")
     });
-    assert!(pair.ask("hash")[1].starts_with("80: "), "{}", pair.ask("hash")[1]);
+    let ours = pair.ask("hash").ours;
+    assert!(ours.starts_with("80: "), "{ours}");
 }
 
 #[test]
@@ -510,12 +536,14 @@ fn only_listed_commands_are_executed() {
         refused("stmk"),
         "the mask is not awaited"
     );
+
     assert_eq!(ask(server.address(), "ruok").expect("an answer"), "imok");
     assert!(ask(server.address(), "mntr").expect("an answer").contains("zk_version"));
     assert!(
         ask(server.address(), "srvr").expect("an answer").contains("Mode: "),
         "srvr is always allowed"
     );
+
     // Four letters that are not a command are read as a frame length, which is too large.
     for command in ["nope", "RUOK", "GET "] {
         assert_eq!(ask(server.address(), command).unwrap_or_default(), "");

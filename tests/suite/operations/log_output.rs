@@ -17,7 +17,8 @@ use support::disk::SmallDisk;
 use support::ensemble::{self, Ensemble};
 use support::four_letter::ask;
 use support::server::{Kind, Server, Settings, free_address};
-use support::wait::until;
+use support::wait::{self, until};
+use support::wire::create_mode::PERSISTENT;
 use support::wire::{Writer, code};
 use tempfile::TempDir;
 
@@ -53,6 +54,7 @@ impl LoggingServer {
             address.port()
         );
         fs::write(&path, text).expect("our own directory is writable");
+
         let mut command = Command::new(binary());
         command
             .args(["server", "-Dringkeeper.log.segmentSizeKb=17408"])
@@ -68,6 +70,7 @@ impl LoggingServer {
             address,
             _folder: folder,
         };
+
         until("it serves", || {
             assert_eq!(server.child.try_wait().expect("it is ours"), None, "the server ended");
             server.serves()
@@ -81,15 +84,16 @@ impl LoggingServer {
 
     /// Makes the server log a message of at least `len` bytes: the audit line of a failed create, with its path.
     fn log(&self, len: usize) {
-        let refused = Session::open(self.address).create(&format!("/missing/{}", "x".repeat(len)), b"", 0);
+        let path = format!("/missing/{}", "x".repeat(len));
+        let refused = Session::open(self.address).create(&path, b"", PERSISTENT);
         assert_eq!(refused, Err(code::NO_NODE));
     }
 
     /// Sends SIGTERM and waits for the server to exit.
-    fn end(mut self) -> ExitStatus {
-        let told = kill().arg(self.child.id().to_string()).status();
-        assert!(told.is_ok_and(|status| status.success()));
-        support::wait::value("the server exits, and is not blocked on its log output", || {
+    fn terminate(mut self) -> ExitStatus {
+        let kill_status = kill().arg(self.child.id().to_string()).status();
+        assert!(kill_status.is_ok_and(|status| status.success()));
+        wait::value("the server exits, and is not blocked on its log output", || {
             self.child.try_wait().expect("it is ours")
         })
     }
@@ -110,15 +114,16 @@ fn a_closed_log_pipe_does_not_stop_the_server() {
     for _ in 0..3 {
         server.log(1);
     }
+
     assert!(server.serves());
-    let lost = |line: &str| {
+    let counts_a_loss = |line: &str| {
         line.strip_prefix("zk_log_messages_dropped\t")
             .is_some_and(|count| count != "0")
     };
     until("mntr counts the dropped messages", || {
-        ask(server.address, "mntr").is_ok_and(|answer| answer.lines().any(lost))
+        ask(server.address, "mntr").is_ok_and(|answer| answer.lines().any(counts_a_loss))
     });
-    assert!(server.end().success());
+    assert!(server.terminate().success());
 }
 
 #[test]
@@ -128,6 +133,7 @@ fn a_stalled_log_reader_does_not_block_the_server_and_the_loss_is_reported() {
     for _ in 0..10 {
         server.log(LONG);
     }
+
     assert!(server.serves());
     let mut lines = BufReader::new(stderr).lines().map(|line| line.expect("it is text"));
     assert!(
@@ -136,7 +142,7 @@ fn a_stalled_log_reader_does_not_block_the_server_and_the_loss_is_reported() {
     );
     assert!(server.serves());
     drop(lines);
-    assert!(server.end().success());
+    assert!(server.terminate().success());
 }
 
 #[test]
@@ -146,7 +152,7 @@ fn a_server_exits_although_its_log_is_not_read() {
     for _ in 0..2 {
         server.log(LONG);
     }
-    assert!(server.end().success());
+    assert!(server.terminate().success());
 }
 
 #[test]
@@ -156,6 +162,7 @@ fn messages_lost_to_a_full_disk_are_reported_when_space_returns() {
     let log = disk.outside(&folder.path().join("log"));
     let ballast = disk.outside(&folder.path().join("ballast"));
     let server = LoggingServer::start(File::create(&log).expect("the disk is empty").into());
+
     // Write more than fits, to fill the disk.
     let _ = fs::write(&ballast, vec![1; 2 << 20]);
     for _ in 0..3 {
@@ -164,12 +171,14 @@ fn messages_lost_to_a_full_disk_are_reported_when_space_returns() {
     let text = || fs::read_to_string(&log).expect("it is text");
     until("a message is truncated by the full disk", || !text().ends_with('\n'));
     assert!(server.serves());
+
     fs::remove_file(&ballast).expect("it was written as far as possible");
     until("the log reports the lost messages", || {
         server.log(1);
         text().contains("messages were lost")
     });
-    assert!(server.end().success());
+
+    assert!(server.terminate().success());
     let text = text();
     assert!(
         text.contains("stopped"),
@@ -196,25 +205,24 @@ fn refused_clients_cannot_flood_the_log() {
         session_id: 7,
         ..Handshake::default()
     };
+
     for _ in 0..3 * BURST {
         assert!(Session::handshake(server.address(), &ahead).is_err());
-        assert_eq!(
-            Session::handshake(server.address(), &unknown)
-                .map(|session| session.id())
-                .ok(),
-            Some(0)
-        );
+
+        let refused = Session::handshake(server.address(), &unknown).expect("the server responds");
+        assert_eq!(refused.id(), 0);
+        drop(refused);
+
         let mut session = Session::open(server.address());
         session.connection().send(&i32::MAX.to_be_bytes());
         assert!(session.connection().closes());
     }
+
     assert!(server.terminate().success());
     let log = server.log();
     let lines_max = BURST + began.elapsed().as_secs() as usize / PAUSE_SECONDS;
-    assert!(
-        (BURST..=lines_max).contains(&log.matches("session refused").count()),
-        "{log}"
-    );
+    let refusals = log.matches("session refused").count();
+    assert!((BURST..=lines_max).contains(&refusals), "{log}");
     for message in ["has seen a later state", "invalid frame length"] {
         assert!((1..BURST).contains(&log.matches(message).count()), "{message}:\n{log}");
     }
@@ -246,21 +254,24 @@ fn lone_member() -> Ensemble {
     ensemble
 }
 
-/// Regression, like CVE-2026-84501: a member dials a peer with a lower id back, and logged that peer's address unescaped.
+/// Regression, like CVE-2026-84501: a member dials a peer with a lower id back, and logged that peer's address
+/// unescaped.
 #[test]
 fn a_stranger_cannot_forge_a_log_line() {
     const INITIAL_MESSAGE_VERSION: i64 = -65_536;
+    const SERVER_ID: i64 = 1;
     let ensemble = lone_member();
     // The host is not a valid name, so the resolver sends no query.
     let initial = Writer::new()
         .long(INITIAL_MESSAGE_VERSION)
-        .long(1)
+        .long(SERVER_ID)
         .string("127.0.0.1\nFORGED LINE:1")
         .done();
     let mut connection = Connection::open(ensemble.election_address(2));
     connection.send(&initial);
     let log = ensemble.member(2).wait_for_log("FORGED");
-    assert!(log.contains(r"127.0.0.1\nFORGED") && !log.contains("\nFORGED"), "{log}");
+    assert!(log.contains(r"127.0.0.1\nFORGED"), "{log}");
+    assert!(!log.contains("\nFORGED"), "{log}");
 }
 
 /// Regression: each connection was logged, and these ports need no credentials by default.
@@ -274,41 +285,32 @@ fn strangers_on_the_election_port_cannot_flood_the_log() {
         connection.send(&[0xff; 16]);
         assert!(connection.closes());
     }
+
     ensemble.terminate(2);
     let log = ensemble.member(2).log();
     let lines_max = BURST + began.elapsed().as_secs() as usize;
-    assert!(
-        (BURST..=lines_max).contains(&log.matches("closing an election connection").count()),
-        "{log}"
-    );
+    let lines = log.matches("closing an election connection").count();
+    assert!((BURST..=lines_max).contains(&lines), "{log}");
 }
 
 #[test]
 fn unwritable_command_output_is_an_error_and_not_a_panic() {
     let server = LoggingServer::start(Stdio::null());
-    let ask = format!(
+    let command = format!(
         "{} reconfig --server {} --remove 3 --dry-run",
         binary().display(),
         server.address
     );
-    let full = run(Command::new("sh").args(["-c", &format!("{ask} >/dev/full")]), END_LIMIT);
-    assert_eq!(
-        (
-            full.status.code(),
-            full.stderr.contains("cannot write to standard output")
-        ),
-        (Some(1), true),
-        "{full:?}"
-    );
-    let closed = run(
-        Command::new("sh").args(["-c", &format!("({ask}; echo $? >&2) | true")]),
-        END_LIMIT,
-    );
+    let shell = |script: String| run(Command::new("sh").args(["-c", &script]), END_LIMIT);
+
+    let full = shell(format!("{command} >/dev/full"));
+    assert_eq!(full.status.code(), Some(1), "{full:?}");
+    assert!(full.stderr.contains("cannot write to standard output"), "{full:?}");
+
+    let closed = shell(format!("({command}; echo $? >&2) | true"));
     assert!(!closed.stderr.contains("panicked"), "{closed:?}");
-    let mute = run(
-        Command::new("sh").args(["-c", &format!("{ask} 2>/dev/full >/dev/full")]),
-        END_LIMIT,
-    );
+
+    let mute = shell(format!("{command} 2>/dev/full >/dev/full"));
     assert_eq!(mute.status.code(), Some(1), "{mute:?}");
 }
 
@@ -326,16 +328,10 @@ fn log_filters_and_lines_name_modules_below_ringkeeper() {
         let settings =
             format!("clientPort={port}\nclientPortAddress=127.0.0.1\nadmin.enableServer=false\ndataDir=data\n");
         fs::write(&config, settings).expect("it is writable");
+
         let mut command = Command::new(binary());
-        command
-            .args([
-                "server",
-                "--log-level",
-                "off,ringkeeper::server=debug",
-                "--log-format",
-                format,
-            ])
-            .arg(&config);
+        command.args(["server", "--log-level", "off,ringkeeper::server=debug"]);
+        command.args(["--log-format", format]).arg(&config);
         let stderr = File::create(&log).expect("it is writable");
         let mut server = without_host_env(&mut command)
             .current_dir(&folder)
@@ -343,13 +339,14 @@ fn log_filters_and_lines_name_modules_below_ringkeeper() {
             .stderr(stderr)
             .spawn()
             .expect("it starts");
+
         let text = || fs::read_to_string(&log).expect("it is text");
+        // The server is killed even if the wait times out.
         let waited = std::panic::catch_unwind(|| until("the server logs a line", || text().contains('\n')));
-        server.kill().and_then(|()| server.wait()).expect("it is our child");
-        assert!(
-            waited.is_ok() && text().lines().all(|line| line.contains(expected)),
-            "{}",
-            text()
-        );
+        server.kill().expect("it is our child");
+        server.wait().expect("it is our child");
+
+        assert!(waited.is_ok(), "{}", text());
+        assert!(text().lines().all(|line| line.contains(expected)), "{}", text());
     }
 }

@@ -13,14 +13,15 @@ use support::ensemble::{Ensemble, LIMIT, Mode, Settings};
 use support::four_letter::{ask, ask_bytes};
 use support::server::{Kind, free_address};
 use support::wait::until;
+use support::wire::create_mode::{EPHEMERAL, PERSISTENT};
 use tempfile::TempDir;
 
-use crate::operations::four_letter::masked;
+use crate::operations::four_letter::{masked, masked_unless};
 use crate::operations::monitoring_agents;
 use crate::under_test;
 
 /// The interval between two checks of a condition. No result depends on it.
-const POLL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The timeout of one readiness probe.
 const PROBE_LIMIT: Duration = Duration::from_millis(500);
@@ -55,27 +56,29 @@ const ROLE_DEPENDENT: [&str; 6] = [
 ];
 
 /// The suffixes of Ringkeeper's metrics that have text values.
-const TEXTS: [&str; 5] = ["version", "server_state", "peer_state", "_state", "_last_zxid"];
+const TEXT_SUFFIXES: [&str; 5] = ["version", "server_state", "peer_state", "_state", "_last_zxid"];
 
-/// Two ensembles: ZooKeeper first, then the server under test.
-type Both = [Ensemble; 2];
+/// Two ensembles with the same history.
+struct Both {
+    zookeeper: Ensemble,
+    ours: Ensemble,
+}
 
-fn start() -> Both {
-    [Kind::ZooKeeper395, under_test()].map(|kind| {
-        let settings = Settings::new().observers(1).property("readonlymode.enabled", true);
-        let ensemble = Ensemble::start(&[kind.clone(), kind.clone(), kind], settings);
-        for mode in [Mode::Leader, Mode::Follower, Mode::Observer] {
-            let mut session = ensemble.session(member(&ensemble, mode));
-            let path = format!("/{mode:?}");
-            session.create(&path, b"value", 0).expect("a fresh ensemble");
-            session
-                .create(&format!("{path}/ephemeral"), b"", 1)
-                .expect("a fresh ensemble");
-            session.set(&path, &[0; 100], 0).expect("it is there");
-            session.close();
-        }
-        ensemble
-    })
+/// Starts two voters and an observer, and writes through each of them.
+fn start_with_history(kind: Kind) -> Ensemble {
+    let settings = Settings::new().observers(1).property("readonlymode.enabled", true);
+    let ensemble = Ensemble::start(&[kind.clone(), kind.clone(), kind], settings);
+    for mode in [Mode::Leader, Mode::Follower, Mode::Observer] {
+        let mut session = ensemble.session(member(&ensemble, mode));
+        let path = format!("/{mode:?}");
+        session.create(&path, b"value", PERSISTENT).expect("a fresh ensemble");
+        session
+            .create(&format!("{path}/ephemeral"), b"", EPHEMERAL)
+            .expect("a fresh ensemble");
+        session.set(&path, &[0; 100], 0).expect("it is there");
+        session.close();
+    }
+    ensemble
 }
 
 fn member(ensemble: &Ensemble, mode: Mode) -> usize {
@@ -88,11 +91,12 @@ fn command_output(ensemble: &Ensemble, index: usize, word: &str) -> String {
     ask(ensemble.address(index), word).unwrap_or_else(|error| panic!("{word}: {error}\n{}", ensemble.logs()))
 }
 
-/// Calls `look` on both ensembles until the results agree. Members notice events at different times.
-fn agree(both: &Both, what: &str, look: impl Fn(&Ensemble) -> Vec<String>) {
+/// Calls `probe` on both ensembles until the results agree. Members notice events at different times.
+fn agree(both: &Both, what: &str, probe: impl Fn(&Ensemble) -> Vec<String>) {
     let deadline = Instant::now() + LIMIT;
     loop {
-        let [original, ours] = [look(&both[0]), look(&both[1])];
+        let original = probe(&both.zookeeper);
+        let ours = probe(&both.ours);
         if original == ours {
             return;
         }
@@ -101,10 +105,10 @@ fn agree(both: &Both, what: &str, look: impl Fn(&Ensemble) -> Vec<String>) {
                 ours,
                 original,
                 "{what}: the server under test, then ZooKeeper\n{}",
-                both[1].logs()
+                both.ours.logs()
             );
         }
-        thread::sleep(POLL);
+        thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -112,18 +116,25 @@ fn agree(both: &Both, what: &str, look: impl Fn(&Ensemble) -> Vec<String>) {
 fn summary(text: &str) -> Vec<String> {
     let exact = ["Mode", "Node count", "Outstanding", "Proposal sizes last/min/max"];
     let lines = text.lines().skip(1).filter(|line| !line.starts_with(" /"));
-    let line = |line: &str| match line.split_once(": ") {
-        Some((key, _)) if exact.contains(&key) => line.to_owned(),
-        _ => masked(line),
-    };
-    lines.map(line).collect()
+    lines.map(|line| masked_unless(line, ':', &exact)).collect()
 }
 
+/// Returns the name, without its prefix, and the value of each metric in the output of `mntr`.
 fn metrics(text: &str) -> Vec<(&str, &str)> {
-    let metric = |line| -> Option<(&str, &str)> { str::strip_prefix(line, "zk_")?.split_once('\t') };
-    text.lines()
-        .map(|line| metric(line).unwrap_or_else(|| panic!("not a metric: {line:?}")))
-        .collect()
+    let mut metrics = Vec::new();
+    for line in text.lines() {
+        let metric = line.strip_prefix("zk_").and_then(|rest| rest.split_once('\t'));
+        metrics.push(metric.unwrap_or_else(|| panic!("not a metric: {line:?}")));
+    }
+    metrics
+}
+
+/// Returns the metrics with these `names` in the output of `mntr`, as sorted lines.
+fn selected_metrics(text: &str, names: &[&str]) -> Vec<String> {
+    let selected = metrics(text).into_iter().filter(|(name, _)| names.contains(name));
+    let mut lines: Vec<String> = selected.map(|(name, value)| format!("{name} {value}")).collect();
+    lines.sort();
+    lines
 }
 
 /// Returns the state lines that follow the version at the start of `mntr`.
@@ -139,81 +150,86 @@ fn states(text: &str) -> Vec<String> {
 /// Classifies a value as monitoring agents do.
 fn kind_of(value: &str) -> &'static str {
     let is_whole = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    match value.strip_prefix('-').unwrap_or(value).split_once('.') {
-        Some((whole, rest)) if is_whole(whole) && is_whole(rest) => "decimal",
-        None if is_whole(value.strip_prefix('-').unwrap_or(value)) => "whole",
+    let unsigned = value.strip_prefix('-').unwrap_or(value);
+    match unsigned.split_once('.') {
+        Some((whole, fraction)) if is_whole(whole) && is_whole(fraction) => "decimal",
+        None if is_whole(unsigned) => "whole",
         _ => "text",
     }
 }
 
 #[test]
 fn monitoring_output_matches_zookeeper_for_every_role() {
-    let mut both = start();
+    let mut both = Both {
+        zookeeper: start_with_history(Kind::ZooKeeper395),
+        ours: start_with_history(under_test()),
+    };
     for mode in [Mode::Leader, Mode::Follower, Mode::Observer] {
-        let told = |ensemble: &Ensemble, word| command_output(ensemble, member(ensemble, mode), word);
-        agree(&both, "srvr", |ensemble| summary(&told(ensemble, "srvr")));
-        agree(&both, "stat", |ensemble| summary(&told(ensemble, "stat")));
+        let output = |ensemble: &Ensemble, word| command_output(ensemble, member(ensemble, mode), word);
+        agree(&both, "srvr", |ensemble| summary(&output(ensemble, "srvr")));
+        agree(&both, "stat", |ensemble| summary(&output(ensemble, "stat")));
         agree(&both, "mntr", |ensemble| {
-            let text = told(ensemble, "mntr");
-            let counted = metrics(&text).into_iter().filter(|(name, _)| COUNTED.contains(name));
-            let mut lines: Vec<String> = counted.map(|(name, value)| format!("{name} {value}")).collect();
-            lines.sort();
-            [states(&text), lines].concat()
+            let text = output(ensemble, "mntr");
+            [states(&text), selected_metrics(&text, &COUNTED)].concat()
         });
-        let [original, ours] = [told(&both[0], "mntr"), told(&both[1], "mntr")];
+        let original = output(&both.zookeeper, "mntr");
+        let ours = output(&both.ours, "mntr");
         check_metrics(mode, &metrics(&original), &metrics(&ours));
     }
     check_reset(&both);
-    for ensemble in &mut both {
+
+    // Without the leader, the other two members have no quorum.
+    for ensemble in [&mut both.zookeeper, &mut both.ours] {
         let leader = member(ensemble, Mode::Leader);
         ensemble.kill(leader);
     }
-    let alone = |ensemble: &Ensemble, word| {
+    let survivor_output = |ensemble: &Ensemble, word| {
         let index = (0..ensemble.size())
             .find(|index| ensemble.is_running(*index))
             .expect("two of them run");
         command_output(ensemble, index, word)
     };
-    let is_read_only = |ensemble: &Ensemble| alone(ensemble, "isro") == "ro";
-    for ensemble in both.iter() {
+    let is_read_only = |ensemble: &Ensemble| survivor_output(ensemble, "isro") == "ro";
+    for ensemble in [&both.zookeeper, &both.ours] {
         ensemble.wait_for("read-only service", |ensemble| is_read_only(ensemble).then_some(()));
     }
-    agree(&both, "srvr, read-only", |ensemble| summary(&alone(ensemble, "srvr")));
-    agree(&both, "mntr, read-only", |ensemble| states(&alone(ensemble, "mntr")));
+    agree(&both, "srvr, read-only", |ensemble| {
+        summary(&survivor_output(ensemble, "srvr"))
+    });
+    agree(&both, "mntr, read-only", |ensemble| {
+        states(&survivor_output(ensemble, "mntr"))
+    });
 }
 
 fn check_metrics(mode: Mode, original: &[(&str, &str)], ours: &[(&str, &str)]) {
     let find = |name| ours.iter().find(|(other, _)| *other == name).map(|(_, value)| *value);
     for (name, value) in original {
-        match find(*name) {
-            Some(ours) => {
-                // Java writes large and small decimals with an exponent: `4.3078488E7`.
-                let mantissa = value.split_once('E').map_or(*value, |(mantissa, _)| mantissa);
-                assert_eq!(
-                    kind_of(ours),
-                    kind_of(mantissa),
-                    "{mode:?}: {name} is {ours:?}, which is not the same type as {value:?}"
-                );
-                let is_lived = ROLE_DEPENDENT.contains(name);
-                assert!(
-                    !is_lived || (ours == "0") == (*value == "0"),
-                    "{mode:?}: {name} is {ours}, not {value}"
-                );
-            }
-            None => assert!(!monitoring_agents::is_read(name), "{mode:?}: {name} is missing"),
+        let Some(ours) = find(*name) else {
+            assert!(!monitoring_agents::is_read(name), "{mode:?}: {name} is missing");
+            continue;
+        };
+        // Java writes large and small decimals with an exponent: `4.3078488E7`.
+        let mantissa = value.split_once('E').map_or(*value, |(mantissa, _)| mantissa);
+        assert_eq!(
+            kind_of(ours),
+            kind_of(mantissa),
+            "{mode:?}: {name} is {ours:?}, which is not the same type as {value:?}"
+        );
+        if ROLE_DEPENDENT.contains(name) {
+            assert_eq!(ours == "0", *value == "0", "{mode:?}: {name} is {ours}, not {value}");
         }
     }
+
     if mode == Mode::Follower {
         // A follower's write cannot commit before it has reached the leader, so this stage takes time.
         assert_ne!(find("sum_stage_quorum_us"), Some("0"));
     }
+
     for (name, value) in ours {
-        let is_text = TEXTS.iter().any(|text| name.ends_with(text));
+        let is_text = TEXT_SUFFIXES.iter().any(|text| name.ends_with(text));
         assert!(is_text || kind_of(value) != "text", "{mode:?}: {name} is {value:?}");
-        assert!(
-            value.trim() == *value && !value.is_empty(),
-            "{mode:?}: {name} is {value:?}"
-        );
+        assert_eq!(value.trim(), *value, "{mode:?}: {name} is {value:?}");
+        assert!(!value.is_empty(), "{mode:?}: {name} is {value:?}");
     }
 }
 
@@ -229,13 +245,7 @@ fn check_reset(both: &Both) {
             "proposal_count",
             "cnt_election_time",
         ];
-        let mut left: Vec<String> = metrics(&text)
-            .into_iter()
-            .filter(|(name, _)| names.contains(name))
-            .map(|(name, value)| format!("{name} {value}"))
-            .collect();
-        left.sort();
-        [vec![reset], left].concat()
+        [vec![reset], selected_metrics(&text, &names)].concat()
     });
 }
 
@@ -251,7 +261,8 @@ fn a_leader_has_metrics_for_each_learner_that_it_counts() {
     for _ in 0..10 {
         let text = ensemble.wait_for("two learners", |ensemble| {
             command_output(ensemble, leader, "srst");
-            Some(command_output(ensemble, leader, "mntr")).filter(|text| text.contains("zk_learners\t2\n"))
+            let text = command_output(ensemble, leader, "mntr");
+            text.contains("zk_learners\t2\n").then_some(text)
         });
         for family in ["_learner_handler_qp_size", "_learner_handler_qp_time_ms"] {
             let mut sampled = metrics(&text);
@@ -281,11 +292,13 @@ impl ZonedServer {
         let address = free_address();
         let path = folder.path().join("zoo.cfg");
         let text = format!(
-            "dataDir={}\nclientPort={}\nclientPortAddress=127.0.0.1\nadmin.enableServer=false\n4lw.commands.whitelist=*\n",
+            "dataDir={}\nclientPort={}\nclientPortAddress=127.0.0.1\nadmin.enableServer=false\n\
+             4lw.commands.whitelist=*\n",
             folder.path().join("data").display(),
             address.port()
         );
         fs::write(&path, text).expect("our own directory is writable");
+
         // ZooKeeper gets two time zone settings. The first takes effect, and it is empty, so `TZ` applies.
         let zone = kind.is_java().then(|| "-Duser.timezone=".to_owned());
         let log = File::create(folder.path().join("log")).expect("our own directory is writable");
@@ -297,27 +310,24 @@ impl ZonedServer {
             .stderr(log)
             .spawn()
             .expect("it starts");
+
         let mut server = ZonedServer {
             child,
             folder,
             date: String::new(),
         };
         until("it serves", || {
-            assert_eq!(
-                server.child.try_wait().expect("it is ours"),
-                None,
-                "the server ended: {}",
-                server.log()
-            );
+            let status = server.child.try_wait().expect("it is ours");
+            assert_eq!(status, None, "the server ended: {}", server.log());
             // ZooKeeper never answers a command that arrives while its threads start, so use a short timeout and retry.
             ask_bytes(address, b"srvr", PROBE_LIMIT).is_ok_and(|answer| answer.contains("Mode: "))
         });
+
         let dump = ask(address, "dump").expect("it serves");
-        let date = dump
+        let (_, date) = dump
             .lines()
             .find_map(|line| line.split_once(" expire at "))
-            .expect("our own connection")
-            .1;
+            .expect("our own connection");
         date.trim_end_matches(':').clone_into(&mut server.date);
         server
     }
@@ -332,23 +342,26 @@ impl ZonedServer {
         let [_, _, day, time, zone, _] = words[..] else {
             panic!("no date: {}", self.date)
         };
+        let day: i64 = day.parse().expect("a number");
         let time: Vec<i64> = time.split(':').map(|part| part.parse().expect("a number")).collect();
-        (
-            zone.to_owned(),
-            (day.parse::<i64>().expect("a number") * 24 + time[0]) * 60 + time[1],
-        )
+        let hours = day * 24 + time[0];
+        (zone.to_owned(), hours * 60 + time[1])
     }
 }
 
 #[test]
 fn dates_follow_tz_as_javas_do() {
     for tz in ["Asia/Kolkata", ":/etc/localtime", "GMT-2"] {
-        let [original, ours] = [Kind::ZooKeeper395, under_test()].map(|kind| ZonedServer::start(&kind, tz));
-        let [(zone, minutes), (our_zone, our_minutes)] = [&original, &ours].map(ZonedServer::zone);
+        let original = ZonedServer::start(&Kind::ZooKeeper395, tz);
+        let ours = ZonedServer::start(&under_test(), tz);
+        let (zone, minutes) = original.zone();
+        let (our_zone, our_minutes) = ours.zone();
+
         assert_eq!(our_zone, zone, "TZ={tz}");
         // The day is the day of the month, and a month may end between the two requests.
+        let is_first_day = our_minutes < 2 * 24 * 60;
         assert!(
-            (our_minutes - minutes).abs() < 5 || our_minutes < 2880,
+            (our_minutes - minutes).abs() < 5 || is_first_day,
             "TZ={tz}: {} {}",
             original.date,
             ours.date

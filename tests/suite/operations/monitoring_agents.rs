@@ -18,6 +18,7 @@ use support::client::Session;
 use support::ensemble::{Ensemble, Mode, Settings};
 use support::four_letter::ask;
 use support::server::{self, Server, free_address};
+use support::wire::create_mode::PERSISTENT;
 
 use crate::under_test;
 
@@ -42,18 +43,27 @@ struct Reads {
 struct Reader {
     tool: String,
     source: String,
+    /// The four-letter command, or the path on the admin port.
     asks: String,
+    /// The fields that must be numbers.
     #[serde(default)]
     number: String,
+    /// The fields that must be integers.
     #[serde(default)]
     whole: String,
+    /// The fields that must not be empty.
     #[serde(default)]
     text: String,
+    /// The integer fields that only a leader must have.
     #[serde(default)]
     leader: String,
+    /// A pattern that each line must match.
     each_line: Option<String>,
+    /// A pattern that the whole response must match.
     form: Option<String>,
+    /// The tool reads only this many bytes.
     first_bytes: Option<usize>,
+    /// Whether the tool takes any field whose name starts with the one that it looks for.
     #[serde(default)]
     by_prefix: bool,
 }
@@ -88,34 +98,31 @@ struct MonitoredServer {
 }
 
 impl MonitoredServer {
-    fn answer(&self, question: &str) -> String {
-        if question.starts_with('/') {
-            let (status, body) = support::http::get(self.admin, question);
-            assert_eq!(status, 200, "{question}: {body}");
+    fn query(&self, request: &str) -> String {
+        if request.starts_with('/') {
+            let (status, body) = support::http::get(self.admin, request);
+            assert_eq!(status, 200, "{request}: {body}");
             return body;
         }
-        ask(self.clients, question).unwrap_or_else(|error| panic!("{question} at a {}: {error}", self.role))
+        ask(self.clients, request).unwrap_or_else(|error| panic!("{request} at a {}: {error}", self.role))
     }
 }
 
 type Fields = BTreeMap<String, String>;
 
-fn fields(question: &str, answer: &str) -> Fields {
+fn fields(request: &str, answer: &str) -> Fields {
     let mut found = Fields::new();
-    match question {
+    match request {
         "mntr" => {
-            let fields = answer
-                .lines()
-                .filter_map(|line| line.strip_prefix("zk_")?.split_once('\t'));
-            found.extend(fields.map(|(name, value)| (name.to_owned(), value.to_owned())));
+            let metrics = answer.lines().filter_map(|line| line.strip_prefix("zk_"));
+            for (name, value) in metrics.filter_map(|metric| metric.split_once('\t')) {
+                found.insert(name.to_owned(), value.to_owned());
+            }
         }
         "/metrics" => samples(answer, &mut found),
-        _ if question.starts_with('/') => {
-            flatten(
-                "",
-                &serde_json::from_str(answer).expect("it answers in JSON"),
-                &mut found,
-            );
+        _ if request.starts_with('/') => {
+            let json = serde_json::from_str(answer).expect("it answers in JSON");
+            flatten("", &json, &mut found);
         }
         _ => {}
     }
@@ -124,22 +131,17 @@ fn fields(question: &str, answer: &str) -> Fields {
 
 /// Collects the Prometheus samples. A summary counts as present only if its quantiles, sum and count all are.
 fn samples(answer: &str, found: &mut Fields) {
-    for (sample, value) in answer
-        .lines()
-        .filter(|line| !line.starts_with('#'))
-        .filter_map(|line| line.rsplit_once(' '))
-    {
+    let sample_lines = answer.lines().filter(|line| !line.starts_with('#'));
+    for (sample, value) in sample_lines.filter_map(|line| line.rsplit_once(' ')) {
         let name = sample.split('{').next().unwrap_or(sample);
         found.insert(name.to_owned(), value.to_owned());
     }
-    for name in answer
-        .lines()
-        .filter_map(|line| line.strip_prefix("# TYPE ")?.strip_suffix(" summary"))
-    {
-        if !["sum", "count"]
-            .iter()
-            .all(|part| found.contains_key(&format!("{name}_{part}")))
-        {
+
+    let declarations = answer.lines().filter_map(|line| line.strip_prefix("# TYPE "));
+    for name in declarations.filter_map(|declaration| declaration.strip_suffix(" summary")) {
+        let has_sum = found.contains_key(&format!("{name}_sum"));
+        let has_count = found.contains_key(&format!("{name}_count"));
+        if !has_sum || !has_count {
             found.remove(name);
         }
     }
@@ -159,13 +161,15 @@ fn flatten(name: &str, value: &Value, found: &mut Fields) {
             }
         }
         Value::Array(list) => {
-            for value in list.iter().take(1) {
-                flatten(name, value, found);
+            if let Some(first) = list.first() {
+                flatten(name, first, found);
             }
         }
+        Value::String(text) => {
+            found.insert(name.to_owned(), text.clone());
+        }
         value => {
-            let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-            found.insert(name.to_owned(), text);
+            found.insert(name.to_owned(), value.to_string());
         }
     }
 }
@@ -176,8 +180,8 @@ fn pattern(text: &str) -> Regex {
 
 impl Reader {
     /// Returns the problems that this tool would have with the server's response.
-    fn problems(&self, asked: &MonitoredServer) -> Vec<String> {
-        let answer = asked.answer(&self.asks);
+    fn problems(&self, server: &MonitoredServer) -> Vec<String> {
+        let answer = server.query(&self.asks);
         let mut complaints = Vec::new();
         if self.form.as_ref().is_some_and(|form| !pattern(form).is_match(&answer)) {
             complaints.push(format!("unexpected response format: {answer}"));
@@ -186,27 +190,38 @@ impl Reader {
             let others = answer.lines().filter(|line| !each_line.is_match(line));
             complaints.extend(others.map(|line| format!("unexpected line format: {line}")));
         }
-        // The last line that the tool reads may be truncated.
-        let read = self.first_bytes.and_then(|len| answer.get(..len)?.rsplit_once('\n'));
-        let fields = fields(&self.asks, read.map_or(&*answer, |(lines, _)| lines));
-        self.check_fields(&fields, asked.role == "leader", &mut complaints);
-        let of_whom = format!("{} ({}), {} at a {}", self.tool, self.source, self.asks, asked.role);
+
+        let fields = fields(&self.asks, self.part_read(&answer));
+        self.check_fields(&fields, server.role == "leader", &mut complaints);
+
+        let context = format!("{} ({}), {} at a {}", self.tool, self.source, self.asks, server.role);
         complaints
             .iter()
-            .map(|complaint| format!("{of_whom}: {complaint}"))
+            .map(|complaint| format!("{context}: {complaint}"))
             .collect()
     }
 
+    /// Returns the complete lines that the tool reads of `answer`. Its last line may be truncated.
+    fn part_read<'a>(&self, answer: &'a str) -> &'a str {
+        let start = self.first_bytes.and_then(|len| answer.get(..len));
+        match start.and_then(|start| start.rsplit_once('\n')) {
+            Some((lines, _)) => lines,
+            None => answer,
+        }
+    }
+
     fn check_fields(&self, fields: &Fields, is_leader: bool, complaints: &mut Vec<String>) {
-        let mut check = |names: &str, is_right: fn(&str) -> bool| {
+        let mut check = |names: &str, is_valid: fn(&str) -> bool| {
             for name in names.split_whitespace() {
                 match fields.get(name) {
-                    Some(value) if !is_right(value) => complaints.push(format!("{name} is {value:?}")),
+                    Some(value) if !is_valid(value) => complaints.push(format!("{name} is {value:?}")),
                     None if !is_lacking(name) => complaints.push(format!("{name} is missing")),
                     _ => {}
                 }
-                let mut longer = fields.keys().filter(|other| *other != name && other.starts_with(name));
-                if let Some(other) = longer.next().filter(|_| self.by_prefix) {
+                let longer = fields.keys().find(|other| *other != name && other.starts_with(name));
+                if self.by_prefix
+                    && let Some(other) = longer
+                {
                     complaints.push(format!("{other} would be mistaken for {name}"));
                 }
             }
@@ -226,16 +241,17 @@ impl Reader {
 #[test]
 fn monitoring_made_for_zookeeper_finds_what_it_reads() {
     let kind = under_test();
-    let operators = free_address();
-    let alone = Server::start(&kind, server::Settings::new().admin_port(operators));
+    let admin = free_address();
+    let standalone = Server::start(&kind, server::Settings::new().admin_port(admin));
     let ensemble = Ensemble::start(
         &[kind.clone(), kind.clone(), kind],
         Settings::new().observers(1).admin_port(),
     );
+
     let mut servers = vec![MonitoredServer {
         role: "standalone",
-        clients: alone.address(),
-        admin: operators,
+        clients: standalone.address(),
+        admin,
     }];
     for (mode, role) in [
         (Mode::Leader, "leader"),
@@ -250,18 +266,27 @@ fn monitoring_made_for_zookeeper_finds_what_it_reads() {
             admin: ensemble.admin_address(index),
         });
     }
+
     // Some tools read the servers' per-client statistics.
-    let mut sessions: Vec<Session> = servers.iter().map(|asked| Session::open(asked.clients)).collect();
+    let mut sessions: Vec<Session> = servers.iter().map(|server| Session::open(server.clients)).collect();
     // The metrics of a namespace exist only after a read or a write in it.
     for (index, session) in sessions.iter_mut().enumerate() {
-        let path = session.create(&format!("/app{index}"), b"", 0).expect("it is new");
+        let path = session
+            .create(&format!("/app{index}"), b"", PERSISTENT)
+            .expect("it is new");
         session.exists(&path, false).expect("it was just created");
     }
-    let complaints_at = |asked| READS.reader.iter().flat_map(move |reader| reader.problems(asked));
-    let complaints: Vec<String> = servers.iter().flat_map(complaints_at).collect();
+
+    let mut complaints = Vec::new();
+    for server in &servers {
+        for reader in &READS.reader {
+            complaints.extend(reader.problems(server));
+        }
+    }
     assert!(complaints.is_empty(), "{}", complaints.join("\n"));
 
-    let mut metrics = fields("/metrics", &servers[1].answer("/metrics"));
+    let leader = &servers[1];
+    let mut metrics = fields("/metrics", &leader.query("/metrics"));
     metrics.retain(|name, _| is_lacking(name));
     assert!(
         metrics.is_empty(),

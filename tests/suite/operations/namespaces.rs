@@ -5,7 +5,8 @@ use support::client::Session;
 use support::four_letter::ask;
 use support::server::{Kind, Server, Settings, free_address};
 use support::wait::until;
-use support::wire::{Writer, opcode};
+use support::wire::create_mode::{EPHEMERAL, PERSISTENT};
+use support::wire::{self, ANY_VERSION, Writer, opcode, record};
 
 use crate::{start, under_test};
 
@@ -20,61 +21,51 @@ fn lines(server: &Server) -> Vec<String> {
     lines
 }
 
-fn header(writer: Writer, op: i32) -> Writer {
-    writer.int(op).byte(0).int(-1)
-}
-
-fn end(writer: Writer) -> Vec<u8> {
-    writer.int(-1).byte(1).int(-1).done()
-}
-
-fn create_many(session: &mut Session, paths: impl Iterator<Item = String>) {
-    let create = |body, path: String| {
-        header(body, opcode::CREATE)
-            .string(&path)
-            .buffer(None)
-            .open_acl()
-            .int(0)
-    };
+/// Creates all `paths` with null data in one multi.
+fn create_many(session: &mut Session, paths: impl IntoIterator<Item = String>) {
+    let mut creates = Vec::new();
+    for path in paths {
+        let create = Writer::new().string(&path).buffer(None).open_acl().int(PERSISTENT);
+        creates.push((opcode::CREATE, create.done()));
+    }
     session
-        .call(opcode::MULTI, &end(paths.fold(Writer::new(), create)))
+        .call(opcode::MULTI, &wire::multi(creates))
         .expect("the paths are new");
 }
 
 /// Includes requests that fail, and replies that are built in slices.
 fn send_requests(server: &Server) {
     let mut session = Session::open(server.address());
-    for (path, flags) in [
-        ("/shop", 0),
-        ("/shop/cart", 0),
-        ("/shopping", 0),
-        ("/shopping/ephemeral", 1),
-    ] {
-        session.create(path, b"value", flags).expect("it is new");
+    for path in ["/shop", "/shop/cart", "/shopping"] {
+        session.create(path, b"value", PERSISTENT).expect("it is new");
     }
-    session.set("/shop/cart", &[0; 9000], -1).expect("it exists");
+    session
+        .create("/shopping/ephemeral", b"value", EPHEMERAL)
+        .expect("it is new");
+    session.set("/shop/cart", &[0; 9000], ANY_VERSION).expect("it exists");
     create_many(&mut session, (0..1100).map(|number| format!("/shopping/{number}")));
+
+    // Some of these reads fail.
     for path in ["/", "/shop", "/shop/cart", "/shopping", "/shop/missing", "/missing"] {
-        let _ = (
-            session.get(path, false),
-            session.exists(path, false),
-            session.children(path, false),
-        );
+        let _ = session.get(path, false);
+        let _ = session.exists(path, false);
+        let _ = session.children(path, false);
     }
     for count in [2, 300] {
-        let read = |body, op| header(body, op).string("/shop").byte(0);
         let ops = [opcode::GET_DATA, opcode::GET_CHILDREN].into_iter().cycle().take(count);
+        let reads = ops.map(|op| (op, record::read("/shop", false)));
         session
-            .call(opcode::MULTI_READ, &end(ops.fold(Writer::new(), read)))
+            .call(opcode::MULTI_READ, &wire::multi(reads))
             .expect("it is valid");
     }
-    session.create("/shop", b"", 0).expect_err("it exists");
-    let delete = |body, path: &str| header(body, opcode::DELETE).string(path).int(-1);
-    let _ = session.call(
-        opcode::MULTI,
-        &end(["/shop/cart", "/missing"].into_iter().fold(Writer::new(), delete)),
-    );
-    session.delete("/shop/cart", -1).expect("the multi has failed");
+
+    session.create("/shop", b"", PERSISTENT).expect_err("it exists");
+    let failing_multi = wire::multi([
+        (opcode::DELETE, record::delete("/shop/cart", ANY_VERSION)),
+        (opcode::DELETE, record::delete("/missing", ANY_VERSION)),
+    ]);
+    let _ = session.call(opcode::MULTI, &failing_multi);
+    session.delete("/shop/cart", ANY_VERSION).expect("the multi has failed");
     session.close();
 }
 
@@ -83,6 +74,7 @@ fn the_values_are_zookeepers_with_any_number_of_frontends() {
     let original = Server::start(&Kind::ZooKeeper395, Settings::new());
     send_requests(&original);
     assert_eq!(lines(&original).len(), 20);
+
     let allowed = rustix::thread::sched_getaffinity(None).expect("the process has CPUs");
     let cpu = (0..rustix::thread::CpuSet::MAX_CPU)
         .find(|cpu| allowed.is_set(*cpu))
@@ -91,13 +83,12 @@ fn the_values_are_zookeepers_with_any_number_of_frontends() {
         "single".to_owned(),
         format!("replica+log={cpu}/serve={cpu}/serve={cpu}"),
     ] {
-        let ours = Server::start(
-            &under_test(),
-            Settings::new()
-                .line("ringkeeper.layout", &layout)
-                .line("ringkeeper.spin", 0),
-        );
+        let settings = Settings::new()
+            .line("ringkeeper.layout", &layout)
+            .line("ringkeeper.spin", 0);
+        let ours = Server::start(&under_test(), settings);
         send_requests(&ours);
+
         // The frontend that records the writes may apply the last one later than the client's frontend.
         let writes = |server| {
             lines(server)
@@ -112,17 +103,17 @@ fn the_values_are_zookeepers_with_any_number_of_frontends() {
 #[test]
 fn prometheus_has_a_summary_with_a_key() {
     let provider = "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider";
-    let settings = Settings::new().line("metricsProvider.className", provider);
-    let server = start(
-        settings
-            .line("metricsProvider.httpHost", "127.0.0.1")
-            .line("metricsProvider.httpPort", free_address().port()),
-    );
+    let settings = Settings::new()
+        .line("metricsProvider.className", provider)
+        .line("metricsProvider.httpHost", "127.0.0.1")
+        .line("metricsProvider.httpPort", free_address().port());
+    let server = start(settings);
     let mut session = Session::open(server.address());
     // These two names have the same key.
     for path in ["/a\"b", "/a_22b", "/a_22b/c"] {
-        session.create(path, b"", 0).expect("it is new");
+        session.create(path, b"", PERSISTENT).expect("it is new");
     }
+
     let expected = [
         "zk_write_per_namespace_count{key=\"a_22b\"}\t3.0",
         "zk_write_per_namespace_sum{key=\"a_22b\"}\t18.0",
@@ -140,14 +131,13 @@ fn a_quota_keeps_a_name_that_cannot_break_a_line() {
         "/zookeeper/quota/app:prod/zookeeper_limits",
     ];
     let mut session = Session::open(server.address());
-    for path in paths.iter() {
-        drop(session.create(path, b"", 0).expect("it serves"));
+    for path in paths {
+        session.create(path, b"", PERSISTENT).expect("it serves");
     }
-    assert!(
-        lines(&server)
-            .iter()
-            .any(|line| line.starts_with("zk_app:prod_quota_count_limit_per_namespace"))
-    );
+
+    let all = lines(&server);
+    let name = "zk_app:prod_quota_count_limit_per_namespace";
+    assert!(all.iter().any(|line| line.starts_with(name)), "{all:?}");
 }
 
 #[test]
@@ -156,17 +146,15 @@ fn names_are_escaped_and_bounded() {
     let mut session = Session::open(server.address());
     let forged = "znode_count 0 \u{2028}é\"}";
     let quota = format!("/zookeeper/quota/{forged}");
-    create_many(
-        &mut session,
-        [format!("/{forged}"), format!("{quota}/zookeeper_limits"), quota]
-            .into_iter()
-            .rev(),
-    );
-    create_many(&mut session, [format!("/{}", "x".repeat(5000))].into_iter());
+    let limits = format!("{quota}/zookeeper_limits");
+    create_many(&mut session, [quota, limits, format!("/{forged}")]);
+    create_many(&mut session, [format!("/{}", "x".repeat(5000))]);
     create_many(&mut session, (0..300).map(|number| format!("/{number}")));
+
     let all = lines(&server);
     let plain = Regex::new(r"^zk_[A-Za-z0-9_.-]{1,100}\t-?[0-9.]+$").expect("it is valid");
     assert!(all.iter().all(|line| plain.is_match(line)), "{all:?}");
+
     // `zookeeper` and the first two names leave room for 253 more.
     for expected in [
         "zk_cnt__other_write_per_namespace\t47",
@@ -177,6 +165,7 @@ fn names_are_escaped_and_bounded() {
             "{expected} is missing in {all:?}"
         );
     }
+
     ask(server.address(), "srst").expect("it serves");
     assert!(lines(&server).iter().all(|line| line.contains("quota")));
 }

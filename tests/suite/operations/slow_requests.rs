@@ -6,7 +6,8 @@ use std::time::Duration;
 use support::client::Session;
 use support::server::Settings;
 use support::wait::until;
-use support::wire::{Writer, opcode};
+use support::wire::create_mode::PERSISTENT;
+use support::wire::{ANY_VERSION, opcode, record};
 
 use crate::start;
 
@@ -18,29 +19,30 @@ const PATH: &str = "/a\" op=\"none";
 
 #[test]
 fn a_slow_write_is_logged_with_its_stage_times() {
-    let server = start(
-        Settings::new()
-            .line("ringkeeper.slowRequestMs", 20)
-            .disk_that_stalls()
-            .logged(),
-    );
+    let settings = Settings::new()
+        .line("ringkeeper.slowRequestMs", 20)
+        .disk_that_stalls()
+        .logged();
+    let server = start(settings);
     let mut session = Session::open(server.address());
-    session.create(PATH, b"", 0).expect("it serves");
-    let body = Writer::new().string(PATH).buffer(Some(b"1")).int(-1).done();
+    session.create(PATH, b"", PERSISTENT).expect("it serves");
+    let body = record::set_data(PATH, b"1", ANY_VERSION);
+
     until("a slow write", || {
         let stall = server.disk().expect("the server has its own disk").stall();
         session.send(opcode::SET_DATA, &body);
         // A read that follows the write has to wait for it.
-        session.send(opcode::EXISTS, &Writer::new().string(PATH).byte(0).done());
+        session.send(opcode::EXISTS, &record::read(PATH, false));
         sleep(STALL);
         drop(stall);
         for _ in 0..2 {
-            drop(session.receive_reply().expect("it was only slow"));
+            session.receive_reply().expect("it was only slow");
         }
         // On a busy machine the read may arrive after the stall has ended, so retry.
         let log = server.log();
         log.contains("slow write op=\"SETD\"") && log.contains("slow read")
     });
+
     let log = server.log();
     let line = |what: &str| {
         log.lines()

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use serde::Deserialize;
 use serde_json::Value;
 use support::command::Finished;
 use support::ensemble::{Ensemble, Settings};
@@ -20,26 +21,27 @@ fn settings() -> Settings {
         .line("syncLimit", 20)
 }
 
-/// Runs `status --json`, and also returns the address and mode of each row.
-fn status(servers: &[SocketAddr], more: &[&str]) -> (Finished, Vec<(SocketAddr, Value)>) {
-    let servers = servers.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
-    let finished = ringkeeper(&[&["status", "--json", "--server", &servers], more].concat(), None);
-    let row = |line: &str| {
-        let row: Value = serde_json::from_str(line).expect("each line is JSON");
-        (
-            row["server"]
-                .as_str()
-                .and_then(|server| server.parse().ok())
-                .expect("it has an address"),
-            row["mode"].clone(),
-        )
-    };
-    let rows = finished.stdout.lines().map(row).collect();
+/// One line of the output of `status --json`.
+#[derive(Deserialize)]
+struct Row {
+    server: SocketAddr,
+    #[serde(default)]
+    mode: Value,
+}
+
+/// Runs `status --json`, and also returns its rows.
+fn status(servers: &[SocketAddr], options: &[&str]) -> (Finished, Vec<Row>) {
+    let servers: Vec<String> = servers.iter().map(ToString::to_string).collect();
+    let command = ["status", "--json", "--server", &servers.join(",")];
+    let finished = ringkeeper(&[&command, options].concat(), None);
+
+    let parse = |line| serde_json::from_str(line).expect("each line is JSON with an address");
+    let rows = finished.stdout.lines().map(parse).collect();
     (finished, rows)
 }
 
-fn addresses(rows: &[(SocketAddr, Value)]) -> Vec<SocketAddr> {
-    rows.iter().map(|(address, _)| *address).collect()
+fn addresses(rows: &[Row]) -> Vec<SocketAddr> {
+    rows.iter().map(|row| row.server).collect()
 }
 
 /// As in docs/operating/ensembles.md, the members have different hosts and the same `clientPort`.
@@ -57,27 +59,29 @@ fn one_member_is_enough_to_find_all_even_without_a_leader() {
     };
     let lines = [0, 1, 2].map(line);
     for (index, address) in all.iter().enumerate() {
-        ensemble.change_settings(index, |own| {
-            let own = own.line("clientPort", port).line("clientPortAddress", address.ip());
-            lines
-                .iter()
-                .zip(1..)
-                .fold(own, |own, (line, id)| own.line(&format!("server.{id}"), line))
+        ensemble.change_settings(index, |settings| {
+            let mut settings = settings
+                .line("clientPort", port)
+                .line("clientPortAddress", address.ip());
+            for (id, line) in (1..).zip(&lines) {
+                settings = settings.line(&format!("server.{id}"), line);
+            }
+            settings
         });
     }
+
     let check_without_leader = |ensemble: &Ensemble| {
         ensemble.wait_for("idle member", |_| {
             ask(all[0], "srvr").ok().filter(|text| text.contains("not currently"))
         });
         let (finished, rows) = status(&all[..1], &["--all"]);
-        assert_eq!(
-            (finished.status.code(), addresses(&rows)),
-            (Some(1), all.clone()),
-            "{finished:?}"
-        );
+        assert_eq!(finished.status.code(), Some(1), "{finished:?}");
+        assert_eq!(addresses(&rows), all.clone(), "{finished:?}");
     };
+
     ensemble.spawn(0);
     check_without_leader(&ensemble);
+
     for index in 1..3 {
         ensemble.spawn(index);
     }
@@ -86,6 +90,7 @@ fn one_member_is_enough_to_find_all_even_without_a_leader() {
         finished.status.success().then_some(rows)
     });
     assert_eq!(addresses(&rows), all);
+
     for index in 1..3 {
         ensemble.kill(index);
     }
@@ -100,36 +105,33 @@ fn a_removed_member_is_not_a_follower_and_a_protected_list_needs_credentials() {
     let ensemble = Ensemble::start(&[under_test(), under_test(), under_test()], settings);
     let all = ensemble.addresses();
     // The members differ only in their client ports, so all have to be named.
-    assert_eq!(addresses(&status(&all, &["--all"]).1), all);
+    let (_, rows) = status(&all, &["--all"]);
+    assert_eq!(addresses(&rows), all);
 
     let removed = (ensemble.wait_for_leader() + 1) % 3;
     let server = all[removed].to_string();
     let id = (removed + 1).to_string();
-    let as_super = |words: &[&str]| {
-        ringkeeper(
-            &[&words[..1], &["--server", &server, "--auth", SUPER_AUTH], &words[1..]].concat(),
-            None,
-        )
+    let as_super = |command: &str, arguments: &[&str]| {
+        let connection = [command, "--server", &server, "--auth", SUPER_AUTH];
+        ringkeeper(&[&connection, arguments].concat(), None)
     };
-    as_super(&["reconfig", "--remove", &id]).expect_success("reconfig");
+    as_super("reconfig", &["--remove", &id]).expect_success("reconfig");
     ensemble.wait_for("non-member", |_| {
-        (status(&[all[removed]], &[]).1[0].1 == "non-member").then_some(())
+        let (_, rows) = status(&[all[removed]], &[]);
+        (rows[0].mode == "non-member").then_some(())
     });
+
     let (finished, rows) = status(&all, &["--all"]);
-    assert_eq!(
-        addresses(&rows),
-        all.iter()
-            .copied()
-            .filter(|address| *address != all[removed])
-            .collect::<Vec<_>>()
-    );
+    let mut remaining = all.clone();
+    remaining.remove(removed);
+    assert_eq!(addresses(&rows), remaining);
     assert!(
         finished.stderr.contains(&format!("{server} is not a member")),
         "{finished:?}"
     );
 
     assert!(ask(all[removed], "srvr members").expect("it runs").contains("server."));
-    as_super(&["cli", "setAcl", "/zookeeper/config", "auth::r"]).expect_success("setAcl");
+    as_super("cli", &["setAcl", "/zookeeper/config", "auth::r"]).expect_success("setAcl");
     assert!(!ask(all[removed], "srvr members").expect("it runs").contains("server."));
     let (finished, _) = status(&[all[removed]], &["--all"]);
     assert!(finished.stderr.contains("permission denied"), "{finished:?}");

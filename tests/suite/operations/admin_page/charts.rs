@@ -9,6 +9,7 @@ use support::browser::Browser;
 use support::client::Session;
 use support::http::get;
 use support::server::Settings;
+use support::wire::ANY_VERSION;
 
 use super::{LIMIT, open, prepare_three, start_one, wait_for_headline};
 
@@ -27,7 +28,7 @@ fn load_until(browser: &mut Browser, server: SocketAddr, expression: &str) {
             "{expression}\n{}",
             browser.value("document.body.innerText")
         );
-        session.set("/", b"x", -1).expect("the root is writable");
+        session.set("/", b"x", ANY_VERSION).expect("the root is writable");
         session.get("/", false).expect("the root is readable");
         thread::sleep(Duration::from_millis(20));
     }
@@ -37,6 +38,9 @@ fn load_until(browser: &mut Browser, server: SocketAddr, expression: &str) {
 fn drawn(chart: &str) -> String {
     format!("document.querySelectorAll('#{chart} :is(.line, .area):not([d=\"\"])').length")
 }
+
+/// The column of the member table that shows the lag.
+const LAG_COLUMN: usize = 3;
 
 fn member_cell(browser: &mut Browser, member: usize, column: usize) -> Value {
     browser.value(&format!(
@@ -54,8 +58,10 @@ fn every_member_is_charted_or_has_a_note() {
     }
     let leader = ensemble.wait_for_agreement();
     let (here, other) = if leader == 0 { (1, 0) } else { (0, 1) };
+
     // The margin covers the rounding to ms.
-    let opened_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64 + 5;
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
+    let opened_ms = now.as_millis() as u64 + 5;
     let page = ensemble.admin_address(here);
     let mut browser = open(ensemble.member(here), page, "");
     wait_for_headline(&mut browser, &["All 3 members are serving."]);
@@ -68,14 +74,14 @@ fn every_member_is_charted_or_has_a_note() {
     );
     let colors = "[...document.querySelectorAll('#requests .line')].map((line) => getComputedStyle(line).stroke)";
     assert_eq!(browser.value(&format!("new Set({colors}).size")), 3);
+
     browser.wait_for(
         "document.querySelector('#gaps').innerText.startsWith('No latencies or bytes from server 3: add mntr')",
     );
-    assert_eq!(member_cell(&mut browser, leader, 3), "–");
+    assert_eq!(member_cell(&mut browser, leader, LAG_COLUMN), "–");
     ensemble.wait_for("a role that is older than the page", |_| {
-        status(page)["members"][other]["since_ms"]
-            .as_u64()
-            .filter(|since_ms| *since_ms <= opened_ms)
+        let since_ms = status(page)["members"][other]["since_ms"].as_u64();
+        since_ms.filter(|since_ms| *since_ms <= opened_ms)
     });
 
     // The stages of another member can be chosen.
@@ -99,6 +105,7 @@ fn the_first_election_is_not_drawn_as_an_outage() {
     let page = ensemble.admin_address(0);
     ensemble.wait_for("the admin port", |_| TcpStream::connect(page).ok());
     let mut browser = open(ensemble.member(0), page, "");
+
     let band = "document.querySelector('#requests .outage').getAttribute('d')";
     browser.wait_for("document.querySelector('#requests .time') !== null");
     assert_eq!(browser.value(band), "");
@@ -108,17 +115,15 @@ fn the_first_election_is_not_drawn_as_an_outage() {
     ensemble.wait_for("a poll that finds the member serving", |_| {
         let status = status(page);
         let column = status["names"].as_array()?.iter().position(|name| name == "serves")?;
-        status["rows"]
-            .as_array()?
-            .iter()
-            .any(|row| row[column] == 1.0)
-            .then_some(())
+        let rows = status["rows"].as_array()?;
+        rows.iter().position(|row| row[column] == 1.0)
     });
     ensemble.kill(1);
     browser.wait_for(&format!("{band} !== ''"));
 }
 
-/// Regressions: a fresh server's charts were almost empty, reads took "0 µs", and the page scrolled sideways on a phone.
+/// Regressions: a fresh server's charts were almost empty, reads took "0 µs", and the page scrolled sideways on a
+/// phone.
 #[test]
 fn a_fresh_servers_charts_are_filled_and_usable_on_a_phone() {
     let (server, page) = start_one(Settings::new());
@@ -135,23 +140,26 @@ fn a_fresh_servers_charts_are_filled_and_usable_on_a_phone() {
     let tip = "document.querySelector('#requests .tip')";
     let shown = format!("!{tip}.hidden && /^\\d\\d:\\d\\d:\\d\\d.*this server/.test({tip}.textContent)");
     let plot = "document.querySelector('#requests .plot')";
-    let mut at = browser.value(&format!(
+    let mut pointer = browser.value(&format!(
         "(({{ x, y }}) => ({{ x: x + 200, y: y + 100 }}))({plot}.getBoundingClientRect())"
     ));
-    let touch = json!({ "type": "touchStart", "touchPoints": [at] });
-    at["type"] = json!("mouseMoved");
-    browser.call("Input.dispatchMouseEvent", at);
+    let touch = json!({ "type": "touchStart", "touchPoints": [pointer] });
+    pointer["type"] = json!("mouseMoved");
+    browser.call("Input.dispatchMouseEvent", pointer);
     browser.wait_for(&shown);
+
     browser.call(
         "Input.dispatchMouseEvent",
         json!({ "type": "mouseMoved", "x": 1, "y": 1 }),
     );
     browser.wait_for(&format!("{tip}.hidden"));
+
     browser.value(&format!("{plot}.focus({{ preventScroll: true }})"));
     browser.press("ArrowLeft");
     browser.wait_for(&shown);
     browser.value(&format!("{plot}.blur()"));
     browser.wait_for(&format!("{tip}.hidden"));
+
     browser.call("Input.dispatchTouchEvent", touch);
     browser.wait_for(&shown);
     browser.call(

@@ -1,15 +1,16 @@
 //! JSON values, locks and services in the tree of the admin web page.
 
+use std::thread;
+use std::time::Duration;
+
 use support::browser::Browser;
 use support::client::Session;
 use support::server::Settings;
-use support::wire::{Writer, opcode};
+use support::wire::create_mode::{EPHEMERAL, EPHEMERAL_SEQUENTIAL, PERSISTENT};
+use support::wire::{self, ALL_PERMISSIONS, Writer, opcode, record};
 
 use super::states::wait_for_text;
 use super::{open, request, start_one};
-
-const EPHEMERAL: i32 = 1;
-const EPHEMERAL_SEQUENTIAL: i32 = 3;
 
 /// Displays a child of the root.
 fn visit(browser: &mut Browser, name: &str) {
@@ -19,17 +20,13 @@ fn visit(browser: &mut Browser, name: &str) {
 
 /// Creates the znodes of one contender in one transaction.
 fn contend(session: &mut Session, prefix: &str, endings: &[&str], owner: &str) {
-    let body = endings.iter().fold(Writer::new(), |body, ending| {
-        let create = body
-            .int(opcode::CREATE)
-            .byte(0)
-            .int(-1)
-            .string(&format!("{prefix}{ending}"))
-            .string(owner);
-        create.open_acl().int(EPHEMERAL_SEQUENTIAL)
-    });
+    let mut creates = Vec::new();
+    for ending in endings {
+        let create = record::create(&format!("{prefix}{ending}"), owner.as_bytes(), EPHEMERAL_SEQUENTIAL);
+        creates.push((opcode::CREATE, create));
+    }
     session
-        .call(opcode::MULTI, &body.int(-1).byte(1).int(-1).done())
+        .call(opcode::MULTI, &wire::multi(creates))
         .expect("the lock exists");
 }
 
@@ -38,9 +35,10 @@ fn contend(session: &mut Session, prefix: &str, endings: &[&str], owner: &str) {
 fn a_znode_is_displayed_after_a_pause_of_the_server() {
     let (server, page) = start_one(Settings::new());
     let mut browser = open(&server, page, "");
+
     server.send_signal("STOP");
     browser.value("location.hash = '#tree=/zookeeper'");
-    std::thread::sleep(std::time::Duration::from_secs(4));
+    thread::sleep(Duration::from_secs(4));
     server.send_signal("CONT");
     wait_for_text(&mut browser, "#above", " zookeeper$");
 }
@@ -53,13 +51,14 @@ fn json_is_indented_without_changing_its_values() {
     let deep = "[".repeat(30_000) + &"]".repeat(30_000);
     let indented = "{\n  \"id\": 9007199254740993,\n  \"1\": [\n    1.0,\n    {}\n  ],\n  \"id\": \"a\\\",[\"\n}";
     let valid = r#"{"id":9007199254740993,"1":[1.0, {}],"id":"a\",["}"#;
+
     for (name, stored, shown) in [
         ("valid", valid, indented),
         ("invalid", "{a,b}", "{a,b}"),
         ("deep", &deep, &deep),
     ] {
         session
-            .create(&format!("/{name}"), stored.as_bytes(), 0)
+            .create(&format!("/{name}"), stored.as_bytes(), PERSISTENT)
             .expect("the path is free");
         visit(&mut browser, name);
         assert_eq!(browser.value("document.querySelector('#data').textContent"), shown);
@@ -76,16 +75,14 @@ fn a_lock_is_displayed_as_its_holders_and_waiters() {
     let mut session = Session::open(server.address());
     let mut browser = open(&server, page, "");
     for path in ["/long", "/shared", "/election", "/queue"] {
-        session.create(path, b"", 0).expect("the path is free");
+        session.create(path, b"", PERSISTENT).expect("the path is free");
     }
+
     // By name, the holder is not on the first page.
-    for at in 0..70 {
-        contend(
-            &mut session,
-            &format!("/long/{}", 99 - at),
-            &["-lock-", "-__WRIT__", "__lock__"],
-            &format!("host{at}"),
-        );
+    for index in 0..70 {
+        let prefix = format!("/long/{}", 99 - index);
+        let endings = ["-lock-", "-__WRIT__", "__lock__"];
+        contend(&mut session, &prefix, &endings, &format!("host{index}"));
     }
     visit(&mut browser, "long");
     wait_for_text(
@@ -114,7 +111,7 @@ fn a_lock_is_displayed_as_its_holders_and_waiters() {
 fn a_service_is_displayed_as_the_instances_that_the_user_may_read() {
     let (server, page) = start_one(Settings::new());
     let mut session = Session::open(server.address());
-    session.create("/web", b"", 0).expect("the path is free");
+    session.create("/web", b"", PERSISTENT).expect("the path is free");
     let long = format!(r#"{{"host":"long","port":1,"note":"{}secret"}}"#, "x".repeat(4096));
     for (id, data) in [
         (
@@ -132,15 +129,19 @@ fn a_service_is_displayed_as_the_instances_that_the_user_may_read() {
             .create(&format!("/web/{id}"), data.as_bytes(), EPHEMERAL)
             .expect("the path is free");
     }
+
+    // The page's user may not read this instance.
+    let acl_entries = 1;
     let create = Writer::new().string("/web/e").string(r#"{"host":"secret","port":1}"#);
     let create = create
-        .int(1)
-        .int(31)
+        .int(acl_entries)
+        .int(ALL_PERMISSIONS)
         .string("ip")
-        .string("127.0.0.1")
-        .int(EPHEMERAL)
-        .done();
-    session.call(opcode::CREATE, &create).expect("the path is free");
+        .string("127.0.0.1");
+    session
+        .call(opcode::CREATE, &create.int(EPHEMERAL).done())
+        .expect("the path is free");
+
     let mut browser = open(&server, page, "#tree=/web");
     wait_for_text(&mut browser, "#recipe", "Service: 3 instances. 2 other children");
     wait_for_text(
@@ -148,8 +149,10 @@ fn a_service_is_displayed_as_the_instances_that_the_user_may_read() {
         "#recipe",
         r"enabled\ta\t\[::1]:443.*\ndisabled\tb\ttwo:80.*\nenabled\tc\t<b>:81",
     );
+
     let head =
         format!("POST /page/node HTTP/1.1\r\nHost: {page}\r\nContent-Type: application/json\r\nringkeeper-page: 1");
     let (status, answer) = request(page, &head, r#"{"path":"/web"}"#);
-    assert!(status == 200 && !answer.contains("secret"), "{answer}");
+    assert_eq!(status, 200, "{answer}");
+    assert!(!answer.contains("secret"), "{answer}");
 }

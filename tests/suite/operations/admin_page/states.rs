@@ -1,6 +1,7 @@
 //! What the admin web page reports about transfers, draining, healing, scrubbing, memory and disk.
 
 use std::fs;
+use std::net::SocketAddr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::{Value, json};
@@ -8,6 +9,7 @@ use support::browser::Browser;
 use support::client::Session;
 use support::http::get;
 use support::server::Settings;
+use support::wire::create_mode::PERSISTENT;
 
 use super::charts::status;
 use super::{SUPER_DIGEST, open, prepare_three, start_one, wait_for_headline};
@@ -20,13 +22,26 @@ pub(super) fn wait_for_text(browser: &mut Browser, selector: &str, pattern: &str
     ));
 }
 
-/// Regressions: a follower that kept its role dated a transfer at the previous election, drew it as an outage and logged
-/// a warning. A drained member counted as serving.
+/// Checks that a member has not warned about a lost leader or member since `since_ms`. A busy host causes other
+/// warnings.
+fn assert_no_outage_warning(admin: SocketAddr, since_ms: u64) {
+    let (_, body) = get(admin, "/page/warnings");
+    let warnings: Vec<Value> = serde_json::from_str(&body).expect("the response is JSON");
+    for warning in warnings {
+        let is_recent = warning["at_ms"].as_u64().is_some_and(|at_ms| at_ms >= since_ms);
+        let text = warning["text"].as_str().unwrap_or_default();
+        let is_about_outage = text.contains("leaving the leader") || text.contains("a member is down");
+        assert!(!(is_recent && is_about_outage), "{warning}");
+    }
+}
+
+/// Regressions: a follower that kept its role dated a transfer at the previous election, drew it as an outage and
+/// logged a warning. A drained member counted as serving.
 #[test]
 fn a_transfer_and_a_drain_are_reported_as_what_they_are() {
     let mut ensemble = prepare_three();
     for index in 0..3 {
-        ensemble.change_settings(index, |it| it.line("superDigest", SUPER_DIGEST));
+        ensemble.change_settings(index, |settings| settings.line("superDigest", SUPER_DIGEST));
         ensemble.spawn(index);
     }
     let leader = ensemble.wait_for_agreement();
@@ -39,23 +54,14 @@ fn a_transfer_and_a_drain_are_reported_as_what_they_are() {
     let before_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64;
     let server = ensemble.address(here).to_string();
     let id = (next + 1).to_string();
-    ringkeeper(
-        &[
-            "transfer-leader",
-            "--to",
-            &id,
-            "--server",
-            &server,
-            "--auth",
-            "digest:super:secret",
-        ],
-        None,
-    )
-    .expect_success("a transfer");
+    let auth = "digest:super:secret";
+    let transfer = ["transfer-leader", "--to", &id, "--server", &server, "--auth", auth];
+    ringkeeper(&transfer, None).expect_success("a transfer");
+
     wait_for_text(&mut browser, "#remarks", "^Leadership was transferred");
-    let at_ms = status(page)["server"]["terms"].as_array().unwrap().last().unwrap()["at_ms"]
-        .as_u64()
-        .unwrap();
+    let status = status(page);
+    let last_term = status["server"]["terms"].as_array().unwrap().last().unwrap();
+    let at_ms = last_term["at_ms"].as_u64().unwrap();
     assert!(at_ms >= before_ms);
     let time = browser.value(&format!("new Date({at_ms}).toLocaleTimeString('en-GB')"));
     wait_for_text(
@@ -66,21 +72,14 @@ fn a_transfer_and_a_drain_are_reported_as_what_they_are() {
     browser.wait_for(&format!(
         "document.querySelector('#requests svg').textContent.includes('transfer to {id}')"
     ));
+
     assert_eq!(
         browser.value("document.querySelector('#requests .outage').getAttribute('d')"),
         ""
     );
+
     for index in 0..3 {
-        let all: Vec<Value> = serde_json::from_str(&get(ensemble.admin_address(index), "/page/warnings").1).unwrap();
-        // A busy host causes other warnings.
-        let is_about_it = |text: &str| text.contains("leaving the leader") || text.contains("a member is down");
-        let mut recent = all
-            .iter()
-            .filter(|warning| warning["at_ms"].as_u64() >= Some(before_ms));
-        assert_eq!(
-            recent.find(|warning| warning["text"].as_str().is_some_and(is_about_it)),
-            None
-        );
+        assert_no_outage_warning(ensemble.admin_address(index), before_ms);
     }
 
     for (drained, text) in [(here, "is draining."), (leader, "are draining.")] {
@@ -103,23 +102,30 @@ fn a_damaged_member_is_reported_until_it_has_healed() {
         ensemble.spawn(index);
     }
     ensemble.wait_for_agreement();
-    ensemble.session(0).create("/kept", b"value", 0).expect("it serves");
+    ensemble
+        .session(0)
+        .create("/kept", b"value", PERSISTENT)
+        .expect("it serves");
     for index in 0..3 {
         ensemble.terminate(index);
     }
+
     let log = ensemble
         .member(0)
         .data_dir_from_here()
         .join("version-2/ringkeeper/log/segment.0000000000000001");
     let mut bytes = fs::read(&log).expect("the member has a log");
-    bytes[4096..8192].fill(0);
+    let first_record_block = 4096..8192;
+    bytes[first_record_block].fill(0);
     fs::write(&log, bytes).expect("the file is ours");
+
     ensemble.spawn(0);
     let page = ensemble.admin_address(0);
     ensemble.wait_for("the admin port", |_| std::net::TcpStream::connect(page).ok());
     let mut browser = open(ensemble.member(0), page, "");
     wait_for_headline(&mut browser, &["This server's data is damaged."]);
     wait_for_text(&mut browser, "#members", r"1\thealing");
+
     for index in 1..3 {
         ensemble.spawn(index);
     }
@@ -134,8 +140,9 @@ fn memory_disk_and_scrubbing_are_displayed() {
         .line("ringkeeper.scrub.pauseMs", 20);
     let (server, page) = start_one(settings.line("ringkeeper.dataMemoryMb", 1));
     Session::open(server.address())
-        .create("/large", &vec![0; 900_000], 0)
+        .create("/large", &vec![0; 900_000], PERSISTENT)
         .expect("it fits");
+
     let mut browser = open(&server, page, "");
     wait_for_text(
         &mut browser,
@@ -157,16 +164,22 @@ fn the_headline_claims_only_what_is_known() {
     .concat();
     let (server, page) = start_one(Settings::new());
     let mut browser = open(&server, page, "");
+
+    // `server` overrides the state of the page's server, and `first` is the state of the other member.
     let mut check = |server: Value, first: Value, end: &str| {
         let text = browser.value(&format!(
             "(() => {{ {script}
-                const server = {{ mode: 'leader', leader: 2, has_room: true, leader_serves: true, leaderless_since_ms: null, ...{server} }};
+                const server = {{
+                    mode: 'leader', leader: 2, has_room: true, leader_serves: true, leaderless_since_ms: null,
+                    ...{server}
+                }};
                 const members = [{{ id: 1, ...{first} }}, {{ id: 2, is_here: true, mode: server.mode }}];
                 return headline({{ server, members, silent_since_ms: null }}).text;
             }})()"
         ));
         assert!(text.as_str().unwrap().ends_with(end), "{server} and {first}: {text}");
     };
+
     check(
         json!({}),
         json!({ "mode": "read-only" }),

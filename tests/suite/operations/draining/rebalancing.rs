@@ -9,8 +9,10 @@ use support::ensemble::{Ensemble, Settings};
 use support::random::Random;
 use support::server::Kind;
 use support::wait::until;
+use support::wire::ANY_VERSION;
+use support::wire::create_mode::EPHEMERAL_SEQUENTIAL;
 
-use super::{assert_fails, busy_session, count_open, ensemble_of, gauge, is_open, proxy_connection, three};
+use super::{assert_fails, busy_session, count_open, ensemble_of, gauge, is_open, proxy_connection, start_three};
 use crate::command_line::commands::ringkeeper;
 use crate::under_test;
 
@@ -60,7 +62,10 @@ impl Clients {
 
     /// Returns the number of sessions on each member, smallest first.
     fn shares(&self) -> [usize; 3] {
-        let mut shares = [0, 1, 2].map(|index| self.sessions.iter().filter(|(_, member)| *member == index).count());
+        let mut shares = [0; 3];
+        for (_, member) in &self.sessions {
+            shares[*member] += 1;
+        }
         shares.sort_unstable();
         shares
     }
@@ -78,7 +83,7 @@ fn rebalance(servers: &str, options: &[&str]) -> Finished {
 
 #[test]
 fn sessions_that_a_restart_left_uneven_end_within_ten_percent() {
-    let mut ensemble = three(Settings::new());
+    let mut ensemble = start_three(Settings::new());
     let servers = admin_addresses(&ensemble);
     let restarted = (ensemble.wait_for_agreement() + 1) % 3;
     let mut clients = Clients::open(&ensemble, (0..3).cycle().take(300));
@@ -87,14 +92,16 @@ fn sessions_that_a_restart_left_uneven_end_within_ten_percent() {
     ensemble.restart(restarted);
 
     until("a dry run prints its plan", || {
-        rebalance(&servers, &["--dry-run"])
-            .stdout
-            .contains("more than the mean")
+        let dry_run = rebalance(&servers, &["--dry-run"]);
+        dry_run.stdout.contains("more than the mean")
     });
     clients.reconnect(&ensemble);
     assert_eq!(clients.shares()[0], 0);
+
     assert_fails(&rebalance(&servers, &["--rate", "3", "--timeout", "0"]), "error");
-    assert!((0..3).all(|index| gauge(ensemble.address(index), "connections_shed") <= 3));
+    for index in 0..3 {
+        assert!(gauge(ensemble.address(index), "connections_shed") <= 3);
+    }
 
     clients
         .reconnect_during(&ensemble, || rebalance(&servers, &["--rate", "1000"]))
@@ -107,29 +114,30 @@ fn sessions_that_a_restart_left_uneven_end_within_ten_percent() {
 /// Regression: the members tried to fill the observer with 400 disconnects, and the command failed.
 #[test]
 fn an_observer_that_no_client_lists_is_left_out() {
-    let ensemble = ensemble_of(&[(); 4].map(|()| under_test()), Settings::new().observers(1));
+    let ensemble = ensemble_of(&vec![under_test(); 4], Settings::new().observers(1));
     let servers = format!("{},{}", admin_addresses(&ensemble), ensemble.admin_address(3));
     let mut clients = Clients::open(&ensemble, (0..3).cycle().take(300));
+
     let finished = clients.reconnect_during(&ensemble, || rebalance(&servers, &["--rate", "1000"]));
-    assert!(
-        finished.status.success() && finished.stderr.contains("member 4 is left out"),
-        "{finished:?}"
-    );
+    assert!(finished.status.success(), "{finished:?}");
+    assert!(finished.stderr.contains("member 4 is left out"), "{finished:?}");
     let shed = [0, 1, 2].map(|index| gauge(ensemble.address(index), "connections_shed"));
     // The trials take 48. Evening out the voters adds some, as does each query that counts as the observer's client.
-    assert!(shed[0] + shed[1] + shed[2] <= 200, "{shed:?}");
+    assert!(shed.iter().sum::<u64>() <= 200, "{shed:?}");
 }
 
 #[test]
 fn the_setting_rebalances_without_an_admin_port() {
-    let mut ensemble = three(Settings::new().line("ringkeeper.rebalanceRate", 100));
+    let mut ensemble = start_three(Settings::new().line("ringkeeper.rebalanceRate", 100));
     ensemble.terminate(0);
-    ensemble.change_settings(0, |own| own.line("admin.enableServer", false));
+    ensemble.change_settings(0, |settings| settings.line("admin.enableServer", false));
     ensemble.restart(0);
+
     let mut clients = Clients::open(&ensemble, [0; 24].into_iter());
     until("the first member has shed", || {
         clients.reconnect(&ensemble);
-        clients.shares()[2] <= 14
+        let [_, _, most] = clients.shares();
+        most <= 14
     });
 }
 
@@ -138,24 +146,26 @@ fn sessions_that_would_be_harmed_or_that_come_back_are_spared() {
     let local = Settings::new()
         .line("localSessionsEnabled", true)
         .line("localSessionsUpgradingEnabled", true);
-    let ensemble = three(local);
+    let ensemble = start_three(local);
     let servers = admin_addresses(&ensemble);
     let address = ensemble.address(0);
-    // An ephemeral makes a session global.
-    let global = |keeps_ephemeral: bool| {
+
+    // An ephemeral makes a session global, and it stays global after the ephemeral is deleted.
+    let global_session = || {
         let mut session = ensemble.session(0);
-        let path = session.create("/ephemeral", b"", 3).unwrap();
-        if !keeps_ephemeral {
-            session.delete(&path, -1).unwrap();
-        }
+        let path = session.create("/ephemeral", b"", EPHEMERAL_SEQUENTIAL).unwrap();
+        session.delete(&path, ANY_VERSION).unwrap();
         session
     };
-    let mut clickhouse = global(false);
+    let mut clickhouse = global_session();
     clickhouse.get("/chroot/keeper/feature_flags", false).unwrap_err();
-    let mut spared = vec![clickhouse, global(true)];
-    spared.extend((0..8).map(|_| ensemble.session(0)));
-    let mut proxied = proxy_connection(address, false);
-    let mut movable = global(false);
+    let mut ephemeral_owner = ensemble.session(0);
+    ephemeral_owner.create("/ephemeral", b"", EPHEMERAL_SEQUENTIAL).unwrap();
+    let mut spared = vec![clickhouse, ephemeral_owner];
+    let local_sessions = (0..8).map(|_| ensemble.session(0));
+    spared.extend(local_sessions);
+    let mut proxied = proxy_connection(address);
+    let mut movable = global_session();
 
     let began = Instant::now();
     thread::scope(|scope| {
@@ -169,20 +179,23 @@ fn sessions_that_would_be_harmed_or_that_come_back_are_spared() {
         movable = first.or_else(|_| movable.reattach(address)).unwrap();
         assert_fails(&command.join().unwrap(), "its clients are spared");
     });
-    assert!(is_open(movable.connection()) && is_open(&mut proxied));
-    assert_eq!((count_open(&mut spared), gauge(address, "connections_shed")), (10, 1));
+
+    assert!(is_open(movable.connection()));
+    assert!(is_open(&mut proxied));
+    assert_eq!(count_open(&mut spared), 10);
+    assert_eq!(gauge(address, "connections_shed"), 1);
 }
 
 #[test]
 fn busy_and_proxied_connections_are_spared_and_a_hanging_member_stops_all_moves() {
-    let mut ensemble = three(Settings::new());
+    let mut ensemble = start_three(Settings::new());
     let leader = ensemble.wait_for_agreement();
     let crowded = (leader + 1) % 3;
     let hanging = (leader + 2) % 3;
     let address = ensemble.address(crowded);
     let admin = ensemble.admin_address(crowded).to_string();
     let _busy: Vec<Session> = (0..6).map(|_| busy_session(address)).collect();
-    let _proxied: Vec<_> = (0..6).map(|_| proxy_connection(address, false)).collect();
+    let _proxied: Vec<_> = (0..6).map(|_| proxy_connection(address)).collect();
     assert_fails(&rebalance(&admin, &["--timeout", "0"]), "error");
 
     let _movable = ensemble.session(crowded);
