@@ -14,7 +14,8 @@ use support::client::{FRAME_LIMIT, Handshake, Received, Session};
 use support::ensemble::Settings;
 use support::proxy::Proxy;
 use support::wait::until;
-use support::wire::{Writer, opcode};
+use support::wire::create_mode::{EPHEMERAL, EPHEMERAL_SEQUENTIAL, PERSISTENT};
+use support::wire::{self, ALL_PERMISSIONS, ANY_VERSION, Writer, code, opcode, record};
 
 use self::cluster::Cluster;
 use crate::clients::kept_clients::libraries::{Libraries, Programs};
@@ -23,20 +24,13 @@ use crate::under_test;
 
 /// The number of programs that `Libraries` runs, each with one session.
 const LIBRARIES: u64 = 3;
-const EPHEMERAL: i32 = 1;
-const SEQUENTIAL: i32 = 2;
-const SESSION_MOVED: i32 = -118;
 const PING_XID: i32 = -2;
 const AUTH_XID: i32 = -4;
-const ALL_PERMISSIONS: i32 = 31;
-const PERSISTENT_RECURSIVE: i32 = 1;
 
 /// Starts three members and a proxy. The members replace a frozen leader, but not one that a busy host delays.
 fn start(settings: Settings) -> Cluster {
-    Cluster::start(
-        &vec![under_test(); 3],
-        settings.property("ringkeeper.suspectAfterMs", 3_000),
-    )
+    let settings = settings.property("ringkeeper.suspectAfterMs", 3_000);
+    Cluster::start(&vec![under_test(); 3], settings)
 }
 
 /// Takes each member out of service and brings it back, in turn. The clients must make progress after both steps.
@@ -61,36 +55,39 @@ fn interrupt_each_member(
 }
 
 fn authenticate(session: &mut Session) {
-    let auth = Writer::new()
-        .int(AUTH_XID)
-        .int(opcode::AUTH)
-        .int(0)
-        .string("digest")
-        .string("amy:secret");
-    session.connection().send_frame(&auth.done());
-    assert_eq!(session.receive_reply().map(|reply| reply.err), Ok(0));
+    let auth_type = 0;
+    let auth = Writer::new().int(auth_type).string("digest").string("amy:secret");
+    session
+        .connection()
+        .send_frame(&wire::request(AUTH_XID, opcode::AUTH, &auth.done()));
+    assert_eq!(session.receive_reply().map(|reply| reply.err), Ok(code::OK));
 }
 
 /// Creates a znode that only the session's identities may read.
 fn create_private(session: &mut Session, path: &str) {
-    let own_acl = Writer::new()
-        .int(1)
-        .int(ALL_PERMISSIONS)
-        .string("auth")
-        .string("")
-        .done();
-    session
-        .call(
-            opcode::CREATE,
-            &Writer::new().string(path).string("").raw(&own_acl).int(0).done(),
-        )
-        .expect("it serves");
+    let acl_entries = 1;
+    let request = Writer::new().string(path).string("").int(acl_entries);
+    let request = request.int(ALL_PERMISSIONS).string("auth").string("").int(PERSISTENT);
+    session.call(opcode::CREATE, &request.done()).expect("it serves");
+}
+
+/// Adds a persistent, recursive watch on the root.
+fn watch_everything(session: &mut Session) {
+    const PERSISTENT_RECURSIVE: i32 = 1;
+    let request = Writer::new().string("/").int(PERSISTENT_RECURSIVE).done();
+    session.call(opcode::ADD_WATCH, &request).expect("it serves");
 }
 
 fn send_ping(session: &mut Session) {
-    session
-        .connection()
-        .send_frame(&Writer::new().int(PING_XID).int(opcode::PING).done());
+    let ping = wire::request(PING_XID, opcode::PING, &[]);
+    session.connection().send_frame(&ping);
+}
+
+#[track_caller]
+fn expect_ping_reply(session: &mut Session) {
+    let reply = session.receive_reply().expect("the ping is answered");
+    assert_eq!(reply.xid, PING_XID);
+    assert_eq!(reply.err, code::OK);
 }
 
 #[test]
@@ -100,25 +97,17 @@ fn real_clients_stay_connected_while_each_member_is_killed_frozen_and_restarted(
     let mut clients = Libraries::start(&programs, &cluster.ensemble, cluster.address());
     let restart = |cluster: &mut Cluster, member| cluster.ensemble.restart(member);
 
-    interrupt_each_member(
-        &mut cluster,
-        &mut clients,
-        |cluster, member| cluster.ensemble.kill(member),
-        restart,
-    );
+    let kill = |cluster: &mut Cluster, member| cluster.ensemble.kill(member);
+    interrupt_each_member(&mut cluster, &mut clients, kill, restart);
     assert!(cluster.proxy.sum("moves_total", "member_closed") > 0);
 
-    let freeze = |c: &mut Cluster, m| c.ensemble.stop(m);
-    let thaw = |c: &mut Cluster, m| c.ensemble.cont(m);
+    let freeze = |cluster: &mut Cluster, member| cluster.ensemble.stop(member);
+    let thaw = |cluster: &mut Cluster, member| cluster.ensemble.cont(member);
     interrupt_each_member(&mut cluster, &mut clients, freeze, thaw);
     assert!(cluster.proxy.sum("moves_total", "member_silent") > 0);
 
-    interrupt_each_member(
-        &mut cluster,
-        &mut clients,
-        |cluster, member| cluster.ensemble.terminate(member),
-        restart,
-    );
+    let terminate = |cluster: &mut Cluster, member| cluster.ensemble.terminate(member);
+    interrupt_each_member(&mut cluster, &mut clients, terminate, restart);
     cluster.assert_no_closes();
     clients.finish(&cluster.ensemble);
 }
@@ -128,6 +117,7 @@ fn real_clients_stay_connected_while_each_member_is_drained() {
     let mut cluster = start(Settings::new().admin_port());
     let programs = Programs::compile();
     let mut clients = Libraries::start(&programs, &cluster.ensemble, cluster.address());
+
     let run = |cluster: &Cluster, member, options: &[&str]| {
         let admin = cluster.ensemble.admin_address(member).to_string();
         ringkeeper(&[&["drain", &admin], options].concat(), None).expect_success("drain");
@@ -138,9 +128,9 @@ fn real_clients_stay_connected_while_each_member_is_drained() {
             .ensemble
             .wait_for("empty member", |_| cluster.sessions_on(member).is_empty().then_some(()));
     };
-    interrupt_each_member(&mut cluster, &mut clients, drain, |cluster, member| {
-        run(cluster, member, &["--undo"])
-    });
+    let undo = |cluster: &mut Cluster, member| run(cluster, member, &["--undo"]);
+
+    interrupt_each_member(&mut cluster, &mut clients, drain, undo);
     cluster.assert_no_closes();
     clients.finish(&cluster.ensemble);
 }
@@ -160,16 +150,19 @@ fn a_proxy_does_not_take_back_a_session_whose_client_has_reconnected() {
         cluster.ensemble.address(other_member),
         second.address(),
     ];
+
     let reconnect = |address| {
         let mut old = cluster.session_on(first_member);
-        let path = old.create("/owned-", b"", EPHEMERAL | SEQUENTIAL).unwrap();
+        let path = old.create("/owned-", b"", EPHEMERAL_SEQUENTIAL).unwrap();
         let mut new = old.reattach(address).unwrap();
         assert_eq!(new.id(), old.id());
-        let late_write = old.try_call(opcode::DELETE, &Writer::new().string(&path).int(-1).done());
-        assert!(matches!(
-            late_write.map(|reply| reply.err),
-            Ok(SESSION_MOVED) | Err(Received::Closed)
-        ));
+
+        let late_write = old.try_call(opcode::DELETE, &record::delete(&path, ANY_VERSION));
+        let outcome = late_write.map(|reply| reply.err);
+        assert!(
+            matches!(outcome, Ok(code::SESSION_MOVED) | Err(Received::Closed)),
+            "{outcome:?}"
+        );
         assert_eq!(new.set(&path, b"", 0).unwrap().ephemeral_owner, old.id());
         (old, new, path)
     };
@@ -209,11 +202,11 @@ fn the_session_of_a_dead_client_expires() {
         timeout_ms: 10_000,
         ..Handshake::default()
     };
-    let [mut silent, crashed] = ["/silent", "/crashed"].map(|path| {
-        let mut session = cluster.session_with(&short, follower);
-        session.create(path, b"", EPHEMERAL).unwrap();
-        session
-    });
+    let mut silent = cluster.session_with(&short, follower);
+    silent.create("/silent", b"", EPHEMERAL).unwrap();
+    let mut crashed = cluster.session_with(&short, follower);
+    crashed.create("/crashed", b"", EPHEMERAL).unwrap();
+
     drop(crashed);
     // The silent client's session moves, and must expire on its new member.
     cluster.ensemble.kill(follower);
@@ -231,6 +224,7 @@ fn a_ping_is_not_answered_while_all_members_are_frozen() {
     for member in 0..3 {
         cluster.ensemble.stop(member);
     }
+
     send_ping(&mut session);
     cluster.proxy.wait_for("no member is in step", |proxy| {
         proxy.sum("member_status", "in_step") == 0
@@ -242,10 +236,7 @@ fn a_ping_is_not_answered_while_all_members_are_frozen() {
         cluster.ensemble.cont(member);
     }
     session.connection().set_limit(FRAME_LIMIT);
-    assert_eq!(
-        session.receive_reply().map(|reply| (reply.xid, reply.err)),
-        Ok((PING_XID, 0))
-    );
+    expect_ping_reply(&mut session);
     // This fails if the ping is answered twice.
     session.sync();
 }
@@ -257,12 +248,7 @@ fn a_move_reports_no_change_from_before_the_client_authenticated() {
     let (follower, leader) = cluster.follower_and_leader();
     let mut owner = cluster.ensemble.session(leader);
     let mut watcher = cluster.session_on(follower);
-    watcher
-        .call(
-            opcode::ADD_WATCH,
-            &Writer::new().string("/").int(PERSISTENT_RECURSIVE).done(),
-        )
-        .unwrap();
+    watch_everything(&mut watcher);
     authenticate(&mut owner);
     create_private(&mut owner, "/before");
     cluster.ensemble.session(follower).sync();
@@ -273,8 +259,6 @@ fn a_move_reports_no_change_from_before_the_client_authenticated() {
     cluster.ensemble.kill(follower);
     create_private(&mut owner, "/after");
     watcher.sync();
-    assert_eq!(
-        watcher.events.iter().map(|event| &event.path).collect::<Vec<_>>(),
-        ["/after"]
-    );
+    let paths: Vec<_> = watcher.events.iter().map(|event| &event.path).collect();
+    assert_eq!(paths, ["/after"]);
 }

@@ -15,12 +15,13 @@ use proto::record::{ConnectRequest, ProxyHello, ProxyWelcome};
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
 use rustls::{ClientConnection, StreamOwned};
 use support::certificates::Authority;
-use support::client::{FRAME_LIMIT, Handshake};
+use support::client::{FRAME_LIMIT, Handshake, Reply};
 use support::driver::Driver;
 use support::ensemble::{self, Ensemble};
 use support::server::{Kind, Server, Settings};
 use support::wait::until;
-use support::wire::{Reader, Writer, code, frame, opcode};
+use support::wire::create_mode::PERSISTENT;
+use support::wire::{self, ALL_PERMISSIONS, Reader, Writer, code, frame, opcode};
 use support::{four_letter, on_each_driver};
 
 use crate::security::tls;
@@ -55,9 +56,10 @@ fn header_without_client() -> Vec<u8> {
 fn connect(source: &str, address: SocketAddr, first: &[u8]) -> TcpStream {
     let socket = rustix::net::socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None);
     let socket = socket.expect("a socket can be made");
-    rustix::net::bind(&socket, &SocketAddr::new(source.parse().expect("an address"), 0))
-        .expect("it is a local address");
+    let source = SocketAddr::new(source.parse().expect("an address"), 0);
+    rustix::net::bind(&socket, &source).expect("it is a local address");
     rustix::net::connect(&socket, &address).expect("it listens");
+
     let mut stream = TcpStream::from(socket);
     stream
         .set_read_timeout(Some(FRAME_LIMIT))
@@ -77,11 +79,13 @@ fn connect_tls(address: SocketAddr, header: &[u8], authority: &Authority, name: 
         identities: identities(own).expect("it has a key"),
         trusted,
     };
+    let only_tls_1_3 = [false, true];
     let rules = TlsRules {
-        versions: [false, true],
+        versions: only_tls_1_3,
         ciphers: Vec::new(),
         client_auth: ClientAuth::Need,
     };
+
     let config = Arc::new(client(&contents, &rules, false).expect("the defaults are valid"));
     let mut session = ClientConnection::new(config, address.ip().into()).expect("the settings fit");
     let mut first = header.to_vec();
@@ -92,7 +96,8 @@ fn connect_tls(address: SocketAddr, header: &[u8], authority: &Authority, name: 
 /// Sends a four-letter command after `header`. Returns an empty text if the server closes the connection.
 fn ask(source: &str, address: SocketAddr, header: &[u8], command: &str) -> String {
     let mut answer = String::new();
-    let _ = connect(source, address, &[header, command.as_bytes()].concat()).read_to_string(&mut answer);
+    let mut stream = connect(source, address, &[header, command.as_bytes()].concat());
+    let _ = stream.read_to_string(&mut answer);
     answer
 }
 
@@ -108,7 +113,11 @@ impl<S: Read + Write> Client<S> {
         let plain = Handshake::default().encode();
         let request: ConnectRequest<'_> = proto::jute::decode(&plain).expect("it is valid");
         let mut client = Client { stream, welcome: None };
-        let response = client.exchange(&hello.map_or(plain.clone(), |hello| hello.append_to(request)))?;
+        let message = match hello {
+            Some(hello) => hello.append_to(request),
+            None => plain.clone(),
+        };
+        let response = client.exchange(&message)?;
         client.welcome = ProxyWelcome::find(&response);
         Some(client)
     }
@@ -118,32 +127,32 @@ impl<S: Read + Write> Client<S> {
         let mut len = [0; 4];
         self.stream.read_exact(&mut len).ok()?;
         let mut reply = vec![0; u32::from_be_bytes(len) as usize];
-        self.stream.read_exact(&mut reply).ok().map(|()| reply)
+        self.stream.read_exact(&mut reply).ok()?;
+        Some(reply)
     }
 
-    fn call(&mut self, op: i32, body: Writer) -> support::client::Reply {
-        let reply = self
-            .exchange(&Writer::new().int(1).int(op).raw(&body.done()).done())
-            .expect("a reply");
-        support::client::Reply::decode(&reply).expect("a reply header")
+    fn call(&mut self, op: i32, body: Writer) -> Reply {
+        let xid = 1;
+        let reply = self.exchange(&wire::request(xid, op, &body.done())).expect("a reply");
+        Reply::decode(&reply).expect("a reply header")
     }
 
     /// Creates a znode whose ACL grants everything to one identity, and returns the error code.
     fn create(&mut self, path: &str, scheme: &str, id: &str) -> i32 {
-        let acl = Writer::new()
-            .string(path)
-            .buffer(None)
-            .int(1)
-            .int(31)
-            .string(scheme)
-            .string(id);
-        self.call(opcode::CREATE, acl.int(0)).err
+        let acl_entries = 1;
+        let request = Writer::new().string(path).buffer(None).int(acl_entries);
+        let request = request.int(ALL_PERMISSIONS).string(scheme).string(id).int(PERSISTENT);
+        self.call(opcode::CREATE, request).err
     }
 
     /// Returns the identities that `whoAmI` reports, separated by spaces.
     fn identities(&mut self) -> String {
         let body = self.call(opcode::WHO_AM_I, Writer::new()).body;
-        let found = Reader::new(&body).vector(|reader| Some(format!("{}:{}", reader.string()?, reader.string()?)));
+        let found = Reader::new(&body).vector(|reader| {
+            let scheme = reader.string()?;
+            let id = reader.string()?;
+            Some(format!("{scheme}:{id}"))
+        });
         found.flatten().expect("a WhoAmIResponse").join(" ")
     }
 }
@@ -156,14 +165,16 @@ fn has_metric(server: &Server, name: &str, value: u64) -> bool {
     four_letter::ask(server.address(), "mntr").is_ok_and(|text| text.contains(&format!("zk_{name}\t{value}\n")))
 }
 
-/// Returns how often `text` has been logged up to now.
-fn times_logged(server: &Server, text: &str) -> usize {
+/// Checks that `text` has been logged exactly once up to now.
+#[track_caller]
+fn assert_logged_once(server: &Server, text: &str) {
     let before = server.log().matches("SIGUSR1").count();
     server.send_signal("USR1");
     until("all earlier log lines are written", || {
         server.log().matches("SIGUSR1").count() > before
     });
-    server.log().matches(text).count()
+    let log = server.log();
+    assert_eq!(log.matches(text).count(), 1, "{text} in\n{log}");
 }
 
 /// Settings with one frontend, because each has its own log throttle and its own limit of waiting connections.
@@ -186,14 +197,16 @@ fn the_header_names_the_client(driver: Driver) {
         "",
         "the sender's address is no identity"
     );
+
     assert_eq!(ask(TRUSTED, port, &header_without_client(), "ruok"), "imok");
     assert!(ask(TRUSTED, port, &header(CLIENT, None), "cons").contains(CLIENT));
-    assert!(ask(TRUSTED, server.address(), &[], "conf").contains(&format!("proxyProtocolPort={}\n", port.port())));
+    let conf = ask(TRUSTED, server.address(), &[], "conf");
+    assert!(conf.contains(&format!("proxyProtocolPort={}\n", port.port())), "{conf}");
 
     let mut stream = connect(TRUSTED, port, &[]);
     stream.set_nodelay(true).expect("it is a TCP socket");
-    for byte in header(CLIENT, None).iter() {
-        stream.write_all(&[*byte]).expect("it is open");
+    for byte in header(CLIENT, None) {
+        stream.write_all(&[byte]).expect("it is open");
     }
     assert_eq!(
         identities_on(stream, None).as_deref(),
@@ -206,21 +219,15 @@ fn the_header_names_the_client(driver: Driver) {
 fn only_listed_senders_are_accepted_and_sighup_reloads_the_list() {
     let server = start(one_frontend());
     let ruok = |source| ask(source, server.proxy_protocol_address(), &header(CLIENT, None), "ruok");
-    assert_eq!([ruok(UNTRUSTED), ruok(UNTRUSTED), ruok(TRUSTED)], ["", "", "imok"]);
+    assert_eq!(ruok(UNTRUSTED), "");
+    assert_eq!(ruok(UNTRUSTED), "");
+    assert_eq!(ruok(TRUSTED), "imok");
     assert!(has_metric(&server, "proxy_protocol_untrusted_count", 2));
-    assert_eq!(
-        times_logged(&server, "add it to ringkeeper.proxyProtocolSenders"),
-        1,
-        "{}",
-        server.log()
-    );
+    assert_logged_once(&server, "add it to ringkeeper.proxyProtocolSenders");
 
     let text = fs::read_to_string(server.config_path()).unwrap();
-    fs::write(
-        server.config_path(),
-        text.replace("Senders=127.0.0.1", "Senders=::1, 127.0.0.2/31"),
-    )
-    .unwrap();
+    let text = text.replace("Senders=127.0.0.1", "Senders=::1, 127.0.0.2/31");
+    fs::write(server.config_path(), text).unwrap();
     server.send_signal("HUP");
     until("the new sender is accepted", || ruok(UNTRUSTED) == "imok");
     assert_eq!(ruok(TRUSTED), "");
@@ -230,23 +237,23 @@ fn only_listed_senders_are_accepted_and_sighup_reloads_the_list() {
 fn a_missing_or_bad_header_closes_the_connection() {
     let server = start(one_frontend());
     let port = server.proxy_protocol_address();
+    // The fixed part of a header has 16 bytes, and ends with the length of the rest.
     let mut long = header(CLIENT, None);
     long[14..16].copy_from_slice(&20_000_u16.to_be_bytes());
     long.resize(16 + 20_000, 0);
     // A TCP health check sends nothing, and is not an error.
     drop(connect(TRUSTED, port, &[]));
+
     for first in [&b""[..], b"PROXY TCP4 192.0.2.7 192.0.2.8 1 2\r\n", &long] {
         assert_eq!(ask(TRUSTED, port, first, "ruok"), "");
     }
     assert!(has_metric(&server, "proxy_protocol_header_error_count", 3));
     for advice in ["send-proxy-v2", "fewer optional fields"] {
-        assert_eq!(times_logged(&server, advice), 1, "{}", server.log());
+        assert_logged_once(&server, advice);
     }
+
     assert_eq!(ask(TRUSTED, server.address(), &header(CLIENT, None), "ruok"), "");
-    assert_eq!(
-        times_logged(&server, "point the load balancer to ringkeeper.proxyProtocolPort"),
-        1
-    );
+    assert_logged_once(&server, "point the load balancer to ringkeeper.proxyProtocolPort");
 }
 
 #[test]
@@ -254,18 +261,17 @@ fn waiting_for_a_header_is_limited_in_time() {
     let server = start(one_frontend().line("nio.sessionlessCnxnTimeout", 200));
     let mut stream = connect(TRUSTED, server.proxy_protocol_address(), &header(CLIENT, None)[..20]);
     assert_eq!(stream.read(&mut [0]).unwrap(), 0);
-    assert_eq!(times_logged(&server, "no header arrived"), 1);
+    assert_logged_once(&server, "no header arrived");
 }
 
 #[test]
 fn the_number_of_connections_that_wait_for_a_header_is_limited() {
-    let server = start(
-        one_frontend()
-            .line("maxCnxns", 3)
-            .line("nio.sessionlessCnxnTimeout", 600_000),
-    );
+    let settings = one_frontend()
+        .line("maxCnxns", 3)
+        .line("nio.sessionlessCnxnTimeout", 600_000);
+    let server = start(settings);
     let port = server.proxy_protocol_address();
-    let waiting = [(); 4].map(|()| connect(TRUSTED, port, &[]));
+    let waiting: Vec<_> = (0..4).map(|_| connect(TRUSTED, port, &[])).collect();
     until("one is rejected", || {
         server
             .log()
@@ -281,11 +287,10 @@ fn the_number_of_connections_that_wait_for_a_header_is_limited() {
 fn a_certificate_is_the_clients_unless_the_header_has_a_subject() {
     let authority = tls::authority();
     let (settings, secure) = tls::settings(&authority);
-    let server = start(
-        settings
-            .proxy_protocol_port()
-            .line("X509AuthenticationProvider.superUser", "CN=bob,O=Example"),
-    );
+    let settings = settings
+        .proxy_protocol_port()
+        .line("X509AuthenticationProvider.superUser", "CN=bob,O=Example");
+    let server = start(settings);
     let port = server.proxy_protocol_address();
     let bob = "ip:192.0.2.7 x509:CN=bob,O=Example super:";
     for (name, subject, hello, expected) in [
@@ -298,10 +303,9 @@ fn a_certificate_is_the_clients_unless_the_header_has_a_subject() {
         let seen = identities_on(connect_tls(port, &header(CLIENT, subject), &authority, name), hello);
         assert_eq!(seen.as_deref(), Some(expected), "{name}, {subject:?}, {hello:?}");
     }
-    assert_eq!(
-        identities_on(connect_tls(secure, &[], &authority, "bob"), HELLO).as_deref(),
-        Some("")
-    );
+
+    let without_header = identities_on(connect_tls(secure, &[], &authority, "bob"), HELLO);
+    assert_eq!(without_header.as_deref(), Some(""));
     assert_eq!(
         ask(TRUSTED, port, &header(CLIENT, None), "ruok"),
         "imok",
@@ -313,13 +317,16 @@ fn a_certificate_is_the_clients_unless_the_header_has_a_subject() {
 fn a_tls_only_member_requires_tls_and_checks_the_address_of_the_certificates_owner() {
     let authority = tls::authority();
     authority.issue("client", "/CN=client", "subjectAltName=IP:192.0.2.7");
-    let settings = tls::settings(&authority).0.without_plain_port().proxy_protocol_port();
+    let (settings, _) = tls::settings(&authority);
     let settings = settings
+        .without_plain_port()
+        .proxy_protocol_port()
         .line("ssl.clientHostnameVerification", true)
         .line("ssl.hostnameVerification", true);
     let mut server = Server::prepare(&under_test(), settings);
     server.spawn().unwrap();
     until("it serves", || server.log().contains("serving clients"));
+
     let port = server.proxy_protocol_address();
     // The certificate named "server" is for the sender's address.
     let cases = [
@@ -333,30 +340,25 @@ fn a_tls_only_member_requires_tls_and_checks_the_address_of_the_certificates_own
         assert_eq!(client.is_some(), is_accepted, "{name}, {subject:?}\n{}", server.log());
     }
     assert_eq!(ask(TRUSTED, port, &header(CLIENT, Some("CN=alice")), "ruok"), "");
-    assert_eq!(
-        times_logged(&server, "ringkeeper.proxyProtocolPort requires TLS"),
-        1,
-        "{}",
-        server.log()
-    );
+    assert_logged_once(&server, "ringkeeper.proxyProtocolPort requires TLS");
 }
 
 #[test]
 fn only_a_trusted_sender_is_told_the_port() {
     let server = start(Settings::new().proxy_protocol_port());
     let port = server.proxy_protocol_address();
-    let told = |stream| {
-        Client::open(stream, HELLO)
-            .and_then(|client| client.welcome)
-            .unwrap()
-            .proxy_protocol_port
+    let announced_port = |stream| {
+        let client = Client::open(stream, HELLO).expect("a session");
+        client.welcome.expect("a welcome").proxy_protocol_port
     };
-    assert_eq!(told(connect(TRUSTED, server.address(), &[])), i32::from(port.port()));
+
+    let expected = i32::from(port.port());
+    assert_eq!(announced_port(connect(TRUSTED, server.address(), &[])), expected);
     assert_eq!(
-        told(connect(TRUSTED, port, &header(CLIENT, Some("")))),
-        i32::from(port.port())
+        announced_port(connect(TRUSTED, port, &header(CLIENT, Some("")))),
+        expected
     );
-    assert_eq!(told(connect(UNTRUSTED, server.address(), &[])), 0);
+    assert_eq!(announced_port(connect(UNTRUSTED, server.address(), &[])), 0);
 }
 
 #[test]
@@ -370,10 +372,6 @@ fn a_proxys_connection_works_without_identities_under_a_java_leader() {
     assert_eq!(client.create("/local", "ip", TRUSTED), code::OK);
     assert_eq!(client.create("/local/child", "world", "anyone"), code::NO_AUTH);
     assert_eq!(client.create("/mine", "auth", ""), code::INVALID_ACL);
-    until("the change is audited", || {
-        ensemble
-            .member(2)
-            .log()
-            .contains("ip=127.0.0.1\toperation=create\tznode=/local\t")
-    });
+    let line = "ip=127.0.0.1\toperation=create\tznode=/local\t";
+    until("the change is audited", || ensemble.member(2).log().contains(line));
 }

@@ -1,6 +1,7 @@
 //! A member resumes a session that a proxy has moved: it sends the notifications and replies that the session missed.
 //!
-//! Most tests keep the old connection open during the gap, and expect the replay to equal what that connection received.
+//! Most tests keep the old connection open during the gap, and expect the replay to equal what that connection
+//! received.
 
 use std::net::SocketAddr;
 
@@ -8,61 +9,83 @@ use support::client::{Reply, Session};
 use support::four_letter::metric;
 use support::proxied::{Proxied, RESUME_OP, RESUME_XID, Watches};
 use support::server::Settings;
-use support::wire::{Writer, code, opcode};
+use support::wire::create_mode::{CONTAINER, EPHEMERAL_SEQUENTIAL, PERSISTENT, PERSISTENT_SEQUENTIAL};
+use support::wire::{self, ALL_PERMISSIONS, ANY_VERSION, Writer, code, opcode, record};
 
 use crate::requests::layouts::on_each_layout;
 use crate::start;
 
-const EPHEMERAL: i32 = 1;
-const SEQUENTIAL: i32 = 2;
-const CONTAINER: i32 = 4;
-
+// The types of watch events.
 const CREATED: i32 = 1;
 const DELETED: i32 = 2;
 const CHANGED: i32 = 3;
 const CHILDREN: i32 = 4;
 
-fn create(path: &str, flags: i32) -> Vec<u8> {
-    Writer::new()
-        .string(path)
-        .buffer(Some(b"v"))
-        .open_acl()
-        .int(flags)
-        .done()
+fn create(path: &str, mode: i32) -> Vec<u8> {
+    record::create(path, b"v", mode)
 }
 
 fn set(path: &str, version: i32) -> Vec<u8> {
-    Writer::new().string(path).buffer(Some(b"w")).int(version).done()
-}
-
-fn multi(ops: &[(i32, Vec<u8>)]) -> Vec<u8> {
-    let ops = ops.iter().fold(Writer::new(), |multi, (op, body)| {
-        multi.int(*op).byte(0).int(-1).raw(body)
-    });
-    ops.int(-1).byte(1).int(-1).done()
+    record::set_data(path, b"w", version)
 }
 
 /// Returns a session that has created `paths`.
 fn writer(address: SocketAddr, paths: &[&str]) -> Session {
     let mut session = Session::open(address);
-    for path in paths.iter() {
-        _ = session.create(path, b"", 0).expect("a new node");
+    for path in paths {
+        session.create(path, b"", PERSISTENT).expect("a new node");
     }
     session
 }
 
+#[track_caller]
 fn assert_events(frames: &[Reply], expected: &[(i32, &str)]) {
     let events: Vec<_> = frames
         .iter()
         .map(|frame| frame.as_event().expect("a notification"))
         .collect();
-    assert_eq!(
-        events
-            .iter()
-            .map(|event| (event.kind, event.path.as_str()))
-            .collect::<Vec<_>>(),
-        expected
-    );
+    let found: Vec<_> = events.iter().map(|event| (event.kind, event.path.as_str())).collect();
+    assert_eq!(found, expected);
+}
+
+/// Makes changes that a comparison of the trees before and after them would miss or misreport.
+fn make_transient_changes(session: &mut Session) {
+    for path in ["/brief", "/kept/child", "/leaf/child"] {
+        session.create(path, b"", PERSISTENT).expect("it serves");
+        session.delete(path, ANY_VERSION).expect("it serves");
+    }
+    session.delete("/again", ANY_VERSION).expect("it serves");
+    session.create("/again", b"", PERSISTENT).expect("it serves");
+    session.delete("/both", ANY_VERSION).expect("it serves");
+    for path in ["/two", "/one", "/one", "/tree/a"] {
+        session.set(path, b"", ANY_VERSION).expect("it serves");
+    }
+}
+
+/// Resumes `old` with one watch at a time, and checks the first event of [`make_transient_changes`] for each. On its
+/// own, no watch may be mistaken for one whose node is unchanged.
+fn assert_single_watches_replay(old: &Proxied, address: SocketAddr, after: i64) {
+    let assert_first_event = |watches: Watches<'_>, kind: i32, path: &str| {
+        let replayed = old
+            .moved(address)
+            .resume(after, watches, &[])
+            .expect("the member can replay it");
+        assert_events(&replayed[..1], &[(kind, path)]);
+    };
+    let none = Watches::default();
+
+    let exist = &["/brief"];
+    assert_first_event(Watches { exist, ..none }, CREATED, "/brief");
+    let data = &["/again"];
+    assert_first_event(Watches { data, ..none }, DELETED, "/again");
+    let child = &["/kept"];
+    assert_first_event(Watches { child, ..none }, CHILDREN, "/kept");
+    let persistent = &["/leaf"];
+    assert_first_event(Watches { persistent, ..none }, CHILDREN, "/leaf");
+    let recursive = &["/leaf"];
+    assert_first_event(Watches { recursive, ..none }, CREATED, "/leaf/child");
+    let recursive = &["/tree/a"];
+    assert_first_event(Watches { recursive, ..none }, CHANGED, "/tree/a");
 }
 
 #[test]
@@ -81,122 +104,59 @@ fn a_replay_has_the_events_that_set_watches_gets_wrong() {
         recursive: &["/tree", "/leaf"],
     };
     let after = old.watch(watches);
-    for path in ["/brief", "/kept/child", "/leaf/child"] {
-        other.create(path, b"", 0).unwrap();
-        other.delete(path, -1).unwrap();
-    }
-    other.delete("/again", -1).unwrap();
-    other.create("/again", b"", 0).unwrap();
-    other.delete("/both", -1).unwrap();
-    for path in ["/two", "/one", "/one", "/tree/a"].iter() {
-        _ = other.set(path, b"", -1).unwrap();
-    }
+    make_transient_changes(&mut other);
     let (live, _) = old.sync();
 
     let mut new = old.moved(server.address());
     assert_eq!(new.resume(after, watches, &[]).as_ref(), Ok(&live));
-    let brief = [(CREATED, "/brief"), (CHILDREN, "/kept"), (CHILDREN, "/kept")];
-    let deleted = [
+    let expected = [
+        (CREATED, "/brief"),
+        (CHILDREN, "/kept"),
+        (CHILDREN, "/kept"),
         (CREATED, "/leaf/child"),
         (DELETED, "/leaf/child"),
         (DELETED, "/again"),
         (DELETED, "/both"),
+        (CHANGED, "/two"),
+        (CHANGED, "/one"),
+        (CHANGED, "/tree/a"),
     ];
-    assert_events(
-        &live,
-        &[
-            &brief[..],
-            &deleted,
-            &[(CHANGED, "/two"), (CHANGED, "/one"), (CHANGED, "/tree/a")],
-        ]
-        .concat(),
-    );
+    assert_events(&live, &expected);
     assert_eq!(metric(server.address(), "zk_resume_count"), 1);
     assert_eq!(metric(server.address(), "zk_resume_replayed_events_count"), 10);
 
     // One-shot watches that fired are consumed, and all others are live.
-    for path in ["/one", "/again", "/quiet", "/kept", "/tree"].iter() {
-        _ = other.set(path, b"", -1).unwrap();
+    for path in ["/one", "/again", "/quiet", "/kept", "/tree"] {
+        other.set(path, b"", ANY_VERSION).unwrap();
     }
-    assert_events(
-        &new.sync().0,
-        &[(CHANGED, "/quiet"), (CHANGED, "/kept"), (CHANGED, "/tree")],
-    );
+    let (later, _) = new.sync();
+    assert_events(&later, &[(CHANGED, "/quiet"), (CHANGED, "/kept"), (CHANGED, "/tree")]);
 
-    // On its own, no watch may be mistaken for one whose node is unchanged.
-    let none = Watches::default();
-    for (watches, event) in [
-        (
-            Watches {
-                exist: &["/brief"],
-                ..none
-            },
-            (CREATED, "/brief"),
-        ),
-        (
-            Watches {
-                data: &["/again"],
-                ..none
-            },
-            (DELETED, "/again"),
-        ),
-        (
-            Watches {
-                child: &["/kept"],
-                ..none
-            },
-            (CHILDREN, "/kept"),
-        ),
-        (
-            Watches {
-                persistent: &["/leaf"],
-                ..none
-            },
-            (CHILDREN, "/leaf"),
-        ),
-        (
-            Watches {
-                recursive: &["/leaf"],
-                ..none
-            },
-            (CREATED, "/leaf/child"),
-        ),
-        (
-            Watches {
-                recursive: &["/tree/a"],
-                ..none
-            },
-            (CHANGED, "/tree/a"),
-        ),
-    ] {
-        assert_events(
-            &old.moved(server.address()).resume(after, watches, &[]).unwrap()[..1],
-            &[event],
-        );
-    }
+    assert_single_watches_replay(&old, server.address(), after);
 }
 
 /// Sends every kind of write, some of which fail. Returns their xids.
 fn send_all_writes(session: &mut Proxied) -> Vec<i32> {
     let check = |version| (opcode::CHECK, Writer::new().string("/a").int(version).done());
+    let set_acl = Writer::new().string("/a").open_acl().int(ANY_VERSION).done();
+    let multi = wire::multi([
+        check(1),
+        (opcode::CREATE, create("/a/m-", PERSISTENT_SEQUENTIAL)),
+        (opcode::SET_DATA, set("/a", 1)),
+    ]);
+    let failing_multi = wire::multi([(opcode::SET_DATA, set("/a", ANY_VERSION)), check(0)]);
+
     let writes = [
-        (opcode::CREATE, create("/a", 0)),
-        (opcode::CREATE, create("/a", 0)),
-        (opcode::CREATE2, create("/a/n-", EPHEMERAL | SEQUENTIAL)),
+        (opcode::CREATE, create("/a", PERSISTENT)),
+        (opcode::CREATE, create("/a", PERSISTENT)),
+        (opcode::CREATE2, create("/a/n-", EPHEMERAL_SEQUENTIAL)),
         (opcode::CREATE_CONTAINER, create("/a/box", CONTAINER)),
-        (opcode::SET_DATA, set("/a", -1)),
+        (opcode::SET_DATA, set("/a", ANY_VERSION)),
         (opcode::SET_DATA, set("/a", 7)),
-        (opcode::SET_ACL, Writer::new().string("/a").open_acl().int(-1).done()),
-        (
-            opcode::MULTI,
-            multi(&[
-                check(1),
-                (opcode::CREATE, create("/a/m-", SEQUENTIAL)),
-                (opcode::SET_DATA, set("/a", 1)),
-            ]),
-        ),
-        (opcode::MULTI, multi(&[(opcode::SET_DATA, set("/a", -1)), check(0)])),
-        (opcode::DELETE, Writer::new().string("/a/box").int(-1).done()),
+        (opcode::SET_ACL, set_acl),
+        (opcode::MULTI, multi),
+        (opcode::MULTI, failing_multi),
+        (opcode::DELETE, record::delete("/a/box", ANY_VERSION)),
     ];
     writes.iter().map(|(op, body)| session.send(*op, body)).collect()
 }
@@ -214,7 +174,9 @@ fn recovered_replies_and_their_notifications_equal_the_live_ones_on_each_layout(
         let mut xids = send_all_writes(&mut old);
         let (live, _) = old.sync();
         assert_eq!(live.iter().filter(|frame| frame.xid > 0).count(), xids.len());
-        xids.push(1_000_000);
+
+        let never_sent = 1_000_000;
+        xids.push(never_sent);
         // The old connection stays open, so the new one goes to another frontend if there is one.
         assert_eq!(old.moved(server.address()).resume(after, watches, &xids), Ok(live));
         assert_eq!(metric(server.address(), "zk_resume_recovered_replies_count"), 10);
@@ -226,30 +188,32 @@ fn only_listed_writes_of_the_session_after_the_given_zxid_are_answered() {
     let server = start(Settings::new());
     let mut old = Proxied::open(server.address());
     let mut other = Proxied::open(server.address());
-    let [early, listed, _] = ["/a", "/b", "/c"].map(|path| old.call(opcode::CREATE, &create(path, 0)));
-    let foreign = ["/d", "/e", "/f", "/g"].map(|path| other.call(opcode::CREATE, &create(path, 0)).xid);
-    let xids = [early.xid, listed.xid, foreign[3]];
-    assert_eq!(
-        old.moved(server.address())
-            .resume(early.zxid, Watches::default(), &xids),
-        Ok(vec![listed])
-    );
+    let early = old.call(opcode::CREATE, &create("/a", PERSISTENT));
+    let listed = old.call(opcode::CREATE, &create("/b", PERSISTENT));
+    let _unlisted = old.call(opcode::CREATE, &create("/c", PERSISTENT));
+    // These writes advance the other session's xid beyond those of `old`.
+    for path in ["/d", "/e", "/f"] {
+        other.call(opcode::CREATE, &create(path, PERSISTENT));
+    }
+    let foreign = other.call(opcode::CREATE, &create("/g", PERSISTENT));
+
+    let xids = [early.xid, listed.xid, foreign.xid];
+    let replayed = old
+        .moved(server.address())
+        .resume(early.zxid, Watches::default(), &xids);
+    assert_eq!(replayed, Ok(vec![listed]));
 }
 
 #[test]
 fn replayed_events_are_filtered_by_the_acl_at_the_time_of_the_change() {
     let server = start(Settings::new());
     let mut other = writer(server.address(), &["/a", "/b"]);
-    let mut grant = |path: &str, perms| {
-        let acl = Writer::new()
-            .string(path)
-            .int(1)
-            .int(perms)
-            .string("world")
-            .string("anyone")
-            .int(-1);
-        other.call(opcode::SET_ACL, &acl.done()).unwrap();
-        other.set(path, b"", -1).unwrap();
+    let mut grant_and_change = |path: &str, permissions| {
+        let acl_entries = 1;
+        let request = Writer::new().string(path).int(acl_entries);
+        let request = request.int(permissions).string("world").string("anyone");
+        other.call(opcode::SET_ACL, &request.int(ANY_VERSION).done()).unwrap();
+        other.set(path, b"", ANY_VERSION).unwrap();
     };
     let mut old = Proxied::open(server.address());
     let watches = Watches {
@@ -258,16 +222,14 @@ fn replayed_events_are_filtered_by_the_acl_at_the_time_of_the_change() {
         ..Watches::default()
     };
     let after = old.watch(watches);
-    let unreadable = 30;
-    let readable = 31;
-    for (path, perms) in [
-        ("/a", unreadable),
-        ("/a", readable),
-        ("/b", readable),
-        ("/b", unreadable),
-    ] {
-        grant(path, perms);
-    }
+
+    const READ: i32 = 1;
+    let unreadable = ALL_PERMISSIONS & !READ;
+    grant_and_change("/a", unreadable);
+    grant_and_change("/a", ALL_PERMISSIONS);
+    grant_and_change("/b", ALL_PERMISSIONS);
+    grant_and_change("/b", unreadable);
+
     let (live, _) = old.sync();
     assert_events(&live, &[(CHANGED, "/b")]);
     assert_eq!(old.moved(server.address()).resume(after, watches, &[]), Ok(live));
@@ -285,13 +247,14 @@ fn a_gap_older_than_the_ring_ends_the_connection_unless_nothing_was_missed() {
     let old = Proxied::open(server.address());
     let after = old.zxid;
     assert_eq!(old.replays_after, after);
+
     // A create's path is kept twice: in its reply and in its change.
+    let long_path = format!("/busy/{}", "x".repeat(100_000));
     for _ in 0..6 {
-        _ = other
-            .create(&format!("/busy/{}", "x".repeat(100_000)), b"", SEQUENTIAL)
-            .unwrap()
+        other.create(&long_path, b"", PERSISTENT_SEQUENTIAL).unwrap();
     }
-    assert!((1..=1 << 20).contains(&metric(server.address(), "zk_result_buffer_bytes")));
+    let ring_len = metric(server.address(), "zk_result_buffer_bytes");
+    assert!((1..=1 << 20).contains(&ring_len), "{ring_len}");
 
     let none = Watches::default();
     let busy = Watches {
@@ -304,6 +267,7 @@ fn a_gap_older_than_the_ring_ends_the_connection_unless_nothing_was_missed() {
         assert!(new.connection.closes());
     }
     assert_eq!(metric(server.address(), "zk_resume_gap_count"), 2);
+
     let quiet = Watches {
         data: &["/quiet"],
         exist: &["/quiet/missing"],
@@ -313,6 +277,7 @@ fn a_gap_older_than_the_ring_ends_the_connection_unless_nothing_was_missed() {
     for watches in [none, quiet] {
         assert_eq!(old.moved(server.address()).resume(after, watches, &[]), Ok(Vec::new()));
     }
+
     let mut new = old.moved(server.address());
     let floor = new.replays_after;
     assert_eq!(new.resume(floor, busy, &[]).map(|frames| frames[0].zxid), Ok(floor + 1));
@@ -331,43 +296,35 @@ fn watches_in_several_requests_fire_in_zxid_order_after_the_last() {
     let mut new = Proxied::open(server.address());
     let paths: Vec<String> = (0..9_000).map(|number| format!("/{number}")).collect();
     let paths: Vec<&str> = paths.iter().map(String::as_str).collect();
-    other.create("/8999", b"", 0).unwrap();
-    for (exist, between) in paths[..6_000].chunks(3_000).zip(["/3000", "/0"]) {
-        new.send_resume(
-            new.zxid,
-            Watches {
-                exist,
-                ..Watches::default()
-            },
-            &[],
-            false,
-        );
-        assert_eq!(
-            new.until(RESUME_XID),
-            (
-                Vec::new(),
-                Reply {
-                    xid: RESUME_XID,
-                    zxid: 0,
-                    err: 0,
-                    body: Vec::new()
-                }
-            )
-        );
-        other.create(between, b"", 0).unwrap();
-    }
-    new.send_resume(
-        new.zxid,
-        Watches {
-            exist: &paths[6_000..],
+    other.create("/8999", b"", PERSISTENT).unwrap();
+    let send_watches = |session: &mut Proxied, exist: &[&str], is_last: bool| {
+        let watches = Watches {
+            exist,
             ..Watches::default()
-        },
-        &[],
-        true,
-    );
+        };
+        session.send_resume(session.zxid, watches, &[], is_last);
+    };
+
+    // The first two requests are only acknowledged. A watched znode is created after each.
+    let acknowledgement = Reply {
+        xid: RESUME_XID,
+        zxid: 0,
+        err: code::OK,
+        body: Vec::new(),
+    };
+    for (part, created) in paths[..6_000].chunks(3_000).zip(["/3000", "/0"]) {
+        send_watches(&mut new, part, false);
+        let (frames, reply) = new.until(RESUME_XID);
+        assert_eq!(frames, []);
+        assert_eq!(reply, acknowledgement);
+        other.create(created, b"", PERSISTENT).unwrap();
+    }
+
+    send_watches(&mut new, &paths[6_000..], true);
     let (frames, reply) = new.until(RESUME_XID);
     assert_events(&frames, &[(CREATED, "/8999"), (CREATED, "/3000"), (CREATED, "/0")]);
-    assert_eq!((reply.err, reply.zxid), (code::OK, other.last_zxid));
+    assert_eq!(reply.err, code::OK);
+    assert_eq!(reply.zxid, other.last_zxid);
     assert_eq!(metric(server.address(), "zk_watch_count"), 8_997);
 }
 
@@ -392,10 +349,8 @@ fn a_resume_that_is_out_of_place_ends_the_connection() {
     assert_eq!(watching.resume(after, watches, &[]), Err(code::BAD_ARGUMENTS));
 
     let mut greedy = Proxied::open(server.address());
-    assert_eq!(
-        greedy.resume(after, watches, &(0..=65_536).collect::<Vec<_>>()),
-        Err(code::BAD_ARGUMENTS)
-    );
+    let too_many_xids: Vec<i32> = (0..=65_536).collect();
+    assert_eq!(greedy.resume(after, watches, &too_many_xids), Err(code::BAD_ARGUMENTS));
 
     // The zxid of a reply would imply that no event is missing.
     let mut interrupted = Proxied::open(server.address());

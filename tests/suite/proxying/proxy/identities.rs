@@ -10,9 +10,11 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType};
 use rustls::{ClientConnection, StreamOwned};
 use support::certificates::{Authority, LOOPBACK, PASSWORD};
 use support::client::{FRAME_LIMIT, Handshake, Reply};
+use support::four_letter::ask;
 use support::proxy::Proxy;
 use support::server::{Kind, Server, Settings, free_address};
-use support::wire::{Reader, Writer, code, frame, opcode};
+use support::wire::create_mode::PERSISTENT_SEQUENTIAL;
+use support::wire::{self, ALL_PERMISSIONS, Reader, Writer, code, frame, opcode, record};
 
 use super::BINARY;
 use crate::security::tls;
@@ -23,6 +25,7 @@ pub const OTHER_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
 const IP: &str = "ip:127.0.0.2";
 const ALICE: &str = "x509:CN=alice,O=Example";
 
+/// Connects to `address` from the local address `source`. Reads have a timeout.
 pub fn connect_from(source: Ipv4Addr, address: SocketAddr) -> TcpStream {
     let socket = rustix::net::socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None);
     let stream = TcpStream::from(socket.expect("a socket can be made"));
@@ -49,27 +52,32 @@ impl<S: Read + Write> Client<S> {
     /// Returns `None` if the connection is closed instead.
     pub fn open(stream: S) -> Option<Self> {
         let mut client = Client(stream);
-        client.exchange(&Handshake::default().encode()).map(|_| client)
+        client.exchange(&Handshake::default().encode())?;
+        Some(client)
     }
 
     fn exchange(&mut self, message: &[u8]) -> Option<Vec<u8>> {
+        self.0.write_all(&frame(message)).ok()?;
         let mut len = [0; 4];
-        self.0
-            .write_all(&frame(message))
-            .and_then(|()| self.0.read_exact(&mut len))
-            .ok()?;
+        self.0.read_exact(&mut len).ok()?;
         let mut reply = vec![0; u32::from_be_bytes(len) as usize];
-        self.0.read_exact(&mut reply).ok().map(|()| reply)
+        self.0.read_exact(&mut reply).ok()?;
+        Some(reply)
     }
 
-    fn call(&mut self, op: i32, body: Writer) -> Reply {
-        let reply = self.exchange(&Writer::new().int(1).int(op).raw(&body.done()).done());
+    fn call(&mut self, op: i32, body: &[u8]) -> Reply {
+        let xid = 1;
+        let reply = self.exchange(&wire::request(xid, op, body));
         Reply::decode(&reply.expect("a reply")).expect("a reply header")
     }
 
     fn identities(&mut self) -> String {
-        let body = self.call(opcode::WHO_AM_I, Writer::new()).body;
-        let found = Reader::new(&body).vector(|reader| Some(format!("{}:{}", reader.string()?, reader.string()?)));
+        let body = self.call(opcode::WHO_AM_I, &[]).body;
+        let found = Reader::new(&body).vector(|reader| {
+            let scheme = reader.string()?;
+            let id = reader.string()?;
+            Some(format!("{scheme}:{id}"))
+        });
         let mut all = found.flatten().expect("a list of identities");
         all.sort();
         all.join(" ")
@@ -78,18 +86,14 @@ impl<S: Read + Write> Client<S> {
     /// Returns whether the client may read a znode that only `identity` may read.
     fn has_rights_of(&mut self, identity: &str) -> bool {
         let (scheme, id) = identity.split_once(':').expect("scheme:id");
-        let create = Writer::new()
-            .string("/n")
-            .buffer(None)
-            .int(1)
-            .int(31)
-            .string(scheme)
-            .string(id)
-            .int(2);
-        let path = Reader::new(&self.call(opcode::CREATE, create).body)
-            .string()
-            .expect("it was created");
-        self.call(opcode::GET_DATA, Writer::new().string(&path).byte(0)).err == code::OK
+        let acl_entries = 1;
+        let create = Writer::new().string("/n").buffer(None).int(acl_entries);
+        let create = create.int(ALL_PERMISSIONS).string(scheme).string(id);
+        let created = self.call(opcode::CREATE, &create.int(PERSISTENT_SEQUENTIAL).done());
+        let path = Reader::new(&created.body).string().expect("it was created");
+
+        let read = self.call(opcode::GET_DATA, &record::read(&path, false));
+        read.err == code::OK
     }
 }
 
@@ -102,13 +106,9 @@ fn proxy_in(authority: &Authority, member: impl ToString, arguments: &str) -> Pr
     let mut command = Command::new(BINARY);
     command.current_dir(authority.path(""));
     let member = member.to_string();
-    Proxy::spawn(
-        command,
-        &["--server", &member]
-            .into_iter()
-            .chain(arguments.split(' '))
-            .collect::<Vec<_>>(),
-    )
+    let mut words = vec!["--server", &member];
+    words.extend(arguments.split(' '));
+    Proxy::spawn(command, &words)
 }
 
 #[test]
@@ -123,15 +123,9 @@ fn a_client_has_the_rights_of_its_own_address_or_none() {
         let proxy = Proxy::start(BINARY, &[member], &["--proxy-protocol", mode]);
         let mut client = Client::open(connect_from(OTHER_ADDRESS, proxy.address())).expect("a session");
         assert_eq!(client.identities(), expected, "{mode}");
-        assert_eq!(
-            [client.has_rights_of(IP), client.has_rights_of("ip:127.0.0.1")],
-            [mode != "never", false],
-            "{mode}"
-        );
-        assert_eq!(
-            support::four_letter::ask(proxy.address(), "ruok").expect("an answer"),
-            "imok"
-        );
+        assert_eq!(client.has_rights_of(IP), mode != "never", "{mode}");
+        assert!(!client.has_rights_of("ip:127.0.0.1"), "{mode}");
+        assert_eq!(ask(proxy.address(), "ruok").expect("an answer"), "imok");
     }
 }
 
@@ -145,18 +139,13 @@ fn a_client_has_the_rights_of_its_own_certificate_and_never_the_proxys() {
     let both_ways =
         format!("--tls ca.pem --tls-key bob.pem --secure-listen {front} --secure-key server.pem --secure-trust ca.pem");
 
-    let proxy = proxy_in(
-        &authority,
-        secure,
-        &format!("{both_ways} --optional-client-certificate"),
-    );
+    let arguments = format!("{both_ways} --optional-client-certificate");
+    let proxy = proxy_in(&authority, secure, &arguments);
     proxy.wait_until_ready();
     let mut alice = Client::open(connect_tls(front, &authority, Some("alice.pem"))).expect("a session");
     assert_eq!(alice.identities(), format!("{IP} {ALICE}"));
-    assert_eq!(
-        [ALICE, "x509:CN=bob,O=Example"].map(|identity| alice.has_rights_of(identity)),
-        [true, false]
-    );
+    assert!(alice.has_rights_of(ALICE));
+    assert!(!alice.has_rights_of("x509:CN=bob,O=Example"));
     assert_eq!(identities(connect_tls(front, &authority, None)).as_deref(), Some(IP));
     assert_eq!(
         identities(connect_from(OTHER_ADDRESS, proxy.address())).as_deref(),
@@ -181,11 +170,8 @@ fn zookeeper_is_used_with_the_proxys_certificate_only_if_that_is_allowed() {
     let _server = Server::start(&Kind::ZooKeeper395, settings);
     let sharing = proxy_in(&authority, secure, "--tls ca.pem --tls-key alice.pem --share-identity");
     sharing.wait_until_ready();
-    assert!(
-        identities(connect_from(OTHER_ADDRESS, sharing.address()))
-            .expect("a session")
-            .contains(ALICE)
-    );
+    let shared = identities(connect_from(OTHER_ADDRESS, sharing.address())).expect("a session");
+    assert!(shared.contains(ALICE), "{shared}");
 
     let strict = proxy_in(&authority, secure, "--tls ca.pem --tls-key alice.pem");
     assert_eq!(identities(connect_from(OTHER_ADDRESS, strict.address())), None);
@@ -202,20 +188,22 @@ fn clients_need_a_trusted_certificate_and_a_reload_replaces_the_proxys() {
     authority.openssl("req -x509 -newkey ed25519 -nodes -keyout stranger.key -out stranger.crt -subj /CN=stranger");
     authority.store("stranger");
     fs::write(authority.path("password"), format!("{PASSWORD}\n")).expect("the directory is writable");
+
     let server = start(Settings::new());
     let arguments = format!(
         "--secure-listen {front} --secure-key server.p12 --secure-trust trust.jks --secure-password-file password"
     );
     let proxy = proxy_in(&authority, server.address(), &arguments);
+
     assert!(Client::open(connect_tls(front, &authority, None)).is_none());
     assert!(Client::open(connect_tls(front, &authority, Some("stranger.pem"))).is_none());
     assert!(Client::open(connect_from(OTHER_ADDRESS, front)).is_none());
-    for why in [
+    for reason in [
         "it sent no certificate",
         "no authority in --secure-trust",
         "it sent plaintext",
     ] {
-        proxy.wait_for_log(why);
+        proxy.wait_for_log(reason);
     }
     let mut early = Client::open(connect_tls(front, &authority, Some("alice.pem"))).expect("a session");
 
@@ -236,6 +224,7 @@ fn a_member_is_used_only_if_its_certificate_is_trusted_and_names_it() {
     let _server = start(settings);
     let by_name = format!("localhost:{}", secure.port());
     proxy_in(&authority, &by_name, "--tls ca.pem --tls-key bob.pem").wait_until_ready();
+
     for (member, arguments, reason) in [
         (
             secure.to_string(),

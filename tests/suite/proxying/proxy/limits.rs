@@ -3,6 +3,7 @@
 use std::fs;
 use std::net::TcpStream;
 use std::process::Command;
+use std::thread;
 
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit, setrlimit};
 use support::client::{Connection, Handshake, Received, Session};
@@ -10,13 +11,17 @@ use support::ensemble;
 use support::namespace::{Kind, Namespace};
 use support::proxy::Proxy;
 use support::server::Settings;
-use support::wire::{Writer, frame, opcode};
+use support::wait::until;
+use support::wire::create_mode::PERSISTENT;
+use support::wire::{self, ANY_VERSION, code, frame, opcode, record};
 
 use super::identities::{Client, OTHER_ADDRESS, connect_from};
-use super::{BINARY, behind_proxy, get_request, on_a_follower};
+use super::{BINARY, get_request, start_behind_proxy, start_on_follower};
 use crate::start;
 
 const MEGABYTE: usize = 1_000_000;
+/// How much a proxy with a buffer limit of 32 MiB may grow. The rest is for memory other than buffers.
+const GROWTH_MAX_MIB: u64 = 32 + 4;
 
 fn is_refused(proxy: &Proxy) -> bool {
     Session::handshake(proxy.address(), &Handshake::default()).err() == Some(Received::Closed)
@@ -25,9 +30,10 @@ fn is_refused(proxy: &Proxy) -> bool {
 /// Returns a session that has asked for `count` megabytes, and has read none.
 fn slow_reader(proxy: &Proxy, count: usize) -> Session {
     let mut session = Session::open(proxy.address());
-    let _ = session.create("/large", &vec![7; MEGABYTE], 0);
+    // An earlier reader may have created it.
+    let _ = session.create("/large", &vec![7; MEGABYTE], PERSISTENT);
     for _ in 0..count {
-        _ = session.send(opcode::GET_DATA, &get_request("/large"));
+        session.send(opcode::GET_DATA, &get_request("/large"));
     }
     session
 }
@@ -44,33 +50,34 @@ fn memory_kib(proxy: &Proxy, field: &str) -> u64 {
 /// Returns the most bytes that the kernel holds for one of the proxy's clients.
 fn longest_send_queue(proxy: &Proxy) -> usize {
     let local_port = format!(":{:04X}", proxy.address().port());
-    let queue = |line: &str| {
+    let table = fs::read_to_string("/proc/net/tcp").expect("Linux has it");
+    let mut longest = 0;
+    for line in table.lines() {
         let fields: Vec<&str> = line.split_whitespace().collect();
-        usize::from_str_radix(fields.get(4)?.split_once(':')?.0, 16)
-            .ok()
-            .filter(|_| fields[1].ends_with(&local_port))
-    };
-    fs::read_to_string("/proc/net/tcp")
-        .expect("Linux has it")
-        .lines()
-        .filter_map(queue)
-        .max()
-        .unwrap_or(0)
+        if let [_slot, local, _remote, _state, queues, ..] = fields[..]
+            && local.ends_with(&local_port)
+        {
+            let (send_queue, _) = queues.split_once(':').expect("there are two queues");
+            longest = longest.max(usize::from_str_radix(send_queue, 16).expect("a number"));
+        }
+    }
+    longest
 }
 
 #[test]
 fn connections_are_limited_in_total_and_per_address() {
-    let (_server, proxy) = behind_proxy(&["--max-connections=3", "--max-connections-per-address=2", "--threads=2"]);
+    let (_server, proxy) =
+        start_behind_proxy(&["--max-connections=3", "--max-connections-per-address=2", "--threads=2"]);
     let first = Session::open(proxy.address());
     let _second = Session::open(proxy.address());
     assert!(is_refused(&proxy));
+
     proxy.wait_for("two connections", |proxy| proxy.metric("connections") == 2);
     let _third = Client::open(connect_from(OTHER_ADDRESS, proxy.address())).expect("another address is admitted");
     assert!(Client::open(connect_from(OTHER_ADDRESS, proxy.address())).is_none());
-    assert_eq!(
-        ["max_connections", "max_connections_per_address"].map(|why| proxy.sum("rejections_total", why)),
-        [1, 1]
-    );
+    assert_eq!(proxy.sum("rejections_total", "max_connections"), 1);
+    assert_eq!(proxy.sum("rejections_total", "max_connections_per_address"), 1);
+
     drop(first);
     proxy.wait_for("a free place", |proxy| proxy.metric("connections") == 2);
     Session::open(proxy.address()).sync();
@@ -81,15 +88,8 @@ fn the_open_file_limit_bounds_the_connections() {
     let server = start(Settings::new());
     let mut limited = Command::new("sh");
     limited.args(["-c", "ulimit -n 132; exec \"$0\" \"$@\"", BINARY]);
-    let proxy = Proxy::spawn(
-        limited,
-        &[
-            "--server",
-            &server.connect_string(),
-            "--threads=1",
-            "--max-connections=1000",
-        ],
-    );
+    let member = server.connect_string();
+    let proxy = Proxy::spawn(limited, &["--server", &member, "--threads=1", "--max-connections=1000"]);
     proxy.wait_for_log("the open-file limit allows only 10 connections");
     let _sessions: Vec<_> = (0..10).map(|_| Session::open(proxy.address())).collect();
     assert!(is_refused(&proxy));
@@ -97,29 +97,27 @@ fn the_open_file_limit_bounds_the_connections() {
 
 #[test]
 fn the_proxy_survives_running_out_of_descriptors() {
-    let (_server, proxy) = behind_proxy(&[]);
+    let (_server, proxy) = start_behind_proxy(&[]);
     let mut session = Session::open(proxy.address());
     let pid = Pid::from_raw(proxy.process_id().cast_signed());
-    let before = prlimit(
-        pid,
-        Resource::Nofile,
-        Rlimit {
-            current: Some(3),
-            ..getrlimit(Resource::Nofile)
-        },
-    );
+
+    let only_standard_streams = Rlimit {
+        current: Some(3),
+        ..getrlimit(Resource::Nofile)
+    };
+    let before = prlimit(pid, Resource::Nofile, only_standard_streams).expect("the process is ours");
     let waiting = Connection::open(proxy.address());
-    support::wait::until("accept fails", || proxy.log().contains("cannot accept connections"));
+    until("accept fails", || proxy.log().contains("cannot accept connections"));
     session.sync();
-    prlimit(pid, Resource::Nofile, before.expect("the process is ours")).expect("the hard limit is unchanged");
-    Session::handshake_on(waiting, &Handshake::default())
-        .expect("a session")
-        .sync();
+
+    prlimit(pid, Resource::Nofile, before).expect("the hard limit is unchanged");
+    let mut accepted = Session::handshake_on(waiting, &Handshake::default()).expect("a session");
+    accepted.sync();
 }
 
 #[test]
 fn invalid_input_closes_only_its_own_connection() {
-    let (_server, proxy) = behind_proxy(&["--max-request-bytes=2000", "--max-reply-bytes=1500"]);
+    let (_server, proxy) = start_behind_proxy(&["--max-request-bytes=2000", "--max-reply-bytes=1500"]);
     let mut bystander = Session::open(proxy.address());
     for first in [
         &[0xff; 4][..],
@@ -132,44 +130,36 @@ fn invalid_input_closes_only_its_own_connection() {
         connection.send(first);
         assert!(connection.closes(), "{first:?}");
     }
+
     let mut session = Session::open(proxy.address());
-    let set = |len: usize| {
-        Writer::new()
-            .string("/a")
-            .buffer(Some(&vec![0; len - 22]))
-            .int(-1)
-            .done()
-    };
-    session.create("/a", b"", 0).expect("a new znode");
+    // The header, the path, the length of the data and the version take this many bytes of a request.
+    const SET_OVERHEAD: usize = 22;
+    let set_of_len = |len: usize| record::set_data("/a", &vec![0; len - SET_OVERHEAD], ANY_VERSION);
+    session.create("/a", b"", PERSISTENT).expect("a new znode");
     session
-        .call(opcode::SET_DATA, &set(2000))
+        .call(opcode::SET_DATA, &set_of_len(2000))
         .expect("a request of the maximum length");
-    assert_eq!(
-        session.try_call(opcode::SET_DATA, &set(2001)).err(),
-        Some(Received::Closed)
-    );
-    assert_eq!(
-        Session::open(proxy.address())
-            .try_call(opcode::GET_DATA, &get_request("/a"))
-            .err(),
-        Some(Received::Closed)
-    );
+    let long_request = session.try_call(opcode::SET_DATA, &set_of_len(2001));
+    assert_eq!(long_request.err(), Some(Received::Closed));
+
+    let long_reply = Session::open(proxy.address()).try_call(opcode::GET_DATA, &get_request("/a"));
+    assert_eq!(long_reply.err(), Some(Received::Closed));
+
     let mut session = Session::open(proxy.address());
     session.connection().send_frame(b"abc");
     assert!(
         session.connection().closes(),
         "the member rejects a request without a header"
     );
+
     bystander.sync();
-    assert_eq!(
-        ["request_length", "reply_length"].map(|why| proxy.sum("rejections_total", why)),
-        [4, 1]
-    );
+    assert_eq!(proxy.sum("rejections_total", "request_length"), 4);
+    assert_eq!(proxy.sum("rejections_total", "reply_length"), 1);
 }
 
 #[test]
 fn a_connection_without_a_handshake_is_closed() {
-    let (_server, proxy) = behind_proxy(&[]);
+    let (_server, proxy) = start_behind_proxy(&[]);
     let _silent = TcpStream::connect(proxy.address()).expect("it listens");
     let mut partial = Connection::open(proxy.address());
     partial.send(&frame(&Handshake::default().encode())[..10]);
@@ -181,7 +171,7 @@ fn a_connection_without_a_handshake_is_closed() {
 
 #[test]
 fn a_slow_reader_holds_little_memory_and_loses_nothing() {
-    let (_server, proxy) = behind_proxy(&["--send-timeout-ms=600000"]);
+    let (_server, proxy) = start_behind_proxy(&["--send-timeout-ms=600000"]);
     let mut session = slow_reader(&proxy, 40);
     proxy.wait_for("waiting replies", |proxy| proxy.metric("buffer_bytes") >= 256 << 10);
     for _ in 0..40 {
@@ -192,7 +182,7 @@ fn a_slow_reader_holds_little_memory_and_loses_nothing() {
 
 #[test]
 fn a_client_that_never_reads_is_dropped() {
-    let (_server, proxy) = behind_proxy(&["--send-timeout-ms=200"]);
+    let (_server, proxy) = start_behind_proxy(&["--send-timeout-ms=200"]);
     let _session = slow_reader(&proxy, 40);
     proxy.wait_for("the drop", |proxy| proxy.sum("rejections_total", "slow_reader") == 1);
     proxy.wait_for("freed memory", |proxy| {
@@ -202,39 +192,42 @@ fn a_client_that_never_reads_is_dropped() {
 
 #[test]
 fn a_client_is_not_read_while_its_member_hangs() {
-    let (server, proxy) = behind_proxy(&[]);
+    let (server, proxy) = start_behind_proxy(&[]);
     let mut session = Session::open(proxy.address());
-    session.create("/a", b"", 0).expect("a new znode");
+    session.create("/a", b"", PERSISTENT).expect("a new znode");
+
     server.send_signal("STOP");
-    let set = Writer::new()
-        .string("/a")
-        .buffer(Some(&vec![0; MEGABYTE]))
-        .int(-1)
-        .done();
-    std::thread::scope(|scope| {
-        scope.spawn(|| (0..30).for_each(|_| _ = session.send(opcode::SET_DATA, &set)));
+    let set = record::set_data("/a", &vec![0; MEGABYTE], ANY_VERSION);
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            for _ in 0..30 {
+                session.send(opcode::SET_DATA, &set);
+            }
+        });
         proxy.wait_for("a silent member", |proxy| proxy.sum("member_status", "silent") == 1);
         let held_bytes = proxy.metric("buffer_bytes");
         server.send_signal("CONT");
         assert!(held_bytes < 8 * MEGABYTE as u64, "{held_bytes}");
     });
+
     for _ in 0..30 {
-        assert_eq!(session.receive_reply().expect("a reply").err, 0);
+        assert_eq!(session.receive_reply().expect("a reply").err, code::OK);
     }
 }
 
 #[test]
 fn at_the_memory_limit_the_largest_holders_are_dropped() {
-    let (_server, proxy) = behind_proxy(&["--max-buffer-bytes=4000000", "--threads=1"]);
+    let (_server, proxy) = start_behind_proxy(&["--max-buffer-bytes=4000000", "--threads=1"]);
     let mut bystander = Session::open(proxy.address());
     let incomplete = &frame(&vec![0; MEGABYTE])[..MEGABYTE];
     let mut hoarders: Vec<_> = (0..8).map(|_| Session::open(proxy.address())).collect();
-    for session in hoarders.iter_mut() {
+
+    for session in &mut hoarders {
         session.connection().send(incomplete);
     }
     proxy.wait_for("the drops", |proxy| proxy.sum("rejections_total", "memory") >= 4);
     bystander
-        .create("/a", &vec![0; 200_000], 0)
+        .create("/a", &vec![0; 200_000], PERSISTENT)
         .expect("a smaller request has room");
     assert!(proxy.metric("buffer_bytes") <= 4_000_000);
 }
@@ -242,20 +235,15 @@ fn at_the_memory_limit_the_largest_holders_are_dropped() {
 /// Regression: growing and copying the buffers of long replies took two to three times the limit.
 #[test]
 fn slow_readers_of_long_replies_keep_the_process_within_the_limit() {
-    let (_server, proxy) = behind_proxy(&["--max-buffer-bytes=32MiB", "--threads=2", "--send-timeout-ms=1s"]);
+    let (_server, proxy) = start_behind_proxy(&["--max-buffer-bytes=32MiB", "--threads=2", "--send-timeout-ms=1s"]);
     let mut bystander = slow_reader(&proxy, 0);
-    let get = Writer::new()
-        .int(opcode::GET_DATA)
-        .byte(0)
-        .int(-1)
-        .raw(&get_request("/large"))
-        .done();
-    let four_megabytes = Writer::new().raw(&get.repeat(4)).int(-1).byte(1).int(-1).done();
+    let four_megabytes = wire::multi(vec![(opcode::GET_DATA, get_request("/large")); 4]);
     let mut readers: Vec<_> = (0..40).map(|_| Session::open(proxy.address())).collect();
     let before_kib = memory_kib(&proxy, "VmHWM:");
+
     for session in &mut readers {
         for _ in 0..4 {
-            _ = session.send(opcode::MULTI_READ, &four_megabytes);
+            session.send(opcode::MULTI_READ, &four_megabytes);
         }
     }
     proxy.wait_for("the drops", |proxy| {
@@ -266,26 +254,27 @@ fn slow_readers_of_long_replies_keep_the_process_within_the_limit() {
         );
         proxy.metric("connections") == 1
     });
+
     let grown_mib = (memory_kib(&proxy, "VmHWM:") - before_kib) >> 10;
-    assert!(
-        grown_mib <= 32 + 4 && proxy.sum("rejections_total", "memory") > 0,
-        "{grown_mib} MiB"
-    );
+    assert!(grown_mib <= GROWTH_MAX_MIB, "{grown_mib} MiB");
+    assert!(proxy.sum("rejections_total", "memory") > 0, "{grown_mib} MiB");
 }
 
 #[test]
 fn slow_senders_of_long_requests_keep_the_process_within_the_limit() {
-    let (_server, proxy) = behind_proxy(&["--max-buffer-bytes=32MiB", "--threads=1"]);
+    let (_server, proxy) = start_behind_proxy(&["--max-buffer-bytes=32MiB", "--threads=1"]);
     let mut senders: Vec<_> = (0..100).map(|_| Session::open(proxy.address())).collect();
     let before_kib = memory_kib(&proxy, "VmHWM:");
+
     for part in frame(&vec![0; MEGABYTE])[..MEGABYTE].chunks(50_000) {
-        for session in senders.iter_mut() {
+        for session in &mut senders {
             session.connection().send(part);
         }
     }
+
     proxy.wait_for("the drops", |proxy| proxy.metric("connections") <= 33);
     let grown_mib = (memory_kib(&proxy, "VmHWM:") - before_kib) >> 10;
-    assert!(grown_mib <= 32 + 4, "{grown_mib} MiB");
+    assert!(grown_mib <= GROWTH_MAX_MIB, "{grown_mib} MiB");
 }
 
 #[test]
@@ -303,7 +292,7 @@ fn the_default_memory_limit_is_a_quarter_of_the_containers() {
 
 #[test]
 fn a_session_moves_in_the_middle_of_a_long_reply() {
-    let (mut ensemble, proxy, follower) = on_a_follower(ensemble::Settings::new(), &[]);
+    let (mut ensemble, proxy, follower) = start_on_follower(ensemble::Settings::new(), &[]);
     let mut session = slow_reader(&proxy, 60);
     let first = session.receive_reply().expect("a reply");
     ensemble.kill(follower);
@@ -317,20 +306,24 @@ fn a_session_moves_in_the_middle_of_a_long_reply() {
 fn an_idle_client_takes_at_most_4_kib() {
     const CLIENTS: u64 = 1_000;
     let limit = getrlimit(Resource::Nofile);
-    setrlimit(
-        Resource::Nofile,
-        Rlimit {
-            current: limit.maximum,
-            ..limit
-        },
-    )
-    .expect("the soft limit can be raised");
+    let highest = Rlimit {
+        current: limit.maximum,
+        ..limit
+    };
+    setrlimit(Resource::Nofile, highest).expect("the soft limit can be raised");
+
     let server = start(Settings::new().line("forceSync", "no"));
     let proxy = Proxy::start(BINARY, &[server.address()], &["--threads=1", "--runtime", "auto"]);
-    let open = |count: u64| -> Vec<Session> {
-        let used = |mut session: Session| session.get("/", true).map(|_| session).expect("the root exists");
-        (0..count).map(|_| used(Session::open(proxy.address()))).collect()
+    let open = |count: u64| {
+        let mut sessions = Vec::new();
+        for _ in 0..count {
+            let mut session = Session::open(proxy.address());
+            session.get("/", true).expect("the root exists");
+            sessions.push(session);
+        }
+        sessions
     };
+
     let _first = open(200);
     let before_kib = memory_kib(&proxy, "RssAnon:");
     let _idle = open(CLIENTS);
@@ -341,7 +334,7 @@ fn an_idle_client_takes_at_most_4_kib() {
 
 #[test]
 fn the_metrics_port_recovers_from_too_many_connections() {
-    let (_server, proxy) = behind_proxy(&[]);
+    let (_server, proxy) = start_behind_proxy(&[]);
     let descriptors = || {
         fs::read_dir(format!("/proc/{}/fd", proxy.process_id()))
             .expect("it runs")
@@ -351,7 +344,8 @@ fn the_metrics_port_recovers_from_too_many_connections() {
     let idle: Vec<_> = (0..100)
         .map(|_| TcpStream::connect(proxy.metrics_address()).expect("it listens"))
         .collect();
-    support::wait::until("the port is full", || descriptors() >= before + 60);
+
+    until("the port is full", || descriptors() >= before + 60);
     Session::open(proxy.address()).sync();
     assert!(descriptors() <= before + 70);
     drop(idle);

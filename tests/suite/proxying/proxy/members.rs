@@ -7,87 +7,115 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::{io, thread};
 
-use support::client::Session;
+use support::client::{Handshake, Session};
 use support::ensemble::{self, Ensemble};
 use support::proxy::Proxy;
 use support::server::free_address;
-use support::wire::{Reader, Writer, frame, opcode};
+use support::wire::{NOTIFICATION_XID, PASSWORD_LEN, Reader, Writer, code, frame, opcode};
 
 use super::BINARY;
 use crate::command_line::commands::ringkeeper;
+use crate::replication::ensemble::list_client_ports;
 use crate::under_test;
 
-/// The members that the proxy uses, sorted by name.
+/// The number of health checks after the last configuration that a test waits for, so that the list has settled.
+const CHECKS_MIN: usize = 3;
+
+/// Returns the members that the proxy uses, sorted by name.
 fn listed(proxy: &Proxy) -> String {
-    let names = proxy
-        .samples("member_sessions")
-        .into_iter()
-        .filter_map(|(labels, _)| Some(labels.split('"').nth(1)?.to_owned()));
-    names.collect::<Vec<_>>().join(" ")
+    let samples = proxy.samples("member_sessions");
+    let names: Vec<&str> = samples
+        .iter()
+        .filter_map(|(labels, _)| labels.split('"').nth(1))
+        .collect();
+    names.join(" ")
 }
 
-/// Answers one health connection. Each read of the configuration gets the next of `configs`, followed by a watch event if
-/// more remain. `syncs` counts the health checks after the last.
+fn receive_frame(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
+    let mut prefix = [0; 4];
+    stream.read_exact(&mut prefix)?;
+    // The proxy's check of its ports also sends bytes that are not a frame.
+    let len = u16::try_from(u32::from_be_bytes(prefix)).map_err(io::Error::other)?;
+    let mut body = vec![0; usize::from(len)];
+    stream.read_exact(&mut body)?;
+    Ok(body)
+}
+
+fn send_frame(stream: &mut TcpStream, message: Writer) -> io::Result<()> {
+    stream.write_all(&frame(&message.done()))
+}
+
+/// Reads a PROXY protocol header, and checks that it names no client.
+fn expect_local_header(stream: &mut TcpStream) -> io::Result<()> {
+    const SIGNATURE_LEN: usize = 12;
+    const LOCAL_WITHOUT_BODY: [u8; 4] = [0x20, 0, 0, 0];
+    let mut header = [0; 16];
+    stream.read_exact(&mut header)?;
+    assert_eq!(
+        header[SIGNATURE_LEN..],
+        LOCAL_WITHOUT_BODY,
+        "a health connection's header names no client"
+    );
+    Ok(())
+}
+
+fn connect_response() -> Writer {
+    let protocol_version = 0;
+    let timeout_ms = 10_000;
+    let session_id = 1;
+    let read_only = 0;
+    let head = Writer::new().int(protocol_version).int(timeout_ms).long(session_id);
+    head.buffer(Some(&[0; PASSWORD_LEN])).byte(read_only)
+}
+
+fn reply_header(xid: i32) -> Writer {
+    let zxid = 0;
+    Writer::new().int(xid).long(zxid).int(code::OK)
+}
+
+fn config_notification() -> Writer {
+    const DATA_CHANGED: i32 = 3;
+    const CONNECTED: i32 = 3;
+    reply_header(NOTIFICATION_XID)
+        .int(DATA_CHANGED)
+        .int(CONNECTED)
+        .string("/zookeeper/config")
+}
+
+/// Answers one health connection. Each read of the configuration gets the next of `configs`, followed by a watch event
+/// if more remain. `syncs` counts the health checks after the last.
 fn imitate_member(mut stream: TcpStream, has_header: bool, configs: &[String], syncs: &AtomicUsize) -> io::Result<()> {
-    let receive = |stream: &mut TcpStream| {
-        let mut len = [0; 4];
-        stream.read_exact(&mut len)?;
-        // The proxy's check of its ports also sends bytes that are no frame.
-        let mut body = vec![0; usize::from(u16::try_from(u32::from_be_bytes(len)).map_err(io::Error::other)?)];
-        stream.read_exact(&mut body).map(|()| body)
-    };
+    const STAT_LEN: usize = 68;
     if has_header {
-        let mut header = [0; 16];
-        stream.read_exact(&mut header)?;
-        assert_eq!(
-            header[12..],
-            [0x20, 0, 0, 0],
-            "a health connection's header names no client"
-        );
+        expect_local_header(&mut stream)?;
     }
-    receive(&mut stream)?;
-    stream.write_all(&frame(
-        &Writer::new()
-            .int(0)
-            .int(10_000)
-            .long(1)
-            .buffer(Some(&[0; 16]))
-            .byte(0)
-            .done(),
-    ))?;
-    let mut configs = configs.iter();
+    receive_frame(&mut stream)?;
+    send_frame(&mut stream, connect_response())?;
+
+    let mut remaining = configs;
     loop {
-        let request = receive(&mut stream)?;
+        let request = receive_frame(&mut stream)?;
         let mut reader = Reader::new(&request);
-        let reply = Writer::new().int(reader.int().expect("an xid")).long(0).int(0);
+        let reply = reply_header(reader.int().expect("an xid"));
         if reader.int() != Some(opcode::GET_DATA) {
-            syncs.fetch_add(usize::from(configs.len() == 0), Ordering::Relaxed);
-            stream.write_all(&frame(&reply.string("/").done()))?;
+            if remaining.is_empty() {
+                syncs.fetch_add(1, Ordering::Relaxed);
+            }
+            send_frame(&mut stream, reply.string("/"))?;
             continue;
         }
-        stream.write_all(&frame(
-            &reply
-                .string(configs.next().expect("one read for each"))
-                .raw(&[0; 68])
-                .done(),
-        ))?;
-        if configs.len() > 0 {
-            stream.write_all(&frame(
-                &Writer::new()
-                    .int(-1)
-                    .long(0)
-                    .int(0)
-                    .int(3)
-                    .int(3)
-                    .string("/zookeeper/config")
-                    .done(),
-            ))?;
+
+        let config = remaining.split_off_first().expect("one read for each");
+        send_frame(&mut stream, reply.string(config).raw(&[0; STAT_LEN]))?;
+        if !remaining.is_empty() {
+            send_frame(&mut stream, config_notification())?;
         }
     }
 }
 
-/// Checks the list that results from `arguments` and the configurations, whose members are separated by spaces. `P` is the
-/// port of a member on 127.0.0.1 that reports them, and `Q` is a port without a listener. `A` to `C` are 127.0.0.1 to 3.
+/// Checks the list that results from `arguments` and the configurations, whose members are separated by spaces. `P` is
+/// the port of a member on 127.0.0.1 that reports them, and `Q` is a port without a listener. `A` to `C` are 127.0.0.1
+/// to 3.
 fn assert_list(arguments: &str, configs: &[(u64, &str)], expected: &str) {
     let member = free_address();
     let unused = free_address().port().to_string();
@@ -99,14 +127,16 @@ fn assert_list(arguments: &str, configs: &[(u64, &str)], expected: &str) {
             .replace('C', "127.0.0.3");
         hosts.replace('P', &member.port().to_string()).replace('Q', &unused)
     };
-    let texts = configs.iter().map(|(version, members)| {
-        let lines = members
-            .split(' ')
-            .zip(1..)
-            .map(|(member, id)| format!("server.{id}={}\n", fill(member)));
-        format!("{}version={version:x}", lines.collect::<String>())
-    });
-    let texts: Vec<_> = texts.collect();
+
+    let mut texts = Vec::new();
+    for (version, members) in configs {
+        let mut text = String::new();
+        for (id, member) in (1..).zip(members.split(' ')) {
+            text += &format!("server.{id}={}\n", fill(member));
+        }
+        texts.push(format!("{text}version={version:x}"));
+    }
+
     let syncs = Arc::new(AtomicUsize::new(0));
     let has_header = arguments.contains("always");
     let counter = Arc::clone(&syncs);
@@ -117,12 +147,13 @@ fn assert_list(arguments: &str, configs: &[(u64, &str)], expected: &str) {
             thread::spawn(move || imitate_member(stream, has_header, &texts, &counter));
         }
     });
+
     let words = fill(&format!("--threads=1 --server {arguments}"));
     let proxy = Proxy::spawn(Command::new(BINARY), &words.split(' ').collect::<Vec<_>>());
     let mut expected: Vec<_> = expected.split(' ').map(fill).collect();
     expected.sort();
     proxy.wait_for(&words, |proxy| {
-        syncs.load(Ordering::Relaxed) >= 3 && listed(proxy) == expected.join(" ")
+        syncs.load(Ordering::Relaxed) >= CHECKS_MIN && listed(proxy) == expected.join(" ")
     });
 }
 
@@ -176,18 +207,17 @@ fn sessions_leave_a_member_that_reconfig_removes() {
         .line("reconfigEnabled", true)
         .line("skipACL", "yes");
     let mut ensemble = Ensemble::prepare(&[under_test(), under_test(), under_test()], settings);
-    let lines: Vec<String> = (0..3).map(|index| ensemble.line(index)).collect();
+    list_client_ports(&mut ensemble);
     for index in 0..3 {
-        let entries = lines.iter().filter_map(|line| line.split_once('='));
-        ensemble.change_settings(index, |own| entries.fold(own, |own, (key, value)| own.line(key, value)));
         ensemble.spawn(index);
     }
     ensemble.wait_until_all_serve();
     let leader = ensemble.wait_for_leader();
     let removed = (leader + 1) % 3;
+
     let proxy = Proxy::start(BINARY, &[ensemble.address(removed)], &["--threads=1"]);
     proxy.wait_for("all members", |proxy| proxy.sum("member_status", "in_step") == 3);
-    let handshake = support::client::Handshake {
+    let handshake = Handshake {
         timeout_ms: 20_000,
         ..Default::default()
     };
@@ -196,16 +226,13 @@ fn sessions_leave_a_member_that_reconfig_removes() {
         .collect();
     assert!(proxy.sum("member_sessions", ensemble.address(removed)) > 0);
 
-    let words = [
-        "reconfig",
-        "--server",
-        &ensemble.address(leader).to_string(),
-        "--remove",
-        &(removed + 1).to_string(),
-    ];
-    ringkeeper(&words, None).expect_success("reconfig");
+    let server = ensemble.address(leader).to_string();
+    let id = (removed + 1).to_string();
+    ringkeeper(&["reconfig", "--server", &server, "--remove", &id], None).expect_success("reconfig");
     proxy.wait_for("the shorter list", |proxy| {
-        sessions.iter_mut().for_each(Session::sync);
+        for session in &mut sessions {
+            session.sync();
+        }
         !listed(proxy).contains(&ensemble.address(removed).to_string())
     });
     assert_eq!(proxy.metric("connections_total"), 3);

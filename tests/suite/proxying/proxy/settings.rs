@@ -7,6 +7,8 @@ use std::process::Command;
 use support::client::Session;
 use support::proxy::Proxy;
 use support::server::{Settings, free_address};
+use support::wire::ANY_VERSION;
+use support::wire::create_mode::PERSISTENT;
 use tempfile::TempDir;
 
 use super::BINARY;
@@ -18,16 +20,19 @@ fn a_reload_applies_valid_files_and_keeps_the_clients() {
     let server = start(Settings::new());
     let added = free_address();
     let file = server.directory().join("proxy.toml");
-    let write =
-        |text: &str| fs::write(&file, text.replace("MEMBER", &server.connect_string())).expect("it is writable");
+    let write = |text: &str| {
+        let text = text.replace("MEMBER", &server.connect_string());
+        fs::write(&file, text).expect("it is writable");
+    };
     write("server = ['MEMBER=2']\nmax-connections = 5\nmax-request-bytes = 1024\nthreads = 2");
     let proxy = Proxy::spawn(
         Command::new(BINARY),
         &["--config", &file.to_string_lossy(), "--max-request-bytes=9000"],
     );
+
     let mut session = Session::open(proxy.address());
     session
-        .create("/a", &[0; 5000], 0)
+        .create("/a", &[0; 5000], PERSISTENT)
         .expect("the flag overrides the file");
     assert_eq!(proxy.metric("max_connections"), 5);
 
@@ -43,16 +48,12 @@ fn a_reload_applies_valid_files_and_keeps_the_clients() {
     proxy.send_signal("HUP");
     proxy.wait_for_log("the old settings stay in use");
     assert!(proxy.log().contains("proxy.toml: max-connections: invalid digit"));
-    assert_eq!(
-        ["ok", "failed"].map(|result| proxy.sum("reloads_total", result)),
-        [1, 1]
-    );
-    assert_eq!(
-        (proxy.metric("max_connections"), proxy.samples("connections").len()),
-        (1, 2)
-    );
+    assert_eq!(proxy.sum("reloads_total", "ok"), 1);
+    assert_eq!(proxy.sum("reloads_total", "failed"), 1);
+    assert_eq!(proxy.metric("max_connections"), 1);
+    assert_eq!(proxy.samples("connections").len(), 2);
     session
-        .set("/a", &[1; 5000], -1)
+        .set("/a", &[1; 5000], ANY_VERSION)
         .expect("the client is still connected");
 }
 
@@ -62,6 +63,8 @@ fn invalid_settings_are_named_and_exit_with_2() {
     let file = folder.path().join("proxy.toml");
     let valid = format!("listen = '{}'\nserver = '{}'\n", free_address(), free_address());
     let missing = format!("{}: No such file", folder.path().join("missing.pem").display());
+
+    // A leading `+` stands for the valid lines.
     for (text, problem) in [
         ("", "set --listen or --secure-listen"),
         ("listen = '127.0.0.1:0'", "no members"),
@@ -100,45 +103,39 @@ fn invalid_settings_are_named_and_exit_with_2() {
     ] {
         fs::write(&file, text.replacen('+', &valid, 1)).expect("the directory is writable");
         let ended = ringkeeper(&["proxy", "--config"], Some(&file));
-        assert!(
-            ended.status.code() == Some(2) && ended.stderr.contains(problem),
-            "{text}: {ended:?}"
-        );
+        assert_eq!(ended.status.code(), Some(2), "{text}: {ended:?}");
+        assert!(ended.stderr.contains(problem), "{text}: {ended:?}");
     }
 }
 
 #[test]
 fn a_port_that_is_in_use_is_named_and_exits_with_1() {
-    let [taken, free, member] = [(); 3].map(|()| free_address().to_string());
+    let taken = free_address().to_string();
+    let free = free_address().to_string();
+    let member = free_address().to_string();
     let _holder = TcpListener::bind(&taken).expect("the port is free");
     for (listen, metrics) in [(&taken, &free), (&free, &taken)] {
-        let ended = ringkeeper(
-            &[
-                "proxy",
-                "--server",
-                &member,
-                "--listen",
-                listen,
-                "--metrics-listen",
-                metrics,
-            ],
-            None,
-        );
-        assert!(
-            ended.status.code() == Some(1) && ended.stderr.contains(&format!("cannot listen on {taken}")),
-            "{ended:?}"
-        );
+        let arguments = [
+            "proxy",
+            "--server",
+            &member,
+            "--listen",
+            listen,
+            "--metrics-listen",
+            metrics,
+        ];
+        let ended = ringkeeper(&arguments, None);
+        assert_eq!(ended.status.code(), Some(1), "{ended:?}");
+        assert!(ended.stderr.contains(&format!("cannot listen on {taken}")), "{ended:?}");
     }
 }
 
 #[test]
 fn the_documented_file_is_valid() {
     let page = include_str!("../../../../docs/operating/proxy.md");
-    let example = page
-        .split("```toml\n")
-        .nth(1)
-        .and_then(|rest| rest.split("```").next())
-        .expect("an example");
+    let (_, rest) = page.split_once("```toml\n").expect("the page has an example");
+    let (example, _) = rest.split_once("```").expect("the block ends");
+
     let server = start(Settings::new());
     let file = server.directory().join("proxy.toml");
     fs::write(&file, example).expect("the directory is writable");

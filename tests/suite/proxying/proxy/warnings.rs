@@ -1,4 +1,5 @@
-//! Mistakes in the setup that the proxy names: `maxClientCnxns`, clients that follow the member list, and a second proxy.
+//! Mistakes in the setup that the proxy names: `maxClientCnxns`, clients that follow the member list, and a second
+//! proxy.
 
 use std::process::Command;
 
@@ -7,7 +8,8 @@ use support::ensemble::{self, Ensemble};
 use support::four_letter::ask;
 use support::proxy::Proxy;
 
-use super::{BINARY, behind_proxy};
+use super::{BINARY, start_behind_proxy};
+use crate::replication::ensemble::list_client_ports;
 use crate::under_test;
 
 /// Regression: sessions expired when a member stopped, and nothing had named the cause.
@@ -35,15 +37,14 @@ fn the_members_connection_limit_is_named_before_a_failure_reaches_it() {
 #[test]
 fn a_client_that_watches_the_member_list_gets_the_true_one_and_is_named() {
     let mut ensemble = Ensemble::prepare(&[under_test(), under_test()], ensemble::Settings::new());
-    let lines = [ensemble.line(0), ensemble.line(1)];
+    list_client_ports(&mut ensemble);
     for index in 0..2 {
-        let entries = lines.iter().filter_map(|line| line.split_once('='));
-        ensemble.change_settings(index, |own| entries.fold(own, |own, (key, value)| own.line(key, value)));
         ensemble.spawn(index);
     }
     ensemble.wait_until_all_serve();
     let proxy = Proxy::start(BINARY, &[ensemble.address(0)], &["--threads=1"]);
     proxy.wait_for("the member list", |proxy| proxy.sum("member_status", "in_step") == 2);
+
     let read = |mut session: Session| session.get("/zookeeper/config", true).unwrap().0;
     assert_eq!(read(Session::open(proxy.address())), read(ensemble.session(0)));
     proxy.wait_for_log("ensembleTracker(false)");
@@ -52,17 +53,15 @@ fn a_client_that_watches_the_member_list_gets_the_true_one_and_is_named() {
 /// Regression: the outer proxy opened no session, but answered `imok`, and reported only that its member was down.
 #[test]
 fn a_proxy_does_not_use_another_proxy_and_both_log_why() {
-    let (_server, inner) = behind_proxy(&[]);
+    let (_server, inner) = start_behind_proxy(&[]);
     let outer = Proxy::spawn(
         Command::new(BINARY),
         &["--threads=1", "--server", &inner.address().to_string()],
     );
     outer.wait_for("the first check", |outer| outer.sum("member_status", "refusing") == 1);
     assert_eq!(ask(outer.address(), "ruok").unwrap(), "");
-    assert_eq!(
-        Session::handshake(outer.address(), &Handshake::default()).err(),
-        Some(Received::Closed)
-    );
+    let refused = Session::handshake(outer.address(), &Handshake::default());
+    assert_eq!(refused.err(), Some(Received::Closed));
     assert_eq!(outer.get("/ready").0, 503);
     outer.wait_for_log("not using an address that leads to a proxy");
     inner.wait_for_log("refusing a client that is a proxy itself");

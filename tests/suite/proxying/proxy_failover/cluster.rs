@@ -41,7 +41,8 @@ impl Cluster {
     /// Returns the index of a follower and of the leader.
     pub fn follower_and_leader(&self) -> (usize, usize) {
         let leader = self.ensemble.wait_for_agreement();
-        (usize::from(leader == 0), leader)
+        let follower = if leader == 0 { 1 } else { 0 };
+        (follower, leader)
     }
 
     /// Returns the number of sessions that the proxy has moved.
@@ -52,11 +53,8 @@ impl Cluster {
     /// Checks that the proxy has not closed any client's connection.
     #[track_caller]
     pub fn assert_no_closes(&self) {
-        let mut closes = [
-            self.proxy.samples("closes_total"),
-            self.proxy.samples("rejections_total"),
-        ]
-        .concat();
+        let mut closes = self.proxy.samples("closes_total");
+        closes.extend(self.proxy.samples("rejections_total"));
         closes.retain(|(_, count)| *count > 0);
         assert!(
             closes.is_empty(),
@@ -69,8 +67,7 @@ impl Cluster {
     /// Returns the ids of the sessions that are connected to a member, including the proxy's health checks.
     pub fn sessions_on(&self, member: usize) -> Vec<i64> {
         let listed = four_letter::ask(self.ensemble.address(member), "cons").expect("the member serves");
-        let id = |line: &str| u64::from_str_radix(line.split_once("sid=0x")?.1.split_once(',')?.0, 16).ok();
-        listed.lines().filter_map(id).map(u64::cast_signed).collect()
+        listed.lines().filter_map(session_id_in).collect()
     }
 
     /// Opens a session that the proxy places on `member`.
@@ -91,7 +88,9 @@ impl Cluster {
             others.push(session);
             None
         });
-        others.into_iter().for_each(Session::close);
+        for other in others {
+            other.close();
+        }
         session
     }
 
@@ -100,13 +99,20 @@ impl Cluster {
         self.proxy.address()
     }
 
-    /// Calls `act` while the proxy is suspended, so that no session moves before `act` is done.
-    pub fn while_the_proxy_is_frozen<T>(&mut self, act: impl FnOnce(&mut Ensemble) -> T) -> T {
+    /// Calls `action` while the proxy is suspended, so that no session moves before `action` is done.
+    pub fn while_the_proxy_is_frozen<T>(&mut self, action: impl FnOnce(&mut Ensemble) -> T) -> T {
         self.proxy.send_signal("STOP");
-        let result = act(&mut self.ensemble);
+        let result = action(&mut self.ensemble);
         self.proxy.send_signal("CONT");
         result
     }
+}
+
+/// Returns the session id in a line of the output of `cons`.
+fn session_id_in(line: &str) -> Option<i64> {
+    let (_, rest) = line.split_once("sid=0x")?;
+    let (digits, _) = rest.split_once(',')?;
+    u64::from_str_radix(digits, 16).ok().map(u64::cast_signed)
 }
 
 /// Makes the server at `to` answer at the free address `from` too. It does not learn that a client has closed its
@@ -116,7 +122,9 @@ pub fn forward(from: SocketAddr, to: SocketAddr) {
     let relay = |client: TcpStream, server: TcpStream| {
         thread::scope(|scope| {
             scope.spawn(|| io::copy(&mut &client, &mut &server));
-            let _ = (io::copy(&mut &server, &mut &client), client.shutdown(Shutdown::Both));
+            // An error means that one side has closed, which ends the relay anyway.
+            let _ = io::copy(&mut &server, &mut &client);
+            let _ = client.shutdown(Shutdown::Both);
         });
     };
     thread::spawn(move || {

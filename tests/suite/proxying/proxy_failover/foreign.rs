@@ -7,6 +7,7 @@ use std::process::Command;
 use support::client::Session;
 use support::ensemble::{Ensemble, Settings};
 use support::proxy::Proxy;
+use support::wire::create_mode::PERSISTENT;
 
 use super::cluster::forward;
 use crate::command_line::commands::binary;
@@ -22,7 +23,7 @@ fn start_with(path: &str, size: usize) -> Ensemble {
     let ensemble = Ensemble::start(&vec![under_test(); size], settings);
     ensemble
         .session(ensemble.wait_for_agreement())
-        .create(path, b"", 0)
+        .create(path, b"", PERSISTENT)
         .expect("it serves");
     ensemble
 }
@@ -47,6 +48,7 @@ fn a_member_of_another_ensemble_that_takes_an_address_gets_no_session() {
     let options = ["--threads=2", "--policy=round-robin"];
     let proxy = Proxy::start(binary(), &ours.addresses(), &options);
     let mut session = Session::open(proxy.address());
+
     let gone = (ours.wait_for_agreement() + 1) % 3;
     ours.kill(gone);
     proxy.wait_for("the failure", |proxy| proxy.sum("member_status", "in_step") == 2);
@@ -54,6 +56,7 @@ fn a_member_of_another_ensemble_that_takes_an_address_gets_no_session() {
     proxy.wait_for("the other server", |proxy| {
         proxy.log().contains(REFUSAL) || proxy.sum("member_status", "in_step") == 3
     });
+
     assert_sessions_find(&proxy, "/ours");
     for _ in 0..6 {
         session = session.reattach(proxy.address()).unwrap();
@@ -71,11 +74,8 @@ fn a_reload_changes_the_ensemble_only_if_it_replaces_all_servers() {
     let file = old.member(0).directory().join("proxy.toml");
     let write = |servers: &[SocketAddr]| {
         let names: Vec<_> = servers.iter().map(SocketAddr::to_string).collect();
-        fs::write(
-            &file,
-            format!("threads = 2\nfixed-members = true\nserver = '{}'", names.join(",")),
-        )
-        .unwrap();
+        let text = format!("threads = 2\nfixed-members = true\nserver = '{}'", names.join(","));
+        fs::write(&file, text).unwrap();
     };
     write(&old.addresses());
     let proxy = Proxy::spawn(Command::new(binary()), &["--config", &file.to_string_lossy()]);

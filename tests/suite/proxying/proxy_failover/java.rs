@@ -10,10 +10,11 @@ use support::ensemble::{Ensemble, Settings};
 use support::proxy::Proxy;
 use support::server::{Kind, free_address};
 use support::wait::until;
-use support::wire::{Reader, Stat, Writer, code, opcode};
+use support::wire::create_mode::{PERSISTENT, PERSISTENT_SEQUENTIAL};
+use support::wire::{ANY_VERSION, Reader, Stat, code, opcode, record};
 
 use super::cluster::{Cluster, forward};
-use super::{ALL_PERMISSIONS, PERSISTENT_RECURSIVE, SEQUENTIAL, authenticate, create_private};
+use super::{authenticate, create_private, watch_everything};
 use crate::command_line::commands::binary;
 use crate::under_test;
 
@@ -21,6 +22,10 @@ use crate::under_test;
 const LARGE_LEN: usize = 20_000;
 /// The follower with the higher id. If it wins the election, no other member can claim a session before it.
 const FROZEN: usize = 1;
+/// The ZooKeeper member of [`start_with_java_leader`].
+const JAVA_LEADER: usize = 2;
+
+// The types of watch events.
 const CREATED: i32 = 1;
 const DELETED: i32 = 2;
 const DATA_CHANGED: i32 = 3;
@@ -34,7 +39,11 @@ fn start(kinds: &[Kind]) -> Cluster {
 /// Starts two Ringkeeper followers and a ZooKeeper leader, which is the last member.
 fn start_with_java_leader() -> Cluster {
     let mut cluster = start(&[under_test(), under_test(), Kind::ZooKeeper395]);
-    while let leader @ (0 | 1) = cluster.ensemble.wait_for_agreement() {
+    loop {
+        let leader = cluster.ensemble.wait_for_agreement();
+        if leader == JAVA_LEADER {
+            break;
+        }
         cluster.ensemble.kill(leader);
         cluster.ensemble.wait_for_leader();
         cluster.ensemble.restart(leader);
@@ -46,44 +55,23 @@ fn start_with_java_leader() -> Cluster {
 /// Suspends [`FROZEN`], which has this session, and sends it a sequential create.
 fn create_on_frozen_member(ensemble: &mut Ensemble, session: &mut Session) {
     ensemble.stop(FROZEN);
-    let acl = Writer::new()
-        .int(1)
-        .int(ALL_PERMISSIONS)
-        .string("world")
-        .string("anyone")
-        .done();
-    session.send(
-        opcode::CREATE,
-        &Writer::new()
-            .string("/job-")
-            .string("")
-            .raw(&acl)
-            .int(SEQUENTIAL)
-            .done(),
-    );
+    session.send(opcode::CREATE, &record::create("/job-", b"", PERSISTENT_SEQUENTIAL));
 }
 
 /// Kills the ZooKeeper leader and resumes [`FROZEN`]. Returns the number of sequential znodes after the election.
 fn count_after_election(ensemble: &mut Ensemble) -> usize {
-    ensemble.kill(2);
+    ensemble.kill(JAVA_LEADER);
     ensemble.cont(FROZEN);
     ensemble.wait_for_leader();
     // This write follows all that the member has kept.
     let mut session = ensemble.session(FROZEN);
-    session.set("/", b"", -1).expect("it serves");
-    session
-        .children("/", false)
-        .expect("it serves")
-        .iter()
-        .filter(|name| name.starts_with("job-"))
-        .count()
+    session.set("/", b"", ANY_VERSION).expect("it serves");
+    let children = session.children("/", false).expect("it serves");
+    children.iter().filter(|name| name.starts_with("job-")).count()
 }
 
 fn send_large_set(session: &mut Session, path: &str) -> i32 {
-    session.send(
-        opcode::SET_DATA,
-        &Writer::new().string(path).buffer(Some(&[0; LARGE_LEN])).int(-1).done(),
-    )
+    session.send(opcode::SET_DATA, &record::set_data(path, &[0; LARGE_LEN], ANY_VERSION))
 }
 
 /// Waits until a large value has arrived on a connection to this address, whose process is suspended.
@@ -91,13 +79,18 @@ fn wait_for_unread_value(address: SocketAddr) {
     let local_port = format!(":{:04X}", address.port());
     let holds_value = |line: &str| {
         let fields: Vec<&str> = line.split_whitespace().collect();
-        let unread = fields.get(4)?.split_once(':')?.1;
-        Some(fields[1].ends_with(&local_port) && usize::from_str_radix(unread, 16).ok()? >= LARGE_LEN)
+        let [_slot, local, _remote, _state, queues, ..] = fields[..] else {
+            return false;
+        };
+        let Some((_, unread)) = queues.split_once(':') else {
+            return false;
+        };
+        local.ends_with(&local_port) && usize::from_str_radix(unread, 16).is_ok_and(|len| len >= LARGE_LEN)
     };
     until("the value has arrived", || {
         // Java uses IPv6 sockets for IPv4 too.
         let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(|path| fs::read_to_string(path).unwrap_or_default());
-        tables.concat().lines().any(|line| holds_value(line) == Some(true))
+        tables.concat().lines().any(holds_value)
     });
 }
 
@@ -118,7 +111,7 @@ fn one_shot_watches_and_digest_identities_move_between_java_members() {
     authenticate(&mut session);
     create_private(&mut session, "/private");
     for path in ["/changed", "/deleted", "/parent", "/unchanged"] {
-        session.create(path, b"", 0).unwrap();
+        session.create(path, b"", PERSISTENT).unwrap();
         session.exists(path, true).unwrap();
         session.children(path, true).unwrap();
     }
@@ -127,9 +120,9 @@ fn one_shot_watches_and_digest_identities_move_between_java_members() {
     cluster.while_the_proxy_is_frozen(|ensemble| {
         ensemble.kill(follower);
         writer.set("/changed", b"", 0).unwrap();
-        writer.create("/created", b"", 0).unwrap();
+        writer.create("/created", b"", PERSISTENT).unwrap();
         writer.delete("/deleted", 0).unwrap();
-        writer.create("/parent/child", b"", 0).unwrap();
+        writer.create("/parent/child", b"", PERSISTENT).unwrap();
     });
     until("the session has moved", || cluster.moves() > 0);
     let missed = [
@@ -144,7 +137,7 @@ fn one_shot_watches_and_digest_identities_move_between_java_members() {
     );
 
     for path in ["/changed", "/created", "/unchanged"] {
-        session.set(path, b"", -1).unwrap();
+        session.set(path, b"", ANY_VERSION).unwrap();
     }
     assert_eq!(take_events(&mut session), [("/unchanged".to_owned(), DATA_CHANGED)]);
     assert!(session.get("/private", false).is_ok());
@@ -155,14 +148,10 @@ fn one_shot_watches_and_digest_identities_move_between_java_members() {
 fn a_write_in_flight_or_a_persistent_watch_closes_the_connection_if_all_members_are_java() {
     let mut cluster = start(&vec![Kind::ZooKeeper395; 3]);
     let (follower, _) = cluster.follower_and_leader();
-    let [mut writing, mut watching] = [(); 2].map(|()| cluster.session_on(follower));
-    writing.create("/node", b"", 0).unwrap();
-    watching
-        .call(
-            opcode::ADD_WATCH,
-            &Writer::new().string("/").int(PERSISTENT_RECURSIVE).done(),
-        )
-        .unwrap();
+    let mut writing = cluster.session_on(follower);
+    let mut watching = cluster.session_on(follower);
+    writing.create("/node", b"", PERSISTENT).unwrap();
+    watch_everything(&mut watching);
 
     // With all members frozen, the session cannot move before its write is in flight.
     for member in 0..3 {
@@ -182,10 +171,8 @@ fn a_write_in_flight_or_a_persistent_watch_closes_the_connection_if_all_members_
         cluster.proxy.sum("closes_total", "no_history") == 2
     });
     let mut resumed = writing.reattach(cluster.address()).unwrap();
-    assert_eq!(
-        (resumed.id(), resumed.exists("/node", false).unwrap().version),
-        (writing.id(), 0)
-    );
+    assert_eq!(resumed.id(), writing.id());
+    assert_eq!(resumed.exists("/node", false).unwrap().version, 0);
 }
 
 #[test]
@@ -197,7 +184,7 @@ fn a_write_in_flight_on_a_java_member_is_recovered_by_a_ringkeeper_member() {
     assert_ne!(leader, java);
     let mut session = cluster.session_on(java);
     let mut observer = cluster.ensemble.session(leader);
-    session.create("/node", b"", 0).unwrap();
+    session.create("/node", b"", PERSISTENT).unwrap();
     session.get("/node", true).unwrap();
 
     cluster.ensemble.stop(leader);
@@ -215,12 +202,17 @@ fn a_write_in_flight_on_a_java_member_is_recovered_by_a_ringkeeper_member() {
         stat
     });
 
-    let [first, second] = [applied_xid, lost_xid].map(|xid| {
+    let mut receive_stat = |xid| {
         let reply = session.receive_reply().unwrap();
-        assert_eq!((reply.xid, reply.err, session.events.len()), (xid, 0, 1));
+        assert_eq!(reply.xid, xid);
+        assert_eq!(reply.err, code::OK);
+        assert_eq!(session.events.len(), 1);
         Stat::read(&mut Reader::new(&reply.body)).unwrap()
-    });
-    assert_eq!((first, second.version), (applied, 2));
+    };
+    let first = receive_stat(applied_xid);
+    let second = receive_stat(lost_xid);
+    assert_eq!(first, applied);
+    assert_eq!(second.version, 2);
     assert_eq!(take_events(&mut session), [("/node".to_owned(), DATA_CHANGED)]);
     assert_eq!(session.exists("/node", false), Ok(second));
     until("the recovered write is counted", || {
@@ -237,10 +229,10 @@ fn a_write_that_was_repeated_under_a_java_leader_is_applied_once() {
     cluster.proxy = Proxy::start(binary(), &[route, cluster.ensemble.address(0)], &["--fixed-members"]);
     let mut session = cluster.session_on(FROZEN);
     create_on_frozen_member(&mut cluster.ensemble, &mut session);
-    assert_eq!(session.receive_reply().map(|reply| reply.err), Ok(0));
+    assert_eq!(session.receive_reply().map(|reply| reply.err), Ok(code::OK));
     assert_eq!(count_after_election(&mut cluster.ensemble), 1);
     // The members have closed their connections, which the proxy hides.
-    assert!(session.set("/", b"", -1).is_ok());
+    assert!(session.set("/", b"", ANY_VERSION).is_ok());
 }
 
 /// Regression: the same, without a proxy. The client had already seen that its write was not applied.
@@ -249,7 +241,7 @@ fn a_write_that_its_client_abandoned_under_a_java_leader_is_not_applied_later() 
     let mut ensemble = start_with_java_leader().ensemble;
     let mut old = ensemble.session(FROZEN);
     create_on_frozen_member(&mut ensemble, &mut old);
-    let mut new = ensemble.moved(&old, 2);
+    let mut new = ensemble.moved(&old, JAVA_LEADER);
     new.sync();
     assert_eq!(new.children("/", false).unwrap(), ["zookeeper"]);
     assert_eq!(count_after_election(&mut ensemble), 0);

@@ -10,7 +10,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use support::client::{Handshake, Session};
 use support::ensemble::{LIMIT, Settings};
 
-use super::{PING_XID, send_ping, start};
+use super::{expect_ping_reply, send_ping, start};
 
 const SESSIONS: usize = 3_000;
 /// The threads among which the sessions are divided.
@@ -33,53 +33,47 @@ fn run_group(address: SocketAddr, progress: &Progress) {
         timeout_ms: TIMEOUT_MS,
         ..Handshake::default()
     };
-    let open = |_| {
+    let mut sessions = Vec::new();
+    for _ in 0..GROUP_SESSIONS {
         let mut session = Session::handshake(address, &handshake).expect("the proxy grants a session");
         send_ping(&mut session);
         progress.opened.fetch_add(1, Relaxed);
-        session
-    };
-    let mut sessions: Vec<Session> = (0..GROUP_SESSIONS).map(open).collect();
-    let expect_pong = |session: &mut Session| {
-        assert_eq!(
-            session.receive_reply().map(|reply| (reply.xid, reply.err)),
-            Ok((PING_XID, 0))
-        );
-    };
+        sessions.push(session);
+    }
+
     // A reply is read just before the next ping, so that a session that is moving does not delay the others.
     let mut due = Instant::now();
-    for at in (0..GROUP_SESSIONS)
-        .cycle()
-        .take_while(|_| !progress.is_over.load(Relaxed))
-    {
+    let mut index = 0;
+    while !progress.is_over.load(Relaxed) {
         due += PING_PAUSE;
         thread::sleep(due.saturating_duration_since(Instant::now()));
-        expect_pong(&mut sessions[at]);
-        send_ping(&mut sessions[at]);
+        expect_ping_reply(&mut sessions[index]);
+        send_ping(&mut sessions[index]);
+        index = (index + 1) % GROUP_SESSIONS;
     }
+
     for session in &mut sessions {
-        expect_pong(session);
+        expect_ping_reply(session);
         session.sync();
     }
 }
 
-fn is_even(shares: [usize; 3]) -> bool {
-    let least = shares[0].min(shares[1]).min(shares[2]);
-    let most = shares[0].max(shares[1]).max(shares[2]);
+/// Returns whether the members have all sessions, and their shares differ by at most 10%.
+fn is_even(mut shares: [usize; 3]) -> bool {
+    shares.sort_unstable();
+    let [least, _, most] = shares;
     shares.iter().sum::<usize>() >= SESSIONS && most * 10 <= least * 11
 }
 
 #[test]
 fn three_thousand_sessions_spread_evenly_after_a_rolling_restart() {
     let limit = getrlimit(Resource::Nofile);
-    setrlimit(
-        Resource::Nofile,
-        Rlimit {
-            current: limit.maximum,
-            ..limit
-        },
-    )
-    .unwrap();
+    let highest = Rlimit {
+        current: limit.maximum,
+        ..limit
+    };
+    setrlimit(Resource::Nofile, highest).unwrap();
+
     let mut cluster = start(Settings::new());
     let address = cluster.address();
     let progress = Arc::new(Progress::default());
@@ -94,6 +88,7 @@ fn three_thousand_sessions_spread_evenly_after_a_rolling_restart() {
         cluster.ensemble.restart(member);
         cluster.wait_until_all_are_in_step();
     }
+
     let restarted = Instant::now();
     let shares = || [0, 1, 2].map(|member| cluster.sessions_on(member).len());
     println!("shares after the last restart: {:?}", shares());

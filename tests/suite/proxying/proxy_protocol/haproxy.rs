@@ -18,7 +18,9 @@ const PER_ADDRESS: usize = 2;
 fn configuration(listen: SocketAddr, ensemble: &Ensemble) -> String {
     let page = include_str!("../../../../docs/operating/haproxy.md");
     let (_, rest) = page.split_once("```haproxy\n").expect("the page has a configuration");
-    let mut text = rest.split_once("```").expect("the block ends").0.to_owned();
+    let (documented, _) = rest.split_once("```").expect("the block ends");
+    let mut text = documented.to_owned();
+
     let mut replace = |documented: &str, real: &str| {
         assert!(text.contains(documented), "the configuration lacks {documented}");
         text = text.replace(documented, real);
@@ -49,7 +51,8 @@ fn the_documented_configuration_passes_on_client_addresses_and_avoids_a_dead_mem
         .map(|host| open(host).expect("it has its own limit"))
         .collect();
     let same_address: Vec<_> = (0..=3 * PER_ADDRESS).map(|_| open(100)).collect();
-    assert!(same_address[0].is_some() && same_address.iter().any(Option::is_none));
+    assert!(same_address[0].is_some());
+    assert!(same_address.iter().any(Option::is_none));
 
     assert_eq!(clients[0].create("/first", "ip", "127.0.1.1"), code::OK);
     assert_eq!(clients[0].create("/first/own", "world", "anyone"), code::OK);
