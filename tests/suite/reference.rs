@@ -25,8 +25,9 @@ fn check_page(name: &str, body: &str) {
         fs::create_dir_all(&directory).expect("docs is writable");
         fs::write(&path, &expected).expect("the page is writable");
     }
+
     let found = fs::read_to_string(&path).unwrap_or_default();
-    let equal = found
+    let equal_lines = found
         .lines()
         .zip(expected.lines())
         .take_while(|(found, expected)| found == expected)
@@ -34,9 +35,9 @@ fn check_page(name: &str, body: &str) {
     assert!(
         found == expected,
         "docs/reference/{name} is out of date at line {}\n   found: {:?}\nexpected: {:?}\nrun: {REWRITE}",
-        equal + 1,
-        found.lines().nth(equal),
-        expected.lines().nth(equal),
+        equal_lines + 1,
+        found.lines().nth(equal_lines),
+        expected.lines().nth(equal_lines),
     );
 }
 
@@ -44,7 +45,8 @@ fn check_page(name: &str, body: &str) {
 fn table<const N: usize>(headings: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
     let mut text = format!("\n| {} |\n|{}\n", headings.join(" | "), "---|".repeat(N));
     for row in rows {
-        text += &format!("| {} |\n", row.map(|cell| cell.replace('|', "\\|")).join(" | "));
+        let cells = row.map(|cell| cell.replace('|', "\\|"));
+        text += &format!("| {} |\n", cells.join(" | "));
     }
     text
 }

@@ -26,15 +26,14 @@ Run one of these as `ringkeeper cli COMMAND`, or type it in the interactive shel
 fn the_commands_page_is_current() {
     let mut root = reproducible(ringkeeper::command::definition()).disable_help_subcommand(true);
     root.build();
+
     let mut page = INTRODUCTION.to_owned();
     page += &table(["Command", "Description"], visible_subcommands(&root).map(index_row));
     add_help(&mut page, "ringkeeper", root, &[]);
     page += CLI_INTRODUCTION;
     let rows = COMMANDS.iter().map(|spec| {
-        [
-            code(format!("{} {}", spec.name, spec.usage).trim_end()),
-            spec.about.to_owned(),
-        ]
+        let usage = format!("{} {}", spec.name, spec.usage);
+        [code(usage.trim_end()), spec.about.to_owned()]
     });
     page += &table(["Command", "Description"], rows);
     check_page("commands.md", &page);
@@ -81,15 +80,12 @@ fn add_help(page: &mut String, path: &str, command: Command, inherited: &[Id]) {
             argument
         }
     });
+
     let level = if path.split(' ').count() > 2 { "###" } else { "##" };
     let help = command.render_long_help().to_string();
     *page += &format!("\n{level} `{path}`\n\n```text\n{}\n```\n", help.trim_end());
     for subcommand in visible_subcommands(&command) {
-        add_help(
-            page,
-            &format!("{path} {}", subcommand.get_name()),
-            subcommand.clone(),
-            &shared,
-        );
+        let subcommand_path = format!("{path} {}", subcommand.get_name());
+        add_help(page, &subcommand_path, subcommand.clone(), &shared);
     }
 }

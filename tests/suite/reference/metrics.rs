@@ -10,6 +10,8 @@ use regex::Regex;
 use status::host::process;
 use support::ensemble::{Ensemble, Settings};
 use support::four_letter::ask;
+use support::http;
+use support::wire::create_mode::PERSISTENT;
 
 use super::{check_page, code, table};
 use crate::under_test;
@@ -56,12 +58,10 @@ struct Metric {
 #[test]
 fn the_metrics_page_is_current() {
     let mut page = INTRODUCTION.to_owned();
-    for section in documented().chunk_by(|one, next| one.section == next.section) {
+    for section in documented().chunk_by(|metric, next| metric.section == next.section) {
         page += &format!("\n## {}\n", section[0].section);
-        page += &table(
-            ["Metric", "Type", "Labels", "Description"],
-            section.iter().map(Metric::row),
-        );
+        let rows = section.iter().map(Metric::row);
+        page += &table(["Metric", "Type", "Labels", "Description"], rows);
     }
     check_page("metrics.md", &page);
 }
@@ -76,11 +76,16 @@ fn the_page_lists_the_metrics_of_a_running_ensemble() {
     );
     let mut session = ensemble.session(ensemble.wait_for_leader());
     session
-        .create("/zookeeper/quota/shop", b"", 0)
+        .create("/zookeeper/quota/shop", b"", PERSISTENT)
         .expect("a fresh ensemble");
     session
-        .create("/zookeeper/quota/shop/zookeeper_limits", b"count=5,bytes=-1", 0)
+        .create(
+            "/zookeeper/quota/shop/zookeeper_limits",
+            b"count=5,bytes=-1",
+            PERSISTENT,
+        )
         .expect("a fresh ensemble");
+
     let mut in_mntr = BTreeSet::new();
     let mut exported = BTreeSet::new();
     for index in 0..ensemble.size() {
@@ -89,16 +94,13 @@ fn the_page_lists_the_metrics_of_a_running_ensemble() {
                 .ok()
                 .filter(|text| text.starts_with("zk_"))
         });
-        in_mntr.extend(
-            mntr.lines()
-                .filter_map(|line| Some(line.split_once('\t')?.0.to_owned())),
-        );
-        let scraped = support::http::get(ensemble.admin_address(index), "/metrics").1;
-        exported.extend(
-            scraped
-                .lines()
-                .filter_map(|line| Some(line.strip_prefix("# TYPE ")?.to_owned())),
-        );
+        for (name, _) in mntr.lines().filter_map(|line| line.split_once('\t')) {
+            in_mntr.insert(name.to_owned());
+        }
+        let (_, scraped) = http::get(ensemble.admin_address(index), "/metrics");
+        for declaration in scraped.lines().filter_map(|line| line.strip_prefix("# TYPE ")) {
+            exported.insert(declaration.to_owned());
+        }
     }
     assert!(exported.contains("znode_count gauge"), "/metrics returned {exported:?}");
 
@@ -116,8 +118,8 @@ fn the_page_lists_the_metrics_of_a_running_ensemble() {
     );
 
     for gauge in [catalog::SERVER, catalog::MEMBER, catalog::LEADER, catalog::QUOTA].concat() {
-        let pattern =
-            Regex::new(&format!("^zk_(?:shop_)?{}$", gauge.name.replace("<id>", "[0-9]+"))).expect("a plain word");
+        let name = gauge.name.replace("<id>", "[0-9]+");
+        let pattern = Regex::new(&format!("^zk_(?:shop_)?{name}$")).expect("a plain word");
         assert!(
             in_mntr.iter().any(|name| pattern.is_match(name)),
             "{} is listed, but no member reports it",
@@ -139,27 +141,23 @@ fn documented() -> Vec<Metric> {
     for (section, gauges, labels) in gauges {
         all.extend(gauges.iter().map(|gauge| Metric::from_gauge(section, gauge, labels)));
     }
+
     // A metric with a key exists only after a value has been recorded.
     let mut metrics = Metrics::new();
     metrics.record_learner_lag(Sid::new(2), 0, 0);
     metrics.over_quota("/shop");
     metrics.namespaces.read("/shop", 0);
-    metrics
-        .namespaces
-        .written(&tree::txn::TxnOp::Delete { path: "/shop".into() });
+    let delete = tree::txn::TxnOp::Delete { path: "/shop".into() };
+    metrics.namespaces.written(&delete);
     let mut recorded: Vec<Metric> = families(&metrics).iter().map(Metric::from_family).collect();
     recorded.sort_by_key(|metric| metric.section);
     all.extend(recorded);
-    all.extend(
-        process()
-            .into_iter()
-            .map(|(name, kind, _)| Metric::exported_only(name, kind, &[])),
-    );
-    all.push(Metric::exported_only(
-        CERTIFICATE_EXPIRY,
-        "gauge",
-        &["port", "store", "subject", "serial"],
-    ));
+
+    for (name, kind, _) in process() {
+        all.push(Metric::exported_only(name, kind, &[]));
+    }
+    let certificate_labels = ["port", "store", "subject", "serial"];
+    all.push(Metric::exported_only(CERTIFICATE_EXPIRY, "gauge", &certificate_labels));
     all
 }
 
@@ -191,11 +189,19 @@ impl Metric {
             Value::Stage(..) => format!("ringkeeper_{}_seconds", family.name.trim_end_matches("_us")),
             _ => family.name.to_owned(),
         };
+        let mut labels = Vec::new();
+        if family.key.is_some() {
+            labels.push("key");
+        }
+        if let Some(label) = label {
+            labels.push(label);
+        }
+
         Metric {
             section,
             name: family.name.to_owned(),
             kind,
-            labels: family.key.as_ref().map(|_| "key").into_iter().chain(label).collect(),
+            labels,
             description: description(family.name),
             exported: Some(exported),
             prefixes,
@@ -228,14 +234,16 @@ impl Metric {
     /// Returns regular expressions for the metric's names in `mntr`, and for its name and type in `/metrics`.
     fn patterns(&self) -> Vec<String> {
         let key = if self.labels.contains(&"key") { "[a-z0-9]+_" } else { "" };
-        let in_mntr = self
-            .prefixes
+        let mut patterns = Vec::new();
+        for prefix in self.prefixes {
+            patterns.push(format!("zk_{prefix}{key}{}", self.name));
+        }
+        if let Some(name) = &self.exported {
+            let kind = self.kind.trim_end_matches(" with percentiles");
+            patterns.push(format!("{name} {kind}"));
+        }
+        patterns
             .iter()
-            .map(|prefix| format!("zk_{prefix}{key}{}", self.name));
-        let kind = self.kind.trim_end_matches(" with percentiles");
-        let exported = self.exported.iter().map(|name| format!("{name} {kind}"));
-        in_mntr
-            .chain(exported)
             .map(|pattern| pattern.replace("<id>", "[0-9]+"))
             .collect()
     }
