@@ -21,7 +21,7 @@ use proto::frame::HEADER_LEN;
 use proto::jute::{Record as _, Writer, decode};
 use proto::opcode::OpCode;
 use proto::record::{
-    ConnectRequest, ConnectResponse, GetAllChildrenNumberResponse, ReplyHeader, Request, RequestHeader,
+    ConnectRequest, ConnectResponse, GetAllChildrenNumberResponse, PASSWORD_LEN, ReplyHeader, Request, RequestHeader,
 };
 use tree::acl::Identity;
 use tree::code::Code;
@@ -36,6 +36,9 @@ use crate::state;
 pub const SCHEME: &str = "past";
 /// Maximum request length in bytes. No read request is longer.
 const REQUEST_MAX: usize = 1 << 20;
+/// The length of a request's xid and opcode.
+const REQUEST_HEADER_LEN: usize = 8;
+const THREAD_NAME: &str = "past";
 
 /// Why a state of a backup cannot be served.
 #[derive(Debug, thiserror::Error)]
@@ -82,40 +85,45 @@ impl BackupBrowser {
             extended_types: true,
             ..OwnerRules::default()
         };
-        let found = state::load(backups, moment, TreeOptions { owners, digest: true }).map_err(BrowseError::Find)?;
-        for warning in found.warnings.iter() {
+        let options = TreeOptions { owners, digest: true };
+        let state = state::load(backups, moment, options).map_err(BrowseError::Find)?;
+        for warning in &state.warnings {
             tracing::warn!("{warning}");
         }
-        let tree = Arc::new(found.tree);
+
+        let tree = Arc::new(state.tree);
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).map_err(BrowseError::Io)?;
         let address = listener.local_addr().map_err(BrowseError::Io)?;
         let secret: Arc<str> = self.secret.as_str().into();
-        let accept = move || {
-            for stream in listener.incoming().flatten() {
-                let tree = Arc::clone(&tree);
-                let secret = Arc::clone(&secret);
-                // Errors are ignored: it is normal for a client to disconnect.
-                let serve = move || {
-                    drop(
-                        Connection {
-                            tree: &tree,
-                            secret: &secret,
-                            is_authenticated: false,
-                        }
-                        .serve(stream),
-                    )
-                };
-                drop(thread::Builder::new().name("past".to_owned()).spawn(serve));
-            }
-        };
-        thread::Builder::new()
-            .name("past".to_owned())
-            .spawn(accept)
-            .map_err(BrowseError::Io)?;
+        spawn(move || accept_clients(&listener, &tree, &secret)).map_err(BrowseError::Io)?;
         Ok(address)
     }
 }
 
+/// Runs `task` on a detached thread.
+fn spawn(task: impl FnOnce() + Send + 'static) -> io::Result<()> {
+    thread::Builder::new().name(THREAD_NAME.to_owned()).spawn(task)?;
+    Ok(())
+}
+
+/// Serves each client on its own thread.
+fn accept_clients(listener: &TcpListener, tree: &Arc<Tree>, secret: &Arc<str>) {
+    for stream in listener.incoming().flatten() {
+        let tree = Arc::clone(tree);
+        let secret = Arc::clone(secret);
+        _ = spawn(move || {
+            let mut connection = Connection {
+                tree: &tree,
+                secret: &secret,
+                is_authenticated: false,
+            };
+            // Errors are ignored: it is normal for a client to disconnect.
+            _ = connection.serve(stream);
+        });
+    }
+}
+
+/// One client's session on a loaded state.
 struct Connection<'t> {
     tree: &'t Tree,
     secret: &'t str,
@@ -123,6 +131,7 @@ struct Connection<'t> {
     is_authenticated: bool,
 }
 
+/// Reads one frame, and returns it without its length prefix.
 fn receive(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
     let mut len = [0; HEADER_LEN];
     stream.read_exact(&mut len)?;
@@ -135,6 +144,7 @@ fn receive(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
     Ok(frame)
 }
 
+/// Writes what `encode` produces as one frame.
 fn send(stream: &mut TcpStream, encode: impl FnOnce(&mut Writer<'_>)) -> io::Result<()> {
     let mut frame = vec![0; HEADER_LEN];
     encode(&mut Writer::new(&mut frame));
@@ -143,64 +153,73 @@ fn send(stream: &mut TcpStream, encode: impl FnOnce(&mut Writer<'_>)) -> io::Res
     stream.write_all(&frame)
 }
 
+/// Reads the client's handshake, and grants it a session.
+fn handshake(stream: &mut TcpStream) -> io::Result<()> {
+    let frame = receive(stream)?;
+    let request: ConnectRequest<'_> = decode(&frame).map_err(|_| io::ErrorKind::InvalidData)?;
+    let response = ConnectResponse {
+        protocol_version: 0,
+        timeout_ms: request.timeout_ms.max(1),
+        session_id: 1,
+        password: Some(&[0; PASSWORD_LEN]),
+        read_only: request.read_only.map(|_| false),
+    };
+    send(stream, |writer| response.encode(writer))
+}
+
 impl Connection<'_> {
+    /// Answers requests until the client closes its session or fails to authenticate.
     fn serve(&mut self, mut stream: TcpStream) -> io::Result<()> {
         stream.set_nodelay(true)?;
-        let first = receive(&mut stream)?;
-        let request: ConnectRequest<'_> = decode(&first).map_err(|_| io::ErrorKind::InvalidData)?;
-        let response = ConnectResponse {
-            protocol_version: 0,
-            timeout_ms: request.timeout_ms.max(1),
-            session_id: 1,
-            password: Some(&[0; 16]),
-            read_only: request.read_only.map(|_| false),
-        };
-        send(&mut stream, |writer| response.encode(writer))?;
+        handshake(&mut stream)?;
         loop {
             let frame = receive(&mut stream)?;
             let header: RequestHeader = decode(&frame).map_err(|_| io::ErrorKind::InvalidData)?;
+            let op = OpCode::from_wire(header.op);
             let mut body = Vec::new();
-            let answer = match OpCode::from_wire(header.op) {
+            let result = match op {
                 Some(OpCode::CloseSession) => Ok(()),
-                Some(op) => match Request::decode(op, &frame[8..]) {
+                Some(op) => match Request::decode(op, &frame[REQUEST_HEADER_LEN..]) {
                     Some(Ok(request)) => self.answer(&request, &mut Writer::new(&mut body)),
                     _ => Err(Code::Unimplemented),
                 },
                 None => Err(Code::Unimplemented),
             };
-            let err = answer.err().map_or(0, Code::to_i32);
+
+            let reply = ReplyHeader {
+                xid: header.xid,
+                zxid: self.tree.last_zxid().to_wire(),
+                err: result.err().map_or(0, Code::to_i32),
+            };
             send(&mut stream, |writer| {
-                ReplyHeader {
-                    xid: header.xid,
-                    zxid: self.tree.last_zxid().to_wire(),
-                    err,
+                reply.encode(writer);
+                if result.is_ok() {
+                    writer.raw(&body);
                 }
-                .encode(writer);
-                writer.raw(if err == 0 { &body } else { &[] });
             })?;
-            if header.op == OpCode::CloseSession.to_wire() || err == Code::AuthFailed.to_i32() {
+            if op == Some(OpCode::CloseSession) || result == Err(Code::AuthFailed) {
                 return Ok(());
             }
         }
     }
 
+    /// Writes the body of the reply to `request`, or returns the error code.
     fn answer(&mut self, request: &Request<'_>, writer: &mut Writer<'_>) -> Result<(), Code> {
         let schemes = Schemes {
             skip_acl: true,
             ..Schemes::default()
         };
-        let who = [Identity::new("super", "")];
-        let node = |path: &str| self.tree.readable(path, &who, &schemes);
+        let superuser = [Identity::new("super", "")];
+        let node = |path: &str| self.tree.readable(path, &superuser, &schemes);
         let op = request.op();
         match request {
             Request::Auth(packet) => {
-                self.is_authenticated |=
-                    packet.scheme.as_deref() == Some(SCHEME) && packet.auth == Some(self.secret.as_bytes());
-                return if self.is_authenticated {
-                    Ok(())
-                } else {
-                    Err(Code::AuthFailed)
-                };
+                if packet.scheme.as_deref() == Some(SCHEME) && packet.auth == Some(self.secret.as_bytes()) {
+                    self.is_authenticated = true;
+                }
+                if !self.is_authenticated {
+                    return Err(Code::AuthFailed);
+                }
             }
             _ if !self.is_authenticated => return Err(Code::AuthFailed),
             Request::Ping => {}
@@ -223,16 +242,14 @@ impl Connection<'_> {
                 }
             }
             Request::GetAcl(request) => {
-                let (acl, stat) = self.tree.read_acl(&request.path, &who, &schemes)?;
+                let (acl, stat) = self.tree.read_acl(&request.path, &superuser, &schemes)?;
                 encode_acl(&acl, writer);
                 encode_stat(&stat, writer);
             }
             Request::GetAllChildrenNumber(request) => {
                 let count = node(&request.path)?.descendant_count();
-                GetAllChildrenNumberResponse {
-                    total_number: i32::try_from(count).unwrap_or(i32::MAX),
-                }
-                .encode(writer);
+                let total_number = i32::try_from(count).unwrap_or(i32::MAX);
+                GetAllChildrenNumberResponse { total_number }.encode(writer);
             }
             _ if op.is_write() => return Err(Code::NotReadOnly),
             _ => return Err(Code::Unimplemented),

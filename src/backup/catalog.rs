@@ -52,17 +52,18 @@ impl Catalog {
     pub fn read(path: &Path) -> Result<Catalog, DamagedFile> {
         // Resolve `.` and symbolic links, because the timeline's name is needed.
         let is_unnamed = manifest::begun_ms(&file_name(path)).is_none() && path.join(VERSION_DIR).is_dir();
-        let resolved = path.canonicalize().ok().filter(|_| is_unnamed);
+        let resolved = if is_unnamed { path.canonicalize().ok() } else { None };
         let path = resolved.as_deref().unwrap_or(path);
-        let name = file_name(path);
-        let Some(parent) = path.parent().filter(|_| is_timeline(path)) else {
+        if !is_timeline(path) {
             return Catalog::read_all(path);
+        }
+
+        let backup_dir = match path.parent() {
+            Some(parent) if parent != Path::new("") => parent,
+            _ => Path::new("."),
         };
-        let mut catalog = Catalog::read_all(if parent == Path::new("") {
-            Path::new(".")
-        } else {
-            parent
-        })?;
+        let name = file_name(path);
+        let mut catalog = Catalog::read_all(backup_dir)?;
         catalog.timelines.retain(|listing| listing.name == name);
         Ok(catalog)
     }
@@ -84,20 +85,18 @@ impl Catalog {
         if manifest.is_none() && is_marked() && !dir.join(manifest::FILE).exists() {
             manifest_problem = Some("the manifest is missing".to_owned());
         }
+
         let mut records: BTreeMap<_, _> = on_disk.iter().map(|known| (file_name(&known.dir), None)).collect();
-        records.extend(
-            manifest
-                .unwrap_or_default()
-                .0
-                .into_iter()
-                .map(|(name, record)| (name, Some(record))),
-        );
-        let timelines = records
-            .into_iter()
-            .map(|(name, record)| TimelineFiles::read(&dir.join(name), record));
+        for (name, record) in manifest.unwrap_or_default().0 {
+            records.insert(name, Some(record));
+        }
+        let mut timelines = Vec::new();
+        for (name, record) in records {
+            timelines.push(TimelineFiles::read(&dir.join(name), record)?);
+        }
         Ok(Catalog {
             dir: dir.to_owned(),
-            timelines: timelines.collect::<Result<_, _>>()?,
+            timelines,
             manifest_problem,
         })
     }
@@ -115,17 +114,13 @@ impl Catalog {
     /// Fails unless the manifest reliably records where the backup ends.
     pub fn check_extent(&self) -> Result<(), DamagedFile> {
         self.check_manifest()?;
-        let is_unconfirmed = self
-            .timelines
-            .iter()
-            .flat_map(|listing| &listing.record)
-            .any(|record| record.is_unconfirmed);
-        let problem = "the manifest was rebuilt and no backup has succeeded since, so it is unknown whether the backup is complete";
-        if is_unconfirmed {
-            Err(DamagedFile::new(&self.dir.join(manifest::FILE), problem))
-        } else {
-            Ok(())
+        let mut records = self.timelines.iter().filter_map(|listing| listing.record.as_ref());
+        if records.any(|record| record.is_unconfirmed) {
+            let problem = "the manifest was rebuilt and no backup has succeeded since, so it is unknown whether the \
+                           backup is complete";
+            return Err(DamagedFile::new(&self.dir.join(manifest::FILE), problem));
         }
+        Ok(())
     }
 
     /// Returns a manifest with the records of all timelines that have one.
@@ -159,6 +154,7 @@ pub fn read_consistently<T, E: From<DamagedFile>>(
 }
 
 impl TimelineFiles {
+    /// Lists the files of the timeline in `dir`: those on disk, and those that only `record` names.
     pub fn read(dir: &Path, record: Option<TimelineRecord>) -> Result<TimelineFiles, DamagedFile> {
         let name = file_name(dir);
         let files = dir.join(VERSION_DIR);
@@ -201,12 +197,12 @@ impl TimelineFiles {
 
     /// Returns the paths of the timeline's snapshots and logs.
     pub fn files(&self) -> impl Iterator<Item = &PathBuf> {
-        self.snapshots
-            .iter()
-            .map(|file| &file.path)
-            .chain(self.logs.iter().map(|file| &file.path))
+        let snapshots = self.snapshots.iter().map(|file| &file.path);
+        let logs = self.logs.iter().map(|file| &file.path);
+        snapshots.chain(logs)
     }
 
+    /// Returns the zxid of the newest snapshot, or zero if there is none.
     pub fn last_snapshot(&self) -> Zxid {
         self.snapshots.last().map_or(Zxid::ZERO, |snapshot| snapshot.zxid)
     }
@@ -220,16 +216,13 @@ impl BackupFile<SnapshotRecord> {
         };
         let found = self.measure().map_err(|error| DamagedFile::io(&self.path, &error))?;
         if found.len != record.len {
-            return Err(DamagedFile::new(
-                &self.path,
-                format!("it has {} bytes instead of {}", found.len, record.len),
-            ));
+            let problem = format!("it has {} bytes instead of {}", found.len, record.len);
+            return Err(DamagedFile::new(&self.path, problem));
         }
-        if found.crc32 == record.crc32 {
-            Ok(())
-        } else {
-            Err(DamagedFile::new(&self.path, "its checksum is wrong"))
+        if found.crc32 != record.crc32 {
+            return Err(DamagedFile::new(&self.path, "its checksum is wrong"));
         }
+        Ok(())
     }
 
     /// Reads the file and computes a manifest record for it.
@@ -237,7 +230,11 @@ impl BackupFile<SnapshotRecord> {
         let mut file = buffered(&self.path)?;
         let mut hasher = crc32fast::Hasher::new();
         let mut len = 0;
-        while let chunk @ [_, ..] = file.fill_buf()? {
+        loop {
+            let chunk = file.fill_buf()?;
+            if chunk.is_empty() {
+                break;
+            }
             hasher.update(chunk);
             let chunk_len = chunk.len();
             file.consume(chunk_len);
@@ -253,19 +250,20 @@ impl BackupFile<SnapshotRecord> {
     /// Returns when the snapshot was taken, in ms since 1970. Without a record, this is the file's modification time,
     /// which copying can only have made later.
     pub fn taken_ms(&self) -> i64 {
-        let modified = || {
-            File::open(&self.path)
-                .and_then(|file| modified_ms(&file))
-                .unwrap_or(i64::MAX)
-        };
-        self.record.map_or_else(modified, |record| record.taken_ms)
+        if let Some(record) = self.record {
+            return record.taken_ms;
+        }
+        let modified = File::open(&self.path).and_then(|file| modified_ms(&file));
+        modified.unwrap_or(i64::MAX)
     }
 }
 
 fn modified_ms(file: &File) -> io::Result<i64> {
-    Ok(Timestamp::try_from(file.metadata()?.modified()?).map_or(i64::MAX, Timestamp::as_millisecond))
+    let modified = file.metadata()?.modified()?;
+    Ok(Timestamp::try_from(modified).map_or(i64::MAX, Timestamp::as_millisecond))
 }
 
+/// Combines the files in `dir` with the manifest's records, sorted by zxid. A file may be in only one of them.
 fn merge<R>(
     dir: &Path,
     on_disk: io::Result<Vec<(u64, PathBuf)>>,
@@ -277,21 +275,18 @@ fn merge<R>(
     };
     let mut all: BTreeMap<_, _> = on_disk.into_iter().map(|file| (file, None)).collect();
     for (name, record) in recorded {
-        all.insert(
-            (manifest::zxid_of(&name).unwrap_or_default(), dir.join(name)),
-            Some(record),
-        );
+        let zxid = manifest::zxid_of(&name).unwrap_or_default();
+        all.insert((zxid, dir.join(name)), Some(record));
     }
-    Ok(all
-        .into_iter()
-        .map(|((zxid, path), record)| BackupFile {
-            zxid: Zxid::from_u64(zxid),
-            path,
-            record,
-        })
-        .collect())
+    let files = all.into_iter().map(|((zxid, path), record)| BackupFile {
+        zxid: Zxid::from_u64(zxid),
+        path,
+        record,
+    });
+    Ok(files.collect())
 }
 
+/// Returns the last component of `path`, or an empty string if it has none.
 pub fn file_name(path: &Path) -> String {
     path.file_name().unwrap_or_default().to_string_lossy().into_owned()
 }
@@ -313,7 +308,9 @@ pub fn timelines(dir: &Path) -> io::Result<Vec<TimelineDir>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(dir)? {
         let dir = entry?.path();
-        found.extend(manifest::begun_ms(&file_name(&dir)).map(|begun_ms| TimelineDir { dir, begun_ms }));
+        if let Some(begun_ms) = manifest::begun_ms(&file_name(&dir)) {
+            found.push(TimelineDir { dir, begun_ms });
+        }
     }
     found.sort_unstable_by_key(|known| known.begun_ms);
     Ok(found)
@@ -335,7 +332,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let files = dir.path().join("20261221T142233Z").join(VERSION_DIR);
         fs::create_dir_all(&files).unwrap();
-        for name in ["log.1", "log.5", "snapshot.5"].iter() {
+        for name in ["log.1", "log.5", "snapshot.5"] {
             fs::write(files.join(name), "").unwrap();
         }
         let read = |catalog: &Catalog| {

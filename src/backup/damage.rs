@@ -17,6 +17,7 @@ pub struct DamagedFile {
 }
 
 impl DamagedFile {
+    /// Creates the error for `path`. `problem` refers to the file as "it".
     pub(super) fn new(path: &Path, problem: impl ToString) -> DamagedFile {
         DamagedFile {
             path: path.to_owned(),
@@ -24,6 +25,7 @@ impl DamagedFile {
         }
     }
 
+    /// Creates the error for a file that is missing or cannot be read.
     pub(super) fn io(path: &Path, error: &io::Error) -> DamagedFile {
         match error.kind() {
             io::ErrorKind::NotFound => DamagedFile::new(path, "it is missing"),
@@ -45,9 +47,8 @@ impl DamagedFile {
             Some(zxid) => format!("the last intact state: {}", restore_command(timeline, zxid)),
             None => "a state that does not need it (`ringkeeper verify` lists the intact timelines)".to_owned(),
         };
-        self.with_note(&format!(
-            "Replace it from another copy of the backup, or restore {otherwise}"
-        ))
+        let advice = format!("Replace it from another copy of the backup, or restore {otherwise}");
+        self.with_note(&advice)
     }
 }
 
@@ -56,6 +57,7 @@ pub(super) fn restore_command(timeline: &Path, zxid: Zxid) -> String {
     format!("`ringkeeper restore --at {zxid} {} zoo.cfg`", quoted(timeline))
 }
 
+/// Converts damage to an I/O error of the kind `InvalidData`.
 pub(super) fn invalid(broken: DamagedFile) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, broken)
 }

@@ -16,6 +16,7 @@ use tree::txn::TxnOp;
 
 use crate::catalog::TimelineFiles;
 use crate::log_reader::LogReader;
+use crate::timeline::compression_suffix;
 
 /// The zxid and time of the transaction that created a znode.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,13 +31,11 @@ pub fn classify(listing: &TimelineFiles, earlier: &[TimelineFiles]) -> String {
     let Some(previous) = earlier.last() else {
         return String::new();
     };
-    let oldest = listing
-        .snapshots
-        .first()
-        .and_then(|snapshot| oldest_node(&snapshot.path).ok()?);
-    let parent = oldest.and_then(|oldest| earlier.iter().rfind(|other| contains(other, oldest)));
-    if let Some(parent) = parent.or_else(|| is_empty(previous).then_some(previous)) {
+    if let Some(parent) = find_parent(listing, earlier) {
         return parent.history().to_owned();
+    }
+    if is_empty(previous) {
+        return previous.history().to_owned();
     }
     tracing::warn!(
         "the data in {} shares no node with the earlier backups: the server may have lost its data, or belong to \
@@ -47,43 +46,51 @@ pub fn classify(listing: &TimelineFiles, earlier: &[TimelineFiles]) -> String {
     listing.name.clone()
 }
 
-/// Returns whether a timeline contains the creation `wanted`, in a snapshot or in its log.
-fn contains(listing: &TimelineFiles, wanted: Creation) -> bool {
-    let in_snapshot = |path: &Path| {
-        let mut is_found = false;
-        _ = visit_nodes(path, |creation| is_found |= creation == wanted);
-        is_found
+/// Returns the newest of the `earlier` timelines that contains the oldest znode of `listing`.
+fn find_parent<'t>(listing: &TimelineFiles, earlier: &'t [TimelineFiles]) -> Option<&'t TimelineFiles> {
+    let snapshot = listing.snapshots.first()?;
+    let Ok(Some(oldest)) = oldest_node(&snapshot.path) else {
+        return None;
     };
-    let in_log = |index| {
-        let mut reader = LogReader::at_file(listing, index);
-        let mut txns = std::iter::from_fn(|| reader.next_txn().ok()?);
-        let txn = txns.find(|txn| txn.zxid.to_wire() >= wanted.zxid);
-        txn.is_some_and(|txn| {
-            Creation {
-                zxid: txn.zxid.to_wire(),
-                time: txn.time,
-            } == wanted
-        })
-    };
-    // A znode that outlived the timeline is in the first snapshot after its creation.
-    let snapshot = listing
-        .snapshots
+    earlier
         .iter()
-        .find(|snapshot| snapshot.zxid.to_wire() >= wanted.zxid);
-    snapshot.is_some_and(|snapshot| in_snapshot(&snapshot.path))
-        || listing
-            .logs
-            .iter()
-            .rposition(|log| log.zxid.to_wire() <= wanted.zxid)
-            .is_some_and(in_log)
+        .rfind(|candidate| snapshot_contains(candidate, oldest) || log_contains(candidate, oldest))
+}
+
+/// Returns whether the first snapshot after the creation `wanted` contains it. That holds for every znode that outlived
+/// the timeline.
+fn snapshot_contains(listing: &TimelineFiles, wanted: Creation) -> bool {
+    let mut snapshots = listing.snapshots.iter();
+    let Some(snapshot) = snapshots.find(|snapshot| snapshot.zxid.to_wire() >= wanted.zxid) else {
+        return false;
+    };
+    let mut is_found = false;
+    _ = visit_nodes(&snapshot.path, |creation| is_found |= creation == wanted);
+    is_found
+}
+
+/// Returns whether the timeline's log has a transaction with the zxid and time of `wanted`.
+fn log_contains(listing: &TimelineFiles, wanted: Creation) -> bool {
+    let Some(index) = listing.logs.iter().rposition(|log| log.zxid.to_wire() <= wanted.zxid) else {
+        return false;
+    };
+    let mut reader = LogReader::at_file(listing, index);
+    while let Ok(Some(txn)) = reader.next_txn() {
+        let zxid = txn.zxid.to_wire();
+        if zxid >= wanted.zxid {
+            return zxid == wanted.zxid && txn.time == wanted.time;
+        }
+    }
+    false
 }
 
 /// Returns whether a timeline is known to end without any persistent znode.
 fn is_empty(listing: &TimelineFiles) -> bool {
     let mut reader = LogReader::after(listing, listing.last_snapshot());
     loop {
-        match reader.next_txn().map(|txn| txn.map(|txn| txn.op)) {
-            Ok(Some(TxnOp::Create(_) | TxnOp::Multi(_))) | Err(_) => return false,
+        match reader.next_txn() {
+            Ok(Some(txn)) if matches!(txn.op, TxnOp::Create(_) | TxnOp::Multi(_)) => return false,
+            Err(_) => return false,
             Ok(Some(_)) => {}
             Ok(None) => break,
         }
@@ -94,21 +101,21 @@ fn is_empty(listing: &TimelineFiles) -> bool {
         .is_some_and(|snapshot| matches!(oldest_node(&snapshot.path), Ok(None)))
 }
 
+/// Returns the earliest creation among the znodes that [`visit_nodes`] visits.
 fn oldest_node(snapshot: &Path) -> Result<Option<Creation>, FileError> {
     let mut oldest: Option<Creation> = None;
     visit_nodes(snapshot, |creation| {
-        oldest = Some(oldest.map_or(creation, |known| known.min(creation)))
+        if oldest.is_none_or(|known| creation < known) {
+            oldest = Some(creation);
+        }
     })?;
     Ok(oldest)
 }
 
 /// Visits the znodes of a snapshot, except ephemeral ones and those that every server starts with.
 fn visit_nodes(snapshot: &Path, mut visit: impl FnMut(Creation)) -> Result<(), FileError> {
-    let ending = snapshot
-        .extension()
-        .map(|ending| format!(".{}", ending.display()))
-        .unwrap_or_default();
-    read_snapshot(open(snapshot, &ending)?, |item| {
+    let file = open(snapshot, &compression_suffix(snapshot))?;
+    read_snapshot(file, |item| {
         // Containers and TTL nodes have a negative owner.
         if let Item::Node { stat, .. } = item
             && stat.czxid > 0
@@ -120,6 +127,6 @@ fn visit_nodes(snapshot: &Path, mut visit: impl FnMut(Creation)) -> Result<(), F
             });
         }
         Ok(())
-    })
-    .map(drop)
+    })?;
+    Ok(())
 }

@@ -18,7 +18,7 @@ use crate::catalog::{BackupFile, TimelineFiles};
 use crate::damage::DamagedFile;
 use crate::manifest::{DAMAGED, LogRecord};
 use crate::timeline::buffered;
-use crate::torn_write::is_torn_write;
+use crate::torn_write::{ExpectedLen, is_torn_write};
 
 /// Reads the log files of a timeline as one sequence of transactions.
 pub struct LogReader<'l> {
@@ -36,20 +36,28 @@ pub struct LogReader<'l> {
     pub is_torn: bool,
 }
 
+/// A position in a timeline's log. After an error, this is where the damage starts.
+pub struct LogPosition {
+    /// The index of the file.
+    pub index: usize,
+    /// Number of bytes at the start of that file that are known to be intact.
+    pub intact_len: u64,
+}
+
+/// The log file that is being read.
 struct OpenLog {
     /// Stops at `len`, even if a running backup appends more.
     entries: LogFile<Take<BufReader<File>>>,
     len: u64,
+    /// The last transaction that was read from this file, or zero.
     last: Zxid,
 }
 
 impl<'l> LogReader<'l> {
     /// Reads the transactions after `base`, starting with the file that holds the first of them.
     pub fn after(listing: &'l TimelineFiles, base: Zxid) -> LogReader<'l> {
-        let index = listing
-            .logs
-            .iter()
-            .rposition(|log| log.zxid.to_u64() <= base.to_u64().saturating_add(1));
+        let next = base.to_u64().saturating_add(1);
+        let index = listing.logs.iter().rposition(|log| log.zxid.to_u64() <= next);
         LogReader::from_file(listing, index.unwrap_or(0), base)
     }
 
@@ -72,10 +80,12 @@ impl<'l> LogReader<'l> {
         LogReader::from_file(listing, index, Zxid::from_u64(first.saturating_sub(1)))
     }
 
-    /// Returns the index of the current file and the number of its intact bytes. After an error, this is where the
-    /// damage starts.
-    pub fn position(&self) -> (usize, u64) {
-        (self.index, self.intact_len)
+    /// Returns how far the log has been read.
+    pub fn position(&self) -> LogPosition {
+        LogPosition {
+            index: self.index,
+            intact_len: self.intact_len,
+        }
     }
 
     /// Returns the zxid of the last transaction that was read.
@@ -90,7 +100,11 @@ impl<'l> LogReader<'l> {
             match self.read_from(log)? {
                 Some(txn) if txn.zxid <= self.base => {}
                 Some(txn) => return Ok(Some(txn)),
-                None => (self.index, self.file, self.intact_len) = (self.index + 1, None, 0),
+                None => {
+                    self.index += 1;
+                    self.file = None;
+                    self.intact_len = 0;
+                }
             }
         }
         let reached = self.last.max(self.listing.last_snapshot());
@@ -108,6 +122,7 @@ impl<'l> LogReader<'l> {
         Ok(())
     }
 
+    /// Returns the next transaction of `log`, which is the current file, or `None` at its end.
     fn read_from(&mut self, log: &BackupFile<LogRecord>) -> Result<Option<Txn>, DamagedFile> {
         let broken = |error| match error {
             FileError::Io(error) => DamagedFile::io(&log.path, &error),
@@ -124,26 +139,27 @@ impl<'l> LogReader<'l> {
                 Err(error) => return Err(broken(error)),
             },
         };
+
         let Some(bytes) = file.entries.next_entry().map_err(broken)? else {
             let end = file.entries.end();
             let len = file.len;
             let last = file.last;
-            return self.check_end(log, end, len, last).map(|()| None);
+            self.check_end(log, end, len, last)?;
+            return Ok(None);
         };
         let txn = txn::decode(bytes, None).map_err(|error| broken(error.into()))?;
-        if txn.zxid
-            <= file
-                .last
-                .max(if self.last > self.base { self.last } else { Zxid::ZERO })
-        {
-            return Err(DamagedFile::new(
-                &log.path,
-                format!("transaction {} is out of order", txn.zxid),
-            ));
+
+        // Files may overlap up to `base`.
+        let last_returned = if self.last > self.base { self.last } else { Zxid::ZERO };
+        if txn.zxid <= file.last.max(last_returned) {
+            let problem = format!("transaction {} is out of order", txn.zxid);
+            return Err(DamagedFile::new(&log.path, problem));
         }
         file.last = txn.zxid;
         let end = file.entries.end();
-        if txn.zxid.epoch() == self.last.epoch() && txn.zxid.to_u64() > self.last.to_u64().saturating_add(1) {
+        let expected = self.last.to_u64().saturating_add(1);
+        let has_gap = txn.zxid.epoch() == self.last.epoch() && txn.zxid.to_u64() > expected;
+        if has_gap {
             return Err(missing(self.listing, self.last, txn.zxid));
         }
         self.last = self.last.max(txn.zxid);
@@ -158,14 +174,19 @@ impl<'l> LogReader<'l> {
         match log.record {
             Some(record) if len < record.len => broken(format!("it has {len} bytes instead of {}", record.len)),
             Some(record) if end < record.len => damaged(),
-            Some(record) if last.to_u64() < record.last_zxid => broken(format!(
-                "it ends with {last} instead of {}",
-                Zxid::from_u64(record.last_zxid)
-            )),
+            Some(record) if last.to_u64() < record.last_zxid => {
+                let recorded = Zxid::from_u64(record.last_zxid);
+                broken(format!("it ends with {last} instead of {recorded}"))
+            }
             _ if end == len => Ok(()),
             record => {
-                let is_torn = is_torn_write(&log.path, end, len, record.is_none());
-                self.is_torn = is_torn.map_err(|error| DamagedFile::io(&log.path, &error))? && self.is_last_file();
+                let expected_len = match record {
+                    Some(_) => ExpectedLen::Known,
+                    None => ExpectedLen::Unknown,
+                };
+                let is_torn = is_torn_write(&log.path, end, len, expected_len)
+                    .map_err(|error| DamagedFile::io(&log.path, &error))?;
+                self.is_torn = is_torn && self.is_last_file();
                 if self.is_torn { Ok(()) } else { damaged() }
             }
         }
@@ -181,8 +202,8 @@ impl<'l> LogReader<'l> {
         let path = self.listing.logs.last().map_or(&self.listing.dir, |log| &log.path);
         let damaged = self.listing.dir.with_file_name(DAMAGED);
         let problem = format!(
-            "the log ends with {}, but the backup had reached {recorded}. The rest was missing or was set aside in {}, and \
-             `ringkeeper backup` has not fetched it again yet",
+            "the log ends with {}, but the backup had reached {recorded}. The rest was missing or was set aside in \
+             {}, and `ringkeeper backup` has not fetched it again yet",
             self.last,
             damaged.display()
         );
@@ -211,22 +232,25 @@ impl OpenLog {
 
 /// Returns the newest zxid of a timeline. Damage is not reported here, but when that state is read.
 pub fn end_of(listing: &TimelineFiles) -> Zxid {
-    let is_recorded = |log: &BackupFile<LogRecord>| {
-        log.record
-            .is_some_and(|record| fs::metadata(&log.path).map_or(true, |file| file.len() <= record.len))
-    };
-    let unrecorded = (0..listing.logs.len())
-        .rev()
-        .take_while(|&index| !is_recorded(&listing.logs[index]));
-    let last_of = |index| {
+    for (index, log) in listing.logs.iter().enumerate().rev() {
+        if is_fully_recorded(log) {
+            break;
+        }
         let mut reader = LogReader::at_file(listing, index);
         let has_entries = matches!(reader.next_txn(), Ok(Some(_)));
         _ = reader.finish();
-        has_entries.then(|| reader.last())
+        if has_entries {
+            return reader.last().max(listing.recorded_end());
+        }
+    }
+    listing.recorded_end()
+}
+
+/// Returns whether `log` has a record, and has not grown beyond it.
+fn is_fully_recorded(log: &BackupFile<LogRecord>) -> bool {
+    let Some(record) = log.record else {
+        return false;
     };
-    unrecorded
-        .into_iter()
-        .find_map(last_of)
-        .unwrap_or_default()
-        .max(listing.recorded_end())
+    let has_grown = fs::metadata(&log.path).is_ok_and(|file| file.len() > record.len);
+    !has_grown
 }

@@ -54,10 +54,12 @@ pub(super) struct TimelineRecord {
     pub logs: BTreeMap<String, LogRecord>,
 }
 
+/// The manifest's entry for a snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct SnapshotRecord {
     pub len: u64,
     pub crc32: u32,
+    /// When the snapshot was taken, in ms since 1970.
     pub taken_ms: i64,
 }
 
@@ -105,28 +107,24 @@ impl Manifest {
 
     fn decode(bytes: &[u8]) -> Result<Manifest, ManifestError> {
         let damaged = |problem: &str| ManifestError::Damaged(problem.to_owned());
-        let (version, crc32, body) = split(bytes).ok_or_else(|| damaged("it has no valid header"))?;
+        let (Header { version, crc32 }, body) = split_header(bytes).ok_or_else(|| damaged("it has no valid header"))?;
         if checksum(version, body) != crc32 {
             return Err(damaged("its checksum is wrong"));
         }
         if version != VERSION {
             return Err(ManifestError::Unsupported(version));
         }
-        let manifest = Manifest(serde_json::from_str(body).map_err(|error| damaged(&error.to_string()))?);
+
+        let records = serde_json::from_str(body).map_err(|error| damaged(&error.to_string()))?;
+        let manifest = Manifest(records);
         // Validate the names, because they are used as paths that pruning deletes.
-        let is_valid = |(name, record): (&String, &TimelineRecord)| {
-            begun_ms(name).is_some()
-                && record
-                    .snapshots
-                    .keys()
-                    .chain(record.logs.keys())
-                    .all(|file| zxid_of(file).is_some())
-        };
-        if manifest.0.iter().all(is_valid) {
-            Ok(manifest)
-        } else {
-            Err(damaged("it lists an invalid name"))
+        for (name, record) in &manifest.0 {
+            let mut files = record.snapshots.keys().chain(record.logs.keys());
+            if begun_ms(name).is_none() || files.any(|file| zxid_of(file).is_none()) {
+                return Err(damaged("it lists an invalid name"));
+            }
         }
+        Ok(manifest)
     }
 }
 
@@ -134,10 +132,8 @@ impl TimelineRecord {
     /// Returns the newest zxid in the recorded files. It is below `last_zxid` after a damaged file has been set aside.
     pub fn last_in_files(&self) -> u64 {
         let snapshots = self.snapshots.keys().filter_map(|name| zxid_of(name));
-        snapshots
-            .chain(self.logs.values().map(|log| log.last_zxid))
-            .max()
-            .unwrap_or(0)
+        let logs = self.logs.values().map(|log| log.last_zxid);
+        snapshots.chain(logs).max().unwrap_or(0)
     }
 
     /// Lowers `last_zxid` to the end of the recorded files, accepting the loss of any later transactions.
@@ -149,10 +145,21 @@ impl TimelineRecord {
     }
 }
 
-fn split(bytes: &[u8]) -> Option<(u32, u32, &str)> {
-    let (header, body) = str::from_utf8(bytes).ok()?.split_once('\n')?;
-    let (version, crc32) = header.strip_prefix(MAGIC)?.strip_prefix(' ')?.split_once(' ')?;
-    Some((version.parse().ok()?, u32::from_str_radix(crc32, 16).ok()?, body))
+/// The first line of a manifest.
+struct Header {
+    version: u32,
+    crc32: u32,
+}
+
+/// Parses the first line, and returns it with the rest.
+fn split_header(bytes: &[u8]) -> Option<(Header, &str)> {
+    let (line, body) = str::from_utf8(bytes).ok()?.split_once('\n')?;
+    let (version, crc32) = line.strip_prefix(MAGIC)?.strip_prefix(' ')?.split_once(' ')?;
+    let header = Header {
+        version: version.parse().ok()?,
+        crc32: u32::from_str_radix(crc32, 16).ok()?,
+    };
+    Some((header, body))
 }
 
 /// The checksum also covers the version, so that damage is not mistaken for a newer format.
@@ -164,16 +171,17 @@ fn checksum(version: u32, body: &str) -> u32 {
 
 /// Returns when the timeline with this name began, or `None` if `name` is not a timeline name.
 pub(super) fn begun_ms(name: &str) -> Option<i64> {
-    let begun = DateTime::strptime(TIMELINE_NAME, name)
-        .ok()?
-        .to_zoned(TimeZone::UTC)
-        .ok()?;
+    let civil = DateTime::strptime(TIMELINE_NAME, name).ok()?;
+    let begun = civil.to_zoned(TimeZone::UTC).ok()?;
     Some(begun.timestamp().as_millisecond())
 }
 
 /// Parses the zxid in the name of a snapshot or log file.
 pub(super) fn zxid_of(file: &str) -> Option<u64> {
-    let zxid = file.split('.').nth(1).filter(|_| !file.contains('/'))?;
+    if file.contains('/') {
+        return None;
+    }
+    let zxid = file.split('.').nth(1)?;
     u64::from_str_radix(zxid, 16).ok()
 }
 
@@ -195,17 +203,12 @@ mod tests {
 
     fn with_log(name: &str) -> Manifest {
         let logs = [(name.to_owned(), LogRecord { len: 100, last_zxid: 9 })].into();
-        Manifest(
-            [(
-                "20261221T142233Z".to_owned(),
-                TimelineRecord {
-                    last_zxid: 9,
-                    logs,
-                    ..TimelineRecord::default()
-                },
-            )]
-            .into(),
-        )
+        let record = TimelineRecord {
+            last_zxid: 9,
+            logs,
+            ..TimelineRecord::default()
+        };
+        Manifest([("20261221T142233Z".to_owned(), record)].into())
     }
 
     #[test]
@@ -226,10 +229,10 @@ mod tests {
     #[test]
     fn newer_formats_and_paths_outside_the_backup_are_refused() {
         let newer = format!("{MAGIC} 2 {:08x}\n{{}}", checksum(2, "{}"));
-        assert!(matches!(
-            Manifest::decode(newer.as_bytes()),
-            Err(ManifestError::Unsupported(2))
-        ));
-        assert!(Manifest::decode(with_log("log.5./../../x").encode().as_bytes()).is_err());
+        let decoded = Manifest::decode(newer.as_bytes());
+        assert!(matches!(decoded, Err(ManifestError::Unsupported(2))));
+
+        let escaping = with_log("log.5./../../x").encode();
+        assert!(Manifest::decode(escaping.as_bytes()).is_err());
     }
 }

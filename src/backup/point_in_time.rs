@@ -40,13 +40,18 @@ impl FromStr for PointInTime {
             let zxid = u64::from_str_radix(zxid, 16).map_err(|_| format!("{text:?} is not a zxid"))?;
             return Ok(PointInTime::Zxid(Zxid::from_u64(zxid)));
         }
-        time(text).map(|time| PointInTime::Time(time.as_millisecond())).ok_or_else(|| {
-            format!("{text:?} is not a zxid (0x50000001a), a time (2026-12-21T14:00 or 2026-12-21T13:00Z), an age (90m) or newest")
-        })
+        match parse_time(text) {
+            Some(time) => Ok(PointInTime::Time(time.as_millisecond())),
+            None => Err(format!(
+                "{text:?} is not a zxid (0x50000001a), a time (2026-12-21T14:00 or 2026-12-21T13:00Z), an age (90m) \
+                 or newest"
+            )),
+        }
     }
 }
 
-fn time(text: &str) -> Option<Timestamp> {
+/// Parses a time with an offset, a local time, or an age.
+fn parse_time(text: &str) -> Option<Timestamp> {
     if let Ok(time) = text.parse::<Timestamp>() {
         return Some(time);
     }
@@ -58,11 +63,11 @@ fn time(text: &str) -> Option<Timestamp> {
 
 /// Returns the current time minus `age`, or `None` if `age` is negative or out of range.
 pub fn time_ago(age: Span) -> Option<Timestamp> {
-    let is_past = !age.is_negative();
-    is_past
-        .then(|| Zoned::now().checked_sub(age).ok())
-        .flatten()
-        .map(|time| time.timestamp())
+    if age.is_negative() {
+        return None;
+    }
+    let time = Zoned::now().checked_sub(age).ok()?;
+    Some(time.timestamp())
 }
 
 /// Formats a time in the local time zone.
@@ -156,16 +161,16 @@ pub(super) fn locate(catalog: &Catalog, moment: PointInTime) -> Result<(&Timelin
     }
 }
 
+/// Returns the timeline that contains `zxid`, or the newest of several.
 fn locate_zxid(timelines: &[TimelineFiles], zxid: Zxid) -> Result<&TimelineFiles, FindError> {
     let first = |listing: &TimelineFiles| listing.snapshots.first().map_or(Zxid::MAX, |snapshot| snapshot.zxid);
+    // The timelines that end before `zxid`, as their end and index, and those that span it, newest first.
     let mut earlier = Vec::new();
     let mut spanning = Vec::new();
-    for (index, listing) in timelines
-        .iter()
-        .enumerate()
-        .rev()
-        .filter(|(_, listing)| first(listing) <= zxid)
-    {
+    for (index, listing) in timelines.iter().enumerate().rev() {
+        if first(listing) > zxid {
+            continue;
+        }
         let end = end_of(listing);
         if zxid <= end {
             spanning.push(listing);
@@ -179,16 +184,17 @@ fn locate_zxid(timelines: &[TimelineFiles], zxid: Zxid) -> Result<&TimelineFiles
         [newest, ..] => return Ok(choose_timeline(&spanning, zxid).unwrap_or(newest)),
     }
     match earlier.into_iter().max() {
-        None => Err(FindError::Before(
-            timelines.iter().map(first).min().unwrap_or_default().to_string(),
-        )),
+        None => {
+            let start = timelines.iter().map(first).min().unwrap_or_default();
+            Err(FindError::Before(start.to_string()))
+        }
         Some((end, index)) if index + 1 == timelines.len() => Err(FindError::Behind(end)),
         Some((_, index)) => Err(uncovered(timelines, index, &zxid.to_string())),
     }
 }
 
-/// Returns the first of `timelines` that has this state. The timeline of a restored server spans the zxids that the restore
-/// has discarded, but lacks them.
+/// Returns the first of `timelines` that has this state. The timeline of a restored server spans the zxids that the
+/// restore has discarded, but lacks them.
 fn choose_timeline<'t>(timelines: &[&'t TimelineFiles], zxid: Zxid) -> Option<&'t TimelineFiles> {
     let mut matching = timelines.iter().filter(|listing| may_contain(listing, zxid));
     let listing = matching.next()?;
@@ -210,23 +216,24 @@ fn may_contain(listing: &TimelineFiles, zxid: Zxid) -> bool {
     }
     // A zxid with counter 0 marks the start of an epoch, and has no transaction.
     let matches = |next: Zxid| next == zxid || (zxid.counter() == 0 && next.epoch() == zxid.epoch());
-    match LogReader::after(listing, Zxid::from_u64(zxid.to_u64().saturating_sub(1))).next_txn() {
+    let previous = Zxid::from_u64(zxid.to_u64().saturating_sub(1));
+    match LogReader::after(listing, previous).next_txn() {
         Ok(txn) => txn.is_some_and(|txn| matches(txn.zxid)),
         Err(_) => true,
     }
 }
 
+/// Returns the timeline that covers `time`, and its last transaction at or before that time.
 fn locate_time(timelines: &[TimelineFiles], time: i64) -> Result<(&TimelineFiles, Zxid), FindError> {
     let begun = timelines.partition_point(|listing| listing.begun_ms <= time);
     // Also try the neighboring timelines: names are rounded to seconds and come from another clock, and a first
     // snapshot can be older than its timeline.
     let candidates = [begun.checked_sub(1), begun.checked_sub(2), Some(begun)];
     let mut damage = None;
-    for listing in candidates
-        .into_iter()
-        .flatten()
-        .filter_map(|index| timelines.get(index))
-    {
+    for index in candidates.into_iter().flatten() {
+        let Some(listing) = timelines.get(index) else {
+            continue;
+        };
         match state_at(listing, time) {
             Ok(Some(upto)) => return Ok((listing, upto)),
             Ok(None) => {}
@@ -236,6 +243,8 @@ fn locate_time(timelines: &[TimelineFiles], time: i64) -> Result<(&TimelineFiles
     if let Some(broken) = damage {
         return Err(broken.into());
     }
+
+    // No timeline covers the time: it is either in a gap, or before the first one.
     let taken_ms = |listing: &TimelineFiles| listing.snapshots.first().map_or(listing.begun_ms, BackupFile::taken_ms);
     let has_started = |listing: &TimelineFiles| {
         taken_ms(listing) <= time || complete_until(listing).is_some_and(|until| until < time)
@@ -249,7 +258,7 @@ fn locate_time(timelines: &[TimelineFiles], time: i64) -> Result<(&TimelineFiles
 /// Returns the error for a point after the end of the timeline at `index`.
 fn uncovered(timelines: &[TimelineFiles], index: usize, moment: &str) -> FindError {
     let listing = &timelines[index];
-    let end = end_of(&timelines[index]);
+    let end = end_of(listing);
     let place = match timelines.get(index + 1) {
         Some(next) => format!("in a gap of the backup, before the timeline {}", next.name),
         None => "after the end of the backup".to_owned(),
@@ -274,7 +283,9 @@ fn state_at(listing: &TimelineFiles, time: i64) -> Result<Option<Zxid>, DamagedF
     let first = listing.first_snapshot().map_err(|broken| advised(broken, None))?;
     let starts_in_time =
         |&index: &usize| matches!(LogReader::at_file(listing, index).next_txn(), Ok(Some(txn)) if txn.time <= time);
-    let mut reader = LogReader::at_file(listing, (0..listing.logs.len()).rfind(starts_in_time).unwrap_or(0));
+    let first_log = (0..listing.logs.len()).rfind(starts_in_time).unwrap_or(0);
+
+    let mut reader = LogReader::at_file(listing, first_log);
     let mut upto = (first.taken_ms() <= time).then_some(first.zxid);
     let mut known_until = None;
     while let Some(txn) = reader.next_txn().map_err(|broken| advised(broken, upto))? {
@@ -288,9 +299,9 @@ fn state_at(listing: &TimelineFiles, time: i64) -> Result<Option<Zxid>, DamagedF
             known_until = Some(txn.time);
         }
     }
-    let is_covered = known_until
-        .max(complete_until(listing))
-        .is_some_and(|until| time <= until);
+
+    let covered_until = known_until.max(complete_until(listing));
+    let is_covered = covered_until.is_some_and(|until| time <= until);
     Ok(upto.filter(|upto| is_covered && *upto >= listing.recorded_end()))
 }
 

@@ -5,6 +5,9 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::Path;
 
+/// The permission bits of the group and of others.
+const SHARED_BITS: u32 = 0o077;
+
 /// Creates a file, or truncates an existing one.
 pub fn create_file(path: &Path) -> io::Result<File> {
     OpenOptions::new()
@@ -25,9 +28,10 @@ pub fn restrict(path: &Path) {
     let Ok(mode) = fs::metadata(path).map(|metadata| metadata.permissions().mode()) else {
         return;
     };
-    if mode & 0o077 != 0
-        && let Err(error) = fs::set_permissions(path, Permissions::from_mode(mode & !0o077))
-    {
+    if mode & SHARED_BITS == 0 {
+        return;
+    }
+    if let Err(error) = fs::set_permissions(path, Permissions::from_mode(mode & !SHARED_BITS)) {
         tracing::warn!(
             "other users may be able to read {}: cannot change its mode: {error}",
             path.display()

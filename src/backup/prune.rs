@@ -8,6 +8,7 @@ use std::{fs, io};
 
 use crate::catalog::{Catalog, TimelineFiles, file_name};
 use crate::damage::invalid;
+use crate::manifest::Manifest;
 use crate::repair::check_last_state;
 use crate::timeline::clear_receiving;
 
@@ -15,66 +16,100 @@ use crate::timeline::clear_receiving;
 pub fn prune(root: &Path, horizon_ms: i64) -> io::Result<Vec<PathBuf>> {
     let catalog = Catalog::read_all(root).map_err(invalid)?;
     catalog.check_manifest().map_err(invalid)?;
-    // The history of a timeline is unknown until it is recorded.
-    let is_classified = |newest: &&TimelineFiles| newest.record.is_some() || catalog.timelines.len() == 1;
-    let Some(newest) = catalog.timelines.last().filter(is_classified) else {
+    let Some(newest) = catalog.timelines.last() else {
         return Ok(Vec::new());
     };
-    let mut manifest = catalog.manifest();
-    // A timeline expires only when the next one began before the horizon. Until then, its last state is the latest
-    // known one.
-    let expired = catalog
-        .timelines
-        .partition_point(|listing| listing.begun_ms <= horizon_ms)
-        .saturating_sub(1);
-    let (timelines, kept) = catalog.timelines.split_at(expired);
-    // If the histories differ or zxids went backwards, the newer timeline may come from a server that lost its data.
-    let is_replaced =
-        |old: &&TimelineFiles| old.history() == newest.history() && old.recorded_end() <= newest.recorded_end();
-    let timelines: Vec<&TimelineFiles> = timelines.iter().filter(is_replaced).collect();
-    let files = expired_files(&kept[0], horizon_ms);
-    if timelines.is_empty() && files.is_empty() {
-        return Ok(files);
+    // The history of a timeline is unknown until it is recorded.
+    if newest.record.is_none() && catalog.timelines.len() > 1 {
+        return Ok(Vec::new());
+    }
+
+    let expired = Expired::find(&catalog.timelines, newest, horizon_ms);
+    if expired.timelines.is_empty() && expired.files.is_empty() {
+        return Ok(Vec::new());
     }
     check_last_state(newest).map_err(|broken| invalid(broken.with_note("No older files were removed")))?;
-    for listing in timelines.iter() {
-        _ = manifest.0.remove(&listing.name);
-    }
-    if let Some(record) = manifest.0.get_mut(&kept[0].name) {
-        for name in files.iter().map(|path| file_name(path)) {
-            record.snapshots.remove(&name);
-            record.logs.remove(&name);
-        }
-    }
+
+    let mut manifest = catalog.manifest();
+    expired.unrecord(&mut manifest);
     // An interrupted prune leaves unlisted files, which the next run records and prunes again.
     let written = if manifest == catalog.manifest() {
         Ok(())
     } else {
         manifest.write(root)
     };
-    // On a full disk, the files must be deleted first. If that is interrupted, they are reported as missing until the
-    // next prune.
-    let is_deferred = written.as_ref().is_err_and(is_full);
-    if !is_deferred {
-        written?;
+    match written {
+        Ok(()) => expired.delete(root)?,
+        // On a full disk, the files must be deleted first. If that is interrupted, they are reported as missing until
+        // the next prune.
+        Err(error) if is_full(&error) => {
+            expired.delete(root)?;
+            manifest.write(root)?;
+        }
+        Err(error) => return Err(error),
     }
-    for listing in timelines.iter().filter(|listing| listing.dir.exists()) {
-        // Rename first, so that a partly deleted timeline never has a valid name.
-        fs::rename(&listing.dir, clear_receiving(root)?)?;
-        clear_receiving(root)?;
+    Ok(expired.into_paths())
+}
+
+/// The parts of a backup that no state after the horizon needs.
+struct Expired<'c> {
+    timelines: Vec<&'c TimelineFiles>,
+    /// The timeline that was current at the horizon, or the first one.
+    oldest_kept: &'c TimelineFiles,
+    /// Files of `oldest_kept`.
+    files: Vec<PathBuf>,
+}
+
+impl<'c> Expired<'c> {
+    /// Selects the expired parts of `timelines`, of which `newest` is the last.
+    fn find(timelines: &'c [TimelineFiles], newest: &TimelineFiles, horizon_ms: i64) -> Expired<'c> {
+        // A timeline expires only when the next one began before the horizon. Until then, its last state is the latest
+        // known one.
+        let begun_count = timelines.partition_point(|listing| listing.begun_ms <= horizon_ms);
+        let (older, kept) = timelines.split_at(begun_count.saturating_sub(1));
+        // If the histories differ or zxids went backwards, the newer timeline may come from a server that lost its
+        // data.
+        let is_replaced =
+            |old: &&TimelineFiles| old.history() == newest.history() && old.recorded_end() <= newest.recorded_end();
+        Expired {
+            timelines: older.iter().filter(is_replaced).collect(),
+            oldest_kept: &kept[0],
+            files: expired_files(&kept[0], horizon_ms),
+        }
     }
-    files
-        .iter()
-        .filter(|path| path.exists())
-        .try_for_each(fs::remove_file)?;
-    if is_deferred {
-        manifest.write(root)?;
+
+    /// Removes the records of the expired parts.
+    fn unrecord(&self, manifest: &mut Manifest) {
+        for listing in &self.timelines {
+            manifest.0.remove(&listing.name);
+        }
+        if let Some(record) = manifest.0.get_mut(&self.oldest_kept.name) {
+            for path in &self.files {
+                let name = file_name(path);
+                record.snapshots.remove(&name);
+                record.logs.remove(&name);
+            }
+        }
     }
-    Ok(timelines
-        .iter()
-        .map(|listing| listing.dir.clone())
-        .chain(files)
-        .collect())
+
+    /// Deletes those expired parts that still exist in the backup directory `root`.
+    fn delete(&self, root: &Path) -> io::Result<()> {
+        for listing in self.timelines.iter().filter(|listing| listing.dir.exists()) {
+            // Rename first, so that a partly deleted timeline never has a valid name.
+            let temporary = clear_receiving(root)?;
+            fs::rename(&listing.dir, temporary)?;
+            clear_receiving(root)?;
+        }
+        for path in self.files.iter().filter(|path| path.exists()) {
+            fs::remove_file(path)?;
+        }
+        Ok(())
+    }
+
+    fn into_paths(self) -> Vec<PathBuf> {
+        let dirs = self.timelines.iter().map(|listing| listing.dir.clone());
+        dirs.chain(self.files).collect()
+    }
 }
 
 /// Returns whether a write failed for lack of space.
@@ -90,19 +125,19 @@ fn expired_files(listing: &TimelineFiles, horizon_ms: i64) -> Vec<PathBuf> {
         snapshot.taken_ms() <= horizon_ms && snapshot.check().is_ok()
     };
     let base = (1..listing.snapshots.len()).rfind(is_base).unwrap_or(0);
-    let Some(begins) = listing.snapshots.get(base).map(|snapshot| snapshot.zxid) else {
+    let Some(base_snapshot) = listing.snapshots.get(base) else {
         return Vec::new();
     };
+
+    let mut files = Vec::new();
+    for snapshot in &listing.snapshots[..base] {
+        files.push(snapshot.path.clone());
+    }
     // All transactions of a log precede the first transaction of the next log.
-    let logs = listing
-        .logs
-        .windows(2)
-        .filter(|pair| pair[1].zxid <= begins)
-        .map(|pair| &pair[0].path);
-    listing.snapshots[..base]
-        .iter()
-        .map(|snapshot| &snapshot.path)
-        .chain(logs)
-        .cloned()
-        .collect()
+    for pair in listing.logs.windows(2) {
+        if pair[1].zxid <= base_snapshot.zxid {
+            files.push(pair[0].path.clone());
+        }
+    }
+    files
 }

@@ -15,7 +15,7 @@ use codec::java_dir::VERSION_DIR;
 
 use crate::catalog::{Catalog, TimelineFiles, file_name};
 use crate::damage::{DamagedFile, invalid};
-use crate::log_reader::{LogReader, end_of, missing};
+use crate::log_reader::{LogPosition, LogReader, end_of, missing};
 use crate::manifest::{self, DAMAGED, LogRecord, TimelineRecord};
 use crate::timeline::{RECEIVING, Timeline, buffered, entries};
 use crate::{history, private};
@@ -43,22 +43,18 @@ pub fn open(root: &Path, found: &mut Vec<DamagedFile>) -> io::Result<BackupEnd> 
         }
         found.push(broken.with_note("A new manifest was written from the files that exist"));
     }
+
+    // Repairing can give a timeline a record, so note first which ones have none.
     let unrecorded: Vec<bool> = catalog
         .timelines
         .iter()
         .map(|listing| listing.record.is_none())
         .collect();
-    let mut tip = BackupEnd::default();
-    if let Some(newest) = catalog.timelines.last_mut() {
-        let snapshots = newest.snapshots.len();
-        if repair(root, newest, found)? {
-            tip.needs_snapshot = newest.snapshots.len() < snapshots;
-            tip.timeline = Some(Timeline::open(&newest.dir)?);
-            *newest = TimelineFiles::read(&newest.dir, newest.record.take()).map_err(invalid)?;
-        } else if newest.dir.exists() {
-            tip.unusable = Some(newest.name.clone());
-        }
-    }
+    let tip = match catalog.timelines.last_mut() {
+        Some(newest) => open_newest(root, newest, found)?,
+        None => BackupEnd::default(),
+    };
+
     for (index, is_unrecorded) in unrecorded.into_iter().enumerate() {
         let mut record = extended_record(&catalog.timelines[index], None)?;
         if is_unrecorded {
@@ -66,18 +62,34 @@ pub fn open(root: &Path, found: &mut Vec<DamagedFile>) -> io::Result<BackupEnd> 
         }
         catalog.timelines[index].record = Some(record);
     }
+
     let mut manifest = catalog.manifest();
-    manifest
-        .0
-        .values_mut()
-        .rev()
-        .skip(1)
-        .for_each(TimelineRecord::end_at_last_file);
+    // Only the newest timeline can still fetch lost transactions again.
+    for record in manifest.0.values_mut().rev().skip(1) {
+        record.end_at_last_file();
+    }
     if let Some(newest) = manifest.0.values_mut().next_back() {
         newest.is_unconfirmed |= catalog.manifest_problem.is_some();
     }
     manifest.write(root)?;
-    catalog.timelines.iter().try_for_each(mark_recorded)?;
+    for listing in &catalog.timelines {
+        mark_recorded(listing)?;
+    }
+    Ok(tip)
+}
+
+/// Repairs the newest timeline, and opens it for writing if it can be continued.
+fn open_newest(root: &Path, newest: &mut TimelineFiles, found: &mut Vec<DamagedFile>) -> io::Result<BackupEnd> {
+    let snapshot_count = newest.snapshots.len();
+    let mut tip = BackupEnd::default();
+    if repair_snapshots(root, newest, found)? {
+        repair_log(root, newest, found)?;
+        tip.needs_snapshot = newest.snapshots.len() < snapshot_count;
+        tip.timeline = Some(Timeline::open(&newest.dir)?);
+        *newest = TimelineFiles::read(&newest.dir, newest.record.take()).map_err(invalid)?;
+    } else if newest.dir.exists() {
+        tip.unusable = Some(newest.name.clone());
+    }
     Ok(tip)
 }
 
@@ -88,34 +100,48 @@ pub fn check_last_state(listing: &TimelineFiles) -> Result<(), DamagedFile> {
     LogReader::after(listing, snapshot.zxid).finish()
 }
 
-/// Sets aside the damaged files of the timeline's last state. Returns whether the timeline can be continued.
-fn repair(backups: &Path, listing: &mut TimelineFiles, found: &mut Vec<DamagedFile>) -> io::Result<bool> {
-    let mut damaged: Vec<DamagedFile> = listing.first_snapshot().err().into_iter().collect();
-    let snapshots = if damaged.is_empty() {
-        &listing.snapshots[..]
-    } else {
-        &[]
-    };
-    let intact = snapshots
-        .iter()
-        .rposition(|snapshot| snapshot.check().map_err(|broken| damaged.push(broken)).is_ok());
+/// Sets aside the damaged snapshots after the newest intact one. Returns false, and moves nothing, if none is intact.
+fn repair_snapshots(backups: &Path, listing: &mut TimelineFiles, found: &mut Vec<DamagedFile>) -> io::Result<bool> {
+    let mut damaged = Vec::new();
+    let intact = newest_intact_snapshot(listing, &mut damaged);
     // A file that cannot be opened may be intact.
-    damaged.iter().try_for_each(|broken| check_access(&broken.path))?;
+    for broken in &damaged {
+        check_access(&broken.path)?;
+    }
+
     let Some(intact) = intact else {
-        found.extend(
-            damaged
-                .into_iter()
-                .map(|broken| broken.with_note("The timeline cannot be continued")),
-        );
+        for broken in damaged {
+            found.push(broken.with_note("The timeline cannot be continued"));
+        }
         return Ok(false);
     };
     for broken in damaged {
         found.push(set_aside(backups, listing, broken)?);
     }
     listing.snapshots.truncate(intact + 1);
+    Ok(true)
+}
+
+/// Returns the index of the newest intact snapshot, and adds the damage of all later ones to `damaged`.
+fn newest_intact_snapshot(listing: &TimelineFiles, damaged: &mut Vec<DamagedFile>) -> Option<usize> {
+    if let Err(broken) = listing.first_snapshot() {
+        damaged.push(broken);
+        return None;
+    }
+    for (index, snapshot) in listing.snapshots.iter().enumerate().rev() {
+        match snapshot.check() {
+            Ok(()) => return Some(index),
+            Err(broken) => damaged.push(broken),
+        }
+    }
+    None
+}
+
+/// Reads the log after the last snapshot, and truncates it at the first damage.
+fn repair_log(backups: &Path, listing: &mut TimelineFiles, found: &mut Vec<DamagedFile>) -> io::Result<()> {
     let mut reader = LogReader::after(listing, listing.last_snapshot());
     let result = reader.finish();
-    let (index, intact_len) = reader.position();
+    let LogPosition { index, intact_len } = reader.position();
     let is_torn = reader.is_torn;
     let first_lost = reader.last().to_u64().saturating_add(1);
     match result {
@@ -145,9 +171,10 @@ fn repair(backups: &Path, listing: &mut TimelineFiles, found: &mut Vec<DamagedFi
         }
         Ok(()) => {}
     }
-    Ok(true)
+    Ok(())
 }
 
+/// Fails if `path` exists but cannot be opened.
 fn check_access(path: &Path) -> io::Result<()> {
     match File::open(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(io::Error::other(DamagedFile::io(path, &error))),
@@ -186,10 +213,10 @@ fn truncate_log_at(
 
 /// Sets aside the file named in `broken`. Returns the error with the file's new path appended.
 fn set_aside(backups: &Path, listing: &mut TimelineFiles, broken: DamagedFile) -> io::Result<DamagedFile> {
-    Ok(match set_aside_and_unrecord(backups, listing, &broken.path)? {
-        Some(moved) => broken.with_note(&format!("The file {} was set aside", moved.display())),
-        None => broken,
-    })
+    match set_aside_and_unrecord(backups, listing, &broken.path)? {
+        Some(moved) => Ok(broken.with_note(&format!("The file {} was set aside", moved.display()))),
+        None => Ok(broken),
+    }
 }
 
 /// Sets aside a damaged file of a timeline whose later states are intact, along with the older files that are useless
@@ -204,18 +231,29 @@ pub fn give_up_file(backups: &Path, listing: &mut TimelineFiles, name: &str) -> 
     };
     let needed = "the last state of the timeline needs that file: run `ringkeeper backup`, or name the whole timeline";
     let files = lost_with(listing, name, zxid).ok_or_else(|| io::Error::other(needed))?;
+    if !is_last_state_intact_without(listing, &files)? {
+        return Err(io::Error::other(needed));
+    }
+
+    let mut moved = Vec::new();
+    for path in &files {
+        if let Some(target) = set_aside_and_unrecord(backups, listing, path)? {
+            moved.push(target);
+        }
+    }
+    Ok(moved)
+}
+
+/// Returns whether the timeline's last state can be restored without `files`.
+fn is_last_state_intact_without(listing: &TimelineFiles, files: &[PathBuf]) -> io::Result<bool> {
     let mut rest = TimelineFiles::read(&listing.dir, listing.record.clone()).map_err(invalid)?;
     rest.snapshots.retain(|snapshot| !files.contains(&snapshot.path));
     rest.logs.retain(|log| !files.contains(&log.path));
-    let base = rest.snapshots.iter().rfind(|snapshot| snapshot.check().is_ok());
-    let mut reader = LogReader::after(&rest, base.ok_or_else(|| io::Error::other(needed))?.zxid);
-    if reader.finish().is_err() || reader.last() < end_of(listing) {
-        return Err(io::Error::other(needed));
-    }
-    files
-        .iter()
-        .filter_map(|path| set_aside_and_unrecord(backups, listing, path).transpose())
-        .collect()
+    let Some(base) = rest.snapshots.iter().rfind(|snapshot| snapshot.check().is_ok()) else {
+        return Ok(false);
+    };
+    let mut reader = LogReader::after(&rest, base.zxid);
+    Ok(reader.finish().is_ok() && reader.last() >= end_of(listing))
 }
 
 /// Returns whether readers report this log as missing although it is not listed, because it was lost before a manifest
@@ -224,41 +262,33 @@ fn is_missing_log(listing: &TimelineFiles, name: &str) -> bool {
     listing.snapshots.iter().any(|snapshot| {
         let mut reader = LogReader::after(listing, snapshot.zxid);
         _ = reader.finish();
-        reader.last() < listing.last_snapshot()
-            && file_name(&missing(listing, reader.last(), reader.last()).path) == name
+        let last = reader.last();
+        last < listing.last_snapshot() && file_name(&missing(listing, last, last).path) == name
     })
 }
 
 /// Returns a file and the older files that are useless without it, or `None` if no snapshot follows them.
 fn lost_with(listing: &TimelineFiles, name: &str, zxid: u64) -> Option<Vec<PathBuf>> {
-    let from = match listing
-        .snapshots
-        .iter()
-        .position(|snapshot| file_name(&snapshot.path) == name)
-    {
+    let snapshots = &listing.snapshots;
+    let snapshot_index = snapshots.iter().position(|snapshot| file_name(&snapshot.path) == name);
+    // The lowest zxid of a snapshot with which the timeline can start instead.
+    let base_min = match snapshot_index {
         // Only this snapshot is lost: the log still connects the snapshots before and after it.
-        Some(index @ 1..) => return Some(vec![listing.snapshots[index].path.clone()]),
+        Some(index @ 1..) => return Some(vec![snapshots[index].path.clone()]),
         Some(0) => zxid.saturating_add(1),
         None => {
-            listing
-                .logs
-                .iter()
-                .map(|log| log.zxid.to_u64())
-                .find(|first| *first > zxid)?
-                - 1
+            let next_log = listing.logs.iter().find(|log| log.zxid.to_u64() > zxid)?;
+            next_log.zxid.to_u64() - 1
         }
     };
-    let base = listing
-        .snapshots
+
+    let base = snapshots
         .iter()
-        .position(|snapshot| snapshot.zxid.to_u64() >= from)?;
-    let (first_log, _) = LogReader::after(listing, listing.snapshots[base].zxid).position();
-    let snapshots = listing.snapshots[..base].iter().map(|snapshot| snapshot.path.clone());
-    Some(
-        snapshots
-            .chain(listing.logs[..first_log].iter().map(|log| log.path.clone()))
-            .collect(),
-    )
+        .position(|snapshot| snapshot.zxid.to_u64() >= base_min)?;
+    let first_log = LogReader::after(listing, snapshots[base].zxid).position().index;
+    let older_snapshots = snapshots[..base].iter().map(|snapshot| snapshot.path.clone());
+    let older_logs = listing.logs[..first_log].iter().map(|log| log.path.clone());
+    Some(older_snapshots.chain(older_logs).collect())
 }
 
 /// Moves a file aside and removes it from the record.
@@ -277,10 +307,11 @@ pub fn move_aside(backups: &Path, path: &Path) -> io::Result<Option<PathBuf>> {
     }
     let target = path_in_damaged_dir(backups, path)?;
     fs::rename(path, &target)?;
-    [&target, path]
-        .into_iter()
-        .filter_map(Path::parent)
-        .try_for_each(private::sync_dir)?;
+    for changed in [&target, path] {
+        if let Some(dir) = changed.parent() {
+            private::sync_dir(dir)?;
+        }
+    }
     Ok(Some(target))
 }
 
@@ -290,22 +321,16 @@ fn path_in_damaged_dir(backups: &Path, path: &Path) -> io::Result<PathBuf> {
     let dir = backups.join(DAMAGED);
     private::create_dir(&dir)?;
     private::sync_dir(backups)?;
-    let name = path
-        .strip_prefix(backups)
-        .unwrap_or(path)
-        .to_string_lossy()
-        .replace(&format!("/{VERSION_DIR}/"), "-");
-    let numbered = (0..).map(|number| {
-        dir.join(if number == 0 {
-            name.clone()
-        } else {
-            format!("{name}~{number}")
-        })
-    });
-    Ok(numbered
-        .into_iter()
-        .find(|path| !path.exists())
-        .expect("the range is unbounded"))
+
+    let relative = path.strip_prefix(backups).unwrap_or(path);
+    let name = relative.to_string_lossy().replace(&format!("/{VERSION_DIR}/"), "-");
+    let mut target = dir.join(&name);
+    let mut number = 0;
+    while target.exists() {
+        number += 1;
+        target = dir.join(format!("{name}~{number}"));
+    }
+    Ok(target)
 }
 
 /// Returns the timeline's record, updated with the files that are new or have grown. The record never shrinks, so that
@@ -320,10 +345,11 @@ pub fn extended_record(listing: &TimelineFiles, open_log: Option<(&Path, LogReco
         let measured = match open_log {
             Some((path, known)) if path == log.path => known,
             _ if log.record.is_some_and(|record| len <= record.len) => continue,
-            _ => LogRecord {
-                len,
-                last_zxid: last_zxid(&log.path)?.max(log.record.map_or(0, |log| log.last_zxid)),
-            },
+            _ => {
+                let recorded = log.record.map_or(0, |record| record.last_zxid);
+                let last_zxid = last_zxid(&log.path)?.max(recorded);
+                LogRecord { len, last_zxid }
+            }
         };
         record.logs.insert(file_name(&log.path), measured);
     }

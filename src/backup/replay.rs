@@ -33,7 +33,8 @@ pub struct Replay<'l> {
     pub compared: u64,
     /// The time of the last transaction, in ms since 1970.
     pub last_time: Option<i64>,
-    /// While set, the tree may hold parts of the transactions up to this one. ZooKeeper keeps applying writes during a snapshot.
+    /// While set, the tree may hold parts of the transactions up to this one. ZooKeeper keeps applying writes
+    /// during a snapshot.
     pub fuzzy_until: Option<Zxid>,
     listing: &'l TimelineFiles,
     reader: LogReader<'l>,
@@ -57,22 +58,24 @@ impl<'l> Replay<'l> {
             digest: true,
             ..options
         };
-        let (tree, noted) = load(path, *zxid, options).map_err(|error| DamagedFile::new(path, error))?;
-        let is_exact = |noted: &RecordedDigest| noted.zxid == *zxid && noted.digest == tree.digest();
-        let fuzzy_until = noted.filter(|noted| !is_exact(noted)).map(|noted| noted.zxid);
+        let (tree, recorded) = load(path, *zxid, options).map_err(|error| DamagedFile::new(path, error))?;
+        let is_exact = |recorded: &RecordedDigest| recorded.zxid == *zxid && recorded.digest == tree.digest();
+        let fuzzy_until = recorded
+            .filter(|recorded| !is_exact(recorded))
+            .map(|recorded| recorded.zxid);
         // Only Ringkeeper provides a log, and its snapshots are exact. A ZooKeeper snapshot can contain part of one
         // more transaction.
         if fuzzy_until == Some(*zxid) && !listing.logs.is_empty() {
-            return Err(DamagedFile::new(
-                path,
-                "its tree does not have the digest that the server recorded",
-            ));
+            let problem = "its tree does not have the digest that the server recorded";
+            return Err(DamagedFile::new(path, problem));
         }
+
+        let is_compared = recorded.is_some() && fuzzy_until.is_none();
         Ok(Replay {
             snapshot: path.clone(),
             reached: *zxid,
             txns: 0,
-            compared: u64::from(noted.is_some() && fuzzy_until.is_none()),
+            compared: u64::from(is_compared),
             last_time: None,
             fuzzy_until,
             tree,
@@ -108,6 +111,7 @@ impl<'l> Replay<'l> {
         Ok(true)
     }
 
+    /// Applies a transaction, and compares the digests unless the tree is still fuzzy.
     fn apply(&mut self, txn: &Txn) -> Result<(), DamagedFile> {
         self.tree.apply(txn, &mut self.effects);
         self.fuzzy_until = self.fuzzy_until.filter(|until| txn.zxid < *until);
@@ -115,19 +119,21 @@ impl<'l> Replay<'l> {
         self.effects.clear();
         if is_wrong {
             let problem = format!(
-                "after transaction {} the tree does not have the digest that the server recorded. Either an earlier log is \
-                 missing, or the server's tree was inconsistent (`ringkeeper import {} zoo.cfg` skips this check)",
+                "after transaction {} the tree does not have the digest that the server recorded. Either an earlier \
+                 log is missing, or the server's tree was inconsistent (`ringkeeper import {} zoo.cfg` skips this \
+                 check)",
                 txn.zxid,
                 quoted(&self.listing.dir)
             );
-            return Err(DamagedFile::new(
-                &self.listing.logs[self.reader.position().0].path,
-                problem,
-            ));
+            let log = &self.listing.logs[self.reader.position().index];
+            return Err(DamagedFile::new(&log.path, problem));
         }
-        self.compared += u64::from(txn.digest.is_some() && self.fuzzy_until.is_none());
+
+        if txn.digest.is_some() && self.fuzzy_until.is_none() {
+            self.compared += 1;
+        }
         self.reached = txn.zxid;
-        self.txns = self.txns + 1;
+        self.txns += 1;
         self.last_time = Some(txn.time);
         Ok(())
     }
@@ -138,15 +144,15 @@ impl<'l> Replay<'l> {
         let mut warnings = Vec::new();
         if let Some(until) = self.fuzzy_until {
             warnings.push(format!(
-                "{snapshot} was taken by ZooKeeper during writes. It has every transaction up to {}, and parts of later ones \
-                 (up to {until}), so a multi from that time may be incomplete. Its digest cannot be checked",
+                "{snapshot} was taken by ZooKeeper during writes. It has every transaction up to {}, and parts of \
+                 later ones (up to {until}), so a multi from that time may be incomplete. Its digest cannot be checked",
                 self.reached
             ));
         }
         if self.tree.lacks_acls() {
             warnings.push(format!(
-                "{snapshot} lacks the ACLs of some nodes that changed while it was taken. Only a superuser can access them: \
-                 set their ACLs again after a restore"
+                "{snapshot} lacks the ACLs of some nodes that changed while it was taken. Only a superuser can \
+                 access them: set their ACLs again after a restore"
             ));
         }
         if self.reader.is_torn && self.listing.record.is_none() {
@@ -164,7 +170,8 @@ impl<'l> Replay<'l> {
     pub fn add_missing_sessions(&mut self) {
         let known: HashSet<SessionId> = self.tree.sessions().map(|(session, _)| session).collect();
         let owners = self.tree.ephemeral_owners().map(|(session, _)| session);
-        for session in owners.filter(|session| !known.contains(session)).collect::<Vec<_>>() {
+        let missing: Vec<SessionId> = owners.filter(|session| !known.contains(session)).collect();
+        for session in missing {
             let op = TxnOp::CreateSession {
                 timeout_ms: UNKNOWN_SESSION_TIMEOUT_MS,
             };
@@ -194,18 +201,16 @@ mod tests {
 
     #[test]
     fn an_ephemeral_node_of_a_fuzzy_snapshot_gets_a_session_that_can_expire() {
+        const OPEN_ACL: i64 = -1;
+        let owner = 0x1234;
+        let ephemeral = StatPersisted {
+            czxid: 7,
+            ephemeral_owner: owner,
+            ..StatPersisted::default()
+        };
         let mut body = Encoder::new(0);
-        body.node("", None, -1, &StatPersisted::default());
-        body.node(
-            "/lock",
-            None,
-            -1,
-            &StatPersisted {
-                czxid: 7,
-                ephemeral_owner: 0x1234,
-                ..StatPersisted::default()
-            },
-        );
+        body.node("", None, OPEN_ACL, &StatPersisted::default());
+        body.node("/lock", None, OPEN_ACL, &ephemeral);
         body.end();
         let mut file = SnapshotFile::begin(Vec::new()).unwrap();
         file.write(body.bytes()).unwrap();
@@ -221,13 +226,10 @@ mod tests {
         };
         let mut replay = Replay::load(&listing, &listing.snapshots[0], options).unwrap();
         replay.add_missing_sessions();
-        assert_eq!(
-            replay.tree.sessions().collect::<Vec<_>>(),
-            [(SessionId::new(0x1234), UNKNOWN_SESSION_TIMEOUT_MS)]
-        );
-        assert_eq!(
-            (replay.tree.last_zxid(), replay.warnings().len()),
-            (Zxid::from_u64(5), 1)
-        );
+
+        let sessions: Vec<_> = replay.tree.sessions().collect();
+        assert_eq!(sessions, [(SessionId::new(owner), UNKNOWN_SESSION_TIMEOUT_MS)]);
+        assert_eq!(replay.tree.last_zxid(), Zxid::from_u64(5));
+        assert_eq!(replay.warnings().len(), 1);
     }
 }

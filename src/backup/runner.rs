@@ -29,7 +29,7 @@ use crate::damage::DamagedFile;
 use crate::point_in_time::time_ago;
 use crate::prune::is_full;
 use crate::repair::{self, BackupEnd};
-use crate::source::{SourceError, SourceServer};
+use crate::source::{LogResponse, SourceError, SourceServer};
 use crate::store::BackupStore;
 use crate::timeline::{Timeline, TimelineEntry, entries, snapshots};
 
@@ -55,11 +55,11 @@ pub enum BackupRoundError {
 }
 
 fn list(failures: &[(String, SourceError)]) -> String {
-    failures
+    let lines: Vec<_> = failures
         .iter()
         .map(|(address, error)| format!("{address}: {error}"))
-        .collect::<Vec<_>>()
-        .join("; ")
+        .collect();
+    lines.join("; ")
 }
 
 /// The result of a round.
@@ -91,9 +91,11 @@ pub struct BackupRunner {
     /// Whether this process began the last timeline from a server without a log.
     is_snapshot_only: bool,
     allows_older: bool,
+    /// The damage that [`take_damage`](BackupRunner::take_damage) has not returned yet.
     damage: Vec<DamagedFile>,
     snapshot_every: Span,
     keep: Option<Span>,
+    /// The earliest time of the next prune.
     prune_at: Instant,
 }
 
@@ -101,7 +103,7 @@ impl BackupRunner {
     /// Creates a runner that backs up `source` to `store`. With `keep`, only the states within that period are
     /// retained.
     pub fn new(source: SourceServer, store: BackupStore, snapshot_every: Span, keep: Option<Span>) -> BackupRunner {
-        let mut taker = BackupRunner {
+        let mut runner = BackupRunner {
             sources: Vec::new(),
             store,
             tip: None,
@@ -113,8 +115,8 @@ impl BackupRunner {
             keep,
             prune_at: Instant::now(),
         };
-        taker.add_source(source);
-        taker
+        runner.add_source(source);
+        runner
     }
 
     /// Adds another member of the same ensemble, which is used if the earlier ones fail.
@@ -122,9 +124,8 @@ impl BackupRunner {
         // The id is the same for every run of one backup job, and differs between jobs.
         let dir = self.store.dir().canonicalize().unwrap_or_default();
         let host = rustix::system::uname();
-        source.set_backup_id(crc32fast::hash(
-            &[host.nodename().to_bytes(), dir.as_os_str().as_bytes()].concat(),
-        ));
+        let job = [host.nodename().to_bytes(), dir.as_os_str().as_bytes()].concat();
+        source.set_backup_id(crc32fast::hash(&job));
         self.sources.push(source);
     }
 
@@ -161,22 +162,23 @@ impl BackupRunner {
 
     /// Adds the backup directory and advice to an I/O error.
     fn explain(&self, error: &io::Error) -> BackupRoundError {
-        let step = if is_full(error) {
+        let advice = if is_full(error) {
             "Free space there, or set a shorter --keep"
         } else {
             "Check that directory and its disk"
         };
-        io::Error::new(error.kind(), format!("{}: {error}. {step}", self.store.dir().display())).into()
+        io::Error::new(
+            error.kind(),
+            format!("{}: {error}. {advice}", self.store.dir().display()),
+        )
+        .into()
     }
 
+    /// Fetches what is new. Checks the directory first, unless its end is known and unchanged.
     async fn check_and_fetch(&mut self) -> Result<BackupRound, BackupRoundError> {
-        let known = self
-            .tip
-            .take()
-            .filter(|tip| tip.timeline.as_ref().is_none_or(Timeline::is_in_place));
-        let mut tip = match known {
-            Some(tip) => tip,
-            None => {
+        let mut tip = match self.tip.take() {
+            Some(tip) if tip.timeline.as_ref().is_none_or(Timeline::is_in_place) => tip,
+            _ => {
                 self.is_matched = false;
                 repair::open(self.store.dir(), &mut self.damage)?
             }
@@ -206,23 +208,25 @@ impl BackupRunner {
                 Err(error) => failures.push(self.drop_source(index, error)?),
             }
         }
-        Err(if failures.len() == 1 {
-            failures.remove(0).1.into()
-        } else {
-            BackupRoundError::AllSources(failures)
-        })
+        if failures.len() == 1 {
+            let (_, error) = failures.remove(0);
+            return Err(error.into());
+        }
+        Err(BackupRoundError::AllSources(failures))
     }
 
     /// Makes the server of a successful round the first choice.
     fn keep_using(&mut self, index: usize, round: BackupRound, failures: &[(String, SourceError)]) -> BackupRound {
         if index > 0 {
-            for (address, error) in failures.iter() {
+            for (address, error) in failures {
                 tracing::warn!("cannot use {address}: {error}");
             }
             tracing::warn!("switched to the server {}", self.sources[index].address());
         }
         self.sources.rotate_left(index);
-        self.sources[1..].iter_mut().for_each(SourceServer::disconnect);
+        for unused in &mut self.sources[1..] {
+            unused.disconnect();
+        }
         self.is_matched = !round.has_no_log;
         self.is_snapshot_only = round.has_no_log;
         round
@@ -250,11 +254,8 @@ impl BackupRunner {
         let Some(timeline) = &mut tip.timeline else {
             return Ok(None);
         };
-        let due = time_ago(self.snapshot_every).map(SystemTime::from);
-        let is_due = timeline
-            .snapshot_written()?
-            .zip(due)
-            .is_some_and(|(written, due)| written <= due);
+        let is_due = is_snapshot_due(timeline, self.snapshot_every)?;
+
         // A new connection may lead to a different server, so check again.
         if !(is_matched && source.is_connected()) {
             match can_continue(source, timeline).await {
@@ -270,26 +271,28 @@ impl BackupRunner {
                 Err(error) => return Err(error),
             }
         }
+
         let mut round = BackupRound::default();
-        let mut unwritten = None;
         if is_due || tip.needs_snapshot {
             match timeline.add_snapshot(async |file| snapshot(source, file).await).await {
-                Ok(zxid) => (round.snapshot, tip.needs_snapshot) = (Some(zxid), false),
-                // There may still be enough space for the log.
+                Ok(zxid) => {
+                    round.snapshot = Some(zxid);
+                    tip.needs_snapshot = false;
+                }
                 Err(BackupRoundError::Io(error) | BackupRoundError::Source(SourceError::Target(error))) => {
-                    unwritten = Some(error)
+                    // There may still be enough space for the log. The connection may still carry the rest of the
+                    // snapshot, and a new one may lead to a different server.
+                    source.disconnect();
+                    if can_continue(source, timeline).await? {
+                        catch_up(source, timeline, &self.store).await?;
+                    }
+                    let message = format!("a snapshot cannot be stored: {error}");
+                    return Err(io::Error::new(error.kind(), message).into());
                 }
                 Err(error) => return Err(error),
             }
         }
-        if let Some(error) = unwritten {
-            // The connection may still carry the rest of the snapshot, and a new one may lead to a different server.
-            source.disconnect();
-            if can_continue(source, timeline).await? {
-                catch_up(source, timeline, &self.store).await?;
-            }
-            return Err(io::Error::new(error.kind(), format!("a snapshot cannot be stored: {error}")).into());
-        }
+
         match catch_up(source, timeline, &self.store).await {
             Ok(txns) => Ok(Some(BackupRound {
                 txns,
@@ -308,31 +311,41 @@ impl BackupRunner {
         let end = self.store.end()?;
         // This request also makes the server retain its log while the snapshot is transferred.
         let last = match source.synced_log(Zxid::MAX).await {
-            Ok((part, _)) => Some(part.last),
+            Ok(response) => Some(response.chunk.last),
             Err(SourceError::NoLog) => None,
             Err(error) => return Err(error.into()),
         };
+
         // A restored server continues at a higher zxid. Accepting a lower one would make an empty or unrelated tree the
         // newest state.
         let epoch = source.epoch();
-        let is_older = |server: Zxid, backup: Zxid| server < backup && !is_just_restored(server, epoch);
-        let check = |server: Zxid| match end.filter(|backup| is_older(server, *backup) && !self.allows_older) {
-            Some(backup) => Err(SourceError::Older { server, backup }),
-            None => Ok(server),
+        let reject_older = |server: Zxid| match end {
+            Some(backup) if server < backup && !is_just_restored(server, epoch) && !self.allows_older => {
+                Err(SourceError::Older { server, backup })
+            }
+            _ => Ok(()),
         };
-        last.map(check).transpose()?;
-        let fetch = async |file: &mut File| Ok::<_, BackupRoundError>(check(source.snapshot(file).await?)?);
+        if let Some(last) = last {
+            reject_older(last)?;
+        }
+
+        let fetch = async |file: &mut File| -> Result<Zxid, BackupRoundError> {
+            let zxid = source.snapshot(file).await?;
+            reject_older(zxid)?;
+            Ok(zxid)
+        };
         let timeline = Timeline::begin(&received, fetch).await?;
-        let timeline = tip
-            .timeline
-            .insert(timeline.moved(&self.store.rename_received(&received)?));
+        let dir = self.store.rename_received(&received)?;
+        let timeline = tip.timeline.insert(timeline.moved(&dir));
         self.store.record(timeline, None)?;
-        if let Some(name) = tip.unusable.take()
-            && let Some(moved) = self.store.set_aside(name.as_ref())?.first()
-        {
-            tracing::warn!("the damaged timeline was set aside as {}", moved.display());
+        if let Some(name) = tip.unusable.take() {
+            let moved = self.store.set_aside(name.as_ref())?;
+            if let Some(dir) = moved.first() {
+                tracing::warn!("the damaged timeline was set aside as {}", dir.display());
+            }
         }
         tip.needs_snapshot = false;
+
         let is_new_timeline = end.is_some();
         let mut round = BackupRound {
             snapshot: Some(timeline.snapshot()),
@@ -350,14 +363,27 @@ impl BackupRunner {
         })
     }
 
+    /// Prunes the backup if `keep` is set and the pause has passed. Returns the number of removed files and timelines.
     fn prune(&mut self) -> io::Result<usize> {
         let started = Instant::now();
-        let Some(horizon) = self.keep.and_then(time_ago).filter(|_| started >= self.prune_at) else {
+        if started < self.prune_at {
+            return Ok(0);
+        }
+        let Some(horizon) = self.keep.and_then(time_ago) else {
             return Ok(0);
         };
         let pruned = self.store.prune(horizon.into());
         self.prune_at = Instant::now() + started.elapsed() * PRUNE_PAUSE_FACTOR;
         Ok(pruned?.len())
+    }
+}
+
+/// Returns whether the timeline's last snapshot is at least `interval` old.
+fn is_snapshot_due(timeline: &Timeline, interval: Span) -> io::Result<bool> {
+    let due = time_ago(interval).map(SystemTime::from);
+    match (timeline.snapshot_written()?, due) {
+        (Some(written), Some(due)) => Ok(written <= due),
+        _ => Ok(false),
     }
 }
 
@@ -377,29 +403,31 @@ fn previous(zxid: Zxid) -> Zxid {
 /// Returns whether the server has the timeline's last transaction, byte for byte.
 async fn can_continue(source: &mut SourceServer, timeline: &Timeline) -> Result<bool, BackupRoundError> {
     let after = timeline.last().map_or(timeline.snapshot(), |last| previous(last.zxid));
-    let mut looks = 0;
-    let part = loop {
-        match source.synced_log(after).await? {
-            (part, None) if part.last < timeline.end() && looks < CATCH_UP_POLLS_MAX => {
-                sleep(CATCH_UP_POLL_INTERVAL).await
-            }
-            (part, _) => break part,
+    let mut polls = 0;
+    let chunk = loop {
+        let response = source.synced_log(after).await?;
+        let may_lag = response.synced_at_ms.is_none() && response.chunk.last < timeline.end();
+        if !may_lag || polls == CATCH_UP_POLLS_MAX {
+            break response.chunk;
         }
-        looks += 1;
+        sleep(CATCH_UP_POLL_INTERVAL).await;
+        polls += 1;
     };
+
     let mut first: Option<TimelineEntry> = None;
-    let read = entries(&part.file[..], |entry| {
+    let read = entries(&chunk.file[..], |entry| {
         first.get_or_insert(entry);
         Ok(())
     });
     read.map_err(|error| SourceError::Refused(format!("its log is damaged: {error}")))?;
-    Ok(match timeline.last() {
-        Some(last) => first.as_ref() == Some(last) && part.last >= timeline.end(),
+
+    match (timeline.last(), first) {
+        (Some(last), first) => Ok(first.as_ref() == Some(last) && chunk.last >= timeline.end()),
         // Every history that starts with transaction 1 continues the empty tree.
-        None if after == Zxid::ZERO && first.as_ref().is_some_and(|first| first.zxid.to_u64() == 1) => true,
+        (None, Some(first)) => Ok(after == Zxid::ZERO && first.zxid.to_u64() == 1),
         // There is no transaction to compare, so the server must be unchanged since the only snapshot.
-        None => first.is_none() && part.last == after && snapshots(&timeline.root().join(VERSION_DIR))?.len() == 1,
-    })
+        (None, None) => Ok(chunk.last == after && snapshots(&timeline.root().join(VERSION_DIR))?.len() == 1),
+    }
 }
 
 /// Fetches the log up to the leader's current end, and records it. Returns the number of transactions.
@@ -412,27 +440,32 @@ async fn catch_up(
     store: &BackupStore,
 ) -> Result<u64, BackupRoundError> {
     let after = timeline.last().map_or(previous(timeline.snapshot()), |last| last.zxid);
-    let (mut part, synced_at) = match source.synced_log(after).await {
+    let LogResponse {
+        mut chunk,
+        synced_at_ms,
+    } = match source.synced_log(after).await {
         Err(SourceError::Gone) if timeline.last().is_none() => source.synced_log(timeline.snapshot()).await?,
         synced => synced?,
     };
-    let target = part.last;
+
+    let target = chunk.last;
     let mut txns = 0;
     loop {
-        let fetched = timeline.append(&part.file).map_err(|error| match error.kind() {
+        let fetched = timeline.append(&chunk.file).map_err(|error| match error.kind() {
             io::ErrorKind::InvalidData => SourceError::Refused(format!("its log is damaged: {error}")).into(),
             _ => BackupRoundError::Io(error),
         })?;
         txns += fetched;
         match timeline.last() {
-            Some(last) if fetched > 0 && last.zxid < target => part = source.log(last.zxid).await?,
+            Some(last) if fetched > 0 && last.zxid < target => chunk = source.log(last.zxid).await?,
             _ => break,
         }
     }
+
     // A zxid with counter 0 marks the start of an epoch, and has no transaction.
     let is_complete = timeline.end() >= target || target.counter() == 0;
-    store.record(timeline, synced_at.filter(|_| is_complete))?;
-    if synced_at.is_some() && !is_complete {
+    store.record(timeline, synced_at_ms.filter(|_| is_complete))?;
+    if synced_at_ms.is_some() && !is_complete {
         return Err(SourceError::Refused(format!("its log ends with {}, before {target}", timeline.end())).into());
     }
     Ok(txns)

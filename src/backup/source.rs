@@ -27,8 +27,9 @@ const LOG_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum number of characters of a server's error text that are reported.
 const REASON_LEN_MAX: usize = 500;
 
-/// Appended to ZooKeeper's "Not authenticated" and "Not authorized". Other denials include their own advice.
-const CREDENTIALS_HINT: &str = ". A backup needs all permissions on the node /: check the user and password in --auth-file, or in an option such as --auth digest:super:password";
+/// The advice for [`Denial::Credentials`].
+const CREDENTIALS_HINT: &str = ". A backup needs all permissions on the node /: check the user and password in \
+                                --auth-file, or in an option such as --auth digest:super:password";
 
 /// Why a request to the server failed.
 #[derive(Debug, thiserror::Error)]
@@ -38,7 +39,7 @@ pub enum SourceError {
     #[error("the server does not respond: {0}")]
     Away(String),
     /// Authentication or authorization failed.
-    #[error("the server denied access: {why}{}", if .0.starts_with("Not auth") { CREDENTIALS_HINT } else { "" }, why = .0)]
+    #[error("the server denied access: {0}{hint}", hint = Denial::parse(.0).hint())]
     Denied(String),
     /// The server has purged that part of its log.
     #[error("the server has already purged the requested part of its log")]
@@ -54,8 +55,9 @@ pub enum SourceError {
     Refused(String),
     /// The server's history is shorter than the backup's.
     #[error(
-        "the server is at zxid {server}, but the backup has reached {backup}: the server has lost its data, or belongs to \
-         another ensemble. Restore the server, use another backup directory, or pass --allow-older to back it up as it is"
+        "the server is at zxid {server}, but the backup has reached {backup}: the server has lost its data, or \
+         belongs to another ensemble. Restore the server, use another backup directory, or pass --allow-older to back \
+         it up as it is"
     )]
     Older {
         /// The server's last transaction.
@@ -68,6 +70,33 @@ pub enum SourceError {
     Target(io::Error),
 }
 
+/// Why a server denied access. Servers send the reason only as text, and [`Denial::parse`] alone interprets it.
+#[derive(Clone, Copy)]
+enum Denial {
+    /// ZooKeeper's "Not authenticated" or "Not authorized", which Ringkeeper sends too.
+    Credentials,
+    /// Any other reason. Its text includes its own advice.
+    Other,
+}
+
+impl Denial {
+    fn parse(reason: &str) -> Denial {
+        if reason.starts_with("Not auth") {
+            Denial::Credentials
+        } else {
+            Denial::Other
+        }
+    }
+
+    /// Returns the advice to append to the server's text.
+    fn hint(self) -> &'static str {
+        match self {
+            Denial::Credentials => CREDENTIALS_HINT,
+            Denial::Other => "",
+        }
+    }
+}
+
 /// A chunk of the server's log: the transactions after a requested zxid.
 #[derive(Debug)]
 pub struct LogChunk {
@@ -77,9 +106,23 @@ pub struct LogChunk {
     pub file: Bytes,
 }
 
+/// The response to a request for the log.
+pub(super) struct LogResponse {
+    pub chunk: LogChunk,
+    /// If the server can confirm it, a time (ms since 1970) before which no write after `chunk.last` was acknowledged.
+    pub synced_at_ms: Option<i64>,
+}
+
+/// Whether the server syncs with its leader before it responds.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Freshness {
+    Local,
+    Synced,
+}
+
 /// A connection to the admin port of a server that is backed up.
 pub struct SourceServer {
-    port: AdminClient,
+    client: AdminClient,
     /// Identifies this backup, so that the server can retain the log for each backup separately.
     backup_id: u32,
     /// The epoch from the last response to a log request.
@@ -102,8 +145,9 @@ impl SourceServer {
     /// `proof` is not a valid header value.
     pub fn with_client(client: AdminClient, proof: &str) -> Result<SourceServer, SourceError> {
         let invalid = |_| SourceError::Denied("the credentials contain a control character".to_owned());
+        let authorization = HeaderValue::from_bytes(proof.as_bytes()).map_err(invalid)?;
         Ok(SourceServer {
-            port: client.with_authorization(HeaderValue::from_bytes(proof.as_bytes()).map_err(invalid)?),
+            client: client.with_authorization(authorization),
             backup_id: 0,
             epoch: None,
         })
@@ -111,11 +155,12 @@ impl SourceServer {
 
     /// Returns whether the connection that delivered the last response is still open.
     pub fn is_connected(&self) -> bool {
-        self.port.is_connected()
+        self.client.is_connected()
     }
 
+    /// Returns the admin address or the server's name, for messages.
     pub(super) fn address(&self) -> &str {
-        self.port.address()
+        self.client.address()
     }
 
     /// Returns the member's current epoch, if the last log response included it.
@@ -123,31 +168,34 @@ impl SourceServer {
         self.epoch
     }
 
+    /// Sets the id under which the server retains its log for this backup.
     pub(super) fn set_backup_id(&mut self, id: u32) {
         self.backup_id = id;
     }
 
+    /// Closes the connection. The next request opens a new one, which may reach a different server.
     pub(super) fn disconnect(&mut self) {
-        self.port.disconnect();
+        self.client.disconnect();
     }
 
-    async fn get(&mut self, path: &str, silence: Duration) -> Result<Response<Incoming>, SourceError> {
-        let answer = self.port.get(path, silence).await.map_err(SourceError::Away)?;
-        let status = answer.status();
+    /// Sends a GET request. Any status other than 200 becomes an error.
+    async fn get(&mut self, path: &str, time_limit: Duration) -> Result<Response<Incoming>, SourceError> {
+        let response = self.client.get(path, time_limit).await.map_err(SourceError::Away)?;
+        let status = response.status();
         if status == StatusCode::OK {
-            return Ok(answer);
+            return Ok(response);
         }
-        let why = reason(&read_body(answer).await.unwrap_or_default(), status);
+        let message = reason(&read_body(response).await.unwrap_or_default(), status);
         if status == StatusCode::GONE {
             return Err(SourceError::Gone);
         }
         // ZooKeeper may close the connection after an error, which must not fail the next request.
         self.disconnect();
         Err(match status {
-            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => SourceError::Denied(why),
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => SourceError::Denied(message),
             StatusCode::NOT_FOUND if path.starts_with("/log") => SourceError::NoLog,
             StatusCode::TOO_MANY_REQUESTS => SourceError::Busy,
-            _ => SourceError::Refused(why),
+            _ => SourceError::Refused(message),
         })
     }
 
@@ -156,20 +204,21 @@ impl SourceServer {
     /// # Errors
     /// The request failed, and `target` is incomplete.
     pub async fn snapshot(&mut self, target: &mut impl Write) -> Result<Zxid, SourceError> {
-        let mut pauses = 0;
-        let answer = loop {
+        let mut retries = 0;
+        let response = loop {
             match self.get("/commands/snapshot?streaming=true", SNAPSHOT_TIMEOUT).await {
-                Err(SourceError::Busy) if pauses < RATE_LIMIT_RETRIES_MAX => sleep(RATE_LIMIT_BACKOFF).await,
-                answer => break answer?,
+                Err(SourceError::Busy) if retries < RATE_LIMIT_RETRIES_MAX => sleep(RATE_LIMIT_BACKOFF).await,
+                response => break response?,
             }
-            pauses += 1;
+            retries += 1;
         };
-        let zxid = zxid(&answer, "last_zxid")?;
-        let mut body = answer.into_body();
+
+        let zxid = last_zxid(&response)?;
+        let mut body = response.into_body();
         loop {
             let frame = timeout(RESPONSE_TIMEOUT, body.frame())
                 .await
-                .map_err(|late| SourceError::Away(late.to_string()))?;
+                .map_err(|elapsed| SourceError::Away(elapsed.to_string()))?;
             let Some(frame) = frame else { return Ok(zxid) };
             let frame = frame.map_err(|error| SourceError::Away(with_cause(&error)))?;
             if let Some(bytes) = frame.data_ref() {
@@ -183,50 +232,43 @@ impl SourceServer {
     /// # Errors
     /// See [`SourceError`].
     pub async fn log(&mut self, after: Zxid) -> Result<LogChunk, SourceError> {
-        Ok(self.request_log(after, false).await?.0)
+        let response = self.request_log(after, Freshness::Local).await?;
+        Ok(response.chunk)
     }
 
-    /// Like [`log`](SourceServer::log), but fails unless the server is in contact with a leader. If the server can
-    /// confirm it, also returns a time (ms since 1970) before which no write after `LogChunk::last` was acknowledged.
-    pub(super) async fn synced_log(&mut self, after: Zxid) -> Result<(LogChunk, Option<i64>), SourceError> {
-        let response = self.request_log(after, true).await;
-        if matches!(response, Ok((_, None)) | Err(SourceError::NoLog)) {
+    /// Like [`log`](SourceServer::log), but fails unless the server is in contact with a leader.
+    pub(super) async fn synced_log(&mut self, after: Zxid) -> Result<LogResponse, SourceError> {
+        let response = self.request_log(after, Freshness::Synced).await;
+        let cannot_sync = match &response {
+            Ok(response) => response.synced_at_ms.is_none(),
+            Err(error) => matches!(error, SourceError::NoLog),
+        };
+        if cannot_sync {
             self.check_serving().await?;
         }
         response
     }
 
-    async fn request_log(&mut self, after: Zxid, sync: bool) -> Result<(LogChunk, Option<i64>), SourceError> {
+    async fn request_log(&mut self, after: Zxid, freshness: Freshness) -> Result<LogResponse, SourceError> {
         self.epoch = None;
-        let answer = self
-            .get(
-                &format!("/log?after={after}&sync={sync}&backup={}", self.backup_id),
-                LOG_TIMEOUT,
-            )
-            .await?;
-        let last = zxid(&answer, "last_zxid")?;
-        self.epoch = answer
-            .headers()
-            .get("epoch")
-            .and_then(|epoch| epoch.to_str().ok()?.parse().ok());
-        let synced_at = answer
-            .headers()
-            .get("synced_at")
-            .and_then(|time| time.to_str().ok()?.parse().ok());
-        Ok((
-            LogChunk {
-                last,
-                file: read_body(answer).await.map_err(SourceError::Away)?,
-            },
-            synced_at,
-        ))
+        let sync = freshness == Freshness::Synced;
+        let path = format!("/log?after={after}&sync={sync}&backup={}", self.backup_id);
+        let response = self.get(&path, LOG_TIMEOUT).await?;
+
+        let last = last_zxid(&response)?;
+        self.epoch = header(&response, "epoch").and_then(|epoch| epoch.parse().ok());
+        let synced_at_ms = header(&response, "synced_at").and_then(|time| time.parse().ok());
+        let file = read_body(response).await.map_err(SourceError::Away)?;
+        Ok(LogResponse {
+            chunk: LogChunk { last, file },
+            synced_at_ms,
+        })
     }
 
     /// Fails if the server reports that it has no leader. This weaker check is for servers that cannot sync on request.
     async fn check_serving(&mut self) -> Result<(), SourceError> {
-        let body = read_body(self.get("/commands/isro", LOG_TIMEOUT).await?)
-            .await
-            .map_err(SourceError::Away)?;
+        let response = self.get("/commands/isro", LOG_TIMEOUT).await?;
+        let body = read_body(response).await.map_err(SourceError::Away)?;
         let fields: Value = serde_json::from_slice(&body).unwrap_or_default();
         if fields["read_only"] == true || fields["error"].is_string() {
             return Err(SourceError::Refused(
@@ -237,20 +279,21 @@ impl SourceServer {
     }
 }
 
-/// Reads a zxid from a header.
-fn zxid(answer: &Response<Incoming>, name: &str) -> Result<Zxid, SourceError> {
-    let text = answer
-        .headers()
-        .get(name)
-        .and_then(|value| value.to_str().ok()?.strip_prefix("0x"));
-    let found = text
-        .and_then(|text| u64::from_str_radix(text, 16).ok())
-        .map(Zxid::from_u64);
-    found.ok_or_else(|| {
-        SourceError::Refused(format!(
-            "the response has no {name} header, so this is another service; use the admin port"
-        ))
-    })
+/// Returns the value of a header, if it is present and ASCII.
+fn header<'r>(response: &'r Response<Incoming>, name: &str) -> Option<&'r str> {
+    response.headers().get(name)?.to_str().ok()
+}
+
+/// Returns the server's last transaction, which it reports in a header.
+fn last_zxid(response: &Response<Incoming>) -> Result<Zxid, SourceError> {
+    if let Some(text) = header(response, "last_zxid")
+        && let Some(digits) = text.strip_prefix("0x")
+        && let Ok(zxid) = u64::from_str_radix(digits, 16)
+    {
+        return Ok(Zxid::from_u64(zxid));
+    }
+    let problem = "the response has no last_zxid header, so this is another service; use the admin port";
+    Err(SourceError::Refused(problem.to_owned()))
 }
 
 /// Extracts the error text of a response: the `error` field of a JSON body, a plain first line, or else the status.
@@ -258,13 +301,9 @@ fn reason(body: &[u8], status: StatusCode) -> String {
     let fields = serde_json::from_slice::<Value>(body).unwrap_or_default();
     let text = String::from_utf8_lossy(body);
     let plain = text.lines().next().filter(|line| line.starts_with(char::is_alphabetic));
-    match fields["error"].as_str().or(plain) {
-        Some(text) => text
-            .trim_end_matches('.')
-            .chars()
-            .filter(|c| !c.is_control())
-            .take(REASON_LEN_MAX)
-            .collect(),
-        None => status.to_string(),
-    }
+    let Some(message) = fields["error"].as_str().or(plain) else {
+        return status.to_string();
+    };
+    let printable = message.trim_end_matches('.').chars().filter(|c| !c.is_control());
+    printable.take(REASON_LEN_MAX).collect()
 }

@@ -29,96 +29,106 @@ fn load_from(catalog: &Catalog, moment: PointInTime, options: TreeOptions) -> Re
     let (listing, upto) = locate(catalog, moment)?;
     let mut warnings = Vec::new();
     let mut replay = newest_snapshot(listing, upto, options, &mut warnings)?;
-    let advanced = replay.advance(upto);
-    let advised = |broken: DamagedFile| broken.with_advice(&listing.dir, Some(replay.reached));
-    if !advanced.map_err(advised)? && replay.reached < upto.min(listing.last_snapshot()) {
-        let problem = format!("its log ends with {}, before the requested state", replay.reached);
-        return Err(advised(DamagedFile::new(&listing.dir, problem)).into());
-    }
-    // A zxid with counter 0 marks the start of an epoch, and has no transaction.
-    if matches!(moment, PointInTime::Zxid(_)) && replay.reached != upto && upto.counter() != 0 {
-        let last = replay.reached;
-        let command = restore_command(&listing.dir, replay.reached);
-        let text =
-            format!("there was no transaction {upto}: the last one before it is {last}. To use that state: {command}");
-        return Err(FindError::Uncovered(text));
-    }
-    // A successful replay up to a zxid proves that state. For other targets, only the manifest shows whether the backup
-    // is complete.
-    if !matches!(moment, PointInTime::Zxid(_)) {
-        catalog.check_extent().map_err(advised)?;
-    }
+    replay_to(&mut replay, catalog, listing, moment, upto)?;
+
     warnings.extend(replay.warnings());
     if moment == PointInTime::Newest && listing.record.is_none() {
         warnings.push(unrecorded(listing));
     }
-    let further = catalog
-        .timelines
-        .iter()
-        .map(|listing| (end_of(listing), listing))
-        .max_by_key(|(end, _)| *end);
-    // Consider only timelines from before this history began. Restoring the lost data returns to their history, which
-    // ends the warning.
-    let unrelated = catalog
-        .timelines
-        .iter()
-        .rfind(|other| other.name.as_str() < listing.history());
-    if let Some(other) = unrelated.filter(|_| !matches!(moment, PointInTime::Zxid(_))) {
-        warnings.push(format!(
-            "this state shares no node with the timeline {}. If the server had lost its data, restore that one instead: {}",
-            other.name,
-            restore_command(&other.dir, end_of(other))
-        ));
+    if !matches!(moment, PointInTime::Zxid(_))
+        && let Some(warning) = unrelated_history_warning(catalog, listing)
+    {
+        warnings.push(warning);
     }
-    if let Some((end, other)) = further.filter(|(end, _)| moment == PointInTime::Newest && *end > replay.reached) {
-        warnings.push(format!(
-            "the newest timeline ends with {}, but an older one reaches {end}. If the server had lost its data, restore that one \
-             instead: {}",
-            replay.reached,
-            restore_command(&other.dir, end)
-        ));
+    if moment == PointInTime::Newest
+        && let Some(warning) = longer_timeline_warning(catalog, replay.reached)
+    {
+        warnings.push(warning);
     }
+
     replay.add_missing_sessions();
-    let Replay {
-        tree,
-        snapshot,
-        reached,
-        txns,
-        compared,
-        fuzzy_until,
-        ..
-    } = replay;
     let furthest = furthest_point(catalog);
-    let went_on = furthest.map(|(end, _)| end).max(fuzzy_until);
-    let went_on_at_ms = furthest.map(|(_, at_ms)| at_ms);
-    let is_digest_right = (compared > 0).then_some(true);
-    let epochs = [reached.epoch(); 2];
     Ok(ImportedState {
-        tree,
-        snapshot,
-        txns,
-        is_digest_right,
+        tree: replay.tree,
+        snapshot: replay.snapshot,
+        txns: replay.txns,
+        is_digest_right: (replay.compared > 0).then_some(true),
         warnings,
-        epochs,
-        went_on,
-        went_on_at_ms,
+        epochs: [replay.reached.epoch(); 2],
+        went_on: furthest.map(|(end, _)| end).max(replay.fuzzy_until),
+        went_on_at_ms: furthest.map(|(_, at_ms)| at_ms),
     })
 }
 
-/// Returns the highest zxid in the whole backup directory, even if `catalog` lists only one of its timelines, and the last
-/// time at which that timeline is known to have been current.
+/// Replays the log of `listing` up to `upto`, and fails unless the result is the state that `moment` names.
+fn replay_to(
+    replay: &mut Replay<'_>,
+    catalog: &Catalog,
+    listing: &TimelineFiles,
+    moment: PointInTime,
+    upto: Zxid,
+) -> Result<(), FindError> {
+    let advanced = replay.advance(upto);
+    let last = replay.reached;
+    let advised = |broken: DamagedFile| broken.with_advice(&listing.dir, Some(last));
+    let is_reached = advanced.map_err(advised)?;
+    if !is_reached && last < upto.min(listing.last_snapshot()) {
+        let problem = format!("its log ends with {last}, before the requested state");
+        return Err(advised(DamagedFile::new(&listing.dir, problem)).into());
+    }
+
+    match moment {
+        // A zxid with counter 0 marks the start of an epoch, and has no transaction.
+        PointInTime::Zxid(_) if last != upto && upto.counter() != 0 => {
+            let command = restore_command(&listing.dir, last);
+            Err(FindError::Uncovered(format!(
+                "there was no transaction {upto}: the last one before it is {last}. To use that state: {command}"
+            )))
+        }
+        // A successful replay up to a zxid proves that state.
+        PointInTime::Zxid(_) => Ok(()),
+        // Only the manifest shows whether the backup is complete.
+        PointInTime::Newest | PointInTime::Time(_) => Ok(catalog.check_extent().map_err(advised)?),
+    }
+}
+
+/// Returns a warning if an unrelated history precedes that of `listing`.
+fn unrelated_history_warning(catalog: &Catalog, listing: &TimelineFiles) -> Option<String> {
+    // Consider only timelines from before this history began. Restoring the lost data returns to their history, which
+    // ends the warning.
+    let mut timelines = catalog.timelines.iter();
+    let unrelated = timelines.rfind(|earlier| earlier.name.as_str() < listing.history())?;
+    Some(format!(
+        "this state shares no node with the timeline {}. If the server had lost its data, restore that one instead: {}",
+        unrelated.name,
+        restore_command(&unrelated.dir, end_of(unrelated))
+    ))
+}
+
+/// Returns a warning if a timeline ends after `newest`, which is the end of the newest one.
+fn longer_timeline_warning(catalog: &Catalog, newest: Zxid) -> Option<String> {
+    let ends = catalog.timelines.iter().map(|listing| (end_of(listing), listing));
+    let (end, longest) = ends.max_by_key(|(end, _)| *end)?;
+    if end <= newest {
+        return None;
+    }
+    Some(format!(
+        "the newest timeline ends with {newest}, but an older one reaches {end}. If the server had lost its data, \
+         restore that one instead: {}",
+        restore_command(&longest.dir, end)
+    ))
+}
+
+/// Returns the highest zxid in the whole backup directory, even if `catalog` lists only one of its timelines, and the
+/// last time at which that timeline is known to have been current.
 fn furthest_point(catalog: &Catalog) -> Option<(Zxid, i64)> {
     let whole = Catalog::read_all(&catalog.dir).ok();
     let point = |listing: &TimelineFiles| {
         let complete_until_ms = listing.record.as_ref().and_then(|record| record.complete_until_ms);
         (end_of(listing), complete_until_ms.unwrap_or(listing.begun_ms))
     };
-    whole
-        .iter()
-        .chain([catalog])
-        .flat_map(|catalog| &catalog.timelines)
-        .map(point)
-        .max()
+    let all_timelines = whole.iter().flat_map(|whole| &whole.timelines);
+    all_timelines.chain(&catalog.timelines).map(point).max()
 }
 
 /// Loads the newest snapshot up to `upto`. If it is damaged, an older one is used, provided that the log connects the
@@ -149,17 +159,18 @@ fn newest_snapshot<'l>(
         }
         return Ok(replay);
     }
-    let broken = damaged.map_or_else(
-        || DamagedFile::new(&first.path, "it is newer than the requested state"),
-        |(_, broken)| broken,
-    );
+    let broken = match damaged {
+        Some((_, broken)) => broken,
+        None => DamagedFile::new(&first.path, "it is newer than the requested state"),
+    };
     Err(broken.with_advice(&listing.dir, None))
 }
 
 /// Returns the warning for a timeline that the manifest does not list.
 pub(super) fn unrecorded(listing: &TimelineFiles) -> String {
     format!(
-        "{} is not in a manifest, so files missing at its end cannot be detected. The next `ringkeeper backup` records it",
+        "{} is not in a manifest, so files missing at its end cannot be detected. The next `ringkeeper backup` \
+         records it",
         listing.dir.display()
     )
 }

@@ -16,9 +16,12 @@ use crate::catalog::{Catalog, TimelineFiles, file_name};
 pub use crate::catalog::{TimelineDir, is_timeline, timelines};
 use crate::damage::{DamagedFile, invalid};
 use crate::log_reader::end_of;
-use crate::manifest::{self, Manifest, TIMELINE_NAME, TimelineRecord};
+use crate::manifest::{self, Manifest, TIMELINE_NAME};
 use crate::timeline::{Timeline, clear_receiving};
 use crate::{history, private, prune, repair};
+
+/// The resolution of timeline names.
+const NAME_RESOLUTION_MS: i64 = 1000;
 
 /// A backup directory that is locked for writing.
 pub struct BackupStore {
@@ -55,16 +58,14 @@ impl BackupStore {
     /// # Errors
     /// The directory cannot be read or changed. The timeline then keeps its temporary name.
     pub fn rename_received(&self, received: &Path) -> io::Result<PathBuf> {
-        let recorded = Manifest::read(&self.dir).map_err(io::Error::other)?.unwrap_or_default();
-        let recorded = recorded.0.keys().next_back().and_then(|name| manifest::begun_ms(name));
-        let newest = self
-            .newest()?
-            .map(|known| known.begun_ms)
-            .max(recorded)
-            .unwrap_or(i64::MIN);
+        let manifest = Manifest::read(&self.dir).map_err(io::Error::other)?.unwrap_or_default();
+        let newest_recorded = manifest.0.keys().next_back().and_then(|name| manifest::begun_ms(name));
+        let newest_on_disk = self.newest()?.map(|timeline| timeline.begun_ms);
+        let newest = newest_on_disk.max(newest_recorded).unwrap_or(i64::MIN);
+
         let mut begun = Timestamp::now();
         // Names must increase even if the clock is set back.
-        if begun.as_millisecond() < newest.saturating_add(1000) {
+        if begun.as_millisecond() < newest.saturating_add(NAME_RESOLUTION_MS) {
             begun = Timestamp::from_millisecond(newest).unwrap_or(begun) + 1.second();
         }
         let dir = self.dir.join(begun.strftime(TIMELINE_NAME).to_string());
@@ -87,10 +88,8 @@ impl BackupStore {
     /// # Errors
     /// The files of the newest state are damaged, in which case nothing is removed, or a file cannot be removed.
     pub fn prune(&self, horizon: SystemTime) -> io::Result<Vec<PathBuf>> {
-        prune::prune(
-            &self.dir,
-            Timestamp::try_from(horizon).map_or(i64::MIN, Timestamp::as_millisecond),
-        )
+        let horizon_ms = Timestamp::try_from(horizon).map_or(i64::MIN, Timestamp::as_millisecond);
+        prune::prune(&self.dir, horizon_ms)
     }
 
     /// Moves a timeline, or one of its files, to `damaged/` and removes it from the manifest. Older files that are
@@ -105,14 +104,16 @@ impl BackupStore {
         catalog
             .check_manifest()
             .map_err(|broken| invalid(broken.with_note("Run `ringkeeper backup` first")))?;
-        let of_file = path
-            .parent()
-            .filter(|parent| parent.ends_with(VERSION_DIR))
-            .and_then(Path::parent);
-        let timeline = of_file.unwrap_or(path);
+
+        let timeline_of_file = match path.parent() {
+            Some(parent) if parent.ends_with(VERSION_DIR) => parent.parent(),
+            _ => None,
+        };
+        let timeline = timeline_of_file.unwrap_or(path);
         let name = file_name(timeline);
         let prefix = timeline.parent().unwrap_or(timeline);
-        if prefix != Path::new("") && prefix.canonicalize().ok() != Some(self.dir.canonicalize()?) {
+        let is_in_backup = prefix == Path::new("") || prefix.canonicalize().ok() == Some(self.dir.canonicalize()?);
+        if !is_in_backup {
             let path = path.display();
             let dir = self.dir.display();
             let text =
@@ -120,16 +121,15 @@ impl BackupStore {
             return Err(io::Error::other(text));
         }
         let Some(index) = catalog.timelines.iter().position(|listing| listing.name == name) else {
-            return Err(io::Error::other(format!(
-                "{} has no timeline {name:?}",
-                self.dir.display()
-            )));
+            let text = format!("{} has no timeline {name:?}", self.dir.display());
+            return Err(io::Error::other(text));
         };
-        let moved = match of_file {
-            Some(_) => repair::give_up_file(&self.dir, &mut catalog.timelines[index], &file_name(path))?,
-            None => repair::move_aside(&self.dir, &catalog.timelines.remove(index).dir)?
-                .into_iter()
-                .collect(),
+
+        let moved = if timeline_of_file.is_some() {
+            repair::give_up_file(&self.dir, &mut catalog.timelines[index], &file_name(path))?
+        } else {
+            let listing = catalog.timelines.remove(index);
+            Vec::from_iter(repair::move_aside(&self.dir, &listing.dir)?)
         };
         catalog.manifest().write(&self.dir)?;
         Ok(moved)
@@ -143,10 +143,12 @@ impl BackupStore {
         Ok(self.catalog()?.timelines.last().map(end_of))
     }
 
+    /// Returns the backup directory.
     pub(super) fn dir(&self) -> &Path {
         &self.dir
     }
 
+    /// Lists the timelines and files that the backup has now.
     pub(super) fn catalog(&self) -> io::Result<Catalog> {
         Catalog::read_all(&self.dir).map_err(invalid)
     }
@@ -154,15 +156,10 @@ impl BackupStore {
     /// Records in the manifest what has been written to a timeline. `synced_at` is a time at which the timeline
     /// contained every acknowledged write.
     pub(super) fn record(&self, timeline: &Timeline, synced_at: Option<i64>) -> io::Result<()> {
-        let missing = || {
-            invalid(DamagedFile::new(
-                &self.dir.join(manifest::FILE),
-                "the manifest is missing",
-            ))
+        let Some(mut manifest) = Manifest::read(&self.dir).map_err(io::Error::other)? else {
+            let path = self.dir.join(manifest::FILE);
+            return Err(invalid(DamagedFile::new(&path, "the manifest is missing")));
         };
-        let mut manifest = Manifest::read(&self.dir)
-            .map_err(io::Error::other)?
-            .ok_or_else(missing)?;
         let name = file_name(timeline.root());
         let listing = TimelineFiles::read(timeline.root(), manifest.0.remove(&name)).map_err(invalid)?;
         let mut record = repair::extended_record(&listing, timeline.open_log())?;
@@ -174,9 +171,12 @@ impl BackupStore {
         if listing.record.as_ref() == Some(&record) {
             return Ok(());
         }
-        // Transactions that were lost to damage can no longer be fetched again once a newer timeline exists.
+
         if listing.record.is_none() {
-            manifest.0.values_mut().for_each(TimelineRecord::end_at_last_file);
+            // Transactions that were lost to damage can no longer be fetched again once a newer timeline exists.
+            for earlier in manifest.0.values_mut() {
+                earlier.end_at_last_file();
+            }
             let mut earlier = self.catalog()?.timelines;
             earlier.retain(|other| other.name < name);
             record.history = history::classify(&listing, &earlier);

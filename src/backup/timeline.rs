@@ -17,11 +17,12 @@ use ids::Zxid;
 
 use crate::manifest::LogRecord;
 use crate::private::{self, sync_dir};
-use crate::torn_write::is_torn_write;
+use crate::torn_write::{ENTRY_OVERHEAD, ExpectedLen, is_torn_write};
 
 /// The temporary name of a file or timeline until it is complete.
 pub(super) const RECEIVING: &str = "receiving";
 const BUFFER_BYTES: usize = 1 << 20;
+const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 
 /// A timeline that is open for writing.
 pub struct Timeline {
@@ -55,7 +56,11 @@ pub struct TimelineEntry {
 
 /// Returns the error for data that cannot be decoded.
 fn damaged(error: impl Into<FileError>) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, error.into().to_string())
+    invalid_data(error.into().to_string())
+}
+
+fn invalid_data(message: impl Into<String>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, message.into())
 }
 
 /// Visits the entries of a log file. Returns the offset at which the last complete entry ends, and whether an
@@ -68,16 +73,14 @@ pub fn entries(source: impl Read, mut visit: impl FnMut(TimelineEntry) -> io::Re
         Err(FileError::Truncated) => return Ok((0, true)),
         log => log.map_err(damaged)?,
     };
-    let mut before = Zxid::ZERO;
+    let mut previous = Zxid::ZERO;
     while let Some(bytes) = log.next_entry().map_err(damaged)? {
         let txn = txn::decode(bytes, None).map_err(damaged)?;
-        if txn.zxid <= before {
-            return Err(io::Error::new(
-                io::ErrorKind::InvalidData,
-                format!("transaction {} is out of order: it follows {before}", txn.zxid),
-            ));
+        if txn.zxid <= previous {
+            let message = format!("transaction {} is out of order: it follows {previous}", txn.zxid);
+            return Err(invalid_data(message));
         }
-        before = txn.zxid;
+        previous = txn.zxid;
         visit(TimelineEntry {
             zxid: txn.zxid,
             time: txn.time,
@@ -113,11 +116,17 @@ pub fn buffered(path: &Path) -> io::Result<BufReader<File>> {
 
 /// Reads the snapshot at `path` to verify its embedded checksums. The extension of `name` determines the compression.
 pub(super) fn verify_snapshot(path: &Path, name: &Path) -> Result<(), FileError> {
-    let ending = name
-        .extension()
-        .map(|ending| format!(".{}", ending.display()))
-        .unwrap_or_default();
-    read_snapshot(open(path, &ending)?, |_| Ok(())).map(drop)
+    let file = open(path, &compression_suffix(name))?;
+    read_snapshot(file, |_| Ok(()))?;
+    Ok(())
+}
+
+/// Returns the extension of a snapshot's name with its dot, by which [`open`] chooses the decompression.
+pub(super) fn compression_suffix(name: &Path) -> String {
+    match name.extension() {
+        Some(extension) => format!(".{}", extension.display()),
+        None => String::new(),
+    }
 }
 
 impl Timeline {
@@ -192,22 +201,25 @@ impl Timeline {
     /// Returns the log file that is being appended to, with its durable length and last zxid.
     pub(super) fn open_log(&self) -> Option<(&Path, LogRecord)> {
         let tail = self.tail.as_ref()?;
-        Some((
-            &tail.path,
-            LogRecord {
-                len: tail.len,
-                last_zxid: tail.last.zxid.to_u64(),
-            },
-        ))
+        let record = LogRecord {
+            len: tail.len,
+            last_zxid: tail.last.zxid.to_u64(),
+        };
+        Some((&tail.path, record))
     }
 
     /// Returns whether the last snapshot still exists and the open log still has the length that was written.
     pub(super) fn is_in_place(&self) -> bool {
-        let has_len =
-            |(path, record): (&Path, LogRecord)| fs::metadata(path).is_ok_and(|file| file.len() == record.len);
-        let has_snapshot =
-            snapshots(&self.dir).is_ok_and(|all| all.iter().any(|(zxid, _)| *zxid == self.snapshot.to_u64()));
-        has_snapshot && self.open_log().is_none_or(has_len)
+        let Ok(snapshots) = snapshots(&self.dir) else {
+            return false;
+        };
+        if !snapshots.iter().any(|(zxid, _)| *zxid == self.snapshot.to_u64()) {
+            return false;
+        }
+        match &self.tail {
+            Some(tail) => fs::metadata(&tail.path).is_ok_and(|file| file.len() == tail.len),
+            None => true,
+        }
     }
 
     /// Returns the zxid of the last state.
@@ -225,10 +237,10 @@ impl Timeline {
     /// # Errors
     /// The directory cannot be read.
     pub fn snapshot_written(&self) -> io::Result<Option<SystemTime>> {
-        snapshots(&self.dir)?
-            .pop()
-            .map(|(_, path)| fs::metadata(path)?.modified())
-            .transpose()
+        match snapshots(&self.dir)?.last() {
+            Some((_, path)) => Ok(Some(fs::metadata(path)?.modified()?)),
+            None => Ok(None),
+        }
     }
 
     /// Adds a snapshot. The next append starts a new log file, so that the earlier ones can be pruned.
@@ -253,10 +265,11 @@ impl Timeline {
         let mut first = None;
         let mut newest = None;
         let mut count = 0;
-        let mut old_len = HEADER_LEN as u64;
+        // The length of the header and of the entries that the log already has.
+        let mut known_len = HEADER_LEN;
         let (end, is_torn) = entries(file, |entry| {
             if entry.zxid <= last {
-                old_len += (entry.bytes.len() + 13) as u64;
+                known_len += entry.bytes.len() + ENTRY_OVERHEAD;
             } else {
                 first.get_or_insert(entry.zxid);
                 count += 1;
@@ -265,34 +278,37 @@ impl Timeline {
             Ok(())
         })?;
         if is_torn || end != file.len() as u64 {
-            return Err(io::Error::new(
-                io::ErrorKind::InvalidData,
-                "a chunk of the log arrived incomplete",
-            ));
+            return Err(invalid_data("a chunk of the log arrived incomplete"));
         }
-        let Some((first, newest)) = first.zip(newest) else {
+        let (Some(first), Some(newest)) = (first, newest) else {
             return Ok(0);
         };
-        let new = &file[old_len as usize..];
-        match self.tail.as_mut().filter(|_| !self.needs_new_log) {
-            Some(tail) => tail.add(new, newest)?,
-            None => {
-                let path = self.dir.join(format!("{LOG}.{:x}", first.to_u64()));
-                let tail = begin_tail(&path, &file[..HEADER_LEN], new, newest);
-                if tail.is_err() {
-                    // A file without a transaction would be removed by the next `open` anyway.
-                    let _ = fs::remove_file(&path);
-                }
-                self.tail = Some(tail?);
-                sync_dir(&self.dir)?;
-                self.needs_new_log = false;
-            }
+
+        let new_entries = &file[known_len..];
+        match &mut self.tail {
+            Some(tail) if !self.needs_new_log => tail.add(new_entries, newest)?,
+            _ => self.start_log(first, &file[..HEADER_LEN], new_entries, newest)?,
         }
         Ok(count)
+    }
+
+    /// Starts a new log file with `entries`, which go from the transaction `first` to `last`.
+    fn start_log(&mut self, first: Zxid, header: &[u8], entries: &[u8], last: TimelineEntry) -> io::Result<()> {
+        let path = self.dir.join(format!("{LOG}.{:x}", first.to_u64()));
+        let tail = begin_tail(&path, header, entries, last);
+        if tail.is_err() {
+            // A file without a transaction would be removed by the next `open` anyway.
+            let _ = fs::remove_file(&path);
+        }
+        self.tail = Some(tail?);
+        sync_dir(&self.dir)?;
+        self.needs_new_log = false;
+        Ok(())
     }
 }
 
 impl Tail {
+    /// Appends encoded entries durably. `last` is the last of them.
     fn add(&mut self, bytes: &[u8], last: TimelineEntry) -> io::Result<()> {
         let written = self.file.write_all(bytes).and_then(|()| self.file.sync_data());
         if let Err(error) = written {
@@ -307,6 +323,7 @@ impl Tail {
     }
 }
 
+/// Creates a log file with its header and first entries, and syncs it.
 fn begin_tail(path: &Path, header: &[u8], bytes: &[u8], last: TimelineEntry) -> io::Result<Tail> {
     let mut file = private::create_file(path)?;
     file.write_all(header)?;
@@ -323,17 +340,16 @@ fn begin_tail(path: &Path, header: &[u8], bytes: &[u8], last: TimelineEntry) -> 
 /// Opens a log for appending, and truncates a torn write. Returns `None` if the log has no transaction.
 fn open_tail(path: &Path) -> io::Result<Option<Tail>> {
     let mut last = None;
-    let (end, _) = entries(buffered(path)?, |entry| {
+    let read = entries(buffered(path)?, |entry| {
         last = Some(entry);
         Ok(())
-    })
-    .map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))?;
-    if !is_torn_write(path, end, fs::metadata(path)?.len(), false)? && end > 0 {
-        return Err(io::Error::new(
-            io::ErrorKind::InvalidData,
-            format!("{} is damaged at byte {end}", path.display()),
-        ));
+    });
+    let (end, _) = read.map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))?;
+    let len = fs::metadata(path)?.len();
+    if !is_torn_write(path, end, len, ExpectedLen::Known)? && end > 0 {
+        return Err(invalid_data(format!("{} is damaged at byte {end}", path.display())));
     }
+
     let Some(last) = last else { return Ok(None) };
     let mut file = OpenOptions::new().write(true).open(path)?;
     file.set_len(end)?;
@@ -354,28 +370,27 @@ async fn receive<E: From<io::Error>>(
 ) -> Result<Zxid, E> {
     let path = dir.join(RECEIVING);
     let mut file = private::create_file(&path)?;
-    let fetched = fetch(&mut file).await;
-    let finished = match fetched {
-        Ok(zxid) => file
-            .sync_all()
-            .and_then(|()| finish(dir, &path, zxid))
-            .map(|()| zxid)
-            .map_err(E::from),
-        Err(error) => Err(error),
+    let fetch_and_finish = async {
+        let zxid = fetch(&mut file).await?;
+        file.sync_all()?;
+        finish(dir, &path, zxid)?;
+        Ok(zxid)
     };
+    let finished: Result<Zxid, E> = fetch_and_finish.await;
     if finished.is_err() {
         let _ = fs::remove_file(&path);
     }
     finished
 }
 
+/// Verifies the received snapshot at `path`, and gives it its final name in `dir`.
 fn finish(dir: &Path, path: &Path, zxid: Zxid) -> io::Result<()> {
     let mut magic = [0; 2];
     File::open(path)?.read_exact(&mut magic)?;
     // ZooKeeper sends a snapshot compressed if it stores it that way.
     let ending = match &magic {
         b"ZK" => "",
-        [0x1f, 0x8b] => ".gz",
+        &GZIP_MAGIC => ".gz",
         _ => ".snappy",
     };
     let name = dir.join(format!("{SNAPSHOT}.{:x}{ending}", zxid.to_u64()));
@@ -383,10 +398,8 @@ fn finish(dir: &Path, path: &Path, zxid: Zxid) -> io::Result<()> {
     // Nothing has changed since the last snapshot. The manifest has that file's checksum, so keep the file and only
     // update its modification time.
     if let Some((_, same)) = snapshots(dir)?.into_iter().find(|(known, _)| *known == zxid.to_u64()) {
-        OpenOptions::new()
-            .write(true)
-            .open(same)?
-            .set_modified(SystemTime::now())?;
+        let file = OpenOptions::new().write(true).open(same)?;
+        file.set_modified(SystemTime::now())?;
         return fs::remove_file(path);
     }
     fs::rename(path, name)?;

@@ -7,14 +7,28 @@ use std::path::Path;
 /// Length of the checksum and length fields that precede each entry.
 const ENTRY_HEAD_LEN: usize = 12;
 
+/// Length of the checksum field.
+const CHECKSUM_LEN: usize = 8;
+/// The byte that follows each entry.
+const END_MARKER: u8 = b'B';
+/// The bytes that the log adds to each transaction: the head and the end marker.
+pub const ENTRY_OVERHEAD: usize = ENTRY_HEAD_LEN + 1;
+
 /// Upper bound on the length of an entry. A longer remainder of a file cannot be a torn write.
 const TORN_LEN_MAX: u64 = 128 << 20;
 
+/// Whether the caller can tell how long a log file should be, as it can from a manifest record.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum ExpectedLen {
+    Known,
+    Unknown,
+}
+
 /// Returns whether the bytes from `end` to `len` can be the start of a single entry.
 ///
-/// A damaged length field looks the same, except that complete entries follow it. With `is_suspect`, the bytes are
-/// searched for such entries. This is needed when no manifest record gives the expected length of the file.
-pub fn is_torn_write(path: &Path, end: u64, len: u64, is_suspect: bool) -> io::Result<bool> {
+/// A damaged length field looks the same, except that complete entries follow it. If the expected length of the file is
+/// unknown, the bytes are searched for such entries.
+pub fn is_torn_write(path: &Path, end: u64, len: u64, expected_len: ExpectedLen) -> io::Result<bool> {
     if len - end > TORN_LEN_MAX {
         return Ok(false);
     }
@@ -22,15 +36,33 @@ pub fn is_torn_write(path: &Path, end: u64, len: u64, is_suspect: bool) -> io::R
     let mut rest = Vec::new();
     file.seek(SeekFrom::Start(end))?;
     file.take(len - end).read_to_end(&mut rest)?;
+
     let is_incomplete = rest.len() < ENTRY_HEAD_LEN || entry_end(&rest).is_some_and(|end| end >= rest.len());
-    let is_entry = |bytes: &[u8]| entry_end(bytes).is_some_and(|end| bytes.get(end) == Some(&b'B'));
-    Ok(is_incomplete && !(is_suspect && (1..rest.len()).any(|start| is_entry(&rest[start..]))))
+    if !is_incomplete {
+        return Ok(false);
+    }
+    match expected_len {
+        ExpectedLen::Known => Ok(true),
+        ExpectedLen::Unknown => {
+            let has_later_entry = (1..rest.len()).any(|start| starts_with_entry(&rest[start..]));
+            Ok(!has_later_entry)
+        }
+    }
+}
+
+/// Returns whether `bytes` start with a complete entry. Its checksum is not verified.
+fn starts_with_entry(bytes: &[u8]) -> bool {
+    entry_end(bytes).is_some_and(|end| bytes.get(end) == Some(&END_MARKER))
 }
 
 /// Returns the offset of the end marker, if `bytes` start like an entry: a 32-bit checksum stored in 64 bits, then a
 /// length.
 fn entry_end(bytes: &[u8]) -> Option<usize> {
-    let checksum = u64::from_be_bytes(bytes.get(..8)?.try_into().ok()?);
-    let len = u32::from_be_bytes(bytes.get(8..ENTRY_HEAD_LEN)?.try_into().ok()?);
-    ((1..=u64::from(u32::MAX)).contains(&checksum) && len > 0).then_some(ENTRY_HEAD_LEN + len as usize)
+    let checksum = u64::from_be_bytes(*bytes.first_chunk()?);
+    let len = u32::from_be_bytes(*bytes[CHECKSUM_LEN..].first_chunk()?);
+    let is_checksum = (1..=u64::from(u32::MAX)).contains(&checksum);
+    if !is_checksum || len == 0 {
+        return None;
+    }
+    Some(ENTRY_HEAD_LEN + len as usize)
 }

@@ -54,23 +54,30 @@ impl From<DamagedFile> for VerifyReport {
     }
 }
 
-/// Checks all timelines of a directory, and calls `tell` for each range of states that passes, oldest first.
+/// Checks all timelines of a directory, and calls `on_range` for each range of states that passes, oldest first.
 ///
 /// # Errors
 /// A file is missing or damaged. If there are several, the last error is returned and the others are logged.
-pub fn verify(backups: &Path, options: TreeOptions, tell: impl FnMut(VerifiedRange)) -> Result<(), DamagedFile> {
+pub fn verify(
+    backups: &Path,
+    options: TreeOptions,
+    mut on_range: impl FnMut(VerifiedRange),
+) -> Result<(), DamagedFile> {
     let (Ok(mut report) | Err(mut report)) = read_consistently(backups, |catalog| check_all(catalog, options));
-    for warning in report.warnings.iter() {
+    for warning in &report.warnings {
         tracing::warn!("{warning}");
     }
-    report.proven.into_iter().for_each(tell);
+    for range in report.proven {
+        on_range(range);
+    }
     let last = report.broken.pop();
-    for broken in report.broken.iter() {
+    for broken in &report.broken {
         tracing::error!("{broken}");
     }
     last.map_or(Ok(()), Err)
 }
 
+/// Checks every timeline and the manifest. The report is an error if it lists damage, so that the check is retried.
 fn check_all(catalog: &Catalog, options: TreeOptions) -> Result<VerifyReport, VerifyReport> {
     let mut report = VerifyReport::default();
     for listing in &catalog.timelines {
@@ -86,36 +93,29 @@ fn check_all(catalog: &Catalog, options: TreeOptions) -> Result<VerifyReport, Ve
             broken,
         } = check.report;
         let intact = proven.last().map(|proven| proven.last);
-        report.broken.extend(
-            broken
-                .into_iter()
-                .map(|broken| advise(broken, catalog, listing, intact, is_end_intact)),
-        );
+        for file in broken {
+            report
+                .broken
+                .push(advise(file, catalog, listing, intact, is_end_intact));
+        }
         report.proven.extend(proven);
         report.warnings.extend(warnings);
     }
+
     if let Err(broken) = catalog.check_extent() {
-        let newest = report
-            .proven
-            .last()
-            .map_or((&catalog.dir, None), |proven| (&proven.dir, Some(proven.last)));
-        let broken = broken
-            .with_advice(newest.0, newest.1)
-            .with_note("A successful `ringkeeper backup` repairs the manifest");
+        let broken = match report.proven.last() {
+            Some(range) => broken.with_advice(&range.dir, Some(range.last)),
+            None => broken.with_advice(&catalog.dir, None),
+        };
+        let broken = broken.with_note("A successful `ringkeeper backup` repairs the manifest");
         report.broken.push(broken);
     } else if catalog.timelines.is_empty() {
-        report
-            .broken
-            .push(DamagedFile::new(&catalog.dir, "there is no backup here"));
-    } else {
-        report.warnings.extend(
-            catalog
-                .timelines
-                .iter()
-                .rfind(|listing| listing.record.is_none())
-                .map(unrecorded),
-        );
+        let broken = DamagedFile::new(&catalog.dir, "there is no backup here");
+        report.broken.push(broken);
+    } else if let Some(listing) = catalog.timelines.iter().rfind(|listing| listing.record.is_none()) {
+        report.warnings.push(unrecorded(listing));
     }
+
     if report.broken.is_empty() {
         Ok(report)
     } else {
@@ -140,8 +140,8 @@ fn advise(
     };
     if is_end_intact {
         let advice = format!(
-            "The last state of this timeline is intact. Replace it from another copy of the backup, or give up the states that need \
-             this file: {}",
+            "The last state of this timeline is intact. Replace it from another copy of the backup, or give up the \
+             states that need this file: {}",
             set_aside(&broken.path)
         );
         return broken.with_note(&advice);
@@ -150,11 +150,18 @@ fn advise(
         .timelines
         .last()
         .is_some_and(|newest| newest.name == listing.name);
-    let advice = match is_newest {
-        true => "To fetch the data again, run `ringkeeper backup`, or restart it if it runs with --follow".to_owned(),
-        false => format!("To give up this timeline, run {}", set_aside(Path::new(&listing.name))),
+    let advice = if is_newest {
+        "To fetch the data again, run `ringkeeper backup`, or restart it if it runs with --follow".to_owned()
+    } else {
+        format!("To give up this timeline, run {}", set_aside(Path::new(&listing.name)))
     };
     broken.with_advice(&listing.dir, intact).with_note(&advice)
+}
+
+/// A range that is still being extended, and the replay that has reached its end.
+struct OpenRange<'l> {
+    replay: Replay<'l>,
+    verified: VerifiedRange,
 }
 
 /// The check of one timeline.
@@ -171,7 +178,8 @@ impl<'l> TimelineCheck<'l> {
             self.fail(broken);
             return false;
         }
-        let mut range: Option<(Replay<'l>, VerifiedRange)> = None;
+
+        let mut range: Option<OpenRange<'l>> = None;
         for (index, snapshot) in self.listing.snapshots.iter().enumerate() {
             range = range.and_then(|range| self.advance(range, snapshot.zxid));
             let mut loaded = match Replay::load(self.listing, snapshot, self.options) {
@@ -182,69 +190,66 @@ impl<'l> TimelineCheck<'l> {
                 }
             };
             match &mut range {
-                Some((replay, _)) if replay.tree.digest() != loaded.tree.digest() => {
-                    self.fail(DamagedFile::new(
-                        &snapshot.path,
-                        "it does not hold the tree that the log produces",
-                    ));
+                Some(range) if range.replay.tree.digest() != loaded.tree.digest() => {
+                    let problem = "it does not hold the tree that the log produces";
+                    self.fail(DamagedFile::new(&snapshot.path, problem));
                 }
-                Some((_, proven)) => (proven.snapshots, proven.compared) = (proven.snapshots + 1, proven.compared + 1),
+                Some(range) => {
+                    range.verified.snapshots += 1;
+                    range.verified.compared += 1;
+                }
                 None => {
                     if index == 0 {
                         loaded.include_earlier_logs();
                     }
-                    let dir = self.listing.dir.clone();
-                    range = Some((
-                        loaded,
-                        VerifiedRange {
-                            dir,
-                            first: snapshot.zxid,
-                            snapshots: 1,
-                            ..VerifiedRange::default()
-                        },
-                    ));
+                    let verified = VerifiedRange {
+                        dir: self.listing.dir.clone(),
+                        first: snapshot.zxid,
+                        snapshots: 1,
+                        ..VerifiedRange::default()
+                    };
+                    range = Some(OpenRange {
+                        replay: loaded,
+                        verified,
+                    });
                 }
             }
         }
-        let Some((replay, proven)) = range.and_then(|range| self.advance(range, Zxid::MAX)) else {
+
+        let Some(range) = range.and_then(|range| self.advance(range, Zxid::MAX)) else {
             return false;
         };
-        self.end_range(
-            &replay,
-            proven,
-            self.listing.record.as_ref().and_then(|record| record.complete_until_ms),
-        );
+        let complete_until = self.listing.record.as_ref().and_then(|record| record.complete_until_ms);
+        self.end_range(range, complete_until);
         true
     }
 
     /// Extends a range to a snapshot's zxid, or to the end of the log. Closes the range if the log does not reach that
     /// far.
-    fn advance(
-        &mut self,
-        (mut replay, proven): (Replay<'l>, VerifiedRange),
-        upto: Zxid,
-    ) -> Option<(Replay<'l>, VerifiedRange)> {
-        match replay.advance(upto) {
-            Ok(is_reached) if is_reached || upto == Zxid::MAX => return Some((replay, proven)),
+    fn advance(&mut self, mut range: OpenRange<'l>, upto: Zxid) -> Option<OpenRange<'l>> {
+        match range.replay.advance(upto) {
+            Ok(is_reached) if is_reached || upto == Zxid::MAX => return Some(range),
             // The server provided no log, or the backup was interrupted after a snapshot. Only a manifest rules out a
             // lost log.
             Ok(_) if self.listing.record.is_some() || self.listing.logs.is_empty() => {}
-            Ok(_) => self.fail(log_reader::missing(self.listing, replay.reached, upto)),
+            Ok(_) => self.fail(log_reader::missing(self.listing, range.replay.reached, upto)),
             Err(broken) => self.fail(broken),
         }
-        self.end_range(&replay, proven, None);
+        self.end_range(range, None);
         None
     }
 
-    fn end_range(&mut self, replay: &Replay<'_>, proven: VerifiedRange, complete_until: Option<i64>) {
+    /// Adds a range to the report. `complete_until` is when its last state was still current, in ms since 1970.
+    fn end_range(&mut self, range: OpenRange<'_>, complete_until: Option<i64>) {
+        let OpenRange { replay, verified } = range;
         self.report.warnings.extend(replay.warnings());
         self.report.proven.push(VerifiedRange {
             last: replay.reached,
             last_time: replay.last_time.max(complete_until),
             txns: replay.txns,
             nodes: replay.tree.node_count(),
-            compared: proven.compared + replay.compared,
-            ..proven
+            compared: verified.compared + replay.compared,
+            ..verified
         });
     }
 

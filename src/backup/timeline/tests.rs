@@ -6,14 +6,15 @@ use codec::testdata;
 use super::*;
 
 /// Builds a log chunk as a server sends it, from the captured transactions with these indexes.
-fn part(places: std::ops::Range<usize>) -> Vec<u8> {
-    let mut part = log_header().to_vec();
-    for entry in testdata::entries()[places].iter() {
-        push_log_entry(entry, &mut part);
+fn chunk(indexes: std::ops::Range<usize>) -> Vec<u8> {
+    let mut chunk = log_header().to_vec();
+    for entry in &testdata::entries()[indexes] {
+        push_log_entry(entry, &mut chunk);
     }
-    part
+    chunk
 }
 
+/// Creates a timeline in `dir` from a captured snapshot.
 fn begin(dir: &Path) -> Timeline {
     let snapshot = testdata::snapshots()[0].clone();
     let fetch = async |file: &mut File| {
@@ -23,6 +24,7 @@ fn begin(dir: &Path) -> Timeline {
     futures_lite::future::block_on(Timeline::begin(dir, fetch)).unwrap()
 }
 
+/// Returns the number of transactions in all logs of the timeline in `dir`.
 fn count(dir: &Path) -> u64 {
     let mut count = 0;
     for (_, path) in logs(&dir.join(VERSION_DIR)).unwrap() {
@@ -40,11 +42,11 @@ fn overlapping_chunks_are_written_once_and_a_snapshot_starts_a_new_log() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path().join("a");
     let mut timeline = begin(&dir);
-    assert_eq!(timeline.append(&part(0..5)).unwrap(), 5);
-    assert_eq!(timeline.append(&part(3..8)).unwrap(), 3);
-    assert_eq!(timeline.append(&part(2..4)).unwrap(), 0);
+    assert_eq!(timeline.append(&chunk(0..5)).unwrap(), 5);
+    assert_eq!(timeline.append(&chunk(3..8)).unwrap(), 3);
+    assert_eq!(timeline.append(&chunk(2..4)).unwrap(), 0);
     timeline.needs_new_log = true;
-    assert_eq!(timeline.append(&part(7..10)).unwrap(), 2);
+    assert_eq!(timeline.append(&chunk(7..10)).unwrap(), 2);
     assert_eq!(logs(&dir.join(VERSION_DIR)).unwrap().len(), 2);
     assert_eq!(count(&dir), 10);
     assert_eq!(Timeline::open(&dir).unwrap().last(), timeline.last());
@@ -55,14 +57,14 @@ fn overlapping_chunks_are_written_once_and_a_snapshot_starts_a_new_log() {
 fn a_torn_write_is_truncated_and_the_log_continues() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path().join("a");
-    begin(&dir).append(&part(0..6)).unwrap();
+    begin(&dir).append(&chunk(0..6)).unwrap();
     let (_, path) = logs(&dir.join(VERSION_DIR)).unwrap().remove(0);
     let whole = fs::read(&path).unwrap();
     for len in [whole.len() - 1, whole.len() - 20, 17, 16, 3, 0] {
         fs::write(&path, &whole[..len]).unwrap();
         let mut timeline = Timeline::open(&dir).unwrap();
         let kept = timeline.last().map_or(0, |last| last.zxid.to_u64());
-        timeline.append(&part(0..8)).unwrap();
+        timeline.append(&chunk(0..8)).unwrap();
         assert_eq!(count(&dir), 8, "truncated to {len} bytes, last remaining zxid {kept:x}");
         fs::write(&path, &whole).unwrap();
     }
@@ -73,14 +75,14 @@ fn a_damaged_chunk_is_rejected_and_changes_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path().join("a");
     let mut timeline = begin(&dir);
-    timeline.append(&part(0..4)).unwrap();
-    let mut damaged = part(4..8);
+    timeline.append(&chunk(0..4)).unwrap();
+    let mut damaged = chunk(4..8);
     damaged[100] ^= 1;
     assert!(timeline.append(&damaged).is_err());
-    let cut = part(4..8);
+    let cut = chunk(4..8);
     assert!(timeline.append(&cut[..cut.len() - 3]).is_err());
     assert_eq!(count(&dir), 4);
-    assert_eq!(timeline.append(&part(4..8)).unwrap(), 4);
+    assert_eq!(timeline.append(&chunk(4..8)).unwrap(), 4);
 }
 
 #[test]
