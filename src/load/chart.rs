@@ -24,6 +24,16 @@ const COLOURS: [RGBColor; 7] = [
     RGBColor(90, 90, 90),
 ];
 
+/// The colour of marks in a chart with only one series.
+const CONTRAST_COLOUR: RGBColor = COLOURS[1];
+const LABEL_FONT: (&str, u32) = ("sans-serif", 12);
+
+/// The margin after the largest value of an axis: this share of the values' range, but at least `MARGIN_MIN`.
+const MARGIN_SHARE: f64 = 0.05;
+const MARGIN_MIN: f64 = 1e-3;
+/// The share by which the y axis grows for each label of a mark.
+const LABEL_HEADROOM_SHARE: f64 = 0.1;
+
 /// Points beyond this magnitude are dropped. No real run has them, but an input file might.
 const LARGEST: f64 = 1e15;
 
@@ -74,30 +84,34 @@ pub(super) enum Scale {
 }
 
 /// An axis whose ticks suit its scale.
-struct Axis(RangedCoordf64, Scale);
+struct Axis {
+    coordinates: RangedCoordf64,
+    scale: Scale,
+}
 
 impl Ranged for Axis {
     type FormatOption = DefaultFormatting;
     type ValueType = f64;
 
     fn map(&self, value: &f64, limit: (i32, i32)) -> i32 {
-        self.0.map(value, limit)
+        self.coordinates.map(value, limit)
     }
 
     fn key_points<Hint: KeyPointHint>(&self, hint: Hint) -> Vec<f64> {
-        match self.1 {
+        match self.scale {
             Scale::Log if hint.max_num_points() > 0 => log_ticks(&self.range()),
             Scale::Nines if hint.max_num_points() > 0 => nines_ticks(&self.range()),
-            _ => self.0.key_points(hint),
+            _ => self.coordinates.key_points(hint),
         }
     }
 
     fn range(&self) -> Range<f64> {
-        self.0.range()
+        self.coordinates.range()
     }
 }
 
-/// Returns the ticks of a logarithmic axis: at 1, 2 and 5 in each decade, with fewer in a wide range and more in a narrow one.
+/// Returns the ticks of a logarithmic axis: at 1, 2 and 5 in each decade, with fewer in a wide range and more in a
+/// narrow one.
 fn log_ticks(range: &Range<f64>) -> Vec<f64> {
     let at = |digits: &[f64]| -> Vec<f64> {
         let decades = range.start.floor() as i32..=range.end.floor() as i32;
@@ -117,12 +131,14 @@ fn log_ticks(range: &Range<f64>) -> Vec<f64> {
 
 /// Returns the ticks of an axis of percentiles. A short axis also has room for the median.
 fn nines_ticks(range: &Range<f64>) -> Vec<f64> {
-    let median = (range.end < 4.0).then_some(std::f64::consts::LOG10_2);
-    (0..=NINES_MAX)
-        .map(f64::from)
-        .chain(median)
-        .filter(|tick| range.contains(tick))
-        .collect()
+    const SHORT_AXIS_NINES: f64 = 4.0;
+    let mut ticks: Vec<f64> = (0..=NINES_MAX).map(f64::from).collect();
+    if range.end < SHORT_AXIS_NINES {
+        let median = std::f64::consts::LOG10_2;
+        ticks.push(median);
+    }
+    ticks.retain(|tick| range.contains(tick));
+    ticks
 }
 
 type Plot<'p, 's> = ChartContext<'p, SVGBackend<'s>, Cartesian2d<Axis, Axis>>;
@@ -146,7 +162,8 @@ pub(super) fn rounded(value: &f64) -> String {
 fn range(values: impl Iterator<Item = f64> + Clone, least: Option<f64>) -> Range<f64> {
     let least = least.unwrap_or_else(|| values.clone().fold(f64::INFINITY, f64::min));
     let most = values.fold(least, f64::max);
-    least..most + ((most - least) * 0.05).max(1e-3)
+    let margin = ((most - least) * MARGIN_SHARE).max(MARGIN_MIN);
+    least..most + margin
 }
 
 impl Chart<'_> {
@@ -174,12 +191,20 @@ impl Chart<'_> {
 
     fn draw(self, scales: [Scale; 2], marks: &[Mark], svg: &mut String) -> Result<(), Box<dyn std::error::Error>> {
         let points = self.lines.iter().flat_map(|(_, line)| line.iter());
-        let x = range(
-            points.clone().map(|(x, _)| *x).chain(marks.iter().map(|mark| mark.x)),
-            self.from,
-        );
+        let x_values = points.clone().map(|(x, _)| *x).chain(marks.iter().map(|mark| mark.x));
+        let x = range(x_values, self.from);
         let mut y = range(points.map(|(_, y)| *y), self.from);
-        y.end += (y.end - y.start) * 0.1 * label_count(marks) as f64;
+        y.end += (y.end - y.start) * LABEL_HEADROOM_SHARE * label_count(marks) as f64;
+        let [x_scale, y_scale] = scales;
+        let x_axis = Axis {
+            coordinates: x.into(),
+            scale: x_scale,
+        };
+        let y_axis = Axis {
+            coordinates: y.into(),
+            scale: y_scale,
+        };
+
         let area = SVGBackend::with_string(svg, SIZE).into_drawing_area();
         area.fill(&WHITE)?;
         let mut chart = ChartBuilder::on(&area)
@@ -188,7 +213,7 @@ impl Chart<'_> {
             .margin_right(35)
             .x_label_area_size(25)
             .y_label_area_size(60)
-            .build_cartesian_2d(Axis(x.into(), scales[0]), Axis(y.into(), scales[1]))?;
+            .build_cartesian_2d(x_axis, y_axis)?;
         chart
             .configure_mesh()
             .x_labels(7)
@@ -196,8 +221,9 @@ impl Chart<'_> {
             .x_label_formatter(&self.x_label)
             .y_label_formatter(&self.y_label)
             .max_light_lines(0)
-            .label_style(("sans-serif", 12))
+            .label_style(LABEL_FONT)
             .draw()?;
+
         let has_names = self.lines.len() > 1;
         draw_marks(&mut chart, marks, has_names)?;
         for ((name, line), colour) in self.lines.into_iter().zip(COLOURS.iter().cycle()) {
@@ -233,7 +259,11 @@ fn draw_marks(chart: &mut Plot<'_, '_>, marks: &[Mark], has_names: bool) -> Resu
     let y = chart.y_range();
     let mut rows = 0..label_count(marks) as i32;
     for mark in marks {
-        let colour = COLOURS[if has_names { mark.series % COLOURS.len() } else { 1 }];
+        let colour = if has_names {
+            COLOURS[mark.series % COLOURS.len()]
+        } else {
+            CONTRAST_COLOUR
+        };
         let ends = [(mark.x, y.start), (mark.x, y.end)];
         let Some(label) = &mark.label else {
             chart.draw_series(DashedLineSeries::new(ends, 4, 4, colour.stroke_width(1)))?;
@@ -246,7 +276,7 @@ fn draw_marks(chart: &mut Plot<'_, '_>, marks: &[Mark], has_names: bool) -> Resu
             } else {
                 (HPos::Right, -6)
             };
-            let style = TextStyle::from(("sans-serif", 12)).pos(Pos::new(side, VPos::Top));
+            let style = TextStyle::from(LABEL_FONT).pos(Pos::new(side, VPos::Top));
             let text = Text::new(label.clone(), (offset, 4 + 18 * row), style);
             chart.draw_series([EmptyElement::at(ends[1]) + text])?;
         }
@@ -261,10 +291,9 @@ mod tests {
     /// Regression: the label `0.6000000000000001` was cut off at the edge of its chart.
     #[test]
     fn labels_have_no_floating_point_error() {
-        assert_eq!(
-            [3.0 * 0.2, 25_000.0, 0.005].each_ref().map(rounded),
-            ["0.6", "25000", "0.005"]
-        );
+        assert_eq!(rounded(&(3.0 * 0.2)), "0.6");
+        assert_eq!(rounded(&25_000.0), "25000");
+        assert_eq!(rounded(&0.005), "0.005");
     }
 
     #[test]
@@ -281,9 +310,9 @@ mod tests {
             }
             .svg()
         };
-        let sound = [(1.0, 2.0), (2.0, 3.0)];
-        let odd = [(f64::MAX, 1.0), (1.0, f64::NEG_INFINITY), (f64::NAN, 0.0)];
-        assert_eq!(chart(&[sound.as_slice(), &odd].concat()), chart(&sound));
-        assert_eq!(chart(&odd), "");
+        let valid = [(1.0, 2.0), (2.0, 3.0)];
+        let invalid = [(f64::MAX, 1.0), (1.0, f64::NEG_INFINITY), (f64::NAN, 0.0)];
+        assert_eq!(chart(&[valid.as_slice(), &invalid].concat()), chart(&valid));
+        assert_eq!(chart(&invalid), "");
     }
 }

@@ -10,6 +10,7 @@ use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
 use crate::hdr::HdrLog;
+use crate::session::OK;
 use crate::workload::Operation;
 
 /// Returns an empty latency histogram in ns. It covers 1 µs to 10 min with 0.1 % precision.
@@ -65,18 +66,18 @@ pub struct SecondStats {
 
 impl fmt::Display for SecondStats {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let [p50, p99] = [self.p50, self.p99].map(|time| time.as_secs_f64() * 1e3);
+        let p50 = self.p50.as_secs_f64() * 1e3;
+        let p99 = self.p99.as_secs_f64() * 1e3;
+        let len = self.len.as_secs_f64();
         write!(
             f,
-            "{} answers in {:.1} s, p50 {p50:.3} ms, p99 {p99:.3} ms",
-            self.answers,
-            self.len.as_secs_f64()
+            "{} answers in {len:.1} s, p50 {p50:.3} ms, p99 {p99:.3} ms",
+            self.answers
         )?;
         if self.errors > 0 {
-            write!(f, ", {} refused or lost", self.errors)
-        } else {
-            Ok(())
+            write!(f, ", {} refused or lost", self.errors)?;
         }
+        Ok(())
     }
 }
 
@@ -159,7 +160,7 @@ impl LoadRecorder {
     pub fn on_answer(&mut self, operation: Operation, due: Instant, code: i32, now: Instant) {
         let tally = &mut self.current[operation as usize];
         record(&mut tally.latencies, now.saturating_duration_since(due));
-        if code == 0 {
+        if code == OK {
             self.gap.end(now);
         } else {
             tally.refused += 1;
@@ -185,10 +186,9 @@ impl LoadRecorder {
         let len = now.saturating_duration_since(self.second_begin);
         let mut all = histogram();
         let mut errors = 0;
-        for (operation, (current, total)) in Operation::ALL
-            .iter()
-            .zip(self.current.iter_mut().zip(&mut self.tallies))
-        {
+        for operation in Operation::ALL {
+            let current = &mut self.current[operation as usize];
+            let total = &mut self.tallies[operation as usize];
             errors += current.refused + current.lost;
             total.refused += std::mem::take(&mut current.refused);
             total.lost += std::mem::take(&mut current.lost);
@@ -202,16 +202,13 @@ impl LoadRecorder {
                 current.latencies.reset();
             }
         }
-        let quantile = |quantile| Duration::from_nanos(all.value_at_quantile(quantile));
-        let until = now.saturating_duration_since(self.begin);
-        let p50 = quantile(0.5);
-        let p99 = quantile(0.99);
+
         let second = SecondStats {
-            until,
+            until: now.saturating_duration_since(self.begin),
             len,
             answers: all.len(),
-            p50,
-            p99,
+            p50: Duration::from_nanos(all.value_at_quantile(0.5)),
+            p99: Duration::from_nanos(all.value_at_quantile(0.99)),
             errors,
         };
         self.seconds.push(second);
@@ -223,33 +220,37 @@ impl LoadRecorder {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::session::NO_NODE;
 
     #[test]
     fn seconds_add_up_and_a_gap_is_without_success() {
         let begin = Instant::now();
         let at = |ms| begin + Duration::from_millis(ms);
-        let mut count = LoadRecorder::begin(begin, None);
-        count.on_answer(Operation::Get, at(0), 0, at(5));
-        assert_eq!(count.on_second(at(1_000)).answers, 1);
-        count.on_answer(Operation::Get, at(1_000), -101, at(1_500));
-        count.on_lost(Operation::Set);
-        let second = count.on_second(at(2_000));
+        let mut recorder = LoadRecorder::begin(begin, None);
+
+        recorder.on_answer(Operation::Get, at(0), OK, at(5));
+        assert_eq!(recorder.on_second(at(1_000)).answers, 1);
+
+        recorder.on_answer(Operation::Get, at(1_000), NO_NODE, at(1_500));
+        recorder.on_lost(Operation::Set);
+        let second = recorder.on_second(at(2_000));
+        assert_eq!(second.answers, 1);
+        assert_eq!(second.errors, 2);
+        assert_eq!(second.len, Duration::from_secs(1));
+
+        recorder.on_answer(Operation::Set, at(2_000), OK, at(2_105));
+        recorder.on_second(at(3_000));
+        let get = &recorder.tallies[Operation::Get as usize];
+        assert_eq!(get.latencies.len(), 2);
+        assert_eq!(get.refused, 1);
+        let set = &recorder.tallies[Operation::Set as usize];
+        assert_eq!(set.latencies.len(), 1);
+        assert_eq!(set.lost, 1);
         assert_eq!(
-            (second.answers, second.errors, second.len),
-            (1, 2, Duration::from_secs(1))
-        );
-        count.on_answer(Operation::Set, at(2_000), 0, at(2_105));
-        count.on_second(at(3_000));
-        let [get, set] = [Operation::Get, Operation::Set].map(|operation| &count.tallies[operation as usize]);
-        assert_eq!(
-            (get.latencies.len(), get.refused, set.latencies.len(), set.lost),
-            (2, 1, 1, 1)
-        );
-        assert_eq!(
-            count.gap.longest,
+            recorder.gap.longest,
             Duration::from_millis(2_100),
             "an error reply does not end a gap"
         );
-        assert_eq!(count.seconds.len(), 3);
+        assert_eq!(recorder.seconds.len(), 3);
     }
 }

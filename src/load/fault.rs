@@ -32,14 +32,16 @@ impl FromStr for Fault {
     type Err = FaultError;
 
     fn from_str(text: &str) -> Result<Fault, FaultError> {
-        let fault = text.split_once('=').and_then(|(at, command)| {
-            let at = duration::seconds(at.trim()).ok()?;
-            (!command.trim().is_empty()).then(|| Fault {
-                at,
-                command: command.to_owned(),
-            })
-        });
-        fault.ok_or_else(|| FaultError(text.to_owned()))
+        let invalid = || FaultError(text.to_owned());
+        let (at, command) = text.split_once('=').ok_or_else(invalid)?;
+        let at = duration::seconds(at.trim()).map_err(|_| invalid())?;
+        if command.trim().is_empty() {
+            return Err(invalid());
+        }
+        Ok(Fault {
+            at,
+            command: command.to_owned(),
+        })
     }
 }
 
@@ -85,6 +87,7 @@ impl Faults {
     }
 }
 
+/// Waits until the fault is due, runs its command, and records the result in `steps`.
 fn run(fault: Fault, begin: Instant, steps: &Mutex<Vec<FaultResult>>, stop: &AtomicBool) {
     while begin.elapsed() < fault.at {
         if stop.load(Ordering::Relaxed) {
@@ -92,6 +95,7 @@ fn run(fault: Fault, begin: Instant, steps: &Mutex<Vec<FaultResult>>, stop: &Ato
         }
         thread::sleep(fault.at.saturating_sub(begin.elapsed()).min(POLL_INTERVAL));
     }
+
     // Standard output is reserved for the benchmark's results.
     let started = Command::new("sh")
         .arg("-c")
@@ -99,23 +103,29 @@ fn run(fault: Fault, begin: Instant, steps: &Mutex<Vec<FaultResult>>, stop: &Ato
         .stdin(Stdio::null())
         .stdout(io::stderr())
         .spawn();
+    let problem = match &started {
+        Ok(_) => "has not ended yet".to_owned(),
+        Err(error) => error.to_string(),
+    };
     let step = FaultResult {
         at_s: begin.elapsed().as_secs_f64(),
         command: fault.command,
-        problem: Some(
-            started
-                .as_ref()
-                .map_or_else(ToString::to_string, |_| "has not ended yet".to_owned()),
-        ),
+        problem: Some(problem),
     };
-    let at = {
+    let index = {
         let mut steps = steps.lock().expect("the lock is not poisoned");
         steps.push(step);
         steps.len() - 1
     };
-    if let Ok(status) = started.and_then(|mut child| child.wait()) {
-        steps.lock().expect("the lock is not poisoned")[at].problem = (!status.success()).then(|| status.to_string());
-    }
+
+    let Ok(mut child) = started else { return };
+    let Ok(status) = child.wait() else { return };
+    let problem = if status.success() {
+        None
+    } else {
+        Some(status.to_string())
+    };
+    steps.lock().expect("the lock is not poisoned")[index].problem = problem;
 }
 
 #[cfg(test)]
@@ -125,13 +135,8 @@ mod tests {
     #[test]
     fn a_fault_is_parsed_as_a_time_and_a_command() {
         let fault: Fault = "2.5=a=1 b".parse().unwrap();
-        assert_eq!(
-            fault,
-            Fault {
-                at: Duration::from_millis(2_500),
-                command: "a=1 b".to_owned()
-            }
-        );
+        assert_eq!(fault.at, Duration::from_millis(2_500));
+        assert_eq!(fault.command, "a=1 b");
         for wrong in ["", "kill", "x=kill", "-1=kill", "1= ", "1e99=kill"] {
             assert!(wrong.parse::<Fault>().is_err(), "{wrong}");
         }
@@ -149,13 +154,10 @@ mod tests {
             }
             thread::sleep(Duration::from_millis(1));
         };
-        assert_eq!(
-            steps.iter().map(|step| step.command.as_str()).collect::<Vec<_>>(),
-            ["true", "exit 3"]
-        );
-        assert!(
-            steps[0].problem.is_none() && steps[1].problem.as_ref().unwrap().contains('3'),
-            "{steps:?}"
-        );
+
+        assert_eq!(steps[0].command, "true");
+        assert_eq!(steps[0].problem, None);
+        assert_eq!(steps[1].command, "exit 3");
+        assert!(steps[1].problem.as_ref().unwrap().contains('3'), "{steps:?}");
     }
 }

@@ -79,16 +79,17 @@ impl Load {
         run_with_sockets(self.drive(access, progress)).map_err(LoadError::Runtime)?
     }
 
+    /// Opens the sessions, runs all phases, and closes the sessions.
     async fn drive(&self, access: &Access, progress: &dyn Fn(Progress<'_>)) -> Result<Vec<MixResult>, LoadError> {
         progress(Progress::Phase(Phase::Connecting));
-        let (fleet, crew) = SessionPool::open(self, access).await?;
-        let outcomes = self.run_phases(&fleet, progress).await;
+        let (pool, tasks) = SessionPool::open(self, access).await?;
+        let outcomes = self.run_phases(&pool, progress).await;
         if outcomes.is_ok() {
-            fleet.end().await;
+            pool.end().await;
         }
-        crew.cancel().await;
+        tasks.cancel().await;
         // To the phases, a rejection looks like a lost connection.
-        if fleet.servers.is_auth_failed.get() {
+        if pool.servers.is_auth_failed.get() {
             Err(LoadError::AuthFailed)
         } else {
             outcomes
@@ -97,31 +98,38 @@ impl Load {
 
     async fn run_phases(
         &self,
-        fleet: &Rc<SessionPool>,
+        pool: &Rc<SessionPool>,
         progress: &dyn Fn(Progress<'_>),
     ) -> Result<Vec<MixResult>, LoadError> {
         progress(Progress::Phase(Phase::Filling));
-        fleet.make_nodes(self.nodes).await?;
+        pool.create_nodes(self.nodes).await?;
         if self.mixes.iter().any(|mix| mix.has(Operation::Notify)) {
-            fleet.prepare_watchers().await?;
+            pool.prepare_watchers().await?;
         }
+
         let mut outcomes = Vec::new();
-        for mix in self.mixes.iter().take_while(|_| !self.stop.load(Ordering::Relaxed)) {
-            fleet.change(mix);
+        for mix in &self.mixes {
+            if self.is_stopped() {
+                break;
+            }
+            pool.change(mix);
             progress(Progress::Phase(Phase::WarmingUp(mix)));
-            fleet.load(self.pace, self.warm_up).await?;
+            pool.load(self.pace, self.warm_up).await?;
             progress(Progress::Phase(Phase::Measuring(mix)));
             if let Some(log) = &self.log {
                 log.comment(format!("{mix}, {}", self.pace));
             }
-            outcomes.extend(match self.p99_max {
-                None => Some(self.measure(fleet, mix, self.pace, progress).await?),
-                Some(p99) => self.search(fleet, mix, p99, progress).await?,
-            });
+            let outcome = match self.p99_max {
+                None => Some(self.measure(pool, mix, self.pace, progress).await?),
+                Some(p99) => self.search(pool, mix, p99, progress).await?,
+            };
+            if let Some(outcome) = outcome {
+                outcomes.push(outcome);
+            }
         }
         if !self.keep {
             progress(Progress::Phase(Phase::Clearing));
-            fleet.clear().await?;
+            pool.clear().await?;
         }
         Ok(outcomes)
     }
@@ -129,7 +137,7 @@ impl Load {
     /// Searches for the highest rate that meets the p99 target, and returns the results at that rate.
     async fn search(
         &self,
-        fleet: &Rc<SessionPool>,
+        pool: &Rc<SessionPool>,
         mix: &Mix,
         p99: Duration,
         progress: &dyn Fn(Progress<'_>),
@@ -139,41 +147,50 @@ impl Load {
         };
         let mut search = RateSearch::from(first);
         let mut best = None;
-        while let Some(rate) = search.rate().filter(|_| !self.stop.load(Ordering::Relaxed)) {
-            let outcome = self.measure(fleet, mix, self.pace.at(rate), progress).await?;
-            let found = outcome.quantile(0.99);
-            progress(Progress::Tried(rate, found));
-            search.on_tried(found <= p99);
-            if found <= p99 {
+        while let Some(rate) = search.rate()
+            && !self.is_stopped()
+        {
+            let outcome = self.measure(pool, mix, self.pace.at(rate), progress).await?;
+            let measured = outcome.quantile(0.99);
+            progress(Progress::Tried(rate, measured));
+            let meets_target = measured <= p99;
+            search.on_tried(meets_target);
+            if meets_target {
                 best = Some(outcome);
             }
         }
         Ok(best)
     }
 
+    fn is_stopped(&self) -> bool {
+        self.stop.load(Ordering::Relaxed)
+    }
+
+    /// Runs one measurement with its faults, and reports each second.
     async fn measure(
         &self,
-        fleet: &Rc<SessionPool>,
+        pool: &Rc<SessionPool>,
         mix: &Mix,
         pace: Pace,
         progress: &dyn Fn(Progress<'_>),
     ) -> Result<MixResult, LoadError> {
         let faults = Faults::begin(&self.faults, &self.stop).map_err(LoadError::Thread)?;
         let steal = StealTimer::start();
-        fleet.begin_count(self.log.clone());
+        pool.start_recording(self.log.clone());
         let begin = Instant::now();
         let cpu = thread_cpu();
-        let seconds = async {
+
+        let report_seconds = async {
             loop {
                 sleep(Duration::from_secs(1)).await;
-                progress(Progress::Second(&fleet.on_second()));
+                progress(Progress::Second(&pool.on_second()));
             }
         };
-        future::or(fleet.load(pace, self.time), seconds).await?;
+        future::or(pool.load(pace, self.time), report_seconds).await?;
         let elapsed = begin.elapsed();
         let cpu = thread_cpu() - cpu;
         let generator_share = cpu.as_secs_f64() / elapsed.as_secs_f64();
-        Ok(fleet.end_count(mix, pace, generator_share, steal.percent(), faults.steps()))
+        Ok(pool.stop_recording(mix, pace, generator_share, steal.percent(), faults.steps()))
     }
 }
 

@@ -97,6 +97,7 @@ impl HdrLog {
     }
 }
 
+/// Writes the entries to `file` until their sender is dropped.
 fn write(file: File, entries: &Receiver<Entry>) -> io::Result<()> {
     let mut file = BufWriter::new(file);
     let mut serializer = V2DeflateSerializer::new();
@@ -129,6 +130,7 @@ fn write(file: File, entries: &Receiver<Entry>) -> io::Result<()> {
 mod tests {
     use std::fs;
 
+    use base64::prelude::{BASE64_STANDARD, Engine as _};
     use hdrhistogram::serialization::Deserializer;
     use hdrhistogram::serialization::interval_log::{IntervalLogIterator, LogEntry};
 
@@ -140,27 +142,24 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         let log = HdrLog::create(file.path()).unwrap();
         let mut latencies = histogram();
-        for ms in [1, 2, 3].iter() {
-            record(&mut latencies, Duration::from_millis(*ms));
+        for ms in [1, 2, 3] {
+            record(&mut latencies, Duration::from_millis(ms));
         }
         log.comment("a comment".to_owned());
         log.add("get", Instant::now(), Duration::from_secs(1), &latencies);
         log.finish().unwrap();
+
         let text = fs::read(file.path()).unwrap();
         let entries = IntervalLogIterator::new(&text).map(Result::unwrap);
-        let intervals: Vec<_> = entries
-            .filter_map(|entry| {
-                if let LogEntry::Interval(one) = entry {
-                    Some(one)
-                } else {
-                    None
-                }
-            })
-            .collect();
+        let mut intervals = Vec::new();
+        for entry in entries {
+            if let LogEntry::Interval(interval) = entry {
+                intervals.push(interval);
+            }
+        }
         assert_eq!(intervals.len(), 1);
         assert_eq!(intervals[0].tag().unwrap().as_str(), "get");
-        let packed =
-            base64::Engine::decode(&base64::prelude::BASE64_STANDARD, intervals[0].encoded_histogram()).unwrap();
+        let packed = BASE64_STANDARD.decode(intervals[0].encoded_histogram()).unwrap();
         let read: Histogram<u64> = Deserializer::new().deserialize(&mut packed.as_slice()).unwrap();
         assert_eq!(read, latencies);
     }

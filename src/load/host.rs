@@ -45,15 +45,21 @@ impl Host {
             .lines()
             .find_map(|line| line.strip_prefix("model name"))
             .unwrap_or("unknown");
+        let cpus = thread::available_parallelism()?.get();
+        let load_average = load_average().unwrap_or_else(|_| "unknown".to_owned());
+
+        let round_trip_us = floor(probe::round_trip(rest)?);
+        let sync_us = match directory {
+            Some(directory) => Some(floor(probe::sync(directory, 1, rest)?)),
+            None => None,
+        };
         Ok(Host {
             cpu: cpu.trim_start_matches([' ', '\t', ':']).to_owned(),
-            cpus: thread::available_parallelism()?.get(),
+            cpus,
             kernel: rustix::system::uname().release().to_string_lossy().into_owned(),
-            load_average: load_average().unwrap_or_else(|_| "unknown".to_owned()),
-            round_trip_us: floor(probe::round_trip(rest)?),
-            sync_us: directory
-                .map(|directory| probe::sync(directory, 1, rest).map(floor))
-                .transpose()?,
+            load_average,
+            round_trip_us,
+            sync_us,
             rest_us: rest.as_micros() as u64,
         })
     }
@@ -61,12 +67,13 @@ impl Host {
     /// Returns the lowest possible latency of the named operation for a standalone server on this host. Returns `None`
     /// if the operation needs several requests, or needs a disk that was not measured.
     pub fn floor_us(&self, operation: &str) -> Option<Floor> {
-        let operation = Operation::ALL.into_iter().find(|one| one.name() == operation)?;
+        let operation = Operation::ALL.into_iter().find(|known| known.name() == operation)?;
         let [p50, p99] = self.round_trip_us;
         if !operation.waits_for_disk()? {
             return Some([p50, p99]);
         }
-        self.sync_us.map(|sync| [p50 + sync[0], p99 + sync[1]])
+        let [sync_p50, sync_p99] = self.sync_us?;
+        Some([p50 + sync_p50, p99 + sync_p99])
     }
 }
 
@@ -87,13 +94,11 @@ impl StealTimer {
     pub fn start() -> StealTimer {
         let text = fs::read_to_string("/proc/stat").unwrap_or_default();
         // The first line sums all CPUs. Steal is its eighth number, and the later ones repeat parts of the first two.
-        let ticks = text
-            .split_whitespace()
-            .skip(1)
-            .take(8)
-            .map(|ticks| ticks.parse().unwrap_or(0));
+        const STEAL_INDEX: usize = 7;
+        let numbers = text.split_whitespace().skip(1).take(STEAL_INDEX + 1);
+        let ticks = numbers.map(|ticks| ticks.parse().unwrap_or(0));
         StealTimer {
-            stolen_ticks: ticks.clone().nth(7).unwrap_or(0),
+            stolen_ticks: ticks.clone().nth(STEAL_INDEX).unwrap_or(0),
             total_ticks: ticks.sum(),
         }
     }
@@ -102,7 +107,8 @@ impl StealTimer {
     pub fn percent(self) -> f64 {
         let now = StealTimer::start();
         let total = now.total_ticks.saturating_sub(self.total_ticks).max(1);
-        100.0 * now.stolen_ticks.saturating_sub(self.stolen_ticks) as f64 / total as f64
+        let stolen = now.stolen_ticks.saturating_sub(self.stolen_ticks);
+        100.0 * stolen as f64 / total as f64
     }
 }
 
@@ -131,14 +137,12 @@ impl fmt::Display for Host {
             write!(f, "every {rest_us} us: ")?;
         }
         write!(f, "loopback round trip: p50 {p50:.0} us, p99 {p99:.0} us")?;
-        match sync_us {
-            Some([p50, p99]) => {
-                write!(
-                    f,
-                    "; {SYNC_BYTES} B overwrite + fdatasync: p50 {p50:.0} us, p99 {p99:.0} us"
-                )
-            }
-            None => Ok(()),
+        if let Some([p50, p99]) = sync_us {
+            write!(
+                f,
+                "; {SYNC_BYTES} B overwrite + fdatasync: p50 {p50:.0} us, p99 {p99:.0} us"
+            )?;
         }
+        Ok(())
     }
 }

@@ -9,6 +9,9 @@ use crate::workload::{Mix, Operation, Pace};
 /// Above this share of one CPU, the results may reflect the generator's limit instead of the server's.
 const SHARE_MAX: f64 = 0.85;
 
+/// The generator's lag is reported if it exceeds the fastest operation's latency divided by this.
+const LAG_DIVISOR: u64 = 4;
+
 /// The availability of one session during a measurement.
 #[derive(Clone, Copy, Debug)]
 pub struct SessionHealth {
@@ -39,12 +42,12 @@ impl SessionHealth {
 
     /// Records a reconnect.
     #[must_use]
-    pub fn on_reconnect(self, has_expired: bool) -> SessionHealth {
-        SessionHealth {
-            losses: self.losses + 1,
-            expiries: self.expiries + u32::from(has_expired),
-            ..self
+    pub fn on_reconnect(mut self, has_expired: bool) -> SessionHealth {
+        self.losses += 1;
+        if has_expired {
+            self.expiries += 1;
         }
+        self
     }
 }
 
@@ -85,7 +88,7 @@ impl MixResult {
     /// Returns a latency quantile over all operations.
     pub fn quantile(&self, quantile: f64) -> Duration {
         let mut all = histogram();
-        for tally in self.count.tallies.iter() {
+        for tally in &self.count.tallies {
             all.add(&tally.latencies).expect("they have the same bounds");
         }
         Duration::from_nanos(all.value_at_quantile(quantile))
@@ -99,19 +102,24 @@ impl MixResult {
                 "the generator used {percent:.0} % of its CPU: the server may be faster than these results"
             ));
         }
-        let answered = || self.count.tallies.iter().filter(|tally| !tally.latencies.is_empty());
-        let late = |(part, quantile): (&str, f64)| {
-            let lag = self.count.lag.value_at_quantile(quantile);
-            let fastest = answered()
-                .map(|tally| tally.latencies.value_at_quantile(quantile))
-                .min()?;
-            let text = format!(
-                "{part} of the requests were sent at least {} us late, which is included in their latency",
-                lag / 1_000
-            );
-            (lag > fastest / 4).then_some(text)
-        };
-        [("half", 0.5), ("1 %", 0.99)].into_iter().find_map(late)
+        self.lag_warning("half", 0.5).or_else(|| self.lag_warning("1 %", 0.99))
+    }
+
+    /// Returns a warning if the generator's lag is a large part of the latency at `quantile`. `part` names the share of
+    /// the requests above that quantile.
+    fn lag_warning(&self, part: &str, quantile: f64) -> Option<String> {
+        let answered = self.count.tallies.iter().filter(|tally| !tally.latencies.is_empty());
+        let fastest_ns = answered
+            .map(|tally| tally.latencies.value_at_quantile(quantile))
+            .min()?;
+        let lag_ns = self.count.lag.value_at_quantile(quantile);
+        if lag_ns <= fastest_ns / LAG_DIVISOR {
+            return None;
+        }
+        let lag_us = lag_ns / 1_000;
+        Some(format!(
+            "{part} of the requests were sent at least {lag_us} us late, which is included in their latency"
+        ))
     }
 }
 

@@ -36,40 +36,61 @@ pub fn page(runs: &[(&str, &Report)]) -> String {
 }
 
 /// Renders the section for one mix.
-fn section(mix: &str, seen: &[(&str, &Measurement)]) -> Markup {
-    let operations = unique(
-        seen.iter()
-            .flat_map(|(_, one)| one.operations.keys().map(String::as_str)),
-    );
-    let has_names = seen.iter().any(|(name, _)| !name.is_empty());
+fn section(mix: &str, runs: &[(&str, &Measurement)]) -> Markup {
+    let names = runs.iter().flat_map(|(_, measurement)| measurement.operations.keys());
+    let operations = unique(names.map(String::as_str));
+    let paces = unique(runs.iter().map(|(_, measurement)| measurement.pace.as_str()));
     html! {
         h2 { (mix) }
-        p.quiet { (unique(seen.iter().map(|(_, one)| one.pace.as_str())).join("; ")) }
-        @for (name, one) in seen {
-            @if let Some(doubt) = &one.generator.doubt { p.doubt { "Warning" (suffix(name)) ": " (with_micro_sign(doubt)) "." } }
-        }
-        div.wide { table {
-            tr {
-                th.name { "operation" } @if has_names { th.name { "run" } }
-                th { "answers/s" } th.minor { "refused" } th { "lost" }
-                @for (quantile, _) in QUANTILES { th.minor[is_minor(quantile)] { (quantile) ", ms" } }
+        p.quiet { (paces.join("; ")) }
+        @for (name, measurement) in runs {
+            @if let Some(warning) = &measurement.generator.doubt {
+                p.doubt { "Warning" (suffix(name)) ": " (with_micro_sign(warning)) "." }
             }
-            @for operation in &operations { @for (name, one) in seen {
-                @if let Some(figures) = one.operations.get(*operation) {
-                    tr { td.name { (operation) } @if has_names { td.name title=(one.pace) { (name) } } (cells(figures)) }
-                }
-            } }
-        } }
-        @for (name, one) in seen {
-            @if let Some(trouble) = &one.trouble { (outages(name, trouble)) }
+        }
+        div.wide { (table(&operations, runs)) }
+        @for (name, measurement) in runs {
+            @if let Some(outages) = &measurement.trouble { (outage_list(name, outages)) }
         }
         div.charts {
-            (PreEscaped(timeline("Answers per second", seen, |moment| Some(moment.per_second))))
-            // A second without answers has no latency.
-            (PreEscaped(timeline("p99 of each second, ms", seen, |moment| (moment.p99_ns > 0).then(|| millis(moment.p99_ns)))))
-            @for operation in &operations { (PreEscaped(percentiles(operation, seen))) }
+            (PreEscaped(timeline("Answers per second", runs, |point| Some(point.per_second))))
+            (PreEscaped(timeline("p99 of each second, ms", runs, p99_ms)))
+            @for operation in &operations { (PreEscaped(percentiles(operation, runs))) }
         }
     }
+}
+
+/// Renders one row for each operation and run.
+fn table(operations: &[&str], runs: &[(&str, &Measurement)]) -> Markup {
+    let has_names = runs.iter().any(|(name, _)| !name.is_empty());
+    html! {
+        table {
+            tr {
+                th.name { "operation" }
+                @if has_names { th.name { "run" } }
+                th { "answers/s" }
+                th.minor { "refused" }
+                th { "lost" }
+                @for (quantile, _) in QUANTILES { th.minor[is_minor(quantile)] { (quantile) ", ms" } }
+            }
+            @for operation in operations {
+                @for (name, measurement) in runs {
+                    @if let Some(stats) = measurement.operations.get(*operation) {
+                        tr {
+                            td.name { (operation) }
+                            @if has_names { td.name title=(measurement.pace) { (name) } }
+                            (cells(stats))
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Returns the p99 latency of a second. A second without answers has none.
+fn p99_ms(point: &TimelinePoint) -> Option<f64> {
+    (point.p99_ns > 0).then(|| millis(point.p99_ns))
 }
 
 /// Returns the words that name a run after a heading.
@@ -99,34 +120,38 @@ fn is_minor(quantile: &str) -> bool {
     quantile == "p90"
 }
 
-fn cells(figures: &OperationStats) -> Markup {
+/// Renders the numbers of one row.
+fn cells(stats: &OperationStats) -> Markup {
     html! {
-        td { (format!("{:.0}", figures.per_second)) } td.minor { (figures.refused) } td { (figures.lost) }
+        td { (format!("{:.0}", stats.per_second)) }
+        td.minor { (stats.refused) }
+        td { (stats.lost) }
         @for (quantile, _) in QUANTILES {
-            td.minor[is_minor(quantile)] { (format!("{:.3}", millis(figures.latency_ns.get(quantile).copied().unwrap_or_default()))) }
+            @let latency_ms = millis(stats.quantile_ns(quantile));
+            td.minor[is_minor(quantile)] { (format!("{latency_ms:.3}")) }
         }
     }
 }
 
 /// Renders the faults and outages of one run, and explains their marks in the timelines.
-fn outages(name: &str, trouble: &Outages) -> Markup {
-    let (median, longest) = trouble.session_gaps();
-    let (losses, expiries) = trouble.losses();
+fn outage_list(name: &str, outages: &Outages) -> Markup {
+    let (median, longest) = outages.session_gaps();
+    let (losses, expiries) = outages.losses();
     html! {
         h3 { "Faults and lost connections" (suffix(name)) }
         ul {
-            @for step in &trouble.steps {
+            @for step in &outages.steps {
                 li {
                     (format!("Fault at {:.1} s (dashed line): ", step.at_s)) code { (step.command) }
                     @if let Some(problem) = &step.problem { " (" (problem) ")" }
                 }
             }
             li {
-                "Connections lost: " (losses) @if !trouble.disconnects.is_empty() { " (solid vertical lines)" }
+                "Connections lost: " (losses) @if !outages.disconnects.is_empty() { " (solid vertical lines)" }
                 ". Sessions expired: " (expiries) "."
             }
             li {
-                (format!("Longest time without a success: {:.3} s overall, ", trouble.gap_s))
+                (format!("Longest time without a success: {:.3} s overall, ", outages.gap_s))
                 (format!("{median:.3} s for the median session, {longest:.3} s for the worst session."))
             }
         }
@@ -134,9 +159,9 @@ fn outages(name: &str, trouble: &Outages) -> Markup {
 }
 
 /// Draws latency by percentile. Each additional nine on the x axis has the same width.
-fn percentiles(operation: &str, seen: &[(&str, &Measurement)]) -> String {
-    let line = |figures: &OperationStats| -> Vec<(f64, f64)> {
-        let inner = figures
+fn percentiles(operation: &str, runs: &[(&str, &Measurement)]) -> String {
+    let line = |stats: &OperationStats| -> Vec<(f64, f64)> {
+        let inner = stats
             .curve_ns
             .iter()
             .filter(|(quantile, ns)| *quantile < 1.0 && *ns > 0);
@@ -144,9 +169,9 @@ fn percentiles(operation: &str, seen: &[(&str, &Measurement)]) -> String {
             .map(|(quantile, ns)| (-(1.0 - quantile).log10(), millis(*ns).log10()))
             .collect()
     };
-    let lines = seen
+    let lines = runs
         .iter()
-        .filter_map(|(name, one)| Some((*name, line(one.operations.get(operation)?))));
+        .filter_map(|(name, measurement)| Some((*name, line(measurement.operations.get(operation)?))));
     let title = format!("{operation}: latency by percentile, ms");
     let nines = |nines: &f64| format!("{}%", rounded(&(100.0 - 100.0 / 10_f64.powf(*nines))));
     let y_label = |log: &f64| rounded(&10_f64.powf(*log));
@@ -160,47 +185,51 @@ fn percentiles(operation: &str, seen: &[(&str, &Measurement)]) -> String {
     .svg_with([Scale::Nines, Scale::Log], Vec::new())
 }
 
-fn timeline(title: &str, seen: &[(&str, &Measurement)], value: fn(&TimelinePoint) -> Option<f64>) -> String {
-    let line = |one: &Measurement| {
-        one.seconds
-            .iter()
-            .filter_map(|moment| Some((moment.until_s, value(moment)?)))
-            .collect()
-    };
-    let lines: Vec<Series<'_>> = seen.iter().map(|(name, one)| (*name, line(one))).collect();
+/// Draws `value` for each second of each run, with marks for faults and lost connections.
+fn timeline(title: &str, runs: &[(&str, &Measurement)], value: fn(&TimelinePoint) -> Option<f64>) -> String {
+    let mut lines: Vec<Series<'_>> = Vec::new();
     let mut marks = Vec::new();
-    for (series, trouble) in seen
-        .iter()
-        .enumerate()
-        .filter_map(|(at, (_, one))| Some((at, one.trouble.as_ref()?)))
-    {
-        marks.extend(trouble.steps.iter().map(|step| Mark {
-            series,
-            x: step.at_s,
-            label: None,
-        }));
-        marks.extend(trouble.disconnects.iter().map(|lost| {
-            let label = format!(
-                "{} connection{} lost",
-                lost.count,
-                if lost.count == 1 { "" } else { "s" }
-            );
-            Mark {
-                series,
-                x: lost.at_s,
-                label: Some(label),
-            }
-        }));
+    for (series, (name, measurement)) in runs.iter().enumerate() {
+        let points = measurement
+            .seconds
+            .iter()
+            .filter_map(|point| Some((point.until_s, value(point)?)));
+        lines.push((*name, points.collect()));
+        if let Some(outages) = &measurement.trouble {
+            marks.extend(outage_marks(series, outages));
+        }
     }
+
     let x_label = |second: &f64| format!("{} s", rounded(second));
-    Chart {
+    let chart = Chart {
         title,
         lines,
         from: Some(0.0),
         x_label: &x_label,
         y_label: &rounded,
+    };
+    chart.svg_with([Scale::Linear; 2], marks)
+}
+
+/// Returns an unlabelled mark for each fault, and a labelled one for each group of lost connections.
+fn outage_marks(series: usize, outages: &Outages) -> Vec<Mark> {
+    let mut marks = Vec::new();
+    for step in &outages.steps {
+        marks.push(Mark {
+            series,
+            x: step.at_s,
+            label: None,
+        });
     }
-    .svg_with([Scale::Linear; 2], marks)
+    for lost in &outages.disconnects {
+        let plural = if lost.count == 1 { "" } else { "s" };
+        marks.push(Mark {
+            series,
+            x: lost.at_s,
+            label: Some(format!("{} connection{plural} lost", lost.count)),
+        });
+    }
+    marks
 }
 
 #[cfg(test)]
@@ -212,9 +241,9 @@ mod tests {
     #[test]
     fn percentile_ticks_are_round() {
         let labels = |last: f64| {
-            let mut one = report(2_000).measurements.remove(0);
-            one.operations.get_mut("set").unwrap().curve_ns = vec![(0.0, 1_000), (last, 9_000)];
-            let svg = percentiles("set", &[("", &one)]);
+            let mut measurement = report(2_000).measurements.remove(0);
+            measurement.operations.get_mut("set").unwrap().curve_ns = vec![(0.0, 1_000), (last, 9_000)];
+            let svg = percentiles("set", &[("", &measurement)]);
             let mut labels: Vec<_> = svg.lines().filter(|line| line.ends_with('%')).collect();
             labels.sort_unstable();
             labels.join(" ")
@@ -226,9 +255,9 @@ mod tests {
 
     #[test]
     fn runs_share_a_section_and_text_is_escaped() {
-        let one = report(2_000);
-        let other = report(5_000);
-        let page = page(&[("<one>", &one), ("other", &other)]);
+        let fast = report(2_000);
+        let slow = report(5_000);
+        let page = page(&[("<one>", &fast), ("other", &slow)]);
         assert_eq!(page.matches("<h2>").count(), 1, "one mix: {page}");
         assert!(
             page.contains("set</td><td class=\"name\" title=\"0/s at fixed intervals\">&lt;one&gt;</td>"),

@@ -96,7 +96,8 @@ impl Load {
     }
 }
 
-/// The credentials and the chroot of a benchmark's sessions. It is not `Debug`, so that the credentials cannot be logged.
+/// The credentials and the chroot of a benchmark's sessions. It is not `Debug`, so that the credentials cannot be
+/// logged.
 #[derive(Clone, Default)]
 pub struct Access {
     /// The scheme and the credentials of each identity, as in `client::core::SessionConfig`.

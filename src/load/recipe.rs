@@ -10,7 +10,7 @@ use futures_channel::oneshot;
 use proto::record::{CreateResponse, GetChildrenResponse};
 
 use crate::plan::{LoadError, RESPONSE_TIMEOUT};
-use crate::session::{Lost, Session, record};
+use crate::session::{Lost, OK, Session, record};
 use crate::session_pool::{SessionPool, with_timeout};
 use crate::template::{EPHEMERAL, SEQUENTIAL, children, create, delete, get, set};
 use crate::workload::{Operation, Task};
@@ -30,68 +30,72 @@ impl SessionPool {
     }
 
     /// Runs an operation that needs several requests, and records it.
-    pub(super) async fn carry_out(self: &Rc<SessionPool>, at: usize, task: Task, due: Instant) -> Result<(), Lost> {
-        let number = self.begun.replace(self.begun.get().wrapping_add(1));
+    pub(super) async fn run_steps(self: &Rc<SessionPool>, index: usize, task: Task, due: Instant) -> Result<(), Lost> {
+        let number = self.recipes_started.get();
+        self.recipes_started.set(number.wrapping_add(1));
+        let session = &self.sessions[index].session;
         match task.operation {
             Operation::Session => {
                 let request = create(format!("{}/e{number:08x}", self.parent), self.value(task), EPHEMERAL);
-                let code = Session::run_once(&self.servers, at, &request, RESPONSE_TIMEOUT)
+                let code = Session::run_once(&self.servers, index, &request, RESPONSE_TIMEOUT)
                     .await
                     .map_err(|_| Lost)?;
-                self.count(task.operation, due, code, Instant::now());
+                self.record_reply(task.operation, due, code, Instant::now());
                 Ok(())
             }
             Operation::Lock => {
-                let own = format!("{}/{number:08x}-", self.locks());
-                let locked = self.lock(&self.clients[at].session, &own, due).await;
+                let prefix = format!("{}/{number:08x}-", self.locks());
+                let locked = self.lock(session, &prefix, due).await;
                 if locked.is_err() {
                     // Remove our znode. Otherwise the next waiter would block until this session ends.
-                    while self.leave_queue(&self.clients[at].session, &own).await.is_err() {}
+                    while self.leave_queue(session, &prefix).await.is_err() {}
                 }
                 locked
             }
-            _ => self.notify(&self.clients[at].session, task, due).await,
+            _ => self.notify(session, task, due).await,
         }
     }
 
     /// Takes and releases a lock with ZooKeeper's recipe. Each contender joins a queue and watches its predecessor, so
     /// that a release wakes only one.
-    async fn lock(&self, session: &Session, own: &str, due: Instant) -> Result<(), Lost> {
-        let answer = session
-            .request(&create(own.to_owned(), &[], EPHEMERAL | SEQUENTIAL))
+    async fn lock(&self, session: &Session, prefix: &str, due: Instant) -> Result<(), Lost> {
+        let reply = session
+            .request(&create(prefix.to_owned(), &[], EPHEMERAL | SEQUENTIAL))
             .await?;
-        let place = record::<CreateResponse<'_>>(&answer)?.path.into_owned();
-        while let Some(before) = self.predecessor(session, &place).await? {
-            let notified = session.watch(&before);
+        let own_path = record::<CreateResponse<'_>>(&reply)?.path.into_owned();
+        while let Some(predecessor) = self.predecessor(session, &own_path).await? {
+            let notified = session.watch(&predecessor);
             // getData sets no watch on a znode that is already deleted, so no event would arrive.
-            if session.request(&get(before.clone(), true)).await?.code != 0 {
-                session.notify_watchers(&before);
+            let reply = session.request(&get(predecessor.clone(), true)).await?;
+            if reply.code != OK {
+                session.notify_watchers(&predecessor);
             }
             notified.await.map_err(|_| Lost)?;
         }
-        self.count(Operation::Lock, due, 0, Instant::now());
-        session.request(&delete(place)).await.map(drop)
+        self.record_reply(Operation::Lock, due, OK, Instant::now());
+        session.request(&delete(own_path)).await?;
+        Ok(())
     }
 
-    /// Returns the predecessor of `place` in the lock queue.
-    async fn predecessor(&self, session: &Session, place: &str) -> Result<Option<String>, Lost> {
-        let answer = session.request(&children(&self.locks())).await?;
+    /// Returns the predecessor of `own_path` in the lock queue.
+    async fn predecessor(&self, session: &Session, own_path: &str) -> Result<Option<String>, Lost> {
+        let reply = session.request(&children(&self.locks())).await?;
         let sequence = |name: &str| name[name.len().saturating_sub(SEQUENCE_DIGITS)..].to_owned();
-        let names = record::<GetChildrenResponse<'_>>(&answer)?.children;
-        let before = names
+        let names = record::<GetChildrenResponse<'_>>(&reply)?.children;
+        let predecessor = names
             .iter()
-            .filter(|name| sequence(name) < sequence(place))
+            .filter(|name| sequence(name) < sequence(own_path))
             .max_by_key(|name| sequence(name));
-        Ok(before.map(|name| format!("{}/{name}", self.locks())))
+        Ok(predecessor.map(|name| format!("{}/{name}", self.locks())))
     }
 
     /// Deletes our lock znode, which is known only by its prefix.
-    async fn leave_queue(&self, session: &Session, own: &str) -> Result<(), Lost> {
-        let answer = session.request(&children(&self.locks())).await?;
-        for name in &record::<GetChildrenResponse<'_>>(&answer)?.children {
-            let place = format!("{}/{name}", self.locks());
-            if place.starts_with(own) {
-                session.request(&delete(place)).await?;
+    async fn leave_queue(&self, session: &Session, prefix: &str) -> Result<(), Lost> {
+        let reply = session.request(&children(&self.locks())).await?;
+        for name in &record::<GetChildrenResponse<'_>>(&reply)?.children {
+            let own_path = format!("{}/{name}", self.locks());
+            if own_path.starts_with(prefix) {
+                session.request(&delete(own_path)).await?;
             }
         }
         Ok(())
@@ -100,39 +104,37 @@ impl SessionPool {
     /// Changes the watched znode and waits until all watchers are notified. Changes run one at a time, and the time
     /// spent waiting for the watches to be set again is part of the next one's latency.
     async fn notify(&self, session: &Session, task: Task, due: Instant) -> Result<(), Lost> {
-        let _turn = self.audience_turn.acquire().await;
-        let mut audience = self.audience.take();
-        if audience.is_empty() {
+        let _permit = self.notify_permit.acquire().await;
+        let mut notifications = self.notifications.take();
+        if notifications.is_empty() {
             // The previous operation lost a connection, so the watches must be set again.
-            audience = self.set_watches().await?;
+            notifications = self.set_watches().await?;
         }
-        let answer = session.request(&set(self.watched(), self.value(task))).await?;
-        for member in audience {
-            member.await.map_err(|_| Lost)?;
+        let reply = session.request(&set(self.watched(), self.value(task))).await?;
+        for notification in notifications {
+            notification.await.map_err(|_| Lost)?;
         }
-        self.count(task.operation, due, answer.code, Instant::now());
-        self.audience.replace(self.set_watches().await?);
+        self.record_reply(task.operation, due, reply.code, Instant::now());
+        self.notifications.replace(self.set_watches().await?);
         Ok(())
     }
 
     /// Sets the watch on each watcher session.
     async fn set_watches(&self) -> Result<Vec<oneshot::Receiver<()>>, Lost> {
         let watched = self.watched();
-        let (notified, replies): (Vec<_>, Vec<_>) = self
-            .audience_sessions()
-            .map(|session| {
-                let notified = session.watch(&watched);
-                let replies = session.post(&get(watched.clone(), true));
-                session.flush();
-                (notified, replies)
-            })
-            .unzip();
-        for answer in replies {
-            if answer.await?.code != 0 {
+        let mut notifications = Vec::new();
+        let mut replies = Vec::new();
+        for session in self.watcher_sessions() {
+            notifications.push(session.watch(&watched));
+            replies.push(session.post(&get(watched.clone(), true)));
+            session.flush();
+        }
+        for reply in replies {
+            if reply.await?.code != OK {
                 return Err(Lost);
             }
         }
-        Ok(notified)
+        Ok(notifications)
     }
 
     /// Sets the initial watches for `Operation::Notify`.
@@ -140,7 +142,8 @@ impl SessionPool {
     /// # Errors
     /// If a connection is lost, or a server does not respond.
     pub async fn prepare_watchers(&self) -> Result<(), LoadError> {
-        self.audience.replace(with_timeout(self.set_watches()).await?);
+        let notifications = with_timeout(self.set_watches()).await?;
+        self.notifications.replace(notifications);
         Ok(())
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
-use crate::count::Disconnects;
+use crate::count::{Disconnects, Tally};
 use crate::fault::FaultResult;
 use crate::host::{Floor, Host};
 use crate::outcome::{MixResult, SessionHealth};
@@ -76,9 +76,28 @@ pub struct OperationStats {
 }
 
 impl OperationStats {
+    /// Summarizes a tally that was recorded over `elapsed`.
+    fn of(tally: &Tally, elapsed: Duration) -> OperationStats {
+        let curve = tally.latencies.iter_quantiles(POINTS_PER_HALVING);
+        let curve_ns = curve.map(|point| (point.quantile_iterated_to(), point.value_iterated_to()));
+        OperationStats {
+            answers: tally.latencies.len(),
+            per_second: per_second(tally.latencies.len(), elapsed),
+            refused: tally.refused,
+            lost: tally.lost,
+            latency_ns: quantiles(&tally.latencies),
+            curve_ns: curve_ns.collect(),
+        }
+    }
+
+    /// Returns the latency at the named quantile, or 0 if the results lack it.
+    pub(crate) fn quantile_ns(&self, quantile: &str) -> u64 {
+        self.latency_ns.get(quantile).copied().unwrap_or_default()
+    }
+
     #[expect(clippy::cast_precision_loss, reason = "times stay far below 2^52")]
     fn quantile_us(&self, quantile: &str) -> f64 {
-        self.latency_ns.get(quantile).copied().unwrap_or_default() as f64 / 1e3
+        self.quantile_ns(quantile) as f64 / 1e3
     }
 }
 
@@ -156,29 +175,19 @@ fn ns(time: Duration) -> u64 {
 impl From<&MixResult> for Measurement {
     fn from(outcome: &MixResult) -> Measurement {
         let elapsed = outcome.elapsed();
-        let seen = |operation: &Operation| {
-            let tally = outcome.of(*operation);
-            !tally.latencies.is_empty() || tally.lost > 0
-        };
-        let figures = |operation: Operation| {
+        let mut operations = BTreeMap::new();
+        for operation in Operation::ALL {
             let tally = outcome.of(operation);
-            let curve = tally.latencies.iter_quantiles(POINTS_PER_HALVING);
-            let figures = OperationStats {
-                answers: tally.latencies.len(),
-                per_second: per_second(tally.latencies.len(), elapsed),
-                refused: tally.refused,
-                lost: tally.lost,
-                latency_ns: quantiles(&tally.latencies),
-                curve_ns: curve
-                    .map(|point| (point.quantile_iterated_to(), point.value_iterated_to()))
-                    .collect(),
-            };
-            (operation.name().to_owned(), figures)
-        };
+            let has_run = !tally.latencies.is_empty() || tally.lost > 0;
+            if has_run {
+                operations.insert(operation.name().to_owned(), OperationStats::of(tally, elapsed));
+            }
+        }
+
         // A short final interval would give a misleading rate, so drop it unless it is the only one.
         let seconds = outcome.count.seconds.iter().enumerate();
         let whole = seconds.filter(|(at, second)| *at == 0 || second.len >= INTERVAL_MIN);
-        let moments = whole.map(|(_, second)| TimelinePoint {
+        let timeline = whole.map(|(_, second)| TimelinePoint {
             until_s: second.until.as_secs_f64(),
             per_second: per_second(second.answers, second.len),
             errors: second.errors,
@@ -189,8 +198,8 @@ impl From<&MixResult> for Measurement {
             mix: outcome.mix.to_string(),
             pace: outcome.pace.to_string(),
             elapsed_s: elapsed.as_secs_f64(),
-            operations: Operation::ALL.into_iter().filter(seen).map(figures).collect(),
-            seconds: moments.collect(),
+            operations,
+            seconds: timeline.collect(),
             generator: GeneratorStats {
                 cpu_share: outcome.generator_share,
                 lag_ns: quantiles(&outcome.count.lag),
@@ -205,12 +214,16 @@ impl Outages {
     fn of(outcome: &MixResult) -> Option<Outages> {
         let disconnects = outcome.count.disconnects.clone();
         let was_lost = !disconnects.is_empty() || outcome.sessions.iter().any(|health| health.losses > 0);
+        if !was_lost && outcome.steps.is_empty() {
+            return None;
+        }
+
         let session = |health: &SessionHealth| SessionOutages {
             gap_s: health.gap.longest.as_secs_f64(),
             losses: health.losses,
             expiries: health.expiries,
         };
-        (was_lost || !outcome.steps.is_empty()).then(|| Outages {
+        Some(Outages {
             steps: outcome.steps.clone(),
             gap_s: outcome.count.gap.longest.as_secs_f64(),
             sessions: outcome.sessions.iter().map(session).collect(),
@@ -222,24 +235,19 @@ impl Outages {
     pub fn session_gaps(&self) -> (f64, f64) {
         let mut gaps: Vec<f64> = self.sessions.iter().map(|session| session.gap_s).collect();
         gaps.sort_by(f64::total_cmp);
-        (
-            gaps.get(gaps.len() / 2).copied().unwrap_or_default(),
-            gaps.last().copied().unwrap_or_default(),
-        )
+        let median = gaps.get(gaps.len() / 2).copied().unwrap_or_default();
+        let longest = gaps.last().copied().unwrap_or_default();
+        (median, longest)
     }
 
     /// Returns the numbers of lost connections and of expired sessions.
     pub fn losses(&self) -> (u32, u32) {
-        let sum = |count: fn(&SessionOutages) -> u32| self.sessions.iter().map(count).sum::<u32>();
+        let reconnects: u32 = self.sessions.iter().map(|session| session.losses).sum();
+        let expiries = self.sessions.iter().map(|session| session.expiries).sum();
         // A session counts a loss only when it reconnects.
-        let disconnects = self
-            .disconnects
-            .iter()
-            .fold(0, |sum: u32, group| sum.saturating_add(group.count));
-        (
-            sum(|session| session.losses).max(disconnects),
-            sum(|session| session.expiries),
-        )
+        let group_sizes = self.disconnects.iter().map(|group| group.count);
+        let disconnects = group_sizes.fold(0, u32::saturating_add);
+        (reconnects.max(disconnects), expiries)
     }
 }
 
@@ -267,69 +275,61 @@ impl fmt::Display for Report {
 impl Measurement {
     fn write(&self, f: &mut fmt::Formatter<'_>, host: &Host) -> fmt::Result {
         writeln!(f, "{}, {}, latency in ms:", self.mix, self.pace)?;
-        let row = |(name, figures): (&String, _)| Row {
-            name: name.clone(),
-            figures,
-            floor_us: host.floor_us(name),
-        };
-        write_table(f, self.operations.iter().map(row))?;
+        let mut rows = Vec::new();
+        for (name, stats) in &self.operations {
+            rows.push(Row {
+                name: name.clone(),
+                stats,
+                floor_us: host.floor_us(name),
+            });
+        }
+        write_table(f, &rows)?;
         write!(f, "generator: {:.0} % of a CPU", self.generator.cpu_share * 100.0)?;
         if let Some(lag @ 1..) = self.generator.lag_ns.get("p99") {
             write!(f, ", requests sent {:.3} ms late at p99", millis(*lag))?;
         }
-        self.trouble.as_ref().map_or(Ok(()), |trouble| write!(f, "\n{trouble}"))
+        if let Some(outages) = &self.trouble {
+            write!(f, "\n{outages}")?;
+        }
+        Ok(())
     }
 }
 
+/// One line of the table.
 struct Row<'f> {
     name: String,
-    figures: &'f OperationStats,
+    stats: &'f OperationStats,
     /// The host's baseline p50 and p99 for this operation.
     floor_us: Option<Floor>,
 }
 
 /// Writes a table with one line per row.
-fn write_table<'f>(f: &mut fmt::Formatter<'_>, rows: impl Iterator<Item = Row<'f>>) -> fmt::Result {
-    let rows: Vec<_> = rows.collect();
-    let width = rows
-        .iter()
-        .map(|row| row.name.chars().count())
-        .max()
-        .unwrap_or_default();
+fn write_table(f: &mut fmt::Formatter<'_>, rows: &[Row<'_>]) -> fmt::Result {
+    let name_lens = rows.iter().map(|row| row.name.chars().count());
+    let width = name_lens.max().unwrap_or_default();
     write!(
         f,
         "{:<width$} {:>10} {:>10} {:>8} {:>6}",
         "", "answers", "1/s", "refused", "lost"
     )?;
-    QUANTILES.iter().try_for_each(|(name, _)| write!(f, " {name:>8}"))?;
+    for (name, _) in QUANTILES {
+        write!(f, " {name:>8}")?;
+    }
     write!(f, " {:>7} {:>7}", "x p50", "x p99")?;
-    for Row {
-        name,
-        figures,
-        floor_us,
-    } in rows
-    {
-        let OperationStats {
-            answers,
-            per_second,
-            refused,
-            lost,
-            latency_ns,
-            ..
-        } = figures;
+
+    for row in rows {
+        let stats = row.stats;
         write!(
             f,
-            "\n{name:<width$} {answers:>10} {per_second:>10.0} {refused:>8} {lost:>6}"
+            "\n{:<width$} {:>10} {:>10.0} {:>8} {:>6}",
+            row.name, stats.answers, stats.per_second, stats.refused, stats.lost
         )?;
         for (quantile, _) in QUANTILES {
-            write!(
-                f,
-                " {:>8.3}",
-                millis(latency_ns.get(quantile).copied().unwrap_or_default())
-            )?;
+            write!(f, " {:>8.3}", millis(stats.quantile_ns(quantile)))?;
         }
-        for (floor_us, quantile) in floor_us.into_iter().flatten().zip(["p50", "p99"]) {
-            write!(f, " {:>7.1}", figures.quantile_us(quantile) / floor_us)?;
+        if let Some([floor_p50, floor_p99]) = row.floor_us {
+            write!(f, " {:>7.1}", stats.quantile_us("p50") / floor_p50)?;
+            write!(f, " {:>7.1}", stats.quantile_us("p99") / floor_p99)?;
         }
     }
     writeln!(f)
@@ -341,68 +341,77 @@ pub struct Comparison<'r>(pub &'r [(&'r str, &'r Report)]);
 impl<'r> Comparison<'r> {
     /// Returns the mixes that occur in any run.
     pub fn mixes(&self) -> Vec<&'r str> {
-        unique(
-            self.0
-                .iter()
-                .flat_map(|(_, run)| &run.measurements)
-                .map(|one| one.mix.as_str()),
-        )
+        let measurements = self.0.iter().flat_map(|(_, run)| &run.measurements);
+        unique(measurements.map(|measurement| measurement.mix.as_str()))
     }
 
     /// Returns the measurements of one mix, each with the name of its run.
     pub fn of(&self, mix: &str) -> Vec<(&'r str, &'r Measurement)> {
-        let seen = self
-            .0
-            .iter()
-            .flat_map(|(name, run)| run.measurements.iter().map(move |one| (*name, one)));
-        seen.filter(|(_, one)| one.mix == mix).collect()
+        let mut found = Vec::new();
+        for (name, run) in self.0 {
+            for measurement in &run.measurements {
+                if measurement.mix == mix {
+                    found.push((*name, measurement));
+                }
+            }
+        }
+        found
+    }
+
+    /// Returns the table of one mix: for each operation, one row per run.
+    fn rows(&self, mix: &str) -> Vec<Row<'r>> {
+        let runs = self.of(mix);
+        let operations = unique(runs.iter().flat_map(|(_, measurement)| measurement.operations.keys()));
+        let mut rows = Vec::new();
+        for operation in operations {
+            for &(name, measurement) in &runs {
+                if let Some(stats) = measurement.operations.get(operation) {
+                    rows.push(Row {
+                        name: format!("{operation} {name}"),
+                        stats,
+                        floor_us: self.floor_us(name, operation),
+                    });
+                }
+            }
+        }
+        rows
+    }
+
+    /// Returns the baseline of `operation` on the host of the named run.
+    fn floor_us(&self, run_name: &str, operation: &str) -> Option<Floor> {
+        let (_, run) = self.0.iter().find(|(name, _)| *name == run_name)?;
+        run.host.floor_us(operation)
     }
 }
 
 /// Removes duplicates and keeps the order.
 pub fn unique<T: Ord + Copy>(all: impl Iterator<Item = T>) -> Vec<T> {
     let mut seen = BTreeSet::new();
-    all.filter(|one| seen.insert(*one)).collect()
+    all.filter(|item| seen.insert(*item)).collect()
 }
 
 impl fmt::Display for Comparison<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for mix in self.mixes() {
-            let seen = self.of(mix);
             writeln!(f, "{mix}, latency in ms:")?;
-            let operations = unique(seen.iter().flat_map(|(_, one)| one.operations.keys()));
-            let rows = operations.into_iter().flat_map(|operation| {
-                let figures = seen
-                    .iter()
-                    .filter_map(|(name, one)| Some((*name, one.operations.get(operation)?)));
-                let row = move |(name, figures)| Row {
-                    name: format!("{operation} {name}"),
-                    figures,
-                    floor_us: self
-                        .0
-                        .iter()
-                        .find(|run| run.0 == name)
-                        .and_then(|run| run.1.host.floor_us(operation)),
-                };
-                figures.map(row)
-            });
-            write_table(f, rows)?;
+            write_table(f, &self.rows(mix))?;
             writeln!(f)?;
         }
-        self.0
-            .iter()
-            .try_for_each(|(name, run)| writeln!(f, "{name}: {}", run.host))
+        for (name, run) in self.0 {
+            writeln!(f, "{name}: {}", run.host)?;
+        }
+        Ok(())
     }
 }
 
 impl fmt::Display for Outages {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for FaultResult { at_s, command, problem } in &self.steps {
-            writeln!(
-                f,
-                "at {at_s:.3} s: {command}{}",
-                problem.as_ref().map_or(String::new(), |why| format!(": {why}"))
-            )?;
+            write!(f, "at {at_s:.3} s: {command}")?;
+            if let Some(problem) = problem {
+                write!(f, ": {problem}")?;
+            }
+            writeln!(f)?;
         }
         let (median, longest) = self.session_gaps();
         let (losses, expiries) = self.losses();
@@ -420,6 +429,7 @@ pub(super) mod tests {
     use super::*;
     use crate::outcome::tests::outcome;
 
+    /// Returns the report of a run with a single set operation.
     pub(in super::super) fn report(latency_us: u64) -> Report {
         let host = Host {
             cpu: "a <CPU>".to_owned(),
@@ -469,11 +479,12 @@ pub(super) mod tests {
     fn outages_are_reported() {
         let mut outcome = outcome(0.5, 2_000, 20);
         outcome.sessions = vec![outcome.sessions[0].on_reconnect(true)];
-        let text = Report {
+        let report = Report {
             measurements: vec![Measurement::from(&outcome)],
             ..report(2_000)
-        }
-        .to_string();
+        };
+
+        let text = report.to_string();
         assert!(text.contains("1 connections lost, 1 sessions expired"), "{text}");
         assert!(text.contains("1.998 s for the worst session"), "{text}");
     }

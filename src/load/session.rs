@@ -33,6 +33,11 @@ use rustls::ClientConfig;
 use crate::template::Template;
 use crate::workload::Task;
 
+/// The error code of a successful reply.
+pub const OK: i32 = 0;
+/// The error code for a missing znode.
+pub const NO_NODE: i32 = -101;
+
 /// The maximum length of a reply, in bytes. It is enough to list about ten million children.
 const REPLY_LEN_MAX: usize = 256 << 20;
 /// A session accepts no more requests once it has this many outstanding, or this many unsent bytes. A slow server must
@@ -66,21 +71,41 @@ impl LoadTargets {
     async fn connect(&self, address: SocketAddr, limit: Duration) -> io::Result<Connection> {
         let connection = Connection::connect(address, limit, ConnectionOptions::default(), &self.pool).await?;
         if let Some(settings) = self.tls.clone() {
-            let session = TlsSession::client(settings, transport::server_name(&address.ip().to_string())?)
-                .map_err(io::Error::other)?;
+            let name = transport::server_name(&address.ip().to_string())?;
+            let session = TlsSession::client(settings, name).map_err(io::Error::other)?;
             // Box the handshake future, so that its few KiB are not a permanent part of each session.
-            Box::pin(
-                self.handshakes
-                    .secure(&connection, session, ReceiveBuffer::new(&self.pool)),
-            )
-            .await?;
+            let inbox = ReceiveBuffer::new(&self.pool);
+            Box::pin(self.handshakes.secure(&connection, session, inbox)).await?;
         }
         Ok(connection)
     }
+
+    /// Creates the core of a session that prefers the server with this index, modulo their number.
+    fn new_core(&self, index: usize) -> Core {
+        let address = |server: &SocketAddr| Address {
+            host: server.ip().to_string().into(),
+            port: server.port(),
+        };
+        let addresses: Vec<Address> = self.addresses.iter().map(address).collect();
+        let first = addresses[index % addresses.len()].clone();
+        let mut order = Order::new(addresses, Policy::RoundRobin, index as u64);
+        order.prefer(first);
+
+        let timeout_ms = i32::try_from(self.timeout.as_millis()).unwrap_or(i32::MAX);
+        let config = SessionConfig {
+            identities: self.identities.clone(),
+            requests_max: OUTSTANDING_MAX,
+            rest_ms: BACKOFF_MS,
+            ..SessionConfig::with_timeout(timeout_ms)
+        };
+        Core::new(order, config, millis(Instant::now()))
+    }
 }
 
+/// Converts an instant to the time of the sessions' cores.
 fn millis(now: Instant) -> Millis {
-    Millis::new(i64::try_from(now.saturating_duration_since(*BEGINNING).as_millis()).unwrap_or(i64::MAX))
+    let elapsed = now.saturating_duration_since(*BEGINNING);
+    Millis::new(i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX))
 }
 
 /// A benchmark request that has no reply yet.
@@ -118,8 +143,11 @@ enum Recipient {
 pub enum StepEvent {
     /// No change.
     None,
-    /// The session is connected again. The flag is true if the old session had expired and this is a new one.
-    Back(bool),
+    /// The session is connected, for the first time or again.
+    Connected {
+        /// Whether the old session had expired, so that this is a new one.
+        has_expired: bool,
+    },
 }
 
 /// One session of a benchmark, with its connection.
@@ -144,31 +172,16 @@ pub struct Session {
 }
 
 impl Session {
-    /// Connects to the server with index `at`, modulo their number, and opens a session.
+    /// Connects to the server with index `index`, modulo their number, and opens a session.
     ///
     /// # Errors
     /// If the server is unreachable or does not establish a session within `limit`.
     pub async fn open(
         servers: Rc<LoadTargets>,
-        at: usize,
+        index: usize,
         limit: Duration,
     ) -> io::Result<(Rc<Session>, ReceiveBuffer)> {
-        let address = |server: &SocketAddr| Address {
-            host: server.ip().to_string().into(),
-            port: server.port(),
-        };
-        let addresses: Vec<Address> = servers.addresses.iter().map(address).collect();
-        let first = addresses[at % addresses.len()].clone();
-        let mut order = Order::new(addresses, Policy::RoundRobin, at as u64);
-        order.prefer(first);
-        let timeout_ms = i32::try_from(servers.timeout.as_millis()).unwrap_or(i32::MAX);
-        let wishes = SessionConfig {
-            identities: servers.identities.clone(),
-            requests_max: OUTSTANDING_MAX,
-            rest_ms: BACKOFF_MS,
-            ..SessionConfig::with_timeout(timeout_ms)
-        };
-        let core = Core::new(order, wishes, millis(Instant::now()));
+        let core = servers.new_core(index);
         let mut inbox = ReceiveBuffer::new(&servers.pool);
         let session = Rc::new(Session {
             servers,
@@ -184,27 +197,24 @@ impl Session {
             lost_at: Cell::default(),
         });
         session.on_time(Instant::now());
-        let connected = async {
-            let mut problem = None;
-            // Do not fall back to another server, so that the sessions stay evenly spread.
-            while session.next_server.borrow().is_some() || session.connection.borrow().is_some() {
-                match session.step(&mut inbox, |_, _, _| {}).await {
-                    Ok(StepEvent::Back(_)) => return Ok(()),
-                    Ok(StepEvent::None) => {}
-                    Err(error) => problem = Some(error),
-                }
-                if problem.is_some() {
-                    break;
-                }
-            }
-            Err(problem.unwrap_or_else(|| io::Error::other("the server did not establish a session")))
-        };
-        future::or(connected, async {
+
+        let timed_out = async {
             sleep(limit).await;
             Err(io::ErrorKind::TimedOut.into())
-        })
-        .await?;
+        };
+        future::or(session.establish(&mut inbox), timed_out).await?;
         Ok((session, inbox))
+    }
+
+    /// Steps until the session is established. It does not fall back to another server, so that the sessions stay
+    /// evenly spread.
+    async fn establish(&self, inbox: &mut ReceiveBuffer) -> io::Result<()> {
+        while self.next_server.borrow().is_some() || self.connection.borrow().is_some() {
+            if let StepEvent::Connected { .. } = self.step(inbox, |_, _, _| {}).await? {
+                return Ok(());
+            }
+        }
+        Err(io::Error::other("the server did not establish a session"))
     }
 
     /// Opens a session, sends one request and closes the session. Returns the reply's error code.
@@ -213,23 +223,23 @@ impl Session {
     /// If the session cannot be opened within `limit`, or the connection is lost.
     pub async fn run_once(
         servers: &Rc<LoadTargets>,
-        at: usize,
+        index: usize,
         request: &Request<'_>,
         limit: Duration,
     ) -> io::Result<i32> {
-        let (session, mut inbox) = Session::open(Rc::clone(servers), at, limit).await?;
-        let heard = async {
+        let (session, mut inbox) = Session::open(Rc::clone(servers), index, limit).await?;
+        let receiving = async {
             loop {
                 session.step(&mut inbox, |_, _, _| {}).await?;
             }
         };
-        let submitted = async {
+        let sending = async {
             let lost = |_| io::Error::from(io::ErrorKind::ConnectionReset);
             let code = session.request(request).await.map_err(lost)?.code;
             session.request(&Request::CloseSession).await.map_err(lost)?;
             Ok(code)
         };
-        future::or(submitted, heard).await
+        future::or(sending, receiving).await
     }
 
     /// Returns the number of outstanding requests.
@@ -247,20 +257,19 @@ impl Session {
 
     /// Returns whether the session cannot accept another request now.
     pub fn is_full(&self) -> bool {
-        let pending = self
-            .connection
-            .borrow()
-            .as_ref()
-            .map_or(0, |connection| connection.pending_bytes());
+        let pending = match &*self.connection.borrow() {
+            Some(connection) => connection.pending_bytes(),
+            None => 0,
+        };
         !self.core.borrow().has_room() || pending + self.unsent_bytes.get() >= UNSENT_BYTES_MAX
     }
 
     /// Returns the session timeout.
     pub fn timeout(&self) -> Duration {
-        let timeout_ms = self.core.borrow().timeout_ms();
-        timeout_ms.map_or(self.servers.timeout, |timeout_ms| {
-            Duration::from_millis(timeout_ms.unsigned_abs())
-        })
+        match self.core.borrow().timeout_ms() {
+            Some(timeout_ms) => Duration::from_millis(timeout_ms.unsigned_abs()),
+            None => self.servers.timeout,
+        }
     }
 
     /// Queues a benchmark request. It is sent by the next [`flush`](Session::flush).
@@ -341,7 +350,7 @@ impl Session {
 
     /// Waits for data and handles it, or connects to the next server.
     ///
-    /// `ended` is called for each completed benchmark request, with the error code and the time of the reply. The code
+    /// `on_complete` is called for each completed benchmark request, with the error code and the time of the reply. The code
     /// is `None` if the request was lost.
     ///
     /// # Errors
@@ -349,11 +358,11 @@ impl Session {
     pub async fn step(
         &self,
         inbox: &mut ReceiveBuffer,
-        mut ended: impl FnMut(SentRequest, Option<i32>, Instant),
+        mut on_complete: impl FnMut(SentRequest, Option<i32>, Instant),
     ) -> io::Result<StepEvent> {
         let connection = self.connection.borrow().clone();
         let Some(connection) = connection else {
-            return self.connect(inbox, &mut ended).await;
+            return self.connect(inbox, &mut on_complete).await;
         };
         let received = connection.receive(inbox).await;
         let is_ours = |ours: &Rc<Connection>| Rc::ptr_eq(ours, &connection);
@@ -361,6 +370,7 @@ impl Session {
             // The connection was abandoned while we waited.
             return Ok(StepEvent::None);
         }
+
         let now = Instant::now();
         let mut actions = self.actions.take();
         let problem = match received {
@@ -373,25 +383,32 @@ impl Session {
         };
         if problem.is_some() {
             // Close it here, because the core emits no action for a connection that has not completed its handshake.
-            self.hang_up();
+            self.disconnect();
             self.core.borrow_mut().on_closed(millis(now), &mut actions);
+        } else {
+            self.handle_frames(inbox, millis(now), &mut actions)?;
         }
-        {
-            let core = &mut *self.core.borrow_mut();
-            let at = millis(now);
-            while problem.is_none()
-                && let Some(frame) = inbox.next_frame(REPLY_LEN_MAX).map_err(io::Error::other)?
-                && core.on_message(frame.bytes(), at, &mut actions)
-            {}
-        }
+
         let has_output = actions.iter().any(|action| matches!(action, Action::Send(_)));
-        let news = self.run_actions(&mut actions, now, &mut ended);
+        let change = self.run_actions(&mut actions, now, &mut on_complete);
         self.actions.replace(actions);
         if has_output {
             // A SASL token, or the requests that were queued while disconnected.
             self.flush();
         }
-        problem.map_or(Ok(news), Err)
+        problem.map_or(Ok(change), Err)
+    }
+
+    /// Passes the complete frames in `inbox` to the core, until it gives up the connection.
+    fn handle_frames(&self, inbox: &mut ReceiveBuffer, now: Millis, actions: &mut Vec<Action>) -> io::Result<()> {
+        let core = &mut *self.core.borrow_mut();
+        while let Some(frame) = inbox.next_frame(REPLY_LEN_MAX).map_err(io::Error::other)? {
+            let is_usable = core.on_message(frame.bytes(), now, actions);
+            if !is_usable {
+                break;
+            }
+        }
+        Ok(())
     }
 
     /// Returns when the connection was lost, if that happened since the last call.
@@ -403,18 +420,19 @@ impl Session {
     async fn connect(
         &self,
         inbox: &mut ReceiveBuffer,
-        ended: &mut dyn FnMut(SentRequest, Option<i32>, Instant),
+        on_complete: &mut dyn FnMut(SentRequest, Option<i32>, Instant),
     ) -> io::Result<StepEvent> {
         let until = self.core.borrow().next_time().unwrap_or_else(|| millis(Instant::now()));
         let limit_ms = (until.to_i64() - millis(Instant::now()).to_i64()).max(1).unsigned_abs();
         let limit = Duration::from_millis(limit_ms);
-        let wanted = self.next_server.take();
-        let Some(address) = wanted else {
+        let Some(address) = self.next_server.take() else {
             sleep(limit).await;
             self.on_time(Instant::now());
             return Ok(StepEvent::None);
         };
-        let address = SocketAddr::new(address.host.parse().map_err(io::Error::other)?, address.port);
+
+        let ip = address.host.parse().map_err(io::Error::other)?;
+        let address = SocketAddr::new(ip, address.port);
         let connected = self.servers.connect(address, limit).await;
         let now = Instant::now();
         let mut actions = Vec::new();
@@ -430,36 +448,39 @@ impl Session {
                 Some(error)
             }
         };
-        let news = self.run_actions(&mut actions, now, ended);
+        let change = self.run_actions(&mut actions, now, on_complete);
         self.flush();
-        problem.map_or(Ok(news), Err)
+        problem.map_or(Ok(change), Err)
     }
 
+    /// Executes and drains the core's actions. Returns whether they have connected the session.
     fn run_actions(
         &self,
         actions: &mut Vec<Action>,
         now: Instant,
-        ended: &mut dyn FnMut(SentRequest, Option<i32>, Instant),
+        on_complete: &mut dyn FnMut(SentRequest, Option<i32>, Instant),
     ) -> StepEvent {
-        let mut news = StepEvent::None;
+        let mut change = StepEvent::None;
         for action in actions.drain(..) {
             match action {
-                Action::Connect(address) => drop(self.next_server.replace(Some(address))),
+                Action::Connect(address) => *self.next_server.borrow_mut() = Some(address),
                 Action::Send(bytes) => {
                     if let Some(connection) = &*self.connection.borrow() {
                         connection.outbox().raw(&bytes);
                     }
                 }
-                Action::Close => self.hang_up(),
-                Action::Answer(request_id, outcome) => self.answer(request_id, outcome, now, ended),
+                Action::Close => self.disconnect(),
+                Action::Answer(request_id, outcome) => self.answer(request_id, outcome, now, on_complete),
                 Action::Event(event) => self.notify_watchers(&event.path),
                 Action::Become(State::Connected { .. }) => {
                     self.unsent_bytes.set(0);
-                    news = StepEvent::Back(self.has_expired.take());
+                    change = StepEvent::Connected {
+                        has_expired: self.has_expired.take(),
+                    };
                 }
                 Action::Become(State::Suspended) => {
                     self.lost_at.set(Some(now));
-                    self.hang_up();
+                    self.disconnect();
                 }
                 Action::Become(State::Lost) => self.has_expired.set(true),
                 Action::Become(State::AuthFailed) => self.servers.is_auth_failed.set(true),
@@ -467,10 +488,10 @@ impl Session {
                 Action::Become(State::Closed) | Action::Look(_) => {}
             }
         }
-        news
+        change
     }
 
-    fn hang_up(&self) {
+    fn disconnect(&self) {
         if let Some(connection) = self.connection.take() {
             connection.close();
         }
@@ -478,26 +499,27 @@ impl Session {
         self.watchers.take();
     }
 
+    /// Completes the oldest outstanding request, which must be `request_id`.
     fn answer(
         &self,
         request_id: RequestId,
         outcome: Result<Reply, Failure>,
         now: Instant,
-        ended: &mut dyn FnMut(SentRequest, Option<i32>, Instant),
+        on_complete: &mut dyn FnMut(SentRequest, Option<i32>, Instant),
     ) {
-        let (first, waiting) = self
+        let (first, recipient) = self
             .outstanding
             .borrow_mut()
             .pop_front()
             .expect("every reply has an outstanding request");
         assert!(first == request_id, "replies arrive in request order");
         let code = match &outcome {
-            Ok(_) => Some(0),
+            Ok(_) => Some(OK),
             Err(Failure::Code(code)) => Some(*code),
             Err(Failure::ConnectionLoss | Failure::SessionLost) => None,
         };
-        match (waiting, code) {
-            (Recipient::Load(sent), code) => ended(sent, code, now),
+        match (recipient, code) {
+            (Recipient::Load(sent), code) => on_complete(sent, code, now),
             (Recipient::Caller(sender), Some(code)) => {
                 let record = outcome.map(|reply| reply.record).unwrap_or_default();
                 // The send fails if the caller no longer waits.
@@ -510,7 +532,8 @@ impl Session {
 
     /// Notifies and removes all watchers of `path`.
     pub fn notify_watchers(&self, path: &str) {
-        for sender in self.watchers.borrow_mut().remove(path).into_iter().flatten() {
+        let senders = self.watchers.borrow_mut().remove(path);
+        for sender in senders.unwrap_or_default() {
             let _ = sender.send(());
         }
     }
@@ -528,7 +551,7 @@ impl Session {
 
 /// Decodes the body of a reply. An error reply or an invalid body is treated as lost.
 pub(super) fn record<'a, T: Record<'a>>(answer: &'a RawReply) -> Result<T, Lost> {
-    if answer.code == 0 {
+    if answer.code == OK {
         decode(&answer.record).map_err(|_| Lost)
     } else {
         Err(Lost)

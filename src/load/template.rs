@@ -19,6 +19,8 @@ use crate::workload::Operation;
 const DIGITS: usize = 8;
 /// A placeholder for the value while a template is built. It cannot occur elsewhere in a frame.
 const VALUE_MARK: [u8; 16] = *b"\0the value here\0";
+/// The create flags for a persistent znode.
+pub(crate) const PERSISTENT: i32 = 0;
 /// The create flag for an ephemeral znode. Flags can be combined.
 pub const EPHEMERAL: i32 = 1;
 /// The create flag for a sequential znode.
@@ -51,7 +53,7 @@ impl Template {
     /// requests.
     pub fn of(operation: Operation, parent: &str) -> Option<Template> {
         let path = node_path(parent, 0);
-        Some(Template::new(&match operation {
+        let request = match operation {
             Operation::Get => get(path, false),
             Operation::Watch => get(path, true),
             Operation::Set => set(path, &VALUE_MARK),
@@ -60,54 +62,44 @@ impl Template {
                 watch: false,
             }),
             Operation::Children => children(parent),
-            Operation::Create => create(path, &VALUE_MARK, 0),
+            Operation::Create => create(path, &VALUE_MARK, PERSISTENT),
             Operation::Ephemeral => create(path, &VALUE_MARK, EPHEMERAL),
             Operation::Sequential => create(format!("{parent}/s"), &VALUE_MARK, SEQUENTIAL),
             Operation::Delete => delete(path),
-            Operation::Multi | Operation::Insert => {
-                let path = Some(Cow::from(path));
-                let check = CheckVersionRequest {
-                    path: path.clone(),
-                    version: ANY_VERSION,
-                };
-                let set = SetDataRequest {
-                    path,
-                    data: Some(&VALUE_MARK),
-                    version: ANY_VERSION,
-                };
+            Operation::Multi => check_and_set(path, Vec::new()),
+            Operation::Insert => {
                 let part = || MultiOp::Create(create_record(format!("{parent}/s"), b"the name of a part", SEQUENTIAL));
-                let check = MultiOp::Check(check);
-                let set = MultiOp::SetData(set);
-                let ops = if operation == Operation::Insert {
-                    vec![check, part(), part(), set]
-                } else {
-                    vec![check, set]
-                };
-                Request::Multi(MultiRequest { ops })
+                check_and_set(path, vec![part(), part()])
             }
             Operation::Session | Operation::Lock | Operation::Notify => return None,
-        }))
+        };
+        Some(Template::new(&request))
     }
 
+    /// Encodes `request`, and cuts the frame into pieces at its placeholders.
     fn new(request: &Request<'_>) -> Template {
         let number = node_path("", 0);
         let value = [&len(VALUE_MARK.len()), VALUE_MARK.as_slice()].concat();
-        // Each placeholder, with the length of its fixed prefix and the piece that replaces the rest.
-        let marks = [
-            (number.as_bytes(), number.len() - DIGITS, Piece::Number),
-            (&value, 0, Piece::Value),
+        let placeholders = [
+            Placeholder {
+                bytes: number.as_bytes(),
+                fixed_len: number.len() - DIGITS,
+                piece: Piece::Number,
+            },
+            Placeholder {
+                bytes: &value,
+                fixed_len: 0,
+                piece: Piece::Value,
+            },
         ];
+
         let frame = framed(0, request);
         let mut pieces = Vec::new();
         let mut rest = frame.as_slice();
-        let find = |rest: &[u8], mark: &[u8]| rest.windows(mark.len()).position(|window| window == mark);
-        while let Some((at, (mark, fixed, piece))) = marks
-            .iter()
-            .filter_map(|mark| Some((find(rest, mark.0)?, mark)))
-            .min_by_key(|(at, _)| *at)
-        {
-            pieces.extend([Piece::Fixed(rest[..at + fixed].into()), piece.clone()]);
-            rest = &rest[at + mark.len()..];
+        while let Some((offset, placeholder)) = find_first(rest, &placeholders) {
+            pieces.push(Piece::Fixed(rest[..offset + placeholder.fixed_len].into()));
+            pieces.push(placeholder.piece.clone());
+            rest = &rest[offset + placeholder.bytes.len()..];
         }
         pieces.push(Piece::Fixed(rest.into()));
         Template(pieces)
@@ -119,10 +111,7 @@ impl Template {
         for piece in &self.0 {
             match piece {
                 Piece::Fixed(bytes) => out.extend_from_slice(bytes),
-                Piece::Number => {
-                    let digit = |place: usize| b"0123456789abcdef"[(number >> (4 * place)) as usize & 0xf];
-                    out.extend_from_slice(&std::array::from_fn::<u8, DIGITS, _>(|at| digit(DIGITS - 1 - at)));
-                }
+                Piece::Number => out.extend_from_slice(&hex_digits(number)),
                 Piece::Value => {
                     out.extend_from_slice(&len(value.len()));
                     out.extend_from_slice(value);
@@ -134,6 +123,52 @@ impl Template {
     }
 }
 
+/// The bytes that stand for a variable piece while a template is built.
+struct Placeholder<'p> {
+    bytes: &'p [u8],
+    /// The length of the prefix of `bytes` that stays in the frame.
+    fixed_len: usize,
+    /// The piece that replaces the rest.
+    piece: Piece,
+}
+
+/// Returns the placeholder that occurs first in `frame`, with its offset.
+fn find_first<'p>(frame: &[u8], placeholders: &'p [Placeholder<'p>]) -> Option<(usize, &'p Placeholder<'p>)> {
+    let found = placeholders.iter().filter_map(|placeholder| {
+        let mut windows = frame.windows(placeholder.bytes.len());
+        let offset = windows.position(|window| window == placeholder.bytes)?;
+        Some((offset, placeholder))
+    });
+    found.min_by_key(|(offset, _)| *offset)
+}
+
+/// Formats a znode's number as [`node_path`] does, without allocating.
+fn hex_digits(number: u32) -> [u8; DIGITS] {
+    std::array::from_fn(|index| {
+        let shift = 4 * (DIGITS - 1 - index);
+        b"0123456789abcdef"[(number >> shift) as usize & 0xf]
+    })
+}
+
+/// Builds a multi that checks the znode at `path`, runs `between`, and sets that znode.
+fn check_and_set(path: String, between: Vec<MultiOp<'static>>) -> Request<'static> {
+    let path = Some(Cow::from(path));
+    let check = CheckVersionRequest {
+        path: path.clone(),
+        version: ANY_VERSION,
+    };
+    let set = SetDataRequest {
+        path,
+        data: Some(&VALUE_MARK),
+        version: ANY_VERSION,
+    };
+    let mut ops = vec![MultiOp::Check(check)];
+    ops.extend(between);
+    ops.push(MultiOp::SetData(set));
+    Request::Multi(MultiRequest { ops })
+}
+
+/// Encodes a length prefix.
 fn len(bytes: usize) -> [u8; HEADER_LEN] {
     u32::try_from(bytes)
         .expect("a load's values and frames are short")
@@ -200,16 +235,18 @@ mod tests {
         Template::of(operation, "/load")
             .unwrap()
             .append(&mut out, number, value);
-        let (len, message) = out.split_at(4);
+        let (len, message) = out.split_at(HEADER_LEN);
         assert_eq!(len, u32::try_from(message.len()).unwrap().to_be_bytes());
-        let header = RequestHeader::decode(&mut Reader::new(&message[..8])).unwrap();
-        (header, message[8..].to_vec())
+        let mut reader = Reader::new(message);
+        let header = RequestHeader::decode(&mut reader).unwrap();
+        (header, reader.rest().to_vec())
     }
 
     #[test]
     fn numbers_and_values_are_put_in_and_nothing_else() {
         let (header, body) = sent(Operation::Set, 0xab12, b"value");
-        assert_eq!((header.xid, header.op), (0, OpCode::SetData.to_wire()));
+        assert_eq!(header.xid, 0);
+        assert_eq!(header.op, OpCode::SetData.to_wire());
         let request = Request::decode(OpCode::SetData, &body).unwrap().unwrap();
         assert_eq!(request, set("/load/n0000ab12".to_owned(), b"value"));
     }
@@ -241,10 +278,11 @@ mod tests {
             };
             let mut out = Vec::new();
             template.append(&mut out, 5, b"abc");
-            let op = i32::from_be_bytes(out[8..12].try_into().unwrap());
-            let request = Request::decode(OpCode::from_wire(op).unwrap(), &out[12..])
-                .unwrap()
-                .unwrap();
+
+            let mut reader = Reader::new(&out[HEADER_LEN..]);
+            let header = RequestHeader::decode(&mut reader).unwrap();
+            let op = OpCode::from_wire(header.op).unwrap();
+            let request = Request::decode(op, reader.rest()).unwrap().unwrap();
             assert_eq!(framed(0, &request), out, "{operation:?}");
         }
     }

@@ -117,13 +117,16 @@ pub struct WorkloadError {
 
 /// Parses weighted items such as `this=3,that=1`, where `=1` may be omitted. Returns `None` if an item is invalid or
 /// all weights are zero.
-fn shares<T>(text: &str, part: impl Fn(&str) -> Option<T>) -> Option<Vec<(T, u32)>> {
-    let share = |text: &str| {
-        let (name, share) = text.split_once('=').unwrap_or((text, "1"));
-        Some((part(name.trim())?, u32::from(share.trim().parse::<u16>().ok()?)))
-    };
-    let shares = text.split(',').map(share).collect::<Option<Vec<_>>>()?;
-    shares.iter().any(|(_, share)| *share > 0).then_some(shares)
+fn parse_weighted<T>(text: &str, parse_item: impl Fn(&str) -> Option<T>) -> Option<Vec<(T, u32)>> {
+    let mut items = Vec::new();
+    for entry in text.split(',') {
+        let (name, weight) = entry.split_once('=').unwrap_or((entry, "1"));
+        let item = parse_item(name.trim())?;
+        let weight: u16 = weight.trim().parse().ok()?;
+        items.push((item, u32::from(weight)));
+    }
+    let has_weight = items.iter().any(|(_, weight)| *weight > 0);
+    has_weight.then_some(items)
 }
 
 /// Operations with their weights, written as `get=3,set=1`.
@@ -133,7 +136,7 @@ pub struct Mix(Vec<(Operation, u32)>);
 impl Mix {
     /// Returns whether the mix includes `operation`.
     pub fn has(&self, operation: Operation) -> bool {
-        self.0.iter().any(|(one, _)| *one == operation)
+        self.0.iter().any(|(listed, _)| *listed == operation)
     }
 }
 
@@ -142,7 +145,7 @@ impl FromStr for Mix {
 
     fn from_str(text: &str) -> Result<Mix, WorkloadError> {
         let operation = |name: &str| Operation::ALL.into_iter().find(|operation| operation.name() == name);
-        shares(text, operation).map(Mix).ok_or_else(|| WorkloadError {
+        parse_weighted(text, operation).map(Mix).ok_or_else(|| WorkloadError {
             found: text.to_owned(),
             expected: "weighted operations, as in get=3,set=1; the operations are get, set, exists, children, create, \
                  ephemeral, sequential, delete, multi, session, lock, notify, watch and insert",
@@ -155,8 +158,9 @@ impl fmt::Display for Mix {
         if let [(operation, _)] = self.0.as_slice() {
             return f.write_str(operation.name());
         }
-        for (at, (operation, share)) in self.0.iter().enumerate() {
-            write!(f, "{}{}={share}", if at == 0 { "" } else { "," }, operation.name())?;
+        for (at, (operation, weight)) in self.0.iter().enumerate() {
+            let separator = if at == 0 { "" } else { "," };
+            write!(f, "{separator}{}={weight}", operation.name())?;
         }
         Ok(())
     }
@@ -198,7 +202,7 @@ impl FromStr for ValueLengths {
             let range = least.parse::<u32>().ok()?..=most.parse::<u32>().ok()?;
             (!range.is_empty() && *range.end() <= VALUE_LEN_MAX).then_some(range)
         };
-        shares(text, range).map(ValueLengths).ok_or_else(|| WorkloadError {
+        parse_weighted(text, range).map(ValueLengths).ok_or_else(|| WorkloadError {
             found: text.to_owned(),
             expected: "a length of up to 1000000 bytes (100), a range (10..1000) or a weighted list (100=9,10000=1)",
         })
@@ -218,11 +222,10 @@ impl FromStr for KeyDistribution {
     type Err = WorkloadError;
 
     fn from_str(text: &str) -> Result<KeyDistribution, WorkloadError> {
-        let exponent = match text.split_once('=') {
-            _ if text == "uniform" => return Ok(KeyDistribution::Uniform),
-            _ if text == "zipf" => Some(ZIPF_EXPONENT),
-            Some(("zipf", exponent)) => exponent.parse().ok(),
-            _ => None,
+        let exponent = match text {
+            "uniform" => return Ok(KeyDistribution::Uniform),
+            "zipf" => Some(ZIPF_EXPONENT),
+            _ => text.strip_prefix("zipf=").and_then(|exponent| exponent.parse().ok()),
         };
         let exponent = exponent.filter(|exponent| (0.0..=ZIPF_EXPONENT_MAX).contains(exponent));
         exponent.map(KeyDistribution::Zipf).ok_or_else(|| WorkloadError {
@@ -288,23 +291,38 @@ pub struct Task {
 #[derive(Clone, Debug)]
 pub struct TaskGenerator {
     random: SmallRng,
-    operations: (Vec<Operation>, WeightedIndex<u32>),
-    lengths: (Vec<RangeInclusive<u32>>, WeightedIndex<u32>),
+    operations: Weighted<Operation>,
+    lengths: Weighted<RangeInclusive<u32>>,
+    /// `None` if all znodes are equally likely.
     popularity: Option<Zipf<f64>>,
     nodes: u32,
     /// The number of the next znode to create.
     next_new: u32,
     /// The created znodes that still exist, oldest first.
-    new: VecDeque<u32>,
+    created: VecDeque<u32>,
 }
 
-/// Splits weighted items into the items and their distribution.
-fn weighted<T: Clone>(shares: &[(T, u32)]) -> (Vec<T>, WeightedIndex<u32>) {
-    let weights = WeightedIndex::new(shares.iter().map(|(_, share)| *share));
-    (
-        shares.iter().map(|(one, _)| one.clone()).collect(),
-        weights.expect("at least one weight is positive, and all are below 2^16"),
-    )
+/// Items that are drawn in proportion to their weights.
+#[derive(Clone, Debug)]
+struct Weighted<T> {
+    items: Vec<T>,
+    distribution: WeightedIndex<u32>,
+}
+
+impl<T: Clone> Weighted<T> {
+    fn new(entries: &[(T, u32)]) -> Weighted<T> {
+        let weights = entries.iter().map(|(_, weight)| *weight);
+        let distribution =
+            WeightedIndex::new(weights).expect("at least one weight is positive, and all are below 2^16");
+        Weighted {
+            items: entries.iter().map(|(item, _)| item.clone()).collect(),
+            distribution,
+        }
+    }
+
+    fn sample(&self, random: &mut SmallRng) -> &T {
+        &self.items[self.distribution.sample(random)]
+    }
 }
 
 impl TaskGenerator {
@@ -314,31 +332,29 @@ impl TaskGenerator {
         let zipf = |exponent| Zipf::new(f64::from(nodes), exponent).expect("the exponent was checked");
         TaskGenerator {
             random: SmallRng::seed_from_u64(seed),
-            operations: weighted(&mix.0),
-            lengths: weighted(&lengths.0),
-            popularity: if let KeyDistribution::Zipf(exponent) = keys {
-                Some(zipf(exponent))
-            } else {
-                None
+            operations: Weighted::new(&mix.0),
+            lengths: Weighted::new(&lengths.0),
+            popularity: match keys {
+                KeyDistribution::Uniform => None,
+                KeyDistribution::Zipf(exponent) => Some(zipf(exponent)),
             },
             nodes,
             next_new: nodes,
-            new: VecDeque::new(),
+            created: VecDeque::new(),
         }
     }
 
     /// Switches to another mix of operations.
     pub fn change(&mut self, mix: &Mix) {
-        self.operations = weighted(&mix.0);
+        self.operations = Weighted::new(&mix.0);
     }
 
     /// Returns the next task.
     pub fn task(&mut self) -> Task {
-        let (operations, shares) = &self.operations;
-        let operation = operations[shares.sample(&mut self.random)];
+        let operation = *self.operations.sample(&mut self.random);
         match operation {
             Operation::Create | Operation::Ephemeral => self.create(operation),
-            Operation::Delete => match self.new.pop_front() {
+            Operation::Delete => match self.created.pop_front() {
                 Some(node) => Task {
                     operation,
                     node,
@@ -365,17 +381,18 @@ impl TaskGenerator {
     }
 
     fn create(&mut self, operation: Operation) -> Task {
+        let node = self.next_new;
         self.next_new += 1;
         Task {
             operation,
-            node: self.next_new - 1,
+            node,
             value_len: self.value_len(),
         }
     }
 
     /// Records that a znode was created, so that it can be deleted later.
     pub fn on_created(&mut self, node: u32) {
-        self.new.push_back(node);
+        self.created.push_back(node);
     }
 
     fn node(&mut self) -> u32 {
@@ -392,11 +409,9 @@ impl TaskGenerator {
 
     /// Returns the length of the next value, in bytes.
     pub fn value_len(&mut self) -> u32 {
-        let (ranges, shares) = &self.lengths;
-        let range = if ranges.len() == 1 {
-            &ranges[0]
-        } else {
-            &ranges[shares.sample(&mut self.random)]
+        let range = match self.lengths.items.as_slice() {
+            [only] => only,
+            _ => self.lengths.sample(&mut self.random),
         };
         if range.start() == range.end() {
             *range.start()
@@ -420,48 +435,49 @@ impl TaskGenerator {
 mod tests {
     use super::*;
 
-    fn draw(mix: &str, keys: &str, lengths: &str) -> TaskGenerator {
-        TaskGenerator::new(
-            &mix.parse().unwrap(),
-            &lengths.parse().unwrap(),
-            keys.parse().unwrap(),
-            100,
-            7,
-        )
+    fn generator(mix: &str, keys: &str, lengths: &str) -> TaskGenerator {
+        let nodes = 100;
+        let seed = 7;
+        let mix = mix.parse().unwrap();
+        let lengths = lengths.parse().unwrap();
+        TaskGenerator::new(&mix, &lengths, keys.parse().unwrap(), nodes, seed)
     }
 
     #[test]
     fn valid_specifications_parse_and_invalid_ones_fail() {
-        for right in ["get=3,set=1", "create", "delete=0,notify=2"] {
-            assert_eq!(right.parse::<Mix>().unwrap().to_string(), right);
+        for valid in ["get=3,set=1", "create", "delete=0,notify=2"] {
+            assert_eq!(valid.parse::<Mix>().unwrap().to_string(), valid);
         }
-        for wrong in ["", "get=", "get=-1", "get=0", "put=1", "get=1:set=1", "get=70000"] {
-            assert!(wrong.parse::<Mix>().is_err(), "{wrong}");
+        for invalid in ["", "get=", "get=-1", "get=0", "put=1", "get=1:set=1", "get=70000"] {
+            assert!(invalid.parse::<Mix>().is_err(), "{invalid}");
         }
         assert_eq!("set;get=1,set=1;get".parse::<Mixes>().unwrap().0.len(), 3);
         assert!("set;;get".parse::<Mixes>().is_err());
         assert_eq!("100=9,10..2000=1".parse::<ValueLengths>().unwrap().max(), 2000);
-        for wrong in ["", "-1", "10..5", "1000001", "1..2..3"] {
-            assert!(wrong.parse::<ValueLengths>().is_err(), "{wrong}");
+        for invalid in ["", "-1", "10..5", "1000001", "1..2..3"] {
+            assert!(invalid.parse::<ValueLengths>().is_err(), "{invalid}");
         }
         assert_eq!("zipf=1.5".parse(), Ok(KeyDistribution::Zipf(1.5)));
-        for wrong in ["", "zipf=", "zipf=-1", "zipf=6", "zipf=nan", "uniform=1"] {
-            assert!(wrong.parse::<KeyDistribution>().is_err(), "{wrong}");
+        for invalid in ["", "zipf=", "zipf=-1", "zipf=6", "zipf=nan", "uniform=1"] {
+            assert!(invalid.parse::<KeyDistribution>().is_err(), "{invalid}");
         }
     }
 
     #[test]
     fn shares_and_gaps_are_kept_on_average() {
-        let mut draw = draw("get=3,set=1", "uniform", "0..200");
+        let mut generator = generator("get=3,set=1", "uniform", "0..200");
         let mut gets = 0;
         let mut bytes = 0;
         let mut time = Duration::ZERO;
         for _ in 0..100_000 {
-            let task = draw.task();
-            assert!(task.node < 100 && task.value_len <= 200);
-            gets += u32::from(task.operation == Operation::Get);
+            let task = generator.task();
+            assert!(task.node < 100);
+            assert!(task.value_len <= 200);
+            if task.operation == Operation::Get {
+                gets += 1;
+            }
             bytes += task.value_len;
-            time += draw.gap(Pace::Random(1_000.0)).unwrap();
+            time += generator.gap(Pace::Random(1_000.0)).unwrap();
         }
         assert!((74_000..76_000).contains(&gets), "{gets}");
         assert!(
@@ -474,22 +490,20 @@ mod tests {
     /// With exponent 1 and 100 znodes, the first gets 1/5.187 of the requests, and the tenth a tenth of that.
     #[test]
     fn zipf_keys_follow_the_zipf_distribution() {
-        let mut draw = draw("get", "zipf=1", "0");
-        let mut seen = [0_u32; 100];
+        let mut generator = generator("get", "zipf=1", "0");
+        let mut hits = [0_u32; 100];
         for _ in 0..100_000 {
-            seen[draw.task().node as usize] += 1;
+            hits[generator.task().node as usize] += 1;
         }
-        assert!(
-            (18_800..19_800).contains(&seen[0]) && (1_750..2_100).contains(&seen[9]),
-            "{seen:?}"
-        );
+        assert!((18_800..19_800).contains(&hits[0]), "{hits:?}");
+        assert!((1_750..2_100).contains(&hits[9]), "{hits:?}");
     }
 
     #[test]
     fn only_existing_znodes_are_deleted() {
-        let mut draw = draw("delete", "uniform", "5");
+        let mut generator = generator("delete", "uniform", "5");
         assert_eq!(
-            draw.task(),
+            generator.task(),
             Task {
                 operation: Operation::Create,
                 node: 100,
@@ -497,19 +511,19 @@ mod tests {
             }
         );
         assert_eq!(
-            draw.task().operation,
+            generator.task().operation,
             Operation::Create,
             "the first create has not completed yet"
         );
-        draw.on_created(100);
+        generator.on_created(100);
         assert_eq!(
-            draw.task(),
+            generator.task(),
             Task {
                 operation: Operation::Delete,
                 node: 100,
                 value_len: 0
             }
         );
-        assert_eq!(draw.task().operation, Operation::Create);
+        assert_eq!(generator.task().operation, Operation::Create);
     }
 }
