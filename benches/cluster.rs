@@ -13,6 +13,7 @@
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "not part of the product")]
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -33,6 +34,9 @@ use benches::report::Report;
 use benches::server::Program;
 use benches::trial::Trial;
 use benches::{Setup, echo, floor};
+
+/// The descriptors needed besides those of the idle sessions. Sockets that have just been closed still count.
+const SPARE_DESCRIPTORS: u64 = 5_000;
 
 /// Compares Ringkeeper with ZooKeeper, end to end.
 #[derive(Debug, Parser)]
@@ -192,38 +196,63 @@ impl Experiment {
     }
 }
 
+/// Which defaults apply. `pace` has its own.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Profile {
+    General,
+    Pace,
+}
+
+/// The values of the options with the same names, if they are not given.
+struct Defaults {
+    rounds: u32,
+    seconds: f64,
+    warm_up: f64,
+}
+
+impl Profile {
+    fn defaults(self) -> Defaults {
+        match self {
+            Profile::General => Defaults {
+                rounds: 5,
+                seconds: 5.0,
+                warm_up: 12.0,
+            },
+            Profile::Pace => Defaults {
+                rounds: 10,
+                seconds: 0.5,
+                warm_up: 30.0,
+            },
+        }
+    }
+}
+
 fn main() -> ExitCode {
     let mut arguments = env::args().skip(1);
-    let done = match (arguments.next().as_deref(), arguments.next()) {
-        // The experiment `proxy` has the same name.
-        (Some("server" | "proxy"), _) if !env::args().any(|it| it == "--nocapture") => {
-            return ringkeeper::command::run();
-        }
-        (Some(counts::STEPS), Some(operation)) => {
-            let count = arguments.next().and_then(|count| count.parse().ok());
-            counts::steps(&operation, count.expect("the parent process passes a valid count"));
-            Ok(())
-        }
-        (Some("echo"), Some(address)) => address.parse().map_err(io::Error::other).and_then(echo::run),
-        (Some(floor::COMMAND), Some(address)) => {
-            let members = arguments.next().and_then(|count| count.parse().ok());
-            let members = members.expect("the parent process passes a valid count");
-            address
-                .parse()
-                .map_err(io::Error::other)
-                .and_then(|address| floor::run(address, Path::new("."), members))
-        }
-        _ if benches::list_tests(
-            Experiment::value_variants()
-                .iter()
-                .map(|it| format!("{it:?}").to_lowercase()),
-        ) =>
-        {
-            Ok(())
-        }
-        _ => measure(&Arguments::parse()),
+    let command = arguments.next();
+    let operand = arguments.next();
+    let mut count = || {
+        arguments
+            .next()
+            .and_then(|count| count.parse::<u32>().ok())
+            .expect("the parent process passes a valid count")
     };
-    match done {
+    // nextest passes the name of an experiment, and one of them is also called `proxy`.
+    let is_test = env::args().any(|argument| argument == "--nocapture");
+    let result = match (command.as_deref(), operand) {
+        (Some("server" | "proxy"), _) if !is_test => return ringkeeper::command::run(),
+        (Some(counts::STEPS), Some(operation)) => {
+            counts::steps(&operation, count());
+            Ok(())
+        }
+        (Some("echo"), Some(address)) => parse_address(&address).and_then(echo::run),
+        (Some(floor::COMMAND), Some(address)) => {
+            let members = count() as usize;
+            parse_address(&address).and_then(|address| floor::run(address, Path::new("."), members))
+        }
+        _ => list_or_measure(),
+    };
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("{error}");
@@ -232,76 +261,106 @@ fn main() -> ExitCode {
     }
 }
 
+fn parse_address(text: &str) -> io::Result<SocketAddr> {
+    text.parse().map_err(io::Error::other)
+}
+
+/// Lists the experiments if a test runner asks for them, and otherwise runs them.
+fn list_or_measure() -> io::Result<()> {
+    let experiments = Experiment::value_variants().iter();
+    let names = experiments.map(|experiment| format!("{experiment:?}").to_lowercase());
+    if benches::list_tests(names) {
+        return Ok(());
+    }
+    measure(&Arguments::parse())
+}
+
+/// Runs the selected experiments, prints their tables, and writes the charts and the HTML page.
 fn measure(arguments: &Arguments) -> io::Result<()> {
-    let (setup, pace_setup) = (setup(arguments, false), setup(arguments, true));
-    // Sockets that have just been closed still count.
-    allow_descriptors(setup.idle as u64 + 5_000)?;
+    let pace_setup = setup(arguments, Profile::Pace);
+    let setup = setup(arguments, Profile::General);
+    allow_descriptors(setup.idle as u64 + SPARE_DESCRIPTORS)?;
     let host = Host::read(Some(&setup.base), Duration::ZERO)?;
     println!("{host}");
     if arguments.bench {
-        let still = probe::stall_time(&setup.base)?;
-        println!(
-            "\nLongest stall during one second with busy CPUs and a busy disk: {} ms",
-            still.as_millis()
-        );
+        let stall_ms = probe::stall_time(&setup.base)?.as_millis();
+        println!("\nLongest stall during one second with busy CPUs and a busy disk: {stall_ms} ms");
     }
-    let (programs, pace_programs) = (programs(arguments, false)?, programs(arguments, true)?);
+
+    let programs = select_programs(arguments, Profile::General)?;
+    let pace_programs = select_programs(arguments, Profile::Pace)?;
     let mut pages: Vec<Vec<Measurement>> = vec![Vec::new(); programs.len()];
     let mut pace_results = Vec::new();
-    for experiment in Experiment::value_variants() {
-        let is_wanted = arguments.experiments.is_empty() || arguments.experiments.contains(experiment);
-        for members in arguments
-            .members
-            .iter()
-            .filter(|members| is_wanted && experiment.is_for(**members))
-        {
-            let heading = format!(
-                "{experiment:?}, {members} member{}",
-                if *members == 1 { "" } else { "s" }
-            );
-            if *experiment == Experiment::Pace {
-                let results = pace::run(&pace_programs, *members, &pace_setup)?;
-                println!("\n{heading}\n\n{results}");
-                pace_results.push(results);
-                match pace::chart::svg(&pace_results) {
-                    Some(svg) => write_chart(arguments, pace::chart::FILE, &svg)?,
-                    None if arguments.charts.is_some() => {
-                        return Err(io::Error::other(
-                            "the chart of pace needs Ringkeeper and zookeeper in --programs",
-                        ));
-                    }
-                    None => {}
-                }
-                continue;
-            }
-            let report = compare(*experiment, *members, &programs, &setup)?;
-            println!("\n{heading}\n\n{report}");
-            for (curve, svg) in report.charts() {
-                let name = curve.replace(|c: char| !c.is_ascii_alphanumeric(), "-");
-                write_chart(arguments, &format!("{name}.svg"), &svg)?;
-            }
-            for (page, program) in pages.iter_mut().zip(&programs) {
-                let named = |one: Measurement| Measurement {
-                    mix: format!("{heading}: {}", one.mix),
-                    ..one
-                };
-                page.extend(report.middle_rounds(program.name()).into_iter().map(named));
+    for (experiment, members) in selected_runs(arguments) {
+        let plural = if members == 1 { "" } else { "s" };
+        let heading = format!("{experiment:?}, {members} member{plural}");
+        if experiment == Experiment::Pace {
+            let results = pace::run(&pace_programs, members, &pace_setup)?;
+            println!("\n{heading}\n\n{results}");
+            pace_results.push(results);
+            write_pace_chart(arguments, &pace_results)?;
+            continue;
+        }
+
+        let report = compare(experiment, members, &programs, &setup)?;
+        println!("\n{heading}\n\n{report}");
+        for (curve, svg) in report.charts() {
+            let name = curve.replace(|c: char| !c.is_ascii_alphanumeric(), "-");
+            write_chart(arguments, &format!("{name}.svg"), &svg)?;
+        }
+        for (page, program) in pages.iter_mut().zip(&programs) {
+            for mut measurement in report.middle_rounds(program.name()) {
+                measurement.mix = format!("{heading}: {}", measurement.mix);
+                page.push(measurement);
             }
         }
     }
+
     println!("load average at the end: {}", load_average()?);
+    if let Some(path) = &arguments.html {
+        fs::write(path, render_page(&host, &programs, pages))?;
+    }
+    Ok(())
+}
+
+/// Returns each selected experiment with each ensemble size that suits it.
+fn selected_runs(arguments: &Arguments) -> Vec<(Experiment, usize)> {
+    let mut runs = Vec::new();
+    for &experiment in Experiment::value_variants() {
+        let is_selected = arguments.experiments.is_empty() || arguments.experiments.contains(&experiment);
+        for &members in &arguments.members {
+            if is_selected && experiment.is_for(members) {
+                runs.push((experiment, members));
+            }
+        }
+    }
+    runs
+}
+
+/// Renders the HTML page. `pages` has the measurements of each program.
+fn render_page(host: &Host, programs: &[Program], pages: Vec<Vec<Measurement>>) -> String {
     let command = env::args().skip(1).collect::<Vec<_>>().join(" ");
-    let runs = pages.into_iter().map(|measurements| LoadReport {
-        command: format!("benches/compare {command}"),
-        host: host.clone(),
-        measurements,
-    });
-    let runs: Vec<_> = runs.collect();
+    let mut runs = Vec::new();
+    for measurements in pages {
+        runs.push(LoadReport {
+            command: format!("benches/compare {command}"),
+            host: host.clone(),
+            measurements,
+        });
+    }
     let named: Vec<_> = programs.iter().map(Program::name).zip(&runs).collect();
-    arguments
-        .html
-        .as_ref()
-        .map_or(Ok(()), |path| fs::write(path, page(&named)))
+    page(&named)
+}
+
+/// Writes the chart of `pace` for the ensemble sizes that have been measured so far.
+fn write_pace_chart(arguments: &Arguments, results: &[pace::results::Results]) -> io::Result<()> {
+    match pace::chart::svg(results) {
+        Some(svg) => write_chart(arguments, pace::chart::FILE, &svg),
+        None if arguments.charts.is_some() => Err(io::Error::other(
+            "the chart of pace needs Ringkeeper and zookeeper in --programs",
+        )),
+        None => Ok(()),
+    }
 }
 
 /// Writes a chart into the directory of `--charts`, if that option is given.
@@ -313,41 +372,44 @@ fn write_chart(arguments: &Arguments, file: &str, svg: &str) -> io::Result<()> {
     fs::write(directory.join(file), svg)
 }
 
+/// Runs all rounds of an experiment for every program that can take part.
 fn compare(experiment: Experiment, members: usize, programs: &[Program], setup: &Setup) -> io::Result<Report> {
     let mut report = Report::default();
     for round in 1..=setup.rounds {
         eprintln!("{experiment:?}, {members} members, round {round}");
         // Rotate the order. Otherwise the same program would always run after one that has used up the host's resource
         // quota.
-        let first = round as usize - 1;
-        let turns = programs
-            .iter()
-            .cycle()
-            .skip(first % programs.len())
-            .take(programs.len());
-        for program in turns.filter(|program| experiment.accepts(program)) {
-            experiment.run(&mut Trial {
+        let round = round as usize - 1;
+        let (last, first) = programs.split_at(round % programs.len());
+        for program in first.iter().chain(last).filter(|program| experiment.accepts(program)) {
+            let mut trial = Trial {
                 program,
                 members,
-                round: first,
+                round,
                 setup,
                 report: &mut report,
-            })?;
+            };
+            experiment.run(&mut trial)?;
         }
     }
     Ok(report)
 }
 
-fn setup(arguments: &Arguments, is_pace: bool) -> Setup {
+/// Returns the sizes and durations: those of the command line, or small ones for a test run.
+fn setup(arguments: &Arguments, profile: Profile) -> Setup {
     if !arguments.bench {
-        let small = Setup::small();
+        let mut small = Setup::small();
         // `pace` takes many more measurements than the other experiments.
-        return Setup {
-            time: if is_pace { small.time / 10 } else { small.time },
-            ..small
-        };
+        if profile == Profile::Pace {
+            small.time /= 10;
+        }
+        return small;
     }
-    let (rounds, seconds, warm_up) = if is_pace { (10, 0.5, 30.0) } else { (5, 5.0, 12.0) };
+    let Defaults {
+        rounds,
+        seconds,
+        warm_up,
+    } = profile.defaults();
     Setup {
         base: arguments.directory.clone().unwrap_or_else(env::temp_dir),
         rounds: arguments.rounds.unwrap_or(rounds),
@@ -361,18 +423,19 @@ fn setup(arguments: &Arguments, is_pace: bool) -> Setup {
     }
 }
 
-fn programs(arguments: &Arguments, is_pace: bool) -> io::Result<Vec<Program>> {
+/// Returns the programs to measure, in order.
+fn select_programs(arguments: &Arguments, profile: Profile) -> io::Result<Vec<Program>> {
     use ProgramName::{Epoll, Etcd, Glommio, Ringkeeper, Uring, Zookeeper, Zookeeper38};
     let binary = match &arguments.server {
         Some(path) => absolute(path)?,
         None => env::current_exe()?,
     };
-    let names: &[ProgramName] = match (arguments.bench, is_pace) {
-        (false, false) => &[Ringkeeper],
-        (false, true) => &[Uring, Epoll, Glommio],
-        (true, _) if !arguments.programs.is_empty() => &arguments.programs,
-        (true, false) => &[Ringkeeper, Zookeeper, Zookeeper38, Etcd],
-        (true, true) => &[Uring, Epoll, Glommio, Zookeeper],
+    let names: &[ProgramName] = match profile {
+        Profile::General if !arguments.bench => &[Ringkeeper],
+        Profile::Pace if !arguments.bench => &[Uring, Epoll, Glommio],
+        _ if !arguments.programs.is_empty() => &arguments.programs,
+        Profile::General => &[Ringkeeper, Zookeeper, Zookeeper38, Etcd],
+        Profile::Pace => &[Uring, Epoll, Glommio, Zookeeper],
     };
     let program = |name: &ProgramName| match name {
         Ringkeeper => Program::Ringkeeper(binary.clone()),
@@ -389,11 +452,11 @@ fn programs(arguments: &Arguments, is_pace: bool) -> io::Result<Vec<Program>> {
         Etcd => Program::Etcd,
         ProgramName::Echo => Program::Echo,
     };
-    let mut programs: Vec<_> = names
-        .iter()
-        .filter(|name| !is_pace || **name != Etcd)
-        .map(program)
-        .collect();
+
+    let mut programs: Vec<_> = names.iter().map(program).collect();
+    if profile == Profile::Pace {
+        programs.retain(|program| *program != Program::Etcd);
+    }
     if programs.is_empty() && arguments.experiments.contains(&Experiment::Pace) {
         return Err(io::Error::other(
             "pace cannot measure etcd; name another program with --programs",
@@ -416,14 +479,11 @@ fn absolute(binary: &Path) -> io::Result<PathBuf> {
 fn allow_descriptors(count: u64) -> io::Result<()> {
     let limit = getrlimit(Resource::Nofile);
     if limit.current.is_some_and(|current| current < count) {
-        let maximum = limit.maximum.map(|maximum| maximum.max(count));
-        setrlimit(
-            Resource::Nofile,
-            Rlimit {
-                current: Some(count),
-                maximum,
-            },
-        )?;
+        let raised = Rlimit {
+            current: Some(count),
+            maximum: limit.maximum.map(|maximum| maximum.max(count)),
+        };
+        setrlimit(Resource::Nofile, raised)?;
     }
     Ok(())
 }

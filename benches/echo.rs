@@ -10,7 +10,7 @@ use net::buffer::{Pool, ReceiveBuffer};
 use net::conn::{Connection, Flushed};
 use net::listener::{ListenAddress, ListenOptions, Listener};
 use proto::frame::LEN_MAX_DEFAULT;
-use proto::jute::{Record, decode};
+use proto::jute::{Reader, Record};
 use proto::record::{ConnectResponse, GetDataResponse, PASSWORD_LEN, ReplyHeader, RequestHeader, Stat};
 use runtime::run_with_sockets;
 
@@ -31,12 +31,14 @@ pub fn run(address: SocketAddr) -> io::Result<()> {
         let pool = Pool::new();
         let listener = Listener::bind(ListenAddress::At(address), &ListenOptions::default(), &pool)?;
         loop {
-            runtime::spawn(answer(listener.accept().await?, Rc::clone(&pool))).detach();
+            let connection = listener.accept().await?;
+            runtime::spawn(answer(connection, Rc::clone(&pool))).detach();
         }
     });
     served.map_err(|error| io::Error::other(error.to_string()))?
 }
 
+/// Grants the client a session, and then sends the fixed reply for each request.
 async fn answer(connection: Connection, pool: Rc<Pool>) {
     let mut inbox = ReceiveBuffer::new(&pool);
     let mut has_session = false;
@@ -55,7 +57,7 @@ async fn answer(connection: Connection, pool: Rc<Pool>) {
                 frame.finish();
                 continue;
             }
-            let Ok(RequestHeader { xid, .. }) = decode(frame.bytes().get(..8).unwrap_or_default()) else {
+            let Ok(RequestHeader { xid, .. }) = RequestHeader::decode(&mut Reader::new(frame.bytes())) else {
                 return;
             };
             connection

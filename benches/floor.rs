@@ -125,11 +125,16 @@ struct Leader {
 impl Leader {
     /// Returns when `batch` is durable on the leader and on enough followers for a majority.
     fn commit(&mut self, batch: &[u8]) -> io::Result<()> {
-        self.followers
-            .iter_mut()
-            .try_for_each(|follower| follower.write_all(batch))?;
+        for follower in &mut self.followers {
+            follower.write_all(batch)?;
+        }
         self.forwarded += batch.len() as u64;
         self.log.append_and_sync(batch)?;
+        self.wait_for_acks()
+    }
+
+    /// Waits until enough followers for a majority have acknowledged everything that was forwarded.
+    fn wait_for_acks(&self) -> io::Result<()> {
         let mut waits: Vec<_> = self
             .followers
             .iter()
@@ -139,13 +144,14 @@ impl Leader {
         let mut missing = self.followers.len().div_ceil(2);
         while missing > 0 {
             retry_on_intr(|| poll(&mut waits, None))?;
-            for (follower, _) in self
-                .followers
-                .iter()
-                .zip(&waits)
-                .filter(|(_, wait)| !wait.revents().is_empty())
-            {
-                missing = missing.saturating_sub(usize::from(latest_ack(follower)? == self.forwarded));
+            for (follower, wait) in self.followers.iter().zip(&waits) {
+                if wait.revents().is_empty() {
+                    continue;
+                }
+                let acknowledged = latest_ack(follower)?;
+                if acknowledged == self.forwarded {
+                    missing = missing.saturating_sub(1);
+                }
             }
         }
         Ok(())
@@ -159,9 +165,8 @@ fn latest_ack(mut follower: &TcpStream) -> io::Result<u64> {
     // TCP may split an acknowledgement. If the connection is closed, reading the remainder fails.
     let end = len.next_multiple_of(ACK_LEN).max(ACK_LEN);
     follower.read_exact(&mut acks[len..end])?;
-    Ok(u64::from_be_bytes(
-        *acks[..end].last_chunk().expect("at least one was read"),
-    ))
+    let last = acks[..end].last_chunk().expect("at least one was read");
+    Ok(u64::from_be_bytes(*last))
 }
 
 /// Runs the leader's event loop.
@@ -180,25 +185,24 @@ fn serve(listener: &TcpListener, mut leader: Leader) -> io::Result<()> {
             if key == LISTENER {
                 last_session += 1;
                 let client = Client::accept(listener, last_session)?;
-                epoll::add(
-                    &poller,
-                    &client.stream,
-                    EventData::new_u64(last_session),
-                    EventFlags::IN,
-                )?;
+                let data = EventData::new_u64(last_session);
+                epoll::add(&poller, &client.stream, data, EventFlags::IN)?;
                 clients.insert(last_session, client);
-            } else if clients
-                .get_mut(&key)
-                .is_some_and(|client| client.receive(&mut batch).is_none())
-            {
-                clients.remove(&key);
+            } else if let Some(client) = clients.get_mut(&key) {
+                let is_open = client.receive(&mut batch).is_some();
+                if !is_open {
+                    clients.remove(&key);
+                }
             }
         }
         if !batch.is_empty() {
             leader.commit(&batch)?;
         }
         for key in ready.iter().map(|event| event.data.u64()) {
-            if clients.get_mut(&key).is_some_and(|client| client.send().is_err()) {
+            let Some(client) = clients.get_mut(&key) else {
+                continue;
+            };
+            if client.send().is_err() {
                 clients.remove(&key);
             }
         }
@@ -233,18 +237,18 @@ impl Client {
     /// Reads requests, queues their replies, and adds the writes to `batch`. Returns `None` if the client has closed
     /// the connection or has sent an invalid frame.
     fn receive(&mut self, batch: &mut Vec<u8>) -> Option<()> {
-        self.received_len += self
-            .stream
-            .read(&mut self.received[self.received_len..])
-            .ok()
-            .filter(|len| *len > 0)?;
+        let read_len = self.stream.read(&mut self.received[self.received_len..]).ok()?;
+        if read_len == 0 {
+            return None;
+        }
+        self.received_len += read_len;
         let mut rest = &self.received[..self.received_len];
         while let Split::Frame { body_len } = split(rest, RECEIVE_LEN - HEADER_LEN).ok()? {
             let frame = rest.split_off(..HEADER_LEN + body_len)?;
             let mut request = Reader::new(&frame[HEADER_LEN..]);
             let mut reply = Writer::new(&mut self.replies);
             let start = reply.position();
-            reply.i32(0);
+            reply.i32(0); // The length, which is patched below.
             if let Some(session_id) = self.new_session.take() {
                 encode_handshake(session_id, &ConnectRequest::decode(&mut request).ok()?, &mut reply);
             } else {
@@ -255,7 +259,8 @@ impl Client {
                     batch.extend_from_slice(frame);
                 }
             }
-            reply.patch_i32(start, i32::try_from(reply.position() - start - HEADER_LEN).ok()?);
+            let body_len = reply.position() - start - HEADER_LEN;
+            reply.patch_i32(start, i32::try_from(body_len).ok()?);
         }
         let rest_len = rest.len();
         self.received

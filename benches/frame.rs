@@ -22,6 +22,8 @@ const PARENT: &str = "/load";
 const DATA: [u8; 100] = [b'x'; 100];
 /// Frames per iteration.
 const FRAMES: u32 = 64;
+const NOTIFICATION_XID: i32 = -1;
+const NODE_DATA_CHANGED: i32 = 3;
 
 fn main() {
     let mut criterion = Criterion::default().configure_from_args();
@@ -40,7 +42,7 @@ fn requests(criterion: &mut Criterion) {
             template.append(&mut received, number, &DATA);
         }
         group.bench_function(operation.name(), |bencher| {
-            bencher.iter(|| decode_all(black_box(&received)))
+            bencher.iter(|| decode_all(black_box(&received)));
         });
     }
     group.finish();
@@ -81,7 +83,7 @@ fn replies(criterion: &mut Criterion) {
         group.bench_function(name, |bencher| {
             bencher.iter(|| {
                 let mut replies = ReplyBuffer::new(&pool);
-                for xid in 0..64 {
+                for xid in 0..FRAMES.cast_signed() {
                     encode(&mut replies, ReplyHeader { xid, zxid: 9, err: 0 });
                 }
                 black_box(replies.pending_bytes())
@@ -89,22 +91,18 @@ fn replies(criterion: &mut Criterion) {
         });
     };
     bench("set", &|replies, header| {
-        replies.reply(header, &SetDataResponse { stat })
+        replies.reply(header, &SetDataResponse { stat });
     });
     bench("get", &|replies, header| {
-        replies.reply(
-            header,
-            &GetDataResponse {
-                data: Some(&DATA),
-                stat,
-            },
-        )
+        let data = Some(&DATA[..]);
+        replies.reply(header, &GetDataResponse { data, stat });
     });
     bench("create", &|replies, header| {
-        replies.reply(header, &CreateResponse { path: Cow::from(&path) })
+        replies.reply(header, &CreateResponse { path: Cow::from(&path) });
     });
-    bench("notification", &|replies, header| {
-        replies.reply(ReplyHeader { xid: -1, ..header }, &WatcherEvent::new(3, &path));
+    bench("notification", &|replies, mut header| {
+        header.xid = NOTIFICATION_XID;
+        replies.reply(header, &WatcherEvent::new(NODE_DATA_CHANGED, &path));
     });
     group.finish();
 }

@@ -68,24 +68,23 @@ fn main() {
         return;
     }
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let size = if arguments.iter().any(|argument| argument == "--bench") {
-        FULL
-    } else {
-        SMALL
-    };
-    let is_full = size.rounds == FULL.rounds;
+    let is_full = arguments.iter().any(|argument| argument == "--bench");
+    let size = if is_full { FULL } else { SMALL };
     // In a test run, the argument is the test's name.
     let directory = arguments.iter().find(|argument| is_full && !argument.starts_with('-'));
     let base = directory.map_or_else(std::env::temp_dir, PathBuf::from);
     let dir = tempfile::tempdir_in(base).expect("a directory to write in");
     print_host(dir.path());
+
     // Large batches need large segments, and the busy threads occupy the CPUs. Both would make a test run slow.
-    let (situations, batches): (&[Situation], &[usize]) = match is_full {
-        true => (&[Situation::BackToBack, Situation::Paced, Situation::Crowded], &[1, 64]),
-        false => (&[Situation::BackToBack, Situation::Paced], &[1]),
-    };
-    for &situation in situations {
-        for batch in batches {
+    let mut situations = vec![Situation::BackToBack, Situation::Paced];
+    let mut batches = vec![1];
+    if is_full {
+        situations.push(Situation::Crowded);
+        batches.push(64);
+    }
+    for situation in situations {
+        for batch in &batches {
             compare(dir.path(), situation, *batch, size);
         }
     }
@@ -96,14 +95,14 @@ fn main() {
 
 /// Measures all strategies in turn and prints their table.
 fn compare(dir: &Path, situation: Situation, batch: usize, size: Size) {
-    let crowd = BusyThreads::start(situation);
+    let busy_threads = BusyThreads::start(situation);
     let mut rounds: Vec<Vec<Vec<u64>>> = vec![Vec::new(); STRATEGIES.len()];
     for _ in 0..size.rounds {
-        for (of_way, way) in rounds.iter_mut().zip(STRATEGIES) {
-            of_way.push(round(dir, way, situation, batch, size));
+        for (strategy_rounds, strategy) in rounds.iter_mut().zip(STRATEGIES) {
+            strategy_rounds.push(round(dir, strategy, situation, batch, size));
         }
     }
-    crowd.join();
+    busy_threads.join();
     println!(
         "\n{situation:?}, {batch} records per batch, {} rounds of {}, us:",
         size.rounds, size.iterations
@@ -112,18 +111,16 @@ fn compare(dir: &Path, situation: Situation, batch: usize, size: Size) {
         "{:>14} {:>9} {:>9} {:>9} {:>9}",
         "strategy", "min", "median", "max", "p99"
     );
-    for (of_way, (name, ..)) in rounds.iter().zip(STRATEGIES) {
-        let mut medians: Vec<u64> = of_way.iter().map(|round| quantile(round, 50)).collect();
+    for (strategy_rounds, (name, ..)) in rounds.iter().zip(STRATEGIES) {
+        let mut medians: Vec<u64> = strategy_rounds.iter().map(|round| quantile(round, 50)).collect();
         medians.sort_unstable();
-        let all: Vec<u64> = of_way.concat();
-        let figures = [
-            medians[0],
-            quantile(&medians, 50),
-            medians[medians.len() - 1],
-            quantile(&all, 99),
-        ];
-        let [min, median, max, p99] = figures.map(|nanos| nanos as f64 / 1000.0);
-        println!("{:>14} {min:9.1} {median:9.1} {max:9.1} {p99:9.1}", name);
+        let all: Vec<u64> = strategy_rounds.concat();
+        let micros = |nanos: u64| nanos as f64 / 1000.0;
+        let min = micros(medians[0]);
+        let median = micros(quantile(&medians, 50));
+        let max = micros(medians[medians.len() - 1]);
+        let p99 = micros(quantile(&all, 99));
+        println!("{name:>14} {min:9.1} {median:9.1} {max:9.1} {p99:9.1}");
     }
 }
 
@@ -139,9 +136,10 @@ fn round(
     let (times, dir) = on_executor(move || async move {
         let log = open(&dir, strategy, segment_len(batch)).await;
         let mut times = Vec::with_capacity(size.iterations);
-        for number in 0..size.iterations + size.iterations / 5 {
+        let warm_up = size.iterations / 5;
+        for number in 0..warm_up + size.iterations {
             if situation == Situation::Paced {
-                sleep(Duration::from_micros(700 + 613 * (number as u64 % 5))).await;
+                sleep(pause(number)).await;
             }
             log.prepare_next().await.expect("room for the next segment");
             let begin = Instant::now();
@@ -149,10 +147,15 @@ fn round(
             log.sync_by(wait).await.expect("a sync");
             times.push(begin.elapsed().as_nanos() as u64);
         }
-        (times.split_off(size.iterations / 5), dir)
+        (times.split_off(warm_up), dir)
     });
     std::fs::remove_dir_all(dir).expect("the round's log to be removed");
     times
+}
+
+/// Returns the pause before a paced iteration. It cycles through five lengths between 0.7 and 3.2 ms.
+fn pause(iteration: usize) -> Duration {
+    Duration::from_micros(700 + 613 * (iteration as u64 % 5))
 }
 
 async fn open(dir: &Path, strategy: Strategy, segment_len: u64) -> Log<OsDisk> {
@@ -164,6 +167,7 @@ async fn open(dir: &Path, strategy: Strategy, segment_len: u64) -> Log<OsDisk> {
     opened.expect("a log to append to").0
 }
 
+/// Appends `batch` records, whose lengths are scattered between 128 and 512 bytes.
 fn append(log: &Log<OsDisk>, batch: usize) {
     let payload = [0x5A; 512];
     for _ in 0..batch {
@@ -178,26 +182,28 @@ fn track(dir: &Path) {
     let mut criterion = Criterion::default().sample_size(20).without_plots();
     for batch in [1usize, 64] {
         criterion.bench_function(&format!("log_append/{batch}"), |bencher| {
-            bencher.iter_custom(|iterations| {
-                let dir = dir.join("tracked");
-                let (elapsed, dir) = on_executor(move || async move {
-                    let log = open(&dir, Strategy::default(), segment_len(64)).await;
-                    let mut elapsed = Duration::ZERO;
-                    for _ in 0..iterations {
-                        log.prepare_next().await.expect("room for the next segment");
-                        log.purge_before(log.durable_seq()).await.expect("a purge");
-                        let begin = Instant::now();
-                        append(&log, batch);
-                        log.sync().await.expect("a sync");
-                        elapsed += begin.elapsed();
-                    }
-                    (elapsed, dir)
-                });
-                std::fs::remove_dir_all(dir).expect("the log to be removed");
-                elapsed
-            });
+            bencher.iter_custom(|iterations| time_appends(&dir.join("tracked"), batch, iterations));
         });
     }
+}
+
+/// Returns the total time of `iterations` appends with their syncs, on a new log in `dir`.
+fn time_appends(dir: &Path, batch: usize, iterations: u64) -> Duration {
+    let elapsed = on_executor(|| async {
+        let log = open(dir, Strategy::default(), segment_len(64)).await;
+        let mut elapsed = Duration::ZERO;
+        for _ in 0..iterations {
+            log.prepare_next().await.expect("room for the next segment");
+            log.purge_before(log.durable_seq()).await.expect("a purge");
+            let begin = Instant::now();
+            append(&log, batch);
+            log.sync().await.expect("a sync");
+            elapsed += begin.elapsed();
+        }
+        elapsed
+    });
+    std::fs::remove_dir_all(dir).expect("the log to be removed");
+    elapsed
 }
 
 fn on_executor<R: Future>(run: impl FnOnce() -> R) -> R::Output {
@@ -247,11 +253,8 @@ fn print_host(dir: &Path) {
         .lines()
         .find_map(|line| line.strip_prefix("model name").map(str::to_owned));
     let cpus = thread::available_parallelism().map_or(0, |cpus| cpus.get());
-    println!(
-        "host    {} CPUs{}",
-        cpus,
-        model.map_or_else(String::new, |model| model.replace("\t:", ","))
-    );
+    let model = model.unwrap_or_default().replace("\t:", ",");
+    println!("host    {cpus} CPUs{model}");
     println!("kernel  {}", read("/proc/sys/kernel/osrelease"));
     println!("load    {}", read("/proc/loadavg"));
     println!("target  {}", dir.display());

@@ -28,7 +28,7 @@ pub struct Machine {
     /// The registered watches.
     pub watches: Watches,
     /// The number of notifications so far.
-    pub told: u64,
+    pub notifications: u64,
     prep: Prep,
     settings: PrepSettings,
     effects: Effects,
@@ -41,7 +41,7 @@ impl Machine {
         Self {
             tree: Tree::new(7, TreeOptions::default()),
             watches: Watches::new(9),
-            told: 0,
+            notifications: 0,
             prep: Prep::new(),
             settings: PrepSettings::default(),
             effects: Effects::new(),
@@ -69,7 +69,7 @@ impl Machine {
         let code = self.tree.apply(&txn, &mut self.effects).header_code();
         assert_eq!(code, 0, "{request:?}");
         for change in self.effects.changes() {
-            self.watches.fire(&change, |_| self.told += 1);
+            self.watches.fire(&change, |_| self.notifications += 1);
         }
         self.effects.clear();
         self.prep.applied(txn.zxid);
@@ -77,18 +77,15 @@ impl Machine {
 
     /// Creates a persistent znode.
     pub fn create(&mut self, path: &str, data: &[u8]) {
-        let acl = Some(vec![OPEN]);
-        let kind = CreateKind::Create;
-        let path = Some(path);
-        let data = Some(data);
-        self.run(&Request::Create(Create {
-            kind,
-            path,
-            data,
-            acl,
+        let create = Create {
+            kind: CreateKind::Create,
+            path: Some(path),
+            data: Some(data),
+            acl: Some(vec![OPEN]),
             flags: 0,
             ttl: -1,
-        }));
+        };
+        self.run(&Request::Create(create));
     }
 
     /// Replaces a znode's data.

@@ -5,6 +5,9 @@ use std::{fs, io};
 
 /// The unit of CPU times in /proc. USER_HZ is 100 on every Linux.
 const TICK_MS: u64 = 10;
+/// The numbers of two fields in `/proc/<pid>/stat`. stime follows utime.
+const STATE_FIELD: usize = 3;
+const UTIME_FIELD: usize = 14;
 
 /// Returns the resident memory in bytes.
 ///
@@ -14,8 +17,8 @@ pub fn resident_bytes(process_id: u32) -> io::Result<u64> {
     let status = fs::read_to_string(format!("/proc/{process_id}/status"))?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
     let kib = line.and_then(|line| line.trim().trim_end_matches(" kB").parse::<u64>().ok());
-    kib.map(|kib| kib << 10)
-        .ok_or_else(|| io::Error::other("no VmRSS in the process's status"))
+    let kib = kib.ok_or_else(|| io::Error::other("no VmRSS in the process's status"))?;
+    Ok(kib << 10)
 }
 
 /// Returns the CPU time that the process has used.
@@ -24,10 +27,10 @@ pub fn resident_bytes(process_id: u32) -> io::Result<u64> {
 /// Fails if the value cannot be read from /proc.
 pub fn cpu_time(process_id: u32) -> io::Result<Duration> {
     let stat = fs::read_to_string(format!("/proc/{process_id}/stat"))?;
-    // The process name may contain any character. The state (field 3) follows it; utime and stime are fields 14 and 15.
+    // The process name may contain any character. The state follows it.
     let fields = stat.rsplit_once(')').map_or("", |(_, rest)| rest).split_whitespace();
     let ticks: u64 = fields
-        .skip(11)
+        .skip(UTIME_FIELD - STATE_FIELD)
         .take(2)
         .filter_map(|field| field.parse::<u64>().ok())
         .sum();

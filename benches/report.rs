@@ -33,8 +33,19 @@ pub fn steal_note(kept: &[f64], rounds: usize) -> String {
     format!("[steal {:.1} %{count}]", Spread::of(kept).median)
 }
 
-/// One round's value. A tail latency also has the round's steal time.
-type Round = (f64, Option<f64>);
+/// One round's value.
+#[derive(Clone, Copy, Debug)]
+struct Round {
+    value: f64,
+    /// The round's steal time, if the value is a tail latency.
+    steal_percent: Option<f64>,
+}
+
+/// The result of one program in one row.
+struct Cell {
+    median: f64,
+    text: String,
+}
 
 /// The results of one experiment.
 #[derive(Clone, Debug, Default)]
@@ -62,7 +73,7 @@ impl Report {
         self.values
             .entry((row.to_owned(), program.name()))
             .or_default()
-            .push((value, steal_percent));
+            .push(Round { value, steal_percent });
     }
 
     /// Adds one round's value for a curve at `size`.
@@ -73,26 +84,33 @@ impl Report {
 
     /// Returns each curve's name with an SVG chart of its medians. Both scales are logarithmic.
     pub fn charts(&self) -> Vec<(&str, String)> {
-        let line = |curve: &str, sizes: &BTreeSet<usize>, program| {
-            let median = |size: &usize| Some((log(*size), self.cell(&row_of(curve, *size), program)?.0.median.log10()));
-            sizes.iter().filter_map(median).collect()
-        };
-        let chart = |(curve, sizes): (&String, &BTreeSet<usize>)| {
-            let lines = self
-                .programs
-                .iter()
-                .map(|program| (*program, line(curve, sizes, program)))
-                .collect();
-            Chart {
+        let mut charts = Vec::new();
+        for (curve, sizes) in &self.curves {
+            let mut lines = Vec::new();
+            for &program in &self.programs {
+                lines.push((program, self.log_points(curve, sizes, program)));
+            }
+            let chart = Chart {
                 title: curve,
                 lines,
                 from: None,
                 x_label: &decade,
                 y_label: &decade,
+            };
+            charts.push((curve.as_str(), chart.svg()));
+        }
+        charts
+    }
+
+    /// Returns the logarithms of each size and of a program's median at that size.
+    fn log_points(&self, curve: &str, sizes: &BTreeSet<usize>, program: &'static str) -> Vec<(f64, f64)> {
+        let mut points = Vec::new();
+        for &size in sizes {
+            if let Some(cell) = self.cell(&row_of(curve, size), program) {
+                points.push((log(size), cell.median.log10()));
             }
-            .svg()
-        };
-        self.curves.iter().map(|one| (one.0.as_str(), chart(one))).collect()
+        }
+        points
     }
 
     /// Adds one round's measurement of a load, for the HTML page.
@@ -106,7 +124,10 @@ impl Report {
         for (_, measurement) in self.measurements.iter().filter(|(name, _)| *name == program) {
             rounds.entry(&measurement.mix).or_default().push(measurement);
         }
-        let p99 = |one: &&Measurement| one.operations.values().next().map(|figures| figures.latency_ns["p99"]);
+        let p99 = |measurement: &&Measurement| {
+            let first = measurement.operations.values().next()?;
+            Some(first.latency_ns["p99"])
+        };
         let middle = |mut rounds: Vec<&Measurement>| {
             rounds.sort_by_key(p99);
             rounds[rounds.len() / 2].clone()
@@ -114,20 +135,21 @@ impl Report {
         rounds.into_values().map(middle).collect()
     }
 
-    /// Returns the spread of the rounds that count, and its text.
-    fn cell(&self, row: &str, program: &'static str) -> Option<(Spread, String)> {
+    /// Summarizes the undisturbed rounds of a program in a row, if it has any value there.
+    fn cell(&self, row: &str, program: &'static str) -> Option<Cell> {
         let rounds = self.values.get(&(row.to_owned(), program))?;
-        let (values, steals): (Vec<_>, Vec<_>) = undisturbed(rounds.iter().copied(), |(_, steal)| steal.unwrap_or(0.0))
-            .into_iter()
-            .unzip();
+        let kept = undisturbed(rounds.iter(), |round| round.steal_percent.unwrap_or(0.0));
+        let values: Vec<f64> = kept.iter().map(|round| round.value).collect();
+        let steals: Option<Vec<f64>> = kept.iter().map(|round| round.steal_percent).collect();
         let spread = Spread::of(&values);
-        let steals = steals.into_iter().collect::<Option<Vec<_>>>();
-        Some((
-            spread,
-            steals.map_or(spread.to_string(), |steals| {
-                format!("{spread} {}", steal_note(&steals, rounds.len()))
-            }),
-        ))
+        let text = match steals {
+            Some(steals) => format!("{spread} {}", steal_note(&steals, rounds.len())),
+            None => spread.to_string(),
+        };
+        Some(Cell {
+            median: spread.median,
+            text,
+        })
     }
 }
 
@@ -137,25 +159,37 @@ impl Display for Report {
             return Ok(());
         };
         write!(f, "| median (min..max) | {ours} |")?;
-        others.iter().try_for_each(|other| write!(f, " {other} | ratio |"))?;
+        for other in others {
+            write!(f, " {other} | ratio |")?;
+        }
         write!(f, "\n|---|---|{}", "---|---|".repeat(others.len()))?;
         for row in &self.rows {
             let ours = self.cell(row, ours);
-            let text = |cell: &Option<(Spread, String)>| cell.clone().map_or("-".to_owned(), |(_, text)| text);
-            write!(f, "\n| {row} | {} |", text(&ours))?;
+            write!(f, "\n| {row} | {} |", text_of(ours.as_ref()))?;
             for other in others {
                 let theirs = self.cell(row, other);
-                let ratio = ours
-                    .as_ref()
-                    .zip(theirs.as_ref())
-                    .map(|((ours, _), (theirs, _))| ours.median / theirs.median);
-                let ratio = ratio
-                    .filter(|ratio| ratio.is_finite())
-                    .map(|ratio| format!("{ratio:.2}"));
-                write!(f, " {} | {} |", text(&theirs), ratio.unwrap_or("-".to_owned()))?;
+                let ratio = format_ratio(ours.as_ref(), theirs.as_ref());
+                write!(f, " {} | {ratio} |", text_of(theirs.as_ref()))?;
             }
         }
         writeln!(f)
+    }
+}
+
+fn text_of(cell: Option<&Cell>) -> &str {
+    cell.map_or("-", |cell| &cell.text)
+}
+
+/// Formats the ratio of two medians, or a dash if it is undefined.
+fn format_ratio(ours: Option<&Cell>, theirs: Option<&Cell>) -> String {
+    let (Some(ours), Some(theirs)) = (ours, theirs) else {
+        return "-".to_owned();
+    };
+    let ratio = ours.median / theirs.median;
+    if ratio.is_finite() {
+        format!("{ratio:.2}")
+    } else {
+        "-".to_owned()
     }
 }
 
@@ -233,6 +267,7 @@ impl Display for Rounded {
     }
 }
 
+/// Inserts a comma between each group of three digits.
 pub(crate) fn with_separators(digits: &str) -> String {
     let mut text = String::new();
     for (at, digit) in digits.chars().enumerate() {

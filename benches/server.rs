@@ -29,10 +29,13 @@ const HEAP: &str = "-Xmx1g";
 /// How long a server may take to start serving or to exit. Only a hang comes close to it.
 pub const LIMIT: Duration = Duration::from_secs(180);
 /// The timeout of one readiness probe. A server that accepts a connection before it serves may never reply.
-const TRY_MAX_MS: i64 = 50;
+const PROBE_TIMEOUT_MS: i64 = 50;
 /// The interval between readiness probes, and so the resolution of the start time. A probe costs the starting server
 /// little.
-const TRY_EVERY: Duration = Duration::from_millis(2);
+const PROBE_INTERVAL: Duration = Duration::from_millis(2);
+
+/// How much of a server's log is reported if it does not start.
+const LOG_TAIL_CHARS: usize = 4_000;
 
 /// The server program to run.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -115,6 +118,7 @@ impl Server {
         if *program == Program::Floor {
             addresses.truncate(1);
         }
+
         let mut members = Vec::new();
         for (sid, address) in (1..).zip(addresses) {
             let directory = TempDir::with_prefix_in("ringkeeper-bench-", base)?;
@@ -133,9 +137,9 @@ impl Server {
             members.push(member);
         }
         let begin = Instant::now();
-        members
-            .iter_mut()
-            .try_for_each(|member| member.wait_until_answering(begin).map(|_| ()))?;
+        for member in &mut members {
+            member.wait_until_answering(begin)?;
+        }
         Ok(members)
     }
 
@@ -152,13 +156,9 @@ impl Server {
     fn spawn(&mut self) -> io::Result<()> {
         assert!(self.child.is_none(), "a running server is not started twice");
         let log = File::create(self.directory.path().join("server.log"))?;
-        self.child = Some(
-            self.command()?
-                .stdin(Stdio::null())
-                .stdout(log.try_clone()?)
-                .stderr(log)
-                .spawn()?,
-        );
+        let mut command = self.command()?;
+        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
+        self.child = Some(command.spawn()?);
         Ok(())
     }
 
@@ -170,14 +170,15 @@ impl Server {
             let child = self.child.as_mut().expect("it was just started");
             if child.try_wait()?.is_some() || begin.elapsed() > LIMIT {
                 let log = fs::read_to_string(self.directory.path().join("server.log"))?;
-                let end = log.char_indices().rev().nth(4_000).map_or(0, |(at, _)| at);
-                return Err(io::Error::other(format!(
-                    "{} did not start serving:\n{}",
-                    self.program.name(),
-                    &log[end..]
-                )));
+                let tail_start = log
+                    .char_indices()
+                    .rev()
+                    .nth(LOG_TAIL_CHARS)
+                    .map_or(0, |(offset, _)| offset);
+                let message = format!("{} did not start serving:\n{}", self.program.name(), &log[tail_start..]);
+                return Err(io::Error::other(message));
             }
-            thread::sleep(TRY_EVERY);
+            thread::sleep(PROBE_INTERVAL);
         }
     }
 
@@ -188,12 +189,12 @@ impl Server {
         };
         let client = sockets::client(vec![address], SessionConfig::with_timeout(10_000));
         let answer = async { client.exists("/", false).await.is_ok() };
-        let late = async {
-            client.sleep_until(client.now().plus(TRY_MAX_MS)).await;
+        let timed_out = async {
+            client.sleep_until(client.now().plus(PROBE_TIMEOUT_MS)).await;
             false
         };
         sockets::run(&client, async {
-            let is_answering = future::or(answer, late).await;
+            let is_answering = future::or(answer, timed_out).await;
             if is_answering {
                 client.close().await;
             }
@@ -227,19 +228,8 @@ impl Server {
                 return Ok(command);
             }
             Program::Etcd => return Err(io::Error::other("etcd takes part in saturate and latency only")),
-            Program::ZooKeeper395 | Program::ZooKeeper380 => {
-                let jars = if self.program == Program::ZooKeeper395 {
-                    "jars"
-                } else {
-                    "jars-3.8.0"
-                };
-                let mut command = Command::new("java");
-                command.arg(HEAP).arg("-cp").arg(peers::server_class_path(jars, false));
-                // Makes Debian's logging library log only errors. The 3.9.5 jars have no logging library.
-                command.arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=error");
-                command.arg("org.apache.zookeeper.server.quorum.QuorumPeerMain");
-                command
-            }
+            Program::ZooKeeper395 => zookeeper_command("jars"),
+            Program::ZooKeeper380 => zookeeper_command("jars-3.8.0"),
         };
         command.arg(config).current_dir(self.directory.path());
         Ok(command)
@@ -257,7 +247,7 @@ impl Server {
             if begin.elapsed() > LIMIT {
                 return Err(io::Error::other("the server did not exit after SIGTERM"));
             }
-            thread::sleep(TRY_EVERY);
+            thread::sleep(PROBE_INTERVAL);
         }
         self.child = None;
         Ok(())
@@ -327,11 +317,21 @@ impl Server {
     }
 }
 
+/// Returns the command that runs the ZooKeeper in the folder `jars`. The caller adds the zoo.cfg.
+fn zookeeper_command(jars: &str) -> Command {
+    let mut command = Command::new("java");
+    command.arg(HEAP).arg("-cp").arg(peers::server_class_path(jars, false));
+    // Makes Debian's logging library log only errors. The 3.9.5 jars have no logging library.
+    command.arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=error");
+    command.arg("org.apache.zookeeper.server.quorum.QuorumPeerMain");
+    command
+}
+
 /// Returns the zoo.cfg, which is the same for all programs.
 fn config(directory: &TempDir, address: SocketAddr, lines: &str) -> String {
     format!(
-        "dataDir={}\nclientPortAddress=127.0.0.1\nclientPort={}\ntickTime=2000\nmaxClientCnxns=0\nmaxSessionTimeout=600000\n\
-         admin.enableServer=false\n4lw.commands.whitelist=*\n{lines}\n",
+        "dataDir={}\nclientPortAddress=127.0.0.1\nclientPort={}\ntickTime=2000\nmaxClientCnxns=0\n\
+         maxSessionTimeout=600000\nadmin.enableServer=false\n4lw.commands.whitelist=*\n{lines}\n",
         directory.path().join("data").display(),
         address.port(),
     )

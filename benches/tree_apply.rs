@@ -25,6 +25,9 @@ use benches::machine::Machine;
 const DATA: [u8; 100] = [b'x'; 100];
 /// Children per parent in the trees that are measured by size.
 const FANOUT: u32 = 1_000;
+/// The distance between the znodes of consecutive requests. It is a prime, and so visits every znode before it repeats
+/// one.
+const STRIDE: u32 = 7_919;
 /// The number of names listed per step. This is the server's own budget.
 const LISTING_STEP: usize = 512;
 /// The argument with which this program runs itself. The numbers of znodes, trees and steps follow it.
@@ -60,12 +63,11 @@ const SMALL: Sizes = Sizes {
 
 fn main() {
     let arguments: Vec<String> = env::args().skip(1).collect();
-    if let Some((ONE_SIZE, numbers)) = arguments.split_first().map(|(first, rest)| (&**first, rest)) {
-        let numbers: Vec<u32> = numbers
-            .iter()
-            .map(|number| number.parse().expect("the parent process passes valid numbers"))
-            .collect();
-        return one_size(numbers[0], numbers[1], numbers[2]);
+    if let [command, count, copies, rate_steps] = &arguments[..]
+        && command == ONE_SIZE
+    {
+        let number = |text: &str| text.parse().expect("the parent process passes valid numbers");
+        return one_size(number(count), number(copies), number(rate_steps));
     }
     let is_full = arguments.iter().any(|argument| argument == "--bench");
     let sizes = if is_full { FULL } else { SMALL };
@@ -96,7 +98,7 @@ fn grow(count: u32, longest: &mut LongestSteps) -> Machine {
             machine.create(&format!("/bench/p{:05}", number / FANOUT), &[]);
         }
         let path = path(number);
-        longest.see(timed(|| machine.create(&path, &DATA)));
+        longest.record(timed(|| machine.create(&path, &DATA)));
     }
     machine
 }
@@ -107,7 +109,7 @@ fn grow(count: u32, longest: &mut LongestSteps) -> Machine {
 struct LongestSteps([Duration; 3]);
 
 impl LongestSteps {
-    fn see(&mut self, step: Duration) {
+    fn record(&mut self, step: Duration) {
         if step > self.0[2] {
             self.0[2] = step;
             self.0.sort_by(|a, b| b.cmp(a));
@@ -128,21 +130,31 @@ fn timed(step: impl FnOnce()) -> Duration {
     thread_cpu() - begin
 }
 
+/// Returns the CPU time that `step` takes for all `paths` together.
+fn timed_each(paths: &[String], mut step: impl FnMut(&str)) -> Duration {
+    timed(|| {
+        for path in paths {
+            step(path);
+        }
+    })
+}
+
+/// Runs the Criterion benchmarks in a tree of `count` leaves.
 fn steps(criterion: &mut Criterion, count: u32) {
     let mut machine = grow(count, &mut LongestSteps::default());
-    let mut numbers = (0..count).cycle().step_by(7_919);
-    let mut any = move || path(numbers.next().expect("a cycle does not end"));
+    let mut numbers = (0..count).cycle().step_by(STRIDE as usize);
+    let mut next_path = move || path(numbers.next().expect("a cycle does not end"));
     let mut group = criterion.benchmark_group("prep_and_apply");
     group.bench_function("get", |bencher| {
         bencher.iter_batched(
-            &mut any,
+            &mut next_path,
             |path| black_box(machine.read(&path)),
             criterion::BatchSize::SmallInput,
         );
     });
     group.bench_function("set", |bencher| {
         bencher.iter_batched(
-            &mut any,
+            &mut next_path,
             |path| machine.set(&path, &DATA),
             criterion::BatchSize::SmallInput,
         );
@@ -176,6 +188,7 @@ fn by_size(sizes: &Sizes) {
     }
 }
 
+/// Builds `copies` trees of `count` leaves, and prints their row of the table.
 fn one_size(count: u32, copies: u32, rate_steps: u32) {
     let before = resident_bytes();
     let mut longest = LongestSteps::default();
@@ -184,34 +197,40 @@ fn one_size(count: u32, copies: u32, rate_steps: u32) {
     // One znode in a thousand is a parent. The parents' memory is included, and their paths are not subtracted.
     let name = "n00000000".len();
     let whole = path(0).len();
-    let beside = |path_len: usize| resident - (path_len + DATA.len()) as f64;
+    let overhead = |path_len: usize| resident - (path_len + DATA.len()) as f64;
     let rates = rates(&mut machines[0], count, rate_steps)
         .map(|rate| format!("{rate:.0}"))
         .join(" | ");
     println!(
         "| {count} | {:.1} | {:.1} | {rates} | {longest} |",
-        beside(whole),
-        beside(name)
+        overhead(whole),
+        overhead(name)
     );
 }
 
 /// Returns the gets, sets, creates and deletes per second in a tree of `count` leaves.
 fn rates(machine: &mut Machine, count: u32, steps: u32) -> [f64; 4] {
     let times = count.min(steps);
-    // A stride that is coprime with the count visits every znode before it repeats one.
-    let any = |turn: u32| path(u32::try_from(u64::from(turn) * 7_919 % u64::from(count)).expect("below the count"));
+    let next_path = |turn: u32| {
+        let number = u64::from(turn) * u64::from(STRIDE) % u64::from(count);
+        path(u32::try_from(number).expect("below the count"))
+    };
     let new = |turn: u32| format!("/bench/p00000/x{turn:08}");
-    let paths: Vec<String> = (0..times).map(any).collect();
+    let paths: Vec<String> = (0..times).map(next_path).collect();
     let new_paths: Vec<String> = (0..times).map(new).collect();
-    let mut took = [Duration::ZERO; 4];
+
+    let mut gets = Duration::ZERO;
+    let mut sets = Duration::ZERO;
+    let mut creates = Duration::ZERO;
+    let mut deletes = Duration::ZERO;
     let rounds = steps / times;
     for _ in 0..rounds {
-        took[0] += timed(|| paths.iter().for_each(|path| assert_eq!(machine.read(path), DATA.len())));
-        took[1] += timed(|| paths.iter().for_each(|path| machine.set(path, &DATA)));
-        took[2] += timed(|| new_paths.iter().for_each(|path| machine.create(path, &DATA)));
-        took[3] += timed(|| new_paths.iter().for_each(|path| machine.delete(path)));
+        gets += timed_each(&paths, |path| assert_eq!(machine.read(path), DATA.len()));
+        sets += timed_each(&paths, |path| machine.set(path, &DATA));
+        creates += timed_each(&new_paths, |path| machine.create(path, &DATA));
+        deletes += timed_each(&new_paths, |path| machine.delete(path));
     }
-    took.map(|took| f64::from(rounds * times) / took.as_secs_f64())
+    [gets, sets, creates, deletes].map(|took| f64::from(rounds * times) / took.as_secs_f64())
 }
 
 fn million_children(count: u32) {
@@ -221,24 +240,25 @@ fn million_children(count: u32) {
     let mut longest = LongestSteps::default();
     for number in 0..count {
         let path = child(number);
-        longest.see(timed(|| machine.create(&path, &DATA)));
+        longest.record(timed(|| machine.create(&path, &DATA)));
     }
     row(
         &format!("{count} children of one parent, create of each: longest, us"),
         &longest,
     );
+
     let (listing, total) = machine.tree.listing_begin("/crowd").expect("it was made");
     let mut names = 0;
     let mut whole = Duration::ZERO;
     let mut longest = LongestSteps::default();
-    let mut is_going_on = true;
-    while is_going_on {
+    let mut has_more = true;
+    while has_more {
         let step = timed(|| {
-            is_going_on = machine
+            has_more = machine
                 .tree
                 .listing_step(listing, LISTING_STEP, |name| names += black_box(name).len().min(1));
         });
-        longest.see(step);
+        longest.record(step);
         whole += step;
     }
     assert_eq!(names, total);
@@ -247,7 +267,7 @@ fn million_children(count: u32) {
     let mut longest = LongestSteps::default();
     for number in 0..count {
         let path = child(number);
-        longest.see(timed(|| machine.delete(&path)));
+        longest.record(timed(|| machine.delete(&path)));
     }
     row("delete of each: longest, us", &longest);
 }
@@ -257,29 +277,25 @@ fn many_watchers(count: u32) {
     machine.create("/watched", &[]);
     let mut longest = LongestSteps::default();
     for watcher in 0..count {
-        longest.see(timed(|| {
-            machine.watches.add(WatcherId(watcher), "/watched", Watch::Data)
+        longest.record(timed(|| {
+            machine.watches.add(WatcherId(watcher), "/watched", Watch::Data);
         }));
     }
     row(
         &format!("{count} watchers of one node, adding each: longest, us"),
         &longest,
     );
-    row(
-        "a change notifies them all: us",
-        &us(timed(|| machine.set("/watched", &DATA))),
-    );
-    assert_eq!(machine.told, u64::from(count));
+    let change = timed(|| machine.set("/watched", &DATA));
+    row("a change notifies them all: us", &us(change));
+    assert_eq!(machine.notifications, u64::from(count));
     for watcher in 0..count {
         machine.watches.add(WatcherId(watcher), "/watched", Watch::Persistent);
     }
-    row(
-        "a change notifies as many persistent watchers: us",
-        &us(timed(|| machine.set("/watched", &DATA))),
-    );
+    let change = timed(|| machine.set("/watched", &DATA));
+    row("a change notifies as many persistent watchers: us", &us(change));
     let mut longest = LongestSteps::default();
     for watcher in 0..count {
-        longest.see(timed(|| machine.watches.remove_watcher(WatcherId(watcher))));
+        longest.record(timed(|| machine.watches.remove_watcher(WatcherId(watcher))));
     }
     row("removing each: longest, us", &longest);
     assert!(machine.watches.is_empty());

@@ -16,6 +16,8 @@ use crate::{Setup, process};
 
 /// The default number of znodes in a load.
 const NODES: u32 = 10_000;
+/// The number of phases before a load's first measurement: connecting, filling and warming up.
+pub const PHASES_BEFORE_MEASURING: usize = 3;
 /// Long enough that no experiment outlasts it, and that a busy server does not expire the sessions.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -35,7 +37,32 @@ pub struct Trial<'t> {
 }
 
 /// All reported quantiles, with their names.
-pub const ALL: &[(&str, f64)] = &[("p50", 0.5), ("p99", 0.99), ("p99.9", 0.999), ("max", 1.0)];
+pub const ALL: &[Quantile] = &[P50, P99, ("p99.9", 0.999), MAX];
+/// The median.
+pub const P50: Quantile = ("p50", 0.5);
+/// The 99th percentile.
+pub const P99: Quantile = ("p99", 0.99);
+/// The maximum.
+pub const MAX: Quantile = ("max", 1.0);
+
+/// The name of a quantile in the report, and its value between 0 and 1.
+pub type Quantile = (&'static str, f64);
+
+/// Converts a duration to ms.
+pub fn millis(time: Duration) -> f64 {
+    time.as_secs_f64() * 1e3
+}
+
+/// Converts a duration to µs.
+pub fn micros(time: Duration) -> f64 {
+    time.as_secs_f64() * 1e6
+}
+
+/// Returns the number of requests that were refused or lost.
+pub fn failed_requests(outcome: &MixResult) -> u64 {
+    let tallies = outcome.count.tallies.iter();
+    tallies.map(|tally| tally.refused + tally.lost).sum()
+}
 
 impl Trial<'_> {
     /// Starts new servers and waits until they serve. `lines` are added to their zoo.cfg.
@@ -71,8 +98,9 @@ impl Trial<'_> {
 
     /// Adds one round's value of a latency quantile. Those above the median are reported with the steal time.
     pub fn add_quantile(&mut self, row: &str, quantile: f64, value: f64, steal_percent: f64) {
-        self.report
-            .add(self.program, row, value, (quantile > 0.5).then_some(steal_percent));
+        let is_tail = quantile > 0.5;
+        let steal_percent = is_tail.then_some(steal_percent);
+        self.report.add(self.program, row, value, steal_percent);
     }
 
     /// Adds one round's value at `size`, both as a row and as a point on the named curve.
@@ -81,53 +109,47 @@ impl Trial<'_> {
     }
 
     /// Adds a load's latencies in ms, and the load's measurement for the HTML page.
-    pub fn add_latencies(&mut self, name: &str, outcome: &MixResult, quantiles: &[(&str, f64)]) {
-        for (label, quantile) in quantiles {
-            let latency_ms = outcome.quantile(*quantile).as_secs_f64() * 1e3;
-            self.add_quantile(
-                &format!("{name}: {label} ms"),
-                *quantile,
-                latency_ms,
-                outcome.steal_percent,
-            );
+    pub fn add_latencies(&mut self, name: &str, outcome: &MixResult, quantiles: &[Quantile]) {
+        for &(label, quantile) in quantiles {
+            let row = format!("{name}: {label} ms");
+            let latency_ms = millis(outcome.quantile(quantile));
+            self.add_quantile(&row, quantile, latency_ms, outcome.steal_percent);
         }
-        self.report.add_measurement(
-            self.program,
-            Measurement {
-                mix: name.to_owned(),
-                ..outcome.into()
-            },
-        );
+        let measurement = Measurement {
+            mix: name.to_owned(),
+            ..outcome.into()
+        };
+        self.report.add_measurement(self.program, measurement);
     }
 
-    /// Runs a load. `seen` is called at the start of each phase.
+    /// Runs a load, and returns the results of each mix. is called at the start of each phase.
     ///
     /// # Errors
     /// Fails if the load produces no result.
     ///
     /// # Panics
     /// Panics if a request was refused or lost, because the result would include a failure.
-    pub fn run(&self, load: &Load, seen: &dyn Fn()) -> io::Result<Vec<MixResult>> {
+    pub fn run(&self, load: &Load) -> io::Result<Vec<MixResult>> {
+        self.run_observed(load, &|| {})
+    }
+
+    /// Like `run`, but calls `on_phase` at the start of each phase.
+    ///
+    /// # Errors
+    /// The same as for `run`.
+    pub fn run_observed(&self, load: &Load, on_phase: &dyn Fn()) -> io::Result<Vec<MixResult>> {
         let progress = |progress: Progress<'_>| {
             if let Progress::Phase(_) = progress {
-                seen();
+                on_phase();
             }
         };
         let outcomes = load
             .run(&progress)
             .map_err(|error| io::Error::other(error.to_string()))?;
         for outcome in &outcomes {
-            let failed = outcome
-                .count
-                .tallies
-                .iter()
-                .map(|tally| tally.refused + tally.lost)
-                .sum::<u64>();
-            assert!(
-                failed == 0 || !outcome.steps.is_empty(),
-                "{failed} requests of {} failed",
-                outcome.mix
-            );
+            let failed = failed_requests(outcome);
+            let has_faults = !outcome.steps.is_empty();
+            assert!(failed == 0 || has_faults, "{failed} requests of {} failed", outcome.mix);
         }
         Ok(outcomes)
     }
@@ -138,14 +160,16 @@ impl Trial<'_> {
     /// The same as for `run`.
     pub fn run_together(&self, loads: &[Load]) -> io::Result<Vec<MixResult>> {
         thread::scope(|scope| {
-            let threads: Vec<_> = loads
-                .iter()
-                .map(|load| scope.spawn(|| self.run(load, &|| {})))
-                .collect();
-            threads
-                .into_iter()
-                .map(|thread| Ok(thread.join().expect("no request fails")?.remove(0)))
-                .collect()
+            let mut threads = Vec::new();
+            for load in loads {
+                threads.push(scope.spawn(|| self.run(load)));
+            }
+            let mut outcomes = Vec::new();
+            for thread in threads {
+                let mut mixes = thread.join().expect("no request fails")?;
+                outcomes.push(mixes.remove(0));
+            }
+            Ok(outcomes)
         })
     }
 
@@ -155,18 +179,14 @@ impl Trial<'_> {
     /// The same as for `run`.
     pub fn run_timed(&self, load: &Load, process_ids: &[u32]) -> io::Result<Vec<(MixResult, Duration)>> {
         let phases = RefCell::new(Vec::new());
-        let cpu_time = || {
-            process_ids
-                .iter()
-                .copied()
-                .map(process::cpu_time)
-                .sum::<io::Result<Duration>>()
-        };
-        let outcomes = self.run(load, &|| phases.borrow_mut().push(cpu_time()))?;
+        let cpu_time = || -> io::Result<Duration> { process_ids.iter().copied().map(process::cpu_time).sum() };
+        let outcomes = self.run_observed(load, &|| phases.borrow_mut().push(cpu_time()))?;
         phases.borrow_mut().push(cpu_time());
         // The phases are connecting and filling, then warming up and measuring for each mix.
         let phases = phases.take().into_iter().collect::<io::Result<Vec<_>>>()?;
-        let measured = phases[3..].chunks_exact(2).map(|ends| ends[1] - ends[0]);
+        let measured = phases[PHASES_BEFORE_MEASURING..]
+            .chunks_exact(2)
+            .map(|ends| ends[1] - ends[0]);
         Ok(outcomes.into_iter().zip(measured).collect())
     }
 }

@@ -1,5 +1,5 @@
-//! A busy server: far more requests than `globalOutstandingLimit`, one writer beside saturating readers, and many clients
-//! that set watches and do not pipeline, as most applications do.
+//! A busy server: far more requests than `globalOutstandingLimit`, one writer beside saturating readers, and many
+//! clients that set watches and do not pipeline, as most applications do.
 //!
 //! One iteration is one request in a closed loop.
 
@@ -10,7 +10,7 @@ use load::workload::Pace;
 
 use super::saturate;
 use crate::server::Server;
-use crate::trial::Trial;
+use crate::trial::{P50, P99, Trial};
 
 /// Under overload, each session has this many times the outstanding requests of `saturate`.
 const OVERLOAD_FACTOR: usize = 4;
@@ -34,10 +34,10 @@ fn overload(trial: &mut Trial<'_>, servers: &[Server]) -> io::Result<()> {
         pace: Pace::Outstanding(outstanding),
         ..trial.load(servers, "set")
     };
-    let outcome = trial.run(&load, &|| {})?.remove(0);
+    let outcome = trial.run(&load)?.remove(0);
     let name = format!("{} sets in flight", load.sessions * outstanding);
     trial.add(&format!("{name}: 1/s"), saturate::rate(&outcome));
-    trial.add_latencies(&name, &outcome, &[("p50", 0.5), ("p99", 0.99)]);
+    trial.add_latencies(&name, &outcome, &[P50, P99]);
     let spread = outcome.quantile(0.99).div_duration_f64(outcome.quantile(0.5));
     trial.add_quantile(&format!("{name}: p99 / p50"), 0.99, spread, outcome.steal_percent);
     Ok(())
@@ -58,11 +58,7 @@ fn writer_beside_readers(trial: &mut Trial<'_>, servers: &[Server]) -> io::Resul
         ..load("set")
     };
     let outcomes = trial.run_together(&[writer, load("get")])?;
-    trial.add_latencies(
-        "one writer beside readers",
-        &outcomes[0],
-        &[("p50", 0.5), ("p99", 0.99)],
-    );
+    trial.add_latencies("one writer beside readers", &outcomes[0], &[P50, P99]);
     trial.add("those readers: 1/s", saturate::rate(&outcomes[1]));
     Ok(())
 }
@@ -75,7 +71,8 @@ fn without_pipelining(trial: &mut Trial<'_>, servers: &[Server]) -> io::Result<(
         keep: true,
         ..trial.load(servers, "set;get=4,watch=2,set=1,insert=1")
     };
-    for (outcome, cpu) in trial.run_timed(&load, &Vec::from_iter(servers.iter().map(Server::process_id)))? {
+    let process_ids: Vec<u32> = servers.iter().map(Server::process_id).collect();
+    for (outcome, cpu) in trial.run_timed(&load, &process_ids)? {
         saturate::add(trial, &format!("{sessions} clients, {}", outcome.mix), &outcome, cpu);
     }
     Ok(())

@@ -27,11 +27,14 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
         .arg(peers::sources().join("clickhouse.py"))
         .args([&follower, "keeper_map", "s3_queue"]);
     let mut run_script = || command::run(&mut script, LIMIT).expect_success("clickhouse.py").stdout;
+
     let begin = Instant::now();
     while begin.elapsed() < trial.program.warm_up(trial.setup.warm_up) {
         run_script();
     }
     let output = run_script();
+
+    // Each statement has two lines: its name, and its figures.
     let lines: Vec<&str> = output.lines().collect();
     for (column, unit) in ["requests", "ms"].into_iter().enumerate() {
         let mut total = 0.0;

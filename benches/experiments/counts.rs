@@ -18,7 +18,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::machine::Machine;
 use crate::server::{Program, Server};
-use crate::trial::Trial;
+use crate::trial::{PHASES_BEFORE_MEASURING, Trial};
 
 /// The argument with which this program runs itself under valgrind. An operation and a count follow it.
 pub const STEPS: &str = "steps";
@@ -32,7 +32,7 @@ const STEPS_COUNT: u32 = 20_000;
 /// The mimalloc function that frees memory. In the long run it is called once per allocation.
 const FREE: &str = "mi_free";
 /// The number of a load's measuring phase. It follows connecting, filling and warming up.
-const MEASURING: u32 = 4;
+const MEASURING: usize = PHASES_BEFORE_MEASURING + 1;
 
 /// Runs one round for one program.
 ///
@@ -41,14 +41,13 @@ const MEASURING: u32 = 4;
 pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     let servers = trial.start("")?;
     for mix in ["get", "set"] {
-        let [switches, calls, freed] = costs(trial, &servers, mix)?;
-        let rows = [
-            ("context switches", switches),
-            ("system calls", calls),
-            ("allocations", freed),
-        ];
-        for (row, count) in rows.into_iter().filter_map(|(row, count)| Some((row, count?))) {
-            trial.add(&format!("{mix}: {row}"), count);
+        let costs = costs(trial, &servers, mix)?;
+        trial.add(&format!("{mix}: context switches"), costs.context_switches);
+        if let Some(count) = costs.system_calls {
+            trial.add(&format!("{mix}: system calls"), count);
+        }
+        if let Some(count) = costs.allocations {
+            trial.add(&format!("{mix}: allocations"), count);
         }
     }
     if let Program::Ringkeeper(_) = trial.program {
@@ -61,8 +60,15 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns the context switches, system calls and allocations per request.
-fn costs(trial: &Trial<'_>, servers: &[Server], mix: &str) -> io::Result<[Option<f64>; 3]> {
+/// The costs of one request. Those that cannot be counted on this host are `None`.
+struct Costs {
+    context_switches: f64,
+    system_calls: Option<f64>,
+    allocations: Option<f64>,
+}
+
+/// Runs `mix` once for each of its costs.
+fn costs(trial: &Trial<'_>, servers: &[Server], mix: &str) -> io::Result<Costs> {
     let server = &servers[0];
     // Each load keeps its znodes, because deleting them would be counted too.
     let load = || Load {
@@ -72,17 +78,23 @@ fn costs(trial: &Trial<'_>, servers: &[Server], mix: &str) -> io::Result<[Option
         ..trial.load(servers, mix)
     };
     let (outcome, switches) = counted(trial, &load(), || switches(server))?;
-    let calls = events(trial, &load(), servers, SYSTEM_CALL)?;
-    let probe = Probe::set(server);
-    let freed = probe.map_or(Ok(None), |probe| events(trial, &load(), servers, &probe.event()))?;
-    Ok([Some(switches / answers(&outcome)), calls, freed])
+    let system_calls = events(trial, &load(), servers, SYSTEM_CALL)?;
+    let allocations = match Probe::set(server) {
+        Some(probe) => events(trial, &load(), servers, &probe.event())?,
+        None => None,
+    };
+    Ok(Costs {
+        context_switches: switches / answers(&outcome),
+        system_calls,
+        allocations,
+    })
 }
 
 /// Runs a load and returns how much `count` grew between the first measured request and the last.
 fn counted(trial: &Trial<'_>, load: &Load, count: impl Fn() -> io::Result<f64>) -> io::Result<(MixResult, f64)> {
     let phase = Cell::new(0);
     let before = OnceCell::new();
-    let outcomes = trial.run(load, &|| {
+    let outcomes = trial.run_observed(load, &|| {
         phase.set(phase.get() + 1);
         if phase.get() == MEASURING {
             before.set(count()).expect("a load of one mix measures once");
@@ -115,7 +127,7 @@ fn switches(server: &Server) -> io::Result<f64> {
 pub(super) fn events(trial: &Trial<'_>, load: &Load, servers: &[Server], event: &str) -> io::Result<Option<f64>> {
     let phase = Cell::new(0);
     let counter = RefCell::new(None);
-    let outcomes = trial.run(load, &|| {
+    let outcomes = trial.run_observed(load, &|| {
         phase.set(phase.get() + 1);
         if phase.get() == MEASURING {
             counter.replace(Counter::start(servers, event));
@@ -133,26 +145,15 @@ impl Counter {
     /// Returns once `perf` has confirmed that it is counting, so that no request is missed.
     fn start(servers: &[Server], event: &str) -> Option<Counter> {
         let processes: Vec<_> = servers.iter().map(|server| server.process_id().to_string()).collect();
-        let mut command = Command::new("perf");
-        command.args([
-            "stat",
-            "-x,",
-            "--delay=-1",
-            "--control=fd:0,1",
-            "-e",
-            event,
-            "-p",
-            &processes.join(","),
-        ]);
-        let mut perf = command
+        let mut perf = Command::new("perf")
+            .args(["stat", "-x,", "--delay=-1", "--control=fd:0,1"])
+            .args(["-e", event, "-p", &processes.join(",")])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .spawn()
             .ok()?;
-        let mut reply = String::new();
-        let sent = perf.stdin.as_mut()?.write_all(b"enable\n");
-        if sent.is_ok() && BufReader::new(perf.stdout.as_mut()?).read_line(&mut reply).is_ok() && reply == "ack\n" {
+        if Counter::enable(&mut perf).is_ok_and(|reply| reply == "ack\n") {
             return Some(Counter(perf));
         }
         // Ignore errors: the process has usually exited already.
@@ -161,6 +162,15 @@ impl Counter {
         None
     }
 
+    /// Tells `perf` to start counting, and returns its reply.
+    fn enable(perf: &mut Child) -> io::Result<String> {
+        perf.stdin.as_mut().expect("it is a pipe").write_all(b"enable\n")?;
+        let mut reply = String::new();
+        BufReader::new(perf.stdout.as_mut().expect("it is a pipe")).read_line(&mut reply)?;
+        Ok(reply)
+    }
+
+    /// Stops `perf`, and returns its count.
     fn stop(self) -> Option<f64> {
         kill_process(Pid::from_child(&self.0), Signal::INT).ok()?;
         let output = self.0.wait_with_output().ok()?.stderr;
@@ -192,6 +202,7 @@ impl Drop for Probe {
     }
 }
 
+/// Runs `perf probe`, and returns whether it succeeded.
 fn perf_probe(arguments: &[&str]) -> bool {
     let mut command = Command::new("perf");
     command
@@ -214,6 +225,7 @@ fn instructions(operation: &str, steps: u32) -> io::Result<Option<f64>> {
     Ok(Some((twice - once) / f64::from(steps)))
 }
 
+/// Runs `count` steps under valgrind, and returns the instructions of the whole process.
 fn collected(program: &Path, operation: &str, count: u32) -> io::Result<Option<f64>> {
     let mut command = Command::new("valgrind");
     command
@@ -223,12 +235,12 @@ fn collected(program: &Path, operation: &str, count: u32) -> io::Result<Option<f
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         output => output?,
     };
-    let told = String::from_utf8_lossy(&output.stderr).into_owned();
-    let line = told.lines().find_map(|line| line.split_once("Collected :"));
+    let report = String::from_utf8_lossy(&output.stderr).into_owned();
+    let line = report.lines().find_map(|line| line.split_once("Collected :"));
     let count = line.and_then(|(_, count)| count.trim().parse().ok());
     if count.is_none() {
         // valgrind does not support every processor.
-        eprintln!("valgrind counted nothing:\n{told}");
+        eprintln!("valgrind counted nothing:\n{report}");
     }
     Ok(count)
 }

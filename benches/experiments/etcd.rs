@@ -41,7 +41,10 @@ pub fn saturate(trial: &mut Trial<'_>) -> io::Result<()> {
         let sessions = trial.setup.sessions;
         let outstanding = trial.setup.outstanding;
         let steal = StealTimer::start();
-        let [rate, _, p99, ..] = load(trial, &endpoints, operation, sessions, outstanding)?;
+        let Figures {
+            rate,
+            latencies_ms: [_, p99, ..],
+        } = load(trial, &endpoints, operation, sessions, outstanding)?;
         trial.add(&format!("{operation}, 100 B: 1/s"), rate);
         trial.add_quantile(&format!("{operation}, 100 B: p99 ms"), 0.99, p99, steal.percent());
     }
@@ -57,36 +60,42 @@ pub fn latency(trial: &mut Trial<'_>) -> io::Result<()> {
     for (name, clients) in [("one client", 1), ("16 clients", 16)] {
         for operation in ["set", "get"] {
             let steal = StealTimer::start();
-            let [_, latencies @ ..] = load(trial, &endpoints, operation, clients, 1)?;
-            for ((label, quantile), latency) in ALL.iter().zip(latencies) {
-                trial.add_quantile(
-                    &format!("{operation}, {name}: {label} ms"),
-                    *quantile,
-                    latency,
-                    steal.percent(),
-                );
+            let figures = load(trial, &endpoints, operation, clients, 1)?;
+            for (&(label, quantile), latency_ms) in ALL.iter().zip(figures.latencies_ms) {
+                let row = format!("{operation}, {name}: {label} ms");
+                trial.add_quantile(&row, quantile, latency_ms, steal.percent());
             }
         }
     }
     Ok(())
 }
 
+/// The URLs at which a member listens.
+struct Urls {
+    clients: String,
+    peers: String,
+}
+
+/// Starts the members, and returns them with their client addresses, separated by commas.
 fn start(trial: &Trial<'_>) -> io::Result<(Vec<Member>, String)> {
     let url = || format!("http://{}", free_address());
-    let mut places = Vec::new();
-    for _ in 0..trial.members {
-        places.push((url(), url()));
+    let mut urls = Vec::new();
+    let mut cluster = Vec::new();
+    for index in 0..trial.members {
+        let member = Urls {
+            clients: url(),
+            peers: url(),
+        };
+        cluster.push(format!("m{index}={}", member.peers));
+        urls.push(member);
     }
-    let cluster: Vec<String> = (0..)
-        .zip(&places)
-        .map(|(at, (_, peers))| format!("m{at}={peers}"))
-        .collect();
+
     let mut members = Vec::new();
-    for (at, (clients, peers)) in places.iter().enumerate() {
+    for (index, Urls { clients, peers }) in urls.iter().enumerate() {
         let directory = TempDir::with_prefix_in("ringkeeper-bench-", &trial.setup.base)?;
         let mut command = Command::new("etcd");
         command
-            .args(["--name", &format!("m{at}"), "--log-level", "error", "--data-dir"])
+            .args(["--name", &format!("m{index}"), "--log-level", "error", "--data-dir"])
             .arg(directory.path());
         command.args(["--listen-client-urls", clients, "--advertise-client-urls", clients]);
         command.args(["--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers]);
@@ -101,22 +110,30 @@ fn start(trial: &Trial<'_>) -> io::Result<(Vec<Member>, String)> {
             _directory: directory,
         });
     }
-    let endpoints: Vec<&str> = places
+
+    let endpoints: Vec<&str> = urls
         .iter()
-        .map(|(clients, _)| clients.trim_start_matches("http://"))
+        .map(|member| member.clients.trim_start_matches("http://"))
         .collect();
     Ok((members, endpoints.join(",")))
 }
 
-/// Waits until the members serve, then runs a load. Returns replies per second, then the p50, p99, p99.9 and maximum
-/// latency in ms.
+/// The results of etcd's load generator.
+struct Figures {
+    /// Replies per second.
+    rate: f64,
+    /// The latency at each quantile of [`ALL`].
+    latencies_ms: [f64; 4],
+}
+
+/// Waits until the members serve, then runs a load.
 fn load(
     trial: &Trial<'_>,
     endpoints: &str,
     operation: &str,
     clients: usize,
     outstanding: usize,
-) -> io::Result<[f64; 5]> {
+) -> io::Result<Figures> {
     let missing = || {
         io::Error::other(format!(
             "{LOAD} is not set; run benches/compare, which builds the load generator for etcd"
@@ -126,18 +143,10 @@ fn load(
     let time = |time: Duration| format!("{}ms", time.as_millis());
     let output = Command::new(program)
         .args(["-endpoints", endpoints, "-operation", operation])
-        .args([
-            "-connections",
-            &clients.to_string(),
-            "-outstanding",
-            &outstanding.to_string(),
-        ])
-        .args([
-            "-warm-up",
-            &time(trial.setup.warm_up / 4),
-            "-time",
-            &time(trial.setup.time),
-        ])
+        .args(["-connections", &clients.to_string()])
+        .args(["-outstanding", &outstanding.to_string()])
+        .args(["-warm-up", &time(trial.setup.warm_up / 4)])
+        .args(["-time", &time(trial.setup.time)])
         .stderr(Stdio::inherit())
         .output()?;
     let text = String::from_utf8_lossy(&output.stdout);
@@ -145,7 +154,13 @@ fn load(
         .split_whitespace()
         .filter_map(|figure| figure.parse().ok())
         .collect();
-    figures
-        .try_into()
-        .map_err(|_| io::Error::other(format!("unexpected output from etcd's load generator: {text:?}")))
+    match figures[..] {
+        [rate, p50, p99, p999, max] => Ok(Figures {
+            rate,
+            latencies_ms: [p50, p99, p999, max],
+        }),
+        _ => Err(io::Error::other(format!(
+            "unexpected output from etcd's load generator: {text:?}"
+        ))),
+    }
 }

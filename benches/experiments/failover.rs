@@ -21,7 +21,7 @@ use load::workload::Pace;
 use support::four_letter;
 
 use crate::server::{LIMIT, Server};
-use crate::trial::Trial;
+use crate::trial::{MAX, Trial, failed_requests, millis};
 
 /// The number of writing sessions.
 const SESSIONS: usize = 6;
@@ -66,23 +66,20 @@ fn measure_all_clients(trial: &mut Trial<'_>) -> io::Result<()> {
         faults: vec![kill],
         ..load
     };
-    let outcome = trial.run(&load, &|| {})?.remove(0);
-    let longest = outcome
-        .sessions
-        .iter()
-        .map(|one| one.gap.longest)
-        .max()
-        .expect("there are sessions");
-    trial.add(
-        "leader killed: longest gap across all sessions, ms",
-        outcome.count.gap.longest.as_secs_f64() * 1e3,
-    );
-    trial.add(
-        "leader killed: longest gap of one session, ms",
-        longest.as_secs_f64() * 1e3,
-    );
-    trial.add_latencies("set while the leader is killed", &outcome, &[("max", 1.0)]);
+    let outcome = trial.run(&load)?.remove(0);
+
+    let overall_ms = millis(outcome.count.gap.longest);
+    let session_ms = millis(longest_session_gap(&outcome));
+    trial.add("leader killed: longest gap across all sessions, ms", overall_ms);
+    trial.add("leader killed: longest gap of one session, ms", session_ms);
+    trial.add_latencies("set while the leader is killed", &outcome, &[MAX]);
     Ok(())
+}
+
+/// Returns the longest time for which any one session had no success.
+fn longest_session_gap(outcome: &MixResult) -> Duration {
+    let gaps = outcome.sessions.iter().map(|session| session.gap.longest);
+    gaps.max().expect("there are sessions")
 }
 
 fn measure_clients_of_survivors(trial: &mut Trial<'_>) -> io::Result<()> {
@@ -90,7 +87,8 @@ fn measure_clients_of_survivors(trial: &mut Trial<'_>) -> io::Result<()> {
     for kill in 0..KILLS {
         let mut leader = members.swap_remove(find(&members, "leader")?);
         // After the first kill, only the restarted member is cold.
-        let warm_up = trial.program.warm_up(trial.setup.warm_up) / if kill == 0 { 1 } else { KILLS };
+        let full_warm_up = trial.program.warm_up(trial.setup.warm_up);
+        let warm_up = if kill == 0 { full_warm_up } else { full_warm_up / KILLS };
         let pace = Pace::Outstanding(1);
         let load = trial.load(&members, "set");
         let load = Load {
@@ -102,21 +100,11 @@ fn measure_clients_of_survivors(trial: &mut Trial<'_>) -> io::Result<()> {
             ..load
         };
         let outcome = run_through_kill(&load, &mut leader, &members)?;
-        let pause = outcome
-            .sessions
-            .iter()
-            .map(|one| one.gap.longest)
-            .max()
-            .expect("there are sessions");
-        let disconnects: u32 = outcome.sessions.iter().map(|one| one.losses).sum();
-        let failed: u64 = outcome
-            .count
-            .tallies
-            .iter()
-            .map(|tally| tally.refused + tally.lost)
-            .sum();
-        let failed = u32::try_from(failed).map_err(io::Error::other)?;
-        trial.add("clients of surviving members: pause, ms", pause.as_secs_f64() * 1e3);
+
+        let pause = longest_session_gap(&outcome);
+        let disconnects: u32 = outcome.sessions.iter().map(|session| session.losses).sum();
+        let failed = u32::try_from(failed_requests(&outcome)).map_err(io::Error::other)?;
+        trial.add("clients of surviving members: pause, ms", millis(pause));
         trial.add("clients of surviving members: disconnects", disconnects.into());
         trial.add("clients of surviving members: failed requests", failed.into());
         leader.restart()?;
@@ -128,18 +116,18 @@ fn measure_clients_of_survivors(trial: &mut Trial<'_>) -> io::Result<()> {
 /// Measures `load` from shortly before the leader is killed until one of the `survivors` leads and every session has
 /// its reply.
 fn run_through_kill(load: &Load, leader: &mut Server, survivors: &[Server]) -> io::Result<MixResult> {
-    let (begun, begins) = channel();
+    let (started_sender, started) = channel();
     thread::scope(|scope| {
         let loading = scope.spawn(move || {
             let outcomes = load.run(&|progress| {
                 if let Progress::Phase(Phase::Measuring(_)) = progress {
-                    begun.send(()).expect("the receiver outlives this thread");
+                    started_sender.send(()).expect("the receiver outlives this thread");
                 }
             });
             outcomes.map_err(|error| io::Error::other(error.to_string()))
         });
         // If the load fails before its measurement, the channel closes. The load's error is reported first.
-        let replaced = begins.recv().map_err(io::Error::other).and_then(|()| {
+        let replaced = started.recv().map_err(io::Error::other).and_then(|()| {
             thread::sleep(MARGIN);
             leader.kill();
             wait_for_leader(survivors)
@@ -148,7 +136,8 @@ fn run_through_kill(load: &Load, leader: &mut Server, survivors: &[Server]) -> i
         let mut outcomes = loading
             .join()
             .expect("the thread returns errors instead of panicking")?;
-        replaced.map(|_| outcomes.remove(0))
+        replaced?;
+        Ok(outcomes.remove(0))
     })
 }
 

@@ -11,36 +11,41 @@ use std::time::Duration;
 use load::plan::Load;
 use load::workload::Pace;
 
-use crate::trial::Trial;
+use super::saturate;
+use crate::trial::{Trial, millis};
 
 /// The outstanding requests per session while the number of sessions grows. More sessions therefore mean more
 /// concurrent requests.
 const WINDOW: Pace = Pace::Outstanding(1);
 /// Values longer than this use fewer znodes, because they would otherwise take gigabytes.
 const LONG: u32 = 10_000;
+const WARM_UP_MIN: Duration = Duration::from_millis(100);
 
 /// Runs one round for one program.
 ///
 /// # Errors
 /// Returns I/O errors and error codes from the server.
 pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
-    let most = trial.setup.million.saturating_mul(10);
-    for sessions in [1, 10, 100, 1_000, 10_000]
-        .into_iter()
-        .filter(|sessions| *sessions <= trial.setup.idle)
-    {
-        grow(trial, "sessions", sessions, |load| Load {
+    let nodes_max = trial.setup.million.saturating_mul(10);
+    for sessions in [1, 10, 100, 1_000, 10_000] {
+        if sessions > trial.setup.idle {
+            break;
+        }
+        let change = |load| Load {
             sessions,
             pace: WINDOW,
             ..load
-        })?;
+        };
+        grow(trial, "sessions", sessions, change)?;
     }
-    for nodes in [1_000, 10_000, 100_000, 1_000_000, 10_000_000]
-        .into_iter()
-        .filter(|nodes| *nodes <= most)
-    {
+
+    for nodes in [1_000, 10_000, 100_000, 1_000_000, 10_000_000] {
+        if nodes > nodes_max {
+            break;
+        }
         grow(trial, "nodes", nodes as usize, |load| Load { nodes, ..load })?;
     }
+
     for len in [10, 100, 1_000, 10_000, 100_000, 1_000_000] {
         let values = len.to_string().parse().expect("a length");
         let nodes = if len > LONG { 100 } else { 1_000 };
@@ -57,39 +62,22 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
 }
 
 /// Measures one size on a newly started server.
-fn grow(trial: &mut Trial<'_>, what: &'static str, size: usize, change: impl FnOnce(Load) -> Load) -> io::Result<()> {
+fn grow(
+    trial: &mut Trial<'_>,
+    quantity: &'static str,
+    size: usize,
+    change: impl FnOnce(Load) -> Load,
+) -> io::Result<()> {
     let servers = trial.start("")?;
+    let mut load = change(trial.load(&servers, "get;set"));
     // There is no need to delete the znodes, because the server is discarded.
-    let load = Load {
-        keep: true,
-        ..change(trial.load(&servers, "get;set"))
-    };
-    for outcome in trial.run(
-        &Load {
-            warm_up: load.warm_up.max(Duration::from_millis(100)),
-            ..load
-        },
-        &|| {},
-    )? {
-        let mix = outcome.mix.to_string();
-        let seconds = outcome.elapsed().as_secs_f64();
-        let p99 = outcome.quantile(0.99).as_secs_f64() * 1e3;
-        trial.add_point(
-            &format!("{mix} by {what}, 1/s"),
-            size,
-            count(outcome.answered()) / seconds,
-        );
-        trial.add_quantile(
-            &format!("{mix} by {what}, p99 ms, {size}"),
-            0.99,
-            p99,
-            outcome.steal_percent,
-        );
+    load.keep = true;
+    load.warm_up = load.warm_up.max(WARM_UP_MIN);
+    for outcome in trial.run(&load)? {
+        let name = format!("{} by {quantity}", outcome.mix);
+        trial.add_point(&format!("{name}, 1/s"), size, saturate::rate(&outcome));
+        let p99_ms = millis(outcome.quantile(0.99));
+        trial.add_quantile(&format!("{name}, p99 ms, {size}"), 0.99, p99_ms, outcome.steal_percent);
     }
     Ok(())
-}
-
-#[expect(clippy::cast_precision_loss, reason = "counts stay far below 2^52")]
-fn count(answers: u64) -> f64 {
-    answers as f64
 }

@@ -11,7 +11,7 @@ use load::workload::Pace;
 use tuning::probe;
 
 use crate::report::mebibytes;
-use crate::trial::Trial;
+use crate::trial::{MAX, P50, P99, Trial, millis};
 
 /// Runs one round for one program.
 ///
@@ -30,33 +30,31 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
         }
     };
     let idle = trial.setup.idle;
-    let alone = trial.run(&load(trial, 0, "get"), &|| {})?;
-    trial.add_latencies("get without idle sessions", &alone[0], &[("p99", 0.99)]);
+    let alone = trial.run(&load(trial, 0, "get"))?;
+    trial.add_latencies("get without idle sessions", &alone[0], &[P99]);
+
     let before = servers[0].resident_bytes()?;
     let after = Cell::new(0);
-    let crowded = trial.run(&load(trial, idle, "get"), &|| {
-        after.set(servers[0].resident_bytes().unwrap_or_default())
+    let crowded = trial.run_observed(&load(trial, idle, "get"), &|| {
+        after.set(servers[0].resident_bytes().unwrap_or_default());
     })?;
-    trial.add_latencies("get beside idle sessions", &crowded[0], &[("p99", 0.99)]);
+    trial.add_latencies("get beside idle sessions", &crowded[0], &[P99]);
     trial.add("RSS before, MiB", mebibytes(before));
     trial.add("RSS with idle sessions, MiB", mebibytes(after.get()));
     let per_session = mebibytes(after.get().saturating_sub(before)) * 1024.0 / count(idle);
     trial.add("RSS per idle session, KiB", per_session);
+
     for watchers in [idle / 10, idle] {
-        let told = trial.run(&load(trial, watchers, "notify"), &|| {})?;
-        trial.add_latencies(
-            &format!("{watchers} watchers, last one notified"),
-            &told[0],
-            &[("p50", 0.5), ("max", 1.0)],
-        );
+        let outcomes = trial.run(&load(trial, watchers, "notify"))?;
+        let name = format!("{watchers} watchers, last one notified");
+        trial.add_latencies(&name, &outcomes[0], &[P50, MAX]);
     }
+
     // Each socket pair needs two descriptors.
     let sockets = idle / 2;
     let floor = probe::fan_out(sockets)?;
-    trial.add(
-        &format!("{sockets} sockets written to by a bare loop: p50 ms"),
-        floor.p50.as_secs_f64() * 1e3,
-    );
+    let row = format!("{sockets} sockets written to by a bare loop: p50 ms");
+    trial.add(&row, millis(floor.p50));
     Ok(())
 }
 

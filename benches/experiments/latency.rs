@@ -12,7 +12,7 @@ use load::workload::{Operation, Pace};
 
 use super::etcd;
 use crate::server::{Program, Server};
-use crate::trial::{ALL, Trial};
+use crate::trial::{ALL, P50, P99, Trial, millis};
 
 /// Sessions that share a load.
 const SESSIONS: usize = 16;
@@ -31,14 +31,11 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
         return etcd::latency(trial);
     }
     let servers = trial.start("")?;
-    let warm_up = trial.load(&servers, "set;get;create;get=3,set=1");
-    trial.run(
-        &Load {
-            time: Duration::from_millis(1),
-            ..warm_up
-        },
-        &|| {},
-    )?;
+    let warm_up = Load {
+        time: Duration::from_millis(1),
+        ..trial.load(&servers, "set;get;create;get=3,set=1")
+    };
+    trial.run(&warm_up)?;
     thread::sleep(REST.min(trial.setup.warm_up));
     let rate = trial.setup.rate;
     let loads = [
@@ -54,7 +51,7 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
             warm_up,
             ..trial.load(&servers, mixes)
         };
-        for outcome in trial.run(&load, &|| {})? {
+        for outcome in trial.run(&load)? {
             trial.add_latencies(&format!("{}, {name}", outcome.mix), &outcome, ALL);
         }
     }
@@ -70,16 +67,12 @@ fn gets_during_sets(trial: &mut Trial<'_>, servers: &[Server]) -> io::Result<()>
         warm_up,
         ..trial.load(servers, "get=9,set=1")
     };
-    let outcome = trial.run(&load, &|| {})?.remove(0);
+    let outcome = trial.run(&load)?.remove(0);
     for (name, operation) in [("get during sets", Operation::Get), ("set during gets", Operation::Set)] {
-        for (label, quantile) in [("p50", 0.5), ("p99", 0.99)] {
+        for (label, quantile) in [P50, P99] {
             let latency = Duration::from_nanos(outcome.of(operation).latencies.value_at_quantile(quantile));
-            trial.add_quantile(
-                &format!("{name}: {label} ms"),
-                quantile,
-                latency.as_secs_f64() * 1e3,
-                outcome.steal_percent,
-            );
+            let row = format!("{name}: {label} ms");
+            trial.add_quantile(&row, quantile, millis(latency), outcome.steal_percent);
         }
     }
     Ok(())

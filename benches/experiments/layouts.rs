@@ -9,7 +9,19 @@ use load::workload::Pace;
 use rustix::thread::{CpuSet, sched_getaffinity};
 
 use super::saturate;
-use crate::trial::Trial;
+use crate::trial::{Trial, micros};
+
+/// At saturation, there is one generator thread for this many CPUs.
+const CPUS_PER_GENERATOR: usize = 3;
+/// A dedicated layout is measured only if the host has this many CPUs for each serving core.
+const CPUS_PER_SERVING_CORE: usize = 4;
+
+/// A configuration to measure.
+struct Layout {
+    name: String,
+    /// The lines to add to zoo.cfg.
+    lines: String,
+}
 
 /// Runs one round for one Ringkeeper program.
 ///
@@ -23,7 +35,9 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     if trial.round % 2 == 1 {
         layouts.reverse();
     }
-    for (name, lines) in layouts {
+
+    let generator_threads = cpus.len().div_ceil(CPUS_PER_GENERATOR);
+    for Layout { name, lines } in layouts {
         let servers = trial.start(&lines)?;
         for mix in ["get", "set"] {
             let load = || Load {
@@ -31,48 +45,52 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
                 keep: true,
                 ..trial.load(&servers, mix)
             };
-            let alone = trial.run(
-                &Load {
-                    sessions: 1,
-                    pace: Pace::Outstanding(1),
-                    ..load()
-                },
-                &|| {},
-            )?;
-            let saturated = trial.run_together(&Vec::from_iter((0..cpus.len().div_ceil(3)).map(|_| load())))?;
+            let one_client = Load {
+                sessions: 1,
+                pace: Pace::Outstanding(1),
+                ..load()
+            };
+            let alone = trial.run(&one_client)?.remove(0);
+            let loads: Vec<Load> = (0..generator_threads).map(|_| load()).collect();
+            let saturated = trial.run_together(&loads)?;
+
             trial.add(
                 &format!("{name}: {mix}, one client, p50 us"),
-                alone[0].quantile(0.5).as_secs_f64() * 1e6,
+                micros(alone.quantile(0.5)),
             );
-            trial.add(
-                &format!("{name}: {mix}, 1/s"),
-                saturated.iter().map(saturate::rate).sum(),
-            );
+            let rate = saturated.iter().map(saturate::rate).sum();
+            trial.add(&format!("{name}: {mix}, 1/s"), rate);
         }
     }
     Ok(())
 }
 
-/// Returns the names and the settings of the layouts that fit on `cpus`.
-fn layouts(cpus: &[usize]) -> Vec<(String, String)> {
+/// Returns the layouts that fit on `cpus`.
+fn layouts(cpus: &[usize]) -> Vec<Layout> {
     let first = cpus[0];
     let last = cpus[cpus.len() - 1];
-    let one = format!("ringkeeper.layout=replica+log+serve={last}");
-    let mut layouts = vec![("one executor, sleeping".to_owned(), format!("{one}\nringkeeper.spin=0"))];
+    let one_executor = format!("ringkeeper.layout=replica+log+serve={last}");
+    let mut layouts = vec![Layout {
+        name: "one executor, sleeping".to_owned(),
+        lines: format!("{one_executor}\nringkeeper.spin=0"),
+    }];
     // By default, only the executors that poll use glommio.
     for (driver, setting) in [("glommio", "auto"), ("uring", "uring")] {
         let mut add = |name: &str, lines| {
-            layouts.push((
-                format!("{name}, {driver}"),
-                format!("{lines}\nringkeeper.runtime={setting}"),
-            ))
+            layouts.push(Layout {
+                name: format!("{name}, {driver}"),
+                lines: format!("{lines}\nringkeeper.runtime={setting}"),
+            });
         };
-        add("one executor, polling", format!("{one}\nringkeeper.spin=100"));
+        add("one executor, polling", format!("{one_executor}\nringkeeper.spin=100"));
         add(
             "two executors",
             format!("ringkeeper.layout=replica+log={last}/serve={first}"),
         );
-        for cores in [1, 2, 4, 8, 16].into_iter().filter(|cores| 4 * cores <= cpus.len()) {
+        for cores in [1, 2, 4, 8, 16] {
+            if cores * CPUS_PER_SERVING_CORE > cpus.len() {
+                break;
+            }
             add(
                 &format!("dedicated, {cores} serving"),
                 format!("ringkeeper.layout=dedicated\nringkeeper.servingCores={cores}"),

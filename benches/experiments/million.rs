@@ -33,9 +33,10 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
         time: Duration::from_millis(1),
         ..trial.load(&servers, "set")
     };
-    trial.run(&fill, &|| {})?;
+    trial.run(&fill)?;
     trial.add("RSS after filling, MiB", mebibytes(servers[0].resident_bytes()?));
     thread::sleep(REST.min(trial.setup.warm_up * 4));
+
     let steady = Load {
         sessions: 16,
         pace: Pace::Random(SETS_PER_SECOND),
@@ -47,24 +48,19 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
         ("set during a snapshot", until_snapshot),
     ] {
         let before = snapshots(&servers)?;
-        let outcome = trial.run(
-            &Load {
-                time,
-                warm_up: trial.setup.warm_up / 10,
-                ..steady.clone()
-            },
-            &|| {},
-        )?;
-        let new = snapshots(&servers)?
-            .iter()
-            .filter(|name| !before.contains(name))
-            .count();
-        trial.add(
-            &format!("{name}: snapshots begun"),
-            f64::from(u32::try_from(new).expect("few")),
-        );
-        trial.add_latencies(name, &outcome[0], ALL);
+        let load = Load {
+            time,
+            warm_up: trial.setup.warm_up / 10,
+            ..steady.clone()
+        };
+        let outcome = trial.run(&load)?.remove(0);
+        let mut begun = snapshots(&servers)?;
+        begun.retain(|snapshot| !before.contains(snapshot));
+        let begun_count = u32::try_from(begun.len()).expect("few");
+        trial.add(&format!("{name}: snapshots begun"), f64::from(begun_count));
+        trial.add_latencies(name, &outcome, ALL);
     }
+
     for server in &mut servers {
         server.stop()?;
     }

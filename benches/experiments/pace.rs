@@ -21,7 +21,7 @@ use super::{counts, failover};
 use crate::Setup;
 use crate::report::Report;
 use crate::server::{Program, Server};
-use crate::trial::Trial;
+use crate::trial::{Trial, micros};
 use results::{COLUMNS, Column, Results, Row, Sample};
 
 /// Sessions that share a rate.
@@ -42,19 +42,26 @@ pub fn run(programs: &[Program], members: usize, setup: &Setup) -> io::Result<Re
     let running = programs
         .map(|program| Running::start(program, members, setup))
         .collect::<io::Result<Vec<_>>>()?;
-    running.iter().try_for_each(Running::warm_up)?;
+    for entrant in &running {
+        entrant.warm_up()?;
+    }
     thread::sleep(REST.min(setup.warm_up));
-    let mut rows: Vec<_> = running.iter().map(|one| Row::new(one.program.clone())).collect();
+    let mut rows: Vec<_> = running
+        .iter()
+        .map(|entrant| Row::new(entrant.program.clone()))
+        .collect();
     for round in 0..setup.rounds as usize {
         eprintln!("Pace, {members} members, round {}", round + 1);
-        for (at, column) in COLUMNS.into_iter().enumerate() {
-            for turn in order(round, running.len()) {
-                rows[turn].samples[at].push(running[turn].measure(column, setup.time)?);
+        for (column_index, column) in COLUMNS.into_iter().enumerate() {
+            for index in order(round, running.len()) {
+                let sample = running[index].measure(column, setup.time)?;
+                rows[index].samples[column_index].push(sample);
             }
         }
     }
-    for (row, one) in rows.iter_mut().zip(&running) {
-        row.system_calls = one.system_calls()?;
+
+    for (row, entrant) in rows.iter_mut().zip(&running) {
+        row.system_calls = entrant.system_calls()?;
     }
     Ok(Results { members, rows })
 }
@@ -90,27 +97,29 @@ impl<'r> Running<'r> {
     fn warm_up(&self) -> io::Result<()> {
         let half = self.program.warm_up(self.setup.warm_up) / 2;
         let each = half / u32::try_from(COLUMNS.len()).expect("a few");
-        let saturated = (self.setup.sessions, Pace::Outstanding(self.setup.outstanding));
+        let saturated = Shape {
+            sessions: self.setup.sessions,
+            pace: Pace::Outstanding(self.setup.outstanding),
+        };
+        let run_at_once = |trial: &Trial<'_>, mut load: Load| {
+            load.warm_up = Duration::ZERO;
+            trial.run(&load)
+        };
+
         eprintln!("warming up {}", self.program.name());
-        for (shape, time) in iter::once((saturated, half)).chain(COLUMNS.map(|column| (shape(column), each))) {
-            self.with_load(shape, time, |trial, load| {
-                trial.run(
-                    &Load {
-                        warm_up: Duration::ZERO,
-                        ..load
-                    },
-                    &|| {},
-                )
-            })?;
+        self.with_load(saturated, half, run_at_once)?;
+        for column in COLUMNS {
+            self.with_load(shape(column), each, run_at_once)?;
         }
         Ok(())
     }
 
     fn measure(&self, column: Column, time: Duration) -> io::Result<Sample> {
         let outcome = self
-            .with_load(shape(column), time, |trial, load| trial.run(&load, &|| {}))?
+            .with_load(shape(column), time, |trial, load| trial.run(&load))?
             .remove(0);
-        let [p50_us, p99_us] = [0.5, 0.99].map(|quantile| outcome.quantile(quantile).as_secs_f64() * 1e6);
+        let p50_us = micros(outcome.quantile(0.5));
+        let p99_us = micros(outcome.quantile(0.99));
         eprintln!(
             "  {:15} {column}: p50 {p50_us:.0} us, p99 {p99_us:.0} us",
             self.program.name()
@@ -132,7 +141,7 @@ impl<'r> Running<'r> {
     /// Calls `run` with a load of sets at the current leader.
     fn with_load<T>(
         &self,
-        (sessions, pace): (usize, Pace),
+        shape: Shape,
         time: Duration,
         run: impl FnOnce(&Trial<'_>, Load) -> io::Result<T>,
     ) -> io::Result<T> {
@@ -142,38 +151,43 @@ impl<'r> Running<'r> {
         } else {
             0
         };
-        let program = self.program;
-        let setup = self.setup;
-        let members = self.servers.len();
         let trial = Trial {
-            program,
-            members,
+            program: self.program,
+            members: self.servers.len(),
             round: 0,
-            setup,
+            setup: self.setup,
             report: &mut Report::default(),
         };
-        let load = trial.load(&self.servers[leader..=leader], "set");
-        // The znodes are kept, because the floor cannot list them.
-        run(
-            &trial,
-            Load {
-                sessions,
-                pace,
-                time,
-                warm_up: time / SETTLE_PART,
-                nodes: NODES,
-                keep: true,
-                ..load
-            },
-        )
+        let load = Load {
+            sessions: shape.sessions,
+            pace: shape.pace,
+            time,
+            warm_up: time / SETTLE_PART,
+            nodes: NODES,
+            // The floor cannot list the znodes in order to delete them.
+            keep: true,
+            ..trial.load(&self.servers[leader..=leader], "set")
+        };
+        run(&trial, load)
     }
 }
 
-/// Returns the number of sessions and the pace of a column's load.
-fn shape(column: Column) -> (usize, Pace) {
+/// How a load sends its sets.
+struct Shape {
+    sessions: usize,
+    pace: Pace,
+}
+
+fn shape(column: Column) -> Shape {
     match column {
-        Column::OneClient => (1, Pace::Outstanding(1)),
-        Column::Rate(rate) => (SESSIONS, Pace::Even(rate.into())),
+        Column::OneClient => Shape {
+            sessions: 1,
+            pace: Pace::Outstanding(1),
+        },
+        Column::Rate(rate) => Shape {
+            sessions: SESSIONS,
+            pace: Pace::Even(rate.into()),
+        },
     }
 }
 

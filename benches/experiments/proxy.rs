@@ -19,7 +19,7 @@ use tuning::probe;
 use crate::process::resident_bytes;
 use crate::report::mebibytes;
 use crate::server::{Program, Server};
-use crate::trial::Trial;
+use crate::trial::{Trial, micros};
 
 /// The mix in which writes follow unanswered reads, which the proxy holds back by default.
 const MIX: &str = "get=3,set=1";
@@ -63,37 +63,39 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     for route in [haproxy, default] {
         idle_memory(trial, &servers, route)?;
     }
-    trial.run(
-        &Load {
-            time: Duration::from_millis(1),
-            ..trial.load(&servers, "get;set")
-        },
-        &|| {},
-    )?;
+
+    let warm_up = Load {
+        time: Duration::from_millis(1),
+        ..trial.load(&servers, "get;set")
+    };
+    trial.run(&warm_up)?;
     for mix in ["get", "set", MIX] {
-        let routes = [direct, haproxy, default]
-            .into_iter()
-            .chain((mix == MIX).then_some(pipelining));
-        for route in in_turn(routes.collect(), trial.round) {
+        let mut routes = vec![direct, haproxy, default];
+        if mix == MIX {
+            routes.push(pipelining);
+        }
+        for route in in_turn(routes, trial.round) {
             throughput(trial, &servers, route, mix)?;
         }
     }
+
     for route in in_turn(vec![direct, haproxy, default], trial.round) {
-        let load = Load {
-            sessions: 1,
-            pace: Pace::Outstanding(1),
-            ..load(trial, &servers, route, "get")
-        };
-        let p50 = trial.run(&load, &|| {})?[0].quantile(0.5);
-        trial.add(
-            &format!("get, one client, {}: p50 us", route.name),
-            p50.as_secs_f64() * 1e6,
-        );
+        latency(trial, &servers, route)?;
     }
-    trial.add(
-        "bare loopback round trip: p50 us",
-        probe::round_trip(Duration::ZERO)?.p50.as_secs_f64() * 1e6,
-    );
+    let round_trip = probe::round_trip(Duration::ZERO)?;
+    trial.add("bare loopback round trip: p50 us", micros(round_trip.p50));
+    Ok(())
+}
+
+/// Measures the median latency of a get for one client.
+fn latency(trial: &mut Trial<'_>, servers: &[Server], route: Route) -> io::Result<()> {
+    let load = Load {
+        sessions: 1,
+        pace: Pace::Outstanding(1),
+        ..load(trial, servers, route, "get")
+    };
+    let p50 = trial.run(&load)?[0].quantile(0.5);
+    trial.add(&format!("get, one client, {}: p50 us", route.name), micros(p50));
     Ok(())
 }
 
@@ -149,7 +151,7 @@ fn idle_memory(trial: &mut Trial<'_>, servers: &[Server], route: Route) -> io::R
             nodes: 1,
             ..load(trial, servers, route, "get")
         };
-        trial.run(&load, &|| resident.set(resident_bytes(process_id)))?;
+        trial.run_observed(&load, &|| resident.set(resident_bytes(process_id)))?;
         resident.into_inner()
     };
     // A proxy needs two descriptors for each client.

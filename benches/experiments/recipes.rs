@@ -25,6 +25,7 @@ use crate::trial::Trial;
 /// The measured recipes, by the names that the Curator and kazoo programs use.
 const RECIPES: [&str; 3] = ["lock", "queue", "topic"];
 const SESSION_MS: i32 = 10_000;
+const JAVA_HEAP_MIB: u32 = 256;
 
 /// Runs one round on one server.
 ///
@@ -33,23 +34,24 @@ const SESSION_MS: i32 = 10_000;
 pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     let servers = trial.start("")?;
     let classes = peers::compile_java("CuratorRecipes.java");
-    let mut java = peers::java(256, Some(&classes));
+    let mut java = peers::java(JAVA_HEAP_MIB, Some(&classes));
     java.arg("CuratorRecipes");
     let mut python = peers::python();
     python.arg(peers::sources().join("kazoo_recipes.py"));
     let mut curator = Peer::start(java, &servers[0])?;
     let mut kazoo = Peer::start(python, &servers[0])?;
-    for used in RECIPES {
+
+    for recipe in RECIPES {
         // The first pass lets the JVM compile its hot code.
         for time in [trial.setup.warm_up, trial.setup.time] {
-            let done = [
-                ("Ringkeeper", ours(&servers[0], used, time)?),
-                ("Curator", curator.rate(used, time)?),
-                ("kazoo", kazoo.rate(used, time)?),
+            let rates = [
+                ("Ringkeeper", our_rate(&servers[0], recipe, time)?),
+                ("Curator", curator.rate(recipe, time)?),
+                ("kazoo", kazoo.rate(recipe, time)?),
             ];
             if time == trial.setup.time {
-                for (library, rate) in done.iter() {
-                    trial.add(&format!("{used}: {library}, 1/s"), *rate);
+                for (library, rate) in rates {
+                    trial.add(&format!("{recipe}: {library}, 1/s"), rate);
                 }
             }
         }
@@ -58,7 +60,7 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
 }
 
 #[expect(clippy::cast_precision_loss, reason = "counts stay far below 2^52")]
-fn ours(server: &Server, used: &str, time: Duration) -> io::Result<f64> {
+fn our_rate(server: &Server, recipe: &str, time: Duration) -> io::Result<f64> {
     let address = server.address();
     let address = Address {
         host: address.ip().to_string().into(),
@@ -66,9 +68,9 @@ fn ours(server: &Server, used: &str, time: Duration) -> io::Result<f64> {
     };
     let client = sockets::client(vec![address], SessionConfig::with_timeout(SESSION_MS));
     let begin = Instant::now();
-    let path = format!("/bench/ours/{used}");
+    let path = format!("/bench/ours/{recipe}");
     let count = sockets::run(&client, async {
-        let count = repeat(&client, used, &path, time).await;
+        let count = repeat(&client, recipe, &path, time).await;
         client.close().await;
         count
     })?;
@@ -76,14 +78,15 @@ fn ours(server: &Server, used: &str, time: Duration) -> io::Result<f64> {
     Ok(count as f64 / begin.elapsed().as_secs_f64())
 }
 
-async fn repeat(client: &Client, used: &str, path: &str, time: Duration) -> Result<u64, ClientError> {
+/// Runs our implementation of a recipe for `time`, and returns the number of iterations.
+async fn repeat(client: &Client, recipe: &str, path: &str, time: Duration) -> Result<u64, ClientError> {
     let begin = Instant::now();
     let mut count = 0;
     let lock = Lock::new(client, path, Mode::Exclusive, "bench");
     let mut queue = Queue::new(client, path, "bench");
     let mut topic = Topic::new(client, path, Retention::default());
     while begin.elapsed() < time {
-        match used {
+        match recipe {
             "lock" => lock.acquire(None).await?.expect("there is no timeout").remove().await,
             "queue" => {
                 queue.push(&[b"item"], PRIORITY).await?;
@@ -112,20 +115,18 @@ impl Peer {
             .map(Peer)
     }
 
-    fn rate(&mut self, used: &str, time: Duration) -> io::Result<f64> {
-        let request = format!("rate /bench/{}/{used} {used} {}\n", self.0.id(), time.as_millis());
-        self.0
-            .stdin
-            .as_mut()
-            .expect("it is a pipe")
-            .write_all(request.as_bytes())?;
+    /// Lets the process run a recipe for `time`, and returns its iterations per second.
+    fn rate(&mut self, recipe: &str, time: Duration) -> io::Result<f64> {
+        let request = format!("rate /bench/{}/{recipe} {recipe} {}\n", self.0.id(), time.as_millis());
+        let stdin = self.0.stdin.as_mut().expect("it is a pipe");
+        stdin.write_all(request.as_bytes())?;
         let mut answer = String::new();
         // The process writes one line per request, so dropping the buffer loses nothing.
         BufReader::new(self.0.stdout.as_mut().expect("it is a pipe")).read_line(&mut answer)?;
         answer
             .trim()
             .parse()
-            .map_err(|_| io::Error::other(format!("{used}: {answer:?} is not a rate")))
+            .map_err(|_| io::Error::other(format!("{recipe}: {answer:?} is not a rate")))
     }
 }
 

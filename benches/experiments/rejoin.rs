@@ -15,14 +15,14 @@ use load::plan::Load;
 use load::workload::Pace;
 
 use super::failover::find;
-use crate::server::LIMIT;
-use crate::trial::Trial;
+use crate::server::{LIMIT, Server};
+use crate::trial::{MAX, P50, P99, Quantile, Trial};
 
 /// The number of sessions that measure latency on the other members.
 const PROBE_SESSIONS: usize = 16;
 /// The fraction of the moderate rate to use. The members share two CPUs with everything else here.
 const RATE_SHARE: f64 = 0.25;
-const QUANTILES: &[(&str, f64)] = &[("p50", 0.5), ("p99", 0.99), ("max", 1.0)];
+const QUANTILES: &[Quantile] = &[P50, P99, MAX];
 
 /// Runs one round for one program.
 ///
@@ -37,51 +37,61 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
         time: Duration::from_millis(1),
         ..trial.load(&members, "set")
     };
-    trial.run(&fill, &|| {})?;
-    let mut away = members.swap_remove(find(&members, "follower")?);
+    trial.run(&fill)?;
+
+    let mut absent = members.swap_remove(find(&members, "follower")?);
     let pace = Pace::Random(trial.setup.rate * RATE_SHARE);
-    let feel = Load {
+    let probe = Load {
         sessions: PROBE_SESSIONS,
         pace,
         warm_up: Duration::ZERO,
         ..trial.load(&members, "set")
     };
-    let quiet = trial.run(&feel, &|| {})?.remove(0);
+    let quiet = trial.run(&probe)?.remove(0);
     trial.add_latencies("others' set, all members up", &quiet, QUANTILES);
+
     for name in ["behind", "wiped"] {
-        away.stop()?;
+        absent.stop()?;
         if name == "wiped" {
-            away.wipe()?;
+            absent.wipe()?;
         } else {
             // Each znode is created and deleted, which makes two transactions.
-            let miss = Load {
+            let missed_writes = Load {
                 nodes: nodes / 2,
                 time: Duration::from_millis(1),
                 ..trial.load(&members, "set")
             };
-            trial.run(&miss, &|| {})?;
+            trial.run(&missed_writes)?;
         }
-        let stop = Arc::new(AtomicBool::new(false));
-        let feel = Load {
-            time: LIMIT,
-            stop: Arc::clone(&stop),
-            ..feel.clone()
-        };
-        let (outcomes, took) = thread::scope(|scope| {
-            let coming = scope.spawn(|| {
-                let took = away.restart();
-                stop.store(true, Ordering::Relaxed);
-                took
-            });
-            (
-                trial.run(&feel, &|| {}),
-                coming.join().expect("the thread returns errors instead of panicking"),
-            )
+        measure_restart(trial, name, &mut absent, &probe)?;
+    }
+    Ok(())
+}
+
+/// Restarts the member `absent`, and runs `probe` on the others until it has caught up.
+fn measure_restart(trial: &mut Trial<'_>, name: &str, absent: &mut Server, probe: &Load) -> io::Result<()> {
+    let stop = Arc::new(AtomicBool::new(false));
+    let probe = Load {
+        time: LIMIT,
+        stop: Arc::clone(&stop),
+        ..probe.clone()
+    };
+    let (outcomes, took) = thread::scope(|scope| {
+        let restarting = scope.spawn(|| {
+            let took = absent.restart();
+            stop.store(true, Ordering::Relaxed);
+            took
         });
-        trial.add(&format!("{name}: time to catch up, s"), took?.as_secs_f64());
-        if let Some(outcome) = outcomes?.first() {
-            trial.add_latencies(&format!("others' set, {name}"), outcome, QUANTILES);
-        }
+        let outcomes = trial.run(&probe);
+        let took = restarting
+            .join()
+            .expect("the thread returns errors instead of panicking");
+        (outcomes, took)
+    });
+
+    trial.add(&format!("{name}: time to catch up, s"), took?.as_secs_f64());
+    if let Some(outcome) = outcomes?.first() {
+        trial.add_latencies(&format!("others' set, {name}"), outcome, QUANTILES);
     }
     Ok(())
 }

@@ -10,7 +10,7 @@ use load::plan::Load;
 
 use super::etcd;
 use crate::server::{Program, Server};
-use crate::trial::Trial;
+use crate::trial::{P99, Trial};
 
 /// Runs one round for one program.
 ///
@@ -48,7 +48,7 @@ pub(super) fn add(trial: &mut Trial<'_>, name: &str, outcome: &MixResult, cpu: D
     let answered = outcome.answered() as f64;
     let elapsed = outcome.elapsed().as_secs_f64();
     trial.add(&format!("{name}: 1/s"), rate(outcome));
-    trial.add_latencies(name, outcome, &[("p99", 0.99)]);
+    trial.add_latencies(name, outcome, &[P99]);
     trial.add(
         &format!("{name}: servers' CPU us each"),
         cpu.as_secs_f64() * 1e6 / answered,

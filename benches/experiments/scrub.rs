@@ -1,5 +1,5 @@
-//! The scrubber's effect on writes: the latency at 2,000 sets per second with the scrubber off, and while it reads without
-//! a pause at its default rate. The two take turns on new servers, and each round reports their ratio.
+//! The scrubber's effect on writes: the latency at 2,000 sets per second with the scrubber off, and while it reads
+//! without a pause at its default rate. The two take turns on new servers, and each round reports their ratio.
 //!
 //! Each server first fills one log segment, which takes the scrubber about a minute to read. At this write rate, a server
 //! with the default pause also reads only closed segments and snapshots.
@@ -17,7 +17,7 @@ use support::client::Session;
 use support::four_letter;
 
 use crate::server::{LIMIT, Server};
-use crate::trial::Trial;
+use crate::trial::{P50, P99, Quantile, Trial};
 
 /// Sets per second.
 const RATE: f64 = 2_000.0;
@@ -25,43 +25,50 @@ const SESSIONS: usize = 16;
 /// This many values of this length exceed a segment of the default size.
 const FILL_COUNT: usize = 70;
 const FILL_LEN: usize = 1_000_000;
-const QUANTILES: &[(&str, f64)] = &[("p50", 0.5), ("p99", 0.99)];
+const QUANTILES: &[Quantile] = &[P50, P99];
+
+/// Whether the measured servers scrub their files.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scrubber {
+    Off,
+    On,
+}
 
 /// Runs one round for one Ringkeeper program.
 ///
 /// # Errors
 /// Returns I/O errors and error codes from the server. Fails if the scrubber never reads.
 pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
-    let (off, on) = if trial.round.is_multiple_of(2) {
-        (measure(trial, false)?, measure(trial, true)?)
+    let off;
+    let on;
+    if trial.round.is_multiple_of(2) {
+        off = measure(trial, Scrubber::Off)?;
+        on = measure(trial, Scrubber::On)?;
     } else {
-        let on = measure(trial, true)?;
-        (measure(trial, false)?, on)
-    };
-    for (label, quantile) in QUANTILES {
-        let ratio = on.quantile(*quantile).div_duration_f64(off.quantile(*quantile));
-        trial.add_quantile(
-            &format!("on / off: {label}"),
-            *quantile,
-            ratio,
-            on.steal_percent.max(off.steal_percent),
-        );
+        on = measure(trial, Scrubber::On)?;
+        off = measure(trial, Scrubber::Off)?;
+    }
+
+    let steal_percent = on.steal_percent.max(off.steal_percent);
+    for &(label, quantile) in QUANTILES {
+        let ratio = on.quantile(quantile).div_duration_f64(off.quantile(quantile));
+        trial.add_quantile(&format!("on / off: {label}"), quantile, ratio, steal_percent);
     }
     Ok(())
 }
 
 /// Measures new servers, and reports how fast the slowest of their scrubbers read during the measurement.
-fn measure(trial: &mut Trial<'_>, is_on: bool) -> io::Result<MixResult> {
-    let (name, pause_ms) = if is_on { ("scrubber on", 1) } else { ("scrubber off", 0) };
+fn measure(trial: &mut Trial<'_>, scrubber: Scrubber) -> io::Result<MixResult> {
+    let (name, pause_ms) = match scrubber {
+        Scrubber::On => ("scrubber on", 1),
+        Scrubber::Off => ("scrubber off", 0),
+    };
     let servers = trial.start(&format!("ringkeeper.scrub.pauseMs={pause_ms}\n"))?;
     fill_segment(&servers[0])?;
-    let deadline = Instant::now() + LIMIT;
-    while is_on && bytes_read(&servers)?.contains(&0.0) {
-        if Instant::now() > deadline {
-            return Err(io::Error::other("the scrubber does not read"));
-        }
-        std::thread::sleep(Duration::from_millis(10));
+    if scrubber == Scrubber::On {
+        wait_until_scrubbing(&servers)?;
     }
+
     let load = Load {
         sessions: SESSIONS,
         pace: Pace::Random(RATE),
@@ -70,22 +77,31 @@ fn measure(trial: &mut Trial<'_>, is_on: bool) -> io::Result<MixResult> {
     };
     // The last phase is the measurement, because the znodes are kept.
     let before = RefCell::new((Instant::now(), Ok(Vec::new())));
-    let outcome = trial
-        .run(&load, &|| _ = before.replace((Instant::now(), bytes_read(&servers))))?
-        .remove(0);
+    let on_phase = || *before.borrow_mut() = (Instant::now(), bytes_read(&servers));
+    let outcome = trial.run_observed(&load, &on_phase)?.remove(0);
+
     let after = bytes_read(&servers)?;
     let (began, before) = before.into_inner();
-    let least = after
-        .iter()
-        .zip(before?)
-        .map(|(after, before)| after - before)
-        .fold(f64::INFINITY, f64::min);
+    let growths = after.iter().zip(before?).map(|(after, before)| after - before);
+    let least_kib = growths.fold(f64::INFINITY, f64::min) / 1024.0;
     trial.add_latencies(name, &outcome, QUANTILES);
     trial.add(
         &format!("{name}: KiB/s read"),
-        least / 1024.0 / began.elapsed().as_secs_f64(),
+        least_kib / began.elapsed().as_secs_f64(),
     );
     Ok(outcome)
+}
+
+/// Waits until the scrubber of every server has read something.
+fn wait_until_scrubbing(servers: &[Server]) -> io::Result<()> {
+    let deadline = Instant::now() + LIMIT;
+    while bytes_read(servers)?.contains(&0.0) {
+        if Instant::now() > deadline {
+            return Err(io::Error::other("the scrubber does not read"));
+        }
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    Ok(())
 }
 
 fn fill_segment(server: &Server) -> io::Result<()> {
@@ -93,9 +109,9 @@ fn fill_segment(server: &Server) -> io::Result<()> {
     let value = vec![7; FILL_LEN];
     let refused = |code| io::Error::other(format!("cannot fill a log segment: error {code:?}"));
     session.create("/fill", b"", 0).map_err(refused)?;
-    (0..FILL_COUNT)
-        .try_for_each(|_| session.set("/fill", &value, -1).map(drop))
-        .map_err(refused)?;
+    for _ in 0..FILL_COUNT {
+        session.set("/fill", &value, -1).map_err(refused)?;
+    }
     session.close();
     Ok(())
 }

@@ -8,7 +8,7 @@ use std::io;
 use support::four_letter;
 
 use crate::server::Server;
-use crate::trial::Trial;
+use crate::trial::{P99, Trial};
 
 /// The `mntr` counters and their row names. ZooKeeper does not have the second counter.
 const COUNTS: [(&str, &str); 2] = [
@@ -23,9 +23,9 @@ const COUNTS: [(&str, &str); 2] = [
 pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
     let members = trial.start("")?;
     let before = COUNTS.map(|(counter, _)| sum(&members, counter));
-    let outcome = trial.run(&trial.load(&members, "get=3,set=1"), &|| {})?.remove(0);
+    let outcome = trial.run(&trial.load(&members, "get=3,set=1"))?.remove(0);
     trial.add("seconds", outcome.elapsed().as_secs_f64());
-    trial.add_latencies("get=3,set=1", &outcome, &[("p99", 0.99)]);
+    trial.add_latencies("get=3,set=1", &outcome, &[P99]);
     for ((counter, name), before) in COUNTS.into_iter().zip(before) {
         if let (Some(before), Some(after)) = (before?, sum(&members, counter)?) {
             trial.add(name, after - before);

@@ -16,7 +16,7 @@ use load::plan::Load;
 use load::workload::Pace;
 
 use crate::server::LIMIT;
-use crate::trial::Trial;
+use crate::trial::{MAX, P99, Trial};
 
 /// Gets per second.
 const RATE: f64 = 1_000.0;
@@ -36,34 +36,25 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
         pace: Pace::Even(RATE),
         ..load(trial, "get")
     };
-    let quiet = trial.run(&getting, &|| {})?.remove(0);
-    trial.add_latencies("get without other load", &quiet, &[("p99", 0.99), ("max", 1.0)]);
-    let million = trial.setup.million;
-    let disturbances = [
-        (
-            "listing",
-            Load {
-                pace: Pace::Outstanding(1),
-                nodes: million,
-                ..load(trial, "children")
-            },
-        ),
-        (
-            "watchers",
-            Load {
-                pace: Pace::Outstanding(1),
-                idle: trial.setup.idle,
-                ..load(trial, "notify")
-            },
-        ),
-    ];
-    for (name, disturbance) in disturbances {
+    let quiet = trial.run(&getting)?.remove(0);
+    trial.add_latencies("get without other load", &quiet, &[P99, MAX]);
+
+    let listing = Load {
+        nodes: trial.setup.million,
+        ..load(trial, "children")
+    };
+    let notifying = Load {
+        idle: trial.setup.idle,
+        ..load(trial, "notify")
+    };
+    for (name, disturbance) in [("listing", listing), ("watchers", notifying)] {
         let disturbance = Load {
+            pace: Pace::Outstanding(1),
             keep: true,
             ..disturbance
         };
         let outcome = get_beside(trial, &getting, &disturbance)?;
-        trial.add_latencies(&format!("get beside {name}"), &outcome, &[("p99", 0.99), ("max", 1.0)]);
+        trial.add_latencies(&format!("get beside {name}"), &outcome, &[P99, MAX]);
     }
     Ok(())
 }
@@ -77,26 +68,27 @@ fn get_beside(trial: &Trial<'_>, getting: &Load, disturbance: &Load) -> io::Resu
         stop: Arc::clone(&stop),
         ..getting.clone()
     };
-    let (begun, begins) = channel();
+    let (started_sender, started) = channel();
     thread::scope(|scope| {
         let disturbing = scope.spawn(move || {
-            let ended = disturbance.run(&|progress| {
+            let result = disturbance.run(&|progress| {
                 if let Progress::Phase(Phase::Measuring(_)) = progress {
                     // If the receiver is gone, its thread has already failed.
-                    let _ = begun.send(());
+                    let _ = started_sender.send(());
                 }
             });
             stop.store(true, Ordering::Relaxed);
-            ended
+            result
         });
         // An error means that the disturbance never started. That is reported below.
-        let _ = begins.recv();
-        let got = trial.run(&getting, &|| {});
+        let _ = started.recv();
+        let outcomes = trial.run(&getting);
         disturbing
             .join()
             .expect("the thread returns errors instead of panicking")
             .map_err(|error| io::Error::other(error.to_string()))?;
-        got?.pop()
+        outcomes?
+            .pop()
             .ok_or_else(|| io::Error::other("the disturbance ended before any get was measured"))
     })
 }

@@ -18,8 +18,10 @@ use support::server::free_address;
 use tls::settings::{ClientAuth, StoreContents, TlsRules, client, identities};
 use tls::store;
 
+use super::saturate;
 use crate::report::mebibytes;
-use crate::trial::Trial;
+use crate::server::Server;
+use crate::trial::{P50, Trial};
 
 /// The timeout for 10,000 handshakes.
 const HANDSHAKES_TIMEOUT: Duration = Duration::from_secs(300);
@@ -40,6 +42,23 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
         "serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory\nsecureClientPort={port}\n{}",
         stores.collect::<String>()
     );
+
+    let mut servers = trial.start(&lines)?;
+    let mut address = servers[0].address();
+    address.set_port(port);
+    let secure = via_tls(&authority, address)?;
+    measure_requests(trial, &servers, &secure)?;
+    servers[0].stop()?;
+    measure_idle_sessions(trial, &mut servers, "plain", None)?;
+    measure_idle_sessions(trial, &mut servers, "TLS", Some(&secure))
+}
+
+/// Changes the port to which a load connects.
+type Redirect<'r> = &'r dyn Fn(Load) -> Load;
+
+/// Returns a function that sends a load to the TLS port at `address`. Its sessions trust `authority`, and present a
+/// certificate from it.
+fn via_tls(authority: &Authority, address: SocketAddr) -> io::Result<impl Fn(Load) -> Load + use<>> {
     let read = |name: &str| store::open(&fs::read(authority.path(name))?, "").map_err(io::Error::other);
     let contents = StoreContents {
         identities: identities(read("client.pem")?).map_err(io::Error::other)?,
@@ -50,81 +69,92 @@ pub fn run(trial: &mut Trial<'_>) -> io::Result<()> {
         ciphers: Vec::new(),
         client_auth: ClientAuth::None,
     };
-    let settings = Arc::new(client(&contents, &rules, false).map_err(io::Error::other)?);
-
-    let mut servers = trial.start(&lines)?;
-    let mut secure = servers[0].address();
-    secure.set_port(port);
-    let by_tls = |load: Load| Load {
-        servers: vec![secure],
+    let checks_names = false;
+    let settings = client(&contents, &rules, checks_names).map_err(io::Error::other)?;
+    let settings = Arc::new(settings);
+    Ok(move |load| Load {
+        servers: vec![address],
         tls: Some(Arc::clone(&settings)),
         ..load
-    };
+    })
+}
+
+/// Measures gets and sets on both ports, at saturation and for one client.
+fn measure_requests(trial: &mut Trial<'_>, servers: &[Server], secure: Redirect<'_>) -> io::Result<()> {
+    let window = Pace::Outstanding(trial.setup.outstanding);
     for (name, sessions, pace) in [
-        (
-            "saturated",
-            trial.setup.sessions,
-            Pace::Outstanding(trial.setup.outstanding),
-        ),
+        ("saturated", trial.setup.sessions, window),
         ("one client", 1, Pace::Outstanding(1)),
     ] {
         let plain = Load {
             sessions,
             pace,
-            ..trial.load(&servers, "get;set")
+            ..trial.load(servers, "get;set")
         };
-        for (port, load) in [("plain", plain.clone()), ("TLS", by_tls(plain))] {
-            for outcome in trial.run(&load, &|| {})? {
-                #[expect(clippy::cast_precision_loss, reason = "counts stay far below 2^52")]
-                let answered = outcome.answered() as f64;
+        for (port, load) in [("plain", plain.clone()), ("TLS", secure(plain))] {
+            for outcome in trial.run(&load)? {
                 let name = format!("{}, {name}, {port}", outcome.mix);
-                trial.add(&format!("{name}: 1/s"), answered / outcome.elapsed().as_secs_f64());
-                trial.add_latencies(&name, &outcome, &[("p50", 0.5)]);
+                trial.add(&format!("{name}: 1/s"), saturate::rate(&outcome));
+                trial.add_latencies(&name, &outcome, &[P50]);
             }
         }
     }
-    servers[0].stop()?;
-    for port in ["plain", "TLS"] {
-        servers[0].restart()?;
-        let idle = trial.setup.idle;
-        let load = Load {
-            sessions: 1,
-            idle,
-            pace: Pace::Random(10.0),
-            time: HANDSHAKES_TIMEOUT,
-            ..trial.load(&servers, "get")
-        };
-        let load = if port == "TLS" { by_tls(load) } else { load };
-        let stop = Arc::clone(&load.stop);
-        let address = servers[0].address();
-        let before = servers[0].resident_bytes()?;
-        let measures = Arc::new(AtomicBool::new(false));
-        let measuring = Arc::clone(&measures);
-        let generator = thread::spawn(move || {
-            let ended = load.run(&|progress| {
-                if let Progress::Phase(Phase::Measuring(_)) = progress {
-                    measuring.store(true, Relaxed);
-                }
-            });
-            ended.map(drop).map_err(|error| error.to_string())
-        });
-        let have_left = || generator.is_finished();
-        wait(&|| measures.load(Relaxed), &have_left)?;
-        let held = mebibytes(servers[0].resident_bytes()?.saturating_sub(before)) * 1024.0;
-        servers[0].stop()?;
-        servers[0].restart()?;
-        let took = wait(&|| sessions(address) >= idle, &have_left)?;
-        stop.store(true, Relaxed);
-        generator.join().expect("it does not panic").map_err(io::Error::other)?;
-        #[expect(clippy::cast_precision_loss, reason = "sessions are thousands")]
-        trial.add(&format!("RSS per idle session, {port}: KiB"), held / idle as f64);
-        trial.add(
-            &format!("{idle} sessions back after a restart, {port}: s"),
-            took.as_secs_f64(),
-        );
-        servers[0].stop()?;
-    }
     Ok(())
+}
+
+/// Measures the memory of idle sessions, and how long they take to return after a restart. The server is stopped before
+/// and afterwards. Without `secure`, the sessions use the plain port.
+fn measure_idle_sessions(
+    trial: &mut Trial<'_>,
+    servers: &mut [Server],
+    port: &str,
+    secure: Option<Redirect<'_>>,
+) -> io::Result<()> {
+    let idle = trial.setup.idle;
+    let mut load = Load {
+        sessions: 1,
+        idle,
+        pace: Pace::Random(10.0),
+        time: HANDSHAKES_TIMEOUT,
+        ..trial.load(servers, "get")
+    };
+    if let Some(secure) = secure {
+        load = secure(load);
+    }
+    let stop = Arc::clone(&load.stop);
+    let server = &mut servers[0];
+    server.restart()?;
+    let before = server.resident_bytes()?;
+
+    let is_measuring = Arc::new(AtomicBool::new(false));
+    let generator = spawn_generator(load, Arc::clone(&is_measuring));
+    let has_ended = || generator.is_finished();
+    wait(&|| is_measuring.load(Relaxed), &has_ended)?;
+    let held_kib = mebibytes(server.resident_bytes()?.saturating_sub(before)) * 1024.0;
+
+    server.stop()?;
+    server.restart()?;
+    let took = wait(&|| sessions(server.address()) >= idle, &has_ended)?;
+    stop.store(true, Relaxed);
+    generator.join().expect("it does not panic")?;
+
+    #[expect(clippy::cast_precision_loss, reason = "sessions are thousands")]
+    trial.add(&format!("RSS per idle session, {port}: KiB"), held_kib / idle as f64);
+    let row = format!("{idle} sessions back after a restart, {port}: s");
+    trial.add(&row, took.as_secs_f64());
+    server.stop()
+}
+
+/// Runs `load` on a new thread, and sets `is_measuring` when its measurement starts.
+fn spawn_generator(load: Load, is_measuring: Arc<AtomicBool>) -> thread::JoinHandle<io::Result<()>> {
+    thread::spawn(move || {
+        let result = load.run(&|progress| {
+            if let Progress::Phase(Phase::Measuring(_)) = progress {
+                is_measuring.store(true, Relaxed);
+            }
+        });
+        result.map(drop).map_err(|error| io::Error::other(error.to_string()))
+    })
 }
 
 /// Returns the number of clients that have a session.
@@ -139,9 +169,9 @@ fn sessions(address: SocketAddr) -> usize {
 
 /// Waits until the condition holds and returns the time taken. Fails if the generator stops or the timeout expires
 /// first.
-fn wait(is_so: &dyn Fn() -> bool, has_given_up: &dyn Fn() -> bool) -> io::Result<Duration> {
+fn wait(condition: &dyn Fn() -> bool, has_given_up: &dyn Fn() -> bool) -> io::Result<Duration> {
     let begun = Instant::now();
-    while !is_so() {
+    while !condition() {
         if has_given_up() || begun.elapsed() > HANDSHAKES_TIMEOUT {
             return Err(io::Error::other("not all idle sessions connected"));
         }

@@ -35,16 +35,12 @@ fn start_follower(log: Log) -> TcpStream {
 fn start_leader(log: Log, followers: Vec<TcpStream>) -> TcpStream {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let mut client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-    thread::spawn(move || {
-        serve(
-            &listener,
-            Leader {
-                log,
-                followers,
-                forwarded: 0,
-            },
-        )
-    });
+    let leader = Leader {
+        log,
+        followers,
+        forwarded: 0,
+    };
+    thread::spawn(move || serve(&listener, leader));
     let request = encode(&ConnectRequest {
         protocol_version: 0,
         last_zxid_seen: 0,
@@ -53,22 +49,20 @@ fn start_leader(log: Log, followers: Vec<TcpStream>) -> TcpStream {
         password: Some(&[0; PASSWORD_LEN]),
         read_only: Some(false),
     });
-    client
-        .write_all(&[&u32::try_from(request.len()).unwrap().to_be_bytes(), &request[..]].concat())
-        .unwrap();
+    let len = u32::try_from(request.len()).unwrap().to_be_bytes();
+    client.write_all(&[&len, &request[..]].concat()).unwrap();
     read_frame(&mut client).unwrap();
     client
 }
 
+/// Returns the frame of a setData request.
 fn set(xid: i32) -> Vec<u8> {
-    framed(
-        xid,
-        &Request::SetData(SetDataRequest {
-            path: Some("/a".into()),
-            data: Some(b"value"),
-            version: -1,
-        }),
-    )
+    let request = SetDataRequest {
+        path: Some("/a".into()),
+        data: Some(b"value"),
+        version: -1,
+    };
+    framed(xid, &Request::SetData(request))
 }
 
 fn read_frame(stream: &mut TcpStream) -> Option<Vec<u8>> {
@@ -152,9 +146,8 @@ fn a_request_that_arrives_in_two_parts_is_logged_whole() {
 #[test]
 fn a_request_larger_than_the_receive_buffer_closes_the_connection() {
     let mut client = start_leader(working_log(), Vec::new());
-    client
-        .write_all(&u32::try_from(RECEIVE_LEN - HEADER_LEN + 1).unwrap().to_be_bytes())
-        .unwrap();
+    let too_long = u32::try_from(RECEIVE_LEN - HEADER_LEN + 1).unwrap();
+    client.write_all(&too_long.to_be_bytes()).unwrap();
     assert_eq!(next_reply(&mut client), None);
 }
 
@@ -165,5 +158,6 @@ fn a_full_log_wraps_around_and_does_not_grow() {
         ..Log::create(&env::temp_dir()).unwrap()
     };
     log.append_and_sync(b"ab").unwrap();
-    assert_eq!((log.offset, log.file.metadata().unwrap().len()), (2, LOG_LEN));
+    assert_eq!(log.offset, 2);
+    assert_eq!(log.file.metadata().unwrap().len(), LOG_LEN);
 }

@@ -26,9 +26,10 @@ const AXIS_Y: f64 = 162.0;
 pub fn svg(results: &[Results]) -> Option<String> {
     let sizes: Vec<_> = results
         .iter()
-        .filter_map(|one| Some((one.members, one.headline()?)))
+        .filter_map(|result| Some((result.members, result.headline()?)))
         .collect();
-    let program = sizes.first()?.1.0.program.name();
+    let (_, (ringkeeper, _)) = sizes.first()?;
+    let program = ringkeeper.program.name();
     let height = HEADER_HEIGHT + sizes.len() * PANEL_HEIGHT + FOOTER_HEIGHT;
     let [ours, theirs] = COLOURS;
     let footer_y = height - 8;
@@ -40,7 +41,7 @@ pub fn svg(results: &[Results]) -> Option<String> {
 <text x="10" y="22" font-size="17" font-weight="bold">Write latency by load (lower is better)</text>
 <rect x="590" y="10" width="14" height="14" fill="{ours}"/><text x="610" y="22">Ringkeeper</text>
 <rect x="712" y="10" width="14" height="14" fill="{theirs}"/><text x="732" y="22">ZooKeeper 3.9.5</text>
-<text x="10" y="{footer_y}" font-size="13">Every write is synced. All servers and clients share one machine.</text>
+<text x="10" y="{footer_y}" font-size="13">Every write is synced. All servers and clients share result machine.</text>
 "#
     );
     for (at, (members, rows)) in sizes.into_iter().enumerate() {
@@ -58,19 +59,18 @@ pub fn svg(results: &[Results]) -> Option<String> {
     Some(svg + "</svg>\n")
 }
 
+/// Draws one bar chart, with a bar for each of `rows` at each load.
 fn panel(title: &str, rows: [&Row; 2], quantile: Quantile) -> String {
     let pair = |column| rows.map(|row| row.latency_us(column, quantile) / 1e3);
     let highest_ms = (0..COLUMNS.len()).flat_map(pair).fold(0.0, f64::max);
     let mut svg = format!("<text y=\"16\" font-weight=\"bold\">{title}</text>\n");
-    for (at, column) in COLUMNS.iter().enumerate() {
-        let middle = at * GROUP_WIDTH + GROUP_WIDTH / 2;
+    for (index, column) in COLUMNS.iter().enumerate() {
+        let middle = index * GROUP_WIDTH + GROUP_WIDTH / 2;
         let y = AXIS_Y + 19.0;
-        for ((ms, x), colour) in pair(at)
-            .into_iter()
-            .zip([middle - BAR_WIDTH - 1, middle + 1])
-            .zip(COLOURS)
-        {
-            svg += &bar(x, ms / highest_ms * BAR_HEIGHT_MAX, ms, colour);
+        let bar_xs = [middle - BAR_WIDTH - 1, middle + 1];
+        for (side, ms) in pair(index).into_iter().enumerate() {
+            let height = ms / highest_ms * BAR_HEIGHT_MAX;
+            svg += &bar(bar_xs[side], height, ms, COLOURS[side]);
         }
         svg += &format!("<text x=\"{middle}\" y=\"{y}\" text-anchor=\"middle\">{column}</text>\n");
     }
@@ -81,12 +81,17 @@ fn panel(title: &str, rows: [&Row; 2], quantile: Quantile) -> String {
     )
 }
 
+/// Draws a bar with its latency above it.
 fn bar(x: usize, height: f64, ms: f64, colour: &str) -> String {
     let top = AXIS_Y - height;
     let label_x = x + BAR_WIDTH / 2;
     let label_y = AXIS_Y - height - 5.0;
     // Three digits fit above a bar.
-    let decimals = usize::from(ms < 10.0) + usize::from(ms < 100.0);
+    let decimals = match ms {
+        ..10.0 => 2,
+        10.0..100.0 => 1,
+        _ => 0,
+    };
     format!(
         r#"<rect x="{x}" y="{top:.1}" width="{BAR_WIDTH}" height="{height:.1}" fill="{colour}"/>
 <text x="{label_x}" y="{label_y:.1}" text-anchor="middle" font-size="12" fill="{colour}">{ms:.decimals$}</text>
@@ -105,19 +110,12 @@ mod tests {
         let bars = |height: &str, colour: &str| svg.matches(&format!(r#"height="{height}" fill="{colour}""#)).count();
         let [ours, theirs] = COLOURS;
         // p50 is 0.48 ms against 0.96 ms, and once against 1.92 ms. p99 is 0.96 ms against 9.6 ms.
-        assert_eq!(
-            [
-                bars("30.0", ours),
-                bars("60.0", theirs),
-                bars("12.0", ours),
-                bars("120.0", theirs)
-            ],
-            [5, 4, 5, 6]
-        );
-        assert!(
-            svg.contains(">Three members: median, ms<") && svg.contains(">1.92<"),
-            "{svg}"
-        );
+        assert_eq!(bars("30.0", ours), 5);
+        assert_eq!(bars("60.0", theirs), 4);
+        assert_eq!(bars("12.0", ours), 5);
+        assert_eq!(bars("120.0", theirs), 6);
+        assert!(svg.contains(">Three members: median, ms<"), "{svg}");
+        assert!(svg.contains(">1.92<"), "{svg}");
     }
 
     #[test]

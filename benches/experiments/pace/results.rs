@@ -137,72 +137,84 @@ impl Results {
                 Program::Ringkeeper(_) | Program::Driver(..) | Program::Strategy(..)
             )
         };
-        self.rows.iter().find(is_ours).zip(self.zookeeper())
+        let ours = self.rows.iter().find(is_ours)?;
+        Some((ours, self.zookeeper()?))
     }
 
     fn zookeeper(&self) -> Option<&Row> {
         self.rows.iter().find(|row| row.program == Program::ZooKeeper395)
     }
+
+    fn floor(&self) -> &Row {
+        &self.rows[0]
+    }
+
+    /// Writes the table of median latencies and system calls.
+    fn write_p50(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        header(f, "p50, µs (multiple of the floor)", Some("System calls per write"))?;
+        for row in &self.rows {
+            let calls = row.system_calls.map_or("-".to_owned(), |calls| format!("{calls:.1}"));
+            let cell = |column| row.cell(Some(self.floor()), column, P50);
+            line(f, &row.label(), cell, Some(&calls))?;
+        }
+        Ok(())
+    }
+
+    /// Writes the table of p99 latencies, each with its steal time.
+    fn write_p99(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let zookeeper = self.zookeeper();
+        let title = match zookeeper {
+            Some(_) => "p99, µs (multiple of ZooKeeper's)",
+            None => "p99, µs",
+        };
+        header(f, title, None)?;
+        for row in &self.rows {
+            let cell = |column| {
+                let steals = row.kept(column, |sample| sample.steal_percent);
+                let note = steal_note(&steals, row.samples[column].len());
+                format!("{} {note}", row.cell(zookeeper, column, P99))
+            };
+            line(f, &row.label(), cell, None)?;
+        }
+        Ok(())
+    }
+
+    /// Writes the table that shows how much the ratio to the floor varies between rounds.
+    fn write_variation(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        header(f, "p50 / floor, middle half of the rounds", None)?;
+        for row in &self.rows[1..] {
+            let cell = |column| middle_half(&row.ratios(self.floor(), column, P50));
+            line(f, &row.label(), cell, None)?;
+        }
+        Ok(())
+    }
 }
 
 impl Display for Results {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let floor = &self.rows[0];
-        let zookeeper = self.zookeeper();
-        header(f, "p50, µs (multiple of the floor)", Some("System calls per write"))?;
-        for row in &self.rows {
-            let calls = row.system_calls.map_or("-".to_owned(), |calls| format!("{calls:.1}"));
-            line(
-                f,
-                &row.label(),
-                |column| row.cell(Some(floor), column, P50),
-                Some(&calls),
-            )?;
-        }
+        self.write_p50(f)?;
         writeln!(f)?;
-        header(
-            f,
-            if zookeeper.is_some() {
-                "p99, µs (multiple of ZooKeeper's)"
-            } else {
-                "p99, µs"
-            },
-            None,
-        )?;
-        for row in &self.rows {
-            let steal = |column| steal_note(&row.kept(column, |it| it.steal_percent), row.samples[column].len());
-            line(
-                f,
-                &row.label(),
-                |column| format!("{} {}", row.cell(zookeeper, column, P99), steal(column)),
-                None,
-            )?;
-        }
+        self.write_p99(f)?;
         if let Some((ours, zookeeper)) = self.headline() {
-            let [p50, p99] = [P50, P99].map(|quantile| {
-                let ratios: Vec<_> = (0..COLUMNS.len())
-                    .map(|column| ours.ratio(zookeeper, column, quantile))
-                    .collect();
-                let Spread { min, max, .. } = Spread::of(&ratios);
-                format!("{min:.2} to {max:.2}")
-            });
+            let label = ours.label();
+            let p50 = ratio_range(ours, zookeeper, P50);
+            let p99 = ratio_range(ours, zookeeper, P99);
             writeln!(
                 f,
-                "\n{}: over these loads, p50 is {p50} of ZooKeeper's, and p99 is {p99}.",
-                ours.label()
+                "\n{label}: over these loads, p50 is {p50} of ZooKeeper's, and p99 is {p99}."
             )?;
         }
         writeln!(f)?;
-        header(f, "p50 / floor, middle half of the rounds", None)?;
-        self.rows[1..].iter().try_for_each(|row| {
-            line(
-                f,
-                &row.label(),
-                |column| middle_half(&row.ratios(floor, column, P50)),
-                None,
-            )
-        })
+        self.write_variation(f)
     }
+}
+
+/// Formats the lowest and the highest ratio of `row` to `base` over all loads.
+fn ratio_range(row: &Row, base: &Row, quantile: Quantile) -> String {
+    let columns = 0..COLUMNS.len();
+    let ratios: Vec<_> = columns.map(|column| row.ratio(base, column, quantile)).collect();
+    let Spread { min, max, .. } = Spread::of(&ratios);
+    format!("{min:.2} to {max:.2}")
 }
 
 /// Formats the range that remains of sorted values without their lowest and highest quarter.
@@ -213,11 +225,16 @@ fn middle_half(sorted: &[f64]) -> String {
 
 fn header(f: &mut fmt::Formatter<'_>, title: &str, last: Option<&str>) -> fmt::Result {
     line(f, title, |column| COLUMNS[column].to_string(), last)?;
-    writeln!(f, "|---|{}", "---|".repeat(COLUMNS.len() + usize::from(last.is_some())))
+    let last_rule = if last.is_some() { "---|" } else { "" };
+    writeln!(f, "|---|{}{last_rule}", "---|".repeat(COLUMNS.len()))
 }
 
+/// Writes one row of a table: `first`, a cell for each load, and `last` if there is one.
 fn line(f: &mut fmt::Formatter<'_>, first: &str, cell: impl Fn(usize) -> String, last: Option<&str>) -> fmt::Result {
-    let cells: Vec<_> = (0..COLUMNS.len()).map(cell).chain(last.map(str::to_owned)).collect();
+    let mut cells: Vec<_> = (0..COLUMNS.len()).map(cell).collect();
+    if let Some(last) = last {
+        cells.push(last.to_owned());
+    }
     writeln!(f, "| {first} | {} |", cells.join(" | "))
 }
 
@@ -251,7 +268,7 @@ pub(super) mod tests {
             ),
             row(Program::ZooKeeper395, [220.0, 1_200.0, 960.0], 10.0, None),
         ];
-        for sample in rows[2].samples[4].iter_mut() {
+        for sample in &mut rows[2].samples[4] {
             sample.p50_us *= 2.0;
         }
         Results { members: 3, rows }
