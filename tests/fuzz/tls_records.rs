@@ -36,6 +36,11 @@ const OVERWRITE: u8 = 10;
 /// Action: connect again, which resumes the session if it can.
 const RECONNECT: u8 = 12;
 
+/// The bits of a step's first byte that select the action.
+const ACTION_MASK: u8 = 0b1110;
+/// The length of the shortest records that rustls writes.
+const FRAGMENT_LEN_MIN: usize = 32;
+
 const CLIENT: u8 = 0;
 const SERVER: u8 = 1;
 const ROUND_TRIP: [u8; 4] = [CLIENT | RECEIVE_ALL, 0, SERVER | RECEIVE_ALL, 0];
@@ -66,50 +71,53 @@ pub fn seeds() -> Vec<Vec<u8>> {
         for side in [CLIENT, SERVER] {
             let rest = [side | RECEIVE_ALL, 0, side | WRITE, 9, side | CLOSE, 0, RECONNECT, 0];
             for flights in 0..4 {
-                let [before, after] = [flights, 3].map(|count| ROUND_TRIP.repeat(count));
-                seeds
-                    .extend(records.map(|record| [&[options], &*before, &forge(side, record), &rest, &after].concat()));
+                let before = ROUND_TRIP.repeat(flights);
+                let after = ROUND_TRIP.repeat(3);
+                for record in records {
+                    seeds.push([&[options], &*before, &forge(side, record), &rest, &after].concat());
+                }
             }
         }
     }
     seeds
 }
 
+/// Returns the step that inserts `record`, which is a type and a payload, before the bytes in flight to `side`.
 fn forge(side: u8, record: &[u8]) -> Vec<u8> {
-    [
-        &[side | FORGE, u8::try_from(record.len()).expect("it is short")],
-        record,
-    ]
-    .concat()
+    let len = u8::try_from(record.len()).expect("it is short");
+    [&[side | FORGE, len], record].concat()
 }
 
+/// One end of the connection.
 struct Side {
     session: Session,
     /// The bytes in flight to this side.
     in_flight: Vec<u8>,
+    /// The bytes that have arrived, but are not decrypted yet.
     received: Vec<u8>,
+    /// All plaintext that this side has written.
     written: Vec<u8>,
+    /// All plaintext that this side has read.
     read: Vec<u8>,
     failure: Option<Error>,
 }
 
 impl Side {
     fn new(session: Session) -> Side {
-        let [in_flight, received, written, read] = Default::default();
         Side {
             session,
-            in_flight,
-            received,
-            written,
-            read,
+            in_flight: Vec::new(),
+            received: Vec::new(),
+            written: Vec::new(),
+            read: Vec::new(),
             failure: None,
         }
     }
 
     /// Decrypts up to the first record that has data, like a connection that writes between two reads.
     fn receive(&mut self, count: usize, outgoing: &mut Vec<u8>) -> bool {
-        self.received
-            .extend(self.in_flight.drain(..count.min(self.in_flight.len())));
+        let count = count.min(self.in_flight.len());
+        self.received.extend(self.in_flight.drain(..count));
         let (used, opened) = self
             .session
             .decrypt(&mut self.received, outgoing, &mut |bytes| self.read.extend(bytes));
@@ -127,6 +135,7 @@ impl Side {
     }
 }
 
+/// Runs a script, and returns the client and the server in their final states.
 fn play(options: u8, mut steps: &[u8]) -> [Side; 2] {
     let (client, server) = configs(options);
     let connect = || {
@@ -150,7 +159,7 @@ fn play(options: u8, mut steps: &[u8]) -> [Side; 2] {
             is_tampered = true;
             steps.split_off(..usize::from(count)).unwrap_or_default()
         };
-        match action & 0b1110 {
+        match action & ACTION_MASK {
             RECEIVE_ALL => while side.receive(usize::MAX, &mut other.in_flight) {},
             RECEIVE => _ = side.receive(count.into(), &mut other.in_flight),
             WRITE if !side.session.is_handshaking() => side.write(count, &mut other.in_flight),
@@ -159,7 +168,9 @@ fn play(options: u8, mut steps: &[u8]) -> [Side; 2] {
             }
             FORGE => {
                 if let [kind, payload @ ..] = forged() {
-                    side.in_flight = [&[*kind, 3, 3, 0, count - 1], payload, &side.in_flight].concat();
+                    // The type, the version of TLS 1.2, and the length.
+                    let header = [*kind, 3, 3, 0, count - 1];
+                    side.in_flight = [&header, payload, &side.in_flight].concat();
                 }
             }
             OVERWRITE => {
@@ -172,8 +183,10 @@ fn play(options: u8, mut steps: &[u8]) -> [Side; 2] {
         }
         if !is_tampered {
             let [client, server] = &sides;
-            assert_eq!((&client.failure, &server.failure), (&None, &None));
-            assert!(client.written.starts_with(&server.read) && server.written.starts_with(&client.read));
+            assert_eq!(client.failure, None);
+            assert_eq!(server.failure, None);
+            assert!(client.written.starts_with(&server.read));
+            assert!(server.written.starts_with(&client.read));
         }
     }
     sides
@@ -193,18 +206,23 @@ fn configs(options: u8) -> (Arc<ClientConfig>, Arc<ServerConfig>) {
     let chain = &STORE.trusted;
     let key = aws_lc_rs::sign::any_supported_type(&STORE.keys[0]).expect("it is P-256");
     let identity = Arc::new(SingleCertAndKey::from(CertifiedKey::new(chain.clone(), key)));
+    let checks_names = false;
+    let server_verifier = ServerVerifier::new(chain, &provider, checks_names);
+    let needs_certificate = true;
+    let client_verifier = ClientVerifier::new(chain, &provider, needs_certificate);
+
     let mut client = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&[suite.version()])
         .expect("it has a suite")
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(ServerVerifier::new(chain, &provider, false)))
+        .with_custom_certificate_verifier(Arc::new(server_verifier))
         .with_client_cert_resolver(Arc::<SingleCertAndKey>::clone(&identity));
     let mut server = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&[suite.version()])
         .expect("it has a suite")
-        .with_client_cert_verifier(Arc::new(ClientVerifier::new(chain, &provider, true)))
+        .with_client_cert_verifier(Arc::new(client_verifier))
         .with_cert_resolver(identity);
-    client.max_fragment_size = (options & FRAGMENT != 0).then_some(32);
+    client.max_fragment_size = (options & FRAGMENT != 0).then_some(FRAGMENT_LEN_MIN);
     server.max_fragment_size = client.max_fragment_size;
     (Arc::new(client), Arc::new(server))
 }
@@ -224,11 +242,9 @@ mod tests {
                 &ROUND_TRIP,
             ]
             .concat();
-            assert_eq!(
-                play(options, &steps).map(|side| side.read.len()),
-                [100, 200],
-                "options {options}"
-            );
+            let [client, server] = play(options, &steps);
+            assert_eq!(client.read.len(), 100, "options {options}");
+            assert_eq!(server.read.len(), 200, "options {options}");
         }
     }
 
@@ -248,10 +264,8 @@ mod tests {
                 forge(SERVER, &[22, 0, TAG]).repeat(records),
                 forge(SERVER, &[22, 24, 0, 240, 0, TAG]),
             ];
-            let [_, server] = play(
-                USE_TLS13,
-                &[ROUND_TRIP.repeat(3), message.concat(), ROUND_TRIP.into()].concat(),
-            );
+            let steps = [ROUND_TRIP.repeat(3), message.concat(), ROUND_TRIP.into()].concat();
+            let [_, server] = play(USE_TLS13, &steps);
             server.failure
         };
         assert_eq!(failure_after(18_000), None);
