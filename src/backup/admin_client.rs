@@ -1,6 +1,8 @@
-//! An HTTP client for a server's admin port (`server::admin`).
+//! An HTTP client for a server's admin port (the `admin` crate).
 //!
 //! A response that is read into memory is limited to [`BODY_LEN_MAX`] bytes.
+
+mod error;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,11 +15,12 @@ use hyper::body::{Bytes, Incoming};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue};
 use hyper::http::request::Builder;
 use hyper::{Request, Response, StatusCode};
-use output::cause::with_cause;
 use tokio::net::TcpStream;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
+
+use self::error::{ConnectionError, RequestError};
 
 const JSON: &str = "application/json";
 const BODY_LEN_MAX: usize = 256 << 20;
@@ -91,83 +94,9 @@ impl AdminClient {
         self.sender = None;
     }
 
-    /// The host and port, or the name of a server that is located.
+    /// Returns the host and port, or the name of a server that is located.
     pub fn address(&self) -> &str {
         &self.address
-    }
-
-    async fn connect(&self) -> Result<TcpStream, String> {
-        let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(&self.address)).await;
-        stream.unwrap_or_else(|late| Err(late.into())).map_err(|error| {
-            let advice = "check that the server runs, and that this is its admin port (admin.serverPort)";
-            format!("{}: {}; {advice}", self.address, with_cause(&error))
-        })
-    }
-
-    /// Connects to the port that the locator finds, if it finds one.
-    async fn open_located(&mut self) -> Result<Option<Connection>, String> {
-        self.host.clone_from(&self.address);
-        let Some(locator) = self.locator.clone() else {
-            return Ok(None);
-        };
-        let located = spawn_blocking(move || locator())
-            .await
-            .map_err(|error| error.to_string())?;
-        let Some(location) = located? else { return Ok(None) };
-        let opened = timeout(CONNECT_TIMEOUT, self.open_verified(&location)).await;
-        opened
-            .unwrap_or_else(|late| Err(late.to_string()))
-            .map(Some)
-            .map_err(|cause| {
-                format!(
-                    "cannot use its admin port at {}: {cause}. Run the command on that server's host, check its \
-                 admin.serverAddress and admin.serverPort, or pass an admin address that leads to it",
-                    location.address
-                )
-            })
-    }
-
-    /// Connects, and checks that the right server responds. Another server receives no credentials and no command.
-    async fn open_verified(&mut self, location: &Location) -> Result<Connection, String> {
-        let Location {
-            address,
-            host,
-            marker: (header, value),
-        } = location;
-        let stream = TcpStream::connect((&*address.host, address.port))
-            .await
-            .map_err(|error| with_cause(&error))?;
-        // The server rejects host names that it does not know, but no IP address.
-        self.host = stream.peer_addr().map_err(|error| with_cause(&error))?.to_string();
-        let exchange = async {
-            let mut sender = AdminClient::open(stream, host).await?;
-            let response = sender
-                .send(Request::get("/live").header(HOST, &self.host), Bytes::new())
-                .await?;
-            Ok((sender, response))
-        };
-        match exchange.await {
-            Ok((sender, response)) if response.headers().get(*header).is_some_and(|found| found == value) => {
-                read_body(response).await.map(|_| sender)
-            }
-            Ok(_) => Err("another server responds there".to_owned()),
-            Err(error) => Err(AdminClient::explain(&address.to_string(), error).await),
-        }
-    }
-
-    /// Starts TLS, if it is enabled, and HTTP.
-    async fn open(stream: TcpStream, host: &str) -> Result<Connection, String> {
-        let Some(settings) = transport::settings() else {
-            return Connection::open(stream).await;
-        };
-        let name = transport::server_name(host.trim_matches(['[', ']'])).map_err(|error| error.to_string())?;
-        let sealed = timeout(CONNECT_TIMEOUT, TlsConnector::from(settings).connect(name, stream)).await;
-        Connection::open(
-            sealed
-                .map_err(|late| late.to_string())?
-                .map_err(|error| with_cause(&error))?,
-        )
-        .await
     }
 
     /// Sends a GET request and returns the response as soon as its headers arrive.
@@ -175,134 +104,215 @@ impl AdminClient {
     /// # Errors
     /// If the server is unreachable or does not speak HTTP. A closed connection is also an error, because a new
     /// connection might reach a different server.
-    pub async fn get(&mut self, path: &str, silence: Duration) -> Result<Response<Incoming>, String> {
-        self.send(Request::get(path), Bytes::new(), silence).await
+    pub async fn get(&mut self, path: &str, time_limit: Duration) -> Result<Response<Incoming>, String> {
+        let sent = self.send(Request::get(path), Bytes::new(), time_limit).await;
+        sent.map_err(|error| error.to_string())
     }
 
     /// Sends a POST request and returns the response as soon as its headers arrive.
     ///
     /// # Errors
     /// See [`get`](AdminClient::get).
-    pub async fn post(&mut self, path: &str, body: Bytes, silence: Duration) -> Result<Response<Incoming>, String> {
-        self.send(Request::post(path), body, silence).await
+    pub async fn post(&mut self, path: &str, body: Bytes, time_limit: Duration) -> Result<Response<Incoming>, String> {
+        let sent = self.send(Request::post(path), body, time_limit).await;
+        sent.map_err(|error| error.to_string())
     }
 
-    async fn send(&mut self, request: Builder, body: Bytes, silence: Duration) -> Result<Response<Incoming>, String> {
+    /// Sends a request, and fails if the response to a command shows that this is not an admin port.
+    async fn send(
+        &mut self,
+        request: Builder,
+        body: Bytes,
+        time_limit: Duration,
+    ) -> Result<Response<Incoming>, RequestError> {
         let is_command = request
             .uri_ref()
             .is_some_and(|uri| uri.path().starts_with("/commands/"));
-        let answer = self.send_unchecked(request, body, silence).await?;
-        let is_unknown = matches!(answer.status(), StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED);
-        let is_page = answer.status() == StatusCode::OK && has_type(&answer, "text/");
-        if is_command && (is_unknown || is_page) && !has_type(&answer, JSON) && self.lacks_commands().await {
+        let response = self.send_unchecked(request, body, time_limit).await?;
+        if is_command && may_be_from_another_service(&response) && self.lacks_commands().await {
             self.disconnect();
-            return Err(format!(
-                "{}: this HTTP port has no admin commands: it is the metrics port or another service, unless \
-                 admin.commandURL was changed; use the admin port (admin.serverPort, usually 8080)",
-                self.address
-            ));
+            let address = self.address.clone();
+            return Err(RequestError::NoCommands { address });
         }
-        Ok(answer)
+        Ok(response)
     }
 
     /// Returns whether the server lacks even the command that every admin port has.
     async fn lacks_commands(&self) -> bool {
-        let mut other = AdminClient {
+        let mut probe = AdminClient {
             authorization: self.authorization.clone(),
             locator: self.locator.clone(),
             ..AdminClient::new(&self.address)
         };
-        let answer = other
+        let response = probe
             .send_unchecked(Request::get("/commands/ruok"), Bytes::new(), CONNECT_TIMEOUT)
             .await;
-        answer.is_ok_and(|answer| !has_type(&answer, JSON))
+        response.is_ok_and(|response| !has_type(&response, JSON))
     }
 
+    /// Sends a request on the open connection, or else on a new one.
     async fn send_unchecked(
         &mut self,
         request: Builder,
         body: Bytes,
-        silence: Duration,
-    ) -> Result<Response<Incoming>, String> {
-        match self.sender.take() {
-            Some(sender) if sender.is_closed() => return Err("the connection was closed".to_owned()),
-            Some(sender) => return self.send_on(sender, request, body, silence).await,
-            None => {}
+        time_limit: Duration,
+    ) -> Result<Response<Incoming>, RequestError> {
+        let connection = match self.sender.take() {
+            Some(sender) if sender.is_closed() => return Err(RequestError::Closed),
+            Some(sender) => Some(sender),
+            None => self.open_located().await?,
+        };
+        if let Some(sender) = connection {
+            let sent = self.send_on(sender, request, body, time_limit).await;
+            return sent.map_err(RequestError::OpenConnection);
         }
-        if let Some(sender) = self
-            .open_located()
-            .await
-            .map_err(|error| format!("{}: {error}", self.address))?
-        {
-            return self.send_on(sender, request, body, silence).await;
-        }
+
+        let stream = self.connect().await?;
         let host = self.address.rsplit_once(':').map_or(&*self.address, |(host, _)| host);
-        let answer = match AdminClient::open(self.connect().await?, host).await {
-            Ok(sender) => self.send_on(sender, request, body, silence).await,
+        let sent = match start_http(stream, host).await {
+            Ok(sender) => self.send_on(sender, request, body, time_limit).await,
             Err(error) => Err(error),
         };
-        match answer {
-            Err(error) => Err(format!(
-                "{}: {}",
-                self.address,
-                AdminClient::explain(&self.address, error).await
-            )),
-            answer => answer,
+        match sent {
+            Ok(response) => Ok(response),
+            Err(error) => {
+                let cause = explain(&self.address, error).await;
+                let address = self.address.clone();
+                Err(RequestError::NewConnection { address, cause })
+            }
         }
     }
 
+    /// Sends a request on `sender`, which is kept for the next request if this one succeeds.
     async fn send_on(
         &mut self,
         mut sender: Connection,
         request: Builder,
         body: Bytes,
-        silence: Duration,
-    ) -> Result<Response<Incoming>, String> {
+        time_limit: Duration,
+    ) -> Result<Response<Incoming>, ConnectionError> {
         let mut request = request.header(HOST, &self.host);
         if let Some(proof) = &self.authorization {
             request = request.header(AUTHORIZATION, proof);
         }
-        let answer = timeout(silence, sender.send(request, body))
-            .await
-            .map_err(|late| late.to_string())??;
+        let response = timeout(time_limit, sender.send(request, body)).await??;
         self.sender = Some(sender);
-        Ok(answer)
+        Ok(response)
     }
 
-    /// Returns the cause of `error`, which occurred on a new connection, and the next step.
-    async fn explain(address: &str, error: String) -> String {
-        let address = address.parse().ok();
-        let diagnosis = spawn_blocking(move || diagnose(&address?, Port::Admin, transport::process_wide())).await;
-        match diagnosis {
-            Ok(Some(diagnosis)) => diagnosis.to_string(),
-            _ if transport::settings().is_none() => error,
-            _ if error.contains("peer certificate") => {
-                error + "; check that --tls has the server's CA, and that its certificate names this host"
-            }
-            _ if ["fatal alert", "handshake", "reset"]
-                .iter()
-                .any(|text| error.contains(text)) =>
-            {
-                error + "; pass a client certificate that the server trusts with --tls-key"
-            }
-            _ => error,
+    /// Connects to the client's own address.
+    async fn connect(&self) -> Result<TcpStream, RequestError> {
+        let cause = match timeout(CONNECT_TIMEOUT, TcpStream::connect(&self.address)).await {
+            Ok(Ok(stream)) => return Ok(stream),
+            Ok(Err(error)) => error,
+            Err(elapsed) => elapsed.into(),
+        };
+        let address = self.address.clone();
+        Err(RequestError::Unreachable { address, cause })
+    }
+
+    /// Connects to the port that the locator finds, if it finds one.
+    async fn open_located(&mut self) -> Result<Option<Connection>, RequestError> {
+        self.host.clone_from(&self.address);
+        let Some(locator) = self.locator.clone() else {
+            return Ok(None);
+        };
+        let address = self.address.clone();
+        let location = match spawn_blocking(move || locator()).await {
+            Ok(Ok(Some(location))) => location,
+            Ok(Ok(None)) => return Ok(None),
+            Ok(Err(message)) => return Err(RequestError::NotLocated { address, message }),
+            Err(cause) => return Err(RequestError::LocatorAborted { address, cause }),
+        };
+
+        let cause = match timeout(CONNECT_TIMEOUT, self.open_verified(&location)).await {
+            Ok(Ok(sender)) => return Ok(Some(sender)),
+            Ok(Err(error)) => error,
+            Err(elapsed) => elapsed.into(),
+        };
+        Err(RequestError::LocatedPort {
+            address,
+            located: location.address,
+            cause,
+        })
+    }
+
+    /// Connects, and checks that the right server responds. Another server receives no credentials and no command.
+    async fn open_verified(&mut self, location: &Location) -> Result<Connection, ConnectionError> {
+        let address = &location.address;
+        let stream = TcpStream::connect((&*address.host, address.port))
+            .await
+            .map_err(ConnectionError::Socket)?;
+        // The server rejects host names that it does not know, but no IP address.
+        self.host = stream.peer_addr().map_err(ConnectionError::Socket)?.to_string();
+
+        let exchange = async {
+            let mut sender = start_http(stream, &location.host).await?;
+            let request = Request::get("/live").header(HOST, &self.host);
+            let response = sender.send(request, Bytes::new()).await?;
+            Ok((sender, response))
+        };
+        let (sender, response) = match exchange.await {
+            Ok(exchanged) => exchanged,
+            Err(error) => return Err(explain(&address.to_string(), error).await),
+        };
+
+        let (header, value) = &location.marker;
+        if response.headers().get(*header).is_none_or(|found| found != value) {
+            return Err(ConnectionError::OtherServer);
         }
+        read_in_time(response).await?;
+        Ok(sender)
     }
 }
 
-fn has_type(answer: &Response<Incoming>, prefix: &str) -> bool {
-    answer
-        .headers()
-        .get(CONTENT_TYPE)
-        .is_some_and(|value| value.as_bytes().starts_with(prefix.as_bytes()))
+/// Starts TLS, if it is enabled, and HTTP.
+async fn start_http(stream: TcpStream, host: &str) -> Result<Connection, ConnectionError> {
+    let Some(settings) = transport::settings() else {
+        return Ok(Connection::open(stream).await?);
+    };
+    let name = transport::server_name(host.trim_matches(['[', ']'])).map_err(ConnectionError::ServerName)?;
+    let handshake = TlsConnector::from(settings).connect(name, stream);
+    let stream = timeout(CONNECT_TIMEOUT, handshake)
+        .await?
+        .map_err(ConnectionError::Handshake)?;
+    Ok(Connection::open(stream).await?)
+}
+
+/// Returns the cause of `error`, which occurred on a new connection, and the next step.
+async fn explain(address: &str, error: ConnectionError) -> ConnectionError {
+    let address = address.parse().ok();
+    let diagnosis = spawn_blocking(move || diagnose(&address?, Port::Admin, transport::process_wide())).await;
+    match diagnosis {
+        Ok(Some(diagnosis)) => ConnectionError::WrongPort(diagnosis),
+        _ if transport::settings().is_some() => error.with_tls_advice(),
+        _ => error,
+    }
+}
+
+/// Returns whether the response to a command is a web page, or a rejection that is not JSON.
+fn may_be_from_another_service(response: &Response<Incoming>) -> bool {
+    match response.status() {
+        StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED => !has_type(response, JSON),
+        StatusCode::OK => has_type(response, "text/"),
+        _ => false,
+    }
+}
+
+fn has_type(response: &Response<Incoming>, prefix: &str) -> bool {
+    let content_type = response.headers().get(CONTENT_TYPE);
+    content_type.is_some_and(|value| value.as_bytes().starts_with(prefix.as_bytes()))
 }
 
 /// Reads the whole body of a response.
 ///
 /// # Errors
 /// If the body is truncated, is too long, or times out.
-pub async fn read_body(answer: Response<Incoming>) -> Result<Bytes, String> {
-    timeout(RESPONSE_TIMEOUT, http_client::read_body(answer, BODY_LEN_MAX))
-        .await
-        .map_err(|late| late.to_string())?
+pub async fn read_body(response: Response<Incoming>) -> Result<Bytes, String> {
+    read_in_time(response).await.map_err(|error| error.to_string())
+}
+
+async fn read_in_time(response: Response<Incoming>) -> Result<Bytes, ConnectionError> {
+    let body = timeout(RESPONSE_TIMEOUT, http_client::read_body(response, BODY_LEN_MAX)).await??;
+    Ok(body)
 }
