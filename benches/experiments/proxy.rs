@@ -1,7 +1,7 @@
 //! The proxy: its cost next to a direct connection and to HAProxy in TCP mode, all in front of the same server.
 //!
-//! Both proxies have one thread, and neither sends a PROXY protocol header. Each load runs over all routes back to back,
-//! because the speed of a shared host drifts. A process's RSS does not include the kernel memory of its sockets.
+//! Both proxies have one thread, and neither sends a PROXY protocol header. Each load runs over all routes back to
+//! back, because the speed of a shared host drifts. A process's RSS does not include the kernel memory of its sockets.
 
 use std::cell::Cell;
 use std::net::SocketAddr;

@@ -1,10 +1,11 @@
 //! The scrubber's effect on writes: the latency at 2,000 sets per second with the scrubber off, and while it reads
 //! without a pause at its default rate. The two take turns on new servers, and each round reports their ratio.
 //!
-//! Each server first fills one log segment, which takes the scrubber about a minute to read. At this write rate, a server
-//! with the default pause also reads only closed segments and snapshots.
+//! Each server first fills one log segment, which takes the scrubber about a minute to read. At this write rate, a
+//! server with the default pause also reads only closed segments and snapshots.
 //!
-//! One iteration is one set. Sets follow a Poisson process over 16 sessions and are timed from their intended send time.
+//! One iteration is one set. Sets follow a Poisson process over 16 sessions and are timed from their intended send
+//! time.
 
 use std::cell::RefCell;
 use std::io;

@@ -23,7 +23,8 @@ pub fn create_dir(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
 
-/// Removes the permissions of group and others. Failure is only logged, because some network file systems have no modes.
+/// Removes the permissions of group and others. Failure is only logged, because some network file systems have no
+/// modes.
 pub fn restrict(path: &Path) {
     let Ok(mode) = fs::metadata(path).map(|metadata| metadata.permissions().mode()) else {
         return;

@@ -93,9 +93,9 @@ impl SessionPool {
     async fn leave_queue(&self, session: &Session, prefix: &str) -> Result<(), Lost> {
         let reply = session.request(&children(&self.locks())).await?;
         for name in &record::<GetChildrenResponse<'_>>(&reply)?.children {
-            let own_path = format!("{}/{name}", self.locks());
-            if own_path.starts_with(prefix) {
-                session.request(&delete(own_path)).await?;
+            let path = format!("{}/{name}", self.locks());
+            if path.starts_with(prefix) {
+                session.request(&delete(path)).await?;
             }
         }
         Ok(())

@@ -350,8 +350,8 @@ impl Session {
 
     /// Waits for data and handles it, or connects to the next server.
     ///
-    /// `on_complete` is called for each completed benchmark request, with the error code and the time of the reply. The code
-    /// is `None` if the request was lost.
+    /// `on_complete` is called for each completed benchmark request, with the error code and the time of the reply. The
+    /// code is `None` if the request was lost.
     ///
     /// # Errors
     /// If the connection is lost or cannot be established. The next step then tries another server.

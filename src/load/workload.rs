@@ -48,7 +48,8 @@ pub enum Operation {
     Notify,
     /// getData on a znode, with a watch that the next write of that znode fires.
     Watch,
-    /// A multi like that of an insert in ClickHouse: it checks a znode, creates two sequential ones, and sets the first.
+    /// A multi like that of an insert in ClickHouse: it checks a znode, creates two sequential ones, and sets the
+    /// first.
     Insert,
 }
 

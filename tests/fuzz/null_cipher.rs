@@ -1,6 +1,7 @@
 //! TLS cipher suites that do not encrypt, so that a fuzzer can forge the records that a peer with the keys could send.
 //!
-//! A protected record is the plain one with [`TAG`] appended. Key exchange, signatures and the transcript hash are real.
+//! A protected record is the plain one with [`TAG`] appended. Key exchange, signatures and the transcript hash are
+//! real.
 
 use std::sync::LazyLock;
 

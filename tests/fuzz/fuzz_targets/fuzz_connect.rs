@@ -1,5 +1,5 @@
-//! Both halves of the handshake, with the readOnly byte and without, and the records of Ringkeeper's extensions: resuming
-//! a session, and control requests.
+//! Both halves of the handshake, with the readOnly byte and without, and the records of Ringkeeper's extensions:
+//! resuming a session, and control requests.
 
 #![cfg_attr(fuzzing, no_main)]
 
