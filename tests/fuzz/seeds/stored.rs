@@ -25,10 +25,10 @@ pub fn write_seeds() {
 
 /// Returns a segment of three batches with two records each. The target also accepts batches without a segment header.
 fn segment() -> Vec<u8> {
-    let home = SegmentId { salt: 3, index: 1 };
+    let segment_id = SegmentId { salt: 3, index: 1 };
     let mut bytes = vec![0; BATCHES_AT as usize];
     let header = Header {
-        home,
+        segment_id,
         segment_len: 65536,
         prev_seq: 0,
         prev_end: 0,
@@ -47,7 +47,7 @@ fn segment() -> Vec<u8> {
             offset: at as u64,
         };
         let batch = Batch {
-            home,
+            segment_id,
             durable,
             len,
             count: 2,
