@@ -46,7 +46,7 @@ pub enum ChangeError {
     /// Two members, or two ports of one, share an address.
     #[error("server {} uses an address twice or shares one with another server", .0.to_u64())]
     Address(Sid),
-    /// A member's line or weight is not allowed in a configuration file. The text describes what is wrong.
+    /// A member's line or weight is not allowed in a configuration file. The text describes what is malformed.
     #[error("server {} {}", .0.to_u64(), .1)]
     Member(Sid, &'static str),
     /// The new configuration has too few voters.
@@ -69,7 +69,8 @@ fn voters_advice(found: usize) -> &'static str {
 }
 
 /// The error for a malformed entry in `joining`.
-const JOINING: ChangeError = ChangeError::Text("server.N=host:port:port[:role];[host:]port, with all three ports");
+const MALFORMED_JOINING: ChangeError =
+    ChangeError::Text("server.N=host:port:port[:role];[host:]port, with all three ports");
 
 impl MembershipChange<'_> {
     /// Applies the change to `current` and returns the new configuration with `version`. `voters_min` is 2 if a single
@@ -168,14 +169,14 @@ fn parse_leaving(id: &str) -> Result<Sid, ChangeError> {
 
 /// Parses an item of `joining`, as a configuration with exactly that member.
 fn parse_joining(line: &str) -> Result<EnsembleConfig, ChangeError> {
-    let (key, spec) = line.split_once('=').ok_or(JOINING)?;
+    let (key, spec) = line.split_once('=').ok_or(MALFORMED_JOINING)?;
     let id = key.rsplit('.').next().unwrap_or(key).trim();
     let joining = parse(&format!("server.{id}={spec}"))?;
 
     let is_one_member = joining.members().len() == 1 && !joining.is_hierarchical();
     let has_client_port = joining.members().values().all(|member| member.client.is_some());
     if !is_one_member || !has_client_port {
-        return Err(JOINING);
+        return Err(MALFORMED_JOINING);
     }
     Ok(joining)
 }
@@ -277,14 +278,14 @@ mod tests {
 
     #[test]
     fn invalid_changes_are_rejected() {
-        for wrong in [
+        for malformed in [
             "server.4=d:1:2",
             "server.4=d:1;3",
             "nonsense",
             "group.1=1",
             "server.4=d:1:2;3 server.5=e:1:2;3",
         ] {
-            assert!(matches!(join(wrong), Err(ChangeError::Text(_))), "{wrong}");
+            assert!(matches!(join(malformed), Err(ChangeError::Text(_))), "{malformed}");
         }
         assert_eq!(join("server.4=a:1:9;3"), Err(ChangeError::Address(Sid::new(4))));
 
@@ -314,11 +315,11 @@ mod tests {
     fn groups_are_changed_as_a_whole() {
         let grouped = "server.1=a:1:2\nserver.2=b:1:2\ngroup.1=1:2";
         let current = EnsembleConfig::parse(grouped).unwrap();
-        let step = MembershipChange {
+        let incremental = MembershipChange {
             leaving: Some("1"),
             ..MembershipChange::default()
         };
-        assert_eq!(step.apply(&current, 1, 1), Err(ChangeError::Hierarchical));
+        assert_eq!(incremental.apply(&current, 1, 1), Err(ChangeError::Hierarchical));
 
         let whole = MembershipChange {
             members: Some(grouped),

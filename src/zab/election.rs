@@ -65,7 +65,7 @@ const PREMATURE_DECISIONS_MAX: u32 = 3;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ElectionSettings {
     /// How long to wait for a better vote once a quorum agrees, ms (Java's finalizeWait).
-    pub settle_ms: i64,
+    pub final_wait_ms: i64,
     /// The initial interval before the vote is resent, in ms. It doubles each time.
     pub resend_min_ms: i64,
     /// The maximum resend interval, in ms.
@@ -80,7 +80,7 @@ pub struct ElectionSettings {
 impl Default for ElectionSettings {
     fn default() -> ElectionSettings {
         ElectionSettings {
-            settle_ms: 200,
+            final_wait_ms: 200,
             resend_min_ms: 200,
             resend_max_ms: 60_000,
             takes_newer_config: false,
@@ -168,10 +168,10 @@ pub struct Election {
     /// Our current vote, as last sent to all voters.
     proposal: Vote,
     /// The vote for the current leader. Before the first election, a vote for this server.
-    current: Vote,
-    /// The round in which `current` was chosen.
+    current_vote: Vote,
+    /// The round in which `current_vote` was chosen.
     current_round: i64,
-    /// How `current` won. `None` if it was designated.
+    /// How `current_vote` won. `None` if it was designated.
     outcome: Option<Outcome>,
     running: Option<RunningElection>,
     /// Whether this server still waits for voters that may have data. It votes, but joins only a leader that has a
@@ -182,7 +182,7 @@ pub struct Election {
     /// While this server yields: its own history. It is no candidate, but votes for any that is not behind it.
     yields_with: Option<Candidacy>,
     /// The last notification from each voter between the end of a term and `start`.
-    early: BTreeMap<Sid, Notification>,
+    early_notifications: BTreeMap<Sid, Notification>,
     /// Voters that the election does not wait for.
     unreachable: BTreeSet<Sid>,
     /// The data that this server reports in its notifications.
@@ -190,7 +190,7 @@ pub struct Election {
     /// This server's saved epochs, which show whether it was just restored.
     epochs: Epochs,
     /// Voters with another ensemble's data. Votes by them and for them are ignored.
-    foreign: BTreeSet<Sid>,
+    foreign_voters: BTreeSet<Sid>,
     /// If this server is empty: the voters that last reported a recovery seed, with that seed.
     survivors: BTreeMap<Sid, HeldData>,
     /// The version up to which configurations have been reported to the caller, or are too old for that.
@@ -210,7 +210,7 @@ impl Election {
         settings: ElectionSettings,
     ) -> Election {
         assert!(
-            settings.settle_ms >= 0 && settings.resend_min_ms > 0,
+            settings.final_wait_ms >= 0 && settings.resend_min_ms > 0,
             "settings are validated when they are loaded"
         );
 
@@ -224,30 +224,30 @@ impl Election {
             state: PeerState::Looking,
             round: 0,
             proposal: Vote::NONE,
-            current: Vote::NONE,
+            current_vote: Vote::NONE,
             current_round: NO_ROUND,
             outcome: None,
             running: None,
             awaits_voters: false,
             premature_decisions: 0,
             yields_with: None,
-            early: BTreeMap::new(),
+            early_notifications: BTreeMap::new(),
             unreachable: BTreeSet::new(),
             holds: HeldData::default(),
             epochs: Epochs::default(),
-            foreign: BTreeSet::new(),
+            foreign_voters: BTreeSet::new(),
             survivors: BTreeMap::new(),
             reported_config_version: settings.config_version_min.saturating_sub(1),
             non_voter_replies: ReplyLimit::default(),
             result_waiters: BTreeSet::new(),
         };
 
-        election.current = Vote {
+        election.current_vote = Vote {
             leader: sid_to_wire(me),
             ..election.history_vote(candidacy)
         };
         election.proposal = election.initial_vote(candidacy);
-        election.check();
+        election.check_invariants();
         election
     }
 
@@ -271,10 +271,10 @@ impl Election {
 
         self.propose(out);
         self.decide_if_ready(now, out);
-        for (from, notification) in core::mem::take(&mut self.early) {
+        for (from, notification) in core::mem::take(&mut self.early_notifications) {
             self.on_notification(from, &notification, now, out);
         }
-        self.check();
+        self.check_invariants();
     }
 
     /// Starts a new round with the same candidacy, if an election is running.
@@ -297,7 +297,7 @@ impl Election {
             out.push(ElectionAction::ConnectAll);
             self.propose(out);
         }
-        self.check();
+        self.check_invariants();
     }
 
     /// Returns when `on_tick` must next be called, if nothing else happens.
@@ -317,7 +317,7 @@ impl Election {
             self.unreachable.insert(sid);
             self.decide_if_ready(now, out);
         }
-        self.check();
+        self.check_invariants();
     }
 
     /// Records that the failure detector suspects `sid`. The election does not wait for it until it is heard again.
@@ -344,21 +344,21 @@ impl Election {
         self.electorate = next;
 
         let electorate = &self.electorate;
-        self.early.retain(|sid, _| electorate.is_voter(*sid));
+        self.early_notifications.retain(|sid, _| electorate.is_voter(*sid));
         self.unreachable.retain(|sid| electorate.is_voter(*sid));
-        self.foreign.retain(|sid| electorate.is_voter(*sid));
+        self.foreign_voters.retain(|sid| electorate.is_voter(*sid));
         self.survivors.retain(|sid, _| electorate.is_voter(*sid));
 
         if has_new_members || has_new_proposal {
             self.restart_if_running(now, out);
         }
-        self.check();
+        self.check_invariants();
     }
 
     /// Reports `epoch` in future votes, once this server leads it or has adopted its history. A server that joins late
     /// can only count equal votes.
     pub fn refresh_epoch(&mut self, epoch: Epoch) {
-        self.current.epoch = epoch.to_u32().into();
+        self.current_vote.epoch = epoch.to_u32().into();
     }
 
     /// Records that the winner has reported that it does not lead.
@@ -420,7 +420,7 @@ impl Election {
     /// Returns whether a looking server sent the vote that won the last election, in the same round.
     pub(crate) fn is_winning_vote(&self, notification: &Notification) -> bool {
         let Notification { state, vote, round, .. } = *notification;
-        state == PeerState::Looking && vote == self.current && round == self.current_round
+        state == PeerState::Looking && vote == self.current_vote && round == self.current_round
     }
 
     /// Returns whether an election would wait for the vote of `sid`.
@@ -430,7 +430,7 @@ impl Election {
 
     /// Accepts `leader` without an election, because a reconfiguration designated it.
     pub fn designate(&mut self, leader: Sid, last: Zxid) {
-        self.current = Vote {
+        self.current_vote = Vote {
             // A successor has no epoch until it is active.
             epoch: -1,
             zxid: last.to_wire(),
@@ -440,14 +440,14 @@ impl Election {
         self.outcome = None;
         self.running = None;
         self.state = self.state_under(leader);
-        self.check();
+        self.check_invariants();
     }
 
     /// Sends the designated leader to every voter. A reconnecting server is resent the last notification; if that still
     /// named the previous leader, that server would believe it still leads.
     pub fn announce(&self, out: &mut Vec<ElectionAction>) {
         for sid in self.electorate.voters().iter().filter(|sid| **sid != self.me) {
-            self.send(*sid, self.current, self.current_round, out);
+            self.send(*sid, self.current_vote, self.current_round, out);
         }
     }
 
@@ -458,7 +458,7 @@ impl Election {
 
     /// Returns the vote for the last elected or designated leader. Before that, it is a vote for this server.
     pub fn current_vote(&self) -> Vote {
-        self.current
+        self.current_vote
     }
 
     /// Returns this server's vote in the running election.
@@ -539,13 +539,13 @@ impl Election {
         out.push(ElectionAction::Send { to, notification });
     }
 
-    fn check(&self) {
+    fn check_invariants(&self) {
         assert!(
             self.running.is_none() || self.state == PeerState::Looking,
             "an election runs only in the looking state"
         );
         assert!(
-            self.early.len() <= self.electorate.voters().len(),
+            self.early_notifications.len() <= self.electorate.voters().len(),
             "early notifications are kept only for voters"
         );
         assert!(

@@ -192,7 +192,7 @@ impl ElectionConnManager {
                 self.ensure_connected(sid, now, out);
             }
         }
-        self.check();
+        self.check_invariants();
     }
 
     /// Records whether an election is running. While one is, lost connections are redialled.
@@ -225,7 +225,7 @@ impl ElectionConnManager {
         } else {
             self.ensure_connected(to, now, out);
         }
-        self.check();
+        self.check_invariants();
     }
 
     /// Dials every server of the configuration that has no connection.
@@ -233,7 +233,7 @@ impl ElectionConnManager {
         for sid in self.sids_where(|peer| peer.link.is_none() && !peer.is_unknown()) {
             self.ensure_connected(sid, now, out);
         }
-        self.check();
+        self.check_invariants();
     }
 
     /// Returns the connection to `sid`. If there is none and it is this server's turn to dial, it dials. Knocking is
@@ -281,7 +281,7 @@ impl ElectionConnManager {
             }
             out.push(ElectionConnAction::Close { conn });
         }
-        self.check();
+        self.check_invariants();
     }
 
     /// Called when the dial to `sid` was refused or timed out.
@@ -302,7 +302,7 @@ impl ElectionConnManager {
                 self.remove_idle_unknown(sid);
             }
         }
-        self.check();
+        self.check_invariants();
     }
 
     /// Called when a peer has connected and identified itself as `sid`, listening at `advertised`.
@@ -341,7 +341,7 @@ impl ElectionConnManager {
             }
         }
         self.remove_idle_unknown(sid);
-        self.check();
+        self.check_invariants();
     }
 
     /// Called when the last write to `conn` has completed.
@@ -383,7 +383,7 @@ impl ElectionConnManager {
             self.ensure_connected(sid, now, out);
         }
         self.remove_idle_unknown(sid);
-        self.check();
+        self.check_invariants();
     }
 
     /// Called when a notification arrives on `conn`.
@@ -403,21 +403,21 @@ impl ElectionConnManager {
 
     /// Closes and redials connections that have gone unanswered for too long.
     fn replace_silent(&mut self, now: Millis, out: &mut Vec<ElectionConnAction>) {
-        let mut given_up = Vec::new();
+        let mut disconnected = Vec::new();
         for (sid, peer) in self.peers.iter_mut().filter(|(_, peer)| !peer.is_unknown()) {
-            let patience_ms = doubled(SILENCE_MIN_MS, peer.silences).min(SILENCE_MAX_MS);
+            let timeout_ms = doubled(SILENCE_MIN_MS, peer.silences).min(SILENCE_MAX_MS);
             let Some(link) = peer.link.as_mut().filter(|link| link.is_unanswered) else {
                 continue;
             };
             let since = *link.silent_since.get_or_insert(now);
-            if now.to_i64() - since.to_i64() >= patience_ms {
+            if now.to_i64() - since.to_i64() >= timeout_ms {
                 peer.disconnect(out);
                 peer.silences = peer.silences.saturating_add(1);
-                given_up.push(*sid);
+                disconnected.push(*sid);
             }
         }
 
-        for sid in given_up {
+        for sid in disconnected {
             self.ensure_connected(sid, now, out);
         }
     }
@@ -437,7 +437,7 @@ impl ElectionConnManager {
         if self.is_looking {
             self.replace_silent(now, out);
         }
-        self.check();
+        self.check_invariants();
     }
 
     /// Returns when `on_tick` must next be called, if nothing else happens.
@@ -487,7 +487,7 @@ impl ElectionConnManager {
         }
     }
 
-    fn check(&self) {
+    fn check_invariants(&self) {
         assert!(!self.peers.contains_key(&self.me), "a server is never its own peer");
         assert!(
             self.peers

@@ -1,7 +1,7 @@
 //! The configurations that vote: the committed one and, during a reconfiguration, the proposed one.
 //!
-//! `note` picks up a proposed configuration from a log entry. It takes effect when the entry is committed (`activate`),
-//! and is dropped if the entry is truncated (`truncate`). `on_new_leader` takes one from a leader's NEWLEADER.
+//! `on_logged` picks up a proposed configuration from a log entry. It takes effect when the entry is committed
+//! (`activate`), and is dropped if the entry is truncated (`truncate`). `on_new_leader` takes one from NEWLEADER.
 //!
 //! A leader proposes a configuration only after the previous one is committed. Every configuration in a history except
 //! the last is therefore committed, whether or not this member was told so.
@@ -42,7 +42,7 @@ impl Electorate {
             proposed,
             voters: BTreeSet::new(),
         };
-        electorate.count_voters();
+        electorate.refresh_voters();
         electorate
     }
 
@@ -51,14 +51,14 @@ impl Electorate {
         Electorate { reader, ..self }
     }
 
-    fn count_voters(&mut self) {
+    fn refresh_voters(&mut self) {
         let of_proposed = self.proposed.iter().flat_map(|proposed| proposed.voters());
         self.voters = self.committed.voters().iter().chain(of_proposed).copied().collect();
     }
 
     /// Inspects a logged entry. If it contains a configuration, that becomes the proposed one, and an earlier proposed
     /// one becomes the committed one.
-    pub fn note(&mut self, entry: &[u8]) {
+    pub fn on_logged(&mut self, entry: &[u8]) {
         let Some(reader) = self.reader else { return };
         if let Some(config) = reader(entry) {
             if let Some(earlier) = self.proposed.take_if(|earlier| earlier.version() < config.version()) {
@@ -83,7 +83,7 @@ impl Electorate {
     /// Sets the proposed configuration, for example to the last one in a reloaded log.
     pub fn propose(&mut self, config: Option<Arc<EnsembleConfig>>) {
         self.proposed = config.filter(|config| config.version() > self.committed.version());
-        self.count_voters();
+        self.refresh_voters();
     }
 
     /// Proposes the first version of an unversioned configuration. Called by the first leader of an ensemble with
@@ -103,7 +103,7 @@ impl Electorate {
             return false;
         };
         self.committed = config;
-        self.count_voters();
+        self.refresh_voters();
         true
     }
 
@@ -196,7 +196,7 @@ mod tests {
     #[test]
     fn a_logged_configuration_is_proposed_until_committed_or_truncated() {
         let mut electorate = Electorate::new(config("server.1=a:1:2\nversion=5"), None).with_reader(Some(reader));
-        electorate.note(b"server.2=b:1:2\nversion=9");
+        electorate.on_logged(b"server.2=b:1:2\nversion=9");
         assert!(electorate.is_voter(Sid::new(1)));
         assert!(electorate.is_voter(Sid::new(2)));
         assert!(!electorate.activate(Zxid::from_u64(8)));
@@ -204,7 +204,7 @@ mod tests {
         electorate.truncate(Zxid::from_u64(8));
         assert_eq!(electorate.versions(), (5, None));
 
-        electorate.note(b"server.2=b:1:2\nversion=9");
+        electorate.on_logged(b"server.2=b:1:2\nversion=9");
         assert!(electorate.activate(Zxid::from_u64(9)));
         assert!(!electorate.is_voter(Sid::new(1)));
         assert!(electorate.is_voter(Sid::new(2)));
@@ -218,8 +218,8 @@ mod tests {
     fn a_later_proposal_commits_the_one_before_it() {
         let first = Electorate::new(config("server.1=a:1:2\nversion=5"), None).with_reader(Some(reader));
         let mut logged = first.clone();
-        logged.note(b"server.2=b:1:2\nversion=7");
-        logged.note(b"server.3=c:1:2\nversion=9");
+        logged.on_logged(b"server.2=b:1:2\nversion=7");
+        logged.on_logged(b"server.3=c:1:2\nversion=9");
         assert_eq!(logged.versions(), (7, Some(9)));
 
         logged.truncate(Zxid::from_u64(8));
@@ -227,7 +227,7 @@ mod tests {
 
         // The configuration with version 7 was in a snapshot.
         let mut sent = first;
-        sent.note(b"server.3=c:1:2\nversion=9");
+        sent.on_logged(b"server.3=c:1:2\nversion=9");
         sent.on_new_leader(config("server.2=b:1:2\nversion=7"));
         assert_eq!(sent.versions(), (7, Some(9)));
     }
@@ -237,7 +237,7 @@ mod tests {
         let unversioned = config("server.1=a:1:2");
         let mut electorate = Electorate::new(Arc::clone(&unversioned), None);
         electorate.begin_versions(Epoch::new(3));
-        electorate.note(b"server.2=b:1:2\nversion=9");
+        electorate.on_logged(b"server.2=b:1:2\nversion=9");
         electorate.on_new_leader(config("server.2=b:1:2\nversion=9"));
         assert_eq!(electorate.versions(), (0, None));
 
@@ -251,7 +251,7 @@ mod tests {
         let committed = config("server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nversion=5");
         let proposed = config("server.3=c:1:2\nserver.4=d:1:2\nserver.5=e:1:2\nversion=6");
         let both = Electorate::new(committed.clone(), Some(proposed));
-        let quorum = |electorate: &Electorate, raw: &[u64]| electorate.is_quorum(|sid| raw.contains(&sid.to_u64()));
+        let quorum = |electorate: &Electorate, ids: &[u64]| electorate.is_quorum(|sid| ids.contains(&sid.to_u64()));
         assert!(!quorum(&both, &[1, 2]));
         assert!(!quorum(&both, &[4, 5]));
         assert!(quorum(&both, &[1, 3, 4]));

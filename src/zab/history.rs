@@ -15,7 +15,7 @@ use crate::settings::ZabLimits;
 
 /// The maximum number of cached entries. The last entry and uncommitted entries are always kept. ZooKeeper keeps 500,
 /// but a restarting member usually misses more.
-pub const KEPT_ENTRIES_MAX: usize = 50_000;
+pub const CACHED_ENTRIES_MAX: usize = 50_000;
 
 /// The cached proposals and the log's positions.
 #[derive(Debug)]
@@ -23,7 +23,7 @@ pub struct History {
     entries: VecDeque<(Zxid, Bytes)>,
     /// The total length of the cached entries.
     bytes: usize,
-    /// The maximum bytes of cached entries, with the same exceptions as [`KEPT_ENTRIES_MAX`].
+    /// The maximum bytes of cached entries, with the same exceptions as [`CACHED_ENTRIES_MAX`].
     bytes_max: usize,
     /// The last proposal that is not cached. All later ones are.
     before: Zxid,
@@ -35,7 +35,7 @@ impl History {
     /// Creates the history of a log that ends at `last`, with the default cache size. The whole log is treated as
     /// durable and, after recovery, as applied.
     pub fn new(last: Zxid) -> History {
-        let bytes_max = ZabLimits::default().kept_bytes;
+        let bytes_max = ZabLimits::default().cache_bytes;
         History {
             entries: VecDeque::new(),
             bytes: 0,
@@ -137,8 +137,8 @@ impl History {
         let distance = self.last().to_u64().saturating_sub(after.to_u64());
         let distance = usize::try_from(distance).unwrap_or(usize::MAX);
         let guess = self.entries.len().saturating_sub(distance);
-        let is_right = guess > 0 && self.entries[guess - 1].0 == after;
-        let start = if is_right {
+        let is_guess_right = guess > 0 && self.entries[guess - 1].0 == after;
+        let start = if is_guess_right {
             guess
         } else {
             self.entries.partition_point(|(zxid, _)| *zxid <= after)
@@ -166,7 +166,7 @@ impl History {
     }
 
     fn is_over_limit(&self) -> bool {
-        self.bytes > self.bytes_max || self.entries.len() > KEPT_ENTRIES_MAX
+        self.bytes > self.bytes_max || self.entries.len() > CACHED_ENTRIES_MAX
     }
 }
 

@@ -93,7 +93,7 @@ pub struct Learner {
     /// The ensemble id that the leader sent. `None` if the leader does not store ids.
     leader_origin: Option<DataOrigin>,
     /// Whether the decided ensemble id has been saved or is being saved.
-    is_deciding: bool,
+    has_saved_decided_id: bool,
     /// A snapshot is loaded and not yet adopted.
     is_adopting: bool,
     /// The leader has announced a handover.
@@ -103,7 +103,7 @@ pub struct Learner {
     /// The last proposal that this member has acknowledged.
     acked: Zxid,
     /// When the leader was last heard, or this member last kept it waiting.
-    heard: Millis,
+    heard_at: Millis,
     /// The deadline for connecting to the leader.
     give_up_at: Millis,
     failure: Option<LearnerExit>,
@@ -172,12 +172,12 @@ impl Learner {
             abstains,
             is_just_restored: false,
             leader_origin: None,
-            is_deciding: false,
+            has_saved_decided_id: false,
             is_adopting: false,
             is_paused: false,
             awaits_first_proposal: true,
             acked: Zxid::ZERO,
-            heard: now,
+            heard_at: now,
             give_up_at: now.plus(connect_delay_ms).plus(limits.connect_ms),
             failure: None,
         }
@@ -258,7 +258,7 @@ impl Learner {
     /// Called when the connection to the leader is established.
     pub fn on_connected(&mut self, epochs: Epochs, now: Millis, out: &mut Outbox) {
         self.stage = LearnerStage::Greeting;
-        self.heard = now;
+        self.heard_at = now;
 
         let hello = Hello {
             sid: self.me,
@@ -273,7 +273,7 @@ impl Learner {
 
     /// Records that this member is not reading from the link, so that the leader is not considered silent.
     pub fn on_read_paused(&mut self, now: Millis) {
-        self.heard = now;
+        self.heard_at = now;
     }
 
     /// Called when connecting fails or the connection closes.
@@ -303,7 +303,7 @@ impl Learner {
     /// If `takes_packets` is false.
     pub fn on_packet(&mut self, history: &mut History, epochs: Epochs, packet: Packet, now: Millis, out: &mut Outbox) {
         assert!(self.takes_packets(), "the caller checks takes_packets first");
-        self.heard = now;
+        self.heard_at = now;
 
         match (self.stage, packet) {
             (LearnerStage::Serving, Packet::Ping { last }) => self.send(Packet::Pong { last }, out),
@@ -315,7 +315,7 @@ impl Learner {
             (LearnerStage::Greeting | LearnerStage::Streaming | LearnerStage::Serving, Packet::Ensemble { origin }) => {
                 self.on_ensemble(origin, epochs, out);
             }
-            (LearnerStage::Promised, packet) => self.on_plan(history, packet, out),
+            (LearnerStage::Promised, packet) => self.on_sync_start(history, packet, out),
             (LearnerStage::Streaming, Packet::NewLeader { epoch, config }) if epoch == self.epoch => {
                 self.on_new_leader(history, epochs, config.as_deref(), out);
             }
@@ -386,7 +386,7 @@ impl Learner {
         }
 
         self.awaits_first_proposal = false;
-        self.electorate.note(&entry);
+        self.electorate.on_logged(&entry);
         history.append(zxid, entry.clone());
         out.push(Action::Append { zxid, entry });
         true
@@ -407,7 +407,7 @@ impl Learner {
     /// Called when more of the local log is durable.
     pub fn on_durable(&mut self, history: &History, epochs: Epochs, out: &mut Outbox) {
         match self.stage {
-            LearnerStage::Syncing => self.take_epoch(history, epochs, out),
+            LearnerStage::Syncing => self.adopt_epoch(history, epochs, out),
             LearnerStage::Serving => self.acknowledge(history, out),
             _ => {}
         }
@@ -446,12 +446,12 @@ impl Learner {
             self.check_silence(now, out);
         } else {
             // The leader's packets wait for the local disk.
-            self.heard = now;
+            self.heard_at = now;
         }
     }
 
     fn check_silence(&mut self, now: Millis, out: &mut Outbox) {
-        let for_ms = now.to_i64() - self.heard.to_i64();
+        let for_ms = now.to_i64() - self.heard_at.to_i64();
         if for_ms > self.silence_limit_ms() {
             let exit = self.abort(CloseReason::Silent { for_ms }, "the leader stopped responding", out);
             exit.is_suspect = true;

@@ -109,7 +109,7 @@ pub enum CloseReason {
     /// The leader's epoch is older than the one that this member promised.
     OldEpoch,
     /// The leader sent an invalid member list.
-    NoConfig,
+    InvalidConfig,
     /// The leader's proposals have a gap.
     Gap {
         /// The last zxid before the gap.
@@ -127,7 +127,7 @@ pub enum CloseReason {
     /// The limit on learners, or on one learner's unanswered syncs, was reached.
     TooMany,
     /// Too many syncs of the kind that this learner needs are in progress. It should retry.
-    Crowded {
+    TooManySyncs {
         /// The kind of sync.
         kind: SyncKind,
         /// The number in progress, excluding this one.
@@ -240,12 +240,12 @@ pub enum Action {
         /// The round's id.
         round: u64,
     },
-    /// A handover is starting: hold client requests until the next `Stand` action. Requests already forwarded must
+    /// A handover is starting: hold client requests until the next `SetServing` action. Requests already forwarded must
     /// precede any later packet on the link.
     Pause,
     /// End the process: this member's data belongs to a different ensemble than the leader's. Nothing was changed on
     /// disk.
-    Refuse {
+    KeepForeignData {
         /// The other ensemble's leader.
         leader: Sid,
         /// The ensemble id of the local data.
@@ -265,9 +265,9 @@ pub enum Action {
         leader: Sid,
     },
     /// Change whether and how clients are served.
-    Stand(ServingState),
+    SetServing(ServingState),
     /// Log an event.
-    Tell(ZabEvent),
+    LogEvent(ZabEvent),
 }
 
 impl Action {

@@ -85,7 +85,7 @@ pub struct PeerInit {
     /// A random id for the ensemble, used if this member becomes its first leader.
     pub new_id: EnsembleId,
     /// Whether this member may start empty if no other has data (`db.autocreate`).
-    pub may_begin: bool,
+    pub may_start_empty: bool,
 }
 
 /// The Zab state machine of one ensemble member.
@@ -135,13 +135,13 @@ impl Peer {
         election.set_holds(init.epochs.holds(init.last));
         election.set_epochs(init.epochs);
 
-        let history = History::new(init.last).with_cache_bytes(init.limits.kept_bytes);
+        let history = History::new(init.last).with_cache_bytes(init.limits.cache_bytes);
         Peer {
             member: Member::new(init.me, init.limits, electorate),
             local: LocalState::new(init.epochs, history),
             role: Role::Settling(Settling::default()),
             election,
-            candidate: Candidate::new(init.may_begin),
+            candidate: Candidate::new(init.may_start_empty),
             foreign_data: ForeignData::default(),
             warnings: LeaderlessWarnings::default(),
             early_learners: EarlyLearners::default(),

@@ -134,12 +134,12 @@ mod tests {
 
     use super::*;
 
-    fn sids(raw: impl IntoIterator<Item = u64>) -> BTreeSet<Sid> {
-        raw.into_iter().map(Sid::new).collect()
+    fn sids(ids: impl IntoIterator<Item = u64>) -> BTreeSet<Sid> {
+        ids.into_iter().map(Sid::new).collect()
     }
 
-    fn contains(verifier: &QuorumVerifier, raw: impl IntoIterator<Item = u64>) -> bool {
-        verifier.contains_quorum(raw.into_iter().map(Sid::new))
+    fn contains(verifier: &QuorumVerifier, ids: impl IntoIterator<Item = u64>) -> bool {
+        verifier.contains_quorum(ids.into_iter().map(Sid::new))
     }
 
     fn grouped(groups: &[&[u64]], weights: &[(u64, u64)]) -> QuorumVerifier {

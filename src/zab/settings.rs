@@ -17,7 +17,7 @@ pub struct ZabLimits {
     pub suspect_ms: i64,
     /// `leader.maxTimeToWaitForEpoch`: after waiting this long for a quorum, an elected leader resigns as soon as a
     /// voter starts a new election. After `init_ms` it resigns in any case.
-    pub epoch_ms: i64,
+    pub epoch_timeout_ms: i64,
     /// `connectToLearnerMasterLimit` in ms: how long a learner tries to reach its leader.
     pub connect_ms: i64,
     /// `leaderConnectDelayDuringRetryMs`: the maximum backoff between connection attempts.
@@ -35,7 +35,7 @@ pub struct ZabLimits {
     pub diff_syncs_max: usize,
     /// The size in bytes of the cache of recent proposals, for members that are slightly behind. A quarter of this may
     /// be in flight to one learner.
-    pub kept_bytes: usize,
+    pub cache_bytes: usize,
     /// How long a voter with a higher priority must have kept up before a leader's first handover to it.
     pub priority_wait_ms: i64,
     /// The lowest epoch for the first term after a restore or a recovery. Earlier restores may have used those below
@@ -59,7 +59,7 @@ impl Default for ZabLimits {
             sync_ms: 10_000,
             heartbeat_ms: 30,
             suspect_ms: 500,
-            epoch_ms: 20_000,
+            epoch_timeout_ms: 20_000,
             connect_ms: 20_000,
             connect_retry_ms: 100,
             hello_ms: 10_000,
@@ -67,7 +67,7 @@ impl Default for ZabLimits {
             observer_reconnect_ms: 0,
             snap_syncs_max: 10,
             diff_syncs_max: 100,
-            kept_bytes: 16 << 20,
+            cache_bytes: 16 << 20,
             priority_wait_ms: 10_000,
             restored_epoch_min: Epoch::default(),
         }

@@ -60,21 +60,21 @@ pub struct LogLookup {
     pub is_long: bool,
 }
 
-/// Chooses the plan for a learner whose log ends at `learner`. `base` is the last zxid that is, or is about to be,
+/// Chooses the plan for a learner whose log ends at `learner`. `commit_point` is the last zxid that is, or is about to be,
 /// committed. The learner's entries after it are truncated, because they may never be committed.
 ///
 /// A Ringkeeper learner (`is_ringkeeper`) can be truncated to the end of an epoch that both know, where Java needs a
 /// snapshot. This helps a deposed leader, which has proposals that no other member has.
-pub fn decide(learner: Zxid, base: Zxid, history: &History, is_ringkeeper: bool) -> SyncPlan {
-    if learner == base {
+pub fn decide(learner: Zxid, commit_point: Zxid, history: &History, is_ringkeeper: bool) -> SyncPlan {
+    if learner == commit_point {
         return SyncPlan::Diff { after: learner };
     }
-    if learner > base {
+    if learner > commit_point {
         // Counter 0 is a former leader's epoch marker, and does not show where its log ends. A log also cannot be
         // truncated before its first record, because Java would keep that record.
-        let can_truncate = learner.counter() != 0 && base != Zxid::ZERO;
+        let can_truncate = learner.counter() != 0 && commit_point != Zxid::ZERO;
         return if can_truncate {
-            SyncPlan::Trunc { last: base }
+            SyncPlan::Trunc { last: commit_point }
         } else {
             SyncPlan::Snap
         };

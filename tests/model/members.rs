@@ -93,7 +93,7 @@ enum Step {
     },
     Restart {
         id: u8,
-        finds: Finds,
+        source: ListSource,
     },
     Damage {
         id: u8,
@@ -108,7 +108,7 @@ enum Step {
 
 /// Where a restarted member finds the committed list.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Finds {
+enum ListSource {
     /// The list was stored when it took effect.
     CurrentList,
     /// That save was postponed, and the member replays its whole log.
@@ -151,7 +151,7 @@ impl Model for Members {
             Step::Commit { leader } => self.commit(&mut next, leader)?,
             Step::Propose { leader, voters } => self.propose(next.member_mut(leader), leader, voters)?,
             Step::LearnList { id, from } => learn_list(next.member_mut(id), from, state.member(from))?,
-            Step::Restart { id, finds } => self.restart(next.end_term(id), finds),
+            Step::Restart { id, source } => self.restart(next.end_term(id), source),
             Step::Damage { id } => damage(next.end_term(id))?,
             Step::Wipe { id } => self.wipe(&mut next, id)?,
             Step::Recover { id } => {
@@ -203,10 +203,10 @@ impl Members {
     /// Adds the restarts, losses and recoveries that may happen to the member `id`.
     fn fault_steps(&self, state: &Ensemble, id: u8, steps: &mut Vec<Step>) {
         let member = state.member(id);
-        let restart = |finds| Step::Restart { id, finds };
-        steps.push(restart(Finds::CurrentList));
+        let restart = |source| Step::Restart { id, source };
+        steps.push(restart(ListSource::CurrentList));
         if member.lists != Lists::only(self.configured()) {
-            steps.extend([restart(Finds::Log), restart(Finds::Snapshot)]);
+            steps.extend([restart(ListSource::Log), restart(ListSource::Snapshot)]);
         }
 
         if self.loses_data {
@@ -312,21 +312,21 @@ impl Members {
         Some(())
     }
 
-    fn restart(&self, member: &mut Member, finds: Finds) {
-        if finds == Finds::CurrentList {
-            member.stored = member.lists.committed;
+    fn restart(&self, member: &mut Member, source: ListSource) {
+        if source == ListSource::CurrentList {
+            member.stored_list = member.lists.committed;
         }
-        let replayed = match finds {
-            Finds::CurrentList | Finds::Log => member.log.followed_list(),
-            Finds::Snapshot => None,
+        let replayed = match source {
+            ListSource::CurrentList | ListSource::Log => member.log.last_known_committed_list(),
+            ListSource::Snapshot => None,
         };
         let committed = match self.bug {
             Some(Bug::TrustsConfiguration) => None,
             Some(Bug::ListNotStored) => replayed,
-            _ => replayed.max(Some(member.stored)),
+            _ => replayed.max(Some(member.stored_list)),
         };
         member.load_lists(committed.unwrap_or(self.configured()));
-        member.stored = member.lists.committed;
+        member.stored_list = member.lists.committed;
     }
 
     fn wipe(&self, state: &mut Ensemble, id: u8) -> Option<()> {
@@ -349,7 +349,7 @@ fn damage(member: &mut Member) -> Option<()> {
     }
     member.log = Log::default();
     member.data = Data::Damaged;
-    member.load_lists(member.stored);
+    member.load_lists(member.stored_list);
     Some(())
 }
 
@@ -394,7 +394,7 @@ fn ack_new_leader(state: &mut Ensemble, id: u8) -> Option<()> {
     if !member.log.starts_with(&leader.base()) {
         return None;
     }
-    member.take_epoch(&leader);
+    member.adopt_epoch(&leader);
     member.role = Role::Following { leader: leader_id };
     Some(())
 }

@@ -56,9 +56,9 @@ impl Election {
         }
 
         self.unreachable.remove(&from);
-        self.foreign.remove(&from);
+        self.foreign_voters.remove(&from);
         if self.is_foreign(notification) && self.electorate.is_voter(from) {
-            self.foreign.insert(from);
+            self.foreign_voters.insert(from);
         }
         self.note_survivor(from, notification.holds, now, out);
 
@@ -78,9 +78,9 @@ impl Election {
         } else if self.state == PeerState::Looking {
             self.on_vote(from, notification, now, out);
         } else if notification.state == PeerState::Looking {
-            self.send(from, self.current, self.current_round, out);
+            self.send(from, self.current_vote, self.current_round, out);
         }
-        self.check();
+        self.check_invariants();
     }
 
     /// Returns whether the sender has another ensemble's data, or other data than this server was just restored to.
@@ -119,7 +119,7 @@ impl Election {
             self.send(from, self.proposal, self.round, out);
         }
 
-        self.count(from, notification, now, out);
+        self.count_vote(from, notification, now, out);
 
         // A Ringkeeper member that started looking just after us dropped our vote, because it still had a leader.
         // Resend it now, where Java waits for the resend timer. This cannot loop, because only the side with the better
@@ -137,7 +137,7 @@ impl Election {
         if !self.non_voter_replies.try_acquire(now) {
             return;
         }
-        self.send(to, self.current, self.round, out);
+        self.send(to, self.current_vote, self.round, out);
         if query.is_ringkeeper && self.running.is_some() {
             self.add_result_waiter(to);
         }

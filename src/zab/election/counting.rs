@@ -36,9 +36,15 @@ impl Election {
     }
 
     /// Counts a voter's notification while this server is looking.
-    pub(super) fn count(&mut self, from: Sid, notification: &Notification, now: Millis, out: &mut Vec<ElectionAction>) {
+    pub(super) fn count_vote(
+        &mut self,
+        from: Sid,
+        notification: &Notification,
+        now: Millis,
+        out: &mut Vec<ElectionAction>,
+    ) {
         if self.running.is_none() {
-            self.early.insert(from, notification.clone());
+            self.early_notifications.insert(from, notification.clone());
             return;
         }
 
@@ -74,7 +80,7 @@ impl Election {
 
         // An empty member will vote for a recovered survivor, and one that yields for any equal. Both ignore votes from
         // an older round.
-        let may_yield = notification.holds != HeldData::Nothing && !self.foreign.contains(&from);
+        let may_yield = notification.holds != HeldData::Nothing && !self.foreign_voters.contains(&from);
         let may_vote_for_us = self.holds.is_recovery_seed() || may_yield;
         if may_vote_for_us && notification.round > self.round {
             self.join_round(notification.round, initial, out);
@@ -87,8 +93,8 @@ impl Election {
         let Some(running) = &mut self.running else { return };
         let initial = running.initial;
 
-        let is_for_foreigner = self.foreign.iter().any(|sid| vote.is_for(*sid));
-        if is_for_foreigner || self.foreign.contains(&from) {
+        let is_for_foreigner = self.foreign_voters.iter().any(|sid| vote.is_for(*sid));
+        if is_for_foreigner || self.foreign_voters.contains(&from) {
             running.received.remove(&from);
             return;
         }
@@ -214,7 +220,7 @@ impl Election {
             return;
         }
 
-        let decide_at = *running.decide_at.get_or_insert(now.plus(self.settings.settle_ms));
+        let decide_at = *running.decide_at.get_or_insert(now.plus(self.settings.final_wait_ms));
         let skips_wait = self.premature_decisions < PREMATURE_DECISIONS_MAX && self.is_unanimous();
         if !self.awaits_voters && (skips_wait || now >= decide_at) {
             self.decide(self.proposal, out);
@@ -240,7 +246,7 @@ impl Election {
     }
 
     /// Sends the result to the voters that may have seen no quorum, because they hear only the winner.
-    fn notify_dependent_voters(&mut self) {
+    fn add_dependent_voters_to_waiters(&mut self) {
         let Some(running) = &self.running else { return };
         for (&voter, vote) in &running.received {
             let is_quorum_with_winner = self.electorate.is_quorum(|sid| sid == self.me || sid == voter);
@@ -253,11 +259,11 @@ impl Election {
     /// Ends the election with `vote` as the winner.
     fn decide(&mut self, vote: Vote, out: &mut Vec<ElectionAction>) {
         let leader = vote.leader().expect("only votes for voters are counted");
-        self.current = vote;
+        self.current_vote = vote;
         self.current_round = self.round;
         self.state = self.state_under(leader);
         if leader == self.me {
-            self.notify_dependent_voters();
+            self.add_dependent_voters_to_waiters();
         }
         self.outcome = self.running.take().map(|running| running.outcome(leader));
 
@@ -267,7 +273,7 @@ impl Election {
             round: self.round,
         });
         for waiter in core::mem::take(&mut self.result_waiters) {
-            self.send(waiter, self.current, self.round, out);
+            self.send(waiter, self.current_vote, self.round, out);
         }
     }
 }

@@ -59,7 +59,7 @@ impl Election {
             (HeldData::DataOf(ours), HeldData::DataOf(theirs)) => ours == theirs,
             _ => notification.config.as_ref() == Some(&self.config_text),
         };
-        is_same_ensemble && notification.is_ringkeeper && !self.foreign.contains(&from)
+        is_same_ensemble && notification.is_ringkeeper && !self.foreign_voters.contains(&from)
     }
 }
 

@@ -11,8 +11,8 @@ use alloc::vec;
 use super::answering::{NON_VOTER_REPLIES_MAX, NON_VOTER_WINDOW_MS};
 use super::*;
 
-fn sid(raw: u64) -> Sid {
-    Sid::new(raw)
+fn sid(id: u64) -> Sid {
+    Sid::new(id)
 }
 
 /// Returns a configuration with voters 1 to `voters`, followed by `observers` observers.

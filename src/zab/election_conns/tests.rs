@@ -22,14 +22,14 @@ const CONN_C: u64 = 9;
 const CONN_D: u64 = 10;
 const CONN_E: u64 = 11;
 
-fn sid(raw: u64) -> Sid {
-    Sid::new(raw)
+fn sid(id: u64) -> Sid {
+    Sid::new(id)
 }
 
 /// Returns the servers 1 to `count`, of which server n listens at `hn:3000+n`.
 fn config(count: u64) -> EnsembleConfig {
     let lines: String = (1..=count)
-        .map(|raw| format!("server.{raw}=h{raw}:2:{}\n", 3000 + raw))
+        .map(|id| format!("server.{id}=h{id}:2:{}\n", 3000 + id))
         .collect();
     EnsembleConfig::parse(&lines).unwrap()
 }
@@ -496,8 +496,8 @@ fn unknown_peers_are_served_and_then_forgotten() {
 #[test]
 fn unknown_peers_are_bounded() {
     let mut server = Server::new();
-    for raw in 0..UNKNOWN_PEERS_MAX as u64 {
-        assert_eq!(server.accept(100 + raw, raw, &[]), []);
+    for id in 0..UNKNOWN_PEERS_MAX as u64 {
+        assert_eq!(server.accept(100 + id, id, &[]), []);
     }
     assert_eq!(server.accept(5000, 5000, &[]), [close(5000)]);
     assert_eq!(server.accept(LARGER, 5001, &[]), [], "members are always accepted");

@@ -28,7 +28,7 @@ impl Leader {
             && handler.stage == HandlerStage::Snapshot
         {
             handler.stream_from(zxid);
-            self.pump(history, link, out);
+            self.send_pending(history, link, out);
         }
     }
 
@@ -38,7 +38,7 @@ impl Leader {
             && handler.is_reading()
         {
             handler.on_history_sent(upto);
-            self.pump(history, link, out);
+            self.send_pending(history, link, out);
         }
     }
 
@@ -46,18 +46,18 @@ impl Leader {
     pub fn on_drained(&mut self, history: &mut History, link: LinkId, out: &mut Outbox) {
         if let Some(handler) = self.handlers.get_mut(&link) {
             handler.on_drained();
-            self.pump(history, link, out);
+            self.send_pending(history, link, out);
         }
     }
 
     /// Sends each learner its pending proposals, commits and confirmation round. Call this at the end of a turn.
     pub fn flush(&mut self, history: &History, out: &mut Outbox) {
-        let base = self.base(history);
+        let commit_point = self.commit_point(history);
         let lacks_packets = |handler: &LearnerHandler| {
-            handler.sent < history.last() || handler.sent_commit < base || !handler.has_sent_new_leader
+            handler.sent < history.last() || handler.sent_commit < commit_point || !handler.has_sent_new_leader
         };
         for link in self.links_where(lacks_packets) {
-            self.pump(history, link, out);
+            self.send_pending(history, link, out);
         }
         self.send_round(out);
     }
@@ -76,7 +76,7 @@ impl Leader {
         let plan = if wants_snapshot || has_no_history {
             SyncPlan::Snap
         } else {
-            sync::decide(handler.last, self.base(history), history, handler.is_ringkeeper)
+            sync::decide(handler.last, self.commit_point(history), history, handler.is_ringkeeper)
         };
         self.follow_plan(history, link, plan, out);
     }
@@ -88,14 +88,14 @@ impl Leader {
             return self.close(link, reason, out);
         }
 
-        let base = self.base(history);
+        let commit_point = self.commit_point(history);
         let handler = self.handlers.get_mut(&link).expect("the link has a handler");
         handler.sync_kind = plan.kind();
         let method = match plan {
             SyncPlan::Diff { after } => {
-                Probe::LeaderSendsDiff.reach_if(after < base);
+                Probe::LeaderSendsDiff.reach_if(after < commit_point);
                 handler.stream_from(after);
-                out.push(Action::send(link, Packet::Diff { last: base }));
+                out.push(Action::send(link, Packet::Diff { last: commit_point }));
                 "DIFF"
             }
             SyncPlan::Trunc { last } => {
@@ -117,26 +117,26 @@ impl Leader {
             }
         };
 
-        out.push(Action::Tell(ZabEvent::Syncing {
+        out.push(Action::LogEvent(ZabEvent::Syncing {
             learner: handler.sid,
             from: handler.last,
             by: method,
         }));
-        self.pump(history, link, out);
+        self.send_pending(history, link, out);
     }
 
     /// Sends a learner what its window allows, and NEWLEADER once it has been sent the whole history.
-    fn pump(&mut self, history: &History, link: LinkId, out: &mut Outbox) {
-        let base = self.base(history);
+    fn send_pending(&mut self, history: &History, link: LinkId, out: &mut Outbox) {
+        let commit_point = self.commit_point(history);
         let handler = self.handlers.get_mut(&link).expect("the link has a handler");
         let learner = handler.sid;
-        let has_all = handler.pump(link, history, base, out);
+        let has_all = handler.send_pending(link, history, commit_point, out);
 
         let starts_lagging = handler.is_serving && handler.is_reading() && !handler.is_lagging;
         if starts_lagging {
             handler.is_lagging = true;
             let at = handler.sent;
-            out.push(Action::Tell(ZabEvent::Lagging { learner, at }));
+            out.push(Action::LogEvent(ZabEvent::Lagging { learner, at }));
         }
 
         if has_all && !handler.has_sent_new_leader {

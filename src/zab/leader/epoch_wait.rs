@@ -2,7 +2,7 @@
 //! reach it.
 //!
 //! Normally it waits for `init_ms`. If a voter reports that it is looking for a leader and has not connected since, it
-//! waits only for `epoch_ms` (ZooKeeper's `leader.maxTimeToWaitForEpoch`). Regardless of both limits, it resigns
+//! waits only for `epoch_timeout_ms` (ZooKeeper's `leader.maxTimeToWaitForEpoch`). Regardless of both limits, it resigns
 //! as soon as too few voters support it (`peer::support`).
 
 use ids::{Millis, Sid};
@@ -26,7 +26,7 @@ impl Leader {
     pub(super) fn is_epoch_wait_over(&self, now: Millis) -> bool {
         self.phase == Phase::AwaitingHellos
             && !self.looking_voters.is_empty()
-            && now >= self.elected_at.plus(self.limits.epoch_ms)
+            && now >= self.elected_at.plus(self.limits.epoch_timeout_ms)
     }
 }
 

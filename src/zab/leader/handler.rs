@@ -121,13 +121,13 @@ pub struct LearnerHandler {
     /// The end of the range being read from disk for it. `sent` advances as each part is sent.
     reading_upto: Option<Zxid>,
     /// The bytes that were queued for it since its link last drained.
-    in_window: usize,
+    window_bytes_used: usize,
     /// The window is full.
     is_window_full: bool,
     /// For each SYNC that is not confirmed yet, its round and the last proposal at the time of the request.
     unconfirmed_syncs: VecDeque<(u64, Zxid)>,
     /// For each confirmed, unanswered SYNC, the last proposal at the time of the request.
-    syncs: VecDeque<Zxid>,
+    confirmed_syncs: VecDeque<Zxid>,
 }
 
 impl LearnerHandler {
@@ -163,21 +163,21 @@ impl LearnerHandler {
             round_answered: 0,
             round_waiting_since: None,
             reading_upto: None,
-            in_window: 0,
+            window_bytes_used: 0,
             is_window_full: false,
             unconfirmed_syncs: VecDeque::new(),
-            syncs: VecDeque::new(),
+            confirmed_syncs: VecDeque::new(),
         }
     }
 
     /// Records that the learner is not silent.
-    pub(super) fn hear(&mut self, now: Millis) {
+    pub(super) fn on_heard(&mut self, now: Millis) {
         self.heard = now;
         self.unanswered_since = None;
     }
 
     /// Restarts the timer for its next ACK, if it has nothing to acknowledge.
-    pub(super) fn note_if_idle(&mut self, now: Millis) {
+    pub(super) fn restart_ack_timer_if_idle(&mut self, now: Millis) {
         if self.acked >= self.sent {
             self.progress_at = now;
         }
@@ -212,7 +212,7 @@ impl LearnerHandler {
     /// Holds a SYNC until `round` is confirmed. Returns false if too many are unanswered.
     pub(super) fn hold_sync(&mut self, round: u64, last: Zxid) -> bool {
         self.unconfirmed_syncs.push_back((round, last));
-        self.unconfirmed_syncs.len() + self.syncs.len() <= SYNCS_MAX
+        self.unconfirmed_syncs.len() + self.confirmed_syncs.len() <= SYNCS_MAX
     }
 
     /// Returns whether a SYNC waits for its confirmation.
@@ -224,7 +224,7 @@ impl LearnerHandler {
     pub(super) fn release_syncs(&mut self, link: LinkId, confirmed: u64, out: &mut Outbox) {
         while let Some((_, last)) = self.unconfirmed_syncs.pop_front_if(|(round, _)| *round <= confirmed) {
             // `hold_sync` has checked the bound.
-            self.sync(link, last, out);
+            self.queue_sync(link, last, out);
         }
     }
 
@@ -232,34 +232,38 @@ impl LearnerHandler {
     ///
     /// The answer must keep its position among the commits. A Java learner handles answers in request order, so if a
     /// later commit overtook it, all of that learner's clients would wait forever.
-    pub fn sync(&mut self, link: LinkId, last: Zxid, out: &mut Outbox) -> bool {
-        self.syncs.push_back(last);
+    pub fn queue_sync(&mut self, link: LinkId, last: Zxid, out: &mut Outbox) -> bool {
+        self.confirmed_syncs.push_back(last);
         self.answer_syncs(link, out);
-        self.syncs.len() <= SYNCS_MAX
+        self.confirmed_syncs.len() <= SYNCS_MAX
     }
 
     /// Answers each SYNC whose commit has been sent.
     pub(super) fn answer_syncs(&mut self, link: LinkId, out: &mut Outbox) {
-        while self.syncs.front().is_some_and(|last| *last <= self.sent_commit) {
-            self.syncs.pop_front();
+        while self
+            .confirmed_syncs
+            .front()
+            .is_some_and(|last| *last <= self.sent_commit)
+        {
+            self.confirmed_syncs.pop_front();
             out.push(Action::send(link, Packet::Sync));
         }
     }
 
     /// Limits `upto` to the last commit that may be sent before the next SYNC answer.
     fn sync_bound(&self, upto: Zxid) -> Zxid {
-        self.syncs.front().map_or(upto, |last| upto.min(*last))
+        self.confirmed_syncs.front().map_or(upto, |last| upto.min(*last))
     }
 
     /// Returns the last zxid that the learner is known to have. Observers do not acknowledge, so for them it is the
     /// last one sent.
-    fn reached(&self) -> Zxid {
+    fn last_received(&self) -> Zxid {
         if self.is_observer { self.sent } else { self.acked }
     }
 
     /// Samples the learner's lag behind the `last` proposal.
     pub fn measure_lag(&mut self, last: Zxid, now: Millis) {
-        self.proposal_lag.sample(self.reached(), last, now);
+        self.proposal_lag.sample(self.last_received(), last, now);
     }
 
     /// Returns how long the learner has lacked a proposal, in ms.
@@ -269,7 +273,7 @@ impl LearnerHandler {
 
     /// Samples the learner's lag behind `committed`. Returns how long it has lacked a committed transaction, in ms.
     pub(super) fn measure_staleness(&mut self, committed: Zxid, now: Millis) -> i64 {
-        self.commit_lag.sample(self.reached(), committed, now);
+        self.commit_lag.sample(self.last_received(), committed, now);
         self.commit_lag.duration_ms(now)
     }
 
@@ -280,7 +284,7 @@ impl LearnerHandler {
 
     /// Reopens the window after the link has drained.
     pub fn on_drained(&mut self) {
-        self.in_window = 0;
+        self.window_bytes_used = 0;
         self.is_window_full = false;
     }
 
@@ -291,13 +295,13 @@ impl LearnerHandler {
 
     /// Charges a packet with `len` payload bytes to the window.
     fn fill_window(&mut self, history: &History, len: usize) {
-        self.in_window += len + PACKET_COST_BYTES;
-        self.is_window_full = self.in_window >= history.window_bytes();
+        self.window_bytes_used += len + PACKET_COST_BYTES;
+        self.is_window_full = self.window_bytes_used >= history.window_bytes();
     }
 
-    /// Sends pending packets while the window has room. `base` is the last zxid that is committed, or will be once the
+    /// Sends pending packets while the window has room. `commit_point` is the last zxid that is committed, or will be once the
     /// leader is active. Returns whether the learner has been sent everything.
-    pub fn pump(&mut self, link: LinkId, history: &History, base: Zxid, out: &mut Outbox) -> bool {
+    pub fn send_pending(&mut self, link: LinkId, history: &History, commit_point: Zxid, out: &mut Outbox) -> bool {
         if self.stage != HandlerStage::Streaming || self.is_reading() {
             return false;
         }
@@ -305,25 +309,25 @@ impl LearnerHandler {
 
         if self.sent < history.before() {
             if !self.is_window_full() {
-                self.read_from_disk(link, history, base, out);
+                self.read_from_disk(link, history, commit_point, out);
             }
             return false;
         }
 
         let has_all = if self.is_observer {
-            self.inform(link, history, base, out)
+            self.send_informs(link, history, commit_point, out)
         } else {
             let has_all = self.send_proposals(link, history, out);
-            self.send_commits(link, history, base, out);
+            self.send_commits(link, history, commit_point, out);
             has_all
         };
         has_all && !self.is_window_full()
     }
 
     /// Asks the caller to send the next committed entries from the log on disk.
-    fn read_from_disk(&mut self, link: LinkId, history: &History, base: Zxid, out: &mut Outbox) {
+    fn read_from_disk(&mut self, link: LinkId, history: &History, commit_point: Zxid, out: &mut Outbox) {
         Probe::LeaderSendsLogFromDisk.reach();
-        let upto = self.sync_bound(base.min(history.durable()));
+        let upto = self.sync_bound(commit_point.min(history.durable()));
         assert!(upto > self.sent, "evicted entries are committed and on disk");
         self.reading_upto = Some(upto);
         out.push(Action::SendHistory {
@@ -355,8 +359,8 @@ impl LearnerHandler {
     }
 
     /// Sends commits for the proposals sent so far, with each SYNC answer in its position.
-    fn send_commits(&mut self, link: LinkId, history: &History, base: Zxid, out: &mut Outbox) {
-        let limit = base.min(self.sent);
+    fn send_commits(&mut self, link: LinkId, history: &History, commit_point: Zxid, out: &mut Outbox) {
+        let limit = commit_point.min(self.sent);
         while self.sent_commit < limit {
             self.commit_upto(link, history, self.sync_bound(limit), out);
             self.answer_syncs(link, out);
@@ -385,8 +389,8 @@ impl LearnerHandler {
     }
 
     /// Sends an observer the committed entries while the window has room. Returns whether all were sent.
-    fn inform(&mut self, link: LinkId, history: &History, base: Zxid, out: &mut Outbox) -> bool {
-        for (zxid, entry) in history.after(self.sent).take_while(|(zxid, _)| *zxid <= base) {
+    fn send_informs(&mut self, link: LinkId, history: &History, commit_point: Zxid, out: &mut Outbox) -> bool {
+        for (zxid, entry) in history.after(self.sent).take_while(|(zxid, _)| *zxid <= commit_point) {
             if self.is_window_full {
                 return false;
             }

@@ -221,7 +221,7 @@ impl Leader {
                 _ => self.reject(link, &packet, "before FOLLOWERINFO or OBSERVERINFO", out),
             };
         };
-        handler.hear(now);
+        handler.on_heard(now);
 
         match (packet, handler.stage) {
             (Packet::AckEpoch { last, current_epoch }, HandlerStage::Promising) => {
@@ -242,7 +242,7 @@ impl Leader {
     /// Records that this member is not reading from `link`, so that the learner is not considered silent.
     pub fn on_read_paused(&mut self, link: LinkId, now: Millis) {
         if let Some(handler) = self.handlers.get_mut(&link) {
-            handler.hear(now);
+            handler.on_heard(now);
         }
     }
 
@@ -361,7 +361,7 @@ impl Leader {
                 for link in links {
                     self.send_leader_info(link, out);
                 }
-                self.take_epoch(history, out);
+                self.adopt_epoch(history, out);
             }
             Phase::SavingCurrent => {
                 self.phase = Phase::Syncing;
@@ -378,7 +378,7 @@ impl Leader {
     }
 
     /// Returns the last zxid that is committed, or will be once the leader is active.
-    fn base(&self, history: &History) -> Zxid {
+    fn commit_point(&self, history: &History) -> Zxid {
         if self.is_active() {
             self.committed
         } else {
@@ -388,7 +388,7 @@ impl Leader {
 
     /// Handles an ACK with the counter 0, which shows that the learner has the epoch and its history on disk.
     fn on_new_leader_ack(&mut self, history: &mut History, link: LinkId, epoch: Epoch, now: Millis, out: &mut Outbox) {
-        let base = self.base(history);
+        let commit_point = self.commit_point(history);
         let handler = self.handlers.get_mut(&link).expect("the link has a handler");
         let is_awaited = epoch == self.epoch && handler.has_sent_new_leader && !handler.has_acked_new_leader;
         if !is_awaited {
@@ -398,7 +398,7 @@ impl Leader {
         handler.has_acked_new_leader = true;
         handler.progress_at = now;
         // This ACK also covers everything that the learner received while synchronising.
-        handler.acked = handler.acked.max(handler.sent.min(base));
+        handler.acked = handler.acked.max(handler.sent.min(commit_point));
         if !handler.is_observer && self.electorate.is_voter(handler.sid) {
             self.synced.insert(handler.sid);
         }
@@ -445,7 +445,7 @@ impl Leader {
 
         history.commit(self.committed);
         out.push(Action::Deliver { upto: self.committed });
-        out.push(Action::Stand(ServingState::Leading { epoch: self.epoch }));
+        out.push(Action::SetServing(ServingState::Leading { epoch: self.epoch }));
 
         self.check_id_decided(out);
         for link in self.links_where(|handler| handler.has_acked_new_leader) {
@@ -462,7 +462,7 @@ impl Leader {
         if self.origin.decided().is_some() {
             self.send_ensemble_id(link, sid, out);
         }
-        out.push(Action::Tell(ZabEvent::Synced { learner: sid }));
+        out.push(Action::LogEvent(ZabEvent::Synced { learner: sid }));
     }
 
     /// Appends a proposal. `flush` sends it.
@@ -478,10 +478,10 @@ impl Leader {
             self.disk_progress_at = now;
         }
         for handler in self.handlers.values_mut() {
-            handler.note_if_idle(now);
+            handler.restart_ack_timer_if_idle(now);
         }
 
-        self.electorate.note(&entry);
+        self.electorate.on_logged(&entry);
         history.append(zxid, entry.clone());
         out.push(Action::Append { zxid, entry });
     }
@@ -493,7 +493,7 @@ impl Leader {
     }
 
     /// Commits and delivers the proposals up to `upto`.
-    fn advance(&mut self, history: &mut History, upto: Zxid, out: &mut Outbox) {
+    fn advance_commit(&mut self, history: &mut History, upto: Zxid, out: &mut Outbox) {
         assert!(upto <= history.last(), "only proposed zxids are acknowledged");
         if upto <= self.committed {
             return;

@@ -50,7 +50,7 @@ impl Leader {
         if let Some(old_link) = self.excluded.insert(member, link) {
             out.push(Action::close(old_link, CloseReason::Superseded));
         }
-        out.push(Action::Tell(ZabEvent::Excluded { member }));
+        out.push(Action::LogEvent(ZabEvent::Excluded { member }));
     }
 
     /// Returns whether data of this origin belongs to another ensemble. Data with this ensemble's seed id does not.
@@ -101,7 +101,7 @@ impl Leader {
 
     /// Picks the ensemble id after a quorum has promised. In order of preference: an id decided by any member of the
     /// quorum, this leader's id (its epoch is the latest), any other member's id, or a new one.
-    pub(super) fn settle_origin(&mut self) {
+    pub(super) fn choose_origin(&mut self) {
         if let Some(seed) = self.origin.id()
             && self.is_just_restored
         {

@@ -42,11 +42,11 @@ impl Leader {
     /// member change, and while a handover would disconnect the clients of a ZooKeeper member, or abort a snapshot
     /// transfer.
     pub(crate) fn better_leader(&self, own: Priority, wait_ms: impl Fn(Sid) -> i64, now: Millis) -> Option<Sid> {
-        let is_harmed = |handler: &LearnerHandler| {
+        let would_be_disrupted = |handler: &LearnerHandler| {
             let receives_snapshot = handler.sync_kind == Some(SyncKind::Snap) && !handler.has_acked_new_leader;
             !handler.is_ringkeeper || receives_snapshot
         };
-        if self.electorate.proposed().is_some() || self.handlers.values().any(is_harmed) {
+        if self.electorate.proposed().is_some() || self.handlers.values().any(would_be_disrupted) {
             return None;
         }
 

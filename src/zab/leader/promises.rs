@@ -66,12 +66,12 @@ impl Leader {
 
         if is_voter {
             self.promised.insert(sid);
-            self.take_epoch(history, out);
+            self.adopt_epoch(history, out);
         }
     }
 
     /// Adopts the new epoch, if enough members have promised it.
-    pub(super) fn take_epoch(&mut self, history: &mut History, out: &mut Outbox) {
+    pub(super) fn adopt_epoch(&mut self, history: &mut History, out: &mut Outbox) {
         if self.phase != Phase::AwaitingPromises || !self.is_quorum(&self.promised) {
             return;
         }
@@ -82,8 +82,8 @@ impl Leader {
 
         self.phase = Phase::SavingCurrent;
         self.electorate.begin_versions(self.epoch);
-        self.settle_origin();
-        out.push(Action::Tell(ZabEvent::EpochBegins { epoch: self.epoch }));
+        self.choose_origin();
+        out.push(Action::LogEvent(ZabEvent::EpochBegins { epoch: self.epoch }));
         out.push(self.save_current_epoch());
 
         for link in self.links_where(|handler| handler.stage == HandlerStage::Promised) {

@@ -70,7 +70,7 @@ impl Leader {
             let held = held_by_quorum(&marks, self.electorate.committed().verifier());
             let proposed = match self.electorate.proposed() {
                 Some(proposed) if proposed.version() <= held.to_u64() => proposed,
-                _ => return self.advance(history, held, out),
+                _ => return self.advance_commit(history, held, out),
             };
 
             // The old members have a change. The entries before it need no more than that.
@@ -78,7 +78,7 @@ impl Leader {
             let has_new_quorum = held_by_quorum(&marks, proposed.verifier()) >= change;
             if change.counter() > 1 {
                 let before_change = Zxid::from_u64(change.to_u64() - 1);
-                self.advance(history, before_change, out);
+                self.advance_commit(history, before_change, out);
             }
             if !has_new_quorum {
                 Probe::ReconfigWaitsForNewQuorum.reach();

@@ -15,17 +15,17 @@ impl Leader {
     /// Returns a close reason if the learner on `link` is over the limit and must retry.
     pub(super) fn check_sync_limit(&self, link: LinkId, plan: SyncPlan) -> Option<CloseReason> {
         let kind = plan.kind()?;
-        let under_way = self.syncs_under_way(kind);
+        let under_way = self.syncs_in_progress(kind);
         let limit = match kind {
             SyncKind::Diff => self.limits.diff_syncs_max,
             SyncKind::Snap => self.limits.snap_syncs_max,
         };
         let is_over = self.handlers[&link].is_observer && under_way >= limit;
-        is_over.then_some(CloseReason::Crowded { kind, under_way })
+        is_over.then_some(CloseReason::TooManySyncs { kind, under_way })
     }
 
     /// Counts the syncs of `kind` in progress. A sync ends when the learner has everything on disk.
-    fn syncs_under_way(&self, kind: SyncKind) -> usize {
+    fn syncs_in_progress(&self, kind: SyncKind) -> usize {
         self.handlers
             .values()
             .filter(|handler| handler.sync_kind == Some(kind) && !handler.has_acked_new_leader)

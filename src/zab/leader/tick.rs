@@ -41,7 +41,7 @@ impl Leader {
             .filter_map(|handler| handler.lost_at(&self.limits))
             .filter(|at| *at > now);
         let next_timer = pings.chain(losses).min();
-        next_timer.map_or(i64::MAX, |at| since(now, at))
+        next_timer.map_or(i64::MAX, |at| elapsed_ms(now, at))
     }
 
     /// Handles timers: the deadline of a phase, pings, and the checks of the learners, the disk and the quorum.
@@ -134,11 +134,11 @@ impl Leader {
         let mut faulty = Vec::new();
         for (link, handler) in &mut self.handlers {
             // A learner that was waiting for the disk or its link had nothing to acknowledge.
-            handler.note_if_idle(now);
+            handler.restart_ack_timer_if_idle(now);
             if self.rounds.is_waiting() && handler.round_answered < handler.round_sent {
                 handler.round_waiting_since.get_or_insert(now);
             }
-            if let Some(reason) = handler.fault(&self.limits, now) {
+            if let Some(reason) = handler.expired_timeout(&self.limits, now) {
                 faulty.push((*link, reason));
             }
         }
@@ -193,7 +193,7 @@ impl Leader {
     fn check_quorum(&mut self, now: Millis) {
         let is_in_sync = |handler: &LearnerHandler| {
             let limit_ms = self.silence_limit_ms(handler).min(self.limits.sync_ms);
-            handler.has_acked_new_leader && since(handler.heard, now) <= limit_ms
+            handler.has_acked_new_leader && elapsed_ms(handler.heard, now) <= limit_ms
         };
         if !self.has_quorum(is_in_sync) {
             self.resigned = Some("too few followers are in sync for a quorum");
@@ -206,7 +206,7 @@ impl Leader {
     /// The check is skipped early in a term, when learners are still connecting and the previous leader may disconnect
     /// again.
     pub(super) fn check_connected_quorum(&mut self, now: Millis) {
-        let is_settled = self.phase == Phase::Active && since(self.active_since, now) > self.limits.suspect_ms;
+        let is_settled = self.phase == Phase::Active && elapsed_ms(self.active_since, now) > self.limits.suspect_ms;
         if is_settled && self.handing_over.is_none() && !self.has_quorum(|_| true) {
             self.resigned = Some("too few followers are connected for a quorum");
         }
@@ -235,7 +235,7 @@ impl Leader {
 
     /// Resigns if the local disk has had entries to sync for `syncLimit`, without completing a sync.
     fn check_disk(&mut self, history: &History, now: Millis) {
-        if history.durable() < history.last() && since(self.disk_progress_at, now) > self.limits.sync_ms {
+        if history.durable() < history.last() && elapsed_ms(self.disk_progress_at, now) > self.limits.sync_ms {
             Probe::LeaderDiskStalls.reach();
             self.resigned = Some("the local disk did not sync within syncLimit");
         }
@@ -244,8 +244,8 @@ impl Leader {
 
 impl LearnerHandler {
     /// Returns why the learner must be disconnected, if one of its timeouts has expired.
-    fn fault(&self, limits: &ZabLimits, now: Millis) -> Option<CloseReason> {
-        let silence_ms = since(self.heard, now);
+    fn expired_timeout(&self, limits: &ZabLimits, now: Millis) -> Option<CloseReason> {
+        let silence_ms = elapsed_ms(self.heard, now);
         let silence_limit_ms = if self.has_acked_new_leader {
             limits.sync_ms
         } else {
@@ -256,12 +256,12 @@ impl LearnerHandler {
         }
 
         let owes_ack = self.is_serving && !self.is_observer && self.acked < self.sent;
-        let standstill_ms = since(self.progress_at, now);
-        if owes_ack && standstill_ms > limits.sync_ms {
-            return Some(CloseReason::Stuck { for_ms: standstill_ms });
+        let stalled_ms = elapsed_ms(self.progress_at, now);
+        if owes_ack && stalled_ms > limits.sync_ms {
+            return Some(CloseReason::Stuck { for_ms: stalled_ms });
         }
 
-        let round_wait_ms = since(self.round_waiting_since?, now);
+        let round_wait_ms = elapsed_ms(self.round_waiting_since?, now);
         if round_wait_ms > limits.sync_ms {
             return Some(CloseReason::Stuck { for_ms: round_wait_ms });
         }
@@ -288,7 +288,7 @@ impl LearnerHandler {
     fn owes_reply(&self, limits: &ZabLimits, now: Millis) -> bool {
         let owes_promise = self.stage == HandlerStage::Promising;
         let owes_ack = self.has_sent_new_leader && !self.has_acked_new_leader;
-        self.is_ringkeeper && (owes_promise || owes_ack) && since(self.heard, now) > limits.suspect_ms
+        self.is_ringkeeper && (owes_promise || owes_ack) && elapsed_ms(self.heard, now) > limits.suspect_ms
     }
 
     fn ping_interval_ms(&self, limits: &ZabLimits) -> i64 {
@@ -319,6 +319,6 @@ impl LearnerHandler {
 }
 
 /// Returns the time from `then` to `now`, in ms.
-fn since(then: Millis, now: Millis) -> i64 {
+fn elapsed_ms(then: Millis, now: Millis) -> i64 {
     now.to_i64() - then.to_i64()
 }

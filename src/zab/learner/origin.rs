@@ -32,7 +32,7 @@ impl Learner {
         if let Some(seed) = epochs.seed() {
             // The ensemble has run without this member, or the member has lost its record of taking part.
             self.abstains |= origin.decided().is_some_and(|id| id != seed);
-            self.refuses_across_restore(epochs, out);
+            self.stop_if_restore_mismatch(epochs, out);
             return;
         }
 
@@ -43,7 +43,7 @@ impl Learner {
             return;
         }
         if origin.decided().is_some() {
-            out.push(Action::Refuse {
+            out.push(Action::KeepForeignData {
                 leader: self.leader,
                 ours,
                 theirs,
@@ -55,7 +55,7 @@ impl Learner {
     }
 
     /// Ends the process, and returns true, if only one of this member and its leader has restored data.
-    pub(super) fn refuses_across_restore(&mut self, epochs: Epochs, out: &mut Outbox) -> bool {
+    pub(super) fn stop_if_restore_mismatch(&mut self, epochs: Epochs, out: &mut Outbox) -> bool {
         let leader = self.leader;
         let leader_origin = self.leader_origin.unwrap_or_default();
         let their_seed = leader_origin.id().and_then(EnsembleId::seed);
@@ -80,8 +80,8 @@ impl Learner {
     /// Saves the id as decided once a quorum has it. This happens at most once per term.
     fn save_decided_id(&mut self, origin: DataOrigin, epochs: Epochs, out: &mut Outbox) {
         let is_ours = origin.decided().is_some() && epochs.origin.id() == origin.id();
-        if self.stage == LearnerStage::Serving && is_ours && !self.is_deciding {
-            self.is_deciding = true;
+        if self.stage == LearnerStage::Serving && is_ours && !self.has_saved_decided_id {
+            self.has_saved_decided_id = true;
             let epochs = Epochs { origin, ..epochs };
             out.push(Action::SaveEpochs { epochs, adopt: false });
         }

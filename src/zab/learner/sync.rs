@@ -16,7 +16,7 @@ impl Learner {
     pub(super) fn on_epoch(&mut self, history: &History, epochs: Epochs, epoch: Epoch, out: &mut Outbox) {
         self.epoch = epoch;
         self.is_just_restored = epochs.seed().is_some();
-        if self.refuses_across_restore(epochs, out) {
+        if self.stop_if_restore_mismatch(epochs, out) {
             return;
         }
         if epoch < epochs.accepted {
@@ -60,12 +60,14 @@ impl Learner {
     }
 
     /// Handles the packet after ACKEPOCH, which must be DIFF, TRUNC or SNAP.
-    pub(super) fn on_plan(&mut self, history: &mut History, packet: Packet, out: &mut Outbox) {
+    pub(super) fn on_sync_start(&mut self, history: &mut History, packet: Packet, out: &mut Outbox) {
         self.awaits_first_proposal = true;
 
         let advances = matches!(packet, Packet::Diff { last } | Packet::Snap { last } if last > history.last());
         if self.is_just_restored && advances {
-            out.push(Action::Tell(ZabEvent::AdvancesRestoredState { leader: self.leader }));
+            out.push(Action::LogEvent(ZabEvent::AdvancesRestoredState {
+                leader: self.leader,
+            }));
         }
 
         // Clients kept across a handover may see only committed data. That holds if the leader has nothing new, or has
@@ -75,7 +77,7 @@ impl Learner {
             _ => false,
         };
         if !keeps_clients {
-            out.push(Action::Stand(ServingState::Idle));
+            out.push(Action::SetServing(ServingState::Idle));
         }
 
         match packet {
@@ -106,7 +108,7 @@ impl Learner {
         let LearnerStage::Truncating { last } = self.stage else {
             unreachable!("no truncation is pending")
         };
-        self.heard = now;
+        self.heard_at = now;
 
         let log_end = kept.unwrap_or(history.last());
         self.electorate.truncate(log_end);
@@ -126,7 +128,7 @@ impl Learner {
     /// Called when a snapshot has been loaded up to `last`, or with `None` if loading failed.
     pub fn on_snapshot(&mut self, history: &mut History, last: Option<Zxid>, now: Millis, out: &mut Outbox) {
         assert_eq!(self.stage, LearnerStage::Loading, "no snapshot is being loaded");
-        self.heard = now;
+        self.heard_at = now;
         self.is_adopting = true;
 
         let Some(last) = last else {
@@ -143,16 +145,20 @@ impl Learner {
     /// Handles NEWLEADER: takes the leader's configuration, and starts to make its history durable.
     pub(super) fn on_new_leader(&mut self, history: &History, epochs: Epochs, config: Option<&str>, out: &mut Outbox) {
         if self.learn_config(config).is_err() {
-            self.abort(CloseReason::NoConfig, "the leader sent an invalid member list", out);
+            self.abort(
+                CloseReason::InvalidConfig,
+                "the leader sent an invalid member list",
+                out,
+            );
             return;
         }
         self.stage = LearnerStage::Syncing;
-        self.take_epoch(history, epochs, out);
+        self.adopt_epoch(history, epochs, out);
     }
 
     /// Saves the epoch once the log is durable. In the opposite order, a crash in between would leave a member that
     /// claims this epoch's history without having it.
-    pub(super) fn take_epoch(&mut self, history: &History, epochs: Epochs, out: &mut Outbox) {
+    pub(super) fn adopt_epoch(&mut self, history: &History, epochs: Epochs, out: &mut Outbox) {
         if self.stage != LearnerStage::Syncing || history.durable() != history.last() {
             return;
         }
@@ -169,7 +175,7 @@ impl Learner {
 
     /// Called when the epochs are on disk. `before` are the epochs that they have replaced.
     pub fn on_saved(&mut self, history: &History, before: Epochs, now: Millis, out: &mut Outbox) {
-        self.heard = now;
+        self.heard_at = now;
         match self.stage {
             LearnerStage::Promising => self.promise(history, Some(before.current), out),
             LearnerStage::SavingEpoch => {
@@ -186,7 +192,7 @@ impl Learner {
     /// Handles UPTODATE: starts to serve clients, and acknowledges the proposals that have arrived since NEWLEADER.
     pub(super) fn serve(&mut self, history: &History, now: Millis, out: &mut Outbox) {
         self.stage = LearnerStage::Serving;
-        self.heard = now;
+        self.heard_at = now;
 
         // A quorum has the history that this member was sent, including any configuration in it.
         let epoch_start = Zxid::new(self.epoch, 0);
@@ -197,8 +203,8 @@ impl Learner {
             leader: self.leader,
             link: self.link,
         };
-        out.push(Action::Stand(serving));
-        out.push(Action::Tell(ZabEvent::Synced { learner: self.me }));
+        out.push(Action::SetServing(serving));
+        out.push(Action::LogEvent(ZabEvent::Synced { learner: self.me }));
 
         self.acked = history.committed().min(history.durable());
         self.acknowledge(history, out);

@@ -31,10 +31,10 @@ pub(super) struct Candidate {
 }
 
 impl Candidate {
-    /// Creates the state of a member that has heard no other. With `may_begin`, it may vote although it is empty.
-    pub fn new(may_begin: bool) -> Candidate {
+    /// Creates the state of a member that has heard no other. With `may_start_empty`, it may vote although it is empty.
+    pub fn new(may_start_empty: bool) -> Candidate {
         Candidate {
-            newcomer: Newcomer::new(may_begin),
+            newcomer: Newcomer::new(may_start_empty),
             founding: Founding::default(),
             yielding: Yielding::default(),
             minority: Minority::default(),

@@ -44,7 +44,7 @@ impl ForeignData {
     pub fn report(&mut self, member: Sid, out: &mut Outbox) {
         let is_new = self.reported.insert(member);
         if is_new {
-            out.push(Action::Tell(ZabEvent::Foreign { member }));
+            out.push(Action::LogEvent(ZabEvent::Foreign { member }));
         }
     }
 

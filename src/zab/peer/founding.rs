@@ -101,7 +101,7 @@ impl Founding {
             self.grace = Grace::Over;
             if member.votes() {
                 Probe::GracePeriodEnds.reach();
-                out.push(Action::Tell(ZabEvent::StartsWithout { member: awaited }));
+                out.push(Action::LogEvent(ZabEvent::StartsWithout { member: awaited }));
             }
         }
     }

@@ -327,7 +327,7 @@ impl Peer {
         self.candidate.note_answer(from, notification, &self.member);
 
         // End the term first, so that the notification is counted in the next election.
-        self.end_term_if_hopeless(from, notification, now, out);
+        self.end_term_if_it_cannot_begin(from, notification, now, out);
         if let Some(leader) = self.role.leader_mut()
             && notification.state == PeerState::Looking
         {
@@ -392,7 +392,7 @@ impl Peer {
             Role::Looking => self.start_election(now, out),
             Role::Leading { leader, .. } if !leader.is_active() => {
                 let reason = "another member has data, and this one has none";
-                out.push(Action::Tell(ZabEvent::Resigns { reason }));
+                out.push(Action::LogEvent(ZabEvent::Resigns { reason }));
                 self.end_term(None, out);
             }
             Role::Learning { learner, .. } => learner.abstain(),
@@ -401,7 +401,7 @@ impl Peer {
     }
 
     /// Ends the term if a notification shows that it cannot begin.
-    fn end_term_if_hopeless(&mut self, from: Sid, notification: &Notification, now: Millis, out: &mut Outbox) {
+    fn end_term_if_it_cannot_begin(&mut self, from: Sid, notification: &Notification, now: Millis, out: &mut Outbox) {
         match &mut self.role {
             Role::Leading { leader, support } => {
                 // That voter joins when it gets our reply, and a successor waits for it only briefly anyway.

@@ -114,7 +114,7 @@ impl JoinCheck<'_> {
             return Some("another voter is looking for a leader");
         }
 
-        if !self.may_wait_in_vain() {
+        if !self.may_wait_forever() {
             return None;
         }
         if !is_looking_voter || notification.vote.is_abstention() {
@@ -148,7 +148,7 @@ impl JoinCheck<'_> {
     }
 
     /// Returns whether the learner waits for a connection, or for other voters, that may never come.
-    fn may_wait_in_vain(&self) -> bool {
+    fn may_wait_forever(&self) -> bool {
         if self.learner.is_dialling() {
             return true;
         }

@@ -183,7 +183,7 @@ impl LocalState {
         if adopt && self.is_damaged {
             Probe::MemberHealed.reach();
             self.is_damaged = false;
-            out.push(Action::Tell(ZabEvent::Healed));
+            out.push(Action::LogEvent(ZabEvent::Healed));
         }
     }
 
@@ -204,7 +204,7 @@ impl LocalState {
     }
 
     /// Asserts the order of the epochs, and of the positions in the history.
-    pub fn check(&self) {
+    pub fn check_invariants(&self) {
         assert!(
             self.epochs.current <= self.epochs.accepted,
             "an epoch is accepted before it is current"

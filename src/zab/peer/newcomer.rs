@@ -25,16 +25,16 @@ pub(super) enum Abstention {
 #[derive(Debug)]
 pub(super) struct Newcomer {
     /// Whether this member may start empty if no other has data.
-    may_begin: bool,
+    may_start_empty: bool,
     /// The first member known to have data. It is kept if that member disconnects, because its data still exists.
     data_holder: Option<Sid>,
 }
 
 impl Newcomer {
     /// Creates the state of a member that knows of no data yet.
-    pub fn new(may_begin: bool) -> Newcomer {
+    pub fn new(may_start_empty: bool) -> Newcomer {
         Newcomer {
-            may_begin,
+            may_start_empty,
             data_holder: None,
         }
     }
@@ -47,7 +47,7 @@ impl Newcomer {
     /// Returns why a member with the state `local` abstains, if it does.
     pub fn abstention(&self, local: &LocalState) -> Option<Abstention> {
         let data_holder = self.data_holder;
-        let may_vote_empty = self.may_begin && data_holder.is_none();
+        let may_vote_empty = self.may_start_empty && data_holder.is_none();
         if local.is_damaged() {
             Some(Abstention::Damaged)
         } else if local.is_new() && !may_vote_empty {

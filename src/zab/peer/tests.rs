@@ -44,10 +44,10 @@ struct Node {
     peer: Peer,
     delivered: Zxid,
     /// The last round in which it was confirmed as the leader.
-    confirmed: u64,
+    confirmed_round: u64,
     serving: ServingState,
     /// How often it stopped serving its clients.
-    idled: u32,
+    serving_stops: u32,
     /// Whether its disk completes operations automatically.
     is_disk_running: bool,
     disk_queue: VecDeque<Action>,
@@ -85,7 +85,7 @@ struct World {
     /// Members that stopped because their data belongs to another ensemble.
     refused: BTreeSet<u64>,
     /// Members whose quorum port is unreachable.
-    blocked: BTreeSet<u64>,
+    quorum_port_blocked: BTreeSet<u64>,
     limits: ZabLimits,
 }
 
@@ -127,7 +127,7 @@ impl World {
             misses_handover: None,
             reader,
             refused: BTreeSet::new(),
-            blocked: BTreeSet::new(),
+            quorum_port_blocked: BTreeSet::new(),
             limits: ZabLimits::default(),
         };
         for sid in 1..=count {
@@ -157,15 +157,15 @@ impl World {
             last,
             first_counter: 0,
             new_id: EnsembleId::new(sid),
-            may_begin: true,
+            may_start_empty: true,
         };
 
         let node = Node {
             peer: Peer::new(init),
             delivered: last,
-            confirmed: 0,
+            confirmed_round: 0,
             serving: ServingState::Idle,
-            idled: 0,
+            serving_stops: 0,
             is_disk_running: true,
             disk_queue: VecDeque::new(),
             events: Vec::new(),
@@ -186,7 +186,7 @@ impl World {
         let now = Millis::new(self.now);
         input(&mut self.node(sid).peer, now, &mut out);
         for action in out {
-            self.carry_out(sid, action);
+            self.perform(sid, action);
         }
     }
 
@@ -200,7 +200,7 @@ impl World {
         self.act(to, |peer, now, out| peer.on_reachable(sid, is_reachable, now, out));
     }
 
-    fn carry_out(&mut self, sid: u64, action: Action) {
+    fn perform(&mut self, sid: u64, action: Action) {
         match action {
             Action::Notify { to, notification } => {
                 self.last_notifications
@@ -230,21 +230,21 @@ impl World {
                 };
                 self.act(sid, |peer, _, out| peer.on_located(link, located, out));
             }
-            Action::Confirmed { round } => self.node(sid).confirmed = round,
+            Action::Confirmed { round } => self.node(sid).confirmed_round = round,
             Action::Deliver { upto } => {
                 let node = self.node(sid);
                 assert!(upto >= node.delivered);
                 node.delivered = upto;
             }
-            Action::Stand(serving) => {
+            Action::SetServing(serving) => {
                 let node = self.node(sid);
                 if serving == ServingState::Idle && node.serving != ServingState::Idle {
-                    node.idled += 1;
+                    node.serving_stops += 1;
                 }
                 node.serving = serving;
             }
-            Action::Tell(event) => self.node(sid).events.push(event),
-            Action::Refuse { .. } | Action::KeepRestoredData { .. } | Action::KeepOldData { .. } => {
+            Action::LogEvent(event) => self.node(sid).events.push(event),
+            Action::KeepForeignData { .. } | Action::KeepRestoredData { .. } | Action::KeepOldData { .. } => {
                 self.refused.insert(sid);
                 self.down.insert(sid);
             }
@@ -259,7 +259,7 @@ impl World {
     }
 
     fn connect(&mut self, from: End, to: u64) {
-        if self.down.contains(&to) || self.blocked.contains(&to) {
+        if self.down.contains(&to) || self.quorum_port_blocked.contains(&to) {
             return self.act(from.sid, |peer, now, out| peer.on_closed(from.link, now, out));
         }
         let link = self.node(to).peer.new_link();

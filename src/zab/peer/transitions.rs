@@ -49,19 +49,19 @@ impl Peer {
         self.sync_electorate(now, out);
 
         if let Some(end) = self.poll_term(now, out) {
-            out.push(Action::Tell(end.event));
+            out.push(Action::LogEvent(end.event));
             self.end_term(end.successor, out);
             self.delay_observer(now);
         }
 
         self.refresh_vote();
         self.settle(now, out);
-        self.check();
+        self.check_invariants();
     }
 
     /// Ends the term, and logs `event` as the reason.
     pub(super) fn abandon_term(&mut self, event: ZabEvent, now: Millis, out: &mut Outbox) {
-        out.push(Action::Tell(event));
+        out.push(Action::LogEvent(event));
         self.end_term(None, out);
         self.after_input(now, out);
     }
@@ -127,7 +127,7 @@ impl Peer {
         } else {
             ServingState::Idle
         };
-        out.push(Action::Stand(serving));
+        out.push(Action::SetServing(serving));
     }
 
     /// Returns how the current term has ended, if it has.
@@ -221,12 +221,12 @@ impl Peer {
 
         let last = self.history().last();
         let epoch = self.epochs().current;
-        out.push(Action::Tell(ZabEvent::Looking { last, epoch }));
+        out.push(Action::LogEvent(ZabEvent::Looking { last, epoch }));
         self.start_election(now, out);
     }
 
-    fn check(&self) {
-        self.local.check();
+    fn check_invariants(&self) {
+        self.local.check_invariants();
         if let Some(leader) = self.role.leader()
             && leader.is_active()
         {
@@ -321,13 +321,13 @@ impl Peer {
 
     /// Copies configuration changes from the current leader or learner.
     pub(super) fn sync_electorate(&mut self, now: Millis, out: &mut Outbox) {
-        let of_term = match &self.role {
+        let term_electorate = match &self.role {
             Role::Leading { leader, .. } => leader.electorate(),
             Role::Learning { learner, .. } => learner.electorate(),
             Role::Settling(_) | Role::Looking => return,
         };
-        if of_term.versions() != self.electorate().versions() {
-            *self.member.electorate_mut() = of_term.clone();
+        if term_electorate.versions() != self.electorate().versions() {
+            *self.member.electorate_mut() = term_electorate.clone();
             self.publish_config(now, out);
         }
     }
@@ -358,7 +358,7 @@ impl Peer {
 /// The beginning of a term.
 impl Peer {
     fn on_elected(&mut self, leader: Sid, now: Millis, out: &mut Outbox) {
-        out.push(Action::Tell(ZabEvent::Elected { leader }));
+        out.push(Action::LogEvent(ZabEvent::Elected { leader }));
         let delay_ms = if self.is_observer() {
             self.observer_delay.draw(self.member.limits().observer_reconnect_ms)
         } else {
@@ -426,7 +426,7 @@ impl Peer {
     fn begin_learning(&mut self, leader: Sid, delay_ms: i64, now: Millis, out: &mut Outbox) {
         let pause_ms = self.fetch_backoff.begin_term(leader, now);
         if pause_ms > 0 {
-            out.push(Action::Tell(ZabEvent::DelaysFetch { pause_ms }));
+            out.push(Action::LogEvent(ZabEvent::DelaysFetch { pause_ms }));
         }
         let connect_delay_ms = delay_ms.max(pause_ms);
 
@@ -465,6 +465,6 @@ impl Peer {
 fn starts_serving(action: &Action) -> bool {
     matches!(
         action,
-        Action::Stand(ServingState::Leading { .. } | ServingState::Learning { .. })
+        Action::SetServing(ServingState::Leading { .. } | ServingState::Learning { .. })
     )
 }

@@ -53,7 +53,7 @@ impl LeaderlessWarnings {
             && now >= late.warn_at
         {
             late.warn_at = now.plus(WARN_INTERVAL_MS);
-            out.push(Action::Tell(ZabEvent::WaitsForEarlierMembers { late: late.voter }));
+            out.push(Action::LogEvent(ZabEvent::WaitsForEarlierMembers { late: late.voter }));
         }
 
         let warn_at = self.start_abstention_timer(now);
@@ -66,7 +66,7 @@ impl LeaderlessWarnings {
                 (None, Abstention::Damaged) => ZabEvent::WaitsToHeal,
                 (None, Abstention::Empty { data_holder }) => ZabEvent::Abstains { because: data_holder },
             };
-            out.push(Action::Tell(event));
+            out.push(Action::LogEvent(event));
         }
     }
 

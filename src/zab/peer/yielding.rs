@@ -1,4 +1,4 @@
-//! Makes a member stand back after it was elected and could not begin its term, because it would win again.
+//! Makes a member withdraw its candidacy after it was elected and could not begin its term, because it would win again.
 //!
 //! A member that *yields* is no candidate. It votes for any other member whose history is at least its own, whatever
 //! their ids, and otherwise abstains. If the voters cannot reach several winners, these yield one after the other,
@@ -17,7 +17,7 @@ use probe::Probe;
 use crate::settings::ZabLimits;
 
 /// For how many suspect timeouts the others may look for a leader during a first yield.
-const PATIENCE_FACTOR: i64 = 2;
+const YIELD_TIMEOUT_FACTOR: i64 = 2;
 /// How often that time doubles. It delays a member that has become reachable, if no other can lead.
 const DOUBLINGS_MAX: u32 = 2;
 /// After this many terms that did not begin, a member yields whatever the cause was.
@@ -42,7 +42,7 @@ pub(super) struct Yielding {
     yields: u32,
     state: State,
     /// When the current yield ends, unless a further winner is tried.
-    limit: Millis,
+    latest_end: Millis,
     /// The winners that this member has tried to follow during the current yield, each with its failed attempts.
     tried: BTreeMap<Sid, u32>,
     /// The winner that it is trying to follow, and since when.
@@ -107,7 +107,7 @@ impl Yielding {
         }
         if let Entry::Vacant(entry) = self.tried.entry(winner) {
             entry.insert(0);
-            self.limit = now.plus(limits.init_ms);
+            self.latest_end = now.plus(limits.init_ms);
         }
         self.attempt = Some((winner, now));
         self.on_other_winner();
@@ -131,7 +131,7 @@ impl Yielding {
     /// Extends a yield while another winner is tried. If that one fails too, both must yield at the same time.
     pub fn on_other_winner(&mut self) {
         if self.is_active() {
-            self.state = State::Until(self.limit);
+            self.state = State::Until(self.latest_end);
         }
     }
 
@@ -141,12 +141,12 @@ impl Yielding {
         if self.state == State::Due {
             Probe::MemberYields.reach();
             self.yields = self.yields.saturating_add(1);
-            self.limit = now.plus(limits.init_ms);
+            self.latest_end = now.plus(limits.init_ms);
             self.tried.clear();
         }
 
         let doublings = self.yields.saturating_sub(1).min(DOUBLINGS_MAX);
-        let end = now.plus(limits.suspect_timeouts_ms(PATIENCE_FACTOR << doublings));
+        let end = now.plus(limits.suspect_timeouts_ms(YIELD_TIMEOUT_FACTOR << doublings));
         self.state = match self.state {
             State::Candidate => State::Candidate,
             State::Due => State::Until(end),

@@ -60,7 +60,7 @@ pub struct Lists {
 /// A call of the [`Electorate`] method with the same name.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Change {
-    Note(List),
+    OnLogged(List),
     OnNewLeader(List),
     Propose(Option<List>),
     Activate(Position),
@@ -105,7 +105,7 @@ impl Lists {
     fn after(self, change: Change) -> Lists {
         let mut electorate = self.to_electorate();
         match change {
-            Change::Note(list) => electorate.note(list.to_config().to_text().as_bytes()),
+            Change::OnLogged(list) => electorate.on_logged(list.to_config().to_text().as_bytes()),
             Change::OnNewLeader(list) => electorate.on_new_leader(list.to_config()),
             Change::Propose(list) => electorate.propose(list.map(List::to_config)),
             Change::Activate(upto) => _ = electorate.activate(upto.to_zxid()),

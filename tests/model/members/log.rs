@@ -87,7 +87,7 @@ impl Log {
     }
 
     /// Returns the newest list that another list or a later epoch follows. Recovery knows that it is committed.
-    pub fn followed_list(&self) -> Option<List> {
+    pub fn last_known_committed_list(&self) -> Option<List> {
         let mut lists = self.lists();
         let newest = lists.next()?;
         if newest.version.epoch < self.last().epoch {

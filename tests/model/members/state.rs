@@ -62,7 +62,7 @@ pub struct Member {
     pub current_epoch: u8,
     pub log: Log,
     /// The committed list as of the last save that could not be postponed.
-    pub stored: List,
+    pub stored_list: List,
     pub data: Data,
     pub origin: Origin,
 }
@@ -87,7 +87,7 @@ impl Member {
             accepted_epoch: 0,
             current_epoch: 0,
             log: Log::default(),
-            stored: configured,
+            stored_list: configured,
             data: Data::Intact,
             origin: Origin::Original,
         }
@@ -130,8 +130,8 @@ impl Member {
     pub fn append(&mut self, entry: Entry) {
         self.log.push(entry);
         if let Some(list) = self.log.list_at(self.log.len() - 1) {
-            self.lists.apply(Change::Note(list));
-            self.stored = self.lists.committed;
+            self.lists.apply(Change::OnLogged(list));
+            self.stored_list = self.lists.committed;
         }
     }
 
@@ -146,12 +146,12 @@ impl Member {
         self.log = leader.base();
         self.data = Data::Intact;
         self.lists.apply(Change::Propose(None));
-        self.take_epoch(leader);
-        self.stored = self.lists.committed;
+        self.adopt_epoch(leader);
+        self.stored_list = self.lists.committed;
     }
 
     /// Handles NEWLEADER.
-    pub fn take_epoch(&mut self, leader: &Member) {
+    pub fn adopt_epoch(&mut self, leader: &Member) {
         let list = match leader.lists.proposed {
             Some(proposed) if leader.role == Role::Elected => proposed,
             _ => leader.lists.committed,

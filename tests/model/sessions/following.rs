@@ -53,17 +53,17 @@ impl Sessions {
             return;
         }
 
-        let maybe_queued = if self.has(Bug::ForgetsDiscards) {
+        let may_have_queued_writes = if self.has(Bug::ForgetsDiscards) {
             is_overtaking
         } else {
-            state.follower(member).maybe_queued
+            state.follower(member).may_have_queued_writes
         };
         let skips_sync = if is_move {
             self.has(Bug::MoveOvertakes)
         } else {
             self.has(Bug::ResumeOvertakes)
         };
-        let after_sync = maybe_queued && !skips_sync;
+        let after_sync = may_have_queued_writes && !skips_sync;
         state.conn(conn).stage = Stage::Revalidating;
         let request = Request::Revalidate { conn, after_sync };
         state.follower(member).requests.push(request);
@@ -122,7 +122,7 @@ impl Sessions {
         if state.serves(member) && state.leader.is_zookeeper && !self.has(Bug::OutlivesZooKeeperLeader) {
             abandon(state, member);
         }
-        state.follower(member).maybe_queued = false;
+        state.follower(member).may_have_queued_writes = false;
     }
 
     /// Applies the new leader's history, and forwards the unanswered requests again.
@@ -158,7 +158,7 @@ impl Sessions {
 fn forward(state: &mut State, member: u8, conn: u8, write: Write) {
     let is_zookeeper = state.leader.is_zookeeper;
     let follower = state.follower(member);
-    follower.maybe_queued |= is_zookeeper;
+    follower.may_have_queued_writes |= is_zookeeper;
     follower.forwarded.push((conn, write));
     follower.requests.push(Request::Write { conn, write });
 }

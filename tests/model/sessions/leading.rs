@@ -23,7 +23,7 @@ impl Sessions {
             }
             Request::Revalidate { conn, after_sync } => {
                 if after_sync {
-                    state.follower(member).maybe_queued = false;
+                    state.follower(member).may_have_queued_writes = false;
                 }
                 self.on_revalidate(state, member, conn);
             }

@@ -105,7 +105,7 @@ pub struct Follower {
     /// The forwarded writes whose transactions have not arrived, each with its connection.
     pub forwarded: Vec<(u8, Write)>,
     /// Whether it has forwarded a write to the current ZooKeeper leader since its last revalidation.
-    pub maybe_queued: bool,
+    pub may_have_queued_writes: bool,
     pub requests: Vec<Request>,
     pub replies: Vec<Reply>,
 }

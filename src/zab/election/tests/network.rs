@@ -28,7 +28,7 @@ impl Rng {
         self.next() % bound
     }
 
-    fn percent(&mut self, percent: u64) -> bool {
+    fn chance_percent(&mut self, percent: u64) -> bool {
         self.below(100) < percent
     }
 }
@@ -72,7 +72,7 @@ struct NetworkConditions {
     lost_percent: u64,
     repeated_percent: u64,
     /// Whether messages between two servers may be reordered, as happens across two connections.
-    overtakes: bool,
+    reorders: bool,
 }
 
 /// No message is lost, and all arrive well within the final wait.
@@ -80,13 +80,13 @@ const RELIABLE: NetworkConditions = NetworkConditions {
     delay_max_ms: 40,
     lost_percent: 0,
     repeated_percent: 0,
-    overtakes: false,
+    reorders: false,
 };
 const LOSSY: NetworkConditions = NetworkConditions {
     delay_max_ms: 300,
     lost_percent: 25,
     repeated_percent: 20,
-    overtakes: true,
+    reorders: true,
 };
 
 struct Network {
@@ -119,9 +119,9 @@ impl Network {
     }
 
     /// Adds a node that starts within `spread_ms`.
-    fn add(&mut self, raw: u64, candidacy: Candidacy, software: Software, spread_ms: u64) {
+    fn add(&mut self, id: u64, candidacy: Candidacy, software: Software, spread_ms: u64) {
         let settings = ElectionSettings::default();
-        let election = Election::new(sid(raw), self.config.clone(), None, candidacy, settings);
+        let election = Election::new(sid(id), self.config.clone(), None, candidacy, settings);
         let delay_ms = self.rng.below(spread_ms + 1) as i64;
         let start_at = Some(self.now.plus(delay_ms));
         let node = Node {
@@ -133,11 +133,11 @@ impl Network {
             is_established: false,
             discovery_at: None,
         };
-        self.nodes.insert(sid(raw), node);
+        self.nodes.insert(sid(id), node);
     }
 
-    fn cut_off(&mut self, raw: u64) {
-        self.cut_off.insert(sid(raw));
+    fn cut_off(&mut self, id: u64) {
+        self.cut_off.insert(sid(id));
     }
 
     /// Reports the partitioned servers as unreachable, as the connection managers eventually would.
@@ -180,17 +180,17 @@ impl Network {
             return;
         }
 
-        let is_repeated = self.rng.percent(self.conditions.repeated_percent);
+        let is_repeated = self.rng.chance_percent(self.conditions.repeated_percent);
         let copies = if is_repeated { 2 } else { 1 };
         for _ in 0..copies {
-            let is_lost = self.rng.percent(self.conditions.lost_percent);
+            let is_lost = self.rng.chance_percent(self.conditions.lost_percent);
             if is_lost {
                 continue;
             }
             let delay_ms = 1 + self.rng.below(self.conditions.delay_max_ms) as i64;
             let mut at = self.now.plus(delay_ms);
             let last = self.last_arrival.entry((from, to)).or_default();
-            if !self.conditions.overtakes {
+            if !self.conditions.reorders {
                 at = at.max(*last);
             }
             *last = at;
@@ -325,7 +325,7 @@ fn history(node: &Node) -> (Epoch, Option<Zxid>) {
 }
 
 /// Returns a random history, from few enough values that sids often break ties.
-fn some_candidacy(rng: &mut Rng) -> Candidacy {
+fn random_candidacy(rng: &mut Rng) -> Candidacy {
     candidacy(1 + rng.below(2) as u32, rng.below(3) as u32)
 }
 
@@ -343,10 +343,10 @@ fn ensemble(seed: u64, conditions: NetworkConditions, java_percent: u64) -> Netw
     let mut rng = Rng(!seed);
     let voters = [3, 4, 5, 7][rng.below(4) as usize];
     let mut network = Network::new(seed, config(voters, 1, 0), conditions);
-    for raw in 1..=voters + 1 {
-        let candidacy = some_candidacy(&mut rng);
-        let is_java = rng.percent(java_percent);
-        network.add(raw, candidacy, java_if(is_java), 100);
+    for id in 1..=voters + 1 {
+        let candidacy = random_candidacy(&mut rng);
+        let is_java = rng.chance_percent(java_percent);
+        network.add(id, candidacy, java_if(is_java), 100);
     }
     for _ in 0..rng.below(voters.div_ceil(2)) {
         network.cut_off(1 + rng.below(voters));
@@ -387,8 +387,8 @@ fn a_connected_quorum_elects_its_best_candidate() {
 fn without_a_quorum_no_leader_is_elected() {
     for seed in 0..50 {
         let mut network = Network::new(seed, config(4, 1, 0), RELIABLE);
-        for raw in 1..=5 {
-            network.add(raw, candidacy(1, raw as u32), Software::Ringkeeper, 100);
+        for id in 1..=5 {
+            network.add(id, candidacy(1, id as u32), Software::Ringkeeper, 100);
         }
         network.cut_off(3);
         network.cut_off(4);
@@ -428,16 +428,16 @@ fn loss_duplication_and_reordering_only_delay_the_election() {
 fn late_servers_join_the_established_leader() {
     for seed in 0..100 {
         let mut network = Network::new(seed, config(5, 2, 0), RELIABLE);
-        for raw in 1..=3 {
-            network.add(raw, candidacy(2, raw as u32), java_if(seed % 2 == 0), 50);
+        for id in 1..=3 {
+            network.add(id, candidacy(2, id as u32), java_if(seed % 2 == 0), 50);
         }
         network.run_until(Millis::new(5000));
 
         assert_eq!(network.leader(), Some(sid(3)), "seed {seed}");
 
         // Add a voter with a longer history than the leader's, one with a shorter history, and an observer.
-        for (raw, epoch) in [(5, 9), (4, 1), (6, 1)] {
-            network.add(raw, candidacy(epoch, 0), java_if(seed % 3 == 0), 50);
+        for (id, epoch) in [(5, 9), (4, 1), (6, 1)] {
+            network.add(id, candidacy(epoch, 0), java_if(seed % 3 == 0), 50);
         }
         network.run_until(Millis::new(6000));
         assert_eq!(network.leader(), Some(sid(3)), "seed {seed}");
@@ -449,8 +449,8 @@ fn late_servers_join_the_established_leader() {
 fn a_lost_leader_is_replaced() {
     for seed in 0..100 {
         let mut network = Network::new(seed, config(3, 1, 0), RELIABLE);
-        for raw in 1..=4 {
-            network.add(raw, candidacy(2, 5), Software::Ringkeeper, 50);
+        for id in 1..=4 {
+            network.add(id, candidacy(2, 5), Software::Ringkeeper, 50);
         }
         network.run_until(Millis::new(5000));
 
@@ -459,14 +459,14 @@ fn a_lost_leader_is_replaced() {
         network.cut_off(3);
         network.report_unreachable();
         let began = network.now;
-        for raw in [1, 2, 4] {
-            network.restart(sid(raw));
+        for id in [1, 2, 4] {
+            network.restart(sid(id));
         }
         network.run_until(began.plus(1000));
 
         assert_eq!(network.leader(), Some(sid(2)), "seed {seed}");
 
-        let voters_at = [1, 2].map(|raw| network.nodes[&sid(raw)].elected.unwrap().1);
+        let voters_at = [1, 2].map(|id| network.nodes[&sid(id)].elected.unwrap().1);
         let longest = *voters_at.iter().max().unwrap();
         assert!(
             longest <= began.plus(2 * RELIABLE.delay_max_ms as i64),
@@ -478,20 +478,20 @@ fn a_lost_leader_is_replaced() {
 #[test]
 fn only_with_a_java_voter_there_is_a_wait() {
     for seed in 0..100 {
-        for javas in [0, 1, 3] {
+        for java_voters in [0, 1, 3] {
             let conditions = NetworkConditions {
                 delay_max_ms: 5,
                 ..RELIABLE
             };
             let mut network = Network::new(seed, config(3, 0, 0), conditions);
-            for raw in 1..=3 {
-                network.add(raw, candidacy(1, 5), java_if(raw <= javas), 0);
+            for id in 1..=3 {
+                network.add(id, candidacy(1, 5), java_if(id <= java_voters), 0);
             }
             network.run_until(Millis::new(1000));
             assert_eq!(network.leader(), Some(sid(3)));
             let at = network.elected_at();
             let three_delays = Millis::new(3 * 5);
-            if javas == 0 {
+            if java_voters == 0 {
                 assert!(at <= three_delays, "seed {seed}: {at:?}");
             } else {
                 assert!(at >= Millis::new(200), "seed {seed}: {at:?}");
@@ -506,8 +506,8 @@ fn stale_messages_do_not_change_the_leader() {
     for seed in 0..50 {
         let mut network = Network::new(seed, config(3, 1, 0), RELIABLE);
         let mut rng = Rng(seed);
-        for raw in 1..=4 {
-            network.add(raw, some_candidacy(&mut rng), Software::Ringkeeper, 50);
+        for id in 1..=4 {
+            network.add(id, random_candidacy(&mut rng), Software::Ringkeeper, 50);
         }
         network.run_until(Millis::new(100));
         let old: Vec<_> = network.in_flight.values().cloned().collect();

@@ -13,7 +13,7 @@ fn other_end(conn: ElectionConnId) -> ElectionConnId {
 }
 
 #[derive(Clone, Debug)]
-enum Sent {
+enum Payload {
     Introduction(Sid),
     Notification(i64),
     End,
@@ -33,9 +33,9 @@ struct Wires {
     down: Option<Sid>,
     events: BTreeMap<(Millis, u64), Event>,
     /// The last number given to an event or a connection.
-    count: u64,
+    last_number: u64,
     /// The data in flight to each connection end.
-    under_way: BTreeMap<ElectionConnId, VecDeque<Sent>>,
+    in_flight: BTreeMap<ElectionConnId, VecDeque<Payload>>,
     /// The server that owns each open connection end.
     owners: BTreeMap<ElectionConnId, Sid>,
     /// The last round received, by sender and recipient.
@@ -46,7 +46,7 @@ struct Wires {
 impl Wires {
     fn new(seed: u64, count: u64) -> Wires {
         let managers = (1..=count)
-            .map(|raw| (sid(raw), ElectionConnManager::new(sid(raw), DialTiming::default())))
+            .map(|id| (sid(id), ElectionConnManager::new(sid(id), DialTiming::default())))
             .collect();
         let mut wires = Wires {
             seed,
@@ -54,8 +54,8 @@ impl Wires {
             managers,
             down: None,
             events: BTreeMap::new(),
-            count: 0,
-            under_way: BTreeMap::new(),
+            last_number: 0,
+            in_flight: BTreeMap::new(),
             owners: BTreeMap::new(),
             heard: BTreeMap::new(),
             dials: 0,
@@ -87,13 +87,13 @@ impl Wires {
             .wrapping_add(0x1405_7b7e_f767_814f);
         let delay_ms = 1 + (self.seed >> 33) % 20;
         let at = self.now.plus(delay_ms as i64);
-        self.count += 1;
-        self.events.insert((at, self.count), event);
+        self.last_number += 1;
+        self.events.insert((at, self.last_number), event);
     }
 
-    fn send(&mut self, from: ElectionConnId, sent: Sent) {
+    fn send(&mut self, from: ElectionConnId, payload: Payload) {
         let to = other_end(from);
-        self.under_way.entry(to).or_default().push_back(sent);
+        self.in_flight.entry(to).or_default().push_back(payload);
         self.schedule(Event::Arrival { conn: to });
     }
 
@@ -106,14 +106,14 @@ impl Wires {
                     self.dials += 1;
                     self.schedule(Event::Dial { from: me, to: sid });
                 }
-                ElectionConnAction::Introduce { conn } => self.send(conn, Sent::Introduction(me)),
+                ElectionConnAction::Introduce { conn } => self.send(conn, Payload::Introduction(me)),
                 ElectionConnAction::Write { conn, notification } => {
-                    self.send(conn, Sent::Notification(notification.round));
+                    self.send(conn, Payload::Notification(notification.round));
                     self.schedule(Event::Written { conn });
                 }
                 ElectionConnAction::Close { conn } => {
                     self.owners.remove(&conn);
-                    self.send(conn, Sent::End);
+                    self.send(conn, Payload::End);
                 }
                 ElectionConnAction::Reachability { .. } => {}
             }
@@ -155,8 +155,8 @@ impl Wires {
                 self.act(from, |manager, now, out| manager.on_dial_failed(to, now, out));
             }
             Event::Dial { from, to } => {
-                self.count += 1;
-                let conn = ElectionConnId(2 * self.count);
+                self.last_number += 1;
+                let conn = ElectionConnId(2 * self.last_number);
                 self.owners.extend([(conn, from), (other_end(conn), to)]);
                 self.act(from, |manager, now, out| manager.on_dialled(to, conn, now, out));
             }
@@ -166,28 +166,28 @@ impl Wires {
                 }
             }
             Event::Arrival { conn } => {
-                let sent = self.under_way.get_mut(&conn).and_then(VecDeque::pop_front).unwrap();
+                let payload = self.in_flight.get_mut(&conn).and_then(VecDeque::pop_front).unwrap();
                 if let Some(me) = self.owners.get(&conn).copied() {
-                    self.receive(me, conn, sent);
+                    self.receive(me, conn, payload);
                 }
             }
         }
     }
 
-    fn receive(&mut self, me: Sid, conn: ElectionConnId, sent: Sent) {
-        match sent {
-            Sent::Introduction(from) => {
+    fn receive(&mut self, me: Sid, conn: ElectionConnId, payload: Payload) {
+        match payload {
+            Payload::Introduction(from) => {
                 self.act(me, |manager, now, out| {
                     manager.on_accepted(conn, from, Vec::new(), now, out);
                 });
             }
-            Sent::Notification(round) => {
+            Payload::Notification(round) => {
                 if let Some(from) = self.managers[&me].sid_of(conn) {
                     self.heard.insert((from, me), round);
                     self.act(me, |manager, _, _| manager.on_heard(conn));
                 }
             }
-            Sent::End => {
+            Payload::End => {
                 self.owners.remove(&conn);
                 self.act(me, |manager, now, out| manager.on_closed(conn, now, out));
             }
@@ -219,7 +219,7 @@ impl Wires {
             .collect();
         for conn in ends {
             self.owners.remove(&conn);
-            self.send(conn, Sent::End);
+            self.send(conn, Payload::End);
         }
     }
 

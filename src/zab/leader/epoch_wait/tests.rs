@@ -14,14 +14,14 @@ use crate::message::{Hello, LinkId, Packet};
 use crate::outbox::{Epochs, Outbox};
 use crate::settings::ZabLimits;
 
-/// Returns the leader of five voters, elected at time 0, with an `epoch_ms` of 500.
+/// Returns the leader of five voters, elected at time 0, with an `epoch_timeout_ms` of 500.
 fn elected() -> (Leader, History) {
     let voters: String = (1..=5).map(|sid| format!("server.{sid}=h{sid}:1:2\n")).collect();
     let members = voters + "server.6=h6:1:2:observer\nversion=0";
     let config = Arc::new(EnsembleConfig::parse(&members).unwrap());
     let history = History::new(Zxid::ZERO);
     let limits = ZabLimits {
-        epoch_ms: 500,
+        epoch_timeout_ms: 500,
         ..ZabLimits::default()
     };
     let electorate = Electorate::new(config, None);

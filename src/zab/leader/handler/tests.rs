@@ -60,7 +60,7 @@ impl Term {
                 is_ringkeeper: true,
                 origin: None,
             };
-            term.hear(link, Packet::Hello(hello));
+            term.receive(link, Packet::Hello(hello));
         }
         term.leader.on_saved(&mut term.history, now, &mut out);
 
@@ -69,12 +69,12 @@ impl Term {
                 last: Zxid::ZERO,
                 current_epoch: Some(Epoch::default()),
             };
-            term.hear(link, promise);
+            term.receive(link, promise);
         }
         term.leader.on_saved(&mut term.history, now, &mut out);
 
         for link in [SLOW, QUICK] {
-            term.hear(link, Packet::Ack { zxid: term.zxid(0) });
+            term.receive(link, Packet::Ack { zxid: term.zxid(0) });
         }
         assert!(term.leader.is_active());
         term
@@ -84,7 +84,7 @@ impl Term {
         Zxid::new(self.leader.epoch(), counter)
     }
 
-    fn hear(&mut self, link: LinkId, packet: Packet) -> Outbox {
+    fn receive(&mut self, link: LinkId, packet: Packet) -> Outbox {
         let mut out = Outbox::new();
         self.leader
             .on_packet(&mut self.history, link, packet, self.now, &mut out);
@@ -104,7 +104,7 @@ impl Term {
             self.history.on_durable(zxid);
             self.leader.on_durable(&mut self.history, self.now, &mut out);
             self.leader.on_drained(&mut self.history, QUICK, &mut out);
-            self.hear(QUICK, Packet::Ack { zxid });
+            self.receive(QUICK, Packet::Ack { zxid });
         }
     }
 
@@ -116,7 +116,7 @@ impl Term {
     }
 
     /// Reports that the disk range was sent to the slow follower up to `upto`.
-    fn sent(&mut self, upto: u32) -> Option<(u32, u32)> {
+    fn report_sent(&mut self, upto: u32) -> Option<(u32, u32)> {
         let mut out = Outbox::new();
         let upto = self.zxid(upto);
         self.leader.on_history_sent(&mut self.history, SLOW, upto, &mut out);
@@ -124,12 +124,12 @@ impl Term {
     }
 
     /// Advances time while the slow follower answers pings. Returns the reasons of any closed links.
-    fn pass(&mut self, ms: i64) -> Vec<CloseReason> {
+    fn advance_time(&mut self, ms: i64) -> Vec<CloseReason> {
         let mut reasons = Vec::new();
         for _ in 0..ms / 50 {
             let mut out = Outbox::new();
             self.now = self.now.plus(50);
-            self.hear(SLOW, Packet::Pong { last: Zxid::ZERO });
+            self.receive(SLOW, Packet::Pong { last: Zxid::ZERO });
             self.leader.on_tick(&self.history, self.now, &mut out);
             reasons.extend(closed(&out));
         }
@@ -166,15 +166,23 @@ fn each_part_from_the_disk_may_be_acknowledged_when_it_is_sent() {
     assert_eq!(term.drain(), Some((4, 40)));
 
     for part in [8, 12, 39] {
-        assert_eq!(term.sent(part), None, "the disk read continues without a new request");
+        assert_eq!(
+            term.report_sent(part),
+            None,
+            "the disk read continues without a new request"
+        );
 
-        let out = term.hear(SLOW, Packet::Ack { zxid: term.zxid(part) });
+        let out = term.receive(SLOW, Packet::Ack { zxid: term.zxid(part) });
         assert_eq!(closed(&out), []);
     }
     term.write(20);
-    assert_eq!(term.sent(40), Some((40, 60)), "the cache has moved on in the meantime");
+    assert_eq!(
+        term.report_sent(40),
+        Some((40, 60)),
+        "the cache has moved on in the meantime"
+    );
 
-    let out = term.hear(SLOW, Packet::Ack { zxid: term.zxid(41) });
+    let out = term.receive(SLOW, Packet::Ack { zxid: term.zxid(41) });
     assert!(
         matches!(closed(&out)[..], [CloseReason::OutOfTurn { .. }]),
         "that zxid was not sent yet"
@@ -190,14 +198,14 @@ fn a_learner_waiting_for_the_leaders_disk_is_not_stuck() {
     assert_eq!(term.drain(), Some((4, 40)));
 
     term.leader.on_closed(QUICK, term.now);
-    term.sent(8);
-    term.hear(SLOW, Packet::Ack { zxid: term.zxid(8) });
-    assert_eq!(term.pass(11_000), []);
+    term.report_sent(8);
+    term.receive(SLOW, Packet::Ack { zxid: term.zxid(8) });
+    assert_eq!(term.advance_time(11_000), []);
 
-    term.sent(12);
-    assert_eq!(term.pass(9_000), []);
+    term.report_sent(12);
+    assert_eq!(term.advance_time(9_000), []);
 
-    let reasons = term.pass(2_000);
+    let reasons = term.advance_time(2_000);
     assert!(
         matches!(reasons[..], [CloseReason::Stuck { .. }]),
         "the learner is stuck now: {reasons:?}"

@@ -49,7 +49,7 @@ impl Term {
         Term { leader, history }
     }
 
-    fn hear(&mut self, link: u64, packet: Packet) -> Outbox {
+    fn receive(&mut self, link: u64, packet: Packet) -> Outbox {
         let mut out = Outbox::new();
         self.leader
             .on_packet(&mut self.history, LinkId(link), packet, NOW, &mut out);
@@ -66,7 +66,7 @@ impl Term {
             is_ringkeeper: false,
             origin: None,
         };
-        self.hear(link, Packet::Hello(hello));
+        self.receive(link, Packet::Hello(hello));
 
         let promise = match kind {
             SyncKind::Diff => Packet::AckEpoch {
@@ -78,7 +78,7 @@ impl Term {
                 current_epoch: None,
             },
         };
-        let out = self.hear(link, promise);
+        let out = self.receive(link, promise);
         out.into_iter().find_map(|action| match action {
             Action::Close { reason, .. } => Some(reason),
             _ => None,
@@ -91,7 +91,7 @@ impl Term {
         self.leader
             .on_snapshot_sent(&mut self.history, LinkId(link), zxid, &mut Outbox::new());
         let zxid = Zxid::new(self.leader.epoch(), 0);
-        let out = self.hear(link, Packet::Ack { zxid });
+        let out = self.receive(link, Packet::Ack { zxid });
         let up_to_date = Action::send(LinkId(link), Packet::UpToDate);
         assert!(out.contains(&up_to_date), "{out:?}");
     }
@@ -114,8 +114,8 @@ fn observers_over_the_limit_must_retry() {
         assert_eq!(term.connect(1, Role::Observer, kind), None);
         assert_eq!(term.connect(2, Role::Observer, kind), None);
 
-        let crowded = CloseReason::Crowded { kind, under_way: 2 };
-        assert_eq!(term.connect(3, Role::Observer, kind), Some(crowded.clone()));
+        let too_many_syncs = CloseReason::TooManySyncs { kind, under_way: 2 };
+        assert_eq!(term.connect(3, Role::Observer, kind), Some(too_many_syncs.clone()));
         assert_eq!(
             term.connect(4, Role::Observer, other_kind),
             None,
@@ -128,7 +128,7 @@ fn observers_over_the_limit_must_retry() {
             None,
             "a completed sync frees its slot"
         );
-        assert_eq!(term.connect(5, Role::Observer, kind), Some(crowded.clone()));
+        assert_eq!(term.connect(5, Role::Observer, kind), Some(too_many_syncs.clone()));
 
         term.leader.on_closed(LinkId(2), NOW);
         assert_eq!(
@@ -149,9 +149,9 @@ fn followers_are_never_rejected_but_count_toward_the_limit() {
         assert_eq!(term.connect(link, Role::Follower, SyncKind::Snap), None);
     }
 
-    let crowded = CloseReason::Crowded {
+    let too_many_syncs = CloseReason::TooManySyncs {
         kind: SyncKind::Snap,
         under_way: 4,
     };
-    assert_eq!(term.connect(5, Role::Observer, SyncKind::Snap), Some(crowded));
+    assert_eq!(term.connect(5, Role::Observer, SyncKind::Snap), Some(too_many_syncs));
 }

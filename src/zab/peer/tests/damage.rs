@@ -105,7 +105,7 @@ fn a_member_that_reloads_its_state_keeps_its_vote() {
         world.act(reloaded, |peer, _, _| peer.request_reload());
         world.run(3000);
         assert_eq!(world.leader(), 3);
-        assert_eq!(world.nodes[&reloaded].idled, 1);
+        assert_eq!(world.nodes[&reloaded].serving_stops, 1);
 
         world.assert_all_have(last);
     }
@@ -125,7 +125,7 @@ fn a_term_that_ends_with_the_input_that_activates_it_is_not_announced() {
     world.act(1, |peer, _, _| peer.request_reload());
     assert!(world.step_disk(1));
     assert_eq!(world.nodes[&1].serving, ServingState::Idle);
-    assert_eq!(world.nodes[&1].idled, 0);
+    assert_eq!(world.nodes[&1].serving_stops, 0);
 
     world.resume_disk(1);
     world.run(1000);

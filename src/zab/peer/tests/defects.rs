@@ -12,7 +12,7 @@ impl World {
     }
 
     /// Returns the last zxid with which a member entered its most recent election.
-    fn looked_with(&self, sid: u64) -> Zxid {
+    fn last_election_zxid(&self, sid: u64) -> Zxid {
         let mut newest_first = self.nodes[&sid].events.iter().rev();
         let last = newest_first.find_map(|event| match event {
             ZabEvent::Looking { last, .. } => Some(*last),
@@ -160,7 +160,7 @@ fn a_member_does_not_vote_before_its_log_is_durable() {
     );
 
     world.step_disk(1);
-    assert_eq!(world.looked_with(1), last);
+    assert_eq!(world.last_election_zxid(1), last);
 
     world.resume_disk(1);
     world.run(1000);
@@ -190,7 +190,7 @@ fn a_snapshot_that_was_not_adopted_is_forgotten() {
 
     world.step_disk(1);
     assert_eq!(
-        world.looked_with(1),
+        world.last_election_zxid(1),
         zxid(1, 1),
         "it votes with the history on its disk"
     );
@@ -222,13 +222,13 @@ fn a_truncation_finishes_before_the_next_election() {
     world.kill(2);
     world.run(600);
     assert_eq!(
-        world.looked_with(3),
+        world.last_election_zxid(3),
         zxid(1, 2),
         "no new election starts before the truncation finishes"
     );
 
     world.step_disk(3);
-    assert_eq!(world.looked_with(3), zxid(1, 1));
+    assert_eq!(world.last_election_zxid(3), zxid(1, 1));
 }
 
 /// ZOOKEEPER-3104: NEWLEADER overtook what had been proposed while the snapshot was sent.

@@ -15,8 +15,8 @@ fn stop_leader(world: &mut World) {
 }
 
 /// Returns how often any member has stopped serving its clients.
-fn idled(world: &World) -> u32 {
-    world.nodes.values().map(|node| node.idled).sum()
+fn serving_stops(world: &World) -> u32 {
+    world.nodes.values().map(|node| node.serving_stops).sum()
 }
 
 #[test]
@@ -30,7 +30,7 @@ fn another_leads_at_once_and_no_client_is_lost() {
 
         let leader = world.leader();
         assert_ne!(leader, 3);
-        assert_eq!(idled(&world), 0);
+        assert_eq!(serving_stops(&world), 0);
 
         for sid in [1, 2, 3].into_iter().filter(|sid| *sid != leader) {
             let serving = world.nodes[&sid].serving;
@@ -59,7 +59,7 @@ fn a_leader_waits_for_the_preferred_successor() {
     world.resume_disk(1);
     world.settle();
     assert_eq!(world.leader(), 1);
-    assert_eq!(idled(&world), 0);
+    assert_eq!(serving_stops(&world), 0);
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn a_leader_hands_over_only_what_a_quorum_has() {
     world.resume_disk(2);
     world.settle();
     world.assert_all_have(zxid);
-    assert_eq!(idled(&world), 0);
+    assert_eq!(serving_stops(&world), 0);
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn without_a_quorum_to_follow_the_successor_all_elect() {
     stop_leader(&mut world);
     world.settle();
     assert_eq!(
-        world.nodes[&2].idled, 1,
+        world.nodes[&2].serving_stops, 1,
         "without the leader, one member is not a quorum"
     );
 
@@ -165,8 +165,8 @@ fn a_learner_that_does_not_pause_times_out() {
     assert_eq!(world.leader(), 4);
 
     world.run(1000);
-    assert_eq!(idled(&world), 1);
-    assert_eq!(world.nodes[&1].idled, 1);
+    assert_eq!(serving_stops(&world), 1);
+    assert_eq!(world.nodes[&1].serving_stops, 1);
 
     world.assert_all_have(zxid);
 }
@@ -184,7 +184,7 @@ fn clients_kept_across_a_handover_see_only_committed_data() {
         });
         follower.save_promise();
         follower.receive(Packet::Diff { last });
-        follower.out.contains(&Action::Stand(ServingState::Idle))
+        follower.out.contains(&Action::SetServing(ServingState::Idle))
     };
 
     assert!(closes_clients(more));

@@ -25,13 +25,13 @@ fn a_lagging_follower_is_disconnected_and_rejoins() {
     // The first second's proposals take nine more seconds to be logged, and the limit is 10 s.
     let mut world = started(3);
     fall_behind(&mut world, &[1], 9_000);
-    assert_eq!(world.nodes[&1].idled, 0);
+    assert_eq!(world.nodes[&1].serving_stops, 0);
 
     let mut world = started(3);
     let last = fall_behind(&mut world, &[1], 25_000);
     assert_eq!(world.leader(), 3);
-    assert_eq!(world.nodes[&1].idled, 1);
-    assert_eq!(world.nodes[&2].idled, 0);
+    assert_eq!(world.nodes[&1].serving_stops, 1);
+    assert_eq!(world.nodes[&2].serving_stops, 0);
     assert_eq!(
         world.nodes[&1].serving,
         ServingState::Idle,
@@ -50,7 +50,7 @@ fn a_lagging_follower_is_disconnected_and_rejoins() {
 fn slow_followers_are_kept_if_the_quorum_needs_them() {
     let mut world = started(3);
     fall_behind(&mut world, &[1, 2], 25_000);
-    assert!(world.nodes.values().all(|node| node.idled == 0));
+    assert!(world.nodes.values().all(|node| node.serving_stops == 0));
 }
 
 /// Regression: the lag was measured against the proposals. One of two slow followers was disconnected although it had
@@ -74,5 +74,5 @@ fn a_follower_that_has_every_committed_transaction_is_kept() {
     }
     world.step_disk(1);
     world.run(8000);
-    assert!(world.nodes.values().all(|node| node.idled == 0));
+    assert!(world.nodes.values().all(|node| node.serving_stops == 0));
 }

@@ -22,7 +22,7 @@ fn epochs_of(id: u64, epoch: u32) -> Epochs {
     }
 }
 
-fn restarted_as(world: &mut World, sid: u64, epochs: Epochs, log: Vec<Zxid>) {
+fn restart_with(world: &mut World, sid: u64, epochs: Epochs, log: Vec<Zxid>) {
     world.kill(sid);
     world.down.remove(&sid);
     let config = config(world.nodes.len() as u64);
@@ -56,7 +56,7 @@ fn empty_members_abstain_if_another_has_data() {
         );
     }
 
-    restarted_as(&mut world, 2, FOUNDER, Vec::new());
+    restart_with(&mut world, 2, FOUNDER, Vec::new());
     world.run(3000);
     assert_eq!(world.leader(), 1);
 
@@ -88,7 +88,7 @@ fn one_wiped_member_of_three_comes_back_by_itself() {
     world.propose(1);
     world.settle();
 
-    restarted_as(&mut world, 1, Epochs::default(), Vec::new());
+    restart_with(&mut world, 1, Epochs::default(), Vec::new());
     world.run(2000);
     assert_eq!(world.nodes[&1].log, world.nodes[&3].log);
     assert!(is_serving(&world, 1));
@@ -114,7 +114,7 @@ fn a_member_with_data_refuses_another_ensemble() {
     assert_eq!(world.nodes[&1].log, log, "nothing was changed");
     assert_eq!(world.nodes[&1].peer.epochs(), epochs_of(7, 4), "nothing was changed");
     assert_eq!(world.leader(), 3, "the others go on");
-    assert_eq!(world.nodes[&3].idled, 0, "without a pause");
+    assert_eq!(world.nodes[&3].serving_stops, 0, "without a pause");
 }
 
 /// Regression: a server of another ensemble was elected because it had the latest epoch, which would have stopped all
@@ -218,7 +218,7 @@ fn each_recovery_with_a_founder_skips_epochs() {
 
     world.kill(3);
     for recoveries in 1..=2 {
-        restarted_as(&mut world, 2, FOUNDER, Vec::new());
+        restart_with(&mut world, 2, FOUNDER, Vec::new());
         world.run(5000);
         assert_eq!(world.leader(), 1);
         assert_eq!(
@@ -231,7 +231,7 @@ fn each_recovery_with_a_founder_skips_epochs() {
 #[test]
 fn a_founder_that_joins_a_running_ensemble_does_not_change_its_epoch() {
     let mut world = started(3);
-    restarted_as(&mut world, 1, FOUNDER, Vec::new());
+    restart_with(&mut world, 1, FOUNDER, Vec::new());
     world.run(2000);
     assert!(is_serving(&world, 1));
     assert_eq!(world.nodes[&1].peer.epochs().current, Epoch::new(1));
@@ -266,11 +266,11 @@ fn a_leader_with_data_does_not_yield_to_empty_voters() {
     for sid in 2..=3 {
         world.add(sid, config(3), None, FOUNDER, Vec::new());
     }
-    world.blocked.insert(1);
+    world.quorum_port_blocked.insert(1);
     world.run(5000);
     assert!((1..=3).all(|sid| !is_serving(&world, sid)));
 
-    world.blocked.clear();
+    world.quorum_port_blocked.clear();
     world.run(3000);
     assert_eq!(world.leader(), 1);
 }
@@ -283,11 +283,11 @@ fn a_leader_that_members_with_data_elected_skips_no_epochs() {
     for sid in 2..=3 {
         world.add(sid, config(3), None, epochs_of(7, 4), [zxid(4, 1)].into());
     }
-    world.blocked.insert(3);
+    world.quorum_port_blocked.insert(3);
     world.run(10);
 
     // The founder's hello arrives first.
-    world.blocked.clear();
+    world.quorum_port_blocked.clear();
     world.run(1000);
     assert_eq!(world.leader(), 3);
     assert_eq!(world.nodes[&3].peer.epochs().current, Epoch::new(5));
@@ -302,7 +302,7 @@ fn a_recovery_skips_epochs_even_if_the_founder_has_promised_one() {
         accepted: Epoch::new(1),
         ..FOUNDER
     };
-    restarted_as(&mut world, 2, founder, Vec::new());
+    restart_with(&mut world, 2, founder, Vec::new());
     world.run(5000);
 
     assert_eq!(world.leader(), 1);

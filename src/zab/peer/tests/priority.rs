@@ -13,7 +13,7 @@ impl World {
     }
 
     /// Lets time pass, and returns the member to which a leader with the default priority then starts a handover.
-    pub(super) fn outranked_after(&mut self, ms: i64) -> Option<u64> {
+    pub(super) fn priority_handover_after(&mut self, ms: i64) -> Option<u64> {
         self.run(ms);
         let mut successor = None;
         self.act(self.leader(), |peer, now, out| {
@@ -48,12 +48,12 @@ fn a_stop_or_a_drain_waits_briefly_for_the_highest_priority() {
 #[test]
 fn only_a_higher_priority_moves_leadership_and_the_highest_gets_it() {
     let mut world = started(3);
-    assert_eq!(world.outranked_after(11_000), None);
+    assert_eq!(world.priority_handover_after(11_000), None);
 
     world.report_priority(1, 3);
     world.report_priority(2, 2);
-    assert_eq!(world.outranked_after(0), Some(1));
-    assert_eq!(world.outranked_after(0), None, "the handover is in progress");
+    assert_eq!(world.priority_handover_after(0), Some(1));
+    assert_eq!(world.priority_handover_after(0), None, "the handover is in progress");
 
     world.settle();
     assert_eq!(world.leader(), 1);
@@ -73,17 +73,17 @@ fn draining_lagging_or_silence_restarts_the_wait() {
     for fault in [drain, lag, silence] {
         let mut world = started(3);
         world.report_priority(1, 2);
-        assert_eq!(world.outranked_after(9_000), None);
+        assert_eq!(world.priority_handover_after(9_000), None);
 
         fault(&mut world);
-        assert_eq!(world.outranked_after(1_000), None);
+        assert_eq!(world.priority_handover_after(1_000), None);
 
         world.down.clear();
         world.resume_disk(1);
         world.report_priority(1, 2);
         world.settle();
-        assert_eq!(world.outranked_after(9_900), None);
-        assert_eq!(world.outranked_after(200), Some(1));
+        assert_eq!(world.priority_handover_after(9_900), None);
+        assert_eq!(world.priority_handover_after(200), Some(1));
     }
 }
 
@@ -102,8 +102,8 @@ fn leadership_stays_while_a_zookeeper_member_is_connected() {
     };
 
     world.receive(3, link, Packet::Hello(hello));
-    assert_eq!(world.outranked_after(11_000), None);
+    assert_eq!(world.priority_handover_after(11_000), None);
 
     world.act(3, |peer, now, out| peer.on_closed(link, now, out));
-    assert_eq!(world.outranked_after(0), Some(1));
+    assert_eq!(world.priority_handover_after(0), Some(1));
 }

@@ -16,7 +16,7 @@ fn read_config(entry: &[u8]) -> Option<EnsembleConfig> {
 }
 
 /// Returns three members with reconfiguration enabled and a versioned configuration.
-fn dynamic() -> World {
+fn started_with_reconfig() -> World {
     let mut world = World::with_reader(3, Some(read_config));
     world.run(500);
     world
@@ -55,7 +55,7 @@ impl World {
         self.nodes[&sid].peer.electorate().versions()
     }
 
-    fn is_led(&self) -> bool {
+    fn has_leader(&self) -> bool {
         !self.leaders().is_empty()
     }
 }
@@ -63,7 +63,7 @@ impl World {
 #[test]
 fn a_round_needs_old_and_new_members_until_the_change_is_committed() {
     for (first, then) in [([1, 2], [4, 5]), ([4, 5], [1, 2])] {
-        let mut world = dynamic();
+        let mut world = started_with_reconfig();
         world.join(4);
         world.join(5);
         for node in world.nodes.values_mut() {
@@ -73,26 +73,26 @@ fn a_round_needs_old_and_new_members_until_the_change_is_committed() {
         let round = world.sync(3);
         world.settle_without(&then);
 
-        assert_eq!(world.nodes[&3].confirmed, 0, "only {first:?} have answered");
+        assert_eq!(world.nodes[&3].confirmed_round, 0, "only {first:?} have answered");
 
         world.settle();
-        assert_eq!(world.nodes[&3].confirmed, round);
+        assert_eq!(world.nodes[&3].confirmed_round, round);
     }
 }
 
 #[test]
 fn the_commit_of_a_change_confirms_earlier_syncs() {
-    let mut world = dynamic();
+    let mut world = started_with_reconfig();
     let round = world.sync(3);
     world.packets.clear();
     world.change(1, "", "1");
     world.settle();
-    assert_eq!(world.nodes[&3].confirmed, round);
+    assert_eq!(world.nodes[&3].confirmed_round, round);
 }
 
 #[test]
 fn the_first_leader_gives_the_list_its_version() {
-    let world = dynamic();
+    let world = started_with_reconfig();
     for sid in 1..=3 {
         assert_eq!(world.versions(sid), (FIRST_VERSION, None), "member {sid}");
     }
@@ -100,7 +100,7 @@ fn the_first_leader_gives_the_list_its_version() {
 
 #[test]
 fn a_joiner_follows_first_and_votes_when_it_is_a_member() {
-    let mut world = dynamic();
+    let mut world = started_with_reconfig();
     world.propose(1);
     world.join(4);
     assert!(world.is_learning(4), "{:?}", world.nodes[&4].events);
@@ -124,12 +124,12 @@ fn a_joiner_follows_first_and_votes_when_it_is_a_member() {
     world.assert_all_have(zxid);
     world.kill(2);
     world.run(5000);
-    assert!(!world.is_led());
+    assert!(!world.has_leader());
 }
 
 #[test]
 fn a_change_and_what_follows_it_wait_for_old_and_new_members() {
-    let mut world = dynamic();
+    let mut world = started_with_reconfig();
     world.join(4);
     world.join(5);
     let joining = "server.4=h4:2888:3888;2181,server.5=h5:2888:3888;2181";
@@ -167,7 +167,7 @@ fn a_change_and_what_follows_it_wait_for_old_and_new_members() {
 
 #[test]
 fn a_leader_that_is_removed_hands_over_and_follows() {
-    let mut world = dynamic();
+    let mut world = started_with_reconfig();
     world.propose(1);
     let zxid = world.change(2, "", "3");
     world.settle();
@@ -176,7 +176,7 @@ fn a_leader_that_is_removed_hands_over_and_follows() {
     assert!(world.leader() < 3);
     assert!(world.is_learning(3));
     assert!(
-        world.nodes.values().all(|node| node.idled == 0),
+        world.nodes.values().all(|node| node.serving_stops == 0),
         "no member disconnected its clients"
     );
 
@@ -188,7 +188,7 @@ fn a_leader_that_is_removed_hands_over_and_follows() {
 
 #[test]
 fn a_change_that_only_the_dead_leader_had_is_discarded() {
-    let mut world = dynamic();
+    let mut world = started_with_reconfig();
     world.propose(1);
     world.settle();
 
@@ -217,7 +217,7 @@ fn a_change_that_only_the_dead_leader_had_is_discarded() {
 /// If a change took effect as soon as it was logged, some of the old members could decide without the others.
 #[test]
 fn members_that_were_only_proposed_do_not_decide_alone() {
-    let mut world = dynamic();
+    let mut world = started_with_reconfig();
     world.join(4);
     world.join(5);
     world.stall_disk(1);
@@ -233,18 +233,18 @@ fn members_that_were_only_proposed_do_not_decide_alone() {
     }
     world.run(10_000);
 
-    assert!(!world.is_led(), "three of the new members, but one of the old");
+    assert!(!world.has_leader(), "three of the new members, but one of the old");
 
     // A second old member has the change on disk, although it never acknowledged it.
     world.node(1).log.push(change);
     world.restart(1);
     world.run(10_000);
-    assert!(world.is_led());
+    assert!(world.has_leader());
 }
 
 #[test]
 fn a_promoted_observer_reconnects_as_a_voter() {
-    let mut world = dynamic();
+    let mut world = started_with_reconfig();
     world.join(4);
     world.change(1, "server.4=h4:2888:3888:observer;2181", "");
     world.settle();
@@ -269,7 +269,7 @@ fn a_promoted_observer_reconnects_as_a_voter() {
 
 #[test]
 fn a_voter_that_missed_its_demotion_is_not_counted() {
-    let mut world = dynamic();
+    let mut world = started_with_reconfig();
     world.join(4);
     let pair = EnsembleConfig::parse("server.3=h3:2888:3888;2181\nserver.4=h4:2888:3888;2181").unwrap();
     assert!(world.nodes[&3].peer.has_quorum_of(&pair));
@@ -283,7 +283,7 @@ fn a_voter_that_missed_its_demotion_is_not_counted() {
 
 #[test]
 fn a_removed_leader_designates_the_highest_priority() {
-    let mut world = dynamic();
+    let mut world = started_with_reconfig();
     world.report_priority(2, 0);
     world.change(1, "", "3");
     world.settle();
@@ -292,13 +292,17 @@ fn a_removed_leader_designates_the_highest_priority() {
 
 #[test]
 fn priority_moves_leadership_neither_to_a_joiner_nor_during_a_change() {
-    let mut world = dynamic();
+    let mut world = started_with_reconfig();
     world.join(4);
     world.report_priority(4, 3);
-    assert_eq!(world.outranked_after(11_000), None);
+    assert_eq!(world.priority_handover_after(11_000), None);
 
     world.report_priority(1, 2);
     world.change(1, "server.4=h4:2888:3888:participant;2181", "");
-    assert_eq!(world.outranked_after(0), None, "the change is not committed yet");
-    assert_eq!(world.outranked_after(10), Some(4));
+    assert_eq!(
+        world.priority_handover_after(0),
+        None,
+        "the change is not committed yet"
+    );
+    assert_eq!(world.priority_handover_after(10), Some(4));
 }

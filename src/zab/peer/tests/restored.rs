@@ -16,7 +16,7 @@ fn restore(world: &mut World, sid: u64, state_hash: u32) {
 }
 
 /// Gives a member the original's data, and returns its epochs.
-fn keep_old(world: &mut World, sid: u64, origin: DataOrigin) -> Epochs {
+fn add_with_original_data(world: &mut World, sid: u64, origin: DataOrigin) -> Epochs {
     let epochs = Epochs {
         accepted: LATER.epoch(),
         current: LATER.epoch(),
@@ -41,7 +41,7 @@ fn an_old_member_stops_next_to_a_restored_majority() {
         for sid in [1, 2] {
             restore(&mut world, sid, STATE_HASH);
         }
-        let before = keep_old(&mut world, 3, origin);
+        let before = add_with_original_data(&mut world, 3, origin);
         world.run(3000);
 
         assert_eq!(world.leader(), 2, "{origin:?}");
@@ -56,8 +56,8 @@ fn an_old_member_stops_next_to_a_restored_majority() {
 fn a_restored_member_stops_next_to_an_old_majority_and_leaves_its_epochs_alone() {
     for origin in old_origins() {
         let mut world = World::new(3);
-        keep_old(&mut world, 1, origin);
-        keep_old(&mut world, 2, origin);
+        add_with_original_data(&mut world, 1, origin);
+        add_with_original_data(&mut world, 2, origin);
         restore(&mut world, 3, STATE_HASH);
         world.run(3000);
 
@@ -104,7 +104,7 @@ fn a_member_that_is_restored_late_joins_without_an_election() {
     assert!(!id.is_seed());
     assert_eq!(world.nodes[&3].log, world.nodes[&2].log);
     assert_eq!(world.nodes[&3].peer.epochs(), epochs);
-    assert_eq!(world.nodes[&2].idled, 0);
+    assert_eq!(world.nodes[&2].serving_stops, 0);
 }
 
 /// Regression: every restore of one state began in the same epoch.
@@ -132,7 +132,7 @@ fn only_the_first_leader_skips_to_the_epoch_of_its_restore() {
 
         for node in world.nodes.values() {
             assert_eq!(node.peer.epochs().current, Epoch::new(1_000_000));
-            assert_eq!(node.idled, 0);
+            assert_eq!(node.serving_stops, 0);
         }
     }
 }
@@ -144,12 +144,12 @@ fn a_first_term_that_failed_is_continued() {
     let seed = Epochs::restored(BACKUP, STATE_HASH, Epoch::default());
     let id = seed.seed().unwrap().with_random_bits(EnsembleId::new(9));
     let epoch = Epoch::new(seed.accepted.to_u32() + 1);
-    let taken = Epochs {
+    let adopted = Epochs {
         accepted: epoch,
         current: epoch,
         origin: DataOrigin::Tentative(id),
     };
-    world.add(1, config(3), None, taken, vec![BACKUP]);
+    world.add(1, config(3), None, adopted, vec![BACKUP]);
     restore(&mut world, 2, STATE_HASH);
     world.down.insert(3);
     world.run(3000);
@@ -176,7 +176,7 @@ fn a_foreign_server_does_not_replace_the_follower_with_its_number() {
     let link = world.node(leader).peer.new_link();
     world.receive(leader, link, Packet::Hello(hello));
     world.run(1000);
-    assert!(world.nodes.values().all(|node| node.idled == 0));
+    assert!(world.nodes.values().all(|node| node.serving_stops == 0));
 }
 
 /// Returns empty members, except for the first, which was recovered.
@@ -196,7 +196,7 @@ fn empty_members_elect_a_recovered_survivor_and_an_old_member_stops() {
     for count in [3, 5] {
         for origin in old_origins() {
             let mut world = with_survivor(count);
-            let before = keep_old(&mut world, count, origin);
+            let before = add_with_original_data(&mut world, count, origin);
             world.add(count, config(count), None, before, vec![BACKUP, LATER]);
             world.run(3000);
             assert_eq!(world.leader(), 1, "{count} {origin:?}");

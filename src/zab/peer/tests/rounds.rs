@@ -49,10 +49,10 @@ fn a_quorum_confirms_a_round_without_a_tick_or_a_disk() {
     let round = world.sync(5);
     world.settle_without(&[1, 2, 3]);
 
-    assert_eq!(world.nodes[&5].confirmed, 0);
+    assert_eq!(world.nodes[&5].confirmed_round, 0);
 
     world.settle_without(&[1, 2]);
-    assert_eq!(world.nodes[&5].confirmed, round);
+    assert_eq!(world.nodes[&5].confirmed_round, round);
 }
 
 #[test]
@@ -67,7 +67,7 @@ fn syncs_that_arrive_during_a_round_share_the_next_one() {
 
     world.settle_without(&[2]);
     assert_eq!(
-        world.nodes[&3].confirmed, first,
+        world.nodes[&3].confirmed_round, first,
         "the answer may be older than the other syncs"
     );
 
@@ -77,12 +77,12 @@ fn syncs_that_arrive_during_a_round_share_the_next_one() {
 
     world.settle_without(&[1]);
     assert_eq!(
-        world.nodes[&3].confirmed, first,
+        world.nodes[&3].confirmed_round, first,
         "a late answer to an old round confirms nothing"
     );
 
     world.settle();
-    assert_eq!(world.nodes[&3].confirmed, second);
+    assert_eq!(world.nodes[&3].confirmed_round, second);
 }
 
 #[test]
@@ -101,7 +101,7 @@ fn only_the_echo_of_a_round_is_a_confirmation() {
     ] {
         world.receive(3, link, Packet::Pong { last });
     }
-    assert_eq!(world.nodes[&3].confirmed, 0);
+    assert_eq!(world.nodes[&3].confirmed_round, 0);
 }
 
 #[test]
@@ -146,7 +146,7 @@ fn only_the_commit_of_a_later_proposal_confirms_a_sync() {
     world.settle();
 
     world.assert_all_have(zxid);
-    assert_eq!(world.nodes[&3].confirmed, before);
+    assert_eq!(world.nodes[&3].confirmed_round, before);
     assert!(before < after);
 }
 
@@ -157,7 +157,7 @@ fn a_leader_that_is_a_quorum_by_itself_confirms_at_once() {
     for members in [with_observer, with_weights] {
         let mut world = started_with(members);
         let round = world.sync(2);
-        assert_eq!(world.nodes[&2].confirmed, round, "{members}");
+        assert_eq!(world.nodes[&2].confirmed_round, round, "{members}");
         assert_eq!(world.queued_for(1), [], "{members}");
     }
 }
@@ -170,10 +170,10 @@ fn observers_and_voters_without_weight_confirm_nothing() {
         let round = world.sync(3);
         world.settle_without(&[2]);
 
-        assert_eq!(world.nodes[&3].confirmed, 0, "{first}");
+        assert_eq!(world.nodes[&3].confirmed_round, 0, "{first}");
 
         world.settle();
-        assert_eq!(world.nodes[&3].confirmed, round, "{first}");
+        assert_eq!(world.nodes[&3].confirmed_round, round, "{first}");
     }
 }
 
@@ -187,7 +187,7 @@ fn a_follower_that_joins_is_sent_the_round_when_it_serves() {
     world.settle_without(&[2]);
     world.flush(3);
     world.settle_without(&[2]);
-    assert_eq!(world.nodes[&3].confirmed, round);
+    assert_eq!(world.nodes[&3].confirmed_round, round);
 }
 
 #[test]
@@ -208,9 +208,9 @@ fn a_handover_waits_for_unconfirmed_syncs() {
     // One answer is enough. Unlike real links, these would deliver the other one after the term has ended.
     world.packets.retain(|(to, _)| to.sid != 1);
     world.settle();
-    assert_eq!(world.nodes[&3].confirmed, round);
+    assert_eq!(world.nodes[&3].confirmed_round, round);
     assert_eq!(world.leader(), 2);
-    assert!(world.nodes.values().all(|node| node.idled == 0));
+    assert!(world.nodes.values().all(|node| node.serving_stops == 0));
 }
 
 /// Regression: the leader checked its quorum once per tick, and led for up to two seconds beside its successor.
@@ -222,9 +222,9 @@ fn a_leader_that_is_cut_off_resigns_no_later_than_its_followers_leave() {
 
         let cut_at = world.now;
         world.links.clear();
-        while world.nodes[&3].idled == 0 {
-            assert_eq!(world.nodes[&1].idled, 0, "at {} ms", world.now - cut_at);
-            assert_eq!(world.nodes[&2].idled, 0, "at {} ms", world.now - cut_at);
+        while world.nodes[&3].serving_stops == 0 {
+            assert_eq!(world.nodes[&1].serving_stops, 0, "at {} ms", world.now - cut_at);
+            assert_eq!(world.nodes[&2].serving_stops, 0, "at {} ms", world.now - cut_at);
             world.run(10);
         }
         assert!(world.now - cut_at >= world.limits.suspect_ms - world.limits.heartbeat_ms);
@@ -245,7 +245,7 @@ fn followers_that_are_not_read_from_are_not_silent() {
             }
         });
     }
-    assert_eq!(world.nodes[&3].idled, 0);
+    assert_eq!(world.nodes[&3].serving_stops, 0);
 }
 
 #[test]
@@ -255,7 +255,7 @@ fn a_follower_that_is_joining_is_not_silent() {
     world.run(600);
     world.resume_disk(1);
     world.run(3000);
-    assert_eq!(world.nodes[&3].idled, 0);
+    assert_eq!(world.nodes[&3].serving_stops, 0);
 }
 
 #[test]
@@ -263,24 +263,24 @@ fn followers_are_not_silent_while_the_leader_sends_no_heartbeats() {
     let mut world = started(3);
     world.now += 2 * world.limits.suspect_ms;
     world.act(3, |peer, now, out| peer.on_tick(now, out));
-    assert_eq!(world.nodes[&3].idled, 0);
+    assert_eq!(world.nodes[&3].serving_stops, 0);
 }
 
 /// A follower whose log is full reads no pings, but keeps sending pongs. A sync used to wait for it forever.
 #[test]
 fn a_follower_that_answers_no_round_is_disconnected_only_if_a_sync_waits_for_it() {
-    for (deaf, is_closed) in [(&[1][..], false), (&[1, 2], true)] {
+    for (unresponsive, is_closed) in [(&[1][..], false), (&[1, 2], true)] {
         let mut world = started(3);
         let link = world.link_to(1);
         world.sync(3);
-        world.packets.retain(|(to, _)| !deaf.contains(&to.sid));
+        world.packets.retain(|(to, _)| !unresponsive.contains(&to.sid));
         world.run(ZabLimits::default().sync_ms - 100);
 
         assert_eq!(world.link_to(1), link);
 
         world.run(5000);
         let keeps_link = world.leader() == 3 && world.link_to(1) == link;
-        assert_eq!(keeps_link, !is_closed, "{deaf:?}");
+        assert_eq!(keeps_link, !is_closed, "{unresponsive:?}");
     }
 }
 

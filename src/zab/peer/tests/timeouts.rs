@@ -83,11 +83,11 @@ fn the_initial_delay_does_not_shorten_the_connect_timeout() {
     assert_eq!(delayed.gave_up_at, 400);
 }
 
-/// The observers in the worlds of `observed`.
+/// The observers in the worlds of `with_observers`.
 const OBSERVERS: [u64; 3] = [4, 5, 6];
 
 /// Returns three voters, and three observers with these maximum delays.
-fn observed(election_ms: i64, reconnect_ms: i64) -> World {
+fn with_observers(election_ms: i64, reconnect_ms: i64) -> World {
     let mut list = String::new();
     for sid in 1..=6 {
         let role = if OBSERVERS.contains(&sid) {
@@ -110,7 +110,7 @@ fn observed(election_ms: i64, reconnect_ms: i64) -> World {
 }
 
 /// Kills the leader and returns how long each observer takes to serve again, in ms.
-fn absences(world: &mut World) -> Vec<i64> {
+fn observer_outages_ms(world: &mut World) -> Vec<i64> {
     world.run(10_000);
     assert!(OBSERVERS.iter().all(|sid| world.is_learning(*sid)));
 
@@ -130,11 +130,11 @@ fn absences(world: &mut World) -> Vec<i64> {
 
 #[test]
 fn observers_that_lose_their_leader_come_back_one_by_one() {
-    let at_once = absences(&mut observed(0, 0));
+    let at_once = observer_outages_ms(&mut with_observers(0, 0));
     assert!(at_once.iter().all(|ms| *ms < 1000), "{at_once:?}");
 
     for (election_ms, reconnect_ms) in [(5000, 0), (0, 5000)] {
-        let spread = absences(&mut observed(election_ms, reconnect_ms));
+        let spread = observer_outages_ms(&mut with_observers(election_ms, reconnect_ms));
         assert!(spread.iter().all(|ms| *ms < 6000), "{spread:?}");
         assert!(spread.iter().max() > Some(&1000), "{spread:?}");
         assert_ne!(spread[0], spread[1], "{spread:?}");
@@ -146,7 +146,7 @@ fn observers_that_lose_their_leader_come_back_one_by_one() {
 #[test]
 fn an_unreachable_leader_is_replaced() {
     let mut world = World::new(3);
-    world.blocked.insert(3);
+    world.quorum_port_blocked.insert(3);
     world.run(3000);
     assert_eq!(world.leader(), 2);
 }
@@ -154,29 +154,33 @@ fn an_unreachable_leader_is_replaced() {
 /// Regression: the leader also waited until initLimit, regardless of its voters' notifications.
 #[test]
 fn a_leader_resigns_when_its_voters_start_a_new_election() {
-    for epoch_ms in [600, 20_000] {
+    for epoch_timeout_ms in [600, 20_000] {
         let mut world = World::new(0);
-        world.limits.epoch_ms = epoch_ms;
+        world.limits.epoch_timeout_ms = epoch_timeout_ms;
         for sid in 1..=3 {
             world.add(sid, config(3), None, Epochs::default(), Vec::new());
         }
-        world.blocked.insert(3);
+        world.quorum_port_blocked.insert(3);
         world.run(1500);
 
-        assert!(world.resignations(3) > 0, "{epoch_ms} ms: {:?}", world.nodes[&3].events);
+        assert!(
+            world.resignations(3) > 0,
+            "{epoch_timeout_ms} ms: {:?}",
+            world.nodes[&3].events
+        );
     }
 }
 
-/// The voter still votes for the leader, so only `epoch_ms` can end the term early.
+/// The voter still votes for the leader, so only `epoch_timeout_ms` can end the term early.
 #[test]
 fn a_leader_waits_only_for_the_epoch_limit_while_a_voter_is_looking() {
-    for (epoch_ms, gives_up) in [(600, true), (20_000, false)] {
+    for (epoch_timeout_ms, gives_up) in [(600, true), (20_000, false)] {
         let mut world = World::new(0);
-        world.limits.epoch_ms = epoch_ms;
+        world.limits.epoch_timeout_ms = epoch_timeout_ms;
         for sid in 1..=3 {
             world.add(sid, config(3), None, Epochs::default(), Vec::new());
         }
-        world.blocked.insert(3);
+        world.quorum_port_blocked.insert(3);
         world.run(10);
 
         world.down.extend([1, 2]);
@@ -188,9 +192,9 @@ fn a_leader_waits_only_for_the_epoch_limit_while_a_voter_is_looking() {
         let has_resigned = |world: &World| world.resignations(3) > 0;
 
         world.run(500);
-        assert!(!has_resigned(&world), "{epoch_ms} ms");
+        assert!(!has_resigned(&world), "{epoch_timeout_ms} ms");
 
         world.run(1000);
-        assert_eq!(has_resigned(&world), gives_up, "{epoch_ms} ms");
+        assert_eq!(has_resigned(&world), gives_up, "{epoch_timeout_ms} ms");
     }
 }

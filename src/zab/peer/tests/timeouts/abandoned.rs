@@ -29,7 +29,7 @@ fn restart_quietly(world: &mut World, sid: u64) {
 /// Returns members 1 and 2 after they have elected 2, whose quorum port member 1 has not reached yet.
 fn elected_without_hellos() -> World {
     let mut world = started(3);
-    world.blocked.insert(2);
+    world.quorum_port_blocked.insert(2);
     world.kill(3);
     assert_eq!(world.nodes[&2].peer.election().state(), PeerState::Leading);
     world
@@ -40,7 +40,7 @@ fn elected_without_hellos() -> World {
 fn a_leader_resigns_if_its_only_voter_restarts() {
     for mut world in [elected_without_hellos(), failing_over(3, 1)] {
         restart_quietly(&mut world, 1);
-        world.blocked.clear();
+        world.quorum_port_blocked.clear();
         world.run(AT_ONCE_MS);
         assert_eq!(world.leader(), 2);
     }
@@ -92,7 +92,7 @@ fn a_leader_joins_the_better_leader_that_its_voter_changed_to() {
 fn a_leader_that_its_voters_cannot_reach_lets_them_elect_another() {
     for count in [3, 4, 5] {
         let mut world = World::new(count);
-        world.blocked.insert(count);
+        world.quorum_port_blocked.insert(count);
         world.run(1000);
         assert_eq!(world.leader(), count - 1);
         assert!(world.is_learning(count), "{count} members");
@@ -144,10 +144,10 @@ fn a_learner_leaves_an_elected_leader_that_looks_again() {
 #[test]
 fn learners_leave_a_leader_that_freezes_when_it_is_elected() {
     let mut world = World::new(3);
-    world.blocked.insert(3);
+    world.quorum_port_blocked.insert(3);
     world.run(10);
 
-    world.blocked.clear();
+    world.quorum_port_blocked.clear();
     // The kernel of a frozen process still accepts connections.
     for sid in [1, 2] {
         world.act(sid, |peer, now, out| peer.on_tick(now.plus(10), out));
@@ -203,7 +203,7 @@ fn a_leader_that_resigns_with_a_stalled_disk_is_replaced() {
     world.node(3).peer.resign(now, &mut actions);
     // The followers lose their connections one after the other.
     for action in actions {
-        world.carry_out(3, action);
+        world.perform(3, action);
         world.run(AT_ONCE_MS);
     }
     world.run(5_000);

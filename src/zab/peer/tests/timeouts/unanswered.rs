@@ -10,7 +10,7 @@ enum Others {
 }
 
 /// Makes member 1 join the leader 3, and returns how long it dials. Member 2 reports that it is looking at `looks_at`.
-fn dial_ms(world: &mut World, others: Others, looks_at: &[i64]) -> i64 {
+fn time_until_giving_up_ms(world: &mut World, others: Others, looks_at: &[i64]) -> i64 {
     let template = world.last_notifications[&(3, 1)].clone();
     let vote = |state| Notification {
         state,
@@ -24,7 +24,7 @@ fn dial_ms(world: &mut World, others: Others, looks_at: &[i64]) -> i64 {
     peer.on_notification(Sid::new(3), &vote(PeerState::Leading), began, &mut out);
     peer.on_notification(Sid::new(2), &vote(PeerState::Following), began, &mut out);
 
-    let leaves = |action: &Action| matches!(action, Action::Tell(ZabEvent::LeftLeader { .. }));
+    let leaves = |action: &Action| matches!(action, Action::LogEvent(ZabEvent::LeftLeader { .. }));
     for elapsed_ms in (0..30_000).step_by(100) {
         let now = began.plus(elapsed_ms);
         if looks_at.contains(&elapsed_ms) {
@@ -51,21 +51,27 @@ fn restarted() -> World {
 fn each_attempt_gets_more_time_unless_another_voter_keeps_looking() {
     let mut world = restarted();
     for expected_ms in [2_000, 4_000, 8_000, 10_000] {
-        assert_eq!(dial_ms(&mut world, Others::Ringkeeper, &[]), expected_ms);
+        assert_eq!(
+            time_until_giving_up_ms(&mut world, Others::Ringkeeper, &[]),
+            expected_ms
+        );
     }
 
     assert_eq!(
-        dial_ms(&mut world, Others::Ringkeeper, &[3_000, 3_200, 6_000]),
+        time_until_giving_up_ms(&mut world, Others::Ringkeeper, &[3_000, 3_200, 6_000]),
         10_000,
         "the voter has only restarted twice"
     );
-    assert_eq!(dial_ms(&mut world, Others::Ringkeeper, &[3_000, 3_200, 3_600]), 3_600);
+    assert_eq!(
+        time_until_giving_up_ms(&mut world, Others::Ringkeeper, &[3_000, 3_200, 3_600]),
+        3_600
+    );
 }
 
 #[test]
 fn a_zookeeper_leader_gets_the_whole_connect_limit() {
     assert_eq!(
-        dial_ms(&mut restarted(), Others::ZooKeeper, &[3_000, 3_200, 3_600]),
+        time_until_giving_up_ms(&mut restarted(), Others::ZooKeeper, &[3_000, 3_200, 3_600]),
         20_000
     );
 }
