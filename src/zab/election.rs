@@ -173,6 +173,7 @@ pub struct Election {
     current_round: i64,
     /// How `current_vote` won. `None` if it was designated.
     outcome: Option<Outcome>,
+    /// The election in progress. `None` between elections.
     running: Option<RunningElection>,
     /// Whether this server still waits for voters that may have data. It votes, but joins only a leader that has a
     /// quorum without it.
@@ -508,6 +509,7 @@ impl Election {
         vote
     }
 
+    /// Returns the state that this server reports once `leader` is its leader.
     fn state_under(&self, leader: Sid) -> PeerState {
         if leader == self.me {
             PeerState::Leading

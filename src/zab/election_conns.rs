@@ -84,16 +84,17 @@ pub struct DialTiming {
 }
 
 impl DialTiming {
-    /// Returns the delay after a failure that follows `earlier` others, in ms.
-    pub fn delay_ms(&self, earlier: u32) -> i64 {
-        doubled(self.retry_min_ms, earlier).min(self.retry_max_ms)
+    /// Returns the delay after a failure that was preceded by `earlier_failures`, in ms.
+    pub fn delay_ms(&self, earlier_failures: u32) -> i64 {
+        doubled(self.retry_min_ms, earlier_failures).min(self.retry_max_ms)
     }
 
     /// Returns the delay after `hangups` consecutive connections were accepted and closed without a reply, in ms.
     pub fn hangup_delay_ms(&self, hangups: u32) -> i64 {
-        hangups
-            .checked_sub(HANGUPS_MAX)
-            .map_or(0, |earlier| self.delay_ms(earlier))
+        match hangups.checked_sub(HANGUPS_MAX) {
+            Some(earlier_failures) => self.delay_ms(earlier_failures),
+            None => 0,
+        }
     }
 }
 
@@ -291,6 +292,7 @@ impl ElectionConnManager {
         };
         peer.is_dialling = false;
         if peer.has_knocked {
+            // The server is alive, and the failed dial may have gone to an outdated address.
             peer.has_knocked = false;
             self.dial(sid, DialCause::Knock, out);
         } else {
@@ -495,10 +497,10 @@ impl ElectionConnManager {
                 .all(|peer| !(peer.is_retry_scheduled && peer.is_dialling)),
             "one dial at a time"
         );
-        let unsent =
+        let has_unsent =
             |peer: &RemoteServer| peer.queued.is_some() && peer.link.as_ref().is_some_and(|link| !link.is_writing);
         assert!(
-            !self.peers.values().any(unsent),
+            !self.peers.values().any(has_unsent),
             "an idle connection has no queued notification"
         );
     }
@@ -526,7 +528,7 @@ fn election_addresses(
     by_sid
 }
 
-/// Returns `first_ms` after it has doubled so many `times`.
+/// Returns `first_ms` multiplied by 2 to the power of `times`.
 fn doubled(first_ms: i64, times: u32) -> i64 {
     first_ms.saturating_mul(1 << times.min(DOUBLINGS_MAX))
 }

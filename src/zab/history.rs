@@ -133,7 +133,8 @@ impl History {
     /// Returns the cached proposals after `after`, oldest first. The caller must check that the cache reaches back that
     /// far.
     pub fn after(&self, after: Zxid) -> impl Iterator<Item = &(Zxid, Bytes)> {
-        // Zxids are consecutive within an epoch, which usually saves a search through cold memory.
+        // Zxids are consecutive within an epoch, so the index can usually be computed. That saves a binary search
+        // through cold memory.
         let distance = self.last().to_u64().saturating_sub(after.to_u64());
         let distance = usize::try_from(distance).unwrap_or(usize::MAX);
         let guess = self.entries.len().saturating_sub(distance);

@@ -42,6 +42,14 @@ const TRIES_MAX: u32 = 8;
 /// learners.
 const SYNC_TIMEOUT_FACTOR: i64 = 4;
 
+// The reasons for ending a term that follow from an operator's request.
+const HANDED_OVER: &str = "the leader handed over to a successor";
+const RECONFIG_CHANGED_LEADER: &str = "the new configuration has a different leader";
+const RECONFIG_CHANGED_ROLE: &str = "the new configuration changes this member's role";
+
+/// The values of [`LearnerExit::reason`] that follow from a handover or a reconfiguration, instead of a failure.
+pub const PLANNED_REASONS: [&str; 3] = [HANDED_OVER, RECONFIG_CHANGED_LEADER, RECONFIG_CHANGED_ROLE];
+
 /// Why a learner's term ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LearnerExit {
@@ -106,6 +114,7 @@ pub struct Learner {
     heard_at: Millis,
     /// The deadline for connecting to the leader.
     give_up_at: Millis,
+    /// Why the term has ended, if it has.
     failure: Option<LearnerExit>,
 }
 
@@ -147,10 +156,12 @@ impl Learner {
             connect_delay_ms,
         } = init;
 
-        let retry_at = (connect_delay_ms > 0).then(|| now.plus(connect_delay_ms));
-        if retry_at.is_none() {
+        let retry_at = if connect_delay_ms > 0 {
+            Some(now.plus(connect_delay_ms))
+        } else {
             out.push(Action::Connect { to: leader, link });
-        }
+            None
+        };
 
         Learner {
             me,
@@ -320,13 +331,9 @@ impl Learner {
                 self.on_new_leader(history, epochs, config.as_deref(), out);
             }
             (LearnerStage::Acked, Packet::UpToDate) => self.serve(history, now, out),
-            (LearnerStage::Serving, Packet::Pause) => {
-                self.is_paused = true;
-                out.push(Action::Pause);
-                self.send(Packet::Paused, out);
-            }
+            (LearnerStage::Serving, Packet::Pause) => self.on_pause(out),
             (LearnerStage::Serving, Packet::HandOver { successor }) if self.is_paused => {
-                let exit = self.fail("the leader handed over to a successor");
+                let exit = self.fail(HANDED_OVER);
                 exit.successor = Some(successor);
             }
             (LearnerStage::Streaming | LearnerStage::Acked | LearnerStage::Serving, packet) => {
@@ -334,6 +341,13 @@ impl Learner {
             }
             (_, packet) => self.reject(&packet, out),
         }
+    }
+
+    /// Handles PAUSE: stops forwarding requests, and reports that to the leader.
+    fn on_pause(&mut self, out: &mut Outbox) {
+        self.is_paused = true;
+        out.push(Action::Pause);
+        self.send(Packet::Paused, out);
     }
 
     /// Handles a packet that extends or commits the history. Any other packet is out of turn.
@@ -351,6 +365,7 @@ impl Learner {
                     self.on_commit(history, zxid, out);
                 }
             }
+            // An observer activates a configuration only with INFORMANDACTIVATE.
             Packet::CommitAndActivate { .. } if self.is_observer => {}
             Packet::CommitAndActivate { zxid, designated } => self.on_activated(history, zxid, designated, out),
             Packet::InformAndActivate {
@@ -450,6 +465,7 @@ impl Learner {
         }
     }
 
+    /// Ends the term if the leader has been silent for too long.
     fn check_silence(&mut self, now: Millis, out: &mut Outbox) {
         let for_ms = now.to_i64() - self.heard_at.to_i64();
         if for_ms > self.silence_limit_ms() {
@@ -458,6 +474,7 @@ impl Learner {
         }
     }
 
+    /// Returns how long the leader may be silent. Ringkeeper leaders ping more often, and also before UPTODATE.
     fn silence_limit_ms(&self) -> i64 {
         let limits = &self.limits;
         match (self.is_serving(), self.leader_is_ringkeeper) {

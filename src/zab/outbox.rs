@@ -10,7 +10,7 @@ use ids::{Epoch, Sid, Zxid};
 use crate::config::EnsembleConfig;
 use crate::message::{LinkId, Packet};
 use crate::origin::{DataOrigin, EnsembleId, HeldData};
-use crate::sync::SyncKind;
+use crate::sync::{SyncKind, SyncMethod};
 use crate::vote::Notification;
 
 /// The epoch state that a member stores on disk.
@@ -240,7 +240,7 @@ pub enum Action {
         /// The round's id.
         round: u64,
     },
-    /// A handover is starting: hold client requests until the next `SetServing` action. Requests already forwarded must
+    /// A handover is starting: hold client requests until the next `SetServing`. Requests already forwarded must
     /// precede any later packet on the link.
     Pause,
     /// End the process: this member's data belongs to a different ensemble than the leader's. Nothing was changed on
@@ -357,8 +357,8 @@ pub enum ZabEvent {
         learner: Sid,
         /// The learner's last zxid.
         from: Zxid,
-        /// The method: "DIFF", "TRUNC" or "SNAP".
-        by: &'static str,
+        /// How it is synchronised.
+        by: SyncMethod,
     },
     /// A learner is in sync and may serve clients.
     Synced {

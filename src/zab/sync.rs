@@ -6,6 +6,8 @@
 //! Invariant: after a DIFF or TRUNC, the learner's log is a prefix of the leader's. If that cannot be guaranteed, it
 //! gets a snapshot.
 
+use core::fmt;
+
 use ids::Zxid;
 
 use crate::history::History;
@@ -38,6 +40,34 @@ pub enum SyncKind {
     Snap,
 }
 
+/// The packet with which a sync begins.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum SyncMethod {
+    /// DIFF: the learner keeps its log.
+    Diff,
+    /// TRUNC: the learner discards the end of its log.
+    Trunc,
+    /// SNAP: the learner replaces its state.
+    Snap,
+}
+
+impl SyncMethod {
+    /// Returns the packet's name in the protocol.
+    pub const fn name(self) -> &'static str {
+        match self {
+            SyncMethod::Diff => "DIFF",
+            SyncMethod::Trunc => "TRUNC",
+            SyncMethod::Snap => "SNAP",
+        }
+    }
+}
+
+impl fmt::Display for SyncMethod {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
 impl SyncPlan {
     /// Returns the kind of sync, or `None` if it is not decided yet.
     pub const fn kind(self) -> Option<SyncKind> {
@@ -60,8 +90,8 @@ pub struct LogLookup {
     pub is_long: bool,
 }
 
-/// Chooses the plan for a learner whose log ends at `learner`. `commit_point` is the last zxid that is, or is about to be,
-/// committed. The learner's entries after it are truncated, because they may never be committed.
+/// Chooses the plan for a learner whose log ends at `learner`. `commit_point` is the last zxid that is, or is about to
+/// be, committed. The learner's entries after it are truncated, because they may never be committed.
 ///
 /// A Ringkeeper learner (`is_ringkeeper`) can be truncated to the end of an epoch that both know, where Java needs a
 /// snapshot. This helps a deposed leader, which has proposals that no other member has.
@@ -121,6 +151,10 @@ mod tests {
     use bytes::Bytes;
     use ids::Epoch;
 
+    // Values for `is_ringkeeper`.
+    const JAVA: bool = false;
+    const RINGKEEPER: bool = true;
+
     fn zxid(epoch: u32, counter: u32) -> Zxid {
         Zxid::new(Epoch::new(epoch), counter)
     }
@@ -155,14 +189,14 @@ mod tests {
             (Zxid::ZERO, SyncPlan::LookUp),
         ];
         for (learner, plan) in table {
-            assert_eq!(decide(learner, zxid(2, 2), &history(), false), plan, "{learner}");
+            assert_eq!(decide(learner, zxid(2, 2), &history(), JAVA), plan, "{learner}");
         }
     }
 
     #[test]
     fn uncommitted_proposals_are_truncated_and_resent() {
         assert_eq!(
-            decide(zxid(2, 2), zxid(2, 1), &history(), false),
+            decide(zxid(2, 2), zxid(2, 1), &history(), JAVA),
             SyncPlan::Trunc { last: zxid(2, 1) }
         );
     }
@@ -170,7 +204,7 @@ mod tests {
     #[test]
     fn a_ringkeeper_learner_is_truncated_at_the_end_of_an_epoch() {
         assert_eq!(
-            decide(zxid(1, 6), zxid(2, 2), &history(), true),
+            decide(zxid(1, 6), zxid(2, 2), &history(), RINGKEEPER),
             SyncPlan::Trunc { last: zxid(1, 5) }
         );
 
@@ -180,7 +214,7 @@ mod tests {
             next: Some(zxid(1, 1)),
             is_long: false,
         };
-        assert_eq!(decide_from_log(unknown, located, true), SyncPlan::Snap);
+        assert_eq!(decide_from_log(unknown, located, RINGKEEPER), SyncPlan::Snap);
     }
 
     #[test]
@@ -192,21 +226,21 @@ mod tests {
         };
         let found = located(Some(zxid(1, 1)), Some(zxid(1, 2)));
         assert_eq!(
-            decide_from_log(zxid(1, 1), found, false),
+            decide_from_log(zxid(1, 1), found, JAVA),
             SyncPlan::Diff { after: zxid(1, 1) }
         );
 
         let between = located(Some(zxid(1, 1)), Some(zxid(1, 3)));
         assert_eq!(
-            decide_from_log(zxid(1, 2), between, false),
+            decide_from_log(zxid(1, 2), between, JAVA),
             SyncPlan::Trunc { last: zxid(1, 1) }
         );
 
         let across = located(Some(zxid(1, 1)), Some(zxid(2, 1)));
-        assert_eq!(decide_from_log(zxid(1, 2), across, false), SyncPlan::Snap);
-        assert_eq!(decide_from_log(zxid(1, 1), located(None, None), false), SyncPlan::Snap);
+        assert_eq!(decide_from_log(zxid(1, 2), across, JAVA), SyncPlan::Snap);
+        assert_eq!(decide_from_log(zxid(1, 1), located(None, None), JAVA), SyncPlan::Snap);
         assert_eq!(
-            decide_from_log(zxid(1, 1), LogLookup { is_long: true, ..found }, false),
+            decide_from_log(zxid(1, 1), LogLookup { is_long: true, ..found }, JAVA),
             SyncPlan::Snap
         );
     }

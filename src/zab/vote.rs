@@ -163,8 +163,13 @@ impl CountedVote {
         if self.state == PeerState::Looking || other.state == PeerState::Looking {
             return self.vote == other.vote && self.round == other.round;
         }
-        let is_one_old = (self.version > 0) != (other.version > 0);
+        let is_one_old = self.reports_epoch() != other.reports_epoch();
         self.vote.leader == other.vote.leader && (is_one_old || self.vote.epoch == other.vote.epoch)
+    }
+
+    /// Returns whether the sender's message format includes the epoch.
+    fn reports_epoch(&self) -> bool {
+        self.version > 0
     }
 }
 
@@ -172,16 +177,24 @@ impl CountedVote {
 mod tests {
     use super::*;
 
+    const ROUND: i64 = 2;
+    /// The vote from which the tests derive others.
+    const VOTE: Vote = Vote {
+        epoch: 1,
+        zxid: 5,
+        leader: 3,
+    };
+
     fn vote(epoch: u32, zxid: u64, leader: u64) -> Vote {
         Vote::new(Sid::new(leader), Zxid::from_u64(zxid), Epoch::new(epoch))
     }
 
-    fn counted(state: PeerState, vote: Vote, round: i64, version: i32) -> CountedVote {
+    fn counted(state: PeerState, vote: Vote, round: i64) -> CountedVote {
         CountedVote {
             vote,
             round,
             state,
-            version,
+            version: NOTIFICATION_VERSION,
             is_ringkeeper: false,
         }
     }
@@ -216,21 +229,23 @@ mod tests {
 
     #[test]
     fn looking_votes_must_match_in_every_field() {
-        let mine = counted(PeerState::Looking, vote(1, 5, 3), 2, 2);
-        assert!(mine.agrees(&counted(PeerState::Following, vote(1, 5, 3), 2, 2)));
-        assert!(!mine.agrees(&counted(PeerState::Following, vote(1, 6, 3), 2, 2)));
-        assert!(!mine.agrees(&counted(PeerState::Looking, vote(1, 5, 3), 3, 2)));
+        let mine = counted(PeerState::Looking, VOTE, ROUND);
+        assert!(mine.agrees(&counted(PeerState::Following, VOTE, ROUND)));
+        assert!(!mine.agrees(&counted(PeerState::Following, Vote { zxid: 6, ..VOTE }, ROUND)));
+        assert!(!mine.agrees(&counted(PeerState::Looking, VOTE, ROUND + 1)));
     }
 
     #[test]
     fn established_votes_must_match_in_leader_and_epoch() {
-        let mine = counted(PeerState::Leading, vote(1, 5, 3), 2, 2);
-        assert!(mine.agrees(&counted(PeerState::Following, vote(1, 6, 3), 9, 2)));
-        assert!(!mine.agrees(&counted(PeerState::Following, vote(2, 5, 3), 2, 2)));
-        assert!(!mine.agrees(&counted(PeerState::Following, vote(1, 5, 4), 2, 2)));
-        assert!(
-            mine.agrees(&counted(PeerState::Following, vote(2, 5, 3), 2, 0)),
-            "old servers do not know their epoch"
-        );
+        let mine = counted(PeerState::Leading, VOTE, ROUND);
+        assert!(mine.agrees(&counted(PeerState::Following, Vote { zxid: 6, ..VOTE }, ROUND + 7)));
+        assert!(!mine.agrees(&counted(PeerState::Following, Vote { epoch: 2, ..VOTE }, ROUND)));
+        assert!(!mine.agrees(&counted(PeerState::Following, Vote { leader: 4, ..VOTE }, ROUND)));
+
+        let from_old_server = CountedVote {
+            version: 0,
+            ..counted(PeerState::Following, Vote { epoch: 2, ..VOTE }, ROUND)
+        };
+        assert!(mine.agrees(&from_old_server), "old servers do not know their epoch");
     }
 }

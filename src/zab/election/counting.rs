@@ -78,8 +78,8 @@ impl Election {
             self.add_result_waiter(from);
         }
 
-        // An empty member will vote for a recovered survivor, and one that yields for any equal. Both ignore votes from
-        // an older round.
+        // The abstainer may still vote for us: an empty member does if we are a recovered survivor, and a member that
+        // yields does if our history is at least its own. It ignores votes from an older round, so join its round.
         let may_yield = notification.holds != HeldData::Nothing && !self.foreign_voters.contains(&from);
         let may_vote_for_us = self.holds.is_recovery_seed() || may_yield;
         if may_vote_for_us && notification.round > self.round {
@@ -141,8 +141,9 @@ impl Election {
         running.established.insert(from, theirs);
 
         let counts_round = is_our_round && !self.awaits_voters;
-        let has_won_our_round = counts_round && self.has_established_quorum(&theirs, |running| &running.received);
-        let has_followers = self.has_established_quorum(&theirs, |running| &running.established);
+        let Some(running) = &self.running else { return };
+        let has_won_our_round = counts_round && self.has_established_quorum(&theirs, &running.received);
+        let has_followers = self.has_established_quorum(&theirs, &running.established);
         if has_won_our_round || has_followers || self.completes_quorum_of(from, notification) {
             self.round = notification.round;
             self.decide(notification.vote, out);
@@ -150,15 +151,10 @@ impl Election {
     }
 
     /// Returns whether a quorum of `votes` agrees with `theirs`, and the leader itself reports that it leads.
-    fn has_established_quorum(
-        &self,
-        theirs: &CountedVote,
-        votes: fn(&RunningElection) -> &BTreeMap<Sid, CountedVote>,
-    ) -> bool {
-        let (Some(running), Some(leader)) = (&self.running, theirs.vote.leader()) else {
+    fn has_established_quorum(&self, theirs: &CountedVote, votes: &BTreeMap<Sid, CountedVote>) -> bool {
+        let Some(leader) = theirs.vote.leader() else {
             return false;
         };
-        let votes = votes(running);
         let leads = if leader == self.me {
             theirs.round == self.round
         } else {
@@ -245,7 +241,7 @@ impl Election {
         is_leader_reachable && self.electorate.voters().iter().all(needs_no_wait)
     }
 
-    /// Sends the result to the voters that may have seen no quorum, because they hear only the winner.
+    /// Schedules the result for the voters that may have seen no quorum, because they hear only the winner.
     fn add_dependent_voters_to_waiters(&mut self) {
         let Some(running) = &self.running else { return };
         for (&voter, vote) in &running.received {

@@ -32,17 +32,17 @@ impl Election {
             !would_depose(&running.initial, vote)
         };
         // The other voters may be about to replace that leader. They have until our vote is first resent.
-        let finds_no_other = running.has_resent && running.decide_at.is_none();
+        let has_no_other_winner = running.has_resent && running.decide_at.is_none();
 
         let theirs = CountedVote::new(notification);
         let follows = |sid: Sid| running.established.get(&sid).is_some_and(|other| other.agrees(&theirs));
-        // This server may be unable to hear the other followers. An active leader resigns when it loses its quorum, and
-        // one that has won the round in which this server voted for it has just counted one.
+        // This server may be unable to hear the other followers, so it trusts two kinds of leader to have a quorum: an
+        // active one, which would otherwise resign, and one that has just won this round with our vote.
         let is_trusted = is_active(vote) || (notification.round == self.round && self.proposal == *vote);
         let has_quorum = is_trusted || self.electorate.may_be_quorum(|sid| sid == self.me || follows(sid));
 
-        Probe::MemberCompletesLeadersQuorum.reach_if(may_follow && finds_no_other && has_quorum);
-        may_follow && (is_new_successor(vote) || finds_no_other) && has_quorum
+        Probe::MemberCompletesLeadersQuorum.reach_if(may_follow && has_no_other_winner && has_quorum);
+        may_follow && (is_new_successor(vote) || has_no_other_winner) && has_quorum
     }
 
     /// Returns whether this server yields, and can follow an active `leader`. That leader's vote lacks the writes of

@@ -9,7 +9,7 @@ use super::{HandlerStage, Leader, LearnerHandler};
 use crate::history::History;
 use crate::message::{LinkId, Packet};
 use crate::outbox::{Action, CloseReason, Outbox, ZabEvent};
-use crate::sync::{self, LogLookup, SyncPlan};
+use crate::sync::{self, LogLookup, SyncMethod, SyncPlan};
 
 impl Leader {
     /// Handles the result of looking up a learner's last zxid in the log on disk.
@@ -96,19 +96,19 @@ impl Leader {
                 Probe::LeaderSendsDiff.reach_if(after < commit_point);
                 handler.stream_from(after);
                 out.push(Action::send(link, Packet::Diff { last: commit_point }));
-                "DIFF"
+                SyncMethod::Diff
             }
             SyncPlan::Trunc { last } => {
                 Probe::LeaderTruncatesLearner.reach();
                 handler.stream_from(last);
                 out.push(Action::send(link, Packet::Trunc { last }));
-                "TRUNC"
+                SyncMethod::Trunc
             }
             SyncPlan::Snap => {
                 Probe::LeaderSendsSnapshot.reach();
                 handler.stage = HandlerStage::Snapshot;
                 out.push(Action::SendSnapshot { link });
-                "SNAP"
+                SyncMethod::Snap
             }
             SyncPlan::LookUp => {
                 handler.stage = HandlerStage::Locating;
@@ -130,7 +130,7 @@ impl Leader {
         let commit_point = self.commit_point(history);
         let handler = self.handlers.get_mut(&link).expect("the link has a handler");
         let learner = handler.sid;
-        let has_all = handler.send_pending(link, history, commit_point, out);
+        let has_sent_all = handler.send_pending(link, history, commit_point, out);
 
         let starts_lagging = handler.is_serving && handler.is_reading() && !handler.is_lagging;
         if starts_lagging {
@@ -139,7 +139,7 @@ impl Leader {
             out.push(Action::LogEvent(ZabEvent::Lagging { learner, at }));
         }
 
-        if has_all && !handler.has_sent_new_leader {
+        if has_sent_all && !handler.has_sent_new_leader {
             handler.has_sent_new_leader = true;
             self.send_ensemble_id(link, learner, out);
             let packet = Packet::NewLeader {

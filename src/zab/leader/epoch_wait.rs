@@ -2,8 +2,8 @@
 //! reach it.
 //!
 //! Normally it waits for `init_ms`. If a voter reports that it is looking for a leader and has not connected since, it
-//! waits only for `epoch_timeout_ms` (ZooKeeper's `leader.maxTimeToWaitForEpoch`). Regardless of both limits, it resigns
-//! as soon as too few voters support it (`peer::support`).
+//! waits only for `epoch_timeout_ms` (ZooKeeper's `leader.maxTimeToWaitForEpoch`). Regardless of both limits, it
+//! resigns as soon as too few voters support it (`peer::support`).
 
 use ids::{Millis, Sid};
 

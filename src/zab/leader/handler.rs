@@ -22,6 +22,7 @@ use crate::sync::SyncKind;
 use super::handover::RequestFlow;
 use super::lag::Lag;
 use super::priority::Priority;
+use super::rounds::PendingRound;
 
 /// The maximum number of unanswered SYNC requests per learner.
 const SYNCS_MAX: usize = 1 << 16;
@@ -124,8 +125,8 @@ pub struct LearnerHandler {
     window_bytes_used: usize,
     /// The window is full.
     is_window_full: bool,
-    /// For each SYNC that is not confirmed yet, its round and the last proposal at the time of the request.
-    unconfirmed_syncs: VecDeque<(u64, Zxid)>,
+    /// The round of each SYNC that is not confirmed yet.
+    unconfirmed_syncs: VecDeque<PendingRound>,
     /// For each confirmed, unanswered SYNC, the last proposal at the time of the request.
     confirmed_syncs: VecDeque<Zxid>,
 }
@@ -211,7 +212,7 @@ impl LearnerHandler {
 
     /// Holds a SYNC until `round` is confirmed. Returns false if too many are unanswered.
     pub(super) fn hold_sync(&mut self, round: u64, last: Zxid) -> bool {
-        self.unconfirmed_syncs.push_back((round, last));
+        self.unconfirmed_syncs.push_back(PendingRound { id: round, last });
         self.unconfirmed_syncs.len() + self.confirmed_syncs.len() <= SYNCS_MAX
     }
 
@@ -222,9 +223,9 @@ impl LearnerHandler {
 
     /// Queues the held SYNCs of all rounds up to `confirmed`.
     pub(super) fn release_syncs(&mut self, link: LinkId, confirmed: u64, out: &mut Outbox) {
-        while let Some((_, last)) = self.unconfirmed_syncs.pop_front_if(|(round, _)| *round <= confirmed) {
+        while let Some(round) = self.unconfirmed_syncs.pop_front_if(|round| round.id <= confirmed) {
             // `hold_sync` has checked the bound.
-            self.queue_sync(link, last, out);
+            self.queue_sync(link, round.last, out);
         }
     }
 
@@ -299,29 +300,30 @@ impl LearnerHandler {
         self.is_window_full = self.window_bytes_used >= history.window_bytes();
     }
 
-    /// Sends pending packets while the window has room. `commit_point` is the last zxid that is committed, or will be once the
-    /// leader is active. Returns whether the learner has been sent everything.
+    /// Sends pending packets while the window has room. `commit_point` is the last zxid that is committed, or will be
+    /// once the leader is active. Returns whether the learner has been sent everything.
     pub fn send_pending(&mut self, link: LinkId, history: &History, commit_point: Zxid, out: &mut Outbox) -> bool {
         if self.stage != HandlerStage::Streaming || self.is_reading() {
             return false;
         }
         self.answer_syncs(link, out);
 
-        if self.sent < history.before() {
+        let is_behind_cache = self.sent < history.before();
+        if is_behind_cache {
             if !self.is_window_full() {
                 self.read_from_disk(link, history, commit_point, out);
             }
             return false;
         }
 
-        let has_all = if self.is_observer {
+        let has_sent_all = if self.is_observer {
             self.send_informs(link, history, commit_point, out)
         } else {
-            let has_all = self.send_proposals(link, history, out);
+            let has_sent_all = self.send_proposals(link, history, out);
             self.send_commits(link, history, commit_point, out);
-            has_all
+            has_sent_all
         };
-        has_all && !self.is_window_full()
+        has_sent_all && !self.is_window_full()
     }
 
     /// Asks the caller to send the next committed entries from the log on disk.
@@ -381,7 +383,8 @@ impl LearnerHandler {
                 "commits are sent before entries are evicted"
             );
             for (zxid, _) in history.after(self.sent_commit).take_while(|(zxid, _)| *zxid <= upto) {
-                self.fill_window(history, 0);
+                let payload_len = 0;
+                self.fill_window(history, payload_len);
                 out.push(Action::send(link, Packet::Commit { zxid: *zxid }));
             }
         }

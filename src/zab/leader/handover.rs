@@ -160,8 +160,8 @@ impl Leader {
 
     /// Returns whether waiting for acknowledgements would lead to a better successor.
     fn is_best_behind(&self, preferred: Option<Sid>) -> bool {
-        let able = self.handlers.values().filter(|handler| self.can_succeed(handler));
-        let best = able.max_by_key(|handler| (Some(handler.sid) == preferred, handler.priority, handler.acked));
+        let candidates = self.handlers.values().filter(|handler| self.can_succeed(handler));
+        let best = candidates.max_by_key(|handler| (Some(handler.sid) == preferred, handler.priority, handler.acked));
         best.is_some_and(|handler| handler.acked < self.committed)
     }
 

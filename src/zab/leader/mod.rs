@@ -62,6 +62,13 @@ enum Phase {
     Active,
 }
 
+/// How far a member's history reaches. A more recent history compares as greater.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct HistoryEnd {
+    current_epoch: Epoch,
+    last: Zxid,
+}
+
 /// The leader's state for one term.
 #[derive(Debug)]
 pub struct Leader {
@@ -72,7 +79,7 @@ pub struct Leader {
     /// The epoch of this term. It may still rise while the leader waits for hellos.
     epoch: Epoch,
     /// This member's epoch and last zxid when it was elected. No member of the quorum may be ahead of this.
-    elected_with: (Epoch, Zxid),
+    elected_with: HistoryEnd,
     /// The voters whose hellos have determined the epoch. Like `promised` and `synced`, it includes this leader.
     hellos: BTreeSet<Sid>,
     /// The voters whose promises count.
@@ -139,7 +146,10 @@ impl Leader {
             electorate,
             phase: Phase::AwaitingHellos,
             epoch: next_epoch(epochs.accepted),
-            elected_with: (epochs.current, history.last()),
+            elected_with: HistoryEnd {
+                current_epoch: epochs.current,
+                last: history.last(),
+            },
             hellos: BTreeSet::from([me]),
             promised: BTreeSet::new(),
             joiners_ahead: BTreeSet::new(),
@@ -274,6 +284,7 @@ impl Leader {
         selected.map(|(link, _)| *link).collect()
     }
 
+    /// Creates the handler for a new learner, unless it must be rejected.
     fn on_hello(&mut self, link: LinkId, hello: &Hello, now: Millis, out: &mut Outbox) {
         let is_admitted = self.admit(link, hello, out);
         if !is_admitted {
@@ -298,7 +309,8 @@ impl Leader {
         if !hello.is_observer && self.electorate.is_voter(hello.sid) {
             self.on_voter_hello(hello, out);
         }
-        if self.phase > Phase::SavingAccepted {
+        let is_epoch_saved = self.phase > Phase::SavingAccepted;
+        if is_epoch_saved {
             self.send_leader_info(link, out);
         }
     }
@@ -321,10 +333,9 @@ impl Leader {
     fn choose_epoch(&mut self, out: &mut Outbox) {
         if self.phase == Phase::AwaitingHellos && self.is_quorum(&self.hellos) {
             self.phase = Phase::SavingAccepted;
-            let (current, _) = self.elected_with;
             let epochs = Epochs {
                 accepted: self.epoch,
-                current,
+                current: self.elected_with.current_epoch,
                 origin: self.origin,
             };
             out.push(Action::SaveEpochs { epochs, adopt: false });

@@ -25,6 +25,7 @@ impl Leader {
     /// or replace the connection of a member with the same id.
     pub(super) fn admit(&mut self, link: LinkId, hello: &Hello, out: &mut Outbox) -> bool {
         let Some(origin) = hello.origin else {
+            // The learner stores no ensemble id, so only its epoch can show that its data predates a restore.
             let is_old = has_old_data(hello.accepted_epoch, self.origin, self.epoch);
             if is_old {
                 self.exclude(link, hello.sid, out);
@@ -84,6 +85,7 @@ impl Leader {
     /// Sends the ensemble id to a learner, if it stores ids.
     pub(super) fn send_ensemble_id(&self, link: LinkId, sid: Sid, out: &mut Outbox) {
         if self.origins.contains_key(&sid) {
+            // `Founder` is a local permission, and is never sent.
             let origin = if self.origin == DataOrigin::Founder {
                 DataOrigin::Unknown
             } else {

@@ -10,7 +10,7 @@
 use ids::{Epoch, Zxid};
 use probe::Probe;
 
-use super::{HandlerStage, Leader, Phase};
+use super::{HandlerStage, HistoryEnd, Leader, Phase};
 use crate::history::History;
 use crate::message::LinkId;
 use crate::outbox::{Action, CloseReason, Outbox, ZabEvent};
@@ -39,6 +39,7 @@ impl Leader {
         }
 
         if self.phase != Phase::AwaitingPromises {
+            // The epoch already has its quorum.
             self.begin_sync(history, link, out);
         } else if let Some(current_epoch) = current_epoch
             && !abstains
@@ -53,8 +54,11 @@ impl Leader {
         let sid = handler.sid;
         let is_voter = !handler.is_observer && self.electorate.is_voter(sid);
 
-        let is_ahead = (current_epoch, handler.last) > self.elected_with;
-        if is_ahead {
+        let theirs = HistoryEnd {
+            current_epoch,
+            last: handler.last,
+        };
+        if theirs > self.elected_with {
             let is_joiner = is_voter && !self.electorate.committed().verifier().is_voter(sid);
             if !is_joiner {
                 Probe::LearnerAheadOfLeader.reach();

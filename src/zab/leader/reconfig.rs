@@ -73,7 +73,8 @@ impl Leader {
                 _ => return self.advance_commit(history, held, out),
             };
 
-            // The old members have a change. The entries before it need no more than that.
+            // A quorum of the old members has the reconfig. That commits the entries before it, but the reconfig itself
+            // also needs a quorum of the new members.
             let change = Zxid::from_u64(proposed.version());
             let has_new_quorum = held_by_quorum(&marks, proposed.verifier()) >= change;
             if change.counter() > 1 {

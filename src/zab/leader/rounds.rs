@@ -29,6 +29,14 @@ use crate::outbox::{Action, CloseReason, Outbox};
 /// negative on the wire.
 pub const ROUND_MARK: u64 = 1 << 63;
 
+/// A round that is not confirmed yet.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PendingRound {
+    pub(super) id: u64,
+    /// The last proposal at the time when its syncs arrived.
+    pub(super) last: Zxid,
+}
+
 /// The rounds of one term.
 #[derive(Debug, Default)]
 pub(super) struct Rounds {
@@ -36,9 +44,9 @@ pub(super) struct Rounds {
     newest: u64,
     /// The newest round was sent to a follower, so no further sync may join it.
     is_sent: bool,
-    /// The unconfirmed rounds, oldest first, each with the last proposal at the time when its syncs arrived. There is
-    /// at most one for each uncommitted proposal and each PING sent since the last confirmation, plus one.
-    unconfirmed: VecDeque<(u64, Zxid)>,
+    /// The unconfirmed rounds, oldest first. There is at most one for each uncommitted proposal and each PING sent
+    /// since the last confirmation, plus one.
+    unconfirmed: VecDeque<PendingRound>,
 }
 
 impl Rounds {
@@ -49,18 +57,18 @@ impl Rounds {
 
     /// Returns the round for a sync that arrives when `last` is the last proposal.
     fn join(&mut self, last: Zxid) -> u64 {
-        let has_same_last = self.unconfirmed.back().is_some_and(|(_, before)| *before == last);
+        let has_same_last = self.unconfirmed.back().is_some_and(|round| round.last == last);
         if self.is_sent || !has_same_last {
             self.newest += 1;
             self.is_sent = false;
-            self.unconfirmed.push_back((self.newest, last));
+            self.unconfirmed.push_back(PendingRound { id: self.newest, last });
         }
         self.newest
     }
 
     /// Removes the rounds up to `confirmed`.
     fn remove_upto(&mut self, confirmed: u64) {
-        while self.unconfirmed.front().is_some_and(|(round, _)| *round <= confirmed) {
+        while self.unconfirmed.front().is_some_and(|round| round.id <= confirmed) {
             self.unconfirmed.pop_front();
         }
     }
@@ -98,7 +106,7 @@ impl Leader {
 
     /// Sends the newest round to each follower that has answered its previous one.
     pub(super) fn send_round(&mut self, out: &mut Outbox) {
-        let Some(&(round, _)) = self.rounds.unconfirmed.back() else {
+        let Some(&PendingRound { id: round, .. }) = self.rounds.unconfirmed.back() else {
             return;
         };
         for (link, handler) in &mut self.handlers {
@@ -127,7 +135,7 @@ impl Leader {
 
     /// Confirms the newest round that a quorum has answered. During a reconfiguration, that takes both quorums.
     pub(super) fn confirm_answered(&mut self, out: &mut Outbox) {
-        let Some(&(oldest, _)) = self.rounds.unconfirmed.front() else {
+        let Some(&PendingRound { id: oldest, .. }) = self.rounds.unconfirmed.front() else {
             return;
         };
 
@@ -155,12 +163,17 @@ impl Leader {
 
     /// Confirms the rounds whose syncs arrived before `committed` was proposed. Call this before sending its commit.
     pub(super) fn confirm_before(&mut self, committed: Zxid, out: &mut Outbox) {
-        let earlier = self.rounds.unconfirmed.iter().take_while(|(_, last)| *last < committed);
-        if let Some(&(round, _)) = earlier.last() {
-            self.confirm(round, out);
+        let earlier = self
+            .rounds
+            .unconfirmed
+            .iter()
+            .take_while(|round| round.last < committed);
+        if let Some(round) = earlier.last() {
+            self.confirm(round.id, out);
         }
     }
 
+    /// Confirms the newest round at once if this leader is a quorum by itself.
     fn confirm_if_alone(&mut self, out: &mut Outbox) {
         if self.electorate.is_quorum(|sid| sid == self.me) {
             self.confirm(self.rounds.newest, out);

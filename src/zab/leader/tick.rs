@@ -35,12 +35,12 @@ impl Leader {
         }
 
         let pings = self.handlers.values().map(|handler| handler.ping_at);
-        let losses = self
+        let follower_timeouts = self
             .handlers
             .values()
             .filter_map(|handler| handler.lost_at(&self.limits))
             .filter(|at| *at > now);
-        let next_timer = pings.chain(losses).min();
+        let next_timer = pings.chain(follower_timeouts).min();
         next_timer.map_or(i64::MAX, |at| elapsed_ms(now, at))
     }
 
@@ -68,11 +68,15 @@ impl Leader {
         if now >= self.check_at {
             self.check_at = now.plus(self.limits.tick_ms);
             self.check_quorum(now);
-            // The history that this leader adopted may remove it from the voters.
-            let leaves = !self.electorate.committed().voters().contains(&self.me);
-            if leaves {
-                self.hand_over(leaves, now, out);
-            }
+            self.hand_over_if_removed(now, out);
+        }
+    }
+
+    /// Starts a handover if the history that this leader adopted has removed it from the voters.
+    fn hand_over_if_removed(&mut self, now: Millis, out: &mut Outbox) {
+        let leaves = !self.electorate.committed().voters().contains(&self.me);
+        if leaves {
+            self.hand_over(leaves, now, out);
         }
     }
 
@@ -104,6 +108,7 @@ impl Leader {
         self.deadline < self.elected_at.plus(self.limits.init_ms)
     }
 
+    /// Returns when the current phase times out. A successor gets extra time to store its epoch.
     fn phase_deadline(&self) -> Millis {
         if self.phase == Phase::SavingAccepted && self.has_short_deadline() {
             let timeout_ms = self.limits.suspect_timeouts_ms(SUCCESSOR_DISK_FACTOR);
@@ -212,12 +217,12 @@ impl Leader {
         }
     }
 
-    /// Returns whether this leader and the voters selected by `counts` are a quorum.
-    fn has_quorum(&self, counts: impl Fn(&LearnerHandler) -> bool) -> bool {
+    /// Returns whether this leader and the voters selected by `is_counted` are a quorum.
+    fn has_quorum(&self, is_counted: impl Fn(&LearnerHandler) -> bool) -> bool {
         let voters = self
             .handlers
             .values()
-            .filter(|handler| !handler.is_observer && counts(handler));
+            .filter(|handler| !handler.is_observer && is_counted(handler));
         let mut present: BTreeSet<Sid> = voters.map(|handler| handler.sid).collect();
         present.insert(self.me);
         self.electorate.is_quorum(|sid| present.contains(&sid))

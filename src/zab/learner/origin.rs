@@ -19,6 +19,7 @@ impl Learner {
 
     /// Handles the leader's ENSEMBLE packet.
     pub(super) fn on_ensemble(&mut self, origin: DataOrigin, epochs: Epochs, out: &mut Outbox) {
+        // Until this member serves, the id is kept to be saved with the epoch.
         if self.stage != LearnerStage::Serving {
             self.leader_origin = Some(origin);
         }
@@ -36,6 +37,12 @@ impl Learner {
             return;
         }
 
+        self.compare_ids(origin, epochs, out);
+    }
+
+    /// Leaves a leader whose ensemble id differs from this member's decided one. If this member's id is not decided, it
+    /// may now become so.
+    fn compare_ids(&mut self, origin: DataOrigin, epochs: Epochs, out: &mut Outbox) {
         let (Some(ours), Some(theirs)) = (epochs.origin.decided(), origin.id()) else {
             return self.save_decided_id(origin, epochs, out);
         };
@@ -54,7 +61,7 @@ impl Learner {
         self.leave_other_ensemble(out);
     }
 
-    /// Ends the process, and returns true, if only one of this member and its leader has restored data.
+    /// Ends the process if this member was restored and its leader was not, or the reverse. Returns whether it did.
     pub(super) fn stop_if_restore_mismatch(&mut self, epochs: Epochs, out: &mut Outbox) -> bool {
         let leader = self.leader;
         let leader_origin = self.leader_origin.unwrap_or_default();

@@ -8,7 +8,7 @@ use alloc::sync::Arc;
 use ids::{Sid, Zxid};
 use probe::Probe;
 
-use super::Learner;
+use super::{Learner, RECONFIG_CHANGED_LEADER, RECONFIG_CHANGED_ROLE};
 use crate::config::{ConfigTextError, EnsembleConfig};
 use crate::electorate::Electorate;
 use crate::history::History;
@@ -43,11 +43,11 @@ impl Learner {
         }
 
         if designated != self.leader {
-            let exit = self.fail("the new configuration has a different leader");
+            let exit = self.fail(RECONFIG_CHANGED_LEADER);
             exit.successor = Some(designated);
         } else if is_observer(&self.electorate, self.me) != self.is_observer {
             Probe::ReconfigChangesLearnerRole.reach();
-            self.fail("the new configuration changes this member's role");
+            self.fail(RECONFIG_CHANGED_ROLE);
         }
     }
 }

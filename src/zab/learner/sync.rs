@@ -16,7 +16,8 @@ impl Learner {
     pub(super) fn on_epoch(&mut self, history: &History, epochs: Epochs, epoch: Epoch, out: &mut Outbox) {
         self.epoch = epoch;
         self.is_just_restored = epochs.seed().is_some();
-        if self.stop_if_restore_mismatch(epochs, out) {
+        let has_stopped = self.stop_if_restore_mismatch(epochs, out);
+        if has_stopped {
             return;
         }
         if epoch < epochs.accepted {
@@ -25,6 +26,7 @@ impl Learner {
             return;
         }
         if epoch == epochs.accepted {
+            // The promise is already on disk. It is repeated, and does not count again.
             return self.promise(history, None, out);
         }
 
@@ -47,11 +49,13 @@ impl Learner {
             let next_epoch = Epoch::new(self.epoch.to_u32().saturating_add(1));
             (Zxid::new(next_epoch, 0), current_epoch)
         } else if self.wants_snapshot {
+            // Zxid 0 without an epoch is the request for a snapshot.
             (Zxid::ZERO, None)
         } else if self.abstains && history.last() == Zxid::ZERO {
             // Sending 0 here would request a snapshot.
             (Zxid::from_wire(ABSTAINING), current_epoch)
         } else if self.abstains {
+            // The leader does not count a promise without an epoch.
             (history.last(), None)
         } else {
             (history.last(), current_epoch)
@@ -63,8 +67,8 @@ impl Learner {
     pub(super) fn on_sync_start(&mut self, history: &mut History, packet: Packet, out: &mut Outbox) {
         self.awaits_first_proposal = true;
 
-        let advances = matches!(packet, Packet::Diff { last } | Packet::Snap { last } if last > history.last());
-        if self.is_just_restored && advances {
+        let extends_history = matches!(packet, Packet::Diff { last } | Packet::Snap { last } if last > history.last());
+        if self.is_just_restored && extends_history {
             out.push(Action::LogEvent(ZabEvent::AdvancesRestoredState {
                 leader: self.leader,
             }));
@@ -173,11 +177,11 @@ impl Learner {
         out.push(Action::SaveEpochs { epochs, adopt });
     }
 
-    /// Called when the epochs are on disk. `before` are the epochs that they have replaced.
-    pub fn on_saved(&mut self, history: &History, before: Epochs, now: Millis, out: &mut Outbox) {
+    /// Called when the epochs are on disk. `previous` has the epochs from before the save.
+    pub fn on_saved(&mut self, history: &History, previous: Epochs, now: Millis, out: &mut Outbox) {
         self.heard_at = now;
         match self.stage {
-            LearnerStage::Promising => self.promise(history, Some(before.current), out),
+            LearnerStage::Promising => self.promise(history, Some(previous.current), out),
             LearnerStage::SavingEpoch => {
                 self.is_adopting = false;
                 self.stage = LearnerStage::Acked;

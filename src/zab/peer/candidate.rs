@@ -3,7 +3,7 @@
 //! - `newcomer`: an empty or damaged member abstains.
 //! - `founding`: an empty member that votes first waits for the other voters.
 //! - `yielding`: a member whose term has failed votes only for others.
-//! - `minority`: so does a member that hears no quorum.
+//! - `minority`: a member that hears no quorum also votes only for others.
 //!
 //! Invariant: a member is a candidate only if it neither abstains nor yields. If both apply, it abstains.
 
@@ -31,7 +31,7 @@ pub(super) struct Candidate {
 }
 
 impl Candidate {
-    /// Creates the state of a member that has heard no other. With `may_start_empty`, it may vote although it is empty.
+    /// Creates the state of a member that has heard no other. With `may_start_empty`, it may vote without data.
     pub fn new(may_start_empty: bool) -> Candidate {
         Candidate {
             newcomer: Newcomer::new(may_start_empty),

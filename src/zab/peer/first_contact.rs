@@ -18,12 +18,12 @@ use crate::settings::ZabLimits;
 /// The bound on the doublings, which keeps the factor from overflowing.
 const DOUBLINGS_MAX: u32 = 32;
 
-/// The timeouts for a leader's first packet that have expired since this member last served.
+/// The leaders that have not answered in time since this member last served.
 #[derive(Debug, Default)]
 pub(super) struct FirstContact {
-    /// The leaders for which one has expired.
+    /// The leaders whose first packet has not arrived in time.
     unreached: BTreeSet<Sid>,
-    /// How often one has expired for one of those again.
+    /// How often a leader that was already in `unreached` has timed out again.
     repeats: u32,
 }
 

@@ -150,11 +150,11 @@ impl Peer {
     /// # Panics
     /// If no save was requested.
     pub fn on_saved(&mut self, now: Millis, out: &mut Outbox) {
-        let before = self.local.epochs();
+        let previous = self.local.epochs();
         self.local.on_saved(out);
         match &mut self.role {
             Role::Leading { leader, .. } => leader.on_saved(self.local.history_mut(), now, out),
-            Role::Learning { learner, .. } => learner.on_saved(self.local.history(), before, now, out),
+            Role::Learning { learner, .. } => learner.on_saved(self.local.history(), previous, now, out),
             Role::Settling(_) | Role::Looking => {}
         }
         self.after_input(now, out);
@@ -217,7 +217,7 @@ impl Peer {
         self.role.forget_successor();
     }
 
-    /// Called when this member's state has turned out to be wrong. Ends its term, or withdraws its vote.
+    /// Called when this member's state has turned out to be damaged. Ends its term, or withdraws its vote.
     pub fn on_damage(&mut self, now: Millis, out: &mut Outbox) {
         self.local.mark_damaged();
         self.role.forget_successor();
@@ -334,14 +334,7 @@ impl Peer {
             leader.on_looking(from);
         }
 
-        let mut actions = Vec::new();
-        self.election.on_notification(from, notification, now, &mut actions);
-        if matches!(self.role, Role::Settling(_)) && self.election.state() == PeerState::Leading {
-            // The reply would report that this member still leads, and the others would keep joining it while its disk
-            // stalls.
-            actions.clear();
-        }
-        self.run_election_actions(actions, now, out);
+        self.pass_to_election(from, notification, now, out);
 
         if self.is_looking() && self.member.electorate().is_voter(from) {
             self.candidate
@@ -361,6 +354,20 @@ impl Peer {
 
         self.resign_if_abandoned(now, out);
         self.after_input(now, out);
+    }
+
+    /// Lets the election count or answer a notification.
+    fn pass_to_election(&mut self, from: Sid, notification: &Notification, now: Millis, out: &mut Outbox) {
+        let mut actions = Vec::new();
+        self.election.on_notification(from, notification, now, &mut actions);
+
+        let has_just_resigned = matches!(self.role, Role::Settling(_)) && self.election.state() == PeerState::Leading;
+        if has_just_resigned {
+            // The reply would report that this member still leads, and the others would keep joining it while its disk
+            // stalls.
+            actions.clear();
+        }
+        self.run_election_actions(actions, now, out);
     }
 
     /// Handles another member's report about its data.

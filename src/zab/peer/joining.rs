@@ -44,7 +44,8 @@ impl LookingVoter {
         now <= self.last_heard.plus(2 * looked_ms).plus(suspect_ms)
     }
 
-    /// Returns whether it has looked for longer than every voter does when it starts.
+    /// Returns whether it has kept looking for a suspect timeout. A voter that has only restarted finds its
+    /// leader sooner.
     fn finds_no_leader(&self, suspect_ms: i64) -> bool {
         self.last_heard >= self.first_heard.plus(suspect_ms)
     }

@@ -81,7 +81,7 @@ impl LocalState {
     /// Returns what this member reports about its data.
     pub fn holds(&self) -> HeldData {
         match self.epochs.holds(self.history.last()) {
-            // Empty members must not create a new ensemble next to it.
+            // A damaged member reports data, so that empty members do not create a new ensemble.
             HeldData::Nothing if self.is_damaged => HeldData::Data,
             held => held,
         }

@@ -17,7 +17,7 @@ const WAIVED_MS: i64 = 60_000;
 /// This member's recent automatic handovers.
 #[derive(Debug, Default)]
 pub(super) struct HandoverBackoff {
-    /// The last one to each successor.
+    /// The last handover to each successor.
     last: BTreeMap<Sid, PastHandover>,
     /// When this member was named as the successor, unless it has led since.
     named_at: Option<Millis>,

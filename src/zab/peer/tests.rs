@@ -13,7 +13,7 @@ use super::*;
 use crate::message::Packet;
 use crate::origin::DataOrigin;
 use crate::outbox::{Action, CloseReason, Outbox, ServingState, ZabEvent};
-use crate::sync::LogLookup;
+use crate::sync::{LogLookup, SyncMethod};
 use crate::vote::{Notification, PeerState};
 
 mod damage;

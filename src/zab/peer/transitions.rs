@@ -139,6 +139,7 @@ impl Peer {
         }
     }
 
+    /// Returns how this member's term as the leader has ended, if it has.
     fn poll_leader(&mut self, now: Millis, out: &mut Outbox) -> Option<TermEnd> {
         let leader = self.role.leader_mut()?;
         if self.local.must_reload() {
@@ -158,6 +159,7 @@ impl Peer {
         Some(TermEnd::without_successor(ZabEvent::Resigns { reason }))
     }
 
+    /// Returns how this member's term as a learner has ended, if it has, and records the effects on the next term.
     fn poll_learner(&mut self, now: Millis) -> Option<TermEnd> {
         let Role::Learning { learner, .. } = &self.role else {
             return None;
@@ -405,6 +407,7 @@ impl Peer {
         self.begin_learning(leader, delay_ms, now, out);
     }
 
+    /// Becomes the leader, and admits the learners that have connected early.
     fn begin_leading(&mut self, now: Millis, out: &mut Outbox) {
         let limits = *self.member.limits();
         let electorate = self.electorate().clone();
@@ -423,6 +426,7 @@ impl Peer {
         }
     }
 
+    /// Becomes a learner of `leader`. It connects after `delay_ms`, or after the backoff for failed fetches.
     fn begin_learning(&mut self, leader: Sid, delay_ms: i64, now: Millis, out: &mut Outbox) {
         let pause_ms = self.fetch_backoff.begin_term(leader, now);
         if pause_ms > 0 {

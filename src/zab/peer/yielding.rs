@@ -45,8 +45,14 @@ pub(super) struct Yielding {
     latest_end: Millis,
     /// The winners that this member has tried to follow during the current yield, each with its failed attempts.
     tried: BTreeMap<Sid, u32>,
-    /// The winner that it is trying to follow, and since when.
-    attempt: Option<(Sid, Millis)>,
+    attempt: Option<Attempt>,
+}
+
+/// An attempt to follow the winner of an election.
+#[derive(Debug)]
+struct Attempt {
+    winner: Sid,
+    since: Millis,
 }
 
 /// Whether this member yields.
@@ -109,14 +115,14 @@ impl Yielding {
             entry.insert(0);
             self.latest_end = now.plus(limits.init_ms);
         }
-        self.attempt = Some((winner, now));
+        self.attempt = Some(Attempt { winner, since: now });
         self.on_other_winner();
     }
 
     /// Ends the yield if a winner has used up its attempts. A short one does not count: the first voter to leave a
     /// winner elects it again from the replies of the others, until they leave too.
     fn end_attempt(&mut self, limits: &ZabLimits, now: Millis) {
-        let Some((winner, since)) = self.attempt.take() else {
+        let Some(Attempt { winner, since }) = self.attempt.take() else {
             return;
         };
         if self.is_active() && now >= since.plus(limits.suspect_ms) {
@@ -167,13 +173,21 @@ mod tests {
         yielding.on_failed_term(FailureCause::Unreached);
         yielding.on_election(&limits, now);
 
-        for (winner, took_ms, is_active) in [(1, 2000, true), (1, 10, true), (2, 2000, true), (1, 4000, false)] {
-            yielding.on_elected(Sid::new(winner), &limits, now);
+        // Makes an attempt to follow `winner` fail after `took_ms`. Returns whether the yield continues.
+        let mut fail_attempt = |winner: Sid, took_ms: i64| {
+            yielding.on_elected(winner, &limits, now);
             assert!(matches!(yielding.state, State::Until(until) if until > now.plus(took_ms)));
             now = now.plus(took_ms);
             yielding.on_election(&limits, now);
-            assert_eq!(yielding.is_active(), is_active);
-        }
+            yielding.is_active()
+        };
+        let winner = Sid::new(1);
+        let other_winner = Sid::new(2);
+
+        assert!(fail_attempt(winner, 2000));
+        assert!(fail_attempt(winner, 10), "a short attempt does not count");
+        assert!(fail_attempt(other_winner, 2000), "each winner has its own attempts");
+        assert!(!fail_attempt(winner, 4000));
     }
 
     #[test]

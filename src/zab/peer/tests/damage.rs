@@ -12,7 +12,15 @@ fn restart_damaged(world: &mut World, sid: u64) {
 }
 
 fn snapshots_sent(world: &World, leader: u64) -> usize {
-    world.count_events(leader, |event| matches!(event, ZabEvent::Syncing { by: "SNAP", .. }))
+    world.count_events(leader, |event| {
+        matches!(
+            event,
+            ZabEvent::Syncing {
+                by: SyncMethod::Snap,
+                ..
+            }
+        )
+    })
 }
 
 /// The damaged member and the one that lags are a quorum, and neither has the write.

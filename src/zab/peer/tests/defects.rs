@@ -263,7 +263,15 @@ fn a_failed_truncation_falls_back_to_a_snapshot() {
     world.node(3).can_truncate = false;
     world.run(1000);
     world.assert_all_have(last);
-    let is_snap = |event: &ZabEvent| matches!(event, ZabEvent::Syncing { by: "SNAP", .. });
+    let is_snap = |event: &ZabEvent| {
+        matches!(
+            event,
+            ZabEvent::Syncing {
+                by: SyncMethod::Snap,
+                ..
+            }
+        )
+    };
     assert!(world.nodes[&2].events.iter().any(is_snap));
 }
 
