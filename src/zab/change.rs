@@ -230,7 +230,11 @@ mod tests {
     }
 
     fn apply(change: MembershipChange<'_>) -> Result<String, ChangeError> {
-        change.apply(&three(), 0x1_0000_0007, 2).map(|config| config.to_text())
+        let version = 0x1_0000_0007;
+        let voters_min = 2;
+        change
+            .apply(&three(), version, voters_min)
+            .map(|config| config.to_text())
     }
 
     fn join(joining: &str) -> Result<String, ChangeError> {
@@ -315,17 +319,22 @@ mod tests {
     fn groups_are_changed_as_a_whole() {
         let grouped = "server.1=a:1:2\nserver.2=b:1:2\ngroup.1=1:2";
         let current = EnsembleConfig::parse(grouped).unwrap();
+        let version = 1;
+        let voters_min = 1;
         let incremental = MembershipChange {
             leaving: Some("1"),
             ..MembershipChange::default()
         };
-        assert_eq!(incremental.apply(&current, 1, 1), Err(ChangeError::Hierarchical));
+        assert_eq!(
+            incremental.apply(&current, version, voters_min),
+            Err(ChangeError::Hierarchical)
+        );
 
         let whole = MembershipChange {
             members: Some(grouped),
             ..MembershipChange::default()
         };
-        assert!(whole.apply(&current, 1, 1).unwrap().is_hierarchical());
+        assert!(whole.apply(&current, version, voters_min).unwrap().is_hierarchical());
     }
 
     proptest! {
@@ -340,7 +349,9 @@ mod tests {
                 leaving: Some(&leaving),
                 members: members.as_deref(),
             };
-            if let Ok(next) = change.apply(&three(), 9, 1) {
+            let version = 9;
+            let voters_min = 1;
+            if let Ok(next) = change.apply(&three(), version, voters_min) {
                 prop_assert_eq!(EnsembleConfig::parse(&next.to_text()).unwrap(), EnsembleConfig::clone(&next));
             }
         }

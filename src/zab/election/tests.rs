@@ -15,35 +15,71 @@ fn sid(id: u64) -> Sid {
     Sid::new(id)
 }
 
-/// Returns a configuration with voters 1 to `voters`, followed by `observers` observers.
-fn config(voters: u64, observers: u64, version: u64) -> Arc<EnsembleConfig> {
-    let mut lines = String::new();
-    for sid in 1..=voters + observers {
-        let role = if sid <= voters { "participant" } else { "observer" };
-        lines += &format!("server.{sid}=h{sid}:1:2:{role}\n");
-    }
-    Arc::new(EnsembleConfig::parse(&format!("{lines}version={version:x}")).unwrap())
+/// The end of the log of the server under test. Other servers with this zxid have the same history.
+const OWN_LAST: Zxid = zxid(1, 5);
+
+/// The number of an election round.
+#[derive(Clone, Copy, PartialEq, Debug)]
+struct Round(i64);
+
+const fn zxid(epoch: u32, counter: u32) -> Zxid {
+    Zxid::new(Epoch::new(epoch), counter)
 }
 
-fn candidacy(epoch: u32, counter: u32) -> Candidacy {
-    let current_epoch = Epoch::new(epoch);
+/// Builds a configuration. Its ids begin at 1, and the voters come first.
+struct ConfigBuilder {
+    voters: u64,
+    observers: u64,
+    version: u64,
+}
+
+fn voters(count: u64) -> ConfigBuilder {
+    ConfigBuilder {
+        voters: count,
+        observers: 0,
+        version: 0,
+    }
+}
+
+impl ConfigBuilder {
+    fn observers(self, observers: u64) -> ConfigBuilder {
+        ConfigBuilder { observers, ..self }
+    }
+
+    fn version(self, version: u64) -> ConfigBuilder {
+        ConfigBuilder { version, ..self }
+    }
+
+    fn config(self) -> Arc<EnsembleConfig> {
+        let mut text = String::new();
+        for sid in 1..=self.voters + self.observers {
+            let role = if sid <= self.voters { "participant" } else { "observer" };
+            text += &format!("server.{sid}=h{sid}:1:2:{role}\n");
+        }
+        text += &format!("version={:x}", self.version);
+        Arc::new(EnsembleConfig::parse(&text).unwrap())
+    }
+}
+
+/// Returns the candidacy of a server whose log ends at `last`.
+fn candidacy(last: Zxid) -> Candidacy {
     Candidacy {
-        last: Some(Zxid::new(current_epoch, counter)),
-        current_epoch,
+        last: Some(last),
+        current_epoch: last.epoch(),
     }
 }
 
-/// Returns a vote for `leader`, whose log ends at the zxid with `epoch` and `counter`.
-fn vote(leader: u64, epoch: u32, counter: u32) -> Vote {
-    Vote::new(sid(leader), Zxid::new(Epoch::new(epoch), counter), Epoch::new(epoch))
+/// Returns a vote for `leader`, whose log ends at `last`.
+fn vote(leader: u64, last: Zxid) -> Vote {
+    Vote::new(sid(leader), last, last.epoch())
 }
 
 /// Returns a notification as a Java server sends it.
-fn notification_of(state: PeerState, vote: Vote, round: i64) -> Notification {
+fn notification_of(state: PeerState, vote: Vote, round: Round) -> Notification {
     Notification {
         state,
         vote,
-        round,
+        round: round.0,
         version: 2,
         config: None,
         is_ringkeeper: false,
@@ -51,15 +87,15 @@ fn notification_of(state: PeerState, vote: Vote, round: i64) -> Notification {
     }
 }
 
-fn looking(vote: Vote, round: i64) -> Notification {
+fn looking(vote: Vote, round: Round) -> Notification {
     notification_of(PeerState::Looking, vote, round)
 }
 
-fn following(vote: Vote, round: i64) -> Notification {
+fn following(vote: Vote, round: Round) -> Notification {
     notification_of(PeerState::Following, vote, round)
 }
 
-fn leading(vote: Vote, round: i64) -> Notification {
+fn leading(vote: Vote, round: Round) -> Notification {
     notification_of(PeerState::Leading, vote, round)
 }
 
@@ -94,12 +130,15 @@ fn sent_to(to: u64, notification: &Notification) -> Sent {
 #[derive(PartialEq, Debug)]
 struct Won {
     leader: u64,
-    round: i64,
+    round: Round,
 }
 
-fn won(leader: u64, round: i64) -> Won {
+fn won(leader: u64, round: Round) -> Won {
     Won { leader, round }
 }
+
+/// A server id that is in no configuration.
+const STRANGER: u64 = 77;
 
 const START: Millis = Millis::new(1_000_000);
 
@@ -111,7 +150,7 @@ struct Server {
 }
 
 impl Server {
-    fn of(me: u64, config: Arc<EnsembleConfig>, candidacy: Candidacy) -> Server {
+    fn new(me: u64, config: Arc<EnsembleConfig>, candidacy: Candidacy) -> Server {
         let election = Election::new(sid(me), config, None, candidacy, ElectionSettings::default());
         Server {
             election,
@@ -120,26 +159,26 @@ impl Server {
         }
     }
 
-    /// Returns server `me`, with last zxid 1.5 and a `proposed` configuration in its log.
+    /// Returns server `me`, with last zxid `OWN_LAST` and a `proposed` configuration in its log.
     fn during_change(me: u64, committed: Arc<EnsembleConfig>, proposed: Arc<EnsembleConfig>) -> Server {
         let settings = ElectionSettings::default();
         Server {
-            election: Election::new(sid(me), committed, Some(proposed), candidacy(1, 5), settings),
+            election: Election::new(sid(me), committed, Some(proposed), candidacy(OWN_LAST), settings),
             now: START,
             out: Vec::new(),
         }
     }
 
-    /// Returns server `me` of three voters and one observer, with last zxid 1.5, looking in round 1.
+    /// Returns server `me` of three voters and one observer, with last zxid `OWN_LAST`, looking in round 1.
     fn looking(me: u64) -> Server {
-        let mut server = Server::of(me, config(3, 1, 0), candidacy(1, 5));
+        let mut server = Server::new(me, voters(3).observers(1).config(), candidacy(OWN_LAST));
         server.start();
         server
     }
 
     fn start(&mut self) {
         self.out.clear();
-        self.election.start(candidacy(1, 5), self.now, &mut self.out);
+        self.election.start(candidacy(OWN_LAST), self.now, &mut self.out);
     }
 
     fn receive(&mut self, from: u64, notification: &Notification) -> &mut Server {
@@ -149,6 +188,7 @@ impl Server {
         self
     }
 
+    /// Lets `ms` pass, and runs the timers.
     fn after(&mut self, ms: i64) -> &mut Server {
         self.out.clear();
         self.now = self.now.plus(ms);
@@ -170,7 +210,7 @@ impl Server {
         self.out.iter().find_map(|action| match action {
             ElectionAction::Elected { leader, round, .. } => Some(Won {
                 leader: leader.to_u64(),
-                round: *round,
+                round: Round(*round),
             }),
             _ => None,
         })
@@ -180,16 +220,22 @@ impl Server {
 #[test]
 fn the_first_vote_is_for_oneself_and_goes_to_all_voters() {
     let server = Server::looking(2);
-    let mine = vote(2, 1, 5);
+    let mine = vote(2, OWN_LAST);
     assert_eq!(
         server.sent(),
-        [sent_to(1, &looking(mine, 1)), sent_to(3, &looking(mine, 1))]
+        [
+            sent_to(1, &looking(mine, Round(1))),
+            sent_to(3, &looking(mine, Round(1)))
+        ]
     );
 
     let ElectionAction::Send { notification, .. } = &server.out[0] else {
         panic!("nothing was sent")
     };
-    assert_eq!(notification.config.as_deref(), Some(&*config(3, 1, 0).to_text()));
+    assert_eq!(
+        notification.config.as_deref(),
+        Some(&*voters(3).observers(1).config().to_text())
+    );
     assert_eq!(notification.version, 2);
     assert!(notification.is_ringkeeper);
 }
@@ -202,34 +248,37 @@ fn an_observer_sends_an_empty_vote_to_all_voters() {
     assert_eq!(recipients, [1, 2, 3]);
     assert!(sent.iter().all(|sent| sent.vote == Vote::NONE));
 
-    server.receive(1, &following(vote(3, 2, 0), 7));
-    server.receive(3, &leading(vote(3, 2, 0), 7));
-    assert_eq!(server.elected(), Some(won(3, 7)));
+    server.receive(1, &following(vote(3, zxid(2, 0)), Round(7)));
+    server.receive(3, &leading(vote(3, zxid(2, 0)), Round(7)));
+    assert_eq!(server.elected(), Some(won(3, Round(7))));
     assert_eq!(server.election.state(), PeerState::Observing);
 }
 
 #[test]
 fn a_better_vote_is_adopted_and_passed_on() {
     let mut server = Server::looking(2);
-    let better = vote(1, 1, 6);
-    server.receive(1, &looking(better, 1));
+    let better = vote(1, zxid(1, 6));
+    server.receive(1, &looking(better, Round(1)));
     assert_eq!(
         server.sent(),
-        [sent_to(1, &looking(better, 1)), sent_to(3, &looking(better, 1))]
+        [
+            sent_to(1, &looking(better, Round(1))),
+            sent_to(3, &looking(better, Round(1)))
+        ]
     );
 
-    server.receive(3, &looking(vote(3, 1, 4), 1));
+    server.receive(3, &looking(vote(3, zxid(1, 4)), Round(1)));
     assert_eq!(server.sent(), [], "a worse vote is counted but not passed on");
 }
 
 #[test]
 fn a_quorum_waits_200_ms_for_a_better_vote() {
     let mut server = Server::looking(3);
-    server.receive(1, &looking(vote(3, 1, 5), 1));
+    server.receive(1, &looking(vote(3, OWN_LAST), Round(1)));
     assert_eq!(server.elected(), None);
     assert_eq!(server.election.next_deadline(), Some(START.plus(200)));
     assert_eq!(server.after(199).elected(), None);
-    assert_eq!(server.after(1).elected(), Some(won(3, 1)));
+    assert_eq!(server.after(1).elected(), Some(won(3, Round(1))));
     assert_eq!(server.election.state(), PeerState::Leading);
     assert_eq!(server.election.next_deadline(), None);
 }
@@ -237,21 +286,24 @@ fn a_quorum_waits_200_ms_for_a_better_vote() {
 #[test]
 fn a_better_vote_restarts_the_wait() {
     let mut server = Server::looking(1);
-    server.receive(2, &looking(vote(2, 1, 5), 1));
-    server.after(150).receive(3, &looking(vote(3, 1, 5), 1));
+    server.receive(2, &looking(vote(2, OWN_LAST), Round(1)));
+    server.after(150).receive(3, &looking(vote(3, OWN_LAST), Round(1)));
     assert_eq!(server.after(100).elected(), None);
-    assert_eq!(server.after(100).elected(), Some(won(3, 1)));
+    assert_eq!(server.after(100).elected(), Some(won(3, Round(1))));
     assert_eq!(server.election.state(), PeerState::Following);
 }
 
 #[test]
 fn a_later_round_is_joined_with_our_own_vote_if_it_is_better() {
     let mut server = Server::looking(2);
-    server.receive(1, &looking(vote(1, 1, 4), 9));
-    let mine = vote(2, 1, 5);
+    server.receive(1, &looking(vote(1, zxid(1, 4)), Round(9)));
+    let mine = vote(2, OWN_LAST);
     assert_eq!(
         server.sent(),
-        [sent_to(1, &looking(mine, 9)), sent_to(3, &looking(mine, 9))]
+        [
+            sent_to(1, &looking(mine, Round(9))),
+            sent_to(3, &looking(mine, Round(9)))
+        ]
     );
     assert_eq!(server.election.round(), 9);
 }
@@ -259,20 +311,20 @@ fn a_later_round_is_joined_with_our_own_vote_if_it_is_better() {
 #[test]
 fn a_later_round_discards_earlier_votes() {
     let mut server = Server::looking(2);
-    server.receive(3, &looking(vote(3, 4, 0), 1));
-    assert_eq!(server.election.proposal(), vote(3, 4, 0));
+    server.receive(3, &looking(vote(3, zxid(4, 0)), Round(1)));
+    assert_eq!(server.election.proposal(), vote(3, zxid(4, 0)));
 
-    server.receive(1, &looking(vote(1, 1, 4), 2));
-    assert_eq!(server.election.proposal(), vote(2, 1, 5));
+    server.receive(1, &looking(vote(1, zxid(1, 4)), Round(2)));
+    assert_eq!(server.election.proposal(), vote(2, OWN_LAST));
 }
 
 #[test]
 fn an_earlier_round_is_answered_and_not_counted() {
     let mut server = Server::looking(2);
-    server.receive(1, &looking(vote(1, 1, 4), 5));
-    server.receive(3, &looking(vote(3, 9, 9), 4));
-    assert_eq!(server.sent(), [sent_to(3, &looking(vote(2, 1, 5), 5))]);
-    assert_eq!(server.election.proposal(), vote(2, 1, 5));
+    server.receive(1, &looking(vote(1, zxid(1, 4)), Round(5)));
+    server.receive(3, &looking(vote(3, zxid(9, 9)), Round(4)));
+    assert_eq!(server.sent(), [sent_to(3, &looking(vote(2, OWN_LAST), Round(5)))]);
+    assert_eq!(server.election.proposal(), vote(2, OWN_LAST));
 }
 
 #[test]
@@ -282,11 +334,11 @@ fn an_abstaining_vote_and_its_round_are_ignored() {
         zxid: ABSTAINING,
         ..vote(3, 9, 0)
     };
-    server.receive(3, &looking(abstaining, 8));
+    server.receive(3, &looking(abstaining, Round(8)));
 
     assert_eq!(server.sent(), []);
     assert_eq!(server.election.round(), 1);
-    assert_eq!(server.election.proposal(), vote(2, 1, 5));
+    assert_eq!(server.election.proposal(), vote(2, OWN_LAST));
 }
 
 #[test]
@@ -295,32 +347,32 @@ fn an_abstaining_member_does_not_elect_but_joins_a_leader() {
         last: None,
         current_epoch: Epoch::new(0),
     };
-    let mut server = Server::of(1, config(3, 0, 0), lost);
+    let mut server = Server::new(1, voters(3).config(), lost);
     server.election.start(lost, START, &mut server.out);
 
     assert_eq!(server.sent()[0].vote.zxid, ABSTAINING);
 
-    server.receive(2, &looking(vote(3, 1, 5), 1));
-    server.receive(3, &looking(vote(3, 1, 5), 1));
+    server.receive(2, &looking(vote(3, OWN_LAST), Round(1)));
+    server.receive(3, &looking(vote(3, OWN_LAST), Round(1)));
     assert_eq!(server.after(5000).elected(), None);
 
-    server.receive(2, &following(vote(3, 2, 0), 1));
-    server.receive(3, &leading(vote(3, 2, 0), 1));
-    assert_eq!(server.elected(), Some(won(3, 1)));
+    server.receive(2, &following(vote(3, zxid(2, 0)), Round(1)));
+    server.receive(3, &leading(vote(3, zxid(2, 0)), Round(1)));
+    assert_eq!(server.elected(), Some(won(3, Round(1))));
 }
 
 #[test]
 fn an_established_leader_must_report_that_it_leads() {
-    let five = config(5, 0, 0);
-    let mut server = Server::of(1, five, candidacy(1, 5));
+    let five = voters(5).config();
+    let mut server = Server::new(1, five, candidacy(OWN_LAST));
     server.start();
     for from in [2, 3, 5] {
-        server.receive(from, &following(vote(4, 2, 0), 6));
+        server.receive(from, &following(vote(4, zxid(2, 0)), Round(6)));
 
         assert_eq!(server.elected(), None);
     }
-    server.receive(4, &leading(vote(4, 2, 0), 6));
-    assert_eq!(server.elected(), Some(won(4, 6)));
+    server.receive(4, &leading(vote(4, zxid(2, 0)), Round(6)));
+    assert_eq!(server.elected(), Some(won(4, Round(6))));
     assert_eq!(server.election.round(), 6);
     assert_eq!(server.election.state(), PeerState::Following);
 }
@@ -328,41 +380,45 @@ fn an_established_leader_must_report_that_it_leads() {
 #[test]
 fn established_votes_match_regardless_of_round_and_zxid() {
     let mut server = Server::looking(1);
-    server.receive(2, &following(vote(3, 2, 7), 6));
-    server.receive(3, &leading(vote(3, 2, 0), 4));
-    assert_eq!(server.elected(), Some(won(3, 4)));
+    server.receive(2, &following(vote(3, zxid(2, 7)), Round(6)));
+    server.receive(3, &leading(vote(3, zxid(2, 0)), Round(4)));
+    assert_eq!(server.elected(), Some(won(3, Round(4))));
 }
 
 #[test]
 fn different_epochs_make_no_quorum_in_different_rounds() {
     let mut server = Server::looking(1);
-    server.receive(2, &following(vote(3, 1, 7), 6));
-    server.receive(3, &leading(vote(3, 2, 0), 6));
+    server.receive(2, &following(vote(3, zxid(1, 7)), Round(6)));
+    server.receive(3, &leading(vote(3, zxid(2, 0)), Round(6)));
     assert_eq!(server.elected(), None);
 
-    server.receive(2, &following(vote(3, 2, 7), 6));
-    assert_eq!(server.elected(), Some(won(3, 6)));
+    server.receive(2, &following(vote(3, zxid(2, 7)), Round(6)));
+    assert_eq!(server.elected(), Some(won(3, Round(6))));
 }
 
 #[test]
 fn within_a_round_only_the_leader_is_compared() {
     let mut server = Server::looking(1);
-    server.receive(2, &following(vote(3, 1, 7), 1));
-    server.receive(3, &leading(vote(3, 2, 0), 1));
-    assert_eq!(server.elected(), Some(won(3, 1)));
+    server.receive(2, &following(vote(3, zxid(1, 7)), Round(1)));
+    server.receive(3, &leading(vote(3, zxid(2, 0)), Round(1)));
+    assert_eq!(server.elected(), Some(won(3, Round(1))));
 }
 
 #[test]
 fn a_member_does_not_resume_leadership_from_another_round() {
     let mut server = Server::looking(3);
-    server.receive(1, &following(vote(3, 1, 5), 7));
-    server.receive(2, &following(vote(3, 1, 5), 7));
+    server.receive(1, &following(vote(3, OWN_LAST), Round(7)));
+    server.receive(2, &following(vote(3, OWN_LAST), Round(7)));
     assert_eq!(server.elected(), None);
 
     let mut server = Server::looking(3);
-    let follows_in_ours = following(vote(3, 1, 5), 1);
+    let follows_in_ours = following(vote(3, OWN_LAST), Round(1));
     server.receive(1, &follows_in_ours);
-    assert_eq!(server.elected(), Some(won(3, 1)), "with our own vote that is a quorum");
+    assert_eq!(
+        server.elected(),
+        Some(won(3, Round(1))),
+        "with our own vote that is a quorum"
+    );
     assert_eq!(server.election.state(), PeerState::Leading);
 }
 
@@ -370,10 +426,10 @@ fn a_member_does_not_resume_leadership_from_another_round() {
 fn observers_and_votes_for_non_voters_are_not_counted() {
     let mut server = Server::looking(1);
     let before = server.election.proposal();
-    server.receive(2, &looking(vote(4, 9, 9), 1));
-    server.receive(2, &looking(vote(99, 9, 9), 1));
-    server.receive(2, &looking(Vote::NONE, 1));
-    server.receive(2, &notification_of(PeerState::Observing, vote(3, 9, 9), 1));
+    server.receive(2, &looking(vote(4, zxid(9, 9)), Round(1)));
+    server.receive(2, &looking(vote(99, zxid(9, 9)), Round(1)));
+    server.receive(2, &looking(Vote::NONE, Round(1)));
+    server.receive(2, &notification_of(PeerState::Observing, vote(3, zxid(9, 9)), Round(1)));
 
     assert_eq!(server.election.proposal(), before);
     assert_eq!(server.sent(), []);
@@ -381,13 +437,13 @@ fn observers_and_votes_for_non_voters_are_not_counted() {
 
 #[test]
 fn non_voters_are_always_answered() {
-    for from in [4, 77] {
+    for from in [4, STRANGER] {
         let mut server = Server::looking(2);
-        let query = looking(Vote::NONE, 9);
-        server.receive(1, &looking(vote(2, 1, 5), 3));
+        let query = looking(Vote::NONE, Round(9));
+        server.receive(1, &looking(vote(2, OWN_LAST), Round(3)));
         server.receive(from, &query);
 
-        assert_eq!(server.sent(), [sent_to(from, &looking(vote(2, 1, 5), 3))]);
+        assert_eq!(server.sent(), [sent_to(from, &looking(vote(2, OWN_LAST), Round(3)))]);
         assert_eq!(server.election.round(), 3, "a non-voter's round is not adopted");
 
         server.after(200);
@@ -398,9 +454,9 @@ fn non_voters_are_always_answered() {
         };
         server.receive(from, &query);
 
-        assert_eq!(server.sent(), [sent_to(from, &leading(mine, 3))]);
+        assert_eq!(server.sent(), [sent_to(from, &leading(mine, Round(3)))]);
 
-        server.receive(from, &following(vote(2, 2, 0), 1));
+        server.receive(from, &following(vote(2, zxid(2, 0)), Round(1)));
         assert_eq!(server.sent().len(), 1, "non-voters are answered in any state");
     }
 }
@@ -408,23 +464,27 @@ fn non_voters_are_always_answered() {
 #[test]
 fn ringkeeper_observers_get_the_result_without_asking_again() {
     let mut server = Server::looking(3);
-    server.receive(4, &from_ringkeeper(looking(Vote::NONE, 1)));
-    server.receive(77, &looking(Vote::NONE, 1));
-    server.receive(1, &looking(vote(3, 1, 5), 1));
+    server.receive(4, &from_ringkeeper(looking(Vote::NONE, Round(1))));
+    server.receive(STRANGER, &looking(Vote::NONE, Round(1)));
+    server.receive(1, &looking(vote(3, OWN_LAST), Round(1)));
     server.after(200);
 
-    assert_eq!(server.sent(), [sent_to(4, &leading(vote(3, 1, 5), 1))]);
+    assert_eq!(server.sent(), [sent_to(4, &leading(vote(3, OWN_LAST), Round(1)))]);
 
     server.start();
-    server.receive(1, &looking(vote(3, 1, 5), 2));
-    assert_eq!(server.after(200).sent(), [], "once");
+    server.receive(1, &looking(vote(3, OWN_LAST), Round(2)));
+    assert_eq!(
+        server.after(200).sent(),
+        [],
+        "the observer has not asked in this election"
+    );
 }
 
 #[test]
 fn an_observer_does_not_elect_from_looking_votes() {
     let mut server = Server::looking(4);
     for from in [1, 2, 3] {
-        server.receive(from, &looking(vote(3, 1, 5), 6));
+        server.receive(from, &looking(vote(3, OWN_LAST), Round(6)));
     }
     assert_eq!(server.election.round(), 6);
     assert_eq!(server.after(10_000).elected(), None);
@@ -433,11 +493,11 @@ fn an_observer_does_not_elect_from_looking_votes() {
 #[test]
 fn replies_to_non_voters_are_rate_limited() {
     let mut server = Server::looking(2);
-    let query = looking(Vote::NONE, 9);
-    let answered = |server: &mut Server| {
+    let query = looking(Vote::NONE, Round(9));
+    let count_replies = |server: &mut Server| {
         let mut replies = 0;
         for _ in 0..5000 {
-            server.receive(77, &query);
+            server.receive(STRANGER, &query);
             if !server.out.is_empty() {
                 replies += 1;
             }
@@ -445,27 +505,27 @@ fn replies_to_non_voters_are_rate_limited() {
         replies
     };
 
-    assert_eq!(answered(&mut server), NON_VOTER_REPLIES_MAX);
+    assert_eq!(count_replies(&mut server), NON_VOTER_REPLIES_MAX);
 
     server.now = server.now.plus(NON_VOTER_WINDOW_MS);
-    assert_eq!(answered(&mut server), NON_VOTER_REPLIES_MAX);
+    assert_eq!(count_replies(&mut server), NON_VOTER_REPLIES_MAX);
 }
 
 #[test]
 fn after_the_election_only_looking_voters_are_answered() {
     let mut server = Server::looking(3);
-    server.receive(1, &looking(vote(3, 1, 5), 1));
+    server.receive(1, &looking(vote(3, OWN_LAST), Round(1)));
     server.after(200);
     server.election.refresh_epoch(Epoch::new(2));
     let mine = Vote {
         epoch: 2,
         ..vote(3, 1, 5)
     };
-    server.receive(1, &looking(vote(1, 9, 9), 8));
+    server.receive(1, &looking(vote(1, zxid(9, 9)), Round(8)));
 
-    assert_eq!(server.sent(), [sent_to(1, &leading(mine, 1))]);
+    assert_eq!(server.sent(), [sent_to(1, &leading(mine, Round(1)))]);
 
-    server.receive(1, &following(vote(1, 9, 9), 8));
+    server.receive(1, &following(vote(1, zxid(9, 9)), Round(8)));
     assert_eq!(server.sent(), []);
     assert_eq!(server.election.round(), 1);
     assert_eq!(server.election.state(), PeerState::Leading);
@@ -500,46 +560,46 @@ fn the_vote_is_resent_with_backoff() {
 #[test]
 fn the_round_counter_saturates() {
     let mut server = Server::looking(2);
-    server.receive(1, &looking(vote(1, 1, 4), i64::MAX));
+    server.receive(1, &looking(vote(1, zxid(1, 4)), Round(i64::MAX)));
     server.start();
     assert_eq!(server.election.round(), i64::MAX);
 
-    server.receive(1, &looking(vote(1, 1, 4), i64::MIN));
+    server.receive(1, &looking(vote(1, zxid(1, 4)), Round(i64::MIN)));
     assert_eq!(server.sent().len(), 1);
 }
 
 #[test]
 fn votes_received_between_elections_are_counted_in_the_next() {
-    let mut server = Server::of(3, config(3, 0, 0), candidacy(1, 5));
+    let mut server = Server::new(3, voters(3).config(), candidacy(OWN_LAST));
     for _ in 0..100 {
-        server.receive(1, &looking(vote(3, 1, 5), 1));
+        server.receive(1, &looking(vote(3, OWN_LAST), Round(1)));
     }
     assert_eq!(server.out, []);
 
     server.start();
-    assert_eq!(server.after(200).elected(), Some(won(3, 1)));
+    assert_eq!(server.after(200).elected(), Some(won(3, Round(1))));
 }
 
 #[test]
 fn a_vote_for_a_server_without_weight_is_not_adopted() {
     let text = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\ngroup.1=1:2:3\nweight.3=0\nversion=0";
-    let mut server = Server::of(1, Arc::new(EnsembleConfig::parse(text).unwrap()), candidacy(1, 5));
+    let mut server = Server::new(1, Arc::new(EnsembleConfig::parse(text).unwrap()), candidacy(OWN_LAST));
     server.start();
-    server.receive(3, &looking(vote(3, 9, 9), 1));
-    assert_eq!(server.election.proposal(), vote(1, 1, 5));
+    server.receive(3, &looking(vote(3, zxid(9, 9)), Round(1)));
+    assert_eq!(server.election.proposal(), vote(1, OWN_LAST));
 }
 
 #[test]
 fn one_voter_elects_itself_at_once() {
-    let mut server = Server::of(1, config(1, 0, 0), candidacy(1, 5));
+    let mut server = Server::new(1, voters(1).config(), candidacy(OWN_LAST));
     server.start();
-    assert_eq!(server.elected(), Some(won(1, 1)));
+    assert_eq!(server.elected(), Some(won(1, Round(1))));
 }
 
 #[test]
 fn a_notification_with_our_own_id_is_ignored() {
     let mut server = Server::looking(2);
-    server.receive(2, &looking(vote(2, 9, 9), 9));
+    server.receive(2, &looking(vote(2, zxid(9, 9)), Round(9)));
     assert_eq!(server.out, []);
     assert_eq!(server.election.round(), 1);
 }
@@ -552,7 +612,7 @@ fn a_non_voter_does_not_reply_to_replies() {
         for round in [1, 2] {
             let answer = Notification {
                 is_ringkeeper: true,
-                ..looking(vote(3, 1, 4), round)
+                ..looking(vote(3, zxid(1, 4)), round)
             };
             server.receive(3, &answer);
             server.receive(3, &answer);

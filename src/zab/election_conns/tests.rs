@@ -82,6 +82,7 @@ impl Server {
         core::mem::take(&mut self.out)
     }
 
+    /// Queues the notification that `round` identifies.
     fn send(&mut self, to: u64, round: i64) -> Vec<ElectionConnAction> {
         self.act(|manager, now, out| manager.on_send(sid(to), message(round), now, out))
     }
@@ -100,6 +101,7 @@ impl Server {
         })
     }
 
+    /// Reports that the peer has closed `conn`.
     fn lose(&mut self, conn: u64) -> Vec<ElectionConnAction> {
         self.act(|manager, now, out| manager.on_closed(ElectionConnId(conn), now, out))
     }
@@ -136,6 +138,7 @@ fn introduce(conn: u64) -> ElectionConnAction {
     }
 }
 
+/// Returns the action that writes the notification which `round` identifies.
 fn write(conn: u64, round: i64) -> ElectionConnAction {
     ElectionConnAction::Write {
         conn: ElectionConnId(conn),
@@ -327,7 +330,7 @@ fn connections_that_are_accepted_and_closed_are_retried_with_backoff() {
     server.dialled(SMALLER, CONN_B);
     assert_eq!(server.lose(CONN_B), [unreachable(SMALLER)]);
 
-    for (conn, wait) in (9..).zip([50, 100, 200, 400, 800, 1000, 1000]) {
+    for (conn, wait) in (CONN_C..).zip([50, 100, 200, 400, 800, 1000, 1000]) {
         assert_eq!(server.after(wait - 1), []);
         assert_eq!(server.after(1), [dial(SMALLER)]);
         assert_eq!(
@@ -337,9 +340,11 @@ fn connections_that_are_accepted_and_closed_are_retried_with_backoff() {
         );
         assert_eq!(server.lose(conn), []);
     }
+
+    let knock = 20;
     assert_eq!(
-        server.accept(SMALLER, 20, &[]),
-        [reachable(SMALLER), close(20), dial(SMALLER)],
+        server.accept(SMALLER, knock, &[]),
+        [reachable(SMALLER), close(knock), dial(SMALLER)],
         "a knock ends the backoff"
     );
 }
@@ -465,20 +470,25 @@ fn proposed_members_are_dialled_and_removed_members_disconnected() {
 
 #[test]
 fn unknown_peers_are_served_and_then_forgotten() {
+    let smaller_stranger = 0;
+    let larger_stranger = 9;
     let mut server = Server::new();
     let advertised = address("s", 1);
     let dial = ElectionConnAction::Dial {
-        sid: sid(0),
+        sid: sid(smaller_stranger),
         address: advertised.clone(),
     };
-    assert_eq!(server.accept(0, CONN_A, &[advertised]), [close(CONN_A), dial]);
-    assert_eq!(server.dialled(0, CONN_B), [introduce(CONN_B)]);
-    assert_eq!(server.send(0, 1), [write(CONN_B, 1)]);
-    assert_eq!(server.lose(CONN_B), []);
-    assert_eq!(server.send(0, 2), []);
-    assert_eq!(server.accept(9, CONN_D, &[]), []);
     assert_eq!(
-        server.send(9, 1),
+        server.accept(smaller_stranger, CONN_A, &[advertised]),
+        [close(CONN_A), dial]
+    );
+    assert_eq!(server.dialled(smaller_stranger, CONN_B), [introduce(CONN_B)]);
+    assert_eq!(server.send(smaller_stranger, 1), [write(CONN_B, 1)]);
+    assert_eq!(server.lose(CONN_B), []);
+    assert_eq!(server.send(smaller_stranger, 2), []);
+    assert_eq!(server.accept(larger_stranger, CONN_D, &[]), []);
+    assert_eq!(
+        server.send(larger_stranger, 1),
         [write(CONN_D, 1)],
         "a larger sid keeps its connection"
     );
@@ -486,7 +496,7 @@ fn unknown_peers_are_served_and_then_forgotten() {
     server.lose(CONN_D);
     assert_eq!(server.manager.peers.len(), 2, "only the members are left");
     assert_eq!(
-        server.accept(0, CONN_E, &[]),
+        server.accept(smaller_stranger, CONN_E, &[]),
         [close(CONN_E)],
         "a peer without a known address cannot be dialled back"
     );
@@ -496,13 +506,17 @@ fn unknown_peers_are_served_and_then_forgotten() {
 #[test]
 fn unknown_peers_are_bounded() {
     let mut server = Server::new();
-    for id in 0..UNKNOWN_PEERS_MAX as u64 {
-        assert_eq!(server.accept(100 + id, id, &[]), []);
+    // The unknown peer `first_stranger + n` has the connection `n`.
+    let first_stranger = 100;
+    let count = UNKNOWN_PEERS_MAX as u64;
+    for conn in 0..count {
+        assert_eq!(server.accept(first_stranger + conn, conn, &[]), []);
     }
-    assert_eq!(server.accept(5000, 5000, &[]), [close(5000)]);
-    assert_eq!(server.accept(LARGER, 5001, &[]), [], "members are always accepted");
+
+    assert_eq!(server.accept(first_stranger + count, count, &[]), [close(count)]);
+    assert_eq!(server.accept(LARGER, count + 1, &[]), [], "members are always accepted");
     assert_eq!(
-        server.accept(100, 5002, &[]),
+        server.accept(first_stranger, count + 2, &[]),
         [close(0)],
         "a connected unknown peer may reconnect"
     );
@@ -518,8 +532,8 @@ fn unexpected_dial_results_are_dropped() {
     let mut server = Server::new();
     assert_eq!(server.dialled(SMALLER, CONN_A), [close(CONN_A)]);
     assert_eq!(server.dial_fails(SMALLER), []);
-    assert_eq!(server.lose(99), []);
-    assert_eq!(server.write_done(99), []);
+    assert_eq!(server.lose(CONN_B), []);
+    assert_eq!(server.write_done(CONN_B), []);
 }
 
 /// Regression: a middlebox dropped the connection's state, so a looking member's notifications were lost until TCP

@@ -60,6 +60,18 @@ struct Node {
 }
 
 impl Node {
+    fn deliver(&mut self, upto: Zxid) {
+        assert!(upto >= self.delivered);
+        self.delivered = upto;
+    }
+
+    fn set_serving(&mut self, serving: ServingState) {
+        if serving == ServingState::Idle && self.serving != ServingState::Idle {
+            self.serving_stops += 1;
+        }
+        self.serving = serving;
+    }
+
     fn last_logged(&self) -> Zxid {
         self.log.last().copied().unwrap_or_default()
     }
@@ -115,6 +127,11 @@ impl World {
         World::with_reader(count, None)
     }
 
+    /// Returns a world to which the test adds the members.
+    fn without_members() -> World {
+        World::new(0)
+    }
+
     fn with_reader(count: u64, reader: Option<ConfigReader>) -> World {
         let mut world = World {
             nodes: BTreeMap::new(),
@@ -131,17 +148,27 @@ impl World {
             limits: ZabLimits::default(),
         };
         for sid in 1..=count {
-            world.add(sid, config(count), None, Epochs::default(), Vec::new());
+            world.add_empty(sid, config(count));
         }
         world
     }
 
+    /// Starts the member `sid` with an empty disk. It replaces any earlier one.
+    fn add_empty(&mut self, sid: u64, config: Arc<EnsembleConfig>) {
+        self.add(sid, config, Epochs::default(), Vec::new());
+    }
+
     /// Starts the member `sid` with this state on its disk. It replaces any earlier one.
-    fn add(
+    fn add(&mut self, sid: u64, config: Arc<EnsembleConfig>, epochs: Epochs, log: Vec<Zxid>) {
+        self.add_with_proposed(sid, config, None, epochs, log);
+    }
+
+    /// Starts the member `sid`, whose log may contain a `proposed` configuration.
+    fn add_with_proposed(
         &mut self,
         sid: u64,
         config: Arc<EnsembleConfig>,
-        seen: Option<Arc<EnsembleConfig>>,
+        proposed: Option<Arc<EnsembleConfig>>,
         epochs: Epochs,
         log: Vec<Zxid>,
     ) {
@@ -149,7 +176,7 @@ impl World {
         let init = PeerInit {
             me: Sid::new(sid),
             config,
-            seen,
+            seen: proposed,
             reader: self.reader,
             election: ElectionSettings::default(),
             limits: self.limits,
@@ -180,7 +207,7 @@ impl World {
         self.nodes.get_mut(&sid).unwrap()
     }
 
-    /// Passes a member one input, and carries out its actions.
+    /// Passes a member one input, and performs its actions.
     fn act(&mut self, sid: u64, input: impl FnOnce(&mut Peer, Millis, &mut Outbox)) {
         let mut out = Outbox::new();
         let now = Millis::new(self.now);
@@ -200,6 +227,7 @@ impl World {
         self.act(to, |peer, now, out| peer.on_reachable(sid, is_reachable, now, out));
     }
 
+    /// Performs an action of the member `sid`. Disk operations are only queued.
     fn perform(&mut self, sid: u64, action: Action) {
         match action {
             Action::Notify { to, notification } => {
@@ -231,18 +259,8 @@ impl World {
                 self.act(sid, |peer, _, out| peer.on_located(link, located, out));
             }
             Action::Confirmed { round } => self.node(sid).confirmed_round = round,
-            Action::Deliver { upto } => {
-                let node = self.node(sid);
-                assert!(upto >= node.delivered);
-                node.delivered = upto;
-            }
-            Action::SetServing(serving) => {
-                let node = self.node(sid);
-                if serving == ServingState::Idle && node.serving != ServingState::Idle {
-                    node.serving_stops += 1;
-                }
-                node.serving = serving;
-            }
+            Action::Deliver { upto } => self.node(sid).deliver(upto),
+            Action::SetServing(serving) => self.node(sid).set_serving(serving),
             Action::LogEvent(event) => self.node(sid).events.push(event),
             Action::KeepForeignData { .. } | Action::KeepRestoredData { .. } | Action::KeepOldData { .. } => {
                 self.refused.insert(sid);
@@ -401,8 +419,8 @@ impl World {
         let node = self.nodes.remove(&sid).unwrap();
         let electorate = node.peer.electorate();
         let config = Arc::clone(electorate.committed());
-        let seen = electorate.proposed().cloned();
-        self.add(sid, config, seen, node.peer.epochs(), node.log);
+        let proposed = electorate.proposed().cloned();
+        self.add_with_proposed(sid, config, proposed, node.peer.epochs(), node.log);
         self.down.remove(&sid);
 
         for (&(from, to), notification) in &self.last_notifications {

@@ -13,6 +13,14 @@ use super::*;
 /// The interval at which a node checks that discovery succeeded.
 const DISCOVERY_MS: i64 = 1500;
 
+/// The epoch of every established leader. It exceeds those of all candidates.
+const ESTABLISHED_EPOCH: Epoch = Epoch::new(100);
+
+// The periods within which nodes start.
+const WIDE_SPREAD_MS: u64 = 100;
+const NARROW_SPREAD_MS: u64 = 50;
+const NO_SPREAD_MS: u64 = 0;
+
 /// A seeded random number generator (SplitMix64).
 struct Rng(u64);
 
@@ -89,6 +97,14 @@ const LOSSY: NetworkConditions = NetworkConditions {
     reorders: true,
 };
 
+/// A notification in flight.
+#[derive(Clone)]
+struct Message {
+    from: Sid,
+    to: Sid,
+    notification: Notification,
+}
+
 struct Network {
     config: Arc<EnsembleConfig>,
     rng: Rng,
@@ -96,7 +112,8 @@ struct Network {
     now: Millis,
     nodes: BTreeMap<Sid, Node>,
     /// Messages in flight, by arrival time and sequence number.
-    in_flight: BTreeMap<(Millis, u64), (Sid, Sid, Notification)>,
+    in_flight: BTreeMap<(Millis, u64), Message>,
+    /// The sequence number of the last message.
     sent: u64,
     /// The arrival time of the last message for each sender and recipient.
     last_arrival: BTreeMap<(Sid, Sid), Millis>,
@@ -196,7 +213,12 @@ impl Network {
             *last = at;
 
             self.sent += 1;
-            self.in_flight.insert((at, self.sent), (from, to, notification.clone()));
+            let message = Message {
+                from,
+                to,
+                notification: notification.clone(),
+            };
+            self.in_flight.insert((at, self.sent), message);
         }
     }
 
@@ -212,8 +234,8 @@ impl Network {
             assert!(next >= self.now, "time does not go backwards");
             self.now = next;
             if arrival == Some(next) {
-                let (_, (from, to, notification)) = self.in_flight.pop_first().unwrap();
-                self.deliver(from, to, notification);
+                let (_, message) = self.in_flight.pop_first().unwrap();
+                self.deliver(message);
             } else {
                 self.wake();
             }
@@ -221,7 +243,8 @@ impl Network {
         self.now = end;
     }
 
-    fn deliver(&mut self, from: Sid, to: Sid, notification: Notification) {
+    fn deliver(&mut self, message: Message) {
+        let Message { from, to, notification } = message;
         let is_java = self.nodes[&to].is_java;
         // Java servers do not read the Ringkeeper marker.
         let heard = Notification {
@@ -261,7 +284,7 @@ impl Network {
         let node = self.nodes.get_mut(&me).unwrap();
         node.is_established = node.election.state() == PeerState::Leading;
         node.discovery_at = Some(self.now.plus(DISCOVERY_MS));
-        node.election.refresh_epoch(Epoch::new(100));
+        node.election.refresh_epoch(ESTABLISHED_EPOCH);
     }
 
     /// Returns the nodes that are not cut off.
@@ -326,7 +349,7 @@ fn history(node: &Node) -> (Epoch, Option<Zxid>) {
 
 /// Returns a random history, from few enough values that sids often break ties.
 fn random_candidacy(rng: &mut Rng) -> Candidacy {
-    candidacy(1 + rng.below(2) as u32, rng.below(3) as u32)
+    candidacy(zxid(1 + rng.below(2) as u32, rng.below(3) as u32))
 }
 
 /// Returns the best candidate among the reachable voters.
@@ -341,15 +364,15 @@ fn best(network: &Network) -> Sid {
 /// Returns a network of voters, some of which are cut off from the start, and an observer.
 fn ensemble(seed: u64, conditions: NetworkConditions, java_percent: u64) -> Network {
     let mut rng = Rng(!seed);
-    let voters = [3, 4, 5, 7][rng.below(4) as usize];
-    let mut network = Network::new(seed, config(voters, 1, 0), conditions);
-    for id in 1..=voters + 1 {
+    let voter_count = [3, 4, 5, 7][rng.below(4) as usize];
+    let mut network = Network::new(seed, voters(voter_count).observers(1).config(), conditions);
+    for id in 1..=voter_count + 1 {
         let candidacy = random_candidacy(&mut rng);
         let is_java = rng.chance_percent(java_percent);
-        network.add(id, candidacy, java_if(is_java), 100);
+        network.add(id, candidacy, java_if(is_java), WIDE_SPREAD_MS);
     }
-    for _ in 0..rng.below(voters.div_ceil(2)) {
-        network.cut_off(1 + rng.below(voters));
+    for _ in 0..rng.below(voter_count.div_ceil(2)) {
+        network.cut_off(1 + rng.below(voter_count));
     }
     network
 }
@@ -386,9 +409,9 @@ fn a_connected_quorum_elects_its_best_candidate() {
 #[test]
 fn without_a_quorum_no_leader_is_elected() {
     for seed in 0..50 {
-        let mut network = Network::new(seed, config(4, 1, 0), RELIABLE);
+        let mut network = Network::new(seed, voters(4).observers(1).config(), RELIABLE);
         for id in 1..=5 {
-            network.add(id, candidacy(1, id as u32), Software::Ringkeeper, 100);
+            network.add(id, candidacy(zxid(1, id as u32)), Software::Ringkeeper, WIDE_SPREAD_MS);
         }
         network.cut_off(3);
         network.cut_off(4);
@@ -427,9 +450,14 @@ fn loss_duplication_and_reordering_only_delay_the_election() {
 #[test]
 fn late_servers_join_the_established_leader() {
     for seed in 0..100 {
-        let mut network = Network::new(seed, config(5, 2, 0), RELIABLE);
+        let mut network = Network::new(seed, voters(5).observers(2).config(), RELIABLE);
         for id in 1..=3 {
-            network.add(id, candidacy(2, id as u32), java_if(seed % 2 == 0), 50);
+            network.add(
+                id,
+                candidacy(zxid(2, id as u32)),
+                java_if(seed % 2 == 0),
+                NARROW_SPREAD_MS,
+            );
         }
         network.run_until(Millis::new(5000));
 
@@ -437,7 +465,7 @@ fn late_servers_join_the_established_leader() {
 
         // Add a voter with a longer history than the leader's, one with a shorter history, and an observer.
         for (id, epoch) in [(5, 9), (4, 1), (6, 1)] {
-            network.add(id, candidacy(epoch, 0), java_if(seed % 3 == 0), 50);
+            network.add(id, candidacy(zxid(epoch, 0)), java_if(seed % 3 == 0), NARROW_SPREAD_MS);
         }
         network.run_until(Millis::new(6000));
         assert_eq!(network.leader(), Some(sid(3)), "seed {seed}");
@@ -448,9 +476,9 @@ fn late_servers_join_the_established_leader() {
 #[test]
 fn a_lost_leader_is_replaced() {
     for seed in 0..100 {
-        let mut network = Network::new(seed, config(3, 1, 0), RELIABLE);
+        let mut network = Network::new(seed, voters(3).observers(1).config(), RELIABLE);
         for id in 1..=4 {
-            network.add(id, candidacy(2, 5), Software::Ringkeeper, 50);
+            network.add(id, candidacy(zxid(2, 5)), Software::Ringkeeper, NARROW_SPREAD_MS);
         }
         network.run_until(Millis::new(5000));
 
@@ -466,8 +494,11 @@ fn a_lost_leader_is_replaced() {
 
         assert_eq!(network.leader(), Some(sid(2)), "seed {seed}");
 
-        let voters_at = [1, 2].map(|id| network.nodes[&sid(id)].elected.unwrap().1);
-        let longest = *voters_at.iter().max().unwrap();
+        let decided_at = |id| {
+            let (_, at) = network.nodes[&sid(id)].elected.unwrap();
+            at
+        };
+        let longest = decided_at(1).max(decided_at(2));
         assert!(
             longest <= began.plus(2 * RELIABLE.delay_max_ms as i64),
             "seed {seed}: {longest:?} exceeds two message delays"
@@ -483,9 +514,9 @@ fn only_with_a_java_voter_there_is_a_wait() {
                 delay_max_ms: 5,
                 ..RELIABLE
             };
-            let mut network = Network::new(seed, config(3, 0, 0), conditions);
+            let mut network = Network::new(seed, voters(3).config(), conditions);
             for id in 1..=3 {
-                network.add(id, candidacy(1, 5), java_if(id <= java_voters), 0);
+                network.add(id, candidacy(OWN_LAST), java_if(id <= java_voters), NO_SPREAD_MS);
             }
             network.run_until(Millis::new(1000));
             assert_eq!(network.leader(), Some(sid(3)));
@@ -504,17 +535,17 @@ fn only_with_a_java_voter_there_is_a_wait() {
 #[test]
 fn stale_messages_do_not_change_the_leader() {
     for seed in 0..50 {
-        let mut network = Network::new(seed, config(3, 1, 0), RELIABLE);
+        let mut network = Network::new(seed, voters(3).observers(1).config(), RELIABLE);
         let mut rng = Rng(seed);
         for id in 1..=4 {
-            network.add(id, random_candidacy(&mut rng), Software::Ringkeeper, 50);
+            network.add(id, random_candidacy(&mut rng), Software::Ringkeeper, NARROW_SPREAD_MS);
         }
         network.run_until(Millis::new(100));
         let old: Vec<_> = network.in_flight.values().cloned().collect();
         network.run_until(Millis::new(5000));
         let leader = network.leader().unwrap();
-        for (from, to, notification) in old {
-            network.deliver(from, to, notification);
+        for message in old {
+            network.deliver(message);
         }
         network.run_until(Millis::new(10_000));
 

@@ -14,7 +14,17 @@ use crate::outbox::{CloseReason, Epochs};
 use crate::settings::ZabLimits;
 
 const SLOW: LinkId = LinkId(1);
-const QUICK: LinkId = LinkId(2);
+const FAST: LinkId = LinkId(2);
+
+/// How many of the tests' proposals fill a follower's window.
+const PROPOSALS_PER_WINDOW: u32 = 4;
+
+/// A range that the leader asks to read from disk, as zxid counters.
+#[derive(PartialEq, Debug)]
+struct DiskRead {
+    after: u32,
+    upto: u32,
+}
 
 /// A leader, whose disk and followers the test plays.
 struct Term {
@@ -51,7 +61,7 @@ impl Term {
             last: 0,
         };
 
-        for (link, sid) in [(SLOW, 1), (QUICK, 2)] {
+        for (link, sid) in [(SLOW, 1), (FAST, 2)] {
             let hello = Hello {
                 sid: Sid::new(sid),
                 is_observer: false,
@@ -64,7 +74,7 @@ impl Term {
         }
         term.leader.on_saved(&mut term.history, now, &mut out);
 
-        for link in [SLOW, QUICK] {
+        for link in [SLOW, FAST] {
             let promise = Packet::AckEpoch {
                 last: Zxid::ZERO,
                 current_epoch: Some(Epoch::default()),
@@ -73,7 +83,7 @@ impl Term {
         }
         term.leader.on_saved(&mut term.history, now, &mut out);
 
-        for link in [SLOW, QUICK] {
+        for link in [SLOW, FAST] {
             term.receive(link, Packet::Ack { zxid: term.zxid(0) });
         }
         assert!(term.leader.is_active());
@@ -103,20 +113,20 @@ impl Term {
 
             self.history.on_durable(zxid);
             self.leader.on_durable(&mut self.history, self.now, &mut out);
-            self.leader.on_drained(&mut self.history, QUICK, &mut out);
-            self.receive(QUICK, Packet::Ack { zxid });
+            self.leader.on_drained(&mut self.history, FAST, &mut out);
+            self.receive(FAST, Packet::Ack { zxid });
         }
     }
 
-    /// Drains the slow follower's link. Returns the range (after, upto) that the leader asks to read from disk.
-    fn drain(&mut self) -> Option<(u32, u32)> {
+    /// Drains the slow follower's link. Returns the range that the leader asks to read from disk.
+    fn drain(&mut self) -> Option<DiskRead> {
         let mut out = Outbox::new();
         self.leader.on_drained(&mut self.history, SLOW, &mut out);
         requested_range(&out)
     }
 
     /// Reports that the disk range was sent to the slow follower up to `upto`.
-    fn report_sent(&mut self, upto: u32) -> Option<(u32, u32)> {
+    fn report_sent(&mut self, upto: u32) -> Option<DiskRead> {
         let mut out = Outbox::new();
         let upto = self.zxid(upto);
         self.leader.on_history_sent(&mut self.history, SLOW, upto, &mut out);
@@ -131,25 +141,28 @@ impl Term {
             self.now = self.now.plus(50);
             self.receive(SLOW, Packet::Pong { last: Zxid::ZERO });
             self.leader.on_tick(&self.history, self.now, &mut out);
-            reasons.extend(closed(&out));
+            reasons.extend(close_reasons(&out));
         }
         reasons
     }
 }
 
-fn requested_range(out: &Outbox) -> Option<(u32, u32)> {
+fn requested_range(out: &Outbox) -> Option<DiskRead> {
     out.iter().find_map(|action| match action {
         Action::SendHistory {
             link: SLOW,
             after,
             upto,
             ..
-        } => Some((after.counter(), upto.counter())),
+        } => Some(DiskRead {
+            after: after.counter(),
+            upto: upto.counter(),
+        }),
         _ => None,
     })
 }
 
-fn closed(out: &Outbox) -> Vec<CloseReason> {
+fn close_reasons(out: &Outbox) -> Vec<CloseReason> {
     let reasons = out.iter().filter_map(|action| match action {
         Action::Close { reason, .. } => Some(reason.clone()),
         _ => None,
@@ -163,7 +176,13 @@ fn closed(out: &Outbox) -> Vec<CloseReason> {
 fn each_part_from_the_disk_may_be_acknowledged_when_it_is_sent() {
     let mut term = Term::new();
     term.write(40);
-    assert_eq!(term.drain(), Some((4, 40)));
+    assert_eq!(
+        term.drain(),
+        Some(DiskRead {
+            after: PROPOSALS_PER_WINDOW,
+            upto: 40
+        })
+    );
 
     for part in [8, 12, 39] {
         assert_eq!(
@@ -173,18 +192,18 @@ fn each_part_from_the_disk_may_be_acknowledged_when_it_is_sent() {
         );
 
         let out = term.receive(SLOW, Packet::Ack { zxid: term.zxid(part) });
-        assert_eq!(closed(&out), []);
+        assert_eq!(close_reasons(&out), []);
     }
     term.write(20);
     assert_eq!(
         term.report_sent(40),
-        Some((40, 60)),
+        Some(DiskRead { after: 40, upto: 60 }),
         "the cache has moved on in the meantime"
     );
 
     let out = term.receive(SLOW, Packet::Ack { zxid: term.zxid(41) });
     assert!(
-        matches!(closed(&out)[..], [CloseReason::OutOfTurn { .. }]),
+        matches!(close_reasons(&out)[..], [CloseReason::OutOfTurn { .. }]),
         "that zxid was not sent yet"
     );
 }
@@ -195,9 +214,15 @@ fn each_part_from_the_disk_may_be_acknowledged_when_it_is_sent() {
 fn a_learner_waiting_for_the_leaders_disk_is_not_stuck() {
     let mut term = Term::new();
     term.write(40);
-    assert_eq!(term.drain(), Some((4, 40)));
+    assert_eq!(
+        term.drain(),
+        Some(DiskRead {
+            after: PROPOSALS_PER_WINDOW,
+            upto: 40
+        })
+    );
 
-    term.leader.on_closed(QUICK, term.now);
+    term.leader.on_closed(FAST, term.now);
     term.report_sent(8);
     term.receive(SLOW, Packet::Ack { zxid: term.zxid(8) });
     assert_eq!(term.advance_time(11_000), []);

@@ -7,7 +7,7 @@ fn restart_damaged(world: &mut World, sid: u64) {
     let epochs = world.nodes[&sid].peer.epochs();
     world.kill(sid);
     world.down.remove(&sid);
-    world.add(sid, config(3), None, epochs, Vec::new());
+    world.add(sid, config(3), epochs, Vec::new());
     world.node(sid).peer.start_damaged();
 }
 

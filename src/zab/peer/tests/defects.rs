@@ -350,7 +350,7 @@ fn a_leader_of_an_earlier_epoch_is_rejected() {
 
     world.kill(1);
     world.down.clear();
-    world.add(1, config(3), None, promised, [zxid(1, 1)].into());
+    world.add(1, config(3), promised, vec![zxid(1, 1)]);
     world.run(3000);
 
     for (sid, node) in &world.nodes {

@@ -15,7 +15,7 @@ fn stop_leader(world: &mut World) {
 }
 
 /// Returns how often any member has stopped serving its clients.
-fn serving_stops(world: &World) -> u32 {
+fn total_serving_stops(world: &World) -> u32 {
     world.nodes.values().map(|node| node.serving_stops).sum()
 }
 
@@ -30,7 +30,7 @@ fn another_leads_at_once_and_no_client_is_lost() {
 
         let leader = world.leader();
         assert_ne!(leader, 3);
-        assert_eq!(serving_stops(&world), 0);
+        assert_eq!(total_serving_stops(&world), 0);
 
         for sid in [1, 2, 3].into_iter().filter(|sid| *sid != leader) {
             let serving = world.nodes[&sid].serving;
@@ -59,7 +59,7 @@ fn a_leader_waits_for_the_preferred_successor() {
     world.resume_disk(1);
     world.settle();
     assert_eq!(world.leader(), 1);
-    assert_eq!(serving_stops(&world), 0);
+    assert_eq!(total_serving_stops(&world), 0);
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn a_leader_hands_over_only_what_a_quorum_has() {
     world.resume_disk(2);
     world.settle();
     world.assert_all_have(zxid);
-    assert_eq!(serving_stops(&world), 0);
+    assert_eq!(total_serving_stops(&world), 0);
 }
 
 #[test]
@@ -165,7 +165,7 @@ fn a_learner_that_does_not_pause_times_out() {
     assert_eq!(world.leader(), 4);
 
     world.run(1000);
-    assert_eq!(serving_stops(&world), 1);
+    assert_eq!(total_serving_stops(&world), 1);
     assert_eq!(world.nodes[&1].serving_stops, 1);
 
     world.assert_all_have(zxid);
@@ -175,7 +175,7 @@ fn a_learner_that_does_not_pause_times_out() {
 #[test]
 fn clients_kept_across_a_handover_see_only_committed_data() {
     let own = Zxid::new(Epoch::new(1), 5);
-    let more = Zxid::new(Epoch::new(1), 6);
+    let uncommitted = Zxid::new(Epoch::new(1), 6);
     let closes_clients = |last: Zxid| {
         let mut follower = LoneLearner::connected(config(3), 2, epochs_without_id(1), own);
         follower.receive(Packet::LeaderInfo {
@@ -187,7 +187,7 @@ fn clients_kept_across_a_handover_see_only_committed_data() {
         follower.out.contains(&Action::SetServing(ServingState::Idle))
     };
 
-    assert!(closes_clients(more));
+    assert!(closes_clients(uncommitted));
     assert!(!closes_clients(own));
     assert!(
         !closes_clients(Zxid::new(Epoch::new(2), 1)),

@@ -5,6 +5,11 @@ use super::*;
 /// The epochs that a leader skips when it needs a founder's vote.
 const SKIPPED_EPOCHS: u32 = 8192;
 
+/// The ensemble of the members that have data.
+const ENSEMBLE: EnsembleId = EnsembleId::new(7);
+/// A second ensemble, whose data must not mix with that of [`ENSEMBLE`].
+const OTHER_ENSEMBLE: EnsembleId = EnsembleId::new(8);
+
 /// The epochs of an empty member that an operator has allowed to vote.
 const FOUNDER: Epochs = Epochs {
     accepted: Epoch::new(0),
@@ -13,26 +18,27 @@ const FOUNDER: Epochs = Epochs {
 };
 
 /// Returns the epochs of a member that has adopted `epoch` in the ensemble `id`.
-fn epochs_of(id: u64, epoch: u32) -> Epochs {
+fn epochs_of(id: EnsembleId, epoch: u32) -> Epochs {
     let epoch = Epoch::new(epoch);
     Epochs {
         accepted: epoch,
         current: epoch,
-        origin: DataOrigin::Decided(EnsembleId::new(id)),
+        origin: DataOrigin::Decided(id),
     }
 }
 
-fn restart_with(world: &mut World, sid: u64, epochs: Epochs, log: Vec<Zxid>) {
+/// Restarts a member with this state on its disk.
+fn restart_with(world: &mut World, sid: EnsembleId, epochs: Epochs, log: Vec<Zxid>) {
     world.kill(sid);
     world.down.remove(&sid);
     let config = config(world.nodes.len() as u64);
-    world.add(sid, config, None, epochs, log);
+    world.add(sid, config, epochs, log);
 }
 
 /// Returns three members, of which 2 and 3 are wiped.
 fn with_two_wiped() -> World {
     let mut world = World::new(3);
-    world.add(1, config(3), None, epochs_of(7, 4), [zxid(4, 1), zxid(4, 2)].into());
+    world.add(1, config(3), epochs_of(ENSEMBLE, 4), vec![zxid(4, 1), zxid(4, 2)]);
     world
 }
 
@@ -62,7 +68,10 @@ fn empty_members_abstain_if_another_has_data() {
 
     for sid in 1..=3 {
         assert_eq!(world.nodes[&sid].log.last(), Some(&zxid(4, 2)), "member {sid}");
-        assert_eq!(world.nodes[&sid].peer.epochs(), epochs_of(7, 4 + SKIPPED_EPOCHS + 1));
+        assert_eq!(
+            world.nodes[&sid].peer.epochs(),
+            epochs_of(ENSEMBLE, 4 + SKIPPED_EPOCHS + 1)
+        );
     }
 }
 
@@ -72,11 +81,11 @@ fn empty_members_abstain_if_another_has_data() {
 fn a_member_with_an_epoch_votes_even_with_an_empty_log() {
     let mut world = World::new(3);
     let tentative = Epochs {
-        origin: DataOrigin::Tentative(EnsembleId::new(7)),
-        ..epochs_of(7, 1)
+        origin: DataOrigin::Tentative(ENSEMBLE),
+        ..epochs_of(ENSEMBLE, 1)
     };
-    world.add(3, config(3), None, epochs_of(7, 1), Vec::new());
-    world.add(2, config(3), None, tentative, Vec::new());
+    world.add(3, config(3), epochs_of(ENSEMBLE, 1), Vec::new());
+    world.add(2, config(3), tentative, Vec::new());
     world.run(3000);
 
     assert!((1..=3).all(|sid| is_serving(&world, sid)));
@@ -108,11 +117,15 @@ fn a_member_with_data_refuses_another_ensemble() {
 
     let log = vec![zxid(4, 1), zxid(4, 2)];
     world.down.remove(&1);
-    world.add(1, config(3), None, epochs_of(7, 4), log.clone());
+    world.add(1, config(3), epochs_of(ENSEMBLE, 4), log.clone());
     world.run(3000);
     assert_eq!(world.refused, [1].into());
     assert_eq!(world.nodes[&1].log, log, "nothing was changed");
-    assert_eq!(world.nodes[&1].peer.epochs(), epochs_of(7, 4), "nothing was changed");
+    assert_eq!(
+        world.nodes[&1].peer.epochs(),
+        epochs_of(ENSEMBLE, 4),
+        "nothing was changed"
+    );
     assert_eq!(world.leader(), 3, "the others go on");
     assert_eq!(world.nodes[&3].serving_stops, 0, "without a pause");
 }
@@ -123,9 +136,9 @@ fn a_member_with_data_refuses_another_ensemble() {
 fn a_foreign_member_is_not_elected_despite_a_newer_history() {
     let mut world = World::new(3);
     for sid in [2, 3] {
-        world.add(sid, config(3), None, epochs_of(8, 2), [zxid(2, 1)].into());
+        world.add(sid, config(3), epochs_of(OTHER_ENSEMBLE, 2), vec![zxid(2, 1)]);
     }
-    world.add(1, config(3), None, epochs_of(7, 40), [zxid(40, 1)].into());
+    world.add(1, config(3), epochs_of(ENSEMBLE, 40), vec![zxid(40, 1)]);
     world.run(3000);
 
     assert_eq!(world.leader(), 3);
@@ -138,7 +151,7 @@ fn members_without_an_id_agree_on_one() {
     let mut world = World::new(3);
     let old = epochs_without_id(2);
     for sid in 1..=3 {
-        world.add(sid, config(3), None, old, [zxid(2, 1)].into());
+        world.add(sid, config(3), old, vec![zxid(2, 1)]);
     }
     world.run(1000);
 
@@ -203,7 +216,7 @@ fn founders_do_not_wait_for_absent_voters() {
     let mut world = World::new(3);
 
     for sid in 1..=2 {
-        world.add(sid, config(3), None, FOUNDER, Vec::new());
+        world.add(sid, config(3), FOUNDER, Vec::new());
     }
     world.kill(3);
     world.run(10);
@@ -264,7 +277,7 @@ fn a_leader_with_data_does_not_yield_to_empty_voters() {
     let mut world = with_two_wiped();
 
     for sid in 2..=3 {
-        world.add(sid, config(3), None, FOUNDER, Vec::new());
+        world.add(sid, config(3), FOUNDER, Vec::new());
     }
     world.quorum_port_blocked.insert(1);
     world.run(5000);
@@ -279,9 +292,9 @@ fn a_leader_with_data_does_not_yield_to_empty_voters() {
 #[test]
 fn a_leader_that_members_with_data_elected_skips_no_epochs() {
     let mut world = World::new(3);
-    world.add(1, config(3), None, FOUNDER, Vec::new());
+    world.add(1, config(3), FOUNDER, Vec::new());
     for sid in 2..=3 {
-        world.add(sid, config(3), None, epochs_of(7, 4), [zxid(4, 1)].into());
+        world.add(sid, config(3), epochs_of(ENSEMBLE, 4), vec![zxid(4, 1)]);
     }
     world.quorum_port_blocked.insert(3);
     world.run(10);

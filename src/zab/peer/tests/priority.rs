@@ -25,23 +25,32 @@ impl World {
 
 #[test]
 fn a_stop_or_a_drain_waits_briefly_for_the_highest_priority() {
-    for (drains, lag_ms, successor) in [(false, 100, 1), (true, 100, 1), (false, 600, 2), (true, 600, 2)] {
+    let stop: fn(&mut World) = |world| world.begin_stop(3);
+    let drain: fn(&mut World) = |world| {
+        let candidates = [Sid::new(2), Sid::new(1)];
+        world.act(3, |peer, now, out| peer.hand_over_to(&candidates, now, out));
+    };
+    // Member 1 has the highest priority, but its disk stalls for `lag_ms`.
+    let successor_after = |begin_handover: fn(&mut World), lag_ms: i64| {
         let mut world = started(3);
         world.report_priority(2, 0);
         world.stall_disk(1);
         world.propose(1);
 
-        if drains {
-            let candidates = [Sid::new(2), Sid::new(1)];
-            world.act(3, |peer, now, out| peer.hand_over_to(&candidates, now, out));
-        } else {
-            world.begin_stop(3);
-        }
+        begin_handover(&mut world);
         world.run(lag_ms);
-
         world.resume_disk(1);
         world.settle();
-        assert_eq!(world.leader(), successor);
+        world.leader()
+    };
+
+    for begin_handover in [stop, drain] {
+        assert_eq!(successor_after(begin_handover, 100), 1);
+        assert_eq!(
+            successor_after(begin_handover, 600),
+            2,
+            "the leader waits only for one suspect timeout"
+        );
     }
 }
 

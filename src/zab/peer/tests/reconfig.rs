@@ -6,6 +6,33 @@ use crate::change::MembershipChange;
 /// The version that the first leader gives the configuration.
 const FIRST_VERSION: u64 = Zxid::new(Epoch::new(1), 0).to_u64();
 
+// The `joining` texts of the tests' requests.
+const SERVERS_4_AND_5: &str = "server.4=h4:2888:3888;2181,server.5=h5:2888:3888;2181";
+const VOTER_4: &str = "server.4=h4:2888:3888:participant;2181";
+const OBSERVER_4: &str = "server.4=h4:2888:3888:observer;2181";
+
+fn adding(servers: &str) -> MembershipChange<'_> {
+    MembershipChange {
+        joining: Some(servers),
+        ..MembershipChange::default()
+    }
+}
+
+fn removing(ids: &str) -> MembershipChange<'_> {
+    MembershipChange {
+        leaving: Some(ids),
+        ..MembershipChange::default()
+    }
+}
+
+/// Returns the change from the voters 1, 2 and 3 to the voters 3, 4 and 5.
+fn replacing_1_and_2() -> MembershipChange<'static> {
+    MembershipChange {
+        leaving: Some("1,2"),
+        ..adding(SERVERS_4_AND_5)
+    }
+}
+
 /// Returns the configuration in a log entry, which in these tests is its text.
 fn read_config(entry: &[u8]) -> Option<EnsembleConfig> {
     let text = str::from_utf8(entry).ok()?;
@@ -25,19 +52,14 @@ fn started_with_reconfig() -> World {
 impl World {
     /// Starts a server that is not a member yet. Its own configuration lists itself and the others.
     fn join(&mut self, sid: u64) {
-        self.add(sid, config(sid), None, Epochs::default(), Vec::new());
+        self.add_empty(sid, config(sid));
         self.run(1000);
     }
 
     /// Makes the leader propose a reconfiguration, and returns its zxid.
-    fn change(&mut self, counter: u32, joining: &str, leaving: &str) -> Zxid {
+    fn propose_change(&mut self, counter: u32, change: MembershipChange<'_>) -> Zxid {
         let leader = self.leader();
         let zxid = self.leaders_zxid(counter);
-        let change = MembershipChange {
-            joining: Some(joining),
-            leaving: Some(leaving),
-            members: None,
-        };
         let peer = &self.nodes[&leader].peer;
         assert!(peer.electorate().proposed().is_none());
 
@@ -62,16 +84,16 @@ impl World {
 
 #[test]
 fn a_round_needs_old_and_new_members_until_the_change_is_committed() {
-    for (first, then) in [([1, 2], [4, 5]), ([4, 5], [1, 2])] {
+    for (first, delayed) in [([1, 2], [4, 5]), ([4, 5], [1, 2])] {
         let mut world = started_with_reconfig();
         world.join(4);
         world.join(5);
         for node in world.nodes.values_mut() {
             node.is_disk_running = false;
         }
-        world.change(1, "server.4=h4:2888:3888;2181,server.5=h5:2888:3888;2181", "1,2");
+        world.propose_change(1, replacing_1_and_2());
         let round = world.sync(3);
-        world.settle_without(&then);
+        world.settle_without(&delayed);
 
         assert_eq!(world.nodes[&3].confirmed_round, 0, "only {first:?} have answered");
 
@@ -85,7 +107,7 @@ fn the_commit_of_a_change_confirms_earlier_syncs() {
     let mut world = started_with_reconfig();
     let round = world.sync(3);
     world.packets.clear();
-    world.change(1, "", "1");
+    world.propose_change(1, removing("1"));
     world.settle();
     assert_eq!(world.nodes[&3].confirmed_round, round);
 }
@@ -110,7 +132,7 @@ fn a_joiner_follows_first_and_votes_when_it_is_a_member() {
         "the joiner has received the configuration"
     );
 
-    let zxid = world.change(2, "server.4=h4:2888:3888:participant;2181", "");
+    let zxid = world.propose_change(2, adding(VOTER_4));
     world.settle();
     world.assert_all_have(zxid);
     for sid in 1..=4 {
@@ -132,13 +154,12 @@ fn a_change_and_what_follows_it_wait_for_old_and_new_members() {
     let mut world = started_with_reconfig();
     world.join(4);
     world.join(5);
-    let joining = "server.4=h4:2888:3888;2181,server.5=h5:2888:3888;2181";
     for sid in [1, 2, 4, 5] {
         world.stall_disk(sid);
     }
     // The new voters are 3, 4 and 5. The current voters are 1, 2 and 3.
     let before = world.propose(1);
-    let change = world.change(2, joining, "1,2");
+    let change = world.propose_change(2, replacing_1_and_2());
     let after = world.propose(3);
     for sid in [4, 5] {
         world.resume_disk(sid);
@@ -169,7 +190,7 @@ fn a_change_and_what_follows_it_wait_for_old_and_new_members() {
 fn a_leader_that_is_removed_hands_over_and_follows() {
     let mut world = started_with_reconfig();
     world.propose(1);
-    let zxid = world.change(2, "", "3");
+    let zxid = world.propose_change(2, removing("3"));
     world.settle();
 
     world.assert_all_have(zxid);
@@ -192,7 +213,7 @@ fn a_change_that_only_the_dead_leader_had_is_discarded() {
     world.propose(1);
     world.settle();
 
-    let change = world.change(2, "", "1");
+    let change = world.propose_change(2, removing("1"));
     world.packets.clear();
     world.settle();
     assert_eq!(world.versions(3), (FIRST_VERSION, Some(change.to_u64())));
@@ -222,7 +243,7 @@ fn members_that_were_only_proposed_do_not_decide_alone() {
     world.join(5);
     world.stall_disk(1);
     world.stall_disk(2);
-    let change = world.change(1, "server.4=h4:2888:3888;2181,server.5=h5:2888:3888;2181", "1,2");
+    let change = world.propose_change(1, replacing_1_and_2());
     world.settle();
 
     for sid in 1..=5 {
@@ -246,7 +267,7 @@ fn members_that_were_only_proposed_do_not_decide_alone() {
 fn a_promoted_observer_reconnects_as_a_voter() {
     let mut world = started_with_reconfig();
     world.join(4);
-    world.change(1, "server.4=h4:2888:3888:observer;2181", "");
+    world.propose_change(1, adding(OBSERVER_4));
     world.settle();
     world.run(2000);
 
@@ -259,7 +280,7 @@ fn a_promoted_observer_reconnects_as_a_voter() {
     };
     assert_eq!(is_observer(&world), Some(true));
 
-    let zxid = world.change(2, "server.4=h4:2888:3888:participant;2181", "");
+    let zxid = world.propose_change(2, adding(VOTER_4));
     world.settle();
     world.run(2000);
     assert_eq!(is_observer(&world), Some(false));
@@ -276,7 +297,7 @@ fn a_voter_that_missed_its_demotion_is_not_counted() {
 
     // Partition member 4 without either side noticing.
     world.links.retain(|ends| ends.iter().all(|end| end.sid != 4));
-    world.change(1, "server.4=h4:2888:3888:observer;2181", "");
+    world.propose_change(1, adding(OBSERVER_4));
     world.settle();
     assert!(!world.nodes[&3].peer.has_quorum_of(&pair));
 }
@@ -285,7 +306,7 @@ fn a_voter_that_missed_its_demotion_is_not_counted() {
 fn a_removed_leader_designates_the_highest_priority() {
     let mut world = started_with_reconfig();
     world.report_priority(2, 0);
-    world.change(1, "", "3");
+    world.propose_change(1, removing("3"));
     world.settle();
     assert_eq!(world.leader(), 1);
 }
@@ -298,7 +319,7 @@ fn priority_moves_leadership_neither_to_a_joiner_nor_during_a_change() {
     assert_eq!(world.priority_handover_after(11_000), None);
 
     world.report_priority(1, 2);
-    world.change(1, "server.4=h4:2888:3888:participant;2181", "");
+    world.propose_change(1, adding(VOTER_4));
     assert_eq!(
         world.priority_handover_after(0),
         None,

@@ -28,7 +28,7 @@ fn proposals_reach_all_members_in_order() {
         world.propose(counter);
     }
     world.settle();
-    world.assert_all_have(Zxid::new(Epoch::new(1), 20));
+    world.assert_all_have(zxid(1, 20));
 }
 
 #[test]
@@ -279,11 +279,11 @@ fn a_sync_answer_keeps_its_position_among_the_commits() {
         .peer
         .on_packet(other_link, Packet::Ack { zxid: second }, Millis::new(0), &mut out);
 
-    let to_first = |action: &Action| match action {
+    let sent_on_link = |action: &Action| match action {
         Action::Send { link: to, packet } if *to == link => Some(packet.clone()),
         _ => None,
     };
-    let sent: Vec<Packet> = out.iter().filter_map(to_first).collect();
+    let sent: Vec<Packet> = out.iter().filter_map(sent_on_link).collect();
     assert_eq!(
         sent,
         [

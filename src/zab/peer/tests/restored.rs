@@ -7,12 +7,15 @@ use crate::message::Hello;
 const BACKUP: Zxid = Zxid::new(Epoch::new(2), 5);
 /// The hash of the state in the backup.
 const STATE_HASH: u32 = 1;
+/// The id of the original ensemble.
+const ORIGINAL_ID: EnsembleId = EnsembleId::new(7);
 /// The last zxid of the original ensemble.
 const LATER: Zxid = Zxid::new(Epoch::new(9), 1);
 
+/// Starts a member that was restored to the backup, whose state hashes to `state_hash`.
 fn restore(world: &mut World, sid: u64, state_hash: u32) {
     let epochs = Epochs::restored(BACKUP, state_hash, Epoch::default());
-    world.add(sid, config(3), None, epochs, vec![BACKUP]);
+    world.add(sid, config(3), epochs, vec![BACKUP]);
 }
 
 /// Gives a member the original's data, and returns its epochs.
@@ -22,14 +25,15 @@ fn add_with_original_data(world: &mut World, sid: u64, origin: DataOrigin) -> Ep
         current: LATER.epoch(),
         origin,
     };
-    world.add(sid, config(3), None, epochs, vec![BACKUP, LATER]);
+    world.add(sid, config(3), epochs, vec![BACKUP, LATER]);
     epochs
 }
 
+/// Returns each origin that a member with the original's data may have.
 fn old_origins() -> [DataOrigin; 3] {
     [
-        DataOrigin::Decided(EnsembleId::new(7)),
-        DataOrigin::Tentative(EnsembleId::new(7)),
+        DataOrigin::Decided(ORIGINAL_ID),
+        DataOrigin::Tentative(ORIGINAL_ID),
         DataOrigin::Unknown,
     ]
 }
@@ -116,7 +120,7 @@ fn only_the_first_leader_skips_to_the_epoch_of_its_restore() {
             world.limits.restored_epoch_min = Epoch::new(epoch);
             world.down.remove(&sid);
             let epochs = Epochs::restored(BACKUP, STATE_HASH, Epoch::default());
-            world.add(sid, config(count), None, epochs, vec![BACKUP]);
+            world.add(sid, config(count), epochs, vec![BACKUP]);
         };
         world.down.extend(1..=count);
         let quorum = count / 2 + 1;
@@ -149,7 +153,7 @@ fn a_first_term_that_failed_is_continued() {
         current: epoch,
         origin: DataOrigin::Tentative(id),
     };
-    world.add(1, config(3), None, adopted, vec![BACKUP]);
+    world.add(1, config(3), adopted, vec![BACKUP]);
     restore(&mut world, 2, STATE_HASH);
     world.down.insert(3);
     world.run(3000);
@@ -185,9 +189,9 @@ fn with_survivor(count: u64) -> World {
     let old = Epochs {
         accepted: BACKUP.epoch(),
         current: BACKUP.epoch(),
-        origin: old_origins()[0],
+        origin: DataOrigin::Decided(ORIGINAL_ID),
     };
-    world.add(1, config(count), None, old.recovered(Epoch::default(), 1), vec![BACKUP]);
+    world.add(1, config(count), old.recovered(Epoch::default(), 1), vec![BACKUP]);
     world
 }
 
@@ -197,7 +201,7 @@ fn empty_members_elect_a_recovered_survivor_and_an_old_member_stops() {
         for origin in old_origins() {
             let mut world = with_survivor(count);
             let before = add_with_original_data(&mut world, count, origin);
-            world.add(count, config(count), None, before, vec![BACKUP, LATER]);
+            world.add(count, config(count), before, vec![BACKUP, LATER]);
             world.run(3000);
             assert_eq!(world.leader(), 1, "{count} {origin:?}");
             assert_eq!(world.refused, [count].into(), "{count} {origin:?}");

@@ -32,9 +32,9 @@ fn ping(round: u64) -> Packet {
 
 fn started_with(members: &str) -> World {
     let config = Arc::new(EnsembleConfig::parse(&format!("{members}\nversion=0")).unwrap());
-    let mut world = World::new(0);
+    let mut world = World::without_members();
     for sid in config.members().keys() {
-        world.add(sid.to_u64(), Arc::clone(&config), None, Epochs::default(), Vec::new());
+        world.add_empty(sid.to_u64(), Arc::clone(&config));
     }
     world.run(2000);
     world

@@ -7,12 +7,15 @@ use crate::learner::{Learner, LearnerInit};
 mod abandoned;
 mod unanswered;
 
+const NO_DELAY_MS: i64 = 0;
+
 /// When a learner tried to connect to an unreachable leader, and when it gave up. The times are in ms.
 struct Attempts {
     at: Vec<i64>,
     gave_up_at: i64,
 }
 
+/// Runs a learner whose connections are all refused, until it gives up.
 fn attempts(limits: ZabLimits, connect_delay_ms: i64) -> Attempts {
     let init = LearnerInit {
         connect_delay_ms,
@@ -38,9 +41,8 @@ fn attempts(limits: ZabLimits, connect_delay_ms: i64) -> Attempts {
 #[test]
 fn a_learner_retries_with_backoff_until_its_deadline() {
     let defaults = ZabLimits::default();
-    let no_delay_ms = 0;
 
-    let by_default = attempts(defaults, no_delay_ms);
+    let by_default = attempts(defaults, NO_DELAY_MS);
     assert_eq!(by_default.at, [0, 10, 30, 70, 150, 250, 350, 450]);
     assert_eq!(by_default.gave_up_at, 460);
 
@@ -48,7 +50,7 @@ fn a_learner_retries_with_backoff_until_its_deadline() {
         connect_ms: 200,
         ..defaults
     };
-    let short_deadline = attempts(limits, no_delay_ms);
+    let short_deadline = attempts(limits, NO_DELAY_MS);
     assert_eq!(short_deadline.at, [0, 10, 30, 70, 150]);
     assert_eq!(short_deadline.gave_up_at, 200);
 
@@ -56,7 +58,7 @@ fn a_learner_retries_with_backoff_until_its_deadline() {
         connect_retry_ms: 20,
         ..defaults
     };
-    let short_backoff = attempts(limits, no_delay_ms);
+    let short_backoff = attempts(limits, NO_DELAY_MS);
     assert_eq!(short_backoff.at, [0, 10, 30, 50, 70, 90, 110, 130]);
     assert_eq!(short_backoff.gave_up_at, 140);
 
@@ -64,7 +66,7 @@ fn a_learner_retries_with_backoff_until_its_deadline() {
         connect_retry_ms: 0,
         ..defaults
     };
-    let no_backoff = attempts(limits, no_delay_ms);
+    let no_backoff = attempts(limits, NO_DELAY_MS);
     assert_eq!(no_backoff.at, [0, 10, 20, 30, 40, 50, 60, 70], "one attempt per tick");
     assert_eq!(no_backoff.gave_up_at, 80);
 }
@@ -100,11 +102,11 @@ fn with_observers(election_ms: i64, reconnect_ms: i64) -> World {
     list += "version=0";
     let config = Arc::new(EnsembleConfig::parse(&list).unwrap());
 
-    let mut world = World::new(0);
+    let mut world = World::without_members();
     world.limits.observer_election_ms = election_ms;
     world.limits.observer_reconnect_ms = reconnect_ms;
     for sid in 1..=6 {
-        world.add(sid, Arc::clone(&config), None, Epochs::default(), Vec::new());
+        world.add_empty(sid, Arc::clone(&config));
     }
     world
 }
@@ -130,10 +132,10 @@ fn observer_outages_ms(world: &mut World) -> Vec<i64> {
 
 #[test]
 fn observers_that_lose_their_leader_come_back_one_by_one() {
-    let at_once = observer_outages_ms(&mut with_observers(0, 0));
+    let at_once = observer_outages_ms(&mut with_observers(NO_DELAY_MS, NO_DELAY_MS));
     assert!(at_once.iter().all(|ms| *ms < 1000), "{at_once:?}");
 
-    for (election_ms, reconnect_ms) in [(5000, 0), (0, 5000)] {
+    for (election_ms, reconnect_ms) in [(5000, NO_DELAY_MS), (NO_DELAY_MS, 5000)] {
         let spread = observer_outages_ms(&mut with_observers(election_ms, reconnect_ms));
         assert!(spread.iter().all(|ms| *ms < 6000), "{spread:?}");
         assert!(spread.iter().max() > Some(&1000), "{spread:?}");
@@ -155,10 +157,10 @@ fn an_unreachable_leader_is_replaced() {
 #[test]
 fn a_leader_resigns_when_its_voters_start_a_new_election() {
     for epoch_timeout_ms in [600, 20_000] {
-        let mut world = World::new(0);
+        let mut world = World::without_members();
         world.limits.epoch_timeout_ms = epoch_timeout_ms;
         for sid in 1..=3 {
-            world.add(sid, config(3), None, Epochs::default(), Vec::new());
+            world.add_empty(sid, config(3));
         }
         world.quorum_port_blocked.insert(3);
         world.run(1500);
@@ -175,10 +177,10 @@ fn a_leader_resigns_when_its_voters_start_a_new_election() {
 #[test]
 fn a_leader_waits_only_for_the_epoch_limit_while_a_voter_is_looking() {
     for (epoch_timeout_ms, gives_up) in [(600, true), (20_000, false)] {
-        let mut world = World::new(0);
+        let mut world = World::without_members();
         world.limits.epoch_timeout_ms = epoch_timeout_ms;
         for sid in 1..=3 {
-            world.add(sid, config(3), None, Epochs::default(), Vec::new());
+            world.add_empty(sid, config(3));
         }
         world.quorum_port_blocked.insert(3);
         world.run(10);

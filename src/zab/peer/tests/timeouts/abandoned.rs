@@ -68,10 +68,10 @@ fn a_leader_resigns_if_its_only_voter_is_silent_and_another_one_keeps_looking() 
 /// Regression: member 2 counted the vote of member 1, which then elected member 3. Member 2 waited until initLimit.
 #[test]
 fn a_leader_joins_the_better_leader_that_its_voter_changed_to() {
-    let mut world = World::new(0);
+    let mut world = World::without_members();
     let epochs = epochs_without_id(1);
     for sid in 1..=3 {
-        world.add(sid, config(3), None, epochs, Vec::new());
+        world.add(sid, config(3), epochs, Vec::new());
     }
     world.down.insert(3);
     world.report_unreachable(2, 3);

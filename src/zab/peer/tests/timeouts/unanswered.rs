@@ -40,6 +40,7 @@ fn time_until_giving_up_ms(world: &mut World, others: Others, looks_at: &[i64]) 
     panic!("the learner is still dialling");
 }
 
+/// Returns three members, of which member 1 has just restarted.
 fn restarted() -> World {
     let mut world = started(3);
     world.kill(1);
