@@ -55,7 +55,7 @@ struct State {
     acked: Acked,
 }
 
-/// What an ACK covers: an epoch, and so many entries of its leader's log.
+/// What an ACK covers: an epoch, and the first `len` entries of its leader's log.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 struct Acked {
     epoch: u8,
@@ -219,7 +219,6 @@ impl Follower {
     fn continue_term(&self, state: &mut State, step: Step) -> Option<()> {
         let State { leaders, disk, .. } = state;
         let term = state.term.as_mut()?;
-        let durable_len = term.next_generation.unwrap_or(disk.log.len());
         match step {
             Step::SavePromise => disk.accepted_epoch = disk.accepted_epoch.max(term.epoch),
             Step::AckEpoch => {
@@ -230,50 +229,36 @@ impl Follower {
                 state.promised = state.promised.max(term.epoch);
             }
             Step::DiffOrTrunc => self.diff_or_truncate(leaders, disk, term)?,
-            Step::Snap { len } => {
-                term.log = leaders.log(term.epoch)[..len].to_vec();
-                term.stage = Stage::Streaming;
-                term.next_generation = Some(len);
-                if self.has(Bug::SnapshotBeforeNewLeader) {
-                    term.adopt(disk);
-                }
-            }
+            Step::Snap { len } => self.receive_snapshot(leaders, disk, term, len),
             Step::Proposal => term.log.push(term.next_proposal(leaders)?),
-            Step::SyncLog => {
-                let zxid = *term.log.get(durable_len)?;
-                match &mut term.next_generation {
-                    Some(len) => *len += 1,
-                    None => disk.log.push(zxid),
-                }
-            }
-            Step::NewLeader => {
-                let precedes_new_leader = |zxid| leaders.log(term.epoch)[..term.base].contains(&zxid);
-                if term.next_proposal(leaders).is_some_and(precedes_new_leader) {
-                    return None;
-                }
-                term.stage = Stage::Syncing;
-            }
-            Step::SaveEpoch => {
-                if durable_len != term.log.len() && !self.has(Bug::EpochBeforeLog) {
-                    return None;
-                }
-                disk.current_epoch = term.epoch;
-                term.stage = Stage::EpochSaved;
-                if !self.has(Bug::EpochBeforeSnapshot) {
-                    term.adopt(disk);
-                }
-            }
-            Step::Ack => {
-                term.adopt(disk);
-                let len = if term.stage == Stage::Acked {
-                    durable_len
-                } else {
-                    term.base
-                };
-                term.stage = Stage::Acked;
-                state.acked = Acked { epoch: term.epoch, len };
-            }
+            Step::SyncLog => term.sync_one_entry(disk)?,
+            Step::NewLeader => term.receive_new_leader(leaders)?,
+            Step::SaveEpoch => self.save_epoch(disk, term)?,
+            Step::Ack => state.acked = term.acknowledge(disk),
             Step::LeaderInfo { .. } | Step::Crash => unreachable!("these steps start or end a term"),
+        }
+        Some(())
+    }
+
+    /// Writes a snapshot of the leader's first `len` entries to a new generation.
+    fn receive_snapshot(&self, leaders: &Leaders, disk: &mut Disk, term: &mut Term, len: usize) {
+        term.log = leaders.log(term.epoch)[..len].to_vec();
+        term.stage = Stage::Streaming;
+        term.next_generation = Some(len);
+        if self.has(Bug::SnapshotBeforeNewLeader) {
+            term.adopt(disk);
+        }
+    }
+
+    /// Saves the epoch as current, and adopts any snapshot with it. Returns `None` until the log is durable.
+    fn save_epoch(&self, disk: &mut Disk, term: &mut Term) -> Option<()> {
+        if term.durable_len(disk) != term.log.len() && !self.has(Bug::EpochBeforeLog) {
+            return None;
+        }
+        disk.current_epoch = term.epoch;
+        term.stage = Stage::EpochSaved;
+        if !self.has(Bug::EpochBeforeSnapshot) {
+            term.adopt(disk);
         }
         Some(())
     }
@@ -340,8 +325,12 @@ impl State {
     ///
     /// An entry is exempt if a later leader that the member has accepted lacks it, because it was never committed.
     fn has_kept(&self, epoch: u8, len: usize) -> bool {
-        let later = epoch + 1..=self.disk.accepted_epoch;
-        let survives = |zxid: &&Zxid| later.clone().all(|later| self.leaders.history(later).contains(zxid));
+        let later_epochs = epoch + 1..=self.disk.accepted_epoch;
+        let survives = |zxid: &&Zxid| {
+            later_epochs
+                .clone()
+                .all(|later| self.leaders.history(later).contains(zxid))
+        };
         self.leaders.log(epoch)[..len]
             .iter()
             .filter(survives)
@@ -356,6 +345,43 @@ impl Term {
 
     fn next_proposal(&self, leaders: &Leaders) -> Option<Zxid> {
         leaders.log(self.epoch).iter().copied().find(|zxid| *zxid > self.last())
+    }
+
+    /// Returns how many entries of `log` are durable, in whichever generation is being written.
+    fn durable_len(&self, disk: &Disk) -> usize {
+        self.next_generation.unwrap_or(disk.log.len())
+    }
+
+    /// Makes one more entry durable. Returns `None` if all are.
+    fn sync_one_entry(&mut self, disk: &mut Disk) -> Option<()> {
+        let zxid = *self.log.get(self.durable_len(disk))?;
+        match &mut self.next_generation {
+            Some(len) => *len += 1,
+            None => disk.log.push(zxid),
+        }
+        Some(())
+    }
+
+    /// Handles NEWLEADER. Returns `None` while the leader has entries to send before it.
+    fn receive_new_leader(&mut self, leaders: &Leaders) -> Option<()> {
+        let precedes_new_leader = |zxid| leaders.log(self.epoch)[..self.base].contains(&zxid);
+        if self.next_proposal(leaders).is_some_and(precedes_new_leader) {
+            return None;
+        }
+        self.stage = Stage::Syncing;
+        Some(())
+    }
+
+    /// Sends an ACK, and returns what it covers. The first answers NEWLEADER, and later ones cover the durable entries.
+    fn acknowledge(&mut self, disk: &mut Disk) -> Acked {
+        let len = if self.stage == Stage::Acked {
+            self.durable_len(disk)
+        } else {
+            self.base
+        };
+        self.adopt(disk);
+        self.stage = Stage::Acked;
+        Acked { epoch: self.epoch, len }
     }
 
     /// Switches to the new generation, if there is one.

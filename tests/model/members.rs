@@ -4,6 +4,8 @@
 //! exchanged. The configuration file always has the first list, as in a container that generates it at each start.
 //!
 //! Every write to a disk is durable at once here. `follower` models the order of those writes.
+//!
+//! A function that takes a step returns `None` if that step is not possible in the given state.
 
 mod lists;
 mod log;
@@ -15,7 +17,7 @@ use stateright::{Model, Property};
 
 use lists::{Change, List, Lists, MEMBERS, MemberSet, ORDINARY_WRITE, Position, members_of};
 use log::{Entry, Log};
-use state::{Data, Ensemble, Member, Origin, Role};
+use state::{Data, Ensemble, Histories, Member, Origin, Role};
 
 const ONE_HISTORY: &str = "all leaders of an ensemble commit the same history";
 const CURRENT_SYNC: &str = "a sync covers every committed write";
@@ -125,7 +127,7 @@ impl Model for Members {
         let members = [Member::new(self.configured()); _];
         vec![Ensemble {
             members,
-            histories: [Log::default(); _],
+            histories: Histories::default(),
             has_recovered: false,
         }]
     }
@@ -154,12 +156,7 @@ impl Model for Members {
             Step::Restart { id, source } => self.restart(next.end_term(id), source),
             Step::Damage { id } => damage(next.end_term(id))?,
             Step::Wipe { id } => self.wipe(&mut next, id)?,
-            Step::Recover { id } => {
-                let survivor = next.end_term(id);
-                survivor.origin = Origin::Seed;
-                survivor.accepted_epoch += EPOCH_GAP;
-                next.has_recovered = true;
-            }
+            Step::Recover { id } => recover(&mut next, id),
         }
         (next != *state).then_some(next)
     }
@@ -237,7 +234,7 @@ impl Members {
         lists.is_quorum(members)
     }
 
-    /// Follows `Leader::on_hello` and `Leader::on_promise`.
+    /// Makes `voters` promise the member `id` a new epoch, as in `Leader::on_hello` and `Leader::on_promise`.
     fn elect(&self, state: &mut Ensemble, id: u8, voters: MemberSet) -> Option<()> {
         let leader = *state.member(id);
         let may_lead = leader.data == Data::Intact && leader.lists.committed.contains(id);
@@ -268,6 +265,7 @@ impl Members {
         Some(())
     }
 
+    /// Returns whether `leader` may count the promise of `voter` toward its quorum.
     fn promise_counts(&self, voter: &Member, leader: &Member) -> bool {
         let is_survivor =
             leader.origin == Origin::Seed || (leader.origin == Origin::Recovered && self.has(Bug::SeedNeverEnds));
@@ -279,11 +277,12 @@ impl Members {
         counts && voter.shares_ensemble_with(leader) && voter.lists.committed.version <= leader.lists.committed.version
     }
 
-    /// Follows `Leader::activate` and `Leader::commit`.
+    /// Activates the leader `id` or commits its next entry, as in `Leader::activate` and `Leader::commit`.
     fn commit(&self, state: &mut Ensemble, id: u8) -> Option<()> {
         let leader = state.member(id);
         let (len, lists) = match leader.role {
             Role::Active { committed } if committed == leader.log.len() => return None,
+            // An ordinary write needs only a quorum of the committed list.
             Role::Active { committed } if leader.log.list_at(committed).is_none() => {
                 (committed + 1, Lists::only(leader.lists.committed))
             }
@@ -297,6 +296,7 @@ impl Members {
         Some(())
     }
 
+    /// Makes an active leader log a write or a new list, if it may.
     fn propose(&self, leader: &mut Member, id: u8, voters: MemberSet) -> Option<()> {
         let has_room = matches!(leader.role, Role::Active { .. }) && leader.log.len() < self.log_len_max;
         let may_change = leader.lists.proposed.is_none() && voters != leader.lists.committed.voters;
@@ -312,6 +312,7 @@ impl Members {
         Some(())
     }
 
+    /// Rebuilds the lists of a restarted member from what it finds in `source`.
     fn restart(&self, member: &mut Member, source: ListSource) {
         if source == ListSource::CurrentList {
             member.stored_list = member.lists.committed;
@@ -329,6 +330,7 @@ impl Members {
         member.stored_list = member.lists.committed;
     }
 
+    /// Makes a member lose all of its state.
     fn wipe(&self, state: &mut Ensemble, id: u8) -> Option<()> {
         // A wiped member forgets its promise, which is safe only if no other member still has an older epoch.
         let promised = state.member(id).accepted_epoch;
@@ -343,6 +345,15 @@ impl Members {
     }
 }
 
+/// Runs `ringkeeper recover` on a member.
+fn recover(state: &mut Ensemble, id: u8) {
+    let survivor = state.end_term(id);
+    survivor.origin = Origin::Seed;
+    survivor.accepted_epoch += EPOCH_GAP;
+    state.has_recovered = true;
+}
+
+/// Makes an intact member lose its log.
 fn damage(member: &mut Member) -> Option<()> {
     if member.data != Data::Intact {
         return None;
@@ -353,6 +364,7 @@ fn damage(member: &mut Member) -> Option<()> {
     Some(())
 }
 
+/// Makes a learner log its leader's next entry.
 fn copy_entry(state: &mut Ensemble, id: u8) -> Option<()> {
     let learner = state.member(id);
     let leader = state.member(learner.leader()?);
@@ -361,6 +373,7 @@ fn copy_entry(state: &mut Ensemble, id: u8) -> Option<()> {
     Some(())
 }
 
+/// Makes a member accept the epoch of a leader, and truncate its log or adopt a snapshot.
 fn join(state: &mut Ensemble, id: u8, leader_id: u8, by_snapshot: bool) -> Option<()> {
     let leader = *state.member(leader_id);
     let member = state.end_term(id);
@@ -385,6 +398,7 @@ fn join(state: &mut Ensemble, id: u8, leader_id: u8, by_snapshot: bool) -> Optio
     Some(())
 }
 
+/// Makes a learner adopt the epoch, once it has the leader's initial history.
 fn ack_new_leader(state: &mut Ensemble, id: u8) -> Option<()> {
     let Role::Copying { leader: leader_id } = state.member(id).role else {
         return None;
@@ -399,6 +413,7 @@ fn ack_new_leader(state: &mut Ensemble, id: u8) -> Option<()> {
     Some(())
 }
 
+/// Gives `member` the newer committed list of `source`, whose id is `from`.
 fn learn_list(member: &mut Member, from: u8, source: &Member) -> Option<()> {
     if source.lists.committed <= member.lists.committed {
         return None;

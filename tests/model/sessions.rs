@@ -74,7 +74,7 @@ enum Step {
     Reconnect {
         member: u8,
     },
-    /// The proxy does the same.
+    /// The proxy abandons its connection, and sends a handshake to a member.
     Move {
         member: u8,
     },

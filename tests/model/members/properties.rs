@@ -3,7 +3,7 @@
 use stateright::Property;
 
 use super::lists::{MEMBERS, ORDINARY_WRITE};
-use super::state::{Ensemble, Member, Role};
+use super::state::{Ensemble, Histories, Member, Role};
 use super::{Bug, CURRENT_SYNC, Members, ONE_HISTORY};
 
 /// Returns the properties that apply within the bounds of `model`.
@@ -39,7 +39,9 @@ fn has_one_history(_: &Members, state: &Ensemble) -> bool {
 
 fn syncs_are_current(model: &Members, state: &Ensemble) -> bool {
     active_leaders(state).all(|(id, leader)| {
-        let followers = state.holders(id, 0);
+        // A confirmation does not depend on how many entries a follower has.
+        let entries_min = 0;
+        let followers = state.holders(id, entries_min);
         let answers = model.has(Bug::UnconfirmedSync) || model.is_quorum(leader.lists, followers);
         !answers || leader.log.starts_with(state.history_of(leader))
     })
@@ -55,7 +57,7 @@ fn has_partial_copy(_: &Members, state: &Ensemble) -> bool {
 }
 
 fn has_two_lists(_: &Members, state: &Ensemble) -> bool {
-    let [original, _] = state.histories;
+    let original = state.histories.original;
     original.lists().count() > 1
 }
 
@@ -65,13 +67,13 @@ fn inherits_proposed_list(_: &Members, state: &Ensemble) -> bool {
 }
 
 fn has_one_copy(_: &Members, state: &Ensemble) -> bool {
-    let [original, _] = state.histories;
+    let original = state.histories.original;
     let holders = state.members.iter().filter(|member| member.log.starts_with(&original));
     holders.count() == 1
 }
 
 fn have_diverged(_: &Members, state: &Ensemble) -> bool {
-    let [original, recovered] = state.histories;
+    let Histories { original, recovered } = state.histories;
     !original.starts_with(&recovered) && !recovered.starts_with(&original)
 }
 

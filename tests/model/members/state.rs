@@ -43,14 +43,11 @@ pub enum Origin {
     Recovered,
 }
 
-impl Origin {
-    /// Returns the index of this ensemble in [`Ensemble::histories`].
-    fn history_index(self) -> usize {
-        match self {
-            Origin::Original => 0,
-            Origin::Seed | Origin::Recovered => 1,
-        }
-    }
+/// The longest history that a leader has committed in each ensemble. Only the properties depend on them.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+pub struct Histories {
+    pub original: Log,
+    pub recovered: Log,
 }
 
 /// One member. Only `role` and `lists` are lost in a restart.
@@ -71,9 +68,7 @@ pub struct Member {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Ensemble {
     pub members: [Member; MEMBERS as usize],
-    /// The longest history that a leader has committed, in the original and the recovered ensemble. Only the
-    /// properties depend on them.
-    pub histories: [Log; 2],
+    pub histories: Histories,
     /// Whether `recover` has run.
     pub has_recovered: bool,
 }
@@ -191,7 +186,10 @@ impl Ensemble {
 
     /// Returns what the ensemble of `member` has committed.
     pub fn history_of(&self, member: &Member) -> &Log {
-        &self.histories[member.origin.history_index()]
+        match member.origin {
+            Origin::Original => &self.histories.original,
+            Origin::Seed | Origin::Recovered => &self.histories.recovered,
+        }
     }
 
     /// Returns `leader` and those of its followers that have at least `len` entries.
@@ -217,7 +215,10 @@ impl Ensemble {
         let leader = *member;
         member.activate_list(&leader);
         if leader.base().starts_with(self.history_of(&leader)) {
-            self.histories[leader.origin.history_index()] = leader.base();
+            match leader.origin {
+                Origin::Original => self.histories.original = leader.base(),
+                Origin::Seed | Origin::Recovered => self.histories.recovered = leader.base(),
+            }
         }
     }
 }

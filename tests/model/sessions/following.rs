@@ -1,4 +1,4 @@
-//! A follower's steps, as in `learning.rs` and `looking.rs` of `src/server/replica`.
+//! A follower's steps, as in `src/server/replica`.
 
 use super::state::{Reply, Request, Stage, State, Txn, Write};
 use super::{Bug, Sessions};
@@ -37,6 +37,7 @@ impl Sessions {
         Some(())
     }
 
+    /// Asks the leader to revalidate the session for `conn`. The connection is closed if the member refuses it.
     fn on_handshake(&self, state: &mut State, member: u8, conn: u8) {
         state.conn(conn).stage = Stage::Closed;
         let applied = state.follower(member).applied.into();
@@ -81,6 +82,7 @@ impl Sessions {
         }
     }
 
+    /// Gives the session to `conn`. A client may send at once, and the proxy syncs first.
     fn on_revalidated(&self, state: &mut State, member: u8, conn: u8) {
         let waiting = state
             .conns
@@ -134,9 +136,9 @@ impl Sessions {
             abandon(state, member);
         }
 
-        let before = state.follower(member).forwarded.clone();
+        let all_forwarded = state.follower(member).forwarded.clone();
         apply(state, member, state.leader.committed, Clients::Suspended);
-        let after = std::mem::take(&mut state.follower(member).forwarded);
+        let still_forwarded = std::mem::take(&mut state.follower(member).forwarded);
 
         let Some(owner) = state.owner_on(member) else { return };
         state.follower(member).requests.push(Request::Touch);
@@ -145,9 +147,9 @@ impl Sessions {
         }
 
         let unanswered = if self.has(Bug::RepeatsAnsweredWrites) {
-            before
+            all_forwarded
         } else {
-            after
+            still_forwarded
         };
         for (conn, write) in unanswered.into_iter().filter(|(conn, _)| *conn == owner) {
             forward(state, member, conn, write);
@@ -155,6 +157,7 @@ impl Sessions {
     }
 }
 
+/// Sends a write to the leader, and waits for its transaction.
 fn forward(state: &mut State, member: u8, conn: u8, write: Write) {
     let is_zookeeper = state.leader.is_zookeeper;
     let follower = state.follower(member);
@@ -207,7 +210,7 @@ fn evict(state: &mut State, member: u8) {
     }
 }
 
-/// Closes that connection, and stops waiting for the results of the forwarded writes.
+/// Closes the connection that owns the session on a member, and stops waiting for its forwarded writes.
 fn abandon(state: &mut State, member: u8) {
     evict(state, member);
     state.follower(member).forwarded.clear();

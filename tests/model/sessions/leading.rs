@@ -1,4 +1,4 @@
-//! The leader's steps, as in `leading.rs` and `requests/resume.rs` of `src/server/replica`.
+//! The leader's steps, as in `src/server/replica`.
 //!
 //! A ZooKeeper leader logs no fence, refuses no move, dismisses no connection, and may handle a revalidation before the
 //! requests that precede it.
@@ -40,6 +40,7 @@ impl Sessions {
         }
     }
 
+    /// Gives the session to `member` unless this is a superseded move, and replies now or after the next commit.
     fn on_revalidate(&self, state: &mut State, member: u8, conn: u8) {
         let is_refused = !state.leader.is_zookeeper && self.refuses_move(state, conn, state.leader.log.len());
         if !is_refused {

@@ -17,7 +17,7 @@ const RECONNECTS: Sessions = Sessions {
     moves_max: 0,
     ..RACE
 };
-/// The same, and either of two leaders may run ZooKeeper.
+/// The client reconnects twice, and either of two leaders may run ZooKeeper.
 const ZOOKEEPER_RECONNECTS: Sessions = Sessions {
     has_zookeeper: true,
     ..RECONNECTS
