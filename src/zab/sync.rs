@@ -6,8 +6,6 @@
 //! Invariant: after a DIFF or TRUNC, the learner's log is a prefix of the leader's. If that cannot be guaranteed, it
 //! gets a snapshot.
 
-use core::fmt;
-
 use ids::Zxid;
 
 use crate::history::History;
@@ -59,12 +57,6 @@ impl SyncMethod {
             SyncMethod::Trunc => "TRUNC",
             SyncMethod::Snap => "SNAP",
         }
-    }
-}
-
-impl fmt::Display for SyncMethod {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
     }
 }
 

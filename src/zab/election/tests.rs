@@ -332,7 +332,7 @@ fn an_abstaining_vote_and_its_round_are_ignored() {
     let mut server = Server::looking(2);
     let abstaining = Vote {
         zxid: ABSTAINING,
-        ..vote(3, 9, 0)
+        ..vote(3, zxid(9, 0))
     };
     server.receive(3, &looking(abstaining, Round(8)));
 
@@ -450,7 +450,7 @@ fn non_voters_are_always_answered() {
         server.election.refresh_epoch(Epoch::new(2));
         let mine = Vote {
             epoch: 2,
-            ..vote(2, 1, 5)
+            ..vote(2, OWN_LAST)
         };
         server.receive(from, &query);
 
@@ -519,7 +519,7 @@ fn after_the_election_only_looking_voters_are_answered() {
     server.election.refresh_epoch(Epoch::new(2));
     let mine = Vote {
         epoch: 2,
-        ..vote(3, 1, 5)
+        ..vote(3, OWN_LAST)
     };
     server.receive(1, &looking(vote(1, zxid(9, 9)), Round(8)));
 
@@ -612,7 +612,7 @@ fn a_non_voter_does_not_reply_to_replies() {
         for round in [1, 2] {
             let answer = Notification {
                 is_ringkeeper: true,
-                ..looking(vote(3, zxid(1, 4)), round)
+                ..looking(vote(3, zxid(1, 4)), Round(round))
             };
             server.receive(3, &answer);
             server.receive(3, &answer);

@@ -96,7 +96,7 @@ fn configurations_that_are_old_broken_or_come_late_are_ignored() {
     server.election.settings.takes_newer_config = true;
     let broken = Notification {
         config: Some("server.1=?".into()),
-        ..looking(vote(2, zxid(1, 6)), 1)
+        ..looking(vote(2, zxid(1, 6)), Round(1))
     };
     server.receive(2, &broken);
 
@@ -147,7 +147,7 @@ fn the_round_of_a_joiner_with_an_empty_vote_is_adopted() {
     server.start();
     let empty_vote = Vote {
         leader: Vote::NONE.leader,
-        ..vote(2, 1, 4)
+        ..vote(2, zxid(1, 4))
     };
     server.receive(2, &looking(empty_vote, Round(4)));
 

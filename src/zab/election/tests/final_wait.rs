@@ -30,7 +30,7 @@ fn a_follower_of_the_proposed_leader_counts_as_a_vote() {
     server.receive(3, &from_ringkeeper(looking(vote(3, OWN_LAST), Round(1))));
     let in_new_epoch = Vote {
         epoch: 2,
-        ..vote(3, 1, 5)
+        ..vote(3, OWN_LAST)
     };
     let follows = from_ringkeeper(following(in_new_epoch, Round(1)));
     server.receive(1, &follows);

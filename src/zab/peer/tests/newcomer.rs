@@ -28,7 +28,7 @@ fn epochs_of(id: EnsembleId, epoch: u32) -> Epochs {
 }
 
 /// Restarts a member with this state on its disk.
-fn restart_with(world: &mut World, sid: EnsembleId, epochs: Epochs, log: Vec<Zxid>) {
+fn restart_with(world: &mut World, sid: u64, epochs: Epochs, log: Vec<Zxid>) {
     world.kill(sid);
     world.down.remove(&sid);
     let config = config(world.nodes.len() as u64);
