@@ -46,7 +46,7 @@ pub enum ChangeError {
     /// Two members, or two ports of one, share an address.
     #[error("server {} uses an address twice or shares one with another server", .0.to_u64())]
     Address(Sid),
-    /// A member's line or weight is not allowed in a configuration file. The text describes what is malformed.
+    /// A member's line or weight is not allowed in a configuration file. The text describes what is wrong.
     #[error("server {} {}", .0.to_u64(), .1)]
     Member(Sid, &'static str),
     /// The new configuration has too few voters.
