@@ -69,7 +69,8 @@ fn voters_advice(found: usize) -> &'static str {
 }
 
 /// The error for a malformed entry in `joining`.
-const JOINING: ChangeError = ChangeError::Text("server.N=host:port:port[:role];[host:]port, with all three ports");
+const MALFORMED_JOINING: ChangeError =
+    ChangeError::Text("server.N=host:port:port[:role];[host:]port, with all three ports");
 
 impl MembershipChange<'_> {
     /// Applies the change to `current` and returns the new configuration with `version`. `voters_min` is 2 if a single
@@ -168,14 +169,14 @@ fn parse_leaving(id: &str) -> Result<Sid, ChangeError> {
 
 /// Parses an item of `joining`, as a configuration with exactly that member.
 fn parse_joining(line: &str) -> Result<EnsembleConfig, ChangeError> {
-    let (key, spec) = line.split_once('=').ok_or(JOINING)?;
+    let (key, spec) = line.split_once('=').ok_or(MALFORMED_JOINING)?;
     let id = key.rsplit('.').next().unwrap_or(key).trim();
     let joining = parse(&format!("server.{id}={spec}"))?;
 
     let is_one_member = joining.members().len() == 1 && !joining.is_hierarchical();
     let has_client_port = joining.members().values().all(|member| member.client.is_some());
     if !is_one_member || !has_client_port {
-        return Err(JOINING);
+        return Err(MALFORMED_JOINING);
     }
     Ok(joining)
 }
@@ -229,7 +230,11 @@ mod tests {
     }
 
     fn apply(change: MembershipChange<'_>) -> Result<String, ChangeError> {
-        change.apply(&three(), 0x1_0000_0007, 2).map(|config| config.to_text())
+        let version = 0x1_0000_0007;
+        let voters_min = 2;
+        change
+            .apply(&three(), version, voters_min)
+            .map(|config| config.to_text())
     }
 
     fn join(joining: &str) -> Result<String, ChangeError> {
@@ -277,14 +282,14 @@ mod tests {
 
     #[test]
     fn invalid_changes_are_rejected() {
-        for wrong in [
+        for malformed in [
             "server.4=d:1:2",
             "server.4=d:1;3",
             "nonsense",
             "group.1=1",
             "server.4=d:1:2;3 server.5=e:1:2;3",
         ] {
-            assert!(matches!(join(wrong), Err(ChangeError::Text(_))), "{wrong}");
+            assert!(matches!(join(malformed), Err(ChangeError::Text(_))), "{malformed}");
         }
         assert_eq!(join("server.4=a:1:9;3"), Err(ChangeError::Address(Sid::new(4))));
 
@@ -314,17 +319,22 @@ mod tests {
     fn groups_are_changed_as_a_whole() {
         let grouped = "server.1=a:1:2\nserver.2=b:1:2\ngroup.1=1:2";
         let current = EnsembleConfig::parse(grouped).unwrap();
-        let step = MembershipChange {
+        let version = 1;
+        let voters_min = 1;
+        let incremental = MembershipChange {
             leaving: Some("1"),
             ..MembershipChange::default()
         };
-        assert_eq!(step.apply(&current, 1, 1), Err(ChangeError::Hierarchical));
+        assert_eq!(
+            incremental.apply(&current, version, voters_min),
+            Err(ChangeError::Hierarchical)
+        );
 
         let whole = MembershipChange {
             members: Some(grouped),
             ..MembershipChange::default()
         };
-        assert!(whole.apply(&current, 1, 1).unwrap().is_hierarchical());
+        assert!(whole.apply(&current, version, voters_min).unwrap().is_hierarchical());
     }
 
     proptest! {
@@ -339,7 +349,9 @@ mod tests {
                 leaving: Some(&leaving),
                 members: members.as_deref(),
             };
-            if let Ok(next) = change.apply(&three(), 9, 1) {
+            let version = 9;
+            let voters_min = 1;
+            if let Ok(next) = change.apply(&three(), version, voters_min) {
                 prop_assert_eq!(EnsembleConfig::parse(&next.to_text()).unwrap(), EnsembleConfig::clone(&next));
             }
         }

@@ -42,6 +42,14 @@ const TRIES_MAX: u32 = 8;
 /// learners.
 const SYNC_TIMEOUT_FACTOR: i64 = 4;
 
+// The reasons for ending a term that follow from an operator's request.
+const HANDED_OVER: &str = "the leader handed over to a successor";
+const RECONFIG_CHANGED_LEADER: &str = "the new configuration has a different leader";
+const RECONFIG_CHANGED_ROLE: &str = "the new configuration changes this member's role";
+
+/// The values of [`LearnerExit::reason`] that follow from a handover or a reconfiguration, instead of a failure.
+pub const PLANNED_REASONS: [&str; 3] = [HANDED_OVER, RECONFIG_CHANGED_LEADER, RECONFIG_CHANGED_ROLE];
+
 /// Why a learner's term ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LearnerExit {
@@ -93,7 +101,7 @@ pub struct Learner {
     /// The ensemble id that the leader sent. `None` if the leader does not store ids.
     leader_origin: Option<DataOrigin>,
     /// Whether the decided ensemble id has been saved or is being saved.
-    is_deciding: bool,
+    has_saved_decided_id: bool,
     /// A snapshot is loaded and not yet adopted.
     is_adopting: bool,
     /// The leader has announced a handover.
@@ -103,9 +111,10 @@ pub struct Learner {
     /// The last proposal that this member has acknowledged.
     acked: Zxid,
     /// When the leader was last heard, or this member last kept it waiting.
-    heard: Millis,
+    heard_at: Millis,
     /// The deadline for connecting to the leader.
     give_up_at: Millis,
+    /// Why the term has ended, if it has.
     failure: Option<LearnerExit>,
 }
 
@@ -147,10 +156,12 @@ impl Learner {
             connect_delay_ms,
         } = init;
 
-        let retry_at = (connect_delay_ms > 0).then(|| now.plus(connect_delay_ms));
-        if retry_at.is_none() {
+        let retry_at = if connect_delay_ms > 0 {
+            Some(now.plus(connect_delay_ms))
+        } else {
             out.push(Action::Connect { to: leader, link });
-        }
+            None
+        };
 
         Learner {
             me,
@@ -172,12 +183,12 @@ impl Learner {
             abstains,
             is_just_restored: false,
             leader_origin: None,
-            is_deciding: false,
+            has_saved_decided_id: false,
             is_adopting: false,
             is_paused: false,
             awaits_first_proposal: true,
             acked: Zxid::ZERO,
-            heard: now,
+            heard_at: now,
             give_up_at: now.plus(connect_delay_ms).plus(limits.connect_ms),
             failure: None,
         }
@@ -258,7 +269,7 @@ impl Learner {
     /// Called when the connection to the leader is established.
     pub fn on_connected(&mut self, epochs: Epochs, now: Millis, out: &mut Outbox) {
         self.stage = LearnerStage::Greeting;
-        self.heard = now;
+        self.heard_at = now;
 
         let hello = Hello {
             sid: self.me,
@@ -273,7 +284,7 @@ impl Learner {
 
     /// Records that this member is not reading from the link, so that the leader is not considered silent.
     pub fn on_read_paused(&mut self, now: Millis) {
-        self.heard = now;
+        self.heard_at = now;
     }
 
     /// Called when connecting fails or the connection closes.
@@ -303,7 +314,7 @@ impl Learner {
     /// If `takes_packets` is false.
     pub fn on_packet(&mut self, history: &mut History, epochs: Epochs, packet: Packet, now: Millis, out: &mut Outbox) {
         assert!(self.takes_packets(), "the caller checks takes_packets first");
-        self.heard = now;
+        self.heard_at = now;
 
         match (self.stage, packet) {
             (LearnerStage::Serving, Packet::Ping { last }) => self.send(Packet::Pong { last }, out),
@@ -315,18 +326,14 @@ impl Learner {
             (LearnerStage::Greeting | LearnerStage::Streaming | LearnerStage::Serving, Packet::Ensemble { origin }) => {
                 self.on_ensemble(origin, epochs, out);
             }
-            (LearnerStage::Promised, packet) => self.on_plan(history, packet, out),
+            (LearnerStage::Promised, packet) => self.on_sync_start(history, packet, out),
             (LearnerStage::Streaming, Packet::NewLeader { epoch, config }) if epoch == self.epoch => {
                 self.on_new_leader(history, epochs, config.as_deref(), out);
             }
             (LearnerStage::Acked, Packet::UpToDate) => self.serve(history, now, out),
-            (LearnerStage::Serving, Packet::Pause) => {
-                self.is_paused = true;
-                out.push(Action::Pause);
-                self.send(Packet::Paused, out);
-            }
+            (LearnerStage::Serving, Packet::Pause) => self.on_pause(out),
             (LearnerStage::Serving, Packet::HandOver { successor }) if self.is_paused => {
-                let exit = self.fail("the leader handed over to a successor");
+                let exit = self.fail(HANDED_OVER);
                 exit.successor = Some(successor);
             }
             (LearnerStage::Streaming | LearnerStage::Acked | LearnerStage::Serving, packet) => {
@@ -334,6 +341,13 @@ impl Learner {
             }
             (_, packet) => self.reject(&packet, out),
         }
+    }
+
+    /// Handles PAUSE: stops forwarding requests, and reports that to the leader.
+    fn on_pause(&mut self, out: &mut Outbox) {
+        self.is_paused = true;
+        out.push(Action::Pause);
+        self.send(Packet::Paused, out);
     }
 
     /// Handles a packet that extends or commits the history. Any other packet is out of turn.
@@ -351,6 +365,7 @@ impl Learner {
                     self.on_commit(history, zxid, out);
                 }
             }
+            // An observer activates a configuration only with INFORMANDACTIVATE.
             Packet::CommitAndActivate { .. } if self.is_observer => {}
             Packet::CommitAndActivate { zxid, designated } => self.on_activated(history, zxid, designated, out),
             Packet::InformAndActivate {
@@ -386,7 +401,7 @@ impl Learner {
         }
 
         self.awaits_first_proposal = false;
-        self.electorate.note(&entry);
+        self.electorate.on_logged(&entry);
         history.append(zxid, entry.clone());
         out.push(Action::Append { zxid, entry });
         true
@@ -407,7 +422,7 @@ impl Learner {
     /// Called when more of the local log is durable.
     pub fn on_durable(&mut self, history: &History, epochs: Epochs, out: &mut Outbox) {
         match self.stage {
-            LearnerStage::Syncing => self.take_epoch(history, epochs, out),
+            LearnerStage::Syncing => self.adopt_epoch(history, epochs, out),
             LearnerStage::Serving => self.acknowledge(history, out),
             _ => {}
         }
@@ -446,18 +461,20 @@ impl Learner {
             self.check_silence(now, out);
         } else {
             // The leader's packets wait for the local disk.
-            self.heard = now;
+            self.heard_at = now;
         }
     }
 
+    /// Ends the term if the leader has been silent for too long.
     fn check_silence(&mut self, now: Millis, out: &mut Outbox) {
-        let for_ms = now.to_i64() - self.heard.to_i64();
+        let for_ms = now.to_i64() - self.heard_at.to_i64();
         if for_ms > self.silence_limit_ms() {
             let exit = self.abort(CloseReason::Silent { for_ms }, "the leader stopped responding", out);
             exit.is_suspect = true;
         }
     }
 
+    /// Returns how long the leader may be silent. Ringkeeper leaders ping more often, and also before UPTODATE.
     fn silence_limit_ms(&self) -> i64 {
         let limits = &self.limits;
         match (self.is_serving(), self.leader_is_ringkeeper) {

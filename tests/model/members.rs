@@ -4,6 +4,8 @@
 //! exchanged. The configuration file always has the first list, as in a container that generates it at each start.
 //!
 //! Every write to a disk is durable at once here. `follower` models the order of those writes.
+//!
+//! A function that takes a step returns `None` if that step is not possible in the given state.
 
 mod lists;
 mod log;
@@ -15,7 +17,7 @@ use stateright::{Model, Property};
 
 use lists::{Change, List, Lists, MEMBERS, MemberSet, ORDINARY_WRITE, Position, members_of};
 use log::{Entry, Log};
-use state::{Data, Ensemble, Member, Origin, Role};
+use state::{Data, Ensemble, Histories, Member, Origin, Role};
 
 const ONE_HISTORY: &str = "all leaders of an ensemble commit the same history";
 const CURRENT_SYNC: &str = "a sync covers every committed write";
@@ -93,7 +95,7 @@ enum Step {
     },
     Restart {
         id: u8,
-        finds: Finds,
+        source: ListSource,
     },
     Damage {
         id: u8,
@@ -108,7 +110,7 @@ enum Step {
 
 /// Where a restarted member finds the committed list.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Finds {
+enum ListSource {
     /// The list was stored when it took effect.
     CurrentList,
     /// That save was postponed, and the member replays its whole log.
@@ -125,7 +127,7 @@ impl Model for Members {
         let members = [Member::new(self.configured()); _];
         vec![Ensemble {
             members,
-            histories: [Log::default(); _],
+            histories: Histories::default(),
             has_recovered: false,
         }]
     }
@@ -151,15 +153,10 @@ impl Model for Members {
             Step::Commit { leader } => self.commit(&mut next, leader)?,
             Step::Propose { leader, voters } => self.propose(next.member_mut(leader), leader, voters)?,
             Step::LearnList { id, from } => learn_list(next.member_mut(id), from, state.member(from))?,
-            Step::Restart { id, finds } => self.restart(next.end_term(id), finds),
+            Step::Restart { id, source } => self.restart(next.end_term(id), source),
             Step::Damage { id } => damage(next.end_term(id))?,
             Step::Wipe { id } => self.wipe(&mut next, id)?,
-            Step::Recover { id } => {
-                let survivor = next.end_term(id);
-                survivor.origin = Origin::Seed;
-                survivor.accepted_epoch += EPOCH_GAP;
-                next.has_recovered = true;
-            }
+            Step::Recover { id } => recover(&mut next, id),
         }
         (next != *state).then_some(next)
     }
@@ -203,10 +200,10 @@ impl Members {
     /// Adds the restarts, losses and recoveries that may happen to the member `id`.
     fn fault_steps(&self, state: &Ensemble, id: u8, steps: &mut Vec<Step>) {
         let member = state.member(id);
-        let restart = |finds| Step::Restart { id, finds };
-        steps.push(restart(Finds::CurrentList));
+        let restart = |source| Step::Restart { id, source };
+        steps.push(restart(ListSource::CurrentList));
         if member.lists != Lists::only(self.configured()) {
-            steps.extend([restart(Finds::Log), restart(Finds::Snapshot)]);
+            steps.extend([restart(ListSource::Log), restart(ListSource::Snapshot)]);
         }
 
         if self.loses_data {
@@ -237,7 +234,7 @@ impl Members {
         lists.is_quorum(members)
     }
 
-    /// Follows `Leader::on_hello` and `Leader::on_promise`.
+    /// Makes `voters` promise the member `id` a new epoch, as in `Leader::on_hello` and `Leader::on_promise`.
     fn elect(&self, state: &mut Ensemble, id: u8, voters: MemberSet) -> Option<()> {
         let leader = *state.member(id);
         let may_lead = leader.data == Data::Intact && leader.lists.committed.contains(id);
@@ -268,6 +265,7 @@ impl Members {
         Some(())
     }
 
+    /// Returns whether `leader` may count the promise of `voter` toward its quorum.
     fn promise_counts(&self, voter: &Member, leader: &Member) -> bool {
         let is_survivor =
             leader.origin == Origin::Seed || (leader.origin == Origin::Recovered && self.has(Bug::SeedNeverEnds));
@@ -279,11 +277,12 @@ impl Members {
         counts && voter.shares_ensemble_with(leader) && voter.lists.committed.version <= leader.lists.committed.version
     }
 
-    /// Follows `Leader::activate` and `Leader::commit`.
+    /// Activates the leader `id` or commits its next entry, as in `Leader::activate` and `Leader::commit`.
     fn commit(&self, state: &mut Ensemble, id: u8) -> Option<()> {
         let leader = state.member(id);
         let (len, lists) = match leader.role {
             Role::Active { committed } if committed == leader.log.len() => return None,
+            // An ordinary write needs only a quorum of the committed list.
             Role::Active { committed } if leader.log.list_at(committed).is_none() => {
                 (committed + 1, Lists::only(leader.lists.committed))
             }
@@ -297,6 +296,7 @@ impl Members {
         Some(())
     }
 
+    /// Makes an active leader log a write or a new list, if it may.
     fn propose(&self, leader: &mut Member, id: u8, voters: MemberSet) -> Option<()> {
         let has_room = matches!(leader.role, Role::Active { .. }) && leader.log.len() < self.log_len_max;
         let may_change = leader.lists.proposed.is_none() && voters != leader.lists.committed.voters;
@@ -312,23 +312,25 @@ impl Members {
         Some(())
     }
 
-    fn restart(&self, member: &mut Member, finds: Finds) {
-        if finds == Finds::CurrentList {
-            member.stored = member.lists.committed;
+    /// Rebuilds the lists of a restarted member from what it finds in `source`.
+    fn restart(&self, member: &mut Member, source: ListSource) {
+        if source == ListSource::CurrentList {
+            member.stored_list = member.lists.committed;
         }
-        let replayed = match finds {
-            Finds::CurrentList | Finds::Log => member.log.followed_list(),
-            Finds::Snapshot => None,
+        let replayed = match source {
+            ListSource::CurrentList | ListSource::Log => member.log.last_known_committed_list(),
+            ListSource::Snapshot => None,
         };
         let committed = match self.bug {
             Some(Bug::TrustsConfiguration) => None,
             Some(Bug::ListNotStored) => replayed,
-            _ => replayed.max(Some(member.stored)),
+            _ => replayed.max(Some(member.stored_list)),
         };
         member.load_lists(committed.unwrap_or(self.configured()));
-        member.stored = member.lists.committed;
+        member.stored_list = member.lists.committed;
     }
 
+    /// Makes a member lose all of its state.
     fn wipe(&self, state: &mut Ensemble, id: u8) -> Option<()> {
         // A wiped member forgets its promise, which is safe only if no other member still has an older epoch.
         let promised = state.member(id).accepted_epoch;
@@ -343,16 +345,26 @@ impl Members {
     }
 }
 
+/// Runs `ringkeeper recover` on a member.
+fn recover(state: &mut Ensemble, id: u8) {
+    let survivor = state.end_term(id);
+    survivor.origin = Origin::Seed;
+    survivor.accepted_epoch += EPOCH_GAP;
+    state.has_recovered = true;
+}
+
+/// Makes an intact member lose its log.
 fn damage(member: &mut Member) -> Option<()> {
     if member.data != Data::Intact {
         return None;
     }
     member.log = Log::default();
     member.data = Data::Damaged;
-    member.load_lists(member.stored);
+    member.load_lists(member.stored_list);
     Some(())
 }
 
+/// Makes a learner log its leader's next entry.
 fn copy_entry(state: &mut Ensemble, id: u8) -> Option<()> {
     let learner = state.member(id);
     let leader = state.member(learner.leader()?);
@@ -361,6 +373,7 @@ fn copy_entry(state: &mut Ensemble, id: u8) -> Option<()> {
     Some(())
 }
 
+/// Makes a member accept the epoch of a leader, and truncate its log or adopt a snapshot.
 fn join(state: &mut Ensemble, id: u8, leader_id: u8, by_snapshot: bool) -> Option<()> {
     let leader = *state.member(leader_id);
     let member = state.end_term(id);
@@ -385,6 +398,7 @@ fn join(state: &mut Ensemble, id: u8, leader_id: u8, by_snapshot: bool) -> Optio
     Some(())
 }
 
+/// Makes a learner adopt the epoch, once it has the leader's initial history.
 fn ack_new_leader(state: &mut Ensemble, id: u8) -> Option<()> {
     let Role::Copying { leader: leader_id } = state.member(id).role else {
         return None;
@@ -394,11 +408,12 @@ fn ack_new_leader(state: &mut Ensemble, id: u8) -> Option<()> {
     if !member.log.starts_with(&leader.base()) {
         return None;
     }
-    member.take_epoch(&leader);
+    member.adopt_epoch(&leader);
     member.role = Role::Following { leader: leader_id };
     Some(())
 }
 
+/// Gives `member` the newer committed list of `source`, whose id is `from`.
 fn learn_list(member: &mut Member, from: u8, source: &Member) -> Option<()> {
     if source.lists.committed <= member.lists.committed {
         return None;

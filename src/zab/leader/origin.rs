@@ -25,6 +25,7 @@ impl Leader {
     /// or replace the connection of a member with the same id.
     pub(super) fn admit(&mut self, link: LinkId, hello: &Hello, out: &mut Outbox) -> bool {
         let Some(origin) = hello.origin else {
+            // The learner stores no ensemble id, so only its epoch can show that its data predates a restore.
             let is_old = has_old_data(hello.accepted_epoch, self.origin, self.epoch);
             if is_old {
                 self.exclude(link, hello.sid, out);
@@ -50,7 +51,7 @@ impl Leader {
         if let Some(old_link) = self.excluded.insert(member, link) {
             out.push(Action::close(old_link, CloseReason::Superseded));
         }
-        out.push(Action::Tell(ZabEvent::Excluded { member }));
+        out.push(Action::LogEvent(ZabEvent::Excluded { member }));
     }
 
     /// Returns whether data of this origin belongs to another ensemble. Data with this ensemble's seed id does not.
@@ -84,6 +85,7 @@ impl Leader {
     /// Sends the ensemble id to a learner, if it stores ids.
     pub(super) fn send_ensemble_id(&self, link: LinkId, sid: Sid, out: &mut Outbox) {
         if self.origins.contains_key(&sid) {
+            // `Founder` is a local permission, and is never sent.
             let origin = if self.origin == DataOrigin::Founder {
                 DataOrigin::Unknown
             } else {
@@ -101,7 +103,7 @@ impl Leader {
 
     /// Picks the ensemble id after a quorum has promised. In order of preference: an id decided by any member of the
     /// quorum, this leader's id (its epoch is the latest), any other member's id, or a new one.
-    pub(super) fn settle_origin(&mut self) {
+    pub(super) fn choose_origin(&mut self) {
         if let Some(seed) = self.origin.id()
             && self.is_just_restored
         {

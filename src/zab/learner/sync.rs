@@ -16,7 +16,8 @@ impl Learner {
     pub(super) fn on_epoch(&mut self, history: &History, epochs: Epochs, epoch: Epoch, out: &mut Outbox) {
         self.epoch = epoch;
         self.is_just_restored = epochs.seed().is_some();
-        if self.refuses_across_restore(epochs, out) {
+        let has_stopped = self.stop_if_restore_mismatch(epochs, out);
+        if has_stopped {
             return;
         }
         if epoch < epochs.accepted {
@@ -25,6 +26,7 @@ impl Learner {
             return;
         }
         if epoch == epochs.accepted {
+            // The promise is already on disk. It is repeated, and does not count again.
             return self.promise(history, None, out);
         }
 
@@ -47,11 +49,13 @@ impl Learner {
             let next_epoch = Epoch::new(self.epoch.to_u32().saturating_add(1));
             (Zxid::new(next_epoch, 0), current_epoch)
         } else if self.wants_snapshot {
+            // Zxid 0 without an epoch is the request for a snapshot.
             (Zxid::ZERO, None)
         } else if self.abstains && history.last() == Zxid::ZERO {
             // Sending 0 here would request a snapshot.
             (Zxid::from_wire(ABSTAINING), current_epoch)
         } else if self.abstains {
+            // The leader does not count a promise without an epoch.
             (history.last(), None)
         } else {
             (history.last(), current_epoch)
@@ -60,12 +64,14 @@ impl Learner {
     }
 
     /// Handles the packet after ACKEPOCH, which must be DIFF, TRUNC or SNAP.
-    pub(super) fn on_plan(&mut self, history: &mut History, packet: Packet, out: &mut Outbox) {
+    pub(super) fn on_sync_start(&mut self, history: &mut History, packet: Packet, out: &mut Outbox) {
         self.awaits_first_proposal = true;
 
-        let advances = matches!(packet, Packet::Diff { last } | Packet::Snap { last } if last > history.last());
-        if self.is_just_restored && advances {
-            out.push(Action::Tell(ZabEvent::AdvancesRestoredState { leader: self.leader }));
+        let extends_history = matches!(packet, Packet::Diff { last } | Packet::Snap { last } if last > history.last());
+        if self.is_just_restored && extends_history {
+            out.push(Action::LogEvent(ZabEvent::AdvancesRestoredState {
+                leader: self.leader,
+            }));
         }
 
         // Clients kept across a handover may see only committed data. That holds if the leader has nothing new, or has
@@ -75,7 +81,7 @@ impl Learner {
             _ => false,
         };
         if !keeps_clients {
-            out.push(Action::Stand(ServingState::Idle));
+            out.push(Action::SetServing(ServingState::Idle));
         }
 
         match packet {
@@ -106,7 +112,7 @@ impl Learner {
         let LearnerStage::Truncating { last } = self.stage else {
             unreachable!("no truncation is pending")
         };
-        self.heard = now;
+        self.heard_at = now;
 
         let log_end = kept.unwrap_or(history.last());
         self.electorate.truncate(log_end);
@@ -126,7 +132,7 @@ impl Learner {
     /// Called when a snapshot has been loaded up to `last`, or with `None` if loading failed.
     pub fn on_snapshot(&mut self, history: &mut History, last: Option<Zxid>, now: Millis, out: &mut Outbox) {
         assert_eq!(self.stage, LearnerStage::Loading, "no snapshot is being loaded");
-        self.heard = now;
+        self.heard_at = now;
         self.is_adopting = true;
 
         let Some(last) = last else {
@@ -143,16 +149,20 @@ impl Learner {
     /// Handles NEWLEADER: takes the leader's configuration, and starts to make its history durable.
     pub(super) fn on_new_leader(&mut self, history: &History, epochs: Epochs, config: Option<&str>, out: &mut Outbox) {
         if self.learn_config(config).is_err() {
-            self.abort(CloseReason::NoConfig, "the leader sent an invalid member list", out);
+            self.abort(
+                CloseReason::InvalidConfig,
+                "the leader sent an invalid member list",
+                out,
+            );
             return;
         }
         self.stage = LearnerStage::Syncing;
-        self.take_epoch(history, epochs, out);
+        self.adopt_epoch(history, epochs, out);
     }
 
     /// Saves the epoch once the log is durable. In the opposite order, a crash in between would leave a member that
     /// claims this epoch's history without having it.
-    pub(super) fn take_epoch(&mut self, history: &History, epochs: Epochs, out: &mut Outbox) {
+    pub(super) fn adopt_epoch(&mut self, history: &History, epochs: Epochs, out: &mut Outbox) {
         if self.stage != LearnerStage::Syncing || history.durable() != history.last() {
             return;
         }
@@ -167,11 +177,11 @@ impl Learner {
         out.push(Action::SaveEpochs { epochs, adopt });
     }
 
-    /// Called when the epochs are on disk. `before` are the epochs that they have replaced.
-    pub fn on_saved(&mut self, history: &History, before: Epochs, now: Millis, out: &mut Outbox) {
-        self.heard = now;
+    /// Called when the epochs are on disk. `previous` has the epochs from before the save.
+    pub fn on_saved(&mut self, history: &History, previous: Epochs, now: Millis, out: &mut Outbox) {
+        self.heard_at = now;
         match self.stage {
-            LearnerStage::Promising => self.promise(history, Some(before.current), out),
+            LearnerStage::Promising => self.promise(history, Some(previous.current), out),
             LearnerStage::SavingEpoch => {
                 self.is_adopting = false;
                 self.stage = LearnerStage::Acked;
@@ -186,7 +196,7 @@ impl Learner {
     /// Handles UPTODATE: starts to serve clients, and acknowledges the proposals that have arrived since NEWLEADER.
     pub(super) fn serve(&mut self, history: &History, now: Millis, out: &mut Outbox) {
         self.stage = LearnerStage::Serving;
-        self.heard = now;
+        self.heard_at = now;
 
         // A quorum has the history that this member was sent, including any configuration in it.
         let epoch_start = Zxid::new(self.epoch, 0);
@@ -197,8 +207,8 @@ impl Learner {
             leader: self.leader,
             link: self.link,
         };
-        out.push(Action::Stand(serving));
-        out.push(Action::Tell(ZabEvent::Synced { learner: self.me }));
+        out.push(Action::SetServing(serving));
+        out.push(Action::LogEvent(ZabEvent::Synced { learner: self.me }));
 
         self.acked = history.committed().min(history.durable());
         self.acknowledge(history, out);

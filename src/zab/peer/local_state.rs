@@ -81,7 +81,7 @@ impl LocalState {
     /// Returns what this member reports about its data.
     pub fn holds(&self) -> HeldData {
         match self.epochs.holds(self.history.last()) {
-            // Empty members must not create a new ensemble next to it.
+            // A damaged member reports data, so that empty members do not create a new ensemble.
             HeldData::Nothing if self.is_damaged => HeldData::Data,
             held => held,
         }
@@ -183,7 +183,7 @@ impl LocalState {
         if adopt && self.is_damaged {
             Probe::MemberHealed.reach();
             self.is_damaged = false;
-            out.push(Action::Tell(ZabEvent::Healed));
+            out.push(Action::LogEvent(ZabEvent::Healed));
         }
     }
 
@@ -204,7 +204,7 @@ impl LocalState {
     }
 
     /// Asserts the order of the epochs, and of the positions in the history.
-    pub fn check(&self) {
+    pub fn check_invariants(&self) {
         assert!(
             self.epochs.current <= self.epochs.accepted,
             "an epoch is accepted before it is current"

@@ -13,7 +13,7 @@ use super::*;
 use crate::message::Packet;
 use crate::origin::DataOrigin;
 use crate::outbox::{Action, CloseReason, Outbox, ServingState, ZabEvent};
-use crate::sync::LogLookup;
+use crate::sync::{LogLookup, SyncMethod};
 use crate::vote::{Notification, PeerState};
 
 mod damage;
@@ -44,10 +44,10 @@ struct Node {
     peer: Peer,
     delivered: Zxid,
     /// The last round in which it was confirmed as the leader.
-    confirmed: u64,
+    confirmed_round: u64,
     serving: ServingState,
     /// How often it stopped serving its clients.
-    idled: u32,
+    serving_stops: u32,
     /// Whether its disk completes operations automatically.
     is_disk_running: bool,
     disk_queue: VecDeque<Action>,
@@ -60,6 +60,18 @@ struct Node {
 }
 
 impl Node {
+    fn deliver(&mut self, upto: Zxid) {
+        assert!(upto >= self.delivered);
+        self.delivered = upto;
+    }
+
+    fn set_serving(&mut self, serving: ServingState) {
+        if serving == ServingState::Idle && self.serving != ServingState::Idle {
+            self.serving_stops += 1;
+        }
+        self.serving = serving;
+    }
+
     fn last_logged(&self) -> Zxid {
         self.log.last().copied().unwrap_or_default()
     }
@@ -85,7 +97,7 @@ struct World {
     /// Members that stopped because their data belongs to another ensemble.
     refused: BTreeSet<u64>,
     /// Members whose quorum port is unreachable.
-    blocked: BTreeSet<u64>,
+    quorum_port_blocked: BTreeSet<u64>,
     limits: ZabLimits,
 }
 
@@ -115,6 +127,11 @@ impl World {
         World::with_reader(count, None)
     }
 
+    /// Returns a world to which the test adds the members.
+    fn without_members() -> World {
+        World::new(0)
+    }
+
     fn with_reader(count: u64, reader: Option<ConfigReader>) -> World {
         let mut world = World {
             nodes: BTreeMap::new(),
@@ -127,21 +144,31 @@ impl World {
             misses_handover: None,
             reader,
             refused: BTreeSet::new(),
-            blocked: BTreeSet::new(),
+            quorum_port_blocked: BTreeSet::new(),
             limits: ZabLimits::default(),
         };
         for sid in 1..=count {
-            world.add(sid, config(count), None, Epochs::default(), Vec::new());
+            world.add_empty(sid, config(count));
         }
         world
     }
 
+    /// Starts the member `sid` with an empty disk. It replaces any earlier one.
+    fn add_empty(&mut self, sid: u64, config: Arc<EnsembleConfig>) {
+        self.add(sid, config, Epochs::default(), Vec::new());
+    }
+
     /// Starts the member `sid` with this state on its disk. It replaces any earlier one.
-    fn add(
+    fn add(&mut self, sid: u64, config: Arc<EnsembleConfig>, epochs: Epochs, log: Vec<Zxid>) {
+        self.add_with_proposed(sid, config, None, epochs, log);
+    }
+
+    /// Starts the member `sid`, whose log may contain a `proposed` configuration.
+    fn add_with_proposed(
         &mut self,
         sid: u64,
         config: Arc<EnsembleConfig>,
-        seen: Option<Arc<EnsembleConfig>>,
+        proposed: Option<Arc<EnsembleConfig>>,
         epochs: Epochs,
         log: Vec<Zxid>,
     ) {
@@ -149,7 +176,7 @@ impl World {
         let init = PeerInit {
             me: Sid::new(sid),
             config,
-            seen,
+            seen: proposed,
             reader: self.reader,
             election: ElectionSettings::default(),
             limits: self.limits,
@@ -157,15 +184,15 @@ impl World {
             last,
             first_counter: 0,
             new_id: EnsembleId::new(sid),
-            may_begin: true,
+            may_start_empty: true,
         };
 
         let node = Node {
             peer: Peer::new(init),
             delivered: last,
-            confirmed: 0,
+            confirmed_round: 0,
             serving: ServingState::Idle,
-            idled: 0,
+            serving_stops: 0,
             is_disk_running: true,
             disk_queue: VecDeque::new(),
             events: Vec::new(),
@@ -180,13 +207,13 @@ impl World {
         self.nodes.get_mut(&sid).unwrap()
     }
 
-    /// Passes a member one input, and carries out its actions.
+    /// Passes a member one input, and performs its actions.
     fn act(&mut self, sid: u64, input: impl FnOnce(&mut Peer, Millis, &mut Outbox)) {
         let mut out = Outbox::new();
         let now = Millis::new(self.now);
         input(&mut self.node(sid).peer, now, &mut out);
         for action in out {
-            self.carry_out(sid, action);
+            self.perform(sid, action);
         }
     }
 
@@ -200,7 +227,8 @@ impl World {
         self.act(to, |peer, now, out| peer.on_reachable(sid, is_reachable, now, out));
     }
 
-    fn carry_out(&mut self, sid: u64, action: Action) {
+    /// Performs an action of the member `sid`. Disk operations are only queued.
+    fn perform(&mut self, sid: u64, action: Action) {
         match action {
             Action::Notify { to, notification } => {
                 self.last_notifications
@@ -230,21 +258,11 @@ impl World {
                 };
                 self.act(sid, |peer, _, out| peer.on_located(link, located, out));
             }
-            Action::Confirmed { round } => self.node(sid).confirmed = round,
-            Action::Deliver { upto } => {
-                let node = self.node(sid);
-                assert!(upto >= node.delivered);
-                node.delivered = upto;
-            }
-            Action::Stand(serving) => {
-                let node = self.node(sid);
-                if serving == ServingState::Idle && node.serving != ServingState::Idle {
-                    node.idled += 1;
-                }
-                node.serving = serving;
-            }
-            Action::Tell(event) => self.node(sid).events.push(event),
-            Action::Refuse { .. } | Action::KeepRestoredData { .. } | Action::KeepOldData { .. } => {
+            Action::Confirmed { round } => self.node(sid).confirmed_round = round,
+            Action::Deliver { upto } => self.node(sid).deliver(upto),
+            Action::SetServing(serving) => self.node(sid).set_serving(serving),
+            Action::LogEvent(event) => self.node(sid).events.push(event),
+            Action::KeepForeignData { .. } | Action::KeepRestoredData { .. } | Action::KeepOldData { .. } => {
                 self.refused.insert(sid);
                 self.down.insert(sid);
             }
@@ -259,7 +277,7 @@ impl World {
     }
 
     fn connect(&mut self, from: End, to: u64) {
-        if self.down.contains(&to) || self.blocked.contains(&to) {
+        if self.down.contains(&to) || self.quorum_port_blocked.contains(&to) {
             return self.act(from.sid, |peer, now, out| peer.on_closed(from.link, now, out));
         }
         let link = self.node(to).peer.new_link();
@@ -401,8 +419,8 @@ impl World {
         let node = self.nodes.remove(&sid).unwrap();
         let electorate = node.peer.electorate();
         let config = Arc::clone(electorate.committed());
-        let seen = electorate.proposed().cloned();
-        self.add(sid, config, seen, node.peer.epochs(), node.log);
+        let proposed = electorate.proposed().cloned();
+        self.add_with_proposed(sid, config, proposed, node.peer.epochs(), node.log);
         self.down.remove(&sid);
 
         for (&(from, to), notification) in &self.last_notifications {

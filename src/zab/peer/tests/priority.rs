@@ -13,7 +13,7 @@ impl World {
     }
 
     /// Lets time pass, and returns the member to which a leader with the default priority then starts a handover.
-    pub(super) fn outranked_after(&mut self, ms: i64) -> Option<u64> {
+    pub(super) fn priority_handover_after(&mut self, ms: i64) -> Option<u64> {
         self.run(ms);
         let mut successor = None;
         self.act(self.leader(), |peer, now, out| {
@@ -25,35 +25,44 @@ impl World {
 
 #[test]
 fn a_stop_or_a_drain_waits_briefly_for_the_highest_priority() {
-    for (drains, lag_ms, successor) in [(false, 100, 1), (true, 100, 1), (false, 600, 2), (true, 600, 2)] {
+    let stop: fn(&mut World) = |world| world.begin_stop(3);
+    let drain: fn(&mut World) = |world| {
+        let candidates = [Sid::new(2), Sid::new(1)];
+        world.act(3, |peer, now, out| peer.hand_over_to(&candidates, now, out));
+    };
+    // Member 1 has the highest priority, but its disk stalls for `lag_ms`.
+    let successor_after = |begin_handover: fn(&mut World), lag_ms: i64| {
         let mut world = started(3);
         world.report_priority(2, 0);
         world.stall_disk(1);
         world.propose(1);
 
-        if drains {
-            let candidates = [Sid::new(2), Sid::new(1)];
-            world.act(3, |peer, now, out| peer.hand_over_to(&candidates, now, out));
-        } else {
-            world.begin_stop(3);
-        }
+        begin_handover(&mut world);
         world.run(lag_ms);
-
         world.resume_disk(1);
         world.settle();
-        assert_eq!(world.leader(), successor);
+        world.leader()
+    };
+
+    for begin_handover in [stop, drain] {
+        assert_eq!(successor_after(begin_handover, 100), 1);
+        assert_eq!(
+            successor_after(begin_handover, 600),
+            2,
+            "the leader waits only for one suspect timeout"
+        );
     }
 }
 
 #[test]
 fn only_a_higher_priority_moves_leadership_and_the_highest_gets_it() {
     let mut world = started(3);
-    assert_eq!(world.outranked_after(11_000), None);
+    assert_eq!(world.priority_handover_after(11_000), None);
 
     world.report_priority(1, 3);
     world.report_priority(2, 2);
-    assert_eq!(world.outranked_after(0), Some(1));
-    assert_eq!(world.outranked_after(0), None, "the handover is in progress");
+    assert_eq!(world.priority_handover_after(0), Some(1));
+    assert_eq!(world.priority_handover_after(0), None, "the handover is in progress");
 
     world.settle();
     assert_eq!(world.leader(), 1);
@@ -73,17 +82,17 @@ fn draining_lagging_or_silence_restarts_the_wait() {
     for fault in [drain, lag, silence] {
         let mut world = started(3);
         world.report_priority(1, 2);
-        assert_eq!(world.outranked_after(9_000), None);
+        assert_eq!(world.priority_handover_after(9_000), None);
 
         fault(&mut world);
-        assert_eq!(world.outranked_after(1_000), None);
+        assert_eq!(world.priority_handover_after(1_000), None);
 
         world.down.clear();
         world.resume_disk(1);
         world.report_priority(1, 2);
         world.settle();
-        assert_eq!(world.outranked_after(9_900), None);
-        assert_eq!(world.outranked_after(200), Some(1));
+        assert_eq!(world.priority_handover_after(9_900), None);
+        assert_eq!(world.priority_handover_after(200), Some(1));
     }
 }
 
@@ -102,8 +111,8 @@ fn leadership_stays_while_a_zookeeper_member_is_connected() {
     };
 
     world.receive(3, link, Packet::Hello(hello));
-    assert_eq!(world.outranked_after(11_000), None);
+    assert_eq!(world.priority_handover_after(11_000), None);
 
     world.act(3, |peer, now, out| peer.on_closed(link, now, out));
-    assert_eq!(world.outranked_after(0), Some(1));
+    assert_eq!(world.priority_handover_after(0), Some(1));
 }
