@@ -89,10 +89,10 @@ impl Host for OsHost {
 
     fn limits() -> FixedLimits {
         FixedLimits {
-            history_bytes: ZabLimits::default().kept_bytes,
+            history_bytes: ZabLimits::default().cache_bytes,
             log_part_bytes: READ_MAX_BYTES,
             short_log_bytes: SHORT_LOG_BYTES,
-            election_settle_ms: ElectionSettings::default().settle_ms,
+            election_settle_ms: ElectionSettings::default().final_wait_ms,
             priority_wait_ms: ZabLimits::default().priority_wait_ms,
             result_buffer_bytes_max: usize::MAX,
             load_threads: LoadThreads::Two,

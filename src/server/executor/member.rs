@@ -41,7 +41,7 @@ pub fn parts<H: Host>(
         config_version_min: member_list::replaced_version(&H::disk(), membership, paths),
         resend_min_ms: i64::from(membership.election.notification_min_ms),
         resend_max_ms: i64::from(membership.election.notification_max_ms),
-        settle_ms: H::limits().election_settle_ms,
+        final_wait_ms: H::limits().election_settle_ms,
     };
     let restored_epoch_min = epoch_clock::restored_epoch_min(&H::disk(), paths, epochs);
 
@@ -62,7 +62,7 @@ pub fn parts<H: Host>(
         read_only_after_ms: config.local.read_only_mode.then_some(read_only_after_ms),
         first_counter: membership.first_counter,
         new_id: EnsembleId::new(random::bits()),
-        may_begin: config.local.storage.create_database,
+        may_start_empty: config.local.storage.create_database,
         stop,
         link,
     }
@@ -78,7 +78,7 @@ fn zab_limits<H: Host>(membership: &Membership, restored_epoch_min: Epoch) -> Za
         sync_ms: ms(membership.sync_limit_ms),
         heartbeat_ms: i64::from(membership.heartbeat_ms),
         suspect_ms: i64::from(membership.suspect_after_ms),
-        epoch_ms: ms(membership.epoch_limit_ms),
+        epoch_timeout_ms: ms(membership.epoch_limit_ms),
         connect_ms: ms(membership.connect_limit_ms),
         connect_retry_ms: i64::from(membership.connect_retry_ms),
         hello_ms: ms(membership.election.hello_timeout_ms),
@@ -86,7 +86,7 @@ fn zab_limits<H: Host>(membership: &Membership, restored_epoch_min: Epoch) -> Za
         observer_reconnect_ms: i64::from(membership.observer_reconnect_ms),
         snap_syncs_max: membership.snap_syncs_max as usize,
         diff_syncs_max: membership.diff_syncs_max as usize,
-        kept_bytes: host.history_bytes,
+        cache_bytes: host.history_bytes,
         priority_wait_ms: host.priority_wait_ms,
         restored_epoch_min,
     }

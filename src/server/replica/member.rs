@@ -78,7 +78,7 @@ pub struct MemberParts {
     /// A random ensemble id, used if this member is the first to lead the ensemble.
     pub new_id: EnsembleId,
     /// Whether this member may vote without data, as long as no other member has any.
-    pub may_begin: bool,
+    pub may_start_empty: bool,
     /// Stops the server if its data belongs to a different ensemble.
     pub stop: Stop,
     /// The mailbox to the link role.
@@ -135,7 +135,7 @@ impl Member {
             last: tree.last_zxid(),
             first_counter: parts.first_counter,
             new_id: parts.new_id,
-            may_begin: parts.may_begin,
+            may_start_empty: parts.may_start_empty,
         });
         if shared.is_damaged() {
             peer.start_damaged();

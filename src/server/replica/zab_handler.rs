@@ -280,11 +280,13 @@ impl ZabHandler<'_> {
             Action::Deliver { upto } => self.while_looking(|waiting| waiting.deliver(upto)),
             Action::Confirmed { round } => self.with_requests(|requests, _| requests.on_confirmed(round)),
             Action::Pause => self.pause(),
-            Action::Refuse { leader, ours, theirs } => self.refuse_to_join(event_log::refusal(leader, ours, theirs)),
+            Action::KeepForeignData { leader, ours, theirs } => {
+                self.refuse_to_join(event_log::refusal(leader, ours, theirs))
+            }
             Action::KeepRestoredData { leader } => self.refuse_to_join(event_log::restored_data_refusal(leader)),
             Action::KeepOldData { leader } => self.refuse_to_join(event_log::old_data_refusal(leader)),
-            Action::Stand(standing) => self.set_standing(standing),
-            Action::Tell(event) => self.on_event(&event),
+            Action::SetServing(standing) => self.set_standing(standing),
+            Action::LogEvent(event) => self.on_event(&event),
         }
     }
 

@@ -1,16 +1,10 @@
 //! Log messages and errors for the events of the Zab protocol.
 
 use ids::Sid;
+use zab::learner::PLANNED_REASONS;
 use zab::origin::EnsembleId;
 use zab::outbox::{CloseReason, ZabEvent};
 use zab::sync::SyncKind;
-
-/// The reasons for leaving a leader that an operator has asked for. They are no cause for a warning.
-const PLANNED_REASONS: [&str; 3] = [
-    "the leader handed over to a successor",
-    "the new configuration has a different leader",
-    "the new configuration changes this member's role",
-];
 
 /// Returns the error of a member that would have to discard its data to join the leader.
 pub(super) fn refusal(leader: Sid, ours: EnsembleId, theirs: EnsembleId) -> String {
@@ -106,7 +100,7 @@ pub(super) fn log_event(event: &ZabEvent) {
             tracing::info!(epoch = epoch.to_u32(), "a quorum has accepted the new epoch");
         }
         ZabEvent::Syncing { learner, from, by } => {
-            tracing::info!(learner = learner.to_u64(), %from, by, "bringing a learner up to date");
+            tracing::info!(learner = learner.to_u64(), %from, by = by.name(), "bringing a learner up to date");
         }
         ZabEvent::Synced { learner } => tracing::info!(learner = learner.to_u64(), "a learner is up to date"),
         ZabEvent::Lagging { learner, at } => {
@@ -179,7 +173,7 @@ pub(super) fn log_close(sid: Option<Sid>, reason: &CloseReason) {
                 "closing a link: the configuration has changed, and the peer is too far behind to receive the change"
             );
         }
-        CloseReason::NoConfig => tracing::error!(peer, "closing a link: the leader's member list is invalid"),
+        CloseReason::InvalidConfig => tracing::error!(peer, "closing a link: the leader's member list is invalid"),
         CloseReason::Superseded => tracing::info!(peer, "closing a link: the peer has opened a new one"),
         CloseReason::OtherEnsemble | CloseReason::Foreign => {
             tracing::warn!(
@@ -201,7 +195,7 @@ pub(super) fn log_close(sid: Option<Sid>, reason: &CloseReason) {
         }
         CloseReason::SyncFailed => tracing::error!(peer, "closing a link: this member could not be brought up to date"),
         CloseReason::TooMany => tracing::error!(peer, "closing a link: there are too many learners"),
-        CloseReason::Crowded { kind, under_way } => log_crowded(peer, *kind, *under_way),
+        CloseReason::TooManySyncs { kind, under_way } => log_crowded(peer, *kind, *under_way),
     }
 }
 

@@ -12,6 +12,7 @@ use metrics::{Counter, Metrics, Sizes, Summary};
 use status::roles::{EnsembleStatus, LearnerStatus, MemberState, Mode, TermCause, TermStart};
 use zab::message::Packet;
 use zab::outbox::{CloseReason, ServingState, ZabEvent};
+use zab::sync::SyncMethod;
 
 use super::event_log::log_close;
 use crate::replica::member::Member;
@@ -103,7 +104,7 @@ impl MemberStats {
             }
             ZabEvent::Healed => metrics.count(Counter::Heals, 1),
             ZabEvent::Syncing { learner, by, .. } => {
-                let is_snap = *by == "SNAP";
+                let is_snap = *by == SyncMethod::Snap;
                 self.syncing.insert(*learner, is_snap);
                 let syncs = if is_snap {
                     Counter::SnapSyncs
@@ -131,8 +132,8 @@ impl MemberStats {
         match reason {
             CloseReason::Behind { .. } => self.left_behind += 1,
             CloseReason::Silent { .. } | CloseReason::Stuck { .. } => self.suspicions += 1,
-            CloseReason::Crowded { .. } if now < self.next_sync_warning_at => return,
-            CloseReason::Crowded { .. } => self.next_sync_warning_at = now.plus(SYNC_LIMIT_WARNING_INTERVAL_MS),
+            CloseReason::TooManySyncs { .. } if now < self.next_sync_warning_at => return,
+            CloseReason::TooManySyncs { .. } => self.next_sync_warning_at = now.plus(SYNC_LIMIT_WARNING_INTERVAL_MS),
             _ => {}
         }
         log_close(peer, reason);

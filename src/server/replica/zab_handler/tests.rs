@@ -107,7 +107,7 @@ impl Harness {
             read_only_after_ms: None,
             first_counter: 0,
             new_id: EnsembleId::new(1),
-            may_begin: true,
+            may_start_empty: true,
             stop: Stop::default(),
             link,
         };
@@ -182,8 +182,8 @@ impl Harness {
         self.member().is_leader_ringkeeper = true;
         for action in [
             Action::Pause,
-            Action::Stand(ServingState::HandingOver),
-            Action::Stand(next),
+            Action::SetServing(ServingState::HandingOver),
+            Action::SetServing(next),
         ] {
             self.zab_handler().run_action(action);
         }

@@ -92,7 +92,7 @@ fn without_a_leader_the_last_state_is_served_read_only() {
 
     harness
         .zab_handler()
-        .run_action(Action::Tell(ZabEvent::Elected { leader: Sid::new(2) }));
+        .run_action(Action::LogEvent(ZabEvent::Elected { leader: Sid::new(2) }));
     harness.settle();
     let sent = harness.take_sent();
     assert!(
