@@ -45,28 +45,32 @@ pub struct ImportedState {
     /// The number of transactions replayed from logs.
     pub txns: u64,
     /// Whether the tree's digest matches the one that ZooKeeper recorded. `None` if it recorded none.
-    pub is_digest_right: Option<bool>,
+    pub digest_matches: Option<bool>,
     /// Warnings for the operator.
     pub warnings: Vec<String>,
     /// The member's accepted and current epoch.
     pub epochs: [Epoch; 2],
     /// Set if the original server continued after this state: the highest zxid that it is known to have reached.
-    pub went_on: Option<Zxid>,
-    /// When the original server was last known to be in the epoch of `went_on`, in milliseconds since 1970.
-    pub went_on_at_ms: Option<i64>,
+    pub continued_to: Option<Zxid>,
+    /// When the original server was last known to be in the epoch of `continued_to`, in milliseconds since 1970.
+    pub continued_at_ms: Option<i64>,
 }
 
-/// Reads a single snapshot file with any name. `went_on` is the highest zxid that its server is known to have reached.
+/// Reads a single snapshot file with any name. `continued_to` is the highest zxid that its server is known to have reached.
 ///
 /// # Errors
 /// If the snapshot is damaged.
-pub fn read_one(path: &Path, options: TreeOptions, went_on: Zxid) -> Result<ImportedState, UnreadableData> {
+pub fn read_snapshot_file(
+    path: &Path,
+    options: TreeOptions,
+    continued_to: Zxid,
+) -> Result<ImportedState, UnreadableData> {
     let zxid = zxid_of_contents(path).map_err(|problem| unreadable(path, problem))?;
     let (tree, recorded) = load(path, zxid, options).map_err(|problem| unreadable(path, problem))?;
 
     let replay = Replay::new(tree, recorded, zxid, Vec::new());
     let mut state = replay.finish(path, [zxid.epoch(); 2]);
-    state.went_on = Some(went_on.max(zxid));
+    state.continued_to = Some(continued_to.max(zxid));
     Ok(state)
 }
 

@@ -88,7 +88,7 @@ impl Server {
     pub(crate) fn prepare_slice(&mut self, request: &Request<'_>, mut steps: usize) -> Option<Txn> {
         let cx = PrepContext {
             session: self.session,
-            standing: self.session_state,
+            session_state: self.session_state,
             cxid: Xid::new(1),
             zxid: self.zxid,
             time: self.time,

@@ -21,7 +21,7 @@ use crate::effects::Effects;
 use crate::fixture::Server;
 use crate::loader::{SnapshotSource, TreeLoader};
 use crate::model::ops::{CreateOp, Op, Step, prepare, steps};
-use crate::model::reference::{child_path, plain_of};
+use crate::model::reference::{child_path, model_of};
 use crate::quota::usage::Usage;
 use crate::request::{CreateKind, NO_TTL, mode};
 use crate::tree::Tree;
@@ -97,7 +97,7 @@ fn fuzzy_copy(live: &mut Live, mut pace: impl Iterator<Item = usize>, zxid: Zxid
     let mut keys = Keys::default();
     let unused_list = AclList::anyone(perms::ALL & !perms::READ);
     loader.acl(99, &unused_list);
-    for path in plain_of(&live.tree).keys() {
+    for path in model_of(&live.tree).keys() {
         let list = live.tree.get(path).unwrap().acl();
         loader.acl(keys.key(list), list);
     }
@@ -124,8 +124,8 @@ fn apply_all(tree: &mut Tree, txns: &[Txn]) {
 }
 
 fn assert_same(copy: &Tree, leader: &Tree) {
-    assert_eq!(plain_of(copy), plain_of(leader));
-    for path in plain_of(leader).keys() {
+    assert_eq!(model_of(copy), model_of(leader));
+    for path in model_of(leader).keys() {
         assert_eq!(copy.get(path).unwrap().acl(), leader.get(path).unwrap().acl(), "{path}");
     }
 
@@ -299,7 +299,7 @@ proptest! {
 
         // Loading recounts quota usage, regardless of what a client wrote to the stats node.
         let nodes = |tree: &Tree| {
-            let mut nodes = plain_of(tree);
+            let mut nodes = model_of(tree);
             for (path, node) in &mut nodes {
                 if path.ends_with("_stats") {
                     node.data = None;

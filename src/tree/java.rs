@@ -270,22 +270,22 @@ mod tests {
         server.ok(&create(stats_path));
         server.ok(&set(stats_path, "nonsense", ANY_VERSION));
 
-        server.settings.spares_java = true;
+        server.settings.protects_java_members = true;
         server.fails(&create_quota(limits), Code::BadArguments);
         server.fails(&set(stats_path, "count", ANY_VERSION), Code::BadArguments);
 
-        server.settings.spares_java = false;
+        server.settings.protects_java_members = false;
         server.ok(&set(stats_path, "count=3000000000,bytes=0", ANY_VERSION));
-        server.settings.spares_java = true;
+        server.settings.protects_java_members = true;
         server.fails(&create_quota(limits), Code::BadArguments);
 
         server.ok(&set(stats_path, "count=0,bytes=0", ANY_VERSION));
         server.ok(&create_quota(limits));
         server.fails(&create("/zookeeper/quota/zookeeper_limits"), Code::BadArguments);
 
-        server.settings.spares_java = false;
+        server.settings.protects_java_members = false;
         server.ok(&create("/zookeeper/quota/zookeeper_limits"));
-        server.settings.spares_java = true;
+        server.settings.protects_java_members = true;
         server.fails(
             &delete("/zookeeper/quota/zookeeper_limits", ANY_VERSION),
             Code::BadArguments,

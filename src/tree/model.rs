@@ -24,7 +24,7 @@ use crate::snapshot::SnapshotItem;
 use crate::stat::StatPersisted;
 use crate::txn::Txn;
 use ops::{Step, prepare, steps};
-use reference::{Model, ModelTree, plain_of};
+use reference::{Model, ModelTree, model_of};
 
 /// The ACL key that needs no entry in a snapshot.
 const OPEN_KEY: i64 = -1;
@@ -53,7 +53,7 @@ struct SnapshotCopy {
 
 impl SnapshotCopy {
     fn begin(server: &mut Server) -> SnapshotCopy {
-        let expected = plain_of(&server.tree);
+        let expected = model_of(&server.tree);
         let head = server.tree.begin_snapshot();
         assert_eq!(head.nodes, expected.len());
         assert_eq!(head.digest, server.tree.digest());
@@ -91,7 +91,7 @@ impl SnapshotCopy {
     fn end(self) {
         let tree = self.loader.finish(self.zxid);
         tree.check();
-        assert_eq!(plain_of(&tree), self.expected);
+        assert_eq!(model_of(&tree), self.expected);
         assert_eq!(tree.sessions().len(), self.sessions);
     }
 }
@@ -102,7 +102,7 @@ proptest! {
     #[test]
     fn the_tree_matches_the_model(steps in steps(60)) {
         let mut server = Server::new();
-        let mut nodes = plain_of(&server.tree);
+        let mut nodes = model_of(&server.tree);
         for step in &steps {
             let result = run(&mut server, step);
             let mut model = Model {
@@ -114,7 +114,7 @@ proptest! {
             let codes = model.step(&step.op);
 
             prop_assert_eq!(codes_of(&result), codes, "{:?}", step);
-            prop_assert_eq!(&plain_of(&server.tree), &nodes, "{:?}", step);
+            prop_assert_eq!(&model_of(&server.tree), &nodes, "{:?}", step);
             server.tree.check();
         }
     }
@@ -140,7 +140,7 @@ proptest! {
             prop_assert!(pipelined.prep.overlay().is_empty());
         }
 
-        prop_assert_eq!(plain_of(&serial.tree), plain_of(&pipelined.tree));
+        prop_assert_eq!(model_of(&serial.tree), model_of(&pipelined.tree));
         pipelined.tree.check();
     }
 
@@ -165,7 +165,7 @@ proptest! {
             pipelined.apply(txn);
         }
         prop_assert!(pipelined.prep.overlay().is_empty());
-        prop_assert_eq!(plain_of(&serial.tree), plain_of(&pipelined.tree));
+        prop_assert_eq!(model_of(&serial.tree), model_of(&pipelined.tree));
     }
 
     #[test]

@@ -62,7 +62,7 @@ impl<'t> NodeRef<'t> {
     /// Returns whether the children's names are longer than `bytes` together. It visits them only if the tree has long
     /// names.
     #[inline]
-    pub fn has_names_above(&self, bytes: usize) -> bool {
+    pub fn names_exceed(&self, bytes: usize) -> bool {
         let upper_bound = self.child_count().saturating_mul(self.store.sizes().name_len_max());
         upper_bound > bytes && self.children().map(str::len).sum::<usize>() > bytes
     }

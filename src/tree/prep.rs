@@ -57,7 +57,7 @@ pub struct PrepSettings {
     /// in the middle of the multi, and their tree diverges. The result still has the stat.
     pub create2_in_multi_as_create: bool,
     /// Reject writes that would crash a Java member. Set while the ensemble may contain one.
-    pub spares_java: bool,
+    pub protects_java_members: bool,
     /// A write fails with SYSTEMERROR if it would grow [`Tree::memory_bytes`] beyond this.
     pub data_limit_bytes: Option<u64>,
     /// Creating an ephemeral fails with QUOTAEXCEEDED if its session already has this many in the tree. One transaction
@@ -80,7 +80,7 @@ impl Default for PrepSettings {
             close_session_txn: true,
             reconfig_enabled: false,
             create2_in_multi_as_create: false,
-            spares_java: false,
+            protects_java_members: false,
             data_limit_bytes: None,
             ephemerals_max: u64::MAX,
             request_len_max: REQUEST_LEN_MAX_DEFAULT,
@@ -95,7 +95,7 @@ pub struct PrepContext<'a> {
     /// The requesting session, or `SessionId::NONE` for the reaper.
     pub session: SessionId,
     /// The session's state according to the tracker.
-    pub standing: SessionState,
+    pub session_state: SessionState,
     /// The client's request number.
     pub cxid: Xid,
     /// The zxid to assign, one more than the previous one.
@@ -353,7 +353,7 @@ fn is_too_long(tree: &Tree, cx: &PrepContext<'_>, record_len: usize) -> bool {
 
 /// Rejects a write that would crash a Java member, if the ensemble may contain one.
 fn check_safe_for_java(tree: &Tree, cx: &PrepContext<'_>, request: &Request<'_>) -> Result<(), Code> {
-    let is_fatal = cx.settings.spares_java && crashes_java(tree, request).is_some();
+    let is_fatal = cx.settings.protects_java_members && crashes_java(tree, request).is_some();
     if is_fatal { Err(Code::BadArguments) } else { Ok(()) }
 }
 
@@ -362,7 +362,7 @@ fn refuse_reconfig(cx: &PrepContext<'_>) -> Code {
     if !cx.settings.reconfig_enabled {
         return Code::ReconfigDisabled;
     }
-    match cx.standing.check() {
+    match cx.session_state.check() {
         Ok(()) => Code::Unimplemented,
         Err(code) => code,
     }

@@ -140,7 +140,7 @@ impl Replay {
         }
 
         let reached = tree.last_zxid();
-        let is_digest_right = match self.recorded {
+        let digest_matches = match self.recorded {
             Some(recorded) if recorded.zxid <= reached => Some(recorded.digest == tree.digest()),
             _ => None,
         };
@@ -153,11 +153,11 @@ impl Replay {
             tree,
             snapshot: snapshot.to_owned(),
             txns: self.txn_count,
-            is_digest_right,
+            digest_matches,
             warnings,
             epochs: [accepted, current],
-            went_on: None,
-            went_on_at_ms: None,
+            continued_to: None,
+            continued_at_ms: None,
         }
     }
 }

@@ -88,7 +88,7 @@ pub fn read_stopped(
     evidence.append(&mut replay.evidence);
 
     let mut state = replay.finish(snapshot_path, epochs(&data_dir)?);
-    if state.is_digest_right == Some(false) {
+    if state.digest_matches == Some(false) {
         evidence.push("the result does not have the digest that ZooKeeper recorded".to_owned());
     }
 

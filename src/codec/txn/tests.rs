@@ -298,7 +298,7 @@ fn prepare(tree: &Tree, request: &Request<'_>, txn_len_max: usize) -> Txn {
     };
     let cx = PrepContext {
         session: SessionId::new(1),
-        standing: SessionState::Open,
+        session_state: SessionState::Open,
         cxid: Xid::new(1),
         zxid: Zxid::from_wire(1),
         time: 0,

@@ -30,7 +30,7 @@ pub(crate) struct ModelNode {
 pub(crate) type ModelTree = BTreeMap<String, ModelNode>;
 
 /// Copies the nodes of a real tree into the model's form.
-pub(crate) fn plain_of(tree: &Tree) -> ModelTree {
+pub(crate) fn model_of(tree: &Tree) -> ModelTree {
     let mut nodes = ModelTree::new();
     let mut stack = Vec::from([tree.get("/").unwrap()]);
     while let Some(node) = stack.pop() {

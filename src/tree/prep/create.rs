@@ -59,9 +59,9 @@ pub(super) fn create(
 ) -> Result<TxnOp, Code> {
     let flags = check_flags(tree, create)?;
     if flags.ephemeral {
-        cx.standing.check_global()?;
+        cx.session_state.check_global()?;
     } else {
-        cx.standing.check()?;
+        cx.session_state.check()?;
     }
 
     let requested_path = create.path.ok_or(Code::MarshallingError)?;

@@ -24,7 +24,7 @@ pub(super) fn delete(
     path: Option<&str>,
     version: i32,
 ) -> Result<TxnOp, Code> {
-    cx.standing.check()?;
+    cx.session_state.check()?;
     let path = path.ok_or(Code::MarshallingError)?;
     let parent_path = deletable_parent(path)?;
     let parent = pending.lookup(tree, parent_path).ok_or(Code::NoNode)?;
@@ -70,7 +70,7 @@ pub(super) fn set_data(
     data: Option<&[u8]>,
     version: i32,
 ) -> Result<TxnOp, Code> {
-    cx.standing.check()?;
+    cx.session_state.check()?;
     let path = valid_path(path)?;
     let node = pending.lookup(tree, path).ok_or(Code::NoNode)?;
     cx.allow(tree, &node.state, perms::WRITE)?;
@@ -97,7 +97,7 @@ pub(super) fn reconfig(
     cx: &PrepContext<'_>,
     text: &str,
 ) -> Result<TxnOp, Code> {
-    cx.standing.check()?;
+    cx.session_state.check()?;
     let node = pending.lookup(tree, CONFIG).ok_or(Code::NoNode)?;
     cx.allow(tree, &node.state, perms::WRITE)?;
 
@@ -119,7 +119,7 @@ pub(super) fn set_acl(
     acl: Option<&[AclEntry<'_>]>,
     version: i32,
 ) -> Result<TxnOp, Code> {
-    cx.standing.check()?;
+    cx.session_state.check()?;
     let path = valid_path(path)?;
     let acl = pending.fix_up_acl(tree, cx, acl)?;
     let node = pending.lookup(tree, path).ok_or(Code::NoNode)?;
@@ -142,7 +142,7 @@ pub(super) fn check_version(
     path: Option<&str>,
     version: i32,
 ) -> Result<TxnOp, Code> {
-    cx.standing.check()?;
+    cx.session_state.check()?;
     let path = valid_path(path)?;
     let node = pending.lookup(tree, path).ok_or(Code::NoNode)?;
     cx.allow(tree, &node.state, perms::READ)?;

@@ -106,7 +106,7 @@ impl SubtreeDeletes {
         root: &str,
         steps: &mut usize,
     ) -> Result<(), Code> {
-        cx.standing.check()?;
+        cx.session_state.check()?;
         if is_built_in(root) || path::validate(root).is_err() {
             return Err(Code::BadArguments);
         }

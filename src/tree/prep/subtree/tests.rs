@@ -58,7 +58,7 @@ fn the_parent_and_every_node_must_allow_it() {
 #[test]
 fn built_in_nodes_and_those_that_would_crash_zookeeper_stay() {
     let mut server = with_nodes(&["/zookeeper/f", "/zookeeper/f/zookeeper_limits"]);
-    server.settings.spares_java = true;
+    server.settings.protects_java_members = true;
     for path in ["", "/", "/zookeeper", "/zookeeper/", "/zookeeper/quota", "/zookeeper/f"] {
         assert_eq!(
             failure(&mut server, &[remove(path, 9)]),
