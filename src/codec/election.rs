@@ -149,7 +149,8 @@ mod tests {
 
     use super::*;
 
-    fn sent(notification: &Notification) -> Vec<u8> {
+    /// Encodes a notification without its length prefix.
+    fn encoded_body(notification: &Notification) -> Vec<u8> {
         let mut out = Vec::new();
         encode_notification(notification, &mut out);
         out.split_off(HEADER_LEN)
@@ -183,13 +184,13 @@ mod tests {
             holds: HeldData::Data,
             ..ours.clone()
         };
-        let named = Notification {
+        let with_ensemble_id = Notification {
             holds: HeldData::DataOf(EnsembleId::new(u64::MAX)),
             ..ours.clone()
         };
 
-        for notification in [ours, from_java, with_data, named] {
-            let body = sent(&notification);
+        for notification in [ours, from_java, with_data, with_ensemble_id] {
+            let body = encoded_body(&notification);
             assert_eq!(
                 to_notification(&wire::decode_notification(&body).unwrap()),
                 Some(notification)
@@ -216,9 +217,17 @@ mod tests {
 
     #[test]
     fn the_initial_message_has_the_election_addresses() {
-        let many = ("server.4=a:1:2|[::1]:3:5", -65535i64, &[("::1", 5), ("a", 2)][..]);
-        let one = ("server.4=a:1:2", -65536, &[("a", 2)][..]);
-        for (line, version, expected) in [many, one] {
+        const VERSION_ONE_ADDRESS: i64 = -65536;
+        const VERSION_MANY_ADDRESSES: i64 = -65535;
+
+        for (line, version, expected) in [
+            (
+                "server.4=a:1:2|[::1]:3:5",
+                VERSION_MANY_ADDRESSES,
+                &[("::1", 5), ("a", 2)][..],
+            ),
+            ("server.4=a:1:2", VERSION_ONE_ADDRESS, &[("a", 2)]),
+        ] {
             let config = EnsembleConfig::parse(line).unwrap();
             let me = Sid::new(4);
             let member = config.member(me).unwrap();

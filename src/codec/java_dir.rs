@@ -35,6 +35,8 @@ pub const ACCEPTED_EPOCH: &str = "acceptedEpoch";
 /// The file with a member's current epoch.
 pub const CURRENT_EPOCH: &str = "currentEpoch";
 const BUFFER_BYTES: usize = 1 << 20;
+/// The `ending` with which [`open`] reads a file as it is.
+const UNCOMPRESSED: &str = "";
 
 /// The state read from ZooKeeper's files.
 pub struct ImportedState {
@@ -48,15 +50,35 @@ pub struct ImportedState {
     pub digest_matches: Option<bool>,
     /// Warnings for the operator.
     pub warnings: Vec<String>,
-    /// The member's accepted and current epoch.
-    pub epochs: [Epoch; 2],
+    /// The member's epochs.
+    pub epochs: MemberEpochs,
     /// Set if the original server continued after this state: the highest zxid that it is known to have reached.
     pub continued_to: Option<Zxid>,
     /// When the original server was last known to be in the epoch of `continued_to`, in milliseconds since 1970.
     pub continued_at_ms: Option<i64>,
 }
 
-/// Reads a single snapshot file with any name. `continued_to` is the highest zxid that its server is known to have reached.
+/// The epochs that a member stores in the files [`ACCEPTED_EPOCH`] and [`CURRENT_EPOCH`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct MemberEpochs {
+    /// The latest epoch that the member has promised to a leader.
+    pub accepted: Epoch,
+    /// The epoch of the last leader whose history the member has adopted.
+    pub current: Epoch,
+}
+
+impl MemberEpochs {
+    /// Returns the epochs of a member that has accepted no epoch after `current`.
+    pub fn settled(current: Epoch) -> MemberEpochs {
+        MemberEpochs {
+            accepted: current,
+            current,
+        }
+    }
+}
+
+/// Reads a single snapshot file with any name. `continued_to` is the highest zxid that its server is known to have
+/// reached.
 ///
 /// # Errors
 /// If the snapshot is damaged.
@@ -69,7 +91,7 @@ pub fn read_snapshot_file(
     let (tree, recorded) = load(path, zxid, options).map_err(|problem| unreadable(path, problem))?;
 
     let replay = Replay::new(tree, recorded, zxid, Vec::new());
-    let mut state = replay.finish(path, [zxid.epoch(); 2]);
+    let mut state = replay.finish(path, MemberEpochs::settled(zxid.epoch()));
     state.continued_to = Some(continued_to.max(zxid));
     Ok(state)
 }
@@ -77,7 +99,7 @@ pub fn read_snapshot_file(
 /// Returns the zxid of an uncompressed snapshot: that of its digest, or else the newest in its nodes.
 fn zxid_of_contents(path: &Path) -> Result<Zxid, FileError> {
     let mut newest = 0;
-    let recorded = read_snapshot(open(path, "")?, |item| {
+    let recorded = read_snapshot(open(path, UNCOMPRESSED)?, |item| {
         if let Item::Node { stat, .. } = item {
             newest = newest.max(stat.czxid).max(stat.mzxid).max(stat.pzxid);
         }
@@ -95,7 +117,7 @@ fn zxid_of_contents(path: &Path) -> Result<Zxid, FileError> {
 pub struct UnreadableData {
     /// The file or directory.
     pub path: PathBuf,
-    /// What is wrong.
+    /// Why it cannot be read.
     pub problem: FileError,
 }
 
@@ -160,11 +182,11 @@ pub fn read(
     let Some(snapshot) = snapshot else {
         return Err(no_snapshot(&data_dir, &warnings));
     };
-    let epochs = epochs(&data_dir)?;
+    let epochs = read_epochs(&data_dir)?;
 
     let logs = list(&log_dir, LOG)?;
     let mut replay = Replay::new(snapshot.tree, snapshot.recorded, upto, warnings);
-    replay.logs(&logs)?;
+    replay.apply_logs(&logs)?;
     Ok(replay.finish(snapshot.path, epochs))
 }
 
@@ -183,12 +205,24 @@ fn newest_snapshot(
     upto: Zxid,
 ) -> (Option<LoadedSnapshot<'_>>, Vec<String>) {
     let mut warnings = Vec::new();
-    for (zxid, path) in snapshots.iter().rev().filter(|(zxid, _)| *zxid <= upto.to_u64()) {
-        match load(path, Zxid::from_u64(*zxid), options) {
-            // The snapshot is fuzzy: it was taken while the tree changed, and holds parts of later transactions.
-            Ok((_, Some(recorded))) if recorded.zxid > upto => {}
-            Ok((tree, recorded)) => return (Some(LoadedSnapshot { path, tree, recorded }), warnings),
-            Err(problem) => warnings.push(format!("{}: {problem}; this snapshot is skipped", path.display())),
+    for (zxid, path) in snapshots.iter().rev() {
+        let zxid = Zxid::from_u64(*zxid);
+        if zxid > upto {
+            continue;
+        }
+
+        let (tree, recorded) = match load(path, zxid, options) {
+            Ok(loaded) => loaded,
+            Err(problem) => {
+                warnings.push(format!("{}: {problem}; this snapshot is skipped", path.display()));
+                continue;
+            }
+        };
+
+        // A snapshot is fuzzy: it was taken while the tree changed, so it may hold transactions after its own zxid.
+        let reaches_too_far = recorded.is_some_and(|recorded| recorded.zxid > upto);
+        if !reaches_too_far {
+            return (Some(LoadedSnapshot { path, tree, recorded }), warnings);
         }
     }
     (None, warnings)
@@ -204,10 +238,11 @@ fn no_snapshot(data_dir: &Path, warnings: &[String]) -> UnreadableData {
 }
 
 /// Reads the accepted and the current epoch.
-fn epochs(data_dir: &Path) -> Result<[Epoch; 2], UnreadableData> {
-    let accepted = epoch(&data_dir.join(ACCEPTED_EPOCH))?;
-    let current = epoch(&data_dir.join(CURRENT_EPOCH))?;
-    Ok([accepted, current])
+fn read_epochs(data_dir: &Path) -> Result<MemberEpochs, UnreadableData> {
+    Ok(MemberEpochs {
+        accepted: read_epoch(&data_dir.join(ACCEPTED_EPOCH))?,
+        current: read_epoch(&data_dir.join(CURRENT_EPOCH))?,
+    })
 }
 
 fn unreadable(path: &Path, problem: impl Into<FileError>) -> UnreadableData {
@@ -219,7 +254,7 @@ fn unreadable(path: &Path, problem: impl Into<FileError>) -> UnreadableData {
 
 /// Reads an epoch file. A missing file means epoch 0. Any other problem is an error, because a promised epoch must not
 /// be lost.
-fn epoch(path: &Path) -> Result<Epoch, UnreadableData> {
+fn read_epoch(path: &Path) -> Result<Epoch, UnreadableData> {
     let text = match fs::read_to_string(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Epoch::new(0)),
         text => text.map_err(|error| unreadable(path, error))?,
@@ -254,28 +289,28 @@ pub fn load(path: &Path, zxid: Zxid, options: TreeOptions) -> Result<(Tree, Opti
     let ending = [".gz", ".snappy"]
         .into_iter()
         .find(|ending| name.ends_with(ending))
-        .unwrap_or_default();
+        .unwrap_or(UNCOMPRESSED);
 
-    let recorded = read_snapshot(open(path, ending)?, |item| {
-        match item {
-            Item::Session { id, timeout_ms } => loader.session(id, timeout_ms),
-            Item::Acl { key, list } => loader.acl(key, &list),
-            Item::Node {
-                path,
-                data,
-                acl_key,
-                stat,
-            } => {
-                loader.node(&path, data, acl_key, stat).map_err(FileError::Tree)?;
-            }
-            Item::End => {}
-        }
-        Ok(())
-    })?;
+    let recorded = read_snapshot(open(path, ending)?, |item| load_item(&mut loader, item))?;
 
     // A digest with an older zxid describes a state before the snapshot.
     let recorded = recorded.filter(|recorded| recorded.zxid >= zxid);
     Ok((loader.finish(zxid), recorded))
+}
+
+fn load_item(loader: &mut TreeLoader, item: Item<'_>) -> Result<(), FileError> {
+    match item {
+        Item::Session { id, timeout_ms } => loader.session(id, timeout_ms),
+        Item::Acl { key, list } => loader.acl(key, &list),
+        Item::Node {
+            path,
+            data,
+            acl_key,
+            stat,
+        } => loader.node(&path, data, acl_key, stat).map_err(FileError::Tree)?,
+        Item::End => {}
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -286,13 +321,13 @@ mod tests {
     fn a_damaged_epoch_file_is_an_error_and_a_missing_one_is_zero() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join(ACCEPTED_EPOCH);
-        assert_eq!(epoch(&path).unwrap(), Epoch::new(0), "the file does not exist");
+        assert_eq!(read_epoch(&path).unwrap(), Epoch::new(0), "the file does not exist");
 
         fs::write(&path, "7").unwrap();
-        assert_eq!(epoch(&path).unwrap(), Epoch::new(7));
+        assert_eq!(read_epoch(&path).unwrap(), Epoch::new(7));
         for damaged in ["", "7x", "-1"] {
             fs::write(&path, damaged).unwrap();
-            assert!(epoch(&path).is_err(), "{damaged:?}");
+            assert!(read_epoch(&path).is_err(), "{damaged:?}");
         }
     }
 }

@@ -33,13 +33,14 @@ const SEAL_LEN: usize = 13;
 const SEAL_PATH: &str = "/";
 /// Lengths of the digest section and of the last-zxid section, each without its seal.
 const DIGEST_LEN: usize = 20;
-const LAST_LEN: usize = 8;
+const LAST_ZXID_LEN: usize = 8;
 /// Length of the section with the last zxid, including its seal.
-pub const LAST_ZXID_SECTION_LEN: usize = LAST_LEN + SEAL_LEN;
+pub const LAST_ZXID_SECTION_LEN: usize = LAST_ZXID_LEN + SEAL_LEN;
 const DIGEST_VERSION: i32 = 2;
 /// Length of an entry's checksum and length.
-const ENTRY_HEAD_LEN: usize = 12;
-const ENTRY_END: u8 = b'B';
+pub(crate) const ENTRY_HEAD_LEN: usize = 12;
+/// The last byte of every entry.
+pub(crate) const ENTRY_END: u8 = b'B';
 /// A longer entry indicates corruption, because ZooKeeper accepts none this long.
 const ENTRY_LEN_MAX: usize = 128 << 20;
 const CHUNK_LEN: usize = 64 << 10;
@@ -124,13 +125,13 @@ fn read_header(source: &mut impl Read, magic: &[u8; 4]) -> Result<[u8; HEADER_LE
     }
 }
 
-/// Reads an uncompressed snapshot and passes each item to `take`. Returns the recorded digest, if there is one.
+/// Reads an uncompressed snapshot and passes each item to `on_item`. Returns the recorded digest, if there is one.
 ///
 /// # Errors
-/// The snapshot is corrupt, or `take` returns an error.
+/// The snapshot is corrupt, or `on_item` returns an error.
 pub fn read_snapshot(
     mut source: impl Read,
-    mut take: impl FnMut(Item<'_>) -> Result<(), FileError>,
+    mut on_item: impl FnMut(Item<'_>) -> Result<(), FileError>,
 ) -> Result<Option<RecordedDigest>, FileError> {
     let mut sum = Adler32::new();
     let mut decoder = Decoder::new();
@@ -144,7 +145,7 @@ pub fn read_snapshot(
         }
         decoder.push(&chunk[..len]);
         while let Some(item) = decoder.next_item().map_err(FileError::Body)? {
-            take(item)?;
+            on_item(item)?;
         }
 
         // The last chunk also contains the first bytes after the body.
@@ -341,7 +342,7 @@ impl<R: Read> LogFile<R> {
             .take(ENTRY_HEAD_LEN as u64)
             .read_to_end(&mut head)?;
         let mut reader = Reader::new(&head);
-        let (Ok(sum), Ok(len)) = (reader.i64(), reader.i32()) else {
+        let (Ok(checksum), Ok(len)) = (reader.i64(), reader.i32()) else {
             self.is_torn = head.iter().any(|&byte| byte != 0);
             return Ok(None);
         };
@@ -364,7 +365,7 @@ impl<R: Read> LogFile<R> {
         }
         self.entry.truncate(len);
 
-        if entry_checksum(&self.entry) != sum {
+        if entry_checksum(&self.entry) != checksum {
             return Err(FileError::Checksum { offset_bytes });
         }
         self.offset_bytes += (head.len() + len + 1) as u64;
@@ -377,11 +378,11 @@ impl<R: Read> LogFile<R> {
 /// # Panics
 /// If a check fails or invalid input causes a panic. Either is a bug.
 pub fn fuzz_java_file(bytes: &[u8]) {
-    let read = |bytes: &[u8]| read_snapshot(bytes, |_| Ok(())).is_ok();
-    if read(bytes) {
-        let mut other = bytes.to_vec();
-        other[HEADER_LEN - 1] ^= 1;
-        assert!(!read(&other));
+    let is_valid = |bytes: &[u8]| read_snapshot(bytes, |_| Ok(())).is_ok();
+    if is_valid(bytes) {
+        let mut damaged = bytes.to_vec();
+        damaged[HEADER_LEN - 1] ^= 1;
+        assert!(!is_valid(&damaged));
     }
     if let Ok(mut log) = LogFile::open(bytes) {
         while let Ok(Some(entry)) = log.next_entry() {
@@ -395,6 +396,7 @@ mod tests {
     use super::super::testdata;
     use super::*;
 
+    /// Reads a snapshot, and returns the number of its nodes and its digest.
     fn read(file: &[u8]) -> Result<(usize, Option<RecordedDigest>), FileError> {
         let mut nodes = 0;
         let recorded = read_snapshot(file, |item| {
@@ -440,31 +442,36 @@ mod tests {
     #[test]
     fn a_captured_log_ends_before_a_torn_entry() {
         let [file] = testdata::log_files();
-        let entries = |file: &[u8]| {
-            let mut log = LogFile::open(file).unwrap();
-            let mut entries = Vec::new();
-            while let Some(entry) = log.next_entry().unwrap() {
-                entries.push(entry.to_vec());
-            }
-            (entries, log.is_torn)
-        };
         let all = testdata::log_entries();
+        let (entries, is_torn) = read_log(&file);
+        assert_eq!(entries, all);
+        assert!(!is_torn);
 
-        assert_eq!(entries(&file), (all.clone(), false));
-        let len: usize = HEADER_LEN + all.iter().map(|entry| ENTRY_HEAD_LEN + entry.len() + 1).sum::<usize>();
-        for cut in [1, 5, all[all.len() - 1].len()] {
-            assert_eq!(
-                entries(&file[..len - cut]),
-                (all[..all.len() - 1].to_vec(), true),
-                "{cut} bytes are missing"
-            );
+        let (last, earlier) = all.split_last().unwrap();
+        let entries_len: usize = all.iter().map(|entry| ENTRY_HEAD_LEN + entry.len() + 1).sum();
+        for missing_len in [1, 5, last.len()] {
+            let (entries, is_torn) = read_log(&file[..HEADER_LEN + entries_len - missing_len]);
+            assert_eq!(entries, earlier, "{missing_len} bytes are missing");
+            assert!(is_torn, "{missing_len} bytes are missing");
         }
 
         let mut damaged = file.clone();
-        damaged[40] ^= 1;
+        let in_first_entry = HEADER_LEN + ENTRY_HEAD_LEN + 12;
+        damaged[in_first_entry] ^= 1;
+        let mut log = LogFile::open(&damaged[..]).unwrap();
         assert!(matches!(
-            LogFile::open(&damaged[..]).unwrap().next_entry(),
+            log.next_entry(),
             Err(FileError::Checksum { offset_bytes: 16 })
         ));
+    }
+
+    /// Returns the entries of a log, and whether it ends with a partly written one.
+    fn read_log(file: &[u8]) -> (Vec<Vec<u8>>, bool) {
+        let mut log = LogFile::open(file).unwrap();
+        let mut entries = Vec::new();
+        while let Some(entry) = log.next_entry().unwrap() {
+            entries.push(entry.to_vec());
+        }
+        (entries, log.is_torn)
     }
 }

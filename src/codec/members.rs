@@ -39,12 +39,14 @@ mod tests {
             .find(|(name, _)| *name == "q15_PROPOSAL_reconfig")
             .unwrap();
 
-        // Skip the packet's type, zxid and data length.
-        let entry = &packet[16..];
+        // A packet starts with its type, zxid and data length, and a transaction with its session and cxid.
+        const PACKET_HEAD_LEN: usize = 16;
+        const ZXID_AT: usize = 12;
+        let entry = &packet[PACKET_HEAD_LEN..];
         let config = read_config(entry).unwrap();
         assert_eq!(
             config.version(),
-            u64::from_be_bytes(*entry[12..].first_chunk().unwrap()),
+            u64::from_be_bytes(*entry[ZXID_AT..].first_chunk().unwrap()),
             "its version is its zxid"
         );
         assert!(!config.members().is_empty());

@@ -40,6 +40,7 @@ impl Read for ProgressReader {
         self.read_bytes += len as u64;
         if self.last_logged.elapsed() >= LOG_INTERVAL {
             self.last_logged = Instant::now();
+            // The file may have been empty when it was opened, or may have grown since.
             let percent = (self.read_bytes * 100).checked_div(self.len).unwrap_or(100).min(100);
             tracing::info!("reading {}: {percent} %", self.path.display());
         }

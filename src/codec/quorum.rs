@@ -99,8 +99,8 @@ pub enum PeerPacket {
     },
     /// An operator's request or its reply. Sent only to a member that announces [`Capabilities::RELAYS_CONTROL`].
     Control(Box<ControlEnvelope>),
-    /// The leader asks for a `DigestReport`. This and the next two are sent only to a member that announces
-    /// [`Capabilities::COMPARES_DIGESTS`].
+    /// The leader asks for a `DigestReport`. Like `DigestReport` and `Diverged`, it is sent only to a member that
+    /// announces [`Capabilities::COMPARES_DIGESTS`].
     DigestQuery,
     /// A learner reports how its tree's digest compares with the leader's.
     DigestReport(DigestCheck),
@@ -110,7 +110,7 @@ pub enum PeerPacket {
     Priority(Priority),
     /// The leader asks a follower that announces [`Capabilities::PROBES`] to connect to this member's quorum port.
     Probe(Sid),
-    /// The follower reports the result.
+    /// A follower reports the result of a `Probe`.
     Probed {
         /// The member that it dialled.
         target: Sid,
@@ -255,15 +255,17 @@ pub fn fuzz_peer_packet(bytes: &[u8]) {
         };
 
         let mut again = Vec::new();
-        let remainder = encode_around(&packet, 8, &mut again);
+        // A low threshold exercises both the copied and the shared payload.
+        let shared_len_min = 8;
+        let remainder = encode_around(&packet, shared_len_min, &mut again);
         if let Some(PacketRemainder { payload, tail }) = remainder {
             again.extend_from_slice(&payload);
             again.extend_from_slice(&tail);
         }
 
         let limits = Limits::from_settings(again.len(), None);
-        let decoded = Decoder::new(limits).decode(&again).expect("our own packet");
-        let (raw, len) = decoded.expect("a whole one");
+        let decoded = Decoder::new(limits).decode(&again).expect("an encoded packet is valid");
+        let (raw, len) = decoded.expect("an encoded packet is complete");
         assert_eq!(from_raw(raw, direction), Ok(packet));
         assert_eq!(len, again.len());
     }

@@ -29,7 +29,7 @@ pub fn to_tree<'r>(request: &'r wire::Request<'_>) -> Option<Request<'r>> {
         wire::Request::SetData(request) => set_data(request),
         wire::Request::SetAcl(request) => Request::SetAcl {
             path: request.path.as_deref(),
-            acl: entries(&request.acl),
+            acl: acl_entries(&request.acl),
             version: request.version,
         },
         wire::Request::Multi(request) => Request::Multi(request.ops.iter().map(multi_op).collect()),
@@ -61,7 +61,7 @@ fn create<'r>(kind: CreateKind, request: &'r CreateRequest<'_>) -> Create<'r> {
         kind,
         path: path.as_deref(),
         data: *data,
-        acl: entries(acl),
+        acl: acl_entries(acl),
         flags: *flags,
         ttl: NO_TTL,
     }
@@ -72,7 +72,7 @@ fn create_ttl<'r>(request: &'r CreateTtlRequest<'_>) -> Create<'r> {
         kind: CreateKind::Ttl,
         path: request.path.as_deref(),
         data: request.data,
-        acl: entries(&request.acl),
+        acl: acl_entries(&request.acl),
         flags: request.flags,
         ttl: request.ttl_ms,
     }
@@ -123,13 +123,13 @@ fn keeper_op<'r>(op: &'r WriteOp<'_>) -> Request<'r> {
     }
 }
 
-fn entries<'r>(acl: &'r Option<Vec<wire::Acl<'_>>>) -> Option<Vec<AclEntry<'r>>> {
+fn acl_entries<'r>(acl: &'r Option<Vec<wire::Acl<'_>>>) -> Option<Vec<AclEntry<'r>>> {
     let entry = |acl: &'r wire::Acl<'_>| AclEntry {
         perms: acl.perms,
         scheme: acl.id.scheme.as_deref(),
         id: acl.id.id.as_deref(),
     };
-    acl.as_ref().map(|entries| entries.iter().map(entry).collect())
+    acl.as_ref().map(|list| list.iter().map(entry).collect())
 }
 
 /// Decodes a request body. A decoding error becomes MARSHALLINGERROR.
@@ -141,7 +141,7 @@ pub fn decoded<'a, T: Record<'a>>(body: &'a [u8]) -> Result<T, Code> {
 mod tests {
     use super::*;
 
-    fn request(flags: i32) -> CreateRequest<'static> {
+    fn create_request(flags: i32) -> CreateRequest<'static> {
         CreateRequest {
             path: Some("/a".into()),
             data: None,
@@ -176,7 +176,7 @@ mod tests {
         assert_eq!(create.ttl, 9);
         assert_eq!(create.acl, None);
 
-        let wire = wire::Request::Create2(request(5));
+        let wire = wire::Request::Create2(create_request(5));
         let Some(Request::Create(create)) = to_tree(&wire) else {
             panic!("no create")
         };
@@ -196,21 +196,26 @@ mod tests {
     fn operations_of_a_multi_keep_their_order_opcode_and_flags() {
         let delete = wire::DeleteRequest { path: None, version: 3 };
         let ops = vec![
-            MultiOp::Create(request(7)),
+            MultiOp::Create(create_request(7)),
             MultiOp::CreateTtl(ttl_request(0)),
-            MultiOp::CreateContainer(request(4)),
+            MultiOp::CreateContainer(create_request(4)),
             MultiOp::Delete(delete),
         ];
         let wire = wire::Request::Multi(wire::MultiRequest { ops });
         let Some(Request::Multi(ops)) = to_tree(&wire) else {
             panic!("no multi")
         };
-        let seen = ops.iter().map(|op| match op {
+
+        // The value is a create's flags, or a delete's version.
+        let opcodes_and_values = ops.iter().map(|op| match op {
             Request::Create(create) => (create.kind.to_wire(), create.flags),
-            Request::Delete { path: None, version } => (2, *version),
+            Request::Delete { path: None, version } => (proto::opcode::OpCode::Delete.to_wire(), *version),
             other => panic!("{other:?}"),
         });
-        assert_eq!(seen.collect::<Vec<_>>(), [(1, 7), (21, 0), (19, 4), (2, 3)]);
+        assert_eq!(
+            opcodes_and_values.collect::<Vec<_>>(),
+            [(1, 7), (21, 0), (19, 4), (2, 3)]
+        );
     }
 
     #[test]

@@ -14,7 +14,7 @@ const BLOCK_LEN_MAX: usize = 64 << 20;
 /// A reader that decompresses the data of another reader.
 pub struct Snappy<R> {
     source: R,
-    raw: snap::raw::Decoder,
+    decoder: snap::raw::Decoder,
     block: Vec<u8>,
     /// Bytes of the current block that have already been returned.
     consumed: usize,
@@ -33,7 +33,7 @@ impl<R: Read> Snappy<R> {
         }
         Ok(Snappy {
             source,
-            raw: snap::raw::Decoder::new(),
+            decoder: snap::raw::Decoder::new(),
             block: Vec::new(),
             consumed: 0,
         })
@@ -63,14 +63,14 @@ impl<R: Read> Snappy<R> {
         if decompressed_len > BLOCK_LEN_MAX {
             return Err(damaged("a decompressed block is too long"));
         }
-        self.block = self.raw.decompress_vec(&compressed).map_err(io::Error::other)?;
+        self.block = self.decoder.decompress_vec(&compressed).map_err(io::Error::other)?;
         self.consumed = 0;
         Ok(true)
     }
 }
 
-fn damaged(what: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, what)
+fn damaged(message: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, message)
 }
 
 impl<R: Read> Read for Snappy<R> {
@@ -103,7 +103,8 @@ mod tests {
     use super::*;
 
     fn compressed(blocks: &[&[u8]]) -> Vec<u8> {
-        let mut file = [&MAGIC[..], &[0, 0, 0, 1, 0, 0, 0, 1]].concat();
+        let version = 1i32.to_be_bytes();
+        let mut file = [&MAGIC[..], &version, &version].concat();
         for block in blocks {
             let raw = snap::raw::Encoder::new().compress_vec(block).unwrap();
             file.extend_from_slice(&u32::try_from(raw.len()).unwrap().to_be_bytes());

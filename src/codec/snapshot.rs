@@ -43,9 +43,15 @@ const ITEM_LEN_MAX: usize = 128 << 20;
 #[derive(Debug)]
 pub struct Encoder {
     out: Vec<u8>,
-    /// The ACL table's count and entries. They are buffered until the first node, because the count must be written
-    /// first.
-    acl_table: Option<(i32, Vec<u8>)>,
+    /// The ACL table, until the first node ends it.
+    acl_table: Option<BufferedAclTable>,
+}
+
+/// The encoded entries of the ACL table. They are buffered, because their count must be written first.
+#[derive(Debug, Default)]
+struct BufferedAclTable {
+    count: i32,
+    entries: Vec<u8>,
 }
 
 impl Encoder {
@@ -55,7 +61,7 @@ impl Encoder {
         Writer::new(&mut out).count(Some(sessions));
         Encoder {
             out,
-            acl_table: Some((0, Vec::new())),
+            acl_table: Some(BufferedAclTable::default()),
         }
     }
 
@@ -71,9 +77,9 @@ impl Encoder {
     /// # Panics
     /// If a node has already been appended.
     pub fn acl(&mut self, key: i64, list: &AclList) {
-        let (count, entries) = self.acl_table.as_mut().expect("ACL lists come before the first node");
-        *count += 1;
-        let mut writer = Writer::new(entries);
+        let table = self.acl_table.as_mut().expect("ACL lists come before the first node");
+        table.count += 1;
+        let mut writer = Writer::new(&mut table.entries);
         writer.i64(key);
         encode_acl(list, &mut writer);
     }
@@ -114,7 +120,7 @@ impl Encoder {
     }
 
     fn end_acl_table(&mut self) {
-        if let Some((count, entries)) = self.acl_table.take() {
+        if let Some(BufferedAclTable { count, entries }) = self.acl_table.take() {
             let mut writer = Writer::new(&mut self.out);
             writer.i32(count);
             writer.raw(&entries);
@@ -162,14 +168,14 @@ pub enum Item<'a> {
     Acl {
         /// The number that nodes refer to.
         key: i64,
-        /// The list.
+        /// The ACL entries that the key stands for.
         list: AclList,
     },
     /// A znode.
     Node {
         /// Its path, "" for the root.
         path: Cow<'a, str>,
-        /// Null and empty are different.
+        /// Its data. `None` is null, which differs from empty.
         data: Option<&'a [u8]>,
         /// A key of the table, or [`ACL_KEY_OPEN`].
         acl_key: i64,
@@ -232,11 +238,11 @@ enum Section {
 #[derive(Debug)]
 pub struct Decoder {
     section: Section,
-    /// Pushed bytes. The first `head` of them have been decoded.
+    /// Pushed bytes. The first `decoded_len` of them have been decoded.
     buffer: Vec<u8>,
-    head: usize,
+    decoded_len: usize,
     /// The next item cannot be complete before the buffer is this long.
-    wanted_len: usize,
+    needed_len: usize,
     /// Offset of the buffer's first byte within the body.
     offset_bytes: u64,
 }
@@ -253,18 +259,18 @@ impl Decoder {
         Decoder {
             section: Section::SessionCount,
             buffer: Vec::new(),
-            head: 0,
-            wanted_len: 0,
+            decoded_len: 0,
+            needed_len: 0,
             offset_bytes: 0,
         }
     }
 
     /// Adds the next chunk. Decode all complete items before pushing again, or the buffer keeps growing.
     pub fn push(&mut self, chunk: &[u8]) {
-        self.buffer.drain(..self.head);
-        self.offset_bytes += self.head as u64;
-        self.wanted_len = self.wanted_len.saturating_sub(self.head);
-        self.head = 0;
+        self.buffer.drain(..self.decoded_len);
+        self.offset_bytes += self.decoded_len as u64;
+        self.needed_len = self.needed_len.saturating_sub(self.decoded_len);
+        self.decoded_len = 0;
         self.buffer.extend_from_slice(chunk);
     }
 
@@ -273,16 +279,16 @@ impl Decoder {
     /// # Errors
     /// The input is not a valid body. Later calls return the same error.
     pub fn next_item(&mut self) -> Result<Option<Item<'_>>, SnapshotError> {
-        if self.buffer.len() < self.wanted_len {
+        if self.buffer.len() < self.needed_len {
             return Ok(None);
         }
 
-        let pending = &self.buffer[self.head..];
+        let pending = &self.buffer[self.decoded_len..];
         let mut reader = Reader::new(pending);
         let offset_bytes = self.decoded_bytes();
         match decode_item(self.section, &mut reader) {
             Ok((item, section)) => {
-                self.head = self.buffer.len() - reader.rest().len();
+                self.decoded_len = self.buffer.len() - reader.rest().len();
                 self.section = section;
                 Ok(item)
             }
@@ -295,7 +301,7 @@ impl Decoder {
                 if pending.len().saturating_add(missing) > ITEM_LEN_MAX {
                     return Err(SnapshotError::TooLarge { offset_bytes });
                 }
-                self.wanted_len = self.buffer.len() + missing;
+                self.needed_len = self.buffer.len() + missing;
                 Ok(None)
             }
             Err(source) => Err(SnapshotError::Damaged { offset_bytes, source }),
@@ -309,12 +315,12 @@ impl Decoder {
 
     /// Returns the number of bytes decoded so far. After `End`, this is the length of the body.
     pub fn decoded_bytes(&self) -> u64 {
-        self.offset_bytes + self.head as u64
+        self.offset_bytes + self.decoded_len as u64
     }
 
     /// Returns the bytes that were pushed but not decoded. After `End`, these are the bytes that follow the body.
     pub fn rest(&self) -> &[u8] {
-        &self.buffer[self.head..]
+        &self.buffer[self.decoded_len..]
     }
 }
 

@@ -5,6 +5,8 @@
 
 use proto::jute::Reader;
 
+use crate::java_file::{ENTRY_END, ENTRY_HEAD_LEN, HEADER_LEN};
+
 fn bytes(hex: &str) -> Vec<u8> {
     let digits = hex.trim().as_bytes();
     digits
@@ -106,8 +108,8 @@ pub fn failed_multi_again() -> Vec<u8> {
 fn packet_data(hex: &str) -> Vec<u8> {
     let packet = bytes(hex);
     let mut reader = Reader::new(&packet);
-    reader.i32().unwrap();
-    reader.i64().unwrap();
+    let _kind = reader.i32().unwrap();
+    let _zxid = reader.i64().unwrap();
     reader.buffer().unwrap().unwrap().to_vec()
 }
 
@@ -119,12 +121,12 @@ pub fn log_files() -> [Vec<u8>; 1] {
 /// Returns the entries of the log file. After a 16-byte header, each is stored as checksum i64, length i32, entry, 'B'.
 pub fn log_entries() -> Vec<Vec<u8>> {
     let [file] = log_files();
-    let mut reader = Reader::new(&file[16..]);
+    let mut reader = Reader::new(&file[HEADER_LEN..]);
     let mut entries = Vec::new();
-    while reader.rest().len() > 12 {
-        reader.i64().unwrap();
+    while reader.rest().len() > ENTRY_HEAD_LEN {
+        let _checksum = reader.i64().unwrap();
         entries.push(reader.buffer().unwrap().unwrap().to_vec());
-        assert_eq!(reader.u8().unwrap(), b'B');
+        assert_eq!(reader.u8().unwrap(), ENTRY_END);
     }
     entries
 }

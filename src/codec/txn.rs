@@ -145,8 +145,8 @@ fn encode_multi(ops: &[TxnOp], writer: &mut Writer<'_>) {
     }
 }
 
-fn decode_op(raw: i32, reader: &mut Reader<'_>, frame: Option<&Bytes>) -> Result<TxnOp, DecodeError> {
-    Ok(match OpCode::from_wire(raw) {
+fn decode_op(txn_type: i32, reader: &mut Reader<'_>, frame: Option<&Bytes>) -> Result<TxnOp, DecodeError> {
+    Ok(match OpCode::from_wire(txn_type) {
         Some(OpCode::CreateSession) => TxnOp::CreateSession {
             timeout_ms: reader.i32()?,
         },
@@ -155,33 +155,37 @@ fn decode_op(raw: i32, reader: &mut Reader<'_>, frame: Option<&Bytes>) -> Result
         },
         Some(OpCode::Reconfig) => TxnOp::Reconfig(decode_set_data(reader, frame)?),
         Some(OpCode::SetAcl) => TxnOp::SetAcl {
-            path: string(reader)?,
+            path: required_string(reader)?,
             acl: decode_acl(reader)?,
             version: reader.i32()?,
         },
         Some(OpCode::Multi) => decode_multi(reader, frame)?,
         // A check is valid only inside a multi. At the top level it is corruption, as in ZooKeeper.
-        Some(OpCode::Check) | None => return Err(DecodeError::Tag(raw)),
-        Some(_) => decode_sub_op(raw, reader, frame)?,
+        Some(OpCode::Check) | None => return Err(DecodeError::Tag(txn_type)),
+        Some(_) => decode_sub_op(txn_type, reader, frame)?,
     })
 }
 
 /// Decodes the operations that may also appear in a multi.
-fn decode_sub_op(raw: i32, reader: &mut Reader<'_>, frame: Option<&Bytes>) -> Result<TxnOp, DecodeError> {
-    Ok(match OpCode::from_wire(raw) {
+fn decode_sub_op(txn_type: i32, reader: &mut Reader<'_>, frame: Option<&Bytes>) -> Result<TxnOp, DecodeError> {
+    Ok(match OpCode::from_wire(txn_type) {
         Some(OpCode::Error) => TxnOp::Error(reader.i32()?),
         Some(OpCode::Create) => TxnOp::Create(decode_create(CreateKind::Create, reader, frame)?),
         Some(OpCode::Create2) => TxnOp::Create(decode_create(CreateKind::Create2, reader, frame)?),
         Some(OpCode::CreateContainer) => TxnOp::Create(decode_create(CreateKind::Container, reader, frame)?),
         Some(OpCode::CreateTtl) => TxnOp::Create(decode_create(CreateKind::Ttl, reader, frame)?),
-        Some(OpCode::Delete) => TxnOp::Delete { path: string(reader)? },
-        Some(OpCode::DeleteContainer) => TxnOp::DeleteContainer { path: string(reader)? },
+        Some(OpCode::Delete) => TxnOp::Delete {
+            path: required_string(reader)?,
+        },
+        Some(OpCode::DeleteContainer) => TxnOp::DeleteContainer {
+            path: required_string(reader)?,
+        },
         Some(OpCode::SetData) => TxnOp::SetData(decode_set_data(reader, frame)?),
         Some(OpCode::Check) => TxnOp::Check {
-            path: string(reader)?,
+            path: required_string(reader)?,
             version: reader.i32()?,
         },
-        _ => return Err(DecodeError::Tag(raw)),
+        _ => return Err(DecodeError::Tag(txn_type)),
     })
 }
 
@@ -198,7 +202,7 @@ fn decode_paths(reader: &mut Reader<'_>) -> Result<Option<Vec<Box<str>>>, Decode
 
     let mut paths = Vec::new();
     for _ in 0..reader.count()?.unwrap_or(0) {
-        paths.push(string(reader)?);
+        paths.push(required_string(reader)?);
     }
 
     // The root is never ephemeral, and a list with an empty path could be mistaken for a digest.
@@ -207,7 +211,7 @@ fn decode_paths(reader: &mut Reader<'_>) -> Result<Option<Vec<Box<str>>>, Decode
 }
 
 fn decode_create(kind: CreateKind, reader: &mut Reader<'_>, frame: Option<&Bytes>) -> Result<CreateTxn, DecodeError> {
-    let path = string(reader)?;
+    let path = required_string(reader)?;
     let data = reader.buffer()?.map(|data| data_for_txn(frame, data));
     let acl = decode_acl(reader)?;
     let ephemeral = if has_ephemeral_field(kind) {
@@ -234,7 +238,7 @@ fn decode_create(kind: CreateKind, reader: &mut Reader<'_>, frame: Option<&Bytes
 }
 
 fn decode_set_data(reader: &mut Reader<'_>, frame: Option<&Bytes>) -> Result<SetDataTxn, DecodeError> {
-    let path = string(reader)?;
+    let path = required_string(reader)?;
     let data = reader.buffer()?.map(|data| data_for_txn(frame, data));
     Ok(SetDataTxn {
         path,
@@ -247,9 +251,9 @@ fn decode_set_data(reader: &mut Reader<'_>, frame: Option<&Bytes>) -> Result<Set
 fn decode_multi(reader: &mut Reader<'_>, frame: Option<&Bytes>) -> Result<TxnOp, DecodeError> {
     let mut ops = Vec::new();
     for _ in 0..reader.count()?.unwrap_or(0) {
-        let raw = reader.i32()?;
+        let txn_type = reader.i32()?;
         let record = reader.buffer()?.ok_or(DecodeError::Null)?;
-        ops.push(decode_sub_op(raw, &mut Reader::new(record), frame)?);
+        ops.push(decode_sub_op(txn_type, &mut Reader::new(record), frame)?);
     }
     Ok(TxnOp::Multi(ops))
 }
@@ -288,7 +292,7 @@ fn to_acl(entry: wire::Acl<'_>) -> Result<Acl, DecodeError> {
     })
 }
 
-fn string(reader: &mut Reader<'_>) -> Result<Box<str>, DecodeError> {
+fn required_string(reader: &mut Reader<'_>) -> Result<Box<str>, DecodeError> {
     reader.string()?.map(Box::from).ok_or(DecodeError::Null)
 }
 

@@ -4,19 +4,15 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
-use ids::{Epoch, Zxid};
+use ids::Zxid;
 use tree::effects::Effects;
 use tree::tree::Tree;
 use tree::txn::{Txn, TxnOp};
 
-use super::{BUFFER_BYTES, ImportedState, UnreadableData, unreadable};
-use crate::java_file::{FileError, LogFile, RecordedDigest, log_header};
+use super::{BUFFER_BYTES, ImportedState, MemberEpochs, UnreadableData, unreadable};
+use crate::java_file::{ENTRY_END, ENTRY_HEAD_LEN, FileError, LogFile, RecordedDigest, log_header};
 use crate::progress::ProgressReader;
 use crate::txn;
-
-/// An entry begins with a checksum of 8 bytes and a length of 4, and ends with this byte.
-const ENTRY_HEAD_LEN: usize = 12;
-const ENTRY_END: u8 = b'B';
 
 /// A tree to which logs are being applied.
 pub(super) struct Replay {
@@ -53,24 +49,24 @@ impl Replay {
     }
 
     /// Applies the transactions after the snapshot. `files` are sorted by their first zxid.
-    pub fn logs(&mut self, files: &[(u64, PathBuf)]) -> Result<(), UnreadableData> {
-        let base = self.tree.last_zxid();
+    pub fn apply_logs(&mut self, files: &[(u64, PathBuf)]) -> Result<(), UnreadableData> {
+        let snapshot_zxid = self.tree.last_zxid();
         // The file that begins before the snapshot may reach beyond it.
         let first = files
             .iter()
-            .rposition(|(zxid, _)| *zxid <= base.to_u64().saturating_add(1))
+            .rposition(|(zxid, _)| *zxid <= snapshot_zxid.to_u64().saturating_add(1))
             .unwrap_or(0);
 
         for (number, (_, path)) in files.iter().enumerate().skip(first) {
             let is_last = number + 1 == files.len();
-            self.log(path, base, is_last)
+            self.apply_log(path, snapshot_zxid, is_last)
                 .map_err(|problem| unreadable(path, problem))?;
         }
         Ok(())
     }
 
-    /// Applies the transactions of one file that come after `base`, the snapshot's zxid.
-    fn log(&mut self, path: &Path, base: Zxid, is_last: bool) -> Result<(), FileError> {
+    /// Applies the transactions of one file that come after `snapshot_zxid`.
+    fn apply_log(&mut self, path: &Path, snapshot_zxid: Zxid, is_last: bool) -> Result<(), FileError> {
         let mut log = match LogFile::open(open_log(path)?) {
             // The server was killed before it had written the header.
             Err(FileError::Truncated) if is_last => return Ok(()),
@@ -85,7 +81,7 @@ impl Replay {
             }
 
             self.last_logged = self.last_logged.max(txn.zxid);
-            if txn.zxid <= base {
+            if txn.zxid <= snapshot_zxid {
                 continue;
             }
 
@@ -99,6 +95,12 @@ impl Replay {
             self.apply(&txn);
         }
 
+        self.check_end(path, &log)
+    }
+
+    /// Records whether a file that was read completely ends with damage, or with a partly written transaction.
+    fn check_end(&mut self, path: &Path, log: &LogFile<impl Read>) -> Result<(), FileError> {
+        let name = path.display();
         let end = log.end();
         if is_damaged_at(path, end)? {
             self.evidence
@@ -120,6 +122,7 @@ impl Replay {
             return;
         }
 
+        // A failed write has no digest, but changes nothing, so the previous digest stays valid.
         let is_error = matches!(txn.op, TxnOp::Error(_));
         match txn.digest {
             Some(digest) => self.recorded = Some(RecordedDigest { zxid: txn.zxid, digest }),
@@ -128,8 +131,8 @@ impl Replay {
         }
     }
 
-    /// Returns the result, with all remaining evidence as warnings. `epochs` are the accepted and the current epoch.
-    pub fn finish(self, snapshot: &Path, epochs: [Epoch; 2]) -> ImportedState {
+    /// Returns the result, with all remaining evidence as warnings. `saved` are the epochs in the member's files.
+    pub fn finish(self, snapshot: &Path, saved: MemberEpochs) -> ImportedState {
         let tree = self.tree;
         let mut warnings = self.warnings;
         warnings.extend(self.evidence);
@@ -146,16 +149,16 @@ impl Replay {
         };
 
         // A member that was killed may not have saved its epochs.
-        let [saved_accepted, saved_current] = epochs;
-        let current = saved_current.max(reached.epoch());
-        let accepted = saved_accepted.max(current);
+
+        let current = saved.current.max(reached.epoch());
+        let accepted = saved.accepted.max(current);
         ImportedState {
             tree,
             snapshot: snapshot.to_owned(),
             txns: self.txn_count,
             digest_matches,
             warnings,
-            epochs: [accepted, current],
+            epochs: MemberEpochs { accepted, current },
             continued_to: None,
             continued_at_ms: None,
         }
@@ -183,6 +186,7 @@ fn is_damaged_at(path: &Path, end: u64) -> io::Result<bool> {
         return Ok(false);
     };
 
+    // Data beyond the end of the last entry cannot be due to an interrupted write.
     let Some(last_nonzero) = last_nonzero_offset(&mut file)? else {
         return Ok(false);
     };

@@ -14,7 +14,7 @@ use tree::tree::{Tree, TreeOptions};
 
 use super::replay::{Replay, open_log};
 use super::{
-    CURRENT_EPOCH, ImportedState, LOG, SNAPSHOT, UnreadableData, epochs, files, newest_snapshot, unreadable,
+    CURRENT_EPOCH, ImportedState, LOG, SNAPSHOT, UnreadableData, files, newest_snapshot, read_epochs, unreadable,
     version_dir,
 };
 use crate::java_file::{FileError, LogFile, RecordedDigest};
@@ -58,7 +58,7 @@ pub fn read_stopped(
         }
         // ZooKeeper 3.4 writes its first snapshot only after tens of thousands of transactions.
         None if let Some(&(first_zxid, _)) = logs.first() => {
-            if let Some(problem) = without_snapshot(&data_dir, Zxid::from_u64(first_zxid)) {
+            if let Some(problem) = check_log_without_snapshot(&data_dir, Zxid::from_u64(first_zxid)) {
                 evidence.push(problem);
             }
             let empty = Tree::new(random::bits(), options);
@@ -67,47 +67,60 @@ pub fn read_stopped(
         None => return Err(super::no_snapshot(&data_dir, &warnings)),
     };
 
-    let newest_write = newest_write(&replay.tree);
-    if let Some(write) = newest_write
-        && let Some(problem) = contradiction(&logs, write)
-    {
-        evidence.push(problem);
-    }
+    evidence.extend(replay_and_check(&mut replay, &snapshots, &logs, log)?);
 
-    // The log is written before the tree changes, so it reaches everything that any snapshot has seen.
-    let seen = highest_seen(&snapshots, replay.recorded, newest_write);
-    replay.logs(&logs)?;
-    let missing_end = if logs.is_empty() {
-        no_log(log, seen)
-    } else {
-        short_log(&logs, replay.last_logged, seen)?
-    };
-    if let Some(problem) = missing_end {
-        evidence.push(problem);
-    }
-    evidence.append(&mut replay.evidence);
-
-    let mut state = replay.finish(snapshot_path, epochs(&data_dir)?);
+    let mut state = replay.finish(snapshot_path, read_epochs(&data_dir)?);
     if state.digest_matches == Some(false) {
         evidence.push("the result does not have the digest that ZooKeeper recorded".to_owned());
     }
 
     if !allow_incomplete && let Some(problem) = evidence.first() {
-        return Err(incomplete(&log_dir, problem, &state.warnings));
+        return Err(incomplete_error(&log_dir, problem, &state.warnings));
     }
     state.warnings.append(&mut evidence);
     Ok(state)
 }
 
+/// Applies the `logs`, and returns all evidence that they do not continue the `snapshots` without a gap.
+fn replay_and_check(
+    replay: &mut Replay,
+    snapshots: &[(u64, PathBuf)],
+    logs: &[(u64, PathBuf)],
+    log_dir: LogDir<'_>,
+) -> Result<Vec<String>, UnreadableData> {
+    let mut evidence = Vec::new();
+    let newest_write = newest_write(&replay.tree);
+    if let Some(write) = newest_write
+        && let Some(problem) = check_same_history(logs, write)
+    {
+        evidence.push(problem);
+    }
+
+    // The log is written before the tree changes, so it reaches everything that any snapshot has seen.
+    let seen = highest_seen(snapshots, replay.recorded, newest_write);
+    replay.apply_logs(logs)?;
+    let missing_end = if logs.is_empty() {
+        check_missing_log(log_dir, seen)
+    } else {
+        check_log_end(logs, replay.last_logged, seen)?
+    };
+    if let Some(problem) = missing_end {
+        evidence.push(problem);
+    }
+
+    evidence.append(&mut replay.evidence);
+    Ok(evidence)
+}
+
 /// The zxid and the time of a transaction, which together identify it even across ensembles.
 #[derive(Clone, Copy)]
-struct Stamp {
+struct TxnStamp {
     zxid: Zxid,
     time: i64,
 }
 
 /// Logs the `warnings`, and returns the error that refuses an import because of `problem`.
-fn incomplete(log_dir: &Path, problem: &str, warnings: &[String]) -> UnreadableData {
+fn incomplete_error(log_dir: &Path, problem: &str, warnings: &[String]) -> UnreadableData {
     for warning in warnings {
         tracing::warn!("{warning}");
     }
@@ -118,7 +131,11 @@ fn incomplete(log_dir: &Path, problem: &str, warnings: &[String]) -> UnreadableD
 }
 
 /// Returns the highest zxid in the names of the snapshots, and in the loaded one's digest and nodes.
-fn highest_seen(snapshots: &[(u64, PathBuf)], recorded: Option<RecordedDigest>, newest_write: Option<Stamp>) -> Zxid {
+fn highest_seen(
+    snapshots: &[(u64, PathBuf)],
+    recorded: Option<RecordedDigest>,
+    newest_write: Option<TxnStamp>,
+) -> Zxid {
     let mut seen: Vec<Zxid> = snapshots.iter().map(|(zxid, _)| Zxid::from_u64(*zxid)).collect();
     if let Some(recorded) = recorded {
         seen.push(recorded.zxid);
@@ -133,8 +150,9 @@ fn highest_seen(snapshots: &[(u64, PathBuf)], recorded: Option<RecordedDigest>, 
 }
 
 /// Checks a log without a snapshot, which is complete only if it begins with the first transaction ever.
-fn without_snapshot(data_dir: &Path, first: Zxid) -> Option<String> {
+fn check_log_without_snapshot(data_dir: &Path, first: Zxid) -> Option<String> {
     let dir = data_dir.display();
+    // A standalone server starts in epoch 0, and an ensemble in epoch 1.
     match (first.epoch().to_u32(), first.counter()) {
         (0, 1) => None,
         (1, 1) if data_dir.join(CURRENT_EPOCH).exists() => None,
@@ -148,8 +166,11 @@ fn without_snapshot(data_dir: &Path, first: Zxid) -> Option<String> {
 }
 
 /// Returns the zxid and the time of the newest create or setData in a tree.
-fn newest_write(tree: &Tree) -> Option<Stamp> {
+fn newest_write(tree: &Tree) -> Option<TxnStamp> {
+    // The greatest pair of mzxid and mtime so far.
     let mut newest = (0, 0);
+
+    // A depth-first walk: the unvisited children of each level, and the names that lead to the deepest one.
     let mut levels = vec![tree.get("/")?.children()];
     let mut path = vec![""];
     while let Some(level) = levels.last_mut() {
@@ -173,16 +194,16 @@ fn newest_write(tree: &Tree) -> Option<Stamp> {
 
     let (mzxid, time) = newest;
     let zxid = Zxid::from_wire(mzxid);
-    (mzxid > 0).then_some(Stamp { zxid, time })
+    (mzxid > 0).then_some(TxnStamp { zxid, time })
 }
 
 /// Detects the log of another server, also without digests: its transaction with the same zxid has another time.
-fn contradiction(logs: &[(u64, PathBuf)], write: Stamp) -> Option<String> {
+fn check_same_history(logs: &[(u64, PathBuf)], write: TxnStamp) -> Option<String> {
     let zxid = write.zxid;
     let (_, path) = logs.iter().rfind(|(first, _)| *first <= zxid.to_u64())?;
 
     // Damage here does not matter if the snapshot covers it, and is reported by the replay otherwise.
-    let Ok(Some(logged)) = last_up_to(path, zxid) else {
+    let Ok(Some(logged)) = last_txn_up_to(path, zxid) else {
         return None;
     };
     if logged.zxid != zxid || logged.time == write.time {
@@ -196,24 +217,24 @@ fn contradiction(logs: &[(u64, PathBuf)], write: Stamp) -> Option<String> {
 }
 
 /// Checks a missing log, which is expected only of a ZooKeeper that has never processed a transaction.
-fn no_log(log: LogDir<'_>, seen: Zxid) -> Option<String> {
-    let other = match log.also_searched {
+fn check_missing_log(log: LogDir<'_>, seen: Zxid) -> Option<String> {
+    let or_elsewhere = match log.also_searched {
         Some(dir) => format!(" or in {}", dir.display()),
         None => String::new(),
     };
-    let text = format!("there is no transaction log here{other}");
+    let text = format!("there is no transaction log here{or_elsewhere}");
     match seen {
         Zxid::ZERO if log.is_unused => None,
         Zxid::ZERO => Some(text),
         _ => {
-            let advice = after_snapshot_sync(seen);
+            let advice = snapshot_sync_advice(seen);
             Some(format!("{text}, and the snapshot ends at zxid {seen}. {advice}"))
         }
     }
 }
 
 /// Returns the advice for a log that ends before the snapshot, which has seen the zxid `seen`.
-fn after_snapshot_sync(seen: Zxid) -> String {
+fn snapshot_sync_advice(seen: Zxid) -> String {
     format!(
         "This is normal for a member that has received a snapshot from its leader and no write since. If ZooKeeper's \
          srvr command last reported zxid {seen}, the data is complete and --allow-incomplete is safe; or start \
@@ -222,13 +243,13 @@ fn after_snapshot_sync(seen: Zxid) -> String {
 }
 
 /// Checks that the log reaches `seen`. `last` is the last zxid that the replay has read.
-fn short_log(logs: &[(u64, PathBuf)], mut last: Zxid, seen: Zxid) -> Result<Option<String>, UnreadableData> {
+fn check_log_end(logs: &[(u64, PathBuf)], mut last: Zxid, seen: Zxid) -> Result<Option<String>, UnreadableData> {
     // The newest file may be empty.
     for (_, path) in logs.iter().rev() {
         if last > Zxid::ZERO {
             break;
         }
-        let last_in_file = last_up_to(path, Zxid::MAX).map_err(|problem| unreadable(path, problem))?;
+        let last_in_file = last_txn_up_to(path, Zxid::MAX).map_err(|problem| unreadable(path, problem))?;
         if let Some(txn) = last_in_file {
             last = txn.zxid;
         }
@@ -237,13 +258,13 @@ fn short_log(logs: &[(u64, PathBuf)], mut last: Zxid, seen: Zxid) -> Result<Opti
     if last >= seen {
         return Ok(None);
     }
-    let advice = after_snapshot_sync(seen);
+    let advice = snapshot_sync_advice(seen);
     let problem = format!("the log ends at zxid {last}, but a snapshot has seen {seen}. {advice}");
     Ok(Some(problem))
 }
 
 /// Returns the zxid and the time of a file's last transaction up to `upto`.
-fn last_up_to(path: &Path, upto: Zxid) -> Result<Option<Stamp>, FileError> {
+fn last_txn_up_to(path: &Path, upto: Zxid) -> Result<Option<TxnStamp>, FileError> {
     let mut log = match LogFile::open(open_log(path)?) {
         Err(FileError::Truncated) => return Ok(None),
         log => log?,
@@ -255,7 +276,7 @@ fn last_up_to(path: &Path, upto: Zxid) -> Result<Option<Stamp>, FileError> {
         if txn.zxid > upto {
             break;
         }
-        last = Some(Stamp {
+        last = Some(TxnStamp {
             zxid: txn.zxid,
             time: txn.time,
         });

@@ -50,7 +50,7 @@ impl PacketParts {
 
     /// Checks the length and zxid of an encoded transaction. It is the whole data, or the part after the designated
     /// leader.
-    fn entry(&self, entry: Bytes) -> Result<Bytes, PacketError> {
+    fn checked_entry(&self, entry: Bytes) -> Result<Bytes, PacketError> {
         if entry.len() < ENTRY_LEN_MIN {
             let source = DecodeError::Short {
                 needed_bytes: ENTRY_LEN_MIN,
@@ -76,13 +76,14 @@ impl PacketParts {
         Ok(entry)
     }
 
+    /// Returns the data, which must be exactly one transaction.
     fn into_entry(mut self) -> Result<Bytes, PacketError> {
         let data = self.data.take().ok_or(PacketError::NoData(self.name))?;
-        self.entry(data)
+        self.checked_entry(data)
     }
 
     /// Decodes the server id at the start of the data, and returns it with the rest of the data.
-    fn designated(&self) -> Result<(Sid, Bytes), PacketError> {
+    fn leading_sid(&self) -> Result<(Sid, Bytes), PacketError> {
         let (sid, entry) = self.read(payload::decode_designated)?;
         Ok((Sid::new(sid.cast_unsigned()), entry))
     }
@@ -103,14 +104,7 @@ pub(super) fn from_learner(
             let hello = hello(kind, &parts)?;
             PeerPacket::Zab(Packet::Hello(hello))
         }
-        kind::ACK_EPOCH => {
-            let epoch = parts.read(|data| payload::decode_epoch(data))?;
-            let current_epoch = (epoch != NO_EPOCH).then_some(Epoch::new(epoch.cast_unsigned()));
-            PeerPacket::Zab(Packet::AckEpoch {
-                last: zxid,
-                current_epoch,
-            })
-        }
+        kind::ACK_EPOCH => PeerPacket::Zab(ack_epoch(&parts)?),
         kind::PRIORITY => {
             let priority = parts.read(|data| jute::Reader::new(data).i32())?;
             PeerPacket::Priority(Priority::new(priority))
@@ -120,27 +114,12 @@ pub(super) fn from_learner(
             let target = Sid::new(target.cast_unsigned());
             PeerPacket::Probed { target, is_reached }
         }
-        kind::DIGEST => {
-            let (difference, since) = parts.read(|data| payload::decode_digest(data))?;
-            PeerPacket::DigestReport(DigestCheck {
-                zxid,
-                difference: difference.cast_unsigned(),
-                since: Zxid::from_wire(since),
-            })
-        }
+        kind::DIGEST => PeerPacket::DigestReport(digest_check(&parts)?),
         kind::PING => {
             let touched = touched_sessions(&parts)?;
             PeerPacket::Pong { last: zxid, touched }
         }
-        kind::REVALIDATE => {
-            let (session, timeout_ms) = parts.read(|data| payload::decode_revalidate(data))?;
-            let moved_after = (zxid.to_wire() != NO_ZXID).then_some(zxid);
-            PeerPacket::Revalidate {
-                session: SessionId::new(session),
-                timeout_ms,
-                moved_after,
-            }
-        }
+        kind::REVALIDATE => revalidate(&parts)?,
         kind::CONTROL => control(&parts)?,
         _ => return Err(PacketError::Misdirected(parts.name)),
     };
@@ -161,7 +140,7 @@ pub(super) fn from_leader(kind: i32, parts: PacketParts) -> Result<PeerPacket, P
             PeerPacket::Dismiss { session }
         }
         kind::PROBE => {
-            let (target, _) = parts.designated()?;
+            let (target, _) = parts.leading_sid()?;
             PeerPacket::Probe(target)
         }
         kind::SYNC => PeerPacket::Sync,
@@ -178,14 +157,7 @@ pub(super) fn from_leader(kind: i32, parts: PacketParts) -> Result<PeerPacket, P
 fn zab_from_leader(kind: i32, parts: PacketParts) -> Result<Packet, PacketError> {
     let zxid = parts.zxid;
     let packet = match kind {
-        kind::LEADER_INFO => {
-            let info = parts.read(|data| LeaderInfo::decode(data))?;
-            parts.check_protocol(info.protocol_version)?;
-            Packet::LeaderInfo {
-                epoch: zxid.epoch(),
-                is_ringkeeper: info.capabilities.is_some(),
-            }
-        }
+        kind::LEADER_INFO => leader_info(&parts)?,
         kind::DIFF => Packet::Diff { last: zxid },
         kind::TRUNC => Packet::Trunc { last: zxid },
         kind::SNAP => Packet::Snap { last: zxid },
@@ -204,33 +176,74 @@ fn zab_from_leader(kind: i32, parts: PacketParts) -> Result<Packet, PacketError>
         },
         kind::COMMIT => Packet::Commit { zxid },
         kind::COMMIT_AND_ACTIVATE => {
-            let (designated, _) = parts.designated()?;
+            let (designated, _) = parts.leading_sid()?;
             Packet::CommitAndActivate { zxid, designated }
         }
         kind::INFORM_AND_ACTIVATE => {
-            let (designated, entry) = parts.designated()?;
+            let (designated, entry) = parts.leading_sid()?;
             Packet::InformAndActivate {
                 zxid,
                 designated,
-                entry: parts.entry(entry)?,
+                entry: parts.checked_entry(entry)?,
             }
         }
         kind::PING => Packet::Ping { last: zxid },
         kind::PAUSE => Packet::Pause,
         kind::HAND_OVER => {
-            let (successor, _) = parts.designated()?;
+            let (successor, _) = parts.leading_sid()?;
             Packet::HandOver { successor }
         }
-        kind::ENSEMBLE => {
-            let origin = match parts.read(|data| payload::decode_ensemble(data))? {
-                Some((is_decided, id)) => to_origin(is_decided, id),
-                None => DataOrigin::Unknown,
-            };
-            Packet::Ensemble { origin }
-        }
+        kind::ENSEMBLE => Packet::Ensemble {
+            origin: leader_origin(&parts)?,
+        },
         _ => return Err(PacketError::Misdirected(parts.name)),
     };
     Ok(packet)
+}
+
+fn ack_epoch(parts: &PacketParts) -> Result<Packet, PacketError> {
+    let epoch = parts.read(|data| payload::decode_epoch(data))?;
+    let current_epoch = (epoch != NO_EPOCH).then_some(Epoch::new(epoch.cast_unsigned()));
+    Ok(Packet::AckEpoch {
+        last: parts.zxid,
+        current_epoch,
+    })
+}
+
+fn digest_check(parts: &PacketParts) -> Result<DigestCheck, PacketError> {
+    let (difference, since) = parts.read(|data| payload::decode_digest(data))?;
+    Ok(DigestCheck {
+        zxid: parts.zxid,
+        difference: difference.cast_unsigned(),
+        since: Zxid::from_wire(since),
+    })
+}
+
+fn revalidate(parts: &PacketParts) -> Result<PeerPacket, PacketError> {
+    let (session, timeout_ms) = parts.read(|data| payload::decode_revalidate(data))?;
+    let moved_after = (parts.zxid.to_wire() != NO_ZXID).then_some(parts.zxid);
+    Ok(PeerPacket::Revalidate {
+        session: SessionId::new(session),
+        timeout_ms,
+        moved_after,
+    })
+}
+
+fn leader_info(parts: &PacketParts) -> Result<Packet, PacketError> {
+    let info = parts.read(|data| LeaderInfo::decode(data))?;
+    parts.check_protocol(info.protocol_version)?;
+    Ok(Packet::LeaderInfo {
+        epoch: parts.zxid.epoch(),
+        is_ringkeeper: info.capabilities.is_some(),
+    })
+}
+
+/// Returns the origin of the leader's data from an ENSEMBLE packet.
+fn leader_origin(parts: &PacketParts) -> Result<DataOrigin, PacketError> {
+    match parts.read(|data| payload::decode_ensemble(data))? {
+        Some((is_decided, id)) => Ok(to_origin(is_decided, id)),
+        None => Ok(DataOrigin::Unknown),
+    }
 }
 
 fn control(parts: &PacketParts) -> Result<PeerPacket, PacketError> {

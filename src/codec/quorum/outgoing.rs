@@ -15,6 +15,9 @@ use super::{ForwardedRequest, NO_EPOCH, NO_ZXID, PeerPacket};
 const EXTENSIONS: u32 =
     Capabilities::RELAYS_CONTROL | Capabilities::COMPARES_DIGESTS | Capabilities::KNOWS_PRIORITY | Capabilities::PROBES;
 
+/// The zxid of SYNC and PRIORITY packets, which their receivers ignore.
+const UNUSED_ZXID: i64 = 0;
+
 /// Enough for the data of most packets, apart from their payload.
 const DATA_CAPACITY: usize = 32;
 
@@ -51,7 +54,7 @@ impl<'p> Outgoing<'p> {
             }
             PeerPacket::Revalidated { session, is_valid } => Outgoing::bare(kind::REVALIDATE, NO_ZXID)
                 .with_data(|data| payload::encode_revalidated(session.to_i64(), *is_valid, data)),
-            PeerPacket::Sync => Outgoing::bare(kind::SYNC, 0),
+            PeerPacket::Sync => Outgoing::bare(kind::SYNC, UNUSED_ZXID),
             PeerPacket::Control(envelope) => Outgoing {
                 data: Some(jute::encode(&**envelope)),
                 ..Outgoing::bare(kind::CONTROL, NO_ZXID)
@@ -70,9 +73,8 @@ impl<'p> Outgoing<'p> {
                 put_sid(*target, data);
                 data.push(u8::from(*is_reached));
             }),
-            PeerPacket::Priority(priority) => {
-                Outgoing::bare(kind::PRIORITY, 0).with_data(|data| data.extend(priority.to_i32().to_be_bytes()))
-            }
+            PeerPacket::Priority(priority) => Outgoing::bare(kind::PRIORITY, UNUSED_ZXID)
+                .with_data(|data| data.extend(priority.to_i32().to_be_bytes())),
         }
     }
 
@@ -137,27 +139,36 @@ fn of_hello(hello: &Hello) -> Outgoing<'_> {
     Outgoing::bare(kind, epoch_start(hello.accepted_epoch)).with_data(|data| info.encode(data))
 }
 
+fn of_leader_info(epoch: Epoch, is_ringkeeper: bool) -> Outgoing<'static> {
+    let capabilities = Capabilities(EXTENSIONS | Capabilities::PREPARES_KEEPER_WRITES);
+    let info = LeaderInfo {
+        protocol_version: PROTOCOL_VERSION,
+        capabilities: is_ringkeeper.then_some(capabilities),
+    };
+    Outgoing::bare(kind::LEADER_INFO, epoch_start(epoch)).with_data(|data| info.encode(data))
+}
+
+/// Returns an ENSEMBLE packet, whose data is empty if the ensemble has no id yet.
+fn of_ensemble(origin: DataOrigin) -> Outgoing<'static> {
+    Outgoing::bare(kind::ENSEMBLE, NO_ZXID).with_data(|data| {
+        if let Some(id) = origin.id() {
+            let is_decided = origin.decided().is_some();
+            payload::encode_ensemble(is_decided, id.to_u64().cast_signed(), data);
+        }
+    })
+}
+
+fn of_ack_epoch(last: Zxid, current_epoch: Option<Epoch>) -> Outgoing<'static> {
+    let epoch = current_epoch.map_or(NO_EPOCH, |epoch| epoch.to_u32().cast_signed());
+    Outgoing::bare(kind::ACK_EPOCH, last.to_wire()).with_data(|data| data.extend_from_slice(&epoch.to_be_bytes()))
+}
+
 fn of_zab(packet: &Packet) -> Outgoing<'_> {
     match packet {
         Packet::Hello(hello) => of_hello(hello),
-        Packet::LeaderInfo { epoch, is_ringkeeper } => {
-            let capabilities = is_ringkeeper.then_some(Capabilities(EXTENSIONS | Capabilities::PREPARES_KEEPER_WRITES));
-            let info = LeaderInfo {
-                protocol_version: PROTOCOL_VERSION,
-                capabilities,
-            };
-            Outgoing::bare(kind::LEADER_INFO, epoch_start(*epoch)).with_data(|data| info.encode(data))
-        }
-        Packet::Ensemble { origin } => Outgoing::bare(kind::ENSEMBLE, NO_ZXID).with_data(|data| {
-            if let Some(id) = origin.id() {
-                payload::encode_ensemble(origin.decided().is_some(), id.to_u64().cast_signed(), data);
-            }
-        }),
-        Packet::AckEpoch { last, current_epoch } => {
-            let epoch = current_epoch.map_or(NO_EPOCH, |epoch| epoch.to_u32().cast_signed());
-            Outgoing::bare(kind::ACK_EPOCH, last.to_wire())
-                .with_data(|data| data.extend_from_slice(&epoch.to_be_bytes()))
-        }
+        Packet::LeaderInfo { epoch, is_ringkeeper } => of_leader_info(*epoch, *is_ringkeeper),
+        Packet::Ensemble { origin } => of_ensemble(*origin),
+        Packet::AckEpoch { last, current_epoch } => of_ack_epoch(*last, *current_epoch),
         Packet::Diff { last } => Outgoing::bare(kind::DIFF, last.to_wire()),
         Packet::Trunc { last } => Outgoing::bare(kind::TRUNC, last.to_wire()),
         Packet::Snap { last } => Outgoing::bare(kind::SNAP, last.to_wire()),
@@ -169,7 +180,7 @@ fn of_zab(packet: &Packet) -> Outgoing<'_> {
             }
         }
         Packet::UpToDate => Outgoing::bare(kind::UP_TO_DATE, NO_ZXID),
-        Packet::Sync => Outgoing::bare(kind::SYNC, 0),
+        Packet::Sync => Outgoing::bare(kind::SYNC, UNUSED_ZXID),
         Packet::Pause | Packet::Paused => Outgoing::bare(kind::PAUSE, NO_ZXID),
         Packet::HandOver { successor } => {
             Outgoing::bare(kind::HAND_OVER, NO_ZXID).with_data(|data| put_sid(*successor, data))

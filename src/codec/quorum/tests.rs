@@ -8,6 +8,16 @@ use super::Direction::{FromLeader, FromLearner};
 use super::*;
 use crate::testdata;
 
+/// The session in the captures from a ZooKeeper follower.
+const SESSION: SessionId = SessionId::new(0x0200_001a_5be1_0000);
+
+/// The position of a packet's data length, after its type and zxid.
+const DATA_LEN_FIELD: std::ops::Range<usize> = 12..16;
+
+/// The encoding of -1, which stands for null or for no value.
+const MINUS_ONE: [u8; 4] = [0xff; 4];
+
+/// Splits `bytes`, which must be exactly one packet, into its fields.
 fn raw(bytes: &[u8]) -> RawPacket {
     let decoded = Decoder::new(Limits::from_settings(proto::frame::LEN_MAX_DEFAULT, None)).decode(bytes);
     let (packet, len) = decoded.unwrap().unwrap();
@@ -21,17 +31,40 @@ fn encoded(packet: &PeerPacket) -> Vec<u8> {
     out
 }
 
-/// Decodes the captured packet whose name starts with `prefix`.
-fn captured(prefix: &str) -> PeerPacket {
-    for (packets, direction) in [
+/// The name and the bytes of a captured packet.
+type Capture = (&'static str, Vec<u8>);
+
+/// Returns all captured packets with their names, grouped by their sender.
+fn captures() -> [(Vec<Capture>, Direction); 2] {
+    [
         (testdata::from_leader(), FromLeader),
         (testdata::from_learner(), FromLearner),
-    ] {
+    ]
+}
+
+/// Decodes the captured packet whose name starts with `prefix`.
+fn captured(prefix: &str) -> PeerPacket {
+    for (packets, direction) in captures() {
         if let Some((_, bytes)) = packets.iter().find(|(name, _)| name.starts_with(prefix)) {
             return from_raw(raw(bytes), direction).unwrap();
         }
     }
     panic!("no capture starts with {prefix}")
+}
+
+fn captured_hello(prefix: &str) -> Hello {
+    match captured(prefix) {
+        PeerPacket::Zab(Packet::Hello(hello)) => hello,
+        other => panic!("expected Hello, got {other:?}"),
+    }
+}
+
+/// Returns the create that a ZooKeeper follower has forwarded.
+fn captured_create() -> ForwardedRequest {
+    match captured("j1_REQUEST_type_1_from_java") {
+        PeerPacket::Request(request) => request,
+        other => panic!("expected Request, got {other:?}"),
+    }
 }
 
 #[track_caller]
@@ -40,6 +73,7 @@ fn assert_round_trips(packet: PeerPacket, direction: Direction) {
     assert_eq!(from_raw(received, direction), Ok(packet));
 }
 
+/// Returns a packet with null data.
 fn bare(kind: i32) -> RawPacket {
     RawPacket {
         kind,
@@ -58,12 +92,7 @@ fn with_data(kind: i32, data: &[u8]) -> RawPacket {
 
 #[test]
 fn captured_packets_encode_to_their_own_bytes() {
-    let both = [
-        (testdata::from_leader(), FromLeader),
-        (testdata::from_learner(), FromLearner),
-    ];
-
-    for (packets, direction) in both {
+    for (packets, direction) in captures() {
         for (name, bytes) in packets {
             assert_eq!(encoded(&from_raw(raw(&bytes), direction).unwrap()), bytes, "{name}");
         }
@@ -72,33 +101,31 @@ fn captured_packets_encode_to_their_own_bytes() {
 
 #[test]
 fn captured_packets_decode_to_the_expected_values() {
-    let hello = |name| match captured(name) {
-        PeerPacket::Zab(Packet::Hello(hello)) => hello,
-        other => panic!("{other:?}"),
-    };
-    let observer = hello("q01");
+    let observer = captured_hello("q01_OBSERVERINFO");
     assert_eq!(observer.sid, Sid::new(5));
     assert!(observer.is_observer);
     assert!(!observer.is_ringkeeper);
-    assert_eq!(hello("j01").sid, Sid::new(2));
-    assert!(!hello("j01").is_observer);
+
+    let follower = captured_hello("j01_FOLLOWERINFO");
+    assert_eq!(follower.sid, Sid::new(2));
+    assert!(!follower.is_observer);
 
     let leader = Packet::LeaderInfo {
         epoch: Epoch::new(1),
         is_ringkeeper: false,
     };
-    assert_eq!(captured("q02"), PeerPacket::Zab(leader));
+    assert_eq!(captured("q02_LEADERINFO"), PeerPacket::Zab(leader));
 
     let ack = Packet::AckEpoch {
         last: Zxid::ZERO,
         current_epoch: Some(Epoch::new(0)),
     };
-    assert_eq!(captured("j02"), PeerPacket::Zab(ack));
+    assert_eq!(captured("j02_ACKEPOCH"), PeerPacket::Zab(ack));
 
     let PeerPacket::Zab(Packet::NewLeader {
         epoch,
         config: Some(config),
-    }) = captured("q06")
+    }) = captured("q06_NEWLEADER")
     else {
         panic!("expected NewLeader")
     };
@@ -106,44 +133,47 @@ fn captured_packets_decode_to_the_expected_values() {
     assert_eq!(epoch, Epoch::new(1));
     assert!(config.starts_with("server.1="));
     assert!(config.ends_with("version=0"));
+}
 
-    let session = SessionId::new(0x0200_001a_5be1_0000);
+#[test]
+fn captured_session_packets_decode_to_the_expected_values() {
     let pong = PeerPacket::Pong {
         last: Zxid::from_wire(0x6_0000_0002),
-        touched: vec![(session, 10_000)],
+        touched: vec![(SESSION, 10_000)],
     };
-    assert_eq!(captured("j06"), pong);
+    assert_eq!(captured("j06_PING_reply_with_touch"), pong);
+
     let expected = PeerPacket::Revalidate {
-        session,
+        session: SESSION,
         timeout_ms: 10_000,
         moved_after: None,
     };
-    assert_eq!(captured("j08"), expected);
+    assert_eq!(captured("j08_REVALIDATE"), expected);
+}
 
-    let designated = Sid::new(4);
+#[test]
+fn a_captured_reconfig_commit_names_the_next_leader() {
     let commit = Packet::CommitAndActivate {
         zxid: Zxid::from_wire(0x1_0000_0002),
-        designated,
+        designated: Sid::new(4),
     };
-    assert_eq!(captured("q16"), PeerPacket::Zab(commit));
+    assert_eq!(captured("q16_COMMITANDACTIVATE"), PeerPacket::Zab(commit));
+}
 
-    let PeerPacket::Request(create) = captured("j1_REQUEST_type_1_") else {
-        panic!("expected Request")
-    };
-    assert_eq!(create.session, session);
+#[test]
+fn a_captured_request_has_its_session_and_identities() {
+    let create = captured_create();
+    assert_eq!(create.session, SESSION);
     assert_eq!(create.cxid, Xid::new(1));
-    assert_eq!(create.opcode, 1);
+    assert_eq!(create.opcode, proto::opcode::OpCode::Create.to_wire());
     assert_eq!(create.identities, Some([Identity::new("ip", "127.0.0.1")].into()));
 }
 
 #[test]
 fn ringkeeper_members_recognise_each_other() {
-    let PeerPacket::Zab(Packet::Hello(hello)) = captured("j01") else {
-        panic!("expected Hello")
-    };
     let ours = Hello {
         is_ringkeeper: true,
-        ..hello
+        ..captured_hello("j01_FOLLOWERINFO")
     };
     assert_round_trips(PeerPacket::Zab(Packet::Hello(ours.clone())), FromLearner);
 
@@ -168,7 +198,6 @@ fn ringkeeper_members_recognise_each_other() {
 #[test]
 fn extension_packets_round_trip() {
     let successor = Sid::new(3);
-    let session = SessionId::new(0x0200_001a_5be1_0000);
     let ensemble = |origin| PeerPacket::Zab(Packet::Ensemble { origin });
     let from_leader = [
         PeerPacket::Zab(Packet::Pause),
@@ -176,7 +205,7 @@ fn extension_packets_round_trip() {
         ensemble(DataOrigin::Unknown),
         ensemble(DataOrigin::Tentative(EnsembleId::new(9))),
         ensemble(DataOrigin::Decided(EnsembleId::new(u64::MAX))),
-        PeerPacket::Dismiss { session },
+        PeerPacket::Dismiss { session: SESSION },
         PeerPacket::DigestQuery,
         PeerPacket::Diverged,
         PeerPacket::Probe(successor),
@@ -208,7 +237,7 @@ fn extension_packets_round_trip() {
 
 #[test]
 fn a_priority_is_one_number_from_a_learner() {
-    let with = |data| RawPacket {
+    let priority_packet = |data| RawPacket {
         kind: 0x107,
         zxid: 0,
         data: Some(Bytes::from_static(data)),
@@ -217,12 +246,15 @@ fn a_priority_is_one_number_from_a_learner() {
 
     for (priority, data) in [
         (Priority::new(100), &[0, 0, 0, 100][..]),
-        (Priority::DRAINING, &[255; 4]),
+        (Priority::DRAINING, &MINUS_ONE),
     ] {
-        assert_eq!(raw(&encoded(&PeerPacket::Priority(priority))), with(data));
-        assert_eq!(from_raw(with(data), FromLearner), Ok(PeerPacket::Priority(priority)));
-        assert!(from_raw(with(data), FromLeader).is_err());
-        assert!(from_raw(with(&data[1..]), FromLearner).is_err());
+        assert_eq!(raw(&encoded(&PeerPacket::Priority(priority))), priority_packet(data));
+        assert_eq!(
+            from_raw(priority_packet(data), FromLearner),
+            Ok(PeerPacket::Priority(priority))
+        );
+        assert!(from_raw(priority_packet(data), FromLeader).is_err());
+        assert!(from_raw(priority_packet(&data[1..]), FromLearner).is_err());
     }
 }
 
@@ -239,6 +271,8 @@ fn a_leader_announces_its_extensions_to_ringkeeper_learners() {
 
     assert_eq!(announced_capabilities(&raw(&leader(true))), Some(extensions));
     assert_eq!(announced_capabilities(&raw(&leader(false))), None);
+
+    // The protocol version, the trailer's marker, and no capability bits.
     let earlier_build = RawPacket {
         data: Some(Bytes::from_static(b"\0\x01\0\0RNGK\0\0\0\0")),
         ..raw(&leader(true))
@@ -253,7 +287,7 @@ fn a_missing_current_epoch_round_trips() {
         current_epoch: None,
     });
     let bytes = encoded(&ack);
-    assert_eq!(bytes[16..20], [0xff; 4]);
+    assert_eq!(bytes[DATA_LEN_FIELD.end..][..4], MINUS_ONE);
     assert_eq!(from_raw(raw(&bytes), FromLearner), Ok(ack));
 }
 
@@ -262,9 +296,12 @@ fn a_missing_current_epoch_round_trips() {
 fn a_pong_always_has_data() {
     let last = Zxid::from_wire(9);
     let pong = encoded(&PeerPacket::Pong { last, touched: vec![] });
-    assert_eq!(pong[12..16], [0; 4]);
+    assert_eq!(pong[DATA_LEN_FIELD], [0; 4]);
     assert_eq!(encoded(&PeerPacket::Zab(Packet::Pong { last })), pong);
-    assert_eq!(encoded(&PeerPacket::Zab(Packet::Ping { last }))[12..16], [0xff; 4]);
+    assert_eq!(
+        encoded(&PeerPacket::Zab(Packet::Ping { last }))[DATA_LEN_FIELD],
+        MINUS_ONE
+    );
     assert_eq!(
         from_raw(bare(kind::PING), FromLearner),
         Err(PacketError::NoData("PING"))
@@ -273,22 +310,16 @@ fn a_pong_always_has_data() {
 
 #[test]
 fn packets_from_the_wrong_side_are_rejected() {
-    for (name, bytes) in testdata::from_leader() {
-        let outcome = from_raw(raw(&bytes), FromLearner);
-        let both_send = ["PING", "REVALIDATE"].iter().any(|word| name.contains(word));
-        assert!(
-            both_send || matches!(outcome, Err(PacketError::Misdirected(_))),
-            "{name}: {outcome:?}"
-        );
-    }
-
-    for (name, bytes) in testdata::from_learner() {
-        let outcome = from_raw(raw(&bytes), FromLeader);
-        let both_send = ["PING", "REVALIDATE"].iter().any(|word| name.contains(word));
-        assert!(
-            both_send || matches!(outcome, Err(PacketError::Misdirected(_))),
-            "{name}: {outcome:?}"
-        );
+    for (packets, wrong_direction) in [
+        (testdata::from_leader(), FromLearner),
+        (testdata::from_learner(), FromLeader),
+    ] {
+        for (name, bytes) in packets {
+            let is_sent_by_both = name.contains("PING") || name.contains("REVALIDATE");
+            let outcome = from_raw(raw(&bytes), wrong_direction);
+            let is_misdirected = matches!(outcome, Err(PacketError::Misdirected(_)));
+            assert!(is_sent_by_both || is_misdirected, "{name}: {outcome:?}");
+        }
     }
 
     for unknown in [0, 20, -1, i32::MIN] {
@@ -298,54 +329,70 @@ fn packets_from_the_wrong_side_are_rejected() {
 
 #[test]
 fn errors_name_the_invalid_packet() {
-    let error_text = |raw, direction| from_raw(raw, direction).unwrap_err().to_string();
-    assert_eq!(error_text(bare(kind::PROPOSAL), FromLeader), "PROPOSAL without data");
-    assert_eq!(
-        error_text(bare(kind::FOLLOWER_INFO), FromLearner),
-        "FOLLOWERINFO without data"
-    );
-    assert_eq!(
-        error_text(with_data(kind::ACK_EPOCH, &[1]), FromLearner),
-        "ACKEPOCH with malformed data"
-    );
-    assert_eq!(
-        error_text(with_data(kind::INFORM, &[0; 31]), FromLeader),
-        "INFORM with malformed data"
-    );
+    let txn_header = [0; 32];
+    let sid_only = [0; 8];
+    let cases = [
+        (bare(kind::PROPOSAL), FromLeader, "PROPOSAL without data"),
+        (bare(kind::FOLLOWER_INFO), FromLearner, "FOLLOWERINFO without data"),
+        (
+            with_data(kind::ACK_EPOCH, &[1]),
+            FromLearner,
+            "ACKEPOCH with malformed data",
+        ),
+        (
+            with_data(kind::INFORM, &txn_header[1..]),
+            FromLeader,
+            "INFORM with malformed data",
+        ),
+        (
+            with_data(kind::PROPOSAL, &txn_header),
+            FromLeader,
+            "PROPOSAL for zxid 0x500000001 that contains transaction 0x0",
+        ),
+        (
+            with_data(kind::FOLLOWER_INFO, &sid_only),
+            FromLearner,
+            "FOLLOWERINFO with protocol version 0x1; the minimum is 0x10000",
+        ),
+        (
+            bare(kind::REQUEST),
+            FromLeader,
+            "REQUEST from the wrong side of the connection",
+        ),
+        (
+            with_data(kind::NEW_LEADER, b"\xff\xff"),
+            FromLeader,
+            "NEWLEADER with a configuration that is not UTF-8",
+        ),
+    ];
 
-    let other = "PROPOSAL for zxid 0x500000001 that contains transaction 0x0";
-    assert_eq!(error_text(with_data(kind::PROPOSAL, &[0; 32]), FromLeader), other);
-    let old = "FOLLOWERINFO with protocol version 0x1; the minimum is 0x10000";
-    assert_eq!(error_text(with_data(kind::FOLLOWER_INFO, &[0; 8]), FromLearner), old);
-    assert_eq!(
-        error_text(bare(kind::REQUEST), FromLeader),
-        "REQUEST from the wrong side of the connection"
-    );
-
-    let text = "NEWLEADER with a configuration that is not UTF-8";
-    assert_eq!(error_text(with_data(kind::NEW_LEADER, b"\xff\xff"), FromLeader), text);
+    for (packet, direction, message) in cases {
+        assert_eq!(from_raw(packet, direction).unwrap_err().to_string(), message);
+    }
 }
 
 #[test]
 fn a_large_payload_is_left_for_the_caller() {
-    let PeerPacket::Request(request) = captured("j1_REQUEST_type_1_") else {
-        panic!("expected Request")
-    };
     let body = Bytes::from(vec![7; 10_000]);
     let request = PeerPacket::Request(ForwardedRequest {
         body: body.clone(),
-        ..request
+        ..captured_create()
     });
-    let mut out = b"before".to_vec();
-    let remainder = encode_around(&request, 10_000, &mut out).unwrap();
+    let earlier_output = b"before";
+    let mut out = earlier_output.to_vec();
+
+    let remainder = encode_around(&request, body.len(), &mut out).unwrap();
 
     assert_eq!(remainder.payload.as_ptr(), body.as_ptr(), "not a copy");
     assert_eq!(
-        [&out[6..], &remainder.payload, &remainder.tail].concat(),
+        [&out[earlier_output.len()..], &remainder.payload, &remainder.tail].concat(),
         encoded(&request)
     );
-    assert_eq!(encode_around(&request, 10_001, &mut out), None);
-    assert_eq!(encode_around(&captured("q17"), 1, &mut out).unwrap().tail, [0xff; 4]);
+    assert_eq!(encode_around(&request, body.len() + 1, &mut out), None);
+
+    let inform = captured("q17_INFORMANDACTIVATE");
+    let remainder = encode_around(&inform, 1, &mut out).unwrap();
+    assert_eq!(remainder.tail, MINUS_ONE, "null identities");
 }
 
 /// Smoke test of the fuzz target: truncates each captured packet at every length and flips every bit.

@@ -7,11 +7,11 @@ use crate::testdata;
 const FILE_HEADER_LEN: usize = 16;
 
 /// Decodes `bytes` in pieces and re-encodes the items. Also returns the bytes after the body.
-fn encode_again(bytes: &[u8], step: usize) -> (Vec<u8>, Vec<u8>) {
+fn encode_again(bytes: &[u8], piece_len: usize) -> (Vec<u8>, Vec<u8>) {
     let mut decoder = Decoder::new();
     let mut rest = Vec::new();
     let mut encoder = Encoder::new(session_count(bytes));
-    for piece in bytes.chunks(step) {
+    for piece in bytes.chunks(piece_len) {
         if decoder.is_done() {
             rest.extend_from_slice(piece);
             continue;
@@ -27,6 +27,10 @@ fn encode_again(bytes: &[u8], step: usize) -> (Vec<u8>, Vec<u8>) {
     (encoder.bytes().to_vec(), rest)
 }
 
+fn skip_complete_items(decoder: &mut Decoder) {
+    while decoder.next_item().unwrap().is_some() {}
+}
+
 /// Returns the session count at the start of a body.
 fn session_count(body: &[u8]) -> usize {
     i32::from_be_bytes(body[..4].try_into().unwrap()).try_into().unwrap()
@@ -36,9 +40,9 @@ fn session_count(body: &[u8]) -> usize {
 fn captured_snapshots_encode_to_their_own_bytes() {
     let bodies = testdata::snapshots().map(|file| file[FILE_HEADER_LEN..].to_vec());
     for body in bodies.iter().chain([&testdata::empty_stream()]) {
-        for step in [1, 5, 64, body.len()] {
-            let (again, rest) = encode_again(body, step);
-            assert_eq!([again, rest].concat(), *body, "in pieces of {step}");
+        for piece_len in [1, 5, 64, body.len()] {
+            let (again, rest) = encode_again(body, piece_len);
+            assert_eq!([again, rest].concat(), *body, "in pieces of {piece_len}");
         }
     }
 }
@@ -46,13 +50,13 @@ fn captured_snapshots_encode_to_their_own_bytes() {
 #[test]
 fn what_follows_the_body_is_left_alone() {
     let stream = [testdata::empty_stream(), b"a packet".to_vec()].concat();
-    for step in [1, 16, stream.len()] {
-        let (body, rest) = encode_again(&stream, step);
+    for piece_len in [1, 16, stream.len()] {
+        let (body, rest) = encode_again(&stream, piece_len);
         assert_eq!(rest, b"\0\0\0\x0aBenWasHerea packet");
         let mut decoder = Decoder::new();
-        for piece in stream.chunks(step) {
+        for piece in stream.chunks(piece_len) {
             decoder.push(piece);
-            while !decoder.is_done() && decoder.next_item().unwrap().is_some() {}
+            skip_complete_items(&mut decoder);
             if decoder.is_done() {
                 break;
             }
@@ -95,7 +99,9 @@ fn a_null_path_is_an_error_with_its_offset() {
     encoder.node("", None, ACL_KEY_OPEN, &StatPersisted::default());
     let mut bytes = encoder.bytes().to_vec();
     let damaged_at = bytes.len() as u64;
-    bytes.extend_from_slice(&[0xff; 4]);
+    let null_path = (-1i32).to_be_bytes();
+    bytes.extend_from_slice(&null_path);
+
     let mut decoder = Decoder::new();
     let mut outcome = Ok(None);
     for byte in bytes {
@@ -113,6 +119,7 @@ fn a_null_path_is_an_error_with_its_offset() {
 #[test]
 fn a_huge_length_is_rejected_before_its_bytes_arrive() {
     let mut decoder = Decoder::new();
+    // No sessions, no ACL lists, and then the length of the first node's path.
     decoder.push(&[0; 8]);
     decoder.push(&i32::MAX.to_be_bytes());
     assert_eq!(decoder.next_item(), Err(SnapshotError::TooLarge { offset_bytes: 0 }));

@@ -69,6 +69,7 @@ fn the_log_holds_the_same_entries_as_the_wire() {
 
 #[test]
 fn captured_records_decode_to_the_expected_operations() {
+    // The indexes follow the list in the documentation of `testdata::entries`.
     let ops: Vec<TxnOp> = testdata::entries()
         .iter()
         .map(|entry| decode(entry, None).unwrap().op)
@@ -167,8 +168,9 @@ fn every_record_round_trips() {
 
 #[test]
 fn a_create_of_an_ancient_log_has_no_parent_cversion() {
+    let parent_cversion_len = size_of::<i32>();
     let whole = encoded(&txn(TxnOp::Create(create(CreateKind::Create)), None));
-    let TxnOp::Create(ancient) = decode(&whole[..whole.len() - 4], None).unwrap().op else {
+    let TxnOp::Create(ancient) = decode(&whole[..whole.len() - parent_cversion_len], None).unwrap().op else {
         panic!("no create")
     };
     let expected = CreateTxn {
@@ -179,7 +181,7 @@ fn a_create_of_an_ancient_log_has_no_parent_cversion() {
 
     let whole = encoded(&txn(TxnOp::Create(create(CreateKind::Create2)), None));
     assert!(
-        decode(&whole[..whole.len() - 4], None).is_err(),
+        decode(&whole[..whole.len() - parent_cversion_len], None).is_err(),
         "only type 1 is that old"
     );
 }
@@ -195,6 +197,7 @@ fn a_check_alone_and_a_multi_within_a_multi_are_refused() {
         Err(DecodeError::Tag(OpCode::Check.to_wire()))
     );
 
+    // The encoder refuses a nested multi, so append an empty one by hand.
     let mut entry = encoded(&txn(TxnOp::Multi(vec![]), None));
     let count_at = entry.len() - 4;
     Writer::new(&mut entry).patch_i32(count_at, 1);
@@ -208,7 +211,7 @@ fn a_check_alone_and_a_multi_within_a_multi_are_refused() {
 fn a_digest_of_another_version_is_ignored() {
     let mut entry = encoded(&txn(error(Code::NoNode), Some(5)));
     let version_at = entry.len() - DIGEST_LEN;
-    Writer::new(&mut entry).patch_i32(version_at, 3);
+    Writer::new(&mut entry).patch_i32(version_at, DIGEST_VERSION + 1);
     assert_eq!(decode(&entry, None), Ok(txn(error(Code::NoNode), None)));
 }
 
