@@ -27,9 +27,9 @@ pub const NOTIFICATION_LEN_MAX: usize = 512 * 1024;
 pub const ADDRESSES_LEN_MAX: usize = 2048;
 
 /// Protocol version of an initial message with one address.
-const VERSION_ONE: i64 = -65536;
+const VERSION_ONE_ADDRESS: i64 = -65536;
 /// Protocol version of an initial message that may have several addresses.
-const VERSION_MANY: i64 = -65535;
+const VERSION_MANY_ADDRESSES: i64 = -65535;
 /// Length of an initial message's first field: its version, or the sid of a server before 3.5.
 const FIRST_FIELD_LEN: usize = 8;
 /// Bytes of an initial message before its addresses: version, sid, length.
@@ -119,19 +119,24 @@ pub fn split_initial(received: &[u8]) -> Result<Initial, InitialError> {
             len: FIRST_FIELD_LEN,
         });
     }
-    if !matches!(first, VERSION_ONE | VERSION_MANY) {
+    if !matches!(first, VERSION_ONE_ADDRESS | VERSION_MANY_ADDRESSES) {
         return Err(InitialError::Version(first));
     }
 
-    let (Ok(sid), Ok(raw)) = (reader.i64(), reader.i32()) else {
+    split_versioned_initial(reader)
+}
+
+/// Parses the rest of an initial message, after its version.
+fn split_versioned_initial(mut reader: Reader<'_>) -> Result<Initial, InitialError> {
+    let (Ok(sid), Ok(raw_len)) = (reader.i64(), reader.i32()) else {
         return Ok(Initial::Partial {
             total_len: INITIAL_HEADER_LEN,
         });
     };
 
-    let text_len = match usize::try_from(raw) {
+    let text_len = match usize::try_from(raw_len) {
         Ok(len @ 1..=ADDRESSES_LEN_MAX) => len,
-        _ => return Err(InitialError::AddressesLen(raw)),
+        _ => return Err(InitialError::AddressesLen(raw_len)),
     };
 
     let len = INITIAL_HEADER_LEN + text_len;
@@ -139,19 +144,19 @@ pub fn split_initial(received: &[u8]) -> Result<Initial, InitialError> {
         return Ok(Initial::Partial { total_len: len });
     };
 
-    let addresses = addresses(text).ok_or(InitialError::Address)?;
+    let addresses = parse_addresses(text).ok_or(InitialError::Address)?;
     let message = InitialMessage { sid, addresses };
     Ok(Initial::Whole { message, len })
 }
 
 /// Parses addresses that are separated by `|`.
-fn addresses(text: &[u8]) -> Option<Vec<ElectionAddress>> {
+fn parse_addresses(text: &[u8]) -> Option<Vec<ElectionAddress>> {
     let text = str::from_utf8(text).ok()?;
-    text.split('|').map(address).collect()
+    text.split('|').map(parse_address).collect()
 }
 
 /// Parses `host:port`, or `[host]:port` if the host contains colons.
-fn address(text: &str) -> Option<ElectionAddress> {
+fn parse_address(text: &str) -> Option<ElectionAddress> {
     let (host, port) = match text.strip_prefix('[') {
         Some(inner) => inner.split_once("]:")?,
         None => text.split_once(':')?,
@@ -193,7 +198,11 @@ pub fn encode_initial(message: &InitialMessage, has_many: bool, out: &mut Vec<u8
     );
 
     let mut writer = Writer::new(out);
-    writer.i64(if has_many { VERSION_MANY } else { VERSION_ONE });
+    writer.i64(if has_many {
+        VERSION_MANY_ADDRESSES
+    } else {
+        VERSION_ONE_ADDRESS
+    });
     writer.i64(message.sid);
     writer.string(Some(&text));
 }
@@ -275,7 +284,7 @@ pub fn decode_notification(body: &[u8]) -> Result<Notification<'_>, DecodeError>
     let config_len = usize::try_from(raw_len).map_err(|_| DecodeError::Length(raw_len))?;
     notification.config = Some(String::from_utf8_lossy(reader.take(config_len)?));
 
-    notification.capabilities = trailer(&mut reader);
+    notification.capabilities = decode_capabilities(&mut reader);
     if notification.capabilities.is_some_and(names_ensemble) {
         notification.ensemble = reader.i64().ok();
     }
@@ -288,7 +297,7 @@ fn names_ensemble(capabilities: i32) -> bool {
 
 /// Reads the capabilities that a Ringkeeper server sends after the configuration. Other trailing bytes are ignored, as
 /// in Java.
-fn trailer(reader: &mut Reader<'_>) -> Option<i32> {
+fn decode_capabilities(reader: &mut Reader<'_>) -> Option<i32> {
     if reader.i32() != Ok(MAGIC) {
         return None;
     }

@@ -95,7 +95,7 @@ impl<'a> Reader<'a> {
     /// Reads a `byte`.
     ///
     /// # Errors
-    /// `Short`.
+    /// [`DecodeError::Short`] if too few bytes are left.
     pub fn u8(&mut self) -> Result<u8, DecodeError> {
         self.array::<1>().map(|[byte]| byte)
     }
@@ -103,7 +103,7 @@ impl<'a> Reader<'a> {
     /// Reads an `int`.
     ///
     /// # Errors
-    /// `Short`.
+    /// [`DecodeError::Short`] if too few bytes are left.
     pub fn i32(&mut self) -> Result<i32, DecodeError> {
         self.array().map(i32::from_be_bytes)
     }
@@ -111,7 +111,7 @@ impl<'a> Reader<'a> {
     /// Reads a `long`.
     ///
     /// # Errors
-    /// `Short`.
+    /// [`DecodeError::Short`] if too few bytes are left.
     pub fn i64(&mut self) -> Result<i64, DecodeError> {
         self.array().map(i64::from_be_bytes)
     }
@@ -119,7 +119,7 @@ impl<'a> Reader<'a> {
     /// Reads a `boolean`. Any nonzero byte is true.
     ///
     /// # Errors
-    /// `Short`.
+    /// [`DecodeError::Short`] if too few bytes are left.
     pub fn bool(&mut self) -> Result<bool, DecodeError> {
         self.u8().map(|byte| byte != 0)
     }
@@ -138,7 +138,7 @@ impl<'a> Reader<'a> {
     /// Reads a `buffer`. Returns `None` for null.
     ///
     /// # Errors
-    /// `Short` or `Length`.
+    /// If too few bytes are left, or the length is below -1.
     pub fn buffer(&mut self) -> Result<Option<&'a [u8]>, DecodeError> {
         match self.count()? {
             None => Ok(None),
@@ -150,7 +150,7 @@ impl<'a> Reader<'a> {
     /// allocates.
     ///
     /// # Errors
-    /// `Short` or `Length`.
+    /// If too few bytes are left, or the length is below -1.
     pub fn string(&mut self) -> Result<Option<Cow<'a, str>>, DecodeError> {
         let Some(bytes) = self.buffer()? else {
             return Ok(None);

@@ -59,7 +59,7 @@ pub enum Extensions {
     Off,
     /// Filtered lists and Keeper's multiRead.
     Reads,
-    /// Also the writes, which the leader must support.
+    /// The reads, and Keeper's writes, which the leader must support.
     All,
 }
 
@@ -77,7 +77,8 @@ pub enum KeeperOp {
     CreateIfNotExists = 502,
     /// Deletes a subtree.
     RemoveRecursive = 503,
-    /// A multi that may contain the last three. Clients send ZooKeeper's code, and a learner forwards it with this one.
+    /// A multi that may also contain Keeper's writes. Clients send ZooKeeper's opcode, and a learner forwards the
+    /// request with this one.
     Multi = 0x524b_0003,
 }
 
@@ -93,7 +94,8 @@ pub enum FirstRequest {
 }
 
 impl Extensions {
-    /// Interprets a client's opcode. An extension comes with the closest of ZooKeeper's operations.
+    /// Interprets a client's opcode. Returns ZooKeeper's operation, and the extension if the opcode is one. For an
+    /// extension, the operation is the one that resembles it most.
     #[inline]
     pub fn interpret(self, raw: i32) -> (Option<OpCode>, Option<KeeperOp>) {
         let (op, extension) = match (self, OpCode::from_wire(raw)) {

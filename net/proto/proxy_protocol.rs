@@ -228,8 +228,16 @@ mod tests {
     fn other_input_is_rejected_at_once() {
         assert_eq!(Header::decode(b"P"), Err(HeaderError::Signature));
         assert_eq!(Header::decode(&[0]), Err(HeaderError::Signature));
-        let with = |rest: &[u8]| Header::decode(&[SIGNATURE, rest].concat());
-        assert_eq!(with(&[0x21, 0x12, 9, 9]), Err(HeaderError::Unsupported(0x21, 0x12)));
-        assert_eq!(with(&[0x21, 0x11, 0, 1, 0]), Err(HeaderError::Malformed));
+
+        let family_udp4 = 0x12;
+        let decode_after_signature = |rest: &[u8]| Header::decode(&[SIGNATURE, rest].concat());
+        assert_eq!(
+            decode_after_signature(&[COMMAND_PROXY, family_udp4, 9, 9]),
+            Err(HeaderError::Unsupported(COMMAND_PROXY, family_udp4))
+        );
+        assert_eq!(
+            decode_after_signature(&[COMMAND_PROXY, FAMILY_TCP4, 0, 1, 0]),
+            Err(HeaderError::Malformed)
+        );
     }
 }

@@ -53,6 +53,11 @@ fn config_of_six() -> String {
     (1..=6).map(line).collect::<String>() + "version=0"
 }
 
+/// The offset of the configuration in a notification's body. Its length precedes it.
+const CONFIG_AT: usize = 44;
+/// The length of the body of [`notification`].
+const WHOLE_LEN: usize = CONFIG_AT + "version=0".len();
+
 fn notification() -> Notification<'static> {
     let config = Some("version=0".into());
     Notification {
@@ -79,12 +84,16 @@ fn resized(notification: &Notification<'_>, len: usize) -> Vec<u8> {
 fn captured_initial_messages_round_trip() {
     // Server 5 (with one address and with two), and server 2 dialling back after server 1 connected to it.
     let five = initial(5, &[address("127.0.0.1", 32035)]);
-    let five_twice = initial(5, &[address("127.0.0.1", 32035), address("127.0.0.2", 32035)]);
+    let five_with_two_addresses = initial(5, &[address("127.0.0.1", 32035), address("127.0.0.2", 32035)]);
     let two = initial(2, &[address("127.0.0.1", 32032)]);
 
     for (bytes, message, has_many) in [
         (captured!("e01_initial_v1_sid5"), five, false),
-        (captured!("e02_initial_v2_sid5_two_addrs"), five_twice, true),
+        (
+            captured!("e02_initial_v2_sid5_two_addrs"),
+            five_with_two_addresses,
+            true,
+        ),
         (captured!("e06_initial_v1_dialback_from_sid2"), two, false),
     ] {
         assert_eq!(encoded_initial(&message, has_many), bytes);
@@ -157,7 +166,12 @@ fn a_first_number_that_is_not_negative_is_the_sid_of_an_old_server() {
 #[test]
 fn invalid_initial_messages_are_rejected() {
     let split_with_addresses = |len: i32, text: &[u8]| {
-        let header = [&VERSION_MANY.to_be_bytes()[..], &1i64.to_be_bytes(), &len.to_be_bytes()].concat();
+        let header = [
+            &VERSION_MANY_ADDRESSES.to_be_bytes()[..],
+            &1i64.to_be_bytes(),
+            &len.to_be_bytes(),
+        ]
+        .concat();
         split_initial(&[&header[..], text].concat())
     };
     assert_eq!(split_initial(&(-1i64).to_be_bytes()), Err(InitialError::Version(-1)));
@@ -199,7 +213,7 @@ fn every_length_is_treated_as_java_does() {
         ..new.clone()
     };
 
-    for len in 0..28 {
+    for len in 0..LEN_WITHOUT_EPOCH {
         assert!(decode_notification(&resized(&new, len)).is_err(), "{len}");
     }
 
@@ -209,21 +223,21 @@ fn every_length_is_treated_as_java_does() {
         ..new.clone()
     };
     assert_eq!(
-        decode_notification(&resized(&new, 28)).unwrap(),
+        decode_notification(&resized(&new, LEN_WITHOUT_EPOCH)).unwrap(),
         bare,
         "the epoch comes from the zxid"
     );
 
-    for len in 29..40 {
+    for len in LEN_WITHOUT_EPOCH + 1..LEN_WITHOUT_VERSION {
         assert!(decode_notification(&resized(&new, len)).is_err(), "{len}");
     }
     assert_eq!(
-        decode_notification(&resized(&new, 40)).unwrap(),
+        decode_notification(&resized(&new, LEN_WITHOUT_VERSION)).unwrap(),
         bare,
         "the version is ignored"
     );
 
-    for len in 41..44 {
+    for len in LEN_WITHOUT_VERSION + 1..CONFIG_AT {
         assert!(decode_notification(&resized(&new, len)).is_err(), "{len}");
         assert_eq!(decode_notification(&resized(&old, len)).unwrap(), old, "{len}");
     }
@@ -232,14 +246,16 @@ fn every_length_is_treated_as_java_does() {
         config: Some("".into()),
         ..new.clone()
     };
-    assert_eq!(decode_notification(&resized(&empty, 44)).unwrap(), empty);
+    assert_eq!(decode_notification(&resized(&empty, CONFIG_AT)).unwrap(), empty);
     assert!(
-        decode_notification(&resized(&new, 44)).is_err(),
+        decode_notification(&resized(&new, CONFIG_AT)).is_err(),
         "the configuration is truncated"
     );
-    assert_eq!(decode_notification(&resized(&old, 99)).unwrap(), old);
+
+    let padded_len = 99;
+    assert_eq!(decode_notification(&resized(&old, padded_len)).unwrap(), old);
     assert_eq!(
-        decode_notification(&resized(&new, 99)).unwrap(),
+        decode_notification(&resized(&new, padded_len)).unwrap(),
         new,
         "what follows is ignored"
     );
@@ -248,8 +264,8 @@ fn every_length_is_treated_as_java_does() {
 #[test]
 fn a_configuration_longer_than_the_message_is_refused() {
     for len in [-1, 10, i32::MAX, i32::MIN] {
-        let mut body = resized(&notification(), 53);
-        body[40..44].copy_from_slice(&len.to_be_bytes());
+        let mut body = resized(&notification(), WHOLE_LEN);
+        body[CONFIG_AT - 4..CONFIG_AT].copy_from_slice(&len.to_be_bytes());
         assert!(decode_notification(&body).is_err(), "{len}");
     }
 }
@@ -260,13 +276,13 @@ fn later_versions_decode_like_version_2() {
         version: 9,
         ..notification()
     };
-    assert_eq!(decode_notification(&resized(&later, 53)).unwrap(), later);
+    assert_eq!(decode_notification(&resized(&later, WHOLE_LEN)).unwrap(), later);
 }
 
 #[test]
 fn capabilities_are_sent_in_a_trailer_that_java_ignores() {
     let named = Notification {
-        capabilities: Some(3),
+        capabilities: Some(1 | NAMES_ENSEMBLE),
         ensemble: Some(-7),
         ..notification()
     };

@@ -6,7 +6,7 @@ use crate::record::{
     ConnectRequest, ConnectResponse, ProxyEnsemble, ProxyHello, ProxyLimit, ProxyMove, ProxyWelcome, after_marker,
 };
 
-// The values of the byte.
+// The wire values of `ProxyExtensions`.
 const UNDECIDED: u8 = 0;
 const OFF: u8 = 1;
 const READS: u8 = 2;

@@ -11,7 +11,7 @@ use crate::record::{GetDataRequest, MultiHeader, MultiResult};
 /// One read of a multiRead. Its watch flag is ignored.
 #[derive(Debug)]
 pub struct ReadOp<'a> {
-    /// The node.
+    /// The path of the node to read.
     pub path: Cow<'a, str>,
     /// What the result contains.
     pub kind: ReadKind,

@@ -25,11 +25,11 @@ use crate::record::{
 pub enum WriteOp<'a> {
     /// One of ZooKeeper's operations.
     Ordinary(MultiOp<'a>),
-    /// Opcode 501.
+    /// Opcode 501: fails if a node exists with a certain version.
     CheckNotExists(CheckVersionRequest<'a>),
-    /// Opcode 502.
+    /// Opcode 502: creates a node, and also succeeds if it exists.
     CreateIfNotExists(CreateRequest<'a>),
-    /// Opcode 503.
+    /// Opcode 503: deletes a subtree.
     RemoveRecursive {
         /// The root of the subtree.
         path: Option<Cow<'a, str>>,
@@ -110,14 +110,14 @@ pub fn translate_reply(op: KeeperOp, body: &[u8], record: &[u8]) -> Option<Resul
     }
 
     // Deletes may have been added for subtrees, so only the other results match the writes one by one.
-    let mut others = results.iter().filter(|result| **result != MultiResult::Delete);
+    let mut non_deletes = results.iter().filter(|result| **result != MultiResult::Delete);
     let mut translated = Vec::new();
     let writer = &mut Writer::new(&mut translated);
     for write in &writes {
         let logged = if write.is_delete() {
             &MultiResult::Delete
         } else {
-            others.next()?
+            non_deletes.next()?
         };
         write.encode_result(logged, is_multi, writer);
     }

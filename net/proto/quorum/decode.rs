@@ -90,8 +90,16 @@ pub struct Decoder {
     kind: i32,
     /// The range of the data, or `None` if it is null.
     data: Option<Range<usize>>,
-    /// The offset and count of the identities, or `None` if they are null.
-    identities: Option<(usize, usize)>,
+    /// Where the identities are, or `None` if they are null.
+    identities: Option<IdentityList>,
+}
+
+/// The position of a packet's identities.
+#[derive(Clone, Copy, Debug)]
+struct IdentityList {
+    /// The offset of the first identity from the start of the packet.
+    first_at: usize,
+    count: usize,
 }
 
 impl Decoder {
@@ -157,24 +165,24 @@ impl Decoder {
     fn take_head(&mut self, received: &[u8]) -> Result<(), FramingError> {
         self.kind = int_at(received, 0);
         let raw_len = int_at(received, HEAD_LEN - INT_LEN);
-        let len = self.length("data", raw_len, self.limits.data_len_max)?;
+        let len = self.check_length("data", raw_len, self.limits.data_len_max)?;
         self.data = len.map(|len| HEAD_LEN..HEAD_LEN + len);
         self.advance(Stage::IdentityCount, HEAD_LEN + len.unwrap_or(0), INT_LEN);
         Ok(())
     }
 
     fn take_identity_count(&mut self, received: &[u8]) -> Result<(), FramingError> {
-        let count = self.length("identities", int_at(received, self.at), IDENTITIES_MAX)?;
+        let count = self.check_length("identities", int_at(received, self.at), IDENTITIES_MAX)?;
         let first_at = self.at + INT_LEN;
-        self.identities = count.map(|count| (first_at, count));
+        self.identities = count.map(|count| IdentityList { first_at, count });
         self.advance_to_strings(first_at, count.unwrap_or(0) * 2);
         Ok(())
     }
 
     fn take_string(&mut self, received: &[u8], left: usize) -> Result<(), FramingError> {
-        let (first_at, _) = self.identities.expect("strings follow a count");
+        let IdentityList { first_at, .. } = self.identities.expect("strings follow a count");
         let len_left_max = self.limits.data_len_max.saturating_sub(self.at - first_at);
-        let len = self.length("identities", int_at(received, self.at), len_left_max)?;
+        let len = self.check_length("identities", int_at(received, self.at), len_left_max)?;
         let len = len.ok_or(FramingError::NullIdentity { kind: self.kind })?;
         self.advance_to_strings(self.at + INT_LEN + len, left - 1);
         Ok(())
@@ -193,7 +201,7 @@ impl Decoder {
     }
 
     /// Validates a length. Returns `None` for null.
-    fn length(&self, of: &'static str, raw: i32, max: usize) -> Result<Option<usize>, FramingError> {
+    fn check_length(&self, of: &'static str, raw: i32, max: usize) -> Result<Option<usize>, FramingError> {
         match usize::try_from(raw) {
             Ok(len) if len <= max => Ok(Some(len)),
             Err(_) if raw == -1 => Ok(None),
@@ -213,14 +221,15 @@ impl Decoder {
             kind: self.kind,
             zxid,
             data,
-            identities: self.identities(&received[..self.at]),
+            identities: self.read_identities(&received[..self.at]),
         };
         *self = Decoder::new(self.limits);
         packet
     }
 
-    fn identities(&self, packet: &[u8]) -> Option<Vec<(Box<str>, Box<str>)>> {
-        let (first_at, count) = self.identities?;
+    /// Copies the scheme and id of each identity out of a complete packet.
+    fn read_identities(&self, packet: &[u8]) -> Option<Vec<(Box<str>, Box<str>)>> {
+        let IdentityList { first_at, count } = self.identities?;
         let mut reader = Reader::new(&packet[first_at..]);
         let mut string = || -> Box<str> {
             let text = reader
@@ -242,24 +251,26 @@ fn int_at(bytes: &[u8], at: usize) -> i32 {
 /// # Panics
 /// If either check fails, which is a bug.
 pub fn fuzz_quorum(bytes: &[u8]) {
+    const PIECE_LEN: usize = 3;
+
     let limits = Limits::from_settings(4096, None);
     let whole = Bytes::copy_from_slice(bytes);
-    let mut all = Decoder::new(limits);
-    let mut pieces = Decoder::new(limits);
+    let mut whole_decoder = Decoder::new(limits);
+    let mut piece_decoder = Decoder::new(limits);
     let mut start = 0;
     let mut end = 0;
     loop {
-        let packet = all.decode_shared(&whole.slice(start..));
+        let packet = whole_decoder.decode_shared(&whole.slice(start..));
         let piecewise = loop {
-            let outcome = pieces.decode(&bytes[start..end]);
+            let outcome = piece_decoder.decode(&bytes[start..end]);
             if !matches!(outcome, Ok(None)) || end == bytes.len() {
                 break outcome;
             }
             assert!(
-                start + pieces.needed_len() > end,
+                start + piece_decoder.needed_len() > end,
                 "the decoder waits only for bytes that are missing"
             );
-            end = (end + 3).min(bytes.len());
+            end = (end + PIECE_LEN).min(bytes.len());
         };
         assert_eq!(packet, piecewise);
 

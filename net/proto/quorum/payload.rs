@@ -42,7 +42,7 @@ const TRAILER_MAGIC: i32 = i32::from_be_bytes(*b"RNGK");
 /// Bytes of a trailer.
 const TRAILER_LEN: usize = 8;
 
-/// Bytes of a session in a touch table.
+/// Bytes of a session and its timeout in a PING response.
 const TOUCH_LEN: usize = 12;
 
 /// The protocol extensions that a Ringkeeper member supports. Unknown bits are ignored.
@@ -121,8 +121,8 @@ impl LearnerInfo {
         let config_version = if reader.rest().is_empty() { 0 } else { reader.i64()? };
 
         let capabilities = Capabilities::read(&mut reader)?;
-        let is_named = capabilities.is_some_and(|capabilities| capabilities.has(Capabilities::NAMES_ENSEMBLE));
-        let ensemble = if is_named { reader.i64().ok() } else { None };
+        let names_ensemble = capabilities.is_some_and(|capabilities| capabilities.has(Capabilities::NAMES_ENSEMBLE));
+        let ensemble = if names_ensemble { reader.i64().ok() } else { None };
         Ok(LearnerInfo {
             sid,
             protocol_version,

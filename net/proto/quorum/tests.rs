@@ -6,6 +6,9 @@ use super::payload::{Capabilities, LeaderInfo, LearnerInfo, PROTOCOL_VERSION, Re
 use super::*;
 use crate::quorum::testdata::{packet, packets};
 
+/// The length of a packet's type, zxid and data length.
+const HEAD_LEN: usize = 16;
+
 fn limits() -> Limits {
     Limits::from_settings(crate::frame::LEN_MAX_DEFAULT, None)
 }
@@ -41,11 +44,11 @@ fn captured_packets_encode_to_their_own_bytes() {
 fn packets_are_reassembled_from_any_split() {
     let stream: Vec<u8> = packets().into_iter().flat_map(|(_, bytes)| bytes).collect();
     let expected: Vec<RawPacket> = packets().iter().map(|(_, bytes)| decoded(bytes)).collect();
-    for step in [1, 3, 16, 17, 100, stream.len()] {
+    for piece_len in [1, 3, 16, 17, 100, stream.len()] {
         let mut decoder = Decoder::new(limits());
         let mut buffer = Vec::new();
         let mut seen = Vec::new();
-        for piece in stream.chunks(step) {
+        for piece in stream.chunks(piece_len) {
             buffer.extend_from_slice(piece);
             while let Some((packet, len)) = decoder.decode(&buffer).unwrap() {
                 buffer.drain(..len);
@@ -54,7 +57,7 @@ fn packets_are_reassembled_from_any_split() {
         }
 
         assert!(buffer.is_empty());
-        assert_eq!(seen, expected, "in pieces of {step}");
+        assert_eq!(seen, expected, "in pieces of {piece_len}");
     }
 }
 
@@ -69,31 +72,39 @@ fn needed_len_is_updated_as_soon_as_a_length_is_read() {
     });
     let mut decoder = Decoder::new(limits());
 
-    assert_eq!(decoder.decode(&bytes[..15]), Ok(None));
-    assert_eq!(decoder.needed_len(), 16);
-    assert_eq!(decoder.decode(&bytes[..16]), Ok(None));
+    assert_eq!(decoder.decode(&bytes[..HEAD_LEN - 1]), Ok(None));
+    assert_eq!(decoder.needed_len(), HEAD_LEN);
+    assert_eq!(decoder.decode(&bytes[..HEAD_LEN]), Ok(None));
     assert_eq!(decoder.needed_len(), bytes.len());
 
     let (shared, len) = decoder.decode_shared(&Bytes::from(bytes.clone())).unwrap().unwrap();
     assert_eq!(shared, decoded(&bytes));
     assert_eq!(len, bytes.len());
-    assert_eq!(decoder.needed_len(), 16, "the decoder is ready for the next packet");
+    assert_eq!(
+        decoder.needed_len(),
+        HEAD_LEN,
+        "the decoder is ready for the next packet"
+    );
 }
 
 #[test]
 fn lengths_are_checked_immediately() {
     let limits = Limits::from_settings(100, Some(0));
-    assert_eq!(limits.data_len_max, 1124);
-    let head = |len: i32| [&packet("q13")[..12], &len.to_be_bytes()].concat();
-    assert_eq!(Decoder::new(limits).decode(&head(1124)), Ok(None));
+    let data_len_max = 100 + 1024;
+    assert_eq!(
+        limits.data_len_max, data_len_max as usize,
+        "the extra size is at least 1024"
+    );
+    let head = |len: i32| [&packet("q13_COMMIT")[..HEAD_LEN - 4], &len.to_be_bytes()].concat();
+    assert_eq!(Decoder::new(limits).decode(&head(data_len_max)), Ok(None));
 
-    for len in [1125, -2, i32::MIN, i32::MAX] {
+    for len in [data_len_max + 1, -2, i32::MIN, i32::MAX] {
         let error = Decoder::new(limits).decode(&head(len)).unwrap_err();
         let expected = FramingError::Length {
             of: "data",
             kind: kind::COMMIT,
             raw: len,
-            max: 1124,
+            max: limits.data_len_max,
         };
         assert_eq!(error, expected);
     }
@@ -119,7 +130,9 @@ fn the_limit_applies_to_all_identities_together() {
 
     assert!(Decoder::new(limits).decode(&with_ids(9)).unwrap().is_some());
     assert!(Decoder::new(limits).decode(&with_ids(10)).is_err());
-    let null = [&packet("q13")[..16], &1i32.to_be_bytes(), &[0xff; 8]].concat();
+
+    // One identity, whose scheme and id are null.
+    let null = [&packet("q13_COMMIT")[..HEAD_LEN], &1i32.to_be_bytes(), &[0xff; 8]].concat();
     assert_eq!(
         Decoder::new(limits).decode(&null),
         Err(FramingError::NullIdentity { kind: kind::COMMIT })
@@ -135,7 +148,7 @@ fn learner_info_has_a_sid_and_optional_capabilities() {
         capabilities: None,
         ensemble: None,
     };
-    let hello = data("j01");
+    let hello = data("j01_FOLLOWERINFO");
 
     assert_eq!(LearnerInfo::decode(&hello), Ok(java));
     let ours = LearnerInfo {
@@ -167,13 +180,14 @@ fn learner_info_has_a_sid_and_optional_capabilities() {
 
 #[test]
 fn short_learner_info_from_old_learners_decodes() {
-    let full = data("q01");
-    let old = |len: usize| LearnerInfo::decode(&full[..len]).map(|info| (info.sid, info.protocol_version));
-    assert_eq!(old(8), Ok((5, 1)));
-    assert_eq!(old(12), Ok((5, PROTOCOL_VERSION)));
-    assert!(old(7).is_err());
-    assert!(old(10).is_err());
-    assert!(old(19).is_err());
+    let full = data("q01_OBSERVERINFO");
+    // Old learners end the payload after the sid (8 bytes), or after the protocol version (12 bytes).
+    let sid_and_version = |len: usize| LearnerInfo::decode(&full[..len]).map(|info| (info.sid, info.protocol_version));
+    assert_eq!(sid_and_version(8), Ok((5, 1)));
+    assert_eq!(sid_and_version(12), Ok((5, PROTOCOL_VERSION)));
+    assert!(sid_and_version(7).is_err());
+    assert!(sid_and_version(10).is_err());
+    assert!(sid_and_version(19).is_err());
 }
 
 #[test]
@@ -182,7 +196,7 @@ fn leader_info_has_capabilities_after_the_version() {
         protocol_version: PROTOCOL_VERSION,
         capabilities: None,
     };
-    assert_eq!(LeaderInfo::decode(&data("q02")), Ok(java));
+    assert_eq!(LeaderInfo::decode(&data("q02_LEADERINFO")), Ok(java));
 
     let ours = LeaderInfo {
         capabilities: Some(Capabilities(0)),
@@ -197,26 +211,29 @@ fn leader_info_has_capabilities_after_the_version() {
 
 #[test]
 fn captured_payloads_decode_to_the_expected_values() {
-    assert_eq!(payload::decode_epoch(&data("q03")), Ok(0));
-    assert_eq!(payload::decode_touched(&data("j05")), Ok(vec![]));
+    assert_eq!(payload::decode_epoch(&data("q03_ACKEPOCH")), Ok(0));
+    assert_eq!(payload::decode_touched(&data("j05_PING_reply")), Ok(vec![]));
     assert_eq!(
-        payload::decode_touched(&data("j06")),
+        payload::decode_touched(&data("j06_PING_reply_with_touch")),
         Ok(vec![(0x0200_001a_5be1_0000, 10_000)])
     );
-    assert!(payload::decode_touched(&data("j06")[..11]).is_err());
+    assert!(payload::decode_touched(&data("j06_PING_reply_with_touch")[..11]).is_err());
     assert_eq!(
-        payload::decode_revalidate(&data("q20")),
+        payload::decode_revalidate(&data("q20_REVALIDATE_request")),
         Ok((0x0500_1122_3344_0000, 8000))
     );
     assert_eq!(
-        payload::decode_revalidated(&data("q21")),
+        payload::decode_revalidated(&data("q21_REVALIDATE_reply")),
         Ok((0x0500_1122_3344_0000, true))
     );
-    assert_eq!(payload::decode_designated(&data("q16")), Ok((4, Bytes::new())));
+    assert_eq!(
+        payload::decode_designated(&data("q16_COMMITANDACTIVATE")),
+        Ok((4, Bytes::new()))
+    );
 
-    let (leader, entry) = payload::decode_designated(&data("q17")).unwrap();
+    let (leader, entry) = payload::decode_designated(&data("q17_INFORMANDACTIVATE")).unwrap();
     assert_eq!(leader, 4);
-    assert_eq!(entry, data("q15"));
+    assert_eq!(entry, data("q15_PROPOSAL_reconfig"));
 }
 
 #[test]

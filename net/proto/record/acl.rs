@@ -22,9 +22,9 @@ records! {
         id: Option<Cow<'a, str>>,
     }
 
-    /// getACL.
+    /// Reads a node's ACL and Stat, which requires READ or ADMIN.
     GetAclRequest<'a> {
-        /// The node.
+        /// The path of the node to read.
         path: Cow<'a, str>,
     }
 
@@ -36,7 +36,7 @@ records! {
         stat: Stat,
     }
 
-    /// setACL.
+    /// Replaces a node's ACL, which requires ADMIN.
     SetAclRequest<'a> {
         /// The node. Null fails when the request is prepared.
         path: Option<Cow<'a, str>>,

@@ -9,9 +9,9 @@ use super::stat::Stat;
 use crate::jute::records;
 
 records! {
-    /// getChildren and getChildren2.
+    /// Lists a node's children. The opcodes getChildren and getChildren2 share this record.
     GetChildrenRequest<'a> {
-        /// The parent.
+        /// The path of the parent.
         path: Cow<'a, str>,
         /// Whether to set a child watch.
         watch: bool,
@@ -31,7 +31,7 @@ records! {
         stat: Stat,
     }
 
-    /// getAllChildrenNumber.
+    /// Counts a node's descendants at all depths.
     GetAllChildrenNumberRequest<'a> {
         /// The node whose descendants are counted.
         path: Cow<'a, str>,
@@ -43,7 +43,7 @@ records! {
         total_number: i32,
     }
 
-    /// getEphemerals.
+    /// Lists the ephemeral nodes that the requesting session owns.
     GetEphemeralsRequest<'a> {
         /// The path prefix to match. Null, blank and "/" match all paths.
         prefix_path: Option<Cow<'a, str>>,

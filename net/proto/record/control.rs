@@ -70,15 +70,15 @@ tagged! {
             draining: Vec<i64>,
             /// The members that have not reported whether they are being drained, and must not lead either.
             unchecked: Vec<i64>,
-            /// Only checks the request.
+            /// Checks the request without executing it.
             is_dry_run: bool,
         }
 
         /// Ends a session as if it had expired.
         CloseSession = 3 {
-            /// The session.
+            /// The id of the session to close.
             session: i64,
-            /// Only checks the request.
+            /// Checks the request without executing it.
             is_dry_run: bool,
         }
     }
@@ -148,11 +148,11 @@ tagged! {
         Request = 1 {
             /// The client's request.
             request: ControlRequest,
-            /// The client.
+            /// The client that has sent it, for the permission check and the audit log.
             caller: ControlCaller,
         }
 
-        /// Its result.
+        /// The result of a forwarded request.
         Reply = 2 {
             /// The reply for the client.
             reply: ControlReply,

@@ -58,19 +58,19 @@ macro_rules! operations {
 operations! {
     /// One write of a multi.
     MultiOp {
-        /// create.
+        /// Creates a node, and returns its path.
         Create(CreateRequest<'a>),
-        /// create2.
+        /// Creates a node, and returns its path and Stat.
         Create2(CreateRequest<'a>),
-        /// createContainer.
+        /// Creates a node that is deleted after its last child.
         CreateContainer(CreateRequest<'a>),
-        /// createTTL.
+        /// Creates a node that is deleted after its time to live.
         CreateTtl(CreateTtlRequest<'a>),
-        /// delete.
+        /// Deletes a node that has no children.
         Delete(DeleteRequest<'a>),
-        /// setData.
+        /// Replaces a node's data.
         SetData(SetDataRequest<'a>),
-        /// check.
+        /// Fails the multi unless a node has a certain version.
         Check(CheckVersionRequest<'a>),
     }
 }
@@ -78,14 +78,14 @@ operations! {
 operations! {
     /// One read of a multiRead.
     MultiReadOp {
-        /// getChildren. Its watch flag is ignored.
+        /// Lists a node's children. The watch flag is ignored.
         GetChildren(GetChildrenRequest<'a>),
-        /// getData. Its watch flag is ignored.
+        /// Reads a node's data and Stat. The watch flag is ignored.
         GetData(GetDataRequest<'a>),
     }
 }
 
-/// multi: all of its operations take effect or none does.
+/// An atomic batch of writes: all of them take effect, or none does.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MultiRequest<'a> {
     /// The operations, in order.
@@ -99,16 +99,18 @@ impl<'a> Record<'a> for MultiRequest<'a> {
         let mut ops = Vec::new();
         // ZooKeeper's decoder accepts reads if the multi has no writes. They fail later, when they are prepared.
         let mut read_op = None;
-        while let MultiHeader {
-            op: opcode,
-            done: false,
-            ..
-        } = MultiHeader::decode(reader)?
-        {
+        loop {
+            let header = MultiHeader::decode(reader)?;
+            if header.done {
+                break;
+            }
+
+            let opcode = header.op;
             match MultiOp::decode(opcode, reader)? {
                 Some(op) => {
                     op.check()?;
                     ops.push(op);
+                    // ZooKeeper's decoder stops at the first write that follows a read.
                     if read_op.is_some() {
                         break;
                     }
@@ -173,7 +175,7 @@ impl<'a> MultiReadOp<'a> {
     }
 }
 
-/// multiRead: each operation succeeds or fails independently.
+/// A batch of reads, each of which succeeds or fails independently.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MultiReadRequest<'a> {
     /// The operations, in order.
@@ -202,19 +204,19 @@ impl<'a> Record<'a> for MultiReadRequest<'a> {
 /// The result of one operation. The server encodes these one by one and ends with `encode_multi_end`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MultiResult<'a> {
-    /// create.
+    /// The path from a create.
     Create(CreateResponse<'a>),
-    /// create2, createContainer or createTTL.
+    /// The path and Stat from a create2, createContainer or createTTL.
     Create2(Create2Response<'a>),
-    /// delete.
+    /// A node was deleted.
     Delete,
-    /// setData.
+    /// The Stat after a setData.
     SetData(SetDataResponse),
-    /// check.
+    /// A version check has passed.
     Check,
-    /// getChildren.
+    /// The names from a getChildren.
     GetChildren(GetChildrenResponse<'a>),
-    /// getData.
+    /// The data and Stat from a getData.
     GetData(GetDataResponse<'a>),
     /// The operation failed with this code, or it would have worked (0) but another one failed.
     Error(i32),
@@ -385,27 +387,37 @@ mod tests {
         })
     }
 
+    /// Encodes and decodes a multi, and returns the number of its operations.
     fn decoded(ops: Vec<MultiOp<'_>>) -> Result<usize, DecodeError> {
         decode::<MultiRequest<'_>>(&encode(&MultiRequest { ops })).map(|request| request.ops.len())
     }
 
     #[test]
     fn the_first_error_in_a_create_is_reported() {
+        const PERSISTENT: i32 = 0;
+        const CONTAINER: i32 = 4;
+        const WITH_TTL: i32 = 5;
+        const UNKNOWN_MODE: i32 = 7;
         let open = || Some(vec![Acl::open()]);
-        assert_eq!(decoded(vec![create(0, open()), create(4, Some(vec![]))]), Ok(2));
-        assert_eq!(
-            decoded(vec![create(0, None), create(7, open())]),
-            Err(DecodeError::NullAcl)
-        );
-        assert_eq!(
-            decoded(vec![create(7, None), create(0, None)]),
-            Err(DecodeError::Tag(7))
-        );
-        assert_eq!(decoded(vec![create(5, None)]), Err(DecodeError::NullAcl));
-        assert_eq!(
-            decoded(vec![create(5, open()), create(0, None)]),
-            Err(DecodeError::Tag(5))
-        );
+
+        for (ops, expected) in [
+            (vec![create(PERSISTENT, open()), create(CONTAINER, Some(vec![]))], Ok(2)),
+            (
+                vec![create(PERSISTENT, None), create(UNKNOWN_MODE, open())],
+                Err(DecodeError::NullAcl),
+            ),
+            (
+                vec![create(UNKNOWN_MODE, None), create(PERSISTENT, None)],
+                Err(DecodeError::Tag(UNKNOWN_MODE)),
+            ),
+            (vec![create(WITH_TTL, None)], Err(DecodeError::NullAcl)),
+            (
+                vec![create(WITH_TTL, open()), create(PERSISTENT, None)],
+                Err(DecodeError::Tag(WITH_TTL)),
+            ),
+        ] {
+            assert_eq!(decoded(ops.clone()), expected, "{ops:?}");
+        }
     }
 
     #[test]
@@ -447,8 +459,10 @@ mod tests {
 
         let bytes = encode(&response);
 
+        let opcode = OpCode::Error.to_wire().to_be_bytes();
+        let not_done = [0];
         let code = no_node.to_be_bytes();
-        assert_eq!(bytes[..13], [&[0xff; 4][..], &[0], &code, &code].concat());
+        assert!(bytes.starts_with(&[&opcode[..], &not_done, &code, &code].concat()));
         assert_eq!(decode(&bytes), Ok(response));
     }
 }

@@ -6,7 +6,7 @@ use super::{acl::Acl, stat::Stat};
 use crate::jute::records;
 
 records! {
-    /// create, create2 and createContainer.
+    /// Creates a node. The opcodes create, create2 and createContainer share this record.
     CreateRequest<'a> {
         /// Path of the new node, without the suffix of a sequential one. Null fails when the request is prepared.
         path: Option<Cow<'a, str>>,
@@ -18,13 +18,13 @@ records! {
         flags: i32,
     }
 
-    /// createTTL.
+    /// Creates a node that the server deletes after its time to live (createTTL).
     CreateTtlRequest<'a> {
-        /// As in `CreateRequest`.
+        /// Path of the new node, without the suffix of a sequential one. Null fails when the request is prepared.
         path: Option<Cow<'a, str>>,
-        /// As in `CreateRequest`.
+        /// Its data; null is kept as null.
         data: Option<&'a [u8]>,
-        /// As in `CreateRequest`.
+        /// Its ACL; null and empty are refused when the request is prepared.
         acl: Option<Vec<Acl<'a>>>,
         /// The create mode, 0 to 6.
         flags: i32,
@@ -32,7 +32,7 @@ records! {
         ttl_ms: i64,
     }
 
-    /// The response to create.
+    /// The response to create, which has no Stat.
     CreateResponse<'a> {
         /// The final path, suffix included.
         path: Cow<'a, str>,
@@ -46,7 +46,7 @@ records! {
         stat: Stat,
     }
 
-    /// delete.
+    /// Deletes a node that has no children.
     DeleteRequest<'a> {
         /// The node. Null fails when the request is prepared.
         path: Option<Cow<'a, str>>,
@@ -54,7 +54,7 @@ records! {
         version: i32,
     }
 
-    /// exists.
+    /// Reads a node's Stat. A missing node is reported as NONODE.
     ExistsRequest<'a> {
         /// The node, which may be missing.
         path: Cow<'a, str>,
@@ -62,15 +62,15 @@ records! {
         watch: bool,
     }
 
-    /// The response to exists.
+    /// The response to exists, if the node exists.
     ExistsResponse {
         /// The node's Stat.
         stat: Stat,
     }
 
-    /// getData.
+    /// Reads a node's data and Stat.
     GetDataRequest<'a> {
-        /// The node.
+        /// The path of the node to read.
         path: Cow<'a, str>,
         /// Whether to set a data watch.
         watch: bool,
@@ -84,7 +84,7 @@ records! {
         stat: Stat,
     }
 
-    /// setData.
+    /// Replaces a node's data, if its version matches.
     SetDataRequest<'a> {
         /// The node. Null fails when the request is prepared.
         path: Option<Cow<'a, str>>,
@@ -100,7 +100,7 @@ records! {
         stat: Stat,
     }
 
-    /// check, only inside multi.
+    /// Makes the enclosing multi fail unless a node has a certain version. It is not valid outside a multi.
     CheckVersionRequest<'a> {
         /// The node. Null fails when the request is prepared.
         path: Option<Cow<'a, str>>,

@@ -138,6 +138,15 @@ impl ProxyLimit {
 /// # Panics
 /// If a check fails, which is a bug.
 pub fn fuzz_resume(bytes: &[u8]) {
+    fuzz_hello(bytes);
+    fuzz_welcome(bytes);
+    if let Ok(request) = decode::<ResumeRequest<'_>>(bytes) {
+        assert_eq!(decode(&encode(&request)), Ok(request));
+    }
+}
+
+/// Checks the round trip of the records that follow a ConnectRequest.
+fn fuzz_hello(bytes: &[u8]) {
     if let (Some(hello), Ok(request)) = (ProxyHello::find(bytes), decode(bytes)) {
         assert_eq!(ProxyHello::find(&hello.append_to(request)), Some(hello));
         let moved = ProxyMove::find(bytes);
@@ -147,6 +156,10 @@ pub fn fuzz_resume(bytes: &[u8]) {
         }
         assert_eq!(ProxyMove::find(&frame), moved);
     }
+}
+
+/// Checks the round trip of the records that follow a ConnectResponse.
+fn fuzz_welcome(bytes: &[u8]) {
     if let (Some(welcome), Ok(response)) = (ProxyWelcome::find(bytes), decode(bytes)) {
         assert_eq!(ProxyWelcome::find(&welcome.append_to(response)), Some(welcome));
         if let Some(ensemble) = ProxyEnsemble::find(bytes) {
@@ -158,9 +171,6 @@ pub fn fuzz_resume(bytes: &[u8]) {
             assert_eq!(ProxyEnsemble::find(&frame), Some(ensemble));
             assert_eq!(ProxyLimit::find(&frame), limit);
         }
-    }
-    if let Ok(request) = decode::<ResumeRequest<'_>>(bytes) {
-        assert_eq!(decode(&encode(&request)), Ok(request));
     }
 }
 

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use crate::jute::records;
 
 records! {
-    /// auth: adds an identity to this connection.
+    /// Adds an identity to this connection.
     AuthPacket<'a> {
         /// Always 0, and ignored.
         auth_type: i32,
@@ -29,7 +29,7 @@ records! {
 
     /// One identity of a connection.
     ClientInfo<'a> {
-        /// Its scheme.
+        /// The authentication scheme, such as `digest`.
         auth_scheme: Cow<'a, str>,
         /// The user name, without any secret.
         user: Cow<'a, str>,

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use crate::jute::records;
 
 records! {
-    /// sync.
+    /// Waits until the client's server has applied everything that the leader has committed.
     SyncRequest<'a> {
         /// Unused. Echoed in the response, even if null.
         path: Option<Cow<'a, str>>,
@@ -17,7 +17,7 @@ records! {
         path: Option<Cow<'a, str>>,
     }
 
-    /// reconfig.
+    /// Changes the ensemble's members, either incrementally or by replacing all of them.
     ReconfigRequest<'a> {
         /// Servers to add or change, separated by commas.
         joining_servers: Option<Cow<'a, str>>,
@@ -31,7 +31,7 @@ records! {
 
     /// An error code as a record: an error among a multi's results, or 0 in the response to addWatch.
     ErrorResponse {
-        /// The code.
+        /// The error code, or 0 for success.
         err: i32,
     }
 }

@@ -10,7 +10,7 @@ use crate::jute::records;
 pub type WatchList<'a> = Option<Vec<Option<Cow<'a, str>>>>;
 
 records! {
-    /// addWatch.
+    /// Registers a persistent watch, which remains after it fires.
     AddWatchRequest<'a> {
         /// The node, which need not exist. Null is treated as a distinct path.
         path: Option<Cow<'a, str>>,
@@ -18,7 +18,7 @@ records! {
         mode: i32,
     }
 
-    /// checkWatches.
+    /// Checks whether the connection has a watch. If not, the reply is NOWATCHER.
     CheckWatchesRequest<'a> {
         /// The exact path of the watch. Null is treated as a distinct path.
         path: Option<Cow<'a, str>>,
@@ -26,15 +26,15 @@ records! {
         watcher_type: i32,
     }
 
-    /// removeWatches.
+    /// Removes the connection's watches of one type from a path.
     RemoveWatchesRequest<'a> {
         /// The exact path of the watch. Null is treated as a distinct path.
         path: Option<Cow<'a, str>>,
-        /// As in `CheckWatchesRequest`.
+        /// 1 children, 2 data, 3 any, 4 persistent, 5 persistent recursive.
         watcher_type: i32,
     }
 
-    /// setWatches.
+    /// Restores a client's one-shot watches after a reconnect.
     SetWatches<'a> {
         /// The last zxid the client had seen.
         relative_zxid: i64,
@@ -46,15 +46,15 @@ records! {
         child_watches: WatchList<'a>,
     }
 
-    /// setWatches2.
+    /// Restores a client's one-shot and persistent watches after a reconnect.
     SetWatches2<'a> {
-        /// As in `SetWatches`.
+        /// The last zxid the client had seen.
         relative_zxid: i64,
-        /// As in `SetWatches`.
+        /// Watches set by getData, or by exists on an existing node.
         data_watches: WatchList<'a>,
-        /// As in `SetWatches`.
+        /// Watches set by exists on a missing node.
         exist_watches: WatchList<'a>,
-        /// As in `SetWatches`.
+        /// Watches set by getChildren and getChildren2.
         child_watches: WatchList<'a>,
         /// Watches set by addWatch with mode 0.
         persistent_watches: WatchList<'a>,
