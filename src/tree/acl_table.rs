@@ -16,6 +16,7 @@ use crate::{hash, memory};
 /// The id of the open list, which allows everything.
 pub(crate) const OPEN: u32 = 0;
 
+/// A list and the number of its users.
 #[derive(Clone, Debug)]
 struct Entry {
     /// `None` if the id is free.
@@ -33,7 +34,7 @@ pub(crate) struct AclTable {
     /// Whether a snapshot is in progress. While set, no entry is freed and no id is reused.
     is_held: bool,
     /// Entries that lost their last reference while `is_held` was set.
-    idle: Vec<u32>,
+    unused_while_held: Vec<u32>,
     /// The estimated memory of the entries that have references.
     bytes: u64,
 }
@@ -47,7 +48,7 @@ impl AclTable {
             free: Vec::new(),
             seed,
             is_held: false,
-            idle: Vec::new(),
+            unused_while_held: Vec::new(),
             bytes: 0,
         };
         let open = table.intern(&AclList::open());
@@ -172,7 +173,7 @@ impl AclTable {
 
         self.bytes -= memory::of_acl(self.list(id));
         if self.is_held {
-            self.idle.push(id);
+            self.unused_while_held.push(id);
         } else {
             self.free_entry(id);
         }
@@ -201,7 +202,7 @@ impl AclTable {
     /// Frees the entries that became unused since [`AclTable::hold`].
     pub(crate) fn release_hold(&mut self) {
         self.is_held = false;
-        for id in core::mem::take(&mut self.idle) {
+        for id in core::mem::take(&mut self.unused_while_held) {
             let entry = &self.entries[id as usize];
             if entry.references == 0 && entry.list.is_some() {
                 self.free_entry(id);

@@ -37,8 +37,8 @@ const NO_NODE: OpResult<'static> = OpResult::Error(Code::NoNode.to_i32());
 /// The result of a write, from which the reply is built.
 #[derive(Clone, PartialEq, Debug)]
 pub enum OpResult<'t> {
-    /// The operation failed with a [`Code`], or with another number read from a log. A failed multi also contains 0 and
-    /// -2.
+    /// The operation failed with a [`Code`], or with another number read from a log. In a failed multi, the
+    /// operations before the failed one have `Ok`, and those after it `RuntimeInconsistency`.
     Error(i32),
     /// A node was created.
     Created {
@@ -124,10 +124,7 @@ impl Applier<'_> {
             TxnOp::Create(create) => self.create(create, hashes),
             TxnOp::SetData(set) => self.set_data(set, hashes).map_or_else(|| NO_NODE, OpResult::DataSet),
             TxnOp::Error(code) => {
-                let is_resume_by_client = txn.is_fence() && txn.cxid.to_i32() & FENCE_MOVE_BIT == 0;
-                if is_resume_by_client {
-                    self.sessions.record_resume(txn.session, LastResume::Fenced(txn.zxid));
-                }
+                self.record_if_resume(txn);
                 OpResult::Error(*code)
             }
             op => self.apply_op(op),
@@ -145,6 +142,15 @@ impl Applier<'_> {
             .expect("the node is built in and cannot be deleted");
     }
 
+    /// Records an error transaction as its session's last resume, if it is a fence that the client has caused.
+    fn record_if_resume(&mut self, txn: &Txn) {
+        let is_resume_by_client = txn.is_fence() && txn.cxid.to_i32() & FENCE_MOVE_BIT == 0;
+        if is_resume_by_client {
+            self.sessions.record_resume(txn.session, LastResume::Fenced(txn.zxid));
+        }
+    }
+
+    /// Applies a multi's operations, unless one of them is an error.
     fn multi<'t>(&mut self, ops: &'t [TxnOp]) -> OpResult<'t> {
         let is_failed = ops.iter().any(TxnOp::is_error);
 
@@ -152,6 +158,7 @@ impl Applier<'_> {
         for op in ops {
             let result = match op {
                 TxnOp::Error(code) => OpResult::Error(*code),
+                // The operations before the failed one report code 0, but have no effect.
                 _ if is_failed => OpResult::Error(Code::Ok.to_i32()),
                 op => self.apply_op(op),
             };
@@ -190,6 +197,7 @@ impl Applier<'_> {
     }
 
     fn create<'t>(&mut self, txn: &'t CreateTxn, hashes: Option<NodeHashes>) -> OpResult<'t> {
+        // Prep may have found the parent already, and computed its resulting digest.
         let (parent, parent_digest) = match self.store.changed_node(hashes) {
             Some(parent) => (parent.id, Some(parent.digest)),
             None if let Some(parent) = self.find_parent(&txn.path) => (parent, None),
@@ -203,7 +211,7 @@ impl Applier<'_> {
         if let Some(existing) = self.store.nodes().find_hashed(&txn.path, hashes.path_hash) {
             // This is a replay over a fuzzy snapshot, which may have lacked the node's ACL list. If the node was
             // deleted and recreated during the snapshot, the parent may have been copied before this create, so update
-            // it too. ZooKeeper does that only for type 1.
+            // it too. ZooKeeper does that only for the plain create opcode.
             self.store.replace_acl(existing, &txn.acl);
             self.advance_parent(parent, txn.parent_cversion, None);
             return OpResult::Error(Code::NodeExists.to_i32());
@@ -225,18 +233,24 @@ impl Applier<'_> {
         let stat = self.store.stat(id);
         self.quotas.on_created(self.store, &txn.path, data.len());
 
-        self.effects
-            .on_child_created(&txn.path, self.store.node(parent).child_count());
-        if !self.effects.skips_changes() {
-            let acl = self.store.acls().list(acl);
-            let parent_acl = self.store.acl_of(parent);
-            self.effects.push(ChangeKind::Created, &txn.path, acl, Some(parent_acl));
-        }
+        self.record_created(&txn.path, acl, parent);
 
         OpResult::Created {
             kind: txn.kind,
             path: &txn.path,
             stat,
+        }
+    }
+
+    /// Records the effects of creating the node at `node_path`, whose ACL has the id `acl`.
+    #[inline]
+    fn record_created(&mut self, node_path: &str, acl: u32, parent: NodeId) {
+        let child_count = self.store.node(parent).child_count();
+        self.effects.on_child_created(node_path, child_count);
+        if !self.effects.skips_changes() {
+            let acl = self.store.acls().list(acl);
+            let parent_acl = self.store.acl_of(parent);
+            self.effects.push(ChangeKind::Created, node_path, acl, Some(parent_acl));
         }
     }
 

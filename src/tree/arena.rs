@@ -17,7 +17,7 @@ const CHUNK_LEN: usize = 1024;
 pub(crate) struct Arena<T> {
     chunks: Vec<Chunk<T>>,
     /// The chunks that are not full. The last one takes the next value.
-    open: Vec<usize>,
+    non_full: Vec<usize>,
 }
 
 #[derive(Debug, Default)]
@@ -28,6 +28,20 @@ struct Chunk<T> {
 }
 
 impl<T> Chunk<T> {
+    /// Stores a value in a freed slot, or else in a new one. Returns its offset. The chunk must not be full.
+    fn insert(&mut self, value: T) -> usize {
+        if let Some(offset) = self.free.pop() {
+            let offset = usize::from(offset);
+            self.slots[offset] = value;
+            return offset;
+        }
+
+        let offset = self.slots.len();
+        self.slots.reserve_exact(CHUNK_LEN - offset);
+        self.slots.push(value);
+        offset
+    }
+
     fn is_full(&self) -> bool {
         self.slots.len() == CHUNK_LEN && self.free.is_empty()
     }
@@ -38,39 +52,33 @@ impl<T: Default> Arena<T> {
     pub(crate) fn new() -> Arena<T> {
         Arena {
             chunks: Vec::new(),
-            open: Vec::new(),
+            non_full: Vec::new(),
         }
     }
 
     /// Stores a value in a free slot, and returns the slot's index.
     pub(crate) fn insert(&mut self, value: T) -> u32 {
-        if self.open.is_empty() {
-            self.open.push(self.chunks.len());
+        if self.non_full.is_empty() {
+            self.non_full.push(self.chunks.len());
             self.chunks.push(Chunk::default());
         }
 
-        let number = self.open[self.open.len() - 1];
-        let chunk = &mut self.chunks[number];
-        let offset = chunk.free.pop().map_or(chunk.slots.len(), usize::from);
-        if offset < chunk.slots.len() {
-            chunk.slots[offset] = value;
-        } else {
-            chunk.slots.reserve_exact(CHUNK_LEN - offset);
-            chunk.slots.push(value);
-        }
+        let chunk_index = self.non_full[self.non_full.len() - 1];
+        let chunk = &mut self.chunks[chunk_index];
+        let offset = chunk.insert(value);
         if chunk.is_full() {
-            self.open.pop();
+            self.non_full.pop();
         }
-        u32::try_from(number * CHUNK_LEN + offset).expect("the slot index fits in u32")
+        u32::try_from(chunk_index * CHUNK_LEN + offset).expect("the slot index fits in u32")
     }
 
     /// Frees a slot, and returns its value.
     pub(crate) fn remove(&mut self, slot: u32) -> T {
-        let number = slot as usize / CHUNK_LEN;
+        let chunk_index = slot as usize / CHUNK_LEN;
         let offset = slot as usize % CHUNK_LEN;
-        let chunk = &mut self.chunks[number];
+        let chunk = &mut self.chunks[chunk_index];
         if chunk.is_full() {
-            self.open.push(number);
+            self.non_full.push(chunk_index);
         }
 
         let value = core::mem::take(&mut chunk.slots[offset]);

@@ -30,7 +30,13 @@ pub(crate) const OPEN: AclEntry<'static> = acl_entry(perms::ALL, "world", "anyon
 pub(crate) const READ_ONLY: AclEntry<'static> = acl_entry(perms::READ, "world", "anyone");
 
 /// The default session of test requests.
-pub(crate) const ME: SessionId = SessionId::new(0x0100_0000_0000_0001);
+pub(crate) const DEFAULT_SESSION: SessionId = SessionId::new(0x0100_0000_0000_0001);
+
+/// The number of nodes in a new tree: the root, /zookeeper, /zookeeper/quota and /zookeeper/config.
+pub(crate) const BUILT_IN_NODES: usize = 4;
+
+/// An arbitrary seed for the hashes of paths.
+const HASH_SEED: u64 = 7;
 
 /// A standalone server without a log. Tests change the fields to set up the next request.
 pub(crate) struct Server {
@@ -38,8 +44,8 @@ pub(crate) struct Server {
     pub(crate) prep: Prep,
     pub(crate) settings: PrepSettings,
     pub(crate) watches: Watches,
-    /// Watcher, event and path of every notification so far.
-    pub(crate) notifications: Vec<(u32, EventKind, String)>,
+    /// The event and path of every notification so far.
+    pub(crate) notifications: Vec<(EventKind, String)>,
     pub(crate) zxid: Zxid,
     pub(crate) time: i64,
     pub(crate) session: SessionId,
@@ -53,23 +59,23 @@ pub(crate) struct Server {
 impl Server {
     /// Creates a server with an empty tree that allows TTL nodes.
     pub(crate) fn new() -> Server {
-        Server::with(OwnerRules {
+        Server::with_owner_rules(OwnerRules {
             extended_types: true,
             emulate_353: false,
         })
     }
 
     /// Creates a server with an empty tree that has these owner rules.
-    pub(crate) fn with(owners: OwnerRules) -> Server {
+    pub(crate) fn with_owner_rules(owners: OwnerRules) -> Server {
         Server {
-            tree: Tree::new(7, TreeOptions { owners, digest: true }),
+            tree: Tree::new(HASH_SEED, TreeOptions { owners, digest: true }),
             prep: Prep::new(),
             settings: PrepSettings::default(),
-            watches: Watches::new(9),
+            watches: Watches::new(HASH_SEED),
             notifications: Vec::new(),
             zxid: Zxid::ZERO,
             time: 1_000_000,
-            session: ME,
+            session: DEFAULT_SESSION,
             session_state: SessionState::Open,
             identities: Vec::from([Identity::new("ip", "127.0.0.1")]),
             effects: Effects::new(),
@@ -104,6 +110,7 @@ impl Server {
 
     /// Applies a prepared transaction and fires watches.
     pub(crate) fn apply(&mut self, txn: Txn) -> OpResult<'static> {
+        // The result borrows from the transaction. Leaking it lets tests keep the result.
         let txn: &'static Txn = Box::leak(Box::new(txn));
         let hashes = self.hashes.remove(&txn.zxid).flatten();
         let result = self.tree.apply_hashed(txn, hashes, &mut self.effects);
@@ -114,8 +121,8 @@ impl Server {
         );
 
         for change in self.effects.changes() {
-            self.watches.fire(&change, |note| {
-                self.notifications.push((note.watcher.0, note.kind, note.path.into()));
+            self.watches.fire(&change, |notification| {
+                self.notifications.push((notification.kind, notification.path.into()));
             });
         }
 

@@ -35,12 +35,13 @@ const CREATE_KINDS: [CreateKind; 4] = [
 ];
 
 /// A tree that applies transactions part by part. ZooKeeper may copy a node between any two parts.
-struct Live {
+struct LiveTree {
     tree: Tree,
     parts: alloc::vec::IntoIter<Txn>,
 }
 
-impl Live {
+impl LiveTree {
+    /// Applies the next `count` parts.
     fn advance(&mut self, count: usize) {
         for part in self.parts.by_ref().take(count) {
             self.tree.apply(&part, &mut Effects::without_changes());
@@ -72,9 +73,9 @@ fn parts(txn: &Txn) -> Vec<Txn> {
 
 /// Assigns ACL keys as ZooKeeper does: one per list, never reused.
 #[derive(Default)]
-struct Keys(Vec<AclList>);
+struct AclKeys(Vec<AclList>);
 
-impl Keys {
+impl AclKeys {
     fn key(&mut self, list: &AclList) -> i64 {
         if !self.0.contains(list) {
             self.0.push(list.clone());
@@ -85,8 +86,8 @@ impl Keys {
 }
 
 /// Copies `live` while it advances. `pace` gives the number of parts applied between two reads.
-fn fuzzy_copy(live: &mut Live, mut pace: impl Iterator<Item = usize>, zxid: Zxid) -> Tree {
-    let mut pause = |live: &mut Live| live.advance(pace.next().unwrap_or(0));
+fn fuzzy_copy(live: &mut LiveTree, mut pace: impl Iterator<Item = usize>, zxid: Zxid) -> Tree {
+    let mut pause = |live: &mut LiveTree| live.advance(pace.next().unwrap_or(0));
     let mut loader = TreeLoader::with_source(SnapshotSource::Leader, 5, live.tree.options(), 0);
     pause(live);
     for (id, timeout_ms) in live.tree.sessions() {
@@ -94,9 +95,10 @@ fn fuzzy_copy(live: &mut Live, mut pace: impl Iterator<Item = usize>, zxid: Zxid
     }
     pause(live);
 
-    let mut keys = Keys::default();
+    let mut keys = AclKeys::default();
     let unused_list = AclList::anyone(perms::ALL & !perms::READ);
-    loader.acl(99, &unused_list);
+    let unused_key = 99;
+    loader.acl(unused_key, &unused_list);
     for path in model_of(&live.tree).keys() {
         let list = live.tree.get(path).unwrap().acl();
         loader.acl(keys.key(list), list);
@@ -154,7 +156,7 @@ fn ephemerals_by_session(tree: &Tree) -> BTreeMap<i64, Vec<String>> {
 }
 
 /// Returns the steps that set a quota on /a.
-fn quota() -> Vec<Step> {
+fn quota_steps() -> Vec<Step> {
     let create = |path: &str| {
         let op = Op::Create(CreateOp {
             kind: CreateKind::Create,
@@ -252,7 +254,7 @@ proptest! {
     ) {
         if let Some(at) = quota_at {
             let at = at.index(steps.len());
-            steps.splice(at..at, quota());
+            steps.splice(at..at, quota_steps());
         }
 
         let mut leader = Server::new();
@@ -266,7 +268,7 @@ proptest! {
         let begin = begin.index(txns.len());
         let (before, after) = txns.split_at(begin);
         let later_parts: Vec<Txn> = after.iter().flat_map(parts).collect();
-        let mut live = Live {
+        let mut live = LiveTree {
             tree: Tree::new(3, leader.tree.options()),
             parts: later_parts.into_iter(),
         };
@@ -310,13 +312,14 @@ proptest! {
 
         let zxid = tree.last_zxid();
         let expected = nodes(&tree);
-        let mut live = Live { tree, parts: Vec::new().into_iter() };
+        let mut live = LiveTree { tree, parts: Vec::new().into_iter() };
         let copy = fuzzy_copy(&mut live, core::iter::empty(), zxid);
         copy.check();
         prop_assert_eq!(nodes(&copy), expected);
     }
 }
 
+/// Returns a transaction without a digest.
 fn txn(zxid: u64, op: TxnOp) -> Txn {
     Txn {
         session: SessionId::new(1),
@@ -330,7 +333,7 @@ fn txn(zxid: u64, op: TxnOp) -> Txn {
 
 fn create(path: &str, kind: CreateKind, parent_cversion: i32) -> TxnOp {
     let path = Box::from(path);
-    let acl = AclList::anyone(3);
+    let acl = AclList::anyone(perms::READ | perms::WRITE);
     TxnOp::Create(CreateTxn {
         kind,
         path,
@@ -343,7 +346,8 @@ fn create(path: &str, kind: CreateKind, parent_cversion: i32) -> TxnOp {
 }
 
 /// A session closed without a path list, and another session recreated its node after the parent was copied. On replay,
-/// the close deletes nothing and the create finds the node. ZooKeeper updates the parent only for type 1.
+/// the close deletes nothing and the create finds the node. ZooKeeper updates the parent only for the plain
+/// create opcode.
 #[test]
 fn any_create_of_an_existing_node_advances_its_parent() {
     for kind in [CreateKind::Create, CreateKind::Create2, CreateKind::Container] {
@@ -397,6 +401,7 @@ fn a_replayed_delete_subtracts_children_from_the_quota() {
 fn a_node_with_a_missing_acl_is_inaccessible_until_replay() {
     let options = Server::new().tree.options();
     let mut loader = TreeLoader::with_source(SnapshotSource::Leader, 5, options, 0);
+    // The snapshot has no list for either of the ACL keys.
     loader.node("", None, 1, Default::default()).unwrap();
     loader.node("/a", None, 77, Default::default()).unwrap();
     let mut tree = loader.finish(Zxid::from_u64(4));

@@ -24,7 +24,8 @@ const ACL_SCHEME: &str = "zxid-gap";
 /// it is dropped too early only after this many terms in a row that are each shorter than a session's timeout.
 const GAPS_MAX: usize = 128;
 
-/// More epochs than elections use up without a single write, and fewer than a recovery or a restore skips.
+/// A gap of at least this many epochs is due to a recovery or a restore. They skip more, and elections without a write
+/// in between use up fewer.
 const SKIPPED_EPOCHS_MIN: u32 = 4096;
 
 /// The most recent gaps, oldest first.
@@ -100,9 +101,10 @@ impl Gap {
 
     /// Returns whether a client that has seen the zxid `seen` has seen a state that was lost in this gap.
     ///
-    /// A ZooKeeper leader reports counter 0 until its first write. That zxid stands for the state at the end of the
-    /// earlier epochs, which is the state at `last` unless the gap is due to a loss. Such a gap can have the epochs of
-    /// an earlier restore just before its end.
+    /// A zxid with counter 0 is no transaction. A ZooKeeper leader reports it until its first write, so it stands for
+    /// the state at the end of the earlier epochs. After ordinary elections, that is the state at `last`, which is not
+    /// lost. A recovery or a restore skips many epochs, and then every such zxid before the epoch of `next` counts as
+    /// lost. That includes the last skipped epochs, which an earlier restore may have used.
     fn contains(self, seen: Zxid) -> bool {
         let is_inside = self.last < seen && seen < self.next;
         if !is_inside {
@@ -113,8 +115,8 @@ impl Gap {
         }
 
         let skipped_epochs = self.next.epoch().to_u32().saturating_sub(self.last.epoch().to_u32());
-        let is_loss = skipped_epochs >= SKIPPED_EPOCHS_MIN;
-        is_loss && seen.epoch() < self.next.epoch()
+        let is_after_recovery = skipped_epochs >= SKIPPED_EPOCHS_MIN;
+        is_after_recovery && seen.epoch() < self.next.epoch()
     }
 }
 
@@ -156,7 +158,8 @@ mod tests {
         tree
     }
 
-    fn reloaded(tree: &mut Tree) -> Tree {
+    /// Takes a snapshot of the sessions and gaps, and loads it into a new tree.
+    fn through_snapshot(tree: &mut Tree) -> Tree {
         let head = tree.begin_snapshot();
         let mut loader = TreeLoader::new(2, TreeOptions::default(), 0);
         let mut load = |item: SnapshotItem<'_>| match item {
@@ -171,7 +174,7 @@ mod tests {
     #[test]
     fn only_zxids_that_the_history_has_passed_over_are_lost_also_after_a_snapshot() {
         let mut tree = tree_with([1, 3, 9000]);
-        for tree in [reloaded(&mut tree), tree] {
+        for tree in [through_snapshot(&mut tree), tree] {
             let is_lost = |epoch, counter| tree.has_lost(zxid(epoch, counter), Epoch::new(9002));
 
             let passed_over = [(1, 3), (2, 1), (3, 3), (4, 0), (8999, 0), (9000, 3), (9001, 1)];

@@ -22,14 +22,14 @@ fn fold(a: u64, b: u64) -> u64 {
 }
 
 /// Bytes consumed per round.
-const BLOCK: usize = 16;
+const BLOCK_LEN: usize = 16;
 
 /// Returns the hash of a byte string under `seed`.
 pub(crate) fn bytes(seed: u64, input: &[u8]) -> u64 {
     #[cfg(test)]
     crate::tests::effort::hash(input.len());
     let mut state = seed ^ MIX_1;
-    let mut blocks = input.chunks_exact(BLOCK);
+    let mut blocks = input.chunks_exact(BLOCK_LEN);
     for block in &mut blocks {
         state = mix_block(seed, state, block);
     }
@@ -68,9 +68,9 @@ impl<'i> PrefixHashes<'i> {
         if input.len() >= DEEP_PATH_LEN {
             #[cfg(test)]
             crate::tests::effort::hash(input.len());
-            states.reserve_exact(input.len() / BLOCK + 1);
+            states.reserve_exact(input.len() / BLOCK_LEN + 1);
             states.push(seed ^ MIX_1);
-            for (at, block) in input.chunks_exact(BLOCK).enumerate() {
+            for (at, block) in input.chunks_exact(BLOCK_LEN).enumerate() {
                 states.push(mix_block(seed, states[at], block));
             }
         }
@@ -79,8 +79,8 @@ impl<'i> PrefixHashes<'i> {
 
     /// Returns the hash of the first `len` bytes.
     pub(crate) fn hash(&self, len: usize) -> u64 {
-        match self.states.get(len / BLOCK) {
-            Some(&state) => finish(self.seed, state, &self.input[len / BLOCK * BLOCK..len], len),
+        match self.states.get(len / BLOCK_LEN) {
+            Some(&state) => finish(self.seed, state, &self.input[len / BLOCK_LEN * BLOCK_LEN..len], len),
             None => bytes(self.seed, &self.input[..len]),
         }
     }

@@ -5,24 +5,25 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-const WORDS: usize = 64;
-const CHUNK_BITS: usize = WORDS * 64;
+const WORD_BITS: usize = u64::BITS as usize;
+const WORDS_PER_CHUNK: usize = 64;
+const CHUNK_BITS: usize = WORDS_PER_CHUNK * WORD_BITS;
 
 /// A set of `u32` ids.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct IdSet {
-    chunks: Vec<Option<Box<[u64; WORDS]>>>,
+    chunks: Vec<Option<Box<[u64; WORDS_PER_CHUNK]>>>,
     len: usize,
 }
 
 impl IdSet {
     /// Adds `id`. Returns false if it was already present.
     pub(crate) fn insert(&mut self, id: u32) -> bool {
-        let (chunk, word, bit) = bit_position(id);
+        let BitPosition { chunk, word, bit } = bit_position(id);
         if chunk >= self.chunks.len() {
             self.chunks.resize_with(chunk + 1, || None);
         }
-        let words = self.chunks[chunk].get_or_insert_with(|| Box::new([0; WORDS]));
+        let words = self.chunks[chunk].get_or_insert_with(|| Box::new([0; WORDS_PER_CHUNK]));
         let is_new = words[word] & bit == 0;
         if is_new {
             words[word] |= bit;
@@ -33,7 +34,7 @@ impl IdSet {
 
     /// Removes `id`. Returns false if it was absent.
     pub(crate) fn remove(&mut self, id: u32) -> bool {
-        let (chunk, word, bit) = bit_position(id);
+        let BitPosition { chunk, word, bit } = bit_position(id);
         let Some(Some(words)) = self.chunks.get_mut(chunk) else {
             return false;
         };
@@ -47,7 +48,7 @@ impl IdSet {
 
     /// Returns whether the set contains `id`.
     pub(crate) fn contains(&self, id: u32) -> bool {
-        let (chunk, word, bit) = bit_position(id);
+        let BitPosition { chunk, word, bit } = bit_position(id);
         matches!(self.chunks.get(chunk), Some(Some(words)) if words[word] & bit != 0)
     }
 
@@ -63,17 +64,18 @@ impl IdSet {
 
     /// Returns the smallest id that is at least `from`.
     pub(crate) fn next_from(&self, from: u32) -> Option<u32> {
-        let (first_chunk, first_word, first_bit) = bit_position(from);
-        for chunk in first_chunk..self.chunks.len() {
+        let first = bit_position(from);
+        for chunk in first.chunk..self.chunks.len() {
             let Some(words) = &self.chunks[chunk] else {
                 continue;
             };
-            let start = if chunk == first_chunk { first_word } else { 0 };
+            let start = if chunk == first.chunk { first.word } else { 0 };
             for (word, &value) in words.iter().enumerate().skip(start) {
-                let at_start = chunk == first_chunk && word == first_word;
-                let value = if at_start { value & !(first_bit - 1) } else { value };
+                // In the first word, ignore the ids below `from`.
+                let at_start = chunk == first.chunk && word == first.word;
+                let value = if at_start { value & !(first.bit - 1) } else { value };
                 if value != 0 {
-                    let id = chunk * CHUNK_BITS + word * 64 + value.trailing_zeros() as usize;
+                    let id = chunk * CHUNK_BITS + word * WORD_BITS + value.trailing_zeros() as usize;
                     return Some(u32::try_from(id).expect("only u32 ids were inserted"));
                 }
             }
@@ -82,10 +84,22 @@ impl IdSet {
     }
 }
 
-/// Returns the index of an id's chunk, the index of its word in that chunk, and the mask of its bit.
-fn bit_position(id: u32) -> (usize, usize, u64) {
+/// Where an id is stored.
+struct BitPosition {
+    chunk: usize,
+    /// The index of the word within the chunk.
+    word: usize,
+    /// The mask of the bit within the word.
+    bit: u64,
+}
+
+fn bit_position(id: u32) -> BitPosition {
     let id = id as usize;
-    (id / CHUNK_BITS, id % CHUNK_BITS / 64, 1 << (id % 64))
+    BitPosition {
+        chunk: id / CHUNK_BITS,
+        word: id % CHUNK_BITS / WORD_BITS,
+        bit: 1 << (id % WORD_BITS),
+    }
 }
 
 #[cfg(test)]

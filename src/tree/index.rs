@@ -20,11 +20,14 @@ use crate::path_cursor::PathCursor;
 use crate::znode::{NONE, NodeId, ROOT, Slab};
 
 /// The number of hash bits that select the shard, in a small tree and in a large one.
-const FEW_BITS: u32 = 6;
-const MANY_BITS: u32 = 12;
+const SMALL_SHARD_BITS: u32 = 6;
+const LARGE_SHARD_BITS: u32 = 12;
 
 /// The maximum number of nodes in a small tree.
 const SMALL_MAX: usize = 1 << 14;
+
+/// The spare capacity after a shard's home slots, for the entries that overflow from the last of them.
+const OVERFLOW_SLOTS: usize = 4;
 
 /// The index from path hash to node id.
 #[derive(Clone, Debug)]
@@ -37,7 +40,7 @@ pub(crate) struct Index {
 impl Index {
     /// Creates an empty index for a small tree.
     pub(crate) fn new() -> Index {
-        Index::with_shard_bits(FEW_BITS)
+        Index::with_shard_bits(SMALL_SHARD_BITS)
     }
 
     fn with_shard_bits(shard_bits: u32) -> Index {
@@ -60,13 +63,13 @@ impl Index {
 
     /// Switches to the large number of shards, unless already done.
     fn split(&mut self) {
-        if self.shard_bits == MANY_BITS {
+        if self.shard_bits == LARGE_SHARD_BITS {
             return;
         }
-        let few = core::mem::replace(self, Index::with_shard_bits(MANY_BITS));
+        let small = core::mem::replace(self, Index::with_shard_bits(LARGE_SHARD_BITS));
         // Leave spare capacity, so that few shards have to grow right after the split.
-        self.reserve(few.count + few.count / 2);
-        for shard in &few.shards {
+        self.reserve(small.count + small.count / 2);
+        for shard in &small.shards {
             for slot in shard.slots.iter().filter(|slot| slot.id != NONE) {
                 self.insert(slot.hash, slot.id);
             }
@@ -153,10 +156,12 @@ struct Slot {
 
 const EMPTY: Slot = Slot { hash: 0, id: NONE };
 
+/// An ordered hash table with linear probing, for the hashes that share their top bits.
 #[derive(Clone, Default, Debug)]
 struct Shard {
     /// One home slot per value of the scaled hash, followed by the overflow from the last home slots.
     slots: Vec<Slot>,
+    /// The number of home slots.
     homes: u32,
     count: u32,
 }
@@ -180,6 +185,7 @@ impl Shard {
         // Keep the load at or below 7/8. That is 9.1 bytes per entry, or 11.4 right after growing.
         let is_overloaded = (self.count + 1) * 8 > self.homes * 7;
         if is_overloaded {
+            // Grow by a quarter, and by a few slots more, so that an empty shard grows too.
             self.resize(self.homes + self.homes / 4 + 4, shard_bits);
         }
         self.count += 1;
@@ -231,7 +237,7 @@ impl Shard {
         self.homes = homes;
 
         let old = core::mem::take(&mut self.slots);
-        self.slots.reserve_exact(homes as usize + 4);
+        self.slots.reserve_exact(homes as usize + OVERFLOW_SLOTS);
         for &entry in old.iter().filter(|slot| slot.id != NONE) {
             // Entries are sorted by hash, so each goes to its home slot or right after the previous entry.
             let position = self.slots.len().max(self.home(entry.hash, shard_bits));
@@ -276,17 +282,20 @@ mod tests {
             let inserts_of_16 = if step < 10_000 { 10 } else { 7 };
             if random >> 60 < inserts_of_16 || model.is_empty() {
                 let entry = Slot { hash, id: step };
-                shard.insert(entry, MANY_BITS);
+                shard.insert(entry, LARGE_SHARD_BITS);
                 model.push(entry);
             } else {
                 let entry = model.swap_remove((random >> 20) as usize % model.len());
-                shard.remove(entry, MANY_BITS);
-                assert_eq!(shard.find(entry.hash, MANY_BITS, |id| id == entry.id), None);
+                shard.remove(entry, LARGE_SHARD_BITS);
+                assert_eq!(shard.find(entry.hash, LARGE_SHARD_BITS, |id| id == entry.id), None);
             }
             if step % 100 == 0 {
-                shard.check(MANY_BITS);
+                shard.check(LARGE_SHARD_BITS);
                 for slot in &model {
-                    assert_eq!(shard.find(slot.hash, MANY_BITS, |id| id == slot.id), Some(slot.id));
+                    assert_eq!(
+                        shard.find(slot.hash, LARGE_SHARD_BITS, |id| id == slot.id),
+                        Some(slot.id)
+                    );
                 }
             }
         }
@@ -306,7 +315,10 @@ mod tests {
                 index.insert(hash(id), id);
             }
             let is_large = count as usize > SMALL_MAX;
-            assert_eq!(index.shard_bits, if is_large { MANY_BITS } else { FEW_BITS });
+            assert_eq!(
+                index.shard_bits,
+                if is_large { LARGE_SHARD_BITS } else { SMALL_SHARD_BITS }
+            );
             for shard in &index.shards {
                 shard.check(index.shard_bits);
             }

@@ -47,7 +47,7 @@ pub fn misuses_quota_node<'a>(tree: &Tree, request: &Request<'a>) -> Option<&'a 
         Request::SetData {
             path: Some(path), data, ..
         } => {
-            let is_unparsable_usage = is_quota_node(path, STATS) && !is_usage(data);
+            let is_unparsable_usage = is_quota_node(path, STATS) && !is_parsable_usage(data);
             is_unparsable_usage.then_some(path)
         }
         _ => None,
@@ -62,14 +62,14 @@ fn exceeds_java_limit<'a>(tree: &Tree, request: &Request<'a>) -> Option<&'a str>
             let path = create.path?;
             // A new stats node is recounted, so its data does not matter.
             let is_limits = is_quota_node(path, LIMITS) && !create.is_sequential();
-            let is_unparsable = is_limits && !is_new_quota_for_3_6(tree, path, create.data);
+            let is_unparsable = is_limits && !is_new_quota_parsable_by_3_6(tree, path, create.data);
             (is_too_deep(path) || is_unparsable).then_some(path)
         }
         Request::SetData {
             path: Some(path), data, ..
         } => {
             let is_quota = is_quota_node(path, LIMITS) || is_quota_node(path, STATS);
-            let is_unparsable = is_quota && !is_text_for_3_6(data);
+            let is_unparsable = is_quota && !is_parsable_by_3_6(data);
             is_unparsable.then_some(path)
         }
         _ => None,
@@ -81,12 +81,12 @@ fn is_too_deep(path: &str) -> bool {
 }
 
 /// Returns whether ZooKeeper 3.6 can parse a new limits node, and the stats node that it activates.
-fn is_new_quota_for_3_6(tree: &Tree, path: &str, limits: Option<&[u8]>) -> bool {
-    if !is_text_for_3_6(limits) {
+fn is_new_quota_parsable_by_3_6(tree: &Tree, path: &str, limits: Option<&[u8]>) -> bool {
+    if !is_parsable_by_3_6(limits) {
         return false;
     }
     match stats_node(tree, path::parent(path)) {
-        Some(stats) => is_text_for_3_6(stats.data().map(Data::into_slice)),
+        Some(stats) => is_parsable_by_3_6(stats.data().map(Data::into_slice)),
         None => true,
     }
 }
@@ -100,7 +100,7 @@ fn stats_node<'t>(tree: &'t Tree, parent: &str) -> Option<NodeRef<'t>> {
 /// covers.
 ///
 /// It needs exactly two pairs, whose keys it ignores: a count of 32 bits, and a size of 64 bits.
-fn is_text_for_3_6(data: Option<&[u8]>) -> bool {
+fn is_parsable_by_3_6(data: Option<&[u8]>) -> bool {
     let Some(text) = data.and_then(|data| str::from_utf8(data).ok()) else {
         return false;
     };
@@ -143,7 +143,7 @@ fn is_fatal_to_create(tree: &Tree, path: &str) -> bool {
     }
 
     match stats_node(tree, parent) {
-        Some(stats) => !is_usage(stats.data().map(Data::into_slice)),
+        Some(stats) => !is_parsable_usage(stats.data().map(Data::into_slice)),
         None => false,
     }
 }
@@ -155,7 +155,7 @@ fn is_quota_node(path: &str, wanted: &str) -> bool {
 }
 
 /// Returns whether ZooKeeper can parse `data` as the text of a stats node.
-fn is_usage(data: Option<&[u8]>) -> bool {
+fn is_parsable_usage(data: Option<&[u8]>) -> bool {
     data.is_some_and(|data| QuotaText::parse(data).is_some())
 }
 
@@ -195,9 +195,9 @@ mod tests {
             assert!(!is_fatal(delete(fine, ANY_VERSION)), "{fine}");
         }
 
-        let at_start = "/zookeeper/quota/zookeeper_limits2/zookeeper_limits";
-        assert!(is_fatal(create(at_start)));
-        assert!(!is_fatal(delete(at_start, ANY_VERSION)));
+        let fatal_at_startup = "/zookeeper/quota/zookeeper_limits2/zookeeper_limits";
+        assert!(is_fatal(create(fatal_at_startup)));
+        assert!(!is_fatal(delete(fatal_at_startup, ANY_VERSION)));
 
         let stats_path = "/zookeeper/quota/a/zookeeper_stats";
         assert!(is_fatal(set(stats_path, "nonsense", ANY_VERSION)));

@@ -14,7 +14,7 @@ use alloc::vec::Vec;
 use crate::idset::IdSet;
 use crate::znode::{NONE, NodeId, Slab};
 
-/// A name counts once more towards the budget of a step for each this many bytes.
+/// A name costs one unit of a step's budget, plus one for every full multiple of this length.
 pub const NAME_UNIT_BYTES: usize = 512;
 
 /// Identifies a listing in progress.

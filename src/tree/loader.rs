@@ -140,7 +140,7 @@ impl TreeLoader {
     /// Adds a node with precomputed hashes.
     ///
     /// # Errors
-    /// Same as [`TreeLoader::node`].
+    /// See [`LoadError`]. The loader must not be used after an error.
     pub fn hashed_node(
         &mut self,
         node_path: &str,

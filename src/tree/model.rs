@@ -88,7 +88,8 @@ impl SnapshotCopy {
         progress.done
     }
 
-    fn end(self) {
+    /// Asserts that the loaded tree equals the one at the start of the snapshot.
+    fn assert_matches_start(self) {
         let tree = self.loader.finish(self.zxid);
         tree.check();
         assert_eq!(model_of(&tree), self.expected);
@@ -133,9 +134,9 @@ proptest! {
 
             let txns: Vec<Txn> = batch.iter().map(|step| prepare(&mut pipelined, step)).collect();
             for (step, txn) in batch.iter().zip(txns) {
-                let alone = prepare(&mut serial, step);
-                prop_assert_eq!(&alone, &txn);
-                prop_assert_eq!(serial.apply(alone), pipelined.apply(txn));
+                let serial_txn = prepare(&mut serial, step);
+                prop_assert_eq!(&serial_txn, &txn);
+                prop_assert_eq!(serial.apply(serial_txn), pipelined.apply(txn));
             }
             prop_assert!(pipelined.prep.overlay().is_empty());
         }
@@ -152,9 +153,9 @@ proptest! {
 
         for step in &steps {
             in_flight.push_back(prepare(&mut pipelined, step));
-            let alone = prepare(&mut serial, step);
-            prop_assert_eq!(&alone, in_flight.back().unwrap());
-            serial.apply(alone);
+            let serial_txn = prepare(&mut serial, step);
+            prop_assert_eq!(&serial_txn, in_flight.back().unwrap());
+            serial.apply(serial_txn);
             if in_flight.len() > window {
                 let txn = in_flight.pop_front().unwrap();
                 pipelined.apply(txn);
@@ -191,7 +192,7 @@ proptest! {
         while !is_done {
             is_done = copy.step(&mut server, 3);
         }
-        copy.end();
+        copy.assert_matches_start();
         prop_assert!(!server.tree.is_snapshotting());
         server.tree.check();
     }
@@ -236,34 +237,47 @@ proptest! {
 
 #[test]
 fn loading_rejects_inconsistent_items() {
-    let load = || TreeLoader::new(1, crate::tree::TreeOptions::default(), usize::MAX >> 40);
+    // The announced number of nodes is untrusted, and may be far too large.
+    let announced_nodes = usize::MAX >> 40;
+    let new_loader = || TreeLoader::new(1, crate::tree::TreeOptions::default(), announced_nodes);
     let stat = StatPersisted::default();
     assert_eq!(
-        load().node("/a/b", None, OPEN_KEY, stat),
+        new_loader().node("/a/b", None, OPEN_KEY, stat),
         Err(LoadError::NoParent("/a/b".into()))
     );
-    assert_eq!(load().node("/a", None, 7, stat), Err(LoadError::NoAcl(7)));
+    let unknown_key = 7;
+    assert_eq!(
+        new_loader().node("/a", None, unknown_key, stat),
+        Err(LoadError::NoAcl(unknown_key))
+    );
 
     for bad in ["a", "/a/", "x/"] {
         assert_eq!(
-            load().node(bad, None, OPEN_KEY, stat),
+            new_loader().node(bad, None, OPEN_KEY, stat),
             Err(LoadError::BadPath(bad.into()))
         );
     }
 
-    let mut twice = load();
+    let mut twice = new_loader();
     twice.node("/a", None, OPEN_KEY, stat).unwrap();
     assert_eq!(
         twice.node("/a", None, OPEN_KEY, stat),
         Err(LoadError::Twice(Box::from("/a")))
     );
+}
 
-    let mut unused = load();
-    unused.acl(5, &AclList::anyone(perms::READ | perms::WRITE));
-    unused.acl(5, &AclList::anyone(perms::CREATE));
-    let root_stat = StatPersisted { cversion: 9, ..stat };
-    unused.node("", Some(b"root"), 5, root_stat).unwrap();
-    let tree = unused.finish(ids::Zxid::from_u64(77));
+#[test]
+fn the_last_list_with_a_key_applies_and_the_root_can_be_replaced() {
+    let mut loader = TreeLoader::new(1, crate::tree::TreeOptions::default(), 0);
+    let key = 5;
+    loader.acl(key, &AclList::anyone(perms::READ | perms::WRITE));
+    loader.acl(key, &AclList::anyone(perms::CREATE));
+    let root_stat = StatPersisted {
+        cversion: 9,
+        ..StatPersisted::default()
+    };
+    loader.node("", Some(b"root"), key, root_stat).unwrap();
+    let tree = loader.finish(ids::Zxid::from_u64(77));
 
     assert_eq!(tree.get("/").unwrap().acl()[0].perms, perms::CREATE);
     assert_eq!(tree.last_zxid().to_u64(), 77);
@@ -302,7 +316,7 @@ fn a_sweep_finds_expired_nodes() {
 }
 
 #[test]
-fn quotas_are_found_and_counted_after_a_load() {
+fn quotas_are_found_and_counted_after_a_new_loader() {
     let mut server = Server::new();
     server.ok(&create_data("/a", Some(b"12345")));
     for path in [

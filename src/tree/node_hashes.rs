@@ -25,8 +25,9 @@ pub struct NodeHasher {
 #[derive(Clone, Copy, Debug)]
 pub struct NodeHashes {
     pub(crate) path_hash: u64,
-    /// Like `digest`, 0 if digests are disabled or exclude the node.
+    /// The CRC of path and data, or 0 if digests are disabled or exclude the node.
     pub(crate) content_crc: u32,
+    /// The node's share of the tree's digest, which is 0 in the same cases.
     pub(crate) digest: u64,
     /// The existing node that the transaction changes, if prep found it in the tree.
     pub(crate) changed: Option<ChangedNode>,

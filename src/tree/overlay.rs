@@ -89,7 +89,7 @@ pub(crate) struct Overlay {
     /// The latest change of each node, by the hash of its path.
     latest: HashTable<ChangeNumber>,
     /// The queued changes of ephemeral nodes, in the order of their transactions. The search for a session's pending
-    /// ephemerals visits only these, and not the deletions and parents of all the sessions that are being closed.
+    /// ephemerals visits only these. Visiting every change would make closing many sessions take quadratic time.
     owned: VecDeque<ChangeNumber>,
 }
 
@@ -202,7 +202,7 @@ impl Overlay {
     }
 
     /// Returns the total number of changes ever recorded.
-    pub(crate) fn touched(&self) -> u64 {
+    pub(crate) fn recorded_count(&self) -> u64 {
         self.queue.numbers().end as u64
     }
 
@@ -215,7 +215,9 @@ impl Overlay {
             // The previous change may have expired between two slices of the multi.
             match change.replaces {
                 Some(previous) if previous >= self.queue.first => *latest.into_mut() = previous,
-                _ => _ = latest.remove(),
+                _ => {
+                    latest.remove();
+                }
             }
         }
     }
@@ -400,18 +402,21 @@ mod tests {
 
     #[test]
     fn memory_is_bounded_under_steady_load_and_released_after_a_burst() {
+        const PENDING: u64 = 10;
+        const PATH_LEN: usize = 100;
+
         let mut overlay = Overlay::default();
         let put = |overlay: &mut Overlay, zxid: u64| {
-            let path = format!("/{zxid:099}");
+            let path = format!("/{zxid:0digits$}", digits = PATH_LEN - 1);
             let hash = crate::hash::number(zxid);
             overlay.put(OwnerRules::default(), &path, hash, Zxid::from_u64(zxid), None);
         };
 
-        for zxid in 10..1000 {
+        for zxid in PENDING..1000 {
             put(&mut overlay, zxid);
-            overlay.expire(Zxid::from_u64(zxid - 10));
+            overlay.expire(Zxid::from_u64(zxid - PENDING));
             assert!(
-                overlay.queue.paths.text.len() <= 2 * 10 * 100,
+                overlay.queue.paths.text.len() <= 2 * PENDING as usize * PATH_LEN,
                 "at most twice the ten pending paths"
             );
         }

@@ -80,33 +80,33 @@ mod tests {
 
     #[test]
     fn owners_are_classified() {
-        let off = OwnerRules::default();
-        let on = OwnerRules {
+        let basic = OwnerRules::default();
+        let extended = OwnerRules {
             extended_types: true,
             emulate_353: false,
         };
-        let old = OwnerRules {
+        let emulating = OwnerRules {
             extended_types: true,
             emulate_353: true,
         };
 
-        assert_eq!(on.classify(0), Owner::None);
-        assert_eq!(on.classify(CONTAINER), Owner::Container);
-        assert_eq!(old.classify(CONTAINER), Owner::Container);
+        assert_eq!(extended.classify(0), Owner::None);
+        assert_eq!(extended.classify(CONTAINER), Owner::Container);
+        assert_eq!(emulating.classify(CONTAINER), Owner::Container);
 
-        let ttl = on.ttl_owner(5000);
+        let ttl = extended.ttl_owner(5000);
         assert_eq!(ttl as u64, 0xff00_0000_0000_1388);
-        assert_eq!(on.classify(ttl), Owner::Ttl(5000));
-        assert_eq!(on.visible_owner(ttl), 0);
+        assert_eq!(extended.classify(ttl), Owner::Ttl(5000));
+        assert_eq!(extended.visible_owner(ttl), 0);
         assert_eq!(
-            off.classify(ttl),
+            basic.classify(ttl),
             Owner::Session(ttl),
             "without extended types it is a plain owner"
         );
-        assert_eq!(old.classify(i64::MIN | 7), Owner::Ttl(7));
-        assert_eq!(old.classify(old.ttl_owner(7)), Owner::Ttl(7));
+        assert_eq!(emulating.classify(i64::MIN | 7), Owner::Ttl(7));
+        assert_eq!(emulating.classify(emulating.ttl_owner(7)), Owner::Ttl(7));
         assert_eq!(
-            on.classify(0x0100_0000_0000_0001),
+            extended.classify(0x0100_0000_0000_0001),
             Owner::Session(0x0100_0000_0000_0001)
         );
     }

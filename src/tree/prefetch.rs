@@ -40,9 +40,11 @@ pub(crate) fn for_txns<'t>(nodes: &Hierarchy, txns: impl Iterator<Item = (&'t Tx
     let creates = hashed.clone().filter(|(op, _)| matches!(op, TxnOp::Create(_)));
     index_slots(nodes, creates.map(|(_, hashes)| *hashes));
 
+    // Prep has found the parent of a create and the node of a setData, so these need no lookup.
     let changed = hashed.clone().filter_map(|(_, hashes)| hashes.changed);
     nodes_with_ids(nodes, changed.map(|node| node.id));
 
+    // Applying copies the paths and the data from the transactions.
     let paths = hashed.clone().filter_map(|(op, _)| op.path());
     in_batches(paths, |paths| peek_all(paths, |path| peek_bytes(path.as_bytes())));
 

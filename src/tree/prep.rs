@@ -94,7 +94,7 @@ impl Default for PrepSettings {
 pub struct PrepContext<'a> {
     /// The requesting session, or `SessionId::NONE` for the reaper.
     pub session: SessionId,
-    /// The session's state according to the tracker.
+    /// The session's state according to the tracker, which decides whether it may write.
     pub session_state: SessionState,
     /// The client's request number.
     pub cxid: Xid,
@@ -112,7 +112,7 @@ pub struct PrepContext<'a> {
 
 impl PrepContext<'_> {
     /// Checks that the ACL in `state` grants the connection one of the `wanted` permissions.
-    fn allow(&self, tree: &Tree, state: &NodeState, wanted: i32) -> Result<(), Code> {
+    fn check_permission(&self, tree: &Tree, state: &NodeState, wanted: i32) -> Result<(), Code> {
         let is_allowed = self.settings.schemes.allow(state.acl(tree), wanted, self.identities);
         if is_allowed { Ok(()) } else { Err(Code::NoAuth) }
     }
@@ -163,7 +163,8 @@ impl Prep {
         request: &Request<'_>,
         steps: &mut usize,
     ) -> Option<Txn> {
-        if self.unfinished.is_none() {
+        let is_new_request = self.unfinished.is_none();
+        if is_new_request {
             self.begin(tree, cx.zxid);
         }
 
@@ -192,7 +193,7 @@ impl Prep {
 
     /// Returns the total number of node changes ever prepared.
     pub fn touched(&self) -> u64 {
-        self.pending.overlay().touched()
+        self.pending.overlay().recorded_count()
     }
 
     /// Drops the changes up to `zxid`, which the tree has applied, and returns their number. Call this after each

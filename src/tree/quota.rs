@@ -214,6 +214,7 @@ mod tests {
         let deep = format!("/a{}", "/c".repeat(5_000));
         let effort = crate::tests::effort::of(|| assert_eq!(paths.deepest(&deep), Some("/a")));
         assert!(effort.hashed < 2 * deep.len() as u64, "{effort:?}");
+
         assert!(
             quota_node("/zookeeper/quota/zookeeper_limits").is_none(),
             "the root has no quota"

@@ -64,13 +64,13 @@ impl Schemes {
             return true;
         }
         // Check `world:anyone` first. It is the common case and needs no identities.
-        let grants = |entry: &&Acl| entry.perms & wanted != 0;
-        acl.iter().filter(grants).any(Acl::is_anyone)
-            || identities.iter().any(|identity| &*identity.scheme == "super")
-            || acl
-                .iter()
-                .filter(grants)
-                .any(|entry| self.matches_any(entry, identities))
+        let granting = || acl.iter().filter(|entry| entry.perms & wanted != 0);
+        if granting().any(Acl::is_anyone) {
+            return true;
+        }
+
+        let is_super = identities.iter().any(|identity| &*identity.scheme == "super");
+        is_super || granting().any(|entry| self.matches_any(entry, identities))
     }
 
     /// Returns whether `entry` applies to any of the `identities`.
@@ -121,14 +121,7 @@ impl Schemes {
         }
 
         let acls = tree.store().acls();
-        if let [
-            AclEntry {
-                perms: perms::ALL,
-                scheme: Some("world"),
-                id: Some("anyone"),
-            },
-        ] = requested
-        {
+        if is_open_list(requested) {
             return Ok(acls.list(acl_table::OPEN).clone());
         }
 
@@ -166,9 +159,10 @@ impl Schemes {
         let id = entry.id.ok_or(Code::MarshallingError)?;
         let is_valid = match provider {
             Some(Provider::Digest) => is_digest_id(id),
-            Some(Provider::Ip) => ip_entry(id).is_some(),
+            Some(Provider::Ip) => parse_ip_entry(id).is_some(),
             Some(Provider::Sasl) => is_kerberos_name(id),
             Some(Provider::X509) => x500::is_name(id),
+            // Only the `world` scheme is valid without a provider.
             None => id == "anyone",
         };
         if !is_valid {
@@ -207,6 +201,12 @@ impl Schemes {
             None => "",
         }
     }
+}
+
+/// Returns whether the only entry grants all permissions to everyone, as in nearly every request.
+fn is_open_list(requested: &[AclEntry<'_>]) -> bool {
+    let [entry] = requested else { return false };
+    entry.perms == perms::ALL && entry.scheme == Some("world") && entry.id == Some("anyone")
 }
 
 /// Removes duplicates, keeping the first of each. ZooKeeper compares each entry with all kept ones by permissions,
@@ -262,8 +262,8 @@ struct Address {
     bit_len: u32,
 }
 
-fn address(text: &str) -> Option<Address> {
-    if let Some(v4) = address_v4(text) {
+fn parse_address(text: &str) -> Option<Address> {
+    if let Some(v4) = parse_ipv4(text) {
         return Some(Address {
             bits: u128::from(v4),
             bit_len: u32::BITS,
@@ -281,38 +281,38 @@ fn address(text: &str) -> Option<Address> {
 }
 
 /// Parses four decimal numbers as Java's `Integer.parseInt` does, allowing leading zeros and a plus sign.
-fn address_v4(text: &str) -> Option<u32> {
+fn parse_ipv4(text: &str) -> Option<u32> {
     let mut parts = text.split('.');
     let mut bits = 0;
     for _ in 0..4 {
-        let part: u8 = java_int(parts.next()?)?.try_into().ok()?;
+        let part: u8 = parse_java_int(parts.next()?)?.try_into().ok()?;
         bits = (bits << 8) | u32::from(part);
     }
     parts.next().is_none().then_some(bits)
 }
 
-fn java_int(text: &str) -> Option<i32> {
+fn parse_java_int(text: &str) -> Option<i32> {
     text.parse().ok()
 }
 
 /// Parses an `ip` entry into its address and prefix length.
-fn ip_entry(id: &str) -> Option<(Address, u32)> {
+fn parse_ip_entry(id: &str) -> Option<(Address, u32)> {
     let Some((text, prefix_len)) = id.split_once('/') else {
-        let address = address(id)?;
+        let address = parse_address(id)?;
         return Some((address, address.bit_len));
     };
 
-    let address = address(text)?;
-    let prefix_len = u32::try_from(java_int(prefix_len)?).ok()?;
+    let address = parse_address(text)?;
+    let prefix_len = u32::try_from(parse_java_int(prefix_len)?).ok()?;
     (prefix_len <= address.bit_len).then_some((address, prefix_len))
 }
 
 /// Returns whether the address `identity` is in the network that `entry` describes.
 fn ip_matches(identity: &str, entry: &str) -> bool {
-    let Some((network, prefix_len)) = ip_entry(entry) else {
+    let Some((network, prefix_len)) = parse_ip_entry(entry) else {
         return false;
     };
-    let Some(client) = address(identity) else {
+    let Some(client) = parse_address(identity) else {
         return false;
     };
 
@@ -335,10 +335,12 @@ mod tests {
         }
     }
 
-    fn fix(requested: &[AclEntry<'_>], identities: &[Identity]) -> Result<Vec<Acl>, Code> {
+    /// Fixes up a list with the default schemes, and a budget of 4 KiB for `auth` entries.
+    fn fix_up(requested: &[AclEntry<'_>], identities: &[Identity]) -> Result<Vec<Acl>, Code> {
         let tree = Tree::new(1, TreeOptions::default());
+        let mut expansion_left = 4096;
         Schemes::default()
-            .fix_up(&tree, Some(requested), identities, &mut 4096)
+            .fix_up(&tree, Some(requested), identities, &mut expansion_left)
             .map(|list| list.to_vec())
     }
 
@@ -352,16 +354,16 @@ mod tests {
         let world = acl_entry(perms::READ, "world", "anyone");
 
         assert_eq!(
-            fix(&[world, world], &identities),
+            fix_up(&[world, world], &identities),
             Ok(Vec::from([Acl::new(perms::READ, "world", "anyone")]))
         );
 
         let auth = null_id(perms::ALL, "auth");
         let explicit = acl_entry(perms::ALL, "digest", "a:h");
-        let fixed = fix(&[auth, explicit], &identities).unwrap();
+        let fixed = fix_up(&[auth, explicit], &identities).unwrap();
         assert_eq!(fixed.len(), 2, "duplicates created by expansion are kept");
         assert_eq!(
-            fix(&[auth], &identities[..1]),
+            fix_up(&[auth], &identities[..1]),
             Err(Code::InvalidAcl),
             "an IP address is not an authenticated identity"
         );
@@ -372,9 +374,9 @@ mod tests {
     fn auth_expands_within_its_budget_only() {
         let identities = [Identity::new("digest", &alloc::format!("{}:h", "u".repeat(1000)))];
         let auth = |perms| null_id(perms, "auth");
-        assert_eq!(fix(&[auth(1), auth(2), auth(3)], &identities).unwrap().len(), 3);
+        assert_eq!(fix_up(&[auth(1), auth(2), auth(3)], &identities).unwrap().len(), 3);
         assert_eq!(
-            fix(&[auth(1), auth(2), auth(3), auth(4)], &identities),
+            fix_up(&[auth(1), auth(2), auth(3), auth(4)], &identities),
             Err(Code::InvalidAcl)
         );
     }
@@ -385,7 +387,7 @@ mod tests {
         let ids: Vec<_> = (0..40_000).map(|id| alloc::format!("{id}:x")).collect();
         let mut requested: Vec<_> = ids.iter().map(|id| acl_entry(perms::READ, "digest", id)).collect();
         requested.extend_from_within(..100);
-        assert_eq!(fix(&requested, &[]).unwrap().len(), ids.len());
+        assert_eq!(fix_up(&requested, &[]).unwrap().len(), ids.len());
     }
 
     #[test]
@@ -398,19 +400,22 @@ mod tests {
             acl_entry(perms::READ, "key", "x"),
             acl_entry(perms::READ, "digest", "a"),
         ] {
-            assert_eq!(fix(&[bad], &[]), Err(Code::InvalidAcl), "{bad:?}");
+            assert_eq!(fix_up(&[bad], &[]), Err(Code::InvalidAcl), "{bad:?}");
         }
 
-        assert_eq!(fix(&[], &[]), Err(Code::InvalidAcl));
+        assert_eq!(fix_up(&[], &[]), Err(Code::InvalidAcl));
         let null_scheme = AclEntry {
             perms: perms::READ,
             scheme: None,
             id: Some("x"),
         };
 
-        assert_eq!(fix(&[null_scheme], &[]), Err(Code::InvalidAcl));
-        assert_eq!(fix(&[null_id(perms::READ, "digest")], &[]), Err(Code::MarshallingError));
-        assert_eq!(fix(&[null_id(perms::READ, "key")], &[]), Err(Code::InvalidAcl));
+        assert_eq!(fix_up(&[null_scheme], &[]), Err(Code::InvalidAcl));
+        assert_eq!(
+            fix_up(&[null_id(perms::READ, "digest")], &[]),
+            Err(Code::MarshallingError)
+        );
+        assert_eq!(fix_up(&[null_id(perms::READ, "key")], &[]), Err(Code::InvalidAcl));
     }
 
     #[test]
@@ -421,14 +426,17 @@ mod tests {
         let other_perms = acl_entry(perms::WRITE, "digest", "a:b");
         let unknown_scheme = acl_entry(perms::READ, "nosuch", "x");
 
-        assert_eq!(fix(&[valid, no_scheme], &[]), Err(Code::MarshallingError));
-        assert_eq!(fix(&[no_scheme, no_scheme], &[]), Err(Code::MarshallingError));
-        assert_eq!(fix(&[no_scheme, valid], &[]), Err(Code::InvalidAcl));
-        assert_eq!(fix(&[other_perms, no_scheme], &[]), Err(Code::InvalidAcl));
+        assert_eq!(fix_up(&[valid, no_scheme], &[]), Err(Code::MarshallingError));
+        assert_eq!(fix_up(&[no_scheme, no_scheme], &[]), Err(Code::MarshallingError));
+        assert_eq!(fix_up(&[no_scheme, valid], &[]), Err(Code::InvalidAcl));
+        assert_eq!(fix_up(&[other_perms, no_scheme], &[]), Err(Code::InvalidAcl));
 
         // The null is detected before the unknown scheme.
-        assert_eq!(fix(&[unknown_scheme, valid, no_id], &[]), Err(Code::MarshallingError));
-        assert_eq!(fix(&[unknown_scheme, no_id], &[]), Err(Code::InvalidAcl));
+        assert_eq!(
+            fix_up(&[unknown_scheme, valid, no_id], &[]),
+            Err(Code::MarshallingError)
+        );
+        assert_eq!(fix_up(&[unknown_scheme, no_id], &[]), Err(Code::InvalidAcl));
     }
 
     #[test]
@@ -453,7 +461,7 @@ mod tests {
             Identity::new("x509", alice),
             Identity::new("sasl", bob),
         ];
-        let auth = fix(&[acl_entry(perms::ALL, "auth", "")], &identities);
+        let auth = fix_up(&[acl_entry(perms::ALL, "auth", "")], &identities);
 
         let expected = Vec::from([Acl::new(perms::ALL, "x509", alice), Acl::new(perms::ALL, "sasl", bob)]);
         assert_eq!(auth, Ok(expected));
@@ -470,6 +478,11 @@ mod tests {
         assert!(!allows("digest", bob, &identities));
         assert!(allows("sasl", bob, &[Identity::new("sasl", "super")]));
 
+        assert!(!allows("x509", alice, &[Identity::new("x509", "super")]));
+    }
+
+    #[test]
+    fn an_entry_for_any_sasl_user_matches_only_sasl_identities() {
         let for_all = Schemes {
             any_sasl_user: Some("staff".into()),
             ..Schemes::default()
@@ -487,15 +500,17 @@ mod tests {
                 "{id}, {scheme}"
             );
         }
+    }
 
-        assert!(!allows("x509", alice, &[Identity::new("x509", "super")]));
+    #[test]
+    fn sasl_ids_must_be_kerberos_names() {
         for good in ["", "bob", "a/b/c", "bob@R", "a/b@", "@"] {
-            assert!(fix(&[acl_entry(perms::READ, "sasl", good)], &[]).is_ok(), "{good}");
+            assert!(fix_up(&[acl_entry(perms::READ, "sasl", good)], &[]).is_ok(), "{good}");
         }
 
         for bad in ["a@b@c", "a/b/c@R", "a@b/c"] {
             assert_eq!(
-                fix(&[acl_entry(perms::READ, "sasl", bad)], &[]),
+                fix_up(&[acl_entry(perms::READ, "sasl", bad)], &[]),
                 Err(Code::InvalidAcl),
                 "{bad}"
             );
@@ -524,7 +539,7 @@ mod tests {
             "::/129",
             "",
         ] {
-            assert!(ip_entry(bad).is_none(), "{bad}");
+            assert!(parse_ip_entry(bad).is_none(), "{bad}");
         }
     }
 

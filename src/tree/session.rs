@@ -49,7 +49,7 @@ impl SessionState {
     /// Checks that the session may create ephemerals, which requires that all members know it.
     ///
     /// # Errors
-    /// Same as [`SessionState::check`], plus `EphemeralOnLocalSession`.
+    /// `EphemeralOnLocalSession`, or the error of [`SessionState::check`].
     pub fn check_global(self) -> Result<(), Code> {
         if self == SessionState::Local {
             Err(Code::EphemeralOnLocalSession)
@@ -62,6 +62,7 @@ impl SessionState {
 /// The end of a bucket's list.
 const NONE: u32 = u32::MAX;
 
+/// A tracked session, linked to its neighbours in its bucket.
 #[derive(Clone, Copy, Debug)]
 struct Slot {
     id: i64,
@@ -287,7 +288,7 @@ impl SessionTracker {
 /// Returns the first session id to assign after a server starts serving; later ids count up from it. `now_ms` must
 /// differ between starts. `server_id` keeps the ids of different servers distinct.
 pub fn first_session_id(server_id: u8, now_ms: u64) -> SessionId {
-    // 40 bits of the clock, followed by a 16-bit counter.
+    // The id has 8 bits of the server id, 40 bits of the clock, and a 16-bit counter that starts at 0.
     let clock = (now_ms << 24) >> 8;
     let base = ((u64::from(server_id) << 56) | clock) as i64;
     // Avoid the value that marks containers.

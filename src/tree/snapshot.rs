@@ -36,7 +36,7 @@ pub enum SnapshotItem<'a> {
     Acl {
         /// The list's key, valid only within this snapshot.
         key: i64,
-        /// The list.
+        /// The ACL entries that the key stands for.
         list: &'a AclList,
     },
     /// A node, emitted after its parent. The root's path is "/".
@@ -110,23 +110,40 @@ mod tests {
 
     use crate::fixture::{Server, create, delete, set};
     use crate::request::ANY_VERSION;
+    use crate::tree::Tree;
+
+    /// More items than any snapshot in these tests has.
+    const STEP_BUDGET: usize = 128;
+
+    /// Finishes the snapshot. Returns how many values of `value_len` bytes each step has emitted, unless that is none.
+    fn large_values_per_step(tree: &mut Tree, value_len: usize) -> Vec<usize> {
+        let mut counts = Vec::new();
+        while tree.is_snapshotting() {
+            let mut count = 0;
+            tree.snapshot_step(STEP_BUDGET, |item| count += item.payload_bytes() / value_len);
+            if count > 0 {
+                counts.push(count);
+            }
+        }
+        counts
+    }
 
     #[test]
     fn a_value_that_has_changed_in_memory_is_detected() {
-        for is_flipped in [false, true] {
+        for is_corrupted in [false, true] {
             let mut server = Server::new();
             server.ok(&create("/a"));
             server.ok(&set("/a", "right", ANY_VERSION));
-            if is_flipped {
+            if is_corrupted {
                 let id = server.id_of("/a");
                 server.tree.store_mut().corrupt_data(id, b"wrong");
             }
 
             server.tree.begin_snapshot();
             server.ok(&set("/a", "later", ANY_VERSION));
-            let progress = server.tree.snapshot_step(128, |_| ());
+            let progress = server.tree.snapshot_step(STEP_BUDGET, |_| ());
             assert!(progress.done);
-            assert_eq!(progress.is_corrupt, is_flipped);
+            assert_eq!(progress.is_corrupt, is_corrupted);
         }
     }
 
@@ -158,16 +175,8 @@ mod tests {
                     server.ok(&set(path, "", ANY_VERSION));
                 }
             }
-            let mut counts = Vec::new();
-            while server.tree.is_snapshotting() {
-                let mut count = 0;
-                server
-                    .tree
-                    .snapshot_step(128, |item| count += item.payload_bytes() / value.len());
-                if count > 0 {
-                    counts.push(count);
-                }
-            }
+
+            let counts = large_values_per_step(&mut server.tree, value.len());
             assert_eq!(counts, [1; 6], "{paths:?}, changed: {is_changed}");
         }
     }

@@ -99,19 +99,19 @@ mod tests {
 
     #[test]
     fn shown_cversion_counts_creations_and_deletions() {
-        let kept = StatPersisted {
+        let stored = StatPersisted {
             cversion: 4,
             ..StatPersisted::default()
         };
         assert_eq!(
-            kept.to_stat(0, 0, 1).cversion,
+            stored.to_stat(0, 0, 1).cversion,
             7,
             "three creates, three deletes, one create"
         );
 
-        let fresh_root = StatPersisted::default();
+        let new_root = StatPersisted::default();
         assert_eq!(
-            fresh_root.to_stat(0, 0, 1).cversion,
+            new_root.to_stat(0, 0, 1).cversion,
             -1,
             "the built-in child was never created"
         );

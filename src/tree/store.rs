@@ -108,6 +108,7 @@ impl NodeStore {
 
         store.add_built_in(built_in::ZOOKEEPER, acl_table::OPEN, zero);
         store.add_built_in(path::QUOTA_ROOT, acl_table::OPEN, zero);
+        // ZooKeeper sets the configuration node's ACL with the version -1, which it then stores.
         let read_only = store.acls.intern(&AclList::anyone(perms::READ));
         store.add_built_in(built_in::CONFIG, read_only, StatPersisted { aversion: -1, ..zero });
         store

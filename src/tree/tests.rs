@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use std::format;
 
 use crate::acl::AclList;
-use crate::fixture::{Server, create, delete, set};
+use crate::fixture::{BUILT_IN_NODES, Server, create, delete, set};
 use crate::loader::TreeLoader;
 use crate::path_cursor::DEEP_PATH_LEN;
 use crate::request::ANY_VERSION;
@@ -71,7 +71,7 @@ fn chain() -> Vec<String> {
 }
 
 /// Runs `work` for each path, and asserts that it stays within the access and hashing limits.
-fn measure<'p>(operation: &str, paths: impl Iterator<Item = &'p String>, mut work: impl FnMut(&'p str)) {
+fn assert_bounded_effort<'p>(operation: &str, paths: impl Iterator<Item = &'p String>, mut work: impl FnMut(&'p str)) {
     for path in paths {
         let effort = effort::of(|| work(path));
 
@@ -110,6 +110,22 @@ impl Emitted {
         }
     }
 
+    /// Builds a tree from the items, and asserts that each node stays within the access limit.
+    fn load_with_bounded_effort(&self, zxid: ids::Zxid) -> Tree {
+        let mut loader = TreeLoader::new(1, TreeOptions::default(), self.nodes.len());
+        for (key, list) in &self.lists {
+            loader.acl(*key, list);
+        }
+
+        for node in &self.nodes {
+            let data = Some(&node.data[..]);
+            let effort = effort::of(|| loader.node(&node.path, data, node.acl_key, node.stat).unwrap());
+            let depth = node.path.len() / 2;
+            assert!(effort.visited <= VISITED_MAX, "loading at depth {depth}: {effort:?}");
+        }
+        loader.finish(zxid)
+    }
+
     fn push(&mut self, item: SnapshotItem<'_>) {
         match item {
             SnapshotItem::Acl { key, list } => self.lists.push((key, list.clone())),
@@ -137,7 +153,7 @@ fn a_node_costs_the_same_at_any_depth() {
     let mut server = Server::new();
     let paths = chain();
     server.watches.add(WatcherId(1), "/a", Watch::PersistentRecursive);
-    measure("a create", paths.iter(), |path| _ = server.ok(&create(path)));
+    assert_bounded_effort("a create", paths.iter(), |path| _ = server.ok(&create(path)));
     assert_eq!(
         server.notifications.len(),
         LEVELS,
@@ -156,28 +172,16 @@ fn a_node_costs_the_same_at_any_depth() {
     let visited_max = VISITED_MAX * LEVELS as u64 + 2 * climbs as u64;
     assert!(effort.visited < visited_max, "a snapshot: {effort:?}");
 
-    let mut loader = TreeLoader::new(1, TreeOptions::default(), emitted.nodes.len());
-    for (key, list) in &emitted.lists {
-        loader.acl(*key, list);
-    }
-
-    for node in &emitted.nodes {
-        let data = Some(&node.data[..]);
-        let effort = effort::of(|| loader.node(&node.path, data, node.acl_key, node.stat).unwrap());
-        let depth = node.path.len() / 2;
-        assert!(effort.visited <= VISITED_MAX, "loading at depth {depth}: {effort:?}");
-    }
-
-    let loaded = loader.finish(server.zxid);
+    let loaded = emitted.load_with_bounded_effort(server.zxid);
     assert_eq!(loaded.digest(), server.tree.digest());
-    assert_eq!(loaded.node_count(), LEVELS + 4);
+    assert_eq!(loaded.node_count(), LEVELS + BUILT_IN_NODES);
     loaded.check();
 
     server.tree = loaded;
-    measure("a delete", paths.iter().rev(), |path| {
+    assert_bounded_effort("a delete", paths.iter().rev(), |path| {
         server.ok(&delete(path, ANY_VERSION));
     });
-    assert_eq!(server.tree.get("/").unwrap().descendant_count(), 3);
+    assert_eq!(server.tree.get("/").unwrap().descendant_count(), BUILT_IN_NODES - 1);
     server.tree.check();
 }
 
@@ -198,7 +202,7 @@ fn a_change_during_a_snapshot_builds_ancestor_paths_once() {
     let seen: Vec<String> = emitted.nodes.into_iter().map(|node| node.path).collect();
     assert_eq!(seen[..2], ["/", "/a"].map(String::from));
     assert_eq!(seen[1..=LEVELS], paths);
-    assert_eq!(seen.len(), LEVELS + 4);
+    assert_eq!(seen.len(), LEVELS + BUILT_IN_NODES);
 }
 
 #[test]
@@ -211,7 +215,9 @@ fn descendant_counts_are_correct_after_scattered_changes() {
         }
     }
 
-    let mut descendants = 3 + 12;
+    let built_in = BUILT_IN_NODES - 1;
+    let created = 2 * (1 + 5);
+    let mut descendants = built_in + created;
     assert_eq!(
         server.tree.get("/").unwrap().descendant_count(),
         descendants,

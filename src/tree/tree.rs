@@ -165,7 +165,8 @@ impl Tree {
         self.sessions.knows_resumes_after(zxid)
     }
 
-    /// Records that a session's client has resumed it before `zxid`, where no fence records that.
+    /// Records that a session's client has resumed it before `zxid`. Use this for a resume that is not logged as a
+    /// fence.
     pub fn note_resume(&mut self, session: SessionId, zxid: Zxid) {
         self.sessions.record_resume(session, LastResume::Unfenced(zxid));
     }

@@ -79,12 +79,12 @@ impl WatcherType {
     /// Returns the lists and mode bits under which such watches are stored.
     const fn lists_and_modes(self) -> &'static [(RegistrationList, u8)] {
         match self {
-            WatcherType::Children => &[(RegistrationList::Child, STANDARD)],
-            WatcherType::Data => &[(RegistrationList::Data, STANDARD)],
+            WatcherType::Children => &[(RegistrationList::Child, ONE_SHOT)],
+            WatcherType::Data => &[(RegistrationList::Data, ONE_SHOT)],
             WatcherType::Any => &[
-                (RegistrationList::Data, ALL),
-                (RegistrationList::Child, ALL),
-                (RegistrationList::Recursive, ALL),
+                (RegistrationList::Data, ALL_MODES),
+                (RegistrationList::Child, ALL_MODES),
+                (RegistrationList::Recursive, ALL_MODES),
             ],
             WatcherType::Persistent => &[
                 (RegistrationList::Data, PERSISTENT),
@@ -103,13 +103,13 @@ enum RegistrationList {
     Recursive,
 }
 
-const LISTS: usize = 3;
+const LIST_COUNT: usize = 3;
 
 /// Mode bit of a one-shot watch, which is removed when it fires.
-const STANDARD: u8 = 1;
+const ONE_SHOT: u8 = 1;
 /// Mode bit of a watch that remains after it fires.
 const PERSISTENT: u8 = 2;
-const ALL: u8 = STANDARD | PERSISTENT;
+const ALL_MODES: u8 = ONE_SHOT | PERSISTENT;
 
 /// The end of a list of registrations.
 const NONE: u32 = u32::MAX;
@@ -117,6 +117,7 @@ const NONE: u32 = u32::MAX;
 /// One watcher on one path in one list.
 #[derive(Clone, Copy, Debug)]
 struct Registration {
+    /// The slot of the [`WatchedPath`].
     path: u32,
     watcher: u32,
     /// The neighbours in the path's list.
@@ -126,6 +127,7 @@ struct Registration {
     watcher_prev: u32,
     watcher_next: u32,
     list: RegistrationList,
+    /// The mode bits. They are 0 only in a free slot.
     modes: u8,
 }
 
@@ -149,7 +151,7 @@ impl Default for Registration {
 struct WatchedPath {
     path: Box<str>,
     /// The first registration in each list.
-    heads: [u32; LISTS],
+    heads: [u32; LIST_COUNT],
     /// The number of distinct watchers in the `Data` and `Recursive` lists.
     data_watchers: u32,
 }
@@ -158,7 +160,7 @@ impl Default for WatchedPath {
     fn default() -> WatchedPath {
         WatchedPath {
             path: Box::default(),
-            heads: [NONE; LISTS],
+            heads: [NONE; LIST_COUNT],
             data_watchers: 0,
         }
     }
@@ -207,10 +209,11 @@ pub struct Watches {
     by_key: ShardedTable,
     seed: u64,
     /// Registrations per list.
-    counts: [usize; LISTS],
+    counts: [usize; LIST_COUNT],
     totals: WatchTotals,
     /// The number of the latest trigger.
     trigger: u64,
+    /// The number of registrations that firing has visited.
     visits: u64,
     /// The memory of all registrations, paths and withheld events.
     bytes: u64,
@@ -237,7 +240,7 @@ impl Watches {
             by_path: ShardedTable::new(),
             by_key: ShardedTable::new(),
             seed,
-            counts: [0; LISTS],
+            counts: [0; LIST_COUNT],
             totals: WatchTotals::default(),
             trigger: 0,
             visits: 0,
@@ -247,10 +250,10 @@ impl Watches {
 
     /// Registers a watch. Repeating it has no effect, and a different mode is added to the existing ones.
     pub fn add(&mut self, watcher: WatcherId, path: &str, watch: Watch) {
-        let at = self.path_or_new(path);
+        let at = self.find_or_add_path(path);
         match watch {
-            Watch::Data => self.register(watcher, at, RegistrationList::Data, STANDARD),
-            Watch::Child => self.register(watcher, at, RegistrationList::Child, STANDARD),
+            Watch::Data => self.register(watcher, at, RegistrationList::Data, ONE_SHOT),
+            Watch::Child => self.register(watcher, at, RegistrationList::Child, ONE_SHOT),
             Watch::Persistent => {
                 self.register(watcher, at, RegistrationList::Data, PERSISTENT);
                 self.register(watcher, at, RegistrationList::Child, PERSISTENT);
@@ -288,7 +291,8 @@ impl Watches {
             }
         }
 
-        if data_paths_before > 0 && self.watchers[watcher.0 as usize].data_paths == 0 {
+        let has_lost_last_data_watch = data_paths_before > 0 && self.watchers[watcher.0 as usize].data_paths == 0;
+        if has_lost_last_data_watch {
             self.stop_reporting(watcher);
         }
         true
@@ -307,20 +311,21 @@ impl Watches {
         };
         let head = state.head;
         if head == NONE {
+            // Reset the slot for the next connection.
             state.is_paused = false;
             assert_eq!(state.data_paths, 0, "all of the watcher's registrations were removed");
             self.stop_reporting(watcher);
             self.set_withheld_bytes(watcher, 0);
             return false;
         }
-        self.clear_modes(head, ALL);
+        self.clear_modes(head, ALL_MODES);
         true
     }
 
     /// Sets whether [`Watches::fire`] ignores the watcher, so that it can catch up with [`Watches::replay`]. Removing
     /// the watcher ends the pause.
     pub fn set_paused(&mut self, watcher: WatcherId, is_paused: bool) {
-        self.watcher_or_new(watcher).is_paused = is_paused;
+        self.watcher_mut(watcher).is_paused = is_paused;
     }
 
     /// Returns whether the watcher has any watch.
@@ -332,7 +337,7 @@ impl Watches {
 
     /// Returns whether no watch is registered.
     pub fn is_empty(&self) -> bool {
-        self.counts == [0; LISTS]
+        self.counts == [0; LIST_COUNT]
     }
 
     /// Returns how many registrations all changes so far have visited, which measures their work.
@@ -363,7 +368,8 @@ impl Watches {
         self.by_path.find(hash, |at| *self.paths[at].path == *path)
     }
 
-    fn watcher_or_new(&mut self, watcher: WatcherId) -> &mut Watcher {
+    /// Returns a watcher's state, and makes room for it if it is new.
+    fn watcher_mut(&mut self, watcher: WatcherId) -> &mut Watcher {
         let slot = watcher.0 as usize;
         if slot >= self.watchers.len() {
             self.watchers.resize(slot + 1, Watcher::IDLE);
@@ -371,7 +377,7 @@ impl Watches {
         &mut self.watchers[slot]
     }
 
-    fn path_or_new(&mut self, path: &str) -> u32 {
+    fn find_or_add_path(&mut self, path: &str) -> u32 {
         if let Some(at) = self.find_path(path) {
             return at;
         }
@@ -405,7 +411,7 @@ impl Watches {
         }
 
         let path_bytes = memory::of_watched_path(&self.paths[path].path);
-        self.watcher_or_new(watcher).bytes += WATCH_BYTES + path_bytes;
+        self.watcher_mut(watcher).bytes += WATCH_BYTES + path_bytes;
         self.bytes += WATCH_BYTES;
         if !self.is_counted_elsewhere(watcher, path, list) {
             self.count_data_pair(watcher, path);
@@ -490,7 +496,7 @@ impl Watches {
         let path_bytes = memory::of_watched_path(&self.paths[path].path);
         self.watchers[watcher as usize].bytes -= WATCH_BYTES + path_bytes;
         self.bytes -= WATCH_BYTES;
-        if self.paths[path].heads == [NONE; LISTS] {
+        if self.paths[path].heads == [NONE; LIST_COUNT] {
             self.bytes -= path_bytes;
             let entry = self.paths.remove(path);
             self.by_path.remove(hash::bytes(self.seed, entry.path.as_bytes()), path);

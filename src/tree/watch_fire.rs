@@ -7,13 +7,13 @@ use crate::watch::{Watch, WatcherId};
 /// The type of a notification.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum EventKind {
-    /// NodeCreated.
+    /// The node was created (NodeCreated).
     Created = 1,
-    /// NodeDeleted.
+    /// The node was deleted (NodeDeleted).
     Deleted = 2,
-    /// NodeDataChanged.
+    /// The node's data was set (NodeDataChanged).
     DataChanged = 3,
-    /// NodeChildrenChanged.
+    /// A child was created or deleted (NodeChildrenChanged).
     ChildrenChanged = 4,
 }
 
@@ -49,15 +49,15 @@ pub struct Notification<'a> {
 /// One of the path lists in a setWatches request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Rewatch {
-    /// dataWatches.
+    /// Watches set by getData, or by exists on an existing node.
     Data,
-    /// existWatches.
+    /// Watches set by exists on a missing node.
     Exist,
-    /// childWatches.
+    /// Watches set by getChildren.
     Child,
-    /// persistentWatches.
+    /// Persistent watches on single nodes.
     Persistent,
-    /// persistentRecursiveWatches.
+    /// Persistent watches on subtrees.
     PersistentRecursive,
 }
 

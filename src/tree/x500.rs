@@ -42,7 +42,7 @@ const ESCAPABLE: &str = ",=\n+<>#;\\\" ";
 /// Returns whether `text` is a valid name. The empty string is valid.
 pub fn is_name(text: &str) -> bool {
     let mut rest = text.chars().peekable();
-    text.is_empty() || sequence(&mut rest).is_some()
+    text.is_empty() || parts(&mut rest).is_some()
 }
 
 /// Fuzz target: checks that a valid name stays valid when another part is prepended.
@@ -54,7 +54,7 @@ pub fn fuzz_x500_name(input: &[u8]) {
 }
 
 /// Parses all remaining parts. Returns `None` if one is invalid.
-fn sequence(rest: &mut Peekable<Chars<'_>>) -> Option<()> {
+fn parts(rest: &mut Peekable<Chars<'_>>) -> Option<()> {
     loop {
         attribute_type(rest)?;
         skip_blanks(rest);
@@ -156,12 +156,12 @@ fn hex_pair(high: char, rest: &mut Peekable<Chars<'_>>) -> Option<u8> {
 }
 
 /// Parses the escape sequence after a backslash.
-fn escaped(rest: &mut Peekable<Chars<'_>>, may_be: &str) -> Option<()> {
+fn escaped(rest: &mut Peekable<Chars<'_>>, allowed: &str) -> Option<()> {
     let next = rest.next()?;
     if next.is_ascii_hexdigit() {
         return hex_pair(next, rest).map(|_| ());
     }
-    may_be.contains(next).then_some(())
+    allowed.contains(next).then_some(())
 }
 
 /// Parses a value in quotes, after which only blanks may follow.

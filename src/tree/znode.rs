@@ -30,7 +30,7 @@ const NULL_DATA: u32 = 1 << 31;
 const LARGE: u32 = 1 << 30;
 const NO_DIGEST: u32 = 1 << 29;
 const FREE: u32 = 1 << 28;
-const NAME_LEN: u32 = FREE - 1;
+const NAME_LEN_MASK: u32 = FREE - 1;
 
 /// A znode's data. The variant tells a reply whether to copy or share it.
 #[derive(Clone, Copy, Debug)]
@@ -126,7 +126,7 @@ impl Node {
     /// Creates a node that is not yet linked to a parent.
     pub(crate) fn new(name: &str, data: Option<&[u8]>, shared: Option<&Bytes>, stat: &StatPersisted) -> Node {
         assert!(
-            name.len() <= NAME_LEN as usize,
+            name.len() <= NAME_LEN_MASK as usize,
             "a name fits in a frame, which is smaller than 256 MiB"
         );
 
@@ -191,7 +191,7 @@ impl Node {
     }
 
     fn name_len(&self) -> usize {
-        (self.meta & NAME_LEN) as usize
+        (self.meta & NAME_LEN_MASK) as usize
     }
 
     /// Returns the last component of the node's path, without validating it as UTF-8.
@@ -238,13 +238,14 @@ impl Node {
             }
             Some(data) if data.len() >= LARGE_DATA_BYTES => {
                 self.meta |= LARGE;
-                let own = shared.cloned().unwrap_or_else(|| Bytes::copy_from_slice(data));
-                self.extra_mut().large = Some(Box::new(own));
+                let large = shared.cloned().unwrap_or_else(|| Bytes::copy_from_slice(data));
+                self.extra_mut().large = Some(Box::new(large));
                 &[][..]
             }
             Some(data) => data,
         };
 
+        // Reuse the block if its length stays the same.
         if self.block.len() == name_len + in_block.len() {
             self.block[name_len..].copy_from_slice(in_block);
             return;

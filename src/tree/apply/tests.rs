@@ -10,7 +10,9 @@ use ids::{SessionId, Xid, Zxid};
 
 use super::*;
 use crate::acl::{Acl, perms};
-use crate::fixture::{READ_ONLY, Server, create, create_as, create_data, create_with, delete, set, set_acl, set_null};
+use crate::fixture::{
+    BUILT_IN_NODES, READ_ONLY, Server, create, create_as, create_data, create_with, delete, set, set_acl, set_null,
+};
 use crate::loader::TreeLoader;
 use crate::model::reference::child_path;
 use crate::owner::OwnerRules;
@@ -25,6 +27,9 @@ const FILE_HEADER_LEN: usize = 16;
 const ENTRY_HEAD_LEN: usize = 12;
 /// The length of a digest with its version.
 const DIGEST_LEN: usize = 12;
+
+/// The zxid of the last transaction in the captured log and snapshot.
+const LAST_JAVA_ZXID: i64 = 0x1_0000_0010;
 
 /// The record types in a ZooKeeper log.
 mod record {
@@ -214,20 +219,34 @@ fn options() -> TreeOptions {
     }
 }
 
-/// Returns the path, data, ACL and persisted stat of every node, sorted by path.
-fn dump(tree: &Tree) -> Vec<(String, Option<Vec<u8>>, AclList, StatPersisted)> {
+/// Everything that a tree stores for one node.
+#[derive(Debug, PartialEq)]
+struct DumpedNode {
+    path: String,
+    data: Option<Vec<u8>>,
+    acl: AclList,
+    stat: StatPersisted,
+}
+
+/// Returns all nodes, sorted by path.
+fn dump(tree: &Tree) -> Vec<DumpedNode> {
     let mut nodes = Vec::new();
     let mut stack = Vec::from([tree.get("/").unwrap()]);
     while let Some(node) = stack.pop() {
         let data = node.data().map(|data| data.as_slice().to_owned());
-        nodes.push((node.path(), data, node.acl().clone(), node.stat_persisted()));
+        nodes.push(DumpedNode {
+            path: node.path(),
+            data,
+            acl: node.acl().clone(),
+            stat: node.stat_persisted(),
+        });
         for name in node.children() {
             let child = child_path(&node.path(), name);
             stack.push(tree.get(&child).unwrap());
         }
     }
 
-    nodes.sort_by(|a, b| a.0.cmp(&b.0));
+    nodes.sort_by(|a, b| a.path.cmp(&b.path));
     nodes
 }
 
@@ -244,11 +263,11 @@ fn every_digest_of_a_java_log_is_reproduced() {
         assert_eq!(txn.digest.is_none(), matches!(txn.op, TxnOp::Error(_)));
         tree.check();
     }
-    assert_eq!(tree.last_zxid().to_wire(), 0x1_0000_0010);
+    assert_eq!(tree.last_zxid().to_wire(), LAST_JAVA_ZXID);
 }
 
-#[test]
-fn replaying_a_java_log_makes_the_tree_of_the_java_snapshot() {
+/// Loads the snapshot that ZooKeeper wrote after the transactions of [`java_log`].
+fn java_snapshot() -> Tree {
     let bytes = unhex(include_str!("../testdata/java_380_snapshot.hex"));
     let mut body = Jute(&bytes[FILE_HEADER_LEN..]);
     let mut loader = TreeLoader::new(5, options(), 0);
@@ -269,7 +288,12 @@ fn replaying_a_java_log_makes_the_tree_of_the_java_snapshot() {
         loader.node(path, data, acl, body.stat()).unwrap();
     }
 
-    let loaded = loader.finish(Zxid::from_wire(0x1_0000_0010));
+    loader.finish(Zxid::from_wire(LAST_JAVA_ZXID))
+}
+
+#[test]
+fn replaying_a_java_log_makes_the_tree_of_the_java_snapshot() {
+    let loaded = java_snapshot();
     loaded.check();
 
     let mut replayed = Tree::new(3, options());
@@ -278,13 +302,13 @@ fn replaying_a_java_log_makes_the_tree_of_the_java_snapshot() {
     }
 
     // Each Java server writes the ensemble's configuration into this node by itself.
-    let dump = |tree: &Tree| {
+    let without_config = |tree: &Tree| {
         let mut nodes = dump(tree);
-        nodes.retain(|node| node.0 != "/zookeeper/config");
+        nodes.retain(|node| node.path != "/zookeeper/config");
         nodes
     };
 
-    assert_eq!(dump(&loaded), dump(&replayed));
+    assert_eq!(without_config(&loaded), without_config(&replayed));
     assert_eq!(loaded.digest(), replayed.digest());
     assert_eq!(
         loaded.sessions().collect::<Vec<_>>(),
@@ -304,7 +328,7 @@ fn replaying_twice_changes_nothing() {
     let once = dump(&tree);
 
     // Replay the last three, as after a fuzzy snapshot. Records assign state and increment nothing.
-    for txn in &txns[13..] {
+    for txn in &txns[txns.len() - 3..] {
         tree.apply(txn, &mut Effects::without_changes());
     }
     tree.check();
@@ -314,7 +338,7 @@ fn replaying_twice_changes_nothing() {
 #[test]
 fn empty_tree_matches_zookeeper() {
     let tree = Tree::new(1, TreeOptions::default());
-    assert_eq!(tree.node_count(), 4);
+    assert_eq!(tree.node_count(), BUILT_IN_NODES);
     assert_eq!(tree.approximate_data_size(), 44);
     assert_eq!(tree.digest(), 0x51c6_d660);
     assert_eq!(tree.get("/").unwrap().stat().cversion, -1);
@@ -339,7 +363,7 @@ fn stats_follow_the_rules() {
     server.ok(&create("/p/d"));
     let stat = server.stat("/p");
 
-    assert_eq!(stat.cversion, 7);
+    assert_eq!(stat.cversion, 7, "four creates and three deletes");
     assert_eq!(stat.num_children, 1);
     assert_eq!(stat.pzxid, server.zxid.to_wire());
     assert_eq!(stat.mzxid, 1, "child changes do not modify the node's mzxid");
@@ -424,7 +448,7 @@ fn a_prefix_that_java_trims_to_nothing_or_the_root_means_all() {
 #[test]
 fn large_values_are_shared_and_counted() {
     let mut server = Server::new();
-    let empty_size = 44;
+    let empty_size = server.tree.approximate_data_size();
     let large = alloc::vec![b'l'; 100_000];
     server.ok(&create_data("/large", Some(&large)));
     let first = match server.tree.get("/large").unwrap().data() {
@@ -435,7 +459,7 @@ fn large_values_are_shared_and_counted() {
     assert_eq!(&first[..], &large[..]);
     assert_eq!(
         server.tree.approximate_data_size(),
-        empty_size + "/large".len() as u64 + 100_000
+        empty_size + ("/large".len() + large.len()) as u64
     );
 
     server.ok(&set("/large", "small", ANY_VERSION));
@@ -460,7 +484,7 @@ fn a_replayed_delete_removes_children_from_later_txns() {
     };
 
     assert_eq!(server.tree.apply(&txn, &mut Effects::new()), OpResult::Deleted);
-    assert_eq!(server.tree.node_count(), 4);
+    assert_eq!(server.tree.node_count(), BUILT_IN_NODES);
     server.tree.check();
 }
 
@@ -516,7 +540,7 @@ fn inapplicable_txns_never_panic() {
         tree.check();
     }
 
-    assert_eq!(tree.node_count(), 4);
+    assert_eq!(tree.node_count(), BUILT_IN_NODES);
     assert_eq!(
         tree.get("/").unwrap().stat_persisted().cversion,
         9,

@@ -192,6 +192,7 @@ fn creates() -> impl Strategy<Value = Op> {
             is_locked,
         };
         if kind == CreateKind::Ttl {
+            // Nearly all random modes are invalid for this opcode, so derive a TTL mode from them.
             create.flags = if flags % 2 == 0 {
                 mode::TTL
             } else {

@@ -68,7 +68,7 @@ pub(super) fn create(
     let parent_path = path::parent_of_unchecked(requested_path).map_err(|_| Code::BadArguments)?;
     let acl = pending.fix_up_acl(tree, cx, create.acl.as_deref())?;
     let parent = pending.lookup(tree, parent_path).ok_or(Code::NoNode)?;
-    cx.allow(tree, &parent.state, perms::CREATE)?;
+    cx.check_permission(tree, &parent.state, perms::CREATE)?;
 
     let final_path = final_path(requested_path, flags, parent.state.next_child);
     path::validate(&final_path).map_err(|_| Code::BadArguments)?;

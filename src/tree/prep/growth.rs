@@ -13,8 +13,9 @@ use crate::owner::Owner;
 use crate::tree::Tree;
 use crate::{memory, path};
 
-/// The limit divided by this is the reserve, which keeps locks and elections working. Ephemerals may use it, containers
-/// because they are the parents of locks, and setACL because it can stop a leak.
+/// The reserve above the limit is the limit divided by this. It keeps locks and elections working in a full tree.
+///
+/// Ephemerals may use it. So may containers, which are the parents of locks, and setACL, which can stop a leak.
 const RESERVE_DIVISOR: u64 = 10;
 
 /// The memory that a write may use.
@@ -39,11 +40,13 @@ impl Pool {
 /// How the prepared transactions change the tree's memory, in bytes.
 #[derive(Debug, Default)]
 pub(super) struct Growth {
-    /// The unapplied transactions that change the memory, and the sum of their changes.
+    /// The zxid and the change of each unapplied transaction that changes the memory.
     pending: VecDeque<(Zxid, i64)>,
+    /// The sum of the changes in `pending`.
     pending_bytes: i64,
-    /// The change by the request that is being prepared, and the part of it that may not use the reserve.
+    /// The change by the request that is being prepared.
     request_bytes: i64,
+    /// The part of `request_bytes` that may not use the reserve.
     ordinary_bytes: i64,
 }
 
@@ -80,10 +83,11 @@ impl Growth {
         }
 
         self.expire(tree.last_zxid());
-        let reserve_bytes = if self.ordinary_bytes > 0 {
-            0
-        } else {
+        let may_use_reserve = self.ordinary_bytes <= 0;
+        let reserve_bytes = if may_use_reserve {
             limit_bytes / RESERVE_DIVISOR
+        } else {
+            0
         };
         let growth_bytes = self.pending_bytes + self.request_bytes;
         let after_bytes = tree.memory_bytes().saturating_add_signed(growth_bytes);
@@ -146,7 +150,7 @@ mod tests {
     use crate::txn::TxnOp;
 
     /// The memory of a node with a short name and value.
-    const SMALL: u64 = 144;
+    const SMALL_NODE_BYTES: u64 = 144;
     const REJECTED: TxnOp = TxnOp::Error(Code::SystemError.to_i32());
 
     /// Returns a server with `/a` and `/large`, and `room` bytes left.
@@ -175,7 +179,7 @@ mod tests {
 
     #[test]
     fn prepared_writes_count_once() {
-        let mut server = with_room(2 * SMALL);
+        let mut server = with_room(2 * SMALL_NODE_BYTES);
         let requests = [
             create("/b"),
             create("/c"),
@@ -234,8 +238,8 @@ mod tests {
         let lock = create_with("/lock/l", mode::EPHEMERAL_SEQUENTIAL);
         let is_exhausted = (0..100).any(|_| server.code(&lock) == Code::SystemError.to_i32());
 
-        let limit_with_reserve = limit * 11 / 10;
-        let almost_full = limit_with_reserve - SMALL..=limit_with_reserve;
+        let limit_with_reserve = limit + limit / super::RESERVE_DIVISOR;
+        let almost_full = limit_with_reserve - SMALL_NODE_BYTES..=limit_with_reserve;
         assert!(is_exhausted);
         assert!(almost_full.contains(&server.tree.memory_bytes()));
         assert_eq!(server.tree.memory_bytes_without_reserve(), ordinary);

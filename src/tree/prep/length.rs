@@ -34,12 +34,12 @@ pub(super) fn in_multi(op: &TxnOp) -> usize {
 }
 
 fn of_create(create: &CreateTxn) -> usize {
-    let of_kind = match create.kind {
+    let kind_specific_len = match create.kind {
         CreateKind::Create | CreateKind::Create2 => size_of::<bool>(),
         CreateKind::Container => 0,
         CreateKind::Ttl => size_of::<i64>(),
     };
-    of_text(&create.path) + of_data(create.data.as_deref()) + of_acl(&create.acl) + INT_LEN + of_kind
+    of_text(&create.path) + of_data(create.data.as_deref()) + of_acl(&create.acl) + INT_LEN + kind_specific_len
 }
 
 fn of_acl(acl: &AclList) -> usize {

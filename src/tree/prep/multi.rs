@@ -27,7 +27,7 @@ pub(super) struct PartialMulti {
     ops: Vec<TxnOp>,
     /// The deletes of each finished subtree, with the index of its request.
     subtrees: Vec<(usize, Vec<TxnOp>)>,
-    /// Set from the first recursive delete on.
+    /// The state of the recursive deletes. It is created for the first one, because that scans the overlay.
     deleting: Option<SubtreeDeletes>,
     /// The index of the last request that grows the tree. It fails if the multi does not fit in memory.
     last_growing: usize,
@@ -87,6 +87,7 @@ impl PartialMulti {
         }
 
         if !pending.fits_in_memory(tree, cx) {
+            // The first request without an operation is reported as the one that failed.
             self.ops.truncate(self.last_growing);
             return Err(Code::SystemError);
         }
@@ -179,8 +180,8 @@ impl PartialMulti {
 /// Prepares a create that succeeds without a change if the node exists.
 ///
 /// ClickHouse sends all ancestors of a path in one batch, including those that it would not touch without this
-/// operation. In a batch, an existing node therefore needs no CREATE on its parent, unlike in Keeper. `exists` reveals
-/// as much.
+/// operation. In a batch, an existing node therefore needs no CREATE on its parent, unlike in Keeper. That reveals no
+/// more than an exists request does.
 fn create_if_not_exists(
     pending: &mut PendingState,
     tree: &Tree,
@@ -207,7 +208,8 @@ fn only_root<'a>(requests: &[Request<'a>]) -> Option<&'a str> {
         _ => None,
     });
     let first = roots.next()?;
-    if roots.next().is_some() { None } else { Some(first) }
+    let is_only = roots.next().is_none();
+    is_only.then_some(first)
 }
 
 /// Returns whether `request` is allowed in a multi. A create must also have valid flags.

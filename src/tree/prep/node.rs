@@ -28,10 +28,10 @@ pub(super) fn delete(
     let path = path.ok_or(Code::MarshallingError)?;
     let parent_path = deletable_parent(path)?;
     let parent = pending.lookup(tree, parent_path).ok_or(Code::NoNode)?;
-    cx.allow(tree, &parent.state, perms::DELETE)?;
+    cx.check_permission(tree, &parent.state, perms::DELETE)?;
 
     let node = pending.lookup(tree, path).ok_or(Code::NoNode)?;
-    next_version(node.state.stat.version, version)?;
+    check_expected_version(node.state.stat.version, version)?;
     if node.state.child_count > 0 {
         return Err(Code::NotEmpty);
     }
@@ -73,7 +73,7 @@ pub(super) fn set_data(
     cx.session_state.check()?;
     let path = valid_path(path)?;
     let node = pending.lookup(tree, path).ok_or(Code::NoNode)?;
-    cx.allow(tree, &node.state, perms::WRITE)?;
+    cx.check_permission(tree, &node.state, perms::WRITE)?;
 
     if cx.settings.enforce_quota {
         let new_len = data.map_or(0, <[u8]>::len);
@@ -99,7 +99,7 @@ pub(super) fn reconfig(
 ) -> Result<TxnOp, Code> {
     cx.session_state.check()?;
     let node = pending.lookup(tree, CONFIG).ok_or(Code::NoNode)?;
-    cx.allow(tree, &node.state, perms::WRITE)?;
+    cx.check_permission(tree, &node.state, perms::WRITE)?;
 
     pending.record_reconfig(tree, cx, &node, text);
     let txn = SetDataTxn {
@@ -123,7 +123,7 @@ pub(super) fn set_acl(
     let path = valid_path(path)?;
     let acl = pending.fix_up_acl(tree, cx, acl)?;
     let node = pending.lookup(tree, path).ok_or(Code::NoNode)?;
-    cx.allow(tree, &node.state, perms::ADMIN)?;
+    cx.check_permission(tree, &node.state, perms::ADMIN)?;
     let version = next_version(node.state.stat.aversion, version)?;
 
     pending.record_set_acl(tree, cx.zxid, &node, &acl, version);
@@ -145,7 +145,7 @@ pub(super) fn check_version(
     cx.session_state.check()?;
     let path = valid_path(path)?;
     let node = pending.lookup(tree, path).ok_or(Code::NoNode)?;
-    cx.allow(tree, &node.state, perms::READ)?;
+    cx.check_permission(tree, &node.state, perms::READ)?;
 
     let version = next_version(node.state.stat.version, version)?;
     Ok(TxnOp::Check {
@@ -185,10 +185,16 @@ fn deletable_parent(path: &str) -> Result<&str, Code> {
     }
 }
 
-/// Checks the expected version and returns the next one. Only -1 matches any version; other negative values do not.
+/// Checks the expected version and returns the next one.
 fn next_version(current: i32, expected: i32) -> Result<i32, Code> {
+    check_expected_version(current, expected)?;
+    Ok(current.wrapping_add(1))
+}
+
+/// Checks that a node has the `expected` version. Only -1 matches any version; other negative values do not.
+fn check_expected_version(current: i32, expected: i32) -> Result<(), Code> {
     if expected != ANY_VERSION && expected != current {
         return Err(Code::BadVersion);
     }
-    Ok(current.wrapping_add(1))
+    Ok(())
 }

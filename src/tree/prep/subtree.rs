@@ -44,7 +44,9 @@ pub(super) struct SubtreeDeletes {
     /// The nodes of the current subtree that are found but not deleted yet. The last one is visited next.
     found: Vec<Box<str>>,
     deleted: Vec<TxnOp>,
+    /// How many more nodes the current subtree may have.
     nodes_left: u32,
+    /// How many more bytes the deletes of all subtrees may take.
     bytes_left: usize,
 }
 
@@ -79,7 +81,8 @@ impl SubtreeDeletes {
         subtree: Subtree<'_>,
         steps: &mut usize,
     ) -> Result<Option<Vec<TxnOp>>, Code> {
-        if self.found.is_empty() {
+        let is_new_subtree = self.found.is_empty();
+        if is_new_subtree {
             self.nodes_left = subtree.limit;
             self.begin(pending, tree, cx, subtree.root, steps)?;
         }
@@ -115,7 +118,7 @@ impl SubtreeDeletes {
         }
 
         let parent = parent_of(pending, tree, root);
-        cx.allow(tree, &parent.state, perms::DELETE)?;
+        cx.check_permission(tree, &parent.state, perms::DELETE)?;
         self.add(root.into(), steps)?;
 
         // At most as many descendants are already deleted as the overlay has nodes.
@@ -123,7 +126,7 @@ impl SubtreeDeletes {
         let descendants_min = applied_descendants.saturating_sub(pending.overlay().len());
         self.check_room(root, descendants_min)?;
 
-        // "0" is the character after "/".
+        // The descendants are the paths that start with the root and "/". In the sort order, "0" follows "/".
         let below_root = Box::from(format!("{root}/"))..Box::from(format!("{root}0"));
         let descendants: Vec<_> = self.in_overlay.extract_if(below_root, |_| true).collect();
         for path in descendants {
@@ -144,7 +147,7 @@ impl SubtreeDeletes {
         steps: &mut usize,
     ) -> Result<(), Code> {
         let node = pending.lookup(tree, &path).expect("a node is found once");
-        cx.allow(tree, &node.state, perms::DELETE)?;
+        cx.check_permission(tree, &node.state, perms::DELETE)?;
         if node.state.child_count > 0 {
             return self.find_children(pending, tree, &path, node.state.child_count, steps);
         }

@@ -8,8 +8,8 @@ use super::*;
 use crate::acl::{AclEntry, perms};
 use crate::apply::OpResult;
 use crate::fixture::{
-    OPEN, READ_ONLY, Server, acl_entry, check, create, create_acl, create_as, create_data, create_with, delete, multi,
-    set, set_acl, set_null,
+    BUILT_IN_NODES, OPEN, READ_ONLY, Server, acl_entry, check, create, create_acl, create_as, create_data, create_with,
+    delete, multi, set, set_acl, set_null,
 };
 use crate::owner::{self, OwnerRules};
 use crate::request::{ANY_VERSION, Create, CreateKind, NO_TTL, mode};
@@ -18,6 +18,9 @@ use crate::txn::SetDataTxn;
 
 /// An entry that grants nothing.
 const NOTHING: AclEntry<'static> = acl_entry(0, "world", "anyone");
+
+/// A version that no node in these tests has.
+const WRONG_VERSION: i32 = 99;
 
 /// A create mode that does not exist.
 const UNKNOWN_MODE: i32 = 7;
@@ -64,9 +67,9 @@ fn flags_and_ttl_are_checked_before_anything_else() {
         Code::BadArguments,
     );
 
-    let mut without = Server::with(OwnerRules::default());
-    without.fails(&create_as(CreateKind::Ttl, "/t", mode::TTL, 0), Code::Unimplemented);
-    without.fails(
+    let mut ttl_disabled = Server::with_owner_rules(OwnerRules::default());
+    ttl_disabled.fails(&create_as(CreateKind::Ttl, "/t", mode::TTL, 0), Code::Unimplemented);
+    ttl_disabled.fails(
         &create_as(CreateKind::Create, "/t", mode::TTL_SEQUENTIAL, NO_TTL),
         Code::Unimplemented,
     );
@@ -217,7 +220,7 @@ fn delete_checks_in_zookeepers_order() {
     server.ok(&create("/a"));
     server.fails(&delete("/a/", ANY_VERSION), Code::NoNode);
     server.ok(&create("/a/b"));
-    server.fails(&delete("/a", 5), Code::BadVersion);
+    server.fails(&delete("/a", WRONG_VERSION), Code::BadVersion);
     server.fails(&delete("/a", -2), Code::BadVersion);
     server.fails(&delete("/a", 0), Code::NotEmpty);
 
@@ -245,8 +248,8 @@ fn set_data_and_set_acl_check_in_zookeepers_order() {
     server.fails(&null_path, Code::BadArguments);
 
     server.ok(&create_acl("/locked", &[READ_ONLY]));
-    server.fails(&set("/locked", "x", 7), Code::NoAuth);
-    server.fails(&set_acl("/locked", &[OPEN], 7), Code::NoAuth);
+    server.fails(&set("/locked", "x", WRONG_VERSION), Code::NoAuth);
+    server.fails(&set_acl("/locked", &[OPEN], WRONG_VERSION), Code::NoAuth);
     server.fails(&set_acl("/missing", &[], ANY_VERSION), Code::InvalidAcl);
     server.fails(&set_acl("/missing", &[OPEN], ANY_VERSION), Code::NoNode);
 
@@ -323,7 +326,7 @@ fn writes_in_flight_are_seen() {
     ];
 
     let txns: Vec<Txn> = writes.iter().map(|(request, _)| server.prepare(request)).collect();
-    assert_eq!(server.tree.node_count(), 4, "nothing is applied yet");
+    assert_eq!(server.tree.node_count(), BUILT_IN_NODES, "nothing is applied yet");
 
     for (txn, (request, code)) in txns.into_iter().zip(&writes) {
         assert_eq!(server.apply(txn).header_code(), code.to_i32(), "{request:?}");
@@ -351,6 +354,7 @@ fn close_session_lists_pending_ephemerals() {
     };
 
     assert_eq!(paths.iter().map(|path| &**path).collect::<Vec<_>>(), ["/old", "/p/new"]);
+
     // Later requests already see the ephemerals as deleted.
     server.session = SessionId::new(2);
     let next = server.prepare(&create("/old"));
@@ -464,6 +468,16 @@ fn acl_checks_use_the_identities_of_the_request() {
         Some(Code::NoAuth)
     );
     assert_eq!(
+        server.tree.read_acl("/bobs", &server.identities, &schemes).err(),
+        Some(Code::NoAuth)
+    );
+}
+
+#[test]
+fn exists_validates_a_path_only_for_nul() {
+    let server = Server::new();
+    let schemes = server.settings.schemes.clone();
+    assert_eq!(
         server.tree.exists("/a\0", &server.identities, &schemes).err(),
         Some(Code::BadArguments)
     );
@@ -471,7 +485,12 @@ fn acl_checks_use_the_identities_of_the_request() {
         server.tree.exists("nopath", &server.identities, &schemes).err(),
         Some(Code::NoNode)
     );
+}
 
+#[test]
+fn get_acl_masks_digests_unless_the_client_has_admin() {
+    let mut server = Server::new();
+    let schemes = server.settings.schemes.clone();
     let bob_is_admin = acl_entry(perms::ADMIN, "digest", "bob:hash");
     server.ok(&create_acl("/masked", &[READ_ONLY, bob_is_admin]));
     let bob = [Identity::new("digest", "bob:hash")];
@@ -480,11 +499,12 @@ fn acl_checks_use_the_identities_of_the_request() {
 
     let (unmasked, _) = server.tree.read_acl("/masked", &bob, &schemes).unwrap();
     assert_eq!(&*unmasked[1].id, "bob:hash");
-    assert_eq!(
-        server.tree.read_acl("/bobs", &server.identities, &schemes).err(),
-        Some(Code::NoAuth)
-    );
+}
 
+#[test]
+fn an_entry_without_permissions_denies_reads() {
+    let mut server = Server::new();
+    let schemes = server.settings.schemes.clone();
     server.ok(&create_acl("/nothing", &[NOTHING]));
     assert_eq!(
         server.tree.readable("/nothing", &server.identities, &schemes).err(),

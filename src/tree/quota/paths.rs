@@ -10,6 +10,9 @@ use hashbrown::HashTable;
 
 use crate::hash::{self, PrefixHashes};
 
+/// The seed of the path hash in this table.
+const HASH_SEED: u64 = 0;
+
 /// The paths that have a quota.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct QuotaPaths {
@@ -20,7 +23,7 @@ pub(crate) struct QuotaPaths {
 
 impl QuotaPaths {
     fn hash(path: &str) -> u64 {
-        hash::bytes(0, path.as_bytes())
+        hash::bytes(HASH_SEED, path.as_bytes())
     }
 
     /// Returns whether no path has a quota.
@@ -60,7 +63,7 @@ impl QuotaPaths {
             return None;
         }
 
-        let hashes = PrefixHashes::new(0, path.as_bytes());
+        let hashes = PrefixHashes::new(HASH_SEED, path.as_bytes());
         let mut ancestor = path;
         while !ancestor.is_empty() {
             let hash = hashes.hash(ancestor.len());

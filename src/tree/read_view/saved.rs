@@ -46,8 +46,8 @@ pub(crate) struct SavedNodes {
     bytes: usize,
     /// The bytes that the last sweep kept. The next waits until they have doubled, so that its cost is amortized.
     kept_bytes: usize,
-    /// Whether a view was closed or narrowed since then. Otherwise a sweep would free nothing.
-    may_have_unseen: bool,
+    /// Whether a view was closed or narrowed since the last sweep. Otherwise a sweep would free nothing.
+    may_have_garbage: bool,
 }
 
 impl SavedNode {
@@ -106,13 +106,13 @@ impl SavedNodes {
         if let Some(old_prefix) = self.open.get_mut(&view.0) {
             *old_prefix = prefix.into();
         }
-        self.may_have_unseen = true;
+        self.may_have_garbage = true;
     }
 
     /// Closes a view if it is open, and frees unneeded states if a sweep is due.
     pub(crate) fn close(&mut self, view: ReadView) {
         if self.open.remove(&view.0).is_some() {
-            self.may_have_unseen = true;
+            self.may_have_garbage = true;
         }
 
         let has_doubled = self.bytes > 2 * self.kept_bytes;
@@ -121,10 +121,11 @@ impl SavedNodes {
         }
     }
 
-    /// Returns whether the saved states need more than `limit_bytes`, even after a sweep. The sweep must gain a
-    /// quarter, or it would be repeated after every write.
+    /// Sweeps if the saved states need more than `limit_bytes`, and returns whether they still need too much.
+    ///
+    /// After a sweep, more than three quarters of the limit is too much. Otherwise every write could cause a sweep.
     #[inline]
-    pub(crate) fn exceed(&mut self, limit_bytes: usize) -> bool {
+    pub(crate) fn sweep_and_check_limit(&mut self, limit_bytes: usize) -> bool {
         if self.bytes <= limit_bytes {
             return false;
         }
@@ -134,10 +135,10 @@ impl SavedNodes {
 
     /// Frees the states that no open view sees.
     fn sweep(&mut self) {
-        if !self.may_have_unseen {
+        if !self.may_have_garbage {
             return;
         }
-        self.may_have_unseen = false;
+        self.may_have_garbage = false;
 
         self.by_path.retain(|path, states| {
             self.bytes -= drop_unseen(&self.open, path, states);
@@ -164,6 +165,7 @@ impl SavedNodes {
 /// Drops the states of the node at `path` that none of the `open` views sees. Returns the memory that this frees.
 fn drop_unseen(open: &BTreeMap<u64, Box<[u8]>>, path: &str, states: &mut Vec<SavedState>) -> usize {
     let mut freed_bytes = 0;
+    // A state is seen by the views that were opened after the previous state was saved.
     let mut first_view = 0;
     states.retain(|state| {
         let mut views = open.range(first_view..=state.view);

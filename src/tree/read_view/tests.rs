@@ -28,11 +28,14 @@ fn assert_same(tree: &Tree, view: ReadView, copy: &Tree, path: &str) {
         copy.get_in(ReadView::CURRENT, path).map(content)
     );
 
-    let then = children(copy, path);
-    let now = children(tree, path);
-    assert_eq!(tree.deleted_children(view, path).collect::<BTreeSet<_>>(), &then - &now);
+    let in_view = children(copy, path);
+    let current = children(tree, path);
+    assert_eq!(
+        tree.deleted_children(view, path).collect::<BTreeSet<_>>(),
+        &in_view - &current
+    );
 
-    if then != now
+    if in_view != current
         && let Some(node) = tree.get_in(view, path)
     {
         assert!(node.unchanged.is_none(), "the children of {path} have changed");
@@ -53,39 +56,73 @@ fn a_narrowed_view_keeps_nothing_of_other_subtrees() {
     assert!(!server.tree.views_exceed(0));
 }
 
-/// Returns a write of one of several kinds to `path`. `choice` selects its data or ACL.
-fn write<'a>(kind: i32, path: &'a str, choice: usize, text: &'a str) -> Request<'a> {
-    match kind {
-        2 | 3 => delete(path, ANY_VERSION),
-        4 => set(path, &text[..choice * 1000], ANY_VERSION),
-        5 if choice.is_multiple_of(2) => set_acl(path, &[OPEN], ANY_VERSION),
-        5 => set_acl(path, &[OPEN, READ_ONLY], ANY_VERSION),
-        6 => create_with(path, mode::EPHEMERAL),
-        7 => Request::CloseSession,
-        _ => create(path),
+/// What happens next in a random history.
+#[derive(Clone, Copy, Debug)]
+enum Event {
+    OpenView,
+    CloseView,
+    Write(Write),
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Write {
+    Create,
+    CreateEphemeral,
+    Delete,
+    SetData,
+    SetAcl,
+    CloseSession,
+}
+
+fn events() -> impl Strategy<Value = Event> {
+    prop_oneof![
+        1 => Just(Event::OpenView),
+        1 => Just(Event::CloseView),
+        2 => Just(Event::Write(Write::Create)),
+        1 => Just(Event::Write(Write::CreateEphemeral)),
+        2 => Just(Event::Write(Write::Delete)),
+        1 => Just(Event::Write(Write::SetData)),
+        1 => Just(Event::Write(Write::SetAcl)),
+        1 => Just(Event::Write(Write::CloseSession)),
+    ]
+}
+
+/// Returns the request for a write to `path`. `choice` selects its ACL, or how much of `text` is its data.
+fn request<'a>(write: Write, path: &'a str, choice: usize, text: &'a str) -> Request<'a> {
+    match write {
+        Write::Create => create(path),
+        Write::CreateEphemeral => create_with(path, mode::EPHEMERAL),
+        Write::Delete => delete(path, ANY_VERSION),
+        Write::SetData => set(path, &text[..choice * 1000], ANY_VERSION),
+        Write::SetAcl if choice.is_multiple_of(2) => set_acl(path, &[OPEN], ANY_VERSION),
+        Write::SetAcl => set_acl(path, &[OPEN, READ_ONLY], ANY_VERSION),
+        Write::CloseSession => Request::CloseSession,
     }
 }
 
 proptest! {
     #[test]
     fn overlapping_views_keep_their_states(
-        events in proptest::collection::vec((0..10, "(/a-?){1,2}", 0..9_usize), 0..100),
+        history in proptest::collection::vec((events(), "(/a-?){1,2}", 0..9_usize), 0..100),
     ) {
         let text = "x".repeat(9000);
         let mut server = Server::new();
         let mut views = Vec::new();
 
-        for (kind, path, choice) in &events as &[(i32, String, usize)] {
-            match kind {
-                0 => {
+        for (event, path, choice) in &history as &[(Event, String, usize)] {
+            match *event {
+                Event::OpenView => {
                     let view = server.tree.open_view();
                     views.push((view, server.tree.clone()));
                 }
-                1 if !views.is_empty() => {
+                Event::CloseView if views.is_empty() => {}
+                Event::CloseView => {
                     let (view, _) = views.remove(choice % views.len());
                     server.tree.close_view(view);
                 }
-                _ => _ = server.run(&write(*kind, path, *choice, &text)),
+                Event::Write(write) => {
+                    server.run(&request(write, path, *choice, &text));
+                }
             }
 
             for (view, copy) in &views {
@@ -95,6 +132,7 @@ proptest! {
             }
         }
 
+        // A view that is newer than all changes needs no saved state.
         server.tree.open_view();
         for (view, _) in views {
             server.tree.close_view(view);

@@ -10,7 +10,8 @@ use crate::idset::IdSet;
 use crate::owner::Owner;
 use crate::znode::NodeId;
 
-/// An ephemeral counts once for each this many bytes of its path. Closing its session copies the path several times.
+/// An ephemeral's weight is the length of its path in these units, rounded up. Long paths weigh more, because closing
+/// the session copies each path several times.
 const EPHEMERAL_PATH_UNIT_BYTES: usize = 128;
 
 /// The nodes that have an owner, by its kind.
@@ -76,8 +77,12 @@ impl OwnedNodes {
                 owned.weight += ephemeral_weight(node_path);
                 self.ephemerals.insert(id);
             }
-            Owner::Container => _ = self.containers.insert(id),
-            Owner::Ttl(_) => _ = self.ttls.insert(id),
+            Owner::Container => {
+                self.containers.insert(id);
+            }
+            Owner::Ttl(_) => {
+                self.ttls.insert(id);
+            }
         }
     }
 
@@ -87,8 +92,12 @@ impl OwnedNodes {
         match owner {
             Owner::None => {}
             Owner::Session(session) => self.remove_ephemeral(session, id, node_path),
-            Owner::Container => _ = self.containers.remove(id),
-            Owner::Ttl(_) => _ = self.ttls.remove(id),
+            Owner::Container => {
+                self.containers.remove(id);
+            }
+            Owner::Ttl(_) => {
+                self.ttls.remove(id);
+            }
         }
     }
 

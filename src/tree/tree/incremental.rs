@@ -87,7 +87,7 @@ impl Tree {
     /// Returns whether the caller must close a view to keep the memory of all views within `limit_bytes`. At the limit,
     /// this first frees what closed views have left.
     pub fn views_exceed(&mut self, limit_bytes: usize) -> bool {
-        self.store.views_mut().exceed(limit_bytes)
+        self.store.views_mut().sweep_and_check_limit(limit_bytes)
     }
 
     /// Returns the node at `node_path` in an open view.

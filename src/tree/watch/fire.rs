@@ -7,7 +7,7 @@
 //! a one-shot watch on that exact path, even if the notification is suppressed or filtered. A deletion fires the data
 //! table first, and then the child table for watchers not yet notified.
 
-use super::{NONE, RegistrationList, STANDARD, WatcherId, Watches};
+use super::{NONE, ONE_SHOT, RegistrationList, WatcherId, Watches};
 use crate::acl::AclList;
 use crate::effects::{ChangeKind, NodeChange};
 use crate::path;
@@ -17,8 +17,9 @@ use crate::watch_fire::{EventKind, Notification, Rewatch};
 /// The watchers for which a change is fired.
 #[derive(Clone, Copy)]
 enum Audience {
-    /// All that are not paused.
-    Live,
+    /// Every watcher that is not paused.
+    Unpaused,
+    /// One watcher, even if it is paused.
     Only(WatcherId),
 }
 
@@ -34,7 +35,7 @@ struct Trigger<'a> {
 impl Watches {
     /// Calls `notify` for each watcher that the change affects, except for paused ones.
     pub fn fire(&mut self, change: &NodeChange<'_>, notify: impl FnMut(Notification<'_>)) {
-        self.fire_for(Audience::Live, change, notify);
+        self.fire_for(Audience::Unpaused, change, notify);
     }
 
     /// Fires an earlier change for one watcher, which may be paused.
@@ -142,7 +143,7 @@ impl Watches {
                 acl,
             });
         }
-        self.clear_modes(at, STANDARD);
+        self.clear_modes(at, ONE_SHOT);
     }
 
     /// Handles one path of a setWatches request from a reconnected client that last saw `relative_zxid`. Either

@@ -18,7 +18,7 @@ impl Watches {
 
     /// Counts the memory of the events that the caller keeps for a watcher instead of watches, until it is removed.
     pub fn set_withheld_bytes(&mut self, watcher: WatcherId, bytes: u64) {
-        let before = core::mem::replace(&mut self.watcher_or_new(watcher).withheld_bytes, bytes);
+        let before = core::mem::replace(&mut self.watcher_mut(watcher).withheld_bytes, bytes);
         self.bytes = self.bytes - before + bytes;
     }
 
@@ -59,14 +59,18 @@ mod tests {
         let second = WatcherId(3);
         watches.add(first, "/shared", Watch::Data);
         watches.add(second, "/shared", Watch::Persistent);
-        watches.set_withheld_bytes(second, 1000);
+        let withheld_bytes = 1000;
+        watches.set_withheld_bytes(second, withheld_bytes);
 
         let path_bytes = 60;
         let registration_bytes = 44;
         let watch_bytes = registration_bytes + path_bytes;
         assert_eq!(watches.memory_bytes_of(first), watch_bytes);
-        assert_eq!(watches.memory_bytes_of(second), 2 * watch_bytes + 1000);
-        assert_eq!(watches.memory_bytes(), 3 * registration_bytes + path_bytes + 1000);
+        assert_eq!(watches.memory_bytes_of(second), 2 * watch_bytes + withheld_bytes);
+        assert_eq!(
+            watches.memory_bytes(),
+            3 * registration_bytes + path_bytes + withheld_bytes
+        );
 
         watches.remove_watcher(second);
         assert_eq!(watches.memory_bytes(), watch_bytes);

@@ -14,16 +14,12 @@ use crate::request::{ANY_VERSION, Request, mode};
 use crate::watch_fire::EventKind::{self, ChildrenChanged, Created, DataChanged, Deleted};
 use crate::watch_fire::Rewatch;
 
-const ME: WatcherId = WatcherId(3);
+const WATCHER: WatcherId = WatcherId(3);
 
 fn events_of(server: &mut Server, request: &Request<'_>) -> Vec<(EventKind, String)> {
     server.notifications.clear();
     server.ok(request);
-    server
-        .notifications
-        .drain(..)
-        .map(|(_, kind, path)| (kind, path))
-        .collect()
+    core::mem::take(&mut server.notifications)
 }
 
 fn event(kind: EventKind, path: &str) -> (EventKind, String) {
@@ -31,12 +27,12 @@ fn event(kind: EventKind, path: &str) -> (EventKind, String) {
 }
 
 /// Sets `watches` on /w and returns the events for each of: create /w/c, delete /w/c, set /w and delete /w.
-fn run_row(watches: &[Watch]) -> [Vec<(EventKind, String)>; 4] {
+fn events_per_write(watches: &[Watch]) -> [Vec<(EventKind, String)>; 4] {
     let events = |existing: &[&str], request: Request<'_>| {
         let mut server = Server::new();
         server.create_all(existing);
         for &watch in watches {
-            server.watches.add(ME, "/w", watch);
+            server.watches.add(WATCHER, "/w", watch);
         }
         events_of(&mut server, &request)
     };
@@ -56,20 +52,23 @@ fn each_kind_of_watch_receives_the_right_events() {
     let children = one(ChildrenChanged, "/w");
     let data = one(DataChanged, "/w");
     let gone = one(Deleted, "/w");
-    assert_eq!(run_row(&[Watch::Data]), [none(), none(), data.clone(), gone.clone()]);
     assert_eq!(
-        run_row(&[Watch::Child]),
+        events_per_write(&[Watch::Data]),
+        [none(), none(), data.clone(), gone.clone()]
+    );
+    assert_eq!(
+        events_per_write(&[Watch::Child]),
         [children.clone(), children.clone(), none(), gone.clone()]
     );
 
     let all = [children.clone(), children, data.clone(), gone.clone()];
-    assert_eq!(run_row(&[Watch::Data, Watch::Child]), all);
-    assert_eq!(run_row(&[Watch::Persistent]), all);
-    assert_eq!(run_row(&[Watch::Persistent, Watch::Data, Watch::Child]), all);
+    assert_eq!(events_per_write(&[Watch::Data, Watch::Child]), all);
+    assert_eq!(events_per_write(&[Watch::Persistent]), all);
+    assert_eq!(events_per_write(&[Watch::Persistent, Watch::Data, Watch::Child]), all);
 
     let below = |kind| one(kind, "/w/c");
     assert_eq!(
-        run_row(&[Watch::PersistentRecursive]),
+        events_per_write(&[Watch::PersistentRecursive]),
         [below(Created), below(Deleted), data, gone]
     );
 }
@@ -77,11 +76,11 @@ fn each_kind_of_watch_receives_the_right_events() {
 #[test]
 fn standard_watches_fire_once_and_persistent_ones_stay() {
     let mut server = Server::new();
-    server.watches.add(ME, "/w", Watch::Data);
-    server.watches.add(ME, "/w", Watch::Persistent);
+    server.watches.add(WATCHER, "/w", Watch::Data);
+    server.watches.add(WATCHER, "/w", Watch::Persistent);
     assert_eq!(events_of(&mut server, &create("/w")), [event(Created, "/w")]);
     assert!(
-        !server.watches.contains(ME, "/w", WatcherType::Data),
+        !server.watches.contains(WATCHER, "/w", WatcherType::Data),
         "the one-shot watch is consumed although only one event was sent"
     );
     assert_eq!(
@@ -95,7 +94,7 @@ fn standard_watches_fire_once_and_persistent_ones_stay() {
     assert_eq!(events_of(&mut server, &create("/w")), [event(Created, "/w")]);
     assert_eq!(events_of(&mut server, &set_acl("/w", &[READ_ONLY], ANY_VERSION)), []);
 
-    server.watches.remove_watcher(ME);
+    server.watches.remove_watcher(WATCHER);
     assert_eq!(events_of(&mut server, &create("/v")), []);
     assert!(server.watches.is_empty());
 }
@@ -104,10 +103,10 @@ fn standard_watches_fire_once_and_persistent_ones_stay() {
 fn a_delete_consumes_data_and_child_watches_and_notifies_once() {
     let mut server = Server::new();
     server.ok(&create("/w"));
-    server.watches.add(ME, "/w", Watch::Data);
-    server.watches.add(ME, "/w", Watch::Child);
+    server.watches.add(WATCHER, "/w", Watch::Data);
+    server.watches.add(WATCHER, "/w", Watch::Child);
     server.watches.add(WatcherId(4), "/w", Watch::Child);
-    server.watches.add(ME, "/", Watch::Child);
+    server.watches.add(WATCHER, "/", Watch::Child);
 
     assert_eq!(events_of(&mut server, &delete("/w", ANY_VERSION)).len(), 3);
     assert!(server.watches.is_empty());
@@ -116,13 +115,13 @@ fn a_delete_consumes_data_and_child_watches_and_notifies_once() {
 #[test]
 fn recursive_watches_fire_once_for_each_descendant_change() {
     let mut server = Server::new();
-    server.watches.add(ME, "/", Watch::PersistentRecursive);
-    server.watches.add(ME, "/a", Watch::PersistentRecursive);
-    server.watches.add(ME, "/a", Watch::Data);
+    server.watches.add(WATCHER, "/", Watch::PersistentRecursive);
+    server.watches.add(WATCHER, "/a", Watch::PersistentRecursive);
+    server.watches.add(WATCHER, "/a", Watch::Data);
     assert_eq!(events_of(&mut server, &create("/a")), [event(Created, "/a")]);
     assert_eq!(events_of(&mut server, &create("/a/b")), [event(Created, "/a/b")]);
     assert_eq!(events_of(&mut server, &create("/ab")), [event(Created, "/ab")]);
-    assert!(server.watches.remove(ME, "/", WatcherType::PersistentRecursive));
+    assert!(server.watches.remove(WATCHER, "/", WatcherType::PersistentRecursive));
     assert_eq!(events_of(&mut server, &create("/abc")), []);
     assert_eq!(
         events_of(&mut server, &set("/a/b", "x", ANY_VERSION)),
@@ -133,7 +132,7 @@ fn recursive_watches_fire_once_for_each_descendant_change() {
 #[test]
 fn multi_and_session_end_fire_one_by_one() {
     let mut server = Server::new();
-    server.watches.add(ME, "/a", Watch::Persistent);
+    server.watches.add(WATCHER, "/a", Watch::Persistent);
     let request = multi([
         create("/a"),
         create_with("/a/e", mode::EPHEMERAL),
@@ -158,23 +157,19 @@ fn multi_and_session_end_fire_one_by_one() {
 fn notifications_carry_the_acl_to_filter_by() {
     let mut server = Server::new();
     server.ok(&crate::fixture::create_acl("/w", &[READ_ONLY]));
-    server.watches.add(ME, "/w", Watch::Data);
+    server.watches.add(WATCHER, "/w", Watch::Data);
     let txn = server.prepare(&delete("/w", ANY_VERSION));
     let mut effects = crate::effects::Effects::new();
     server.tree.apply(&txn, &mut effects);
     let changes: Vec<_> = effects.changes().collect();
 
     assert_eq!(changes[0].acl[0].perms, perms::READ, "the deleted node's last ACL");
-    assert_eq!(
-        changes[0].parent_acl[0].perms,
-        perms::ALL,
-        "the deleted node's last ACL"
-    );
+    assert_eq!(changes[0].parent_acl[0].perms, perms::ALL, "the root's ACL");
 
     let mut notified_perms = Vec::new();
-    server
-        .watches
-        .fire(&changes[0], |note| notified_perms.push(note.acl[0].perms));
+    server.watches.fire(&changes[0], |notification| {
+        notified_perms.push(notification.acl[0].perms);
+    });
     assert_eq!(notified_perms, [perms::READ]);
 }
 
@@ -183,14 +178,14 @@ fn check_and_remove_look_at_one_kind_of_one_path() {
     use WatcherType::{Any, Children, Data, Persistent, PersistentRecursive};
 
     let mut watches = Watches::new(1);
-    watches.add(ME, "/a", Watch::Data);
-    watches.add(ME, "/a", Watch::Persistent);
-    watches.add(ME, "/b", Watch::Child);
-    watches.add(ME, "/b", Watch::PersistentRecursive);
+    watches.add(WATCHER, "/a", Watch::Data);
+    watches.add(WATCHER, "/a", Watch::Persistent);
+    watches.add(WATCHER, "/b", Watch::Child);
+    watches.add(WATCHER, "/b", Watch::PersistentRecursive);
     let kinds_on = |watches: &Watches, path: &str| -> Vec<WatcherType> {
         let all = [Children, Data, Any, Persistent, PersistentRecursive];
         all.into_iter()
-            .filter(|&kind| watches.contains(ME, path, kind))
+            .filter(|&kind| watches.contains(WATCHER, path, kind))
             .collect()
     };
 
@@ -199,17 +194,17 @@ fn check_and_remove_look_at_one_kind_of_one_path() {
     assert_eq!(kinds_on(&watches, "/c"), []);
     assert!(!watches.contains(WatcherId(0), "/a", Any));
 
-    assert!(!watches.remove(ME, "/a", Children));
-    assert!(watches.remove(ME, "/a", Data));
-    assert!(!watches.remove(ME, "/a", Data));
+    assert!(!watches.remove(WATCHER, "/a", Children));
+    assert!(watches.remove(WATCHER, "/a", Data));
+    assert!(!watches.remove(WATCHER, "/a", Data));
     assert_eq!(kinds_on(&watches, "/a"), [Any, Persistent]);
 
-    assert!(watches.remove(ME, "/a", Persistent));
+    assert!(watches.remove(WATCHER, "/a", Persistent));
     assert_eq!(kinds_on(&watches, "/a"), []);
 
-    assert!(watches.remove(ME, "/b", Any));
+    assert!(watches.remove(WATCHER, "/b", Any));
     assert!(watches.is_empty());
-    assert!(!watches.is_reported(ME));
+    assert!(!watches.is_reported(WATCHER));
     assert_eq!(watches.totals(), WatchTotals::default());
 }
 
@@ -219,8 +214,10 @@ fn rewatch_returns_missed_events() {
     server.ok(&create("/a"));
     server.ok(&create("/a/b"));
     server.ok(&set("/a", "x", ANY_VERSION));
+
+    // The writes have the zxids 1 to 3, so /a has the pzxid 2 and the mzxid 3.
     let mut watches = Watches::new(1);
-    let mut rewatch = |zxid: i64, list, path: &str| watches.rewatch(&server.tree, ME, zxid, list, path);
+    let mut rewatch = |zxid: i64, list, path: &str| watches.rewatch(&server.tree, WATCHER, zxid, list, path);
 
     assert_eq!(rewatch(3, Rewatch::Data, "/a"), None);
     assert_eq!(rewatch(2, Rewatch::Data, "/a"), Some(DataChanged));
@@ -235,10 +232,10 @@ fn rewatch_returns_missed_events() {
     assert_eq!(rewatch(0, Rewatch::Persistent, "/p"), None);
     assert_eq!(rewatch(0, Rewatch::PersistentRecursive, "/r"), None);
 
-    assert!(watches.contains(ME, "/a", WatcherType::Data));
-    assert!(watches.contains(ME, "/gone", WatcherType::Data));
-    assert!(watches.contains(ME, "/a", WatcherType::Children));
-    assert!(watches.contains(ME, "/p", WatcherType::Persistent));
+    assert!(watches.contains(WATCHER, "/a", WatcherType::Data));
+    assert!(watches.contains(WATCHER, "/gone", WatcherType::Data));
+    assert!(watches.contains(WATCHER, "/a", WatcherType::Children));
+    assert!(watches.contains(WATCHER, "/p", WatcherType::Persistent));
     assert_eq!(watches.len(), 6, "data: /a /gone /p /r; child: /a /p");
     let expected = WatchTotals {
         connections: 1,
@@ -292,6 +289,7 @@ fn naive_trigger(table: &mut Table, path: &str, notified: &mut BTreeSet<u32>) {
             return;
         }
         let slash = at.rfind('/').unwrap();
+        // Move to the parent. The root keeps its slash.
         at.truncate(slash.max(1));
     }
 }
@@ -370,9 +368,9 @@ fn fire(watches: &mut Watches, kind: ChangeKind, path: &str) -> Notified {
     };
 
     let mut notified = Notified::default();
-    watches.fire(&change, |note| match note.kind {
-        ChildrenChanged => notified.of_parent.push(note.watcher.0),
-        _ => notified.of_node.push(note.watcher.0),
+    watches.fire(&change, |notification| match notification.kind {
+        ChildrenChanged => notified.of_parent.push(notification.watcher.0),
+        _ => notified.of_node.push(notification.watcher.0),
     });
     notified.of_node.sort_unstable();
     notified.of_parent.sort_unstable();

@@ -21,7 +21,7 @@ pub(crate) struct Slab {
     chunks: Vec<Option<Slots>>,
     usage: Vec<ChunkUsage>,
     /// The chunks that are not full. The last one takes the next node.
-    open: Vec<usize>,
+    non_full: Vec<usize>,
     /// All ids that were ever assigned are below this.
     bound: NodeId,
     count: u32,
@@ -51,7 +51,7 @@ impl Slab {
         Slab {
             chunks: Vec::new(),
             usage: Vec::new(),
-            open: Vec::new(),
+            non_full: Vec::new(),
             bound: 0,
             count: 0,
         }
@@ -70,11 +70,12 @@ impl Slab {
     /// Stores a node in a free slot, and returns its id.
     pub(crate) fn insert(&mut self, node: Node) -> NodeId {
         assert!(!node.is_free());
-        let chunk = self.open_chunk();
+        let chunk = self.chunk_with_room();
         let mut usage = self.usage[chunk];
 
         let mut id = usage.first_free;
         if id == NONE {
+            // No slot was freed, so take the first one that was never used.
             id = u32::try_from(chunk * CHUNK_NODES + usage.used).unwrap_or(NONE);
             assert!(id < NONE, "node ids are exhausted");
             usage.used += 1;
@@ -87,7 +88,7 @@ impl Slab {
 
         usage.count += 1;
         if usage.count == CHUNK_NODES {
-            self.open.pop();
+            self.non_full.pop();
         }
 
         self.usage[chunk] = usage;
@@ -103,7 +104,7 @@ impl Slab {
         let node = core::mem::replace(self.slot_mut(id), Node::free(usage.first_free));
         assert!(!node.is_free(), "node {id} was already removed");
         if usage.count == CHUNK_NODES {
-            self.open.push(chunk);
+            self.non_full.push(chunk);
         }
 
         usage.first_free = id;
@@ -133,13 +134,13 @@ impl Slab {
     }
 
     /// Returns an allocated chunk that has a free slot.
-    fn open_chunk(&mut self) -> usize {
-        if self.open.is_empty() {
-            self.open.push(self.chunks.len());
+    fn chunk_with_room(&mut self) -> usize {
+        if self.non_full.is_empty() {
+            self.non_full.push(self.chunks.len());
             self.chunks.push(None);
             self.usage.push(ChunkUsage::UNUSED);
         }
-        let chunk = self.open[self.open.len() - 1];
+        let chunk = self.non_full[self.non_full.len() - 1];
         self.chunks[chunk].get_or_insert_with(free_slots);
         chunk
     }

@@ -8,6 +8,9 @@ use proptest::prelude::*;
 use super::*;
 use crate::fixture::{READ_ONLY, Server, check, create, delete, multi, set, set_acl};
 
+/// A limit on nodes that no subtree in these tests reaches.
+const AMPLE_LIMIT: u32 = 9;
+
 fn remove(path: &str, limit: u32) -> Request<'_> {
     Request::RemoveRecursive {
         path: Some(path),
@@ -22,7 +25,7 @@ fn with_nodes(paths: &[&str]) -> Server {
 }
 
 /// Runs a multi, and returns the index and the code of the operation that failed.
-fn failure(server: &mut Server, requests: &[Request<'_>]) -> Option<(usize, i32)> {
+fn first_failure(server: &mut Server, requests: &[Request<'_>]) -> Option<(usize, i32)> {
     let txn = server.prepare(&Request::Multi(requests.into()));
     server.apply(txn.clone());
     let TxnOp::Multi(ops) = txn.op else { panic!("{txn:?}") };
@@ -34,12 +37,16 @@ fn failure(server: &mut Server, requests: &[Request<'_>]) -> Option<(usize, i32)
 
 #[test]
 fn all_subtrees_of_a_multi_share_the_limit_on_bytes() {
-    let mut server = with_nodes(&["/a", "/a/x", "/b", "/b/x"]);
+    let paths = ["/a", "/a/x", "/b", "/b/x"];
+    let mut server = with_nodes(&paths);
     let both = [remove("/a", 2), remove("/b", 2)];
-    server.settings.request_len_max = 4 * DELETE_BYTES + "/a/a/x/b/b/x".len() - 1;
-    assert_eq!(failure(&mut server, &both), Some((1, Code::NotEmpty.to_i32())));
-    server.settings.request_len_max += 1;
-    assert_eq!(failure(&mut server, &both), None);
+    let deletes_len: usize = paths.iter().map(|path| DELETE_BYTES + path.len()).sum();
+
+    server.settings.request_len_max = deletes_len - 1;
+    assert_eq!(first_failure(&mut server, &both), Some((1, Code::NotEmpty.to_i32())));
+
+    server.settings.request_len_max = deletes_len;
+    assert_eq!(first_failure(&mut server, &both), None);
 }
 
 #[test]
@@ -48,7 +55,7 @@ fn the_parent_and_every_node_must_allow_it() {
         let mut server = with_nodes(&["/a", "/a/b", "/a/b/c", "/a/b/d"]);
         server.ok(&set_acl(locked, &[READ_ONLY], ANY_VERSION));
         assert_eq!(
-            failure(&mut server, &[remove("/a/b", 9)]),
+            first_failure(&mut server, &[remove("/a/b", AMPLE_LIMIT)]),
             Some((0, Code::NoAuth.to_i32()))
         );
         assert!(server.exists("/a/b/d"));
@@ -61,7 +68,7 @@ fn built_in_nodes_and_those_that_would_crash_zookeeper_stay() {
     server.settings.protects_java_members = true;
     for path in ["", "/", "/zookeeper", "/zookeeper/", "/zookeeper/quota", "/zookeeper/f"] {
         assert_eq!(
-            failure(&mut server, &[remove(path, 9)]),
+            first_failure(&mut server, &[remove(path, AMPLE_LIMIT)]),
             Some((0, Code::BadArguments.to_i32())),
             "{path}"
         );
@@ -96,8 +103,8 @@ proptest! {
     #[test]
     fn the_result_is_the_same_whenever_earlier_writes_are_applied(
         writes in proptest::collection::vec((0..5, "(/a-?){1,4}"), 0..120),
-        applied in 0..120_usize,
-        per_slice in 0..30_usize,
+        applied_before in 0..120_usize,
+        applied_per_slice in 0..30_usize,
         limit in 0..20_u32,
         fails_later in any::<bool>(),
     ) {
@@ -105,6 +112,7 @@ proptest! {
         let mut serial = Server::new();
         let mut pending = VecDeque::new();
         for (kind, path) in &writes as &[(i32, String)] {
+            // Most writes are creates, so that the subtree grows.
             let request = match kind {
                 0 => delete(path, ANY_VERSION),
                 1 => set(path, "x", ANY_VERSION),
@@ -119,7 +127,7 @@ proptest! {
                 server.apply(txn);
             }
         };
-        apply(&mut server, applied);
+        apply(&mut server, applied_before);
 
         // The root has version 0.
         let root_version = if fails_later { 1 } else { 0 };
@@ -129,7 +137,7 @@ proptest! {
         let txn = loop {
             match server.prepare_slice(&request, 1) {
                 Some(txn) => break txn,
-                None => apply(&mut server, per_slice),
+                None => apply(&mut server, applied_per_slice),
             }
             slices += 1;
         };

@@ -5,13 +5,14 @@ use super::*;
 #[test]
 fn inside_a_multi_the_flags_decide_the_kind() {
     let mut server = Server::new();
+    let ttl_ms = 5000;
     let result = server.ok(&multi([
         create_with("/c", mode::CONTAINER),
         create_as(CreateKind::Create2, "/d", mode::PERSISTENT, NO_TTL),
-        create_as(CreateKind::Ttl, "/plain", mode::PERSISTENT, 5000),
-        create_as(CreateKind::Ttl, "/cont", mode::CONTAINER, 5000),
+        create_as(CreateKind::Ttl, "/plain", mode::PERSISTENT, ttl_ms),
+        create_as(CreateKind::Ttl, "/cont", mode::CONTAINER, ttl_ms),
         create_as(CreateKind::Container, "/cont2", mode::PERSISTENT, NO_TTL),
-        create_as(CreateKind::Ttl, "/ttl", mode::TTL, 5000),
+        create_as(CreateKind::Ttl, "/ttl", mode::TTL, ttl_ms),
     ]));
 
     let OpResult::Multi(results) = result else {
@@ -42,9 +43,9 @@ fn inside_a_multi_the_flags_decide_the_kind() {
         server.fails(&multi([create("/y"), bad]), Code::MarshallingError);
     }
 
-    let odd_ttl = multi([create("/y"), create_as(CreateKind::Ttl, "/x", UNKNOWN_MODE, 5)]);
+    let ttl_with_unknown_mode = multi([create("/y"), create_as(CreateKind::Ttl, "/x", UNKNOWN_MODE, 5)]);
     assert_eq!(
-        multi_codes(&server.run(&odd_ttl)),
+        multi_codes(&server.run(&ttl_with_unknown_mode)),
         wire_codes([Code::Ok, Code::BadArguments]),
         "opcode 21 is decoded whatever its flags"
     );
@@ -64,7 +65,7 @@ fn a_multi_sees_its_own_effects_and_takes_one_zxid() {
         delete("/a/s-0000000000", 0),
     ]));
 
-    assert_eq!(multi_codes(&result), [0; 7]);
+    assert_eq!(multi_codes(&result), [Code::Ok.to_i32(); 7]);
     assert_eq!(Some(server.zxid), before.next());
     assert!(server.exists("/a/s-0000000001"));
     assert!(!server.exists("/a/s-0000000000"));
@@ -87,22 +88,22 @@ fn create2_in_a_multi_is_downgraded_for_old_members() {
         TxnOp::Multi(ops) => ops.iter().map(TxnOp::to_wire).collect::<Vec<i32>>(),
         other => panic!("{other:?}"),
     };
-    let txn = server.prepare(&create2_in_multi("/a"));
 
+    let txn = server.prepare(&create2_in_multi("/a"));
     assert_eq!(kinds(&txn), [CreateKind::Create2.to_wire()]);
     server.apply(txn);
+
     server.settings.create2_in_multi_as_create = true;
     let txn = server.prepare(&create2_in_multi("/b"));
     assert_eq!(kinds(&txn), [CreateKind::Create.to_wire()]);
-
     server.apply(txn);
+
     let txn = server.prepare(&create_as(CreateKind::Create2, "/c", mode::PERSISTENT, NO_TTL));
     assert_eq!(
         txn.op.to_wire(),
         CreateKind::Create2.to_wire(),
         "all versions support create2 outside a multi"
     );
-
     server.apply(txn);
     server.tree.check();
 }
@@ -115,7 +116,7 @@ fn a_failed_multi_changes_nothing_and_reports_the_failed_op() {
     let ops = [
         create("/a/b"),
         set("/a", "x", ANY_VERSION),
-        check("/a", 9),
+        check("/a", WRONG_VERSION),
         create("/a/c"),
         delete("/a", ANY_VERSION),
     ];
@@ -150,6 +151,14 @@ fn a_failed_multi_changes_nothing_and_reports_the_failed_op() {
     // The failed multi was rolled back completely, including the next sequence number.
     let path = created_path(&mut server, &create_with("/a/s-", mode::SEQUENTIAL));
     assert_eq!(path, "/a/s-0000000000");
+
+    server.tree.check();
+}
+
+#[test]
+fn an_undecodable_multi_fails_as_a_whole() {
+    let mut server = Server::new();
+    server.ok(&create("/a"));
 
     for bad in [
         set_acl("/a", &[OPEN], ANY_VERSION),
@@ -186,6 +195,6 @@ fn a_failed_multi_restores_what_was_outstanding_before_it() {
         server.apply(txn);
     }
     assert_eq!(server.text("/a"), "y");
-    assert_eq!(server.tree.node_count(), 5);
+    assert_eq!(server.tree.node_count(), BUILT_IN_NODES + 1);
     assert!(server.prep.overlay().is_empty());
 }

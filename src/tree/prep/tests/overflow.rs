@@ -25,15 +25,15 @@ const WRAPPING_SUFFIXES: [&str; 5] = ["2147483646", "2147483647", "-2147483648",
 #[test]
 fn pipelined_sequential_creates_wrap_past_the_maximum() {
     let mut server = with_counter(i32::MAX - 1);
-    let several = Request::Multi((0..5).map(|_| create_with("/q/s", mode::SEQUENTIAL)).collect());
-    let OpResult::Multi(results) = server.ok(&several) else {
+    let five_creates = Request::Multi((0..5).map(|_| create_with("/q/s", mode::SEQUENTIAL)).collect());
+    let OpResult::Multi(results) = server.ok(&five_creates) else {
         panic!("expected Multi")
     };
     assert_eq!(suffixes(results), WRAPPING_SUFFIXES);
 
     // With nothing outstanding, the tree's saturated counter is used, and that name is taken.
     server.fails(&create_with("/q/s", mode::SEQUENTIAL), Code::NodeExists);
-    let OpResult::Multi(results) = server.run(&several) else {
+    let OpResult::Multi(results) = server.run(&five_creates) else {
         panic!("expected Multi")
     };
     assert_eq!(results[0].header_code(), Code::NodeExists.to_i32());
@@ -86,8 +86,8 @@ fn versions_wrap_and_minus_one_matches_any() {
             node.version = from;
             node.extra_mut().aversion = from;
         });
-        server.fails(&set("/q", "x", 7), Code::BadVersion);
-        server.fails(&set_acl("/q", &[OPEN], 7), Code::BadVersion);
+        server.fails(&set("/q", "x", WRONG_VERSION), Code::BadVersion);
+        server.fails(&set_acl("/q", &[OPEN], WRONG_VERSION), Code::BadVersion);
 
         server.ok(&multi([check("/q", from), set("/q", "x", from)]));
         server.ok(&set_acl("/q", &[OPEN], from));

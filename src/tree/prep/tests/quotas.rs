@@ -3,7 +3,7 @@
 use super::*;
 
 /// Creates the quota nodes for `covered`, and any missing nodes above them.
-fn with_quota(server: &mut Server, covered: &str, limits: &str) {
+fn set_quota(server: &mut Server, covered: &str, limits: &str) {
     let mut path = String::from(crate::quota::ROOT);
     for name in covered[1..].split('/') {
         path.push('/');
@@ -21,7 +21,7 @@ fn with_quota(server: &mut Server, covered: &str, limits: &str) {
 fn quota_usage_is_updated_without_transactions() {
     let mut server = Server::new();
     server.ok(&create_data("/a", Some(b"12345")));
-    with_quota(&mut server, "/a", "count=-1,bytes=-1");
+    set_quota(&mut server, "/a", "count=-1,bytes=-1");
     let stats = "/zookeeper/quota/a/zookeeper_stats";
     assert_eq!(server.text(stats), "count=1,bytes=5");
 
@@ -36,7 +36,7 @@ fn quota_usage_is_updated_without_transactions() {
     assert_eq!(after.version, before.version);
     assert_eq!(after.mtime, before.mtime);
 
-    with_quota(&mut server, "/a/b", "count=-1,bytes=-1");
+    set_quota(&mut server, "/a/b", "count=-1,bytes=-1");
     server.ok(&create_data("/a/b/c", Some(b"22")));
     assert_eq!(server.text("/zookeeper/quota/a/b/zookeeper_stats"), "count=2,bytes=3");
     assert_eq!(
@@ -55,11 +55,11 @@ fn quota_usage_is_updated_without_transactions() {
 fn hard_limits_refuse_only_when_enforced() {
     let mut server = Server::new();
     server.ok(&create_data("/a", None));
-    with_quota(&mut server, "/a", "count=1,bytes=-1=;byteHardLimit=10;countHardLimit=3");
+    set_quota(&mut server, "/a", "count=1,bytes=-1=;byteHardLimit=10;countHardLimit=3");
     server.ok(&create_data("/a/1", Some(b"1234567890A")));
     server.settings.enforce_quota = true;
-    server.fails(&set("/a/1", "12345678901", 99), Code::BadVersion);
-    server.fails(&set("/a/1", "123456789012", 99), Code::QuotaExceeded);
+    server.fails(&set("/a/1", "12345678901", WRONG_VERSION), Code::BadVersion);
+    server.fails(&set("/a/1", "123456789012", WRONG_VERSION), Code::QuotaExceeded);
 
     server.ok(&set("/a/1", "", ANY_VERSION));
     server.ok(&create_data("/a/2", None));
@@ -83,7 +83,7 @@ fn odd_quota_nodes_do_no_harm() {
     server.ok(&create("/zookeeper/f/zookeeper_limits"));
     server.ok(&delete("/zookeeper/f/zookeeper_limits", ANY_VERSION));
     server.ok(&create("/a"));
-    with_quota(&mut server, "/a", "no limits at all");
+    set_quota(&mut server, "/a", "no limits at all");
     server.ok(&set_null("/zookeeper/quota/a/zookeeper_stats"));
     server.ok(&create_data("/a/1", Some(b"12")));
 
