@@ -57,7 +57,7 @@ impl Machine {
         self.zxid = self.zxid.next().expect("a bench does not use up an epoch");
         let context = PrepContext {
             session: SessionId::new(1),
-            standing: SessionState::Open,
+            session_state: SessionState::Open,
             cxid: Xid::new(1),
             zxid: self.zxid,
             time: TIME,

@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use codec::java_dir::{read_one, version_dir};
+use codec::java_dir::{read_snapshot_file, version_dir};
 use config::Config;
 use data_dir::offline::restored;
 use data_dir::recovery::data_paths::is_restore_pending;
@@ -217,7 +217,7 @@ async fn receive(path: &Path, mut body: Incoming, idle_max: Duration) -> Result<
 
 /// Saves the snapshot as the state for the next start, and returns its zxid.
 fn save(config: &Config, snapshot: &Path, reached: Zxid) -> Result<Zxid, RestoreError> {
-    let restore = restored::restore(config, |options| read_one(snapshot, options, reached));
+    let restore = restored::restore(config, |options| read_snapshot_file(snapshot, options, reached));
     let result = runtime::run_with_files(restore).map_err(|error| RestoreError::Save(error.into()))?;
     let state = result.map_err(|error| RestoreError::Save(error.into()))?;
     Ok(state.tree.last_zxid())

@@ -7,7 +7,7 @@
 
 use std::path::Path;
 
-use codec::java_dir::ImportedState;
+use codec::java_dir::{ImportedState, MemberEpochs};
 use ids::Zxid;
 use tree::tree::TreeOptions;
 
@@ -52,11 +52,11 @@ fn load_from(catalog: &Catalog, moment: PointInTime, options: TreeOptions) -> Re
         tree: replay.tree,
         snapshot: replay.snapshot,
         txns: replay.txns,
-        is_digest_right: (replay.compared > 0).then_some(true),
+        digest_matches: (replay.compared > 0).then_some(true),
         warnings,
-        epochs: [replay.reached.epoch(); 2],
-        went_on: furthest.map(|(end, _)| end).max(replay.fuzzy_until),
-        went_on_at_ms: furthest.map(|(_, at_ms)| at_ms),
+        epochs: MemberEpochs::settled(replay.reached.epoch()),
+        continued_to: furthest.map(|(end, _)| end).max(replay.fuzzy_until),
+        continued_at_ms: furthest.map(|(_, at_ms)| at_ms),
     })
 }
 

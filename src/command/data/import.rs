@@ -143,7 +143,7 @@ fn print_summary(state: ImportedState) {
     outln!("nodes      {}", tree.node_count());
     outln!("sessions   {}", tree.sessions().len());
     outln!("reached    zxid {}", tree.last_zxid());
-    let digest = match state.is_digest_right {
+    let digest = match state.digest_matches {
         Some(true) => "matches the recorded digest",
         Some(false) => "differs from the recorded digest: compare the trees before you rely on this one",
         None => "none was recorded",

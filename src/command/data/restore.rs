@@ -104,7 +104,7 @@ fn print_summary(state: ImportedState) {
         tracing::warn!("{warning}");
     }
 
-    let digest = if state.is_digest_right.is_some() {
+    let digest = if state.digest_matches.is_some() {
         "matches the server's"
     } else {
         "not compared"

@@ -8,6 +8,7 @@
 
 use std::path::PathBuf;
 
+use codec::java_dir::MemberEpochs;
 use config::Config;
 use ids::Zxid;
 use process::error::RunError;
@@ -68,8 +69,11 @@ async fn prepare(config: &Config) -> Result<Detached, RunError> {
     let mut tree = load(&disk, advice, &identity_file).await?;
     let last = tree.last_zxid();
     let epochs = match epochs::peek(&disk, &paths) {
-        Some(epochs) => [epochs.accepted, epochs.current],
-        None => [last.epoch(), last.epoch()],
+        Some(epochs) => MemberEpochs {
+            accepted: epochs.accepted,
+            current: epochs.current,
+        },
+        None => MemberEpochs::settled(last.epoch()),
     };
     if last < known.reached_as_standalone() {
         let mismatch = DirMismatch::OldLog {
@@ -79,9 +83,18 @@ async fn prepare(config: &Config) -> Result<Detached, RunError> {
         return Err(advice.refuse(&mismatch));
     }
 
-    let went_on = Some(last.max(known.skip_to));
+    let continued_to = Some(last.max(known.skip_to));
     let unfinished = import::begin(config)?;
-    import::write(&OsDisk::new(), &unfinished, config, &mut tree, epochs, went_on, None).await?;
+    import::write(
+        &OsDisk::new(),
+        &unfinished,
+        config,
+        &mut tree,
+        epochs,
+        continued_to,
+        None,
+    )
+    .await?;
     restored::keep_replaced(&paths)?;
     restored::commit(config)?;
     Ok(Detached {

@@ -100,7 +100,7 @@ pub fn read_unchanged_export(dir: &Path, options: TreeOptions) -> Option<Importe
 
     java_dir::read(&dir, &dir, options, Zxid::MAX)
         .ok()
-        .filter(|found| found.is_digest_right != Some(false))
+        .filter(|found| found.digest_matches != Some(false))
 }
 
 fn write_marker(dir: &Path) -> io::Result<()> {

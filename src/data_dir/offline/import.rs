@@ -6,13 +6,13 @@
 //! Invariant: before the rename, the server has no data and refuses to start. After it, the server has all the data. An
 //! interrupted import is therefore restarted with the same command. ZooKeeper's files are only read.
 //!
-//! An imported member continues in its ensemble. A restored member (`ImportedState::went_on`) starts a new ensemble
+//! An imported member continues in its ensemble. A restored member (`ImportedState::continued_to`) starts a new ensemble
 //! with the members in its own configuration (`zab::restored`).
 
 use std::path::Path;
 use std::{fs, io};
 
-use codec::java_dir::{ImportedState, UnreadableData};
+use codec::java_dir::{ImportedState, MemberEpochs, UnreadableData};
 use config::Config;
 use ids::{Epoch, Zxid};
 use process::error::RunError;
@@ -58,7 +58,7 @@ pub async fn import(
         return Err(RunError::DataDirectory(text.into()));
     }
 
-    if state.went_on.is_some() {
+    if state.continued_to.is_some() {
         epoch_clock::wait_for_next_epoch().await;
     }
     Ok(state)
@@ -92,8 +92,8 @@ pub async fn prepare(
         config,
         &mut state.tree,
         state.epochs,
-        state.went_on,
-        state.went_on_at_ms,
+        state.continued_to,
+        state.continued_at_ms,
     )
     .await?;
     Ok(state)
@@ -114,7 +114,7 @@ fn cannot(action: &str, paths: &DataPaths, error: &io::Error) -> RunError {
     RunError::DataDirectory(format!("cannot {action} {}: {error}", paths.base.display()).into())
 }
 
-/// Writes a server's state to `paths`. `epochs`, `went_on` and `went_on_at_ms` are as in [`ImportedState`].
+/// Writes a server's state to `paths`. `epochs`, `continued_to` and `continued_at_ms` are as in [`ImportedState`].
 ///
 /// # Errors
 /// If the state cannot be written.
@@ -123,11 +123,11 @@ pub async fn write(
     paths: &DataPaths,
     config: &Config,
     tree: &mut Tree,
-    [accepted, current]: [Epoch; 2],
-    went_on: Option<Zxid>,
-    went_on_at_ms: Option<i64>,
+    MemberEpochs { accepted, current }: MemberEpochs,
+    continued_to: Option<Zxid>,
+    continued_at_ms: Option<i64>,
 ) -> Result<(), RunError> {
-    if went_on.is_some() || config.membership.is_none() {
+    if continued_to.is_some() || config.membership.is_none() {
         copy::clear_members(tree);
     } else if let Some(members) = copy::other_members(config, tree) {
         tracing::warn!(
@@ -139,11 +139,11 @@ pub async fn write(
     write_snapshot(disk, paths, tree).await?;
 
     // Otherwise clients that have seen later zxids would be rejected until the server reaches those zxids again.
-    let skip_to = went_on.map_or(Zxid::ZERO, first_unused_zxid);
-    let after_earlier_restores = match went_on {
-        Some(went_on) => {
-            let reached = went_on.epoch().max(accepted);
-            Zxid::new(epoch_clock::next_epoch(reached, went_on_at_ms), 1)
+    let skip_to = continued_to.map_or(Zxid::ZERO, first_unused_zxid);
+    let after_earlier_restores = match continued_to {
+        Some(continued_to) => {
+            let reached = continued_to.epoch().max(accepted);
+            Zxid::new(epoch_clock::next_epoch(reached, continued_at_ms), 1)
         }
         None => Zxid::ZERO,
     };
@@ -156,7 +156,7 @@ pub async fn write(
         identity.member = Some(membership.my_id);
         // The time of the restore must not be part of the epochs: a member that is restored late could not follow its
         // leader.
-        let epochs = if went_on.is_some() {
+        let epochs = if continued_to.is_some() {
             // The version of a later member list is a zxid, and must be above that of the configured one.
             let list_epoch = Zxid::from_u64(membership.version).epoch();
             restored_epochs(tree, accepted.max(skip_to.epoch()).max(list_epoch))
@@ -169,7 +169,7 @@ pub async fn write(
             }
         };
         write_epochs(disk, paths, epochs).await?;
-    } else if went_on.is_some() {
+    } else if continued_to.is_some() {
         let unused = skip_to.max(after_later_elections(tree.last_zxid()));
         identity.skip_to = identity.skip_to.max(unused);
     }

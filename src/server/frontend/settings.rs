@@ -123,7 +123,7 @@ impl FrontendSettings {
             // Members of an ensemble may be as old as 3.8.0.
             create2_in_multi_as_create: membership.is_some(),
             // Determined later, when it is needed.
-            spares_java: false,
+            protects_java_members: false,
             data_limit_bytes: None,
             ephemerals_max: u64::MAX,
             request_len_max: self.frame_len_max_bytes,

@@ -226,7 +226,7 @@ impl Leading<'_> {
         settings.ephemerals_max = self.db.ephemerals_max();
         let context = PrepContext {
             session: source.session,
-            standing,
+            session_state: standing,
             cxid: source.cxid,
             zxid,
             time: time.to_i64(),
@@ -427,14 +427,14 @@ impl Leading<'_> {
             ..
         } = &mut *self.sequencer;
         let now = self.now.monotonic;
-        settings.spares_java = if is_misuse {
+        settings.protects_java_members = if is_misuse {
             member.may_have_java_members()
         } else {
             member.has_java_members()
         };
 
         let may_warn = java_warning_at.is_none_or(|at| now >= at.plus(JAVA_WARNING_INTERVAL_MS));
-        if settings.spares_java && may_warn {
+        if settings.protects_java_members && may_warn {
             *java_warning_at = Some(now);
             tracing::warn!(
                 path = path.chars().take(PATH_SHOWN_MAX).collect::<String>(),

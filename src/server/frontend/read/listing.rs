@@ -33,7 +33,7 @@ pub(super) fn is_long(node: Option<NodeRef<'_>>, kind: ReadKind) -> bool {
 }
 
 fn is_wide(node: NodeRef<'_>) -> bool {
-    node.child_count() >= work::slice_len(CHILDREN_MIN) || node.has_names_above(NAMES_MIN_BYTES)
+    node.child_count() >= work::slice_len(CHILDREN_MIN) || node.names_exceed(NAMES_MIN_BYTES)
 }
 
 /// A listing in progress.

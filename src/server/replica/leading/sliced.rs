@@ -52,7 +52,8 @@ impl Leading<'_> {
     /// enough.
     pub(super) fn order_extension(&mut self, op: KeeperOp, body: &Bytes, source: &RequestSource<'_>) {
         // The request does not show which nodes a recursive delete reaches.
-        self.sequencer.settings.spares_java = self.member.as_deref().is_some_and(Member::may_have_java_members);
+        self.sequencer.settings.protects_java_members =
+            self.member.as_deref().is_some_and(Member::may_have_java_members);
 
         let time = self.now.wall;
         let is_ordered = self.step(op, body, source, time);
