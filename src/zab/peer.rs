@@ -8,7 +8,7 @@
 //! Inputs are the `on_*` methods, and outputs are `Action`s. The caller passes a packet only while `takes_packets` is
 //! true. It also handles clients, sessions, encoding and election connections (`election_conns`).
 //!
-//! This file has the queries, `inputs` has the inputs, and only `transitions` changes the role. Each other file has a
+//! This file has the queries, `inputs` has the inputs, and only `transitions` changes the mode. Each other file has a
 //! part of the state, with the rules for it.
 
 mod candidate;
@@ -22,10 +22,10 @@ mod joining;
 mod local_state;
 mod member;
 mod minority;
+mod mode;
 mod newcomer;
 mod observer_delay;
 mod priority;
-mod role;
 mod support;
 mod transitions;
 mod warnings;
@@ -51,9 +51,9 @@ use first_contact::FirstContact;
 use foreign_data::ForeignData;
 use local_state::LocalState;
 use member::Member;
+use mode::{PeerMode, Settling};
 use observer_delay::ObserverDelay;
 use priority::HandoverBackoff;
-use role::{Role, Settling};
 use warnings::LeaderlessWarnings;
 
 /// The minimum interval between ticks.
@@ -93,7 +93,7 @@ pub struct PeerInit {
 pub struct Peer {
     member: Member,
     local: LocalState,
-    role: Role,
+    mode: PeerMode,
 
     // Elections
     election: Election,
@@ -139,7 +139,7 @@ impl Peer {
         Peer {
             member: Member::new(init.me, init.limits, electorate),
             local: LocalState::new(init.epochs, history),
-            role: Role::Settling(Settling::default()),
+            mode: PeerMode::Settling(Settling::default()),
             election,
             candidate: Candidate::new(init.may_start_empty),
             foreign_data: ForeignData::default(),
@@ -203,27 +203,27 @@ impl Peer {
 
     /// Returns whether this member is in an election, which implies that its whole log is on disk.
     pub fn is_looking(&self) -> bool {
-        matches!(self.role, Role::Looking)
+        matches!(self.mode, PeerMode::Looking)
     }
 
     /// Returns the leader, which may be this member, once this member serves clients.
     pub fn leader(&self) -> Option<Sid> {
-        match &self.role {
-            Role::Leading { leader, .. } if leader.is_active() => Some(self.me()),
-            Role::Learning { learner, .. } if learner.is_serving() => Some(learner.leader()),
+        match &self.mode {
+            PeerMode::Leading { leader, .. } if leader.is_active() => Some(self.me()),
+            PeerMode::Learning { learner, .. } if learner.is_serving() => Some(learner.leader()),
             _ => None,
         }
     }
 
     /// Returns the handler of each learner. Empty unless this member leads.
     pub fn handlers(&self) -> impl Iterator<Item = (LinkId, &LearnerHandler)> {
-        self.role.leader().into_iter().flat_map(Leader::handlers)
+        self.mode.leader().into_iter().flat_map(Leader::handlers)
     }
 
     /// Returns whether this member leads and a quorum of `config` is in sync, so that `config` could take effect at
     /// once.
     pub fn has_quorum_of(&self, config: &EnsembleConfig) -> bool {
-        self.role.leader().is_some_and(|leader| leader.has_quorum_of(config))
+        self.mode.leader().is_some_and(|leader| leader.has_quorum_of(config))
     }
 
     /// Returns the priority to report to the leader. It is at most the default after a handover to this member has
@@ -238,7 +238,7 @@ impl Peer {
 
     /// Returns the best voter above the priority `own` that has kept up for long enough, if this member leads.
     pub fn better_leader(&self, own: Priority, now: Millis) -> Option<Sid> {
-        let leader = self.role.leader()?;
+        let leader = self.mode.leader()?;
         let first_wait_ms = self.member.limits().priority_wait_ms;
         let wait_ms = |sid| self.handover_backoff.wait_ms(sid, first_wait_ms, now);
         leader.better_leader(own, wait_ms, now)
@@ -246,11 +246,11 @@ impl Peer {
 
     /// Returns the name of the current state, as ZooKeeper reports it to operators.
     pub fn state_name(&self) -> &'static str {
-        match &self.role {
-            Role::Settling(_) | Role::Looking => "leaderelection",
-            Role::Leading { leader, .. } if leader.is_active() => "leading",
-            Role::Leading { .. } => "leading - discovery or synchronization",
-            Role::Learning { learner, .. } => match (self.is_observer(), learner.is_serving()) {
+        match &self.mode {
+            PeerMode::Settling(_) | PeerMode::Looking => "leaderelection",
+            PeerMode::Leading { leader, .. } if leader.is_active() => "leading",
+            PeerMode::Leading { .. } => "leading - discovery or synchronization",
+            PeerMode::Learning { learner, .. } => match (self.is_observer(), learner.is_serving()) {
                 (false, true) => "following - broadcast",
                 (false, false) => "following - discovery or synchronization",
                 (true, true) => "observing - broadcast",
@@ -261,15 +261,15 @@ impl Peer {
 
     /// Returns whether this member is a follower or an observer that does not serve yet.
     pub fn is_joining_leader(&self) -> bool {
-        matches!(&self.role, Role::Learning { learner, .. } if !learner.is_serving())
+        matches!(&self.mode, PeerMode::Learning { learner, .. } if !learner.is_serving())
     }
 
     /// Returns whether this member is in discovery or synchronization, as a leader or as a learner.
     pub fn is_synchronizing(&self) -> bool {
-        match &self.role {
-            Role::Settling(_) | Role::Looking => false,
-            Role::Leading { leader, .. } => !leader.is_active(),
-            Role::Learning { learner, .. } => !learner.is_serving(),
+        match &self.mode {
+            PeerMode::Settling(_) | PeerMode::Looking => false,
+            PeerMode::Leading { leader, .. } => !leader.is_active(),
+            PeerMode::Learning { learner, .. } => !learner.is_serving(),
         }
     }
 
@@ -282,8 +282,8 @@ impl Peer {
 
     /// Returns whether the next packet from `link` can be handled.
     pub fn takes_packets(&self, link: LinkId) -> bool {
-        match &self.role {
-            Role::Learning { learner, .. } if learner.link() == link => learner.takes_packets(),
+        match &self.mode {
+            PeerMode::Learning { learner, .. } if learner.link() == link => learner.takes_packets(),
             _ => true,
         }
     }
@@ -291,10 +291,10 @@ impl Peer {
     /// Returns how long the next [`on_tick`](Peer::on_tick) can wait, in ms: until the next ping if all members are in
     /// sync, and only briefly during an election or a sync.
     pub fn pause_ms(&self, now: Millis) -> i64 {
-        let pause_ms = match &self.role {
-            Role::Leading { leader, .. } => leader.pause_ms(now),
-            Role::Learning { learner, .. } if learner.is_serving() => self.member.limits().heartbeat_ms,
-            Role::Settling(_) | Role::Looking | Role::Learning { .. } => 0,
+        let pause_ms = match &self.mode {
+            PeerMode::Leading { leader, .. } => leader.pause_ms(now),
+            PeerMode::Learning { learner, .. } if learner.is_serving() => self.member.limits().heartbeat_ms,
+            PeerMode::Settling(_) | PeerMode::Looking | PeerMode::Learning { .. } => 0,
         };
         pause_ms.clamp(PAUSE_MIN_MS, PAUSE_MAX_MS)
     }

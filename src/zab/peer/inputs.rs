@@ -1,4 +1,4 @@
-//! A member's inputs. Each is passed to the current role, or to the parts of the state that it concerns.
+//! A member's inputs. Each is passed to the current mode, or to the parts of the state that it concerns.
 //!
 //! Invariant: an input that can request a disk operation other than an append, or can end a term, calls `after_input`.
 
@@ -12,7 +12,7 @@ use probe::Probe;
 use super::Peer;
 use super::foreign_data::restored_late;
 use super::joining::JoinCheck;
-use super::role::Role;
+use super::mode::PeerMode;
 use crate::config::EnsembleConfig;
 use crate::leader::Priority;
 use crate::message::{Hello, LinkId, Packet};
@@ -30,18 +30,18 @@ impl Peer {
             self.note_hello(hello);
         }
 
-        match &mut self.role {
-            Role::Leading { leader, .. } => leader.on_packet(self.local.history_mut(), link, packet, now, out),
-            Role::Learning { learner, joining } if learner.link() == link => {
+        match &mut self.mode {
+            PeerMode::Leading { leader, .. } => leader.on_packet(self.local.history_mut(), link, packet, now, out),
+            PeerMode::Learning { learner, joining } if learner.link() == link => {
                 joining.on_contact();
                 let epochs = self.local.epochs();
                 learner.on_packet(self.local.history_mut(), epochs, packet, now, out);
             }
-            Role::Learning { learner, .. } if !learner.is_paused() => {
+            PeerMode::Learning { learner, .. } if !learner.is_paused() => {
                 out.push(Action::close(link, CloseReason::TermEnded));
             }
             // This member may be about to lead.
-            Role::Learning { .. } | Role::Settling(_) | Role::Looking => {
+            PeerMode::Learning { .. } | PeerMode::Settling(_) | PeerMode::Looking => {
                 self.early_learners.on_packet(link, packet, now, out);
             }
         }
@@ -50,16 +50,16 @@ impl Peer {
 
     /// Records that `link` is not being read because the local log is full, so that the peer is not considered silent.
     pub fn on_read_paused(&mut self, link: LinkId, now: Millis) {
-        if let Some(leader) = self.role.leader_mut() {
+        if let Some(leader) = self.mode.leader_mut() {
             leader.on_read_paused(link, now);
-        } else if let Some(learner) = self.role.learner_on(link) {
+        } else if let Some(learner) = self.mode.learner_on(link) {
             learner.on_read_paused(now);
         }
     }
 
     /// Called when a requested connection to the leader is established.
     pub fn on_connected(&mut self, link: LinkId, now: Millis, out: &mut Outbox) {
-        match self.role.learner_on(link) {
+        match self.mode.learner_on(link) {
             Some(learner) => learner.on_connected(self.local.epochs(), now, out),
             None => out.push(Action::close(link, CloseReason::TermEnded)),
         }
@@ -68,9 +68,9 @@ impl Peer {
     /// Called when a link closes or fails to connect.
     pub fn on_closed(&mut self, link: LinkId, now: Millis, out: &mut Outbox) {
         self.early_learners.on_closed(link);
-        if let Some(leader) = self.role.leader_mut() {
+        if let Some(leader) = self.mode.leader_mut() {
             leader.on_closed(link, now);
-        } else if let Some(learner) = self.role.learner_on(link) {
+        } else if let Some(learner) = self.mode.learner_on(link) {
             learner.on_closed(now);
         }
 
@@ -80,42 +80,42 @@ impl Peer {
 
     /// Called when a link's send queue has drained.
     pub fn on_drained(&mut self, link: LinkId, out: &mut Outbox) {
-        if let Some(leader) = self.role.leader_mut() {
+        if let Some(leader) = self.mode.leader_mut() {
             leader.on_drained(self.local.history_mut(), link, out);
         }
     }
 
     /// Called when a snapshot of the state at `zxid` has been sent.
     pub fn on_snapshot_sent(&mut self, link: LinkId, zxid: Zxid, out: &mut Outbox) {
-        if let Some(leader) = self.role.leader_mut() {
+        if let Some(leader) = self.mode.leader_mut() {
             leader.on_snapshot_sent(self.local.history_mut(), link, zxid, out);
         }
     }
 
     /// Called when the log on disk has been sent up to `upto`.
     pub fn on_history_sent(&mut self, link: LinkId, upto: Zxid, out: &mut Outbox) {
-        if let Some(leader) = self.role.leader_mut() {
+        if let Some(leader) = self.mode.leader_mut() {
             leader.on_history_sent(self.local.history_mut(), link, upto, out);
         }
     }
 
     /// Records the priority that the learner on `link` has reported.
     pub fn on_priority(&mut self, link: LinkId, priority: Priority) {
-        if let Some(leader) = self.role.leader_mut() {
+        if let Some(leader) = self.mode.leader_mut() {
             leader.on_priority(link, priority);
         }
     }
 
     /// Records which voter, if any, could not connect to the quorum port of the learner on `link`.
     pub fn on_probed(&mut self, link: LinkId, unreached_by: Option<Sid>) {
-        if let Some(leader) = self.role.leader_mut() {
+        if let Some(leader) = self.mode.leader_mut() {
             leader.on_probed(link, unreached_by);
         }
     }
 
     /// Counts a connecting voter as support for this leader, which skips epochs if empty members replace lost ones.
     fn note_hello(&mut self, hello: &Hello) {
-        let Role::Leading { leader, support } = &mut self.role else {
+        let PeerMode::Leading { leader, support } = &mut self.mode else {
             return;
         };
         if !self.member.electorate().is_voter(hello.sid) {
@@ -137,10 +137,10 @@ impl Peer {
     /// Called when the log is durable up to `upto`.
     pub fn on_durable(&mut self, upto: Zxid, now: Millis, out: &mut Outbox) {
         self.local.history_mut().on_durable(upto);
-        match &mut self.role {
-            Role::Leading { leader, .. } => leader.on_durable(self.local.history_mut(), now, out),
-            Role::Learning { learner, .. } => learner.on_durable(self.local.history(), self.local.epochs(), out),
-            Role::Settling(_) | Role::Looking => {}
+        match &mut self.mode {
+            PeerMode::Leading { leader, .. } => leader.on_durable(self.local.history_mut(), now, out),
+            PeerMode::Learning { learner, .. } => learner.on_durable(self.local.history(), self.local.epochs(), out),
+            PeerMode::Settling(_) | PeerMode::Looking => {}
         }
         self.after_input(now, out);
     }
@@ -152,10 +152,10 @@ impl Peer {
     pub fn on_saved(&mut self, now: Millis, out: &mut Outbox) {
         let previous = self.local.epochs();
         self.local.on_saved(out);
-        match &mut self.role {
-            Role::Leading { leader, .. } => leader.on_saved(self.local.history_mut(), now, out),
-            Role::Learning { learner, .. } => learner.on_saved(self.local.history(), previous, now, out),
-            Role::Settling(_) | Role::Looking => {}
+        match &mut self.mode {
+            PeerMode::Leading { leader, .. } => leader.on_saved(self.local.history_mut(), now, out),
+            PeerMode::Learning { learner, .. } => learner.on_saved(self.local.history(), previous, now, out),
+            PeerMode::Settling(_) | PeerMode::Looking => {}
         }
         self.after_input(now, out);
     }
@@ -163,7 +163,7 @@ impl Peer {
     /// Called when truncation has finished. `kept` is the log's new end, or `None` if truncation failed.
     pub fn on_truncated(&mut self, kept: Option<Zxid>, now: Millis, out: &mut Outbox) {
         self.local.on_truncated();
-        if let Role::Learning { learner, .. } = &mut self.role {
+        if let PeerMode::Learning { learner, .. } = &mut self.mode {
             learner.on_truncated(self.local.history_mut(), kept, now, out);
         } else if let Some(kept) = kept {
             // The term that requested the truncation has ended.
@@ -177,7 +177,7 @@ impl Peer {
     /// Called when a snapshot has been loaded up to `last`, or with `None` if loading failed.
     pub fn on_snapshot(&mut self, last: Option<Zxid>, now: Millis, out: &mut Outbox) {
         self.local.on_snapshot();
-        if let Role::Learning { learner, .. } = &mut self.role {
+        if let PeerMode::Learning { learner, .. } = &mut self.mode {
             learner.on_snapshot(self.local.history_mut(), last, now, out);
         }
         self.after_input(now, out);
@@ -197,7 +197,7 @@ impl Peer {
 
     /// Handles the result of a lookup in the log on disk.
     pub fn on_located(&mut self, link: LinkId, located: LogLookup, out: &mut Outbox) {
-        if let Some(leader) = self.role.leader_mut() {
+        if let Some(leader) = self.mode.leader_mut() {
             leader.on_located(self.local.history_mut(), link, located, out);
         }
     }
@@ -214,25 +214,25 @@ impl Peer {
     /// The member is not damaged: its disk has everything that it has acknowledged, so it keeps its vote.
     pub fn request_reload(&mut self) {
         self.local.request_reload();
-        self.role.forget_successor();
+        self.mode.forget_successor();
     }
 
     /// Called when this member's state has turned out to be damaged. Ends its term, or withdraws its vote.
     pub fn on_damage(&mut self, now: Millis, out: &mut Outbox) {
         self.local.mark_damaged();
-        self.role.forget_successor();
+        self.mode.forget_successor();
         self.warnings.restart_abstention_timer();
 
         let reason = "this member's data is damaged";
-        match &self.role {
-            Role::Leading { .. } => self.abandon_term(ZabEvent::Resigns { reason }, now, out),
-            Role::Learning { learner, .. } => {
+        match &self.mode {
+            PeerMode::Leading { .. } => self.abandon_term(ZabEvent::Resigns { reason }, now, out),
+            PeerMode::Learning { learner, .. } => {
                 let leader = learner.leader();
                 self.fetch_backoff.on_failure(leader, now);
                 self.abandon_term(ZabEvent::LeftLeader { leader, reason }, now, out);
             }
-            Role::Looking => self.start_election(now, out),
-            Role::Settling(_) => {}
+            PeerMode::Looking => self.start_election(now, out),
+            PeerMode::Settling(_) => {}
         }
     }
 }
@@ -244,7 +244,7 @@ impl Peer {
     /// # Panics
     /// If this member is not an active leader, or `zxid` is not a later zxid of its epoch.
     pub fn propose(&mut self, zxid: Zxid, entry: Bytes, now: Millis, out: &mut Outbox) {
-        let leader = self.role.leader_mut().expect("only a leader proposes");
+        let leader = self.mode.leader_mut().expect("only a leader proposes");
         leader.propose(self.local.history_mut(), zxid, entry, now, out);
         // The next request of this turn must already see a proposed configuration.
         self.sync_electorate(now, out);
@@ -252,7 +252,7 @@ impl Peer {
 
     /// Sends pending proposals to the learners.
     pub fn flush(&mut self, out: &mut Outbox) {
-        if let Some(leader) = self.role.leader_mut() {
+        if let Some(leader) = self.mode.leader_mut() {
             leader.flush(self.local.history(), out);
         }
     }
@@ -260,7 +260,7 @@ impl Peer {
     /// Handles a learner's SYNC, which is answered once a quorum has confirmed this leader and all current proposals
     /// are committed. `flush` sends the round.
     pub fn on_sync(&mut self, link: LinkId, out: &mut Outbox) {
-        if let Some(leader) = self.role.leader_mut() {
+        if let Some(leader) = self.mode.leader_mut() {
             leader.on_sync(self.local.history(), link, out);
         }
     }
@@ -270,7 +270,7 @@ impl Peer {
     ///
     /// `Action::Confirmed` reports the round, before any later proposal is delivered. Round ids are valid for one term.
     pub fn on_own_sync(&mut self, out: &mut Outbox) -> Option<u64> {
-        match self.role.leader_mut() {
+        match self.mode.leader_mut() {
             Some(leader) if leader.is_active() => Some(leader.on_own_sync(self.local.history(), out)),
             _ => None,
         }
@@ -278,7 +278,7 @@ impl Peer {
 
     /// Starts a handover if this member leads. `leaves` is set if this member is about to stop.
     pub fn hand_over(&mut self, leaves: bool, now: Millis, out: &mut Outbox) {
-        if let Some(leader) = self.role.leader_mut() {
+        if let Some(leader) = self.mode.leader_mut() {
             leader.hand_over(leaves, now, out);
             self.after_input(now, out);
         }
@@ -286,7 +286,7 @@ impl Peer {
 
     /// Starts a handover to the best of `candidates` that can lead, if this member leads and there is one.
     pub fn hand_over_to(&mut self, candidates: &[Sid], now: Millis, out: &mut Outbox) {
-        if let Some(leader) = self.role.leader_mut() {
+        if let Some(leader) = self.mode.leader_mut() {
             leader.hand_over_to(candidates, now, out);
             self.after_input(now, out);
         }
@@ -295,7 +295,7 @@ impl Peer {
     /// Starts a handover to the [`better_leader`](Peer::better_leader), if there is one, and returns it.
     pub fn hand_over_by_priority(&mut self, own: Priority, now: Millis, out: &mut Outbox) -> Option<Sid> {
         let successor = self.better_leader(own, now)?;
-        let leader = self.role.leader_mut()?;
+        let leader = self.mode.leader_mut()?;
         let has_started = leader.hand_over_to(&[successor], now, out);
         if !has_started {
             return None;
@@ -310,7 +310,7 @@ impl Peer {
 
     /// Resigns immediately. The learners notice when their connections close.
     pub fn resign(&mut self, now: Millis, out: &mut Outbox) {
-        if self.role.leader().is_some() {
+        if self.mode.leader().is_some() {
             self.end_term(None, out);
             self.after_input(now, out);
         }
@@ -328,7 +328,7 @@ impl Peer {
 
         // End the term first, so that the notification is counted in the next election.
         self.end_term_if_it_cannot_begin(from, notification, now, out);
-        if let Some(leader) = self.role.leader_mut()
+        if let Some(leader) = self.mode.leader_mut()
             && notification.state == PeerState::Looking
         {
             leader.on_looking(from);
@@ -361,7 +361,8 @@ impl Peer {
         let mut actions = Vec::new();
         self.election.on_notification(from, notification, now, &mut actions);
 
-        let has_just_resigned = matches!(self.role, Role::Settling(_)) && self.election.state() == PeerState::Leading;
+        let has_just_resigned =
+            matches!(self.mode, PeerMode::Settling(_)) && self.election.state() == PeerState::Leading;
         if has_just_resigned {
             // The reply would report that this member still leads, and the others would keep joining it while its disk
             // stalls.
@@ -395,22 +396,22 @@ impl Peer {
 
     /// Withdraws the vote, candidacy or promise of this empty member.
     fn start_abstaining(&mut self, now: Millis, out: &mut Outbox) {
-        match &mut self.role {
-            Role::Looking => self.start_election(now, out),
-            Role::Leading { leader, .. } if !leader.is_active() => {
+        match &mut self.mode {
+            PeerMode::Looking => self.start_election(now, out),
+            PeerMode::Leading { leader, .. } if !leader.is_active() => {
                 let reason = "another member has data, and this one has none";
                 out.push(Action::LogEvent(ZabEvent::Resigns { reason }));
                 self.end_term(None, out);
             }
-            Role::Learning { learner, .. } => learner.abstain(),
-            Role::Leading { .. } | Role::Settling(_) => {}
+            PeerMode::Learning { learner, .. } => learner.abstain(),
+            PeerMode::Leading { .. } | PeerMode::Settling(_) => {}
         }
     }
 
     /// Ends the term if a notification shows that it cannot begin.
     fn end_term_if_it_cannot_begin(&mut self, from: Sid, notification: &Notification, now: Millis, out: &mut Outbox) {
-        match &mut self.role {
-            Role::Leading { leader, support } => {
+        match &mut self.mode {
+            PeerMode::Leading { leader, support } => {
                 // That voter joins when it gets our reply, and a successor waits for it only briefly anyway.
                 let has_missed_handover =
                     self.election.is_designated() && leader.awaits_hellos() && notification.is_ringkeeper;
@@ -420,7 +421,7 @@ impl Peer {
                 support.on_notification(from, notification, &self.member, &self.election, now);
                 self.resign_if_abandoned(now, out);
             }
-            Role::Learning { learner, joining } => {
+            PeerMode::Learning { learner, joining } => {
                 let leader = learner.leader();
                 let mut check = JoinCheck {
                     learner,
@@ -435,7 +436,7 @@ impl Peer {
                     self.abandon_term(ZabEvent::LeftLeader { leader, reason }, now, out);
                 }
             }
-            Role::Settling(_) | Role::Looking => {}
+            PeerMode::Settling(_) | PeerMode::Looking => {}
         }
     }
 }
@@ -451,10 +452,10 @@ impl Peer {
         self.update_minority(now, out);
         self.leave_unreached_leader(now, out);
 
-        match &mut self.role {
-            Role::Leading { leader, .. } => leader.on_tick(self.local.history(), now, out),
-            Role::Learning { learner, .. } => learner.on_tick(now, out),
-            Role::Settling(_) | Role::Looking => {}
+        match &mut self.mode {
+            PeerMode::Leading { leader, .. } => leader.on_tick(self.local.history(), now, out),
+            PeerMode::Learning { learner, .. } => learner.on_tick(now, out),
+            PeerMode::Settling(_) | PeerMode::Looking => {}
         }
 
         self.early_learners.close_expired(now, out);

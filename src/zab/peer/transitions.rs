@@ -1,4 +1,4 @@
-//! Changes a member's role: ends a term, settles, runs the election, and begins the next term.
+//! Changes a member's mode: ends a term, settles, runs the election, and begins the next term.
 //!
 //! Invariant: an election runs only while the member is looking, and the member starts to look only when its disk is
 //! idle and its whole log is durable. After every input, the election has the same configurations as the current term.
@@ -12,7 +12,7 @@ use probe::Probe;
 
 use super::Peer;
 use super::joining::Joining;
-use super::role::{Role, Settling};
+use super::mode::{PeerMode, Settling};
 use super::support::Support;
 use crate::config::EnsembleConfig;
 use crate::election::ElectionAction;
@@ -68,7 +68,7 @@ impl Peer {
 
     /// Resigns if this member is elected but not active, and can no longer get a quorum.
     pub(super) fn resign_if_abandoned(&mut self, now: Millis, out: &mut Outbox) {
-        if let Role::Leading { leader, support } = &self.role
+        if let PeerMode::Leading { leader, support } = &self.mode
             && support.is_lost(leader, &self.member, &self.election)
         {
             Probe::ElectedLeaderLosesSupport.reach();
@@ -79,10 +79,10 @@ impl Peer {
 
     /// Ends the term if the leader has not sent a packet in time.
     pub(super) fn leave_unreached_leader(&mut self, now: Millis, out: &mut Outbox) {
-        if self.role.is_serving() {
+        if self.mode.is_serving() {
             self.first_contact.reset();
         }
-        if let Role::Learning { learner, joining } = &self.role
+        if let PeerMode::Learning { learner, joining } = &self.mode
             && joining.is_contact_overdue(now)
         {
             Probe::LearnerLeavesUnreachedLeader.reach();
@@ -101,16 +101,16 @@ impl Peer {
         out.retain(|action| !starts_serving(action));
 
         let mut keeps_clients = successor.is_some();
-        let settling = Role::Settling(Settling::new(successor));
-        match core::mem::replace(&mut self.role, settling) {
-            Role::Leading { leader, support } => {
+        let settling = PeerMode::Settling(Settling::new(successor));
+        match core::mem::replace(&mut self.mode, settling) {
+            PeerMode::Leading { leader, support } => {
                 self.promised_elsewhere = self.promised_elsewhere.max(leader.later_promise());
                 if !leader.is_active() {
                     self.candidate.on_failed_term(support.failure_cause(&leader));
                 }
                 leader.close_learners(successor, out);
             }
-            Role::Learning { learner, .. } => {
+            PeerMode::Learning { learner, .. } => {
                 if learner.is_adopting() {
                     Probe::SnapshotNotAdopted.reach();
                     self.local.request_reload();
@@ -119,7 +119,7 @@ impl Peer {
                 keeps_clients &= learner.is_paused();
                 out.push(Action::close(learner.link(), CloseReason::TermEnded));
             }
-            Role::Settling(_) | Role::Looking => {}
+            PeerMode::Settling(_) | PeerMode::Looking => {}
         }
 
         let serving = if keeps_clients {
@@ -132,16 +132,16 @@ impl Peer {
 
     /// Returns how the current term has ended, if it has.
     fn poll_term(&mut self, now: Millis, out: &mut Outbox) -> Option<TermEnd> {
-        match self.role {
-            Role::Leading { .. } => self.poll_leader(now, out),
-            Role::Learning { .. } => self.poll_learner(now),
-            Role::Settling(_) | Role::Looking => None,
+        match self.mode {
+            PeerMode::Leading { .. } => self.poll_leader(now, out),
+            PeerMode::Learning { .. } => self.poll_learner(now),
+            PeerMode::Settling(_) | PeerMode::Looking => None,
         }
     }
 
     /// Returns how this member's term as the leader has ended, if it has.
     fn poll_leader(&mut self, now: Millis, out: &mut Outbox) -> Option<TermEnd> {
-        let leader = self.role.leader_mut()?;
+        let leader = self.mode.leader_mut()?;
         if self.local.must_reload() {
             return Some(TermEnd::without_successor(ZabEvent::Resigns { reason: MUST_RELOAD }));
         }
@@ -161,7 +161,7 @@ impl Peer {
 
     /// Returns how this member's term as a learner has ended, if it has, and records the effects on the next term.
     fn poll_learner(&mut self, now: Millis) -> Option<TermEnd> {
-        let Role::Learning { learner, .. } = &self.role else {
+        let PeerMode::Learning { learner, .. } = &self.mode else {
             return None;
         };
         let leader = learner.leader();
@@ -193,7 +193,7 @@ impl Peer {
 
     /// Starts an observer's delay before the election, after it lost its leader.
     fn delay_observer(&mut self, now: Millis) {
-        if let Role::Settling(settling) = &mut self.role
+        if let PeerMode::Settling(settling) = &mut self.mode
             && self.member.is_observer()
             && settling.successor().is_none()
         {
@@ -204,7 +204,9 @@ impl Peer {
 
     /// Takes the next step of a member that is settling: a reload, a handover or an election.
     fn settle(&mut self, now: Millis, out: &mut Outbox) {
-        let Role::Settling(settling) = &self.role else { return };
+        let PeerMode::Settling(settling) = &self.mode else {
+            return;
+        };
         if self.local.is_disk_busy() {
             return;
         }
@@ -216,7 +218,7 @@ impl Peer {
         }
 
         let successor = settling.successor();
-        self.role = Role::Looking;
+        self.mode = PeerMode::Looking;
         if let Some(successor) = successor {
             return self.accept_successor(successor, now, out);
         }
@@ -229,7 +231,7 @@ impl Peer {
 
     fn check_invariants(&self) {
         self.local.check_invariants();
-        if let Some(leader) = self.role.leader()
+        if let Some(leader) = self.mode.leader()
             && leader.is_active()
         {
             assert!(leader.epoch() == self.epochs().current, "a leader leads in its epoch");
@@ -283,7 +285,7 @@ impl Peer {
 
     /// Ends a yield once this member serves, or if the others have not elected a leader in time.
     pub(super) fn end_yield_if_due(&mut self, now: Millis, out: &mut Outbox) {
-        if self.role.is_serving() {
+        if self.mode.is_serving() {
             self.candidate.forget_failed_terms();
         }
         let has_ended = self.candidate.end_yield_if_due(now);
@@ -295,7 +297,7 @@ impl Peer {
 
     /// Starts the election again if this member begins or ceases to yield in a minority.
     pub(super) fn update_minority(&mut self, now: Millis, out: &mut Outbox) {
-        if self.role.is_serving() {
+        if self.mode.is_serving() {
             self.candidate.leave_minority();
         }
         if !self.is_looking() {
@@ -312,7 +314,7 @@ impl Peer {
     /// Updates what this member's notifications report. Once it serves, that includes the epoch in which the ensemble
     /// is running (ZOOKEEPER-1732).
     fn refresh_vote(&mut self) {
-        if let Some(epoch) = self.role.serving_epoch() {
+        if let Some(epoch) = self.mode.serving_epoch() {
             self.election.refresh_epoch(epoch);
             self.election.on_serving();
             self.candidate.on_serving(epoch);
@@ -323,10 +325,10 @@ impl Peer {
 
     /// Copies configuration changes from the current leader or learner.
     pub(super) fn sync_electorate(&mut self, now: Millis, out: &mut Outbox) {
-        let term_electorate = match &self.role {
-            Role::Leading { leader, .. } => leader.electorate(),
-            Role::Learning { learner, .. } => learner.electorate(),
-            Role::Settling(_) | Role::Looking => return,
+        let term_electorate = match &self.mode {
+            PeerMode::Leading { leader, .. } => leader.electorate(),
+            PeerMode::Learning { learner, .. } => learner.electorate(),
+            PeerMode::Settling(_) | PeerMode::Looking => return,
         };
         if term_electorate.versions() != self.electorate().versions() {
             *self.member.electorate_mut() = term_electorate.clone();
@@ -384,10 +386,10 @@ impl Peer {
         self.begin_term(successor, delay_ms, now, out);
 
         let deadline = now.plus(self.member.limits().suspect_timeouts_ms(HANDOVER_TIMEOUT_FACTOR));
-        match &mut self.role {
-            Role::Leading { leader, .. } => leader.limit_deadline(deadline),
-            Role::Learning { learner, .. } => learner.limit_deadline(deadline),
-            Role::Settling(_) | Role::Looking => {}
+        match &mut self.mode {
+            PeerMode::Leading { leader, .. } => leader.limit_deadline(deadline),
+            PeerMode::Learning { learner, .. } => learner.limit_deadline(deadline),
+            PeerMode::Settling(_) | PeerMode::Looking => {}
         }
     }
 
@@ -414,7 +416,7 @@ impl Peer {
         let mut leader = Leader::new(self.me(), limits, electorate, self.epochs(), self.history(), now, out);
         leader.set_new_id(self.new_id);
         leader.begin_above(self.promised_elsewhere);
-        self.role = Role::Leading {
+        self.mode = PeerMode::Leading {
             leader: Box::new(leader),
             support: Support::new(&self.member, &self.election, now),
         };
@@ -459,7 +461,7 @@ impl Peer {
         if self.election.has_elected_ringkeeper() {
             learner.expect_ringkeeper();
         }
-        self.role = Role::Learning {
+        self.mode = PeerMode::Learning {
             learner: Box::new(learner),
             joining: Joining::new(contact_by, &limits, now),
         };

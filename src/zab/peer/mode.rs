@@ -1,6 +1,6 @@
 //! What a member is doing, with the state that exists only while it does that.
 //!
-//! The roles form a cycle: settling, looking, leading or learning, and settling again.
+//! The modes form a cycle: settling, looking, leading or learning, and settling again.
 
 use alloc::boxed::Box;
 
@@ -14,7 +14,7 @@ use crate::message::LinkId;
 
 /// What a member is doing.
 #[derive(Debug)]
-pub(super) enum Role {
+pub(super) enum PeerMode {
     /// Waiting for the disk operations of the last term.
     Settling(Settling),
     /// Taking part in an election.
@@ -25,11 +25,11 @@ pub(super) enum Role {
     Learning { learner: Box<Learner>, joining: Joining },
 }
 
-impl Role {
+impl PeerMode {
     /// Returns the leader's state, if this member leads.
     pub fn leader(&self) -> Option<&Leader> {
         match self {
-            Role::Leading { leader, .. } => Some(leader),
+            PeerMode::Leading { leader, .. } => Some(leader),
             _ => None,
         }
     }
@@ -37,7 +37,7 @@ impl Role {
     /// Returns the leader's state for an input, if this member leads.
     pub fn leader_mut(&mut self) -> Option<&mut Leader> {
         match self {
-            Role::Leading { leader, .. } => Some(leader),
+            PeerMode::Leading { leader, .. } => Some(leader),
             _ => None,
         }
     }
@@ -45,7 +45,7 @@ impl Role {
     /// Returns the learner's state, if `link` is this member's link to its leader.
     pub fn learner_on(&mut self, link: LinkId) -> Option<&mut Learner> {
         match self {
-            Role::Learning { learner, .. } if learner.link() == link => Some(learner),
+            PeerMode::Learning { learner, .. } if learner.link() == link => Some(learner),
             _ => None,
         }
     }
@@ -53,8 +53,8 @@ impl Role {
     /// Returns the epoch in which this member serves clients, if it does.
     pub fn serving_epoch(&self) -> Option<Epoch> {
         match self {
-            Role::Leading { leader, .. } if leader.is_active() => Some(leader.epoch()),
-            Role::Learning { learner, .. } if learner.is_serving() => Some(learner.epoch()),
+            PeerMode::Leading { leader, .. } if leader.is_active() => Some(leader.epoch()),
+            PeerMode::Learning { learner, .. } if learner.is_serving() => Some(learner.epoch()),
             _ => None,
         }
     }
@@ -66,7 +66,7 @@ impl Role {
 
     /// Makes a member that is settling hold an election, even if the last leader has named a successor.
     pub fn forget_successor(&mut self) {
-        if let Role::Settling(settling) = self {
+        if let PeerMode::Settling(settling) = self {
             settling.successor = None;
         }
     }
