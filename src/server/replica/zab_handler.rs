@@ -281,7 +281,7 @@ impl ZabHandler<'_> {
             Action::Confirmed { round } => self.with_requests(|requests, _| requests.on_confirmed(round)),
             Action::Pause => self.pause(),
             Action::KeepForeignData { leader, ours, theirs } => {
-                self.refuse_to_join(event_log::refusal(leader, ours, theirs))
+                self.refuse_to_join(event_log::refusal(leader, ours, theirs));
             }
             Action::KeepRestoredData { leader } => self.refuse_to_join(event_log::restored_data_refusal(leader)),
             Action::KeepOldData { leader } => self.refuse_to_join(event_log::old_data_refusal(leader)),

@@ -6,6 +6,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use codec::java_dir::MemberEpochs;
 use config::Config;
 use data_dir::host::Host as _;
 use data_dir::offline::import;
@@ -90,6 +91,15 @@ async fn restore(config: &Config, backup: &Backup) -> Result<ids::Zxid, RunError
     let paths = DataPaths::new(config);
     let last = tree.last_zxid();
     disk.create_dir(&paths.base).await.expect("the disk is new");
-    import::write(&disk, &paths, config, &mut tree, [last.epoch(); 2], Some(last), None).await?;
+    import::write(
+        &disk,
+        &paths,
+        config,
+        &mut tree,
+        MemberEpochs::settled(last.epoch()),
+        Some(last),
+        None,
+    )
+    .await?;
     Ok(last)
 }

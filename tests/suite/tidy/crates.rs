@@ -261,7 +261,7 @@ fn every_dependency_of_the_workspace_has_a_reason() {
             "" => has_comment = false,
             comment if comment.starts_with('#') => has_comment = true,
             dependency if !has_comment => {
-                problems.push(format!("Cargo.toml: add a comment on why we need {dependency}"))
+                problems.push(format!("Cargo.toml: add a comment on why we need {dependency}"));
             }
             _ => {}
         }

@@ -73,7 +73,7 @@ fn sources_in(folder: &str) -> BTreeMap<String, String> {
 
 /// Returns the files in `folder` that have an `impl` block for each type.
 fn files_by_type(folder: &str) -> BTreeMap<String, BTreeSet<String>> {
-    let impls = Regex::new(r"(?m)^impl(?:<.*?>)? (?:.* for )?(?:\w+::)*(\w+)").unwrap();
+    let impls = Regex::new(r"(?m)^impl(?:<.*?>)? (?:.* for )?(?:\w+::)*(\w+)").expect("the pattern is valid");
     let mut files: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for (path, text) in sources_in(folder) {
         for found in impls.captures_iter(&text) {
