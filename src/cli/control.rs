@@ -44,9 +44,9 @@ pub enum ControlError {
 
 /// The state that a member reports.
 pub struct MemberStatus {
-    /// [`NO_MEMBER`] for a standalone server.
+    /// The member's server id, or [`NO_MEMBER`] for a standalone server.
     pub id: i64,
-    /// [`NO_MEMBER`] if it has none.
+    /// The server id of its leader, or [`NO_MEMBER`] if it has none.
     pub leader: i64,
     /// The epoch of that leader.
     pub epoch: i64,
@@ -54,7 +54,7 @@ pub struct MemberStatus {
     pub has_session: bool,
     /// The statistics that `srvr` reports.
     pub stats: ServerStats,
-    /// The session ids are 0 if the member withholds them.
+    /// The connections of its clients. Their session ids are 0 if the member withholds them.
     pub clients: Vec<ClientConnectionStats>,
     /// The requests per second of each client since it has connected.
     pub average_rates: Vec<i64>,
@@ -93,7 +93,10 @@ pub async fn status(client: &Client, member: i64, session: i64) -> Result<Member
         return Err(ControlError::WrongReply);
     };
 
-    let stats = ServerStats::read(&summary, "", "");
+    // The reply has the output of `srvr`, but not that of `mntr` or `dirs`.
+    let mntr_output = "";
+    let dirs_output = "";
+    let stats = ServerStats::read(&summary, mntr_output, dirs_output);
     let clients = ClientConnectionStats::read_all(&connections);
     Ok(MemberStatus {
         id,

@@ -50,6 +50,7 @@ pub(super) struct Copier<'p> {
     to: &'p ZnodeLocation,
     /// Whether records overwrite nodes that differ.
     pub force: bool,
+    /// The znodes that are not written yet.
     batch: Vec<ZnodeRecord>,
     /// The relative path and the next sequence number of each parent that has one.
     counters: Vec<(String, u32)>,
@@ -91,8 +92,10 @@ impl<'p> Copier<'p> {
             children,
         } = znode;
 
-        // Advancing a counter needs room for one znode, which a quota may leave only before the first child.
-        if let Some(gap) = self.gap.take()
+        // Advancing a counter creates a temporary child. That is done before the first real child is written, because
+        // a quota may leave no room afterwards.
+        let previous_gap = self.gap.take();
+        if let Some(gap) = previous_gap
             && gap.path == parent(&record.path)
         {
             self.skip_numbers(gap).await?;
@@ -108,7 +111,7 @@ impl<'p> Copier<'p> {
         if let Some(next) = next_sequence {
             self.counters.push((record.path.clone(), next));
             let len = i64::from(next) - children as i64;
-            // A server deletes a container that has had a child and is empty.
+            // Not for a container, which the server would delete together with the temporary child.
             if len > 0 && record.kind == ZnodeKind::Persistent {
                 let path = record.path.clone();
                 self.gap = Some(SequenceGap { path, len });
@@ -163,12 +166,13 @@ impl<'p> Copier<'p> {
         Ok(())
     }
 
+    /// Advances the sequence counters of the copied parents. With `-f`, a failure is only a warning.
     async fn restore_counters(&self) -> Result<(), CliError> {
         for (path, next) in &self.counters {
             match advance(self.target(), path, *next).await {
                 Ok(()) => {}
-                Err(problem) if self.force => errln!("warning: {}", problem.text),
-                Err(problem) => return Err(format!("{}; -f accepts that", problem.text).into()),
+                Err(error) if self.force => errln!("warning: {}", error.text),
+                Err(error) => return Err(format!("{}; -f accepts that", error.text).into()),
             }
         }
         Ok(())

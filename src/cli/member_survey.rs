@@ -34,11 +34,11 @@ pub(crate) struct MemberReport {
     pub name: String,
     /// Whether the port is unknown, so that the server could be asked only through another member.
     pub lacks_address: bool,
-    /// `None` for a standalone server, or if the id is unknown.
+    /// The server id. `None` for a standalone server, or if it is unknown.
     pub id: Option<i64>,
-    /// `None` if the server does not respond.
+    /// The server's statistics, if it responds.
     pub stats: Option<ServerStats>,
-    /// The session ids are 0 if the server withholds them.
+    /// The connections of its clients. Their session ids are 0 if the server withholds them.
     pub clients: Vec<ClientConnectionStats>,
     /// The requests per second of each client since it has connected. Empty if the clients were listed with `cons`.
     pub average_rates: Vec<i64>,
@@ -88,7 +88,15 @@ impl MemberReport {
         self.unlisted_count = status.unlisted_count;
     }
 
-    /// Whether both reports describe one server. A standalone server has no id, and is recognized by its clients.
+    /// Completes the report of a server that has no leader, and so cannot list its clients.
+    fn fill_leaderless(&mut self, stats: ServerStats) {
+        let problem = "it has no leader; check that a majority of the members is running";
+        self.stats = Some(stats);
+        self.problem = Some(problem.to_owned());
+    }
+
+    /// Returns whether both reports describe one server. A standalone server, which has no id, is recognized by its
+    /// clients.
     fn is_same_server(&self, other: &MemberReport) -> bool {
         let is_shared =
             |client: &ClientConnectionStats| other.clients.iter().any(|listed| listed.address == client.address);
@@ -101,14 +109,14 @@ impl MemberReport {
         self.stats = responses.remove(0).ok();
         let is_serving = self.stats.as_ref().is_some_and(|stats| !stats.mode.is_empty());
         if is_serving {
-            self.fall_back(address, cause).await;
+            self.list_clients_with_cons(address, cause).await;
         } else {
             self.problem = Some(cause.to_string());
         }
     }
 
     /// Lists the clients with `cons`, because a control request has failed with `cause`.
-    async fn fall_back(&mut self, address: &Address, cause: ControlError) {
+    async fn list_clients_with_cons(&mut self, address: &Address, cause: ControlError) {
         match survey(slice::from_ref(address), clients).await.remove(0) {
             Ok(clients) => self.clients = clients.into_iter().filter(|client| client.session != 0).collect(),
             Err(error) => self.problem = Some(format!("{cause}; {error}")),
@@ -147,6 +155,7 @@ impl MemberSurvey {
         let addresses: Vec<Address> = self.seeds.iter().map(|seed| seed.address.clone()).collect();
         let mut reports = Vec::<MemberReport>::new();
         let mut config = None;
+        // A session whose server can pass control requests on to the other members.
         let mut relay = None;
 
         let responses = survey(&addresses, server_stats).await;
@@ -157,19 +166,16 @@ impl MemberSurvey {
             };
             match stats {
                 Err(error) => report.problem = Some(error.to_string()),
-                Ok(stats) if is_leaderless(&stats) => {
-                    let problem = "it has no leader; check that a majority of the members is running";
-                    report.stats = Some(stats);
-                    report.problem = Some(problem.to_owned());
-                }
+                Ok(stats) if is_leaderless(&stats) => report.fill_leaderless(stats),
                 Ok(stats) => {
                     report.stats = Some(stats);
                     match seed.ask(session, &mut report, &mut config).await {
                         Ok(()) => relay = Some(seed.client.clone()),
-                        Err(cause) => report.fall_back(&seed.address, cause).await,
+                        Err(cause) => report.list_clients_with_cons(&seed.address, cause).await,
                     }
                 }
             }
+
             // The connect string may have two names for one server.
             if !reports.iter().any(|earlier| earlier.is_same_server(&report)) {
                 reports.push(report);
@@ -274,7 +280,7 @@ fn mark_non_members(config: &EnsembleConfig, reports: &mut [MemberReport]) {
 async fn ask_others(
     config: &EnsembleConfig,
     relay: Option<&Client>,
-    known: &Address,
+    seed_address: &Address,
     session: i64,
     reports: &mut Vec<MemberReport>,
 ) {
@@ -283,47 +289,60 @@ async fn ask_others(
         if reports.iter().any(|report| report.id == Some(id)) {
             continue;
         }
-        let address = client_address(config, spec, known);
-        let name = match (&address, spec.addresses.first()) {
-            (Some(address), _) => address.to_string(),
-            (None, Some(quorum_address)) => quorum_address.host.to_string(),
-            (None, None) => String::new(),
-        };
-        let listed = reports
-            .iter()
-            .position(|report| report.id.is_none() && report.name == name);
-        let mut report = MemberReport {
-            name,
-            lacks_address: address.is_none(),
-            id: Some(id),
-            ..MemberReport::default()
-        };
-        let relayed = match relay {
-            Some(client) => control::status(client, id, session).await,
-            None => Err(ControlError::Refused(
-                "no server in --server can relay the request".to_owned(),
-            )),
-        };
-        match (relayed, address) {
-            (Ok(status), _) => report.fill(status),
-            (Err(cause), None) => report.problem = Some(cause.to_string()),
-            (Err(cause), Some(address)) => report.ask_directly(&address, cause).await,
-        }
-        match listed {
+        let address = client_address(config, spec, seed_address);
+        let report = ask_member(id, spec, address, relay, session).await;
+
+        // The connect string may name this member as a server whose id could not be determined.
+        let is_unidentified = |earlier: &MemberReport| earlier.id.is_none() && earlier.name == report.name;
+        match reports.iter().position(is_unidentified) {
             Some(index) => reports[index] = report,
             None => reports.push(report),
         }
     }
 
-    // A draining server that was given under another name has just been asked as a member.
+    // A draining server accepts no session, so its first report has no id. It now has a second one as a member.
     let is_draining = |report: &MemberReport| report.stats.as_ref().is_some_and(ServerStats::is_draining);
     reports.retain(|report| report.id.is_some() || !is_draining(report) || config.members().is_empty());
 }
 
-/// Returns a member's client address. If the member list lacks a usable port, the port of `known` is assumed, unless
-/// several members share the host.
-fn client_address(config: &EnsembleConfig, spec: &MemberSpec, known: &Address) -> Option<Address> {
-    let address = members::client_address(spec, known);
+/// Asks the member `id` through `relay`. If that fails, asks it at its client `address`, if that is known.
+async fn ask_member(
+    id: i64,
+    spec: &MemberSpec,
+    address: Option<Address>,
+    relay: Option<&Client>,
+    session: i64,
+) -> MemberReport {
+    let name = match (&address, spec.addresses.first()) {
+        (Some(address), _) => address.to_string(),
+        (None, Some(quorum_address)) => quorum_address.host.to_string(),
+        (None, None) => String::new(),
+    };
+    let mut report = MemberReport {
+        name,
+        lacks_address: address.is_none(),
+        id: Some(id),
+        ..MemberReport::default()
+    };
+
+    let relayed = match relay {
+        Some(client) => control::status(client, id, session).await,
+        None => Err(ControlError::Refused(
+            "no server in --server can relay the request".to_owned(),
+        )),
+    };
+    match (relayed, address) {
+        (Ok(status), _) => report.fill(status),
+        (Err(cause), None) => report.problem = Some(cause.to_string()),
+        (Err(cause), Some(address)) => report.ask_directly(&address, cause).await,
+    }
+    report
+}
+
+/// Returns a member's client address. If the member list lacks a usable port, the port of `seed_address` is assumed,
+/// unless several members share the host.
+fn client_address(config: &EnsembleConfig, spec: &MemberSpec, seed_address: &Address) -> Option<Address> {
+    let address = members::client_address(spec, seed_address);
     // The member list has only plaintext ports.
     if spec.client.is_some() && transport::settings().is_none() {
         return Some(address);
@@ -332,13 +351,13 @@ fn client_address(config: &EnsembleConfig, spec: &MemberSpec, known: &Address) -
     let on_host = config
         .members()
         .values()
-        .filter(|other| members::client_address(other, known).host == address.host);
+        .filter(|other| members::client_address(other, seed_address).host == address.host);
     if on_host.count() != 1 {
         return None;
     }
 
     Some(Address {
-        port: known.port,
+        port: seed_address.port,
         ..address
     })
 }

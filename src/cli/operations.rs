@@ -50,7 +50,8 @@ pub(super) async fn dispatch(cli: &mut Cli, words: &[String], acls: &mut StagedA
     };
     let command = find(name)?;
     let mut args = command.parse(rest)?;
-    // Not for `set`, where a final number may be part of an unquoted value.
+    // zkCli's old syntax has the version as an extra argument. `set` does not accept it, because there a final number
+    // may be part of an unquoted value.
     if matches!(command.name, "delete" | "setAcl") && args.words.len() > *command.arg_count.end() {
         args.take_trailing_version();
     }
@@ -68,14 +69,7 @@ pub(super) async fn dispatch(cli: &mut Cli, words: &[String], acls: &mut StagedA
             cli.client.close().await;
             Ok(())
         }
-        "connect" => {
-            let target = match args.words.first() {
-                Some(text) => text.parse().map_err(CliError::new)?,
-                None => cli.target.clone(),
-            };
-            cli.connect(target).await;
-            Ok(())
-        }
+        "connect" => connect(cli, args.words.first()).await,
         "printwatches" => print_watches(cli, args.words.first()),
         "version" => {
             ensemble::version(cli);
@@ -91,8 +85,9 @@ pub fn expects_value(words: &[String]) -> bool {
     let Some((name, rest)) = words.split_first() else {
         return false;
     };
-    let completed = [rest, &[String::new()]].concat();
-    find(name).is_ok_and(|command| command.parse(rest).is_err() && command.parse(&completed).is_ok())
+    let Ok(command) = find(name) else { return false };
+    let with_value = [rest, &[String::new()]].concat();
+    command.parse(rest).is_err() && command.parse(&with_value).is_ok()
 }
 
 impl CommandSpec {
@@ -172,6 +167,17 @@ fn find(name: &str) -> Result<&'static CommandSpec, CliError> {
         .ok_or_else(|| CliError::unknown(name))
 }
 
+/// Runs `connect`. Without a connect string, it opens a new session with the current ensemble.
+async fn connect(cli: &mut Cli, connect_string: Option<&String>) -> Result<(), CliError> {
+    let target = match connect_string {
+        Some(text) => text.parse().map_err(CliError::new)?,
+        None => cli.target.clone(),
+    };
+    cli.connect(target).await;
+    Ok(())
+}
+
+/// Runs `printwatches`, which changes the setting, or prints it if there is no argument.
 fn print_watches(cli: &mut Cli, word: Option<&String>) -> Result<(), CliError> {
     match word.map(String::as_str) {
         None => {
@@ -187,6 +193,7 @@ fn print_watches(cli: &mut Cli, word: Option<&String>) -> Result<(), CliError> {
     Ok(())
 }
 
+/// Runs `help`, which describes the command `name`, or else lists all commands.
 fn help(cli: &Cli, name: Option<&String>) -> Result<(), CliError> {
     let json = |command: &CommandSpec| json!({ "name": command.name, "usage": command.usage, "about": command.about });
     if let Some(name) = name {

@@ -109,7 +109,7 @@ impl ParsedArgs {
             let value = if rest.is_empty() {
                 following.next().ok_or(OptionError::MissingValue(option))?
             } else if option == "f" {
-                // Otherwise a value such as `-fast` would name a file.
+                // `-f` takes no attached value, or the data `-fast` would be read as the file `ast`.
                 return Err(unrecognized());
             } else {
                 rest.strip_prefix('=').unwrap_or(rest)
@@ -214,29 +214,29 @@ mod tests {
 
     const KNOWN: &[OptionSpec] = &[flag("s"), flag("w"), with_value("v"), with_value("file")];
 
-    fn read(line: &str) -> Result<ParsedArgs, OptionError> {
+    fn parse(line: &str) -> Result<ParsedArgs, OptionError> {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
         ParsedArgs::parse(&words, KNOWN)
     }
 
     #[test]
     fn options_may_appear_in_any_position() {
-        let args = read("/a -sw x -v 3").unwrap();
+        let args = parse("/a -sw x -v 3").unwrap();
         assert_eq!(args.words, ["/a", "x"]);
         assert!(args.has("s"));
         assert!(args.has("w"));
         assert!(!args.has("file"));
         assert_eq!(args.number::<i32>("v"), Ok(Some(3)));
 
-        assert_eq!(read("-v7 -file f").unwrap().value("file"), Some("f"));
-        assert_eq!(read("-- -s").unwrap().words, ["-s"]);
-        assert_eq!(read("-v -1").unwrap().number::<i32>("v"), Ok(Some(-1)));
+        assert_eq!(parse("-v7 -file f").unwrap().value("file"), Some("f"));
+        assert_eq!(parse("-- -s").unwrap().words, ["-s"]);
+        assert_eq!(parse("-v -1").unwrap().number::<i32>("v"), Ok(Some(-1)));
     }
 
     #[test]
     fn errors_name_the_invalid_option() {
-        assert_eq!(read("-z").unwrap_err().to_string(), "Unrecognized option: -z");
-        assert_eq!(read("-v").unwrap_err().to_string(), "Missing argument for option: v");
-        assert!(read("-v x").unwrap().number::<i32>("v").is_err());
+        assert_eq!(parse("-z").unwrap_err().to_string(), "Unrecognized option: -z");
+        assert_eq!(parse("-v").unwrap_err().to_string(), "Missing argument for option: v");
+        assert!(parse("-v x").unwrap().number::<i32>("v").is_err());
     }
 }

@@ -50,16 +50,21 @@ async fn is_same_ensemble(from: &ZnodeLocation, to: &ZnodeLocation) -> Result<bo
         return Err(from.missing());
     };
     if creation(to, path).await? != Some(created) {
-        // The source may have been replaced between the two reads.
-        return Ok(creation(from, path).await? != Some(created));
+        // The ensembles differ, unless the source was replaced between the two reads.
+        let was_replaced = creation(from, path).await? != Some(created);
+        return Ok(was_replaced);
     }
+    shares_zxids(from, to, path).await
+}
 
-    // On a single ensemble, these zxids increase. With two transactions in the middle, an idle copy cannot match by
-    // being one ahead.
+/// Returns whether two transactions at `to` get zxids between two that `from` reports, as they do on one ensemble.
+/// With only one transaction, an idle copy that is one zxid ahead would match too.
+async fn shares_zxids(from: &ZnodeLocation, to: &ZnodeLocation, path: &str) -> Result<bool, CliError> {
     let before = newest_zxid(from, path).await?;
     let first = next_zxid(to, path).await;
     let second = next_zxid(to, path).await;
     let (Some(first), Some(second)) = (first, second) else {
+        // Without the transactions, the same ensemble cannot be ruled out.
         return Ok(true);
     };
 

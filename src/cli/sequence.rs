@@ -43,6 +43,7 @@ pub(super) async fn advance(to: &ZnodeLocation, relative: &str, next: u32) -> Re
 
     let problem = match sequence::advance(&to.client, &path, next.into()).await {
         Ok(true) => return Ok(()),
+        // The counter is too far behind.
         Ok(false) => format!("the limit is {} steps", sequence::GAP_MAX),
         Err(error) => to.map_error(error).text,
     };

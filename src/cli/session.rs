@@ -11,8 +11,7 @@ use client::sockets::{self, Sessions};
 use client::znodes::Znode;
 use futures_lite::future;
 use output::{errln, outln};
-use proto::record::Request;
-use proto::record::Stat;
+use proto::record::{Request, Stat};
 use serde_json::{Value, json};
 
 use crate::failure::CliError;

@@ -46,7 +46,7 @@ pub struct Shell {
     events: Events,
     history: History,
     /// The exit code of the last command.
-    code: u8,
+    exit_code: u8,
     /// Whether a script ends at its first failure.
     stops_on_error: bool,
     /// Signals that interrupt the running command.
@@ -70,7 +70,7 @@ impl Shell {
             cli,
             events,
             history: History::default(),
-            code: 0,
+            exit_code: 0,
             stops_on_error: false,
             signals,
         }
@@ -86,7 +86,7 @@ impl Shell {
     pub async fn one(&mut self, words: &[String]) -> u8 {
         self.run(words).await;
         self.cli.client.close().await;
-        self.code
+        self.exit_code
     }
 
     /// Runs one command per line, and returns the exit code of the last one.
@@ -122,13 +122,13 @@ impl Shell {
             if self.run_line(&line.text).await != Next::Line {
                 break;
             }
-            if self.stops_on_error && self.code != 0 {
+            if self.stops_on_error && self.exit_code != 0 {
                 errln!("The script stopped at line {}", line.number);
                 break;
             }
         }
         self.cli.client.close().await;
-        self.code
+        self.exit_code
     }
 
     /// Runs an interactive shell on the terminal, and returns the exit code of the last command.
@@ -146,17 +146,22 @@ impl Shell {
             let line = match self.next_input(&editor).await {
                 EditorEvent::Line(line) => line,
                 EditorEvent::Interrupted => continue,
-                _ => break,
+                EditorEvent::End | EditorEvent::ListChildren { .. } => break,
             };
             // Like other interactive shells, ignore signals that arrived at the prompt.
-            while future::poll_once(self.signals.next()).await.flatten().is_some() {}
+            self.discard_signals().await;
             let next = self.run_line(&line).await;
             if !matches!(next, Next::Line | Next::Signal(SIGINT)) {
                 break;
             }
         }
         self.cli.client.close().await;
-        Ok(self.code)
+        Ok(self.exit_code)
+    }
+
+    /// Discards the signals that have already arrived.
+    async fn discard_signals(&mut self) {
+        while let Some(Some(_signal)) = future::poll_once(self.signals.next()).await {}
     }
 
     fn prompt(&self) -> String {
@@ -277,9 +282,9 @@ impl Shell {
             Err(CliError::interrupted())
         };
         match future::or(signalled, future::or(executed, outage)).await {
-            Ok(()) => self.code = 0,
+            Ok(()) => self.exit_code = 0,
             Err(mut error) => {
-                // A raw request reports only that its session has ended.
+                // A request reports only that its session has ended, so name the cause if it is known.
                 if client.state() == State::AuthFailed && error.is_session_loss {
                     error.text = ClientError::AuthFailed.to_string();
                 }
@@ -288,6 +293,7 @@ impl Shell {
             }
         }
 
+        // `connect` replaces the session, and with it the source of events.
         if !self.cli.client.is_same(&client) {
             self.events = self.cli.client.events();
         }
@@ -298,7 +304,7 @@ impl Shell {
 
     /// Prints an error, and records its exit code.
     fn fail(&mut self, error: &CliError) {
-        self.code = error.code;
+        self.exit_code = error.code;
         if !error.text.is_empty() {
             errln!("{}", error.text);
         }

@@ -47,16 +47,12 @@ impl StagedAcls {
         record: &mut ZnodeRecord,
         needs_access: bool,
     ) -> Result<(), CliError> {
-        let is_auth = |entry: &Acl<'_>| entry.id.scheme.as_deref() == Some("auth");
-        if record.acl.iter().any(is_auth) {
-            let has_credentials = cli
-                .session_config
-                .identities
-                .iter()
-                .any(|(scheme, _)| &**scheme != "ip");
-            if !has_credentials && is_anonymous(to).await.map_err(|error| to.map_error(error))? {
-                return Err(CliError::refused(Code::InvalidAcl.to_i32(), &to.name(&record.path)));
-            }
+        let has_auth_scheme = record
+            .acl
+            .iter()
+            .any(|entry| entry.id.scheme.as_deref() == Some("auth"));
+        if has_auth_scheme {
+            check_authenticated(cli, to, &record.path).await?;
         } else if !needs_access {
             return Ok(());
         }
@@ -100,6 +96,7 @@ impl StagedAcls {
         let outcome = match was_staged {
             Some(false) => return error,
             Some(true) => "have their final ACLs",
+            // Restoring has failed or timed out.
             None => &format!("may keep ACL entries for digest:{STAGING_USER}, which grant nothing"),
         };
 
@@ -157,6 +154,16 @@ fn staged_entries(secret: &str) -> Vec<Acl<'static>> {
         owned_acl(Acl::new(perms::ALL, "digest", &id))
     };
     hashes.map(entry).into()
+}
+
+/// Fails as the server would for an `auth` entry at `path`, if the user's session has no identity to expand it to.
+async fn check_authenticated(cli: &Cli, to: &ZnodeLocation, path: &str) -> Result<(), CliError> {
+    let identities = &cli.session_config.identities;
+    let has_credentials = identities.iter().any(|(scheme, _)| &**scheme != "ip");
+    if !has_credentials && is_anonymous(to).await.map_err(|error| to.map_error(error))? {
+        return Err(CliError::refused(Code::InvalidAcl.to_i32(), &to.name(path)));
+    }
+    Ok(())
 }
 
 /// Returns whether the server knows the session only by its IP address.

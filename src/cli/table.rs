@@ -7,8 +7,8 @@ use comfy_table::{CellAlignment, Table};
 pub fn table(head: &[&str], rows: Vec<Vec<String>>) -> String {
     let mut table = Table::new();
     table.load_style(NOTHING).set_header(head).add_rows(rows);
-    for (at, column) in table.column_iter_mut().enumerate() {
-        let alignment = if at == 0 {
+    for (index, column) in table.column_iter_mut().enumerate() {
+        let alignment = if index == 0 {
             CellAlignment::Left
         } else {
             CellAlignment::Right

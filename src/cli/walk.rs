@@ -24,7 +24,7 @@ use tree::owner::{Owner, OwnerRules};
 
 /// How many znodes are read in one batch.
 const BATCH_LEN: usize = 200;
-/// The same for a walk that reads data. It is small, because a value can be a megabyte.
+/// How many znodes are read in one batch together with their data. It is small, because a value can be a megabyte.
 const DATA_BATCH_LEN: usize = 16;
 
 /// What to fetch for each znode, in addition to the names of its children.
@@ -120,14 +120,38 @@ struct Level {
     ready: VecDeque<Visit>,
 }
 
+impl Level {
+    /// Takes the relative paths of the next batch of children, and fetches another page of names if necessary.
+    async fn next_batch(
+        &mut self,
+        client: &Client,
+        root: &str,
+        detail: WalkDetail,
+    ) -> Result<Vec<String>, ClientError> {
+        let is_page_exhausted = self.names.len() == 0;
+        if is_page_exhausted && let Some(after) = self.next_after.take() {
+            let parent = absolute(root, &self.parent);
+            let page = client.next_page(&parent, &after).await?;
+            self.names = page.names.into_iter();
+            self.next_after = page.next_after;
+        }
+
+        let names = self.names.by_ref().take(detail.batch_len());
+        Ok(names.map(|name| format!("{}/{name}", self.parent)).collect())
+    }
+}
+
 /// A depth-first traversal of a subtree.
 pub struct Walk {
     client: Client,
     /// The absolute path of the walk's root. Empty for the whole tree.
     root: String,
     detail: WalkDetail,
+    /// One level for each znode from the root down to the current one, after a first level that holds the root.
     levels: Vec<Level>,
+    /// Whether listing a znode's children sets a watch.
     watches: bool,
+    /// How many children of each znode are visited.
     children_max: usize,
 }
 
@@ -180,24 +204,12 @@ impl Walk {
                 let visit = self.enter(visit).await?;
                 return Ok(Some(WalkStep::Enter(visit)));
             }
-            if level.names.len() == 0
-                && let Some(after) = level.next_after.take()
-            {
-                let parent = absolute(&self.root, &level.parent);
-                let page = self.client.next_page(&parent, &after).await?;
-                level.names = page.names.into_iter();
-                level.next_after = page.next_after;
+
+            let paths = level.next_batch(&self.client, &self.root, self.detail).await?;
+            if paths.is_empty() {
+                return Ok(self.leave());
             }
-            let below = |name| format!("{}/{name}", level.parent);
-            let next: Vec<String> = level.names.by_ref().take(self.detail.batch_len()).map(below).collect();
-            if next.is_empty() {
-                let left = self.levels.pop().expect("the level was checked above");
-                if self.levels.is_empty() {
-                    return Ok(None);
-                }
-                return Ok(Some(WalkStep::Leave(left.parent)));
-            }
-            let ready = self.read(next).await?;
+            let ready = self.read(paths).await?;
             self.levels.last_mut().expect("reading does not remove levels").ready = ready;
         }
     }
@@ -225,12 +237,21 @@ impl Walk {
         }
     }
 
+    /// Ends the innermost level. Returns `None` if that was the last one, which has no znode above it to leave.
+    fn leave(&mut self) -> Option<WalkStep> {
+        let finished = self.levels.pop()?;
+        if self.levels.is_empty() {
+            return None;
+        }
+        Some(WalkStep::Leave(finished.parent))
+    }
+
     /// Begins the level below a znode.
     async fn enter(&mut self, mut visit: Visit) -> Result<Visit, ClientError> {
         if let Some(refused) = visit.refused.take() {
             return Err(refused);
         }
-        // The page that was read ahead is a short one.
+        // Reading ahead has fetched only a short first page of children, so add a full one.
         if let Some(after) = visit.next_after() {
             let path = absolute(&self.root, &visit.path);
             let page = self.client.next_page(&path, &after).await?;
@@ -304,8 +325,8 @@ impl Walk {
         complete
     }
 
-    /// Sends one request per znode, and passes each response to `store`. Znodes that no longer exist are removed from
-    /// `visits`.
+    /// Sends one request per znode, and calls `store` with the znode, the encoded response and the absolute path.
+    /// Znodes that no longer exist are removed from `visits`.
     async fn request_each(
         &self,
         visits: &mut Vec<Visit>,

@@ -133,16 +133,21 @@ impl Job<'_> {
             Err(error) => fail(error.code.unwrap_or(FAILED), error.text),
         };
 
-        let last_signal = job.signals.try_recv().ok().or(job.last_signal);
+        job.reraise_ctrl_c(exit);
+        exit
+    }
+
+    /// Dies from SIGINT if Ctrl-C is the reason for `exit`. A shell aborts its loop or script only in that case.
+    fn reraise_ctrl_c(&mut self, exit: ExitCode) {
+        let last_signal = self.signals.try_recv().ok().or(self.last_signal);
         let is_ctrl_c = last_signal.is_some_and(|signal| signal.number == SIGINT && signal.is_typed);
-        let was_interrupted = exit == code(SIGNALLED + SIGINT).into();
-        // A shell aborts its loop or script on Ctrl-C only if this process dies from the signal. Process 1 cannot do
-        // that.
-        if is_ctrl_c && was_interrupted && std::process::id() != 1 {
+        let was_interrupted = exit == to_exit_code(SIGNALLED + SIGINT).into();
+        // The kernel does not let process 1 die from its own signal.
+        let is_init = std::process::id() == 1;
+        if is_ctrl_c && was_interrupted && !is_init {
             logging::flush();
             let _ = emulate_default_handler(SIGINT);
         }
-        exit
     }
 
     /// Returns the deadline for a wait that starts now.
@@ -175,6 +180,12 @@ impl Job<'_> {
             .await
     }
 
+    /// Waits for `request`, which has no deadline of its own. Fails on a signal, or if no server responds in time.
+    pub(crate) async fn wait_for_reply<T>(&mut self, request: impl Future<Output = T>) -> Result<T, CommandError> {
+        let never_timed_out = async { Ok(Some(request.await)) };
+        self.wait(never_timed_out, String::new).await
+    }
+
     /// Waits for `acquisition`, which may take any time. Only an outage counts towards the timeout.
     pub async fn wait_while_reachable(
         &mut self,
@@ -186,8 +197,8 @@ impl Job<'_> {
             .await
     }
 
-    /// Waits for `acquisition`. If there is a timeout, `unreachable` gets the limit in ms, and ends once no server has
-    /// responded within it.
+    /// Waits for `acquisition`. If there is a timeout, `unreachable` is called with a limit in ms. The wait fails when
+    /// the future that it returns completes.
     async fn wait_unless_unreachable<T, F: Future<Output = ()>>(
         &mut self,
         acquisition: impl Future<Output = Result<Option<T>, ClientError>>,
@@ -230,7 +241,7 @@ impl Job<'_> {
                 ..arguments.unreachable_error(client)
             }),
             WaitOutcome::Signal(signal) => Err(CommandError::new(
-                code(SIGNALLED + signal),
+                to_exit_code(SIGNALLED + signal),
                 "interrupted by a signal while waiting",
             )),
         }
@@ -246,15 +257,14 @@ impl Job<'_> {
         mut input: CommandInput,
     ) -> Result<u8, CommandError> {
         let client = self.client;
-        // This is usually a no-op. But a subscriber or a barrier participant may have waited without renewing the
-        // lease.
+        // A subscriber or a barrier participant may have waited without renewing the lease.
         let is_held = match self.until_signalled(held.confirm()).await {
             Ok(is_held) => is_held?,
             Err(code) => return Ok(code),
         };
 
-        let notice_ms = client.timeout_ms().unwrap_or_default() / GRACE_PERIOD_DIVISOR;
-        self.has_lost = !is_held || client.now() >= held.held_until().plus(-notice_ms);
+        let grace_ms = client.timeout_ms().unwrap_or_default() / GRACE_PERIOD_DIVISOR;
+        self.has_lost = !is_held || client.now() >= held.held_until().plus(-grace_ms);
         if self.has_lost {
             let advice = "check the ensemble, or raise --session-timeout";
             let text = format!("cannot renew {description}, so the command was not started; {advice}");
@@ -264,19 +274,34 @@ impl Job<'_> {
         input.variables.push((FENCE, held.token().to_string()));
         let mut is_interrupted = false;
         let guard = async |running: &RunningJob| {
-            until_at_risk(held, notice_ms).await;
+            until_at_risk(held, grace_ms).await;
             is_interrupted = true;
             running.order(SupervisorOrder::Forward(ReceivedSignal::sent(SIGTERM)));
             errln!("{description} was lost or cannot be renewed: sending SIGTERM to the command");
+            // The job is killed when the grace period is over.
             until_at_risk(held, 0).await;
         };
         let report = self.supervise(command, input, held, guard).await?;
-        let exit = exit_code(report, command)?;
+        self.final_exit_code(report, command, held, description, is_interrupted)
+            .await
+    }
 
-        self.has_lost = is_interrupted || client.now() >= held.held_until();
+    /// Returns the exit code of a job that has ended, and records whether `held` was lost while it ran. In that case,
+    /// success becomes an error. `is_interrupted` is true if the job got SIGTERM because of its lease.
+    async fn final_exit_code(
+        &mut self,
+        report: JobReport,
+        command: &[String],
+        held: &Ephemerals,
+        description: &str,
+        is_interrupted: bool,
+    ) -> Result<u8, CommandError> {
+        let exit = exit_code(report, command)?;
+        self.has_lost = is_interrupted || self.client.now() >= held.held_until();
         if exit == 0 && !self.has_lost {
-            self.has_lost = matches!(report, JobReport::Killed(_)) || was_deleted(client, held).await;
+            self.has_lost = matches!(report, JobReport::Killed(_)) || was_deleted(self.client, held).await;
         }
+
         // A command that has failed keeps its own exit code.
         let command_succeeded = exit == 0 || matches!(report, JobReport::Interrupted(_));
         if self.has_lost && command_succeeded {
@@ -429,7 +454,7 @@ impl Job<'_> {
     pub async fn until_signalled<T>(&mut self, work: impl Future<Output = T>) -> Result<T, u8> {
         let signalled = async {
             let signal = self.next_signal().await;
-            Err(code(SIGNALLED + signal))
+            Err(to_exit_code(SIGNALLED + signal))
         };
         future::or(pin!(async { Ok(work.await) }), pin!(signalled)).await
     }
@@ -441,9 +466,9 @@ impl Job<'_> {
     }
 }
 
-/// Waits until the lease on `held` is at risk. Znodes that cannot be checked are treated as lost.
-async fn until_at_risk(held: &Ephemerals, notice_ms: i64) {
-    if let Err(error) = held.until_at_risk(notice_ms).await {
+/// Waits until `held` is lost, or its lease ends within `grace_ms`. Znodes that cannot be checked are treated as lost.
+async fn until_at_risk(held: &Ephemerals, grace_ms: i64) {
+    if let Err(error) = held.until_at_risk(grace_ms).await {
         errln!("error: {error}");
     }
 }
@@ -477,8 +502,8 @@ fn shell_code(status: ExitStatus) -> i32 {
 
 fn exit_code(report: JobReport, command: &[String]) -> Result<u8, CommandError> {
     match report {
-        JobReport::Ended(exit) | JobReport::Killed(exit) => Ok(code(exit)),
-        JobReport::Interrupted(signal) => Ok(code(SIGNALLED + signal)),
+        JobReport::Ended(exit) | JobReport::Killed(exit) => Ok(to_exit_code(exit)),
+        JobReport::Interrupted(signal) => Ok(to_exit_code(SIGNALLED + signal)),
         JobReport::NotStarted(number) => Err(not_started(command, &io::Error::from_raw_os_error(number))),
     }
 }
@@ -493,7 +518,7 @@ fn not_started(command: &[String], error: &io::Error) -> CommandError {
 }
 
 /// Converts an exit code to the range that a process can exit with.
-fn code(code: i32) -> u8 {
+fn to_exit_code(code: i32) -> u8 {
     u8::try_from(code).unwrap_or(FAILED)
 }
 

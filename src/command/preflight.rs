@@ -50,16 +50,16 @@ pub fn unmet_requirements(config: &Config, plan: &Plan) -> Vec<Finding> {
 
 /// Returns the exit code if any of the findings prevents the server from starting.
 pub fn exit_for(findings: &[Finding]) -> Option<Exit> {
-    let stopping: Vec<&Finding> = findings
+    let fatal: Vec<&Finding> = findings
         .iter()
         .filter(|finding| finding.severity == Severity::Stops)
         .collect();
-    if stopping.is_empty() {
-        None
-    } else if stopping
-        .iter()
-        .all(|finding| finding.subject == FindingSubject::Directory)
-    {
+    if fatal.is_empty() {
+        return None;
+    }
+
+    let concern_only_directories = fatal.iter().all(|finding| finding.subject == FindingSubject::Directory);
+    if concern_only_directories {
         Some(Exit::DataDirectory)
     } else {
         Some(Exit::Unexpected)

@@ -63,6 +63,7 @@ pub(super) async fn set_acl(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError
     }
 
     let mut walk = location.walk(WalkDetail::Names).await?;
+    // A walk that does not even visit the root has found no znode.
     let mut result = Err(location.missing());
     while let Some(visit) = cli.next_node(&mut walk).await? {
         match set(&visit.path).await {

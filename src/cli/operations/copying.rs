@@ -22,6 +22,7 @@ pub(super) async fn cp(cli: &Cli, args: &ParsedArgs, acls: &mut StagedAcls) -> R
     Ok(())
 }
 
+/// Copies the znode at `from`, and its descendants if `is_recursive`. Ephemeral descendants are skipped.
 async fn copy(
     from: &ZnodeLocation,
     to: &ZnodeLocation,
@@ -35,8 +36,8 @@ async fn copy(
         format!("the copy of {name} would overwrite the source {source}: choose another target").into()
     };
 
-    // The copy of a node at this relative path would land on the source itself.
-    let forbidden = match overlap(from, to).await? {
+    // If the source is below the target, the copy of a znode at this relative path would overwrite the source.
+    let source_in_target = match overlap(from, to).await? {
         None => None,
         Some(Overlap::SourceInTarget(path)) if from.exists(path).await? => return Err(overwrites_source(path)),
         Some(Overlap::SourceInTarget(path)) => Some(path),
@@ -60,7 +61,7 @@ async fn copy(
     copier.push(root).await?;
 
     while let Some(visit) = from.next_node(&mut walk).await? {
-        if forbidden.is_some_and(|path| relative(&visit.path, path).is_some()) {
+        if source_in_target.is_some_and(|path| relative(&visit.path, path).is_some()) {
             return Err(overwrites_source(&visit.path));
         }
         match CopiedZnode::from_visit(from, visit)? {

@@ -28,23 +28,24 @@ pub(super) async fn rm(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
         .iter()
         .map(|typed_path| cli.path(typed_path))
         .collect::<Result<Vec<_>, _>>()?;
-    let mut failed: Option<CliError> = None;
+    let mut last_error: Option<CliError> = None;
     for (path, typed_path) in paths.iter().zip(&args.words) {
         let location = cli.local_location(path, typed_path);
         match remove(cli, args, &location).await {
             Err(error) if args.has("f") && error == location.missing() => {}
             Err(error) => {
-                // The shell prints the last error.
-                if let Some(earlier) = failed.replace(error) {
+                // The shell prints the error that is returned, so only the earlier ones are printed here.
+                if let Some(earlier) = last_error.replace(error) {
                     errln!("{}", earlier.text);
                 }
             }
             Ok(()) => {}
         }
     }
-    failed.map_or(Ok(()), Err)
+    last_error.map_or(Ok(()), Err)
 }
 
+/// Deletes one path of `rm`, or with `-n` lists what would be deleted.
 async fn remove(cli: &Cli, args: &ParsedArgs, location: &ZnodeLocation) -> Result<(), CliError> {
     if args.has("n") {
         let print = |name: &str| cli.print(name, || json!({ "path": name }));

@@ -48,6 +48,7 @@ pub(super) async fn diff(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
     first.while_responsive(second.while_responsive(compared)).await
 }
 
+/// Merges two walks by path. Fails if the subtrees differ, or one of them does not exist.
 async fn print_differences(cli: &Cli, first: &ZnodeLocation, second: &ZnodeLocation) -> Result<(), CliError> {
     let mut first = DiffSide::new(first).await?;
     let mut second = DiffSide::new(second).await?;
@@ -55,14 +56,9 @@ async fn print_differences(cli: &Cli, first: &ZnodeLocation, second: &ZnodeLocat
         .into_iter()
         .find(|side| side.next.is_none())
         .map(|side| side.location.missing());
+
     let mut count = 0u64;
-    loop {
-        let ordering = match (&first.next, &second.next) {
-            (None, None) => break,
-            (Some(_), None) => Ordering::Less,
-            (None, Some(_)) => Ordering::Greater,
-            (Some(left), Some(right)) => order(&left.path, &right.path),
-        };
+    while let Some(ordering) = compare_positions(&first, &second) {
         match ordering {
             Ordering::Less => {
                 print_one_sided(cli, "-", &mut first).await?;
@@ -73,13 +69,8 @@ async fn print_differences(cli: &Cli, first: &ZnodeLocation, second: &ZnodeLocat
                 count += 1;
             }
             Ordering::Equal => {
-                let left = first.take();
-                let right = second.take();
-                first.step().await?;
-                second.step().await?;
-                let aspects = differing_aspects(&left, &right);
-                if !aspects.is_empty() {
-                    print_changed(cli, &left.path, &aspects);
+                let differs = print_if_changed(cli, &mut first, &mut second).await?;
+                if differs {
                     count += 1;
                 }
             }
@@ -93,6 +84,32 @@ async fn print_differences(cli: &Cli, first: &ZnodeLocation, second: &ZnodeLocat
         return Err(format!("{count} differences").into());
     }
     Ok(())
+}
+
+/// Compares the paths of both sides' next znodes. A side that has ended is the greater one. Returns `None` if both
+/// have ended.
+fn compare_positions(first: &DiffSide<'_>, second: &DiffSide<'_>) -> Option<Ordering> {
+    match (&first.next, &second.next) {
+        (None, None) => None,
+        (Some(_), None) => Some(Ordering::Less),
+        (None, Some(_)) => Some(Ordering::Greater),
+        (Some(left), Some(right)) => Some(order(&left.path, &right.path)),
+    }
+}
+
+/// Compares the znode that both sides have, and moves both past it. Returns whether a difference was printed.
+async fn print_if_changed(cli: &Cli, first: &mut DiffSide<'_>, second: &mut DiffSide<'_>) -> Result<bool, CliError> {
+    let left = first.take();
+    let right = second.take();
+    first.step().await?;
+    second.step().await?;
+
+    let aspects = differing_aspects(&left, &right);
+    if aspects.is_empty() {
+        return Ok(false);
+    }
+    print_changed(cli, &left.path, &aspects);
+    Ok(true)
 }
 
 /// Prints the root of a subtree that only `side` has, and skips its descendants.

@@ -39,7 +39,7 @@ pub(super) async fn config(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError>
 
 /// Returns the configuration's version, followed by the client addresses of its members.
 fn connect_string(text: &str) -> String {
-    // A standalone server has neither a version nor members.
+    // A standalone server has neither a version nor members, which leaves only the space between them.
     let config = match EnsembleConfig::parse(text) {
         Ok(config) if !text.is_empty() => config,
         _ => return " ".to_owned(),
@@ -51,17 +51,7 @@ fn connect_string(text: &str) -> String {
 
 /// Runs `reconfig`, which replaces or changes the member list, and prints the new one.
 pub(super) async fn reconfig(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
-    // Members are separated by newlines in a file and by commas otherwise. Servers accept both.
-    let members = match (args.value("file"), args.joined("members")) {
-        (Some(_), Some(_)) => return Err("-file and -members cannot be combined".into()),
-        (Some(name), None) => {
-            let bytes = read_file(name).await?;
-            let members = member_list::from_file(&bytes).map_err(|error| format!("{name}, {error}"))?;
-            Some(members)
-        }
-        (None, members) => members,
-    };
-
+    let members = full_member_list(args).await?;
     let joining = args.joined("add");
     let leaving = args.joined("remove");
     let is_incremental = joining.is_some() || leaving.is_some();
@@ -82,18 +72,11 @@ pub(super) async fn reconfig(cli: &Cli, args: &ParsedArgs) -> Result<(), CliErro
         errln!("warning: {problem}");
     }
 
-    let version = match args.value("v") {
-        Some(text) => {
-            i64::from_str_radix(text, 16).map_err(|_| "-v: expected a version in hex, as printed by config")?
-        }
-        None => ANY_VERSION.into(),
-    };
-
     let request = ReconfigRequest {
         joining_servers: joining.map(Into::into),
         leaving_servers: leaving.map(Into::into),
         new_members: members.map(Into::into),
-        cur_config_id: version,
+        cur_config_id: config_version(args)?,
     };
     let reply = cli.request(&Request::Reconfig(request), "").await?;
     let response: GetDataResponse<'_> = decoded(&reply.record, "").map_err(|error| cli.map_error(error))?;
@@ -106,6 +89,28 @@ pub(super) async fn reconfig(cli: &Cli, args: &ParsedArgs) -> Result<(), CliErro
         show_stat(cli, &response.stat);
     }
     Ok(())
+}
+
+/// Returns the member list of `-file` or `-members`. Its members are separated by newlines in a file and by commas
+/// otherwise. Servers accept both.
+async fn full_member_list(args: &ParsedArgs) -> Result<Option<String>, CliError> {
+    match (args.value("file"), args.joined("members")) {
+        (Some(_), Some(_)) => Err("-file and -members cannot be combined".into()),
+        (Some(name), None) => {
+            let bytes = read_file(name).await?;
+            let members = member_list::from_file(&bytes).map_err(|error| format!("{name}, {error}"))?;
+            Ok(Some(members))
+        }
+        (None, members) => Ok(members),
+    }
+}
+
+/// Returns the version of the configuration that `-v` requires, or [`ANY_VERSION`] without that option.
+fn config_version(args: &ParsedArgs) -> Result<i64, CliError> {
+    let Some(text) = args.value("v") else {
+        return Ok(ANY_VERSION.into());
+    };
+    i64::from_str_radix(text, 16).map_err(|_| "-v: expected a version in hex, as printed by config".into())
 }
 
 /// Runs `version`, which prints the version of this program in zkCli's format.

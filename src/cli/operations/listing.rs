@@ -147,13 +147,13 @@ fn glob(pattern: &str) -> Result<Regex, CliError> {
 }
 
 /// Parses a size filter: `+100` (more than), `-100` (less than) or `100` (exactly).
-fn size(text: &str) -> Result<impl Fn(i64) -> bool, CliError> {
+fn size_filter(text: &str) -> Result<impl Fn(i64) -> bool, CliError> {
     let number = text.trim_start_matches(['+', '-']);
     let number: i64 = number
         .parse()
         .map_err(|_| format!("-size: expected +N, -N or N, found {text:?}"))?;
-    let first = text.chars().next();
-    Ok(move |len: i64| match first {
+    let sign = text.chars().next();
+    Ok(move |len: i64| match sign {
         Some('+') => len > number,
         Some('-') => len < number,
         _ => len == number,
@@ -163,7 +163,7 @@ fn size(text: &str) -> Result<impl Fn(i64) -> bool, CliError> {
 /// Runs `find`, which prints the znodes that pass all filters.
 pub(super) async fn find(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
     let typed_path = args.path_or_root(0);
-    let size = args.value("size").map(size).transpose()?;
+    let size = args.value("size").map(size_filter).transpose()?;
     let pattern = args.value("name").map(glob).transpose()?;
     let location = cli.existing(typed_path).await?;
     let mut walk = location.walk(WalkDetail::Stat).await?;
@@ -172,7 +172,7 @@ pub(super) async fn find(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
         let path = location.name(&visit.path);
         let is_empty = stat.data_length == 0 && stat.num_children == 0;
         let matches_name = pattern.as_ref().is_none_or(|pattern| pattern.is_match(name(&path)));
-        let matches_size = size.as_ref().is_none_or(|size| size(i64::from(stat.data_length)));
+        let matches_size = size.as_ref().is_none_or(|accepts| accepts(i64::from(stat.data_length)));
         let matches_kind = !args.has("e") || matches!(visit.owner(), Owner::Session(_));
         let matches_empty = !args.has("empty") || is_empty;
         if matches_name && matches_size && matches_kind && matches_empty {
@@ -199,22 +199,28 @@ pub(super) async fn grep(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
         }
         has_found = true;
         let path = location.name(&visit.path);
-        match std::str::from_utf8(data) {
-            _ if args.has("l") => cli.print(&path, || json!({ "path": path })),
-            Err(_) => cli.print(
-                format_args!("{path}: binary data matches"),
-                || json!({ "path": path, "binary": true }),
-            ),
-            Ok(text) => {
-                for line in text.lines().filter(|line| pattern.is_match(line.as_bytes())) {
-                    let json = || json!({ "path": path, "line": line });
-                    cli.print(format_args!("{path}: {}", truncate_for_terminal(cli, line)), json);
-                }
-            }
+        if args.has("l") {
+            cli.print(&path, || json!({ "path": path }));
+        } else {
+            print_matches(cli, &path, data, &pattern);
         }
     }
+
     // Like grep(1), exit with 1 and no message if nothing matches.
     if has_found { Ok(()) } else { Err(CliError::new("")) }
+}
+
+/// Prints the lines of `data` that match. For binary data, prints only that it matches.
+fn print_matches(cli: &Cli, path: &str, data: &[u8], pattern: &regex::bytes::Regex) {
+    let Ok(text) = str::from_utf8(data) else {
+        let json = || json!({ "path": path, "binary": true });
+        cli.print(format_args!("{path}: binary data matches"), json);
+        return;
+    };
+    for line in text.lines().filter(|line| pattern.is_match(line.as_bytes())) {
+        let json = || json!({ "path": path, "line": line });
+        cli.print(format_args!("{path}: {}", truncate_for_terminal(cli, line)), json);
+    }
 }
 
 /// Truncates a long line when the output is a terminal.
@@ -243,11 +249,11 @@ mod tests {
 
     #[test]
     fn size_filters_compare_as_greater_less_or_equal() {
-        let accepts = |text, len| size(text).unwrap()(len);
+        let accepts = |text, len| size_filter(text).unwrap()(len);
         assert!(accepts("+5", 6));
         assert!(!accepts("+5", 5));
         assert!(accepts("-5", 4));
         assert!(accepts("5", 5));
-        assert!(size("x").is_err());
+        assert!(size_filter("x").is_err());
     }
 }

@@ -63,7 +63,8 @@ pub(super) async fn mv(cli: &Cli, args: &ParsedArgs, acls: &mut StagedAcls) -> R
     from.while_responsive(to.while_responsive(moved)).await
 }
 
-async fn move_subtree(from: &ZnodeLocation, to: &ZnodeLocation, mut copier: Copier<'_>) -> Result<(), CliError> {
+/// Moves the subtree in one transaction if possible, and otherwise by copying and then deleting it.
+async fn move_subtree(from: &ZnodeLocation, to: &ZnodeLocation, copier: Copier<'_>) -> Result<(), CliError> {
     check_movable(from, to).await?;
     let mut source = MoveSource::open(from).await?;
     let SubtreeStart { records, is_complete } = source.read_start(to).await?;
@@ -78,24 +79,13 @@ async fn move_subtree(from: &ZnodeLocation, to: &ZnodeLocation, mut copier: Copi
         }
     }
 
-    let copied = async {
-        copier.start().await?;
-        for record in records {
-            copier.push(record).await?;
-        }
-        while let Some(record) = source.next().await? {
-            copier.push(record).await?;
-        }
-        copier.finish().await?;
-        check_unchanged(from, &source.originals).await
-    };
-
     let retry = "After fixing the cause, run mv again with -f";
     let outcome = format!(
         "Nothing was deleted, and {} may hold an incomplete copy. {retry}",
         to.name("")
     );
-    copied.await.map_err(|error| error.followed_by(&outcome))?;
+    let copied = copy_subtree(records, &mut source, copier).await;
+    copied.map_err(|error| error.followed_by(&outcome))?;
 
     let outcome = format!("The nodes that were not moved remain in {}. {retry}", from.name(""));
     delete_copied(from, &source.originals)
@@ -103,6 +93,24 @@ async fn move_subtree(from: &ZnodeLocation, to: &ZnodeLocation, mut copier: Copi
         .map_err(|error| error.followed_by(&outcome))
 }
 
+/// Copies `first_records` and the rest of the source, and checks that the source has not changed meanwhile.
+async fn copy_subtree(
+    first_records: Vec<CopiedZnode>,
+    source: &mut MoveSource<'_>,
+    mut copier: Copier<'_>,
+) -> Result<(), CliError> {
+    copier.start().await?;
+    for record in first_records {
+        copier.push(record).await?;
+    }
+    while let Some(record) = source.next().await? {
+        copier.push(record).await?;
+    }
+    copier.finish().await?;
+    check_unchanged(source.location, &source.originals).await
+}
+
+/// Fails if the servers need the source, or if the source and the target overlap.
 async fn check_movable(from: &ZnodeLocation, to: &ZnodeLocation) -> Result<(), CliError> {
     let source = from.name("");
     let target = to.name("");
@@ -154,6 +162,8 @@ impl<'p> MoveSource<'p> {
             bytes += self.location.path.len() + to.path.len() + 2 * record.path.len();
             bytes += record.data.as_ref().map_or(0, Vec::len);
             bytes += record.acl.iter().map(|acl| acl_text(acl).len()).sum::<usize>();
+
+            // A transaction cannot restore a sequence counter that is ahead of the number of children.
             let children = self.originals[records.len()].stat.num_children.unsigned_abs();
             let has_gap = znode.next_sequence.is_some_and(|next| next > children);
             records.push(znode);
@@ -173,7 +183,7 @@ impl<'p> MoveSource<'p> {
 }
 
 impl Original {
-    fn delete(&self, from: &ZnodeLocation) -> MultiOp<'static> {
+    fn delete_op(&self, from: &ZnodeLocation) -> MultiOp<'static> {
         let path = Some(format!("{}{}", from.path, self.path).into());
         MultiOp::Delete(DeleteRequest {
             path,
@@ -186,18 +196,18 @@ impl Original {
         current.czxid == self.stat.czxid && current.mzxid == self.stat.mzxid && current.aversion == self.stat.aversion
     }
 
-    fn changed(&self, from: &ZnodeLocation) -> CliError {
+    fn changed_error(&self, from: &ZnodeLocation) -> CliError {
         let name = from.name(&self.path);
         format!("another client changed {name} or its children during the move").into()
     }
 
     /// Returns the error for a delete of this znode that the server rejected.
-    fn refused(&self, from: &ZnodeLocation, code: i32) -> CliError {
+    fn refused_error(&self, from: &ZnodeLocation, code: i32) -> CliError {
         let is_conflict = [Code::BadVersion, Code::NotEmpty, Code::NoNode]
             .iter()
             .any(|known| known.to_i32() == code);
         if is_conflict {
-            self.changed(from)
+            self.changed_error(from)
         } else {
             CliError::refused(code, &from.name(&self.path))
         }
@@ -221,7 +231,7 @@ async fn move_atomically(
         .iter()
         .map(|path| to.client.create_op(*path, &[], CreateMode::Persistent));
     let creates = creates.chain(records.iter().map(|znode| znode.record.op(&to.path)));
-    let deletes = originals.iter().rev().map(|original| original.delete(from));
+    let deletes = originals.iter().rev().map(|original| original.delete_op(from));
     let ops = creates.chain(deletes).collect();
 
     match from.client.multi(ops).await {
@@ -235,7 +245,7 @@ async fn move_atomically(
                 return Err(CliError::refused(code, &to.name(&znode.record.path)));
             }
             match originals.iter().rev().nth(index - records.len()) {
-                Some(original) => Err(original.refused(from, code).followed_by(outcome)),
+                Some(original) => Err(original.refused_error(from, code).followed_by(outcome)),
                 None => Err(CliError::refused(code, &to.name(""))),
             }
         }
@@ -269,7 +279,7 @@ async fn check_unchanged(from: &ZnodeLocation, originals: &[Original]) -> Result
         let stats = current_stats(from, batch).await?;
         for (original, current) in batch.iter().zip(stats) {
             if current != Some(original.stat) {
-                return Err(original.changed(from));
+                return Err(original.changed_error(from));
             }
         }
     }
@@ -295,19 +305,20 @@ async fn delete_batch(from: &ZnodeLocation, batch: &[Original]) -> Result<(), Cl
         for (original, current) in batch.iter().zip(stats).rev() {
             match current {
                 Some(current) if original.matches(&current) => present.push(original),
-                Some(_) => return Err(original.changed(from)),
+                Some(_) => return Err(original.changed_error(from)),
                 None => {}
             }
         }
         if present.is_empty() {
             return Ok(());
         }
-        let deletes = present.iter().map(|original| original.delete(from)).collect();
+        let deletes = present.iter().map(|original| original.delete_op(from)).collect();
         match from.client.multi(deletes).await {
             Ok(_) => return Ok(()),
             Err(MultiError::Refused { op, code }) if code != Code::NoNode.to_i32() => {
-                return Err(present.get(op).unwrap_or(&present[0]).refused(from, code));
+                return Err(present.get(op).unwrap_or(&present[0]).refused_error(from, code));
             }
+            // The reply was lost, or a znode has vanished. The next attempt finds out which znodes remain.
             Err(_) => {}
         }
     }

@@ -188,9 +188,11 @@ pub(super) async fn list(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
     let typed_path = &args.words[0];
     let node = format!("{ROOT}{}", cli.path(typed_path)?);
     errln!("absolute path is {node}/{LIMITS}");
+
     for (name, kind) in [(LIMITS, "quota"), (STATS, "stat")] {
         let path = format!("{}/{name}", node.trim_end_matches('/'));
         let Some(found) = cli.get(&path).await? else {
+            // A missing znode is an error, unlike a missing quota.
             cli.existing(typed_path).await?;
             errln!("quota for {typed_path} does not exist.");
             return Ok(());
@@ -217,6 +219,7 @@ pub(super) async fn delete(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError>
     let node = format!("{ROOT}{}", cli.path(typed_path)?.trim_end_matches('/'));
     let limit_path = format!("{node}/{LIMITS}");
     let Some(found) = cli.get(&limit_path).await? else {
+        // A missing znode is an error, unlike a missing quota.
         cli.existing(typed_path).await?;
         cli.print(
             format_args!("Quota does not exist for {typed_path}"),
@@ -239,7 +242,11 @@ pub(super) async fn delete(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError>
 
     // Also remove the ancestors in the quota tree that are now empty.
     let mut ancestor = node.as_str();
-    while ancestor != ROOT && cli.client.remove(ancestor).await.is_ok() {
+    while ancestor != ROOT {
+        let removed = cli.client.remove(ancestor).await;
+        if removed.is_err() {
+            break;
+        }
         ancestor = parent(ancestor);
     }
     Ok(())

@@ -56,9 +56,12 @@ struct RateKey {
 /// Computes request rates from the counts of two rounds, by server and client address.
 #[derive(Default)]
 struct Rates {
+    /// The request counts of the previous round.
     before: BTreeMap<RateKey, u64>,
     current: BTreeMap<RateKey, u64>,
+    /// When the current round began.
     began: Millis,
+    /// The time between the two rounds. It is never 0 once a round has begun.
     elapsed_ms: u64,
 }
 
@@ -91,17 +94,14 @@ pub(super) async fn top(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
     let interval_ms = interval_ms.max(INTERVAL_MIN_MS);
 
     let events = cli.client.events();
-    if args.has("p") {
-        let request = AddWatchRequest {
-            path: Some("/".into()),
-            mode: PERSISTENT_RECURSIVE,
-        };
-        cli.request(&Request::AddWatch(request), "/").await?;
+    let counts_changes = args.has("p");
+    if counts_changes {
+        watch_whole_tree(cli).await?;
     }
 
     let mut members = MemberSurvey::new(cli);
     let mut rates = Rates::default();
-    let mut paths: BTreeMap<String, u64> = BTreeMap::new();
+    let mut changes_by_path: BTreeMap<String, u64> = BTreeMap::new();
     let mut reports = Vec::new();
     for round in (0..rounds).take_while(|_| !is_pipe_closed()) {
         if round > 0 {
@@ -110,10 +110,10 @@ pub(super) async fn top(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
         reports = members.ask(NO_SESSION).await;
         while let Some(event) = events.take() {
             let prefix = path_prefix(&event.path).to_owned();
-            *paths.entry(prefix).or_default() += 1;
+            *changes_by_path.entry(prefix).or_default() += 1;
         }
 
-        let changed = args.has("p").then(|| busiest_paths(&paths));
+        let changed = counts_changes.then(|| busiest_paths(&changes_by_path));
 
         if cli.is_terminal {
             stdout::print(CLEAR)?;
@@ -126,6 +126,20 @@ pub(super) async fn top(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError> {
     }
 
     members.close().await;
+    check_complete(cli, &reports)
+}
+
+async fn watch_whole_tree(cli: &Cli) -> Result<(), CliError> {
+    let request = AddWatchRequest {
+        path: Some("/".into()),
+        mode: PERSISTENT_RECURSIVE,
+    };
+    cli.request(&Request::AddWatch(request), "/").await?;
+    Ok(())
+}
+
+/// Fails unless every server has reported its clients.
+fn check_complete(cli: &Cli, reports: &[MemberReport]) -> Result<(), CliError> {
     if !reports.is_empty() && reports.iter().all(|report| report.stats.is_none()) {
         return Err(format!("no server responds at {}", cli.target).into());
     }
@@ -175,8 +189,7 @@ impl Rates {
     }
 }
 
-/// Returns the clients with the highest rates. The first round knows only averages, which understate an old connection
-/// that has become busy, so it fills half of the rows by the total of requests.
+/// Returns the clients with the highest rates.
 fn busiest_clients<'r>(reports: &'r [MemberReport], rates: &mut Rates) -> Vec<ClientLoad<'r>> {
     let mut loads = Vec::new();
     let is_first_round = rates.before.is_empty();
@@ -192,18 +205,27 @@ fn busiest_clients<'r>(reports: &'r [MemberReport], rates: &mut Rates) -> Vec<Cl
 
     loads.sort_unstable_by_key(|load| Reverse((load.rate.unwrap_or(0), load.client.received)));
     if is_first_round {
-        let by_total = |load: &ClientLoad<'_>| Reverse(load.client.received);
-        if let Some(slower) = loads.get_mut(ROWS_MAX / 2..) {
-            slower.sort_unstable_by_key(by_total);
-        }
+        select_for_first_round(&mut loads);
+    } else {
         loads.truncate(ROWS_MAX);
-        loads.sort_unstable_by_key(by_total);
-        for load in &mut loads {
-            load.rate = None;
-        }
+    }
+    loads
+}
+
+/// Reduces `loads`, which are sorted by rate, to the rows of the first round.
+///
+/// That round knows only the average rates since connecting, which understate an old connection that has become busy.
+/// Half of the rows are therefore chosen by the total of requests, and no rates are printed.
+fn select_for_first_round(loads: &mut Vec<ClientLoad<'_>>) {
+    let by_total = |load: &ClientLoad<'_>| Reverse(load.client.received);
+    if let Some(slower) = loads.get_mut(ROWS_MAX / 2..) {
+        slower.sort_unstable_by_key(by_total);
     }
     loads.truncate(ROWS_MAX);
-    loads
+    loads.sort_unstable_by_key(by_total);
+    for load in loads {
+        load.rate = None;
+    }
 }
 
 /// Returns a line for each thing that the table of clients leaves out.

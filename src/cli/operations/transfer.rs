@@ -18,10 +18,8 @@ use output::{errln, outln};
 use crate::copier::{Copier, progress};
 use crate::failure::CliError;
 use crate::options::ParsedArgs;
-use crate::reading::LineError;
-use crate::reading::{TextLines, command_stdin, in_background};
-use crate::records::RecordError;
-use crate::records::{CopiedZnode, WriteCounts};
+use crate::reading::{LineError, TextLines, command_stdin, in_background};
+use crate::records::{CopiedZnode, RecordError, WriteCounts};
 use crate::session::{Cli, ZnodeLocation};
 use crate::staged_acl::StagedAcls;
 use crate::walk::WalkDetail;
@@ -85,15 +83,11 @@ pub(super) async fn export(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError>
     let mut walk = location.walk(WalkDetail::All).await?;
     let root = cli.next_node(&mut walk).await?.ok_or_else(|| location.missing())?;
 
-    let mut output = None;
-    if let Some(name) = args.words.get(1) {
-        let opened = if args.has("c") {
-            ExportFile::resume(name)
-        } else {
-            ExportFile::create(name)
-        };
-        output = Some(opened.map_err(|error| format!("{name}: {error}"))?);
-    }
+    // Without a file, the lines are printed to stdout.
+    let mut output = match args.words.get(1) {
+        Some(name) => Some(open_export_file(name, args)?),
+        None => None,
+    };
     let last_path = output.as_ref().and_then(|output| output.last_path.clone());
     let write_failed = |error| format!("cannot write: {error}");
 
@@ -130,7 +124,16 @@ pub(super) async fn export(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError>
     Ok(())
 }
 
-/// Opens the export file. When resuming, also returns the path in its last complete line.
+/// Creates the file, or with `-c` opens it to resume.
+fn open_export_file(name: &str, args: &ParsedArgs) -> Result<ExportFile, CliError> {
+    let opened = if args.has("c") {
+        ExportFile::resume(name)
+    } else {
+        ExportFile::create(name)
+    };
+    opened.map_err(|error| format!("{name}: {error}").into())
+}
+
 impl ExportFile {
     /// Creates the file, which must not exist.
     fn create(name: &str) -> Result<ExportFile, OpenError> {
@@ -262,21 +265,23 @@ async fn check(name: &str, to: &ZnodeLocation) -> Result<(File, Parents), CliErr
     Ok((file, parents))
 }
 
+/// Creates the znodes of a validated file below `to`.
 async fn write_all(
     mut records: Records<'_, File>,
     parents: &Parents,
     to: &ZnodeLocation,
     mut copier: Copier<'_>,
 ) -> Result<WriteCounts, CliError> {
-    let mut has_top = to.path.is_empty();
+    // The root of the whole tree always exists.
+    let mut is_top_handled = to.path.is_empty();
     copier.start().await?;
     while let Some(znode) = records.next()? {
         // A file without a line for the top node gets an empty one.
-        if !has_top && !znode.record.path.is_empty() {
+        if !is_top_handled && !znode.record.path.is_empty() {
             let created = to.client.ensure(&to.path, CreateMode::Persistent).await;
             created.map_err(|error| to.map_error(error))?;
         }
-        has_top = true;
+        is_top_handled = true;
 
         let children = parents.children.get(&znode.record.path).copied().unwrap_or(0);
         copier.push(CopiedZnode { children, ..znode }).await?;

@@ -87,33 +87,25 @@ pub(super) async fn follow(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError>
     let typed_path = args.path_or_root(0);
     let root = cli.path(typed_path)?;
     let events = cli.client.events();
-    let mut session = None;
+    let mut watching_session = None;
     let base = root.trim_end_matches('/');
-    let warn = async {
-        cli.client.disconnected_for(RESPONSE_TIMEOUT_MS).await;
-        errln!("{}; still trying", cli.client.describe_outage(&cli.target));
-        future::pending().await
-    };
-
-    // An ACL can forbid this read and still allow events from the descendants, so its errors are ignored.
-    if let Ok(None) = future::or(cli.client.exists(&root, false), warn).await {
-        errln!("{typed_path} does not exist yet; waiting for it to be created");
-    }
+    warn_if_missing(cli, &root, typed_path).await;
 
     while !is_pipe_closed() {
-        if session.is_some() && !matches!(cli.client.state(), State::Connected { .. }) {
+        if watching_session.is_some() && !matches!(cli.client.state(), State::Connected { .. }) {
             errln!("connection lost: changes made before it is restored may not be shown");
         }
-        let connected = cli.client.connected().await.map_err(|error| cli.map_error(error))?;
+        let session = cli.client.connected().await.map_err(|error| cli.map_error(error))?;
         // Watches end with their session, so a new session needs a new watch.
-        if session != Some(connected) {
-            session = Some(connected);
+        if watching_session != Some(session) {
+            watching_session = Some(session);
             let request = AddWatchRequest {
                 path: Some(root.clone().into()),
                 mode: PERSISTENT_RECURSIVE,
             };
             cli.request(&Request::AddWatch(request), typed_path).await?;
         }
+
         let change_count = cli.client.change_count();
         while let Some(event) = events.take() {
             // The session may also have watches on other paths.
@@ -124,6 +116,20 @@ pub(super) async fn follow(cli: &Cli, args: &ParsedArgs) -> Result<(), CliError>
         cli.client.wait_for_change(change_count).await;
     }
     Ok(())
+}
+
+/// Prints a notice if the znode at `path` does not exist, and another if no server responds in time.
+async fn warn_if_missing(cli: &Cli, path: &str, typed_path: &str) {
+    let warn_of_outage = async {
+        cli.client.disconnected_for(RESPONSE_TIMEOUT_MS).await;
+        errln!("{}; still trying", cli.client.describe_outage(&cli.target));
+        future::pending().await
+    };
+
+    // An ACL can forbid this read and still allow events from the descendants, so its errors are ignored.
+    if let Ok(None) = future::or(cli.client.exists(path, false), warn_of_outage).await {
+        errln!("{typed_path} does not exist yet; waiting for it to be created");
+    }
 }
 
 fn show_change(cli: &Cli, event: &Event) {

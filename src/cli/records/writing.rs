@@ -118,6 +118,7 @@ async fn recover(
 ) -> Result<WriteOutcome, CliError> {
     let path = format!("{root}{}", record.path);
     for attempt in 0..ATTEMPTS_MAX {
+        let is_first_attempt = attempt == 0;
         match failure {
             Failure::Code(code) if code == Code::NodeExists.to_i32() => {
                 if let Some(outcome) = replace(client, &path, record, force).await? {
@@ -129,12 +130,12 @@ async fn recover(
                 match replace(client, &path, record, force).await? {
                     Some(outcome) => return Ok(outcome),
                     // The parent's ACL may have been set after this create was sent.
-                    None if attempt == 0 => {}
+                    None if is_first_attempt => {}
                     None => return Err(CliError::refused(code, &path)),
                 }
             }
             // The parent's own create may have been repeated after this one was sent.
-            Failure::Code(code) if code == Code::NoNode.to_i32() && attempt == 0 => {}
+            Failure::Code(code) if code == Code::NoNode.to_i32() && is_first_attempt => {}
             Failure::Code(code) if code == Code::NoNode.to_i32() => return Err(CliError::refused(code, parent(&path))),
             Failure::Code(code) => return Err(CliError::refused(code, &path)),
             Failure::ConnectionLoss | Failure::SessionLost => {
@@ -238,22 +239,22 @@ impl ExistingZnode<'_> {
         if !is_same_acl || lacks_staged_entry {
             match self.set_acl(record.acl.clone()).await {
                 Ok(()) => {}
-                // Staging needs admin permission. Without it, the children may already exist, or the ACL may allow
-                // them.
+                // Staging needs admin permission. The copy can succeed without it, if the children already exist or the
+                // ACL allows creating them.
                 Err(Failure::Code(code)) if is_same_acl && code == Code::NoAuth.to_i32() => {}
                 Err(failure) => return Err(CliError::failed(failure, self.path)),
             }
         }
 
-        // This write may need the staged entries.
+        // Secret data under an unchanged ACL is written last, because the write may need the staged entries.
         if !is_same_data && is_secret && is_same_acl {
             self.set_data(record).await?;
         }
         Ok(())
     }
 
-    /// Sets the data under an ACL that lets only this command read. Neither value may be readable under the other's
-    /// ACL.
+    /// Sets the data under an ACL that lets only this command read. Otherwise the old ACL would expose the new data,
+    /// or the new ACL the old data.
     async fn set_data_while_unreadable(&self, record: &ZnodeRecord) -> Result<(), CliError> {
         let failed = |failure| CliError::failed(failure, self.path);
         let mut unreadable = self.acl.to_vec();

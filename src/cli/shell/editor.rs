@@ -8,7 +8,7 @@
 use std::borrow::Cow;
 use std::cell::RefCell;
 use std::path::PathBuf;
-use std::sync::mpsc as threads;
+use std::sync::mpsc as blocking;
 use std::time::Duration;
 use std::{env, fs, io, thread};
 
@@ -48,13 +48,13 @@ pub enum EditorEvent {
         /// The znode's path.
         parent: String,
         /// The channel for the children's names.
-        answer: threads::Sender<Vec<String>>,
+        answer: blocking::Sender<Vec<String>>,
     },
 }
 
 /// The shell's handle to the editor thread.
 pub struct Editor {
-    prompts: threads::Sender<String>,
+    prompts: blocking::Sender<String>,
     events: RefCell<mpsc::UnboundedReceiver<EditorEvent>>,
     /// Prints above the line being edited. `None` if the terminal does not support that.
     printer: RefCell<Option<Box<dyn ExternalPrinter + Send>>>,
@@ -66,13 +66,13 @@ impl Editor {
     /// # Errors
     /// The thread cannot be spawned.
     pub fn start() -> io::Result<Editor> {
-        let (prompts, prompt_receiver) = threads::channel();
-        let (printer_sender, printer) = threads::channel();
+        let (prompts, prompt_receiver) = blocking::channel();
+        let (printer_sender, printer) = blocking::channel();
         let (sender, events) = mpsc::unbounded();
         thread::Builder::new().name("editor".to_owned()).spawn(move || {
             let end = sender.clone();
-            if let Err(problem) = edit(&prompt_receiver, sender, printer_sender) {
-                errln!("error: the terminal cannot be used: {problem}");
+            if let Err(error) = edit(&prompt_receiver, sender, printer_sender) {
+                errln!("error: the terminal cannot be used: {error}");
             }
             // If the send fails, the shell has already exited.
             let _ = end.unbounded_send(EditorEvent::End);
@@ -108,26 +108,11 @@ impl Editor {
 
 /// Reads one line for each prompt, until the input ends or the shell exits.
 fn edit(
-    prompts: &threads::Receiver<String>,
+    prompts: &blocking::Receiver<String>,
     events: mpsc::UnboundedSender<EditorEvent>,
-    printer_sender: threads::Sender<Box<dyn ExternalPrinter + Send>>,
+    printer_sender: blocking::Sender<Box<dyn ExternalPrinter + Send>>,
 ) -> Result<(), ReadlineError> {
-    let settings = rustyline::Config::builder()
-        .max_history_size(HISTORY_MAX)?
-        .auto_add_history(false)
-        .build();
-    let mut editor: rustyline::Editor<ShellHelper, DefaultHistory> = rustyline::Editor::with_config(settings)?;
-    if let Ok(printer) = editor.create_external_printer() {
-        let _ = printer_sender.send(Box::new(printer));
-    }
-
-    // Unblock `Editor::start` if there is no printer.
-    drop(printer_sender);
-    let has_colours = AutoStream::choice(&io::stdout()) != anstream::ColorChoice::Never;
-    editor.set_helper(Some(ShellHelper {
-        events: events.clone(),
-        has_colours,
-    }));
+    let mut editor = create_editor(events.clone(), printer_sender)?;
     let history_path = history_file();
     if let Some(history_path) = &history_path {
         // The file does not exist on first use.
@@ -142,7 +127,7 @@ fn edit(
                 continue;
             }
             Err(ReadlineError::Eof) => break,
-            Err(problem) => return Err(problem),
+            Err(error) => return Err(error),
         };
         let has_password = line.trim_start().starts_with("addauth");
         if !line.trim().is_empty() && !has_password {
@@ -157,6 +142,27 @@ fn edit(
         }
     }
     Ok(())
+}
+
+/// Creates the line editor, and sends its printer if the terminal supports one.
+fn create_editor(
+    events: mpsc::UnboundedSender<EditorEvent>,
+    printer_sender: blocking::Sender<Box<dyn ExternalPrinter + Send>>,
+) -> Result<rustyline::Editor<ShellHelper, DefaultHistory>, ReadlineError> {
+    let settings = rustyline::Config::builder()
+        .max_history_size(HISTORY_MAX)?
+        .auto_add_history(false)
+        .build();
+    let mut editor = rustyline::Editor::with_config(settings)?;
+    if let Ok(printer) = editor.create_external_printer() {
+        let _ = printer_sender.send(Box::new(printer));
+    }
+    // Unblock `Editor::start` if there is no printer.
+    drop(printer_sender);
+
+    let has_colours = AutoStream::choice(&io::stdout()) != anstream::ColorChoice::Never;
+    editor.set_helper(Some(ShellHelper { events, has_colours }));
+    Ok(editor)
 }
 
 /// Returns the path of the history file in the XDG state directory, and creates its parent.
@@ -200,7 +206,7 @@ impl ShellHelper {
 
     /// Asks the shell for the children of a znode. Returns none if it does not answer in time.
     fn children(&self, parent: &str) -> Vec<String> {
-        let (answer, names) = threads::channel();
+        let (answer, names) = blocking::channel();
         let request = EditorEvent::ListChildren {
             parent: parent.to_owned(),
             answer,

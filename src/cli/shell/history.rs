@@ -11,7 +11,9 @@ const LISTED: usize = 11;
 #[derive(Default)]
 pub(super) struct History {
     lines: VecDeque<String>,
+    /// How many commands were dropped, which is also the number of the first one in `lines`.
     dropped: usize,
+    /// The memory that `lines` use.
     bytes: usize,
 }
 

@@ -27,9 +27,10 @@ pub(super) fn stdin_lines() -> io::Result<mpsc::Receiver<Result<ScriptLine, CliE
     let input = script_stdin();
     let read = move || {
         for line in lines(input) {
-            let is_last = line.is_err();
+            let is_error = line.is_err();
             let has_room = future::block_on(poll_fn(|context| sender.poll_ready(context))).is_ok();
-            if !has_room || sender.start_send(line).is_err() || is_last {
+            let is_sent = has_room && sender.start_send(line).is_ok();
+            if !is_sent || is_error {
                 return;
             }
         }

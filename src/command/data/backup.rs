@@ -116,6 +116,7 @@ async fn run_backup(arguments: &Arguments) -> ExitCode {
     if let Err(error) = check_dir(arguments) {
         return fail(Exit::DataDirectory, error);
     }
+    // Setting files aside needs no server.
     let clients = if arguments.set_aside.is_some() {
         Ok(Vec::new())
     } else {
@@ -201,10 +202,10 @@ fn build_runner(
     store: BackupStore,
 ) -> Result<BackupRunner, SourceError> {
     let credentials = arguments.auth_file.as_ref().or(arguments.auth.as_ref());
-    let proof = authorization(credentials);
+    let header = authorization(credentials);
     let mut sources = clients
         .into_iter()
-        .map(|client| SourceServer::with_client(client, &proof));
+        .map(|client| SourceServer::with_client(client, &header));
     let first = sources.next().expect("at least one server is selected")?;
     let mut runner = BackupRunner::new(first, store, arguments.snapshot_every, arguments.keep);
     for source in sources {
@@ -223,12 +224,13 @@ async fn follow(runner: &mut BackupRunner) -> ! {
     let mut logged_error = None;
     loop {
         let round = runner.round().await;
-        for damaged in runner.take_damage().iter() {
+        for damaged in runner.take_damage() {
             tracing::error!("{damaged}");
         }
         let pause = match round {
             Ok(round) => {
-                if logged_error.take().is_some() {
+                if logged_error.is_some() {
+                    logged_error = None;
                     tracing::info!(last = %round.last, "the backup is up to date again");
                 }
                 log(&round);

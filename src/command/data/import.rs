@@ -50,7 +50,7 @@ pub struct Arguments {
 /// Runs `ringkeeper import`, and returns its exit code.
 pub fn run(arguments: &Arguments) -> ExitCode {
     let import = async |config: &Config| {
-        // Check this before the import creates its lock file there.
+        // The log directory is examined first, because the import creates a lock file in it.
         let is_log_unused = has_unused_log_dir(arguments, config);
         let read = |options| as_caller(|| read_zookeeper_data(arguments, config, options, is_log_unused));
         import::import(config, read).await
@@ -73,7 +73,7 @@ fn read_zookeeper_data(
     arguments: &Arguments,
     config: &Config,
     options: TreeOptions,
-    is_unused: bool,
+    is_log_unused: bool,
 ) -> Result<ImportedState, UnreadableData> {
     let data_dir = &arguments.data_dir;
     let has_named_log = arguments.log.as_deref().is_some_and(has_log);
@@ -93,7 +93,7 @@ fn read_zookeeper_data(
     let log_dir = LogDir {
         path,
         also_searched,
-        is_unused,
+        is_unused: is_log_unused,
     };
     java_dir::read_stopped(data_dir, log_dir, options, arguments.allow_incomplete)
 }
@@ -105,21 +105,21 @@ fn has_log(dir: &Path) -> bool {
 /// Returns the directory with the log that belongs to `data_dir`, or `data_dir` itself if there is none.
 fn find_log<'p>(data_dir: &'p Path, config: &'p Config) -> Result<&'p Path, UnreadableData> {
     let is_data_dir = |dir: &Path| is_same_dir(&version_dir(dir), &version_dir(data_dir));
-    let own_data = &config.local.data_dir;
-    let own_log = &config.local.data_log_dir;
+    let configured_data_dir = &config.local.data_dir;
+    let configured_log_dir = &config.local.data_log_dir;
     // If the configured dataDir holds another ZooKeeper's files, the configured dataLogDir belongs to those.
-    let is_candidate = is_data_dir(own_data) || !java_dir::has_files(own_data);
-    if !is_candidate || is_data_dir(own_log) || !has_log(own_log) {
+    let is_candidate = is_data_dir(configured_data_dir) || !java_dir::has_files(configured_data_dir);
+    if !is_candidate || is_data_dir(configured_log_dir) || !has_log(configured_log_dir) {
         return Ok(data_dir);
     }
     if !has_log(data_dir) {
-        return Ok(own_log);
+        return Ok(configured_log_dir);
     }
 
     let text = format!(
         "both this directory and the dataLogDir have a transaction log. Name the one that ZooKeeper wrote last, with --log {} or \
          --log {}",
-        quoted(own_log),
+        quoted(configured_log_dir),
         quoted(data_dir)
     );
     Err(UnreadableData {

@@ -69,6 +69,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     offline::run(&arguments.defines, arguments.path.as_deref(), restore, print_summary)
 }
 
+/// Imports the state `at` of the backup into the server's empty data directories.
 async fn restore(backups: &Path, at: RecoveryTarget, config: &Config) -> Result<ImportedState, RunError> {
     let failed = |error: FindError| RunError::Recovery(error.into());
     if at.is_age && config.membership.is_some() {
@@ -82,10 +83,10 @@ async fn restore(backups: &Path, at: RecoveryTarget, config: &Config) -> Result<
     }
 
     // `import` phrases its errors for ZooKeeper's directories, so the backup's error is returned separately.
-    let mut failure = None;
+    let mut backup_error = None;
     let imported = import(config, |options| {
         as_caller(|| state::load(backups, at.moment, options)).map_err(|error| {
-            failure = Some(error);
+            backup_error = Some(error);
             UnreadableData {
                 path: backups.to_owned(),
                 problem: io::Error::from(io::ErrorKind::InvalidData).into(),
@@ -93,7 +94,7 @@ async fn restore(backups: &Path, at: RecoveryTarget, config: &Config) -> Result<
         })
     })
     .await;
-    match failure {
+    match backup_error {
         Some(error) => Err(failed(error)),
         None => imported,
     }

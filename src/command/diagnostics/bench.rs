@@ -137,7 +137,7 @@ enum BenchError {
     Load(String),
     #[error("no result: no rate met the p99 target, or the benchmark was interrupted")]
     NoResult,
-    /// Stdout cannot be written. Holds the message of the `output` crate.
+    /// Stdout cannot be written.
     #[error("{0}")]
     Print(output::stdout::PrintError),
 }
@@ -201,13 +201,7 @@ fn measure(arguments: Arguments) -> Result<(), BenchError> {
         let log = HdrLog::create(path).map_err(file_error(path))?;
         load.log = Some(Arc::new(log));
     }
-    let html = OutputFile::create(arguments.html)?;
-    let prints_json = arguments.json.as_deref() == Some(Path::new(STDOUT));
-    let json = if prints_json {
-        None
-    } else {
-        OutputFile::create(arguments.json)?
-    };
+    let outputs = Outputs::create(arguments.html, arguments.json)?;
     let host = read_host(arguments.disk.as_deref(), &load)?;
 
     stop_on_signals(&load);
@@ -228,22 +222,55 @@ fn measure(arguments: Arguments) -> Result<(), BenchError> {
         host,
         measurements,
     };
-    let as_json = || serde_json::to_string(&report).expect("a report has only string keys");
-    let text = if prints_json { as_json() } else { report.to_string() };
-    let printed = print(format!("{text}\n")).map_err(BenchError::Print);
-    for measurement in &report.measurements {
-        if let Some(doubt) = &measurement.generator.doubt {
-            errln!("WARNING: {doubt}");
-        }
+    outputs.write(&report)?;
+    logged
+}
+
+/// Where the report goes.
+struct Outputs {
+    html: Option<OutputFile>,
+    json: Option<OutputFile>,
+    /// Whether stdout gets JSON instead of the table.
+    prints_json: bool,
+}
+
+impl Outputs {
+    /// Creates the files of `--html` and `--json`.
+    fn create(html: Option<PathBuf>, json: Option<PathBuf>) -> Result<Outputs, BenchError> {
+        let html = OutputFile::create(html)?;
+        let prints_json = json.as_deref() == Some(Path::new(STDOUT));
+        let json = if prints_json { None } else { OutputFile::create(json)? };
+        Ok(Outputs {
+            html,
+            json,
+            prints_json,
+        })
     }
 
-    if let Some(file) = json {
-        file.write(&as_json())?;
+    /// Prints the report and its warnings, and writes the files, even if printing fails.
+    fn write(self, report: &Report) -> Result<(), BenchError> {
+        let as_json = || serde_json::to_string(report).expect("a report has only string keys");
+        let text = if self.prints_json {
+            as_json()
+        } else {
+            report.to_string()
+        };
+        let printed = print(format!("{text}\n")).map_err(BenchError::Print);
+        for measurement in &report.measurements {
+            if let Some(doubt) = &measurement.generator.doubt {
+                errln!("WARNING: {doubt}");
+            }
+        }
+
+        if let Some(file) = self.json {
+            file.write(&as_json())?;
+        }
+        if let Some(file) = self.html {
+            // A single report needs no name to tell it from others.
+            file.write(&page(&[("", report)]))?;
+        }
+        printed
     }
-    if let Some(file) = html {
-        file.write(&page(&[("", &report)]))?;
-    }
-    printed.and(logged)
 }
 
 /// Completes the options of the command line from the file, the preset and the environment, in this order.
@@ -288,6 +315,7 @@ impl OutputFile {
     }
 }
 
+/// Returns the credentials and the chroot of the benchmark's sessions.
 fn access(options: &Options, credentials: Credentials) -> Result<Access, BenchError> {
     let identities = match credentials.0 {
         // Fetching a ticket blocks, which would delay all other sessions and distort their latencies.
@@ -329,9 +357,10 @@ fn diagnose_port(server: SocketAddr) -> Option<Diagnosis> {
 /// Installs signal handlers. The first signal stops the benchmark, which still deletes its znodes. The second exits
 /// immediately.
 fn stop_on_signals(load: &Load) {
+    let exit_code = 1;
     for signal in [SIGINT, SIGTERM] {
         // If registration fails, a signal kills the process at once and the znodes remain.
-        let _ = flag::register_conditional_shutdown(signal, 1, Arc::clone(&load.stop));
+        let _ = flag::register_conditional_shutdown(signal, exit_code, Arc::clone(&load.stop));
         let _ = flag::register(signal, Arc::clone(&load.stop));
     }
 }

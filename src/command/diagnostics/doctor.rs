@@ -146,8 +146,8 @@ fn directories(config: &Config) -> Vec<PathBuf> {
 /// Lists the size, modification time and path of every file below `dir`.
 fn files(dir: &Path) -> String {
     let mut found = Vec::new();
-    let mut unseen = vec![dir.to_owned()];
-    while let Some(dir) = unseen.pop() {
+    let mut pending_dirs = vec![dir.to_owned()];
+    while let Some(dir) = pending_dirs.pop() {
         let listed = fs::read_dir(&dir).and_then(Iterator::collect::<io::Result<Vec<_>>>);
         let entries = match listed {
             Ok(entries) => entries,
@@ -158,17 +158,19 @@ fn files(dir: &Path) -> String {
         };
         for entry in entries {
             match entry.metadata() {
-                Ok(meta) if meta.is_dir() => unseen.push(entry.path()),
-                Ok(meta) => {
-                    let time = meta.modified().ok().and_then(|time| Timestamp::try_from(time).ok());
-                    let time = time.map_or_else(String::new, |time| format!("{time:.0}"));
-                    found.push(format!("{:>14}  {time:<20}  {}", meta.len(), entry.path().display()));
-                }
+                Ok(meta) if meta.is_dir() => pending_dirs.push(entry.path()),
+                Ok(meta) => found.push(describe_file(&entry.path(), &meta)),
                 Err(error) => found.push(format!("{}: {error}", entry.path().display())),
             }
         }
     }
     found.join("\n")
+}
+
+fn describe_file(path: &Path, meta: &fs::Metadata) -> String {
+    let modified = meta.modified().ok().and_then(|time| Timestamp::try_from(time).ok());
+    let modified = modified.map_or_else(String::new, |time| format!("{time:.0}"));
+    format!("{:>14}  {modified:<20}  {}", meta.len(), path.display())
 }
 
 /// Returns the body of a response from the admin port, or why there is none.

@@ -129,7 +129,7 @@ fn writable_for(file: &Path) -> PathBuf {
 /// Checks the host, and returns the exit code and the report.
 pub fn host_report(config: &Config, plan: &Plan, unmet: Vec<Finding>) -> (Exit, String) {
     let setup = Setup::read(&directories(config));
-    let stops = preflight::exit_for(&unmet);
+    let fatal_exit = preflight::exit_for(&unmet);
     let report = TuneReport {
         plan: plan.to_string(),
         copies: config::auto_limits::Copies::of(plan),
@@ -142,18 +142,18 @@ pub fn host_report(config: &Config, plan: &Plan, unmet: Vec<Finding>) -> (Exit, 
     } else {
         Exit::Unexpected
     };
-    (stops.unwrap_or(exit), report.to_string())
+    (fatal_exit.unwrap_or(exit), report.to_string())
 }
 
 /// Writes the files and returns how to install them.
 fn write(directory: &Path, arguments: &Arguments, config: &Config, plan: &Plan) -> Result<String, WriteError> {
     let service = service(arguments, config, plan)?;
     let files = profile::files(&service, &Setup::read(&directories(config)), &Machine::read());
-    let taken = files
+    let existing = files
         .iter()
         .map(|file| directory.join(file.name))
         .find(|path| path.exists());
-    if let Some(path) = taken
+    if let Some(path) = existing
         && !arguments.overwrite
     {
         return Err(WriteError::Exists(path));
@@ -165,18 +165,8 @@ fn write(directory: &Path, arguments: &Arguments, config: &Config, plan: &Plan) 
     };
     fs::create_dir_all(directory).map_err(|error| failed(directory, error))?;
 
-    let mut instructions = String::from("files written; to install them, run:\n  sudo useradd --system ringkeeper\n");
-    for data_directory in preflight::host_requirements(config, plan).directories {
-        instructions += &format!("  {}\n", data_directory.give_to("ringkeeper"));
-    }
-
-    if let Some(file) = audit_file(config) {
-        instructions += &match file.parent().filter(|folder| !folder.exists()) {
-            Some(folder) => format!("  sudo install -d -o ringkeeper {}\n", quoted(folder)),
-            None => format!("  sudo touch {0} && sudo chown ringkeeper {0}\n", quoted(file)),
-        };
-    }
-
+    let mut instructions = String::from("files written; to install them, run:\n");
+    instructions += &user_instructions(config, plan);
     for file in files {
         let ProfileFile {
             name,
@@ -189,6 +179,22 @@ fn write(directory: &Path, arguments: &Arguments, config: &Config, plan: &Plan) 
         instructions += &format!("  sudo cp {} {folder}/ && sudo {activation}\n", quoted(&path));
     }
     Ok(instructions)
+}
+
+/// Returns the commands that create the service's user, and give it the data directories and the audit log.
+fn user_instructions(config: &Config, plan: &Plan) -> String {
+    let mut instructions = String::from("  sudo useradd --system ringkeeper\n");
+    for data_directory in preflight::host_requirements(config, plan).directories {
+        instructions += &format!("  {}\n", data_directory.give_to("ringkeeper"));
+    }
+
+    if let Some(file) = audit_file(config) {
+        instructions += &match file.parent().filter(|folder| !folder.exists()) {
+            Some(folder) => format!("  sudo install -d -o ringkeeper {}\n", quoted(folder)),
+            None => format!("  sudo touch {0} && sudo chown ringkeeper {0}\n", quoted(file)),
+        };
+    }
+    instructions
 }
 
 /// Describes a service that runs this binary with the same configuration and properties.

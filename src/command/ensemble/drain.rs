@@ -128,6 +128,7 @@ async fn drain(port: &mut AdminPort, member: &str, arguments: &Arguments) -> Res
     };
     let mut status: DrainStatus = port.post("drain", request).await?;
 
+    // The status in the last progress line, and when it was printed.
     let mut printed: Option<(DrainStatus, Instant)> = None;
     loop {
         if !status.is_draining {

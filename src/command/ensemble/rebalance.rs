@@ -103,35 +103,21 @@ async fn rebalance(arguments: &Arguments) -> Result<(), RebalanceError> {
         dry_run: arguments.dry_run,
     };
 
-    let mut futile_rounds = 0;
-    let mut printed = String::new();
-    let mut settled_at = Instant::now();
+    let mut progress = Progress::new();
     loop {
         let mut rounds = run_round(&mut ports, request).await?;
         let unlisted = remove_unlisted(&mut rounds);
         // The members see slightly different numbers. The result is even only if it is for all of them.
         let uneven = rounds.iter().find(|round| plan::spread(&round.members) != Spread::Even);
         let members = &uneven.unwrap_or(&rounds[0]).members;
-        let closed = rounds.iter().map(|round| round.closed).sum::<usize>();
-        let progress = format!("connections: {}; closed {closed}", describe(members));
-        if progress != printed {
-            outln!("{progress}");
-            printed = progress;
-        }
-
         let spread = plan::spread(members);
-        if spread == Spread::Uneven && closed == 0 {
-            futile_rounds += 1;
-        } else {
-            futile_rounds = 0;
-        }
-        if closed > 0 {
-            settled_at = Instant::now() + RECONNECT_WAIT;
-        }
+        let closed = rounds.iter().map(|round| round.closed).sum();
+        progress.print(members, closed);
+        progress.record(&spread, closed);
 
         let is_late = Instant::now() >= deadline;
         match spread {
-            Spread::Even if Instant::now() >= settled_at => {
+            Spread::Even if Instant::now() >= progress.settled_at => {
                 report_unlisted(&unlisted)?;
                 check_complete(&rounds)?;
                 outln!("the members are even");
@@ -144,9 +130,50 @@ async fn rebalance(arguments: &Arguments) -> Result<(), RebalanceError> {
                 print_plan(members);
                 return Err(RebalanceError::DryRun);
             }
-            Spread::Uneven if futile_rounds == FUTILE_ROUNDS_MAX => return Err(why_stuck(members, &rounds)),
+            Spread::Uneven if progress.futile_rounds == FUTILE_ROUNDS_MAX => return Err(why_stuck(members, &rounds)),
             Spread::Uneven if is_late => return Err(RebalanceError::TimedOut(arguments.timeout)),
+            // Another round may help.
             _ => {}
+        }
+    }
+}
+
+/// What the rounds have achieved so far.
+struct Progress {
+    /// The number of consecutive rounds in which the members were uneven and closed nothing.
+    futile_rounds: u32,
+    /// When all disconnected clients should have reconnected.
+    settled_at: Instant,
+    last_line: String,
+}
+
+impl Progress {
+    fn new() -> Progress {
+        Progress {
+            futile_rounds: 0,
+            settled_at: Instant::now(),
+            last_line: String::new(),
+        }
+    }
+
+    /// Prints the result of a round, unless it equals that of the previous one.
+    fn print(&mut self, members: &[MemberLoad], closed: usize) {
+        let line = format!("connections: {}; closed {closed}", describe(members));
+        if line != self.last_line {
+            outln!("{line}");
+            self.last_line = line;
+        }
+    }
+
+    /// Records a round in which the members have closed `closed` connections.
+    fn record(&mut self, spread: &Spread, closed: usize) {
+        if *spread == Spread::Uneven && closed == 0 {
+            self.futile_rounds += 1;
+        } else {
+            self.futile_rounds = 0;
+        }
+        if closed > 0 {
+            self.settled_at = Instant::now() + RECONNECT_WAIT;
         }
     }
 }
@@ -245,6 +272,7 @@ fn print_plan(members: &[MemberLoad]) {
     }
 }
 
+/// Returns the error that explains, for each member with too many connections, why it closes none.
 fn why_stuck(members: &[MemberLoad], rounds: &[RebalanceRound]) -> RebalanceError {
     let reason = |(id, excess)| {
         let cause = if rounds.iter().any(|round| round.id == id) {
@@ -270,6 +298,7 @@ mod tests {
     use super::*;
     use Availability::{Accepting, Down};
 
+    /// Returns the result of member `id`, which sees the members 1 to 3 in these states.
     fn round(id: u64, states: [Availability; 3]) -> RebalanceRound {
         let members = (1..)
             .zip(states)

@@ -89,17 +89,36 @@ async fn apply_or_preview(
         .await
         .map_err(CommandError::other)?;
     if arguments.dry_run {
-        let current = members::current(client).await?;
-        let objections = members::preflight(client, change, &current, arguments.if_version).await?;
-        let leader_report = members::query_leader(&arguments.client.server.servers, &current);
-        let voters_min = members::voters_min(client, change, &current).await?;
-        let preview = ReconfigPreview::new(current, change, voters_min, leader_report, objections);
-        outln!("{preview}");
-        let is_refused = matches!(preview.predict(), ReconfigPrediction::Refused(_));
-        let exit = if is_refused { Exit::Unexpected } else { Exit::Success };
-        return Ok(exit.into());
+        preview(arguments, client, change).await
+    } else {
+        apply(arguments, client, change).await
     }
+}
 
+/// Prints what `change` would do, and returns a failure code if the leader would reject it.
+async fn preview(
+    arguments: &Arguments,
+    client: &Client,
+    change: &MembershipChange<'_>,
+) -> Result<ExitCode, CommandError> {
+    let current = members::current(client).await?;
+    let objections = members::preflight(client, change, &current, arguments.if_version).await?;
+    let leader_report = members::query_leader(&arguments.client.server.servers, &current);
+    let voters_min = members::voters_min(client, change, &current).await?;
+    let preview = ReconfigPreview::new(current, change, voters_min, leader_report, objections);
+    outln!("{preview}");
+
+    let is_refused = matches!(preview.predict(), ReconfigPrediction::Refused(_));
+    let exit = if is_refused { Exit::Unexpected } else { Exit::Success };
+    Ok(exit.into())
+}
+
+/// Applies `change`, and prints the new member list.
+async fn apply(
+    arguments: &Arguments,
+    client: &Client,
+    change: &MembershipChange<'_>,
+) -> Result<ExitCode, CommandError> {
     let changed = match members::change(client, change, arguments.if_version).await {
         Err(ClientError::Refused { code, .. }) => {
             let reason = explain(client, change, code).await;
@@ -119,6 +138,7 @@ async fn explain(client: &Client, change: &MembershipChange<'_>, code: i32) -> S
     if current.members().is_empty() {
         return members::explain(Code::Unimplemented.to_i32());
     }
+    // Assume that two voters must remain, unless there is only one.
     let voters_min = current.voters().len().min(2);
     match change.apply(&current, current.version(), voters_min) {
         Err(invalid) if code == Code::BadArguments.to_i32() => invalid.to_string(),

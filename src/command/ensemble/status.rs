@@ -62,10 +62,10 @@ pub struct Arguments {
 
 /// Runs `ringkeeper status`, and returns its exit code.
 pub fn run(arguments: &Arguments) -> ExitCode {
-    let named = &arguments.client.server.servers;
+    let seeds = &arguments.client.server.servers;
     let mut roster = Roster::default();
-    let responses = future::block_on(survey(named, server_stats));
-    let responding: Vec<Address> = named
+    let responses = future::block_on(survey(seeds, server_stats));
+    let responding: Vec<Address> = seeds
         .iter()
         .zip(&responses)
         .filter(|(_, response)| response.is_ok())
@@ -73,18 +73,19 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         .collect();
     future::block_on(roster.ask(&responding));
     if !arguments.all && arguments.member.is_empty() {
-        return print_status(arguments, named, responses, &roster);
+        return print_status(arguments, seeds, responses, &roster);
     }
 
     if roster.list.is_some() {
         return future::block_on(print_members(arguments, roster));
     }
-    if responses.iter().flatten().all(|server| server.mode.is_empty()) {
-        // The row of a server that does not respond has its own cause and advice.
+    let none_serves = responses.iter().flatten().all(|server| server.mode.is_empty());
+    if none_serves {
+        // If no server responds at all, their rows already name the cause and the next step.
         if !responding.is_empty() {
             errln!("error: no server in --server provides the member list; list all members there");
         }
-        return print_status(arguments, named, responses, &roster);
+        return print_status(arguments, seeds, responses, &roster);
     }
 
     // ZooKeeper provides the list only to a session, and so does Ringkeeper if reading it needs credentials.
@@ -96,9 +97,9 @@ pub fn run(arguments: &Arguments) -> ExitCode {
 
 /// Queries and prints the members that the options select. `roster` has the member list.
 async fn print_members(arguments: &Arguments, mut roster: Roster) -> ExitCode {
-    let named = &arguments.client.server.servers;
+    let seeds = &arguments.client.server.servers;
     let mut servers = Vec::new();
-    let mut located = roster.locate(named).await;
+    let mut located = roster.locate(seeds).await;
     let ids: Vec<u64> = located.iter().map(|(id, _)| id.to_u64()).collect();
     if let Err(error) = member_list::check_ids(arguments.member.iter().copied(), &ids) {
         return fail(Exit::Unexpected, error);
@@ -117,11 +118,11 @@ async fn print_members(arguments: &Arguments, mut roster: Roster) -> ExitCode {
         }
     }
 
-    for server in named.iter().filter(|server| roster.is_outsider(server)) {
+    for server in seeds.iter().filter(|server| roster.is_outsider(server)) {
         errln!("warning: {server} is not a member: it was removed, or has not been added yet");
     }
     // A standalone server has no member list.
-    let servers = if ids.is_empty() { named } else { &servers };
+    let servers = if ids.is_empty() { seeds } else { &servers };
     let responses = survey(servers, server_stats).await;
     let exit = print_status(arguments, servers, responses, &roster);
     if is_complete { exit } else { Exit::Unexpected.into() }
@@ -227,7 +228,7 @@ fn write_refusal(server: &ServerStats) -> Option<&str> {
     }
 }
 
-/// Returns the ids of the members that a leader reports as unreachable.
+/// Returns the ids of the members that a leader reports as unreachable, with a 0 for `member_ID_reachable`.
 fn unreachable_members(server: &ServerStats) -> impl Iterator<Item = &str> {
     let zeros = server
         .monitored

@@ -51,7 +51,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
 async fn transfer(arguments: &Arguments, client: &Client) -> Result<ExitCode, CommandError> {
     let failed = |error: ControlError| CommandError::from(format!("cannot transfer leadership: {error}"));
     let requested = async { request(arguments, client).await.map_err(failed) };
-    let (own_id, reply) = future::or(requested, unreachable(&arguments.client, client)).await?;
+    let (own_id, reply) = future::or(requested, fail_if_unreachable(&arguments.client, client)).await?;
     let ControlReply::TransferLeader {
         leader,
         successor,
@@ -87,8 +87,7 @@ async fn wait_for_successor(
     successor: i64,
     only_server: Option<&Address>,
 ) -> Result<(), CommandError> {
-    let only_server = only_server.map(|server| (successor, server));
-    match next_leader(client, epoch, only_server).await {
+    match next_leader(client, epoch, successor, only_server).await {
         Some(next) if next == successor => Ok(()),
         Some(next) => Err(format!("member {successor} did not take over, and member {next} leads; try again").into()),
         None => {
@@ -100,44 +99,50 @@ async fn wait_for_successor(
 
 /// Sends the request. Returns the id of the client's member, and the reply.
 async fn request(arguments: &Arguments, client: &Client) -> Result<(i64, ControlReply), ControlError> {
-    // A member that is cut off must not name its former leader.
+    // The sync needs a leader, so a member that is cut off cannot answer with its former one.
     client.sync("/").await?;
     let own_id = control::status(client, NO_MEMBER, NO_SESSION).await?.id;
-    // The server would check the permission first, although credentials cannot help.
+    // A standalone server would report a missing permission first, although credentials cannot help.
     if own_id == NO_MEMBER {
         return Err(ControlError::Refused(
             "the server is standalone, not part of an ensemble".to_owned(),
         ));
     }
 
-    let current = members::current(client).await?;
-    let mut draining = Vec::new();
-    let mut unchecked = Vec::new();
-    // Earlier releases do not report a drain to their leader.
-    for voter in current.voters().iter() {
-        let id = voter.to_u64().cast_signed();
-        if arguments.to.is_none_or(|to| to == id) {
-            match control::status(client, id, NO_SESSION).await {
-                Ok(status) if status.stats.is_draining() => draining.push(id),
-                Ok(_) => {}
-                Err(_) => unchecked.push(id),
-            }
-        }
-    }
-
-    let successor = arguments.to.unwrap_or(NO_MEMBER);
-    let is_dry_run = arguments.dry_run;
-    let request = ControlRequest::TransferLeader {
-        successor,
-        draining,
-        unchecked,
-        is_dry_run,
-    };
+    let request = build_request(arguments, client).await?;
     Ok((own_id, control::send(client, &request).await?))
 }
 
-/// Waits for the leader of an epoch after `epoch`. `successor` is given if it is the client's only server.
-async fn next_leader(client: &Client, epoch: i64, successor: Option<(i64, &Address)>) -> Option<i64> {
+/// Creates the request. It lists the candidates that are draining or cannot be asked, because a member that runs an
+/// earlier release does not report a drain to its leader.
+async fn build_request(arguments: &Arguments, client: &Client) -> Result<ControlRequest, ControlError> {
+    let current = members::current(client).await?;
+    let mut draining = Vec::new();
+    let mut unchecked = Vec::new();
+    for voter in current.voters().iter() {
+        let id = voter.to_u64().cast_signed();
+        let is_candidate = arguments.to.is_none_or(|to| to == id);
+        if !is_candidate {
+            continue;
+        }
+        match control::status(client, id, NO_SESSION).await {
+            Ok(status) if status.stats.is_draining() => draining.push(id),
+            Ok(_) => {}
+            Err(_) => unchecked.push(id),
+        }
+    }
+
+    Ok(ControlRequest::TransferLeader {
+        successor: arguments.to.unwrap_or(NO_MEMBER),
+        draining,
+        unchecked,
+        is_dry_run: arguments.dry_run,
+    })
+}
+
+/// Waits for the leader of an epoch after `epoch`, and returns its id. `only_server` is the address of `successor` if
+/// the client knows no other.
+async fn next_leader(client: &Client, epoch: i64, successor: i64, only_server: Option<&Address>) -> Option<i64> {
     let reported = async {
         let has_new_leader = |status: &MemberStatus| status.epoch > epoch && status.leader != NO_MEMBER;
         let status = control::wait_for_status(client, NO_SESSION, has_new_leader).await?;
@@ -146,14 +151,14 @@ async fn next_leader(client: &Client, epoch: i64, successor: Option<(i64, &Addre
 
     // With leaderServes=no, the successor closes its connections on becoming the leader.
     let closed_by_successor = async {
-        let Some((id, server)) = successor else {
+        let Some(server) = only_server else {
             return future::pending().await;
         };
         loop {
             client.disconnected_for(RESPONSE_TIMEOUT_MS).await;
             let responses = survey(slice::from_ref(server), server_stats).await;
             if responses[0].as_ref().is_ok_and(|stats| stats.mode == "leader") {
-                return Some(id);
+                return Some(successor);
             }
         }
     };
@@ -161,7 +166,7 @@ async fn next_leader(client: &Client, epoch: i64, successor: Option<(i64, &Addre
 }
 
 /// Fails once the client has had no connection for a while, with the cause that the servers report.
-async fn unreachable<T>(arguments: &ClientArguments, client: &Client) -> Result<T, CommandError> {
+async fn fail_if_unreachable<T>(arguments: &ClientArguments, client: &Client) -> Result<T, CommandError> {
     client.disconnected_for(RESPONSE_TIMEOUT_MS).await;
     let servers = &arguments.server.servers;
     let responses = survey(servers, server_stats).await;

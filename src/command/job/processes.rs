@@ -94,6 +94,8 @@ pub fn descendants_of(ancestor: Pid, spared: &[Pid]) -> Vec<Process> {
     for process in pids.filter(|pid| !spared.contains(pid)).filter_map(Process::read) {
         children.entry(process.parent).or_default().push(process);
     }
+
+    // Traverse breadth-first, with `found` as the queue.
     let mut found = children.remove(&Some(ancestor)).unwrap_or_default();
     let mut next = 0;
     while let Some(process) = found.get(next) {
@@ -119,6 +121,7 @@ mod tests {
 
     #[test]
     fn a_name_with_parentheses_does_not_confuse_the_parser() {
+        // The name `a) S 1 (b` is followed by the state, parent 7, group 8, the session and the terminal.
         let process = Process::parse(getpid(), "9 (a) S 1 (b) S 7 8 6 34816 8 0").unwrap();
         assert_eq!(process.parent, Pid::from_raw(7));
         assert_eq!(process.group, Pid::from_raw(8));

@@ -49,16 +49,16 @@ impl RunningJob {
 
 /// Returns the command that runs `command` under a supervisor, and the socket for its orders and its report.
 pub fn supervisor_command(command: &[String], deadline: Millis) -> io::Result<(Command, UnixStream)> {
-    let (socket, theirs) = UnixStream::pair()?;
+    let (socket, supervisor_socket) = UnixStream::pair()?;
     SupervisorOrder::Deadline(deadline).send(&socket);
     // This path still works after an upgrade has replaced the binary.
     let mut supervisor = Command::new("/proc/self/exe");
     supervisor.arg0("job-supervisor").args(loader_arguments()?);
     supervisor
         .arg(supervisor::ARGUMENT)
-        .arg(theirs.as_raw_fd().to_string())
+        .arg(supervisor_socket.as_raw_fd().to_string())
         .args(command);
-    sys::pass_descriptor(&mut supervisor, theirs.into());
+    sys::pass_descriptor(&mut supervisor, supervisor_socket.into());
     Ok((supervisor, socket))
 }
 
@@ -71,11 +71,11 @@ pub fn spawn(
     without_credentials(&mut command).envs(input.variables);
     // Start the threads first. A failure after the command has started could make the holder release a lock while the
     // job runs.
-    let (started, child) = std::sync::mpsc::channel();
+    let (child_sender, child_receiver) = std::sync::mpsc::channel();
     let (sender, report) = oneshot::channel();
     let wait_and_report = move || {
         // The channel is closed if the command cannot be started.
-        if let Ok(child) = child.recv() {
+        if let Ok(child) = child_receiver.recv() {
             // The holder may no longer be waiting.
             let _ = sender.send(wait(child));
         }
@@ -92,7 +92,7 @@ pub fn spawn(
     }
     let child = command.spawn()?;
     let pid = Pid::from_child(&child);
-    started.send(child).expect("the thread is waiting for the child");
+    child_sender.send(child).expect("the thread is waiting for the child");
     Ok((pid, report))
 }
 
@@ -135,9 +135,11 @@ fn wait(mut supervisor: Child, socket: &UnixStream, unrelated: &[Pid]) -> JobRep
     })
 }
 
+/// Kills and reaps all descendants except the `unrelated` ones.
 fn kill_adopted(unrelated: &[Pid]) {
     while processes::reap(|_, _| {}) {
         let job = descendants(unrelated);
+        // Unrelated children keep `reap` true, so only the scan can show that the job has ended.
         if job.is_empty() && !unrelated.is_empty() {
             return;
         }

@@ -34,7 +34,7 @@ pub const ARGUMENT: &str = "--supervise";
 /// The pause between attempts to kill the remaining processes.
 pub const KILL_PAUSE: Duration = Duration::from_millis(20);
 
-/// The same pause if a process may not be killed, so that only its own exit can end the wait.
+/// The pause between kill attempts while a process may not be killed, so that only its own exit can end the wait.
 const SURVIVOR_PAUSE: Duration = Duration::from_millis(500);
 /// Signals that are caught but not forwarded. If the terminal stopped the supervisor just as it leaves the session,
 /// nothing would resume it.
@@ -42,7 +42,7 @@ const WAKE_ONLY: [i32; 4] = [SIGCHLD, SIGTSTP, SIGTTIN, SIGTTOU];
 /// The longest sleep. It is short because timeouts do not advance while the host is suspended.
 const SLEEP_MAX_MS: i64 = 250;
 /// How long processes may outlive the command before the supervisor reports that it is waiting for them.
-const QUIET_MS: i64 = 2_000;
+const WAIT_REPORT_DELAY_MS: i64 = 2_000;
 
 /// Runs the supervisor if this process was started as one. Call it before anything else.
 pub fn supervise_if_asked() -> Option<ExitCode> {
@@ -62,6 +62,7 @@ pub fn supervise_if_asked() -> Option<ExitCode> {
     Some(ExitCode::SUCCESS)
 }
 
+/// The state of the supervisor process while its job runs.
 struct Supervisor {
     orders: Receiver<SupervisorOrder>,
     deadline: Millis,
@@ -121,15 +122,16 @@ impl Supervisor {
 
     /// Follows the holder's orders until the job has ended.
     fn run(mut self) -> JobReport {
-        while self.is_running() {
+        while self.reap_and_check_running() {
             let left_ms = self.deadline.to_i64() - now().to_i64();
             let pause = Duration::from_millis(left_ms.clamp(0, SLEEP_MAX_MS).unsigned_abs());
             match self.orders.recv_timeout(pause) {
                 Ok(SupervisorOrder::Deadline(deadline)) => self.deadline = deadline,
                 Ok(SupervisorOrder::Forward(signal)) if !WAKE_ONLY.contains(&signal.number) => self.forward(signal),
+                // The pause is over, or a signal has only woken this process.
                 _ if left_ms <= 0 => {
                     self.kill();
-                    return JobReport::Killed(self.code());
+                    return JobReport::Killed(self.exit_code());
                 }
                 _ => self.report_wait(),
             }
@@ -137,12 +139,12 @@ impl Supervisor {
 
         match self.interruption {
             Some(signal) => JobReport::Interrupted(signal),
-            None => JobReport::Ended(self.code()),
+            None => JobReport::Ended(self.exit_code()),
         }
     }
 
     /// Reaps the children that have ended, and returns whether any process of the job is left.
-    fn is_running(&mut self) -> bool {
+    fn reap_and_check_running(&mut self) -> bool {
         processes::reap(|pid, status| {
             let code = status
                 .exit_status()
@@ -153,14 +155,15 @@ impl Supervisor {
         })
     }
 
-    fn code(&self) -> i32 {
+    /// Returns the command's exit code, or [`FAILED`] while it is still running.
+    fn exit_code(&self) -> i32 {
         self.exit.map_or(FAILED.into(), |(code, _)| code)
     }
 
     /// Sends a signal to each process of the job that has not received it from the terminal.
     fn forward(&mut self, received: ReceivedSignal) {
         // The command exited with 0, but this signal interrupts its remaining processes, so the job did not succeed.
-        if self.is_running() && self.code() == 0 {
+        if self.reap_and_check_running() && self.exit_code() == 0 {
             self.interruption = Some(received.number);
         }
 
@@ -204,15 +207,15 @@ impl Supervisor {
             thread::sleep(pause);
             // Orders no longer matter, but must not accumulate.
             while self.orders.try_recv().is_ok() {}
-            if !self.is_running() {
+            if !self.reap_and_check_running() {
                 return;
             }
         }
     }
 
-    /// Reports once that processes have outlived the command for [`QUIET_MS`].
+    /// Reports once that processes have outlived the command for [`WAIT_REPORT_DELAY_MS`].
     fn report_wait(&mut self) {
-        let is_late = |(_, exited_at): (i32, Millis)| now() >= exited_at.plus(QUIET_MS);
+        let is_late = |(_, exited_at): (i32, Millis)| now() >= exited_at.plus(WAIT_REPORT_DELAY_MS);
         if !self.has_reported_wait && self.exit.is_some_and(is_late) {
             self.has_reported_wait = true;
             if let Some(process) = descendants(&[]).first() {

@@ -16,7 +16,7 @@ pub fn kill_on_parent_exit(command: &mut Command) {
     let arrange = move || -> io::Result<()> {
         set_parent_process_death_signal(Some(Signal::KILL))?;
         // No signal is sent if the parent has exited already.
-        if getppid().is_none_or(|now| now == parent) {
+        if getppid().is_none_or(|current| current == parent) {
             Ok(())
         } else {
             Err(Errno::SRCH.into())
@@ -42,6 +42,7 @@ pub fn pass_descriptor(command: &mut Command, descriptor: OwnedFd) {
 /// Takes a descriptor from [`pass_descriptor`], and hides it from child processes. Call it once, before opening
 /// anything.
 pub fn take_descriptor(number: RawFd) -> io::Result<OwnedFd> {
+    // The descriptors 0 to 2 are the standard streams.
     if number <= 2 {
         return Err(io::ErrorKind::InvalidInput.into());
     }

@@ -25,9 +25,10 @@ use crate::command::signals::{SIGNALLED, signals};
 /// How long the ensemble may be unreachable before a command reports it.
 pub const RESPONSE_TIMEOUT_MS: i64 = 5_000;
 /// The pseudo-scheme that selects authentication with a Kerberos ticket. It may be followed by the servers' principal,
-/// which defaults to [`SERVICE`].
+/// which defaults to [`DEFAULT_PRINCIPAL`].
 pub(crate) const KERBEROS: &str = "kerberos";
-const SERVICE: &str = "zookeeper/_HOST";
+const DEFAULT_PRINCIPAL: &str = "zookeeper/_HOST";
+
 #[derive(Clone, Debug, Args)]
 #[expect(missing_docs, reason = "clap would show a doc comment as help text")]
 pub struct ClientArguments {
@@ -75,7 +76,7 @@ impl ClientArguments {
             return config;
         };
         match (scheme.as_str(), secret.as_str()) {
-            (KERBEROS, "") => config.kerberos(SERVICE),
+            (KERBEROS, "") => config.kerberos(DEFAULT_PRINCIPAL),
             (KERBEROS, principal) => config.kerberos(principal),
             _ => config.credentials(scheme, secret),
         }
@@ -121,7 +122,7 @@ impl ClientArguments {
 
     /// Runs a short-lived command. Fails if no server responds within [`RESPONSE_TIMEOUT_MS`].
     pub fn run(&self, work: impl AsyncFnOnce(&Client) -> Result<ExitCode, CommandError>) -> ExitCode {
-        self.serve(async |client| future::or(work(client), self.fail_if_unreachable(client)).await)
+        self.run_in_session(async |client| future::or(work(client), self.fail_if_unreachable(client)).await)
     }
 
     /// Runs a long-lived command. It waits for an unreachable ensemble, and closes the session cleanly on a signal.
@@ -130,7 +131,7 @@ impl ClientArguments {
             Ok(signals) => signals,
             Err(error) => return report_exit(Err(format!("cannot set up signal handling: {error}").into())),
         };
-        self.serve(async |client| {
+        self.run_in_session(async |client| {
             let warned = async {
                 self.warn_if_unreachable(client).await;
                 future::pending().await
@@ -148,7 +149,8 @@ impl ClientArguments {
         })
     }
 
-    fn serve(&self, work: impl AsyncFnOnce(&Client) -> Result<ExitCode, CommandError>) -> ExitCode {
+    /// Runs `work` with a new client, prints its error if it has one, and returns the exit code.
+    fn run_in_session(&self, work: impl AsyncFnOnce(&Client) -> Result<ExitCode, CommandError>) -> ExitCode {
         let client = self.client();
         report_exit(self.drive(&client, work(&client)))
     }

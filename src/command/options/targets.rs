@@ -67,7 +67,7 @@ impl Targets {
         }
 
         if self.server.is_empty() {
-            if variable().is_some() {
+            if connect_variable().is_some() {
                 errln!("warning: using the server at {LOCAL_ADMIN_PORT}; to use {VARIABLE}, pass --all or --member");
             }
             return Ok(vec![AdminClient::new(LOCAL_ADMIN_PORT)]);
@@ -123,7 +123,7 @@ pub fn ensemble(option: &[Servers]) -> Result<Vec<Address>, TargetError> {
     if !option.is_empty() {
         return addresses(option);
     }
-    let servers = variable().as_deref().unwrap_or(LOCAL_CLIENT_PORT).parse();
+    let servers = connect_variable().as_deref().unwrap_or(LOCAL_CLIENT_PORT).parse();
     addresses(&[servers.map_err(TargetError::Variable)?])
 }
 
@@ -148,6 +148,7 @@ pub fn admin_address(text: &str) -> Result<AdminClient, TargetError> {
     Ok(client.with_locator(locator))
 }
 
+/// Returns the addresses in all `lists`, and at least one.
 fn addresses(lists: &[Servers]) -> Result<Vec<Address>, TargetError> {
     if lists.iter().any(|list| list.needs_tls) && transport::process_wide().is_none() {
         return Err(TargetError::NeedsTls);
@@ -158,7 +159,8 @@ fn addresses(lists: &[Servers]) -> Result<Vec<Address>, TargetError> {
     Ok(lists.iter().flat_map(|list| list.addresses.clone()).collect())
 }
 
-fn variable() -> Option<String> {
+/// Returns the connect string in the environment. An empty variable is treated as unset.
+fn connect_variable() -> Option<String> {
     env::var_os(VARIABLE)
         .filter(|value| !value.is_empty())
         .map(|value| value.to_string_lossy().into_owned())
@@ -189,6 +191,7 @@ fn parse_url(text: &str) -> Option<Url> {
 mod tests {
     use super::*;
 
+    /// Returns the addresses that these values of `--server` select.
     fn names(server: &[&str]) -> Result<Vec<String>, TargetError> {
         let server = server.iter().map(|text| text.parse()).collect::<Result<_, _>>()?;
         let targets = Targets {

@@ -30,30 +30,37 @@ fn add(command: &Command, pages: &mut Vec<(String, String)>) -> io::Result<()> {
         .date(date())
         .source(source)
         .manual("Ringkeeper");
+    pages.push((man.get_filename(), render(&man, command)?));
+
+    for subcommand in visible_subcommands(command) {
+        add(subcommand, pages)?;
+    }
+    Ok(())
+}
+
+fn visible_subcommands(command: &Command) -> impl Iterator<Item = &Command> {
+    command.get_subcommands().filter(|command| !command.is_hide_set())
+}
+
+/// Returns the text of one page. `man` provides the standard sections.
+fn render(man: &Man, command: &Command) -> io::Result<String> {
+    let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+    let (notes, examples) = split_notes_and_examples(&help);
+
     let mut text = Vec::new();
     man.render_title(&mut text)?;
     name(command).to_writer(&mut text)?;
     man.render_synopsis_section(&mut text)?;
     man.render_description_section(&mut text)?;
-    let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
-    let (notes, examples) = split_notes_and_examples(&help);
     paragraphs(notes).to_writer(&mut text)?;
     man.render_options_section(&mut text)?;
-    let subcommands: Vec<&Command> = command
-        .get_subcommands()
-        .filter(|command| !command.is_hide_set())
-        .collect();
-    if !subcommands.is_empty() {
+    if visible_subcommands(command).next().is_some() {
         man.render_subcommands_section(&mut text)?;
     }
     examples_section(examples).to_writer(&mut text)?;
 
     let text = String::from_utf8(text).expect("help texts are UTF-8");
-    pages.push((man.get_filename(), tidied(&text)));
-    for subcommand in subcommands {
-        add(subcommand, pages)?;
-    }
-    Ok(())
+    Ok(tidied(&text))
 }
 
 /// Returns the date of this version.
@@ -136,12 +143,15 @@ mod tests {
     use super::*;
     use crate::command::CommandLine;
 
+    /// The longest summary that still reads as one line in the output of `apropos`.
+    const NAME_LINE_LEN_MAX: usize = 140;
+
     #[test]
     fn every_command_has_a_page_with_a_short_name_and_its_examples() {
         let pages = pages(CommandLine::command()).unwrap();
         let root = CommandLine::command();
 
-        for command in root.get_subcommands().filter(|command| !command.is_hide_set()) {
+        for command in visible_subcommands(&root) {
             let file = format!("ringkeeper-{}.1", command.get_name());
             let (_, text) = pages
                 .iter()
@@ -149,7 +159,7 @@ mod tests {
                 .unwrap_or_else(|| panic!("no {file}"));
             assert!(text.contains("\n.SH EXAMPLES\n"), "{text}");
             let name = text.lines().skip_while(|line| *line != ".SH NAME").nth(1).unwrap();
-            assert!(name.len() <= 140, "{} bytes: {name}", name.len());
+            assert!(name.len() <= NAME_LINE_LEN_MAX, "{} bytes: {name}", name.len());
         }
         assert!(pages.iter().all(|(name, _)| !name.contains("package-files")));
     }

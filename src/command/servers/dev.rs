@@ -72,6 +72,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     exit_code(serve(arguments))
 }
 
+/// Starts the ensemble, runs it until a stop signal arrives, and removes it.
 fn serve(arguments: &Arguments) -> Result<(), DevError> {
     let mut handled = unless_ignored(&STOP_SIGNALS);
     handled.extend([SIGCHLD, SIGUSR1]);
@@ -135,13 +136,13 @@ impl Ensemble {
                 }
             }
 
-            let Some(late) = self.members.iter().find(|member| !member.is_serving()) else {
+            let Some(not_serving) = self.members.iter().find(|member| !member.is_serving()) else {
                 return Ok(Startup::Serving);
             };
             if Instant::now() >= deadline {
                 return Err(DevError::NotServing {
-                    id: late.id,
-                    log: late.log_tail(),
+                    id: not_serving.id,
+                    log: not_serving.log_tail(),
                 });
             }
             thread::sleep(POLL_INTERVAL);

@@ -66,25 +66,39 @@ pub fn run(arguments: Arguments) -> ExitCode {
     Exit::Success.into()
 }
 
+/// Starts the proxy, and runs it until a signal stops it or one of its threads fails.
 fn serve(config: Config) -> Result<(), ServeError> {
     let mut signals = Signals::new([SIGHUP, SIGINT, SIGTERM]).map_err(ServeError::Signals)?;
     tracing::info!("ringkeeper {} starts as a proxy", env!("CARGO_PKG_VERSION"));
-    let handle = signals.handle();
-    let mut proxy = Proxy::start(config, move || handle.close()).map_err(ServeError::Start)?;
+
+    // Closing the signals wakes this thread, which waits for nothing else.
+    let signals_handle = signals.handle();
+    let on_thread_exit = move || signals_handle.close();
+    let mut proxy = Proxy::start(config, on_thread_exit).map_err(ServeError::Start)?;
     process::systemd::notify_ready();
+
     loop {
         match signals.forever().next() {
             Some(SIGHUP) => proxy.reload(),
-            Some(_) => break,
+            Some(_sigint_or_sigterm) => break,
             None => return Err(ServeError::ThreadFailed),
         }
     }
 
     let stop_at = Instant::now() + proxy.announce_stop();
     tracing::info!("the proxy is stopping");
-    while Instant::now() < stop_at && signals.pending().all(|signal| signal == SIGHUP) {
-        thread::sleep(SIGNAL_POLL_INTERVAL);
-    }
+    wait_unless_signalled(stop_at, &mut signals);
     proxy.stop();
     Ok(())
+}
+
+/// Waits until `deadline`. A second SIGINT or SIGTERM ends the wait early, and SIGHUP is ignored.
+fn wait_unless_signalled(deadline: Instant, signals: &mut Signals) {
+    while Instant::now() < deadline {
+        let must_stop_now = signals.pending().any(|signal| signal != SIGHUP);
+        if must_stop_now {
+            return;
+        }
+        thread::sleep(SIGNAL_POLL_INTERVAL);
+    }
 }

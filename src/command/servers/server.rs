@@ -52,22 +52,12 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     for warning in arguments.defines.warnings() {
         tracing::warn!("{warning}");
     }
-    let loaded = config::load(arguments.path.as_deref(), &arguments.defines.properties());
-    let planned = loaded.and_then(|loaded| {
-        let (plan, claims) = plan_with(&loaded, claim::plan_and_claim)?;
-        Ok((plan, claims, loaded))
-    });
 
     // The claims are held until the server has stopped.
-    let (plan, claims, loaded) = match planned {
+    let (plan, claims, loaded) = match load_and_claim(arguments) {
         Ok(planned) => planned,
-        Err(LoadError { problems, warnings }) => {
-            for warning in &warnings {
-                tracing::warn!("{warning}");
-            }
-            for problem in &problems {
-                tracing::error!("{problem}");
-            }
+        Err(error) => {
+            log_invalid(&error);
             return Exit::Configuration.into();
         }
     };
@@ -84,13 +74,36 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     }
 
     let reloader = reloader(arguments, &loaded);
-    serve(loaded.config, loaded.effective, &plan, reloader).unwrap_or_else(|error| {
-        tracing::error!("{}", with_cause(&error));
-        match (preflight::exit_for_error(&error), arguments.permanent_error_code) {
-            (Exit::Unexpected, Some(code)) if error.is_permanent() => code.into(),
-            (exit, _) => exit.into(),
-        }
-    })
+    match serve(loaded.config, loaded.effective, &plan, reloader) {
+        Ok(exit) => exit,
+        Err(error) => report_failure(&error, arguments.permanent_error_code),
+    }
+}
+
+/// Loads the configuration, plans its layout, and claims the cores of that layout.
+fn load_and_claim(arguments: &Arguments) -> Result<(Plan, Claims, LoadedConfig), LoadError> {
+    let loaded = config::load(arguments.path.as_deref(), &arguments.defines.properties())?;
+    let (plan, claims) = plan_with(&loaded, claim::plan_and_claim)?;
+    Ok((plan, claims, loaded))
+}
+
+/// Logs why a configuration is invalid, after its warnings.
+fn log_invalid(error: &LoadError) {
+    for warning in &error.warnings {
+        tracing::warn!("{warning}");
+    }
+    for problem in &error.problems {
+        tracing::error!("{problem}");
+    }
+}
+
+/// Logs why the server has failed, and returns the exit code.
+fn report_failure(error: &RunError, permanent_error_code: Option<u8>) -> ExitCode {
+    tracing::error!("{}", with_cause(error));
+    match (preflight::exit_for_error(error), permanent_error_code) {
+        (Exit::Unexpected, Some(code)) if error.is_permanent() => code.into(),
+        (exit, _) => exit.into(),
+    }
 }
 
 /// Returns what reloads the configuration file on SIGHUP. Only a service has one. On a terminal, that signal means that
@@ -174,6 +187,7 @@ pub fn check_host(config: &Config, plan: &Plan) -> Result<(), Exit> {
     preflight::exit_for(&findings).map_or(Ok(()), Err)
 }
 
+/// Runs the server until it stops. After a restore, the process restarts itself.
 fn serve(
     config: Config,
     settings: Vec<EffectiveSetting>,

@@ -121,18 +121,25 @@ fn start(arguments: &Arguments) -> Result<ExitCode, CommandError> {
     }
 
     let session_config = SessionConfig {
+        // This allows a session with a read-only server.
         is_read_enough: read_only,
         ..client.session_config()
     };
     let cli = Cli::new(client.server.clone(), session_config, arguments.json);
+    run_shell(cli, &words, arguments.stop_on_error)
+}
+
+/// Runs the command `words`. If there is none, reads commands from the terminal or from a script on stdin.
+fn run_shell(cli: Cli, words: &[String], stop_on_error: bool) -> Result<ExitCode, CommandError> {
     let sessions = cli.sessions.clone();
     let is_interactive = words.is_empty() && io::stdin().is_terminal();
     let signals = if is_interactive { signals() } else { final_signal() };
     let signals = signals.map_err(|error| format!("cannot set up signal handling: {error}"))?;
-    let mut shell = Shell::new(cli, signals).stop_on_error(arguments.stop_on_error);
+    let mut shell = Shell::new(cli, signals).stop_on_error(stop_on_error);
+
     let outcome = sessions.run(async {
         if !words.is_empty() {
-            return Ok(shell.one(&words).await);
+            return Ok(shell.one(words).await);
         }
         if is_interactive {
             return shell.interactive().await;

@@ -294,8 +294,8 @@ mod tests {
     #[test]
     fn keys_are_paths_with_dots() {
         assert_eq!(key_and_value("db.url=a=b"), Ok(("db.url".to_owned(), "a=b".to_owned())));
-        for wrong in ["db.url", "=x", "a..b=x", "a/b=x", ".a=x", ".=x"] {
-            assert!(key_and_value(wrong).is_err(), "{wrong}");
+        for invalid in ["db.url", "=x", "a..b=x", "a/b=x", ".a=x", ".=x"] {
+            assert!(key_and_value(invalid).is_err(), "{invalid}");
         }
     }
 }

@@ -107,17 +107,20 @@ pub fn run(arguments: &Arguments) -> ExitCode {
             })
         }
         Action::List(listing) => client.run(async |session| list(session, listing).await),
-        Action::Watch(listing) => {
-            let mut before = View::default();
-            client.follow(async |session| {
-                let watch = true;
-                let current = read(session, &listing.znode.path, watch).await?;
-                show_changes(&before, &current, listing.json);
-                before = current;
-                Ok(())
-            })
-        }
+        Action::Watch(listing) => watch(client, listing),
     }
+}
+
+/// Prints the members and then their changes, until stdout is closed.
+fn watch(client: &RecipeArguments, listing: &Listing) -> ExitCode {
+    let mut before = View::default();
+    client.follow(async |session| {
+        let watch = true;
+        let current = read(session, &listing.znode.path, watch).await?;
+        show_changes(&before, &current, listing.json);
+        before = current;
+        Ok(())
+    })
 }
 
 async fn list(client: &Client, listing: &Listing) -> Result<ExitCode, CommandError> {
@@ -166,7 +169,10 @@ async fn join(
     };
 
     if command.is_empty() {
-        return job.until_signalled(joined).await.unwrap_or_else(Ok);
+        return match job.until_signalled(joined).await {
+            Ok(outcome) => outcome,
+            Err(signal_exit_code) => Ok(signal_exit_code),
+        };
     }
     job.command_beside(command, Some(&path), joined).await
 }

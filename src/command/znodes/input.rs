@@ -27,7 +27,7 @@ const STDIN: &str = "-";
 /// Maximum number of lines that are read ahead of the consumer.
 const LINES_MAX: usize = 100;
 
-/// The exit code if sending fails. It is that of a short command, not that of a job, although `--lines` runs as one.
+/// The exit code if sending fails. `--lines` runs as a [`Job`], but exits with the same code as other input.
 const SEND_FAILED: u8 = 1;
 
 #[derive(Debug, Args)]
@@ -55,19 +55,31 @@ impl Input {
         open: impl FnOnce(&Client) -> S,
         send: impl AsyncFn(&mut S, &[Vec<u8>], &mut usize) -> Result<(), ClientError>,
     ) -> ExitCode {
-        if !self.lines {
-            // The input may be slow, so it is read before the session starts.
-            return match read_input(self) {
-                Ok(items) => arguments.run(async |client| {
-                    let mut state = open(client);
-                    let mut sent = 0;
-                    send(&mut state, &items, &mut sent).await?;
-                    Ok(ExitCode::SUCCESS)
-                }),
-                Err(error) => report_exit(Err(error)),
-            };
+        if self.lines {
+            return self.send_lines(arguments, batch_len_max, open, send);
         }
 
+        // The input may be slow, so it is read before the session starts.
+        let items = match read_input(self) {
+            Ok(items) => items,
+            Err(error) => return report_exit(Err(error)),
+        };
+        arguments.run(async |client| {
+            let mut state = open(client);
+            let mut sent = 0;
+            send(&mut state, &items, &mut sent).await?;
+            Ok(ExitCode::SUCCESS)
+        })
+    }
+
+    /// Implements [`send`](Input::send) for `--lines`. An error reports how many lines were sent before it.
+    fn send_lines<S>(
+        &self,
+        arguments: &ClientArguments,
+        batch_len_max: usize,
+        open: impl FnOnce(&Client) -> S,
+        send: impl AsyncFn(&mut S, &[Vec<u8>], &mut usize) -> Result<(), ClientError>,
+    ) -> ExitCode {
         Job::execute(arguments, None, async |job| {
             let client = job.client;
             let mut state = open(job.client);
@@ -87,12 +99,12 @@ impl Input {
                 return Ok(0);
             };
 
-            let doubt = if is_pending {
+            let caveat = if is_pending {
                 "; the outcome of the last request is unknown"
             } else {
                 ""
             };
-            let text = format!("{}{doubt}; lines sent before that: {sent}", error.text);
+            let text = format!("{}{caveat}; lines sent before that: {sent}", error.text);
             Err(CommandError::new(error.code.unwrap_or(SEND_FAILED), text))
         })
     }
@@ -130,7 +142,8 @@ impl Input {
         }
     }
 
-    /// Opens the input if `--lines` is given and it is a regular file. Standard input shares the result's position.
+    /// Opens the input if `--lines` is given and it is a regular file. For standard input, the result is a duplicate
+    /// of its descriptor, so both have the same position.
     pub(crate) fn regular_file_of_lines(&self) -> Option<File> {
         if !self.lines {
             return None;

@@ -4,7 +4,7 @@
 
 use std::future::poll_fn;
 use std::io::{self, BufRead, BufReader, Read};
-use std::{mem, thread};
+use std::thread;
 
 use futures_channel::mpsc;
 use futures_lite::{StreamExt, future};
@@ -28,9 +28,10 @@ impl LineStream {
         let (mut sender, receiver) = mpsc::channel(0);
         let read = move || {
             for batch in Batches::new(input, batch_len_max) {
-                let is_last = batch.is_err();
+                let is_error = batch.is_err();
                 let has_room = future::block_on(poll_fn(|context| sender.poll_ready(context))).is_ok();
-                if !has_room || sender.start_send(batch).is_err() || is_last {
+                let is_sent = has_room && sender.start_send(batch).is_ok();
+                if !is_sent || is_error {
                     return;
                 }
             }
@@ -93,7 +94,8 @@ impl<R: Read> Batches<R> {
             )));
         }
 
-        if mem::take(&mut self.is_at_start) {
+        if self.is_at_start {
+            self.is_at_start = false;
             let has_utf16_mark = matches!(line[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]);
             if has_utf16_mark {
                 return Err(io::Error::other("the text is in UTF-16; convert it to UTF-8"));

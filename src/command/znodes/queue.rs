@@ -21,6 +21,8 @@ use crate::command::options::recipe::RecipeArguments;
 
 /// The most lines that `push --lines` sends in one transaction, unless it sends a whole file.
 const BATCH_LEN_MAX: usize = 250;
+/// The exit code if an item cannot be printed.
+const PRINT_FAILED: u8 = 1;
 const CLAIM_LOST: &str = "the claim on the item was lost before the item was removed; it may be delivered again";
 
 /// Add items to a distributed priority queue, and consume them.
@@ -156,7 +158,7 @@ async fn pop(job: &mut Job<'_>, path: &str) -> Result<u8, CommandError> {
     print_item(&item.data);
     if is_output_lost() || is_pipe_closed() {
         item.put_back().await;
-        return Ok(1);
+        return Ok(PRINT_FAILED);
     }
 
     let is_removed = item.done().await?;

@@ -162,7 +162,9 @@ async fn subscribe(job: &mut Job<'_>, options: &Subscribe) -> Result<u8, Command
         }
         None => None,
     };
-    let (first, end) = wait_for_reply(job, topic.range()).await??;
+
+    let range = job.wait_for_reply(topic.range()).await?;
+    let (first, end) = range?;
     let mut next = start_offset(options.from, subscription.as_ref(), first..end)?;
     if let Some(subscription) = &mut subscription {
         // Save the starting offset now, so that a later subscriber with this name receives every message from here on.
@@ -233,9 +235,10 @@ async fn read(
     let mut count = 0;
     while options.count.is_none_or(|max| count < max) {
         let deadline = job.deadline();
-        let message = match wait_for_reply(job, topic.read(*next, deadline)).await {
+        let message = match job.wait_for_reply(topic.read(*next, deadline)).await {
             Err(CommandError { code: Some(code), .. }) if job.is_signalled() => return Ok(code),
-            message => message??,
+            Err(error) => return Err(error),
+            Ok(reply) => reply?,
         };
         let Some(message) = message else { return Ok(0) };
         if message.offset > *next {
@@ -259,12 +262,7 @@ async fn read(
         *next = offset + 1;
         count += 1;
         if let Some(subscription) = subscription {
-            let unsaved_count = *next - subscription.next.unwrap_or_default();
-            let is_due = !options.command.is_empty() || unsaved_count >= CONFIRM_BATCH_LEN;
-            // The offset is also saved before a wait for the next message.
-            if is_due || !wait_for_reply(job, topic.has_reached(*next)).await?? {
-                confirm(job, subscription, *next).await?;
-            }
+            confirm_if_due(job, topic, options, subscription, *next).await?;
         }
         if job.is_signalled() {
             return Ok(0);
@@ -273,12 +271,33 @@ async fn read(
     Ok(0)
 }
 
+/// Saves `next` as the subscriber's offset after a command has run, after a batch of printed messages, or before a wait
+/// for the next message.
+async fn confirm_if_due(
+    job: &mut Job<'_>,
+    topic: &Topic,
+    options: &Subscribe,
+    subscription: &mut Subscription,
+    next: i64,
+) -> Result<(), CommandError> {
+    let unsaved_count = next - subscription.next.unwrap_or_default();
+    let may_defer = options.command.is_empty() && unsaved_count < CONFIRM_BATCH_LEN;
+    if may_defer {
+        let reply = job.wait_for_reply(topic.has_reached(next)).await?;
+        let has_next_message = reply?;
+        if has_next_message {
+            return Ok(());
+        }
+    }
+    confirm(job, subscription, next).await
+}
+
 /// Saves `next` as the subscriber's offset, unless it is saved already.
 async fn confirm(job: &mut Job<'_>, subscription: &mut Subscription, next: i64) -> Result<(), CommandError> {
     if subscription.next == Some(next) {
         return Ok(());
     }
-    match wait_for_reply(job, subscription.confirm(next)).await {
+    match job.wait_for_reply(subscription.confirm(next)).await {
         Ok(Err(ClientError::SessionExpired)) => {
             Err("the subscription was lost: another subscriber may be using this name now".into())
         }
@@ -287,11 +306,6 @@ async fn confirm(job: &mut Job<'_>, subscription: &mut Subscription, next: i64) 
             Err(error.followed_by("; the offset may not be saved, so the last messages may be delivered again"))
         }
     }
-}
-
-/// Waits for `request`. Fails on a signal, or if no server responds in time.
-async fn wait_for_reply<T>(job: &mut Job<'_>, request: impl Future<Output = T>) -> Result<T, CommandError> {
-    job.wait(async { Ok(Some(request.await)) }, String::new).await
 }
 
 fn warn_of_gap(first: i64, last: i64) {

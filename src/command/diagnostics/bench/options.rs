@@ -348,7 +348,7 @@ mod tests {
 
     use super::*;
 
-    fn line(words: &[&str]) -> Options {
+    fn command_line(words: &[&str]) -> Options {
         let command = Options::augment_args(Command::new("bench").no_binary_name(true));
         Options::from_arg_matches(&command.try_get_matches_from(words).unwrap()).unwrap()
     }
@@ -363,10 +363,12 @@ mod tests {
             Some(format!("--{}={}", argument.get_long()?, default.trim_end_matches(']')))
         });
         let defaults: Vec<String> = defaults.collect();
-        assert_eq!(defaults.len(), 11, "{defaults:?}");
+        let options_with_defaults = 11;
+        assert_eq!(defaults.len(), options_with_defaults, "{defaults:?}");
 
         let workload = |words: &[&str]| {
-            let mut load = line(words).load().unwrap();
+            let mut load = command_line(words).load().unwrap();
+            // The seed is random, and would make any two workloads differ.
             load.seed = 0;
             format!("{load:?}")
         };
@@ -380,6 +382,8 @@ mod tests {
             let load = Options::preset(name).load().unwrap();
             assert!(load.sessions >= 16, "{name}");
         }
+
+        // The paper's experiment goes from 0 % to 100 % reads, in steps of 10 %.
         assert_eq!(Options::preset("paper").load().unwrap().mixes.len(), 11);
     }
 
@@ -387,7 +391,10 @@ mod tests {
     fn the_command_line_overrides_the_file() {
         let file: Options =
             toml::from_str("rate = 5\neven = true\nnodes = 7\nvalue-len = 20\nfault = ['1=true']").unwrap();
-        let load = line(&["--outstanding=3", "--mix=set"]).or(file.clone()).load().unwrap();
+        let load = command_line(&["--outstanding=3", "--mix=set"])
+            .or(file.clone())
+            .load()
+            .unwrap();
 
         assert_eq!(load.pace, Pace::Outstanding(3));
         assert_eq!(load.mixes[0].to_string(), "set");
@@ -395,7 +402,7 @@ mod tests {
         assert_eq!(load.values.max(), 20);
         assert_eq!(load.faults.len(), 1);
 
-        assert_eq!(line(&[]).or(file).load().unwrap().pace, Pace::Even(5.0));
+        assert_eq!(command_line(&[]).or(file).load().unwrap().pace, Pace::Even(5.0));
     }
 
     #[test]
@@ -408,14 +415,14 @@ mod tests {
         );
         assert!(error_for("sessions = 0").contains("sessions"));
 
-        for wrong in [
+        for invalid in [
             "rate = 1\noutstanding = 1",
             "nodes = 10000001",
             "fault = ['10=true']",
             "find-max = 1\nfault = ['1=true']",
             "server = ['no where']",
         ] {
-            assert!(toml::from_str::<Options>(wrong).unwrap().load().is_err(), "{wrong}");
+            assert!(toml::from_str::<Options>(invalid).unwrap().load().is_err(), "{invalid}");
         }
     }
 }

@@ -131,7 +131,10 @@ impl TuneReport {
 
     fn write_unmet(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for Finding {
-            severity, wrong, mend, ..
+            severity,
+            wrong: problem,
+            mend: fix,
+            ..
         } in &self.unmet
         {
             let cost = match severity {
@@ -139,7 +142,7 @@ impl TuneReport {
                 Severity::Warns => "the server starts, but reaches this limit early",
                 Severity::Slows => "the server starts, but requests may take slightly longer",
             };
-            writeln!(f, "\n  {wrong}\n    cost  {cost}\n    fix   {mend}")?;
+            writeln!(f, "\n  {problem}\n    cost  {cost}\n    fix   {fix}")?;
         }
         Ok(())
     }
@@ -231,7 +234,7 @@ mod tests {
         }
     }
 
-    fn wrong(name: &'static str, risk: Risk, shows_in: Option<ProbeMetric>) -> Knob {
+    fn misconfigured_knob(name: &'static str, risk: Risk, shows_in: Option<ProbeMetric>) -> Knob {
         let fault = KnobProblem {
             risk,
             why: "it is".to_owned(),
@@ -285,8 +288,8 @@ mod tests {
     #[test]
     fn data_risks_come_first_and_latency_problems_include_their_measurement() {
         let report = report(vec![
-            wrong("scheduler", Risk::Latency, Some(ProbeMetric::Sync)),
-            wrong("barriers", Risk::Data, None),
+            misconfigured_knob("scheduler", Risk::Latency, Some(ProbeMetric::Sync)),
+            misconfigured_knob("barriers", Risk::Data, None),
             Knob {
                 name: "governor",
                 found: "unseen".to_owned(),

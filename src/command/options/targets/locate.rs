@@ -41,7 +41,7 @@ pub enum LocateError {
     NoMemberList,
     #[error("member {id}: there is no such member; the members are {}", id_list(.members))]
     UnknownId { id: u64, members: Vec<u64> },
-    /// Like `UnknownId`, for an admin client, which names the member itself.
+    /// The member list lacks an id. The message omits that id, because the admin client adds it.
     #[error("there is no such member; the members are {}", id_list(.0))]
     NotListed(Vec<u64>),
     #[error("both {0} and {1} have this id; pass an admin address instead")]
@@ -57,7 +57,8 @@ pub enum LocateError {
     NoAdminPort,
 }
 
-/// Turns a function that finds an admin port into the locator of an admin client.
+/// Turns a function that finds an admin port into the locator of an admin client. If the function returns `None`, the
+/// client connects to its own address.
 pub(super) fn locator(locate: impl Fn() -> Result<Option<Location>, LocateError> + Send + Sync + 'static) -> Locator {
     Arc::new(move || locate().map_err(|error| error.to_string()))
 }
@@ -241,6 +242,7 @@ fn identify(server: &Address) -> io::Result<Identity> {
 
 /// Sends a request to which both a client port and an HTTP port respond, and returns the first line of the response.
 fn probe(server: &Address) -> io::Result<Vec<u8>> {
+    // Use the first address that accepts the connection, or else report the error of the last one.
     let mut socket = Err(io::Error::other("the name has no address"));
     for address in (&*server.host, server.port).to_socket_addrs()? {
         socket = socket.or_else(|_| TcpStream::connect_timeout(&address, TIMEOUT));

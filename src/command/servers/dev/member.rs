@@ -91,7 +91,9 @@ impl Member {
 
     /// Returns the exit status, once, if the process has ended.
     pub fn take_exit(&mut self) -> Option<ExitStatus> {
-        let status = self.process.as_mut()?.try_wait().ok()??;
+        let Ok(Some(status)) = self.process.as_mut()?.try_wait() else {
+            return None;
+        };
         self.process = None;
         Some(status)
     }

@@ -56,6 +56,7 @@ pub(super) fn resolve(
 mod tests {
     use super::*;
 
+    /// Returns the server and the command for `line`. The newest state is served at port 1, and all others at port 2.
     fn resolved(line: &str) -> Result<String, CommandError> {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
         let open = |moment| {

@@ -16,27 +16,15 @@ pub fn move_forward(definition: &Command, mut arguments: Vec<OsString>) -> Vec<O
     };
     let options: Vec<&Arg> = cli.get_arguments().chain(definition.get_arguments()).collect();
 
-    // Skip the program's name, and the options before the subcommand.
-    let mut at = 1;
-    while let Some(len) = arguments.get(at).and_then(|word| option_len(&options, word)) {
-        at += len;
-    }
-
-    if arguments.get(at).is_none_or(|word| word != "cli") {
+    let subcommand_index = subcommand_index(&options, &arguments);
+    if arguments.get(subcommand_index).is_none_or(|word| word != "cli") {
         return arguments;
     }
-    let mut words = arguments.split_off(at + 1).into_iter();
+
+    let mut words = arguments.split_off(subcommand_index + 1).into_iter();
     let mut kept: Vec<OsString> = Vec::new();
     while let Some(word) = words.next() {
-        let command = command(&kept);
-        let len = if expects_value(&command) {
-            None
-        } else if word == "--help" && command.is_empty() {
-            Some(1)
-        } else {
-            option_len(&options, &word)
-        };
-        match len {
+        match movable_len(&options, &kept, &word) {
             Some(len) => {
                 let value_count = len - 1;
                 arguments.push(word);
@@ -54,6 +42,28 @@ pub fn move_forward(definition: &Command, mut arguments: Vec<OsString>) -> Vec<O
         }
     }
     [arguments, kept].concat()
+}
+
+/// Returns the position after the program's name and the options that precede the subcommand.
+fn subcommand_index(options: &[&Arg], arguments: &[OsString]) -> usize {
+    let mut index = 1;
+    while let Some(len) = arguments.get(index).and_then(|word| option_len(options, word)) {
+        index += len;
+    }
+    index
+}
+
+/// Returns how many words move forward from `word` on, or `None` if it stays with the `preceding` ones.
+fn movable_len(options: &[&Arg], preceding: &[OsString], word: &OsString) -> Option<usize> {
+    let command = command(preceding);
+    if expects_value(&command) {
+        return None;
+    }
+    // After a command's name, `--help` asks for the help of that command.
+    if word == "--help" && command.is_empty() {
+        return Some(1);
+    }
+    option_len(options, word)
 }
 
 /// Returns the number of words in the option that starts with `word`, or `None` if it is not one of `options`.

@@ -14,7 +14,7 @@ use std::collections::HashMap;
 use std::fmt::Write as _;
 use std::ops::Range;
 
-use minijinja::machinery::ast::{BinOp, BinOpKind, CallArg, Expr, Filter, Macro, Stmt, UnaryOpKind};
+use minijinja::machinery::ast::{BinOp, BinOpKind, Call, CallArg, Expr, Filter, Macro, Stmt, UnaryOpKind};
 
 /// The filter that fails if its input is undefined or too large. Its argument is an index into [`Checked::names`].
 pub const REQUIRED: &str = "__required";
@@ -222,18 +222,21 @@ impl Walk<'_> {
                 self.expression(&test.expr, presence);
                 self.arguments(&test.args, Required);
             }
-            Expr::Call(call) => {
-                if matches!(&call.expr, Expr::Var(function) if self.functions.contains(&function.id)) {
-                    let name_end = end(&call.expr);
-                    self.edits.push((name_end..name_end, FUNCTION_SUFFIX.to_owned()));
-                }
-                self.expression(&call.expr, Optional);
-                self.arguments(&call.args, Required);
-            }
+            Expr::Call(call) => self.call(call),
             Expr::List(list) => self.expressions(&list.items, Required),
             Expr::Tuple(tuple) => self.expressions(&tuple.items, Required),
             Expr::Map(map) => self.expressions(map.keys.iter().chain(&map.values), Required),
         }
+    }
+
+    /// Visits a call, and gives one of the [`FUNCTIONS`] its private name.
+    fn call(&mut self, call: &Call<'_>) {
+        if matches!(&call.expr, Expr::Var(function) if self.functions.contains(&function.id)) {
+            let name_end = end(&call.expr);
+            self.edits.push((name_end..name_end, FUNCTION_SUFFIX.to_owned()));
+        }
+        self.expression(&call.expr, Optional);
+        self.arguments(&call.args, Required);
     }
 
     fn binary(&mut self, whole: &Expr<'_>, binary: &BinOp<'_>, presence: Presence) {
@@ -285,22 +288,26 @@ impl Walk<'_> {
         self.expressions(operands.iter().copied(), Required);
         let Some(range) = self.extent(whole) else { return };
         for left in &operands[..operands.len() - 1] {
-            // Only closing parentheses, commas and spaces can come between an operand and the operator.
-            let rest = self.source[end(left)..].trim_start_matches(|c: char| c.is_whitespace() || "),".contains(c));
-            let operator_start = self.source.len() - rest.len();
-            let len = match rest.find(|c| !"<>=!".contains(c)) {
-                // The operator is `in` or `not in`.
-                Some(0) | None => rest.find("in").map_or(0, |offset| offset + "in".len()),
-                Some(len) => len,
-            };
-            let written = &rest[..len];
-            let (test, spaces): (String, String) = written.chars().partition(|c| !c.is_whitespace());
-            self.edits.push((
-                operator_start..operator_start + written.len(),
-                format!(", {test:?},{spaces}"),
-            ));
+            let operator = self.operator_after(left);
+            // The whitespace is kept outside the string, because it may contain line breaks.
+            let characters = self.source[operator.clone()].chars();
+            let (test, spaces): (String, String) = characters.partition(|c| !c.is_whitespace());
+            self.edits.push((operator, format!(", {test:?},{spaces}")));
         }
         self.enclose(&range, format!(")|{COMPARE}"));
+    }
+
+    /// Returns the position of the comparison operator that follows `operand`.
+    fn operator_after(&self, operand: &Expr<'_>) -> Range<usize> {
+        // Only closing parentheses, commas and spaces can come between an operand and the operator.
+        let rest = self.source[end(operand)..].trim_start_matches(|c: char| c.is_whitespace() || "),".contains(c));
+        let start = self.source.len() - rest.len();
+        let len = match rest.find(|c| !"<>=!".contains(c)) {
+            // The operator is `in` or `not in`.
+            Some(0) | None => rest.find("in").map_or(0, |offset| offset + "in".len()),
+            Some(len) => len,
+        };
+        start..start + len
     }
 
     /// Inserts an opening parenthesis before `range`, and `closing` after it.

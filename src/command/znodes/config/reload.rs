@@ -17,6 +17,8 @@ use crate::command::job::{CommandInput, Job, TimeLimit};
 const ATTEMPTS_MAX: u32 = 12;
 /// The delay doubles after each failure, up to this multiple of the first delay.
 const DELAY_FACTOR_MAX: u32 = 64;
+/// A time in the past, at which the command is due immediately.
+const AT_ONCE: Millis = Millis::new(0);
 
 /// The command, and when it has to run.
 pub struct Reload<'a> {
@@ -24,7 +26,9 @@ pub struct Reload<'a> {
     marker: PathBuf,
     first_delay: Duration,
     timeout: Option<Duration>,
+    /// How often the command has failed since the file last changed.
     failures: u32,
+    /// When the command has to run next, if it has to.
     due: Option<Millis>,
 }
 
@@ -34,7 +38,7 @@ impl<'a> Reload<'a> {
         let name = file.file_name().unwrap_or_default().display();
         let marker = file.with_file_name(format!(".{name}.reload-pending"));
         let is_pending = !command.is_empty() && marker.exists();
-        let due = is_pending.then(Millis::default);
+        let due = is_pending.then_some(AT_ONCE);
         Reload {
             command,
             marker,
@@ -60,7 +64,7 @@ impl<'a> Reload<'a> {
         let changed = change();
         if changed.is_ok() {
             self.failures = 0;
-            self.due = Some(Millis::default());
+            self.due = Some(AT_ONCE);
         } else if is_marked_here {
             self.unmark();
         }
@@ -99,9 +103,12 @@ impl<'a> Reload<'a> {
 
     /// Runs the command if it is due, and removes the marker if it succeeds.
     async fn attempt(&mut self, job: &mut Job<'_>) -> Result<(), CommandError> {
-        if self.due.take_if(|due| *due <= job.client.now()).is_none() {
+        let is_due = self.due.is_some_and(|due| due <= job.client.now());
+        if !is_due {
             return Ok(());
         }
+        self.due = None;
+
         let name = format!("{:?}", self.command[0]);
         let limit = TimeLimit {
             option: "--reload-timeout",

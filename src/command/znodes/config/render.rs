@@ -16,6 +16,7 @@ use futures_channel::{mpsc, oneshot};
 use futures_lite::{StreamExt, future};
 use minijinja::Value;
 use output::{duration, errln, outln};
+use recipe::config::RawSettings;
 
 use super::reload::Reload;
 use super::sources::{MergedSettings, Sources};
@@ -84,15 +85,20 @@ fn time_limit(text: &str) -> Result<Duration, String> {
 /// The rendered text, or why the current settings cannot be rendered.
 type Rendered = Result<String, CommandError>;
 
+/// The template's request for the instances of the service at `path`.
+struct ServiceLookup {
+    path: String,
+    reply_to: oneshot::Sender<Result<Value, DiscoverError>>,
+}
+
 /// Runs `ringkeeper config render`, and returns its exit code.
 pub async fn run(job: &mut Job<'_>, render: &Render) -> Result<u8, CommandError> {
     let client = job.client;
-    let opened = async { Sources::open(client, render.paths.roots()).await.map(Some) };
-    let mut sources = job.wait(opened, String::new).await?;
-    let evaluate = async |sources: &mut Sources| render.evaluate(sources).await.map(Some);
+    let mut sources = wait(job, Sources::open(client, render.paths.roots())).await?;
 
     let Some(to) = &render.to else {
-        let text = job.wait(evaluate(&mut sources), String::new).await??;
+        let rendered = wait(job, render.evaluate(&mut sources)).await?;
+        let text = rendered?;
         outln!("{}", text.strip_suffix('\n').unwrap_or(&text));
         return Ok(0);
     };
@@ -100,7 +106,8 @@ pub async fn run(job: &mut Job<'_>, render: &Render) -> Result<u8, CommandError>
 
     let mut reload = Reload::new(&render.command, to, render.retry_delay, render.reload_timeout);
     loop {
-        let updated = match job.wait(evaluate(&mut sources), String::new).await? {
+        let rendered = wait(job, render.evaluate(&mut sources)).await?;
+        let updated = match rendered {
             Ok(text) => render.update(job, to, &text, &mut reload).await,
             Err(error) => Err(error),
         };
@@ -115,6 +122,12 @@ pub async fn run(job: &mut Job<'_>, render: &Render) -> Result<u8, CommandError>
             return Ok(code);
         }
     }
+}
+
+/// Waits for `read`, which has no deadline of its own. Also fails on a signal.
+async fn wait<T>(job: &mut Job<'_>, read: impl Future<Output = Result<T, ClientError>>) -> Result<T, CommandError> {
+    let reply = job.wait_for_reply(read).await?;
+    Ok(reply?)
 }
 
 /// Waits until a setting or a service changes, and meanwhile runs the reload whenever it is due. After a signal, breaks
@@ -132,16 +145,17 @@ async fn wait_for_change(
         }
 
         let changed = async { Some(sources.changed().await) };
-        let is_due = async {
+        let reload_due = async {
             match reload.due() {
                 Some(due) => client.sleep_until(due).await,
                 None => future::pending().await,
             }
             None
         };
-        match job.until_signalled(future::or(changed, is_due)).await {
+        match job.until_signalled(future::or(changed, reload_due)).await {
             Ok(Some(Ok(()))) => return Ok(ControlFlow::Continue(())),
             Ok(Some(Err(error))) => return Err(error.into()),
+            // The reload is due.
             Ok(None) => {}
             Err(code) => return Ok(ControlFlow::Break(code)),
         }
@@ -172,55 +186,66 @@ impl Render {
         Ok(rendered)
     }
 
-    /// Reads the settings and evaluates the template. That runs on its own thread, so that signals and the session are
-    /// served meanwhile, and it asks this task for each service that it discovers.
+    /// Reads the settings, and evaluates the template with them.
     async fn evaluate_once(&self, sources: &mut Sources, used: UsedKeys) -> Result<Rendered, ClientError> {
         let MergedSettings { settings, missing } = match sources.settings().await {
             Err(error) if is_unstable(&error) => return Ok(Err(CommandError::other(error))),
             read => read?,
         };
-        // A host needs no overrides, but a file without the defaults would be wrong.
+        // The roots of the defaults must exist. PATH may be missing if there are defaults, because it only overrides
+        // them.
         let defaults = &self.paths.defaults;
         let is_required = |root: &&String| defaults.is_empty() || defaults.contains(root);
         if let Some(root) = missing.iter().find(is_required) {
             return Ok(Err(missing_root(root).into()));
         }
 
-        let (lookup_sender, mut lookups) = mpsc::unbounded();
+        Ok(self.run_template(sources, settings, used).await)
+    }
+
+    /// Evaluates the template on its own thread, so that signals and the session are served meanwhile. The thread asks
+    /// this task for each service that it discovers.
+    async fn run_template(&self, sources: &mut Sources, settings: RawSettings, used: UsedKeys) -> Rendered {
+        let (lookup_sender, lookups) = mpsc::unbounded();
         let discover = move |path: &str| {
-            let (answer, answered) = oneshot::channel();
-            // If this task has ended, the answer is dropped.
-            let _ = lookup_sender.unbounded_send((path.to_owned(), answer));
-            future::block_on(answered).unwrap_or_else(|canceled| Err(DiscoverError::Canceled(canceled)))
+            let (reply_to, reply) = oneshot::channel();
+            let path = path.to_owned();
+            // If this task has ended, the lookup is dropped, which cancels the reply.
+            let _ = lookup_sender.unbounded_send(ServiceLookup { path, reply_to });
+            future::block_on(reply).unwrap_or_else(|canceled| Err(DiscoverError::Canceled(canceled)))
         };
 
         let path = self.template.clone();
-        let (finish, finished) = oneshot::channel();
+        let (result_sender, result) = oneshot::channel();
         let thread = thread::Builder::new()
             .name("template".to_owned())
             .stack_size(template::STACK_LEN);
-        let evaluate = move || finish.send(template::render(&path, &settings, &used, discover));
+        let evaluate = move || result_sender.send(template::render(&path, &settings, &used, discover));
         if let Err(error) = thread.spawn(evaluate) {
-            return Ok(Err(format!("cannot start a thread for the template: {error}").into()));
+            return Err(format!("cannot start a thread for the template: {error}").into());
         }
 
+        Render::answer_lookups(sources, lookups).await;
+        match result.await {
+            Ok(rendered) => rendered.map_err(CommandError::other),
+            Err(_) => Err(format!("{}: the template engine failed", self.template.display()).into()),
+        }
+    }
+
+    /// Answers the template's lookups until it has finished, and stops following the services that it did not use.
+    async fn answer_lookups(sources: &mut Sources, mut lookups: mpsc::UnboundedReceiver<ServiceLookup>) {
         // Each service is read once, so that the whole file sees the same instances.
         let mut services: BTreeMap<String, Result<Value, DiscoverError>> = BTreeMap::new();
-        while let Some((path, answer)) = lookups.next().await {
+        while let Some(ServiceLookup { path, reply_to }) = lookups.next().await {
             let instances = match services.get(&path) {
                 Some(known) => known.clone(),
                 None if services.len() < SERVICES_MAX => Render::discover(sources, &path).await,
                 None => Err(DiscoverError::TooMany),
             };
-            let _ = answer.send(instances.clone());
+            let _ = reply_to.send(instances.clone());
             services.insert(path, instances);
         }
         sources.retain_services(|path| services.contains_key(path));
-
-        Ok(match finished.await {
-            Ok(rendered) => rendered.map_err(CommandError::other),
-            Err(_) => Err(format!("{}: the template engine failed", self.template.display()).into()),
-        })
     }
 
     /// Returns the instances of the service at `path`, and warns about those that are invalid.

@@ -55,6 +55,7 @@ struct Owner {
 pub struct Target {
     /// An absolute path that does not end in a symbolic link.
     path: PathBuf,
+    /// The metadata of the file, if it exists.
     old: Option<Metadata>,
     /// The end of the temporary file's name. Checkers detect the format from the extension.
     suffix: String,
@@ -118,7 +119,7 @@ impl Target {
     /// Writes `text` to a temporary file, with the owner and mode that the target must have.
     pub fn stage<'a>(&'a self, text: &'a str, new: &NewFile) -> io::Result<Staged<'a>> {
         let folder = self.path.parent().unwrap_or(&self.path);
-        let (file, is_beside) = match NamedTempFile::with_suffix_in(&self.suffix, folder) {
+        let (file, is_in_same_folder) = match NamedTempFile::with_suffix_in(&self.suffix, folder) {
             Err(error) if self.old.is_some() && is_forbidden(&error) => {
                 (NamedTempFile::with_suffix(&self.suffix)?, false)
             }
@@ -132,11 +133,11 @@ impl Target {
                 new.give_owner(&file)?;
                 (InstallMethod::Rename, new.mode.unwrap_or(NEW_MODE))
             }
-            Some(old) if is_beside && fchown(&file, Some(old.uid()), Some(old.gid())).is_ok() => {
+            Some(old) if is_in_same_folder && fchown(&file, Some(old.uid()), Some(old.gid())).is_ok() => {
                 self.copy_attributes(&file)?;
                 (InstallMethod::Rename, old.mode())
             }
-            Some(old) if is_beside && access(&self.path, Access::WRITE_OK).is_err() => {
+            Some(old) if is_in_same_folder && access(&self.path, Access::WRITE_OK).is_err() => {
                 (InstallMethod::TakeOver, self.take_over(&file, old)?)
             }
             // A file that is not renamed stays private, because its group or directory may differ from the target's.
@@ -298,12 +299,22 @@ enum OwnerError {
 
 fn owner(text: &str) -> Result<Owner, OwnerError> {
     let (user, group) = text.split_once(':').unwrap_or((text, ""));
-    let uid = id(user, "user", |name| Some(User::from_name(name).ok()??.uid.as_raw()))?;
-    let gid = id(group, "group", |name| Some(Group::from_name(name).ok()??.gid.as_raw()))?;
+    let uid = id(user, "user", user_id)?;
+    let gid = id(group, "group", group_id)?;
     if uid.is_none() && gid.is_none() {
         return Err(OwnerError::Empty);
     }
     Ok(Owner { uid, gid })
+}
+
+fn user_id(name: &str) -> Option<u32> {
+    let user = User::from_name(name).ok().flatten()?;
+    Some(user.uid.as_raw())
+}
+
+fn group_id(name: &str) -> Option<u32> {
+    let group = Group::from_name(name).ok().flatten()?;
+    Some(group.gid.as_raw())
 }
 
 /// Returns the id of a user or a group, which is given as a number or a name. Returns `None` if `name` is empty.

@@ -84,7 +84,7 @@ pub fn render(
     let path = path.to_owned();
     let source = match user_file::read_text(&path) {
         Ok(source) => source,
-        Err(source) => return Err(TemplateError::Read { path, source }),
+        Err(error) => return Err(TemplateError::Read { path, source: error }),
     };
 
     let mut environment = environment();
@@ -92,7 +92,8 @@ pub fn render(
         discover(path).map_err(|error| invalid(error.to_string()))
     });
     rename_functions(&mut environment);
-    evaluate(environment, source.into(), settings, used).map_err(|source| TemplateError::Evaluate { path, source })
+    evaluate(environment, source.into(), settings, used)
+        .map_err(|error| TemplateError::Evaluate { path, source: error })
 }
 
 /// Gives the [`FUNCTIONS`] their private names, and removes all other globals.
@@ -192,7 +193,7 @@ fn evaluate(
             let advice = "settings holds all settings; write settings[\"KEY\"], or loop over settings|items";
             return Err(invalid(advice.to_owned()));
         }
-        charge(state, &value, 0)?;
+        charge(state, &value)?;
         Ok(value)
     };
     environment.add_filter(REQUIRED, require);
@@ -251,7 +252,12 @@ fn check_depth(source: &str, syntax: &SyntaxConfig) -> Result<(), Error> {
 /// although it may be huge by repeating its parts, or endless by containing itself.
 ///
 /// It also rejects the items that the engine would print as placeholders: missing ones, and those that are not text.
-fn charge(state: &State, value: &Value, depth: usize) -> Result<(), Error> {
+fn charge(state: &State, value: &Value) -> Result<(), Error> {
+    charge_at_depth(state, value, 0)
+}
+
+/// Charges for a value that is nested in `depth` lists or maps.
+fn charge_at_depth(state: &State, value: &Value, depth: usize) -> Result<(), Error> {
     if value.kind() == ValueKind::Invalid {
         return Err(invalid(value.to_string()));
     }
@@ -281,7 +287,7 @@ fn charge(state: &State, value: &Value, depth: usize) -> Result<(), Error> {
         } else {
             item
         };
-        charge(state, &item, depth + 1)?;
+        charge_at_depth(state, &item, depth + 1)?;
     }
     Ok(())
 }
@@ -363,11 +369,12 @@ fn check_comparable(left: &Value, right: &Value) -> Result<(), Error> {
 fn join(state: &mut State, arguments: Rest<ValueOrKwargs>) -> Result<Value, Error> {
     let arguments = arguments.into_values();
     let (positional, named): (&[Value], Kwargs) = from_args(&arguments)?;
+    // The positional arguments are the items, the separator and the attribute.
     let attribute = positional.get(2).cloned().or(named.peek::<Option<Value>>("attribute")?);
     if let (Some(items), Some(attribute)) = (positional.first(), attribute) {
         let selection = Kwargs::from_iter([("attribute", attribute)]);
         let selected = state.apply_filter("map", &[items.clone(), selection.into()])?;
-        charge(state, &selected, 0)?;
+        charge(state, &selected)?;
     }
     Value::from_function(filters::join).call(state, &arguments)
 }

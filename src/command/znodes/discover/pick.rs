@@ -57,7 +57,9 @@ pub fn run(client: &ClientArguments, options: &Pick) -> ExitCode {
 
     client.run(async |session| {
         let mut picker = InstancePicker::new(session, options);
-        picker.follow(list(session, path, false).await?);
+        let watch = false;
+        let listing = list(session, path, watch).await?;
+        picker.replace_instances(listing);
         picker.join_rotation(session, path).await;
         let picked = picker
             .pick(session, options.key.as_bytes())
@@ -91,7 +93,7 @@ impl InstancePicker<'_> {
     }
 
     /// Replaces the instances to choose from.
-    fn follow(&mut self, listing: ServiceListing) {
+    fn replace_instances(&mut self, listing: ServiceListing) {
         let backends = listing.backends();
         let backends: Vec<_> = backends.iter().map(|(name, weight)| (name.as_str(), *weight)).collect();
         self.balancer.replace(&backends);
@@ -122,6 +124,7 @@ impl InstancePicker<'_> {
             }
         };
 
+        // Skip the turns of the earlier commands.
         for _ in 0..turn % period {
             self.balancer.pick(&[], session.now(), &mut self.random);
         }
@@ -145,7 +148,7 @@ async fn pick_each(session: &Client, path: &str, options: &Pick) -> Result<ExitC
     let mut keys = LineStream::start(io::stdin(), BATCH_LEN_MAX).map_err(failed)?;
     let mut picker = InstancePicker::new(session, options);
     let cache = Cache::start(session, path, Depth::One).await?;
-    picker.follow(ServiceListing::from_snapshot(&cache.snapshot())?);
+    picker.replace_instances(ServiceListing::from_snapshot(&cache.snapshot())?);
     picker.join_rotation(session, path).await;
 
     while !is_pipe_closed() && !is_output_lost() {
@@ -153,7 +156,7 @@ async fn pick_each(session: &Client, path: &str, options: &Pick) -> Result<ExitC
         let input = async { Ok(Some(keys.next().await)) };
         let Some(batch) = future::or(changed, input).await? else {
             // The service has changed.
-            picker.follow(ServiceListing::from_snapshot(&cache.snapshot())?);
+            picker.replace_instances(ServiceListing::from_snapshot(&cache.snapshot())?);
             continue;
         };
         let Some(batch) = batch.map_err(failed)? else { break };

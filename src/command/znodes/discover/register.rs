@@ -114,7 +114,10 @@ async fn register(
         future::pending().await
     };
     if options.command.is_empty() {
-        return job.until_signalled(registered).await.unwrap_or_else(Ok);
+        return match job.until_signalled(registered).await {
+            Ok(outcome) => outcome,
+            Err(signal_exit_code) => Ok(signal_exit_code),
+        };
     }
 
     // With a health check, the command must start before the registration, because the check tests it.
@@ -165,8 +168,12 @@ async fn maintain_registration(
     let mut results =
         started.map_err(|error| CommandError::from(format!("cannot start a thread for --check: {error}")))?;
 
-    // Each round lasts from a check that succeeds to the next one that fails.
-    while results.any(|is_healthy| is_healthy).await {
+    loop {
+        // `any` waits for a check that succeeds, and `all` for one that fails.
+        let has_become_healthy = results.any(|is_healthy| is_healthy).await;
+        if !has_become_healthy {
+            return Err("the thread that runs --check has ended".into());
+        }
         let failed = async {
             results.all(|is_healthy| is_healthy).await;
             Ok(())
@@ -175,7 +182,6 @@ async fn maintain_registration(
         session.remove(path).await?;
         tracing::info!("deregistered {address} at {path}");
     }
-    Err("the thread that runs --check has ended".into())
 }
 
 /// Returns the local address from which this host reaches a server. No packet is sent.

@@ -79,7 +79,7 @@ impl Lines {
             all: Some(Vec::new()),
             largest: Vec::new(),
         };
-        let mut len = 0;
+        let mut total_len = 0;
         for batch in Batches::new(file, BATCH_LEN_MAX) {
             let batch = batch?;
             lines.count += batch.len();
@@ -91,9 +91,9 @@ impl Lines {
             if request_len(&batch) > request_len(&lines.largest) {
                 lines.largest.clone_from(&batch);
             }
-            len += request_len(&batch);
+            total_len += request_len(&batch);
             match &mut lines.all {
-                Some(all) if len <= INPUT_LEN_MAX => all.extend(batch),
+                Some(all) if total_len <= INPUT_LEN_MAX => all.extend(batch),
                 _ => lines.all = None,
             }
         }
@@ -106,6 +106,7 @@ impl Lines {
             let items: Vec<&[u8]> = all.iter().map(Vec::as_slice).collect();
             match Queue::new(client, path, &owner()).push(&items, priority).await {
                 Ok(()) => return Ok(Outcome::Pushed),
+                // Batches can help only if there is more than one.
                 Err(error) if error.code() == REQUEST_TOO_LARGE && self.largest.len() < self.count => {}
                 Err(error) => return Err(error.into()),
             }
@@ -128,6 +129,7 @@ impl Lines {
 /// transaction of that size whose conditions contradict each other.
 async fn check_size(client: &Client, path: &str, batch: &Batch) -> Result<(), ClientError> {
     let entry = format!("{path}/entries/entry-000-");
+    // A znode cannot have both versions.
     let mut transaction = client.transaction().check(path, Some(0)).check(path, Some(1));
     // The empty items stand for the markers that a push creates and deletes.
     for item in batch.iter().map(Vec::as_slice).chain([&[][..]; 2]) {
