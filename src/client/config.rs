@@ -174,12 +174,12 @@ impl Client {
     /// Dropping the future closes the session, if one was opened.
     pub async fn connect(config: Config) -> Result<Client, ClientError> {
         let followed_servers = config.follows_members.then(|| config.target.servers.clone());
-        let (client, unused) = config.into_client().track_handles();
+        let (client, handles_dropped) = config.into_client().track_handles();
         let background = client.for_background();
 
         thread::Builder::new()
             .name("ringkeeper".to_owned())
-            .spawn(move || drive(&background, unused, followed_servers.as_deref()))
+            .spawn(move || drive(&background, handles_dropped, followed_servers.as_deref()))
             .map_err(|error| ClientError::Unreachable {
                 cause: Some(error.to_string().into()),
             })?;
@@ -191,14 +191,14 @@ impl Client {
 
 /// Drives the session on the current thread until it is closed. If `followed_servers` is given, the server list starts
 /// with those and follows the ensemble's members.
-fn drive(client: &Client, unused: oneshot::Receiver<()>, followed_servers: Option<&[Address]>) {
+fn drive(client: &Client, handles_dropped: oneshot::Receiver<()>, followed_servers: Option<&[Address]>) {
     let following = async {
         match followed_servers {
             Some(servers) => match members::follow(client, servers).await {},
             None => future::pending().await,
         }
     };
-    let until_closed = future::or(close_when(unused, client), following);
+    let until_closed = future::or(close_when_unused(handles_dropped, client), following);
     if let Err(error) = sockets::run(client, until_closed) {
         client.set_connect_error(error.to_string());
     }
@@ -206,9 +206,9 @@ fn drive(client: &Client, unused: oneshot::Receiver<()>, followed_servers: Optio
 }
 
 /// Closes the session once no handle is left. Returns when the client is closed, for that or another reason.
-async fn close_when(unused: oneshot::Receiver<()>, client: &Client) {
+async fn close_when_unused(handles_dropped: oneshot::Receiver<()>, client: &Client) {
     let closing = async {
-        let _ = unused.await;
+        let _ = handles_dropped.await;
         client.close().await;
     };
     future::or(closing, client.wait_for_state(|state| state == State::Closed)).await;

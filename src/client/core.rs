@@ -46,7 +46,7 @@ use crate::connect_string::Address;
 use crate::error::REQUEST_TOO_LARGE;
 use crate::servers::Servers;
 use crate::watches::{WatchKind, Watches};
-use frames::{WatchEffect, auth_frame, effect_of, framed_with, set_xid};
+use frames::{UNASSIGNED_XID, WatchEffect, auth_frame, effect_of, framed_with, set_xid};
 use lease::{Lease, Reach};
 pub use messages::{Action, Event, Failure, Reply, RequestId, SessionConfig, State};
 use pending::{PendingRequest, SentRequest, UnsentRequest};
@@ -117,8 +117,9 @@ pub struct Core {
     sent: VecDeque<SentRequest>,
     /// When the outstanding ping was sent, if there is one.
     pinged: Option<Millis>,
-    /// When data was last sent, and last received.
+    /// When data was last sent, which schedules the next ping.
     last_sent: Millis,
+    /// When data was last received, which starts the limit on silence.
     last_received: Millis,
     silence: SilenceLimit,
     /// Received bytes that are not yet a whole message.
@@ -221,9 +222,9 @@ impl Core {
             return request_id;
         }
 
-        let frame = framed_with(0, request, suffix);
+        let frame = framed_with(UNASSIGNED_XID, request, suffix);
         let len = u32::try_from(frame.len()).unwrap_or(u32::MAX);
-        if self.size_limit.rejects(len) {
+        if self.size_limit.take_rejection(len) {
             out.push(Action::Answer(request_id, Err(Failure::Code(REQUEST_TOO_LARGE))));
             return request_id;
         }
@@ -299,6 +300,7 @@ impl Core {
         self.last_sent = now;
     }
 
+    /// Returns the next xid. It wraps around to 1, because negative xids are reserved.
     fn take_xid(&mut self) -> i32 {
         let xid = self.next_xid;
         self.next_xid = if xid == i32::MAX { 1 } else { xid + 1 };
@@ -372,11 +374,13 @@ impl Core {
         self.pinged = None;
         self.writable_probe = None;
 
-        let mut backoff_ms = 0;
-        if self.servers.is_round_over() {
-            backoff_ms = self.config.rest_ms;
+        // Back off only after every server has been tried.
+        let backoff_ms = if self.servers.is_round_over() {
             self.zxid_floor.on_round_failed();
-        }
+            self.config.rest_ms
+        } else {
+            0
+        };
         self.phase = Phase::Backoff {
             until: now.plus(backoff_ms),
         };

@@ -10,6 +10,8 @@ use crate::connect_string::ConnectStringError;
 /// The code of a request that the client rejects, because servers keep closing the connection when it is sent. It is
 /// not one of ZooKeeper's codes.
 pub const REQUEST_TOO_LARGE: i32 = -1000;
+/// The path in the error of an operation that concerns no znode.
+pub(crate) const NO_PATH: &str = "";
 /// ZooKeeper's codes for errors that no server sends.
 const DATA_INCONSISTENCY: i32 = -3;
 const CONNECTION_LOSS: i32 = -4;

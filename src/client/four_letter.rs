@@ -25,22 +25,20 @@ pub fn send_command(server: &Address, command: &str) -> io::Result<Option<String
         server,
         tls,
         answer: Vec::new(),
-        diagnosis: None,
+        port: PortStatus::Unchecked,
     };
     let outcome = query.run(socket, command);
 
-    let Query { answer, diagnosis, .. } = query;
-    let is_unexpected = outcome.is_err() || answer.is_empty() || (command == "srvr" && !is_srvr_response(&answer));
-    if is_unexpected {
-        let diagnosis = diagnosis.unwrap_or_else(|| diagnose(server, Port::Client, tls));
-        if let Some(problem) = diagnosis {
-            let kind = outcome.err().map_or(ErrorKind::Other, |error| error.kind());
-            return Err(io::Error::new(kind, problem));
-        }
+    let is_wrong_answer = query.answer.is_empty() || (command == "srvr" && !is_srvr_response(&query.answer));
+    if (outcome.is_err() || is_wrong_answer)
+        && let Some(problem) = query.take_diagnosis()
+    {
+        let kind = outcome.err().map_or(ErrorKind::Other, |error| error.kind());
+        return Err(io::Error::new(kind, problem));
     }
 
     let Err(error) = outcome else {
-        return Ok(unless_denied(&answer));
+        return Ok(unless_denied(&query.answer));
     };
     match tls.and_then(|tls| tls.explain(&error)) {
         Some(explanation) => Err(io::Error::other(explanation)),
@@ -64,8 +62,14 @@ struct Query<'a> {
     server: &'a Address,
     tls: Option<&'a Tls>,
     answer: Vec<u8>,
-    /// The result of [`diagnose`], once it has run.
-    diagnosis: Option<Option<Diagnosis>>,
+    port: PortStatus,
+}
+
+/// What is known about the server's port.
+enum PortStatus {
+    Unchecked,
+    /// [`diagnose`] has run, and has found this problem or none.
+    Checked(Option<Diagnosis>),
 }
 
 impl Query<'_> {
@@ -81,12 +85,21 @@ impl Query<'_> {
 
         // The server may be slow, or it is an HTTP server that waits for the rest of a request.
         let diagnosis = diagnose(self.server, Port::Client, self.tls);
-        let timeout = match self.diagnosis.insert(diagnosis) {
-            Some(problem) if problem.is_certain => return Err(timed_out),
-            Some(_) => TIMEOUT.saturating_sub(began.elapsed()).max(PATIENCE),
-            None => TIMEOUT,
+        let timeout = match &diagnosis {
+            Some(problem) if problem.is_certain => Err(timed_out),
+            Some(_) => Ok(TIMEOUT.saturating_sub(began.elapsed()).max(PATIENCE)),
+            None => Ok(TIMEOUT),
         };
-        read(&mut stream, &mut self.answer, timeout)
+        self.port = PortStatus::Checked(diagnosis);
+        read(&mut stream, &mut self.answer, timeout?)
+    }
+
+    /// Returns the problem with the port, if it has one. Diagnoses the port unless [`run`](Query::run) has done that.
+    fn take_diagnosis(&mut self) -> Option<Diagnosis> {
+        match &mut self.port {
+            PortStatus::Checked(diagnosis) => diagnosis.take(),
+            PortStatus::Unchecked => diagnose(self.server, Port::Client, self.tls),
+        }
     }
 }
 

@@ -29,7 +29,7 @@ use tree::code::Code;
 use crate::chroot::Chroot;
 use crate::connect_string::Address;
 use crate::core::{Core, Failure, Reply, RequestId, SessionConfig, State};
-use crate::error::{ClientError, describe_outage};
+use crate::error::{ClientError, NO_PATH, describe_outage};
 use crate::path;
 use crate::retry::RetryPolicy;
 use crate::servers::Servers;
@@ -190,12 +190,12 @@ impl Client {
 
     /// Returns this handle, and a receiver that is cancelled when the handle and all its clones are dropped.
     pub(crate) fn track_handles(self) -> (Client, oneshot::Receiver<()>) {
-        let (in_use, unused) = oneshot::channel();
+        let (in_use, handles_dropped) = oneshot::channel();
         let tracked = Client {
             _in_use: Some(Arc::new(in_use)),
             ..self
         };
-        (tracked, unused)
+        (tracked, handles_dropped)
     }
 
     /// Returns a handle for a [background task](Client::spawn). It does not keep the session open, and its operations
@@ -251,6 +251,7 @@ impl Client {
     pub(crate) async fn request_with(&self, request: &Request<'_>, suffix: &[u8]) -> Result<Reply, Failure> {
         loop {
             let answer = self.submit(request, suffix).await.wait().await;
+            // Only a bug that the simulator injects sends the request again.
             let injected_bug = self.shared.lock().injected_bug;
             if !injected_bug.is_some_and(|bug| bug.repeats(&answer)) {
                 return answer;
@@ -272,8 +273,9 @@ impl Client {
             client: self,
             submitted: Ok(submitted),
         };
-        let reply = pending.wait().await.map_err(|failure| self.error(failure, ""))?;
-        proto::jute::decode(&reply.record).map_err(|_| ClientError::refused(Code::MarshallingError.to_i32(), ""))
+        let reply = pending.wait().await.map_err(|failure| self.error(failure, NO_PATH))?;
+        let undecodable = |_| ClientError::refused(Code::MarshallingError.to_i32(), NO_PATH);
+        proto::jute::decode(&reply.record).map_err(undecodable)
     }
 
     /// Pipelines several requests and waits for all replies.
@@ -371,7 +373,10 @@ impl fmt::Debug for Client {
 /// Converts a duration to whole ms, rounded up. It saturates at a value that can be added to the clock.
 pub(crate) fn millis(duration: Duration) -> i64 {
     const MAX: i64 = i64::MAX / 4;
-    i64::try_from(duration.as_nanos().div_ceil(1_000_000)).map_or(MAX, |ms| ms.min(MAX))
+    const NANOS_PER_MS: u128 = 1_000_000;
+
+    let ms = duration.as_nanos().div_ceil(NANOS_PER_MS);
+    i64::try_from(ms).unwrap_or(MAX).min(MAX)
 }
 
 /// A submitted request whose caller waits for the reply. Dropping it cancels the request.
@@ -382,6 +387,7 @@ struct PendingReply<'c> {
 }
 
 impl PendingReply<'_> {
+    /// Waits for the reply. Cancels the request if the handle's connect timeout passes first.
     async fn wait(&mut self) -> Result<Reply, Failure> {
         let (_, receiver) = self.submitted.as_mut().map_err(|failure| *failure)?;
         let answered = async { receiver.await.ok() };
@@ -393,6 +399,8 @@ impl PendingReply<'_> {
             self.cancel();
             return Err(Failure::ConnectionLoss);
         };
+
+        // The request has completed, so there is nothing left for `drop` to cancel.
         self.submitted = Err(Failure::SessionLost);
         reply
     }

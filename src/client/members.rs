@@ -26,7 +26,7 @@ pub use zab::{
 
 use crate::connect_string::Address;
 use crate::core::Failure;
-use crate::error::{ClientError, describe_from};
+use crate::error::{ClientError, NO_PATH, describe_from};
 use crate::four_letter::send_command;
 use crate::handle::Client;
 use crate::znodes::decoded;
@@ -101,9 +101,9 @@ impl LeaderReport {
 pub struct PreflightErrors {
     /// Checked before the member list: reconfiguration is disabled or in progress, or the configuration version does
     /// not match.
-    first: Option<i32>,
+    before_list: Option<i32>,
     /// Checked after the member list: the client lacks permission.
-    last: Option<i32>,
+    after_list: Option<i32>,
 }
 
 /// The predicted result of a reconfiguration.
@@ -120,7 +120,7 @@ pub enum ReconfigPrediction {
 /// A preview of what a reconfiguration would do.
 #[derive(Clone, Debug)]
 pub struct ReconfigPreview {
-    now: EnsembleConfig,
+    current: EnsembleConfig,
     /// The next configuration, or why the change is invalid.
     next: Result<EnsembleConfig, ChangeError>,
     /// `None` if no leader reported the members' status.
@@ -160,7 +160,7 @@ pub async fn change(
     let reply = client
         .request(&Request::Reconfig(request))
         .await
-        .map_err(|failure| client.error(failure, ""))?;
+        .map_err(|failure| client.error(failure, NO_PATH))?;
     let response: GetDataResponse<'_> = decoded(&reply.record, CONFIG)?;
     parse(response.data.unwrap_or_default())
 }
@@ -174,17 +174,18 @@ pub async fn change(
 pub async fn preflight(
     client: &Client,
     requested: &MembershipChange<'_>,
-    now: &EnsembleConfig,
+    current: &EnsembleConfig,
     if_version: Option<u64>,
 ) -> Result<PreflightErrors, ClientError> {
-    if now.members().is_empty() {
+    // A standalone server has no member list, and cannot be reconfigured.
+    if current.members().is_empty() {
         return Ok(PreflightErrors {
-            first: Some(Code::Unimplemented.to_i32()),
-            last: None,
+            before_list: Some(Code::Unimplemented.to_i32()),
+            after_list: None,
         });
     }
 
-    let is_outdated = if_version.is_some_and(|version| version != now.version());
+    let is_outdated = if_version.is_some_and(|version| version != current.version());
     let version_error = is_outdated.then_some(Code::BadVersion.to_i32());
     let reconfig_error = match change(client, requested, Some(NO_VERSION)).await {
         Ok(_) => None,
@@ -198,8 +199,8 @@ pub async fn preflight(
         Err(_) => return Err(ClientError::ConnectionLoss),
     };
     Ok(PreflightErrors {
-        first: reconfig_error.or(version_error),
-        last: write_error,
+        before_list: reconfig_error.or(version_error),
+        after_list: write_error,
     })
 }
 
@@ -214,13 +215,13 @@ pub async fn preflight(
 pub async fn voters_min(
     client: &Client,
     requested: &MembershipChange<'_>,
-    now: &EnsembleConfig,
+    current: &EnsembleConfig,
 ) -> Result<usize, ClientError> {
-    if now.voters().len() == 1 {
+    if current.voters().len() == 1 {
         return Ok(1);
     }
     let leaves_one_voter = matches!(
-        requested.apply(now, now.version(), VOTERS_MIN_DEFAULT),
+        requested.apply(current, current.version(), VOTERS_MIN_DEFAULT),
         Err(ChangeError::Voters { found: 1, .. })
     );
     if !leaves_one_voter {
@@ -231,7 +232,7 @@ pub async fn voters_min(
         members: Some(ABSENT_VOTER),
         ..MembershipChange::default()
     };
-    match change(client, &probe, Some(now.version())).await {
+    match change(client, &probe, Some(current.version())).await {
         Err(ClientError::Refused { code, .. }) if code == Code::NewConfigNoQuorum.to_i32() => Ok(1),
         Ok(_) | Err(ClientError::Refused { .. }) => Ok(VOTERS_MIN_DEFAULT),
         Err(error) => Err(error),
@@ -290,11 +291,7 @@ pub async fn follow(client: &Client, servers: &[Address]) -> Infallible {
         let session = client.session();
         if session.is_some() && (has_changed || read_in_session != session) {
             // A client that may not read the configuration keeps its current list.
-            if let Ok(Some(node)) = client.get(CONFIG, true).await
-                && let Ok(config) = parse(&node.data)
-            {
-                let with_client_port = config.members().values().filter(|spec| spec.client.is_some());
-                let members: Vec<Address> = with_client_port.map(|spec| client_address(spec, &known[0])).collect();
+            if let Some(members) = watch_client_addresses(&client, &known).await {
                 let is_direct = members.iter().any(|member| known.contains(member));
                 if is_direct && members != known {
                     client.replace_servers(members.clone());
@@ -305,6 +302,16 @@ pub async fn follow(client: &Client, servers: &[Address]) -> Infallible {
         }
         client.wait_for_change(changes).await;
     }
+}
+
+/// Reads and watches the configuration, and returns the addresses of the members that have a client port.
+async fn watch_client_addresses(client: &Client, known: &[Address]) -> Option<Vec<Address>> {
+    let Ok(Some(node)) = client.get(CONFIG, true).await else {
+        return None;
+    };
+    let config = parse(&node.data).ok()?;
+    let with_client_port = config.members().values().filter(|spec| spec.client.is_some());
+    Some(with_client_port.map(|spec| client_address(spec, &known[0])).collect())
 }
 
 /// Returns a member's client address. If its `server.N` line has no client port, the port of `known` is assumed.
@@ -323,9 +330,9 @@ pub fn client_address(spec: &MemberSpec, known: &Address) -> Address {
 }
 
 /// Finds the leader among `servers` and the members' client addresses, and returns its report.
-pub fn query_leader(servers: &[Address], now: &EnsembleConfig) -> Option<LeaderReport> {
+pub fn query_leader(servers: &[Address], current: &EnsembleConfig) -> Option<LeaderReport> {
     let known = servers.first()?;
-    let clients = now.members().values().map(|spec| client_address(spec, known));
+    let clients = current.members().values().map(|spec| client_address(spec, known));
     let mut addresses = servers.iter().cloned().chain(clients);
     addresses.find_map(|address| {
         let response = send_command(&address, "mntr").ok().flatten()?;
@@ -368,19 +375,19 @@ fn id_in_state_key(key: &str) -> Option<u64> {
 }
 
 impl ReconfigPreview {
-    /// Previews applying `change` to the current configuration `now`.
+    /// Previews applying `change` to the `current` configuration.
     pub fn new(
-        now: EnsembleConfig,
+        current: EnsembleConfig,
         change: &MembershipChange<'_>,
         voters_min: usize,
         leader_report: Option<LeaderReport>,
         preflight_errors: PreflightErrors,
     ) -> ReconfigPreview {
         let next = change
-            .apply(&now, now.version(), voters_min)
+            .apply(&current, current.version(), voters_min)
             .map(|next| EnsembleConfig::clone(&next));
         ReconfigPreview {
-            now,
+            current,
             next,
             leader_report,
             preflight_errors,
@@ -390,7 +397,7 @@ impl ReconfigPreview {
     /// Predicts the result of the change, as far as it can be known.
     pub fn predict(&self) -> ReconfigPrediction {
         let refused = |code| ReconfigPrediction::Refused(explain(code));
-        if let Some(code) = self.preflight_errors.first {
+        if let Some(code) = self.preflight_errors.before_list {
             return refused(code);
         }
         let next = match &self.next {
@@ -402,7 +409,7 @@ impl ReconfigPreview {
         if has_quorum == Some(false) {
             return refused(Code::NewConfigNoQuorum.to_i32());
         }
-        if let Some(code) = self.preflight_errors.last {
+        if let Some(code) = self.preflight_errors.after_list {
             return refused(code);
         }
 
@@ -423,7 +430,7 @@ impl ReconfigPreview {
     /// are not counted.
     fn has_quorum(&self, next: &EnsembleConfig) -> Option<bool> {
         let leader_report = self.leader_report.as_ref()?;
-        let observes = |sid| self.now.member(sid).is_some_and(|spec| spec.is_observer);
+        let observes = |sid| self.current.member(sid).is_some_and(|spec| spec.is_observer);
         let is_quorum = |states: &[&str]| {
             let counts = |sid| sid == leader_report.leader || (!observes(sid) && leader_report.has_state(sid, states));
             next.verifier().is_quorum(counts)
@@ -439,7 +446,7 @@ impl ReconfigPreview {
     }
 
     fn write_member(&self, f: &mut fmt::Formatter<'_>, sid: Sid, next: &EnsembleConfig) -> fmt::Result {
-        let before = self.now.member(sid);
+        let before = self.current.member(sid);
         let after = next.member(sid);
         let role = |spec: &MemberSpec| if spec.is_observer { "observes" } else { "votes" };
         let change = match (before, after) {
@@ -484,9 +491,9 @@ impl ReconfigPreview {
             f,
             "{} voters instead of {}:",
             next.voters().len(),
-            self.now.voters().len()
+            self.current.voters().len()
         )?;
-        let mut sids: BTreeSet<Sid> = self.now.members().keys().copied().collect();
+        let mut sids: BTreeSet<Sid> = self.current.members().keys().copied().collect();
         sids.extend(next.members().keys());
         for sid in sids {
             self.write_member(f, sid, next)?;
@@ -497,7 +504,7 @@ impl ReconfigPreview {
                 f,
                 "Tolerated failures: {} (currently {}).",
                 tolerated_failures(next),
-                tolerated_failures(&self.now)
+                tolerated_failures(&self.current)
             )?;
         }
 

@@ -18,6 +18,9 @@ const SHORT_PAGE_BYTES: u32 = 64 << 10;
 /// The length of any other page. The server visits all children for each, so pages must be few.
 const PAGE_BYTES: u32 = 16 << 20;
 
+/// The name after which the first page begins. It sorts before every child.
+const FROM_START: &str = "";
+
 /// One page of a child list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Page {
@@ -29,14 +32,14 @@ pub struct Page {
 
 impl Page {
     /// Builds the page after the name `after` from a reply's names, and the bytes that follow its record.
-    fn new(names: Vec<Cow<'_, str>>, after: &str, rest: &[u8]) -> Page {
+    fn new(names: Vec<Cow<'_, str>>, after: &str, trailer: &[u8]) -> Page {
         let mut names: Vec<String> = names
             .into_iter()
             .filter(|name| **name > *after)
             .map(Cow::into_owned)
             .collect();
         names.sort_unstable();
-        let has_more = Reader::new(rest).bool().unwrap_or(false);
+        let has_more = Reader::new(trailer).bool().unwrap_or(false);
         let next_after = if has_more { names.last().cloned() } else { None };
         Page { names, next_after }
     }
@@ -57,7 +60,7 @@ impl Client {
         };
         let requests: Vec<Request<'_>> = paths.iter().map(String::as_str).map(request).collect();
         let suffix = encode(&ChildPage {
-            after: "".into(),
+            after: FROM_START.into(),
             len_max: SHORT_PAGE_BYTES,
         });
 
@@ -83,8 +86,8 @@ impl Client {
         let Some(reply) = self.read_with(&request, &suffix, path).await? else {
             return Ok(None);
         };
-        let (response, rest) = decode_start::<GetChildren2Response<'_>>(&reply.record, path)?;
-        Ok(Some((Page::new(response.children, after, rest), response.stat)))
+        let (response, trailer) = decode_start::<GetChildren2Response<'_>>(&reply.record, path)?;
+        Ok(Some((Page::new(response.children, after, trailer), response.stat)))
     }
 
     /// Like [`page_after`](Client::page_after), for a list that was begun. It ends if the znode has been deleted.
@@ -100,8 +103,8 @@ impl Client {
 /// Decodes the reply to a request for the first page of `path`. There is no reply if the znode does not exist.
 fn first_page(reply: Option<Reply>, path: &str) -> Result<Option<Page>, ClientError> {
     let Some(reply) = reply else { return Ok(None) };
-    let (response, rest) = decode_start::<GetChildrenResponse<'_>>(&reply.record, path)?;
-    Ok(Some(Page::new(response.children, "", rest)))
+    let (response, trailer) = decode_start::<GetChildrenResponse<'_>>(&reply.record, path)?;
+    Ok(Some(Page::new(response.children, FROM_START, trailer)))
 }
 
 /// Decodes the record at the start of a reply, and returns the bytes after it too.
@@ -124,7 +127,10 @@ mod tests {
         assert_eq!(rest_of_whole_list.names, ["c", "d"]);
         assert_eq!(rest_of_whole_list.next_after, None);
 
-        assert_eq!(Page::new(names(), "", &has_more).next_after.as_deref(), Some("d"));
+        assert_eq!(
+            Page::new(names(), FROM_START, &has_more).next_after.as_deref(),
+            Some("d")
+        );
         assert_eq!(
             Page::new(names(), "d", &has_more),
             Page::default(),

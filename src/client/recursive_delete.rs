@@ -95,6 +95,7 @@ impl Pass<'_> {
                 break;
             };
             if !page.names.is_empty() {
+                // Descend into the next children. Their parent stays on the stack.
                 let first = page.names.len().saturating_sub(LISTS_MAX);
                 self.unlisted = page.names.drain(first..).map(|name| join(&path, &name)).collect();
                 self.listed.push((path, page));
@@ -102,6 +103,7 @@ impl Pass<'_> {
                 let page = self.client.next_page(&path, &after).await?;
                 self.push(path, page);
             } else {
+                // All children are in this batch or in an earlier one, so the znode can follow them.
                 bytes += self.client.root().absolute(&path).len();
                 batch.push(path);
             }
@@ -126,7 +128,7 @@ impl Pass<'_> {
         self.listed.push((path, page));
     }
 
-    /// Returns the number of deleted znodes.
+    /// Deletes the znodes in one transaction if possible, and returns how many were deleted.
     async fn delete_batch(&mut self, batch: &[String]) -> Result<u64, ClientError> {
         let recoverable = [Code::NoNode.to_i32(), Code::NotEmpty.to_i32(), REQUEST_TOO_LARGE];
         match self.client.multi(batch.iter().map(delete).collect()).await {

@@ -31,15 +31,15 @@ pub struct Roster {
 }
 
 impl Roster {
-    /// Asks `servers`, unless they were asked before.
+    /// Queries the id and the member list of each of `servers` that has not been queried before.
     pub async fn ask(&mut self, servers: &[Address]) {
-        let new: Vec<Address> = servers
+        let unqueried: Vec<Address> = servers
             .iter()
             .filter(|server| !self.ids.contains_key(server))
             .cloned()
             .collect();
-        let responses = survey(&new, ask_one).await;
-        for (server, response) in new.into_iter().zip(responses) {
+        let responses = survey(&unqueried, query_member_list).await;
+        for (server, response) in unqueried.into_iter().zip(responses) {
             let Ok(Some((id, list))) = response else {
                 self.ids.insert(server, None);
                 continue;
@@ -118,7 +118,7 @@ impl Roster {
     }
 }
 
-fn ask_one(server: &Address) -> io::Result<Option<(Sid, EnsembleConfig)>> {
+fn query_member_list(server: &Address) -> io::Result<Option<(Sid, EnsembleConfig)>> {
     let response = send_command_with(server, COMMAND, transport::process_wide())?;
     Ok(response.as_deref().and_then(parse_member_list))
 }

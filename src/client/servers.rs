@@ -29,8 +29,8 @@ pub struct Servers {
     /// The key for hash policies, and the seed of `random`.
     seed: u64,
     random: SmallRng,
-    /// Servers to try before the others.
-    first: Vec<Address>,
+    /// Servers to try before the others, with the next one last.
+    preferred: Vec<Address>,
     /// Attempts since the last successful one.
     tries: usize,
 }
@@ -56,7 +56,7 @@ impl Servers {
             balancer,
             seed,
             random,
-            first: Vec::new(),
+            preferred: Vec::new(),
             tries: 0,
         }
     }
@@ -69,7 +69,7 @@ impl Servers {
     /// Returns the server for the next connection attempt.
     pub fn next_try(&mut self) -> Address {
         self.tries += 1;
-        let server = match self.first.pop().or_else(|| self.pick()) {
+        let server = match self.preferred.pop().or_else(|| self.pick()) {
             Some(server) => server,
             None => {
                 self.begin_round();
@@ -80,6 +80,7 @@ impl Servers {
         server
     }
 
+    /// Chooses a server that has not been tried in this round.
     fn pick(&mut self) -> Option<Address> {
         let key = self.seed.to_le_bytes();
         let name = self.balancer.pick(&key, FIXED_TIME, &mut self.random)?.to_owned();
@@ -112,7 +113,7 @@ impl Servers {
 
     /// Makes `server` the next one to try.
     pub fn prefer(&mut self, server: Address) {
-        self.first.push(server);
+        self.preferred.push(server);
     }
 
     /// Tries all other servers before this one.
@@ -127,7 +128,7 @@ impl Servers {
 
     /// Records that the last attempt succeeded.
     pub fn on_connected(&mut self) {
-        self.first.clear();
+        self.preferred.clear();
         self.tries = 0;
         self.begin_round();
     }
@@ -138,21 +139,22 @@ impl Servers {
     /// client's server remains, the client moves to a new server with probability 1 − S/T. If its server is removed, it
     /// moves to one of the remaining old servers with probability o(S − T) / T(S − o).
     #[expect(clippy::cast_precision_loss, reason = "lists are short")]
-    pub fn replace(&mut self, servers: Vec<Address>, present: Option<&Address>) -> bool {
+    pub fn replace(&mut self, servers: Vec<Address>, current: Option<&Address>) -> bool {
         let next = Servers::new(servers, self.policy, self.random.next_u64());
-        let before = std::mem::replace(self, next);
-        let Some(present) = present else { return false };
+        let previous = std::mem::replace(self, next);
+        let Some(current) = current else { return false };
 
         let mut all = self.all.clone();
         all.shuffle(&mut self.random);
-        let (kept, added): (Vec<_>, Vec<_>) = all.into_iter().partition(|server| before.all.contains(server));
-        let old_count = before.count() as f64;
+        let (kept, added): (Vec<_>, Vec<_>) = all.into_iter().partition(|server| previous.all.contains(server));
+
+        let old_count = previous.count() as f64;
         let new_count = self.count() as f64;
         let kept_count = kept.len() as f64;
         let has_grown = new_count > old_count;
 
         let mut prefers_kept = false;
-        if kept.contains(present) {
+        if kept.contains(current) {
             let moves = has_grown && self.random.random_bool(1.0 - old_count / new_count);
             if !moves {
                 return false;
@@ -164,7 +166,7 @@ impl Servers {
         }
 
         // Servers are popped from the end.
-        self.first = if prefers_kept {
+        self.preferred = if prefers_kept {
             [added, kept].concat()
         } else {
             [kept, added].concat()
@@ -187,18 +189,18 @@ mod tests {
 
     #[test]
     fn all_are_tried_before_one_is_tried_again() {
-        let mut all = Servers::new(servers(0..5), Policy::Random, 1);
-        assert!(!all.is_round_over());
+        let mut list = Servers::new(servers(0..5), Policy::Random, 1);
+        assert!(!list.is_round_over());
 
-        let mut tried: Vec<Address> = (0..5).map(|_| all.next_try()).collect();
-        assert!(all.is_round_over());
+        let mut tried: Vec<Address> = (0..5).map(|_| list.next_try()).collect();
+        assert!(list.is_round_over());
 
         tried.sort();
         assert_eq!(tried, servers(0..5));
 
-        all.next_try();
-        all.on_connected();
-        assert!(!all.is_round_over());
+        list.next_try();
+        list.on_connected();
+        assert!(!list.is_round_over());
     }
 
     /// Returns the number of clients on each server after the list changes, and how many clients moved.
@@ -206,20 +208,21 @@ mod tests {
         let mut clients = BTreeMap::new();
         let mut moved = 0;
         for seed in 0..u64::from(CLIENTS) {
-            let mut all = Servers::new(servers(before.clone()), Policy::Random, seed);
-            let mut present = all.next_try();
-            all.on_connected();
-            if all.replace(servers(after.clone()), Some(&present)) {
+            let mut list = Servers::new(servers(before.clone()), Policy::Random, seed);
+            let mut current = list.next_try();
+            list.on_connected();
+            if list.replace(servers(after.clone()), Some(&current)) {
                 moved += 1;
-                present = all.next_try();
+                current = list.next_try();
             }
-            *clients.entry(present.port).or_default() += 1;
+            *clients.entry(current.port).or_default() += 1;
         }
         (clients, moved)
     }
 
     #[test]
     fn after_a_change_every_server_has_its_share() {
+        // Only as many clients move as the balance needs: two fifths, two fifths, a third, and none.
         for (before, after, expected_moves) in [
             (0..3, 0..5, 8_000),
             (0..5, 0..3, 8_000),

@@ -32,7 +32,7 @@ use crate::core::{Action, Core, SessionConfig, State};
 use crate::four_letter::send_command_with;
 use crate::handle::{Client, ClientOptions, Tasks};
 use crate::servers::Servers;
-use crate::transport::{self, Stream};
+use crate::transport::{self, Stream, Tls};
 use dial::{Dial, Link, explain, is_retryable, spawn_blocking};
 use port_check::PortCheck;
 use refusal_check::RefusalCheck;
@@ -206,6 +206,11 @@ fn poll_timeout(deadline: Option<Millis>) -> Timespec {
     Timespec::try_from(timeout).expect("a second at most")
 }
 
+/// Returns whether `server` reports that it accepts writes. It blocks.
+fn is_writable(server: &Address, tls: Option<&Tls>) -> bool {
+    matches!(send_command_with(server, "isro", tls), Ok(Some(mode)) if mode == "rw")
+}
+
 impl DrivenSession {
     fn new(client: Client) -> DrivenSession {
         DrivenSession {
@@ -241,10 +246,8 @@ impl DrivenSession {
             Action::Close => self.connection = ConnectionState::None,
             Action::Look(address) => {
                 let tls = self.client.tls().cloned();
-                self.writable_probe = Some(spawn_blocking(waker, move || {
-                    let answer = send_command_with(&address, "isro", tls.as_ref()).ok()??;
-                    (answer == "rw").then_some(address)
-                }));
+                let probe = move || is_writable(&address, tls.as_ref()).then_some(address);
+                self.writable_probe = Some(spawn_blocking(waker, probe));
             }
             Action::Answer(..) | Action::Event(_) | Action::Become(_) => {
                 unreachable!("the client handles these actions itself")
@@ -305,7 +308,10 @@ impl DrivenSession {
     }
 
     fn read_available(&mut self) {
-        while self.read() {}
+        let mut may_have_more = true;
+        while may_have_more {
+            may_have_more = self.read();
+        }
     }
 
     /// Reads once. Returns whether more data may be buffered in the TLS layer, where poll cannot see it.
@@ -315,7 +321,8 @@ impl DrivenSession {
         };
         let mut buffer = vec![0; READ_BYTES];
         match stream.read(&mut buffer) {
-            Ok(count @ 1..) => {
+            Ok(0) => self.disconnect(),
+            Ok(count) => {
                 let is_tls = stream.is_tls();
                 self.client
                     .report(|core, now, out| core.on_bytes(&buffer[..count], now, out));
@@ -323,7 +330,6 @@ impl DrivenSession {
             }
             Err(error) if is_retryable(&error) => {}
             Err(error) => self.fail(&error),
-            Ok(_) => self.disconnect(),
         }
         false
     }

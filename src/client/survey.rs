@@ -146,7 +146,10 @@ impl ServerStats {
         }
 
         let latency = line("Latency min/avg/max").unwrap_or_default();
-        let mut latency = latency.split('/').skip(1);
+        let mut after_minimum = latency.split('/').skip(1);
+        let latency_average_ms = number(after_minimum.next());
+        let latency_max_ms = number(after_minimum.next());
+
         let version = line("Zookeeper version").unwrap_or_default();
         let version = version.split(',').next().unwrap_or_default();
         ServerStats {
@@ -157,11 +160,17 @@ impl ServerStats {
             outstanding: number(line("Outstanding")),
             received: number(line("Received")),
             nodes: number(line("Node count")),
-            latency_ms: (number(latency.next()), number(latency.next())),
+            latency_ms: (latency_average_ms, latency_max_ms),
             monitored,
             disk_bytes: total_size(sizes),
             refusal: line("Refusing clients").map(str::to_owned),
         }
+    }
+
+    /// Parses the output of `srvr` alone.
+    pub(crate) fn from_srvr(srvr: &str) -> ServerStats {
+        let no_output = "";
+        ServerStats::read(srvr, no_output, no_output)
     }
 
     /// Returns why the server refuses writes, and the next step.
@@ -217,7 +226,9 @@ fn parse_connection(line: &str) -> Option<ClientConnectionStats> {
 /// Parses the response to `srvr members`: the server's id, and its member list.
 pub(crate) fn parse_member_list(response: &str) -> Option<(Sid, EnsembleConfig)> {
     let (id, list) = response.strip_prefix("serverId=")?.split_once('\n')?;
-    Some((Sid::new(id.parse().ok()?), EnsembleConfig::parse(list).ok()?))
+    let id = Sid::new(id.parse().ok()?);
+    let list = EnsembleConfig::parse(list).ok()?;
+    Some((id, list))
 }
 
 /// Fuzz target: parses arbitrary bytes as four-letter command output, which must not panic.
@@ -258,7 +269,7 @@ mod tests {
         let one_directory = ServerStats::read(summary, "", "datadir_size: 10\nlogdir_size: 10\n");
         assert_eq!(one_directory.disk_bytes, Some(10));
 
-        assert_eq!(ServerStats::read("", "", "").mode, "");
+        assert_eq!(ServerStats::from_srvr("").mode, "");
     }
 
     #[test]

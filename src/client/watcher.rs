@@ -97,14 +97,23 @@ impl Watcher {
 
     /// Returns a waiting event. The timeout of `client` applies.
     async fn take_event(&mut self, client: &Client) -> Result<Option<WatchEvent>, ClientError> {
-        if client.connection_count() != self.connection {
+        let has_reconnected = client.connection_count() != self.connection;
+        if has_reconnected {
             self.register(client).await?;
-        } else if !self.events.take_overflow() {
-            return Ok(self.take_in_scope().map(WatchEvent::Changed));
+            return Ok(Some(self.resync()));
         }
-        // The caller is about to read a state that includes the queued events.
+
+        let has_overflowed = self.events.take_overflow();
+        if has_overflowed {
+            return Ok(Some(self.resync()));
+        }
+        Ok(self.take_in_scope().map(WatchEvent::Changed))
+    }
+
+    /// Drops the queued events, because the caller is about to read a state that includes them.
+    fn resync(&self) -> WatchEvent {
         while self.events.take().is_some() {}
-        Ok(Some(WatchEvent::Resync))
+        WatchEvent::Resync
     }
 
     /// Sets the watch. That is needed in a new session, and harmless in the same one.

@@ -121,9 +121,12 @@ impl Watches {
     }
 
     /// Returns the requests that restore the watches on a new connection, for a client that has seen all changes up to
-    /// zxid `seen`. `setWatches2` is used only for persistent watches, because servers before 3.6 support neither.
-    pub fn requests(&self, seen: i64) -> Vec<Request<'_>> {
+    /// `last_zxid_seen`.
+    ///
+    /// `setWatches2` is used only for persistent watches, because servers before 3.6 support neither.
+    pub fn requests(&self, last_zxid_seen: i64) -> Vec<Request<'_>> {
         let mut batches: Vec<Batch<'_>> = Vec::new();
+        // Begin as if a batch were full, so that the first path starts one.
         let mut len = BATCH_BYTES;
         for (kind, paths) in &self.0 {
             for path in paths {
@@ -136,10 +139,14 @@ impl Watches {
                 batch[*kind as usize].push(Some(Cow::Borrowed(path)));
             }
         }
-        batches.into_iter().map(|batch| request(seen, batch)).collect()
+        batches
+            .into_iter()
+            .map(|batch| request(last_zxid_seen, batch))
+            .collect()
     }
 }
 
+/// Builds the request that restores one batch of watches.
 fn request(relative_zxid: i64, batch: Batch<'_>) -> Request<'_> {
     let [data, exist, child, persistent, recursive] = batch;
     let data_watches = Some(data);

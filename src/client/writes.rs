@@ -80,7 +80,7 @@ pub struct Transaction<'a> {
     /// The absolute path and the mode of each parent that is created if it is missing, by the index of its operation.
     parents: BTreeMap<usize, (String, CreateMode)>,
     /// The index of the first operation that cannot be sent.
-    invalid: Option<usize>,
+    first_invalid: Option<usize>,
 }
 
 impl Client {
@@ -150,7 +150,7 @@ impl Client {
             ops: Vec::new(),
             paths: Vec::new(),
             parents: BTreeMap::new(),
-            invalid: None,
+            first_invalid: None,
         }
     }
 
@@ -192,7 +192,7 @@ impl<'a> Transaction<'a> {
             (CreateMode::PersistentSequential, Some(ttl)) => with_ttl(request, SEQUENTIAL_TTL_FLAGS, ttl),
             (_, Some(_)) => {
                 // The other modes cannot have a TTL.
-                self.invalid.get_or_insert(self.ops.len());
+                self.reject_next_op();
                 MultiOp::Create(request)
             }
             (_, None) => MultiOp::Create(request),
@@ -234,7 +234,7 @@ impl<'a> Transaction<'a> {
     /// If the server rejects an operation, none is applied, and the error has that operation's path. After
     /// [`ClientError::ConnectionLoss`], all or none were applied.
     pub async fn commit(mut self) -> Result<Vec<OpOutcome>, ClientError> {
-        if let Some(op) = self.invalid {
+        if let Some(op) = self.first_invalid {
             return Err(self.refused(op, Code::BadArguments.to_i32()));
         }
         let mut retries_left = self.parents.len() + PARENT_RETRIES_MAX;
@@ -266,10 +266,15 @@ impl<'a> Transaction<'a> {
         ClientError::refused(code, self.paths.get(op).map_or("", String::as_str))
     }
 
+    /// Records that the operation that is added next is invalid, which makes `commit` fail.
+    fn reject_next_op(&mut self) {
+        self.first_invalid.get_or_insert(self.ops.len());
+    }
+
     /// Records that the next operation may need the parent of `path`.
     fn add_parent(&mut self, path: &str, mode: CreateMode) {
         if !matches!(mode, CreateMode::Persistent | CreateMode::Container) {
-            self.invalid.get_or_insert(self.ops.len());
+            self.reject_next_op();
         }
         let absolute = self.client.root().absolute(path);
         let parent = parent(&absolute).to_owned();
@@ -278,7 +283,7 @@ impl<'a> Transaction<'a> {
 
     fn push(mut self, path: &str, op: MultiOp<'a>) -> Transaction<'a> {
         if is_invalid_in_op(&op) {
-            self.invalid.get_or_insert(self.ops.len());
+            self.reject_next_op();
         }
         self.ops.push(op);
         self.paths.push(path.to_owned());

@@ -25,6 +25,11 @@ const PREFIX_LEN: usize = 5;
 /// How the responses to `srvr` begin: of a server that serves, that does not, that denies it, and of ClickHouse Keeper.
 const SRVR_PREFIXES: [&[u8; PREFIX_LEN]; 4] = [b"Zooke", b"This ", b"srvr ", b"Click"];
 
+/// The first bytes of a TLS record: its content type, and then the major version.
+const TLS_ALERT: u8 = 0x15;
+const TLS_HANDSHAKE: u8 = 0x16;
+const TLS_MAJOR_VERSION: u8 = 3;
+
 /// The port that a command needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Port {
@@ -88,6 +93,11 @@ struct Findings {
 /// it is, or if connecting or the TLS handshake fails, because the caller's own error then names the cause. It blocks.
 pub fn diagnose(server: &Address, wanted: Port, tls: Option<&Tls>) -> Option<Diagnosis> {
     let findings = probe(server, tls)?;
+    interpret(&findings, wanted, tls)
+}
+
+/// Returns the problem that `findings` show, or `None` if the port suits the client.
+fn interpret(findings: &Findings, wanted: Port, tls: Option<&Tls>) -> Option<Diagnosis> {
     let use_port = match wanted {
         Port::Client => "use the client port (clientPort, usually 2181)",
         Port::Admin => "use the admin port (admin.serverPort, usually 8080)",
@@ -194,8 +204,7 @@ fn exchange(mut stream: impl Read + Write, request: &[u8]) -> io::Result<Respons
     match stream.read_exact(&mut bytes).map_err(|error| error.kind()) {
         Ok(()) if is_srvr_response(&bytes) => Ok(Response::Srvr),
         Ok(()) if &bytes == b"HTTP/" => Ok(Response::Http),
-        // An alert or a handshake record.
-        Ok(()) if matches!(bytes, [0x15 | 0x16, 3, ..]) => Ok(Response::Tls),
+        Ok(()) if matches!(bytes, [TLS_ALERT | TLS_HANDSHAKE, TLS_MAJOR_VERSION, ..]) => Ok(Response::Tls),
         Ok(()) => Ok(Response::Unknown),
         Err(ErrorKind::WouldBlock | ErrorKind::TimedOut) => Ok(Response::Silent),
         Err(ErrorKind::InvalidData) => Err(ErrorKind::InvalidData.into()),

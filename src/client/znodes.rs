@@ -27,8 +27,9 @@ pub(crate) const ANY_VERSION: i32 = -1;
 const READ_ATTEMPTS_MAX: usize = 20;
 /// After this many attempts the read is probably the cause, and pauses before each further one.
 const READ_ATTEMPTS_WITHOUT_PAUSE: usize = 3;
-/// That pause, as a fraction of the session timeout and at most in ms. It leaves a lock time to renew its lease.
+/// The pause between reads, as a fraction of the session timeout. It leaves a lock time to renew its lease.
 const READ_PAUSE_DIVISOR: i64 = 16;
+/// The longest pause between reads.
 const READ_PAUSE_MAX_MS: i64 = 1_000;
 /// How often parents are created again. A server may delete an empty container just before its child is created.
 pub(crate) const PARENT_RETRIES_MAX: usize = 5;
@@ -116,6 +117,19 @@ pub fn set<'a>(path: &'a str, data: &'a [u8], version: i32) -> MultiOp<'a> {
 /// Decodes the body of a reply. `path` is used in the error.
 pub fn decoded<'a, T: Record<'a>>(record: &'a [u8], path: &str) -> Result<T, ClientError> {
     decode(record).map_err(|_| ClientError::refused(Code::MarshallingError.to_i32(), path))
+}
+
+/// Returns the error of a failed multi, which is in its results and not in its header.
+fn check_results(results: &[MultiResult<'_>]) -> Result<(), MultiError> {
+    for (op, result) in results.iter().enumerate() {
+        // The operations before the failed one have code 0.
+        if let MultiResult::Error(code) = *result
+            && code != 0
+        {
+            return Err(MultiError::Refused { op, code });
+        }
+    }
+    Ok(())
 }
 
 fn into_owned_acl(acl: Acl<'_>) -> Acl<'static> {
@@ -296,6 +310,7 @@ impl Client {
             });
         }
 
+        // An error of the whole request is attributed to its first operation.
         let undecodable = MultiError::Refused {
             op: 0,
             code: Code::MarshallingError.to_i32(),
@@ -308,14 +323,7 @@ impl Client {
         };
 
         let response: MultiResponse<'_> = decode(&reply.record).map_err(|_| undecodable)?;
-        // A failed multi has no error in its header, only in its results. Operations before the failed one have code 0.
-        for (op, result) in response.results.iter().enumerate() {
-            if let MultiResult::Error(code) = *result
-                && code != 0
-            {
-                return Err(MultiError::Refused { op, code });
-            }
-        }
+        check_results(&response.results)?;
 
         let outcomes: Vec<OpOutcome> = response.results.iter().map(|result| self.outcome_of(result)).collect();
         let last_created = outcomes.iter().rfind(|outcome| **outcome != OpOutcome::Other);
@@ -463,7 +471,7 @@ impl Client {
         }
     }
 
-    /// Returns the error for a request that its session did not outlive.
+    /// Returns the error for a request that failed because its session ended.
     pub(crate) fn session_error(&self) -> ClientError {
         if self.state() == State::AuthFailed {
             ClientError::AuthFailed

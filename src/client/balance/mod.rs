@@ -140,16 +140,16 @@ impl Balancer {
     /// Replaces the list of backends, given as names (host:port) and weights. Existing backends keep their state. New
     /// ones are up and get their full share immediately.
     pub fn replace(&mut self, list: &[(&str, u32)]) {
-        let mut before = std::mem::take(&mut self.backends);
+        let mut previous = std::mem::take(&mut self.backends);
         // The order of the input must not affect the choice.
         let mut list = list.to_vec();
         list.sort_unstable();
         list.dedup_by_key(|(name, _)| *name);
         for (name, weight) in list.into_iter().filter(|(_, weight)| *weight > 0) {
-            let backend = match before.iter().position(|backend| *backend.name == *name) {
+            let backend = match previous.iter().position(|backend| *backend.name == *name) {
                 Some(index) => Backend {
                     weight,
-                    ..before.swap_remove(index)
+                    ..previous.swap_remove(index)
                 },
                 None => Backend {
                     name: name.into(),
@@ -161,6 +161,8 @@ impl Balancer {
             };
             self.backends.push(backend);
         }
+
+        // Rebuild the ring for the new backends.
         self.set_policy(self.policy);
     }
 
@@ -178,11 +180,11 @@ impl Balancer {
     /// Sets the health of a backend. Marking a healthy backend as up does not restart its ramp-up.
     pub fn mark(&mut self, name: &str, is_up: bool, now: Millis) {
         for backend in self.backends.iter_mut().filter(|backend| *backend.name == *name) {
-            backend.health = match backend.health {
-                _ if !is_up => Health::Down,
-                Health::Down => Health::Up(now),
-                up => up,
-            };
+            if !is_up {
+                backend.health = Health::Down;
+            } else if backend.health == Health::Down {
+                backend.health = Health::Up(now);
+            }
         }
     }
 

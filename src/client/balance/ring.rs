@@ -25,30 +25,32 @@ pub struct Ring {
     hash: Hash,
     /// The sorted points, each with the index of its backend.
     points: Vec<(u32, usize)>,
-    backends: usize,
+    backend_count: usize,
 }
 
 impl Ring {
     /// Builds the ring that nginx's `hash … consistent` uses.
     pub fn crc32<'n>(list: impl Iterator<Item = (&'n str, u32)>) -> Ring {
         let mut points = Vec::new();
-        let mut backends = 0;
+        let mut backend_count = 0;
         for (index, (name, weight)) in list.enumerate() {
             let (host, port) = name.rsplit_once(':').unwrap_or((name, ""));
             let mut base = crc32fast::Hasher::new();
             base.update(host.as_bytes());
             base.update(&[0]);
             base.update(port.as_bytes());
-            let mut last = 0u32;
+
+            // Each point is the hash of the address and the previous point.
+            let mut point = 0u32;
             for _ in 0..CRC32_POINTS * weight {
-                let mut point = base.clone();
-                point.update(&last.to_le_bytes());
-                last = point.finalize();
-                points.push((last, index));
+                let mut hasher = base.clone();
+                hasher.update(&point.to_le_bytes());
+                point = hasher.finalize();
+                points.push((point, index));
             }
-            backends = index + 1;
+            backend_count = index + 1;
         }
-        Ring::from_points(Hash::Crc32, points, backends)
+        Ring::from_points(Hash::Crc32, points, backend_count)
     }
 
     /// Builds the ring that libketama uses.
@@ -68,11 +70,15 @@ impl Ring {
         Ring::from_points(Hash::Md5, points, list.len())
     }
 
-    fn from_points(hash: Hash, mut points: Vec<(u32, usize)>, backends: usize) -> Ring {
+    fn from_points(hash: Hash, mut points: Vec<(u32, usize)>, backend_count: usize) -> Ring {
         points.sort_unstable();
         // Keep only one of several equal points.
         points.dedup_by_key(|(point, _)| *point);
-        Ring { hash, points, backends }
+        Ring {
+            hash,
+            points,
+            backend_count,
+        }
     }
 
     /// Returns the backend indices in order of preference for `key`.
@@ -82,11 +88,11 @@ impl Ring {
             Hash::Md5 => little_endian(&Md5::digest(key)[..4]),
         };
         let first = self.points.partition_point(|(point, _)| *point < hash);
-        let mut order = Vec::with_capacity(self.backends);
+        let mut order = Vec::with_capacity(self.backend_count);
         for (_, index) in self.points[first..].iter().chain(&self.points[..first]) {
             if !order.contains(index) {
                 order.push(*index);
-                if order.len() == self.backends {
+                if order.len() == self.backend_count {
                     break;
                 }
             }

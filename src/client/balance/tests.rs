@@ -54,11 +54,13 @@ impl Fixture {
         picked
     }
 
+    /// Returns the backend of each key.
     fn owners(&mut self) -> Vec<String> {
         (0..PICKS).map(|key| self.pick(key).expect("a backend is up")).collect()
     }
 }
 
+/// Returns whether `found` differs from `wanted` by at most `percent`.
 fn is_near(found: u64, wanted: u64, percent: u64) -> bool {
     found.abs_diff(wanted) * 100 <= wanted * percent
 }
@@ -89,6 +91,7 @@ fn a_down_backend_gets_no_requests_and_ramps_up_after_recovery() {
 
         fixture.balancer.mark("b:1", true, fixture.now);
         fixture.now = fixture.now.plus(RAMP_MS / 10);
+        // The policies that compare loads see only idle backends here, so they are left out.
         if policy != Policy::LeastConnections && policy != Policy::TwoChoices {
             let early = fixture.spread(Requests::EndAtOnce)["b:1"];
             assert!(early > 0 && early < before / 4, "{policy:?}: {early} of {before}");
@@ -143,7 +146,8 @@ fn a_bounded_load_is_bounded() {
     for _ in 0..1000 {
         *picked.entry(fixture.pick(1).unwrap()).or_default() += 1;
     }
-    assert!(picked.values().all(|count| *count <= 250), "{picked:?}");
+    let load_max = 250; // 125% of the average of 200.
+    assert!(picked.values().all(|count| *count <= load_max), "{picked:?}");
 }
 
 #[test]
@@ -152,9 +156,12 @@ fn two_choices_reduce_the_maximum_load() {
         let picked = Fixture::new(policy, &[1; 5]).spread(Requests::StayOpen);
         picked.values().max().unwrap() - PICKS / 5
     };
-    let two = excess_load(Policy::TwoChoices);
-    let one = excess_load(Policy::Random);
-    assert!(two * 5 < one, "{two} above the average, {one} with one choice");
+    let with_two_choices = excess_load(Policy::TwoChoices);
+    let at_random = excess_load(Policy::Random);
+    assert!(
+        with_two_choices * 5 < at_random,
+        "{with_two_choices} above the average, {at_random} with one choice"
+    );
 }
 
 #[test]
@@ -192,6 +199,7 @@ fn moves_restore_the_shares_of_a_recovered_backend_and_then_end() {
 
         assert!((0..5).any(|_| move_all() == 0), "{policy:?} keeps moving");
 
+        // The backend has half of the total weight, so it should get about 1,000 of the 2,000 keys.
         let share = placed.iter().filter(|name| *name == NAMES[2]).count();
         assert!((850..=1_150).contains(&share), "{policy:?} gave the backend {share}");
     }

@@ -21,7 +21,7 @@ impl Core {
         self.gss_context = context;
     }
 
-    /// Handles a SASL response from the server.
+    /// Handles a SASL response from the server. Returns `None` if it is malformed or unexpected.
     pub(super) fn on_sasl_response(&mut self, message: &[u8], now: Millis, out: &mut Vec<Action>) -> Option<()> {
         let Phase::Authenticating {
             server,
@@ -66,10 +66,14 @@ impl Core {
     /// Returns the response to the server's first token, and the final token that a genuine server will send.
     fn answer_challenge(&self, token: &[u8]) -> Option<(Vec<u8>, String)> {
         if let Some(context) = &self.gss_context {
-            return Some((context.accept_offer(token).ok()?, String::new()));
+            let answer = context.accept_offer(token).ok()?;
+            // With Kerberos, the final token is empty.
+            return Some((answer, String::new()));
         }
+
         let (_, secret) = self.config.identities.iter().find(|(scheme, _)| &**scheme == SASL)?;
-        let (user, password) = str::from_utf8(secret).ok()?.split_once(':').unwrap_or_default();
+        let secret = str::from_utf8(secret).ok()?;
+        let (user, password) = secret.split_once(':').unwrap_or_default();
         let cnonce = random::nonce()
             .inspect_err(|error| tracing::error!("cannot authenticate: {error}"))
             .ok()?;

@@ -8,6 +8,8 @@ use crate::watches::WatchKind;
 
 /// The mode of an `addWatch` that is not recursive, on the wire.
 const PERSISTENT_MODE: i32 = 0;
+/// The placeholder in a frame that gets its xid from [`set_xid`] when it is sent.
+pub(super) const UNASSIGNED_XID: i32 = 0;
 
 /// Encodes a frame with a length prefix.
 fn with_len(encode: impl FnOnce(&mut Writer<'_>)) -> Vec<u8> {
@@ -41,14 +43,18 @@ pub(super) fn framed_with(xid: i32, request: &Request<'_>, suffix: &[u8]) -> Vec
 /// Encodes a control request as a frame with its header.
 pub(super) fn control_frame(request: &ControlRequest) -> Vec<u8> {
     with_len(|writer| {
-        RequestHeader { xid: 0, op: CONTROL_OP }.encode(writer);
+        let header = RequestHeader {
+            xid: UNASSIGNED_XID,
+            op: CONTROL_OP,
+        };
+        header.encode(writer);
         request.encode(writer);
     })
 }
 
 /// Writes the xid into an encoded frame.
 pub fn set_xid(frame: &mut [u8], xid: i32) {
-    frame[HEADER_LEN..][..4].copy_from_slice(&xid.to_be_bytes());
+    frame[HEADER_LEN..][..size_of::<i32>()].copy_from_slice(&xid.to_be_bytes());
 }
 
 /// Encodes an auth packet with the client's credentials.

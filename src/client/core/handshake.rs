@@ -55,8 +55,9 @@ impl Core {
             Some(session) => (session.id, session.password),
             None => (0, [0; PASSWORD_LEN]),
         };
-        // `None` if this attempt accepts only a writable server.
-        let read_only_floor = if self.config.is_read_enough {
+        let allows_read_only = self.config.is_read_enough;
+        // The zxid that a read-only server must have reached. `None` if this attempt accepts only a writable server.
+        let read_only_floor = if allows_read_only {
             self.zxid_floor.for_read_only_server()
         } else {
             None
@@ -73,6 +74,7 @@ impl Core {
     }
 
     /// Handles the handshake response, which either establishes the session or reports that it has expired.
+    /// Returns `None` if the server has granted no session, so that the caller disconnects.
     pub(super) fn on_connect_response(
         &mut self,
         server: Address,

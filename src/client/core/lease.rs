@@ -30,12 +30,13 @@ const MARGIN_DIVISOR: i64 = 20;
 const ANSWERS_MAX: i64 = 64;
 /// A lock holder disconnects from a member that has not answered for this fraction of the timeout.
 const PATIENCE_DIVISOR: i64 = 8;
-/// It then gives each other member this fraction of the timeout for a handshake, or the round trips that one needs with
-/// TLS.
+/// After a disconnect, a lock holder gives each other member this fraction of the timeout for a handshake.
 const HANDSHAKE_DIVISOR: i64 = 16;
+/// The round trips of a handshake with TLS. A connection attempt always gets enough time for them.
 const HANDSHAKE_ROUND_TRIPS: i64 = 5;
-/// Pings per session timeout of an idle client, and of one that needs a lease.
+/// Pings per session timeout of an idle client.
 const PINGS: i64 = 3;
+/// Pings per session timeout of a client that needs a lease.
 const PINGS_FOR_LEASE: i64 = 8;
 /// The type of each result of a failed multi, on the wire.
 const FAILED_MULTI: [u8; 4] = (-1i32).to_be_bytes();
@@ -134,12 +135,12 @@ impl Lease {
 
     /// Advances the proof with the answer to a request that was sent at `sent`.
     pub fn on_answer(&mut self, reach: Reach, sent: Millis, now: Millis) {
-        // Step 3.
+        // Step 3: a commit proves that the leader has received the activity that was reported before the write.
         if let Reach::Quorum(reported) = reach {
             self.until = self.until.max(lease_end(reported, self.timeout_ms));
         }
 
-        // Step 2.
+        // Step 2: an answer through the leader proves that the member has reported older activity.
         if reach != Reach::Member {
             let leader_pinged = sent.plus(-self.timeout_ms / LEADER_PING_DIVISOR);
             if let Some(latest) = self.answers.iter().rfind(|trip| trip.answered <= leader_pinged) {
@@ -147,7 +148,7 @@ impl Lease {
             }
         }
 
-        // Step 1.
+        // Step 1: any answer proves that the member has noted the activity.
         let spacing_ms = self.timeout_ms / ANSWERS_MAX;
         let is_spaced = self
             .answers
@@ -163,9 +164,9 @@ impl Lease {
 
     /// Counts a connection attempt, and returns its time limit. A member that is cut off accepts connections and never
     /// completes the handshake, so the first attempt at each other member is short.
-    pub fn attempt_limit_ms(&mut self, usual_ms: i64, servers: usize) -> i64 {
+    pub fn begin_attempt(&mut self, usual_ms: i64, server_count: usize) -> i64 {
         self.attempts += 1;
-        let is_hurried = self.is_needed && self.attempts < servers;
+        let is_hurried = self.is_needed && self.attempts < server_count;
         if is_hurried && let Some(round_trip_ms) = self.answers.iter().map(|trip| trip.duration_ms()).min() {
             let handshake_ms = (self.timeout_ms / HANDSHAKE_DIVISOR).max(round_trip_ms * HANDSHAKE_ROUND_TRIPS);
             return usual_ms.min(handshake_ms);
@@ -290,16 +291,16 @@ mod tests {
     #[test]
     fn a_holder_tries_each_other_member_briefly_once() {
         let mut lease = lease();
-        let servers = 3;
-        let usual_ms = 3_333;
-        let brief_ms = 625;
-        assert_eq!(lease.attempt_limit_ms(usual_ms, servers), usual_ms);
+        let server_count = 3;
+        let usual_ms = 3_333; // A third of the timeout.
+        let brief_ms = 625; // A sixteenth of the timeout.
+        assert_eq!(lease.begin_attempt(usual_ms, server_count), usual_ms);
 
         lease.is_needed = true;
         lease.attempts = 0;
-        assert_eq!(lease.attempt_limit_ms(usual_ms, servers), brief_ms);
-        assert_eq!(lease.attempt_limit_ms(usual_ms, servers), brief_ms);
-        assert_eq!(lease.attempt_limit_ms(usual_ms, servers), usual_ms);
+        assert_eq!(lease.begin_attempt(usual_ms, server_count), brief_ms);
+        assert_eq!(lease.begin_attempt(usual_ms, server_count), brief_ms);
+        assert_eq!(lease.begin_attempt(usual_ms, server_count), usual_ms);
     }
 
     #[test]

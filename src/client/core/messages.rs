@@ -5,12 +5,18 @@ use sasl::gssapi::Service;
 use crate::connect_string::Address;
 use crate::watches::Change;
 
+/// The default limit on outstanding requests.
+const DEFAULT_REQUESTS_MAX: usize = 1_000;
+/// The default of [`SessionConfig::rest_ms`], the reconnect backoff. It protects a restarting server from a flood.
+const DEFAULT_REST_MS: i64 = 200;
+
 /// The configuration of a client session.
 #[derive(Clone, Debug)]
 pub struct SessionConfig {
     /// The requested session timeout, in ms. The server clamps it to its allowed range.
     pub timeout_ms: i32,
-    /// Whether to accept a read-only server that has lost its quorum.
+    /// Whether to allow read-only mode, as `canBeReadOnly` does in ZooKeeper's client. The session may then connect to
+    /// a server that has lost its quorum.
     pub is_read_enough: bool,
     /// The client's credentials, as pairs of scheme and secret.
     pub identities: Vec<(Box<str>, Box<[u8]>)>,
@@ -18,14 +24,9 @@ pub struct SessionConfig {
     pub service: Option<Service>,
     /// The maximum number of outstanding requests.
     pub requests_max: usize,
-    /// The backoff after an attempt on every server has failed, in ms.
+    /// The reconnect backoff, in ms: how long the client rests after an attempt on every server has failed.
     pub rest_ms: i64,
 }
-
-/// The default limit on outstanding requests.
-const REQUESTS_MAX: usize = 1_000;
-/// The default backoff. It keeps clients from flooding a server that is restarting.
-const BACKOFF_MS: i64 = 200;
 
 impl SessionConfig {
     /// Returns a configuration with the given timeout and defaults for everything else.
@@ -35,8 +36,8 @@ impl SessionConfig {
             is_read_enough: false,
             identities: Vec::new(),
             service: None,
-            requests_max: REQUESTS_MAX,
-            rest_ms: BACKOFF_MS,
+            requests_max: DEFAULT_REQUESTS_MAX,
+            rest_ms: DEFAULT_REST_MS,
         }
     }
 }
@@ -110,7 +111,7 @@ pub enum Action {
     Send(Vec<u8>),
     /// Close the connection or abort the attempt, and report no further events from it.
     Close,
-    /// Ask this server whether it accepts writes (`isro`), and call `on_writable_server` if it does.
+    /// Probe for a writable server: send `isro` to this one, and call `on_writable_server` if it accepts writes.
     Look(Address),
     /// A request has completed.
     Answer(RequestId, Result<Reply, Failure>),

@@ -19,6 +19,7 @@ pub(super) struct PendingRequest {
     pub is_record_wanted: bool,
     /// The length of the frame in bytes, or 0 if the caller encoded it.
     pub len: u32,
+    /// How far the request travels, which decides what its answer proves for the lease.
     pub reach: Reach,
     /// Whether it reads a page of a child list, for which the server visits all children.
     pub is_page: bool,

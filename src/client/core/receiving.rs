@@ -26,24 +26,27 @@ impl Core {
         self.last_received = now;
         self.received.extend_from_slice(bytes);
         let mut received = std::mem::take(&mut self.received);
-        let mut rest = &received[..];
+        let mut unread = &received[..];
         loop {
+            // Skip the bytes of an oversized reply, and fail its request once all have arrived.
             if let Some(mut reply) = self.oversized.take() {
-                rest = reply.discard(rest);
+                unread = reply.discard(unread);
                 if reply.remaining_len > 0 {
                     self.oversized = Some(reply);
                     break;
                 }
-                if !self.on_message(&reply.failure, now, out) {
+                let is_open = self.on_message(&reply.failure, now, out);
+                if !is_open {
                     return;
                 }
             }
 
-            match frame::split(rest, REPLY_LEN_MAX) {
+            match frame::split(unread, REPLY_LEN_MAX) {
                 Ok(Split::Frame { body_len }) => {
-                    let (message, after) = rest[frame::HEADER_LEN..].split_at(body_len);
-                    rest = after;
-                    if !self.on_message(message, now, out) {
+                    let (message, after) = unread[frame::HEADER_LEN..].split_at(body_len);
+                    unread = after;
+                    let is_open = self.on_message(message, now, out);
+                    if !is_open {
                         return;
                     }
                 }
@@ -53,7 +56,8 @@ impl Core {
                     let (Ok(body_len), Some(xid)) = (usize::try_from(error.raw), self.awaited_read()) else {
                         return self.disconnect(now, out);
                     };
-                    let Some(header) = rest[frame::HEADER_LEN..].get(..HEADER_LEN) else {
+                    // Wait for the header, which shows whether this is the reply to that read.
+                    let Some(header) = unread[frame::HEADER_LEN..].get(..HEADER_LEN) else {
                         break;
                     };
                     let Some(reply) = OversizedReply::new(header, body_len, xid) else {
@@ -65,7 +69,7 @@ impl Core {
         }
 
         // A large reply arrives in many reads. Reuse the buffer, so that the partial frame is not copied on each one.
-        let handled = received.len() - rest.len();
+        let handled = received.len() - unread.len();
         received.drain(..handled);
         self.received = received;
     }

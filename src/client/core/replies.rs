@@ -15,7 +15,8 @@ impl Core {
     /// Handles one message, without its length prefix. Returns false if the connection must no longer be used.
     pub fn on_message(&mut self, message: &[u8], now: Millis, out: &mut Vec<Action>) -> bool {
         self.last_received = now;
-        if self.handle_message(message, now, out).is_none() {
+        let is_accepted = self.handle_message(message, now, out).is_some();
+        if !is_accepted {
             self.disconnect(now, out);
             return false;
         }
@@ -38,13 +39,7 @@ impl Core {
         match header.xid {
             xid::NOTIFICATION => {
                 let event: WatcherEvent<'_> = decode(record).ok()?;
-                if let Some(change) = self.watches.on_event(&event) {
-                    out.push(Action::Event(Event {
-                        change,
-                        path: event.path.into(),
-                        zxid: header.zxid,
-                    }));
-                }
+                self.on_notification(event, header.zxid, out);
             }
             xid::PING => {
                 if let Some(pinged) = self.pinged.take() {
@@ -54,6 +49,7 @@ impl Core {
             xid::AUTH if header.err != 0 => self.fail_authentication(out),
             xid::AUTH | xid::SET_WATCHES => {}
             xid => {
+                // Replies arrive in order, so any xid but the oldest is a protocol error.
                 let SentRequest { sent_at, request, .. } = self.sent.pop_front_if(|oldest| oldest.xid == xid)?;
                 self.last_zxid_seen = self.last_zxid_seen.max(header.zxid);
                 self.note_answer(request.reach.answered(header.err, record), sent_at, now);
@@ -66,6 +62,15 @@ impl Core {
         Some(())
     }
 
+    /// Reports a watch event, unless its type is unknown.
+    fn on_notification(&mut self, event: WatcherEvent<'_>, zxid: i64, out: &mut Vec<Action>) {
+        if let Some(change) = self.watches.on_event(&event) {
+            let path = event.path.into();
+            out.push(Action::Event(Event { change, path, zxid }));
+        }
+    }
+
+    /// Completes `request` with its reply, and ends the session if the request closed it.
     fn on_answer(&mut self, request: PendingRequest, header: ReplyHeader, record: &[u8], out: &mut Vec<Action>) {
         if let Some((effect, path)) = request.watch.as_deref() {
             self.update_watches(*effect, path, header.err);
@@ -110,6 +115,7 @@ impl Core {
     pub(super) fn note_answer(&mut self, reach: Reach, sent_at: Millis, now: Millis) {
         self.lease.on_answer(reach, sent_at, now);
         if let Some(session) = &mut self.established {
+            // The margin must not use up a short timeout.
             let margin_ms = MARGIN_MS.min(session.timeout_ms / 4);
             session.lives_until = session.lives_until.max(sent_at.plus(session.timeout_ms - margin_ms));
         }

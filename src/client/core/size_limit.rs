@@ -38,13 +38,14 @@ impl SizeLimit {
         }
     }
 
-    /// Returns whether to reject a request. The count then starts over, because the losses may have had another cause.
-    pub fn rejects(&mut self, len: u32) -> bool {
-        let rejects = self.losses >= LOSSES_MAX && len >= self.suspect_len;
-        if rejects {
+    /// Returns whether a request of this length is rejected. A rejection resets the count, because the losses may have
+    /// had another cause.
+    pub fn take_rejection(&mut self, len: u32) -> bool {
+        let is_rejected = self.losses >= LOSSES_MAX && len >= self.suspect_len;
+        if is_rejected {
             self.losses = 0;
         }
-        rejects
+        is_rejected
     }
 }
 
@@ -54,23 +55,28 @@ mod tests {
 
     #[test]
     fn only_repeated_losses_of_a_large_request_reject_it() {
+        const SHORT_LEN: u32 = 100;
+        const LARGE_LEN: u32 = 5_000;
         let mut limit = SizeLimit::default();
         for _ in 0..10 {
-            limit.on_loss(100);
+            limit.on_loss(SHORT_LEN);
         }
-        assert!(!limit.rejects(5_000), "short requests are not suspected");
+        assert!(!limit.take_rejection(LARGE_LEN), "short requests are not suspected");
 
+        // An answer to a request of the same length clears the suspicion.
         for _ in 0..2 {
-            limit.on_loss(5_000);
+            limit.on_loss(LARGE_LEN);
         }
-        limit.on_answer(5_000);
-        for len in [5_050, 5_000, 5_050] {
-            assert!(!limit.rejects(len));
+        limit.on_answer(LARGE_LEN);
+
+        // Answers to short requests do not.
+        for len in [LARGE_LEN + 50, LARGE_LEN, LARGE_LEN + 50] {
+            assert!(!limit.take_rejection(len));
             limit.on_loss(len);
-            limit.on_answer(100);
+            limit.on_answer(SHORT_LEN);
         }
-        assert!(!limit.rejects(4_000));
-        assert!(limit.rejects(5_000));
-        assert!(!limit.rejects(5_000), "a rejection starts the count over");
+        assert!(!limit.take_rejection(LARGE_LEN - 1_000));
+        assert!(limit.take_rejection(LARGE_LEN));
+        assert!(!limit.take_rejection(LARGE_LEN), "a rejection starts the count over");
     }
 }

@@ -16,6 +16,10 @@ use crate::watches::Change;
 
 const TIMEOUT_MS: i64 = 9_000;
 const SESSION: i64 = 7;
+/// The session id of a request for a new session, and of a response that reports an expiry.
+const NO_SESSION: i64 = 0;
+/// The error code of a successful reply.
+const OK: i32 = 0;
 /// The zxid in every scripted reply.
 const ZXID: i64 = 40;
 /// Where a frame's body begins, after its length, and where a request's record begins, after its header.
@@ -29,8 +33,10 @@ struct Fixture {
 }
 
 impl Fixture {
-    fn new(servers: u16) -> Fixture {
-        let addresses = (1..=servers).map(|port| Address { host: "a".into(), port }).collect();
+    fn new(server_count: u16) -> Fixture {
+        let addresses = (1..=server_count)
+            .map(|port| Address { host: "a".into(), port })
+            .collect();
         let servers = Servers::new(addresses, Policy::Random, 1);
         let identities = vec![("digest".into(), b"me:secret".as_slice().into())];
         let config = SessionConfig {
@@ -45,8 +51,8 @@ impl Fixture {
         }
     }
 
-    fn connected(servers: u16) -> Fixture {
-        let mut fixture = Fixture::new(servers);
+    fn connected(server_count: u16) -> Fixture {
+        let mut fixture = Fixture::new(server_count);
         fixture.connect(SESSION);
         fixture
     }
@@ -55,6 +61,11 @@ impl Fixture {
         self.now = self.now.plus(ms);
         self.core.on_time(self.now, &mut self.out);
         self.take()
+    }
+
+    /// Advances the clock by the reconnect backoff.
+    fn finish_backoff(&mut self) -> Vec<Action> {
+        self.advance(self.core.config.rest_ms)
     }
 
     fn take(&mut self) -> Vec<Action> {
@@ -68,11 +79,11 @@ impl Fixture {
         self.handshake(session)
     }
 
-    /// Completes the connection attempt. The server grants `session`, or reports an expiry if that is 0.
+    /// Completes the connection attempt. The server grants `session`, or reports an expiry if that is [`NO_SESSION`].
     fn handshake(&mut self, session: i64) -> Vec<Action> {
         self.core.on_connected(self.now, &mut self.out);
         self.take();
-        let timeout_ms = if session == 0 { 0 } else { TIMEOUT_MS as i32 };
+        let timeout_ms = if session == NO_SESSION { 0 } else { TIMEOUT_MS as i32 };
         let response = ConnectResponse {
             timeout_ms,
             session_id: session,
@@ -181,7 +192,7 @@ fn requests_are_sent_and_answered_in_order() {
     let (late, actions) = fixture.submit(&sync());
     assert_eq!(sent(&actions), [(2, OpCode::Sync.to_wire())]);
 
-    let answers = fixture.receive(&[reply(1, 0), reply(2, Code::NoNode.to_i32())].concat());
+    let answers = fixture.receive(&[reply(1, OK), reply(2, Code::NoNode.to_i32())].concat());
     let failure = Action::Answer(late, Err(Failure::Code(Code::NoNode.to_i32())));
     assert_eq!(answers, [success(early), failure]);
 }
@@ -189,18 +200,18 @@ fn requests_are_sent_and_answered_in_order() {
 #[test]
 fn the_reply_to_a_cancelled_request_is_discarded() {
     let mut fixture = Fixture::connected(1);
-    let (given_up, _) = fixture.submit(&sync());
+    let (cancelled, _) = fixture.submit(&sync());
     let (wanted, _) = fixture.submit(&sync());
-    fixture.core.forget(given_up);
-    assert!(fixture.receive(&reply(1, 0)).is_empty());
-    assert_eq!(fixture.receive(&reply(2, 0)), [success(wanted)]);
+    fixture.core.forget(cancelled);
+    assert!(fixture.receive(&reply(1, OK)).is_empty());
+    assert_eq!(fixture.receive(&reply(2, OK)), [success(wanted)]);
 }
 
 #[test]
 fn a_message_may_be_split_across_reads() {
     let mut fixture = Fixture::connected(1);
     let (request_id, _) = fixture.submit(&sync());
-    let bytes = reply(1, 0);
+    let bytes = reply(1, OK);
     let (last, first) = bytes.split_last().unwrap();
 
     for byte in first {
@@ -226,7 +237,7 @@ fn connection_loss_fails_requests_in_flight_but_keeps_the_session() {
         [(2, OpCode::Sync.to_wire())],
         "the queued request is sent after the reconnect"
     );
-    assert_eq!(fixture.receive(&reply(2, 0)), [success(waiting)]);
+    assert_eq!(fixture.receive(&reply(2, OK)), [success(waiting)]);
 }
 
 #[test]
@@ -267,18 +278,18 @@ fn an_abandoned_session_is_not_resumed() {
     let actions = fixture.advance(TIMEOUT_MS - MARGIN_MS);
     assert_eq!(actions, [Action::Become(State::Lost), Action::Close]);
 
-    let actions = fixture.advance(SessionConfig::with_timeout(0).rest_ms);
+    let actions = fixture.finish_backoff();
     assert!(matches!(actions[..], [Action::Connect(_)]), "{actions:?}");
 
     let (session_id, _) = fixture.present_session();
-    assert_eq!(session_id, 0);
+    assert_eq!(session_id, NO_SESSION);
 }
 
 #[test]
 fn an_expired_session_is_replaced_by_a_new_one() {
     let mut fixture = Fixture::connected(1);
     fixture.drop_connection();
-    let actions = fixture.handshake(0);
+    let actions = fixture.handshake(NO_SESSION);
     assert!(
         matches!(
             actions[..],
@@ -287,9 +298,10 @@ fn an_expired_session_is_replaced_by_a_new_one() {
         "{actions:?}"
     );
 
-    let actions = fixture.handshake(8);
+    let new_session = SESSION + 1;
+    let actions = fixture.handshake(new_session);
     assert!(actions.contains(&Action::Become(State::Connected { is_read_only: false })));
-    assert_eq!(fixture.core.session(), Some(8));
+    assert_eq!(fixture.core.session(), Some(new_session));
 }
 
 #[test]
@@ -303,7 +315,7 @@ fn watches_are_restored_after_a_reconnect_and_fire_once() {
         path: "/missing".into(),
         watch: true,
     }));
-    fixture.receive(&[reply(1, 0), reply(2, Code::NoNode.to_i32())].concat());
+    fixture.receive(&[reply(1, OK), reply(2, Code::NoNode.to_i32())].concat());
     fixture.drop_connection();
     let actions = fixture.handshake(SESSION);
     let restored = restored_watches(&actions);
@@ -336,7 +348,7 @@ fn an_idle_client_pings_and_disconnects_from_a_silent_server() {
     let ping = (xid::PING, OpCode::Ping.to_wire());
     assert_eq!(fixture.ms_until_next_timer(), ping_interval_ms);
     assert_eq!(sent(&fixture.advance(ping_interval_ms)), [ping]);
-    fixture.receive(&reply(xid::PING, 0));
+    fixture.receive(&reply(xid::PING, OK));
 
     // The second ping gets no reply.
     assert_eq!(sent(&fixture.advance(ping_interval_ms)), [ping]);
@@ -370,7 +382,7 @@ fn a_read_only_client_probes_for_a_writable_server() {
     fixture.core.on_connected(fixture.now, &mut fixture.out);
     fixture.take();
     let granted = ConnectResponse {
-        timeout_ms: 9_000,
+        timeout_ms: TIMEOUT_MS as i32,
         session_id: SESSION,
         ..ConnectResponse::refused(Some(true))
     };
@@ -394,7 +406,7 @@ fn a_read_only_client_probes_for_a_writable_server() {
 #[test]
 fn a_submitted_frame_gets_its_xid_in_place() {
     let mut fixture = Fixture::new(1);
-    let mut frame = framed(0, &sync());
+    let mut frame = framed(UNASSIGNED_XID, &sync());
     let (early, is_sent) = fixture.core.submit_frame(&mut frame, fixture.now);
     assert!(!is_sent, "there is no connection yet");
     assert_eq!(sent(&fixture.connect(SESSION))[1..], [(1, OpCode::Sync.to_wire())]);
@@ -403,7 +415,7 @@ fn a_submitted_frame_gets_its_xid_in_place() {
     assert!(is_sent);
     assert_eq!(frame[BODY_START..][..4], 2_i32.to_be_bytes());
 
-    let answers = fixture.receive(&[reply(1, 0), reply(2, 0)].concat());
+    let answers = fixture.receive(&[reply(1, OK), reply(2, OK)].concat());
     assert_eq!(answers, [success(early), success(late)]);
 }
 
@@ -411,7 +423,7 @@ fn a_submitted_frame_gets_its_xid_in_place() {
 fn a_malformed_reply_closes_the_connection_but_keeps_the_session() {
     let negative_length = vec![0xff; 8];
     let oversized_with_wrong_xid = vec![0x7f; 20];
-    let wrong_xid = reply(99, 0);
+    let wrong_xid = reply(99, OK);
     let short_header = with_len(vec![1, 2, 3]);
     for bytes in [negative_length, oversized_with_wrong_xid, wrong_xid, short_header] {
         let mut fixture = Fixture::connected(2);
@@ -440,11 +452,11 @@ fn sasl_completes_before_any_request_is_sent() {
         let exchange = Exchange::new(CLIENTS, "nonce".to_owned());
         assert_eq!(sent(&fixture.connect(SESSION)), [(0, OpCode::Sasl.to_wire())]);
 
-        let actions = fixture.receive(&sasl_reply(0, &exchange.challenge()));
+        let actions = fixture.receive(&sasl_reply(OK, &exchange.challenge()));
         let answer: SaslRequest<'_> = decode(&only_frame(&actions)[RECORD_START..]).unwrap();
         match exchange.verify(answer.token.unwrap(), |_| Some(password)) {
             Some(verified) => {
-                let actions = fixture.receive(&sasl_reply(0, &verified.token));
+                let actions = fixture.receive(&sasl_reply(OK, &verified.token));
                 assert_eq!(sent(&actions), [(1, OpCode::Sync.to_wire())]);
             }
             None => {
@@ -459,7 +471,7 @@ fn sasl_completes_before_any_request_is_sent() {
     let mut fixture = Fixture::new(1);
     fixture.core.config.identities = vec![(SASL.into(), b"bob:secret".as_slice().into())];
     fixture.connect(SESSION);
-    let actions = fixture.receive(&sasl_reply(0, "rspauth=00"));
+    let actions = fixture.receive(&sasl_reply(OK, "rspauth=00"));
     assert!(actions.contains(&Action::Become(State::AuthFailed)));
 }
 
@@ -468,45 +480,43 @@ fn sasl_completes_before_any_request_is_sent() {
 fn the_last_zxid_is_presented_for_as_long_as_its_session_lives() {
     let mut fixture = Fixture::connected(1);
     fixture.submit(&sync());
-    fixture.receive(&reply(1, 0));
+    fixture.receive(&reply(1, OK));
     for _ in 0..5 {
         fixture.drop_connection();
-        fixture.advance(fixture.core.config.rest_ms);
+        fixture.finish_backoff();
         assert_eq!(fixture.present_session(), (SESSION, ZXID));
     }
     assert!(fixture.advance(TIMEOUT_MS).contains(&Action::Become(State::Lost)));
 
-    fixture.advance(fixture.core.config.rest_ms);
-    assert_eq!(fixture.present_session(), (0, 0));
+    fixture.finish_backoff();
+    assert_eq!(fixture.present_session(), (NO_SESSION, 0));
 }
 
 #[test]
 fn a_read_only_server_must_have_what_the_lost_session_has_seen() {
     let mut fixture = Fixture::connected(1);
-    fixture.core.config.is_read_enough = true;
+    fixture.core.config.is_read_enough = true; // Allow read-only servers.
     fixture.submit(&sync());
-    fixture.receive(&reply(1, 0));
+    fixture.receive(&reply(1, OK));
     fixture.drop_connection();
     assert!(fixture.advance(TIMEOUT_MS).contains(&Action::Become(State::Lost)));
 
     let mut presented = Vec::new();
     for _ in 0..4 {
-        fixture.advance(fixture.core.config.rest_ms);
+        fixture.finish_backoff();
         let frame = fixture.core.new_session_frame().unwrap();
         let request: ConnectRequest<'_> = decode(&frame[BODY_START..]).unwrap();
         presented.push((request.last_zxid_seen, request.read_only));
         fixture.drop_connection();
     }
 
+    // The rounds alternate between the two kinds of handshake.
+    let writable_only = (0, Some(false));
+    let read_only_at_zxid = (ZXID, Some(true));
     presented.sort_unstable();
     assert_eq!(
         presented,
-        [
-            (0, Some(false)),
-            (0, Some(false)),
-            (ZXID, Some(true)),
-            (ZXID, Some(true))
-        ]
+        [writable_only, writable_only, read_only_at_zxid, read_only_at_zxid]
     );
 }
 
@@ -521,7 +531,7 @@ fn an_oversized_reply_fails_only_its_own_request() {
     let (next, _) = fixture.submit(&sync());
 
     let piece = vec![0; 1 << 20];
-    let mut start = reply(1, 0);
+    let mut start = reply(1, OK);
     let body_len = (HEADER_LEN + REPLY_LEN_MAX + 1) as u32;
     start[..BODY_START].copy_from_slice(&body_len.to_be_bytes());
     for byte in start {
@@ -533,6 +543,6 @@ fn an_oversized_reply_fails_only_its_own_request() {
         assert!(fixture.core.received.is_empty());
     }
     let failed = Action::Answer(oversized, Err(Failure::Code(proto::frame::REPLY_TOO_LARGE)));
-    let last_byte_and_next_reply = [vec![0], reply(2, 0)].concat();
+    let last_byte_and_next_reply = [vec![0], reply(2, OK)].concat();
     assert_eq!(fixture.receive(&last_byte_and_next_reply), [failed, success(next)]);
 }

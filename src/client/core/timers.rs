@@ -87,7 +87,7 @@ impl Core {
     fn start_attempt(&mut self, now: Millis, out: &mut Vec<Action>) {
         let server = self.servers.next_try();
         let share_ms = i64::from(self.config.timeout_ms) / self.servers.count() as i64;
-        let limit_ms = self.lease.attempt_limit_ms(share_ms, self.servers.count());
+        let limit_ms = self.lease.begin_attempt(share_ms, self.servers.count());
         self.phase = Phase::Connecting {
             server: server.clone(),
             deadline: now.plus(limit_ms.max(ATTEMPT_MIN_MS)),

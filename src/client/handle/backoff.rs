@@ -54,6 +54,7 @@ impl Client {
         }
     }
 
+    /// Like [`retrying`](Client::retrying), with the policy's limit counted from `waits_since`.
     fn retrying_since(&self, waits_since: Millis) -> Client {
         Client {
             connect_timeout_ms: self.retry_policy.limit().map(millis),
@@ -80,7 +81,7 @@ impl Backoff {
 
         let is_transient = match error {
             ClientError::ConnectionLoss => true,
-            // With a limit, the operation has already waited for all of it.
+            // If the policy has a limit, the operation has already waited for all of it.
             ClientError::Unreachable { .. } => deadline.is_none(),
             _ => is_oversized || TRANSIENT_CODES.iter().any(|code| error.is(*code)),
         };
@@ -111,6 +112,7 @@ impl Backoff {
         self.retry_count = 0;
     }
 
+    /// Counts a retry, and returns its pause: between half and all of what the policy allows.
     fn next_pause_ms(&mut self) -> i64 {
         let longest = millis(self.client.retry_policy.pause(self.retry_count));
         self.retry_count = self.retry_count.saturating_add(1);

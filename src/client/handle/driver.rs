@@ -18,6 +18,7 @@ use crate::transport::Tls;
 
 /// The background tasks of one client. Dropping this cancels them.
 pub(crate) struct Tasks {
+    /// New tasks that have not been polled yet.
     spawned: mpsc::UnboundedReceiver<Task>,
     running: Vec<Task>,
 }
@@ -46,6 +47,7 @@ impl Client {
     /// Makes the caller responsible for the client's background tasks.
     pub(crate) fn take_tasks(&self) -> Tasks {
         let (spawner, spawned) = mpsc::unbounded();
+        // The previous sender is dropped after the lock is released, because that may call a waker.
         let _previous = self.shared.lock().spawner.replace(spawner);
         Tasks {
             spawned,
@@ -134,8 +136,8 @@ impl Client {
     }
 
     /// Records why a connection attempt failed.
-    pub fn set_connect_error(&self, why: impl Into<Box<str>>) {
-        let cause = why.into();
+    pub fn set_connect_error(&self, cause: impl Into<Box<str>>) {
+        let cause = cause.into();
         tracing::debug!(%cause, "connection attempt failed");
         self.shared.lock().connect_error = Some(cause);
     }

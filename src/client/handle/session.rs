@@ -53,6 +53,7 @@ pub(super) struct Session {
     pub connection_count: u64,
     /// When the last connection was lost. `None` while there is one.
     pub disconnected_at: Option<Millis>,
+    /// Why the last connection attempt failed.
     pub connect_error: Option<Box<str>>,
     pub refusal: Option<Refusal>,
     /// What is wrong with a server's port. It explains more than `connect_error`, until the first connection.
@@ -64,7 +65,7 @@ pub(super) struct Session {
     pub listeners: BTreeMap<u64, Listener>,
     pub default_acl: Vec<Acl<'static>>,
     /// The first znode that was created, not counting parents.
-    pub created: Option<Box<str>>,
+    pub first_created: Option<Box<str>>,
     pub random: SmallRng,
     pub injected_bug: Option<InjectedClientBug>,
     /// Actions that the driver has not taken yet.
@@ -73,6 +74,7 @@ pub(super) struct Session {
     pub sleeping_driver: Option<Waker>,
     /// Passes background tasks to the driver, if it runs any.
     pub spawner: Option<mpsc::UnboundedSender<Task>>,
+    /// Where to send the answer to each outstanding request.
     callers: HashMap<RequestId, oneshot::Sender<Answer>>,
     /// Wake-ups that are due once the mutex is released.
     pub wakes: Wakes,
@@ -88,7 +90,9 @@ pub(super) struct Refusal {
 /// What must be woken, logged or answered after a change.
 #[derive(Default)]
 pub(super) struct Wakes {
+    /// Whether the driver has new actions or an earlier timer.
     pub driver: bool,
+    /// Whether the futures that wait for a change must check again.
     pub waiters: bool,
     /// New states to log, with their session ids.
     states: Vec<(State, i64)>,
@@ -124,7 +128,7 @@ impl Shared {
             alarm: None,
             listeners: BTreeMap::new(),
             default_acl: vec![Acl::open()],
-            created: None,
+            first_created: None,
             random: SmallRng::seed_from_u64(seed),
             injected_bug: None,
             actions: Vec::new(),
@@ -186,16 +190,16 @@ impl Shared {
 
     /// Calls `check` now and after each change, until it returns a value.
     pub fn when<T>(&self, check: impl FnMut(&mut Session) -> Option<T>) -> impl Future<Output = T> {
-        self.retry(&self.changed, check)
+        self.check_until_some(&self.changed, check)
     }
 
     /// Calls `submit` now and whenever the core may have room, until it returns a value.
     pub fn when_there_is_room<T>(&self, submit: impl FnMut(&mut Session) -> Option<T>) -> impl Future<Output = T> {
-        self.retry(&self.room, submit)
+        self.check_until_some(&self.room, submit)
     }
 
     /// Calls `check` now and after each notification, until it returns a value.
-    fn retry<T>(
+    fn check_until_some<T>(
         &self,
         notifier: &Notifier,
         mut check: impl FnMut(&mut Session) -> Option<T>,
@@ -232,8 +236,10 @@ impl Session {
         if !self.core.has_room() {
             return None;
         }
+
         let tampered = self.injected_bug.and_then(|bug| bug.tampered(request));
         let to_send = tampered.as_ref().unwrap_or(request);
+
         let mut out = Vec::new();
         let (caller, reply) = oneshot::channel();
         let id = self.core.submit_with(to_send, suffix, self.now, &mut out);
@@ -274,7 +280,7 @@ impl Session {
     }
 
     /// Returns whether `deadline` has passed. If not, the waiters are woken when it does.
-    pub fn is_past(&mut self, deadline: Millis) -> bool {
+    pub fn check_deadline(&mut self, deadline: Millis) -> bool {
         if self.now < deadline && self.alarm.is_none_or(|alarm| deadline < alarm) {
             self.alarm = Some(deadline);
             self.wakes.driver = true;

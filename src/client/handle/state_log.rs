@@ -31,7 +31,8 @@ impl StateLog {
     /// Appends a state, and drops the oldest if the log is full.
     pub fn push(&mut self, state: State) {
         if self.states.len() == STATES_MAX {
-            if self.states.pop_front() == Some(State::Lost) {
+            let dropped = self.states.pop_front();
+            if dropped == Some(State::Lost) {
                 self.dropped_loss = Some(self.first);
             }
             self.first += 1;
@@ -68,6 +69,8 @@ mod tests {
             log.push(State::Suspended);
         }
         assert_eq!(log.states.len(), STATES_MAX);
+
+        // Positions 0 to 2 were dropped, and the expiry was at position 1.
         assert_eq!(log.read(1), Some((State::Lost, 3)));
         assert_eq!(log.read(2), Some((State::Suspended, 4)));
         assert_eq!(log.read(log.current() + 1), None);

@@ -32,6 +32,7 @@ fn disconnected() -> Client {
     Client::with_options(Core::new(servers, config, now), now, 0, options)
 }
 
+/// Plays a server that accepts the session.
 fn connect(client: &Client) {
     let response = ConnectResponse {
         protocol_version: 0,
@@ -48,7 +49,7 @@ fn connect(client: &Client) {
 }
 
 /// Returns a disconnected client whose retry policy gives up after [`LIMIT_MS`].
-fn limited() -> Client {
+fn with_retry_limit() -> Client {
     let policy = RetryPolicy::default().give_up_after(Duration::from_millis(LIMIT_MS as u64));
     disconnected().with_retry_policy(policy)
 }
@@ -76,7 +77,7 @@ fn an_operation_times_out_although_retrying_ones_fill_the_queue() {
 
 #[test]
 fn each_retrying_handle_waits_for_the_whole_limit() {
-    let client = limited();
+    let client = with_retry_limit();
     for _ in 0..2 {
         let retrying = client.retrying();
         let mut waiting = pin!(retrying.connected());
@@ -90,7 +91,7 @@ fn each_retrying_handle_waits_for_the_whole_limit() {
 
 #[test]
 fn a_backoff_ends_with_its_limit_a_permanent_error_or_the_client() {
-    let client = limited();
+    let client = with_retry_limit();
     connect(&client);
     let mut backoff = client.backoff();
     let transient = ClientError::refused(Code::ThrottledOp.to_i32(), "/a");
@@ -100,12 +101,15 @@ fn a_backoff_ends_with_its_limit_a_permanent_error_or_the_client() {
         Some(Err(permanent))
     );
 
+    // The pause doubles from 100 ms, and jitter shortens it by at most half.
     for half_pause_ms in [50, 100, 200] {
         let mut pause = pin!(backoff.wait(transient.clone()));
         assert_eq!(poll_after(&client, 0, pause.as_mut()), None);
         assert_eq!(poll_after(&client, half_pause_ms - 1, pause.as_mut()), None);
         assert_eq!(poll_after(&client, half_pause_ms + 1, pause), Some(Ok(())));
     }
+
+    // The pauses have taken 700 ms, so 300 ms more reach the limit.
     assert_eq!(
         poll_after(&client, 300, pin!(backoff.wait(transient.clone()))),
         Some(Err(transient.clone()))
@@ -137,6 +141,8 @@ fn a_read_that_keeps_losing_the_connection_pauses() {
         client.with_core(Core::on_closed);
         connect(&client);
     }
+
+    // After three losses, the read pauses for a second.
     assert!(!is_sent_after(0));
     assert!(!is_sent_after(999));
     assert!(is_sent_after(1));
@@ -169,9 +175,10 @@ fn states_that_last_only_briefly_are_reported_in_order() {
 #[test]
 fn an_old_refusal_is_not_reported() {
     let client = disconnected();
-    client.set_refusal("draining".to_owned(), 10);
+    let valid_ms = 10;
+    client.set_refusal("draining".to_owned(), valid_ms);
     assert_eq!(client.connect_error().as_deref(), Some("draining"));
 
-    client.on_time(Millis::new(10));
+    client.on_time(Millis::new(valid_ms));
     assert_eq!(client.connect_error(), None);
 }

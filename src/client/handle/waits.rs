@@ -71,8 +71,9 @@ impl Client {
             return future::pending().await;
         };
         let timed_out = self.shared.when(|session| {
-            let waiting_since = session.disconnected_at?.max(self.waits_since);
-            session.is_past(waiting_since.plus(timeout_ms)).then_some(())
+            let disconnected_at = session.disconnected_at?;
+            let waiting_since = disconnected_at.max(self.waits_since);
+            session.check_deadline(waiting_since.plus(timeout_ms)).then_some(())
         });
         timed_out.await;
     }
@@ -89,14 +90,14 @@ impl Client {
     /// Sleeps until the given time on the driver's clock.
     pub async fn sleep_until(&self, deadline: Millis) {
         self.shared
-            .when(|session| session.is_past(deadline).then_some(()))
+            .when(|session| session.check_deadline(deadline).then_some(()))
             .await;
     }
 
     /// Like [`wait_for_change`](Client::wait_for_change), but returns false once `deadline` is reached.
     pub async fn wait_for_change_until(&self, before: u64, deadline: Option<Millis>) -> bool {
         let changed = self.shared.when(|session| match deadline {
-            Some(deadline) if session.is_past(deadline) => Some(false),
+            Some(deadline) if session.check_deadline(deadline) => Some(false),
             _ => (session.change_count > before).then_some(true),
         });
         changed.await
@@ -137,8 +138,8 @@ impl Client {
     /// Records `path` as the first znode that this client created, unless one is already recorded.
     pub fn note_created(&self, path: &str) {
         self.shared.update(|session| {
-            if session.created.is_none() {
-                session.created = Some(path.into());
+            if session.first_created.is_none() {
+                session.first_created = Some(path.into());
                 session.wakes.waiters = true;
             }
         });
@@ -146,11 +147,11 @@ impl Client {
 
     /// Returns whether this client has created a znode.
     pub fn has_created(&self) -> bool {
-        self.shared.lock().created.is_some()
+        self.shared.lock().first_created.is_some()
     }
 
     /// Waits for the first znode that this client creates, not counting parents, and returns its path.
     pub async fn until_created(&self) -> Box<str> {
-        self.shared.when(|session| session.created.clone()).await
+        self.shared.when(|session| session.first_created.clone()).await
     }
 }

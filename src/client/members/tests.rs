@@ -2,7 +2,10 @@
 
 use super::*;
 
-const NOW: &str = "server.1=a:1:2:participant;3\nserver.2=b:1:2:participant;3\nserver.3=c:1:2:participant;3\nversion=5";
+/// The current configuration: three voters.
+const CURRENT: &str =
+    "server.1=a:1:2:participant;3\nserver.2=b:1:2:participant;3\nserver.3=c:1:2:participant;3\nversion=5";
+/// The `mntr` lines of a leader whose followers 1 and 2 are synced.
 const TWO_UP: &str =
     "zk_member_1_state\tup\nzk_member_1_lag_zxids\t0\nzk_member_2_state\tup\nzk_member_2_lag_zxids\t1\n";
 const TOO_FEW_VOTERS: &str = "change: too few voters: the new configuration has 1, but needs at least 2";
@@ -27,9 +30,9 @@ fn leaving(ids: &str) -> MembershipChange<'_> {
 }
 
 fn preview(change: MembershipChange<'_>, mntr: &str) -> ReconfigPreview {
-    let now = EnsembleConfig::parse(NOW).unwrap();
+    let current = EnsembleConfig::parse(CURRENT).unwrap();
     ReconfigPreview::new(
-        now,
+        current,
         &change,
         VOTERS_MIN_DEFAULT,
         leader_report(mntr),
@@ -97,11 +100,11 @@ fn the_error_that_the_leader_checks_first_is_reported() {
         preview.to_string()
     };
     let both_errors = PreflightErrors {
-        first: Some(Code::ReconfigDisabled.to_i32()),
-        last: Some(Code::NoAuth.to_i32()),
+        before_list: Some(Code::ReconfigDisabled.to_i32()),
+        after_list: Some(Code::NoAuth.to_i32()),
     };
     let no_permission = PreflightErrors {
-        first: None,
+        before_list: None,
         ..both_errors
     };
 
@@ -119,12 +122,18 @@ fn lagging_members_and_observers_do_not_guarantee_a_quorum() {
     let lagging = preview(joining("server.1=a:1:2;4"), mntr);
     assert!(matches!(lagging.predict(), ReconfigPrediction::Unknown(_)), "{lagging}");
 
-    let now = EnsembleConfig::parse(&format!("{NOW}\nserver.4=d:1:2:observer;3")).unwrap();
+    let current = EnsembleConfig::parse(&format!("{CURRENT}\nserver.4=d:1:2:observer;3")).unwrap();
     let promotion = MembershipChange {
         joining: Some("server.4=d:1:2;3"),
         ..leaving("1,2")
     };
     let report = leader_report("zk_member_4_state\tup\n");
-    let promoted = ReconfigPreview::new(now, &promotion, VOTERS_MIN_DEFAULT, report, PreflightErrors::default());
+    let promoted = ReconfigPreview::new(
+        current,
+        &promotion,
+        VOTERS_MIN_DEFAULT,
+        report,
+        PreflightErrors::default(),
+    );
     assert!(is_refused(&promoted), "{promoted}");
 }

@@ -27,6 +27,8 @@ const STAGGER_MS: i64 = 500;
 const CONNECT_MAX: Duration = Duration::from_secs(10);
 /// How much of the handshake's response is read here. The driver reads the rest.
 const FIRST_READ_BYTES: usize = 64;
+/// The xid of the first request on a connection.
+const FIRST_XID: i32 = 1;
 
 /// The parallel attempts for one `Connect` action.
 pub(super) struct Dial {
@@ -99,6 +101,11 @@ impl Dial {
             self.start_attempt(server, client, waker);
         }
 
+        self.poll_connecting(client).or_else(|| self.poll_handshakes(client))
+    }
+
+    /// Sends the handshake on each connection that has opened. To resume a session, returns the first one instead.
+    fn poll_connecting(&mut self, client: &Client) -> Option<Link> {
         for attempt in std::mem::take(&mut self.connecting) {
             match attempt.try_recv() {
                 Ok(Ok(mut link)) => {
@@ -116,7 +123,7 @@ impl Dial {
                 Err(TryRecvError::Empty) => self.connecting.push(attempt),
             }
         }
-        self.poll_handshakes(client)
+        None
     }
 
     fn start_attempt(&mut self, server: Address, client: &Client, waker: &Waker) {
@@ -149,6 +156,7 @@ impl Dial {
         None
     }
 
+    /// Records the cause of a failed attempt, if it is known, and makes the next attempt due at once.
     fn on_failure(&mut self, client: &Client, cause: Option<String>) {
         if let Some(cause) = cause {
             client.set_connect_error(cause);
@@ -161,7 +169,7 @@ impl Dial {
 impl Drop for Dial {
     fn drop(&mut self) {
         for link in &mut self.handshaking {
-            let _ = link.send(&framed(1, &Request::CloseSession));
+            let _ = link.send(&framed(FIRST_XID, &Request::CloseSession));
         }
     }
 }
@@ -211,10 +219,11 @@ fn connect(server: Address, service: Option<&Service>, tls: Option<&Tls>) -> io:
         principal: None,
         source: Source::Cache(None),
     };
-    let gss_context = service.map(|service| GssContext::begin(&identity, service, &server.host));
-    let gss_context = gss_context
+    let gss_context = service
+        .map(|service| GssContext::begin(&identity, service, &server.host))
         .transpose()
         .map_err(|error| io::Error::other(format!("{server}: {error}")))?;
+
     let stream =
         connect_any(&server, tls).map_err(|error| io::Error::new(error.kind(), format!("{server}: {error}")))?;
     Ok(Link {

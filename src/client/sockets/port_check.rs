@@ -59,9 +59,9 @@ impl PortCheck {
 /// Reports the problems to the client. Returns `None` if there are none.
 fn check(client: &Client, servers: &[Address]) -> Option<()> {
     let tls = client.tls().cloned();
-    let ask = move |server: &Address| Ok(diagnose(server, Port::Client, tls.as_ref()));
+    let query = move |server: &Address| Ok(diagnose(server, Port::Client, tls.as_ref()));
     let diagnosed = &servers[..servers.len().min(SERVERS_MAX)];
-    let results = future::block_on(survey(diagnosed, ask));
+    let results = future::block_on(survey(diagnosed, query));
     let mut problems = Vec::new();
     for (server, result) in diagnosed.iter().zip(results) {
         if let Ok(Some(problem)) = result {
@@ -69,8 +69,10 @@ fn check(client: &Client, servers: &[Address]) -> Option<()> {
         }
     }
 
-    // One server that may be right is worth waiting for.
-    let is_hopeless = problems.iter().filter(|(_, problem)| problem.is_certain).count() == servers.len();
+    // The client gives up only if every server is certainly wrong.
+    let certain_count = problems.iter().filter(|(_, problem)| problem.is_certain).count();
+    let is_misdirected = certain_count == servers.len();
+
     let first_certain = problems.iter().find(|(_, problem)| problem.is_certain);
     let (server, problem) = first_certain.or(problems.first())?;
     let text = if servers.len() == 1 {
@@ -78,6 +80,6 @@ fn check(client: &Client, servers: &[Address]) -> Option<()> {
     } else {
         format!("{server}: {problem}")
     };
-    client.set_wrong_port(text, is_hopeless);
+    client.set_wrong_port(text, is_misdirected);
     Some(())
 }

@@ -55,6 +55,7 @@ impl RefusalCheck {
     }
 }
 
+/// Queries the reason of `server`, and reports it to the client. Returns `None` if there is none.
 fn query(client: &Client, server: &Address) -> Option<()> {
     let response = send_command_with(server, "srvr", client.tls()).ok().flatten()?;
     let reason = reason(&response, client.last_zxid_seen())?;
@@ -64,7 +65,7 @@ fn query(client: &Client, server: &Address) -> Option<()> {
 
 /// Returns the reason and the next step, from a response to `srvr`.
 fn reason(response: &str, last_zxid_seen: i64) -> Option<&'static str> {
-    let stats = ServerStats::read(response, "", "");
+    let stats = ServerStats::from_srvr(response);
     if response.contains("not currently serving requests") {
         Some("it has no leader or is still starting; check that a majority of the members is running and connected")
     } else if stats.is_draining() {
