@@ -15,9 +15,9 @@ use futures_lite::future;
 pub(crate) struct Background<T> {
     shared: Arc<Shared<T>>,
     /// Closing this channel cancels the task.
-    wanted: Sender<Infallible>,
-    /// This one closes when the task and its cleanup have ended.
-    running: Receiver<Infallible>,
+    cancel: Sender<Infallible>,
+    /// Closes when the task and its cleanup have ended.
+    finished: Receiver<Infallible>,
     /// Keeps the session open.
     client: Client,
 }
@@ -48,25 +48,26 @@ impl<T: Send + 'static> Background<T> {
             status: Mutex::new(Status { state, error: None }),
             changed: Event::new(),
         });
-        let (wanted, is_wanted) = bounded(1);
-        let (is_running, running) = bounded(1);
+        let (cancel, cancelled) = bounded(1);
+        let (finish, finished) = bounded(1);
 
         let task = Box::pin(task(shared.clone()));
-        let reported = shared.clone();
+        let task_shared = shared.clone();
         client.spawn(async move {
             let failed = async {
                 let Err(error) = task.await;
-                reported.lock().error = Some(error);
-                reported.changed.notify(usize::MAX);
+                task_shared.lock().error = Some(error);
+                task_shared.changed.notify(usize::MAX);
             };
-            future::or(closed(&is_wanted), failed).await;
+            future::or(closed(&cancelled), failed).await;
             cleanup.await;
-            drop(is_running);
+            drop(finish);
         });
+
         Background {
             shared,
-            wanted,
-            running,
+            cancel,
+            finished,
             client: client.clone(),
         }
     }
@@ -97,8 +98,9 @@ impl<T: Send + 'static> Background<T> {
     /// Waits until `check` returns a value, or the task has ended.
     pub async fn when<R>(&self, mut check: impl FnMut(&mut T) -> Option<R>) -> Result<R, ClientError> {
         loop {
+            // Listen and check for the end before reading the state, so that no last update is missed.
             let changed = self.shared.changed.listen();
-            let has_ended = self.running.is_closed();
+            let has_ended = self.finished.is_closed();
             {
                 let mut status = self.shared.lock();
                 if let Some(found) = check(&mut status.state) {
@@ -113,14 +115,14 @@ impl<T: Send + 'static> Background<T> {
                 // The driver drops its tasks when the client is closed.
                 return Err(ClientError::SessionExpired);
             }
-            future::or(changed, closed(&self.running)).await;
+            future::or(changed, closed(&self.finished)).await;
         }
     }
 
     /// Cancels the task, and waits for its cleanup.
     pub async fn stop(&self) {
-        self.wanted.close();
-        closed(&self.running).await;
+        self.cancel.close();
+        closed(&self.finished).await;
     }
 }
 

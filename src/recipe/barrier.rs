@@ -109,7 +109,7 @@ impl DoubleBarrier {
         }
     }
 
-    fn ready(&self) -> String {
+    fn ready_path(&self) -> String {
         child(&self.path, READY)
     }
 
@@ -126,79 +126,81 @@ impl DoubleBarrier {
         self.waiting(deadline).arrive(deadline).await
     }
 
+    /// Returns a copy whose client handles an outage as a wait with this deadline should.
     fn waiting(&self, deadline: Option<Millis>) -> DoubleBarrier {
         DoubleBarrier::new(&waiting(&self.client, deadline), &self.path, self.members, &self.owner)
     }
 
     async fn arrive(&self, deadline: Option<Millis>) -> Result<Option<Ephemerals>, ClientError> {
         let client = &self.client;
-        let ready = self.ready();
+        let ready = self.ready_path();
         let events = client.events();
         client.prepare_lease();
         let mut arrival = self.new_arrival();
         loop {
             // Set the watch first, because our arrival may complete the group.
-            let opened = client.exists(&ready, true).await?.map(|stat| stat.czxid);
-            if let Some(place) = Ephemerals::create_or_replace(client, &arrival.path, self.owner.as_bytes()).await? {
-                let arrived = *arrival.czxid.get_or_insert(place.token());
-                let mut ready_zxids = take_creations(&events, &ready);
-                if let Some(czxid) = opened {
-                    ready_zxids.push(czxid);
-                }
-
+            let ready_stat = client.exists(&ready, true).await?;
+            if let Some(znode) = Ephemerals::create_or_replace(client, &arrival.path, self.owner.as_bytes()).await? {
+                let arrival_zxid = *arrival.czxid.get_or_insert(znode.token());
                 // A `ready` that was created before we arrived belongs to an earlier group.
-                let saw_ready = ready_zxids.iter().any(|zxid| arrived < *zxid);
+                let saw_ready = take_creations(&events, &ready).iter().any(|zxid| arrival_zxid < *zxid)
+                    || ready_stat.is_some_and(|stat| arrival_zxid < stat.czxid);
+
                 let outcome = self
-                    .wait_for_group(place.session(), arrived, saw_ready, &events, deadline)
+                    .wait_for_group(znode.session(), arrival_zxid, saw_ready, &events, deadline)
                     .await?;
                 match outcome {
                     WaitOutcome::Admitted => {
                         arrival.cleanup.disarm();
-                        return Ok(Some(place));
+                        return Ok(Some(znode));
                     }
                     WaitOutcome::TimedOut => {
                         arrival.cleanup.disarm();
-                        self.withdraw(&place).await;
+                        self.withdraw(&znode).await;
                         return Ok(None);
                     }
                     WaitOutcome::SessionEnded => {}
                 }
             }
-
-            // The session has ended. The znode may outlive it, because the server expires it later.
-            client.sync(&arrival.path).await?;
-            match client.exists(&arrival.path, false).await? {
-                Some(stat) => arrival.czxid = arrival.czxid.or(Some(stat.czxid)),
-                // A group that is leaving may still wait for that name.
-                None if arrival.czxid.is_some() => arrival = self.new_arrival(),
-                // The previous session's create may still take effect.
-                None => {}
-            }
+            self.prepare_next_session(&mut arrival).await?;
         }
     }
 
-    /// Waits for `ready`, or creates it, as the participant that has arrived with the transaction `arrived`.
+    /// Updates `arrival` after its session has ended. Its znode may still exist, because the server expires it later.
+    async fn prepare_next_session(&self, arrival: &mut Arrival) -> Result<(), ClientError> {
+        self.client.sync(&arrival.path).await?;
+        match self.client.exists(&arrival.path, false).await? {
+            Some(stat) => arrival.czxid = arrival.czxid.or(Some(stat.czxid)),
+            // Use a new name, because a group that is leaving may still wait for the old one.
+            None if arrival.czxid.is_some() => *arrival = self.new_arrival(),
+            // Keep the name, because the previous session's create may still take effect.
+            None => {}
+        }
+        Ok(())
+    }
+
+    /// Waits for `ready`, or creates it, as the participant that has arrived with the transaction `arrival_zxid`.
     async fn wait_for_group(
         &self,
         session: i64,
-        arrived: i64,
+        arrival_zxid: i64,
         mut saw_ready: bool,
         events: &Events,
         deadline: Option<Millis>,
     ) -> Result<WaitOutcome, ClientError> {
         let client = &self.client;
-        let ready = self.ready();
+        let ready = self.ready_path();
         while client.session() == Some(session) {
             let changes = client.change_count();
             // Check the events too, because a participant may have entered, left and deleted `ready` before we read it.
             saw_ready |= !take_creations(events, &ready).is_empty();
-            let opened = client.exists(&ready, true).await?;
-            if saw_ready || opened.is_some_and(|opened| arrived < opened.czxid) {
+            let ready_stat = client.exists(&ready, true).await?;
+            if saw_ready || ready_stat.is_some_and(|stat| arrival_zxid < stat.czxid) {
                 return Ok(WaitOutcome::Admitted);
             }
 
-            if let Some(opened) = opened {
-                if self.is_occupied(opened.czxid).await? {
+            if let Some(stat) = ready_stat {
+                if self.is_occupied(stat.czxid).await? {
                     return Ok(WaitOutcome::Admitted);
                 }
                 // All participants that this `ready` admitted have crashed.
@@ -206,20 +208,23 @@ impl DoubleBarrier {
                 continue;
             }
 
-            let present = self.children().await?.len();
-            if present >= self.members as usize {
-                saw_ready = self.create_ready(arrived, events).await?;
-            } else if !client.wait_for_change_until(changes, deadline).await {
+            let participant_count = self.children().await?.len();
+            if participant_count >= self.members as usize {
+                saw_ready = self.create_ready(arrival_zxid, events).await?;
+                continue;
+            }
+            let has_changed = client.wait_for_change_until(changes, deadline).await;
+            if !has_changed {
                 return Ok(WaitOutcome::TimedOut);
             }
         }
         Ok(WaitOutcome::SessionEnded)
     }
 
-    /// Creates `ready`, as the participant that has arrived with the transaction `arrived`. Returns false if it already
-    /// exists, or the outcome is unknown.
-    async fn create_ready(&self, arrived: i64, events: &Events) -> Result<bool, ClientError> {
-        let ready = self.ready();
+    /// Creates `ready`, as the participant that has arrived with the transaction `arrival_zxid`. Returns false if it
+    /// already exists, or the outcome is unknown.
+    async fn create_ready(&self, arrival_zxid: i64, events: &Events) -> Result<bool, ClientError> {
+        let ready = self.ready_path();
         let created = match self.client.create(&ready, &[], CreateMode::Persistent).await {
             Ok((_, stat)) => stat.czxid,
             Err(Failure::Code(code)) if code != Code::NodeExists.to_i32() => {
@@ -231,7 +236,7 @@ impl DoubleBarrier {
         // A kazoo participant that has already deleted `ready` would mistake this one for a participant, and wait for
         // it to leave.
         let creations = take_creations(events, &ready);
-        let was_created_before = creations.iter().any(|zxid| (arrived..created).contains(zxid));
+        let was_created_before = creations.iter().any(|zxid| (arrival_zxid..created).contains(zxid));
         if was_created_before {
             self.client.remove(&ready).await?;
         }
@@ -255,10 +260,10 @@ impl DoubleBarrier {
     }
 
     /// Deletes a participant's znode. If its session was given up, the next session does that in the background.
-    async fn withdraw(&self, place: &Ephemerals) {
-        let cleanup = Cleanup::remove_in_any_session(&self.client, &place.paths()[0]);
-        place.remove().await;
-        if place.has_session() {
+    async fn withdraw(&self, znode: &Ephemerals) {
+        let cleanup = Cleanup::remove_in_any_session(&self.client, &znode.paths()[0]);
+        znode.remove().await;
+        if znode.has_session() {
             cleanup.disarm();
         }
     }
@@ -274,7 +279,8 @@ impl DoubleBarrier {
         Ok(false)
     }
 
-    /// Leaves the barrier, and waits until all participants have left.
+    /// Leaves the barrier, and waits until all participants have left. `place` is the znode that
+    /// [`enter`](DoubleBarrier::enter) has returned.
     ///
     /// # Errors
     /// If the server rejects a request.
@@ -282,7 +288,8 @@ impl DoubleBarrier {
         self.waiting(None).depart(place).await
     }
 
-    async fn depart(&self, place: &Ephemerals) -> Result<(), ClientError> {
+    /// Deletes our znode in the order that lets each participant watch only one other, and waits for the rest.
+    async fn depart(&self, znode: &Ephemerals) -> Result<(), ClientError> {
         let client = &self.client;
         // Fix the group at the first read. Later arrivals belong to the next group and wait for us.
         let mut group: Option<Vec<String>> = None;
@@ -295,21 +302,22 @@ impl DoubleBarrier {
                 None => group = Some(names.clone()),
             }
 
-            let own = names.iter().position(|name| name == place.name());
-            let awaited = match (own, &names[..]) {
+            let own_position = names.iter().position(|name| name == znode.name());
+            let awaited = match (own_position, &names[..]) {
                 (_, []) => return Ok(()),
+                // We are the last participant.
                 (Some(_), [_]) => {
-                    let ops = vec![delete(place.paths()[0].as_str()), delete(self.ready())];
+                    let ops = vec![delete(znode.paths()[0].as_str()), delete(self.ready_path())];
                     // The multi fails if a kazoo client left first and already deleted `ready`.
                     if client.multi(ops).await.is_err() {
-                        self.withdraw(place).await;
+                        self.withdraw(znode).await;
                     }
                     return Ok(());
                 }
                 // The lowest participant stays until all others are gone.
                 (Some(0), [.., highest]) => highest,
                 (Some(_), [lowest, ..]) => {
-                    self.withdraw(place).await;
+                    self.withdraw(znode).await;
                     lowest
                 }
                 (None, [lowest, ..]) => lowest,

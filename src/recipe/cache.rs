@@ -20,7 +20,7 @@ use futures_lite::future;
 use proto::frame::REPLY_TOO_LARGE;
 
 use crate::background::{Background, Shared};
-use crate::paths::{absolute, validate};
+use crate::paths::{SUBTREE_ROOT, absolute, validate};
 use crate::recovery::recovering;
 use crate::view::{Depth, View, ZnodeChange};
 use batch::{Batch, ZnodeState};
@@ -63,7 +63,7 @@ struct Contents {
     /// Whether the last report was an error from which the cache recovers by itself.
     has_reported_error: bool,
     /// Why the cache is out of date, while a reply is too large to read.
-    stall: Option<ClientError>,
+    read_error: Option<ClientError>,
 }
 
 impl Cache {
@@ -84,10 +84,11 @@ impl Cache {
             snapshot,
             ..Contents::default()
         };
-        let task = Background::spawn(client, contents, task, async {});
+        let no_cleanup = async {};
+        let handle = Background::spawn(client, contents, task, no_cleanup);
 
-        task.when(Contents::finish_loading).await?;
-        Ok(Cache(task))
+        handle.when(Contents::finish_loading).await?;
+        Ok(Cache(handle))
     }
 
     /// Returns the znode at `path`, which is relative to the root, as in `db/url`. It sends no request.
@@ -119,7 +120,9 @@ impl Cache {
             contents.syncs_requested += 1;
             contents.syncs_requested
         });
-        self.0.when(|contents| contents.sync_outcome(number)).await??;
+        let outcome = self.0.when(|contents| contents.sync_outcome(number)).await?;
+        outcome?;
+
         self.0.check()?;
         self.snapshot().check_root_access()
     }
@@ -182,7 +185,7 @@ impl Snapshot {
     }
 
     fn check_root_access(&self) -> Result<(), ClientError> {
-        if self.denied.contains("") {
+        if self.denied.contains(SUBTREE_ROOT) {
             self.check_access()
         } else {
             Ok(())
@@ -200,7 +203,7 @@ async fn run(client: &Client, root: &str, depth: Depth, shared: &Shared<Contents
             if !is_loaded() {
                 return Ok(error);
             }
-            shared.update(|contents| contents.stall = Some(error.clone()));
+            shared.update(|contents| contents.read_error = Some(error.clone()));
         }
         Err(error)
     };
@@ -223,14 +226,16 @@ async fn follow(
     let mut recheck_at = client.now().plus(RECHECK_INTERVAL_MS);
     loop {
         let changes = client.change_count();
-        let syncs = shared.read(|contents| contents.syncs_requested);
-        let is_due = client.now() >= recheck_at;
+        let sync_number = shared.read(|contents| contents.syncs_requested);
+        let is_recheck_due = client.now() >= recheck_at;
         let published = shared.read(|contents| contents.snapshot.clone());
-        let is_syncing = shared.read(|contents| contents.syncs_done < syncs);
-        if is_syncing || is_due {
+        let is_syncing = shared.read(|contents| contents.syncs_done < sync_number);
+
+        // Some changes cause no event, so a sync and the periodic check look for them.
+        if is_syncing || is_recheck_due {
             reader.retry_denied(&published).await?;
         }
-        let needs_count = is_syncing || (is_due && reader.is_count_due());
+        let needs_count = is_syncing || (is_recheck_due && reader.is_count_due());
         if needs_count {
             reader.request_count();
         }
@@ -241,21 +246,21 @@ async fn follow(
         if let Some(batch) = batch {
             publish(root, batch, shared)?;
         }
-        shared.update(|contents| contents.syncs_done = syncs);
-        if is_due {
+        shared.update(|contents| contents.syncs_done = sync_number);
+        if is_recheck_due {
             recheck_at = client.now().plus(RECHECK_INTERVAL_MS);
         }
 
         let changed = async {
             client.wait_for_change_until(changes, Some(recheck_at)).await;
         };
-        future::or(changed, shared.until(|contents| contents.syncs_requested > syncs)).await;
+        future::or(changed, shared.until(|contents| contents.syncs_requested > sync_number)).await;
     }
 }
 
 /// Applies a batch to the cache. Fails if it is the first, and the root may not be read.
 fn publish(root: &str, batch: Batch, shared: &Shared<Contents>) -> Result<(), ClientError> {
-    let is_root_denied = batch.znodes.get("").is_some_and(ZnodeState::is_denied);
+    let is_root_denied = batch.znodes.get(SUBTREE_ROOT).is_some_and(ZnodeState::is_denied);
     if is_root_denied && !shared.read(|contents| contents.is_loaded) {
         return Err(ClientError::refused(Code::NoAuth.to_i32(), root));
     }
@@ -285,6 +290,7 @@ impl Contents {
         } = batch;
         let snapshot = Arc::make_mut(&mut self.snapshot);
         if is_full {
+            // A znode that a full read has not found was deleted.
             for path in snapshot.view.0.keys().chain(&snapshot.denied) {
                 znodes.entry(path.clone()).or_insert(ZnodeState::Absent);
             }
@@ -293,9 +299,10 @@ impl Contents {
         self.has_other_change |= snapshot.is_consistent != is_consistent;
         snapshot.is_consistent = is_consistent;
         self.is_loaded = true;
-        self.stall = None;
+        self.read_error = None;
 
         for (path, state) in znodes {
+            // Both calls return whether the set has changed.
             let has_access_changed = if state.is_denied() {
                 snapshot.denied.insert(path.clone())
             } else {
@@ -303,9 +310,10 @@ impl Contents {
             };
             self.has_other_change |= has_access_changed;
 
-            if path.is_empty() {
+            if path == SUBTREE_ROOT {
                 let root = state.into_znode();
-                self.has_other_change |= ZnodeChange::between("", snapshot.root.as_ref(), root.as_ref()).is_some();
+                self.has_other_change |=
+                    ZnodeChange::between(SUBTREE_ROOT, snapshot.root.as_ref(), root.as_ref()).is_some();
                 snapshot.root = root;
                 continue;
             }
@@ -314,6 +322,8 @@ impl Contents {
                 Some(znode) => snapshot.view.0.insert(path.clone(), znode),
                 None => snapshot.view.0.remove(&path),
             };
+
+            // Keep the last reported state only for as long as the znode differs from it.
             let reported = self.reported.remove(&path).unwrap_or(previous);
             if reported.as_ref() != snapshot.view.0.get(&path) {
                 self.reported.insert(path, reported);
@@ -335,14 +345,14 @@ impl Contents {
         if self.syncs_done >= number {
             Some(Ok(()))
         } else {
-            self.stall.clone().map(Err)
+            self.read_error.clone().map(Err)
         }
     }
 
     /// Returns the next result of [`Cache::changed`], once there is one.
     fn take_report(&mut self) -> Option<Result<Vec<ZnodeChange>, ClientError>> {
         // Lost connections can have other causes than the size of a reply.
-        let oversized = self.stall.clone().filter(|error| error.code() == REPLY_TOO_LARGE);
+        let oversized = self.read_error.clone().filter(|error| error.code() == REPLY_TOO_LARGE);
         let error = oversized.or_else(|| self.snapshot.check_root_access().err());
         let was_reported = replace(&mut self.has_reported_error, error.is_some());
         match error {
@@ -352,6 +362,7 @@ impl Contents {
         }
     }
 
+    /// Returns the changes since the last report, or `None` if nothing at all has changed.
     fn take_changes(&mut self) -> Option<Vec<ZnodeChange>> {
         let reported = take(&mut self.reported);
         let view = &self.snapshot.view.0;

@@ -21,6 +21,7 @@ use crate::view::{Depth, View};
 pub const ATTEMPTS_MAX: usize = 100;
 /// The codes which mean that another client has changed a znode since it was read.
 const CONFLICTS: [Code; 3] = [Code::NodeExists, Code::NotEmpty, Code::BadVersion];
+/// The version that matches any other, on the wire.
 const ANY_VERSION: i32 = -1;
 
 /// Setting values by key.
@@ -69,13 +70,13 @@ pub async fn read_raw(client: &Client, root: &str, watch: bool) -> Result<RawSet
     let mut view = View::read(client, root, Depth::All, watch).await?;
     for _ in 0..ATTEMPTS_MAX {
         // If two reads are identical, the tree was in that state when the first one ended.
-        let again = View::read(client, root, Depth::All, watch).await?;
-        if again.diff(&view).is_empty() {
-            return Ok(settings(&again));
+        let reread = View::read(client, root, Depth::All, watch).await?;
+        if reread.diff(&view).is_empty() {
+            return Ok(settings(&reread));
         }
-        view = again;
+        view = reread;
     }
-    Err(unstable(root, ATTEMPTS_MAX))
+    Err(unstable_error(root, ATTEMPTS_MAX))
 }
 
 /// Returns the settings in a snapshot of a [`Cache`](crate::Cache) with [`Depth::All`].
@@ -88,21 +89,21 @@ pub fn from_snapshot(snapshot: &Snapshot) -> Result<RawSettings, ClientError> {
     if snapshot.is_consistent() {
         Ok(settings(snapshot.view()))
     } else {
-        Err(unstable(snapshot.path(), ROUNDS_MAX))
+        Err(unstable_error(snapshot.path(), ROUNDS_MAX))
     }
 }
 
-fn unstable(root: &str, reads: usize) -> ClientError {
-    let problem = format!("the settings changed during each of {reads} reads");
-    ClientError::invalid_data(
-        root,
-        format!("{problem}; move znodes that change constantly to another path"),
-    )
+/// Returns the error for settings that kept changing while they were read.
+fn unstable_error(root: &str, reads: usize) -> ClientError {
+    let problem = format!(
+        "the settings changed during each of {reads} reads; move znodes that change constantly to another path"
+    );
+    ClientError::invalid_data(root, problem)
 }
 
 fn settings(view: &View) -> RawSettings {
-    let set = view.0.iter().filter(|(path, node)| is_setting(view, path, node));
-    set.map(|(path, node)| (key_of(path), node.data.clone())).collect()
+    let znodes = view.0.iter().filter(|(path, node)| is_setting(view, path, node));
+    znodes.map(|(path, node)| (key_of(path), node.data.clone())).collect()
 }
 
 fn key_of(path: &str) -> String {
@@ -162,6 +163,7 @@ pub async fn write(
             Err(MultiError::Refused { code, .. }) if code == Code::NoNode.to_i32() => {
                 client.ensure(parent(root), CreateMode::Persistent).await?;
             }
+            // Another client was first, so plan the write again.
             Err(MultiError::Refused { code, .. }) if CONFLICTS.map(Code::to_i32).contains(&code) => {}
             Err(MultiError::Refused { code, .. }) => return Err(ClientError::refused(code, root)),
             // The write is idempotent, so it is safe to retry.
@@ -171,11 +173,9 @@ pub async fn write(
         }
     }
 
-    let problem = format!("{ATTEMPTS_MAX} attempts were lost or conflicted with other writes");
-    Err(ClientError::invalid_data(
-        root,
-        format!("{problem}; check the settings, and try again"),
-    ))
+    let problem =
+        format!("{ATTEMPTS_MAX} attempts were lost or conflicted with other writes; check the settings, and try again");
+    Err(ClientError::invalid_data(root, problem))
 }
 
 /// The operations of one write.
@@ -189,6 +189,7 @@ struct Plan<'a> {
 
 impl<'a> Plan<'a> {
     fn set(&mut self, wanted: &'a [(String, String)]) {
+        // Archaius's layout has dots in the names of the root's children.
         let is_flat = self.view.0.keys().any(|path| path.contains('.') && !path.contains('/'));
         for (key, value) in wanted {
             let mut paths = self.paths_of(key);

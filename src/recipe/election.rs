@@ -75,17 +75,17 @@ fn in_order(view: &View) -> Vec<Participant> {
         .collect();
     contenders.sort_unstable_by_key(|(contender, _)| *contender);
     // A Ringkeeper participant has several znodes, created in one transaction. List it only once.
-    let mut transactions = HashSet::new();
-    contenders.retain(|(_, node)| transactions.insert(node.stat.czxid));
+    let mut seen_zxids = HashSet::new();
+    contenders.retain(|(_, node)| seen_zxids.insert(node.stat.czxid));
 
     // The lock is held by all readers at the front of the queue, or else by the first contender.
     let front_readers = contenders.iter().take_while(|(contender, _)| contender.is_reader());
-    let holders = front_readers.count().max(1);
+    let holder_count = front_readers.count().max(1);
 
     let mut participants = Vec::new();
     for (position, (contender, node)) in contenders.into_iter().enumerate() {
         participants.push(Participant {
-            is_holder: position < holders,
+            is_holder: position < holder_count,
             is_shared: contender.is_reader(),
             ..Participant::exclusive_holder(node)
         });

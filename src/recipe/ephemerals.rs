@@ -12,7 +12,6 @@ use client::error::ClientError;
 use client::handle::Client;
 use client::znodes::{CreateMode, MultiError, OpOutcome, delete, parent};
 use futures_lite::future;
-use proto::record::Stat;
 use tree::code::Code;
 
 use crate::paths::{child, or_root, validate};
@@ -20,6 +19,8 @@ use crate::recovery::recovering;
 
 /// The number of digits appended to the name of a sequential znode.
 pub const DIGITS: usize = 10;
+/// The czxid of znodes that are only deleted, and whose token is therefore never read.
+const UNKNOWN_CZXID: i64 = 0;
 
 /// Ephemeral znodes that this client created in one transaction.
 #[derive(Clone, Debug)]
@@ -81,11 +82,11 @@ pub fn sequence_number(name: &str) -> Option<i64> {
 }
 
 /// A random name prefix, by which the creator can find its znode after a lost reply.
-struct Id([u64; 2]);
+struct NameId([u64; 2]);
 
-impl Id {
-    fn new(client: &Client) -> Id {
-        Id([client.random(), client.random()])
+impl NameId {
+    fn new(client: &Client) -> NameId {
+        NameId([client.random(), client.random()])
     }
 
     /// Returns the name prefix in Curator's or kazoo's format. The kazoo form starts with a letter, so that it sorts
@@ -95,6 +96,7 @@ impl Id {
             return format!("_c_{}{ending}", uuid(self.0));
         }
         let [high, low] = self.0;
+        // Force the first hexadecimal digit to be a letter.
         let high = high | (0xa << 60);
         format!("{high:016x}{low:016x}{ending}")
     }
@@ -138,21 +140,28 @@ impl Ephemerals {
         let dir = or_root(dir);
         validate(dir)?;
         let session = client.connected().await?;
-        let id = Id::new(client);
+        let id = NameId::new(client);
         let prefixes: Vec<String> = endings.iter().map(|ending| child(dir, &id.prefix(ending))).collect();
 
-        let not_yet_found = Ephemerals {
-            client: client.for_background(),
-            paths: Vec::new(),
-            czxid: 0,
-            session,
-        };
-        let cleanup = Cleanup::new(client, not_yet_found.remove_found(dir.to_owned(), prefixes.clone()));
+        // The cleanup has to find the paths first, because it may run before the reply arrives.
+        let leftovers = Ephemerals::for_deletion(client.for_background(), Vec::new(), session);
+        let cleanup = Cleanup::new(client, leftovers.remove_found(dir.to_owned(), prefixes.clone()));
         let created = Ephemerals::create_sequential(client, session, dir, &prefixes, data).await?;
         cleanup.disarm();
         Ok(created)
     }
 
+    /// Describes znodes that are only going to be deleted.
+    fn for_deletion(client: Client, paths: Vec<String>, session: i64) -> Ephemerals {
+        Ephemerals {
+            client,
+            paths,
+            czxid: UNKNOWN_CZXID,
+            session,
+        }
+    }
+
+    /// Creates one sequential znode for each prefix, exactly once. Returns `None` if `session` ends first.
     async fn create_sequential(
         client: &Client,
         session: i64,
@@ -179,18 +188,11 @@ impl Ephemerals {
                 Err(MultiError::SessionLost) => {}
                 Err(MultiError::ConnectionLoss) => {
                     let paths = find(client, dir, prefixes).await?;
-                    let found = ephemerals(paths, 0);
-                    if found.paths.len() == prefixes.len()
-                        && let Some(stat) = client.exists(&found.paths[0], false).await?
-                    {
-                        return Ok(Some(Ephemerals {
-                            czxid: stat.czxid,
-                            ..found
-                        }));
+                    if let Some(czxid) = czxid_if_complete(client, &paths, prefixes.len()).await? {
+                        return Ok(Some(ephemerals(paths, czxid)));
                     }
-                    // Either nothing was created, or another client deleted some of the znodes. Remove the rest and
-                    // retry.
-                    found.remove().await;
+                    // Nothing was created, or another client deleted some of the znodes. Remove the rest and retry.
+                    Ephemerals::for_deletion(client.clone(), paths, session).remove().await;
                 }
             }
         }
@@ -215,12 +217,13 @@ impl Ephemerals {
             czxid,
             session,
         };
-        let mut existing: Option<Stat> = None;
+        let mut must_replace = false;
         while client.connected().await? == session {
             let mut ops = Vec::new();
-            if existing.take().is_some() {
+            if must_replace {
                 // Delete the old znode, so that watchers see that it was replaced.
                 ops.push(delete(path));
+                must_replace = false;
             }
             ops.push(client.create_op(path, data, CreateMode::Ephemeral));
 
@@ -235,14 +238,14 @@ impl Ephemerals {
                 // The znode exists, or the outcome is unknown. Either way, it may be ours.
                 Err(_) => {
                     client.sync(path).await?;
-                    existing = client.exists(path, false).await?;
+                    let existing = client.exists(path, false).await?;
                     if let Some(stat) = existing
                         && stat.ephemeral_owner == session
-                        && let Some(znode) = client.get(path, false).await?
-                        && znode.data == data
+                        && has_data(client, path, data).await?
                     {
                         return Ok(Some(ephemerals(stat.czxid)));
                     }
+                    must_replace = existing.is_some();
                 }
             }
         }
@@ -362,12 +365,7 @@ impl Ephemerals {
     /// Deletes the znode at `path` if the current session has created it with `data`, even if the reply was lost.
     pub(super) async fn remove_if_owned(client: Client, path: String, data: Vec<u8>) {
         let Some(session) = client.session() else { return };
-        let own = Ephemerals {
-            client,
-            paths: vec![path],
-            czxid: 0,
-            session,
-        };
+        let own = Ephemerals::for_deletion(client, vec![path], session);
         let remove = || async {
             own.client.sync(&own.paths[0]).await?;
             match own.client.get(&own.paths[0], false).await? {
@@ -401,7 +399,9 @@ impl Ephemerals {
         // After the session, a znode of the same name belongs to another client.
         let client = self.client.bound_to(self.session);
         let ops = self.paths.iter().map(|path| delete(path.as_str())).collect();
-        if client.multi(ops).await.is_err() {
+        let outcome = client.multi(ops).await;
+        if outcome.is_err() {
+            // One znode that is already gone fails the whole multi, so delete them one by one.
             for path in &self.paths {
                 client.remove(path).await?;
             }
@@ -429,6 +429,25 @@ async fn find(client: &Client, dir: &str, prefixes: &[String]) -> Result<Vec<Str
         .collect();
     ours.sort_by_key(|path| sequence_number(path));
     Ok(ours)
+}
+
+/// Returns the zxid that created the znodes at `paths`, if all `expected_count` of them still exist.
+async fn czxid_if_complete(
+    client: &Client,
+    paths: &[String],
+    expected_count: usize,
+) -> Result<Option<i64>, ClientError> {
+    if paths.len() != expected_count {
+        return Ok(None);
+    }
+    let stat = client.exists(&paths[0], false).await?;
+    Ok(stat.map(|stat| stat.czxid))
+}
+
+/// Returns whether the znode at `path` exists and has `data`.
+async fn has_data(client: &Client, path: &str, data: &[u8]) -> Result<bool, ClientError> {
+    let znode = client.get(path, false).await?;
+    Ok(znode.is_some_and(|znode| znode.data == data))
 }
 
 #[cfg(test)]

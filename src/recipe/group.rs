@@ -109,13 +109,13 @@ pub async fn keep_registered(
 ) -> Result<Infallible, ClientError> {
     let client = &client.retrying();
     loop {
-        let Some(place) = recovering(client, || Ephemerals::create_or_replace(client, path, data)).await? else {
+        let Some(znode) = recovering(client, || Ephemerals::create_or_replace(client, path, data)).await? else {
             continue;
         };
-        on_created(&place);
+        on_created(&znode);
         // Membership excludes no other client, so it needs no lease.
         let deleted = recovering(client, || until_deleted(client, path, None));
-        if let Some(Err(error)) = place.during_session(deleted).await {
+        if let Some(Err(error)) = znode.during_session(deleted).await {
             return Err(error);
         }
         tracing::debug!(path, "the znode or its session is gone; registering again");

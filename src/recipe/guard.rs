@@ -25,45 +25,49 @@ use crate::paths::or_root;
 #[must_use = "dropping the guard releases the lock"]
 pub struct LockGuard {
     znodes: Ephemerals,
-    /// The channels carry no messages. This one closes when the lock is lost.
-    held: Receiver<Infallible>,
-    /// Closing this one releases the lock.
-    wanted: Sender<Infallible>,
-    /// This one closes when the znodes are gone.
-    present: Receiver<Infallible>,
+    /// Closes when the lock is lost. None of these channels carries messages.
+    loss: Receiver<Infallible>,
+    /// Closing this channel releases the lock.
+    release: Sender<Infallible>,
+    /// Closes when the znodes are gone.
+    removal: Receiver<Infallible>,
 }
 
 impl LockGuard {
     /// Guards znodes that hold a lock, and spawns the task that renews their lease.
     pub(super) fn new(znodes: Ephemerals) -> LockGuard {
-        let (is_held, held) = bounded(1);
-        let (wanted, is_wanted) = bounded(1);
-        let (is_present, present) = bounded(1);
+        let (loss_sender, loss) = bounded(1);
+        let (release, release_receiver) = bounded(1);
+        let (removal_sender, removal) = bounded(1);
 
         let background = znodes.for_background();
         znodes.client().spawn(async move {
             // Znodes that cannot be checked are treated as lost.
             let lost = async {
-                let _ = background.until_at_risk(0).await;
+                let notice_ms = 0;
+                let _ = background.until_at_risk(notice_ms).await;
             };
-            future::or(closed(&is_wanted), lost).await;
-            drop(is_held);
-            if !is_wanted.is_closed() {
+            future::or(closed(&release_receiver), lost).await;
+            drop(loss_sender);
+            if !release_receiver.is_closed() {
                 tracing::warn!(
                     path = background.paths()[0],
                     token = background.token(),
                     "lost the lock"
                 );
             }
-            closed(&is_wanted).await;
+
+            // Even a lost lock keeps its znodes until it is released.
+            closed(&release_receiver).await;
             background.remove().await;
-            drop(is_present);
+            drop(removal_sender);
         });
+
         LockGuard {
             znodes,
-            held,
-            wanted,
-            present,
+            loss,
+            release,
+            removal,
         }
     }
 
@@ -81,17 +85,18 @@ impl LockGuard {
     /// Returns whether the lock is still held. It reads the clock, so it is also right just after the process was
     /// paused.
     pub fn is_held(&self) -> bool {
+        // Record the loss, so that a later renewal cannot undo it.
         if self.znodes.client().now() >= self.znodes.held_until() {
-            self.held.close();
+            self.loss.close();
         }
-        !self.held.is_closed()
+        !self.loss.is_closed()
     }
 
     /// Waits until the lock is lost: it could not be renewed, its session has ended, or its znodes were deleted.
     ///
     /// If renewal fails, this returns a twentieth of the session timeout before another client can get the lock.
     pub async fn lost(&self) {
-        closed(&self.held).await;
+        closed(&self.loss).await;
     }
 
     /// Waits until the lock is lost, or will be lost within `notice` unless it is renewed. Use it for work that needs
@@ -116,8 +121,8 @@ impl LockGuard {
     /// [`ClientError::LockLost`] if the lock was lost before this call.
     pub async fn release(self) -> Result<(), ClientError> {
         let was_held = self.is_held();
-        self.wanted.close();
-        closed(&self.present).await;
+        self.release.close();
+        closed(&self.removal).await;
         if was_held {
             Ok(())
         } else {
@@ -129,7 +134,7 @@ impl LockGuard {
 
     /// Gives up the lock although the guard is still shared.
     pub(super) fn revoke(&self) {
-        self.held.close();
-        self.wanted.close();
+        self.loss.close();
+        self.release.close();
     }
 }

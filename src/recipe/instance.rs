@@ -28,10 +28,10 @@ pub struct Instance {
     #[serde(default)]
     pub address: Option<String>,
     /// The plaintext port.
-    #[serde(default, deserialize_with = "port")]
+    #[serde(default, deserialize_with = "deserialize_port")]
     pub port: Option<u16>,
     /// The TLS port.
-    #[serde(default, deserialize_with = "port")]
+    #[serde(default, deserialize_with = "deserialize_port")]
     pub ssl_port: Option<u16>,
     /// Arbitrary application data.
     #[serde(default)]
@@ -40,13 +40,14 @@ pub struct Instance {
     #[serde(default, rename = "registrationTimeUTC")]
     pub registration_time: i64,
     /// The lifetime of the registration, such as `DYNAMIC`.
-    #[serde(default = "dynamic")]
+    #[serde(default = "default_service_type")]
     pub service_type: String,
     /// The template for the instance's URI.
     #[serde(default)]
     pub uri_spec: Option<UriSpec>,
     /// Whether the instance accepts traffic. Curator writes this field only if the application asks for it.
-    #[serde(default = "yes", skip_serializing_if = "Clone::clone")]
+    // Cloning the flag returns its value, so the field is left out when it is true.
+    #[serde(default = "enabled_by_default", skip_serializing_if = "Clone::clone")]
     pub enabled: bool,
 }
 
@@ -96,16 +97,16 @@ struct Weighted<I> {
     weight: Value,
 }
 
-fn dynamic() -> String {
+fn default_service_type() -> String {
     "DYNAMIC".to_owned()
 }
 
-fn yes() -> bool {
+fn enabled_by_default() -> bool {
     true
 }
 
 /// Deserializes a port. Like Curator, it also accepts a number in quotes.
-fn port<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u16>, D::Error> {
+fn deserialize_port<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u16>, D::Error> {
     let value = Value::deserialize(from)?;
     let number = match &value {
         Value::Null => return Ok(None),
@@ -128,7 +129,7 @@ impl Instance {
             ssl_port: None,
             payload: Value::Null,
             registration_time: 0,
-            service_type: dynamic(),
+            service_type: default_service_type(),
             uri_spec: None,
             enabled: true,
         }
@@ -160,13 +161,15 @@ impl Instance {
     fn read_serverset(id: &str, data: &[u8]) -> Option<Instance> {
         let member: ServersetMember = serde_json::from_slice(data).ok()?;
         let Endpoint { host, port, weight } = member.service_endpoint.or(member.nerve)?;
+        // These formats do not name the service.
+        let service = "";
         Some(Instance {
             address: Some(host),
             port: Some(port),
             payload: weight.map_or(Value::Null, |weight| json!({ "weight": weight })),
             // An instance that is starting or stopping must not get traffic.
             enabled: member.status.is_none_or(|status| status == "ALIVE"),
-            ..Instance::new("", id)
+            ..Instance::new(service, id)
         })
     }
 
@@ -225,6 +228,7 @@ impl Instance {
         if self.ssl_port.is_some() { "https" } else { "http" }
     }
 
+    /// Returns the value of a variable of a URI template. An unknown one is empty.
     fn variable(&self, name: &str) -> String {
         let port = |port: Option<u16>| port.map_or_else(String::new, |port| port.to_string());
         match name {

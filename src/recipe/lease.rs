@@ -48,16 +48,16 @@ impl Ephemerals {
     /// If the ACL does not allow reading the znodes.
     pub async fn confirm(&self) -> Result<bool, ClientError> {
         let confirmed = async {
-            if !self.has_left(START_ABOVE_PERCENT) {
-                let exist = self.check().await?;
-                if !exist {
+            if !self.lease_exceeds(START_ABOVE_PERCENT) {
+                let still_exist = self.renew().await?;
+                if !still_exist {
                     return Ok(false);
                 }
             }
 
             // On a slow link the lease never gets that long. Half a timeout of probes makes it as long as it can be.
             for _ in 0..PROBES / 2 {
-                if self.has_left(START_ABOVE_PERCENT) {
+                if self.lease_exceeds(START_ABOVE_PERCENT) {
                     break;
                 }
                 self.probe().await;
@@ -126,24 +126,24 @@ impl Ephemerals {
         let interval_ms = self.timeout_ms() / PROBES + 1;
         client.sleep_until(client.now().plus(interval_ms)).await;
 
-        let request = if self.has_left(RENEW_BELOW_PERCENT) {
+        let request = if self.lease_exceeds(RENEW_BELOW_PERCENT) {
             Request::Sync(SyncRequest {
                 path: Some(self.paths()[0].as_str().into()),
             })
         } else {
-            Request::Multi(MultiRequest { ops: self.checks() })
+            Request::Multi(MultiRequest { ops: self.check_ops() })
         };
         client.probe(&request);
     }
 
     /// Extends the lease in two round trips. Returns false if the znodes are gone.
-    async fn check(&self) -> Result<bool, ClientError> {
+    async fn renew(&self) -> Result<bool, ClientError> {
         let client = self.client();
         let paths = self.paths();
         loop {
             // If the sync is rejected, by an overloaded server for example, the lease is merely not extended.
             let _ = client.sync(&paths[0]).await;
-            match client.multi(self.checks()).await {
+            match client.multi(self.check_ops()).await {
                 Err(MultiError::ConnectionLoss | MultiError::SessionLost) => {
                     client.connected().await?;
                 }
@@ -164,12 +164,12 @@ impl Ephemerals {
     }
 
     /// Returns whether more than `percent` of the session timeout is left of the lease.
-    fn has_left(&self, percent: i64) -> bool {
+    fn lease_exceeds(&self, percent: i64) -> bool {
         self.held_until() > self.client().now().plus(self.timeout_ms() * percent / 100)
     }
 
     /// Returns the operations of a transaction that only checks that the znodes exist.
-    fn checks(&self) -> Vec<MultiOp<'_>> {
+    fn check_ops(&self) -> Vec<MultiOp<'_>> {
         let checks = self.paths().iter().map(|path| CheckVersionRequest {
             path: Some(path.into()),
             version: ANY_VERSION,

@@ -29,7 +29,8 @@ const DEADLOCK_CHECK_MS: i64 = 10_000;
 /// all of kazoo's locks. kazoo's `Lock` and `ReadLock` wait for the same names, so a name cannot block only one of
 /// them.
 const SHARED_ENDINGS: [&str; 3] = ["-__READ__", "-shared-lock-", "__rlock____lock__"];
-/// The same, with the suffix of kazoo's `ReadLock`, for which only its `WriteLock` waits.
+/// The name suffixes of a shared holder that admits kazoo's readers. The third is that of kazoo's `ReadLock`, for which
+/// only its `WriteLock` waits.
 const KAZOO_SHARED_ENDINGS: [&str; 3] = ["-__READ__", "-shared-lock-", "__rlock__"];
 
 /// The mode of a lock.
@@ -161,19 +162,19 @@ impl Lock {
         let client = waiting(&self.client, deadline);
         client.prepare_lease();
         loop {
-            let Some(place) = Ephemerals::queue(&client, &self.dir, self.endings, &self.owner).await? else {
+            let Some(znodes) = Ephemerals::queue(&client, &self.dir, self.endings, &self.owner).await? else {
                 continue;
             };
-            let cleanup = place.remove_on_drop();
-            let outcome = self.wait_turn(&place, deadline).await?;
-            let is_held = outcome == WaitOutcome::First && place.confirm().await?;
+            let cleanup = znodes.remove_on_drop();
+            let outcome = self.wait_turn(&znodes, deadline).await?;
+            let is_held = outcome == WaitOutcome::First && znodes.confirm().await?;
             cleanup.disarm();
             if is_held {
-                tracing::debug!(path = self.dir, token = place.token(), "acquired the lock");
-                return Ok(Some(place));
+                tracing::debug!(path = self.dir, token = znodes.token(), "acquired the lock");
+                return Ok(Some(znodes));
             }
 
-            place.remove().await;
+            znodes.remove().await;
             if outcome == WaitOutcome::TimedOut {
                 return Ok(None);
             }
@@ -181,25 +182,26 @@ impl Lock {
     }
 
     /// Waits until no earlier contender blocks us.
-    async fn wait_turn(&self, place: &Ephemerals, deadline: Option<Millis>) -> Result<WaitOutcome, ClientError> {
-        let client = place.client();
+    async fn wait_turn(&self, znodes: &Ephemerals, deadline: Option<Millis>) -> Result<WaitOutcome, ClientError> {
+        let client = znodes.client();
         let name_start = self.dir.trim_end_matches('/').len() + 1;
         loop {
             let changes = client.change_count();
             let children = client.children(&self.dir, false).await?.unwrap_or_default();
             let is_listed = |path: &String| children.iter().any(|name| path[name_start..] == *name);
-            let is_queued = place.paths().iter().all(is_listed) && place.has_session();
-            if !is_queued || is_deadlocked(&children, place.name()) {
+            let is_queued = znodes.paths().iter().all(is_listed) && znodes.has_session();
+            if !is_queued || is_deadlocked(&children, znodes.name()) {
                 return Ok(WaitOutcome::Lost);
             }
 
-            let Some(blocker) = blocker(&children, place.name(), self.mode) else {
+            let Some(blocker) = blocker(&children, znodes.name(), self.mode) else {
                 return Ok(WaitOutcome::First);
             };
             if deadline.is_some_and(|deadline| client.now() >= deadline) {
                 return Ok(WaitOutcome::TimedOut);
             }
 
+            // Watch only the blocker. If it is already gone, list the queue again at once.
             let watched = client.get(&child(&self.dir, blocker), true).await?;
             if watched.is_some() {
                 let next_check = client.now().plus(DEADLOCK_CHECK_MS);
@@ -275,10 +277,10 @@ mod tests {
     fn a_curator_kazoo_deadlock_is_detected() {
         let waiter = "_c_fba95368-0317-49cb-a53c-3e4a040b2276-lock-0000000002";
         let own = "_c_74053d98-bfdc-4b47-9d5d-9b35d63397ea-lock-0000000005";
-        let early = "00000000000000000000000000000000__lock__0000000009";
-        let late = "b7997391d03640819c84e53d152f0417__lock__0000000009";
-        assert!(is_deadlocked(&names(&[waiter, own, early]), own));
-        assert!(!is_deadlocked(&names(&[waiter, own, late]), own));
+        let sorts_first = "00000000000000000000000000000000__lock__0000000009";
+        let sorts_last = "b7997391d03640819c84e53d152f0417__lock__0000000009";
+        assert!(is_deadlocked(&names(&[waiter, own, sorts_first]), own));
+        assert!(!is_deadlocked(&names(&[waiter, own, sorts_last]), own));
 
         let before_us = "00000000000000000000000000000000__lock__0000000003";
         assert!(

@@ -80,14 +80,15 @@ impl ExactlyOnce {
         let marker = child(&self.dir, &format!("_c_{}", random_uuid(&self.client)));
         let mut session = self.client.connected().await?;
         loop {
-            let last = self.marker.take_if(|last| last.session == session);
-            let mut all = ops.to_vec();
-            all.push(self.client.create_op(marker.as_str(), &[], CreateMode::Ephemeral));
-            if let Some(last) = &last {
-                all.push(delete(last.path.as_str()));
+            // The marker of an earlier session is deleted with that session.
+            let previous = self.marker.take_if(|previous| previous.session == session);
+            let mut all_ops = ops.to_vec();
+            all_ops.push(self.client.create_op(marker.as_str(), &[], CreateMode::Ephemeral));
+            if let Some(previous) = &previous {
+                all_ops.push(delete(previous.path.as_str()));
             }
 
-            match self.client.bound_to(session).multi(all).await {
+            match self.client.bound_to(session).multi(all_ops).await {
                 Ok((mut outcomes, _)) => {
                     self.marker = Some(Marker { path: marker, session });
                     outcomes.truncate(ops.len());
@@ -96,7 +97,7 @@ impl ExactlyOnce {
                 // Another client deleted the old marker, so retry without deleting it.
                 Err(MultiError::Refused { op, .. }) if op > ops.len() => {}
                 Err(MultiError::Refused { op, code }) => {
-                    self.marker = last;
+                    self.marker = previous;
                     return Err(OnceError::Refused { op, code });
                 }
                 Err(MultiError::SessionLost) => session = self.client.connected().await?,
@@ -114,7 +115,7 @@ impl ExactlyOnce {
                         self.marker = Some(Marker { path: marker, session });
                         return Ok(None);
                     }
-                    self.marker = last;
+                    self.marker = previous;
                 }
             }
         }

@@ -2,6 +2,9 @@
 
 pub(crate) use client::path::validate;
 
+/// The path of a subtree's root, relative to that root.
+pub(crate) const SUBTREE_ROOT: &str = "";
+
 /// Returns the path of `name` below `parent`. With an empty name, the result is invalid instead of being the root.
 pub(crate) fn child(parent: &str, name: &str) -> String {
     client::path::join(parent, if name.is_empty() { "/" } else { name })

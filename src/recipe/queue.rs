@@ -31,9 +31,9 @@ pub const PRIORITY_MAX: u16 = 999;
 /// The maximum number of items in a queue. At about 40,000 items, the list of names would approach the default
 /// `jute.maxbuffer` of ZooKeeper clients, and no consumer could take any.
 pub const ITEMS_MAX: i32 = 30_000;
-/// After it checks the queue's length, a producer may fill the free space divided by this before it checks again. This
-/// many producers together then stay within [`ITEMS_MAX`]. Near the limit, every push checks.
-const PRODUCERS: usize = 256;
+/// How many concurrent producers together stay within [`ITEMS_MAX`]. Each fills at most its share of the free space
+/// before it checks the queue's length again, so near the limit every push checks.
+const PRODUCERS_MAX: usize = 256;
 /// The prefix before the priority in an entry's name.
 const ENTRY: &str = "entry-";
 /// The number of digits of the priority in an entry's name.
@@ -66,20 +66,20 @@ pub struct Entry {
 /// An item that this client has claimed.
 pub struct Item {
     client: Client,
-    entry: String,
+    entry_path: String,
     /// The item's data.
     pub data: Vec<u8>,
     /// The ephemeral znode that holds the claim.
     pub taken: Ephemerals,
 }
 
-/// Parses the name of an entry. A name in another format gets the default priority.
-fn entry(name: &str, is_taken: bool) -> Entry {
+/// Parses the name of an entry, which counts as unclaimed. A name in another format gets the default priority.
+fn parse_entry(name: &str) -> Entry {
     Entry {
         priority: priority_of(name).unwrap_or(PRIORITY),
         number: sequence_number(name).unwrap_or_default(),
         name: name.to_owned(),
-        is_taken,
+        is_taken: false,
     }
 }
 
@@ -101,11 +101,11 @@ impl Queue {
         }
     }
 
-    fn entries(&self) -> String {
+    fn entries_path(&self) -> String {
         child(&self.path, "entries")
     }
 
-    fn taken(&self) -> String {
+    fn claims_path(&self) -> String {
         child(&self.path, "taken")
     }
 
@@ -114,7 +114,7 @@ impl Queue {
     /// # Errors
     /// If the queue is full, the server rejects a request, or the outcome can no longer be determined.
     pub async fn push(&mut self, items: &[&[u8]], priority: u16) -> Result<(), ClientError> {
-        let entries = self.entries();
+        let entries = self.entries_path();
         self.reserve(&entries, items.len()).await?;
 
         let priority = priority.min(PRIORITY_MAX);
@@ -129,7 +129,8 @@ impl Queue {
         loop {
             match self.once.commit(&ops).await {
                 Ok(_) => return Ok(()),
-                Err(OnceError::Refused { code, .. }) if code == Code::NoNode.to_i32() => self.ensure().await?,
+                Err(OnceError::Refused { code, .. }) if code == Code::NoNode.to_i32() => self.create_parents().await?,
+                // The sequence counter is behind the existing entries, as in a copy of the queue.
                 Err(OnceError::Refused { code, .. }) if code == Code::NodeExists.to_i32() && !has_caught_up => {
                     catch_up(&self.client, &entries).await?;
                     has_caught_up = true;
@@ -148,18 +149,18 @@ impl Queue {
         }
 
         let stat = self.client.exists(entries, false).await?;
-        let waiting = stat.unwrap_or_default().num_children;
-        if waiting as usize + count > ITEMS_MAX as usize {
-            let problem = format!("the queue is full: it has {waiting} items, and the limit is {ITEMS_MAX}");
+        let len = stat.unwrap_or_default().num_children;
+        if len as usize + count > ITEMS_MAX as usize {
+            let problem = format!("the queue is full: it has {len} items, and the limit is {ITEMS_MAX}");
             return Err(ClientError::invalid_data(&self.path, problem));
         }
-        self.until_length_check = (ITEMS_MAX - waiting) as usize / PRODUCERS;
+        self.until_length_check = (ITEMS_MAX - len) as usize / PRODUCERS_MAX;
         Ok(())
     }
 
-    async fn ensure(&self) -> Result<(), ClientError> {
-        self.client.ensure(&self.entries(), CreateMode::Persistent).await?;
-        self.client.ensure(&self.taken(), CreateMode::Persistent).await
+    async fn create_parents(&self) -> Result<(), ClientError> {
+        self.client.ensure(&self.entries_path(), CreateMode::Persistent).await?;
+        self.client.ensure(&self.claims_path(), CreateMode::Persistent).await
     }
 
     /// Lists all entries, in the order in which they are taken.
@@ -167,17 +168,20 @@ impl Queue {
     /// # Errors
     /// If the server rejects a request.
     pub async fn list(&self, watch: bool) -> Result<Vec<Entry>, ClientError> {
-        let taken = self.taken();
-        let entries = self.entries();
-        let (taken, names) = future::zip(
-            self.client.children(&taken, watch),
-            self.client.children(&entries, watch),
+        let claims_path = self.claims_path();
+        let entries_path = self.entries_path();
+        let (claims, names) = future::zip(
+            self.client.children(&claims_path, watch),
+            self.client.children(&entries_path, watch),
         )
         .await;
-        let taken = taken?.unwrap_or_default();
+        let claims: HashSet<String> = claims?.unwrap_or_default().into_iter().collect();
         let names = names?.unwrap_or_default();
-        let taken: HashSet<String> = taken.into_iter().collect();
-        let mut entries: Vec<Entry> = names.iter().map(|name| entry(name, taken.contains(name))).collect();
+
+        let mut entries: Vec<Entry> = names.iter().map(|name| parse_entry(name)).collect();
+        for entry in &mut entries {
+            entry.is_taken = claims.contains(&entry.name);
+        }
         entries.sort_unstable();
         Ok(entries)
     }
@@ -197,7 +201,7 @@ impl Queue {
                 Err(ClientError::Unreachable { .. }) if deadline.is_none() => {
                     client.connected().await?;
                 }
-                taken => return taken,
+                result => return result,
             }
         }
     }
@@ -211,16 +215,16 @@ impl Queue {
         let mut is_last_try = false;
         loop {
             let changes = self.client.change_count();
-            let Some(taken) = claimant.children(&self.taken(), true).await? else {
+            let Some(claims) = claimant.children(&self.claims_path(), true).await? else {
                 // A child watch cannot be set on a missing znode.
-                self.ensure().await?;
+                self.create_parents().await?;
                 continue;
             };
 
-            let taken: HashSet<String> = taken.into_iter().collect();
+            let claims: HashSet<String> = claims.into_iter().collect();
             let mut previous = None;
             while let Some(entry) = self.index.next(previous.as_ref()).await? {
-                if !taken.contains(&entry.name)
+                if !claims.contains(&entry.name)
                     && let Some(item) = self.try_take(claimant, &entry).await?
                 {
                     return Ok(Some(item));
@@ -243,12 +247,12 @@ impl Queue {
     /// Tries to claim an entry. Returns `None` if another consumer was first.
     async fn try_take(&mut self, claimant: &Client, wanted: &Entry) -> Result<Option<Item>, ClientError> {
         let name = &wanted.name;
-        let entry = format!("{}/{name}", self.entries());
-        let path = format!("{}/{name}", self.taken());
-        let Some(taken) = Ephemerals::claim(claimant, &path, &self.owner).await? else {
+        let entry_path = format!("{}/{name}", self.entries_path());
+        let claim_path = format!("{}/{name}", self.claims_path());
+        let Some(taken) = Ephemerals::claim(claimant, &claim_path, &self.owner).await? else {
             return Ok(None);
         };
-        let Some(node) = claimant.get(&entry, false).await? else {
+        let Some(node) = claimant.get(&entry_path, false).await? else {
             // Another consumer finished the item between our listing and our claim.
             self.index.remove(wanted);
             taken.remove().await;
@@ -261,7 +265,7 @@ impl Queue {
         }
         Ok(Some(Item {
             client: self.client.clone(),
-            entry,
+            entry_path,
             data: node.data,
             taken,
         }))
@@ -277,11 +281,11 @@ impl Item {
     pub async fn done(self) -> Result<bool, ClientError> {
         let session = self.taken.session();
         while self.client.session() == Some(session) {
-            let ops = vec![delete(self.claim_path()), delete(self.entry.as_str())];
+            let ops = vec![delete(self.claim_path()), delete(self.entry_path.as_str())];
             match self.client.bound_to(session).multi(ops).await {
                 Ok(_) => return Ok(true),
                 Err(MultiError::Refused { code, .. }) if code == Code::NoNode.to_i32() => return Ok(false),
-                Err(MultiError::Refused { code, .. }) => return Err(ClientError::refused(code, &self.entry)),
+                Err(MultiError::Refused { code, .. }) => return Err(ClientError::refused(code, &self.entry_path)),
                 Err(MultiError::SessionLost) => {}
                 Err(MultiError::ConnectionLoss) => {
                     if self.was_deleted().await? {
@@ -339,7 +343,7 @@ mod tests {
         let foreign = "foreign";
         let names = [newer, older, urgent, foreign];
 
-        let mut entries: Vec<Entry> = names.iter().map(|name| entry(name, false)).collect();
+        let mut entries: Vec<Entry> = names.iter().map(|name| parse_entry(name)).collect();
         entries.sort_unstable();
         let sorted: Vec<&str> = entries.iter().map(|entry| entry.name.as_str()).collect();
         assert_eq!(sorted, [urgent, older, foreign, newer]);

@@ -42,7 +42,8 @@ impl Registration {
             ended.inspect_err(|error| tracing::warn!(path, %error, "the registration has ended"))
         };
 
-        let task = Background::spawn(client, false, task, cleanup);
+        let was_created = false;
+        let task = Background::spawn(client, was_created, task, cleanup);
         task.when(|was_created| was_created.then_some(())).await?;
         Ok(Registration { task })
     }

@@ -128,27 +128,28 @@ impl Semaphore {
         }
     }
 
+    /// Takes a lease under the internal lock, and starts over if the session ends meanwhile.
     async fn take_lease(&self, deadline: Option<Millis>) -> Result<Option<Ephemerals>, ClientError> {
         let paths = self.prepare().await?;
         let lock = Lock::new(&self.client, &paths.lock, Mode::Exclusive, &self.owner);
         loop {
-            let Some(held) = lock.acquire(deadline).await? else {
+            let Some(internal_lock) = lock.acquire(deadline).await? else {
                 return Ok(None);
             };
-            let cleanup = held.remove_on_drop();
-            let outcome = self.lease(&held, &paths, deadline).await?;
+            let cleanup = internal_lock.remove_on_drop();
+            let outcome = self.wait_for_lease(&internal_lock, &paths, deadline).await?;
             cleanup.disarm();
             match outcome {
                 LeaseOutcome::Taken(lease) => {
                     let cleanup = lease.remove_on_drop();
-                    held.remove().await;
+                    internal_lock.remove().await;
                     if lease.confirm().await? {
                         cleanup.disarm();
                         return Ok(Some(lease));
                     }
                 }
                 LeaseOutcome::TimedOut => {
-                    held.remove().await;
+                    internal_lock.remove().await;
                     return Ok(None);
                 }
                 LeaseOutcome::SessionLost => {}
@@ -157,30 +158,33 @@ impl Semaphore {
     }
 
     /// Waits for a free lease and takes it. The caller must hold the lock.
-    async fn lease(
+    async fn wait_for_lease(
         &self,
-        held: &Ephemerals,
+        internal_lock: &Ephemerals,
         paths: &Paths,
         deadline: Option<Millis>,
     ) -> Result<LeaseOutcome, ClientError> {
         let client = &self.client;
-        while client.session() == Some(held.session()) {
+        while client.session() == Some(internal_lock.session()) {
             let changes = client.change_count();
             let taken = client.children(&paths.leases, true).await?.unwrap_or_default();
-            if taken.len() < self.leases as usize {
-                let created =
-                    Ephemerals::queue(client, &paths.leases, &[paths.lease_ending], self.owner.as_bytes()).await?;
-                if let Some(lease) = created {
-                    if lease.session() == held.session() {
-                        return Ok(LeaseOutcome::Taken(lease));
-                    }
-                    // The lock ended with its session while we counted, so another client may have taken the free
-                    // lease.
-                    lease.remove().await;
+            if taken.len() >= self.leases as usize {
+                let has_changed = client.wait_for_change_until(changes, deadline).await;
+                if !has_changed {
+                    return Ok(LeaseOutcome::TimedOut);
                 }
-            } else if !client.wait_for_change_until(changes, deadline).await {
-                return Ok(LeaseOutcome::TimedOut);
+                continue;
             }
+
+            let endings = [paths.lease_ending];
+            let Some(lease) = Ephemerals::queue(client, &paths.leases, &endings, self.owner.as_bytes()).await? else {
+                continue;
+            };
+            if lease.session() == internal_lock.session() {
+                return Ok(LeaseOutcome::Taken(lease));
+            }
+            // The lock ended with its session while we counted, so another client may have taken the free lease.
+            lease.remove().await;
         }
         Ok(LeaseOutcome::SessionLost)
     }

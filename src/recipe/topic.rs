@@ -68,7 +68,8 @@ pub struct Topic {
     path: String,
     retention: Retention,
     once: ExactlyOnce,
-    published: u64,
+    /// The number of messages that this handle has published.
+    published_count: u64,
 }
 
 impl Topic {
@@ -80,20 +81,20 @@ impl Topic {
             path: or_root(path).to_owned(),
             retention,
             once,
-            published: 0,
+            published_count: 0,
         }
     }
 
-    fn messages(&self) -> String {
+    fn messages_path(&self) -> String {
         child(&self.path, "messages")
     }
 
-    fn message(&self, offset: i64) -> String {
-        message_path(&self.messages(), offset)
+    fn message_path(&self, offset: i64) -> String {
+        message_path(&self.messages_path(), offset)
     }
 
     async fn offsets(&self) -> Result<Offsets, ClientError> {
-        Offsets::read(&self.client, &self.messages()).await
+        Offsets::read(&self.client, &self.messages_path()).await
     }
 
     /// Publishes a message exactly once. Returns its offset, or `None` if it was published but the reply was lost.
@@ -114,25 +115,26 @@ impl Topic {
         data: &[u8],
         report: impl FnOnce(Option<i64>),
     ) -> Result<Option<i64>, ClientError> {
-        if self.published == 0 && self.offsets().await?.is_counter_behind {
-            catch_up(&self.client, &self.messages()).await?;
+        // Before the first message, repair the sequence counter of a topic that was copied.
+        if self.published_count == 0 && self.offsets().await?.is_counter_behind {
+            catch_up(&self.client, &self.messages_path()).await?;
         }
         let offset = self.append(data).await?;
         report(offset);
 
-        if self.published.is_multiple_of(PRUNE_EVERY) {
+        if self.published_count.is_multiple_of(PRUNE_EVERY) {
             self.prune(offset).await.map_err(|error| {
                 let problem = format!("the message was published, but old messages cannot be deleted: {error}");
                 ClientError::invalid_data(&self.path, problem)
             })?;
         }
-        self.published += 1;
+        self.published_count += 1;
         Ok(offset)
     }
 
     /// Creates the znode of a message. Returns its offset, or `None` if the reply was lost.
     async fn append(&mut self, data: &[u8]) -> Result<Option<i64>, ClientError> {
-        let path = format!("{}/{MESSAGE}", self.messages());
+        let path = format!("{}/{MESSAGE}", self.messages_path());
         let mut has_caught_up = false;
         loop {
             let mode = CreateMode::PersistentSequential;
@@ -146,10 +148,12 @@ impl Topic {
                 }
                 Ok(None) => return Ok(None),
                 Err(OnceError::Refused { code, .. }) if code == Code::NoNode.to_i32() => {
-                    self.client.ensure(&self.messages(), CreateMode::Persistent).await?;
+                    self.client
+                        .ensure(&self.messages_path(), CreateMode::Persistent)
+                        .await?;
                 }
                 Err(OnceError::Refused { code, .. }) if code == Code::NodeExists.to_i32() && !has_caught_up => {
-                    catch_up(&self.client, &self.messages()).await?;
+                    catch_up(&self.client, &self.messages_path()).await?;
                     has_caught_up = true;
                 }
                 Err(error) => return Err(error.into_client_error(&self.path)),
@@ -158,19 +162,19 @@ impl Topic {
     }
 
     /// Deletes the messages outside the retention policy, oldest first. Other publishers may do the same concurrently.
-    async fn prune(&self, last: Option<i64>) -> Result<(), ClientError> {
+    async fn prune(&self, published_offset: Option<i64>) -> Result<(), ClientError> {
         let offsets = self.offsets().await?;
         // Ages are measured on the leader's clock, from the message that was just published.
         let mut now_ms = None;
-        if let Some(last) = last {
-            let stat = self.client.exists(&self.message(last), false).await?;
+        if let Some(offset) = published_offset {
+            let stat = self.client.exists(&self.message_path(offset), false).await?;
             now_ms = stat.map(|stat| stat.ctime);
         }
 
         let excess = offsets.count() - i64::from(self.retention.count);
         let mut old = Vec::new();
         for (position, offset) in (0..).zip(offsets.ascending()) {
-            let path = self.message(offset);
+            let path = self.message_path(offset);
             if position >= excess && !self.is_too_old(&path, now_ms).await? {
                 break;
             }
@@ -196,7 +200,8 @@ impl Topic {
             return Ok(());
         }
         let ops = messages.iter().map(|path| delete(path.as_str())).collect();
-        if self.client.multi(ops).await.is_ok() {
+        let outcome = self.client.multi(ops).await;
+        if outcome.is_ok() {
             return Ok(());
         }
         // Another client already deleted one of them, so delete them one by one.
@@ -221,7 +226,7 @@ impl Topic {
     /// # Errors
     /// If the server rejects a request.
     pub async fn has_reached(&self, offset: i64) -> Result<bool, ClientError> {
-        let stat = self.client.exists(&self.messages(), false).await?;
+        let stat = self.client.exists(&self.messages_path(), false).await?;
         Ok(stat.is_some_and(|stat| offset < next_number(&stat)))
     }
 
@@ -240,11 +245,12 @@ impl Topic {
         mut offset: i64,
         deadline: Option<Millis>,
     ) -> Result<Option<Message>, ClientError> {
-        let mut next = 0;
+        // The end of the topic, as of the previous iteration.
+        let mut known_end = 0;
         let mut is_last_try = false;
         loop {
             let changes = self.client.change_count();
-            let path = self.message(offset);
+            let path = self.message_path(offset);
             if let Some(node) = self.client.get(&path, false).await? {
                 return Ok(Some(Message {
                     offset,
@@ -254,27 +260,22 @@ impl Topic {
             }
 
             // The message counts as deleted only if it was published before the read, and not just after it.
-            if offset < next {
+            if offset < known_end {
                 offset += 1;
             }
             let offsets = self.offsets().await?;
-            if offsets.next < next {
-                let problem = format!(
-                    "the topic has gone back from offset {next} to {}, because it was deleted or its server was restored \
-                     or set up again; read it from a new offset",
-                    offsets.next
-                );
-                return Err(ClientError::invalid_data(&self.path, problem));
+            if offsets.next < known_end {
+                return Err(self.went_back_error(known_end, offsets.next));
             }
 
-            next = offsets.next;
-            if offset < next {
-                offset = offsets.first_from(offset).unwrap_or(next);
+            known_end = offsets.next;
+            if offset < known_end {
+                offset = offsets.first_from(offset).unwrap_or(known_end);
                 continue;
             }
 
             // This sets the watch for the message's creation.
-            if self.client.exists(&self.message(offset), true).await?.is_some() {
+            if self.client.exists(&self.message_path(offset), true).await?.is_some() {
                 continue;
             }
             let has_changed = self.client.wait_for_change_until(changes, deadline).await;
@@ -287,6 +288,15 @@ impl Topic {
                 self.client.sync(&self.path).await?;
             }
         }
+    }
+
+    /// Returns the error for a topic whose end has moved back from `old_end` to `new_end`.
+    fn went_back_error(&self, old_end: i64, new_end: i64) -> ClientError {
+        let problem = format!(
+            "the topic has gone back from offset {old_end} to {new_end}, because it was deleted or its server was \
+             restored or set up again; read it from a new offset"
+        );
+        ClientError::invalid_data(&self.path, problem)
     }
 
     /// Opens a named subscription, which stores its position. Waits while another client has it open, and returns
@@ -377,7 +387,8 @@ impl Subscription {
             return Err(ClientError::SessionExpired);
         };
         let is_held = self.client.session() == Some(self.held.session());
-        match node.stat.version - self.version {
+        let writes_since = node.stat.version - self.version;
+        match writes_since {
             1 if node.data == data => Ok(true),
             0 if is_held => Ok(false),
             _ => Err(ClientError::SessionExpired),

@@ -11,7 +11,7 @@ use client::error::ClientError;
 use client::handle::Client;
 use client::znodes::Znode;
 
-use crate::paths::{absolute, or_root, validate};
+use crate::paths::{SUBTREE_ROOT, absolute, or_root, validate};
 use crate::reads::{children_requests, data_requests, decode_children, decode_znode};
 
 /// The znodes of a subtree, by their path relative to its root, without a leading slash.
@@ -100,7 +100,7 @@ impl View {
         }
 
         let mut nodes = BTreeMap::new();
-        let mut parents = vec![String::new()];
+        let mut parents = vec![SUBTREE_ROOT.to_owned()];
         while !parents.is_empty() {
             let children = list_children(client, root, &parents, watch).await?;
             let paths: Vec<String> = children.iter().map(|child| absolute(root, child)).collect();
@@ -128,13 +128,15 @@ impl View {
     #[doc(hidden)]
     pub fn changes<'v>(&'v self, before: &'v View) -> Vec<Change<'v>> {
         let identity = |node: &Znode| (node.stat.czxid, node.stat.mzxid);
-        let now = self.0.iter().filter_map(|(path, node)| match before.0.get(path) {
+        let created_or_updated = self.0.iter().filter_map(|(path, node)| match before.0.get(path) {
             None => Some(Change::Came(path, node)),
             Some(old) if identity(old) != identity(node) => Some(Change::Became(path, node)),
             Some(_) => None,
         });
-        let gone = before.0.iter().filter(|(path, _)| !self.0.contains_key(*path));
-        now.chain(gone.map(|(path, node)| Change::Went(path, node))).collect()
+        let deleted = before.0.iter().filter(|(path, _)| !self.0.contains_key(*path));
+        created_or_updated
+            .chain(deleted.map(|(path, node)| Change::Went(path, node)))
+            .collect()
     }
 }
 
@@ -161,25 +163,25 @@ mod tests {
 
     #[test]
     fn changes_are_detected_by_zxid() {
-        let before = view(&[("same", 1, 1), ("set", 2, 2), ("again", 3, 3), ("gone", 4, 4)]);
-        let now = view(&[("same", 1, 1), ("set", 2, 7), ("again", 8, 8), ("new", 9, 9)]);
-        let again = &now.0["again"];
-        let new = &now.0["new"];
-        let set = &now.0["set"];
+        let before = view(&[("same", 1, 1), ("set", 2, 2), ("made_again", 3, 3), ("gone", 4, 4)]);
+        let after = view(&[("same", 1, 1), ("set", 2, 7), ("made_again", 8, 8), ("new", 9, 9)]);
+        let made_again = &after.0["made_again"];
+        let new = &after.0["new"];
+        let set = &after.0["set"];
         let gone = &before.0["gone"];
 
         let expected = [
-            ZnodeChange::Updated("again".into(), again.clone()),
+            ZnodeChange::Updated("made_again".into(), made_again.clone()),
             ZnodeChange::Created("new".into(), new.clone()),
             ZnodeChange::Updated("set".into(), set.clone()),
             ZnodeChange::Deleted("gone".into(), gone.clone()),
         ];
-        assert_eq!(now.diff(&before), expected);
+        assert_eq!(after.diff(&before), expected);
 
         assert_eq!(
-            now.changes(&before),
+            after.changes(&before),
             [
-                Became("again", again),
+                Became("made_again", made_again),
                 Came("new", new),
                 Became("set", set),
                 Went("gone", gone)

@@ -13,6 +13,7 @@ use proto::record::{
 
 use super::Snapshot;
 use super::batch::{Batch, ZnodeState};
+use crate::paths::SUBTREE_ROOT;
 use crate::view::Depth;
 
 /// The server's count of a subtree.
@@ -25,8 +26,8 @@ pub(super) enum Count {
     Unavailable,
 }
 
-/// What a cache has once a batch is applied.
-pub(super) struct Known<'a> {
+/// The contents that a cache will have once a batch is applied.
+pub(super) struct PendingContents<'a> {
     pub published: &'a Snapshot,
     pub batch: &'a Batch,
 }
@@ -58,11 +59,11 @@ impl Count {
             Err(error) if error.is(Code::Unimplemented) => return Ok(Count::Unavailable),
             Err(error) => return Err(error),
         };
-        let below = match depth {
+        let descendants = match depth {
             Depth::One => decoded::<ExistsResponse>(&reply.record, root)?.stat.num_children,
             Depth::All => decoded::<GetAllChildrenNumberResponse>(&reply.record, root)?.total_number,
         };
-        Ok(Count::Znodes(i64::from(below) + 1))
+        Ok(Count::Znodes(i64::from(descendants) + 1))
     }
 }
 
@@ -72,11 +73,12 @@ impl Census {
         self.is_after_full_read = true;
     }
 
-    /// Returns whether the cache has every znode that the server has counted. No event may be waiting.
-    pub fn agrees(&mut self, count: Count, known: &Known<'_>) -> bool {
+    /// Returns whether the cache has every znode that the server has counted. No event may be waiting. The first
+    /// count after a full read also sets the surplus that later counts must have.
+    pub fn reconcile(&mut self, count: Count, contents: &PendingContents<'_>) -> bool {
         let surplus = match count {
-            Count::Znodes(count) => count - known.count(),
-            Count::RootDenied => return known.is_denied(""),
+            Count::Znodes(count) => count - contents.count(),
+            Count::RootDenied => return contents.is_denied(SUBTREE_ROOT),
             Count::Unavailable => return true,
         };
         let is_after_full_read = take(&mut self.is_after_full_read);
@@ -85,11 +87,11 @@ impl Census {
         }
         // If two full reads leave the same difference, the server counts differently, and a third would not help.
         let previous = replace(&mut self.surplus, surplus);
-        surplus == 0 || surplus == previous || known.has_denied()
+        surplus == 0 || surplus == previous || contents.has_denied()
     }
 }
 
-impl Known<'_> {
+impl PendingContents<'_> {
     /// Returns whether the znode at `path` exists but may not be read.
     pub fn is_denied(&self, path: &str) -> bool {
         match self.batch.znodes.get(path) {
@@ -104,7 +106,7 @@ impl Known<'_> {
             return false;
         }
         let mut ancestors = path.match_indices('/').map(|(end, _)| &path[..end]);
-        self.is_denied("") || ancestors.any(|ancestor| self.is_denied(ancestor))
+        self.is_denied(SUBTREE_ROOT) || ancestors.any(|ancestor| self.is_denied(ancestor))
     }
 
     fn has_denied(&self) -> bool {
@@ -146,20 +148,20 @@ mod tests {
             is_full: true,
             ..Batch::default()
         };
-        let known = Known {
+        let contents = PendingContents {
             published: &Snapshot::default(),
             batch: &batch,
         };
         let mut census = Census::default();
         census.on_full_read();
-        assert!(!census.agrees(Count::Znodes(2), &known));
+        assert!(!census.reconcile(Count::Znodes(2), &contents));
 
         census.on_full_read();
-        assert!(census.agrees(Count::Znodes(2), &known));
+        assert!(census.reconcile(Count::Znodes(2), &contents));
 
         // From now on, only that difference is accepted.
-        assert!(census.agrees(Count::Znodes(2), &known));
-        assert!(!census.agrees(Count::Znodes(0), &known));
-        assert!(!census.agrees(Count::Znodes(3), &known));
+        assert!(census.reconcile(Count::Znodes(2), &contents));
+        assert!(!census.reconcile(Count::Znodes(0), &contents));
+        assert!(!census.reconcile(Count::Znodes(3), &contents));
     }
 }

@@ -17,9 +17,9 @@ use futures_lite::future;
 use ids::Millis;
 
 use super::batch::{Batch, ZnodeState};
-use super::census::{Census, Count, Known};
+use super::census::{Census, Count, PendingContents};
 use super::{ROUNDS_MAX, Snapshot};
-use crate::paths::absolute;
+use crate::paths::{SUBTREE_ROOT, absolute};
 use crate::reads::{children_requests, data_requests, decode_children, decode_znode};
 use crate::recovery::lacks_persistent_watches;
 use crate::view::Depth;
@@ -102,26 +102,28 @@ impl<'a> Reader<'a> {
         self.client.connected().await?;
         let needs_count = take(&mut self.needs_count);
         let mut batch = Batch::default();
-        let known = Known {
+        let contents = PendingContents {
             published,
             batch: &batch,
         };
-        let is_current = self.is_current(&known).await?;
-        if is_current && !needs_count {
+        let is_up_to_date = self.catch_up_with_events(&contents).await?;
+        if is_up_to_date && !needs_count {
             return Ok(None);
         }
 
         for _ in 0..ROUNDS_MAX {
             let count = Box::pin(self.read_round(published, &mut batch)).await?;
-            let known = Known {
+            let contents = PendingContents {
                 published,
                 batch: &batch,
             };
-            if !self.is_current(&known).await? {
+            let is_up_to_date = self.catch_up_with_events(&contents).await?;
+            if !is_up_to_date {
                 continue;
             }
 
-            if self.census.agrees(count, &known) {
+            let has_all_znodes = self.census.reconcile(count, &contents);
+            if has_all_znodes {
                 if batch.znodes.is_empty() && published.is_consistent {
                     return Ok(None);
                 }
@@ -130,6 +132,8 @@ impl<'a> Reader<'a> {
             }
             self.needs_full_read = true;
         }
+
+        // The subtree has changed during every round, so the batch is published without being consistent.
         Ok(Some(batch))
     }
 
@@ -144,7 +148,7 @@ impl<'a> Reader<'a> {
     /// With one-time watches it reads the whole subtree instead, because a withheld event also uses up its watch.
     pub fn request_count(&mut self) {
         self.needs_count = true;
-        self.needs_full_read |= self.sets_watches();
+        self.needs_full_read |= self.uses_one_time_watches();
     }
 
     /// Returns whether a periodic check may count the znodes.
@@ -155,37 +159,38 @@ impl<'a> Reader<'a> {
 
     /// Adds the stale znodes to `batch`, or replaces it by the whole subtree.
     async fn read_round(&mut self, published: &Snapshot, batch: &mut Batch) -> Result<Count, ClientError> {
-        let known = Known { published, batch };
+        let contents = PendingContents { published, batch };
         let stale: Vec<String> = take(&mut self.stale).into_iter().collect();
         self.counted_at = self.client.now();
         // A znode that has become readable may have children that are not known yet.
-        let has_denied_changed = stale.iter().any(|path| known.is_denied(path));
+        let has_denied_changed = stale.iter().any(|path| contents.is_denied(path));
         let needs_full_read = take(&mut self.needs_full_read);
         if needs_full_read || has_denied_changed {
             batch.znodes = self.read_subtree().await?;
             batch.is_full = true;
             self.census.on_full_read();
-            if self.sets_watches() {
+            if self.uses_one_time_watches() {
                 self.record_round();
             }
             return self.count().await;
         }
 
-        let (read, count) = future::try_zip(self.read_znodes(stale), self.count()).await?;
+        let (states, count) = future::try_zip(self.read_znodes(stale), self.count()).await?;
         self.record_round();
         // The children of a znode that has become unreadable are left out too.
-        self.needs_full_read |= read.iter().any(|(_, state)| state.is_denied());
-        batch.znodes.extend(read);
+        self.needs_full_read |= states.iter().any(|(_, state)| state.is_denied());
+        batch.znodes.extend(states);
         Ok(count)
     }
 
+    /// Records the duration of the round that has just ended, which sets the interval between periodic counts.
     fn record_round(&mut self) {
         let round_ms = self.client.now().to_i64() - self.counted_at.to_i64();
         self.round_min_ms = Some(self.round_min_ms.map_or(round_ms, |fastest| fastest.min(round_ms)));
     }
 
     async fn count(&self) -> Result<Count, ClientError> {
-        if self.sets_watches() {
+        if self.uses_one_time_watches() {
             Ok(Count::Unavailable)
         } else {
             Count::read(self.client, self.root, self.depth).await
@@ -193,7 +198,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Takes the waiting events, and returns whether nothing has to be read.
-    async fn is_current(&mut self, known: &Known<'_>) -> Result<bool, ClientError> {
+    async fn catch_up_with_events(&mut self, contents: &PendingContents<'_>) -> Result<bool, ClientError> {
         match self.take_events().await {
             // The session has moved to another kind of server.
             Err(error) if lacks_persistent_watches(&error) => {
@@ -202,8 +207,9 @@ impl<'a> Reader<'a> {
             }
             taken => taken?,
         }
-        // These are not cached. A round would only find that the count has changed, and read the whole subtree.
-        self.stale.retain(|path| !known.is_below_denied(path));
+        // Znodes below a denied one are not cached. A round would only find that the count has changed, and read
+        // the whole subtree.
+        self.stale.retain(|path| !contents.is_below_denied(path));
         Ok(!self.needs_full_read && self.stale.is_empty())
     }
 
@@ -232,6 +238,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
+    /// Reads the whole subtree, one level at a time.
     async fn read_subtree(&self) -> Result<BTreeMap<String, ZnodeState>, ClientError> {
         // A new session may be on a server that is behind what the cache has already published.
         match self.client.sync(self.root).await {
@@ -239,7 +246,7 @@ impl<'a> Reader<'a> {
             synced => synced?,
         }
 
-        if self.sets_watches() {
+        if self.uses_one_time_watches() {
             // Only `exists` can set a watch on a missing znode.
             match self.client.exists(self.root, true).await {
                 Err(error) if !error.is(Code::NoAuth) => return Err(error),
@@ -248,34 +255,35 @@ impl<'a> Reader<'a> {
         }
 
         let mut znodes = BTreeMap::new();
-        let mut level = vec![String::new()];
+        let mut level = vec![SUBTREE_ROOT.to_owned()];
         while !level.is_empty() {
-            let read = self.read_znodes(level).await?;
-            let parents: Vec<&str> = read
+            let states = self.read_znodes(level).await?;
+            let parents: Vec<&str> = states
                 .iter()
                 .filter(|(path, state)| self.must_list(path, state))
                 .map(|(path, _)| &**path)
                 .collect();
             let Listing { children, denied } = self.list(&parents).await?;
-            znodes.extend(read);
+            znodes.extend(states);
             znodes.extend(denied.into_iter().map(|path| (path, ZnodeState::Denied)));
             level = children;
         }
         Ok(znodes)
     }
 
+    /// Returns whether the children of the znode at `path` must be listed.
     fn must_list(&self, path: &str, state: &ZnodeState) -> bool {
         let ZnodeState::Present(znode) = state else {
             return false;
         };
         let is_within_depth = self.depth == Depth::All || path.is_empty();
         // An empty list needs a one-time watch too.
-        is_within_depth && (znode.stat.num_children > 0 || self.sets_watches())
+        is_within_depth && (znode.stat.num_children > 0 || self.uses_one_time_watches())
     }
 
     async fn read_znodes(&self, znodes: Vec<String>) -> Result<Vec<(String, ZnodeState)>, ClientError> {
         let paths: Vec<_> = znodes.iter().map(|below| self.path(below)).collect();
-        let requests = data_requests(&paths, self.sets_watches());
+        let requests = data_requests(&paths, self.uses_one_time_watches());
         let replies = self.client.read_all(&requests, &paths).await;
 
         let mut states = Vec::with_capacity(znodes.len());
@@ -293,7 +301,7 @@ impl<'a> Reader<'a> {
 
     async fn list(&self, parents: &[&str]) -> Result<Listing, ClientError> {
         let paths: Vec<_> = parents.iter().map(|below| self.path(below)).collect();
-        let requests = children_requests(&paths, self.sets_watches());
+        let requests = children_requests(&paths, self.uses_one_time_watches());
         let replies = self.client.read_all(&requests, &paths).await;
 
         let mut listing = Listing::default();
@@ -312,7 +320,7 @@ impl<'a> Reader<'a> {
         absolute(self.root, below)
     }
 
-    fn sets_watches(&self) -> bool {
+    fn uses_one_time_watches(&self) -> bool {
         matches!(self.watch, Watch::OneTime { .. })
     }
 }

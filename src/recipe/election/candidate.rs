@@ -40,7 +40,7 @@ pub struct Leadership(Arc<LockGuard>);
 struct CandidateState {
     /// The first candidate in the cache.
     first: Option<Participant>,
-    /// This candidate's current or last term.
+    /// This candidate's current or last term, and its entry in the queue during that term.
     term: Option<(Leadership, Participant)>,
 }
 
@@ -63,8 +63,9 @@ impl Election {
             let ended = future::or(campaigning, observing).await;
             ended.inspect_err(|error| tracing::warn!(path, %error, "left the election"))
         };
-        let task = Background::spawn(client, CandidateState::default(), task, async {});
-        Ok(Election(task))
+        let no_cleanup = async {};
+        let handle = Background::spawn(client, CandidateState::default(), task, no_cleanup);
+        Ok(Election(handle))
     }
 
     /// Returns whether this candidate is the leader. It reads the clock, so it is also right after the process was
@@ -162,6 +163,7 @@ impl CandidateState {
         term.is_held().then(|| term.clone())
     }
 
+    /// Returns this candidate as it appeared in its current or last term.
     fn own(&self) -> Option<Participant> {
         self.term.as_ref().map(|(_, own)| own.clone())
     }
@@ -219,13 +221,15 @@ async fn observe(client: &Client, path: &str, shared: &Shared<CandidateState>) -
     let cache = Cache::start(client, path, Depth::One).await?;
     loop {
         let mut first = first_candidate(&cache);
-        // The cache may be behind. If it is not, the server was set up again, and the old token means nothing.
+        // A first candidate that is older than our ended term usually means that the cache is behind. If it remains
+        // after a sync, the server was set up again, and the token of that term must be forgotten.
         if shared.read(|state| state.has_ended_term_after(first.as_ref())) {
-            let term = shared.read(CandidateState::own);
+            let own_before_sync = shared.read(CandidateState::own);
             let is_current = is_readable(cache.sync().await)?;
             first = first_candidate(&cache);
             shared.update(|state| {
-                if is_current && state.own() == term && state.has_ended_term_after(first.as_ref()) {
+                let is_same_term = state.own() == own_before_sync;
+                if is_current && is_same_term && state.has_ended_term_after(first.as_ref()) {
                     state.term = None;
                 }
             });

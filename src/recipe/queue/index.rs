@@ -11,7 +11,7 @@ use std::ops::Bound;
 
 use client::{Change, Client, ClientError, WatchEvent, WatchScope, Watcher};
 
-use super::{Entry, entry};
+use super::{Entry, parse_entry};
 use crate::recovery::lacks_persistent_watches;
 
 /// The entries of one queue, in the order in which they are taken. Claims are not tracked.
@@ -29,6 +29,7 @@ pub(super) struct EntryIndex {
 enum Updates {
     NotStarted,
     Watcher(Box<Watcher>),
+    /// The server has no persistent watches, so the entries are listed for each item.
     Listings,
 }
 
@@ -58,7 +59,7 @@ impl EntryIndex {
         if self.is_stale || (needs_listings && previous.is_none()) {
             // Events from before the listing are harmless, because those that undo them follow.
             let names = self.list(needs_listings).await?;
-            self.entries = names.iter().map(|name| entry(name, false)).collect();
+            self.entries = names.iter().map(|name| parse_entry(name)).collect();
             self.is_stale = false;
         }
         let start = previous.map_or(Bound::Unbounded, Bound::Excluded);
@@ -109,10 +110,10 @@ impl EntryIndex {
             }
             match event.change {
                 Change::Created => {
-                    self.entries.insert(entry(name, false));
+                    self.entries.insert(parse_entry(name));
                 }
                 Change::Deleted => {
-                    self.entries.remove(&entry(name, false));
+                    self.entries.remove(&parse_entry(name));
                 }
                 Change::Data | Change::Children => {}
             }

@@ -56,6 +56,11 @@ impl Offsets {
             }
         }
 
+        Offsets::list(client, parent, counter).await
+    }
+
+    /// Finds the offsets by listing the messages. `counter` is the parent's sequence counter.
+    async fn list(client: &Client, parent: &str, counter: i64) -> Result<Offsets, ClientError> {
         let names = client.children(parent, false).await?.unwrap_or_default();
         let messages = names.iter().filter(|name| name.starts_with(MESSAGE));
         let mut runs: Vec<_> = messages
