@@ -40,7 +40,7 @@ impl Admission {
         })
     }
 
-    /// Returns the most connections, given the value of the setting.
+    /// Returns the connection limit: `--max-connections` if it is `configured`, but at most the capacity.
     pub fn limit(&self, configured: Option<u32>) -> usize {
         configured.map_or(self.capacity, |limit| self.capacity.min(limit as usize))
     }
@@ -72,7 +72,7 @@ impl Admission {
 
 impl Permit {
     /// Counts the connection for its address, and returns whether that is within `limit`. 0 means no limit.
-    pub fn claim(&mut self, address: IpAddr, limit: u32) -> bool {
+    pub fn count_for_address(&mut self, address: IpAddr, limit: u32) -> bool {
         let mut counts = self.admission.counts();
         let count = counts.by_address.entry(address).or_default();
         *count += 1;

@@ -88,19 +88,19 @@ impl Config {
     pub(crate) fn reload(&self) -> Result<(Config, Vec<&'static str>), ConfigError> {
         let mut new = self.flags.options(self.file.as_deref())?;
         let old = &self.options;
-        let mut ignored = Ignored::default();
-        ignored.reset("listen", &mut new.listen, &old.listen);
-        ignored.reset("secure-listen", &mut new.secure_listen, &old.secure_listen);
-        ignored.reset("metrics-listen", &mut new.metrics_listen, &old.metrics_listen);
-        ignored.reset("threads", &mut new.threads, &old.threads);
-        ignored.reset("runtime", &mut new.runtime, &old.runtime);
+        let mut restart_only = RestartOnly::default();
+        restart_only.reset("listen", &mut new.listen, &old.listen);
+        restart_only.reset("secure-listen", &mut new.secure_listen, &old.secure_listen);
+        restart_only.reset("metrics-listen", &mut new.metrics_listen, &old.metrics_listen);
+        restart_only.reset("threads", &mut new.threads, &old.threads);
+        restart_only.reset("runtime", &mut new.runtime, &old.runtime);
 
         let mut config = Config::new(self.flags.clone(), self.file.clone(), new)?;
         let was_listed = |server: &Server| old.server.iter().any(|old| old.address == server.address);
         if config.options.server.iter().any(was_listed) {
             config.ensemble = self.ensemble.clone();
         }
-        Ok((config, ignored.names))
+        Ok((config, restart_only.names))
     }
 
     fn new(flags: Flags, file: Option<PathBuf>, mut options: Options) -> Result<Config, ConfigError> {
@@ -171,11 +171,11 @@ impl Config {
 
 /// The settings that a reload has changed, but that need a restart.
 #[derive(Default)]
-struct Ignored {
+struct RestartOnly {
     names: Vec<&'static str>,
 }
 
-impl Ignored {
+impl RestartOnly {
     /// Resets a setting to its old value, and records its name if it had changed.
     fn reset<T: Clone + PartialEq>(&mut self, name: &'static str, new: &mut T, old: &T) {
         if new != old {
@@ -243,13 +243,13 @@ fn client_tls(options: &Options) -> Result<Option<ClientTls>, ConfigError> {
         Some(_) => ClientAuth::Need,
     };
 
+    let tls_1_2_and_1_3 = [true, true];
     let rules = TlsRules {
-        // TLS 1.2 and 1.3.
-        versions: [true, true],
+        versions: tls_1_2_and_1_3,
         ciphers: Vec::new(),
         client_auth,
     };
-    let build = |is_slow| match tls::settings::server(&contents, &rules, is_slow) {
+    let build = |is_slow: bool| match tls::settings::server(&contents, &rules, is_slow) {
         Ok(config) => Ok(Arc::new(config)),
         Err(cause) => Err(ConfigError::UnusableKey {
             key: key.to_owned(),

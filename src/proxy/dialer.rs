@@ -19,7 +19,8 @@ use crate::options::ProxyProtocol;
 
 /// How long a TCP connection may take before the next address, or the next member, is tried.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// The same for a health connection's last address. The pool gives up earlier.
+/// How long the TCP connection of a health check may take to the member's last address. It is long, because the pool
+/// detects a silent member by itself, and would take a failed connection for a refusal.
 const CHECK_CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The most DNS lookups at once. Each name has at most one.
 const LOOKUPS_MAX: usize = 64;
@@ -46,24 +47,27 @@ impl Dialer {
     /// Connects to a member, for the client that `header` names or for a health check. Only the TCP connection has a
     /// timeout, so the caller must limit the rest.
     pub async fn dial(&self, config: &Config, target: &Target, header: &Header) -> io::Result<Connection> {
+        let mode = config.options.proxy_protocol;
         let mut address: Address = target.name.parse().map_err(io::Error::other)?;
-        let has_header = match (config.options.proxy_protocol, target.proxy_protocol_port) {
-            (ProxyProtocol::Auto, Some(port)) => {
-                address.port = port;
-                true
-            }
-            (mode, _) => mode == ProxyProtocol::Always,
-        };
+        let mut sends_header = mode == ProxyProtocol::Always;
+        if mode == ProxyProtocol::Auto
+            && let Some(port) = target.proxy_protocol_port
+        {
+            address.port = port;
+            sends_header = true;
+        }
 
-        let timeout = if header.addresses.is_some() {
-            CONNECT_TIMEOUT
-        } else {
+        // Only the header of a health check names no client.
+        let is_health_check = header.addresses.is_none();
+        let last_timeout = if is_health_check {
             CHECK_CONNECT_TIMEOUT
+        } else {
+            CONNECT_TIMEOUT
         };
-        let connection = self.connect(&address, timeout).await?;
+        let connection = self.connect(&address, last_timeout).await?;
         config.limit_socket_buffers(&connection);
 
-        if has_header {
+        if sends_header {
             connection.outbox().raw(&header.encode());
         }
         if let Some(tls) = &config.member_tls {
@@ -79,13 +83,10 @@ impl Dialer {
     async fn connect(&self, member: &Address, last_timeout: Duration) -> io::Result<Connection> {
         let Address { host, port } = member;
         let addresses = self.resolver.cached(host).await.map_err(io::Error::other)?;
-        let mut failure = io::Error::other("the host name has no address");
+        let mut last_error = io::Error::other("the host name has no address");
         for (index, &address) in addresses.iter().enumerate() {
-            let timeout = if index + 1 == addresses.len() {
-                last_timeout
-            } else {
-                CONNECT_TIMEOUT
-            };
+            let is_last = index + 1 == addresses.len();
+            let timeout = if is_last { last_timeout } else { CONNECT_TIMEOUT };
 
             let socket = SocketAddr::new(address, *port);
             match Connection::connect(socket, timeout, ConnectionOptions::default(), &self.buffers).await {
@@ -93,9 +94,9 @@ impl Dialer {
                     self.resolver.prefer(host, address);
                     return Ok(connection);
                 }
-                Err(error) => failure = io::Error::new(error.kind(), format!("cannot connect to {socket}: {error}")),
+                Err(error) => last_error = io::Error::new(error.kind(), format!("cannot connect to {socket}: {error}")),
             }
         }
-        Err(failure)
+        Err(last_error)
     }
 }

@@ -5,7 +5,7 @@ use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use async_channel::{Receiver, Sender};
 use client::connect_string::Address;
@@ -117,6 +117,7 @@ pub fn resolve(address: &Address) -> io::Result<Vec<SocketAddr>> {
     Ok(all)
 }
 
+/// Accepts clients, and passes each to the thread that has the fewest.
 async fn accept(
     worker: Rc<Worker>,
     listener: Listener,
@@ -142,6 +143,7 @@ async fn accept(
     }
 }
 
+/// Applies new settings to one thread.
 fn reload(worker: &Worker, config: Arc<Config>) {
     let is_known = |server: &Server| {
         let name = server.address.to_string();
@@ -164,8 +166,9 @@ async fn tick(worker: Rc<Worker>) {
         runtime::sleep_until(due).await;
         // After a pause of the proxy itself, the members' answers must be read before any of them counts as overdue.
         // So one late tick is skipped, but never two in a row.
-        has_skipped = !has_skipped && runtime::since(due) > interval;
-        if !has_skipped {
+        let skips = !has_skipped && runtime::since(due) > interval;
+        has_skipped = skips;
+        if !skips {
             worker.pool.borrow_mut().on_tick(worker.now());
             worker.perform_actions();
         }
@@ -188,6 +191,24 @@ struct MemberList {
     first_fallback: usize,
 }
 
+impl MemberList {
+    /// Lists `members`. If none has been in step for a while since `in_step_at`, the other `configured` servers follow
+    /// as fallbacks.
+    fn new(members: &[Server], configured: &[Server], in_step_at: Instant) -> MemberList {
+        let mut servers = members.to_vec();
+        for server in configured {
+            let is_missing = members.iter().all(|member| member.address != server.address);
+            if runtime::since(in_step_at) >= FALL_BACK_AFTER && is_missing {
+                servers.push(server.clone());
+            }
+        }
+        MemberList {
+            servers,
+            first_fallback: members.len(),
+        }
+    }
+}
+
 /// Keeps the pool's member list current. While none of its members is in step, it also has the configured servers,
 /// because the members may have moved to addresses that only those names lead to.
 async fn follow_members(worker: Rc<Worker>) {
@@ -197,7 +218,7 @@ async fn follow_members(worker: Rc<Worker>) {
         let config = Arc::clone(&worker.config());
         let members = derive_list(&worker, &config).await;
         let configured = &config.options.server;
-        worker.pool.borrow_mut().set_given(names_of(configured));
+        worker.pool.borrow_mut().set_configured_addresses(names_of(configured));
 
         let refresh_at = runtime::now() + LIST_REFRESH_INTERVAL;
         loop {
@@ -205,17 +226,7 @@ async fn follow_members(worker: Rc<Worker>) {
                 in_step_at = runtime::now();
             }
 
-            let mut list = MemberList {
-                servers: members.clone(),
-                first_fallback: members.len(),
-            };
-            for server in configured {
-                let is_missing = members.iter().all(|member| member.address != server.address);
-                if runtime::since(in_step_at) >= FALL_BACK_AFTER && is_missing {
-                    list.servers.push(server.clone());
-                }
-            }
-
+            let list = MemberList::new(&members, configured, in_step_at);
             let is_new_choice = worker.pool.borrow_mut().set_choice(&config.ensemble);
             if is_new_choice || list != current {
                 set_members(&worker, &list);
@@ -223,7 +234,8 @@ async fn follow_members(worker: Rc<Worker>) {
             }
 
             runtime::sleep(LIST_POLL_INTERVAL).await;
-            if worker.take_stale_list() || runtime::now() >= refresh_at {
+            let is_stale = worker.take_stale_list();
+            if is_stale || runtime::now() >= refresh_at {
                 break;
             }
         }
@@ -239,7 +251,7 @@ fn is_any_in_step(worker: &Worker, servers: &[Server]) -> bool {
         .any(|member| member.status == Status::InStep && is_listed(&member.name))
 }
 
-/// Gives the pool a list in which the fallback addresses start at `first_fallback`.
+/// Returns the addresses of `servers`, as the pool names its members.
 fn names_of(servers: &[Server]) -> Vec<String> {
     servers.iter().map(|server| server.address.to_string()).collect()
 }

@@ -31,11 +31,14 @@ const COMMAND_LINGER: Duration = Duration::from_secs(1);
 /// Serves a client in a new task, unless its address has too many connections.
 pub fn spawn(worker: &Rc<Worker>, client: Connection, is_secure: bool, mut permit: Permit) {
     let address = client.peer_addr().ip();
-    if !permit.claim(address, worker.config().options.max_connections_per_address) {
+    let is_within_limit = permit.count_for_address(address, worker.config().options.max_connections_per_address);
+    if !is_within_limit {
         return worker.reject(Some(address), Rejection::AddressConnections, None);
     }
+
     worker.counters.borrow_mut().accepted += 1;
     worker.config().limit_socket_buffers(&client);
+
     let greeting = Box::pin(greet(Rc::clone(worker), client, is_secure));
     let task = async move {
         let Some(mut relay) = greeting.await else { return };
@@ -46,13 +49,13 @@ pub fn spawn(worker: &Rc<Worker>, client: Connection, is_secure: bool, mut permi
     runtime::spawn(task).detach();
 }
 
-/// Returns the relay for a client that wants a session.
+/// Reads a client's first bytes. Returns its relay if it wants a session, and otherwise serves its four-letter command.
 async fn greet(worker: Rc<Worker>, client: Connection, is_secure: bool) -> Option<Box<Relay>> {
     let mut inbox = worker.inbox();
     let address = Some(client.peer_addr().ip());
     let opening = async {
         let subject = if is_secure {
-            Box::pin(secure(&worker, &client, &mut inbox)).await?
+            Box::pin(accept_tls(&worker, &client, &mut inbox)).await?
         } else {
             String::new()
         };
@@ -61,6 +64,7 @@ async fn greet(worker: Rc<Worker>, client: Connection, is_secure: bool) -> Optio
     };
     let subject = match runtime::timeout(GREETING_TIMEOUT, opening).await {
         Some(Ok(subject)) => subject,
+        // TLS errors have this kind. Any other error means that the client has disconnected.
         Some(Err(error)) if error.kind() == io::ErrorKind::Other => {
             worker.reject(address, Rejection::Tls, Some(&explain(&error)));
             return None;
@@ -80,6 +84,7 @@ async fn greet(worker: Rc<Worker>, client: Connection, is_secure: bool) -> Optio
         Box::pin(client.finish(&mut inbox, COMMAND_LINGER)).await;
         return None;
     }
+
     let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
     Some(Box::new(Relay::new(worker, client, subject.into(), inbox, waker)))
 }
@@ -94,7 +99,7 @@ async fn receive_at_least(client: &Connection, inbox: &mut ReceiveBuffer, len: u
 }
 
 /// Performs the TLS handshake. Returns the subject of the client's verified certificate, or an empty text.
-async fn secure(worker: &Worker, client: &Connection, inbox: &mut ReceiveBuffer) -> io::Result<String> {
+async fn accept_tls(worker: &Worker, client: &Connection, inbox: &mut ReceiveBuffer) -> io::Result<String> {
     receive_at_least(client, inbox, 1).await?;
     if inbox.bytes()[0] != net::tls::FIRST_BYTE {
         return Err(io::Error::other("it sent plaintext to the --secure-listen address"));

@@ -37,11 +37,7 @@ pub struct Monitored {
 
 /// Listens on the first of `addresses` that works, and serves it until the process exits.
 pub fn start(addresses: &[SocketAddr], monitored: Arc<Monitored>) -> io::Result<()> {
-    let mut listener = Err(io::Error::other("the host name has no address"));
-    for address in addresses {
-        listener = listener.or_else(|_| net::listener::bind_std(*address));
-    }
-
+    let listener = bind_first(addresses);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let listener = runtime.block_on(async { tokio::net::TcpListener::from_std(listener?) })?;
     let accept = http_server::accept(listener, move |stream, _| serve(stream, Arc::clone(&monitored)));
@@ -49,6 +45,18 @@ pub fn start(addresses: &[SocketAddr], monitored: Arc<Monitored>) -> io::Result<
         .name("http".to_owned())
         .spawn(move || runtime.block_on(accept))?;
     Ok(())
+}
+
+/// Binds the first of `addresses` that works. If none does, returns the error of the last.
+fn bind_first(addresses: &[SocketAddr]) -> io::Result<std::net::TcpListener> {
+    let mut last_error = io::Error::other("the host name has no address");
+    for address in addresses {
+        match net::listener::bind_std(*address) {
+            Ok(listener) => return Ok(listener),
+            Err(error) => last_error = error,
+        }
+    }
+    Err(last_error)
 }
 
 async fn serve(mut stream: tokio::net::TcpStream, monitored: Arc<Monitored>) {
@@ -91,14 +99,21 @@ impl Monitored {
         match path {
             "/metrics" => (StatusCode::OK, metrics::text(&reports, &self.totals())),
             "/live" => line(StatusCode::OK, "live"),
-            _ if self.is_stopping.load(Ordering::Relaxed) => {
-                line(StatusCode::SERVICE_UNAVAILABLE, "the proxy is stopping")
-            }
-            _ if reports.iter().all(|report| report.is_ready) => line(StatusCode::OK, "ready"),
-            _ => line(
-                StatusCode::SERVICE_UNAVAILABLE,
-                "no usable member is in step with a leader",
-            ),
+            _ => match self.why_not_ready(&reports) {
+                Some(reason) => line(StatusCode::SERVICE_UNAVAILABLE, reason),
+                None => line(StatusCode::OK, "ready"),
+            },
+        }
+    }
+
+    /// Returns why `/ready` fails, if it does.
+    fn why_not_ready(&self, reports: &[Report]) -> Option<&'static str> {
+        if self.is_stopping.load(Ordering::Relaxed) {
+            Some("the proxy is stopping")
+        } else if reports.iter().all(|report| report.is_ready) {
+            None
+        } else {
+            Some("no usable member is in step with a leader")
         }
     }
 

@@ -90,12 +90,12 @@ impl LongFrame {
 
     /// Returns the memory that the frame holds. Unless it waits, that includes the missing bytes.
     pub fn held_bytes(&self) -> usize {
-        let full = self.pieces.len().saturating_sub(1) * PIECE_BYTES;
+        let full_pieces_bytes = self.pieces.len().saturating_sub(1) * PIECE_BYTES;
         let last = self.pieces.last();
         if self.is_waiting {
-            full + last.map_or(0, Vec::capacity)
+            full_pieces_bytes + last.map_or(0, Vec::capacity)
         } else {
-            full + last.map_or(0, Vec::len) + self.missing_bytes
+            full_pieces_bytes + last.map_or(0, Vec::len) + self.missing_bytes
         }
     }
 }
@@ -114,11 +114,13 @@ mod tests {
             zxid: 2,
             err: 0,
         };
+        // This record makes a frame that is one byte longer than a short one.
+        let shortest_len = SHORT_LEN_MAX + 1 - HEADER_LEN - REPLY_HEADER_LEN;
         for (len, read_len) in [
             (PIECE_BYTES, 1),
             (2 * PIECE_BYTES, 7),
             (PIECE_BYTES + 1, 5000),
-            (SHORT_LEN_MAX - 19, 3),
+            (shortest_len, 3),
         ] {
             let record: Vec<u8> = (0..=250).cycle().take(len).collect();
             let prefix = ((REPLY_HEADER_LEN + len) as u32).to_be_bytes();

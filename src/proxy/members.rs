@@ -37,19 +37,19 @@ struct Member {
 }
 
 impl Membership {
-    /// Records a configuration that a member has reported, unless it is older. Returns whether it is news.
+    /// Records a configuration that a member has reported, unless it is older. Returns whether it is new.
     pub fn on_config(&mut self, text: &str) -> bool {
         let Ok(config) = EnsembleConfig::parse(text) else {
             return false;
         };
-        let is_news = self
+        let is_new = self
             .newest
             .as_ref()
             .is_none_or(|known| config.version() >= known.version() && config != *known);
-        if is_news {
+        if is_new {
             self.newest = Some(config);
         }
-        is_news
+        is_new
     }
 
     /// Returns the host names whose addresses [`Membership::list`] needs. Without a configuration there are none.
@@ -68,6 +68,7 @@ impl Membership {
     pub fn list(&mut self, configured: &[Server], uses_other_ports: bool, hosts: &Hosts) -> Vec<Server> {
         let first = &configured[0].address;
         let mut members = self.reachable_members(first);
+        // Whether the address of every member is known.
         let mut is_complete = !members.is_empty() && members.len() == self.specs().count();
         let mut servers = configured.to_vec();
         let names_several = |server: &mut Server| is_group(&server.address, &members, hosts);
@@ -90,21 +91,20 @@ impl Membership {
         }
 
         // Add the other members. One without a usable port gets the port that all configured servers have.
-        let is_port_shared = configured.iter().all(|server| server.address.port == first.port);
-        for mut member in members {
-            if !has_usable_port(&member) {
-                if !is_port_shared {
-                    is_complete = false;
-                    continue;
-                }
-                member.address.port = first.port;
+        let shared_port = shared_port(configured);
+        for member in members {
+            let port = if has_usable_port(&member) {
+                Some(member.address.port)
+            } else {
+                shared_port
+            };
+            match port {
+                Some(port) => list.push(member.into_server(port)),
+                None => is_complete = false,
             }
-            list.push(Server {
-                address: member.address,
-                weight: 1,
-            });
         }
 
+        // Keep the unrecognized servers that may be members.
         for server in servers.into_iter().chain(groups) {
             // A name that cannot be resolved may be a member's.
             let is_resolved = hosts.contains_key(&server.address.host);
@@ -140,6 +140,22 @@ impl Membership {
     fn specs(&self) -> impl Iterator<Item = &MemberSpec> {
         self.newest.iter().flat_map(|config| config.members().values())
     }
+}
+
+impl Member {
+    /// Returns the server at this member's host and `port`, with the default weight.
+    fn into_server(self, port: u16) -> Server {
+        Server {
+            address: Address { port, ..self.address },
+            weight: 1,
+        }
+    }
+}
+
+/// Returns the port of the servers, if they all have the same.
+fn shared_port(servers: &[Server]) -> Option<u16> {
+    let port = servers.first()?.address.port;
+    servers.iter().all(|server| server.address.port == port).then_some(port)
 }
 
 /// Removes the members and servers that match each other, and returns those servers.

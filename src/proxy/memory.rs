@@ -16,11 +16,11 @@ use crate::core::SessionKey;
 
 /// Memory is counted in whole multiples of this many bytes.
 const UNIT_BYTES: usize = 16 * 1024;
-/// The part of the limit that clients may hold. The rest is for free blocks, in the buffer pool and in the allocator.
+/// The eighths of the limit that clients may hold. The rest is for free blocks in the buffer pool and the allocator.
 const HELD_EIGHTHS_MAX: usize = 7;
-/// The part from which clients are evicted. It is lower, so that the other clients seldom have to wait for that.
+/// The eighths of the limit from which clients are evicted. Starting early means that the others seldom have to wait.
 const EVICTION_EIGHTHS: usize = 6;
-/// The part above which large frames wait. It is low because a request is copied for the member, and for a move.
+/// The eighths of the limit above which large frames wait. A request is also copied for the member and for a move.
 const ADMISSION_EIGHTHS: usize = 2;
 /// Frames and clients with this many bytes are large. A client whose frame waits holds less of it.
 pub const LARGE_BYTES: usize = 256 * 1024;
@@ -32,7 +32,7 @@ const BURST_GAP_MS: i64 = 5_000;
 /// The clients that hold memory.
 #[derive(Default)]
 pub struct Memory {
-    /// The clients that have not been evicted.
+    /// The bytes and the key of each client that has not been evicted, so that the largest sorts last.
     holders: BTreeSet<(usize, SessionKey)>,
     total_bytes: usize,
     /// The part of the total that evicted clients hold.
@@ -58,7 +58,7 @@ struct Wait {
 impl LargeFrameGate {
     /// Records an attempt, and returns whether the frame may be received: if there is room, or it has waited long
     /// enough.
-    pub fn admits(&mut self, has_room: bool, now: Millis) -> bool {
+    pub fn try_admit(&mut self, has_room: bool, now: Millis) -> bool {
         if has_room {
             self.wait = None;
             return true;
@@ -82,14 +82,14 @@ pub fn counted(bytes: usize) -> usize {
 }
 
 /// Returns what a client with `bytes` adds to the memory of large clients.
-fn large(bytes: usize) -> usize {
+fn large_part(bytes: usize) -> usize {
     if bytes >= LARGE_BYTES { bytes } else { 0 }
 }
 
 impl Memory {
     /// Records that a client's counted memory has changed.
     pub fn update(&mut self, key: SessionKey, before_bytes: usize, after_bytes: usize) {
-        self.large_bytes = self.large_bytes - large(before_bytes) + large(after_bytes);
+        self.large_bytes = self.large_bytes - large_part(before_bytes) + large_part(after_bytes);
         self.total_bytes -= before_bytes;
         let was_evicted = !self.holders.remove(&(before_bytes, key));
         if was_evicted {
@@ -113,7 +113,7 @@ impl Memory {
 
     /// Returns whether the others leave room for a large frame of a client that holds `own_bytes`.
     pub fn has_room(&self, own_bytes: usize, limit_bytes: usize) -> bool {
-        self.large_bytes - large(own_bytes) < limit_bytes / 8 * ADMISSION_EIGHTHS
+        self.large_bytes - large_part(own_bytes) < limit_bytes / 8 * ADMISSION_EIGHTHS
     }
 
     /// Returns whether clients must wait until evicted ones have freed their memory.
@@ -151,14 +151,14 @@ mod tests {
     #[test]
     fn a_client_waits_only_once_for_memory_that_stays_in_use() {
         let mut gate = LargeFrameGate::default();
-        let admits_without_room = |gate: &mut LargeFrameGate, ms| gate.admits(false, Millis::new(ms));
+        let admits_without_room = |gate: &mut LargeFrameGate, ms| gate.try_admit(false, Millis::new(ms));
         assert!(!admits_without_room(&mut gate, 0));
         assert!(!admits_without_room(&mut gate, 1_999));
         assert!(admits_without_room(&mut gate, 2_000));
         assert!(admits_without_room(&mut gate, 2_001));
 
         // An attempt that finds room ends the wait.
-        assert!(gate.admits(true, Millis::new(2_002)));
+        assert!(gate.try_admit(true, Millis::new(2_002)));
         assert!(!admits_without_room(&mut gate, 2_003));
         assert!(!admits_without_room(&mut gate, 10_000), "this is another burst");
     }

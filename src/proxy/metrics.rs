@@ -99,15 +99,15 @@ const STATUSES: [(Status, &str); 4] = [
 /// Formats all metrics.
 pub fn text(threads: &[Report], totals: &Totals) -> String {
     let mut out = Text::default();
-    usage(threads, totals, &mut out);
-    clients(threads, &mut out);
-    moves(threads, &mut out);
+    write_usage(threads, totals, &mut out);
+    write_clients(threads, &mut out);
+    write_moves(threads, &mut out);
     let reloads = [
         (label("result", "ok"), totals.reloads),
         (label("result", "failed"), totals.failed_reloads),
     ];
     out.family("reloads_total", "Reloads of the configuration", reloads);
-    members(threads, &mut out);
+    write_members(threads, &mut out);
     out.0
 }
 
@@ -117,7 +117,7 @@ fn sum(threads: &[Report], value: impl Fn(&Report) -> u64) -> u64 {
 }
 
 /// Formats the connections and the memory in use, and their limits.
-fn usage(threads: &[Report], totals: &Totals, out: &mut Text) {
+fn write_usage(threads: &[Report], totals: &Totals, out: &mut Text) {
     let by_thread = totals.connections_by_thread.iter().enumerate();
     let connections = by_thread.map(|(thread, count)| (label("thread", &thread.to_string()), *count as u64));
     out.family("connections", "Open client connections", connections);
@@ -131,7 +131,7 @@ fn usage(threads: &[Report], totals: &Totals, out: &mut Text) {
 }
 
 /// Formats what clients have sent, and why the proxy has ended their connections.
-fn clients(threads: &[Report], out: &mut Text) {
+fn write_clients(threads: &[Report], out: &mut Text) {
     let accepted = sum(threads, |thread| thread.counters.accepted);
     out.single("connections_total", "Accepted client connections", accepted);
     let requests = sum(threads, |thread| thread.stats.requests);
@@ -157,7 +157,7 @@ fn clients(threads: &[Report], out: &mut Text) {
 }
 
 /// Formats the moves, and what they have recovered.
-fn moves(threads: &[Report], out: &mut Text) {
+fn write_moves(threads: &[Report], out: &mut Text) {
     let moves = MoveCause::ALL.map(|cause| {
         let count = sum(threads, |thread| thread.stats.moves.get(&cause).copied().unwrap_or(0));
         (label("cause", cause.name()), count)
@@ -177,7 +177,7 @@ fn moves(threads: &[Report], out: &mut Text) {
 }
 
 /// Formats each member's sessions, and the worst status that any thread sees.
-fn members(threads: &[Report], out: &mut Text) {
+fn write_members(threads: &[Report], out: &mut Text) {
     let mut members: BTreeMap<&str, Vec<&MemberReport>> = BTreeMap::new();
     for member in threads.iter().flat_map(|thread| &thread.members) {
         members.entry(&member.name).or_default().push(member);

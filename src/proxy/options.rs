@@ -22,6 +22,9 @@ use crate::core::Settings;
 pub use error::{EntryError, FileError, FlagError, OptionsError};
 use values::{ValueError, WEIGHT_MAX, bytes, client_listen, is_port_only, metrics_listen, millis};
 
+/// The longest frame whose length fits into its signed 32-bit prefix.
+const FRAME_BYTES_MAX: u32 = i32::MAX.cast_unsigned();
+
 // clap would show a doc comment as the description of the command.
 #[derive(Clone, Debug, PartialEq, Eq, Parser)]
 pub(crate) struct Options {
@@ -84,11 +87,11 @@ pub(crate) struct Options {
     #[arg(long, value_name = "N", help_heading = "Limits", default_value_t = 0)]
     pub max_connections_per_address: u32,
     /// The longest request, as in 4MiB. Set it to the members' jute.maxbuffer.
-    #[arg(long, value_name = "BYTES", help_heading = "Limits", value_parser = bytes::<u32>(1024..=0x7fff_ffff))]
+    #[arg(long, value_name = "BYTES", help_heading = "Limits", value_parser = bytes::<u32>(1024..=FRAME_BYTES_MAX))]
     #[arg(default_value_t = proto::frame::LEN_MAX_DEFAULT as u32)]
     pub max_request_bytes: u32,
     /// The longest reply, as in 64MiB.
-    #[arg(long, value_name = "BYTES", help_heading = "Limits", value_parser = bytes::<u32>(1024..=0x7fff_ffff))]
+    #[arg(long, value_name = "BYTES", help_heading = "Limits", value_parser = bytes::<u32>(1024..=FRAME_BYTES_MAX))]
     #[arg(default_value_t = 64 << 20)]
     pub max_reply_bytes: u32,
     /// The most memory for the buffers of all clients, as in 256MiB. Near it, the clients that hold the most are

@@ -176,31 +176,38 @@ impl Relay {
         }
 
         // Without memory, the task runs no round, and tries again after the evicted clients' tasks have run.
-        let mut is_busy = true;
-        let rounds = if self.sockets.worker.is_out_of_memory() {
-            0
+        let outcome = if self.sockets.worker.is_out_of_memory() {
+            Ok(true)
         } else {
-            ROUNDS_MAX
+            self.run_rounds(cx, now)
         };
-        for _ in 0..rounds {
-            match self.round(cx, now) {
-                Ok(has_progressed) => is_busy = has_progressed,
-                Err(end) => {
-                    // The buffers stay while the connections linger.
-                    self.count_memory();
-                    return Poll::Ready(Some(end));
-                }
+        let is_busy = match outcome {
+            Ok(is_busy) => is_busy,
+            Err(end) => {
+                // The buffers stay while the connections linger.
+                self.count_memory();
+                return Poll::Ready(Some(end));
             }
-            if !is_busy {
-                break;
-            }
-        }
+        };
+
         self.sockets.worker.perform_actions();
         self.count_memory();
         if is_busy { Poll::Ready(None) } else { Poll::Pending }
     }
 
-    /// Returns whether another round is needed. If not, everything that the task waits for will wake it.
+    /// Runs up to [`ROUNDS_MAX`] rounds, and returns whether more are needed.
+    fn run_rounds(&mut self, cx: &mut Context<'_>, now: Millis) -> Result<bool, End> {
+        for _ in 0..ROUNDS_MAX {
+            let is_busy = self.round(cx, now)?;
+            if !is_busy {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Receives and sends once on each side. Returns whether another round is needed. If not, everything that the task
+    /// waits for will wake it.
     fn round(&mut self, cx: &mut Context<'_>, now: Millis) -> Result<bool, End> {
         let mut is_busy = self.receive_from_member(cx, now)?;
         is_busy |= self.receive_from_client(cx, now);
@@ -212,6 +219,7 @@ impl Relay {
         if self.session.close_reason().is_some() {
             return Err(End::SessionClosed);
         }
+        // A session with a deadline is opening or may move, which must not happen after its client has left.
         if self.left_at.is_some() && self.session.deadline().is_some() {
             return Err(End::Abort(None));
         }
@@ -294,7 +302,7 @@ impl Relay {
             return false;
         }
         let has_room = self.sockets.worker.has_room(self.held_bytes);
-        let is_admitted = self.large_frame_gate.admits(has_room, now);
+        let is_admitted = self.large_frame_gate.try_admit(has_room, now);
         if is_admitted && let Some(frame) = self.waiting_frame() {
             frame.is_waiting = false;
         }

@@ -21,9 +21,9 @@ use crate::http::{self, Monitored};
 use crate::worker::Worker;
 use crate::{port_check, warnings};
 
-/// File descriptors that are not available to clients: for the process and the metrics port, and for each thread's
-/// event loop, health connections and DNS lookups.
+/// The file descriptors that are reserved for the process and the metrics port.
 const DESCRIPTORS_RESERVED: usize = 16 + http_server::CONNECTIONS_MAX;
+/// The file descriptors that are reserved for each thread's event loop, health connections and DNS lookups.
 const DESCRIPTORS_PER_THREAD: usize = 32;
 
 /// Why a proxy cannot start.
@@ -84,9 +84,9 @@ impl Proxy {
     /// # Errors
     /// A port cannot be opened, or a thread or its event loop cannot be created.
     pub fn start(config: Config, on_exit: impl Fn() + Clone + Send + 'static) -> Result<Proxy, StartError> {
-        let count = config.threads();
-        let descriptors = tuning::host::raise_limits(count, 0).map_or(usize::MAX, |limit| limit as usize);
-        let reserved = DESCRIPTORS_RESERVED + count * DESCRIPTORS_PER_THREAD;
+        let thread_count = config.threads();
+        let descriptors = tuning::host::raise_limits(thread_count, 0).map_or(usize::MAX, |limit| limit as usize);
+        let reserved = DESCRIPTORS_RESERVED + thread_count * DESCRIPTORS_PER_THREAD;
         // Each client has a connection to a member too.
         let capacity = descriptors.saturating_sub(reserved) / 2;
         if capacity == 0 {
@@ -112,11 +112,11 @@ impl Proxy {
 
     /// Creates a proxy for at most `capacity` clients. The caller must run each of its threads on an executor.
     pub fn new(config: Config, capacity: usize) -> (Proxy, Vec<ProxyThread>) {
-        let count = config.threads();
-        let (senders, mailboxes): (Vec<_>, Vec<_>) = (0..count).map(|_| async_channel::unbounded()).unzip();
+        let thread_count = config.threads();
+        let (senders, mailboxes): (Vec<_>, Vec<_>) = (0..thread_count).map(|_| async_channel::unbounded()).unzip();
         let shared = Arc::new(Monitored {
             threads: senders,
-            admission: Admission::new(count, capacity),
+            admission: Admission::new(thread_count, capacity),
             connections_max: 0.into(),
             reloads: 0.into(),
             failed_reloads: 0.into(),

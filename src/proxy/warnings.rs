@@ -19,6 +19,8 @@ const CAPACITY_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const NEAR_PERCENT: usize = 80;
 /// The offset of the path in a read request, after the xid, the opcode and the path's length.
 const PATH_OFFSET: usize = 12;
+/// The last byte of a read request that sets a watch.
+const WATCH_FLAG_SET: u8 = 1;
 
 /// Warns if a client's frame shows that the client is a proxy, or that it may bypass this one.
 pub fn check_frame(worker: &Worker, client: IpAddr, frame: &[u8], is_handshake: bool) {
@@ -55,10 +57,10 @@ pub async fn watch_capacity(worker: Rc<Worker>, admission: Arc<Admission>) {
         let clients = by_thread.iter().sum::<usize>();
         let safe_clients = capacity.after_failure;
         let usage = Usage::of(clients, capacity);
-        let is_news =
+        let is_new =
             previous.is_none_or(|(old_usage, old_safe_clients)| usage > old_usage || safe_clients != old_safe_clients);
         previous = Some((usage, safe_clients));
-        if is_news && throttle.on_failed(&safe_clients.to_string(), usage.consequence(), worker.now()) {
+        if is_new && throttle.on_failed(&safe_clients.to_string(), usage.consequence(), worker.now()) {
             tracing::warn!(
                 clients,
                 safe_clients,
@@ -73,7 +75,7 @@ pub async fn watch_capacity(worker: Rc<Worker>, admission: Arc<Admission>) {
 /// Returns whether a frame is a read of the configuration whose last byte, the watch flag, is set.
 fn watches_config(frame: &[u8]) -> bool {
     match frame.get(PATH_OFFSET..) {
-        Some([path @ .., 1]) => path == CONFIG_PATH.as_bytes(),
+        Some([path @ .., WATCH_FLAG_SET]) => path == CONFIG_PATH.as_bytes(),
         _ => false,
     }
 }
@@ -89,7 +91,7 @@ enum Usage {
 
 impl Usage {
     fn of(clients: usize, capacity: Capacity) -> Usage {
-        if capacity.now.is_some_and(|now| clients >= now) {
+        if capacity.current.is_some_and(|current| clients >= current) {
             Usage::Full
         } else if clients > capacity.after_failure {
             Usage::AtRisk

@@ -47,7 +47,7 @@ pub struct Worker {
     memory: RefCell<Memory>,
     checks: RefCell<BTreeMap<Rc<str>, HealthConnection>>,
     /// The waker of the task that calls [`Worker::poll_checks`].
-    checker: RefCell<Waker>,
+    check_waker: RefCell<Waker>,
     /// Whether the member list must be derived again.
     is_list_stale: Cell<bool>,
     client_log: RefCell<LogThrottle>,
@@ -90,7 +90,7 @@ impl Worker {
             clients: RefCell::default(),
             memory: RefCell::default(),
             checks: RefCell::default(),
-            checker: RefCell::new(Waker::noop().clone()),
+            check_waker: RefCell::new(Waker::noop().clone()),
             is_list_stale: Cell::new(false),
             client_log: RefCell::new(LogThrottle::of_clients()),
             member_log: RefCell::new(LogThrottle::of_members()),
@@ -165,7 +165,8 @@ impl Worker {
     /// Logs a warning about a client, unless it was logged recently. A whole fleet may have the same setup, so one
     /// client stands for all.
     pub fn warn(&self, client: IpAddr, text: &str) {
-        if self.client_log.borrow_mut().on_failed(text, "", self.now()) {
+        let no_detail = "";
+        if self.client_log.borrow_mut().on_failed(text, no_detail, self.now()) {
             tracing::warn!(%client, "{text}");
         }
     }
@@ -237,6 +238,7 @@ impl Worker {
 
     fn notify(&self, key: SessionKey, notice: Notice) {
         if let Some(client) = self.clients.borrow_mut().get_mut(key.0 as usize) {
+            // An eviction outranks a wake-up.
             client.notice = client.notice.max(Some(notice));
             client.waker.wake_by_ref();
         }
@@ -253,21 +255,21 @@ impl Worker {
                 Action::Connect(name) => {
                     let connection = self.connect_for_checks(&name);
                     checks.insert(name, connection);
-                    self.checker.borrow().wake_by_ref();
+                    self.check_waker.borrow().wake_by_ref();
                 }
                 Action::Send(name, frame) => {
                     if let Some(connection) = checks.get_mut(&name) {
                         connection.link.send(&[&frame]);
                     }
-                    self.checker.borrow().wake_by_ref();
+                    self.check_waker.borrow().wake_by_ref();
                 }
                 Action::Disconnect(name) => {
                     checks.remove(&name);
                 }
                 Action::Wake(key) => self.notify(key, Notice::Wake),
                 Action::Config(_, text) => {
-                    let is_news = self.membership.borrow_mut().on_config(&text);
-                    if is_news {
+                    let is_new = self.membership.borrow_mut().on_config(&text);
+                    if is_new {
                         self.is_list_stale.set(true);
                     }
                 }
@@ -294,7 +296,7 @@ impl Worker {
 
     /// Sends and receives on the health connections. Completes if anything has happened.
     pub fn poll_checks(self: &Rc<Self>, cx: &mut Context<'_>) -> Poll<()> {
-        self.checker.borrow_mut().clone_from(cx.waker());
+        self.check_waker.borrow_mut().clone_from(cx.waker());
         let names: Vec<_> = self.checks.borrow().keys().cloned().collect();
         let mut is_busy = false;
         for name in &names {

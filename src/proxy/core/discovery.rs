@@ -12,9 +12,9 @@ use super::frames::REQUEST_HEADER_LEN;
 /// What the proxy knows about a connection's extensions.
 #[derive(Clone, Copy)]
 pub enum Discovery {
-    /// The client can still ask for them.
+    /// The client can still ask for extensions.
     Open,
-    /// It has asked with this xid. Its later requests wait for the reply.
+    /// The client has asked with this xid. Its later requests wait for the reply.
     Pending(i32),
     /// The connection has these extensions, and keeps them.
     Decided(Extensions),
@@ -23,7 +23,8 @@ pub enum Discovery {
 impl Discovery {
     /// Returns the extensions in use, which are off until they are decided.
     pub fn extensions(self) -> Extensions {
-        self.for_handshake().0.unwrap_or_default()
+        let ProxyExtensions(decided) = self.for_handshake();
+        decided.unwrap_or_default()
     }
 
     /// Returns what the handshake with a member says about the extensions.

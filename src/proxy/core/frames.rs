@@ -6,14 +6,18 @@ use proto::record::{
     ConnectRequest, ConnectResponse, ExistsRequest, PASSWORD_LEN, ProxyHello, ProxyMove, RequestHeader, SyncRequest,
 };
 
-/// The length of a request's header, and of a reply's.
+/// The length of a request's header: its xid and its opcode.
 pub const REQUEST_HEADER_LEN: usize = 8;
+/// The length of a reply's header: its xid, its zxid and its error code.
 pub const REPLY_HEADER_LEN: usize = 16;
 
 /// The xid of the proxy's own syncs, next to those that ZooKeeper reserves.
 pub const SYNC_XID: i32 = -9;
-/// The xid of its probes.
+/// The xid of the proxy's own [probes](probe).
 pub const PROBE_XID: i32 = -10;
+
+/// The `replays_after` of a member that keeps no history, and so can replay nothing.
+pub const NO_HISTORY: i64 = i64::MAX;
 
 /// A proxy's answer to another proxy's handshake. It is too short to be a ConnectResponse.
 pub const NOT_A_MEMBER: &[u8] = b"RNGKproxy";

@@ -8,6 +8,7 @@ const MEMBERS: [&str; 2] = ["a:1", "b:1"];
 
 /// The low bits of a step's first byte select the event, and its top bit the member. Any other value wakes the session.
 const EVENT_MASK: u8 = 0b111;
+const MEMBER_SHIFT: u8 = 7;
 const CLIENT_FRAME: u8 = 0;
 const MEMBER_FRAME: u8 = 1;
 const MEMBER_CLOSED: u8 = 2;
@@ -52,7 +53,7 @@ pub fn fuzz_proxy_session(mut bytes: &[u8]) {
     {
         bytes = rest;
         let event = selector & EVENT_MASK;
-        let member = MEMBERS[usize::from(selector >> 7)];
+        let member = MEMBERS[usize::from(selector >> MEMBER_SHIFT)];
         if event == TICK {
             // Up to a second passes.
             now = now.plus(i64::from(*selector) * 4);
@@ -79,6 +80,7 @@ pub fn fuzz_proxy_session(mut bytes: &[u8]) {
         }
 
         let counted: usize = pool.members().map(|member| member.sessions).sum();
-        assert_eq!(counted, usize::from(sink.is_connected));
+        assert!(counted <= 1, "the session is counted {counted} times");
+        assert_eq!(counted == 1, sink.is_connected);
     }
 }

@@ -29,6 +29,7 @@ pub const RETRY_PAUSE_MS: i64 = 250;
 /// The pause between handshakes with a member that requires authentication, or that belongs to another ensemble.
 const HANDSHAKE_INTERVAL_MS: i64 = 1_000;
 
+/// The znode with the ensemble's configuration.
 pub const CONFIG_PATH: &str = "/zookeeper/config";
 const CONFIG_XID: i32 = 1;
 
@@ -86,12 +87,14 @@ pub struct HealthCheck {
     /// The top byte of the session's id, which is the id of the server that created it. `None` after the connection was
     /// lost.
     server: Option<u8>,
+    /// Whether the member closes unauthenticated sessions, so that it is checked by handshakes alone.
     requires_auth: bool,
-    /// The number of the last check that was started, and of the last that was answered.
-    started: u64,
-    answered: u64,
+    /// The number of the last check that was started.
+    last_started: u64,
+    /// The number of the last check that was answered.
+    last_answered: u64,
     /// The number of the last check that a caller waits for.
-    wanted: u64,
+    last_requested: u64,
     started_at: Millis,
     /// Since when an answer is due. Replacing the connection does not reset it.
     waiting_since: Option<Millis>,
@@ -109,9 +112,9 @@ impl HealthCheck {
             credentials: Credentials::for_new_session(SESSION_TIMEOUT_MS),
             server: None,
             requires_auth: false,
-            started: 0,
-            answered: 0,
-            wanted: 0,
+            last_started: 0,
+            last_answered: 0,
+            last_requested: 0,
             started_at: now,
             waiting_since: None,
             steady_since: None,
@@ -123,7 +126,7 @@ impl HealthCheck {
         match self.link {
             Link::Closed { until } if now < until => {}
             Link::Closed { .. } => self.connect(now, out),
-            Link::Open if self.answered == self.started => self.sync(now, out),
+            Link::Open if self.last_answered == self.last_started => self.sync(now, out),
             Link::Open | Link::Handshake if now >= self.started_at.plus(RECONNECT_AFTER_MS) => self.connect(now, out),
             Link::Open | Link::Handshake => {}
         }
@@ -134,18 +137,18 @@ impl HealthCheck {
 
     /// Asks for a check that starts after this call, and returns its number for [`HealthCheck::has_answered`].
     pub fn request(&mut self, now: Millis, out: &mut Vec<Output>) -> u64 {
-        self.wanted = self.started + 1;
+        self.last_requested = self.last_started + 1;
         match self.link {
-            Link::Open if self.answered == self.started => self.sync(now, out),
+            Link::Open if self.last_answered == self.last_started => self.sync(now, out),
             Link::Closed { .. } if self.status != Status::Refusing => self.connect(now, out),
             _ => {}
         }
-        self.wanted
+        self.last_requested
     }
 
     /// Returns whether the member has answered the check with this number, or a later one.
     pub fn has_answered(&self, check: u64) -> bool {
-        self.answered >= check
+        self.last_answered >= check
     }
 
     /// Returns whether the member has answered every check within `prompt_ms`, for at least `duration_ms`.
@@ -184,7 +187,7 @@ impl HealthCheck {
     }
 
     /// Ends the connection to a server of another ensemble, because its name may soon lead to another address. Returns
-    /// whether there was one.
+    /// false, and does nothing, if the server has not answered on this connection.
     pub fn reject(&mut self, now: Millis) -> bool {
         let has_answered = self.link == Link::Open || self.status == Status::InStep;
         if !has_answered {
@@ -204,12 +207,12 @@ impl HealthCheck {
     /// Handles a frame from the member, and closes the connection if it is not a valid answer. An answer within
     /// `prompt_ms` counts as prompt.
     pub fn on_frame(&mut self, frame: &[u8], prompt_ms: i64, now: Millis, out: &mut Vec<Output>) {
-        let understood = match self.link {
+        let outcome = match self.link {
             Link::Closed { .. } => Some(()),
             Link::Handshake => self.on_handshake(frame, prompt_ms, now, out),
             Link::Open => self.on_reply(frame, prompt_ms, now, out),
         };
-        if understood.is_none() {
+        if outcome.is_none() {
             out.push(Output::Disconnect);
             self.on_closed(now);
         }
@@ -261,7 +264,7 @@ impl HealthCheck {
             SYNC_XID => {
                 self.zxid = header.zxid;
                 self.on_answer(prompt_ms, now);
-                if self.wanted > self.answered {
+                if self.last_requested > self.last_answered {
                     self.sync(now, out);
                 }
             }
@@ -279,7 +282,8 @@ impl HealthCheck {
     /// Counts a handshake as the answer of a member that requires authentication, and schedules the next one.
     fn on_answer_without_auth(&mut self, prompt_ms: i64, now: Millis, out: &mut Vec<Output>) {
         self.on_answer(prompt_ms, now);
-        let pause_ms = if self.wanted > self.answered {
+        // A caller that waits for another check must not wait for the interval.
+        let pause_ms = if self.last_requested > self.last_answered {
             0
         } else {
             HANDSHAKE_INTERVAL_MS
@@ -296,11 +300,11 @@ impl HealthCheck {
             self.steady_since = Some(now);
         }
         self.status = Status::InStep;
-        self.answered = self.started;
+        self.last_answered = self.last_started;
         self.waiting_since = None;
     }
 
-    /// Returns whether the answer that is due had been due for `duration_ms` at the time `now`.
+    /// Returns whether a check has been unanswered for at least `duration_ms` at the time `now`.
     pub fn is_waiting_for(&self, duration_ms: i64, now: Millis) -> bool {
         self.waiting_since.is_some_and(|since| now >= since.plus(duration_ms))
     }
@@ -309,8 +313,9 @@ impl HealthCheck {
         self.link = Link::Handshake;
         out.push(Output::Connect);
         // No client can have taken this session over, so it counts as having seen everything.
+        let seen_zxid = i64::MAX;
         let hello = ProxyHello { is_health_check: true };
-        let handshake = self.credentials.handshake(hello, i64::MAX);
+        let handshake = self.credentials.handshake(hello, seen_zxid);
         self.start(handshake, now, out);
     }
 
@@ -319,7 +324,7 @@ impl HealthCheck {
     }
 
     fn start(&mut self, frame: Vec<u8>, now: Millis, out: &mut Vec<Output>) {
-        self.started += 1;
+        self.last_started += 1;
         self.started_at = now;
         self.waiting_since.get_or_insert(now);
         out.push(Output::Send(frame));

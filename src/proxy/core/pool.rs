@@ -1,8 +1,8 @@
 //! The members behind the proxy: their health, their sessions, and the choice of a member for a session.
 //!
 //! A silent member counts as *failed* only while another member answers steadily. During an election all members are
-//! silent, and moving sessions would gain nothing. Nor has a member failed while it answers the moves that its check
-//! waits behind. Moving those sessions again would only delay the check of the next member.
+//! silent, and moving sessions would gain nothing. A member has not failed either while it is still answering moves
+//! that are queued before its check. Moving those sessions again would only delay the check of the next member.
 //!
 //! Invariant: a session is counted on exactly the member to which it has a connection.
 
@@ -94,6 +94,7 @@ pub(super) struct Member {
     pub replays: bool,
     /// The ClickHouse Keeper extensions that the member is set to offer.
     pub extensions: Extensions,
+    /// The port on which the member accepts a PROXY protocol header, if it has reported one.
     pub proxy_protocol_port: Option<u16>,
     /// The limit that the member named in its last handshake.
     limit: Option<ProxyLimit>,
@@ -101,7 +102,7 @@ pub(super) struct Member {
     is_proxy: bool,
     /// The ensemble that the member named in its last handshake. `None` before the first.
     ensemble: Option<ProxyEnsemble>,
-    /// Whether that is not the proxy's ensemble, or may not be.
+    /// Whether the member belongs to another ensemble than the proxy's, or may do so.
     is_foreign: bool,
     /// Whether the address is not in the member list, and is tried only because no member is in step.
     is_fallback: bool,
@@ -245,7 +246,7 @@ impl Pool {
                 Output::Welcome(info) => self.on_member_info(index, &name, info),
             }
         }
-        self.judge(index, before, now);
+        self.apply_status(index, before, now);
         self.review_ensemble(now);
         result
     }
@@ -259,8 +260,9 @@ impl Pool {
         self.on_welcome(name, info.welcome);
     }
 
-    /// Draws the conclusions from a member's status, and wakes the sessions that they affect.
-    fn judge(&mut self, index: usize, before: Status, now: Millis) {
+    /// Updates a member's failure state and its health in the balancer, and wakes the sessions that this affects.
+    /// `before` is its previous status.
+    fn apply_status(&mut self, index: usize, before: Status, now: Millis) {
         let has_alternative = self.has_member(|other| other.is_steady(&self.settings, now));
         let member = &mut self.members[index];
         let status = member.check.status;
@@ -281,6 +283,8 @@ impl Pool {
             self.actions.extend(member.sessions.iter().copied().map(Action::Wake));
         }
         member.has_failed = has_failed;
+
+        // The sessions that wait for a verdict ask for it again.
         let in_doubt = std::mem::take(&mut member.in_doubt);
         self.actions.extend(in_doubt.into_iter().map(Action::Wake));
 

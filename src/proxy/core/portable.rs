@@ -26,7 +26,7 @@ const EVENT_BYTES_MAX: usize = 1 << 20;
 /// The movable state of a session.
 pub struct Portable {
     pub credentials: Credentials,
-    /// The member knows the client's address, so the next member must know it too.
+    /// Whether the member knows the client's address. If so, the next member must know it too.
     pub has_client_address: bool,
     /// The auth packets that were accepted, in order.
     pub auth_frames: Vec<Box<[u8]>>,
@@ -49,7 +49,7 @@ pub struct LastEvents {
     /// How often each event was delivered. Members may send a transaction's events in different orders.
     counts: BTreeMap<Box<[u8]>, u32>,
     bytes: usize,
-    /// An event had no zxid, as in ZooKeeper before 3.9, or there were too many to keep.
+    /// Whether an event had no zxid, as in ZooKeeper before 3.9, or there were too many to keep.
     pub is_incomplete: bool,
 }
 
@@ -83,7 +83,7 @@ impl Portable {
             return self.watches.on_reply(request.op, request.body(), reply.err);
         }
 
-        // Clients may repeat a packet any number of times.
+        // Clients may repeat an auth packet any number of times, so keep only its last copy.
         self.auth_frames.retain(|earlier| *earlier != request.frame);
         self.auth_frames.push(request.frame);
         let bytes: usize = self.auth_frames.iter().map(|frame| frame.len()).sum();

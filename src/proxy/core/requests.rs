@@ -13,8 +13,9 @@ use proto::record::xid;
 
 use super::frames::{self, PROBE_XID, REQUEST_HEADER_LEN};
 
-/// The most unanswered requests of a session, and the size from which no further one is forwarded.
+/// The most unanswered requests of a session.
 pub const REQUESTS_MAX: usize = 1024;
+/// The total size of unanswered requests from which no further one is forwarded.
 pub const BYTES_MAX: usize = 1 << 20;
 
 /// How often a write is sent again. A member must be asked about every copy.
@@ -46,14 +47,16 @@ impl Request {
         &self.frame[REQUEST_HEADER_LEN..]
     }
 
+    /// Returns the xids of all copies of the request, starting with the latest.
     fn xids(&self) -> impl Iterator<Item = i32> {
         std::iter::once(self.reply_xid).chain(self.earlier_xids.iter().copied())
     }
 
+    /// Advances `last_xid`, and writes the result into the frame.
     fn take_next_xid(&mut self, last_xid: &mut i32) {
         *last_xid = last_xid.checked_add(1).unwrap_or(1);
         self.reply_xid = *last_xid;
-        self.frame[..4].copy_from_slice(&self.reply_xid.to_be_bytes());
+        self.frame[..size_of::<i32>()].copy_from_slice(&self.reply_xid.to_be_bytes());
     }
 }
 
@@ -77,6 +80,7 @@ impl Requests {
         Requests {
             queue: VecDeque::new(),
             bytes: 0,
+            // The shift clears the sign bit, because negative xids are reserved.
             last_write_xid: (random >> 1).cast_signed(),
         }
     }

@@ -156,8 +156,8 @@ impl Session {
         }
     }
 
-    /// Called when the driver has sent part of such a reply. The wait for a member that has failed its check starts
-    /// again.
+    /// Called when the driver has sent part of a [streamed](Session::may_stream) reply. If the member has failed its
+    /// check, this restarts the wait for it.
     pub(crate) fn on_streamed_part(&mut self, now: Millis) {
         self.is_streaming = true;
         self.waiting_since = now;
@@ -166,7 +166,7 @@ impl Session {
         }
     }
 
-    /// Called after the last part. The driver discards the header that this sends to the client.
+    /// Called after the last part of a streamed reply. The driver discards the header that this sends to the client.
     pub(crate) fn on_streamed(&mut self, header: ReplyHeader, cx: &mut Context<'_>) {
         self.is_streaming = false;
         self.on_member_frame(&encode(&header), cx);
@@ -199,8 +199,8 @@ impl Session {
         offer
     }
 
-    /// Handles a frame from the member. Of a reply to the client, the header is enough, if the driver appends the rest
-    /// to the frame that this call sends to the client.
+    /// Handles a frame from the member. The driver may pass only the header of a reply to the client. It must then
+    /// append the rest to the frame that this call sends to the client.
     pub fn on_member_frame(&mut self, frame: &[u8], cx: &mut Context<'_>) {
         match self.phase {
             Phase::Opening(_) => self.on_opened(frame, cx),
@@ -250,40 +250,50 @@ impl Session {
     }
 
     fn forward_request(&mut self, frame: &[u8], cx: &mut Context<'_>) -> Offer {
-        if let Some(portable) = &mut self.portable
+        if self.portable.is_some()
             && let Some((op, client_xid)) = trackable(frame, self.discovery.extensions())
         {
-            // A move does not find the first transactions of a large recursive delete, which an earlier read must not
-            // see.
-            let pipelines_writes = cx.pool.settings.pipelines_writes && self.discovery.extensions() != Extensions::All;
-            if !self.requests.admits(op, pipelines_writes) {
+            if !self.may_forward(op, cx) {
                 return Offer::Later;
             }
-
-            // The last reply to a quiet client may be older than the members' history.
-            let checked_zxid = match &self.member {
-                Some(name) if op.is_write() => cx.pool.applied_zxid(name),
-                _ => 0,
-            };
-            let zxid = portable.replied_zxid.max(checked_zxid);
-            let request = self.requests.push(op, client_xid, frame, zxid);
-            cx.links.send_to_member(&[&request.frame]);
-
-            if op == OpCode::Auth && !portable.watches.is_empty() {
-                // The reply has no zxid. A replay from an earlier one would report changes that the client could not
-                // read.
-                let probe = self.requests.push_probe();
-                cx.links.send_to_member(&[&probe.frame]);
-            } else if is_set_watches(op) {
-                let tracked = portable.watches.on_set_watches(op, request.body());
-                self.pin_unless(tracked.is_some(), cx);
-            }
+            self.forward_tracked(op, client_xid, frame, cx);
         } else {
+            // The session is pinned, or this request pins it.
             self.portable = None;
             cx.links.send_to_member(&[frame]);
         }
         self.discovery.on_forwarded(frame);
         Offer::Taken
+    }
+
+    /// Returns whether a request may follow the unanswered ones now.
+    fn may_forward(&self, op: OpCode, cx: &Context<'_>) -> bool {
+        // A move does not find the first transactions of a large recursive delete, which an earlier read must not see.
+        let pipelines_writes = cx.pool.settings.pipelines_writes && self.discovery.extensions() != Extensions::All;
+        self.requests.admits(op, pipelines_writes)
+    }
+
+    /// Forwards a request of a session that can move, and keeps it until it is answered.
+    fn forward_tracked(&mut self, op: OpCode, client_xid: i32, frame: &[u8], cx: &mut Context<'_>) {
+        let Some(portable) = &mut self.portable else { return };
+
+        // The last reply to a quiet client may be older than the members' history.
+        let checked_zxid = match &self.member {
+            Some(name) if op.is_write() => cx.pool.applied_zxid(name),
+            _ => 0,
+        };
+        let sent_after_zxid = portable.replied_zxid.max(checked_zxid);
+        let request = self.requests.push(op, client_xid, frame, sent_after_zxid);
+        cx.links.send_to_member(&[&request.frame]);
+
+        if op == OpCode::Auth && !portable.watches.is_empty() {
+            // The reply has no zxid. A replay from an earlier one would report changes that the client could not read.
+            let probe = self.requests.push_probe();
+            cx.links.send_to_member(&[&probe.frame]);
+        } else if is_set_watches(op) {
+            let tracked = portable.watches.on_set_watches(op, request.body());
+            self.pin_unless_tracked(tracked.is_some(), cx);
+        }
     }
 
     fn forward_to_client(&mut self, frame: &[u8], cx: &mut Context<'_>) {
@@ -301,6 +311,7 @@ impl Session {
         match self.requests.take(header.xid) {
             Some(answered) => self.deliver_reply(answered, header, frame, cx),
             None => {
+                // The request was not tracked, so the session is pinned.
                 self.portable = None;
                 cx.links.send_to_client(&[frame]);
             }
@@ -333,11 +344,11 @@ impl Session {
             portable.advance(header.zxid);
         }
         let tracked = portable.on_reply(request, header);
-        self.pin_unless(tracked.is_some(), cx);
+        self.pin_unless_tracked(tracked.is_some(), cx);
     }
 
     /// Pins the session unless its state is known, and within the memory limit.
-    fn pin_unless(&mut self, is_tracked: bool, cx: &Context<'_>) {
+    fn pin_unless_tracked(&mut self, is_tracked: bool, cx: &Context<'_>) {
         let Some(portable) = &self.portable else { return };
         if !is_tracked || portable.watches.bytes() > cx.pool.settings.watch_bytes_max {
             self.portable = None;
@@ -351,7 +362,7 @@ impl Session {
         cx: &mut Context<'_>,
         is_allowed: impl Fn(&Member) -> bool,
     ) -> Option<Target> {
-        let target = cx.pool.place(self.key, self.client, cx.now, is_allowed)?;
+        let target = cx.pool.assign_member(self.key, self.client, cx.now, is_allowed)?;
         self.member = Some(Rc::clone(&target.name));
         cx.links.connect(&target);
         cx.links.send_to_member(&[handshake]);

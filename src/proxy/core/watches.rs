@@ -22,6 +22,7 @@ const EXIST: u8 = 2;
 const CHILD: u8 = 4;
 const PERSISTENT: u8 = 8;
 const RECURSIVE: u8 = 16;
+const NONE: u8 = 0;
 const LISTS: [u8; 5] = [DATA, EXIST, CHILD, PERSISTENT, RECURSIVE];
 
 /// The memory of an entry beyond its path, roughly.
@@ -36,7 +37,7 @@ pub struct Watches {
     by_path: BTreeMap<Box<str>, u8>,
     bytes: usize,
     /// The number of paths with a persistent or recursive watch.
-    persistent: usize,
+    persistent_count: usize,
 }
 
 impl Watches {
@@ -52,7 +53,7 @@ impl Watches {
 
     /// Returns whether a watch is persistent. setWatches reports nothing that such a watch has missed.
     pub fn has_persistent(&self) -> bool {
-        self.persistent > 0
+        self.persistent_count > 0
     }
 
     /// Returns whether a missing node is watched. setWatches does not report one that was created and deleted.
@@ -124,7 +125,7 @@ impl Watches {
         let request: GetDataRequest<'_> = decode(body).ok()?;
         if request.watch {
             // The member has one watch for getData and exists, and the later read knows whether the node exists.
-            let replaced = if kind == CHILD { 0 } else { DATA | EXIST };
+            let replaced = if kind == CHILD { NONE } else { DATA | EXIST };
             self.change(&request.path, kind, replaced);
         }
         Some(())
@@ -141,18 +142,18 @@ impl Watches {
     }
 
     fn add(&mut self, path: &str, kind: u8) {
-        self.change(path, kind, 0);
+        self.change(path, kind, NONE);
     }
 
     /// Removes kinds of watch from a path. Returns whether it had any of them.
     fn remove(&mut self, path: &str, kinds: u8) -> bool {
-        let before = self.change(path, 0, kinds);
+        let before = self.change(path, NONE, kinds);
         before & kinds != 0
     }
 
     /// Removes and then adds kinds of watch on a path. Returns the kinds that it had before.
     fn change(&mut self, path: &str, added: u8, removed: u8) -> u8 {
-        let before = self.by_path.get(path).copied().unwrap_or(0);
+        let before = self.by_path.get(path).copied().unwrap_or(NONE);
         let after = (before & !removed) | added;
         if after == before {
             return before;
@@ -160,16 +161,16 @@ impl Watches {
 
         let is_persistent = |kinds: u8| kinds & (PERSISTENT | RECURSIVE) != 0;
         match (is_persistent(before), is_persistent(after)) {
-            (false, true) => self.persistent += 1,
-            (true, false) => self.persistent -= 1,
+            (false, true) => self.persistent_count += 1,
+            (true, false) => self.persistent_count -= 1,
             _ => {}
         }
 
         let entry_bytes = path.len() + ENTRY_BYTES;
-        if before == 0 {
+        if before == NONE {
             self.bytes += entry_bytes;
         }
-        if after == 0 {
+        if after == NONE {
             self.bytes -= entry_bytes;
             self.by_path.remove(path);
         } else {
@@ -181,7 +182,7 @@ impl Watches {
     /// Returns the watches in batches that each fit into one request. There is at least one batch.
     pub fn batches(&self, relative_zxid: i64) -> Vec<SetWatches2<'_>> {
         let mut batches = Vec::new();
-        let mut lists = <[Vec<_>; 5]>::default();
+        let mut lists = <[Vec<_>; LISTS.len()]>::default();
         let mut batch_bytes = 0;
         for (path, kinds) in &self.by_path {
             for (index, kind) in LISTS.into_iter().enumerate() {

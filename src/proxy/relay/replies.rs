@@ -35,6 +35,7 @@ impl Relay {
             Poll::Pending => return Ok(false),
             Poll::Ready(Ok(LinkEvent::Received)) => self.deliver_replies(now)?,
             Poll::Ready(Ok(LinkEvent::Connected)) => {
+                // The handshake must not be sent, because the client may have resumed its session elsewhere.
                 if self.sockets.client.has_peer_closed() {
                     return Err(End::Abort(None));
                 }

@@ -9,9 +9,10 @@ use ids::Millis;
 use proto::frame::{self, HEADER_LEN, Split};
 
 use super::{OUTBOX_FULL_BYTES, Relay};
-use crate::core::{self, Offer, REQUEST_HEADER_LEN};
+use crate::core::{self, Offer, REQUEST_HEADER_LEN, Session};
 use crate::long_frame::LongFrame;
 use crate::metrics::Rejection;
+use crate::sockets::Sockets;
 use crate::warnings;
 
 /// The longest handshake of a client, in bytes.
@@ -62,27 +63,13 @@ impl Relay {
                 }
             };
 
-            let worker = Rc::clone(&self.sockets.worker);
-            let has_room = self.sockets.member.pending_bytes() < OUTBOX_FULL_BYTES;
-            let mut cx = core::Context {
-                pool: &mut worker.pool.borrow_mut(),
-                links: &mut self.sockets,
-                now,
-            };
-
-            let offer = if has_room {
-                self.session.on_client_frame(frame, &mut cx)
-            } else {
-                Offer::Later
-            };
+            let is_handshake = !self.has_handshake;
+            let offer = offer_frame(&mut self.session, &mut self.sockets, frame, is_handshake, now);
             if offer == Offer::Later {
                 self.is_held_back = true;
                 break;
             }
 
-            let client = self.sockets.client.peer_addr().ip();
-            let is_handshake = !self.has_handshake;
-            warnings::check_frame(&worker, client, frame, is_handshake);
             let total_len = HEADER_LEN + frame.len();
             self.discard_request(total_len);
             has_taken = true;
@@ -138,4 +125,23 @@ impl Relay {
         self.is_drained = true;
         self.left_at.get_or_insert(now);
     }
+}
+
+/// Offers a frame to the session, unless too many bytes wait for its member. Checks a taken frame for setup mistakes.
+fn offer_frame(session: &mut Session, sockets: &mut Sockets, frame: &[u8], is_handshake: bool, now: Millis) -> Offer {
+    if sockets.member.pending_bytes() >= OUTBOX_FULL_BYTES {
+        return Offer::Later;
+    }
+
+    let worker = Rc::clone(&sockets.worker);
+    let mut cx = core::Context {
+        pool: &mut worker.pool.borrow_mut(),
+        links: sockets,
+        now,
+    };
+    let offer = session.on_client_frame(frame, &mut cx);
+    if offer == Offer::Taken {
+        warnings::check_frame(&worker, sockets.client.peer_addr().ip(), frame, is_handshake);
+    }
+    offer
 }

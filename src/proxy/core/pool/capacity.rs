@@ -9,9 +9,9 @@ use crate::core::Status;
 /// The number of clients that the members accept from a proxy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Capacity {
-    /// On the members that serve now. `None` if none does, or one of them has no limit.
-    pub now: Option<usize>,
-    /// On all members but the one that accepts the most, or on the only one.
+    /// The capacity of the members that serve now. `None` if none does, or one of them has no limit.
+    pub current: Option<usize>,
+    /// The capacity without the member that accepts the most. With a single member, it is that of the member.
     pub after_failure: usize,
 }
 
@@ -36,7 +36,7 @@ impl Pool {
             rooms.pop();
         }
         Some(Capacity {
-            now: total(&serving_rooms),
+            current: total(&serving_rooms),
             after_failure: total(&rooms)?,
         })
     }
@@ -90,8 +90,9 @@ mod tests {
         let threads = 2;
         let sends_header = true;
         let capacity = |limits: &[i32]| pool(limits, None).capacity(threads, sends_header);
-        let limited = |now, after_failure| Some(Capacity { now, after_failure });
+        let limited = |current, after_failure| Some(Capacity { current, after_failure });
 
+        // A limit of 0 means none. Two connections of each limit are the threads' health connections.
         assert_eq!(capacity(&[60, 100, 60]), limited(Some(214), 116));
         assert_eq!(capacity(&[0, 60, 1]), limited(None, 58));
         assert_eq!(capacity(&[60]), limited(Some(58), 58));

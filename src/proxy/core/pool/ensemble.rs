@@ -52,8 +52,8 @@ pub(super) struct InitialCheck {
 }
 
 impl Pool {
-    /// Uses `choice` from now on. If it is a new one, the members are checked again, so their list must be replaced in
-    /// the same turn. Returns whether it is.
+    /// Uses `choice` from now on, and returns whether it is a new one. In that case the initial check starts again, and
+    /// the caller must replace the member list before it yields.
     pub(crate) fn set_choice(&mut self, choice: &EnsembleChoice) -> bool {
         let is_new = !Arc::ptr_eq(&self.choice.0, &choice.0);
         if is_new {
@@ -71,7 +71,7 @@ impl Pool {
     }
 
     /// Returns whether a new session must wait for the initial check. It is then woken at its end.
-    pub(in crate::core) fn defers(&mut self, key: SessionKey) -> bool {
+    pub(in crate::core) fn defer_if_checking(&mut self, key: SessionKey) -> bool {
         let Some(initial_check) = &mut self.initial_check else {
             return false;
         };
@@ -81,7 +81,7 @@ impl Pool {
 
     /// Checks a member's answer to a session's handshake, and returns whether it comes from the proxy's ensemble. The
     /// health check cannot vouch for that, because the member's name may have changed its address since.
-    pub(in crate::core) fn accepts_answer(&mut self, name: &str, frame: &[u8], now: Millis) -> bool {
+    pub(in crate::core) fn check_ensemble_of(&mut self, name: &str, frame: &[u8], now: Millis) -> bool {
         let Some(index) = self.index_of(name) else { return true };
         let member = &mut self.members[index];
         // A member can reload its limit while the health connection stays open.
@@ -101,9 +101,9 @@ impl Pool {
         self.choice.get().is_none() || self.has_member(|member| *member.name == *name && member.is_in_step())
     }
 
-    /// Draws the conclusions from the ensembles that the members have named.
+    /// Chooses the ensemble as soon as enough members have named theirs, and disconnects from the foreign ones.
     pub(super) fn review_ensemble(&mut self, now: Millis) {
-        if self.choice.get().is_none() && self.is_checking_all(now) {
+        if self.choice.get().is_none() && self.awaits_more_answers(now) {
             return;
         }
         if let Some(initial_check) = self.initial_check.take() {
@@ -115,6 +115,13 @@ impl Pool {
             None => self.choose(),
         };
         let chosen = self.follow_successor(now);
+        self.reject_foreign_members(chosen, is_disputed, now);
+        self.report_configs(chosen);
+    }
+
+    /// Marks the foreign members, and ends their health connections. While no ensemble is chosen and the members
+    /// disagree, which `is_disputed` indicates, every member that names one counts as foreign.
+    fn reject_foreign_members(&mut self, chosen: Option<EnsembleId>, is_disputed: bool, now: Millis) {
         for index in 0..self.members.len() {
             let member = &mut self.members[index];
             let is_foreign = match chosen {
@@ -125,18 +132,21 @@ impl Pool {
                 member.log_foreign(chosen);
             }
             member.is_foreign = is_foreign;
+            if !is_foreign {
+                continue;
+            }
 
             let before = member.check.status;
-            if is_foreign && member.check.reject(now) {
+            let was_connected = member.check.reject(now);
+            if was_connected {
                 self.actions.push_back(Action::Disconnect(Rc::clone(&member.name)));
-                self.judge(index, before, now);
+                self.apply_status(index, before, now);
             }
         }
-        self.report_configs(chosen);
     }
 
     /// Returns whether the members that have not answered yet could change the choice.
-    fn is_checking_all(&mut self, now: Millis) -> bool {
+    fn awaits_more_answers(&mut self, now: Millis) -> bool {
         let Some(initial_check) = &mut self.initial_check else {
             return false;
         };
@@ -156,10 +166,11 @@ impl Pool {
             others.all(|(_, other_count)| other_count < count)
         };
         let winner = counts.iter().find(|(id, count)| is_ahead(id, count));
-        if let Some((&Some(id), members)) = winner
-            && self.choice.replace(None, id)
-        {
-            tracing::info!(ensemble = %id, members, "using only the members of this ensemble from now on");
+        if let Some((&Some(id), members)) = winner {
+            let is_first_choice = self.choice.replace(None, id);
+            if is_first_choice {
+                tracing::info!(ensemble = %id, members, "using only the members of this ensemble from now on");
+            }
         }
         counts.keys().flatten().count() > 1
     }
@@ -175,12 +186,12 @@ impl Pool {
 
     /// Passes on the configurations of the members that are most certain to belong to the ensemble.
     fn report_configs(&mut self, chosen: Option<EnsembleId>) {
-        let has_witness = self.has_member(|member| member.is_in_step() && member.id() == chosen);
+        let has_confirmed_member = self.has_member(|member| member.is_in_step() && member.id() == chosen);
         for member in &mut self.members {
             let Some(text) = member.config.take() else { continue };
             // A removed member may belong to another ensemble too.
             let may_belong = member.weight > 0 && !member.is_foreign;
-            let has_better_source = chosen.is_some() && member.id() != chosen && has_witness;
+            let has_better_source = chosen.is_some() && member.id() != chosen && has_confirmed_member;
             if may_belong && !has_better_source {
                 self.actions.push_back(Action::Config(Rc::clone(&member.name), text));
             }

@@ -8,6 +8,7 @@ use proto::record::ProxyWelcome;
 use rand::RngExt as _;
 
 use super::{MOVE_COST, Member, Pool, Verdict, prompt_ms};
+use crate::core::frames::NO_HISTORY;
 use crate::core::{SessionKey, Status, Target};
 
 /// How long no move is planned to a member that has turned one away, for example at its connection limit.
@@ -40,7 +41,7 @@ impl Pool {
 
     /// Chooses a member by the policy, and counts the session on it. If no allowed member is in step, it chooses
     /// another, which may have just recovered or may serve read-only clients.
-    pub(in crate::core) fn place(
+    pub(in crate::core) fn assign_member(
         &mut self,
         key: SessionKey,
         client: IpAddr,
@@ -153,7 +154,8 @@ impl Pool {
         check
     }
 
-    /// Decides why a member closed a session's connection. If that is still open, the session is woken later.
+    /// Decides why a member closed a session's connection. Returns `None` while the health check
+    /// with the number `check` is unanswered. The session is then woken later.
     pub(in crate::core) fn verdict(&mut self, name: &str, check: u64, key: SessionKey) -> Option<Verdict> {
         let Some(member) = self.member_mut(name) else {
             return Some(Verdict::Failure);
@@ -180,7 +182,7 @@ impl Pool {
     /// Records what a member has reported about itself in a handshake.
     pub(in crate::core) fn on_welcome(&mut self, name: &str, welcome: Option<ProxyWelcome>) {
         let Some(member) = self.member_mut(name) else { return };
-        member.replays = welcome.is_some_and(|welcome| welcome.replays_after != i64::MAX);
+        member.replays = welcome.is_some_and(|welcome| welcome.replays_after != NO_HISTORY);
         member.proxy_protocol_port = welcome
             .and_then(|welcome| u16::try_from(welcome.proxy_protocol_port).ok())
             .filter(|port| *port != 0);

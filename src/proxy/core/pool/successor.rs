@@ -21,7 +21,7 @@ const SERVERS_MIN: usize = 2;
 #[derive(Default)]
 pub(super) struct Succession {
     /// The addresses in `--server`.
-    given: Vec<String>,
+    configured: Vec<String>,
     /// The choice as this pool last saw it.
     known: Option<EnsembleId>,
     /// Since when no member of that ensemble has been in step.
@@ -30,8 +30,8 @@ pub(super) struct Succession {
 
 impl Pool {
     /// Sets the addresses in `--server`, which alone can lead the proxy to another ensemble.
-    pub(crate) fn set_given(&mut self, addresses: Vec<String>) {
-        self.succession.given = addresses;
+    pub(crate) fn set_configured_addresses(&mut self, addresses: Vec<String>) {
+        self.succession.configured = addresses;
     }
 
     /// Replaces the chosen ensemble if it has a successor. Returns the choice, which another pool may have replaced
@@ -40,8 +40,25 @@ impl Pool {
         if let Some(ours) = self.succession.known
             && self.has_been_absent(ours, now)
             && let Some(theirs) = self.successor_of(ours)
-            && self.choice.replace(Some(ours), theirs)
         {
+            self.switch_ensemble(ours, theirs);
+        }
+
+        let chosen = self.choice.get();
+        let previous = std::mem::replace(&mut self.succession.known, chosen);
+        if previous != chosen {
+            self.succession.absent_since = None;
+            if let Some(previous) = previous {
+                self.forget_ensemble(previous);
+            }
+        }
+        chosen
+    }
+
+    /// Replaces the choice `ours` by `theirs` for all pools, unless another pool has already replaced it.
+    fn switch_ensemble(&self, ours: EnsembleId, theirs: EnsembleId) {
+        let is_replaced = self.choice.replace(Some(ours), theirs);
+        if is_replaced {
             tracing::warn!(
                 old = %ours,
                 new = %theirs,
@@ -49,22 +66,17 @@ impl Pool {
                  --server lead to the new one"
             );
         }
+    }
 
-        let chosen = self.choice.get();
-        let before = std::mem::replace(&mut self.succession.known, chosen);
-        if before != chosen {
-            self.succession.absent_since = None;
-            if before.is_some() {
-                self.actions.push_back(Action::ForgetConfig);
-                // The last answer of a member that is down is no reason to report it as foreign.
-                for member in &mut self.members {
-                    if member.check.answering_server().is_none() && member.id() == before {
-                        member.ensemble = None;
-                    }
-                }
+    /// Discards what the pool knows about the ensemble that was chosen before.
+    fn forget_ensemble(&mut self, previous: EnsembleId) {
+        self.actions.push_back(Action::ForgetConfig);
+        // The last answer of a member that is down is no reason to report it as foreign.
+        for member in &mut self.members {
+            if member.check.answering_server().is_none() && member.id() == Some(previous) {
+                member.ensemble = None;
             }
         }
-        chosen
     }
 
     /// Returns whether `ours` has been absent for long enough. A member that names no ensemble may belong to it.
@@ -85,7 +97,7 @@ impl Pool {
 
     /// Returns whether the servers of this ensemble answer at enough addresses.
     fn has_taken_over(&self, id: EnsembleId) -> bool {
-        let given = &self.succession.given;
+        let configured = &self.succession.configured;
         let mut servers = BTreeSet::new();
         let mut agreeing = 0;
         for member in self.listed().filter(|member| member.id() == Some(id)) {
@@ -93,10 +105,10 @@ impl Pool {
                 continue;
             };
             servers.insert(server);
-            if given.iter().any(|address| **address == *member.name) {
+            if configured.iter().any(|address| **address == *member.name) {
                 agreeing += 1;
             }
         }
-        2 * agreeing > given.len() && servers.len() >= SERVERS_MIN
+        2 * agreeing > configured.len() && servers.len() >= SERVERS_MIN
     }
 }

@@ -58,7 +58,7 @@ impl Session {
             self.has_stray_handshake = false;
         }
 
-        match self.obstacle(cx) {
+        match self.move_obstacle(cx) {
             None => self.start_move(MoveCause::MemberClosed, None, cx),
             Some(reason) => self.close(reason, cx),
         }
@@ -69,7 +69,7 @@ impl Session {
     pub(super) fn leave_silent_member(&mut self, cx: &mut Context<'_>) {
         let deadline = self.hold_deadline(cx.now);
         self.deadline = Some(deadline);
-        match self.obstacle(cx) {
+        match self.move_obstacle(cx) {
             None => self.start_move(MoveCause::MemberSilent, None, cx),
             Some(reason) if cx.now >= deadline => self.close(reason, cx),
             Some(_) => {}
@@ -90,14 +90,14 @@ impl Session {
             .member
             .as_ref()
             .is_some_and(|name| cx.pool.is_stranded(name, self.key, waited_ms));
-        if is_stranded && waited_ms < self.hold_ms() && self.obstacle(cx).is_none() {
+        if is_stranded && waited_ms < self.hold_ms() && self.move_obstacle(cx).is_none() {
             self.deadline = Some(self.hold_deadline(cx.now));
             self.start_move(MoveCause::MemberClosed, None, cx);
         }
     }
 
-    /// Returns why the session cannot move now.
-    pub(super) fn obstacle(&self, cx: &Context<'_>) -> Option<CloseReason> {
+    /// Returns why the session cannot move now, or `None` if it can.
+    pub(super) fn move_obstacle(&self, cx: &Context<'_>) -> Option<CloseReason> {
         let Some(portable) = &self.portable else {
             return Some(CloseReason::NotMovable);
         };
@@ -147,7 +147,7 @@ impl Session {
 
         let is_harmless_target =
             |member: &Member| member.name == to && loses_nothing(portable, self.extensions(), member);
-        if cx.pool.has_member(is_harmless_target) && self.obstacle(cx).is_none() {
+        if cx.pool.has_member(is_harmless_target) && self.move_obstacle(cx).is_none() {
             self.deadline = Some(self.hold_deadline(cx.now));
             self.start_move(MoveCause::Rebalance, Some(to), cx);
         }

@@ -22,7 +22,7 @@ use proto::record::{
 
 use super::leaving::{Needs, needs_history};
 use super::{Phase, Session};
-use crate::core::frames::{self, Credentials, REPLY_HEADER_LEN, SYNC_XID};
+use crate::core::frames::{self, Credentials, NO_HISTORY, REPLY_HEADER_LEN, SYNC_XID};
 use crate::core::pool::Member;
 use crate::core::portable::{LastEvents, Portable};
 use crate::core::requests::{Request, Requests};
@@ -31,6 +31,8 @@ use crate::core::{CloseReason, Context, MoveCause};
 /// The bounds of the pause after every member was tried. In between, it is about the time that the move has taken.
 const RETRY_PAUSE_MIN_MS: i64 = 10;
 const RETRY_PAUSE_MAX_MS: i64 = 200;
+/// A time that is never reached.
+const NEVER: Millis = Millis::new(i64::MAX);
 
 /// A move in progress.
 pub struct Move {
@@ -46,7 +48,7 @@ pub struct Move {
     /// The members that were tried since the last pause.
     tried: Vec<Rc<str>>,
     /// The members that lack the history or the extensions that the session needs.
-    unable: Vec<Rc<str>>,
+    unsuitable: Vec<Rc<str>>,
 }
 
 /// How far an attempt has got.
@@ -68,8 +70,8 @@ enum Progress {
     Waiting,
     Done,
     NextMember,
-    /// Try the next member, and never this one again.
-    Unable,
+    /// The member lacks something that the session needs. Try the next one, and never this one again.
+    Unsuitable,
     GiveUp(CloseReason),
 }
 
@@ -83,6 +85,15 @@ impl Move {
             until: cx.now.plus(longest_ms - jitter_ms),
         };
         self.tried.clear();
+    }
+
+    /// Records what the result of a frame shows about the member `name`.
+    fn record_progress(&mut self, progress: &Progress, name: &Rc<str>, cx: &mut Context<'_>) {
+        match progress {
+            Progress::Waiting | Progress::Done => cx.pool.on_move_answered(name, self.connected_at, cx.now),
+            Progress::Unsuitable => self.unsuitable.push(Rc::clone(name)),
+            Progress::NextMember | Progress::GiveUp(_) => {}
+        }
     }
 
     /// Returns when the next attempt starts, if the move is pausing.
@@ -110,7 +121,7 @@ impl Session {
             preferred,
             has_client_address: false,
             tried,
-            unable: Vec::new(),
+            unsuitable: Vec::new(),
         };
         self.phase = Phase::Moving(Box::new(attempt));
         self.attach_to_next_member(cx);
@@ -133,14 +144,14 @@ impl Session {
         let Some(portable) = &self.portable else {
             return self.close(CloseReason::NotMovable, cx);
         };
-        if let Some(reason) = self.obstacle(cx) {
+        if let Some(reason) = self.move_obstacle(cx) {
             return self.close(reason, cx);
         }
 
         let needs = Needs::to_move(portable, &self.requests, self.extensions());
         let preferred = attempt.preferred.take();
-        let is_able = |member: &Member| needs.are_met_by(member) && !attempt.unable.contains(&member.name);
-        if !attempt.unable.is_empty() && !cx.pool.has_member(|member| member.is_in_step() && is_able(member)) {
+        let is_suitable = |member: &Member| needs.are_met_by(member) && !attempt.unsuitable.contains(&member.name);
+        if !attempt.unsuitable.is_empty() && !cx.pool.has_member(|member| member.is_in_step() && is_suitable(member)) {
             return self.close(CloseReason::NoHistory, cx);
         }
 
@@ -150,7 +161,7 @@ impl Session {
         let is_allowed = |member: &Member| {
             // A member that has stalled could act on an abandoned handshake later, and take the session from the next.
             member.is_in_step()
-                && is_able(member)
+                && is_suitable(member)
                 && !attempt.tried.contains(&member.name)
                 && preferred.as_ref().is_none_or(|name| *name == member.name)
         };
@@ -174,35 +185,26 @@ impl Session {
         let mut progress = if self.is_past_deadline(cx.now) {
             Progress::GiveUp(CloseReason::TimedOut)
         } else {
-            self.step(&mut attempt.step, frame, cx)
+            self.advance_attempt(&mut attempt.step, frame, cx)
         };
 
         let cause = attempt.cause;
         let has_client_address = attempt.has_client_address;
-        // A local session, for example, can only return to its own member.
+        // If a planned move is rejected, the session returns to its own member and stays there. A local session, for
+        // example, cannot use any other.
         if let (Progress::GiveUp(CloseReason::Rejected), MoveCause::Rebalance) = (&progress, cause) {
-            progress = Progress::Unable;
-            self.reconsider_at = Millis::new(i64::MAX);
+            progress = Progress::Unsuitable;
+            self.reconsider_at = NEVER;
         }
 
-        match progress {
-            Progress::Waiting | Progress::Done => {
-                if let Some(name) = &self.member {
-                    cx.pool.on_move_answered(name, attempt.connected_at, cx.now);
-                }
-            }
-            Progress::Unable => {
-                if let Some(name) = &self.member {
-                    attempt.unable.push(Rc::clone(name));
-                }
-            }
-            Progress::NextMember | Progress::GiveUp(_) => {}
+        if let Some(name) = &self.member {
+            attempt.record_progress(&progress, name, cx);
         }
 
         self.phase = Phase::Moving(attempt);
         match progress {
             Progress::Waiting => {}
-            Progress::NextMember | Progress::Unable => self.attach_to_next_member(cx),
+            Progress::NextMember | Progress::Unsuitable => self.attach_to_next_member(cx),
             Progress::GiveUp(reason) => self.close(reason, cx),
             Progress::Done => self.finish_move(cause, has_client_address, cx),
         }
@@ -225,18 +227,19 @@ impl Session {
     }
 
     /// Advances the current attempt with a frame from its member.
-    fn step(&mut self, step: &mut Step, frame: &[u8], cx: &mut Context<'_>) -> Progress {
+    fn advance_attempt(&mut self, step: &mut Step, frame: &[u8], cx: &mut Context<'_>) -> Progress {
         let Some(portable) = self.portable.as_deref_mut() else {
             return Progress::GiveUp(CloseReason::NotMovable);
         };
         if let Step::Attaching = step {
-            if let Some(name) = &self.member
-                && !cx.pool.accepts_answer(name, frame, cx.now)
-            {
-                return Progress::NextMember;
+            if let Some(name) = &self.member {
+                let is_own_ensemble = cx.pool.check_ensemble_of(name, frame, cx.now);
+                if !is_own_ensemble {
+                    return Progress::NextMember;
+                }
             }
             if ProxyExtensions::of_member(frame) < self.discovery.extensions() {
-                return Progress::Unable;
+                return Progress::Unsuitable;
             }
             return on_attached(portable, &self.requests, step, frame, cx);
         }
@@ -244,45 +247,19 @@ impl Session {
         let Ok(header) = decode::<ReplyHeader>(frame) else {
             return Progress::NextMember;
         };
-        let record = &frame[REPLY_HEADER_LEN..];
         match (header.xid, &mut *step) {
             (_, Step::Syncing { .. }) if header.err != 0 => Progress::GiveUp(CloseReason::Rejected),
-            (SYNC_XID, &mut Step::Syncing { replays }) => {
-                if is_behind(header.zxid, portable.seen_zxid) {
-                    return Progress::NextMember;
-                }
-                if portable.watches.is_empty() && !needs_history(portable, &self.requests) {
-                    portable.advance(header.zxid);
-                    return Progress::Done;
-                }
-
-                *step = if replays {
-                    request_replay(portable, &self.requests, cx)
-                } else {
-                    set_watches(portable, cx)
-                };
-                Progress::Waiting
-            }
+            (SYNC_XID, Step::Syncing { .. }) => on_synced(portable, &self.requests, step, header.zxid, cx),
             (_, Step::Pausing { .. } | Step::Attaching | Step::Syncing { .. }) => Progress::Waiting,
             (xid::NOTIFICATION, Step::Replaying { delivered, .. }) => {
-                let is_repeat = delivered.take(header.zxid, record);
-                if !is_repeat {
-                    Probe::ProxyReplaysEvent.reach();
-                    portable.on_event(header.zxid, record);
-                    replay_event(frame, cx);
-                }
+                on_replayed_event(portable, delivered, header.zxid, frame, cx);
                 Progress::Waiting
             }
             (xid::NOTIFICATION, Step::Rewatching { .. }) => {
-                // setWatches reports a deletion twice if both the data and the children were watched.
-                let has_fired = portable.on_unordered_event(header.zxid, record);
-                if has_fired {
-                    Probe::ProxyRewatchFindsEvent.reach();
-                    replay_event(frame, cx);
-                }
+                on_rewatched_event(portable, header.zxid, frame, cx);
                 Progress::Waiting
             }
-            (xid::SET_WATCHES, _) if header.err != 0 => Progress::Unable,
+            (xid::SET_WATCHES, _) if header.err != 0 => Progress::Unsuitable,
             (xid::SET_WATCHES, Step::Replaying { replies_left, .. } | Step::Rewatching { replies_left }) => {
                 *replies_left -= 1;
                 if *replies_left > 0 {
@@ -330,12 +307,12 @@ fn on_attached(
     }
 
     let welcome = ProxyWelcome::find(frame);
-    let replays_after = welcome.map_or(i64::MAX, |welcome| welcome.replays_after);
+    let replays_after = welcome.map_or(NO_HISTORY, |welcome| welcome.replays_after);
     let needs_history = needs_history(portable, requests);
-    let lacks_history = needs_history && replays_after == i64::MAX;
+    let lacks_history = needs_history && replays_after == NO_HISTORY;
     let lacks_extension = welcome.is_none() && cx.pool.settings.requires_extension;
     if lacks_history || lacks_extension {
-        return Progress::Unable;
+        return Progress::Unsuitable;
     }
 
     for frame in &portable.auth_frames {
@@ -346,6 +323,57 @@ fn on_attached(
         replays: needs_history || replays_after <= portable.events_zxid(),
     };
     Progress::Waiting
+}
+
+/// Handles the reply to the sync, and restores the watches and the results of writes if the session has any.
+fn on_synced(
+    portable: &mut Portable,
+    requests: &Requests,
+    step: &mut Step,
+    member_zxid: i64,
+    cx: &mut Context<'_>,
+) -> Progress {
+    if is_behind(member_zxid, portable.seen_zxid) {
+        return Progress::NextMember;
+    }
+    if portable.watches.is_empty() && !needs_history(portable, requests) {
+        portable.advance(member_zxid);
+        return Progress::Done;
+    }
+
+    *step = if let Step::Syncing { replays: true } = step {
+        request_replay(portable, requests, cx)
+    } else {
+        set_watches(portable, cx)
+    };
+    Progress::Waiting
+}
+
+/// Passes an event of a replay to the client, unless it is among those that were `delivered` before the move.
+fn on_replayed_event(
+    portable: &mut Portable,
+    delivered: &mut LastEvents,
+    zxid: i64,
+    frame: &[u8],
+    cx: &mut Context<'_>,
+) {
+    let record = &frame[REPLY_HEADER_LEN..];
+    let is_repeat = delivered.take(zxid, record);
+    if !is_repeat {
+        Probe::ProxyReplaysEvent.reach();
+        portable.on_event(zxid, record);
+        replay_event(frame, cx);
+    }
+}
+
+/// Passes an event of a setWatches to the client, if it fires a watch. setWatches reports a deletion twice if both the
+/// data and the children were watched.
+fn on_rewatched_event(portable: &mut Portable, zxid: i64, frame: &[u8], cx: &mut Context<'_>) {
+    let has_fired = portable.on_unordered_event(zxid, &frame[REPLY_HEADER_LEN..]);
+    if has_fired {
+        Probe::ProxyRewatchFindsEvent.reach();
+        replay_event(frame, cx);
+    }
 }
 
 /// Sends the requests that restore the watches, and ask for the missed events and the results of writes.
@@ -394,8 +422,8 @@ fn set_watches(portable: &Portable, cx: &mut Context<'_>) -> Step {
     Step::Rewatching { replies_left }
 }
 
-/// Returns the reply to one of ClickHouse Keeper's writes. The member has not seen the request, and replays that of a
-/// multi.
+/// Translates the replayed reply to one of ClickHouse Keeper's writes. The new member has not seen the request, so it
+/// replays the reply of a multi. Returns `None` if the reply needs no translation.
 fn translate(request: &Request, extensions: Extensions, header: ReplyHeader, record: &[u8]) -> Option<Vec<u8>> {
     let request_header: RequestHeader = decode(&request.frame).ok()?;
     let (_, keeper_op) = extensions.interpret(request_header.op);

@@ -18,10 +18,18 @@ pub struct Opening {
     /// Whether the client expects the read-only flag in the response.
     knows_read_only: bool,
     tried: Vec<Rc<str>>,
-    /// The current connection started with a PROXY protocol header.
+    /// Whether the current connection started with a PROXY protocol header.
     has_client_address: bool,
-    /// A member has already been tried a second time, on its PROXY protocol port.
+    /// Whether a member has already been tried a second time, on its PROXY protocol port.
     was_redirected: bool,
+}
+
+impl Opening {
+    /// Encodes a member's response without the proxy's extensions, and without a flag that the client does not know.
+    fn response_for_client(&self, response: ConnectResponse<'_>) -> Vec<u8> {
+        let read_only = if self.knows_read_only { response.read_only } else { None };
+        encode(&ConnectResponse { read_only, ..response })
+    }
 }
 
 impl Session {
@@ -38,7 +46,8 @@ impl Session {
             self.close(CloseReason::InvalidFrame, cx);
             return Offer::Taken;
         };
-        if cx.pool.defers(self.key) {
+        let is_deferred = cx.pool.defer_if_checking(self.key);
+        if is_deferred {
             return Offer::Later;
         }
 
@@ -79,18 +88,13 @@ impl Session {
             return self.open_on_next_member(cx);
         };
         let granted = Credentials::granted(&response);
-        let is_own_ensemble = cx.pool.accepts_answer(name, frame, cx.now);
+        let is_own_ensemble = cx.pool.check_ensemble_of(name, frame, cx.now);
         let is_trusted = is_own_ensemble && (granted.is_some() || cx.pool.trusts_refusal(name));
         if !is_trusted {
             return self.open_on_next_member(cx);
         }
 
-        let read_only = if opening.knows_read_only {
-            response.read_only
-        } else {
-            None
-        };
-        let for_client = encode(&ConnectResponse { read_only, ..response });
+        let for_client = opening.response_for_client(response);
         let Some(credentials) = granted else {
             cx.links.send_to_client(&[&for_client]);
             return self.close(CloseReason::ClosedByMember, cx);
@@ -100,8 +104,10 @@ impl Session {
         let welcome = ProxyWelcome::find(frame);
         if !opening.has_client_address {
             cx.pool.on_welcome(name, welcome);
-            // The health check had not reported this port yet. A session that was just created is left to expire.
-            if welcome.is_some_and(|welcome| welcome.proxy_protocol_port != 0) && !opening.was_redirected {
+            let has_proxy_protocol_port = welcome.is_some_and(|welcome| welcome.proxy_protocol_port != 0);
+            if has_proxy_protocol_port && !opening.was_redirected {
+                // The health check had not reported this port yet, so try the member again on it. A session that was
+                // just created is left to expire.
                 opening.was_redirected = true;
                 opening.tried.pop();
                 return self.open_on_next_member(cx);

@@ -8,6 +8,7 @@ mod limits;
 mod writes;
 
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
 
 use proto::jute::encode;
 use proto::record::{
@@ -24,29 +25,38 @@ use crate::core::watches::BATCH_BYTES_MAX;
 use crate::core::{Action, Links, Settings};
 
 const MEMBERS: [&str; 2] = ["a:1", "b:1"];
+const CLIENT_ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 const TIMEOUT_MS: i32 = 8_000;
+/// The welcome of a Ringkeeper member that can replay all of its history.
 const RINGKEEPER: Option<ProxyWelcome> = Some(ProxyWelcome {
-    zxid: 10,
+    zxid: WELCOME_ZXID,
     replays_after: 0,
     proxy_protocol_port: 0,
 });
+/// ZooKeeper sends no welcome.
 const ZOOKEEPER: Option<ProxyWelcome> = None;
+/// The types of watch events, on the wire.
 const DELETED: i32 = 2;
 const CHANGED: i32 = 3;
 const SESSION_ID: i64 = 7;
+/// The zxid at which a session is opened.
+const WELCOME_ZXID: i64 = 10;
+/// The zxid in the replies to requests that only prepare a test.
+const REPLY_ZXID: i64 = 20;
 /// The zxid that a member reports when a session moves to it.
 const MEMBER_ZXID: i64 = 100;
 /// The default time between two health checks.
 const TICK_MS: i64 = 100;
 
+/// The frames that a session has sent, and the member to which it is connected.
 #[derive(Default)]
-struct Wires {
+struct RecordedLinks {
     target: Option<Target>,
     to_client: Vec<Vec<u8>>,
     to_member: Vec<Vec<u8>>,
 }
 
-impl Links for Wires {
+impl Links for RecordedLinks {
     fn send_to_client(&mut self, parts: &[&[u8]]) {
         self.to_client.push(parts.concat());
     }
@@ -72,10 +82,10 @@ enum Fault {
 }
 
 /// One session and its pool. Members answer their health checks, unless they have a fault.
-struct Rig {
+struct Fixture {
     pool: Pool,
     session: Session,
-    wires: Wires,
+    links: RecordedLinks,
     now: Millis,
     welcome: Option<ProxyWelcome>,
     faults: BTreeMap<Rc<str>, Fault>,
@@ -130,7 +140,7 @@ fn auth(secret: &[u8]) -> Vec<u8> {
 fn watch_recursively() -> Vec<u8> {
     let request = AddWatchRequest {
         path: Some("/".into()),
-        mode: 1,
+        mode: 1, // Persistent and recursive.
     };
     frames::request(1, OpCode::AddWatch.to_wire(), &request)
 }
@@ -148,31 +158,38 @@ fn header(frame: &[u8]) -> RequestHeader {
     decode(frame).expect("a request")
 }
 
-impl Rig {
-    fn new(welcome: Option<ProxyWelcome>) -> Rig {
-        Rig::with(welcome, Settings::default())
+impl Fixture {
+    fn new(welcome: Option<ProxyWelcome>) -> Fixture {
+        Fixture::with_settings(welcome, Settings::default())
     }
 
-    /// Returns a rig whose session is established.
-    fn with(welcome: Option<ProxyWelcome>, settings: Settings) -> Rig {
+    /// Returns a fixture whose session is established.
+    fn with_settings(welcome: Option<ProxyWelcome>, settings: Settings) -> Fixture {
         let mut pool = Pool::new(settings, 1);
         let now = Millis::new(0);
         pool.set_members(&MEMBERS.map(|name| (name, 1)), now);
-        let session = Session::new(SessionKey(0), [127, 0, 0, 1].into(), &mut pool, now);
-        let mut rig = Rig {
+        let session = Session::new(SessionKey(0), CLIENT_ADDRESS, &mut pool, now);
+        let mut fixture = Fixture {
             pool,
             session,
-            wires: Wires::default(),
+            links: RecordedLinks::default(),
             now,
             welcome,
             faults: BTreeMap::new(),
             checked_zxid: 0,
         };
-        rig.pass(300);
-        rig.open();
-        rig
+        // Let the members pass enough health checks to count as steady.
+        fixture.advance(3 * TICK_MS);
+        fixture.open();
+        fixture
     }
 
+    /// Replaces the session by that of a newly accepted connection.
+    fn replace_session(&mut self) {
+        self.session = Session::new(SessionKey(1), CLIENT_ADDRESS, &mut self.pool, self.now);
+    }
+
+    /// Completes the client's handshake, and forgets its frames.
     fn open(&mut self) {
         self.send(&encode(&ConnectRequest {
             protocol_version: 0,
@@ -183,15 +200,15 @@ impl Rig {
             read_only: Some(false),
         }));
         self.receive(&granted(self.welcome));
-        self.wires.to_client.clear();
-        self.wires.to_member.clear();
+        self.links.to_client.clear();
+        self.links.to_member.clear();
     }
 
     /// Handles an event of the session, and then answers the health checks.
     fn run<T>(&mut self, event: impl FnOnce(&mut Session, &mut Context<'_>) -> T) -> T {
         let mut cx = Context {
             pool: &mut self.pool,
-            links: &mut self.wires,
+            links: &mut self.links,
             now: self.now,
         };
         let result = event(&mut self.session, &mut cx);
@@ -217,7 +234,7 @@ impl Rig {
     }
 
     /// Lets `ms` pass, with a health check at each tick.
-    fn pass(&mut self, ms: i64) {
+    fn advance(&mut self, ms: i64) {
         for _ in 0..ms / TICK_MS {
             self.now = self.now.plus(TICK_MS);
             self.pool.on_tick(self.now);
@@ -232,7 +249,7 @@ impl Rig {
     /// Sends a client's frame, and returns the xid under which the member receives it.
     fn send(&mut self, frame: &[u8]) -> i32 {
         assert_eq!(self.offer(frame), Offer::Taken);
-        header(self.wires.to_member.last().expect("it was forwarded")).xid
+        header(self.links.to_member.last().expect("it was forwarded")).xid
     }
 
     fn receive(&mut self, frame: &[u8]) {
@@ -243,58 +260,59 @@ impl Rig {
     fn call(&mut self, frame: &[u8], zxid: i64) {
         let xid = self.send(frame);
         self.receive(&reply(xid, zxid));
-        self.wires.to_client.clear();
+        self.links.to_client.clear();
     }
 
     fn member(&self) -> Option<Rc<str>> {
-        self.wires.target.as_ref().map(|target| Rc::clone(&target.name))
+        self.links.target.as_ref().map(|target| Rc::clone(&target.name))
     }
 
-    fn afflict_member(&mut self, fault: Fault) {
+    /// Gives the session's current member a fault.
+    fn inject_fault(&mut self, fault: Fault) {
         self.faults.insert(self.member().expect("a member"), fault);
     }
 
     fn kill_member(&mut self) {
-        self.afflict_member(Fault::Dead);
+        self.inject_fault(Fault::Dead);
         self.run(Session::on_member_closed);
     }
 
     /// Answers the next member's handshake and sync. Returns the requests that follow.
     fn attach(&mut self) -> Vec<Vec<u8>> {
         self.receive(&granted(self.welcome));
-        self.wires.to_member.clear();
+        self.links.to_member.clear();
         self.receive(&reply(SYNC_XID, MEMBER_ZXID));
-        std::mem::take(&mut self.wires.to_member)
+        std::mem::take(&mut self.links.to_member)
     }
 }
 
 #[test]
 fn a_member_that_is_behind_the_client_does_not_get_the_session() {
-    let mut rig = Rig::new(RINGKEEPER);
-    rig.call(&read(1, OpCode::GetData, "/a"), MEMBER_ZXID + 1);
-    rig.kill_member();
-    assert!(rig.attach().is_empty());
-    assert_eq!(rig.member(), None);
+    let mut fixture = Fixture::new(RINGKEEPER);
+    fixture.call(&read(1, OpCode::GetData, "/a"), MEMBER_ZXID + 1);
+    fixture.kill_member();
+    assert!(fixture.attach().is_empty());
+    assert_eq!(fixture.member(), None);
 }
 
 #[test]
 fn auth_packets_are_repeated_once_each_before_the_sync() {
-    let mut rig = Rig::new(RINGKEEPER);
+    let mut fixture = Fixture::new(RINGKEEPER);
     for secret in [b"a", b"b", b"a"] {
-        rig.call(&auth(secret), 0);
+        fixture.call(&auth(secret), 0);
     }
-    rig.kill_member();
-    rig.receive(&granted(RINGKEEPER));
-    assert_eq!(rig.wires.to_member[1..], [auth(b"b"), auth(b"a"), frames::sync()]);
+    fixture.kill_member();
+    fixture.receive(&granted(RINGKEEPER));
+    assert_eq!(fixture.links.to_member[1..], [auth(b"b"), auth(b"a"), frames::sync()]);
 }
 
 #[test]
 fn the_handshake_of_a_proxy_is_not_forwarded() {
-    let mut rig = Rig::new(RINGKEEPER);
-    rig.session = Session::new(SessionKey(1), [127, 0, 0, 1].into(), &mut rig.pool, rig.now);
+    let mut fixture = Fixture::new(RINGKEEPER);
+    fixture.replace_session();
     let hello = proto::record::ProxyHello { is_health_check: true };
     let handshake = frames::Credentials::for_new_session(TIMEOUT_MS).handshake(hello, 0);
 
-    assert_eq!(rig.offer(&handshake), Offer::Taken);
-    assert_eq!(rig.session.close_reason(), Some(CloseReason::InvalidFrame));
+    assert_eq!(fixture.offer(&handshake), Offer::Taken);
+    assert_eq!(fixture.session.close_reason(), Some(CloseReason::InvalidFrame));
 }

@@ -6,28 +6,29 @@ use super::*;
 /// again, which delayed the check of the next member, until their clients had waited too long.
 #[test]
 fn a_member_that_is_answering_moves_keeps_its_sessions() {
-    let mut rig = Rig::new(RINGKEEPER);
-    rig.kill_member();
-    let busy = rig.member();
-    rig.faults.clear();
-    rig.afflict_member(Fault::Frozen);
+    let mut fixture = Fixture::new(RINGKEEPER);
+    fixture.kill_member();
+    let busy = fixture.member();
+    fixture.faults.clear();
+    fixture.inject_fault(Fault::Frozen);
 
-    rig.pass(600);
-    rig.receive(&granted(RINGKEEPER));
-    rig.pass(600);
+    // Each answer arrives just within the check timeout of 700 ms.
+    fixture.advance(600);
+    fixture.receive(&granted(RINGKEEPER));
+    fixture.advance(600);
     assert_eq!(
-        rig.member(),
+        fixture.member(),
         busy,
         "its check is overdue, but it has just answered the handshake"
     );
 
-    rig.receive(&reply(SYNC_XID, MEMBER_ZXID));
-    rig.pass(600);
-    assert_eq!(rig.member(), busy);
+    fixture.receive(&reply(SYNC_XID, MEMBER_ZXID));
+    fixture.advance(600);
+    assert_eq!(fixture.member(), busy);
 
-    rig.pass(100);
+    fixture.advance(100);
     assert!(
-        rig.member().is_some_and(|member| Some(member) != busy),
+        fixture.member().is_some_and(|member| Some(member) != busy),
         "it has answered nothing for the timeout"
     );
 }
@@ -35,19 +36,19 @@ fn a_member_that_is_answering_moves_keeps_its_sessions() {
 /// A handshake that overtakes the overdue check shows that the check is not merely waiting in a queue.
 #[test]
 fn a_move_that_began_after_the_overdue_check_does_not_excuse_it() {
-    let mut rig = Rig::new(RINGKEEPER);
-    let current = rig.member().unwrap();
+    let mut fixture = Fixture::new(RINGKEEPER);
+    let current = fixture.member().unwrap();
     let stalled = MEMBERS.into_iter().find(|name| **name != *current).unwrap();
     let stalled: Rc<str> = stalled.into();
-    rig.faults.insert(Rc::clone(&stalled), Fault::Frozen);
-    rig.pass(400);
-    rig.kill_member();
+    fixture.faults.insert(Rc::clone(&stalled), Fault::Frozen);
+    fixture.advance(400);
+    fixture.kill_member();
 
-    rig.faults.retain(|name, _| *name == stalled);
-    rig.pass(300);
-    rig.receive(&granted(RINGKEEPER));
-    assert_eq!(rig.member(), Some(Rc::clone(&stalled)));
+    fixture.faults.retain(|name, _| *name == stalled);
+    fixture.advance(300);
+    fixture.receive(&granted(RINGKEEPER));
+    assert_eq!(fixture.member(), Some(Rc::clone(&stalled)));
 
-    rig.pass(300);
-    assert_ne!(rig.member(), Some(stalled));
+    fixture.advance(300);
+    assert_ne!(fixture.member(), Some(stalled));
 }

@@ -6,8 +6,16 @@ use super::*;
 use crate::core::EnsembleChoice;
 
 const NAMES: [&str; 3] = ["a:1", "b:1", "c:1"];
+/// The ids of three ensembles.
+const A: i64 = 1;
+const B: i64 = 2;
+const C: i64 = 3;
 const UNKNOWN: i64 = ProxyEnsemble::UNKNOWN.id;
 const STANDALONE: i64 = ProxyEnsemble::STANDALONE.id;
+
+/// Results of [`usable`].
+const NONE_USABLE: [bool; 3] = [false; 3];
+const ALL_USABLE: [bool; 3] = [true; 3];
 
 /// Returns the response to a handshake from a member of the ensemble `id`.
 fn granted_by(id: i64) -> Vec<u8> {
@@ -21,7 +29,7 @@ fn new_pool(choice: &EnsembleChoice) -> Pool {
     pool
 }
 
-/// Answers the health checks of the first members in turn. `None` is a member that is down.
+/// Answers the health checks of the first members in turn, each with its ensemble id. `None` is a member that is down.
 fn answer(pool: &mut Pool, ids: &[Option<i64>], now: Millis) {
     for (name, id) in NAMES.into_iter().zip(ids) {
         match id {
@@ -41,15 +49,16 @@ fn usable(pool: &Pool) -> [bool; 3] {
 
 #[test]
 fn the_ensemble_that_most_members_name_is_chosen() {
+    // Each case has the answers of the members, and which of them are usable afterwards.
     let cases: [(&[Option<i64>], _); 8] = [
-        (&[Some(1)], [false; 3]),
-        (&[Some(1), Some(1)], [true, true, false]),
-        (&[Some(1), Some(2), Some(2)], [false, true, true]),
-        (&[Some(1), None, None], [true, false, false]),
-        (&[Some(1), Some(2), None], [false; 3]),
-        (&[Some(1), Some(1), Some(UNKNOWN)], [true; 3]),
-        (&[Some(1), Some(UNKNOWN), Some(UNKNOWN)], [true; 3]),
-        (&[Some(STANDALONE), Some(1), Some(1)], [false, true, true]),
+        (&[Some(A)], NONE_USABLE),
+        (&[Some(A), Some(A)], [true, true, false]),
+        (&[Some(A), Some(B), Some(B)], [false, true, true]),
+        (&[Some(A), None, None], [true, false, false]),
+        (&[Some(A), Some(B), None], NONE_USABLE),
+        (&[Some(A), Some(A), Some(UNKNOWN)], ALL_USABLE),
+        (&[Some(A), Some(UNKNOWN), Some(UNKNOWN)], ALL_USABLE),
+        (&[Some(STANDALONE), Some(A), Some(A)], [false, true, true]),
     ];
     for (ids, expected) in cases {
         let mut pool = new_pool(&EnsembleChoice::default());
@@ -61,10 +70,10 @@ fn the_ensemble_that_most_members_name_is_chosen() {
 /// Regression: while the ensemble had no leader, clients reached a ZooKeeper server at a configured address.
 #[test]
 fn a_fallback_address_is_used_only_if_it_names_the_ensemble() {
-    for (id, is_used) in [(1, true), (UNKNOWN, false)] {
+    for (id, is_used) in [(A, true), (UNKNOWN, false)] {
         let mut pool = new_pool(&EnsembleChoice::default());
         pool.mark_fallbacks(|name| name == NAMES[2]);
-        answer(&mut pool, &[Some(1), Some(1), Some(id)], Millis::new(0));
+        answer(&mut pool, &[Some(A), Some(A), Some(id)], Millis::new(0));
         assert_eq!(usable(&pool), [true, true, is_used]);
     }
 }
@@ -73,10 +82,10 @@ fn a_fallback_address_is_used_only_if_it_names_the_ensemble() {
 fn a_third_member_ends_a_tie() {
     let mut pool = new_pool(&EnsembleChoice::default());
     let later = Millis::new(1_000);
-    answer(&mut pool, &[Some(1), Some(2), None], Millis::new(0));
+    answer(&mut pool, &[Some(A), Some(B), None], Millis::new(0));
     for now in [later, later.plus(1_000)] {
         pool.on_tick(now);
-        answer(&mut pool, &[Some(1), Some(2), Some(2)], now);
+        answer(&mut pool, &[Some(A), Some(B), Some(B)], now);
     }
     assert_eq!(usable(&pool), [false, true, true]);
 }
@@ -86,8 +95,8 @@ fn all_pools_use_the_first_choice() {
     let choice = EnsembleChoice::default();
     let mut first = new_pool(&choice);
     let mut second = new_pool(&choice);
-    answer(&mut first, &[Some(1), Some(1)], Millis::new(0));
-    answer(&mut second, &[Some(2), Some(2), Some(1)], Millis::new(0));
+    answer(&mut first, &[Some(A), Some(A)], Millis::new(0));
+    answer(&mut second, &[Some(B), Some(B), Some(A)], Millis::new(0));
     assert_eq!(usable(&second), [false, false, true]);
 }
 
@@ -95,18 +104,18 @@ fn all_pools_use_the_first_choice() {
 #[test]
 fn a_client_receives_no_answer_of_another_ensemble() {
     let refused = ConnectResponse::refused(Some(false));
-    let refused_by_other = ProxyEnsemble { id: 2 }.append_to(RINGKEEPER.unwrap().append_to(refused));
+    let refused_by_other = ProxyEnsemble { id: B }.append_to(RINGKEEPER.unwrap().append_to(refused));
     for (frame, is_checked) in [
-        (granted_by(2), true),
+        (granted_by(B), true),
         (refused_by_other, true),
         (encode(&refused), false),
     ] {
-        let mut rig = Rig::new(RINGKEEPER);
-        rig.pool = new_pool(&EnsembleChoice::default());
-        answer(&mut rig.pool, &[Some(1); 3], rig.now);
-        while rig.pool.next_action().is_some() {}
-        rig.session = Session::new(SessionKey(1), [127, 0, 0, 1].into(), &mut rig.pool, rig.now);
-        rig.send(&encode(&ConnectRequest {
+        let mut fixture = Fixture::new(RINGKEEPER);
+        fixture.pool = new_pool(&EnsembleChoice::default());
+        answer(&mut fixture.pool, &[Some(A); 3], fixture.now);
+        while fixture.pool.next_action().is_some() {}
+        fixture.replace_session();
+        fixture.send(&encode(&ConnectRequest {
             protocol_version: 0,
             last_zxid_seen: 0,
             timeout_ms: TIMEOUT_MS,
@@ -115,14 +124,14 @@ fn a_client_receives_no_answer_of_another_ensemble() {
             read_only: None,
         }));
 
-        let first = rig.member().unwrap();
+        let first = fixture.member().unwrap();
         if !is_checked {
-            rig.pool.on_check_closed(&first, rig.now);
+            fixture.pool.on_check_closed(&first, fixture.now);
         }
-        rig.receive(&frame);
+        fixture.receive(&frame);
 
-        assert!(rig.wires.to_client.is_empty());
-        assert!(rig.member().is_some_and(|next| next != first));
+        assert!(fixture.links.to_client.is_empty());
+        assert!(fixture.member().is_some_and(|next| next != first));
     }
 }
 
@@ -138,7 +147,7 @@ fn up(ensemble: i64, sid: i64) -> Option<Server> {
     Some(Server { ensemble, sid })
 }
 
-/// The pools of a proxy that has chosen ensemble 1.
+/// The pools of a proxy that has chosen the ensemble [`A`].
 struct Threads {
     pools: [Pool; 2],
     now: Millis,
@@ -148,11 +157,11 @@ struct Threads {
 }
 
 impl Threads {
-    fn new(given: &[&str]) -> Threads {
+    fn new(configured: &[&str]) -> Threads {
         let choice = EnsembleChoice::default();
         let mut pools = [new_pool(&choice), new_pool(&choice)];
         for pool in &mut pools {
-            pool.set_given(given.iter().map(|name| (*name).to_owned()).collect());
+            pool.set_configured_addresses(configured.iter().map(|name| (*name).to_owned()).collect());
         }
 
         let mut threads = Threads {
@@ -161,12 +170,12 @@ impl Threads {
             forgotten_configs: 0,
             drops_packets: false,
         };
-        assert_eq!(threads.run(&[up(1, 1), up(1, 2), up(1, 3)], 1), [true; 3]);
+        assert_eq!(threads.run_seconds(&[up(A, 1), up(A, 2), up(A, 3)], 1), ALL_USABLE);
         threads
     }
 
     /// Breaks all health connections, and lets the addresses lead to `servers`. Returns which are usable afterwards.
-    fn run(&mut self, servers: &[Option<Server>; 3], seconds: i64) -> [bool; 3] {
+    fn run_seconds(&mut self, servers: &[Option<Server>; 3], seconds: i64) -> [bool; 3] {
         if !self.drops_packets {
             for pool in &mut self.pools {
                 for name in NAMES {
@@ -208,6 +217,7 @@ impl Threads {
 fn granted_by_server(server: Server) -> Vec<u8> {
     let response = ConnectResponse {
         timeout_ms: TIMEOUT_MS,
+        // The top byte of a session id is the id of its server.
         session_id: (server.sid << 56) + SESSION_ID,
         ..ConnectResponse::refused(Some(false))
     };
@@ -218,31 +228,41 @@ fn granted_by_server(server: Server) -> Vec<u8> {
 /// Regression: after a restore or a recovery, a proxy served no client until it was restarted.
 #[test]
 fn the_proxy_follows_most_of_its_addresses_once_its_ensemble_has_been_absent_for_some_time() {
-    for given in [&NAMES[..], &NAMES[..2], &NAMES[..1]] {
-        let mut threads = Threads::new(given);
-        let restored = [up(2, 1), up(2, 2), None];
-        assert_eq!(threads.run(&restored, 9), [false; 3]);
-        assert_eq!(threads.run(&restored, 3), [true, true, false]);
+    for configured in [&NAMES[..], &NAMES[..2], &NAMES[..1]] {
+        let mut threads = Threads::new(configured);
+        let restored = [up(B, 1), up(B, 2), None];
+
+        // The proxy follows after 10 s.
+        assert_eq!(threads.run_seconds(&restored, 9), NONE_USABLE);
+        assert_eq!(threads.run_seconds(&restored, 3), [true, true, false]);
         assert_eq!(threads.forgotten_configs, threads.pools.len());
-        assert_eq!(threads.run(&[up(2, 1), up(2, 2), up(1, 3)], 30), [true, true, false]);
+        assert_eq!(
+            threads.run_seconds(&[up(B, 1), up(B, 2), up(A, 3)], 30),
+            [true, true, false]
+        );
     }
 }
 
 #[test]
 fn the_proxy_stays_unless_its_ensemble_is_absent_and_several_servers_at_most_addresses_agree() {
+    // Each case has the addresses in --server, the servers at all addresses, and which are usable after a minute.
     let cases: [(&[&str], [Option<Server>; 3], _); 9] = [
-        (&NAMES, [up(2, 1), None, None], [false; 3]),
-        (&NAMES[..1], [up(2, 1), None, None], [false; 3]),
-        (&NAMES, [up(2, 1); 3], [false; 3]),
-        (&NAMES, [up(2, 1), up(3, 2), None], [false; 3]),
-        (&NAMES[1..], [up(2, 1), up(2, 2), None], [false; 3]),
-        (&NAMES[2..], [up(2, 1), up(2, 2), None], [false; 3]),
-        (&NAMES, [up(STANDALONE, 1), up(STANDALONE, 2), None], [false; 3]),
-        (&NAMES, [up(2, 1), up(2, 2), up(1, 3)], [false, false, true]),
-        (&NAMES, [up(2, 1), up(2, 2), up(UNKNOWN, 3)], [false, false, true]),
+        (&NAMES, [up(B, 1), None, None], NONE_USABLE),
+        (&NAMES[..1], [up(B, 1), None, None], NONE_USABLE),
+        (&NAMES, [up(B, 1); 3], NONE_USABLE),
+        (&NAMES, [up(B, 1), up(C, 2), None], NONE_USABLE),
+        (&NAMES[1..], [up(B, 1), up(B, 2), None], NONE_USABLE),
+        (&NAMES[2..], [up(B, 1), up(B, 2), None], NONE_USABLE),
+        (&NAMES, [up(STANDALONE, 1), up(STANDALONE, 2), None], NONE_USABLE),
+        (&NAMES, [up(B, 1), up(B, 2), up(A, 3)], [false, false, true]),
+        (&NAMES, [up(B, 1), up(B, 2), up(UNKNOWN, 3)], [false, false, true]),
     ];
-    for (given, servers, expected) in cases {
-        assert_eq!(Threads::new(given).run(&servers, 60), expected, "{given:?} {servers:?}");
+    for (configured, servers, expected) in cases {
+        assert_eq!(
+            Threads::new(configured).run_seconds(&servers, 60),
+            expected,
+            "{configured:?} {servers:?}"
+        );
     }
 }
 
@@ -250,9 +270,9 @@ fn the_proxy_stays_unless_its_ensemble_is_absent_and_several_servers_at_most_add
 fn an_address_that_no_longer_answers_does_not_support_another_ensemble() {
     for drops_packets in [false, true] {
         let mut threads = Threads::new(&NAMES);
-        assert_eq!(threads.run(&[up(2, 1), up(2, 2), None], 5), [false; 3]);
+        assert_eq!(threads.run_seconds(&[up(B, 1), up(B, 2), None], 5), NONE_USABLE);
 
         threads.drops_packets = drops_packets;
-        assert_eq!(threads.run(&[up(2, 1), None, None], 60), [false; 3]);
+        assert_eq!(threads.run_seconds(&[up(B, 1), None, None], 60), NONE_USABLE);
     }
 }

@@ -2,51 +2,56 @@
 
 use super::*;
 
+/// The zxid of a change after the last reply.
+const EVENT_ZXID: i64 = 30;
+/// The zxid of an event that setWatches reports.
+const NO_ZXID: i64 = -1;
+
 /// Regression: the replay began at the last reply. A watch that its member had ended for lack of permission fired
 /// again, with an older change than the last event.
 #[test]
 fn a_replay_begins_with_the_transaction_of_the_last_event() {
-    let mut rig = Rig::new(RINGKEEPER);
-    rig.call(&read(1, OpCode::GetData, "/hidden"), 20);
-    rig.call(&read(2, OpCode::GetData, "/fired"), 20);
-    rig.receive(&event(30, CHANGED, "/fired"));
-    rig.kill_member();
-    let sent = rig.attach();
-    assert_eq!(resume_request(&sent[0]).watches.relative_zxid, 29);
+    let mut fixture = Fixture::new(RINGKEEPER);
+    fixture.call(&read(1, OpCode::GetData, "/hidden"), REPLY_ZXID);
+    fixture.call(&read(2, OpCode::GetData, "/fired"), REPLY_ZXID);
+    fixture.receive(&event(EVENT_ZXID, CHANGED, "/fired"));
+    fixture.kill_member();
+    let sent = fixture.attach();
+    assert_eq!(resume_request(&sent[0]).watches.relative_zxid, EVENT_ZXID - 1);
 }
 
 #[test]
 fn a_partly_delivered_transaction_is_completed_without_repeats() {
-    let mut rig = Rig::new(RINGKEEPER);
-    rig.call(&watch_recursively(), 20);
+    let mut fixture = Fixture::new(RINGKEEPER);
+    fixture.call(&watch_recursively(), REPLY_ZXID);
     let events = [
-        event(30, CHANGED, "/a"),
-        event(30, CHANGED, "/a"),
-        event(30, CHANGED, "/b"),
+        event(EVENT_ZXID, CHANGED, "/a"),
+        event(EVENT_ZXID, CHANGED, "/a"),
+        event(EVENT_ZXID, CHANGED, "/b"),
     ];
-    rig.receive(&events[0]);
+    fixture.receive(&events[0]);
 
-    rig.kill_member();
-    let sent = rig.attach();
-    assert_eq!(resume_request(&sent[0]).watches.relative_zxid, 29);
+    fixture.kill_member();
+    let sent = fixture.attach();
+    assert_eq!(resume_request(&sent[0]).watches.relative_zxid, EVENT_ZXID - 1);
 
     for event in &events {
-        rig.receive(event);
+        fixture.receive(event);
     }
-    assert_eq!(rig.wires.to_client, events);
+    assert_eq!(fixture.links.to_client, events);
 }
 
 #[test]
 fn zookeeper_gets_the_one_shot_watches_and_a_deletion_is_reported_once() {
-    let mut rig = Rig::new(ZOOKEEPER);
-    rig.call(&read(1, OpCode::Exists, "/found"), 20);
-    rig.call(&read(2, OpCode::GetChildren, "/found"), 20);
-    rig.call(&read(3, OpCode::GetData, "/fired"), 20);
-    rig.send(&read(4, OpCode::Exists, "/missing"));
-    rig.receive(&error_reply(4, 21, Code::NoNode));
-    rig.receive(&event(22, CHANGED, "/fired"));
-    rig.wires.to_client.clear();
-    rig.kill_member();
+    let mut fixture = Fixture::new(ZOOKEEPER);
+    fixture.call(&read(1, OpCode::Exists, "/found"), REPLY_ZXID);
+    fixture.call(&read(2, OpCode::GetChildren, "/found"), REPLY_ZXID);
+    fixture.call(&read(3, OpCode::GetData, "/fired"), REPLY_ZXID);
+    fixture.send(&read(4, OpCode::Exists, "/missing"));
+    fixture.receive(&error_reply(4, 21, Code::NoNode));
+    fixture.receive(&event(22, CHANGED, "/fired"));
+    fixture.links.to_client.clear();
+    fixture.kill_member();
 
     let list = |path: &'static str| Some(vec![Some(path.into())]);
     let watches = SetWatches {
@@ -56,22 +61,23 @@ fn zookeeper_gets_the_one_shot_watches_and_a_deletion_is_reported_once() {
         child_watches: list("/found"),
     };
     let expected = frames::request(xid::SET_WATCHES, OpCode::SetWatches.to_wire(), &watches);
-    assert_eq!(rig.attach(), [expected]);
+    assert_eq!(fixture.attach(), [expected]);
 
     for _ in 0..2 {
-        rig.receive(&event(-1, DELETED, "/found"));
+        fixture.receive(&event(NO_ZXID, DELETED, "/found"));
     }
-    assert_eq!(rig.wires.to_client, [event(-1, DELETED, "/found")]);
+    assert_eq!(fixture.links.to_client, [event(NO_ZXID, DELETED, "/found")]);
 }
 
 #[test]
 fn many_watches_are_restored_in_batches() {
-    let mut rig = Rig::new(RINGKEEPER);
+    let mut fixture = Fixture::new(RINGKEEPER);
+    // Each path has 1,000 bytes, so 130 fit into one batch.
     for number in 0..300 {
-        rig.call(&read(1, OpCode::GetData, &format!("/{number:0999}")), 20);
+        fixture.call(&read(1, OpCode::GetData, &format!("/{number:0999}")), REPLY_ZXID);
     }
-    rig.kill_member();
-    let sent = rig.attach();
+    fixture.kill_member();
+    let sent = fixture.attach();
     assert!(sent.iter().all(|frame| frame.len() < BATCH_BYTES_MAX + 100));
 
     let requests: Vec<_> = sent.iter().map(|frame| resume_request(frame)).collect();
@@ -86,23 +92,24 @@ fn many_watches_are_restored_in_batches() {
 /// Regression: the replay began before the auth packet, and reported changes that the client had no right to see.
 #[test]
 fn a_replay_begins_after_the_last_auth_packet_or_the_connection_closes() {
+    let probe_zxid = REPLY_ZXID + 10;
     for is_probe_answered in [true, false] {
-        let mut rig = Rig::new(RINGKEEPER);
-        rig.call(&watch_recursively(), 20);
-        rig.send(&auth(b"a"));
-        rig.receive(&reply(xid::AUTH, 0));
+        let mut fixture = Fixture::new(RINGKEEPER);
+        fixture.call(&watch_recursively(), REPLY_ZXID);
+        fixture.send(&auth(b"a"));
+        fixture.receive(&reply(xid::AUTH, 0));
         if is_probe_answered {
-            rig.receive(&reply(PROBE_XID, 30));
+            fixture.receive(&reply(PROBE_XID, probe_zxid));
         }
 
-        rig.kill_member();
-        assert_eq!(rig.wires.to_client, [reply(xid::AUTH, 0)]);
+        fixture.kill_member();
+        assert_eq!(fixture.links.to_client, [reply(xid::AUTH, 0)]);
 
         if is_probe_answered {
-            let sent = rig.attach();
-            assert_eq!(resume_request(&sent[0]).watches.relative_zxid, 30);
+            let sent = fixture.attach();
+            assert_eq!(resume_request(&sent[0]).watches.relative_zxid, probe_zxid);
         } else {
-            assert_eq!(rig.session.close_reason(), Some(CloseReason::NoHistory));
+            assert_eq!(fixture.session.close_reason(), Some(CloseReason::NoHistory));
         }
     }
 }
