@@ -65,7 +65,7 @@ struct Queue {
     steps: u64,
     in_flight: BTreeMap<u64, Operation>,
     /// The ids and latencies of the operations that have just started, until the world collects them.
-    begun: Vec<(u64, Micros)>,
+    unscheduled: Vec<(u64, Micros)>,
     /// The task that waits for the writes of a dead process.
     waiter: Option<Waker>,
 }
@@ -94,7 +94,7 @@ impl SimDisk {
             started: 0,
             steps: 0,
             in_flight: BTreeMap::new(),
-            begun: Vec::new(),
+            unscheduled: Vec::new(),
             waiter: None,
         };
 
@@ -181,8 +181,8 @@ impl SimDisk {
     }
 
     /// Returns the ids and latencies of the operations that have started since the last call.
-    pub(crate) fn take_begun(&self) -> Vec<(u64, Micros)> {
-        std::mem::take(&mut self.queue.borrow_mut().begun)
+    pub(crate) fn take_unscheduled(&self) -> Vec<(u64, Micros)> {
+        std::mem::take(&mut self.queue.borrow_mut().unscheduled)
     }
 
     /// Completes the operation with this id, whose latency has elapsed. Returns false if it was cancelled.
@@ -210,7 +210,7 @@ impl SimDisk {
 
     /// Runs a short operation whose `effect` comes at its start or at its end.
     async fn at_any_time<T: 'static>(&self, effect: impl FnOnce(&MemDisk) -> T + 'static) -> T {
-        if self.is_early() {
+        if self.draw_takes_effect_early() {
             let result = effect(&self.mem);
             self.at_end(OTHER_LATENCY, |_| result).await
         } else {
@@ -219,7 +219,7 @@ impl SimDisk {
     }
 
     /// Wraps the `effect` of a call, so that it fails if a fault is aimed at it.
-    fn exposed<T, F: FnOnce(&MemDisk) -> T>(
+    fn with_injected_failure<T, F: FnOnce(&MemDisk) -> T>(
         &self,
         call: Call,
         file: FileKind,
@@ -237,7 +237,7 @@ impl SimDisk {
     }
 
     /// Draws whether an operation takes effect at its start.
-    fn is_early(&self) -> bool {
+    fn draw_takes_effect_early(&self) -> bool {
         self.queue.borrow_mut().random.chance(50)
     }
 
@@ -294,7 +294,7 @@ impl Queue {
         self.started += 1;
         self.steps += 1;
         self.in_flight.insert(self.started, operation);
-        self.begun.push((self.started, latency));
+        self.unscheduled.push((self.started, latency));
     }
 }
 
@@ -324,7 +324,7 @@ impl Disk for SimDisk {
     async fn open(&self, path: &Path, open: OpenMode, strategy: Strategy) -> io::Result<SimFile> {
         let kind = FileKind::of(path);
         let path = path.to_owned();
-        let effect = self.exposed(Call::Open, kind, move |mem| block_on(mem.open(&path, open, strategy)));
+        let effect = self.with_injected_failure(Call::Open, kind, move |mem| block_on(mem.open(&path, open, strategy)));
         let file = self.at_any_time(effect).await?;
         Ok(SimFile {
             disk: self.clone(),
@@ -336,7 +336,7 @@ impl Disk for SimDisk {
     async fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let from = from.to_owned();
         let to = to.to_owned();
-        let effect = self.exposed(Call::Rename, FileKind::Other, move |mem| {
+        let effect = self.with_injected_failure(Call::Rename, FileKind::Other, move |mem| {
             block_on(mem.rename(&from, &to))
         });
         self.at_any_time(effect).await
@@ -344,7 +344,7 @@ impl Disk for SimDisk {
 
     async fn remove(&self, path: &Path) -> io::Result<()> {
         let path = path.to_owned();
-        let effect = self.exposed(Call::Remove, FileKind::Other, move |mem| block_on(mem.remove(&path)));
+        let effect = self.with_injected_failure(Call::Remove, FileKind::Other, move |mem| block_on(mem.remove(&path)));
         self.at_any_time(effect).await
     }
 
@@ -355,7 +355,8 @@ impl Disk for SimDisk {
 
     async fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         let dir = dir.to_owned();
-        let effect = self.exposed(Call::SyncDir, FileKind::Other, move |mem| block_on(mem.sync_dir(&dir)));
+        let effect =
+            self.with_injected_failure(Call::SyncDir, FileKind::Other, move |mem| block_on(mem.sync_dir(&dir)));
         self.at_end(SYNC_LATENCY, effect).await
     }
 
@@ -408,7 +409,7 @@ impl SimFile {
         let written = Rc::new(RefCell::new(Ok(())));
         let file = Rc::clone(&self.file);
         let result = Rc::clone(&written);
-        let effect = self.disk.exposed(Call::Write, self.kind, move |_| {
+        let effect = self.disk.with_injected_failure(Call::Write, self.kind, move |_| {
             block_on(file.write(buffer, len, offset))
         });
         let mem = self.disk.mem.clone();
@@ -416,14 +417,16 @@ impl SimFile {
 
         // Only a write to a segment can take effect late, and so outlive its process.
         let mut segment_write: Option<Box<dyn FnOnce()>> = None;
-        if self.kind == FileKind::Segment && !self.disk.is_early() {
+        if self.kind == FileKind::Segment && !self.disk.draw_takes_effect_early() {
             segment_write = Some(Box::new(write));
         } else {
             write();
         }
 
         let file = Rc::clone(&self.file);
-        let sync = self.disk.exposed(Call::Sync, self.kind, move |_| block_on(file.sync()));
+        let sync = self
+            .disk
+            .with_injected_failure(Call::Sync, self.kind, move |_| block_on(file.sync()));
         let end = move |mem: &MemDisk| {
             written.replace(Ok(()))?;
             if is_durable { sync(mem) } else { Ok(()) }
@@ -451,13 +454,15 @@ impl DiskFile for SimFile {
     async fn allocate(&self, len: u64) -> io::Result<()> {
         let file = Rc::clone(&self.file);
         let allocate = move |_: &MemDisk| block_on(file.allocate(len));
-        let effect = self.disk.exposed(Call::Allocate, self.kind, allocate);
+        let effect = self.disk.with_injected_failure(Call::Allocate, self.kind, allocate);
         self.disk.at_any_time(effect).await
     }
 
     async fn sync(&self) -> io::Result<()> {
         let file = Rc::clone(&self.file);
-        let effect = self.disk.exposed(Call::Sync, self.kind, move |_| block_on(file.sync()));
+        let effect = self
+            .disk
+            .with_injected_failure(Call::Sync, self.kind, move |_| block_on(file.sync()));
         self.disk.at_end(SYNC_LATENCY, effect).await
     }
 
@@ -498,7 +503,7 @@ mod tests {
         assert!(block_on(poll_once(&mut first)).is_none());
         assert!(block_on(poll_once(&mut second)).is_none());
 
-        let (second_id, _) = disk.take_begun()[1];
+        let (second_id, _) = disk.take_unscheduled()[1];
         disk.finish(second_id);
 
         assert!(block_on(poll_once(&mut first)).is_none());
@@ -515,7 +520,7 @@ mod tests {
             disk.on_process_death();
             let is_pending = !is_written();
             assert_eq!(block_on(poll_once(disk.wait_for_orphans())).is_none(), is_pending);
-            for (id, _) in disk.take_begun() {
+            for (id, _) in disk.take_unscheduled() {
                 disk.finish(id);
             }
             assert!(is_written());

@@ -28,7 +28,7 @@ use crate::network::{NodeId, NodeSet, contains, first_nodes, only};
 use crate::schedule::{MILLI, Micros};
 
 use damage::Damage;
-pub use draw::{PlanLimits, some_of};
+pub use draw::{PlanLimits, disable_random_subset};
 use leader::LeaderFault;
 
 /// The mix of faults in a run.

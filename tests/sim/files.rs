@@ -105,7 +105,7 @@ impl FileReader {
         let mut fallback = Epochs::default();
         let mut members_version = 0;
         let mut broken_snapshot = None;
-        disk.visit_durable(|path, bytes| match self.name_of(path) {
+        disk.visit_durable(|path, bytes| match self.relative_path(path) {
             "epochs" => {
                 let mut slots: Vec<Slot> = read_slots(bytes).collect();
                 slots.sort_by_key(|slot| slot.number);
@@ -156,15 +156,15 @@ impl FileReader {
     }
 
     /// Returns the path of a file within the server's directory, or "" for any other file.
-    fn name_of<'p>(&self, path: &'p Path) -> &'p str {
+    fn relative_path<'p>(&self, path: &'p Path) -> &'p str {
         path.to_str()
             .and_then(|path| path.strip_prefix(&self.base))
             .unwrap_or_default()
     }
 
     /// Returns the name of a file, if it is in a directory of this generation.
-    fn name_in<'p>(&self, path: &'p Path, generation: u64) -> Option<&'p str> {
-        let (dir, name) = self.name_of(path).split_once('/')?;
+    fn name_in_generation<'p>(&self, path: &'p Path, generation: u64) -> Option<&'p str> {
+        let (dir, name) = self.relative_path(path).split_once('/')?;
         let is_of_generation = match dir.strip_prefix("history-") {
             Some(number) => number.parse() == Ok(generation),
             None => generation == 0 && matches!(dir, "log" | "snapshots"),
@@ -177,7 +177,7 @@ impl FileReader {
         let mut log_begins = Zxid::MAX;
         let mut newest = None;
         disk.visit_durable(|path, bytes| {
-            let Some(name) = self.name_in(path, generation) else {
+            let Some(name) = self.name_in_generation(path, generation) else {
                 return;
             };
             if let Some(zxid) = complete_snapshot(name, bytes) {
@@ -196,7 +196,7 @@ impl FileReader {
         {
             disk.visit_durable(|_, bytes| {
                 if let Some(segment) = Segment::open(bytes).filter(|segment| segment.id() == newest) {
-                    last = last.max(self.last_in(segment));
+                    last = last.max(self.last_zxid_in(segment));
                 }
             });
         }
@@ -204,7 +204,7 @@ impl FileReader {
     }
 
     /// Returns the last zxid in the intact batches of `segment`. It continues where the previous call stopped.
-    fn last_in(&mut self, segment: Segment<'_>) -> Zxid {
+    fn last_zxid_in(&mut self, segment: Segment<'_>) -> Zxid {
         let mut cursor = match self.cursor {
             Some(cursor) if cursor.segment == segment.id() => cursor,
             _ => Cursor {
@@ -215,7 +215,7 @@ impl FileReader {
         };
 
         while let Some(batch) = segment.batch_at(cursor.offset)
-            && let Some(zxid) = last_record(&segment.0[batch.clone()], cursor.last)
+            && let Some(zxid) = last_zxid_of_batch(&segment.bytes[batch.clone()], cursor.last)
         {
             cursor.offset = batch.end;
             cursor.last = zxid;
@@ -227,7 +227,9 @@ impl FileReader {
 
 /// A log segment that is in use.
 #[derive(Clone, Copy)]
-pub struct Segment<'a>(&'a [u8]);
+pub struct Segment<'a> {
+    bytes: &'a [u8],
+}
 
 /// Identifies a segment among those of all logs.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -239,7 +241,7 @@ struct SegmentId {
 impl<'a> Segment<'a> {
     /// Returns `None` unless `bytes` start with a segment's header.
     pub fn open(bytes: &'a [u8]) -> Option<Segment<'a>> {
-        (bytes.len() >= BLOCK && bytes.starts_with(b"ringklog")).then_some(Segment(bytes))
+        (bytes.len() >= BLOCK && bytes.starts_with(b"ringklog")).then_some(Segment { bytes })
     }
 
     /// Returns the position of each batch.
@@ -249,22 +251,22 @@ impl<'a> Segment<'a> {
 
     fn id(self) -> SegmentId {
         SegmentId {
-            salt: u64_at(self.0, segment::SALT),
-            index: u64_at(self.0, segment::INDEX),
+            salt: u64_at(self.bytes, segment::SALT),
+            index: u64_at(self.bytes, segment::INDEX),
         }
     }
 
     fn planned_len(self) -> u64 {
-        u64_at(self.0, segment::FILE_LEN)
+        u64_at(self.bytes, segment::FILE_LEN)
     }
 
     fn previous_zxid(self) -> Zxid {
-        u64_at(self.0, segment::PREVIOUS_ZXID)
+        u64_at(self.bytes, segment::PREVIOUS_ZXID)
     }
 
     /// Returns the position of the batch at `offset`, if one of this segment starts there.
     fn batch_at(self, offset: usize) -> Option<Range<usize>> {
-        let header = self.0.get(offset..offset + batch::HEADER_LEN)?;
+        let header = self.bytes.get(offset..offset + batch::HEADER_LEN)?;
         let owner = SegmentId {
             salt: u64_at(header, batch::SALT),
             index: u64_at(header, batch::SEGMENT_INDEX),
@@ -274,7 +276,7 @@ impl<'a> Segment<'a> {
         }
 
         let end = offset + batch::HEADER_LEN + u32_at(header, batch::RECORDS_LEN) as usize;
-        (end <= self.0.len()).then_some(offset..end)
+        (end <= self.bytes.len()).then_some(offset..end)
     }
 }
 
@@ -336,7 +338,7 @@ fn complete_snapshot(name: &str, bytes: &[u8]) -> Option<Zxid> {
 }
 
 /// Returns the last zxid of a batch, or `before` if it is empty. Returns `None` if it is torn.
-fn last_record(batch: &[u8], before: Zxid) -> Option<Zxid> {
+fn last_zxid_of_batch(batch: &[u8], before: Zxid) -> Option<Zxid> {
     let mut records = &batch[batch::HEADER_LEN..];
     let mut chain = u32_at(batch, batch::PREVIOUS_CRC);
     let mut last = before;

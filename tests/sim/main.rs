@@ -225,12 +225,8 @@ impl Options {
             Protocol::Zab => self.run_zab()?,
             Protocol::Disaster => self.play(&DisasterTrial { profile }),
             Protocol::Recipes => {
-                let mistake = self.bug(CLIENT_BUGS)?;
-                self.play(&RecipeTrial {
-                    recipe,
-                    profile,
-                    mistake,
-                })
+                let bug = self.bug(CLIENT_BUGS)?;
+                self.play(&RecipeTrial { recipe, profile, bug })
             }
             Protocol::Proxy => {
                 let bug = self.bug(ProxyBug::ALL.map(with_name))?;

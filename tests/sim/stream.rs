@@ -6,7 +6,7 @@
 //! link is cut. After an orderly end, that side can still send until it closes too.
 //!
 //! `on_event` and the nodes' calls update the connections. The resulting future events and immediate notices accumulate
-//! in `outcome`, where the world collects them.
+//! in `effects`, where the world collects them.
 //!
 //! Invariant: the bytes received are a prefix of the bytes sent. A side receives no bytes after the end.
 //! A cut link stalls a flow without losing data; data is lost only together with the connection.
@@ -154,21 +154,21 @@ pub struct Streams {
     live: BTreeSet<StreamId>,
     hosts: Vec<Host>,
     random: Random,
-    outcome: Outcome,
+    effects: Effects,
 }
 
 /// The effects of stream operations, for the world to apply.
 #[derive(Debug, Default)]
-pub struct Outcome {
+pub struct Effects {
     /// The events to schedule, with their delays.
-    pub later: Vec<(Micros, StreamEvent)>,
+    pub events: Vec<(Micros, StreamEvent)>,
     /// The notices to deliver now, in order.
     pub notices: Vec<(NodeId, StreamId, StreamNotice)>,
 }
 
-impl Outcome {
+impl Effects {
     fn schedule(&mut self, delay: Micros, event: StreamEvent) {
-        self.later.push((delay, event));
+        self.events.push((delay, event));
     }
 
     fn notify(&mut self, node: NodeId, conn: StreamId, notice: StreamNotice) {
@@ -185,7 +185,7 @@ impl Streams {
             live: BTreeSet::new(),
             hosts,
             random,
-            outcome: Outcome::default(),
+            effects: Effects::default(),
         }
     }
 
@@ -195,8 +195,8 @@ impl Streams {
     }
 
     /// Returns the effects that have accumulated since they were last taken.
-    pub fn outcome(&mut self) -> &mut Outcome {
-        &mut self.outcome
+    pub fn effects(&mut self) -> &mut Effects {
+        &mut self.effects
     }
 
     /// Returns the id that the next connection will get.
@@ -207,11 +207,11 @@ impl Streams {
     /// Returns the number of bytes that `node` has sent and that have not arrived. This is zero once the connection has
     /// ended.
     pub fn unsent_len(&self, node: NodeId, conn: StreamId) -> usize {
-        let Some(entry) = self.conns.get(conn) else {
+        let Some(connection) = self.conns.get(conn) else {
             return 0;
         };
-        match entry.side_of(node) {
-            Some(side) => entry.flows[side].unsent_len(),
+        match connection.side_of(node) {
+            Some(side) => connection.flows[side].unsent_len(),
             None => 0,
         }
     }
@@ -224,58 +224,69 @@ impl Streams {
         self.live.insert(conn);
 
         let latency = network.latency(from, to);
-        self.outcome.schedule(latency, StreamEvent::Syn(conn));
-        self.outcome.schedule(timeout, StreamEvent::DialTimeout(conn));
+        self.effects.schedule(latency, StreamEvent::Syn(conn));
+        self.effects.schedule(timeout, StreamEvent::DialTimeout(conn));
         conn
     }
 
     /// Sends bytes. They are discarded if the connection has ended.
     pub fn send(&mut self, network: &mut Network, now: Micros, node: NodeId, conn: StreamId, bytes: Vec<u8>) {
-        let entry = &mut self.conns[conn];
-        let Some(side) = entry.open_side_of(node) else { return };
-        assert!(side == Side::Acceptor || !entry.is_dialing, "{conn:?} is not open yet");
-        if bytes.is_empty() || entry.is_broken {
+        let connection = &mut self.conns[conn];
+        let Some(side) = connection.open_side_of(node) else {
+            return;
+        };
+        assert!(
+            side == Side::Acceptor || !connection.is_dialing,
+            "{conn:?} is not open yet"
+        );
+        if bytes.is_empty() || connection.is_broken {
             return;
         }
 
-        let latency = network.latency(node, entry.ends[side.other()].node);
-        if let Some(at) = entry.flows[side].push(bytes, now + latency) {
-            self.outcome.schedule(at - now, StreamEvent::Pump(conn, side));
+        let latency = network.latency(node, connection.ends[side.other()].node);
+        if let Some(at) = connection.flows[side].push(bytes, now + latency) {
+            self.effects.schedule(at - now, StreamEvent::Pump(conn, side));
         }
     }
 
     /// Ends this side's direction after the data already sent.
     pub fn shut_down(&mut self, network: &mut Network, now: Micros, node: NodeId, conn: StreamId) {
-        let entry = &mut self.conns[conn];
-        let Some(side) = entry.open_side_of(node) else { return };
-        let latency = network.latency(node, entry.ends[side.other()].node);
-        if let Some(at) = entry.flows[side].push_end(now + latency) {
-            self.outcome.schedule(at - now, StreamEvent::Pump(conn, side));
+        let connection = &mut self.conns[conn];
+        let Some(side) = connection.open_side_of(node) else {
+            return;
+        };
+        let latency = network.latency(node, connection.ends[side.other()].node);
+        if let Some(at) = connection.flows[side].push_end(now + latency) {
+            self.effects.schedule(at - now, StreamEvent::Pump(conn, side));
         }
     }
 
     /// Closes this side after the data already sent. Data that arrives later is not read, and causes a reset.
     pub fn close(&mut self, network: &mut Network, now: Micros, node: NodeId, conn: StreamId) {
         self.shut_down(network, now, node, conn);
-        let entry = &mut self.conns[conn];
-        let Some(side) = entry.open_side_of(node) else { return };
-        entry.close(side);
+        let connection = &mut self.conns[conn];
+        let Some(side) = connection.open_side_of(node) else {
+            return;
+        };
+        connection.close(side);
         self.retire_if_finished(conn);
     }
 
     /// Resets the connection. Data in flight is lost, and the peer is notified unless the link is cut.
     pub fn abort(&mut self, network: &mut Network, node: NodeId, conn: StreamId) {
-        let entry = &mut self.conns[conn];
-        let Some(side) = entry.open_side_of(node) else { return };
-        entry.close(side);
-        entry.flows[side].clear();
-        self.reset_other(network, conn, side);
+        let connection = &mut self.conns[conn];
+        let Some(side) = connection.open_side_of(node) else {
+            return;
+        };
+        connection.close(side);
+        connection.flows[side].clear();
+        self.reset_peer_of(network, conn, side);
         self.retire_if_finished(conn);
     }
 
     /// Closes the connections of a process that has ended. If the machine loses power, peers are not
     /// notified and part of the data in flight is lost.
-    pub fn process_ends(&mut self, network: &mut Network, now: Micros, node: NodeId, how: Crash) {
+    pub fn on_process_end(&mut self, network: &mut Network, now: Micros, node: NodeId, how: Crash) {
         let goes_off = how != Crash::Process;
         let host = &mut self.hosts[node];
         host.process = None;
@@ -287,9 +298,9 @@ impl Streams {
                 continue;
             };
             if goes_off {
-                let entry = &mut self.conns[conn];
-                entry.close(side);
-                entry.flows[side].truncate(&mut self.random);
+                let connection = &mut self.conns[conn];
+                connection.close(side);
+                connection.flows[side].truncate(&mut self.random);
                 self.retire_if_finished(conn);
             } else if self.random.chance(50) {
                 self.abort(network, node, conn);
@@ -303,20 +314,20 @@ impl Streams {
     /// independently, sometimes much later.
     pub fn break_between(&mut self, one: NodeId, other: NodeId) {
         for conn in self.live.clone() {
-            let entry = &mut self.conns[conn];
-            let nodes = Side::BOTH.map(|side| entry.ends[side].node);
+            let connection = &mut self.conns[conn];
+            let nodes = Side::BOTH.map(|side| connection.ends[side].node);
             let is_between = nodes == [one, other] || nodes == [other, one];
-            if entry.is_dialing || !is_between {
+            if connection.is_dialing || !is_between {
                 continue;
             }
-            entry.is_broken = true;
+            connection.is_broken = true;
             for side in Side::BOTH {
-                entry.flows[side].truncate(&mut self.random);
+                connection.flows[side].truncate(&mut self.random);
                 let is_late = self.random.chance(20);
                 let delay_max = if is_late { 30 * SECOND } else { 300 * MILLI };
                 let delay = self.random.bits() % delay_max;
                 let reset = StreamEvent::End(conn, side, CloseCause::Reset, Via::Middlebox);
-                self.outcome.schedule(delay, reset);
+                self.effects.schedule(delay, reset);
             }
         }
     }
@@ -327,7 +338,7 @@ impl Streams {
             for side in Side::BOTH {
                 if self.conns[conn].flows[side].resume() {
                     let delay = RESEND.draw(&mut self.random);
-                    self.outcome.schedule(delay, StreamEvent::Pump(conn, side));
+                    self.effects.schedule(delay, StreamEvent::Pump(conn, side));
                 }
             }
         }
@@ -341,7 +352,7 @@ impl Streams {
             let Conn { ends, flows, .. } = &mut self.conns[conn];
             for side in Side::BOTH {
                 if ends[side.other()].node == node && flows[side].resume() {
-                    self.outcome.schedule(0, StreamEvent::Pump(conn, side));
+                    self.effects.schedule(0, StreamEvent::Pump(conn, side));
                 }
             }
         }
@@ -364,7 +375,7 @@ impl Streams {
                 }
             }
             StreamEvent::End(conn, side, why, via) => {
-                let [to, from] = self.nodes_from(conn, side);
+                let [to, from] = self.node_and_peer(conn, side);
                 if via == Via::Middlebox || !network.is_cut(from, to) {
                     self.end(conn, side, why);
                 }
@@ -373,7 +384,7 @@ impl Streams {
     }
 
     /// Returns the nodes of a connection, starting with the one at `side`.
-    fn nodes_from(&self, conn: StreamId, side: Side) -> [NodeId; 2] {
+    fn node_and_peer(&self, conn: StreamId, side: Side) -> [NodeId; 2] {
         let ends = &self.conns[conn].ends;
         [ends[side].node, ends[side.other()].node]
     }
@@ -383,15 +394,15 @@ impl Streams {
     }
 
     fn on_syn(&mut self, network: &mut Network, conn: StreamId) {
-        let entry = &self.conns[conn];
-        if !entry.is_dialing {
+        let connection = &self.conns[conn];
+        if !connection.is_dialing {
             return;
         }
-        let port = entry.port;
-        let [from, to] = self.nodes_from(conn, Side::Dialer);
+        let port = connection.port;
+        let [from, to] = self.node_and_peer(conn, Side::Dialer);
         if network.is_cut(from, to) || self.hosts[to].is_off || port == UNANSWERED_PORT {
             let delay = self.resend_delay();
-            self.outcome.schedule(delay, StreamEvent::Syn(conn));
+            self.effects.schedule(delay, StreamEvent::Syn(conn));
             return;
         }
 
@@ -400,7 +411,7 @@ impl Streams {
         let listener = if host.ports.contains(&port) { host.process } else { None };
         let Some(process) = listener else {
             let event = StreamEvent::End(conn, Side::Dialer, CloseCause::Refused, Via::Wire);
-            self.outcome.schedule(latency, event);
+            self.effects.schedule(latency, event);
             return;
         };
 
@@ -409,38 +420,38 @@ impl Streams {
             process,
             is_open: true,
         };
-        self.outcome.notify(to, conn, StreamNotice::Accepted { from, port });
-        self.outcome.schedule(latency, StreamEvent::SynAck(conn));
+        self.effects.notify(to, conn, StreamNotice::Accepted { from, port });
+        self.effects.schedule(latency, StreamEvent::SynAck(conn));
     }
 
     fn on_syn_ack(&mut self, network: &mut Network, conn: StreamId) {
-        let [from, to] = self.nodes_from(conn, Side::Dialer);
+        let [from, to] = self.node_and_peer(conn, Side::Dialer);
         if network.is_cut(to, from) {
             let delay = self.resend_delay();
-            self.outcome.schedule(delay, StreamEvent::SynAck(conn));
+            self.effects.schedule(delay, StreamEvent::SynAck(conn));
             return;
         }
 
-        let entry = &mut self.conns[conn];
-        if entry.is_dialing {
-            entry.is_dialing = false;
-            self.outcome.notify(from, conn, StreamNotice::Opened);
-        } else if !entry.ends[Side::Dialer].is_open && !self.hosts[from].is_off {
+        let connection = &mut self.conns[conn];
+        if connection.is_dialing {
+            connection.is_dialing = false;
+            self.effects.notify(from, conn, StreamNotice::Opened);
+        } else if !connection.ends[Side::Dialer].is_open && !self.hosts[from].is_off {
             // The dialer has closed its side in the meantime, so its kernel sends a reset.
-            self.reset_other(network, conn, Side::Dialer);
+            self.reset_peer_of(network, conn, Side::Dialer);
         }
     }
 
     /// Delivers the next piece from `side`, unless its flow must wait or the receiver is gone.
     fn on_pump(&mut self, network: &mut Network, now: Micros, conn: StreamId, side: Side) {
-        let [from, to] = self.nodes_from(conn, side);
-        let entry = &mut self.conns[conn];
-        let flow = &mut entry.flows[side];
-        flow.pumped();
-        if entry.is_dialing {
+        let [from, to] = self.node_and_peer(conn, side);
+        let connection = &mut self.conns[conn];
+        let flow = &mut connection.flows[side];
+        flow.on_pump_fired();
+        if connection.is_dialing {
             // The acceptor's first bytes have overtaken its SYN-ACK.
             if let Some(at) = flow.schedule(now + MILLI) {
-                self.outcome.schedule(at - now, StreamEvent::Pump(conn, side));
+                self.effects.schedule(at - now, StreamEvent::Pump(conn, side));
             }
             return;
         }
@@ -454,11 +465,11 @@ impl Streams {
             return;
         }
 
-        let receiver = entry.ends[side.other()];
+        let receiver = connection.ends[side.other()];
         if !receiver.is_open || host.process != Some(receiver.process) {
             flow.clear();
-            if entry.ends[side].is_open {
-                self.reset_other(network, conn, side.other());
+            if connection.ends[side].is_open {
+                self.reset_peer_of(network, conn, side.other());
             }
             self.retire_if_finished(conn);
             return;
@@ -474,52 +485,52 @@ impl Streams {
         if self.random.chance(GIVE_UP_PERCENT) {
             let delay = GIVE_UP.draw(&mut self.random);
             if !flow.is_empty() {
-                self.outcome.schedule(delay, StreamEvent::GiveUp(conn, side, stall));
+                self.effects.schedule(delay, StreamEvent::GiveUp(conn, side, stall));
             }
         }
     }
 
     fn deliver_piece(&mut self, now: Micros, conn: StreamId, side: Side, are_acks_lost: bool) {
-        let [from, to] = self.nodes_from(conn, side);
-        let entry = &mut self.conns[conn];
-        let flow = &mut entry.flows[side];
+        let [from, to] = self.node_and_peer(conn, side);
+        let connection = &mut self.conns[conn];
+        let flow = &mut connection.flows[side];
         let piece = flow.take(now, are_acks_lost, &mut self.random);
         let was_drained = flow.unsent_len() == 0 && flow.take_was_full();
         if let Some(at) = flow.schedule(now) {
-            self.outcome.schedule(at - now, StreamEvent::Pump(conn, side));
+            self.effects.schedule(at - now, StreamEvent::Pump(conn, side));
         }
 
         let is_end = matches!(piece, Piece::End);
         if let Piece::Bytes(bytes) = piece {
-            self.outcome.notify(to, conn, StreamNotice::Bytes(bytes));
+            self.effects.notify(to, conn, StreamNotice::Bytes(bytes));
         }
-        if was_drained && entry.ends[side].is_open {
-            self.outcome.notify(from, conn, StreamNotice::Drained);
+        if was_drained && connection.ends[side].is_open {
+            self.effects.notify(from, conn, StreamNotice::Drained);
         }
         if is_end {
-            self.outcome.notify(to, conn, StreamNotice::Closed(CloseCause::Eof));
+            self.effects.notify(to, conn, StreamNotice::Closed(CloseCause::Eof));
         }
     }
 
     /// Sends a reset from `side` to its peer.
-    fn reset_other(&mut self, network: &mut Network, conn: StreamId, side: Side) {
-        let [from, to] = self.nodes_from(conn, side);
+    fn reset_peer_of(&mut self, network: &mut Network, conn: StreamId, side: Side) {
+        let [from, to] = self.node_and_peer(conn, side);
         let latency = network.latency(from, to);
         let reset = StreamEvent::End(conn, side.other(), CloseCause::Reset, Via::Wire);
-        self.outcome.schedule(latency, reset);
+        self.effects.schedule(latency, reset);
     }
 
     /// Notifies a side that the connection has ended. Its undelivered data is discarded.
     fn end(&mut self, conn: StreamId, side: Side, why: CloseCause) {
-        let entry = &mut self.conns[conn];
-        let end = entry.ends[side];
+        let connection = &mut self.conns[conn];
+        let end = connection.ends[side];
         if !end.is_open {
             return;
         }
 
-        entry.close(side);
-        entry.flows[side].clear();
-        self.outcome.notify(end.node, conn, StreamNotice::Closed(why));
+        connection.close(side);
+        connection.flows[side].clear();
+        self.effects.notify(end.node, conn, StreamNotice::Closed(why));
         self.retire_if_finished(conn);
     }
 

@@ -188,34 +188,34 @@ enum ScheduledEvent<M> {
 /// A simulated machine.
 struct Machine<N: Node> {
     /// The running process, if there is one.
-    node: Option<N>,
-    /// The number of the process, which increases with each boot.
-    process: u32,
+    process: Option<N>,
+    /// How often a process has started. It identifies the running process.
+    boot_count: u32,
     /// The number of active faults that keep the machine down.
-    down: u32,
+    down_faults: u32,
     /// The number of active faults that pause the process.
-    paused: u32,
+    pause_faults: u32,
     /// The number of active faults that keep the disk full.
-    full: u32,
+    full_disk_faults: u32,
     /// The active faults that the process models.
     faults: Vec<Fault>,
     /// What the operator does at the next boot.
     remedy: Option<Remedy>,
     /// The events that arrived while the process was paused.
-    held: VecDeque<Event<N::Datagram>>,
+    held_events: VecDeque<Event<N::Datagram>>,
     disk: SimDisk,
     /// Whether a fault or a script may have changed files under the running process.
     are_files_changed: bool,
     clock: Clock,
     random: Random,
     /// The crash that happens once the disk has started `count` operations in total.
-    at_operation: Option<PendingCrash>,
+    crash_at_operation: Option<PendingCrash>,
     /// The crash that happens in the next turn that has outputs, after `count` of them.
-    mid_turn: Option<PendingCrash>,
+    crash_in_turn: Option<PendingCrash>,
     /// The crash that happens `count` disk operations into the next critical update.
-    aimed: Option<PendingCrash>,
+    crash_in_update: Option<PendingCrash>,
     /// The index of the fault that waits for a truncation.
-    in_truncation: Option<usize>,
+    truncation_fault: Option<usize>,
 }
 
 /// A planned crash that has begun, and waits for its exact moment.
@@ -231,22 +231,22 @@ impl<N: Node> Machine<N> {
     /// Creates a machine with an empty disk, on which no process runs yet.
     fn new(disk_random: Random, clock: Clock, random: Random) -> Self {
         Machine {
-            node: None,
-            process: 0,
-            down: 0,
-            paused: 0,
-            full: 0,
+            process: None,
+            boot_count: 0,
+            down_faults: 0,
+            pause_faults: 0,
+            full_disk_faults: 0,
             faults: Vec::new(),
             remedy: None,
-            held: VecDeque::new(),
+            held_events: VecDeque::new(),
             disk: SimDisk::new(MemDisk::without_history(), disk_random),
             are_files_changed: false,
             clock,
             random,
-            at_operation: None,
-            mid_turn: None,
-            aimed: None,
-            in_truncation: None,
+            crash_at_operation: None,
+            crash_in_turn: None,
+            crash_in_update: None,
+            truncation_fault: None,
         }
     }
 }
@@ -263,11 +263,11 @@ pub struct World<N: Node> {
     fault_times: Vec<Micros>,
     /// For each fault in the plan, whether it currently keeps a node down. This is set from the crash until the fault
     /// ends.
-    has_struck: Vec<bool>,
+    is_crash_active: Vec<bool>,
     trace: Trace,
     random: Random,
     outputs: Vec<Output<N>>,
-    reports: VecDeque<(NodeId, CheckerInput<N>)>,
+    checker_inputs: VecDeque<(NodeId, CheckerInput<N>)>,
 }
 
 /// An input for the checker.
@@ -311,12 +311,12 @@ impl<N: Node> World<N> {
             network,
             streams,
             machines,
-            has_struck: vec![false; config.plan.faults.len()],
+            is_crash_active: vec![false; config.plan.faults.len()],
             plan: config.plan,
             trace: Trace::new(config.detail),
             random,
             outputs: Vec::new(),
-            reports: VecDeque::new(),
+            checker_inputs: VecDeque::new(),
         }
     }
 
@@ -328,7 +328,7 @@ impl<N: Node> World<N> {
         let quiet_from = self.plan.quiet_from;
         while let Some(event) = self.schedule.pop(quiet_from + bound) {
             self.dispatch(event);
-            self.conclude(checker)?;
+            self.deliver_effects_and_reports(checker)?;
             if self.schedule.now() >= quiet_from && checker.is_done() {
                 return Ok(());
             }
@@ -342,9 +342,9 @@ impl<N: Node> World<N> {
     }
 
     /// Delivers what the last event has caused at the same instant, and passes all reports to the checker.
-    fn conclude(&mut self, checker: &mut impl Checker<N>) -> Result<(), String> {
+    fn deliver_effects_and_reports(&mut self, checker: &mut impl Checker<N>) -> Result<(), String> {
         self.deliver_stream_effects();
-        while let Some((node, input)) = self.reports.pop_front() {
+        while let Some((node, input)) = self.checker_inputs.pop_front() {
             match input {
                 CheckerInput::Report(report) => checker.on_report(self.schedule.now(), node, report)?,
                 CheckerInput::Traffic(conn, traffic) => checker.on_traffic(self.schedule.now(), node, conn, traffic)?,
@@ -367,7 +367,7 @@ impl<N: Node> World<N> {
 
     /// Returns the process on a machine, if one is running.
     pub fn node(&self, node: NodeId) -> Option<&N> {
-        self.machines[node].node.as_ref()
+        self.machines[node].process.as_ref()
     }
 
     /// Returns the true time since the start.
@@ -379,7 +379,7 @@ impl<N: Node> World<N> {
         match event {
             ScheduledEvent::Boot(node) => self.boot(node),
             ScheduledEvent::Timer { node, process, token } => {
-                if self.machines[node].process == process {
+                if self.machines[node].boot_count == process {
                     self.deliver(node, Event::Timer { token });
                 }
             }
@@ -403,15 +403,15 @@ impl<N: Node> World<N> {
     /// Schedules the streams' events and delivers their notices, until none are left.
     fn deliver_stream_effects(&mut self) {
         loop {
-            let outcome = self.streams.outcome();
-            if outcome.later.is_empty() && outcome.notices.is_empty() {
+            let effects = self.streams.effects();
+            if effects.events.is_empty() && effects.notices.is_empty() {
                 return;
             }
-            let outcome = std::mem::take(outcome);
-            for (delay, event) in outcome.later {
+            let effects = std::mem::take(effects);
+            for (delay, event) in effects.events {
                 self.schedule.after(delay, ScheduledEvent::Stream(event));
             }
-            for (node, conn, notice) in outcome.notices {
+            for (node, conn, notice) in effects.notices {
                 let event = match notice {
                     StreamNotice::Accepted { from, port } => Event::Accepted { conn, from, port },
                     StreamNotice::Opened => Event::Opened { conn },

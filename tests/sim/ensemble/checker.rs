@@ -19,7 +19,7 @@ use crate::world::{Checker, Traffic, World, WorldConfig};
 /// unanswered connect times out after 0.5 s, and a leader without enough learners gives up after 2 s.
 const LEADER_BOUND: Micros = 10 * SECOND;
 /// The time after the last fault within which all clients must finish and all members must be in sync.
-const BOUND: Micros = 30 * SECOND;
+const FINISH_BOUND: Micros = 30 * SECOND;
 
 /// The checker of every run of an ensemble. It adds the checker `C` of a protocol.
 pub struct EnsembleChecker<C = ()> {
@@ -37,12 +37,12 @@ pub struct EnsembleChecker<C = ()> {
     /// The clients that have done so.
     finished: BTreeSet<NodeId>,
     /// The protocol's own checker.
-    pub added: C,
+    pub protocol_checker: C,
 }
 
 impl<C: Checker<Process>> EnsembleChecker<C> {
     /// Creates the checker of a run under `profile`.
-    pub fn new(config: &WorldConfig<Setup>, profile: Profile, added: C) -> EnsembleChecker<C> {
+    pub fn new(config: &WorldConfig<Setup>, profile: Profile, protocol_checker: C) -> EnsembleChecker<C> {
         let WorldConfig { setup, plan, .. } = config;
         let recovery = plan.faults.iter().find(|planned| is_recovery(&planned.fault));
         EnsembleChecker {
@@ -54,7 +54,7 @@ impl<C: Checker<Process>> EnsembleChecker<C> {
             adopted_at: 0,
             clients: random_clients(config),
             finished: BTreeSet::new(),
-            added,
+            protocol_checker,
         }
     }
 
@@ -63,7 +63,7 @@ impl<C: Checker<Process>> EnsembleChecker<C> {
     /// # Errors
     /// If one fails.
     pub fn run(&mut self, world: &mut World<Process>) -> Result<(), String> {
-        match world.run(self, BOUND) {
+        match world.run(self, FINISH_BOUND) {
             Ok(()) if self.has_wipes => {}
             Ok(()) => self.check_end(world)?,
             Err(failure) if check_of(&failure) == "liveness" && self.may_stay_unavailable(world) => {}
@@ -119,8 +119,8 @@ impl<C: Checker<Process>> EnsembleChecker<C> {
             }
         }
 
-        let has_begun_again = self.recovered_at.is_some_and(|at| self.adopted_at > at);
-        let has_cause = damaged_count == 1 || has_begun_again;
+        let has_adopted_since_recovery = self.recovered_at.is_some_and(|at| self.adopted_at > at);
+        let has_cause = damaged_count == 1 || has_adopted_since_recovery;
         has_cause && !members.has_quorum(set_of(intact))
     }
 
@@ -157,7 +157,7 @@ impl<C: Checker<Process>> EnsembleChecker<C> {
 
 impl<C: Checker<Process>> Checker<Process> for EnsembleChecker<C> {
     fn on_report(&mut self, at: Micros, node: NodeId, report: Report) -> Result<(), String> {
-        self.added.on_report(at, node, report.clone())?;
+        self.protocol_checker.on_report(at, node, report.clone())?;
         if let Report::Check(CheckEvent::AdoptsEpoch(_)) = report {
             self.adopted_at = at;
         }
@@ -175,7 +175,7 @@ impl<C: Checker<Process>> Checker<Process> for EnsembleChecker<C> {
     }
 
     fn on_crash(&mut self, at: Micros, node: NodeId, how: Crash) {
-        self.added.on_crash(at, node, how);
+        self.protocol_checker.on_crash(at, node, how);
         self.checks.on_crash(at, node, how);
         self.finished.remove(&node);
     }
@@ -185,13 +185,13 @@ impl<C: Checker<Process>> Checker<Process> for EnsembleChecker<C> {
     }
 
     fn is_done(&self) -> bool {
-        let have_clients_finished = self.finished == self.clients && self.added.is_done();
+        let have_clients_finished = self.finished == self.clients && self.protocol_checker.is_done();
         self.has_wipes || (have_clients_finished && self.are_members_in_sync() && !self.checks.awaits_repair())
     }
 
     fn missing(&self) -> String {
-        if !self.added.is_done() {
-            return self.added.missing();
+        if !self.protocol_checker.is_done() {
+            return self.protocol_checker.missing();
         }
         let unfinished: Vec<_> = self.clients.difference(&self.finished).collect();
         let roles = self.checks.roles();
@@ -230,7 +230,7 @@ fn is_recovery(fault: &Fault) -> bool {
 /// Returns the clients that send random requests, and that a run waits for.
 fn random_clients(config: &WorldConfig<Setup>) -> BTreeSet<NodeId> {
     let setup = &config.setup;
-    if setup.usage.is_some() || setup.burst.is_some() {
+    if setup.recipes.is_some() || setup.burst.is_some() {
         return BTreeSet::new();
     }
 

@@ -45,16 +45,16 @@ const REPLIES_TO_FINISH: usize = 5;
 /// The timeout for connecting and completing the handshake.
 const HANDSHAKE_TIMEOUT: Micros = SECOND;
 /// The percentage of faults shortly before which a client takes a step, and the longest time before them.
-const RUSH_PERCENT: usize = 60;
-const RUSH_LEAD_MAX: Micros = 2 * MILLI;
+const PRE_FAULT_PERCENT: usize = 60;
+const PRE_FAULT_LEAD_MAX: Micros = 2 * MILLI;
 /// The percentage of such steps that end with a close of the session, and with a reconnect.
-const RUSH_CLOSE_PERCENT: usize = 15;
-const RUSH_RECONNECT_PERCENT: usize = 20;
+const PRE_FAULT_CLOSE_PERCENT: usize = 15;
+const PRE_FAULT_RECONNECT_PERCENT: usize = 20;
 /// The percentage of closes after which a client that ever reconnects tries to resume the session.
 const RESUME_AFTER_CLOSE_PERCENT: usize = 30;
 /// The tokens of the timers for an ordinary step, and for one just before a fault.
-const STEP: u64 = 0;
-const RUSH: u64 = 1;
+const STEP_TIMER: u64 = 0;
+const PRE_FAULT_TIMER: u64 = 1;
 /// The users as whom clients authenticate.
 const USERS: [User; 7] = [
     User::Alice,
@@ -99,12 +99,12 @@ struct Behaviour {
     outstanding_max: usize,
     /// Whether it only syncs and reads.
     is_reader: bool,
-    xids: Xids,
+    first_xid: FirstXid,
 }
 
 /// The first xid on a new connection.
 #[derive(Clone, Copy)]
-enum Xids {
+enum FirstXid {
     /// The one after the last, as in the Java client.
     Continue,
     /// 1, as in kazoo.
@@ -131,7 +131,7 @@ impl Behaviour {
                 OUTSTANDING_MAX
             },
             is_reader,
-            xids: random.pick(&[Xids::Continue, Xids::Restart, Xids::Reuse]),
+            first_xid: random.pick(&[FirstXid::Continue, FirstXid::Restart, FirstXid::Reuse]),
         }
     }
 }
@@ -139,7 +139,7 @@ impl Behaviour {
 impl Client {
     /// Starts the client process.
     pub fn boot(setup: &Setup, context: &mut Context<'_, Process>) -> Client {
-        context.timer(1 + context.steady() % (100 * MILLI), STEP);
+        context.timer(1 + context.steady() % (100 * MILLI), STEP_TIMER);
         Client {
             setup: setup.clone(),
             behaviour: Behaviour::draw(setup, context),
@@ -161,7 +161,7 @@ impl Client {
     /// Handles an event.
     pub fn on_event(&mut self, event: Event<()>, context: &mut Context<'_, Process>) {
         match (event, &mut self.link) {
-            (Event::Timer { token: RUSH }, _) => self.rush(context),
+            (Event::Timer { token: PRE_FAULT_TIMER }, _) => self.step_before_fault(context),
             (Event::Timer { .. }, _) => self.step(context),
             (Event::Opened { conn }, Some(link)) if link.conn == conn => self.send_handshake(conn, context),
             (Event::Bytes { conn, bytes }, Some(link)) if link.conn == conn => {
@@ -172,7 +172,7 @@ impl Client {
                     self.on_received(received, context);
                 }
             }
-            (Event::Closed { conn, .. }, Some(link)) if link.conn == conn => self.forget_link(context),
+            (Event::Closed { conn, .. }, Some(link)) if link.conn == conn => self.on_link_ended(context),
             _ => {}
         }
     }
@@ -187,7 +187,7 @@ impl Client {
         match &self.link {
             None => self.dial(context),
             Some(link) if link.is_established => self.step_connected(context),
-            Some(link) if now >= link.sent_at + HANDSHAKE_TIMEOUT => self.hang_up(context),
+            Some(link) if now >= link.sent_at + HANDSHAKE_TIMEOUT => self.reset_link(context),
             Some(_) => {}
         }
     }
@@ -196,20 +196,20 @@ impl Client {
     fn schedule_next_step(&self, context: &mut Context<'_, Process>) {
         let longest = self.setup.workload.think_time_max;
         let mean = longest / 2;
-        let pause = if self.setup.workload.are_in_step {
+        let pause = if self.setup.workload.steps_in_lockstep {
             // Clocks drift, so a timer may fire shortly before its moment.
             mean + mean / 2 - (context.world_time() + mean / 2) % mean
         } else {
             1 + context.random().bits() % longest
         };
-        context.timer(pause, STEP);
+        context.timer(pause, STEP_TIMER);
 
         if let Some(time) = context.time_to_next_fault()
             && time <= pause
-            && context.random().chance(RUSH_PERCENT)
+            && context.random().chance(PRE_FAULT_PERCENT)
         {
-            let lead = context.random().bits() % RUSH_LEAD_MAX;
-            context.timer(time.saturating_sub(lead), RUSH);
+            let lead = context.random().bits() % PRE_FAULT_LEAD_MAX;
+            context.timer(time.saturating_sub(lead), PRE_FAULT_TIMER);
         }
     }
 
@@ -221,7 +221,7 @@ impl Client {
         let is_idle = link.outstanding().is_empty();
         let must_ping = now > link.sent_at + read_timeout / 3;
         if now > link.received_at + read_timeout && !is_idle {
-            self.hang_up(context);
+            self.reset_link(context);
             return;
         }
         if self.is_closing() {
@@ -248,8 +248,8 @@ impl Client {
             return true;
         }
 
-        if context.random().below(1000) < self.setup.workload.nap_permille {
-            self.nap(context);
+        if context.random().below(1000) < self.setup.workload.silence_permille {
+            self.fall_silent(context);
             return true;
         }
 
@@ -266,19 +266,19 @@ impl Client {
     }
 
     /// Sends requests that are in flight when a fault begins.
-    fn rush(&mut self, context: &mut Context<'_, Process>) {
+    fn step_before_fault(&mut self, context: &mut Context<'_, Process>) {
         let is_connected = self.link.as_ref().is_some_and(|link| link.is_established);
         if !is_connected || self.is_closing() || context.steady() < self.sleeps_until {
             return;
         }
-        if self.setup.operator.is_some() && context.random().chance(self.setup.workload.rush_reconfig_percent) {
+        if self.setup.operator.is_some() && context.random().chance(self.setup.workload.pre_fault_reconfig_percent) {
             self.send(workload::add_last_server(self.setup.servers), context);
         }
 
         self.send_burst(context);
-        if !self.is_closing() && context.random().chance(RUSH_CLOSE_PERCENT) {
+        if !self.is_closing() && context.random().chance(PRE_FAULT_CLOSE_PERCENT) {
             self.send(Request::Close, context);
-        } else if self.may_reconnect() && context.random().chance(RUSH_RECONNECT_PERCENT) {
+        } else if self.may_reconnect() && context.random().chance(PRE_FAULT_RECONNECT_PERCENT) {
             self.reconnect(context);
         }
     }
@@ -297,7 +297,7 @@ impl Client {
     /// Without a pause, the next server may be behind what this client has seen. After a pause, its watches have missed
     /// changes instead.
     fn reconnect(&mut self, context: &mut Context<'_, Process>) {
-        self.abandon(context);
+        self.abandon_link(context);
         if context.random().chance(60) {
             self.dial(context);
         }
@@ -378,10 +378,10 @@ impl Client {
     }
 
     /// Falls silent for about the session's timeout, with or without its connection.
-    fn nap(&mut self, context: &mut Context<'_, Process>) {
+    fn fall_silent(&mut self, context: &mut Context<'_, Process>) {
         let timeout = self.session_timeout();
         if context.random().chance(50) {
-            self.abandon(context);
+            self.abandon_link(context);
         }
         let duration = timeout / 2 + context.random().bits() % (timeout + SECOND / 2);
         self.sleeps_until = context.steady() + duration;

@@ -74,7 +74,7 @@ impl DirectedRun {
         workload.think_time_max = 100 * MILLI;
         workload.timeout_min_ms = TIMEOUT_MIN_MS;
         workload.reconnect_percent = 0;
-        workload.nap_permille = 0;
+        workload.silence_permille = 0;
         match self {
             DirectedRun::LostSegments => {
                 deployment.segment_kib = 64;
@@ -90,7 +90,7 @@ impl DirectedRun {
             DirectedRun::JoinerAhead => {
                 deployment.disk_slowness = DISK_SLOWNESS;
                 workload.reconfig_percent = 0;
-                workload.rush_reconfig_percent = 100;
+                workload.pre_fault_reconfig_percent = 100;
             }
         }
     }

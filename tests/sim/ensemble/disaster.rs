@@ -18,7 +18,7 @@ use crate::schedule::{MILLI, Micros, SECOND};
 use crate::trace::Detail;
 
 /// The time without faults in which an ensemble starts, both at first and after the disaster.
-const CALM: Micros = 1500 * MILLI;
+const START_TIME: Micros = 1500 * MILLI;
 /// The time until the lost members are replaced. It covers the operator's reaction, the 5 s for which `recover` tries
 /// to reach them, and the start of the survivor.
 const OUTAGE: Micros = 10 * SECOND;
@@ -26,7 +26,7 @@ const OUTAGE: Micros = 10 * SECOND;
 const LAG_MAX: Micros = SECOND;
 /// How much later the wall clocks are at a second restore. Restores are ordered only if there was at most one election
 /// per second between them. A run has those of many days in a few seconds, because its zxid counter overflows early.
-const RETRY_MS: i64 = 600_000;
+const SECOND_RESTORE_JUMP_MS: i64 = 600_000;
 
 /// Runs ensembles through a disaster, with the faults of one profile.
 #[derive(Clone, Copy, Debug)]
@@ -68,7 +68,10 @@ impl Trial for DisasterTrial {
             wipes_max: 0,
         };
         let mut plan = FaultPlan::default();
-        plan.append(CALM, FaultPlan::draw_for_ensemble(&mut random, self.profile, &limits));
+        plan.append(
+            START_TIME,
+            FaultPlan::draw_for_ensemble(&mut random, self.profile, &limits),
+        );
 
         let survivor = random.below(servers);
         let end = plan.quiet_from;
@@ -81,14 +84,24 @@ impl Trial for DisasterTrial {
             Remedy::Restore
         };
         plan.append(MILLI, disaster(servers, remedy));
-        plan.append(CALM, FaultPlan::draw_for_ensemble(&mut random, self.profile, &limits));
+        plan.append(
+            START_TIME,
+            FaultPlan::draw_for_ensemble(&mut random, self.profile, &limits),
+        );
 
         if remedy == Remedy::Restore && random.chance(50) {
             let mut again = disaster(servers, remedy);
             for node in 0..servers {
-                again.add(0, OUTAGE, Fault::WallJump { node, by_ms: RETRY_MS });
+                again.add(
+                    0,
+                    OUTAGE,
+                    Fault::WallJump {
+                        node,
+                        by_ms: SECOND_RESTORE_JUMP_MS,
+                    },
+                );
             }
-            plan.append(CALM, again);
+            plan.append(START_TIME, again);
         }
         plan
     }

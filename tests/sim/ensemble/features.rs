@@ -98,7 +98,7 @@ pub fn draw(random: &mut Random, profile: Profile, setup: &mut Setup, nodes: usi
     }
     // A session that is closed has requests in flight only if they race with the operator's.
     if random.chance(25) || workload.control_weights == ONLY_CLOSES {
-        workload.are_in_step = true;
+        workload.steps_in_lockstep = true;
         setup.preemption_percent = random.pick(&[3, 10, 30]);
     }
 

@@ -95,7 +95,7 @@ pub struct Setup {
     /// Whether a script controls the only client. The checks then ignore what transactions change.
     pub is_scripted: bool,
     /// The recipe workload, or `None` if clients send random requests.
-    pub usage: Option<RecipeSetup>,
+    pub recipes: Option<RecipeSetup>,
     /// The injected bug of the servers, if any.
     pub bug: Option<ServerBug>,
     /// The percentage of restarted servers that are told, once they serve, that their tree is wrong.
@@ -144,7 +144,7 @@ impl Setup {
             backup: Backup::default(),
             visitor: None,
             is_scripted: false,
-            usage: None,
+            recipes: None,
             bug: None,
             divergence_percent: 0,
             sync_break_percent: 0,
@@ -225,8 +225,8 @@ impl Node for Process {
             Process::Visitor(Box::new(Visitor::boot(setup, context)))
         } else if let Some(burst) = setup.burst {
             Process::Crowd(Box::new(Crowd::boot(burst, setup.servers, context)))
-        } else if let Some(usage) = setup.usage {
-            Process::User(Box::new(User::boot(setup, usage, context)))
+        } else if let Some(recipes) = setup.recipes {
+            Process::User(Box::new(User::boot(setup, recipes, context)))
         } else {
             Process::Client(Box::new(Client::boot(setup, context)))
         }

@@ -84,14 +84,14 @@ struct State {
     /// The one that it had stored after its last turn.
     stored_epoch: u32,
     /// The last term that this process led.
-    led: Option<Term>,
+    led_term: Option<Term>,
     /// This turn's commands for the log. A new leader can propose before it tells its frontends that it leads.
     commands: Vec<LogCommand>,
     divergence: Divergence,
     /// Whether the tree is corrupt in memory, and the member has not noticed yet.
     is_tree_corrupt: bool,
     /// The turns within which the member must end its term, because it has found its tree to be wrong.
-    turns_to_leave: Option<u32>,
+    turns_until_term_must_end: Option<u32>,
     /// Whether the log was told to end. Its executor may then exit.
     has_log_ended: bool,
     may_trees_differ: bool,
@@ -126,7 +126,8 @@ enum Divergence {
     None,
     /// It happens once the server serves clients.
     Planned,
-    Happened,
+    /// The server waits for a leader's state to replace its own.
+    Damaged,
     Healed,
 }
 
@@ -162,7 +163,7 @@ impl ServerMonitor {
 
     /// Returns whether this process waits for a leader's state to replace its own.
     pub fn is_damaged(&self) -> bool {
-        self.state.borrow().divergence == Divergence::Happened
+        self.state.borrow().divergence == Divergence::Damaged
     }
 
     /// Returns whether the server acts as the leader.
@@ -181,7 +182,7 @@ impl ServerMonitor {
     }
 
     fn report_proposal(&self, txn: &Txn, state: &mut State) {
-        let Some(term) = &mut state.led else { return };
+        let Some(term) = &mut state.led_term else { return };
         let prev = std::mem::replace(&mut term.last_proposed, txn.zxid.to_u64());
         let txn = Rc::new(convert::txn(txn, self.is_scripted));
         self.report(CheckEvent::Proposed {
@@ -280,7 +281,7 @@ impl ServerMonitor {
 
         let Some(member) = replica.member() else { return };
         self.delay_rejoin(&mut state, member);
-        state.check_leaves(member);
+        state.check_leaves_term(member);
         let takes_part = state.is_serving || state.is_suspended || member.peer().is_looking();
         assert!(
             !takes_part || !state.is_tree_discarded,
@@ -300,15 +301,15 @@ impl ServerMonitor {
         let mut state = self.state.borrow_mut();
         match state.divergence {
             Divergence::Planned if state.is_serving => {
-                state.divergence = Divergence::Happened;
-                state.turns_to_leave = Some(TURNS_TO_LEAVE);
+                state.divergence = Divergence::Damaged;
+                state.turns_until_term_must_end = Some(TURNS_TO_LEAVE);
                 drop(state);
                 replica.replace_diverged_tree(Now::read());
             }
-            Divergence::Happened if !is_damaged => state.divergence = Divergence::Healed,
+            Divergence::Damaged if !is_damaged => state.divergence = Divergence::Healed,
             _ if state.is_tree_corrupt && self.reaches_corrupt_znode(replica) => {
                 state.is_tree_corrupt = false;
-                state.turns_to_leave = Some(TURNS_TO_LEAVE);
+                state.turns_until_term_must_end = Some(TURNS_TO_LEAVE);
                 drop(state);
                 replica.reload_corrupt_tree(Now::read());
             }
@@ -347,7 +348,7 @@ fn is_copying(replica: &Replica) -> bool {
 impl State {
     /// Returns whether `epoch` is that of the last term that this process led.
     fn has_led(&self, epoch: u32) -> bool {
-        self.led.is_some_and(|term| term.epoch == epoch)
+        self.led_term.is_some_and(|term| term.epoch == epoch)
     }
 
     fn check_log_is_open(&self) {
@@ -358,14 +359,18 @@ impl State {
     }
 
     /// Counts down the turns in which a member with a wrong tree must end its term.
-    fn check_leaves(&mut self, member: &Member) {
+    fn check_leaves_term(&mut self, member: &Member) {
         let is_in_term = member.peer().leader().is_some();
-        let turns = if is_in_term { self.turns_to_leave } else { None };
+        let turns = if is_in_term {
+            self.turns_until_term_must_end
+        } else {
+            None
+        };
         assert!(
             turns != Some(0),
             "identical trees: a member stays in its term with a tree that it knows to be wrong"
         );
-        self.turns_to_leave = turns.map(|turns| turns - 1);
+        self.turns_until_term_must_end = turns.map(|turns| turns - 1);
     }
 
     fn check_digest(&self, tree: &Tree) {

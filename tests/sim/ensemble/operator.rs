@@ -41,12 +41,12 @@ pub struct Operator {
     /// For the version of each proposed configuration: the one that its leader had committed.
     bases: BTreeMap<u64, Arc<EnsembleConfig>>,
     /// The configuration with which each server first started on its current disk.
-    first: BTreeMap<NodeId, Arc<EnsembleConfig>>,
+    initial_configs: BTreeMap<NodeId, Arc<EnsembleConfig>>,
     /// For each server whose list was edited to add it again: the version that was in effect then. An edit replaces the
     /// lists in the data.
     edited_at: BTreeMap<NodeId, u64>,
     /// For each server: the last configuration that it has received from a leader when that was already committed.
-    received: BTreeMap<NodeId, u64>,
+    received_versions: BTreeMap<NodeId, u64>,
     /// Whether a member has had other ports than its first ones.
     has_moved: bool,
     /// An injected bug: servers lose the committed configuration in their data at each start.
@@ -56,9 +56,9 @@ pub struct Operator {
     /// The percentage of starts in which a removed server gets an empty disk, when that is safe.
     pub replace_percent: usize,
     /// The configuration in each server's file.
-    files: BTreeMap<NodeId, Arc<EnsembleConfig>>,
+    saved_configs: BTreeMap<NodeId, Arc<EnsembleConfig>>,
     /// The number of times that each server's disk has been replaced.
-    replaced: Vec<u32>,
+    disk_replacements: Vec<u32>,
     /// The learners that each server last had a connection to.
     learners: Vec<Vec<Sid>>,
 }
@@ -74,23 +74,23 @@ pub struct Start {
 }
 
 impl Operator {
-    /// Creates an operator for `servers` servers, with the initial configuration `first`.
-    pub fn new(servers: usize, first: Arc<EnsembleConfig>) -> Operator {
-        let replaced = vec![0; servers];
+    /// Creates an operator for `servers` servers, with the initial configuration `initial`.
+    pub fn new(servers: usize, initial: Arc<EnsembleConfig>) -> Operator {
+        let disk_replacements = vec![0; servers];
         let learners = vec![Vec::new(); servers];
         Operator {
-            current: first,
+            current: initial,
             proposed: Vec::new(),
             bases: BTreeMap::new(),
-            first: BTreeMap::new(),
+            initial_configs: BTreeMap::new(),
             edited_at: BTreeMap::new(),
-            received: BTreeMap::new(),
+            received_versions: BTreeMap::new(),
             has_moved: false,
             trusts_configuration: false,
             stale_percent: 50,
             replace_percent: 60,
-            files: BTreeMap::new(),
-            replaced,
+            saved_configs: BTreeMap::new(),
+            disk_replacements,
             learners,
         }
     }
@@ -98,30 +98,30 @@ impl Operator {
     /// Decides the configuration and data directory of a server that starts on `disk`.
     pub fn start(&mut self, node: NodeId, disk: &SimDisk, random: &mut Random) -> Start {
         let sid = sid_of(node);
-        let file = self.files.get(&node).cloned();
-        let was_removed = file.as_ref().is_some_and(|list| list.member(sid).is_none());
+        let saved = self.saved_configs.get(&node).cloned();
+        let was_removed = saved.as_ref().is_some_and(|list| list.member(sid).is_none());
         let is_replaced = was_removed && self.may_replace(node, sid) && random.chance(self.replace_percent);
         if is_replaced {
-            self.replaced[node] += 1;
-            self.received.remove(&node);
+            self.disk_replacements[node] += 1;
+            self.received_versions.remove(&node);
         }
 
-        let data_dir = PathBuf::from(format!("/data{}", self.replaced[node]));
-        let file = if is_replaced { None } else { file };
-        let config = match file {
-            Some(_) if random.chance(self.stale_percent) => Arc::clone(&self.first[&node]),
+        let data_dir = PathBuf::from(format!("/data{}", self.disk_replacements[node]));
+        let saved = if is_replaced { None } else { saved };
+        let config = match saved {
+            Some(_) if random.chance(self.stale_percent) => Arc::clone(&self.initial_configs[&node]),
             Some(saved) if !was_removed => saved,
             Some(_) => {
                 self.edited_at.insert(node, self.current.version());
                 self.list_for(node, sid)
             }
             None => {
-                self.first.insert(node, self.list_for(node, sid));
-                Arc::clone(&self.first[&node])
+                self.initial_configs.insert(node, self.list_for(node, sid));
+                Arc::clone(&self.initial_configs[&node])
             }
         };
 
-        self.files.insert(node, Arc::clone(&config));
+        self.saved_configs.insert(node, Arc::clone(&config));
         if self.trusts_configuration {
             let committed_members = DataPaths::within(&data_dir, &data_dir).base.join("committed-members");
             // The file may not exist yet.
@@ -149,8 +149,8 @@ impl Operator {
         };
 
         let list = Arc::new(EnsembleConfig::parse(&list.replace(' ', "\n")).expect("the error has a valid list"));
-        self.first.insert(node, Arc::clone(&list));
-        self.files.insert(node, list);
+        self.initial_configs.insert(node, Arc::clone(&list));
+        self.saved_configs.insert(node, list);
         true
     }
 
@@ -160,8 +160,8 @@ impl Operator {
         let may_be_member = includes_server(&self.current) || self.proposed.iter().any(includes_server);
         let is_connected = self.learners.iter().any(|learners| learners.contains(&sid));
 
-        let stored_version = |server| self.files.get(&server).map_or(0, |file| file.version());
-        let mut others = (0..self.replaced.len()).filter(|&server| server != node);
+        let stored_version = |server| self.saved_configs.get(&server).map_or(0, |saved| saved.version());
+        let mut others = (0..self.disk_replacements.len()).filter(|&server| server != node);
         let have_others_stored = others.all(|server| stored_version(server) == self.current.version());
 
         !may_be_member && !is_connected && have_others_stored
@@ -195,7 +195,7 @@ impl Operator {
         let (_, Some(proposed)) = electorate.versions() else {
             return;
         };
-        if self.received.get(&node) == Some(&proposed) {
+        if self.received_versions.get(&node) == Some(&proposed) {
             return;
         }
         let Some(base) = self.bases.get(&proposed) else {
@@ -204,9 +204,9 @@ impl Operator {
 
         let committed = electorate.committed();
         let votes_with_file = self
-            .files
+            .saved_configs
             .get(&node)
-            .is_some_and(|file| file.is_same_membership(committed));
+            .is_some_and(|saved| saved.is_same_membership(committed));
         let is_edited = self.edited_at.get(&node) == Some(&base.version()) && votes_with_file;
         assert!(
             is_edited || committed.version() >= base.version() || committed.is_same_membership(base),
@@ -233,33 +233,33 @@ impl Operator {
         if peer.is_looking() {
             self.check_electorate(node, peer.electorate());
         } else if proposed == Some(self.current.version()) && peer.is_joining_leader() {
-            self.received.insert(node, self.current.version());
+            self.received_versions.insert(node, self.current.version());
         }
     }
 
     /// Returns whether a server may have missed a change of ports, and so cannot find the others without an edit of its
     /// list.
     pub fn may_have_missed_move(&self, node: NodeId) -> bool {
-        let Some(file) = self.files.get(&node) else {
+        let Some(saved) = self.saved_configs.get(&node) else {
             return false;
         };
-        self.has_moved && file.version() < self.current.version()
+        self.has_moved && saved.version() < self.current.version()
     }
 
     /// Returns whether a server still has the list with which it was added again, and a voter has missed a change
     /// before that.
     pub fn has_edited_too_early(&self) -> bool {
         self.edited_at.iter().any(|(node, &version)| {
-            let has_edited_list = self.files[node].version() == 0;
+            let has_edited_list = self.saved_configs[node].version() == 0;
             has_edited_list && self.has_voter_before(version)
         })
     }
 
     /// Returns whether a voter has saved a configuration that is older than `version`.
     fn has_voter_before(&self, version: u64) -> bool {
-        self.files.iter().any(|(&node, file)| {
+        self.saved_configs.iter().any(|(&node, saved)| {
             let is_voter = self.current.voters().contains(&sid_of(node));
-            is_voter && (1..version).contains(&file.version())
+            is_voter && (1..version).contains(&saved.version())
         })
     }
 
@@ -276,7 +276,7 @@ impl Operator {
 
     /// Records that a server has saved a configuration in its file.
     pub fn on_saved(&mut self, node: NodeId, list: &EnsembleConfig) {
-        self.files.insert(node, Arc::new(list.clone()));
+        self.saved_configs.insert(node, Arc::new(list.clone()));
     }
 }
 

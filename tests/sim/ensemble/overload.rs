@@ -68,12 +68,12 @@ impl Trial for OverloadTrial {
         deployment.request_len_max = 128 << 10;
         deployment.segment_kib = 1024;
 
-        let added = OverloadChecker {
-            open: burst.sessions(),
+        let protocol_checker = OverloadChecker {
+            open_sessions: burst.sessions(),
             has_begun: false,
         };
 
-        let (mut world, mut checker) = params.start(Profile::Calm, seed, plan, detail, added);
+        let (mut world, mut checker) = params.start(Profile::Calm, seed, plan, detail, protocol_checker);
         Outcome {
             result: checker.run(&mut world),
             trace: world.into_trace(),
@@ -83,7 +83,7 @@ impl Trial for OverloadTrial {
 
 struct OverloadChecker {
     /// The number of sessions that the leader has not closed yet.
-    open: usize,
+    open_sessions: usize,
     /// Whether a session has been opened. The first election is over by then.
     has_begun: bool,
 }
@@ -94,7 +94,7 @@ impl Checker<Process> for OverloadChecker {
             Report::Check(CheckEvent::Proposed { txn, .. }) => {
                 self.has_begun = true;
                 if matches!(txn.change, Change::CloseSession { .. }) {
-                    self.open -= 1;
+                    self.open_sessions -= 1;
                 }
             }
             Report::Check(CheckEvent::Idle | CheckEvent::Serving { .. }) if self.has_begun => {
@@ -108,10 +108,10 @@ impl Checker<Process> for OverloadChecker {
     }
 
     fn is_done(&self) -> bool {
-        self.open == 0
+        self.open_sessions == 0
     }
 
     fn missing(&self) -> String {
-        format!("overload: the servers still have {} sessions", self.open)
+        format!("overload: the servers still have {} sessions", self.open_sessions)
     }
 }

@@ -42,13 +42,13 @@ pub struct Program {
     machine: Rc<Machine>,
     threads: Threads,
     /// Why the process exits, once it does.
-    exit: Rc<RefCell<Option<String>>>,
+    exit_reason: Rc<RefCell<Option<String>>>,
     /// The time of the earliest timer that has not fired. It is also its token.
     timer: Option<Micros>,
     streams: BTreeMap<SocketId, StreamId>,
     sockets: BTreeMap<StreamId, SocketId>,
     /// For each node, the number of faults that make its address stale.
-    stale: BTreeMap<NodeId, i32>,
+    stale_dns_faults: BTreeMap<NodeId, i32>,
 }
 
 impl Program {
@@ -61,22 +61,22 @@ impl Program {
         let random = Random::new(context.random().bits());
         let machine = Machine::new(context.id(), setup, context.disk().clone(), random);
 
-        let exit = Rc::new(RefCell::new(None));
-        let exit_of_main = Rc::clone(&exit);
+        let exit_reason = Rc::new(RefCell::new(None));
+        let reason_slot = Rc::clone(&exit_reason);
         let main = async move {
-            let why = main.await;
-            *exit_of_main.borrow_mut() = Some(why);
+            let reason = main.await;
+            *reason_slot.borrow_mut() = Some(reason);
         };
         machine.start_executor("main", Box::pin(main));
 
         Program {
             machine,
             threads: Threads::new(setup),
-            exit,
+            exit_reason,
             timer: None,
             streams: BTreeMap::new(),
             sockets: BTreeMap::new(),
-            stale: BTreeMap::new(),
+            stale_dns_faults: BTreeMap::new(),
         }
     }
 
@@ -91,7 +91,7 @@ impl Program {
         match fault {
             Fault::Stall { role, .. } => self.threads.set_stalled(role, begins),
             Fault::NoDns { .. } => self.machine.dns_faults.update(|count| count + change),
-            Fault::StaleDns { target, .. } => *self.stale.entry(*target).or_default() += change,
+            Fault::StaleDns { target, .. } => *self.stale_dns_faults.entry(*target).or_default() += change,
             _ => {}
         }
         context.timer(0, WAKE_UP);
@@ -161,9 +161,9 @@ impl Program {
             }
         }
 
-        if let Some(why) = self.exit.take() {
-            context.report(Report::Exits(why.clone()));
-            context.exit(why);
+        if let Some(reason) = self.exit_reason.take() {
+            context.report(Report::Exits(reason.clone()));
+            context.exit(reason);
         } else if let Some(next) = next
             && self.timer.is_none_or(|timer| next < timer)
         {
@@ -200,7 +200,7 @@ impl Program {
                 port,
                 timeout,
             } => {
-                let is_stale = self.stale.get(&node).is_some_and(|faults| *faults > 0);
+                let is_stale = self.stale_dns_faults.get(&node).is_some_and(|faults| *faults > 0);
                 let reached_port = if is_stale { UNANSWERED_PORT } else { port };
                 let stream = context.dial(node, reached_port, timeout);
                 self.streams.insert(socket, stream);

@@ -79,14 +79,14 @@ pub struct RunParams {
 }
 
 impl RunParams {
-    /// Returns the world at its start, and its checker with a protocol's `added` one.
+    /// Returns the world at its start, and its checker, which includes `protocol_checker`.
     pub fn start<C: Checker<Process>>(
         self,
         profile: Profile,
         seed: u64,
         plan: FaultPlan,
         detail: Detail,
-        added: C,
+        protocol_checker: C,
     ) -> (World<Process>, EnsembleChecker<C>) {
         log_capture::install();
         let RunParams {
@@ -108,7 +108,7 @@ impl RunParams {
             plan,
             detail,
         };
-        let checker = EnsembleChecker::new(&config, profile, added);
+        let checker = EnsembleChecker::new(&config, profile, protocol_checker);
         (World::new(config), checker)
     }
 }

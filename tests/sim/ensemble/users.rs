@@ -79,59 +79,59 @@ pub struct RecipeSetup {
     /// The number of clients.
     pub users: usize,
     /// The injected bug, if any.
-    pub mistake: Option<ClientBug>,
+    pub bug: Option<ClientBug>,
 }
 
-/// An event that a recipe client reports. `of` is a fencing token, or the id of an item or message.
+/// An event that a recipe client reports.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum RecipeEvent {
     /// The client is in the critical section.
     InCriticalSection {
         /// The fencing token of its lock or lease.
-        of: i64,
+        token: i64,
     },
     /// The client's write arrives at the protected resource, possibly late.
     Writes {
         /// The fencing token.
-        of: i64,
+        token: i64,
         /// Whether the client was certain that it still held the lock.
-        is_sure: bool,
+        is_certain: bool,
     },
     /// The client starts an increment, push or publish.
     PutStarted {
         /// The id of the operation.
-        of: i64,
+        id: i64,
     },
     /// The increment, push or publish succeeded, exactly once.
     PutDone {
         /// The id of the operation.
-        of: i64,
+        id: i64,
         /// For a counter, the resulting value. Otherwise 0.
         result: i64,
     },
     /// The client is working on a queue item.
     Works {
         /// The item.
-        of: i64,
+        item_id: i64,
         /// The fencing token with which it was taken.
-        by: i64,
+        token: i64,
     },
     /// The client tried to complete an item, and the outcome is unknown.
     MaybeDone {
         /// The item.
-        of: i64,
+        item_id: i64,
     },
     /// The client completed an item, which removed it from the queue.
     Done {
         /// The item.
-        of: i64,
+        item_id: i64,
     },
     /// The client read a message from the topic.
     Reads {
         /// The message's offset.
         offset: i64,
         /// The id in the message.
-        of: i64,
+        id: i64,
     },
     /// The client's cache has changed.
     Cached {
@@ -141,7 +141,7 @@ pub enum RecipeEvent {
     /// The client's election reports a leader.
     SeesLeader {
         /// The leader's fencing token.
-        of: i64,
+        token: i64,
     },
     /// The client arrives at the barrier.
     Arrives,

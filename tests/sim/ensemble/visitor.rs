@@ -9,7 +9,7 @@ use support::random::Random;
 
 use super::client::link::{Link, Received};
 use super::client::requests::{Kind, Requests};
-use super::client::workload::Roster;
+use super::client::workload::OpenedSessions;
 use super::{CLIENT_PORT, Process, Setup};
 use crate::model::Data;
 use crate::model::request::{ANY_VERSION, Action, Request};
@@ -33,8 +33,8 @@ const SILENT_PERCENT: usize = 5;
 const RESUME_PERCENT: usize = 40;
 const RECENT_SESSIONS: usize = 3;
 /// The percentage of faults shortly before which a visit begins, and the longest time before them.
-const RUSH_PERCENT: usize = 50;
-const RUSH_LEAD_MAX: Micros = 3 * MILLI;
+const PRE_FAULT_PERCENT: usize = 50;
+const PRE_FAULT_LEAD_MAX: Micros = 3 * MILLI;
 /// The most visits that leak watches.
 const LEAKS: usize = 3;
 /// The length of each path that it watches to reach the limit on watches.
@@ -47,8 +47,8 @@ pub struct Visitor {
     servers: usize,
     request_len_max: usize,
     /// The size of the watches that each further visit sets, if it leaks some.
-    leaks: Vec<usize>,
-    roster: Roster,
+    pending_leak_sizes: Vec<usize>,
+    opened_sessions: OpenedSessions,
     requests: Requests,
     visits: VecDeque<Link>,
     /// The open visits that it keeps in use.
@@ -72,7 +72,7 @@ impl Visitor {
     /// Starts the client process.
     pub fn boot(setup: &Setup, context: &mut Context<'_, Process>) -> Visitor {
         context.timer(PAUSE_MAX, 0);
-        let leaks = match setup.deployment.service().watch_bytes {
+        let pending_leak_sizes = match setup.deployment.service().watch_bytes {
             None => Vec::new(),
             // The server must keep this connection.
             Some(limit) if context.random().chance(40) => vec![limit * 2 / 3],
@@ -82,8 +82,8 @@ impl Visitor {
         Visitor {
             servers: setup.servers,
             request_len_max: setup.deployment.request_len_max,
-            leaks,
-            roster: setup.workload.roster.clone(),
+            pending_leak_sizes,
+            opened_sessions: setup.workload.opened_sessions.clone(),
             requests: Requests::new(setup, Random::new(context.random().bits())),
             visits: VecDeque::new(),
             active: BTreeSet::new(),
@@ -128,8 +128,8 @@ impl Visitor {
             });
             if requested.session != 0 && context.random().chance(50) {
                 // The resume is the last contact.
-            } else if !self.leaks.is_empty() && context.random().chance(40) {
-                let bytes = self.leaks.pop().expect("it is not empty");
+            } else if !self.pending_leak_sizes.is_empty() && context.random().chance(40) {
+                let bytes = self.pending_leak_sizes.pop().expect("it is not empty");
                 leak_watches(link, bytes, context);
             } else if context.random().chance(ACTIVE_PERCENT) {
                 self.active.insert(conn);
@@ -175,8 +175,8 @@ impl Visitor {
     }
 
     /// Leaves the connection of a recent session. Returns the handshake that resumes it with the other terms of
-    /// `fresh`.
-    fn return_to_session(&mut self, fresh: Handshake, context: &mut Context<'_, Process>) -> Handshake {
+    /// `terms`.
+    fn return_to_session(&mut self, terms: Handshake, context: &mut Context<'_, Process>) -> Handshake {
         let age = context.random().below(self.sessions.len().min(RECENT_SESSIONS));
         let KnownSession {
             conn,
@@ -194,7 +194,7 @@ impl Visitor {
         Handshake {
             session: handshake.session,
             password: handshake.password,
-            ..fresh
+            ..terms
         }
     }
 
@@ -203,8 +203,8 @@ impl Visitor {
     fn choose_handshake(&self, random: &mut Random) -> Handshake {
         let session = match random.weighted(&[7, 2, 1]) {
             0 => 0,
-            1 => self.roster.choose(random),
-            _ => self.roster.choose(random) + 1000,
+            1 => self.opened_sessions.choose(random),
+            _ => self.opened_sessions.choose(random) + 1000,
         };
         let password = [random.pick(&[0, 7]); 16];
         Handshake {
@@ -221,10 +221,10 @@ impl Visitor {
 fn schedule_next_visit(context: &mut Context<'_, Process>) {
     let mut pause = 1 + context.random().bits() % PAUSE_MAX;
     if let Some(time) = context.time_to_next_fault()
-        && (RUSH_LEAD_MAX..pause).contains(&time)
-        && context.random().chance(RUSH_PERCENT)
+        && (PRE_FAULT_LEAD_MAX..pause).contains(&time)
+        && context.random().chance(PRE_FAULT_PERCENT)
     {
-        pause = time - context.random().bits() % RUSH_LEAD_MAX;
+        pause = time - context.random().bits() % PRE_FAULT_LEAD_MAX;
     }
     context.timer(pause, 0);
 }

@@ -112,12 +112,12 @@ impl Damage {
         }
 
         match self {
-            Damage::DeletedLog => delete(disk, files(disk, "segment")),
+            Damage::DeletedLog => delete(disk, files_named(disk, "segment")),
             Damage::DeletedFile(file) => delete(disk, old_file(disk, file)),
             Damage::DeletedRecentSegment => delete(disk, recent_segment(disk)),
             Damage::ShortenedFile(file) => shorten(disk, old_file(disk, file), |len| len / 2),
             Damage::ShortenedRecentSegment => shorten(disk, recent_segment(disk), |len| len - BLOCK),
-            Damage::WrongSnapshots(offset) => flip_in_each(disk, files(disk, "snapshot"), offset),
+            Damage::WrongSnapshots(offset) => flip_in_each(disk, files_named(disk, "snapshot"), offset),
             Damage::WrongByte(file, offset) => flip_in_each(disk, old_file(disk, file), offset),
             Damage::WrongEarlierByte(offset) => flip_in_each(disk, recent_segment(disk), offset),
             Damage::WrongNewestSnapshot(offset) => flip_in_each(disk, redundant_snapshot(disk), offset),
@@ -130,7 +130,7 @@ impl Damage {
 /// Returns whether the member with this disk has ever joined an ensemble.
 pub fn has_adopted_epoch(disk: &MemDisk) -> bool {
     let read = |path: PathBuf| files::read_epochs(&disk.bytes(&path)?);
-    files(disk, "epochs")
+    files_named(disk, "epochs")
         .into_iter()
         .filter_map(read)
         .any(|epochs| epochs.current > 0)
@@ -187,10 +187,10 @@ fn delete(disk: &MemDisk, paths: impl IntoIterator<Item = PathBuf>) -> Vec<PathB
 
 /// Selects a snapshot, or a segment that cannot hold the end of its log.
 fn old_file(disk: &MemDisk, choice: u16) -> Option<PathBuf> {
-    let segments = files(disk, "segment");
+    let segments = files_named(disk, "segment");
     let logs = segments.chunk_by(|one, other| one.parent() == other.parent());
     let old = logs.flat_map(|log| &log[..log.len().saturating_sub(TAIL_SEGMENTS)]);
-    let candidates: Vec<PathBuf> = old.cloned().chain(files(disk, "snapshot")).collect();
+    let candidates: Vec<PathBuf> = old.cloned().chain(files_named(disk, "snapshot")).collect();
     candidates.get(usize::from(choice) % candidates.len().max(1)).cloned()
 }
 
@@ -200,7 +200,7 @@ fn recent_segment(disk: &MemDisk) -> Option<PathBuf> {
         let batches = Segment::open(&disk.bytes(&path)?)?.batches().count();
         Some((path, batches))
     };
-    let mut in_use = files(disk, "segment").into_iter().rev().filter_map(with_batches);
+    let mut in_use = files_named(disk, "segment").into_iter().rev().filter_map(with_batches);
     let (_, newest_batches) = in_use.next()?;
     if newest_batches <= TAIL_BATCHES {
         return None;
@@ -212,7 +212,7 @@ fn recent_segment(disk: &MemDisk) -> Option<PathBuf> {
 
 /// Selects the newest snapshot, if its directory has an older one. The log is kept from the oldest one on.
 fn redundant_snapshot(disk: &MemDisk) -> Option<PathBuf> {
-    match &files(disk, "snapshot")[..] {
+    match &files_named(disk, "snapshot")[..] {
         [first, .., newest] if first.parent() == newest.parent() => Some(newest.clone()),
         _ => None,
     }
@@ -220,7 +220,7 @@ fn redundant_snapshot(disk: &MemDisk) -> Option<PathBuf> {
 
 /// Selects a byte of a batch in the newest segment that is in use.
 fn recent_byte(disk: &MemDisk, batch: u16, offset: u32) -> Option<(PathBuf, usize)> {
-    let (path, batches) = files(disk, "segment").into_iter().rev().find_map(|path| {
+    let (path, batches) = files_named(disk, "segment").into_iter().rev().find_map(|path| {
         let bytes = disk.bytes(&path)?;
         let batches: Vec<_> = Segment::open(&bytes)?.batches().collect();
         Some((path, batches))
@@ -234,7 +234,7 @@ fn recent_byte(disk: &MemDisk, batch: u16, offset: u32) -> Option<(PathBuf, usiz
 
 /// Selects a byte of the value in one slot of the epochs, if the other slot has the same value.
 fn redundant_slot(disk: &MemDisk, is_second: bool) -> Option<(PathBuf, usize)> {
-    let path = files(disk, "epochs")
+    let path = files_named(disk, "epochs")
         .into_iter()
         .find(|path| path.extension().is_none())?;
     let bytes = disk.bytes(&path)?;
@@ -245,7 +245,7 @@ fn redundant_slot(disk: &MemDisk, is_second: bool) -> Option<(PathBuf, usize)> {
 }
 
 /// Returns the files that are named `<stem>.<number>`, in order, except for those that a member has set aside.
-fn files(disk: &MemDisk, stem: &str) -> Vec<PathBuf> {
+fn files_named(disk: &MemDisk, stem: &str) -> Vec<PathBuf> {
     let is_in_use = |path: &Path| !path.iter().any(|part| part == "damaged" || part == "history-empty");
     let mut paths = disk.paths();
     paths.retain(|path| path.file_stem() == Some(stem.as_ref()) && is_in_use(path));

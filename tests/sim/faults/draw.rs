@@ -89,7 +89,7 @@ fn weights(profile: Profile) -> [u32; 16] {
 
 /// Sets a random subset of `weights` to zero in half of the runs, but never all of them. A uniform mix hides bugs that
 /// need many events of a few kinds.
-pub fn some_of<const N: usize>(mut weights: [u32; N], random: &mut Random) -> [u32; N] {
+pub fn disable_random_subset<const N: usize>(mut weights: [u32; N], random: &mut Random) -> [u32; N] {
     if random.chance(50) {
         let kept = random.weighted(&weights);
         for (kind, weight) in weights.iter_mut().enumerate() {
@@ -107,7 +107,7 @@ impl FaultPlan {
         let mut plan = FaultPlan::draw(random, profile, limits);
         plan.faults.extend(aim_at_leader(random, profile, limits));
         if matches!(profile, Profile::Partitions | Profile::Failovers | Profile::Chaos) && random.chance(20) {
-            plan.faults.extend(move_far_away(random, limits));
+            plan.faults.extend(delay_one_server(random, limits));
         }
         if profile == Profile::Disks && random.chance(15) {
             plan.faults.extend(fill_disks(random, limits));
@@ -139,7 +139,7 @@ impl FaultPlan {
 
 /// Draws faults at independent times, whose kinds have these relative frequencies.
 fn draw_mix(random: &mut Random, weights: [u32; KINDS.len()], limits: &PlanLimits) -> Vec<PlannedFault> {
-    let weights = some_of(weights, random);
+    let weights = disable_random_subset(weights, random);
     let count = 1 + random.below(limits.faults_max);
     let mut wipes_left = limits.wipes_max;
 
@@ -249,29 +249,29 @@ fn draw_fault(random: &mut Random, kind: Kind, limits: &PlanLimits, wipes_left: 
         },
         Kind::Stop => Fault::Stop { node: server },
         Kind::NoDns if random.chance(50) => {
-            let (node, target) = pair(random, limits.servers);
+            let (node, target) = two_nodes(random, limits.servers);
             Fault::StaleDns { node, target }
         }
         Kind::NoDns => Fault::NoDns { node: server },
         Kind::NewAddress => Fault::NewAddress { node: server },
         Kind::OneWay => {
-            let (from, to) = sets(random, limits.nodes);
+            let (from, to) = disjoint_sets(random, limits.nodes);
             Fault::OneWay { from, to }
         }
         Kind::Partition => {
-            let (one, other) = sets(random, limits.nodes);
+            let (one, other) = disjoint_sets(random, limits.nodes);
             Fault::Partition { one, other }
         }
         Kind::Loss => Fault::Loss {
             percent: 5 + random.below(60),
         },
         Kind::SlowLink => {
-            let (from, to) = pair(random, limits.nodes);
+            let (from, to) = two_nodes(random, limits.nodes);
             let extra_us = MILLI << random.below(9);
             Fault::SlowLink { from, to, extra_us }
         }
         Kind::Break => {
-            let (one, other) = pair(random, limits.nodes);
+            let (one, other) = two_nodes(random, limits.nodes);
             Fault::Break { one, other }
         }
         Kind::SlowDisk => Fault::SlowDisk {
@@ -344,7 +344,7 @@ fn outage(random: &mut Random, limits: &PlanLimits, begin: Micros, end: Micros) 
 
 /// Plans that one server's packets to the others are slightly late, so that a client's next connection overtakes its
 /// last writes.
-fn move_far_away(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault> {
+fn delay_one_server(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault> {
     let from = random.below(limits.servers);
     let extra_us = (4 * MILLI) << random.below(4);
     let slow_link = |to| PlannedFault::new(0, limits.span, Fault::SlowLink { from, to, extra_us });
@@ -385,7 +385,7 @@ fn crash_loop(random: &mut Random, limits: &PlanLimits, node: NodeId, from: Micr
 }
 
 /// Picks two different nodes, unless there is only one.
-fn pair(random: &mut Random, nodes: usize) -> (NodeId, NodeId) {
+fn two_nodes(random: &mut Random, nodes: usize) -> (NodeId, NodeId) {
     if nodes == 1 {
         return (0, 0);
     }
@@ -395,7 +395,7 @@ fn pair(random: &mut Random, nodes: usize) -> (NodeId, NodeId) {
 }
 
 /// Picks two disjoint sets of nodes: one node against the rest, or a random split. Some nodes may be in neither set.
-fn sets(random: &mut Random, nodes: usize) -> (NodeSet, NodeSet) {
+fn disjoint_sets(random: &mut Random, nodes: usize) -> (NodeSet, NodeSet) {
     let all = first_nodes(nodes);
     let mut one = if random.chance(40) {
         only(random.below(nodes))

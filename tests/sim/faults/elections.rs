@@ -21,7 +21,7 @@ const ROUND: RandomDuration = RandomDuration {
 const LAST_ROUND_MIN: Micros = 10 * MILLI;
 
 /// An aimed crash happens within this many disk operations of the start of a critical disk update.
-const OPERATIONS: usize = 10;
+const AIMED_OPERATIONS_MAX: usize = 10;
 
 /// Generates the faults of all rounds.
 pub(super) fn draw(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault> {
@@ -89,7 +89,7 @@ impl Round<'_> {
         } else {
             Crash::Process
         };
-        let when = CrashPoint::Aimed(random.below(OPERATIONS) as u64);
+        let when = CrashPoint::Aimed(random.below(AIMED_OPERATIONS_MAX) as u64);
 
         let len = self.end - self.begin;
         let begin = self.begin + random.bits() % (len / 2);

@@ -22,12 +22,12 @@ const PAUSE: RandomDuration = RandomDuration {
     spread: 400 * MILLI,
 };
 /// The time before each cut, in which members join and clients connect.
-const REST: Micros = 500 * MILLI;
+const RECOVERY_TIME: Micros = 500 * MILLI;
 
 /// Generates the faults of all rounds.
 pub(super) fn draw(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault> {
     let mut faults = Vec::new();
-    let mut begin = REST;
+    let mut begin = RECOVERY_TIME;
     // The first election favours the highest id, and each later one the highest of the others.
     for node in (0..limits.servers).rev().take(2).cycle() {
         if begin + CUT.min > limits.span {
@@ -46,7 +46,7 @@ pub(super) fn draw(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault
             let resumes_at = begin + PAUSE.draw(random);
             faults.push(PlannedFault::new(begin, resumes_at, Fault::Pause { node }));
         }
-        begin = end + REST;
+        begin = end + RECOVERY_TIME;
     }
     faults
 }

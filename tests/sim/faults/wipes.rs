@@ -8,7 +8,7 @@ use crate::choice::shuffled_nodes;
 use crate::schedule::{MILLI, Micros};
 
 /// The window within which the servers that return immediately restart.
-const TOGETHER: Micros = 150 * MILLI;
+const QUICK_RESTART_MAX: Micros = 150 * MILLI;
 
 /// Generates one outage, which follows an initial period without faults.
 pub(super) fn draw(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault> {
@@ -24,7 +24,7 @@ pub(super) fn draw(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault
         let begin = outage_at + random.bits() % (5 * MILLI);
         let downtime = match random.below(10) {
             0 => limits.span,
-            1..6 => random.bits() % TOGETHER,
+            1..6 => random.bits() % QUICK_RESTART_MAX,
             _ => random.bits() % (limits.span / 2),
         };
         let end = (begin + 10 * MILLI + downtime).min(limits.span);

@@ -6,7 +6,7 @@ use storage::MemDisk;
 use storage::disk::BLOCK;
 
 use super::layout::{chunk, snapshot};
-use super::{FileReader, Segment, complete_snapshot, last_record, u32_at};
+use super::{FileReader, Segment, complete_snapshot, last_zxid_of_batch, u32_at};
 use crate::model::Zxid;
 
 /// `autopurge.snapRetainCount`.
@@ -23,7 +23,11 @@ impl FileReader {
     /// many.
     pub fn first_superfluous(&self, disk: &MemDisk, generation: u64) -> Option<String> {
         let paths = disk.paths();
-        let names = |generation| paths.iter().filter_map(move |path| self.name_in(path, generation));
+        let names = |generation| {
+            paths
+                .iter()
+                .filter_map(move |path| self.name_in_generation(path, generation))
+        };
         let is_state = |name: &&str| is_snapshot(name) || name.starts_with("segment.");
         if let Some(outdated) = (0..generation).flat_map(names).find(is_state) {
             return Some(outdated.to_owned());
@@ -42,7 +46,7 @@ impl FileReader {
         let mut newest = 0;
         let mut segments = Vec::new();
         for path in disk.paths() {
-            let Some(name) = self.name_in(&path, generation) else {
+            let Some(name) = self.name_in_generation(&path, generation) else {
                 continue;
             };
             let bytes = disk.bytes(&path).expect("it was just listed");
@@ -104,7 +108,7 @@ fn is_intact(segment: Segment<'_>) -> bool {
     let mut batches: Vec<_> = segment.batches().collect();
     batches.pop();
 
-    let has_full_length = segment.0.len() as u64 >= segment.planned_len();
-    let is_whole = |batch| last_record(&segment.0[batch], 0).is_some();
+    let has_full_length = segment.bytes.len() as u64 >= segment.planned_len();
+    let is_whole = |batch| last_zxid_of_batch(&segment.bytes[batch], 0).is_some();
     has_full_length && batches.into_iter().all(is_whole)
 }

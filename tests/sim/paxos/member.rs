@@ -39,10 +39,10 @@ pub struct Setup {
     /// The injected bug.
     pub bug: Bug,
     /// How long a member keeps proposing even after it has learned a value, to test that the decision never changes.
-    pub stubborn_for: Micros,
+    pub contention_time: Micros,
     /// The number of members that propose during that time. They are the last ones, which have the least weight. The
     /// others start afterwards.
-    pub eager: usize,
+    pub early_proposers: usize,
 }
 
 /// An event that a member reports to the checker.
@@ -55,7 +55,7 @@ pub enum Report {
 }
 
 /// The result of a task.
-enum Done {
+enum TaskOutput {
     Opened(io::Result<SimFile>),
     /// The write of this version of the record.
     Wrote(u64, io::Result<()>),
@@ -66,7 +66,7 @@ type IsQuorum = Box<dyn Fn(&BTreeSet<Member>) -> bool>;
 /// A simulated Paxos member.
 pub struct Process {
     core: Paxos<IsQuorum>,
-    tasks: Tasks<Done>,
+    tasks: Tasks<TaskOutput>,
     file: Option<Rc<SimFile>>,
     is_writing: bool,
     /// The newest record, if its write has not started yet.
@@ -76,16 +76,16 @@ pub struct Process {
     version_base: u64,
     actions: Vec<Action>,
     /// The number of attempts since the last decision.
-    tries: u32,
+    attempts: u32,
     started: Micros,
-    stubborn_for: Micros,
+    contention_time: Micros,
 }
 
 impl Process {
     fn open(&mut self, context: &Context<'_, Self>) {
         let disk = context.disk().clone();
         self.tasks
-            .spawn(async move { Done::Opened(open_register(&disk).await) });
+            .spawn(async move { TaskOutput::Opened(open_register(&disk).await) });
     }
 
     /// Starts to write the newest record, unless the file is not open yet or a write is in flight.
@@ -106,7 +106,7 @@ impl Process {
             register::encode(disk_version, &record, &mut block);
             let offset = register::offset(disk_version);
             let result = file.write_durable(block, BLOCK, offset, Wait::Async).await;
-            Done::Wrote(version, result)
+            TaskOutput::Wrote(version, result)
         });
     }
 
@@ -119,25 +119,27 @@ impl Process {
             }
             for done in finished {
                 match done {
-                    Done::Opened(Ok(file)) => self.file = Some(Rc::new(file)),
-                    Done::Wrote(version, Ok(())) => {
+                    TaskOutput::Opened(Ok(file)) => self.file = Some(Rc::new(file)),
+                    TaskOutput::Wrote(version, Ok(())) => {
                         self.is_writing = false;
                         self.core.on_durable(version, &mut self.actions);
-                        self.act(context);
+                        self.execute_actions(context);
                     }
-                    Done::Opened(Err(error)) | Done::Wrote(_, Err(error)) => return context.exit(error.to_string()),
+                    TaskOutput::Opened(Err(error)) | TaskOutput::Wrote(_, Err(error)) => {
+                        return context.exit(error.to_string());
+                    }
                 }
             }
         }
     }
 
-    fn act(&mut self, context: &mut Context<'_, Self>) {
+    fn execute_actions(&mut self, context: &mut Context<'_, Self>) {
         for action in std::mem::take(&mut self.actions) {
             match action {
                 Action::Send(to, message) => context.datagram(to as usize, message),
                 Action::Persist(version, record) => self.unwritten = Some((version, record)),
                 Action::Decide(value) => {
-                    self.tries = 0;
+                    self.attempts = 0;
                     context.report(Report::Decided(value));
                 }
             }
@@ -145,22 +147,22 @@ impl Process {
     }
 
     fn propose(&mut self, context: &mut Context<'_, Self>) {
-        let is_stubborn = context.steady() < self.started + self.stubborn_for;
-        if self.core.decided().is_none() || is_stubborn {
+        let is_contending = context.steady() < self.started + self.contention_time;
+        if self.core.decided().is_none() || is_contending {
             let value = context.random().bits();
             context.report(Report::Proposed(value));
             self.core.propose(value, &mut self.actions);
-            self.act(context);
-            self.tries += 1;
+            self.execute_actions(context);
+            self.attempts += 1;
         }
 
         // Back off, so that one of two competing proposers wins. In the initial phase, retry quickly to provoke
         // conflicts.
-        let jitter_max = if is_stubborn {
+        let jitter_max = if is_contending {
             let doublings = context.random().below(5);
             (4 * MILLI) << doublings
         } else {
-            let doublings = self.tries.min(8);
+            let doublings = self.attempts.min(8);
             (BACKOFF_BASE << doublings).min(BACKOFF_MAX)
         };
         let jitter = context.random().bits() % jitter_max;
@@ -205,16 +207,16 @@ impl Node for Process {
             unwritten: None,
             version_base,
             actions: Vec::new(),
-            tries: 0,
+            attempts: 0,
             started: context.steady(),
-            stubborn_for: setup.stubborn_for,
+            contention_time: setup.contention_time,
         };
         process.open(context);
         process.run_tasks(context);
 
         // Eager members start proposing at once and compete. The others wait.
-        let is_eager = context.id() >= setup.members - setup.eager;
-        let delay = if is_eager { 0 } else { setup.stubborn_for };
+        let proposes_early = context.id() >= setup.members - setup.early_proposers;
+        let delay = if proposes_early { 0 } else { setup.contention_time };
         let jitter_max = MILLI << context.random().below(8);
         let jitter = context.random().bits() % jitter_max;
         context.timer(delay + jitter, PROPOSE_TIMER);
@@ -226,7 +228,7 @@ impl Node for Process {
             Event::Timer { .. } => self.propose(context),
             Event::Datagram { from, message } => {
                 self.core.on_message(from as Member, message, &mut self.actions);
-                self.act(context);
+                self.execute_actions(context);
             }
             Event::Disk => {}
             _ => unreachable!("connections are not used"),

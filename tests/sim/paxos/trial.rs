@@ -44,20 +44,20 @@ impl PaxosTrial {
             _ => groups(random, members),
         };
         let span = SPAN_MIN << random.below(SPAN_DOUBLINGS);
-        let eager = if random.chance(30) { 1 } else { members };
+        let early_proposers = if random.chance(30) { 1 } else { members };
         Setup {
             members,
             rule,
             bug: self.bug,
-            stubborn_for: span,
-            eager,
+            contention_time: span,
+            early_proposers,
         }
     }
 
     /// Draws extra faults that last for the whole fault phase. Only the first decision matters, and these faults make
     /// it take many attempts, whose messages, writes and crashes overlap.
     fn background_faults(&self, random: &mut Random, setup: &Setup) -> Vec<PlannedFault> {
-        let span = setup.stubborn_for;
+        let span = setup.contention_time;
         let throughout = |fault| PlannedFault {
             begin: 0,
             end: span,
@@ -80,7 +80,7 @@ impl PaxosTrial {
                 faults.push(throughout(Fault::SlowDisk { node, times }));
             }
         }
-        if setup.eager == 1 && random.chance(50) {
+        if setup.early_proposers == 1 && random.chance(50) {
             let only_proposer = setup.members - 1;
             faults.extend(repeated_crashes(random, only_proposer, span));
         }
@@ -143,7 +143,7 @@ impl Trial for PaxosTrial {
         let limits = PlanLimits {
             servers: setup.members,
             nodes: setup.members,
-            span: setup.stubborn_for,
+            span: setup.contention_time,
             faults_max: 16,
             wipes_max: 0,
         };

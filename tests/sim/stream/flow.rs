@@ -106,7 +106,7 @@ impl Flow {
     }
 
     /// Records that the scheduled pump has fired.
-    pub(super) fn pumped(&mut self) {
+    pub(super) fn on_pump_fired(&mut self) {
         self.is_pumping = false;
     }
 

@@ -44,11 +44,11 @@ impl Pair {
     /// Handles all events that are due by `until`, and collects the notices.
     fn run(&mut self, until: Micros) {
         loop {
-            let outcome = std::mem::take(self.streams.outcome());
-            for (delay, event) in outcome.later {
+            let effects = std::mem::take(self.streams.effects());
+            for (delay, event) in effects.events {
                 self.schedule.after(delay, event);
             }
-            for (node, _, notice) in outcome.notices {
+            for (node, _, notice) in effects.notices {
                 self.notices.push((node, notice));
             }
             let Some(event) = self.schedule.pop(until) else { return };
@@ -124,7 +124,7 @@ fn a_closed_port_refuses_connections() {
 #[test]
 fn connecting_to_a_powered_off_machine_times_out() {
     let mut pair = Pair::new(1);
-    pair.streams.process_ends(&mut pair.network, 0, 1, Crash::Power);
+    pair.streams.on_process_end(&mut pair.network, 0, 1, Crash::Power);
     pair.streams.dial(&mut pair.network, 0, 1, PORT, SECOND);
     pair.run(SECOND - 1);
     assert_eq!(pair.take_notices(0), []);
@@ -190,7 +190,7 @@ fn a_broken_connection_ends_in_mid_frame() {
 fn a_power_failure_is_silent_until_the_machine_is_back() {
     let (mut pair, conn) = Pair::opened(3);
     let now = pair.schedule.now();
-    pair.streams.process_ends(&mut pair.network, now, 1, Crash::Power);
+    pair.streams.on_process_end(&mut pair.network, now, 1, Crash::Power);
     pair.send(0, conn, b"hello?");
     pair.run(2 * SECOND);
     assert_eq!(pair.take_notices(0), []);
@@ -209,7 +209,7 @@ fn a_process_that_ends_closes_its_connections() {
     for seed in 0..20 {
         let (mut pair, _) = Pair::opened(seed);
         let now = pair.schedule.now();
-        pair.streams.process_ends(&mut pair.network, now, 1, Crash::Process);
+        pair.streams.on_process_end(&mut pair.network, now, 1, Crash::Process);
         pair.run(2 * SECOND);
         let notices = pair.take_notices(0);
         assert!(

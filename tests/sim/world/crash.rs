@@ -15,38 +15,38 @@ impl<N: Node> World<N> {
             CrashPoint::AtOperation(count) => machine.crash_after_operations(fault, count),
             CrashPoint::MidTurn(count) => {
                 let count = count as u64;
-                machine.mid_turn = Some(PendingCrash { fault, count });
+                machine.crash_in_turn = Some(PendingCrash { fault, count });
             }
-            CrashPoint::Aimed(count) => machine.aimed = Some(PendingCrash { fault, count }),
-            CrashPoint::InTruncation(_) => machine.in_truncation = Some(fault),
+            CrashPoint::Aimed(count) => machine.crash_in_update = Some(PendingCrash { fault, count }),
+            CrashPoint::InTruncation(_) => machine.truncation_fault = Some(fault),
         }
     }
 
     /// Ends the planned crash with this index. The node restarts if it has crashed, and is spared otherwise.
     pub(super) fn crash_ends(&mut self, index: usize, node: NodeId) {
         let machine = &mut self.machines[node];
-        if self.has_struck[index] {
-            self.has_struck[index] = false;
-            machine.down -= 1;
+        if self.is_crash_active[index] {
+            self.is_crash_active[index] = false;
+            machine.down_faults -= 1;
             self.boot(node);
             return;
         }
 
-        machine.at_operation.take_if(|crash| crash.fault == index);
-        machine.mid_turn.take_if(|crash| crash.fault == index);
-        machine.aimed.take_if(|crash| crash.fault == index);
-        machine.in_truncation.take_if(|fault| *fault == index);
+        machine.crash_at_operation.take_if(|crash| crash.fault == index);
+        machine.crash_in_turn.take_if(|crash| crash.fault == index);
+        machine.crash_in_update.take_if(|crash| crash.fault == index);
+        machine.truncation_fault.take_if(|fault| *fault == index);
     }
 
     /// Arms the faults that wait for this update of a node's disk.
     pub(super) fn on_critical_update(&mut self, node: NodeId, update: Update) {
         let machine = &mut self.machines[node];
-        if let Some(crash) = machine.aimed.take() {
+        if let Some(crash) = machine.crash_in_update.take() {
             machine.crash_after_operations(crash.fault, crash.count);
         }
 
         if update == Update::Truncation
-            && let Some(index) = machine.in_truncation.take()
+            && let Some(index) = machine.truncation_fault.take()
         {
             match self.plan.faults[index].fault {
                 Fault::Crash {
@@ -64,8 +64,8 @@ impl<N: Node> World<N> {
         let Fault::Crash { node, how, .. } = self.plan.faults[index].fault else {
             unreachable!("only crash faults are triggered this way")
         };
-        self.machines[node].down += 1;
-        self.has_struck[index] = true;
+        self.machines[node].down_faults += 1;
+        self.is_crash_active[index] = true;
         self.crash(node, how);
     }
 
@@ -79,7 +79,7 @@ impl<N: Node> World<N> {
                 self.machines[node].remedy = Some(remedy);
                 self.boot(node);
             } else {
-                self.machines[node].down += 1;
+                self.machines[node].down_faults += 1;
             }
         }
     }
@@ -87,7 +87,7 @@ impl<N: Node> World<N> {
     /// Starts the servers that have stayed down since a disaster.
     pub(super) fn disaster_ends(&mut self, servers: usize, remedy: Remedy) {
         for node in (0..servers).filter(|node| !remedy.runs_on(*node)) {
-            self.machines[node].down -= 1;
+            self.machines[node].down_faults -= 1;
             self.boot(node);
         }
     }
@@ -99,11 +99,11 @@ impl<N: Node> World<N> {
         self.note(node, || format!("crashed ({how:?})"));
 
         let machine = &mut self.machines[node];
-        let was_running = machine.node.take().is_some();
-        machine.held.clear();
-        machine.mid_turn = None;
-        machine.at_operation = None;
-        machine.aimed = None;
+        let was_running = machine.process.take().is_some();
+        machine.held_events.clear();
+        machine.crash_in_turn = None;
+        machine.crash_at_operation = None;
+        machine.crash_in_update = None;
 
         let are_files_changed = std::mem::take(&mut machine.are_files_changed);
         match how {
@@ -121,12 +121,12 @@ impl<N: Node> World<N> {
         self.schedule_disk_operations(node);
 
         if was_running {
-            self.streams.process_ends(&mut self.network, now, node, how);
+            self.streams.on_process_end(&mut self.network, now, node, how);
         } else if loses_power {
             self.streams.host_mut(node).is_off = true;
         }
         if was_running || how == Crash::Wiped {
-            self.reports.push_back((node, CheckerInput::Crash(how)));
+            self.checker_inputs.push_back((node, CheckerInput::Crash(how)));
         }
     }
 }

@@ -16,7 +16,7 @@ const LEADER_POLL: Micros = 40;
 impl<N: Node> Machine<N> {
     /// Gives the machine a disk with other contents, and with the same faults.
     pub(super) fn replace_disk(&mut self, mem: MemDisk) {
-        if self.full > 0 {
+        if self.full_disk_faults > 0 {
             mem.set_free(Some(0));
         }
         self.disk.replace(mem);
@@ -25,8 +25,8 @@ impl<N: Node> Machine<N> {
     /// Calls `change` with the machine's files.
     pub(super) fn change_files<T>(&mut self, change: impl FnOnce(&MemDisk) -> T) -> T {
         let result = change(self.disk.mem());
-        self.are_files_changed = self.node.is_some();
-        if self.node.is_none() {
+        self.are_files_changed = self.process.is_some();
+        if self.process.is_none() {
             // Otherwise a power failure would restore the files, like a change that was never synced.
             self.replace_disk(self.disk.mem().copy());
         }
@@ -36,7 +36,7 @@ impl<N: Node> Machine<N> {
     /// Arms the planned crash with the index `fault`, for `count` disk operations from now.
     pub(super) fn crash_after_operations(&mut self, fault: usize, count: u64) {
         let count = self.disk.operations() + count;
-        self.at_operation = Some(PendingCrash { fault, count });
+        self.crash_at_operation = Some(PendingCrash { fault, count });
     }
 
     /// Makes one `call` of the disk fail, after `skip` successful ones.
@@ -61,7 +61,8 @@ impl<N: Node> World<N> {
             let target = leader.unwrap_or(servers - 1);
             let aimed = fault.aim(target, servers);
             self.plan.faults[index].fault = aimed.clone();
-            self.reports.push_back((target, CheckerInput::Aimed(index, aimed)));
+            self.checker_inputs
+                .push_back((target, CheckerInput::Aimed(index, aimed)));
         }
 
         let fault = self.plan.faults[index].fault.clone();
@@ -75,7 +76,7 @@ impl<N: Node> World<N> {
         match fault {
             Fault::OnLeader { .. } => unreachable!("it has been aimed"),
             Fault::Crash { node, when, .. } => self.crash_begins(index, node, when),
-            Fault::Pause { node } => self.machines[node].paused += 1,
+            Fault::Pause { node } => self.machines[node].pause_faults += 1,
             Fault::Stall { node, .. }
             | Fault::NoDns { node }
             | Fault::StaleDns { node, .. }
@@ -108,9 +109,9 @@ impl<N: Node> World<N> {
             Fault::FailingSync { node, skip } => self.machines[node].fail_call(Call::Sync, skip),
             Fault::FailingWrite { node, skip } => self.machines[node].fail_call(Call::Write, skip),
             Fault::FailingCall { node, calls } => self.machines[node].disk.set_failing(Some(calls)),
-            Fault::FailingTruncation { node, .. } => self.machines[node].in_truncation = Some(index),
+            Fault::FailingTruncation { node, .. } => self.machines[node].truncation_fault = Some(index),
             Fault::FullDisk { node } => {
-                self.machines[node].full += 1;
+                self.machines[node].full_disk_faults += 1;
                 self.machines[node].disk.mem().set_free(Some(0));
             }
             Fault::WallJump { node, by_ms } => self.machines[node].clock.jump(by_ms),
@@ -152,13 +153,13 @@ impl<N: Node> World<N> {
             }
             Fault::FailingCall { node, .. } | Fault::FailingTruncation { node, .. } => {
                 let machine = &mut self.machines[node];
-                machine.in_truncation.take_if(|fault| *fault == index);
+                machine.truncation_fault.take_if(|fault| *fault == index);
                 machine.disk.set_failing(None);
             }
             Fault::FullDisk { node } => {
                 let machine = &mut self.machines[node];
-                machine.full -= 1;
-                if machine.full == 0 {
+                machine.full_disk_faults -= 1;
+                if machine.full_disk_faults == 0 {
                     machine.disk.mem().set_free(None);
                 }
             }
@@ -170,7 +171,7 @@ impl<N: Node> World<N> {
 
     /// Notifies the process on `node`, if there is one, that a fault which it models begins or ends.
     pub(super) fn notify_process(&mut self, node: NodeId, fault: &Fault, begins: bool) {
-        self.in_context(node, |process, _, context| {
+        self.run_turn(node, |process, _, context| {
             if let Some(process) = process {
                 process.on_fault(fault, begins, context);
             }
@@ -179,13 +180,13 @@ impl<N: Node> World<N> {
 
     /// Ends one pause. After the last one, the process gets the events that have waited for it.
     fn pause_ends(&mut self, node: NodeId) {
-        self.machines[node].paused -= 1;
-        if self.machines[node].paused > 0 {
+        self.machines[node].pause_faults -= 1;
+        if self.machines[node].pause_faults > 0 {
             return;
         }
         self.streams.open_windows(node);
-        let held = std::mem::take(&mut self.machines[node].held);
-        for event in held {
+        let held_events = std::mem::take(&mut self.machines[node].held_events);
+        for event in held_events {
             // If the node crashes on one of these events, the rest are dropped.
             self.deliver(node, event);
         }

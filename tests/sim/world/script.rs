@@ -12,12 +12,12 @@ impl<N: Node> World<N> {
     /// # Errors
     /// If the checker finds a violation.
     pub fn step(&mut self, checker: &mut impl Checker<N>, until: Micros) -> Result<bool, String> {
-        self.conclude(checker)?;
+        self.deliver_effects_and_reports(checker)?;
         let Some(event) = self.schedule.pop(until) else {
             return Ok(false);
         };
         self.dispatch(event);
-        self.conclude(checker)?;
+        self.deliver_effects_and_reports(checker)?;
         Ok(true)
     }
 
@@ -25,7 +25,7 @@ impl<N: Node> World<N> {
     pub fn begin_fault(&mut self, fault: Fault) -> usize {
         let index = self.plan.faults.len();
         self.plan.add(self.now(), Micros::MAX, fault);
-        self.has_struck.push(false);
+        self.is_crash_active.push(false);
         self.fault_begins(index);
         index
     }
@@ -38,7 +38,7 @@ impl<N: Node> World<N> {
     /// Gives the process on `node` a turn, in which `act` runs.
     pub fn act<T>(&mut self, node: NodeId, act: impl FnOnce(&mut N, &mut Context<'_, N>) -> T) -> T {
         let mut result = None;
-        self.in_context(node, |process, _, context| {
+        self.run_turn(node, |process, _, context| {
             if let Some(process) = process {
                 result = Some(act(process, context));
             }

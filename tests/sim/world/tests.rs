@@ -103,12 +103,12 @@ impl Node for Counter {
 
 /// Checks that the count increases by one. A reported count was durable, so no crash may undo it.
 #[derive(Default)]
-struct Rising {
+struct CountChecker {
     last: [u64; 2],
     crashes: usize,
 }
 
-impl Checker<Counter> for Rising {
+impl Checker<Counter> for CountChecker {
     fn on_report(&mut self, _: Micros, node: NodeId, count: u64) -> Result<(), String> {
         let last = std::mem::replace(&mut self.last[node], count);
         // A write may have become durable just before a crash, without being reported.
@@ -159,7 +159,7 @@ fn a_seed_replays_exactly_at_any_trace_detail() {
         let run = |detail| {
             let plan = FaultPlan::draw(&mut Random::new(seed), Profile::Chaos, &limits);
             let mut world = World::<Counter>::new(config(seed, plan, detail));
-            if let Err(error) = world.run(&mut Rising::default(), 10 * SECOND) {
+            if let Err(error) = world.run(&mut CountChecker::default(), 10 * SECOND) {
                 panic!("seed {seed}: {error}");
             }
             world.into_trace()
@@ -177,11 +177,11 @@ fn a_seed_replays_exactly_at_any_trace_detail() {
 }
 
 /// Runs two counters to their end, with `fault` in between.
-fn with_fault(fault: Fault, detail: Detail) -> (World<Counter>, Rising) {
+fn with_fault(fault: Fault, detail: Detail) -> (World<Counter>, CountChecker) {
     let end = 400 * MILLI;
     let plan = FaultPlan::new(vec![PlannedFault::new(100 * MILLI, end, fault)], end);
     let mut world = World::new(config(9, plan, detail));
-    let mut checker = Rising::default();
+    let mut checker = CountChecker::default();
     world.run(&mut checker, 10 * SECOND).unwrap();
     (world, checker)
 }

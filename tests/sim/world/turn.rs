@@ -20,21 +20,21 @@ impl<N: Node> World<N> {
     /// Starts a process on `node`, unless one is running or a fault keeps the machine down.
     pub(super) fn boot(&mut self, node: NodeId) {
         let machine = &mut self.machines[node];
-        if machine.node.is_some() || machine.down > 0 {
+        if machine.process.is_some() || machine.down_faults > 0 {
             return;
         }
 
-        machine.process += 1;
-        let process = machine.process;
+        machine.boot_count += 1;
+        let boot_count = machine.boot_count;
         *self.streams.host_mut(node) = Host {
-            process: Some(process),
+            process: Some(boot_count),
             ..Host::default()
         };
         self.streams.resume();
 
-        self.trace.mark(self.now(), &(node, process));
-        self.note(node, || format!("boots ({process})"));
-        self.in_context(node, |process, setup, context| *process = Some(N::boot(setup, context)));
+        self.trace.mark(self.now(), &(node, boot_count));
+        self.note(node, || format!("boots ({boot_count})"));
+        self.run_turn(node, |process, setup, context| *process = Some(N::boot(setup, context)));
         for fault in self.machines[node].faults.clone() {
             self.notify_process(node, &fault, true);
         }
@@ -43,25 +43,21 @@ impl<N: Node> World<N> {
     /// Delivers an event to a node, or queues it if the node is paused.
     pub(super) fn deliver(&mut self, node: NodeId, event: Event<N::Datagram>) {
         let machine = &mut self.machines[node];
-        if machine.node.is_none() {
+        if machine.process.is_none() {
             return;
         }
-        if machine.paused > 0 {
+        if machine.pause_faults > 0 {
             if let Event::Bytes { bytes, .. } = &event {
                 self.streams.host_mut(node).held_len += bytes.len();
             }
-            machine.held.push_back(event);
+            machine.held_events.push_back(event);
             return;
         }
-        self.turn(node, event);
+        self.handle_event(node, event);
     }
 
     /// Runs one turn of a node and applies its outputs.
-    pub(super) fn in_context(
-        &mut self,
-        node: NodeId,
-        turn: impl FnOnce(&mut Option<N>, &N::Setup, &mut Context<'_, N>),
-    ) {
+    pub(super) fn run_turn(&mut self, node: NodeId, turn: impl FnOnce(&mut Option<N>, &N::Setup, &mut Context<'_, N>)) {
         assert!(self.outputs.is_empty(), "turns must not be nested");
         let machine = &mut self.machines[node];
         let now = self.schedule.now();
@@ -82,13 +78,13 @@ impl<N: Node> World<N> {
             dialed: 0,
         };
 
-        turn(&mut machine.node, &self.setup, &mut context);
+        turn(&mut machine.process, &self.setup, &mut context);
         self.apply_outputs(node);
     }
 
     /// Schedules the completion of the disk operations that `node` has just started.
     pub(super) fn schedule_disk_operations(&mut self, node: NodeId) {
-        for (op_id, latency) in self.machines[node].disk.take_begun() {
+        for (op_id, latency) in self.machines[node].disk.take_unscheduled() {
             self.schedule.after(latency, ScheduledEvent::Disk { node, op_id });
         }
     }
@@ -98,17 +94,18 @@ impl<N: Node> World<N> {
         self.trace.note(Detail::Notes, self.schedule.now(), Some(node), line);
     }
 
-    fn turn(&mut self, node: NodeId, event: Event<N::Datagram>) {
+    fn handle_event(&mut self, node: NodeId, event: Event<N::Datagram>) {
         let now = self.schedule.now();
         self.trace.mark(now, &(node, &event));
         self.trace.note(Detail::Messages, now, Some(node), || describe(&event));
         if self.is_observed(node)
             && let Some((conn, traffic)) = Traffic::of_event(&event)
         {
-            self.reports.push_back((node, CheckerInput::Traffic(conn, traffic)));
+            self.checker_inputs
+                .push_back((node, CheckerInput::Traffic(conn, traffic)));
         }
 
-        self.in_context(node, |process, _, context| {
+        self.run_turn(node, |process, _, context| {
             let process = process.as_mut().expect("events are only delivered to running nodes");
             process.on_event(event, context);
         });
@@ -122,10 +119,10 @@ impl<N: Node> World<N> {
     fn apply_outputs(&mut self, node: NodeId) {
         let mut outputs = std::mem::take(&mut self.outputs);
         let mut due_crash = None;
-        if let Some(crash) = self.machines[node].mid_turn
+        if let Some(crash) = self.machines[node].crash_in_turn
             && outputs.iter().any(has_effect)
         {
-            cut_short(&mut outputs, crash.count);
+            drop_outputs_after_crash(&mut outputs, crash.count);
             due_crash = Some(crash);
         }
 
@@ -133,7 +130,8 @@ impl<N: Node> World<N> {
         let is_observed = self.is_observed(node);
         for output in outputs.drain(..) {
             if is_observed && let Some((conn, traffic)) = Traffic::of_output(&output) {
-                self.reports.push_back((node, CheckerInput::Traffic(conn, traffic)));
+                self.checker_inputs
+                    .push_back((node, CheckerInput::Traffic(conn, traffic)));
             }
             self.apply_output(node, output);
         }
@@ -141,7 +139,7 @@ impl<N: Node> World<N> {
         self.schedule_disk_operations(node);
 
         let machine = &self.machines[node];
-        if let Some(crash) = machine.at_operation
+        if let Some(crash) = machine.crash_at_operation
             && machine.disk.operations() >= crash.count
         {
             due_crash = Some(crash);
@@ -162,7 +160,7 @@ impl<N: Node> World<N> {
         match output {
             Output::Timer { delay, token } => {
                 let machine = &self.machines[node];
-                let process = machine.process;
+                let process = machine.boot_count;
                 let delay = machine.clock.true_time(delay);
                 self.schedule
                     .after(delay, ScheduledEvent::Timer { node, process, token });
@@ -191,7 +189,7 @@ impl<N: Node> World<N> {
             Output::Report(report) => {
                 self.trace.mark(now, &(node, &report));
                 self.note(node, || format!("{report:?}"));
-                self.reports.push_back((node, CheckerInput::Report(report)));
+                self.checker_inputs.push_back((node, CheckerInput::Report(report)));
             }
             Output::CriticalUpdate(update) => self.on_critical_update(node, update),
             Output::Note(line) => self.note(node, || line),
@@ -223,7 +221,7 @@ fn has_effect<N: Node>(output: &Output<N>) -> bool {
 /// Drops the outputs that a crash after `count` of them prevents.
 ///
 /// All reports are kept, because the changes in memory, and possibly on disk, have already happened.
-fn cut_short<N: Node>(outputs: &mut Vec<Output<N>>, count: u64) {
+fn drop_outputs_after_crash<N: Node>(outputs: &mut Vec<Output<N>>, count: u64) {
     let mut seen = 0;
     outputs.retain(|output| {
         if has_effect(output) {

@@ -2,7 +2,7 @@
 
 use super::link::{Link, Received};
 use super::watches::Watches;
-use super::{Client, HANDSHAKE_TIMEOUT, ORDINARY_USERS, USERS, Xids, last_write};
+use super::{Client, FirstXid, HANDSHAKE_TIMEOUT, ORDINARY_USERS, USERS, last_write};
 use crate::ensemble::{CLIENT_PORT, Process, Report};
 use crate::model::request::{Action, Dialect, FLAGS_PATH, OpResult, Request};
 use crate::model::wire::encode::Handshake;
@@ -63,33 +63,33 @@ impl Client {
     }
 
     /// Resets the connection.
-    pub(super) fn hang_up(&mut self, context: &mut Context<'_, Process>) {
+    pub(super) fn reset_link(&mut self, context: &mut Context<'_, Process>) {
         if let Some(link) = &self.link {
             context.abort(link.conn);
         }
-        self.forget_link(context);
+        self.on_link_ended(context);
     }
 
     /// Leaves a working connection. Its reset may be lost, so that the other side still regards it as open.
-    pub(super) fn abandon(&mut self, context: &mut Context<'_, Process>) {
+    pub(super) fn abandon_link(&mut self, context: &mut Context<'_, Process>) {
         if context.random().chance(UNNOTICED_PERCENT) {
             self.abandoned = self.link.as_ref().map(|link| link.conn);
-            self.forget_link(context);
+            self.on_link_ended(context);
         } else {
-            self.hang_up(context);
+            self.reset_link(context);
         }
     }
 
     /// Drops the state of the connection. The client tries another server shortly afterwards.
-    pub(super) fn forget_link(&mut self, context: &mut Context<'_, Process>) {
+    pub(super) fn on_link_ended(&mut self, context: &mut Context<'_, Process>) {
         let link = self.link.take().expect("the client has a connection");
         context.note(|| format!("c{} is over", link.conn.0));
 
         self.handshake.seen = self.handshake.seen.max(link.seen);
-        self.next_xid = match self.behaviour.xids {
-            Xids::Continue => self.next_xid.max(link.next_xid),
-            Xids::Restart => 1,
-            Xids::Reuse => (link.next_xid - link.outstanding().len() as i32).max(1),
+        self.next_xid = match self.behaviour.first_xid {
+            FirstXid::Continue => self.next_xid.max(link.next_xid),
+            FirstXid::Restart => 1,
+            FirstXid::Reuse => (link.next_xid - link.outstanding().len() as i32).max(1),
         };
 
         let retries_at = context.steady() + context.random().bits() % BACKOFF_MAX;
@@ -104,7 +104,7 @@ impl Client {
                 self.send_first_requests(context);
             }
             Received::Expired => {
-                self.hang_up(context);
+                self.reset_link(context);
                 self.forget_session();
                 // Like the real clients, it forgets its zxid, which a recovery may have lost.
                 self.handshake.seen = 0;
@@ -117,7 +117,7 @@ impl Client {
 
     fn accept_session(&mut self, granted: Handshake) {
         if self.handshake.session == 0 {
-            self.setup.workload.roster.add(granted.session);
+            self.setup.workload.opened_sessions.add(granted.session);
         }
         self.handshake = Handshake {
             seen: self.handshake.seen,
@@ -178,7 +178,7 @@ impl Client {
             (Request::Close, Ok(_)) => {
                 let link = self.link.as_ref().expect("it has received the reply");
                 context.close(link.conn);
-                self.forget_link(context);
+                self.on_link_ended(context);
                 self.forget_session();
             }
             (_, Ok(_)) if *request == last_write() => {

@@ -215,7 +215,7 @@ impl Requests {
         let path = match self.nearby_path() {
             Some(path) => path,
             None if matches!(kind, Kind::Create | Kind::CreateWithAncestors) => self.any_path(),
-            None => self.path(),
+            None => self.likely_existing_path(),
         };
         self.last_path = Some(path.clone());
         let watch = self.random.chance(self.workload.watch_percent);
@@ -233,7 +233,7 @@ impl Requests {
             Kind::Read if self.random.chance(30) => Request::one(&path, Action::Exists { watch }),
             Kind::Read => Request::one(&path, Action::GetData { watch }),
             Kind::List => {
-                let path = self.or_root(&path);
+                let path = self.maybe_root(&path);
                 let form = self.list_form();
                 Request::one(path, Action::GetChildren { watch, form })
             }
@@ -257,7 +257,7 @@ impl Requests {
         let mut ops = Vec::new();
         for path in paths.into_iter().rev() {
             let create = self.new_znode(path);
-            ops.push(Op::new(path, self.as_extension(create, 100)));
+            ops.push(Op::new(path, self.create_action(create, 100)));
         }
         Request::Multi(ops)
     }
@@ -275,7 +275,7 @@ impl Requests {
         } else if kind == MultiOp::Create {
             self.any_path()
         } else {
-            self.path()
+            self.likely_existing_path()
         };
         let checks_absence = self.dialect == Dialect::All && self.random.chance(50);
 
@@ -339,8 +339,8 @@ impl Requests {
     fn inspect(&mut self, path: &str) -> Request {
         match self.random.weighted(&[4, 2, 2, 1]) {
             0 => Request::one(path, Action::GetAcl),
-            1 => Request::one(self.or_root(path), Action::CountDescendants),
-            2 => Request::one(self.or_root(path), Action::GetEphemerals),
+            1 => Request::one(self.maybe_root(path), Action::CountDescendants),
+            2 => Request::one(self.maybe_root(path), Action::GetEphemerals),
             _ => Request::WhoAmI,
         }
     }
@@ -384,7 +384,7 @@ impl Requests {
             _ => list(self.list_form()),
         };
 
-        let path = self.path();
+        let path = self.likely_existing_path();
         if matches!(action, Action::GetChildren { .. }) && self.random.chance(50) {
             let (parent, _) = split(&path);
             return Op::new(parent, action);
@@ -398,7 +398,7 @@ impl Requests {
     fn create(&mut self, path: &str) -> Op {
         let create = self.new_znode(path);
         let path = self.maybe_invalid(path);
-        Op::new(&path, self.as_extension(create, 30))
+        Op::new(&path, self.create_action(create, 30))
     }
 
     fn create_sequential(&mut self) -> Op {
@@ -453,7 +453,7 @@ impl Requests {
             1 => Action::CheckWatches(selector),
             _ => Action::RemoveWatches(selector),
         };
-        Op::new(self.or_root(path), action)
+        Op::new(self.maybe_root(path), action)
     }
 }
 

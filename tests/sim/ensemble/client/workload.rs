@@ -9,7 +9,7 @@ use support::random::Random;
 use super::requests::{KINDS, Kind};
 use crate::choice::pick_weighted;
 use crate::ensemble::{PORT_SHIFT, line, shifted_line};
-use crate::faults::{Profile, some_of};
+use crate::faults::{Profile, disable_random_subset};
 use crate::model::Session;
 use crate::model::request::Request;
 use crate::schedule::{MILLI, Micros};
@@ -36,13 +36,13 @@ pub struct Workload {
     /// The maximum time between two steps of a client.
     pub think_time_max: Micros,
     /// Whether all clients take their steps at the same moments, so that their requests race.
-    pub are_in_step: bool,
+    pub steps_in_lockstep: bool,
     /// The percentage of steps in which a client moves to another server.
     pub reconnect_percent: usize,
     /// The percentage of requests that are reconfigs, if membership is dynamic.
     pub reconfig_percent: usize,
     /// The percentage of steps just before a fault that begin with a reconfig, if membership is dynamic.
-    pub rush_reconfig_percent: usize,
+    pub pre_fault_reconfig_percent: usize,
     /// The percentage of resumes that request another session timeout.
     pub renegotiation_percent: usize,
     /// The percentage of requests that ask whether the server has one of the client's watches, or its identities.
@@ -50,7 +50,7 @@ pub struct Workload {
     /// The percentage of requests that use the previous request's znode, its parent or its child.
     pub locality_percent: usize,
     /// In how many of a thousand steps a client falls silent, for about its session timeout.
-    pub nap_permille: usize,
+    pub silence_permille: usize,
     /// The percentage of connections that begin with an auth packet.
     pub early_auth_percent: usize,
     /// The percentage of steps in which a client authenticates on a connection that is in use.
@@ -78,7 +78,7 @@ pub struct Workload {
     /// The relative frequencies of `transfer-leader`, `drain` and `close-session` among those requests.
     pub control_weights: [u32; 3],
     /// The sessions that clients have opened.
-    pub roster: Roster,
+    pub opened_sessions: OpenedSessions,
 }
 
 /// A part of the service. Many bugs need several of its requests and settings together, which independent choices
@@ -101,21 +101,21 @@ pub enum Focus {
 
 /// The sessions that clients have opened, in order. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub struct Roster(Rc<RefCell<Vec<Session>>>);
+pub struct OpenedSessions(Rc<RefCell<Vec<Session>>>);
 
 impl Default for Workload {
     fn default() -> Workload {
         Workload {
             focus: Focus::Everything,
             reconfig_percent: 7,
-            rush_reconfig_percent: 40,
+            pre_fault_reconfig_percent: 40,
             renegotiation_percent: 0,
             audit_percent: 0,
             locality_percent: 0,
             think_time_max: 60 * MILLI,
-            are_in_step: false,
+            steps_in_lockstep: false,
             reconnect_percent: 0,
-            nap_permille: 0,
+            silence_permille: 0,
             early_auth_percent: 70,
             late_auth_percent: 0,
             timeout_min_ms: 400,
@@ -129,7 +129,7 @@ impl Default for Workload {
             uses_extensions: false,
             control_percent: 0,
             control_weights: [0; 3],
-            roster: Roster::default(),
+            opened_sessions: OpenedSessions::default(),
         }
     }
 }
@@ -144,10 +144,10 @@ impl Workload {
             renegotiation_percent: random.pick(&[0, 30]),
             audit_percent: random.pick(&[2, 10]),
             locality_percent: random.pick(&[0, 20, 50]),
-            nap_permille: random.pick(&[0, 3, 10]),
+            silence_permille: random.pick(&[0, 3, 10]),
             late_auth_percent: random.pick(&[0, 3, 20]),
-            request_weights: some_of(defaults.request_weights, random),
-            path_weights: some_of(defaults.path_weights, random),
+            request_weights: disable_random_subset(defaults.request_weights, random),
+            path_weights: disable_random_subset(defaults.path_weights, random),
             flat_paths: random.pick(&[3, 8, 20]),
             watch_percent: random.pick(&[10, 30, 70]),
             acl_percent: random.pick(&[0, 10, 40]),
@@ -214,7 +214,7 @@ impl Workload {
             }
             Focus::Sessions => {
                 self.reconnect_percent = random.pick(&[2, 10]);
-                self.nap_permille = random.pick(&[5, 20]);
+                self.silence_permille = random.pick(&[5, 20]);
                 self.renegotiation_percent = random.pick(&[0, 50, 50]);
                 &[Kind::Replace, Kind::CreateSequential]
             }
@@ -278,7 +278,7 @@ impl Workload {
             0 => transfer(member, Vec::new()),
             1 => transfer(NO_MEMBER, vec![member]),
             _ => ControlRequest::CloseSession {
-                session: self.roster.choose(random) as i64,
+                session: self.opened_sessions.choose(random) as i64,
                 is_dry_run: false,
             },
         };
@@ -286,7 +286,7 @@ impl Workload {
     }
 }
 
-impl Roster {
+impl OpenedSessions {
     /// Adds a new session.
     pub fn add(&self, session: Session) {
         self.0.borrow_mut().push(session);

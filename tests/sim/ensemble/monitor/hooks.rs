@@ -23,7 +23,7 @@ impl Monitor for ServerMonitor {
                 self.may_be_damaged,
                 "promises: n{member} found its data damaged, although nothing damaged it"
             );
-            self.state.borrow_mut().divergence = Divergence::Happened;
+            self.state.borrow_mut().divergence = Divergence::Damaged;
             self.report(CheckEvent::FoundDamage);
             return;
         }
@@ -39,7 +39,7 @@ impl Monitor for ServerMonitor {
         if self.is_standalone {
             let state = &mut *self.state.borrow_mut();
             state.is_serving = true;
-            state.led = Some(Term {
+            state.led_term = Some(Term {
                 epoch: epochs.current,
                 last_proposed: zxid,
             });
@@ -166,7 +166,7 @@ impl Monitor for ServerMonitor {
             "a member serves as {mode:?} without a tree"
         );
         assert!(
-            mode != Mode::ReadOnly || state.divergence != Divergence::Happened,
+            mode != Mode::ReadOnly || state.divergence != Divergence::Damaged,
             "read-only: a damaged member serves"
         );
 
@@ -176,7 +176,7 @@ impl Monitor for ServerMonitor {
         let epoch = state.epoch;
         let leads = mode == Mode::Leader;
         if leads {
-            state.led = Some(Term {
+            state.led_term = Some(Term {
                 epoch,
                 last_proposed: position.zxid,
             });

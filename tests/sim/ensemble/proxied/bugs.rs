@@ -108,7 +108,7 @@ impl Tamperer {
         match bug {
             ProxyBug::SkipsSync if header.op == OpCode::Sync.to_wire() && header.xid < 0 => Some(no_op(header.xid)),
             ProxyBug::RepeatsReads if header.xid > 0 => {
-                let has_reply = self.note_sent(header.xid);
+                let has_reply = self.record_sent(header.xid);
                 Some(if has_reply { no_op(header.xid) } else { frame })
             }
             ProxyBug::ForgetsAuth if header.xid == xid::AUTH && is_moving => None,
@@ -152,7 +152,7 @@ impl Tamperer {
     }
 
     /// Records a request that is sent, or sent again under a new xid. Returns whether its reply is withheld.
-    fn note_sent(&mut self, xid: i32) -> bool {
+    fn record_sent(&mut self, xid: i32) -> bool {
         let Some(request) = self.unanswered.iter_mut().find(|request| !request.is_sent) else {
             self.unanswered.push(Unanswered {
                 xid,

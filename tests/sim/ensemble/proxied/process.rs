@@ -89,7 +89,7 @@ impl Proxy {
                 self.deliver_frames(conn, context);
             }
             Event::Closed { conn, .. } if self.bug == Some(ProxyBug::TakesSessionBack) => {
-                self.reset(self.wires.health_links_beside(conn), context);
+                self.reset(self.wires.health_links_to_same_member(conn), context);
                 self.program.deliver(event, context);
             }
             event => self.program.deliver(event, context),
@@ -149,7 +149,7 @@ impl Proxy {
     /// Breaks a session's connection, and the health connections to its member too, so that the session moves.
     fn break_connection(&mut self, conn: StreamId, context: &mut Context<'_, Process>) {
         context.note(|| format!("FAULT the connection c{} breaks", conn.0));
-        let mut broken = self.wires.health_links_beside(conn);
+        let mut broken = self.wires.health_links_to_same_member(conn);
         broken.push(conn);
         self.program.run(&mut self.wires, context);
         self.reset(broken, context);

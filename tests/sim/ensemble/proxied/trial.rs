@@ -78,7 +78,7 @@ impl ProxyTrial {
         if self.is_seamless() {
             self.draw_seamless(random, setup, &mut proxies);
         } else {
-            self.draw_rough(random, setup, &mut proxies);
+            self.draw_non_seamless(random, setup, &mut proxies);
         }
 
         if self.returns_to_leader(setup) {
@@ -99,7 +99,7 @@ impl ProxyTrial {
         let workload = &mut setup.workload;
         // The shortest session timeout for which the default settings are made.
         workload.timeout_min_ms = 4000;
-        workload.nap_permille = 0;
+        workload.silence_permille = 0;
         // A failure right after the reply to such an auth packet closes the connection.
         workload.late_auth_percent = 0;
 
@@ -121,7 +121,7 @@ impl ProxyTrial {
     }
 
     /// Draws the settings of a run in which clients may notice faults.
-    fn draw_rough(&self, random: &mut Random, setup: &mut Setup, proxies: &mut ProxySetup) {
+    fn draw_non_seamless(&self, random: &mut Random, setup: &mut Setup, proxies: &mut ProxySetup) {
         let workload = &mut setup.workload;
         workload.timeout_min_ms = workload.timeout_min_ms.max(random.pick(&[400, 2000, 4000]));
 
@@ -156,22 +156,22 @@ impl ProxyTrial {
     }
 
     /// Adds the statistics of a run's proxies to the totals, and returns their sum.
-    fn tally(&self, world: &World<Process>, proxies: &ProxySetup) -> Stats {
+    fn collect_stats(&self, world: &World<Process>, proxies: &ProxySetup) -> Stats {
         let mut sum = Stats::default();
         for node in proxies.nodes.clone() {
             let Some(Process::Proxy(proxy)) = world.node(node) else {
                 continue;
             };
             for stats in proxy.stats() {
-                add(&mut sum, &stats);
+                add_stats(&mut sum, &stats);
             }
         }
-        add(&mut self.totals.lock().expect("adding cannot panic"), &sum);
+        add_stats(&mut self.totals.lock().expect("adding cannot panic"), &sum);
         sum
     }
 }
 
-fn add(sum: &mut Stats, stats: &Stats) {
+fn add_stats(sum: &mut Stats, stats: &Stats) {
     for (cause, count) in &stats.moves {
         *sum.moves.entry(*cause).or_default() += count;
     }
@@ -238,7 +238,7 @@ impl ProxyTrial {
         let must_move = profile == Profile::Rolling && plan == self.plan(seed);
         let (mut world, mut checker) = params.start(profile, seed, plan, detail, ());
         let mut result = checker.run(&mut world);
-        let stats = self.tally(&world, &proxies);
+        let stats = self.collect_stats(&world, &proxies);
         result = result.and(check_closes(&stats, &proxies));
         if stats.moves.is_empty() && must_move {
             result = result.and(Err("harness: no session moved".to_owned()));

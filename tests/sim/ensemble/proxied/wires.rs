@@ -87,7 +87,7 @@ impl Wires {
     }
 
     /// Returns the health connections to the member of a session's connection.
-    pub fn health_links_beside(&self, conn: StreamId) -> Vec<StreamId> {
+    pub fn health_links_to_same_member(&self, conn: StreamId) -> Vec<StreamId> {
         if !self.carries_session(conn) {
             return Vec::new();
         }
@@ -129,7 +129,7 @@ impl Wires {
         let client = self.clients.get_mut(&client_conn)?;
         client.has_had_member = true;
         let delivered = client.tamperer.on_member_frame(received);
-        Some((with_length(delivered), kind))
+        Some((with_length_prefix(delivered), kind))
     }
 }
 
@@ -212,16 +212,16 @@ impl Tap for Wires {
             return bytes;
         };
         link.sent.extend(bytes);
-        let mut passed = Vec::new();
+        let mut forwarded_bytes = Vec::new();
         if link.awaits_header {
             let Some((header, len)) = Header::decode(&link.sent).expect("the header is valid") else {
-                return passed;
+                return forwarded_bytes;
             };
             link.awaits_header = false;
             link.client = header.addresses.map(|(client, _)| stream_from(client));
             let header_bytes = link.sent.drain(..len);
             if self.has_header_port {
-                passed.extend(header_bytes);
+                forwarded_bytes.extend(header_bytes);
             }
         }
 
@@ -233,9 +233,9 @@ impl Tap for Wires {
                 }
                 None => Some(request),
             };
-            passed.extend(with_length(forwarded));
+            forwarded_bytes.extend(with_length_prefix(forwarded));
         }
-        passed
+        forwarded_bytes
     }
 
     fn on_close(&mut self, stream: StreamId) {
@@ -244,7 +244,7 @@ impl Tap for Wires {
 }
 
 /// Returns a frame with its length prefix, or nothing.
-fn with_length(body: Option<Vec<u8>>) -> Vec<u8> {
+fn with_length_prefix(body: Option<Vec<u8>>) -> Vec<u8> {
     match body {
         Some(body) => frame(|writer| writer.raw(&body)),
         None => Vec::new(),

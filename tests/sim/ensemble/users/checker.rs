@@ -54,13 +54,13 @@ enum Edge {
 
 /// The checker for one run with recipe clients.
 pub struct RecipeChecker {
-    usage: RecipeSetup,
+    setup: RecipeSetup,
     servers: usize,
     finished: Vec<bool>,
     /// The times of the first and the last activity in each tenure.
     activities: BTreeMap<Tenure, (Micros, Micros)>,
     /// The highest fencing token that the protected resource has seen, or that an election has reported.
-    fence: i64,
+    highest_token: i64,
     /// The attempted puts, and whether each was confirmed.
     puts: BTreeMap<i64, bool>,
     /// The values that increments of the counter have returned.
@@ -72,68 +72,54 @@ pub struct RecipeChecker {
     /// The item that each node took last.
     last_taken: BTreeMap<NodeId, i64>,
     /// The message that was read at each offset of the topic.
-    read: BTreeMap<i64, i64>,
+    messages_by_offset: BTreeMap<i64, i64>,
     positions: Vec<BarrierPosition>,
     /// The times of client crashes. A crashed client still counts as present at the barrier until its session expires.
     crash_times: Vec<Micros>,
     /// The last generation in each client's cache.
-    cached: Vec<i64>,
+    cached_generations: Vec<i64>,
 }
 
 impl RecipeChecker {
     /// Creates a checker for the clients, whose node ids follow those of the `servers` servers.
-    pub fn new(usage: RecipeSetup, servers: usize) -> RecipeChecker {
+    pub fn new(setup: RecipeSetup, servers: usize) -> RecipeChecker {
         RecipeChecker {
-            usage,
+            setup,
             servers,
-            finished: vec![false; usage.users],
+            finished: vec![false; setup.users],
             activities: BTreeMap::new(),
-            fence: 0,
+            highest_token: 0,
             puts: BTreeMap::new(),
             results: BTreeSet::new(),
             done: BTreeSet::new(),
             maybe_done: BTreeSet::new(),
             last_taken: BTreeMap::new(),
-            read: BTreeMap::new(),
-            positions: vec![BarrierPosition::Away; usage.users],
+            messages_by_offset: BTreeMap::new(),
+            positions: vec![BarrierPosition::Away; setup.users],
             crash_times: Vec::new(),
-            cached: vec![0; usage.users],
+            cached_generations: vec![0; setup.users],
         }
     }
 
     fn on_event(&mut self, at: Micros, node: NodeId, event: &RecipeEvent) -> Result<(), String> {
         let user = node - self.servers;
         match *event {
-            RecipeEvent::InCriticalSection { of } => self.on_activity(at, NO_ITEM, of, node),
-            RecipeEvent::Works { of, by } => {
-                self.on_activity(at, of, by, node);
-                self.last_taken.insert(node, of);
+            RecipeEvent::InCriticalSection { token } => self.on_activity(at, NO_ITEM, token, node),
+            RecipeEvent::Works { item_id, token } => {
+                self.on_activity(at, item_id, token, node);
+                self.last_taken.insert(node, item_id);
             }
-            RecipeEvent::MaybeDone { of } => {
-                self.maybe_done.insert(of);
+            RecipeEvent::MaybeDone { item_id } => {
+                self.maybe_done.insert(item_id);
             }
-            RecipeEvent::Writes { of, is_sure } => self.on_write(node, of, is_sure)?,
-            RecipeEvent::PutStarted { of } => {
-                self.puts.insert(of, false);
+            RecipeEvent::Writes { token, is_certain } => self.on_write(node, token, is_certain)?,
+            RecipeEvent::PutStarted { id } => {
+                self.puts.insert(id, false);
             }
-            RecipeEvent::PutDone { of, result } => {
-                self.puts.insert(of, true);
-                if self.usage.recipe == Recipe::Counter && !self.results.insert(result) {
-                    return Err(format!("counting: two increments returned {result}"));
-                }
-            }
-            RecipeEvent::Done { of } => {
-                if !self.done.insert(of) {
-                    return Err(format!("queue: item {of:#x} was completed twice"));
-                }
-            }
-            RecipeEvent::Reads { offset, of } => {
-                let known = *self.read.entry(offset).or_insert(of);
-                if known != of {
-                    return Err(format!("topic: offset {offset} was read as {known:#x} and as {of:#x}"));
-                }
-            }
-            RecipeEvent::SeesLeader { of } => self.fence = self.fence.max(of),
+            RecipeEvent::PutDone { id, result } => self.on_put_done(id, result)?,
+            RecipeEvent::Done { item_id } => self.on_item_done(item_id)?,
+            RecipeEvent::Reads { offset, id } => self.on_message_read(offset, id)?,
+            RecipeEvent::SeesLeader { token } => self.highest_token = self.highest_token.max(token),
             RecipeEvent::Cached { ref generations } => self.on_cached(node, generations)?,
             RecipeEvent::Arrives => self.on_arrival(user),
             RecipeEvent::Leaves => self.positions[user] = BarrierPosition::Away,
@@ -143,35 +129,68 @@ impl RecipeChecker {
         Ok(())
     }
 
+    /// Confirms a put, and checks that no two increments of a counter return the same value.
+    fn on_put_done(&mut self, id: i64, result: i64) -> Result<(), String> {
+        self.puts.insert(id, true);
+        if self.setup.recipe != Recipe::Counter {
+            return Ok(());
+        }
+
+        let is_new = self.results.insert(result);
+        if !is_new {
+            return Err(format!("counting: two increments returned {result}"));
+        }
+        Ok(())
+    }
+
+    /// Checks that a queue item is completed only once.
+    fn on_item_done(&mut self, item_id: i64) -> Result<(), String> {
+        let is_new = self.done.insert(item_id);
+        if !is_new {
+            return Err(format!("queue: item {item_id:#x} was completed twice"));
+        }
+        Ok(())
+    }
+
+    /// Checks that all readers of a topic find the same message at `offset`.
+    fn on_message_read(&mut self, offset: i64, id: i64) -> Result<(), String> {
+        let known = *self.messages_by_offset.entry(offset).or_insert(id);
+        if known != id {
+            return Err(format!("topic: offset {offset} was read as {known:#x} and as {id:#x}"));
+        }
+        Ok(())
+    }
+
+    /// Extends a tenure to the time `at`, or begins it.
     fn on_activity(&mut self, at: Micros, item: i64, token: i64, node: NodeId) {
         let (_, last) = self.activities.entry(Tenure { item, token, node }).or_insert((at, at));
         *last = at;
     }
 
     /// Checks that a write with a stale token comes from a client that has doubts, and that the resource rejects it.
-    fn on_write(&mut self, node: NodeId, token: i64, is_sure: bool) -> Result<(), String> {
-        let fence = self.fence;
-        let is_stale = token < fence && self.usage.recipe.holders_max() == 1;
-        if is_stale && is_sure {
+    fn on_write(&mut self, node: NodeId, token: i64, is_certain: bool) -> Result<(), String> {
+        let highest_token = self.highest_token;
+        let is_stale = token < highest_token && self.setup.recipe.holders_max() == 1;
+        if is_stale && is_certain {
             return Err(format!(
-                "fencing: n{node} holds the lock with token {token:#x}, but token {fence:#x} was already used"
+                "fencing: n{node} holds the lock with token {token:#x}, but token {highest_token:#x} was already used"
             ));
         }
 
-        if is_stale && self.usage.mistake == Some(ClientBug::NoFencing) {
+        if is_stale && self.setup.bug == Some(ClientBug::NoFencing) {
             return Err(format!(
-                "fencing: n{node} wrote with the stale token {token:#x} after token {fence:#x}"
+                "fencing: n{node} wrote with the stale token {token:#x} after token {highest_token:#x}"
             ));
         }
 
-        self.fence = fence.max(token);
+        self.highest_token = highest_token.max(token);
         Ok(())
     }
 
     /// Checks that a client's cache has one whole generation, which is not older than its previous one.
     fn on_cached(&mut self, node: NodeId, generations: &[i64]) -> Result<(), String> {
         let user = node - self.servers;
-        let last = self.cached[user];
+        let last = self.cached_generations[user];
         let new = generations.first().copied().unwrap_or(0);
         let is_torn = new > 0 && generations != [new; cache::ZNODES];
         if new < last || is_torn {
@@ -180,7 +199,7 @@ impl RecipeChecker {
             ));
         }
 
-        self.cached[user] = new;
+        self.cached_generations[user] = new;
         Ok(())
     }
 
@@ -210,16 +229,16 @@ impl RecipeChecker {
         Ok(())
     }
 
-    /// Runs the final checks. `counted` is the counter's value on the servers, and `left` is the number of items still
+    /// Runs the final checks. `counter` is the counter's value on the servers, and `queue_len` is the number of items still
     /// in the queue.
     ///
     /// # Errors
     /// If a guarantee is violated.
-    pub fn finish(&self, counted: i64, left: usize) -> Result<(), String> {
-        match self.usage.recipe {
+    pub fn finish(&self, counter: i64, queue_len: usize) -> Result<(), String> {
+        match self.setup.recipe {
             Recipe::Lock | Recipe::Election | Recipe::Candidate | Recipe::Semaphore => self.check_exclusion(),
-            Recipe::Counter => self.check_counter(counted),
-            Recipe::Queue => self.check_queue(left),
+            Recipe::Counter => self.check_counter(counter),
+            Recipe::Queue => self.check_queue(queue_len),
             Recipe::Topic => self.check_topic(),
             Recipe::Barrier | Recipe::Cache => Ok(()),
         }
@@ -233,25 +252,25 @@ impl RecipeChecker {
             .map(|(id, _)| id)
     }
 
-    fn check_counter(&self, counted: i64) -> Result<(), String> {
+    fn check_counter(&self, counter: i64) -> Result<(), String> {
         let confirmed = self.confirmed_puts().count() as i64;
         let attempted = self.puts.len() as i64;
-        if !(confirmed..=attempted).contains(&counted) {
+        if !(confirmed..=attempted).contains(&counter) {
             return Err(format!(
-                "counting: the counter is {counted} after {confirmed} confirmed and {attempted} attempted increments"
+                "counting: the counter is {counter} after {confirmed} confirmed and {attempted} attempted increments"
             ));
         }
         Ok(())
     }
 
-    fn check_queue(&self, left: usize) -> Result<(), String> {
+    fn check_queue(&self, queue_len: usize) -> Result<(), String> {
         self.check_exclusion()?;
 
         let may_be_done = |item| self.done.contains(item) || self.maybe_done.contains(item);
-        let open = self.confirmed_puts().filter(|item| !may_be_done(*item)).count();
-        if open > left {
+        let unfinished = self.confirmed_puts().filter(|item| !may_be_done(*item)).count();
+        if unfinished > queue_len {
             return Err(format!(
-                "queue: {open} items were not completed, but only {left} remain"
+                "queue: {unfinished} items were not completed, but only {queue_len} remain"
             ));
         }
 
@@ -264,8 +283,8 @@ impl RecipeChecker {
     /// Checks that no message appears twice. Completeness is not checked, because a message may have been published
     /// after the last read.
     fn check_topic(&self) -> Result<(), String> {
-        let messages: BTreeSet<i64> = self.read.values().copied().collect();
-        if messages.len() < self.read.len() {
+        let messages: BTreeSet<i64> = self.messages_by_offset.values().copied().collect();
+        if messages.len() < self.messages_by_offset.len() {
             return Err("topic: a message appears twice".to_owned());
         }
         Ok(())
@@ -291,7 +310,7 @@ impl RecipeChecker {
                 Edge::Start => holders.insert(holder),
                 Edge::End => holders.remove(&holder),
             };
-            if holders.len() > self.usage.recipe.holders_max() {
+            if holders.len() > self.setup.recipe.holders_max() {
                 let ms = doubled_time / 2 / MILLI;
                 return Err(format!("at once: too many concurrent holders at {ms} ms: {holders:x?}"));
             }

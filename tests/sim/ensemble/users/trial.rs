@@ -20,7 +20,7 @@ pub struct RecipeTrial {
     /// The fault profile.
     pub profile: Profile,
     /// The injected bug, if any.
-    pub mistake: Option<ClientBug>,
+    pub bug: Option<ClientBug>,
 }
 
 impl RecipeTrial {
@@ -29,22 +29,22 @@ impl RecipeTrial {
         let params = EnsembleTrial { profile: self.profile }.draw(&mut random);
         // The recipe is always drawn, so that naming it does not change the rest of the run.
         let recipe = self.recipe.unwrap_or(random.pick(&Recipe::ALL));
-        let usage = RecipeSetup {
+        let recipes = RecipeSetup {
             recipe,
             users: 2 + random.below(3),
-            mistake: self.mistake,
+            bug: self.bug,
         };
-        (random, params, usage)
+        (random, params, recipes)
     }
 }
 
 impl Trial for RecipeTrial {
     fn plan(&self, seed: u64) -> FaultPlan {
-        let (mut random, params, usage) = self.draw(seed);
+        let (mut random, params, recipes) = self.draw(seed);
         let servers = params.setup.servers;
         let limits = PlanLimits {
             servers,
-            nodes: servers + usage.users,
+            nodes: servers + recipes.users,
             span: params.span,
             faults_max: 12,
             wipes_max: 0,
@@ -53,15 +53,15 @@ impl Trial for RecipeTrial {
     }
 
     fn play(&self, seed: u64, plan: FaultPlan, detail: Detail) -> Outcome {
-        let (_, mut params, usage) = self.draw(seed);
+        let (_, mut params, recipes) = self.draw(seed);
         let servers = params.setup.servers;
-        params.setup.usage = Some(usage);
-        params.nodes = servers + usage.users;
-        let added = RecipeChecker::new(usage, servers);
-        let (mut world, mut checker) = params.start(self.profile, seed, plan, detail, added);
+        params.setup.recipes = Some(recipes);
+        params.nodes = servers + recipes.users;
+        let protocol_checker = RecipeChecker::new(recipes, servers);
+        let (mut world, mut checker) = params.start(self.profile, seed, plan, detail, protocol_checker);
         let result = checker.run(&mut world).and_then(|()| {
             let state = newest_state(&world, servers).ok_or("no server has a tree at the end")?;
-            checker.added.finish(state.counter, state.queue_len)
+            checker.protocol_checker.finish(state.counter, state.queue_len)
         });
 
         Outcome {

@@ -16,7 +16,7 @@ use crate::tasks::Tasks;
 use crate::world::{Context, Event};
 
 /// The connect timeout. The session's own timeout is shorter.
-const DIAL_MAX: Micros = 5 * SECOND;
+const CONNECT_TIMEOUT: Micros = 5 * SECOND;
 
 /// A simulated process that uses a recipe.
 pub struct User {
@@ -25,14 +25,14 @@ pub struct User {
     conn: Option<StreamId>,
     sink: EventSink,
     /// When the current timer fires. Timers that were set before it are ignored.
-    alarm: Option<Millis>,
+    timer_deadline: Option<Millis>,
     /// The token of the current timer.
-    timer: u64,
+    timer_token: u64,
 }
 
 impl User {
     /// Starts the process.
-    pub fn boot(setup: &Setup, usage: RecipeSetup, context: &mut Context<'_, Process>) -> User {
+    pub fn boot(setup: &Setup, recipes: RecipeSetup, context: &mut Context<'_, Process>) -> User {
         let address = |node| Address {
             host: host(node).into(),
             port: CLIENT_PORT,
@@ -42,21 +42,21 @@ impl User {
         let timeout_ms = 1000 + context.random().below(3000) as i32;
         let config = SessionConfig::with_timeout(timeout_ms);
         let client = Client::new(servers, config, now(context), context.random().bits());
-        if let Some(ClientBug::Session(bug)) = usage.mistake {
+        if let Some(ClientBug::Session(bug)) = recipes.bug {
             client.inject_bug(bug);
         }
 
         let sink = EventSink::default();
         let mut tasks = Tasks::default();
-        tasks.spawn(run_workload(usage, context.id(), client.clone(), sink.clone()));
+        tasks.spawn(run_workload(recipes, context.id(), client.clone(), sink.clone()));
         tasks.spawn(client.run_tasks());
         let mut user = User {
             client,
             tasks,
             conn: None,
             sink,
-            alarm: None,
-            timer: 0,
+            timer_deadline: None,
+            timer_token: 0,
         };
         user.run(context);
         user
@@ -74,7 +74,7 @@ impl User {
                 self.conn = None;
                 self.client.with_core(Core::on_closed);
             }
-            Event::Timer { token } if token == self.timer => self.alarm = None,
+            Event::Timer { token } if token == self.timer_token => self.timer_deadline = None,
             Event::Timer { .. } => return,
             _ => {}
         }
@@ -100,11 +100,11 @@ impl User {
         }
 
         let Some(next) = self.client.next_time() else { return };
-        if self.alarm.is_none_or(|alarm| next < alarm) {
-            self.alarm = Some(next);
-            self.timer += 1;
+        if self.timer_deadline.is_none_or(|deadline| next < deadline) {
+            self.timer_deadline = Some(next);
+            self.timer_token += 1;
             let pause_ms = (next.to_i64() - now(context).to_i64()).max(0).unsigned_abs();
-            context.timer(1 + pause_ms * MILLI, self.timer);
+            context.timer(1 + pause_ms * MILLI, self.timer_token);
         }
     }
 
@@ -112,7 +112,7 @@ impl User {
         match action {
             Action::Connect(address) => {
                 let node = node_of(&address.host).expect("all servers are nodes");
-                self.conn = Some(context.dial(node, address.port, DIAL_MAX));
+                self.conn = Some(context.dial(node, address.port, CONNECT_TIMEOUT));
             }
             Action::Send(bytes) => {
                 if let Some(conn) = self.conn {

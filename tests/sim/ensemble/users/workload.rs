@@ -48,7 +48,7 @@ impl EventSink {
 type Outcome = Result<(), ClientError>;
 
 /// Runs rounds of the recipe until the client has finished.
-pub async fn run_workload(usage: RecipeSetup, node: NodeId, client: Client, sink: EventSink) {
+pub async fn run_workload(setup: RecipeSetup, node: NodeId, client: Client, sink: EventSink) {
     let mut done = 0;
     // Start from a random id, so that a restarted process does not reuse its predecessor's ids.
     let first_serial = client.random() >> 24;
@@ -57,7 +57,7 @@ pub async fn run_workload(usage: RecipeSetup, node: NodeId, client: Client, sink
         let was_quiet = sink.is_quiet.get();
         // Each round uses a new id.
         id += 1 << NODE_BITS;
-        match round(usage, node, id, &client, &sink).await {
+        match round(setup, node, id, &client, &sink).await {
             // The checks of replies know whether a disk may be full.
             Err(ClientError::Refused { code: SYSTEM_ERROR, .. }) => {}
             Err(ClientError::Refused { code, path }) => panic!("the request for {path} failed with {code}"),
@@ -75,11 +75,11 @@ async fn sleep_up_to(client: &Client, max_ms: u64) {
 }
 
 /// Uses the recipe once. With a queue or a topic, clients on even nodes produce, and the others consume.
-async fn round(usage: RecipeSetup, node: NodeId, id: i64, client: &Client, sink: &EventSink) -> Outcome {
+async fn round(setup: RecipeSetup, node: NodeId, id: i64, client: &Client, sink: &EventSink) -> Outcome {
     let owner = format!("n{node}");
-    match usage.recipe {
+    match setup.recipe {
         Recipe::Lock | Recipe::Election => {
-            let mode = if usage.recipe == Recipe::Lock {
+            let mode = if setup.recipe == Recipe::Lock {
                 Mode::Exclusive
             } else {
                 Mode::Leader
@@ -90,45 +90,45 @@ async fn round(usage: RecipeSetup, node: NodeId, id: i64, client: &Client, sink:
             Ok(())
         }
         Recipe::Semaphore => {
-            let leases = usage.recipe.holders_max() as u32;
+            let leases = setup.recipe.holders_max() as u32;
             let semaphore = Semaphore::new(client, ROOT, leases, Layout::Curator, &owner);
             let held = semaphore.acquire(None).await?.expect("there is no deadline");
             use_lock(client, &held, sink).await;
             Ok(())
         }
         Recipe::Counter => {
-            sink.record(RecipeEvent::PutStarted { of: id });
+            sink.record(RecipeEvent::PutStarted { id });
             let result = Counter::new(client, &format!("{ROOT}/c"), Some(Form::Long))
                 .change(|now| Some(now + 1))
                 .await?;
-            sink.record(RecipeEvent::PutDone { of: id, result });
+            sink.record(RecipeEvent::PutDone { id, result });
             Ok(())
         }
         Recipe::Queue if node.is_multiple_of(2) => {
-            sink.record(RecipeEvent::PutStarted { of: id });
+            sink.record(RecipeEvent::PutStarted { id });
             Queue::new(client, ROOT, &owner)
                 .push(&[id.to_string().as_bytes()], PRIORITY)
                 .await?;
-            sink.record(RecipeEvent::PutDone { of: id, result: 0 });
+            sink.record(RecipeEvent::PutDone { id, result: 0 });
             Ok(())
         }
         Recipe::Queue => work_on_item(&mut Queue::new(client, ROOT, &owner), client, sink).await,
         Recipe::Topic if node.is_multiple_of(2) => {
-            sink.record(RecipeEvent::PutStarted { of: id });
+            sink.record(RecipeEvent::PutStarted { id });
             Topic::new(client, ROOT, Retention::default())
                 .publish(id.to_string().as_bytes())
                 .await?;
-            sink.record(RecipeEvent::PutDone { of: id, result: 0 });
+            sink.record(RecipeEvent::PutDone { id, result: 0 });
             Ok(())
         }
         Recipe::Topic => read(client, sink).await,
-        Recipe::Cache => follow_cache(usage, client, sink).await,
+        Recipe::Cache => follow_cache(setup, client, sink).await,
         Recipe::Candidate => {
             let election = Election::join(client, ROOT, &owner)?;
             run_for_election(&election, client, sink).await
         }
         Recipe::Barrier => {
-            let barrier = DoubleBarrier::new(client, ROOT, usage.users as u32, &owner);
+            let barrier = DoubleBarrier::new(client, ROOT, setup.users as u32, &owner);
             pass_barrier(&barrier, client, sink).await
         }
     }
@@ -157,10 +157,10 @@ fn parse_id(data: &[u8]) -> i64 {
 
 /// Stays in the critical section while the lock is certainly held, and then sends a write that may arrive late.
 async fn use_lock(client: &Client, held: &Ephemerals, sink: &EventSink) {
-    let of = held.token();
+    let token = held.token();
     let acts = async {
         for _ in 0..1 + client.random() % 4 {
-            sink.record(RecipeEvent::InCriticalSection { of });
+            sink.record(RecipeEvent::InCriticalSection { token });
             sleep_up_to(client, 60).await;
         }
     };
@@ -172,14 +172,17 @@ async fn use_lock(client: &Client, held: &Ephemerals, sink: &EventSink) {
     future::or(pin!(ended), pin!(acts)).await;
 
     let is_same_session = client.session() == Some(held.session());
-    let is_sure = is_same_session && client.lives_until().is_some_and(|until| client.now() < until);
+    let is_certain = is_same_session && client.lives_until().is_some_and(|until| client.now() < until);
     if client.random().is_multiple_of(4) {
         // Simulate a write that is delayed on its way to the resource, or a process that is paused at this point.
         let delay_max_ms = if sink.is_quiet.get() { 100 } else { 8_000 };
         sleep_up_to(client, delay_max_ms).await;
-        sink.record(RecipeEvent::Writes { of, is_sure: false });
-    } else if is_sure {
-        sink.record(RecipeEvent::Writes { of, is_sure });
+        sink.record(RecipeEvent::Writes {
+            token,
+            is_certain: false,
+        });
+    } else if is_certain {
+        sink.record(RecipeEvent::Writes { token, is_certain });
     }
     held.remove().await;
 }
@@ -189,12 +192,12 @@ async fn work_on_item(queue: &mut Queue, client: &Client, sink: &EventSink) -> O
     let Some(item) = queue.take(Some(client.now().plus(2_000))).await? else {
         return Ok(());
     };
-    let of = parse_id(&item.data);
-    let by = item.taken.token();
+    let item_id = parse_id(&item.data);
+    let token = item.taken.token();
     let works = async {
-        sink.record(RecipeEvent::Works { of, by });
+        sink.record(RecipeEvent::Works { item_id, token });
         sleep_up_to(client, 100).await;
-        sink.record(RecipeEvent::Works { of, by });
+        sink.record(RecipeEvent::Works { item_id, token });
     };
 
     let ended = async {
@@ -205,9 +208,9 @@ async fn work_on_item(queue: &mut Queue, client: &Client, sink: &EventSink) -> O
         item.put_back().await;
     } else {
         match item.done().await {
-            Ok(true) => sink.record(RecipeEvent::Done { of }),
+            Ok(true) => sink.record(RecipeEvent::Done { item_id }),
             Ok(false) => {}
-            Err(ClientError::ConnectionLoss) => sink.record(RecipeEvent::MaybeDone { of }),
+            Err(ClientError::ConnectionLoss) => sink.record(RecipeEvent::MaybeDone { item_id }),
             Err(error) => return Err(error),
         }
     }
@@ -221,7 +224,7 @@ async fn read(client: &Client, sink: &EventSink) -> Outcome {
     while let Some(message) = topic.read(offset, Some(client.now().plus(200))).await? {
         sink.record(RecipeEvent::Reads {
             offset: message.offset,
-            of: parse_id(&message.data),
+            id: parse_id(&message.data),
         });
         offset = message.offset + 1;
     }
@@ -229,14 +232,14 @@ async fn read(client: &Client, sink: &EventSink) -> Outcome {
 }
 
 /// Keeps one cache until the faults have ended. After each write, waits until the cache has it.
-async fn follow_cache(usage: RecipeSetup, client: &Client, sink: &EventSink) -> Outcome {
+async fn follow_cache(setup: RecipeSetup, client: &Client, sink: &EventSink) -> Outcome {
     let cached = Cache::start(client, ROOT, Depth::All).await?;
     let mut copy = cached.snapshot().view().clone();
     let mut is_last = false;
     while !is_last {
         is_last = sink.is_quiet.get();
         // A plain read fails at an unreadable znode.
-        let may_hide = usage.mistake != Some(ClientBug::TornRead);
+        let may_hide = setup.bug != Some(ClientBug::TornRead);
         let written = match cache::advance(client, may_hide).await {
             Err(ClientError::ConnectionLoss | ClientError::SessionExpired) => 0,
             written => written?,
@@ -255,7 +258,7 @@ async fn follow_cache(usage: RecipeSetup, client: &Client, sink: &EventSink) -> 
                 });
             }
         }
-        if usage.mistake == Some(ClientBug::TornRead) {
+        if setup.bug == Some(ClientBug::TornRead) {
             let read = View::read(client, ROOT, Depth::All, false).await?;
             sink.record(RecipeEvent::Cached {
                 generations: cache::generations(&read),
@@ -269,11 +272,14 @@ async fn follow_cache(usage: RecipeSetup, client: &Client, sink: &EventSink) -> 
 /// Stays in the election until one term has lasted long enough, and reports each leader.
 async fn run_for_election(election: &Election, client: &Client, sink: &EventSink) -> Outcome {
     let lead = |term: Leadership| async move {
-        let of = term.token();
+        let token = term.token();
         for _ in 0..1 + client.random() % 20 {
-            assert_eq!(election.leader().map(|leader| leader.token), Some(of));
-            sink.record(RecipeEvent::InCriticalSection { of });
-            sink.record(RecipeEvent::Writes { of, is_sure: true });
+            assert_eq!(election.leader().map(|leader| leader.token), Some(token));
+            sink.record(RecipeEvent::InCriticalSection { token });
+            sink.record(RecipeEvent::Writes {
+                token,
+                is_certain: true,
+            });
             sleep_up_to(client, 100).await;
         }
     };
@@ -283,7 +289,7 @@ async fn run_for_election(election: &Election, client: &Client, sink: &EventSink
         loop {
             leader = election.leader_changed(leader.as_ref()).await?;
             if let Some(leader) = &leader {
-                sink.record(RecipeEvent::SeesLeader { of: leader.token });
+                sink.record(RecipeEvent::SeesLeader { token: leader.token });
             }
         }
     };

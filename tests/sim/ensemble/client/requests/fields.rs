@@ -18,7 +18,7 @@ const PERMISSIONS: usize = 5;
 
 impl Requests {
     /// Chooses a znode that probably exists.
-    pub(super) fn path(&mut self) -> Path {
+    pub(super) fn likely_existing_path(&mut self) -> Path {
         let any = self.any_path();
         let next_known = self.stats.range(any.clone()..).next();
         match next_known.or(self.stats.first_key_value()) {
@@ -65,7 +65,7 @@ impl Requests {
     }
 
     /// Returns `path`, or sometimes the root instead.
-    pub(super) fn or_root<'p>(&mut self, path: &'p str) -> &'p str {
+    pub(super) fn maybe_root<'p>(&mut self, path: &'p str) -> &'p str {
         if self.random.chance(30) { "/" } else { path }
     }
 
@@ -102,7 +102,7 @@ impl Requests {
     }
 
     /// Uses `CreateIfNotExists` in `percent` of the cases in which that is possible.
-    pub(super) fn as_extension(&mut self, mut create: Create, percent: usize) -> Action {
+    pub(super) fn create_action(&mut self, mut create: Create, percent: usize) -> Action {
         if self.dialect != Dialect::All || !self.random.chance(percent) {
             return Action::Create(create);
         }
