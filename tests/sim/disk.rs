@@ -47,12 +47,13 @@ const ORPHAN_MAX: Micros = SECOND;
 pub struct SimDisk {
     mem: MemDisk,
     queue: Rc<RefCell<Queue>>,
-    /// The calls of which the next one fails.
+    /// The target of a fault: the next call of this kind fails.
     failing: Rc<Cell<Option<Calls>>>,
-    /// Whether that call has failed, and the process has not asked since.
+    /// Whether the targeted call has failed since the last [`SimDisk::take_has_failed`].
     has_failed: Rc<Cell<bool>>,
 }
 
+/// The operations in flight on a disk, and the source of their latencies.
 struct Queue {
     random: Random,
     /// The factor by which the normal latency is multiplied.
@@ -70,7 +71,9 @@ struct Queue {
     waiter: Option<Waker>,
 }
 
+/// An operation in flight.
 struct Operation {
+    /// Applies its final effect, and passes the result to the task that waits for it.
     complete: Box<dyn FnOnce()>,
     /// The write to a segment, if it has not taken effect yet.
     segment_write: Option<Box<dyn FnOnce()>>,
@@ -121,7 +124,7 @@ impl SimDisk {
         self.queue.borrow_mut().base_slowness = times;
     }
 
-    /// Makes the next one of these calls fail, or none.
+    /// Makes the next call of this kind fail. `None` cancels such a fault.
     pub fn set_failing(&self, calls: Option<Calls>) {
         self.failing.set(calls);
     }
@@ -404,16 +407,16 @@ pub struct SimFile {
 }
 
 impl SimFile {
-    /// Writes at the start or at the end of one operation, which ends with a sync if the write `is_durable`.
-    async fn write_once(&self, buffer: Vec<u8>, len: usize, offset: u64, is_durable: bool) -> io::Result<()> {
-        let written = Rc::new(RefCell::new(Ok(())));
+    /// Writes `buffer` in one operation. The data reaches the file at the start or at the end of that operation.
+    async fn submit_write(&self, buffer: Vec<u8>, len: usize, offset: u64, durability: Durability) -> io::Result<()> {
         let file = Rc::clone(&self.file);
-        let result = Rc::clone(&written);
         let effect = self.disk.with_injected_failure(Call::Write, self.kind, move |_| {
             block_on(file.write(buffer, len, offset))
         });
+        let write_result = Rc::new(Cell::new(Ok(())));
+        let result_slot = Rc::clone(&write_result);
         let mem = self.disk.mem.clone();
-        let write = move || *result.borrow_mut() = effect(&mem);
+        let write = move || result_slot.set(effect(&mem));
 
         // Only a write to a segment can take effect late, and so outlive its process.
         let mut segment_write: Option<Box<dyn FnOnce()>> = None;
@@ -427,13 +430,27 @@ impl SimFile {
         let sync = self
             .disk
             .with_injected_failure(Call::Sync, self.kind, move |_| block_on(file.sync()));
-        let end = move |mem: &MemDisk| {
-            written.replace(Ok(()))?;
-            if is_durable { sync(mem) } else { Ok(()) }
+        let complete = move |mem: &MemDisk| {
+            // The write has run by now. If it has failed, the sync is skipped.
+            write_result.replace(Ok(()))?;
+            match durability {
+                Durability::Buffered => Ok(()),
+                Durability::Synced => sync(mem),
+            }
         };
-        let latency = if is_durable { SYNC_LATENCY } else { OTHER_LATENCY };
-        self.disk.submit(latency, segment_write, end).await
+        let latency = match durability {
+            Durability::Buffered => OTHER_LATENCY,
+            Durability::Synced => SYNC_LATENCY,
+        };
+        self.disk.submit(latency, segment_write, complete).await
     }
+}
+
+/// Whether a write ends with a sync.
+#[derive(Clone, Copy)]
+enum Durability {
+    Buffered,
+    Synced,
 }
 
 impl DiskFile for SimFile {
@@ -444,11 +461,11 @@ impl DiskFile for SimFile {
     }
 
     async fn write(&self, buffer: Vec<u8>, len: usize, offset: u64) -> io::Result<()> {
-        self.write_once(buffer, len, offset, false).await
+        self.submit_write(buffer, len, offset, Durability::Buffered).await
     }
 
     async fn write_durable(&self, buffer: Vec<u8>, len: usize, offset: u64, _wait: Wait) -> io::Result<()> {
-        self.write_once(buffer, len, offset, true).await
+        self.submit_write(buffer, len, offset, Durability::Synced).await
     }
 
     async fn allocate(&self, len: u64) -> io::Result<()> {

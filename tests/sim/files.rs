@@ -44,7 +44,7 @@ pub struct Stored {
 pub struct OnDisk {
     /// The result of a power failure that loses every unsynced write.
     pub durable: Stored,
-    /// The result of one that spares only the writes to the register.
+    /// The result of a power failure that keeps the unsynced writes to the register `epochs`, and loses all others.
     pub registered: Stored,
     /// The durable epochs that remain if the register's newest slot is damaged.
     pub fallback: Epochs,
@@ -56,7 +56,7 @@ pub struct OnDisk {
     pub broken_snapshot: Option<Zxid>,
 }
 
-/// Reads the files of one server again and again.
+/// Reads the files of one server repeatedly, and skips what it has already verified.
 pub struct FileReader {
     base: String,
     register: PathBuf,
@@ -122,16 +122,7 @@ impl FileReader {
         let DurableHistory { snapshot, last } = self.durable_history(disk, epochs.generation);
         let durable = Stored { epochs, last };
 
-        let register = disk.bytes(&self.register);
-        let written = register.and_then(|bytes| read_epochs(&bytes)).unwrap_or(epochs);
-        let is_same_state = written.generation == epochs.generation;
-        let last = if is_same_state {
-            durable.last
-        } else {
-            self.durable_history(disk, written.generation).last
-        };
-
-        let registered = Stored { epochs: written, last };
+        let registered = self.with_unsynced_register(disk, durable);
         OnDisk {
             durable,
             registered,
@@ -140,6 +131,18 @@ impl FileReader {
             snapshot,
             broken_snapshot,
         }
+    }
+
+    /// Returns what the member would recover if the unsynced writes to its register survived in addition to `durable`.
+    fn with_unsynced_register(&mut self, disk: &MemDisk, durable: Stored) -> Stored {
+        let register = disk.bytes(&self.register);
+        let epochs = register.and_then(|bytes| read_epochs(&bytes)).unwrap_or(durable.epochs);
+        let last = if epochs.generation == durable.epochs.generation {
+            durable.last
+        } else {
+            self.durable_history(disk, epochs.generation).last
+        };
+        Stored { epochs, last }
     }
 
     /// Returns the zxid of the file at `path` within the server's directory, if it is a snapshot that is not intact.
@@ -172,6 +175,7 @@ impl FileReader {
         is_of_generation.then_some(name)
     }
 
+    /// Finds the newest durable snapshot of a generation, and the end of the durable log that continues it.
     fn durable_history(&mut self, disk: &MemDisk, generation: u64) -> DurableHistory {
         let mut snapshot = 0;
         let mut log_begins = Zxid::MAX;

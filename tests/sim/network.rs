@@ -9,6 +9,9 @@ use support::random::Random;
 
 use crate::schedule::{MILLI, Micros};
 
+/// The longest time that a packet from a node to itself takes.
+const LOOPBACK_LATENCY_MAX: Micros = 10;
+
 /// The index of a node in the world.
 pub type NodeId = usize;
 
@@ -182,7 +185,7 @@ impl Network {
     /// Draws the latency of a packet that is sent now.
     pub fn latency(&mut self, from: NodeId, to: NodeId) -> Micros {
         if from == to {
-            return 1 + self.random.bits() % 10;
+            return 1 + self.random.bits() % LOOPBACK_LATENCY_MAX;
         }
         let jitter = self.random.bits() % (self.quality.jitter_us + 1);
         let spike = if self.random.chance(self.quality.spike_percent) {
@@ -219,17 +222,20 @@ mod tests {
     #[test]
     fn overlapping_cuts_are_healed_one_by_one() {
         let mut network = Network::new(3, NetworkQuality::LOCAL, Random::new(1));
-        network.cut(0b001, 0b111);
-        network.cut(0b011, 0b100);
+        let all = first_nodes(3);
+        let first_two = first_nodes(2);
+
+        network.cut(only(0), all);
+        network.cut(first_two, only(2));
         assert!(network.is_cut(0, 1));
         assert!(!network.is_cut(1, 0));
         assert!(network.is_cut(1, 2));
 
-        network.heal(0b001, 0b111);
+        network.heal(only(0), all);
         assert!(!network.is_cut(0, 1));
         assert!(network.is_cut(0, 2));
 
-        network.heal(0b011, 0b100);
+        network.heal(first_two, only(2));
         assert!(!network.is_cut(0, 2));
         assert!(!network.is_cut(0, 0));
     }

@@ -145,8 +145,9 @@ pub struct Paxos<Q> {
     is_quorum: Q,
     bug: Bug,
     record: Record,
-    /// The version of `record`, and the last version that is durable.
+    /// The version of `record`, which increases with each change.
     version: u64,
+    /// The last version that is durable.
     durable: u64,
     /// The queued messages in order, each with the version that must be durable before it is sent.
     waiting: VecDeque<(u64, Member, Message)>,

@@ -74,30 +74,38 @@ pub struct Summary {
     pub events: u64,
     /// The sum of the fingerprints of all runs.
     pub fingerprint: u64,
-    /// The seeds among those that have failed, each with its violation.
+    /// The played seeds that have failed, each with its violation.
     pub failures: BTreeMap<u64, String>,
+}
+
+impl Summary {
+    /// Adds the outcome of one seed.
+    fn add(&mut self, seed: u64, outcome: Outcome) {
+        self.events += outcome.trace.events();
+        self.fingerprint = self.fingerprint.wrapping_add(outcome.trace.fingerprint());
+        if let Err(message) = outcome.result {
+            self.failures.insert(seed, message);
+        }
+    }
 }
 
 /// Runs a range of seeds.
 pub fn run_seeds(trial: &impl Trial, range: &Range) -> Summary {
-    let next = AtomicU64::new(range.first);
+    let next_seed = AtomicU64::new(range.first);
+    // A failure lowers the end, so that no later seed starts.
     let end = AtomicU64::new(range.first + range.seeds);
     let summary = Mutex::new(Summary::default());
     let work = || loop {
-        let seed = next.fetch_add(1, Ordering::Relaxed);
+        let seed = next_seed.fetch_add(1, Ordering::Relaxed);
         if seed >= end.load(Ordering::Relaxed) {
             return;
         }
-        let Outcome { result, trace } = play(trial, seed, trial.plan(seed), Detail::Nothing);
-        if result.is_err() && !range.keeps_going {
+
+        let outcome = play(trial, seed, trial.plan(seed), Detail::Nothing);
+        if outcome.result.is_err() && !range.keeps_going {
             end.fetch_min(seed + 1, Ordering::Relaxed);
         }
-        let summary = &mut *summary.lock().expect("adding cannot panic");
-        summary.events += trace.events();
-        summary.fingerprint = summary.fingerprint.wrapping_add(trace.fingerprint());
-        if let Err(message) = result {
-            summary.failures.insert(seed, message);
-        }
+        summary.lock().expect("adding cannot panic").add(seed, outcome);
     };
 
     thread::scope(|scope| {
@@ -105,6 +113,7 @@ pub fn run_seeds(trial: &impl Trial, range: &Range) -> Summary {
             scope.spawn(work);
         }
     });
+
     let end = end.into_inner();
     let mut summary = summary.into_inner().expect("adding cannot panic");
     summary.played = end - range.first;

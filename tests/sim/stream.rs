@@ -54,6 +54,10 @@ pub const WINDOW: usize = 4 * 1024;
 pub const UNANSWERED_PORT: u16 = 0;
 /// The bandwidth of a link in bytes per microsecond (10 Gbit/s).
 const BANDWIDTH: u64 = 1250;
+/// The percentage of a dead process's connections that its kernel resets instead of closing.
+const RESET_ON_EXIT_PERCENT: usize = 50;
+/// The percentage of the sides of a broken connection that are notified only much later.
+const LATE_NOTICE_PERCENT: usize = 20;
 /// The delay of a retransmission.
 const RESEND: RandomDuration = RandomDuration {
     min: 200 * MILLI,
@@ -302,7 +306,7 @@ impl Streams {
                 connection.close(side);
                 connection.flows[side].truncate(&mut self.random);
                 self.retire_if_finished(conn);
-            } else if self.random.chance(50) {
+            } else if self.random.chance(RESET_ON_EXIT_PERCENT) {
                 self.abort(network, node, conn);
             } else {
                 self.close(network, now, node, conn);
@@ -323,7 +327,7 @@ impl Streams {
             connection.is_broken = true;
             for side in Side::BOTH {
                 connection.flows[side].truncate(&mut self.random);
-                let is_late = self.random.chance(20);
+                let is_late = self.random.chance(LATE_NOTICE_PERCENT);
                 let delay_max = if is_late { 30 * SECOND } else { 300 * MILLI };
                 let delay = self.random.bits() % delay_max;
                 let reset = StreamEvent::End(conn, side, CloseCause::Reset, Via::Middlebox);
@@ -336,7 +340,8 @@ impl Streams {
     pub fn resume(&mut self) {
         for &conn in &self.live {
             for side in Side::BOTH {
-                if self.conns[conn].flows[side].resume() {
+                let needs_pump = self.conns[conn].flows[side].resume();
+                if needs_pump {
                     let delay = RESEND.draw(&mut self.random);
                     self.effects.schedule(delay, StreamEvent::Pump(conn, side));
                 }
@@ -351,7 +356,11 @@ impl Streams {
         for &conn in &self.live {
             let Conn { ends, flows, .. } = &mut self.conns[conn];
             for side in Side::BOTH {
-                if ends[side.other()].node == node && flows[side].resume() {
+                if ends[side.other()].node != node {
+                    continue;
+                }
+                let needs_pump = flows[side].resume();
+                if needs_pump {
                     self.effects.schedule(0, StreamEvent::Pump(conn, side));
                 }
             }
@@ -375,7 +384,7 @@ impl Streams {
                 }
             }
             StreamEvent::End(conn, side, why, via) => {
-                let [to, from] = self.node_and_peer(conn, side);
+                let (to, from) = self.node_and_peer(conn, side);
                 if via == Via::Middlebox || !network.is_cut(from, to) {
                     self.end(conn, side, why);
                 }
@@ -383,10 +392,10 @@ impl Streams {
         }
     }
 
-    /// Returns the nodes of a connection, starting with the one at `side`.
-    fn node_and_peer(&self, conn: StreamId, side: Side) -> [NodeId; 2] {
+    /// Returns the node at `side` of a connection, and the node at its other side.
+    fn node_and_peer(&self, conn: StreamId, side: Side) -> (NodeId, NodeId) {
         let ends = &self.conns[conn].ends;
-        [ends[side].node, ends[side.other()].node]
+        (ends[side].node, ends[side.other()].node)
     }
 
     fn resend_delay(&mut self) -> Micros {
@@ -399,7 +408,7 @@ impl Streams {
             return;
         }
         let port = connection.port;
-        let [from, to] = self.node_and_peer(conn, Side::Dialer);
+        let (from, to) = self.node_and_peer(conn, Side::Dialer);
         if network.is_cut(from, to) || self.hosts[to].is_off || port == UNANSWERED_PORT {
             let delay = self.resend_delay();
             self.effects.schedule(delay, StreamEvent::Syn(conn));
@@ -425,7 +434,7 @@ impl Streams {
     }
 
     fn on_syn_ack(&mut self, network: &mut Network, conn: StreamId) {
-        let [from, to] = self.node_and_peer(conn, Side::Dialer);
+        let (from, to) = self.node_and_peer(conn, Side::Dialer);
         if network.is_cut(to, from) {
             let delay = self.resend_delay();
             self.effects.schedule(delay, StreamEvent::SynAck(conn));
@@ -444,7 +453,7 @@ impl Streams {
 
     /// Delivers the next piece from `side`, unless its flow must wait or the receiver is gone.
     fn on_pump(&mut self, network: &mut Network, now: Micros, conn: StreamId, side: Side) {
-        let [from, to] = self.node_and_peer(conn, side);
+        let (from, to) = self.node_and_peer(conn, side);
         let connection = &mut self.conns[conn];
         let flow = &mut connection.flows[side];
         flow.on_pump_fired();
@@ -465,6 +474,7 @@ impl Streams {
             return;
         }
 
+        // A kernel answers data for a socket that no longer exists with a reset.
         let receiver = connection.ends[side.other()];
         if !receiver.is_open || host.process != Some(receiver.process) {
             flow.clear();
@@ -491,11 +501,14 @@ impl Streams {
     }
 
     fn deliver_piece(&mut self, now: Micros, conn: StreamId, side: Side, are_acks_lost: bool) {
-        let [from, to] = self.node_and_peer(conn, side);
+        let (from, to) = self.node_and_peer(conn, side);
         let connection = &mut self.conns[conn];
         let flow = &mut connection.flows[side];
         let piece = flow.take(now, are_acks_lost, &mut self.random);
-        let was_drained = flow.unsent_len() == 0 && flow.take_was_full();
+        let mut was_drained = false;
+        if flow.unsent_len() == 0 {
+            was_drained = flow.take_was_full();
+        }
         if let Some(at) = flow.schedule(now) {
             self.effects.schedule(at - now, StreamEvent::Pump(conn, side));
         }
@@ -514,7 +527,7 @@ impl Streams {
 
     /// Sends a reset from `side` to its peer.
     fn reset_peer_of(&mut self, network: &mut Network, conn: StreamId, side: Side) {
-        let [from, to] = self.node_and_peer(conn, side);
+        let (from, to) = self.node_and_peer(conn, side);
         let latency = network.latency(from, to);
         let reset = StreamEvent::End(conn, side.other(), CloseCause::Reset, Via::Wire);
         self.effects.schedule(latency, reset);

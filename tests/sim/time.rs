@@ -83,23 +83,33 @@ fn scale(value: Micros, times: i128, by: i128) -> Micros {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::schedule::SECOND;
 
     #[test]
     fn the_steady_clock_ignores_wall_clock_jumps() {
-        let mut clock = Clock::new(0, 50, 0);
-        let wall = clock.wall_ms(5_000);
-        clock.jump(-3_600_000);
-        assert_eq!(clock.steady(5_000), 5_050);
-        assert_eq!(clock.wall_ms(5_000), wall - 3_600_000);
+        const HOUR_MS: i64 = 3_600_000;
+        let uptime = 50;
+        let drift_ppm = 0;
+        let now = 5 * MILLI;
+        let mut clock = Clock::new(0, uptime, drift_ppm);
+        let wall_before = clock.wall_ms(now);
+
+        clock.jump(-HOUR_MS);
+
+        assert_eq!(clock.steady(now), uptime + now);
+        assert_eq!(clock.wall_ms(now), wall_before - HOUR_MS);
     }
 
     #[test]
     fn a_change_of_drift_does_not_jump() {
-        let mut clock = Clock::new(0, 0, 100_000);
-        assert_eq!(clock.steady(1_000_000), 1_100_000);
-        clock.set_drift(1_000_000, -100_000);
-        assert_eq!(clock.steady(1_000_000), 1_100_000);
-        assert_eq!(clock.steady(2_000_000), 2_000_000);
+        const TEN_PERCENT_PPM: i64 = 100_000;
+        let mut clock = Clock::new(0, 0, TEN_PERCENT_PPM);
+        assert_eq!(clock.steady(SECOND), 1100 * MILLI);
+
+        clock.set_drift(SECOND, -TEN_PERCENT_PPM);
+
+        assert_eq!(clock.steady(SECOND), 1100 * MILLI);
+        assert_eq!(clock.steady(2 * SECOND), 2 * SECOND);
         assert_eq!(clock.true_time(90), 100);
     }
 }

@@ -259,7 +259,7 @@ pub struct World<N: Node> {
     streams: Streams,
     machines: Vec<Machine<N>>,
     plan: FaultPlan,
-    /// When its faults begin, in order.
+    /// When the planned faults begin, in order.
     fault_times: Vec<Micros>,
     /// For each fault in the plan, whether it currently keeps a node down. This is set from the crash until the fault
     /// ends.
@@ -282,11 +282,12 @@ impl<N: Node> World<N> {
     /// Creates a world at time zero. The nodes boot within the first few milliseconds.
     pub fn new(config: WorldConfig<N::Setup>) -> Self {
         let mut root = Random::new(config.seed);
-        let mut split = || Random::new(root.bits());
-        let mut random = split();
-        let mut schedule = Schedule::new(split());
-        let network = Network::new(config.nodes, config.quality, split());
-        let streams = Streams::new(config.nodes, split());
+        let mut next_generator = || Random::new(root.bits());
+        let mut random = next_generator();
+        let mut schedule = Schedule::new(next_generator());
+        let network = Network::new(config.nodes, config.quality, next_generator());
+        let streams = Streams::new(config.nodes, next_generator());
+
         for (index, planned) in config.plan.faults.iter().enumerate() {
             schedule.after(planned.begin, ScheduledEvent::FaultBegins(index));
             if !planned.fault.is_instant() {
@@ -299,7 +300,7 @@ impl<N: Node> World<N> {
             schedule.after(random.bits() % FIRST_BOOT_MAX, ScheduledEvent::Boot(node));
             let drift_ppm = random.below(2 * DRIFT_PPM_MAX + 1) as i64 - DRIFT_PPM_MAX as i64;
             let clock = Clock::new(0, random.bits() % UPTIME_MAX, drift_ppm);
-            machines.push(Machine::new(split(), clock, split()));
+            machines.push(Machine::new(next_generator(), clock, next_generator()));
         }
 
         let mut fault_times: Vec<Micros> = config.plan.faults.iter().map(|planned| planned.begin).collect();
@@ -412,15 +413,19 @@ impl<N: Node> World<N> {
                 self.schedule.after(delay, ScheduledEvent::Stream(event));
             }
             for (node, conn, notice) in effects.notices {
-                let event = match notice {
-                    StreamNotice::Accepted { from, port } => Event::Accepted { conn, from, port },
-                    StreamNotice::Opened => Event::Opened { conn },
-                    StreamNotice::Bytes(bytes) => Event::Bytes { conn, bytes },
-                    StreamNotice::Drained => Event::Drained { conn },
-                    StreamNotice::Closed(why) => Event::Closed { conn, why },
-                };
-                self.deliver(node, event);
+                self.deliver(node, event_of(conn, notice));
             }
         }
+    }
+}
+
+/// Converts a notice about a connection to the event that its node receives.
+fn event_of<M>(conn: StreamId, notice: StreamNotice) -> Event<M> {
+    match notice {
+        StreamNotice::Accepted { from, port } => Event::Accepted { conn, from, port },
+        StreamNotice::Opened => Event::Opened { conn },
+        StreamNotice::Bytes(bytes) => Event::Bytes { conn, bytes },
+        StreamNotice::Drained => Event::Drained { conn },
+        StreamNotice::Closed(why) => Event::Closed { conn, why },
     }
 }

@@ -53,7 +53,7 @@ impl Calls {
     ];
 
     /// Handles a `call` that is about to take effect on `mem`, and makes it fail if it is the target. Returns the
-    /// remaining target.
+    /// target for later calls, or `None` if this call fails.
     pub(super) fn on_call(self, call: Call, file: FileKind, mem: &MemDisk) -> Option<Calls> {
         let is_target = match self {
             Calls::Writes(kind, skip @ 1..) if call == Call::Write && kind == file => {
@@ -71,7 +71,9 @@ impl Calls {
             return Some(self);
         }
 
-        mem.fail(call, 0, 1, io::ErrorKind::Other);
+        let successes_before = 0;
+        let failures = 1;
+        mem.fail(call, successes_before, failures, io::ErrorKind::Other);
         None
     }
 }

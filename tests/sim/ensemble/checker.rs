@@ -34,7 +34,7 @@ pub struct EnsembleChecker<C = ()> {
     adopted_at: Micros,
     /// The clients that report when they have finished.
     clients: BTreeSet<NodeId>,
-    /// The clients that have done so.
+    /// The clients that have finished since their last crash.
     finished: BTreeSet<NodeId>,
     /// The protocol's own checker.
     pub protocol_checker: C,
@@ -61,9 +61,10 @@ impl<C: Checker<Process>> EnsembleChecker<C> {
     /// Runs the world to its end, with all checks.
     ///
     /// # Errors
-    /// If one fails.
+    /// If a check fails.
     pub fn run(&mut self, world: &mut World<Process>) -> Result<(), String> {
         match world.run(self, FINISH_BOUND) {
+            // After a majority was wiped, the ensemble need not have a leader or agree on a tree.
             Ok(()) if self.has_wipes => {}
             Ok(()) => self.check_end(world)?,
             Err(failure) if check_of(&failure) == "liveness" && self.may_stay_unavailable(world) => {}
@@ -120,8 +121,8 @@ impl<C: Checker<Process>> EnsembleChecker<C> {
         }
 
         let has_adopted_since_recovery = self.recovered_at.is_some_and(|at| self.adopted_at > at);
-        let has_cause = damaged_count == 1 || has_adopted_since_recovery;
-        has_cause && !members.has_quorum(set_of(intact))
+        let is_explained = damaged_count == 1 || has_adopted_since_recovery;
+        is_explained && !members.has_quorum(set_of(intact))
     }
 
     /// Returns whether the ensemble waits for an operator to edit a member list. That is so in two cases:

@@ -31,7 +31,7 @@ use watches::Watches;
 
 /// The maximum number of outstanding requests of a normal client.
 const OUTSTANDING_MAX: usize = 6;
-/// The same for an eager client, which overloads its server.
+/// The maximum number of outstanding requests of an eager client, which overloads its server.
 const EAGER_OUTSTANDING_MAX: usize = 40;
 /// The percentage of clients, other than the first, that are operators if the run has any.
 const OPERATOR_PERCENT: usize = 60;
@@ -44,16 +44,31 @@ const READER_PERCENT: usize = 25;
 const REPLIES_TO_FINISH: usize = 5;
 /// The timeout for connecting and completing the handshake.
 const HANDSHAKE_TIMEOUT: Micros = SECOND;
-/// The percentage of faults shortly before which a client takes a step, and the longest time before them.
+/// The percentage of faults shortly before which a client takes an extra step.
 const PRE_FAULT_PERCENT: usize = 60;
+/// The longest time between that extra step and its fault.
 const PRE_FAULT_LEAD_MAX: Micros = 2 * MILLI;
-/// The percentage of such steps that end with a close of the session, and with a reconnect.
+/// The percentage of steps before a fault that end with a close of the session.
 const PRE_FAULT_CLOSE_PERCENT: usize = 15;
+/// The percentage of the other steps before a fault that end with a reconnect.
 const PRE_FAULT_RECONNECT_PERCENT: usize = 20;
 /// The percentage of closes after which a client that ever reconnects tries to resume the session.
 const RESUME_AFTER_CLOSE_PERCENT: usize = 30;
-/// The tokens of the timers for an ordinary step, and for one just before a fault.
+/// The percentage of reconnects that leave requests in flight on the old connection.
+const BURST_BEFORE_RECONNECT_PERCENT: usize = 60;
+/// The percentage of reconnects that dial without a pause.
+const IMMEDIATE_DIAL_PERCENT: usize = 60;
+/// The percentage of closes that race with a change to the session's ephemerals.
+const CHANGE_BEFORE_CLOSE_PERCENT: usize = 60;
+/// The percentage of audits that ask about a watch, if the client has one. The others ask for its identities.
+const WATCH_AUDIT_PERCENT: usize = 80;
+/// The percentage of silences at whose start the client also leaves its connection.
+const DISCONNECTED_SILENCE_PERCENT: usize = 50;
+/// The longest time from the start of a client to its first step.
+const FIRST_STEP_MAX: Micros = 100 * MILLI;
+/// The token of the timer for an ordinary step.
 const STEP_TIMER: u64 = 0;
+/// The token of the timer for an extra step just before a fault.
 const PRE_FAULT_TIMER: u64 = 1;
 /// The users as whom clients authenticate.
 const USERS: [User; 7] = [
@@ -65,7 +80,7 @@ const USERS: [User; 7] = [
     User::Impostor,
     User::Super,
 ];
-/// The number of those before the super user.
+/// The number of entries in [`USERS`] before the super user.
 const ORDINARY_USERS: usize = USERS.len() - 1;
 
 /// A simulated client process.
@@ -139,7 +154,7 @@ impl Behaviour {
 impl Client {
     /// Starts the client process.
     pub fn boot(setup: &Setup, context: &mut Context<'_, Process>) -> Client {
-        context.timer(1 + context.steady() % (100 * MILLI), STEP_TIMER);
+        context.timer(1 + context.steady() % FIRST_STEP_MAX, STEP_TIMER);
         Client {
             setup: setup.clone(),
             behaviour: Behaviour::draw(setup, context),
@@ -194,13 +209,15 @@ impl Client {
 
     /// Sets the timer for the next step, and sometimes one for an extra step just before the next fault.
     fn schedule_next_step(&self, context: &mut Context<'_, Process>) {
-        let longest = self.setup.workload.think_time_max;
-        let mean = longest / 2;
+        let think_time_max = self.setup.workload.think_time_max;
         let pause = if self.setup.workload.steps_in_lockstep {
-            // Clocks drift, so a timer may fire shortly before its moment.
-            mean + mean / 2 - (context.world_time() + mean / 2) % mean
+            // All clients step at the multiples of `period`. Clocks drift, so a timer may fire slightly early. The
+            // multiple that is nearest to the current time therefore counts as this step.
+            let period = think_time_max / 2;
+            let phase = (context.world_time() + period / 2) % period;
+            period + period / 2 - phase
         } else {
-            1 + context.random().bits() % longest
+            1 + context.random().bits() % think_time_max
         };
         context.timer(pause, STEP_TIMER);
 
@@ -217,6 +234,7 @@ impl Client {
     fn step_connected(&mut self, context: &mut Context<'_, Process>) {
         let now = context.steady();
         let link = self.link.as_ref().expect("the client is connected");
+        // Like the Java client, it gives up on a server that is silent for two thirds of the session timeout.
         let read_timeout = self.session_timeout() * 2 / 3;
         let is_idle = link.outstanding().is_empty();
         let must_ping = now > link.sent_at + read_timeout / 3;
@@ -232,16 +250,19 @@ impl Client {
         if may_finish && is_idle && !self.is_finished {
             self.send(last_write(), context);
         }
-        let has_acted = !may_finish && self.act(context);
+        let mut has_acted = false;
+        if !may_finish {
+            has_acted = self.take_random_action(context);
+        }
         if must_ping && !has_acted {
             self.send(Request::Ping, context);
         }
     }
 
     /// Reconnects, falls silent, sends requests, or does nothing. Returns whether it has done any of the first three.
-    fn act(&mut self, context: &mut Context<'_, Process>) -> bool {
+    fn take_random_action(&mut self, context: &mut Context<'_, Process>) -> bool {
         if context.random().chance(self.setup.workload.reconnect_percent) {
-            if context.random().chance(60) {
+            if context.random().chance(BURST_BEFORE_RECONNECT_PERCENT) {
                 self.send_burst(context);
             }
             self.reconnect(context);
@@ -298,7 +319,7 @@ impl Client {
     /// changes instead.
     fn reconnect(&mut self, context: &mut Context<'_, Process>) {
         self.abandon_link(context);
-        if context.random().chance(60) {
+        if context.random().chance(IMMEDIATE_DIAL_PERCENT) {
             self.dial(context);
         }
     }
@@ -307,16 +328,7 @@ impl Client {
     /// packet.
     fn send_requests(&mut self, context: &mut Context<'_, Process>) -> bool {
         let outstanding = self.link.as_ref().map_or(0, |link| link.outstanding().len());
-        // The checks can tell when a proxy's member learns of an identity only for the first one.
-        let may_authenticate = !self.is_proxied || !self.is_authenticated;
-        if may_authenticate && context.random().chance(self.setup.workload.late_auth_percent) {
-            let user = if self.is_authenticated {
-                context.random().pick(&USERS[..ORDINARY_USERS])
-            } else {
-                self.behaviour.user
-            };
-            self.authenticate(user, context);
-        }
+        self.maybe_authenticate_late(context);
 
         if outstanding >= self.behaviour.outstanding_max || !context.random().chance(SEND_PERCENT) {
             return false;
@@ -336,6 +348,23 @@ impl Client {
         true
     }
 
+    /// Sometimes sends an auth packet on a connection that is already in use.
+    fn maybe_authenticate_late(&mut self, context: &mut Context<'_, Process>) {
+        // Behind a proxy, the checks can tell when the member receives the first auth packet, but not a later one.
+        let may_authenticate = !self.is_proxied || !self.is_authenticated;
+        if !may_authenticate || !context.random().chance(self.setup.workload.late_auth_percent) {
+            return;
+        }
+
+        let user = if self.is_authenticated {
+            context.random().pick(&USERS[..ORDINARY_USERS])
+        } else {
+            self.behaviour.user
+        };
+        self.authenticate(user, context);
+    }
+
+    /// Sends a random number of random requests. A close of the session ends the burst.
     fn send_burst(&mut self, context: &mut Context<'_, Process>) {
         // A reader spreads its requests, so that it still sends some late in a server's pause.
         let burst_max = if self.behaviour.is_reader {
@@ -346,15 +375,15 @@ impl Client {
 
         for _ in 0..1 + context.random().below(burst_max) {
             let request = self.choose_request(context);
-            let is_last = request == Request::Close;
+            let closes_session = request == Request::Close;
             // The session ends while changes to its ephemerals are in flight.
-            if is_last && context.random().chance(60) {
+            if closes_session && context.random().chance(CHANGE_BEFORE_CLOSE_PERCENT) {
                 let kind = context.random().pick(&[Kind::Replace, Kind::Create]);
                 let change = self.requests.choose_of(kind);
                 self.send(change, context);
             }
             self.send(request, context);
-            if is_last {
+            if closes_session {
                 break;
             }
         }
@@ -367,7 +396,7 @@ impl Client {
             self.requests.choose_of(random.pick(&[Kind::Sync, Kind::Read]))
         } else if random.chance(self.setup.workload.audit_percent) {
             match self.watches.choose_audit(random) {
-                Some(audit) if random.chance(80) => audit,
+                Some(audit) if random.chance(WATCH_AUDIT_PERCENT) => audit,
                 _ => Request::WhoAmI,
             }
         } else if may_reconfigure && random.chance(self.setup.workload.reconfig_percent) {
@@ -380,7 +409,7 @@ impl Client {
     /// Falls silent for about the session's timeout, with or without its connection.
     fn fall_silent(&mut self, context: &mut Context<'_, Process>) {
         let timeout = self.session_timeout();
-        if context.random().chance(50) {
+        if context.random().chance(DISCONNECTED_SILENCE_PERCENT) {
             self.abandon_link(context);
         }
         let duration = timeout / 2 + context.random().bits() % (timeout + SECOND / 2);

@@ -42,6 +42,7 @@ pub fn txn(txn: &Txn, is_opaque: bool) -> event::Txn {
             timeout_ms: *timeout_ms,
         },
         TxnOp::CloseSession { .. } => Change::CloseSession {
+            // The server closes an expired session without a request, and so without a positive xid.
             is_requested: txn.cxid.to_i32() > 0,
         },
         TxnOp::DeleteContainer { path } => Change::Reap(Path::from(&**path)),
@@ -102,10 +103,11 @@ pub fn contents(tree: &Tree) -> Rc<Contents> {
         ephemerals.extend(paths.map(Path::from));
         ephemerals.sort_unstable();
     }
-    let mut waiting = vec![Path::from("/")];
-    while let Some(path) = waiting.pop() {
+
+    let mut unvisited = vec![Path::from("/")];
+    while let Some(path) = unvisited.pop() {
         let znode = tree.get(&path).expect("a child exists");
-        waiting.extend(znode.children().map(|name| join(&path, name)));
+        unvisited.extend(znode.children().map(|name| join(&path, name)));
 
         let owner = tree.options().owners.classify(znode.stat_persisted().ephemeral_owner);
         let stored = StoredZnode {

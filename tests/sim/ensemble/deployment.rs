@@ -31,6 +31,7 @@ pub const LAYOUTS: [&str; 6] = [
     "replica+serve=0/log=1/link=2",
     "replica+link+serve=0/log+serve=1",
 ];
+/// The relative frequency of each of the [`LAYOUTS`].
 const LAYOUT_WEIGHTS: [u32; 6] = [8, 4, 3, 1, 1, 1];
 
 /// The settings that are the same in every run with random faults.
@@ -146,7 +147,7 @@ impl Deployment {
         }
     }
 
-    /// Returns the settings that are times. Those that have their default are 0, which only happens in scenarios.
+    /// Returns the settings that are durations. One that is not set is returned as 0. Only scenarios leave any unset.
     pub fn timing(&self) -> Timing {
         let time = |key| self.number(key).unwrap_or(0) * MILLI;
         Timing {

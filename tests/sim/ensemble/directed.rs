@@ -13,8 +13,9 @@ use crate::faults::leader::{self, LeaderFault};
 use crate::faults::{FaultPlan, Profile};
 use crate::schedule::{MILLI, Micros};
 
-/// The percentage of the seeds with suitable members that each kind of run takes.
+/// The percentage of the seeds with suitable members that run [`DirectedRun::LostSegments`].
 const LOST_SEGMENTS_PERCENT: usize = 10;
+/// The percentage of the seeds with suitable members that run [`DirectedRun::JoinerAhead`].
 const JOINER_AHEAD_PERCENT: usize = 35;
 /// The time before the first fault, in which a leader is elected and the clients connect.
 const WARM_UP: Micros = 700 * MILLI;
@@ -25,6 +26,8 @@ const ROUND: Micros = 1300 * MILLI;
 const LOSSES: u64 = 5;
 /// A session timeout that outlasts an election.
 const TIMEOUT_MIN_MS: i32 = 3000;
+/// The path weights with which clients use only children of the root.
+const ONLY_FLAT_PATHS: [u32; 3] = [1, 0, 0];
 /// Disks that are slower by this factor cannot commit a request that is sent just before a fault.
 const DISK_SLOWNESS: u64 = 40;
 
@@ -81,8 +84,8 @@ impl DirectedRun {
                 // Recovery reads only the segments after the newest snapshot.
                 deployment.set("snapCount=100000");
                 workload.large_writer_percent = 100;
-                // A write that fails is small in the log.
-                workload.path_weights = [1, 0, 0];
+                // A write that fails is small in the log, so clients use few znodes, which exist and have the open ACL.
+                workload.path_weights = ONLY_FLAT_PATHS;
                 workload.flat_paths = 3;
                 workload.locality_percent = 0;
                 workload.acl_percent = 0;

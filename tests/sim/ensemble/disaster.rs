@@ -73,6 +73,7 @@ impl Trial for DisasterTrial {
             FaultPlan::draw_for_ensemble(&mut random, self.profile, &limits),
         );
 
+        // The survivor falls behind just before the disaster, so that it misses committed writes.
         let survivor = random.below(servers);
         let end = plan.quiet_from;
         let cut_off_at = end - 1 - random.bits() % LAG_MAX;
@@ -90,18 +91,7 @@ impl Trial for DisasterTrial {
         );
 
         if remedy == Remedy::Restore && random.chance(50) {
-            let mut again = disaster(servers, remedy);
-            for node in 0..servers {
-                again.add(
-                    0,
-                    OUTAGE,
-                    Fault::WallJump {
-                        node,
-                        by_ms: SECOND_RESTORE_JUMP_MS,
-                    },
-                );
-            }
-            plan.append(START_TIME, again);
+            plan.append(START_TIME, second_restore(servers));
         }
         plan
     }
@@ -111,6 +101,16 @@ impl Trial for DisasterTrial {
         let ensemble = EnsembleTrial { profile: Profile::Calm };
         ensemble.play_with(params, seed, plan, detail)
     }
+}
+
+/// Returns the plan of a second disaster that ends with a restore, while the wall clocks are ahead.
+fn second_restore(servers: usize) -> FaultPlan {
+    let mut plan = disaster(servers, Remedy::Restore);
+    for node in 0..servers {
+        let by_ms = SECOND_RESTORE_JUMP_MS;
+        plan.add(0, OUTAGE, Fault::WallJump { node, by_ms });
+    }
+    plan
 }
 
 /// Returns the plan that consists of one disaster.

@@ -13,6 +13,8 @@ use crate::schedule::{MILLI, Micros, SECOND};
 
 /// The pause between two passes of the scrubber, if a run tests it.
 const SCRUB_PAUSE: Micros = 300 * MILLI;
+/// A crash hits the installation of a snapshot within this many disk operations.
+const SNAPSHOT_OPERATIONS_MAX: usize = 40;
 
 /// Delays the servers that are not members yet, so that they start without data while the others are running.
 pub fn delay_joiners(random: &mut Random, plan: &mut FaultPlan, params: &RunParams) {
@@ -119,8 +121,8 @@ impl DamageStyle {
         let node = random.below(params.setup.servers);
         let voters = params.setup.servers - params.observers;
         let has_wipe = plan.has(Fault::is_wipe);
-        let is_needed = node < voters && (voters < 3 || params.has_groups);
-        if has_wipe || (is_needed && self != DamageStyle::Harmless) {
+        let is_needed_for_quorum = node < voters && (voters < 3 || params.has_groups);
+        if has_wipe || (is_needed_for_quorum && self != DamageStyle::Harmless) {
             return;
         }
 
@@ -141,6 +143,7 @@ impl DamageStyle {
         }
     }
 
+    /// Damages a file of `node` once, and keeps the server down meanwhile if the style requires that.
     fn damage_once(self, random: &mut Random, node: NodeId, plan: &mut FaultPlan, params: &RunParams) {
         // Late in the run, so that there are snapshots and old segments.
         let begin = match self {
@@ -200,7 +203,8 @@ pub fn replace_observers(random: &mut Random, plan: &mut FaultPlan, params: &Run
         while begin + SECOND < params.span {
             plan.add(begin, begin + 10 * MILLI, Fault::crash(node, Crash::Wiped));
 
-            let when = CrashPoint::Aimed(random.below(40) as u64);
+            // The observer restarts empty, and then loses power while it installs the snapshot.
+            let when = CrashPoint::Aimed(random.below(SNAPSHOT_OPERATIONS_MAX) as u64);
             let crash = Fault::Crash {
                 node,
                 how: Crash::Power,

@@ -3,10 +3,12 @@
 use support::random::Random;
 
 use super::Setup;
-use super::client::workload::Focus;
+use super::client::workload::{Focus, Workload};
 use super::deployment::Deployment;
 use crate::faults::Profile;
 
+/// The weights of an operator who sends `transfer-leader`, `drain` and `close-session`.
+const ALL_CONTROLS: [u32; 3] = [2, 1, 1];
 /// The weights of an operator who sends no request but `close-session`.
 const ONLY_CLOSES: [u32; 3] = [0, 0, 1];
 
@@ -73,22 +75,42 @@ fn limit_percent(focus: Focus) -> usize {
 /// Draws the features of a run with `nodes` servers and clients, and without proxies.
 pub fn draw(random: &mut Random, profile: Profile, setup: &mut Setup, nodes: usize) {
     let keeps_leader = matches!(profile, Profile::Wipes | Profile::Rolling | Profile::Lasting);
-    draw_limits(random, setup);
-    let Setup {
-        deployment, workload, ..
-    } = setup;
-    if random.chance(33) && !keeps_leader {
-        (workload.control_percent, workload.control_weights) = random.pick(&[(3, [2, 1, 1]), (20, ONLY_CLOSES)]);
-    }
+    let clients = nodes - setup.servers;
 
-    let stresses_sessions = matches!(workload.focus, Focus::Sessions | Focus::Limits);
+    draw_limits(random, setup);
+    if random.chance(33) && !keeps_leader {
+        draw_operator(random, &mut setup.workload);
+    }
+    draw_session_features(random, setup, nodes);
+    draw_client_limits(
+        random,
+        limit_percent(setup.workload.focus),
+        clients,
+        &mut setup.deployment,
+    );
+    if random.chance(40) && !keeps_leader && profile != Profile::Calm {
+        setup.sync_break_percent = random.pick(&[5, 20]);
+    }
+    draw_priorities(random, profile, setup);
+}
+
+/// Lets clients act as an operator, who sends either a few requests of all kinds or many `close-session`.
+fn draw_operator(random: &mut Random, workload: &mut Workload) {
+    let (percent, weights) = random.pick(&[(3, ALL_CONTROLS), (20, ONLY_CLOSES)]);
+    workload.control_percent = percent;
+    workload.control_weights = weights;
+}
+
+/// Draws local sessions, read-only mode, the visitor, and whether the clients' requests race.
+fn draw_session_features(random: &mut Random, setup: &mut Setup, nodes: usize) {
+    let stresses_sessions = matches!(setup.workload.focus, Focus::Sessions | Focus::Limits);
     let local_session_percent = if stresses_sessions { 35 } else { 15 };
     if random.chance(local_session_percent) {
-        deployment.set("localSessionsEnabled=true");
-        deployment.set("localSessionsUpgradingEnabled=true");
+        setup.deployment.set("localSessionsEnabled=true");
+        setup.deployment.set("localSessionsUpgradingEnabled=true");
     }
     if random.chance(50) {
-        deployment.set("readonlymode.enabled=true");
+        setup.deployment.set("readonlymode.enabled=true");
     }
 
     let clients = nodes - setup.servers;
@@ -96,24 +118,25 @@ pub fn draw(random: &mut Random, profile: Profile, setup: &mut Setup, nodes: usi
     if wants_visitor && clients > 2 {
         setup.visitor = Some(nodes - 1);
     }
+
     // A session that is closed has requests in flight only if they race with the operator's.
-    if random.chance(25) || workload.control_weights == ONLY_CLOSES {
-        workload.steps_in_lockstep = true;
+    if random.chance(25) || setup.workload.control_weights == ONLY_CLOSES {
+        setup.workload.steps_in_lockstep = true;
         setup.preemption_percent = random.pick(&[3, 10, 30]);
     }
+}
 
-    draw_client_limits(random, limit_percent(workload.focus), clients, deployment);
-    if random.chance(40) && !keeps_leader && profile != Profile::Calm {
-        setup.sync_break_percent = random.pick(&[5, 20]);
-    }
+/// Gives the servers leader priorities in some runs.
+fn draw_priorities(random: &mut Random, profile: Profile, setup: &mut Setup) {
     // Some profiles aim their faults at the member that leads without priorities.
-    let priority_percent = if matches!(profile, Profile::Failovers | Profile::Isolation) {
+    let percent = if matches!(profile, Profile::Failovers | Profile::Isolation) {
         30
     } else {
         50
     };
 
-    if random.chance(priority_percent) && !deployment.is_standalone && profile != Profile::Lasting {
+    let deployment = &mut setup.deployment;
+    if random.chance(percent) && !deployment.is_standalone && profile != Profile::Lasting {
         deployment.priorities = (0..setup.servers).map(|_| random.pick(&[0, 1, 1, 2, 100])).collect();
         deployment.limits.priority_wait_ms = random.pick(&[1, 50, 300, 1000]);
     }

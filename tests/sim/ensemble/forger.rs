@@ -61,6 +61,7 @@ impl Forger {
             Event::Closed { conn, .. } => _ = self.learners.remove(conn),
             Event::Bytes { conn, bytes } => match self.learners.get_mut(conn) {
                 Some(learner) => learner.receive(bytes),
+                // Bytes on any other connection may be a client's `sync`.
                 None => may_be_sync = true,
             },
             _ => {}
@@ -86,6 +87,7 @@ impl LearnerStream {
             if packet.kind == kind::PING {
                 match (packet.zxid as u64).checked_sub(ROUND_MARK) {
                     Some(round) => self.echoed = Some(round),
+                    // A plain ping shows that the learner answers, but belongs to no round.
                     None => self.echoed = self.echoed.or(Some(0)),
                 }
             }

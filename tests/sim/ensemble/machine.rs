@@ -60,9 +60,12 @@ pub struct Machine {
     disk: SimDisk,
     limits: FixedLimits,
     operator: Option<SharedOperator>,
+    /// The time that one unit of work takes.
     unit_cost: Micros,
-    /// The monotonic time at which the running step began, and the work since then.
-    step: Cell<(Micros, Slice)>,
+    /// The monotonic time at which the running step began.
+    step_began: Cell<Micros>,
+    /// Counts the work of the running step.
+    step_work: Cell<Slice>,
     /// The wall clock minus the monotonic clock.
     wall_offset: Cell<i64>,
     random: RefCell<Random>,
@@ -85,7 +88,8 @@ impl Machine {
             limits: setup.deployment.limits,
             operator: setup.operator.clone(),
             unit_cost: setup.unit_cost,
-            step: Cell::new((0, Slice::begin())),
+            step_began: Cell::new(0),
+            step_work: Cell::new(Slice::begin()),
             wall_offset: Cell::new(0),
             random: RefCell::new(random),
             dns_faults: Cell::new(0),
@@ -141,17 +145,17 @@ impl Machine {
 
     /// Makes the running step take longer.
     pub fn delay_step(&self, time: Micros) {
-        self.step.update(|(began, work)| (began + time, work));
+        self.step_began.update(|began| began + time);
     }
 
     fn begin_step(&self, at: Micros) {
-        self.step.set((at, Slice::begin()));
+        self.step_began.set(at);
+        self.step_work.set(Slice::begin());
     }
 
     /// Returns the monotonic clock as the running thread sees it.
     fn steady(&self) -> Micros {
-        let (began, work) = self.step.get();
-        began + work.units() * self.unit_cost
+        self.step_began.get() + self.step_work.get().units() * self.unit_cost
     }
 }
 
@@ -171,6 +175,7 @@ fn with_current<T>(act: impl FnOnce(&Machine) -> T) -> Option<T> {
     CURRENT.with_borrow(|machine| machine.as_deref().map(act))
 }
 
+/// Calls `act` with the machine whose code is running, and panics if there is none.
 fn current<T>(act: impl FnOnce(&Machine) -> T) -> T {
     with_current(act).expect("a server runs only on its machine")
 }

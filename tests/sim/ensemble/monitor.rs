@@ -81,7 +81,7 @@ struct State {
     is_suspended: bool,
     /// The last epoch that the member has asked its log to adopt.
     epoch: u32,
-    /// The one that it had stored after its last turn.
+    /// The current epoch that the member had stored after its last turn.
     stored_epoch: u32,
     /// The last term that this process led.
     led_term: Option<Term>,
@@ -106,13 +106,27 @@ struct Term {
     last_proposed: Zxid,
 }
 
-/// Identifies a request by its frontend, the slot and generation of its connection, and its number there.
-type RequestKey = (u16, u32, u32, u32);
-
-fn key_of(frontend: u16, conn: ConnId, request_id: u32) -> RequestKey {
-    (frontend, conn.slot, conn.generation, request_id)
+/// Identifies a request among those of all frontends.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct RequestKey {
+    frontend: u16,
+    conn_slot: u32,
+    conn_generation: u32,
+    request_id: u32,
 }
 
+impl RequestKey {
+    fn new(frontend: u16, conn: ConnId, request_id: u32) -> RequestKey {
+        RequestKey {
+            frontend,
+            conn_slot: conn.slot,
+            conn_generation: conn.generation,
+            request_id,
+        }
+    }
+}
+
+/// A command for the log, which is reported to the checks at the end of the replica's turn.
 enum LogCommand {
     Entry(ids::Zxid, Bytes),
     AdoptEpoch { epoch: u32, is_state_new: bool },
@@ -124,7 +138,7 @@ enum LogCommand {
 enum Divergence {
     #[default]
     None,
-    /// It happens once the server serves clients.
+    /// The server will be told that its tree is wrong once it serves clients.
     Planned,
     /// The server waits for a leader's state to replace its own.
     Damaged,
@@ -210,6 +224,7 @@ impl ServerMonitor {
         }
     }
 
+    /// Reports a log entry if this server has proposed it, or if it changes the members.
     fn report_entry(&self, zxid: ids::Zxid, entry: &Bytes, state: &mut State, member: &Member) {
         let is_own = state.has_led(zxid.epoch().to_u32());
         if is_own {
@@ -230,6 +245,7 @@ impl ServerMonitor {
         }
     }
 
+    /// Reports the last zxid with which a member votes, at the start of each election.
     fn report_vote(&self, state: &mut State, member: &Member) {
         let peer = member.peer();
         let was_looking = std::mem::replace(&mut state.is_looking, peer.is_looking());
@@ -261,6 +277,7 @@ impl ServerMonitor {
         }
     }
 
+    /// Reports and checks the replica's state after one of its turns, and injects the faults that are due.
     fn on_replica_turn(&self, replica: &mut Replica) {
         let mut state = self.state.borrow_mut();
         state.check_digest(&replica.tree().borrow());
@@ -282,11 +299,7 @@ impl ServerMonitor {
         let Some(member) = replica.member() else { return };
         self.delay_rejoin(&mut state, member);
         state.check_leaves_term(member);
-        let takes_part = state.is_serving || state.is_suspended || member.peer().is_looking();
-        assert!(
-            !takes_part || !state.is_tree_discarded,
-            "a member votes or keeps clients without a tree"
-        );
+        state.check_has_tree(member);
         if let Some(operator) = &self.operator {
             operator.borrow_mut().on_turn(self.machine.node, member);
         }
@@ -373,6 +386,16 @@ impl State {
         self.turns_until_term_must_end = turns.map(|turns| turns - 1);
     }
 
+    /// Checks that a member which has freed its tree neither votes nor has clients.
+    fn check_has_tree(&self, member: &Member) {
+        let takes_part = self.is_serving || self.is_suspended || member.peer().is_looking();
+        assert!(
+            !takes_part || !self.is_tree_discarded,
+            "a member votes or keeps clients without a tree"
+        );
+    }
+
+    /// Checks that a tree has the digest that was announced for its zxid.
     fn check_digest(&self, tree: &Tree) {
         let zxid = tree.last_zxid().to_u64();
         let digest = tree.digest();

@@ -109,12 +109,15 @@ impl Operator {
         let data_dir = PathBuf::from(format!("/data{}", self.disk_replacements[node]));
         let saved = if is_replaced { None } else { saved };
         let config = match saved {
+            // A container generates its first configuration again.
             Some(_) if random.chance(self.stale_percent) => Arc::clone(&self.initial_configs[&node]),
             Some(saved) if !was_removed => saved,
+            // The operator edits the list of a removed server to add it again.
             Some(_) => {
                 self.edited_at.insert(node, self.current.version());
                 self.list_for(node, sid)
             }
+            // The server starts on this disk for the first time.
             None => {
                 self.initial_configs.insert(node, self.list_for(node, sid));
                 Arc::clone(&self.initial_configs[&node])
@@ -135,16 +138,18 @@ impl Operator {
         }
     }
 
-    /// Follows the advice of a server whose data and configuration have no member's address in common, and writes the
-    /// list of the data into its configuration. Returns whether that is what the `error` asks for.
+    /// Handles the exit of a server with `error`. Returns whether the operator has fixed its cause.
+    ///
+    /// After a change of ports, a server's data and its configuration may have no member's address in common. The error
+    /// then quotes the list in the data, and the operator copies that list into the configuration.
     pub fn on_exit(&mut self, node: NodeId, error: &str) -> bool {
         if !self.has_moved {
             return false;
         }
-        let Some((_, rest)) = error.split_once("at other addresses than the configuration (") else {
+        let Some((_, after_phrase)) = error.split_once("at other addresses than the configuration (") else {
             return false;
         };
-        let Some((list, _)) = rest.split_once(')') else {
+        let Some((list, _)) = after_phrase.split_once(')') else {
             return false;
         };
 
@@ -177,8 +182,10 @@ impl Operator {
             joining: Some(&joining),
             ..MembershipChange::default()
         };
+        let version = 0;
+        let voters_min = 1;
         change
-            .apply(&self.current, 0, 1)
+            .apply(&self.current, version, voters_min)
             .expect("every server has its own address")
     }
 

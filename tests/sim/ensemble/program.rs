@@ -101,7 +101,11 @@ impl Program {
     pub fn deliver(&mut self, event: Event<()>, context: &mut Context<'_, Process>) {
         let sockets = &mut *self.machine.sockets.borrow_mut();
         match event {
-            Event::Timer { token } => _ = self.timer.take_if(|timer| *timer == token),
+            Event::Timer { token } => {
+                if self.timer == Some(token) {
+                    self.timer = None;
+                }
+            }
             Event::Accepted { conn, from, port } => {
                 let address = |node| address_of(node, context.subnets()[node]);
                 let local = SocketAddr::new(address(context.id()), port);
@@ -190,6 +194,7 @@ impl Program {
         next
     }
 
+    /// Passes a socket operation of the program to the network.
     fn execute(&mut self, operation: SocketOp, tap: &mut impl Tap, context: &mut Context<'_, Process>) {
         match operation {
             SocketOp::Listen(port) => context.listen(port),
@@ -227,6 +232,7 @@ impl Program {
         }
     }
 
+    /// Removes a socket that the program has closed. Returns its stream, unless it was removed before.
     fn forget(&mut self, socket: SocketId, tap: &mut impl Tap) -> Option<StreamId> {
         let stream = self.streams.remove(&socket)?;
         self.sockets.remove(&stream);

@@ -92,38 +92,44 @@ impl QuorumTap {
     /// If it acknowledges a proposal that this connection has not delivered.
     pub fn on_learner_bytes(&mut self, bytes: &[u8]) -> Vec<CheckEvent> {
         self.from_learner.received.extend_from_slice(bytes);
-        let mut promises = Vec::new();
+        let mut events = Vec::new();
         while let Some(packet) = self.from_learner.next() {
             match packet.kind {
                 kind::FOLLOWER_INFO | kind::OBSERVER_INFO => self.accepted = epoch_of(packet.zxid),
-                kind::ACK_EPOCH => {
-                    let epoch = self.epoch.expect("the leader has announced its epoch");
-                    self.has_abstained = packet.zxid == 0 && epoch > self.accepted;
-                    let is_new = packet.data.is_some_and(|current| *current != NO_EPOCH);
-                    let promise = Promise {
-                        epoch,
-                        leader: self.leader,
-                        last: packet.zxid as Zxid,
-                        is_new,
-                    };
-                    promises.push(CheckEvent::Promised(promise));
-                }
-                kind::ACK => {
-                    let is_for_epoch = packet.zxid as u32 == 0;
-                    assert!(
-                        is_for_epoch || packet.zxid <= self.proposed || self.from_leader.is_none(),
-                        "durability: a learner acknowledges {:#x}, which its connection has not delivered",
-                        packet.zxid
-                    );
-                    self.has_adopted = true;
-                    promises.push(CheckEvent::Acknowledged(packet.zxid as Zxid));
-                }
+                kind::ACK_EPOCH => events.push(self.on_ack_epoch(&packet)),
+                kind::ACK => events.push(self.on_ack(packet.zxid)),
                 // Only the id of a round is negative.
-                kind::PING if packet.zxid < 0 => promises.push(CheckEvent::Confirms),
+                kind::PING if packet.zxid < 0 => events.push(CheckEvent::Confirms),
                 _ => {}
             }
         }
-        promises
+        events
+    }
+
+    /// Returns the promise in an ACKEPOCH, and records whether the learner has hidden its history.
+    fn on_ack_epoch(&mut self, packet: &RawPacket) -> CheckEvent {
+        let epoch = self.epoch.expect("the leader has announced its epoch");
+        self.has_abstained = packet.zxid == 0 && epoch > self.accepted;
+        let is_new = packet.data.as_ref().is_some_and(|current| **current != NO_EPOCH);
+        CheckEvent::Promised(Promise {
+            epoch,
+            leader: self.leader,
+            last: packet.zxid as Zxid,
+            is_new,
+        })
+    }
+
+    /// Checks that the learner can have received what it acknowledges, and returns the acknowledgement.
+    fn on_ack(&mut self, zxid: i64) -> CheckEvent {
+        // The zxid of NEWLEADER has the counter 0.
+        let is_for_epoch = zxid as u32 == 0;
+        let has_received_snapshot = self.from_leader.is_none();
+        assert!(
+            is_for_epoch || zxid <= self.proposed || has_received_snapshot,
+            "durability: a learner acknowledges {zxid:#x}, which its connection has not delivered"
+        );
+        self.has_adopted = true;
+        CheckEvent::Acknowledged(zxid as Zxid)
     }
 }
 

@@ -61,12 +61,12 @@ impl Backup {
 /// If the command fails.
 pub async fn apply(remedy: Remedy, config: Config, backup: Backup) -> String {
     runtime::sleep(REACTION_TIME).await;
-    let kept = match remedy {
+    let result = match remedy {
         Remedy::Recover { .. } => recover_survivor(&config).await,
         Remedy::Restore => restore(&config, &backup).await,
     };
-    let kept = kept.unwrap_or_else(|error| panic!("exits: {remedy:?} failed: {}", with_cause(&error)));
-    machine::report(Report::Check(CheckEvent::Rewound(kept.to_u64())));
+    let last_kept = result.unwrap_or_else(|error| panic!("exits: {remedy:?} failed: {}", with_cause(&error)));
+    machine::report(Report::Check(CheckEvent::Rewound(last_kept.to_u64())));
     format!("{remedy:?} is done")
 }
 

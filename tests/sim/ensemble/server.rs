@@ -54,13 +54,13 @@ struct ServerTap {
     files: FileReader,
     /// The state of the files at the last reading.
     on_disk: Option<OnDisk>,
-    /// The disk's steps at that reading.
+    /// The value of `SimDisk::steps` when the files were last read.
     read_at_step: Option<u64>,
     /// Whether the scrubber runs, and must repair the files.
     is_scrubbed: bool,
     /// When the files are next searched for damage, while they may have some.
     inspect_at: Option<Micros>,
-    /// When they are next counted.
+    /// When the files are next searched for superfluous ones.
     count_at: Micros,
     /// The first file that was superfluous at the last count.
     superfluous: Option<String>,
@@ -83,8 +83,8 @@ impl Server {
         let program = match context.take_remedy() {
             Some(remedy) => Program::new(setup, context, remedy::apply(remedy, config, setup.backup.clone())),
             None => {
-                let served = serve(config, added, plan, stop.clone());
-                let main = check_exit(served, context.id(), setup.clone());
+                let serving = serve(config, added, plan, stop.clone());
+                let main = check_exit(serving, context.id(), setup.clone());
                 Program::new(setup, context, main)
             }
         };
@@ -138,20 +138,20 @@ impl Server {
 
     /// Handles an event.
     pub fn on_event(&mut self, event: Event<()>, context: &mut Context<'_, Process>) {
-        let mut joining = None;
+        let mut joining_conn = None;
         if let Event::Bytes { conn, bytes } = &event
             && let Some(tap) = self.tap.quorum_taps.get_mut(conn)
         {
             tap.on_leader_bytes(bytes);
             if !tap.has_adopted && !context.is_quiet() {
-                joining = Some(*conn);
+                joining_conn = Some(*conn);
             }
         }
         self.program.deliver(event, context);
         self.run(context);
 
         // Break a connection while the learner joins its leader. A planned fault would rarely hit these moments.
-        if let Some(conn) = joining
+        if let Some(conn) = joining_conn
             && context.random().chance(self.sync_break_percent)
         {
             context.note(|| format!("FAULT the connection c{} breaks", conn.0));
@@ -185,8 +185,8 @@ impl Server {
 ///
 /// # Panics
 /// If it fails although no fault of the run explains that.
-async fn check_exit(served: impl Future<Output = Result<(), String>>, node: NodeId, setup: Setup) -> String {
-    let Err(error) = served.await else {
+async fn check_exit(serving: impl Future<Output = Result<(), String>>, node: NodeId, setup: Setup) -> String {
+    let Err(error) = serving.await else {
         return STOPPED.to_owned();
     };
 

@@ -38,11 +38,13 @@ const SPAN_OF_WIPES: RandomDuration = RandomDuration {
 /// The duration of the fault phase for each member, when the members fail in turn.
 const SPAN_PER_MEMBER: Micros = 5 * SECOND;
 
-/// The percentage of runs in which the clients go on after the last fault, and for how long. Most limits on time apply
-/// only then.
+/// The percentage of runs in which the clients go on after the last fault. Most limits on time apply only then.
 const CALM_END_PERCENT: usize = 25;
+/// The time for which the clients of such a run go on.
 const CALM_END: Micros = 3500 * MILLI;
 
+/// The percentage of suitable ensembles whose quorums are defined by groups and weights.
+const GROUPS_PERCENT: usize = 12;
 /// The percentage of single servers that are standalone, and not an ensemble of one.
 const STANDALONE_PERCENT: usize = 65;
 
@@ -53,7 +55,7 @@ pub struct EnsembleTrial {
     pub profile: Profile,
 }
 
-/// Runs them with an injected bug of the servers.
+/// Runs ensembles with random clients and an injected bug of the servers.
 #[derive(Clone, Copy, Debug)]
 pub struct ServerBugTrial {
     /// The fault profile.
@@ -117,7 +119,8 @@ impl EnsembleTrial {
     /// Draws the parameters of a run.
     pub fn draw(&self, random: &mut Random) -> RunParams {
         let is_dynamic = self.profile == Profile::Members;
-        let (voters, observers) = self.draw_members(random);
+        let voters = self.draw_voters(random);
+        let observers = self.draw_observers(random);
         let joiners = if is_dynamic { random.below(3) } else { 0 };
         let members = voters + observers;
         let servers = members + joiners;
@@ -186,16 +189,21 @@ impl EnsembleTrial {
         }
     }
 
-    /// Draws the numbers of voters and observers.
-    fn draw_members(&self, random: &mut Random) -> (usize, usize) {
-        let voters = random.pick(match self.profile {
-            Profile::Members => &[2, 3, 3, 4][..],
+    /// Draws the number of voters.
+    fn draw_voters(&self, random: &mut Random) -> usize {
+        // A size is repeated to make it more likely.
+        let sizes: &[usize] = match self.profile {
+            Profile::Members => &[2, 3, 3, 4],
             Profile::Wipes | Profile::Failovers | Profile::Isolation => &[3, 3, 3, 4, 5],
             Profile::Lasting => &[3, 3, 3, 4, 5, 5],
             Profile::Rolling => &[3, 3, 3, 3, 3, 3, 3, 3, 4, 5],
             _ => &[1, 1, 1, 2, 3, 3, 3, 3, 3, 3, 3, 4, 5, 5, 5, 5, 7],
-        });
+        };
+        random.pick(sizes)
+    }
 
+    /// Draws the number of observers.
+    fn draw_observers(&self, random: &mut Random) -> usize {
         let observer_percent = match self.profile {
             Profile::Elections => 60,
             Profile::Wipes | Profile::Lasting => 0,
@@ -203,12 +211,11 @@ impl EnsembleTrial {
             _ => 25,
         };
 
-        let observers = if random.chance(observer_percent) {
+        if random.chance(observer_percent) {
             1 + random.below(2)
         } else {
             0
-        };
-        (voters, observers)
+        }
     }
 
     /// Draws the faults of a run with these parameters.
@@ -236,6 +243,7 @@ impl EnsembleTrial {
         if is_rough && random.chance(10) {
             wipe(random, &mut plan, params);
         }
+
         let has_fixed_end = matches!(
             self.profile,
             Profile::Calm | Profile::Wipes | Profile::Rolling | Profile::Lasting
@@ -257,22 +265,28 @@ fn config_text(random: &mut Random, voters: usize, members: usize, may_have_grou
         text.push('\n');
     }
 
-    if may_have_groups && random.chance(12) {
-        let groups = if voters >= 5 { 1 + 2 * random.below(2) } else { 1 };
-        for group in 0..groups {
-            let members: Vec<String> = (0..voters)
-                .filter(|node| node % groups == group)
-                .map(|node| (node + 1).to_string())
-                .collect();
-            text += &format!("group.{}={}\n", group + 1, members.join(":"));
-        }
-        for node in 0..voters {
-            // The first voter always has a weight, so that there is a quorum.
-            let weight = if node == 0 { 1 } else { random.below(3) };
-            text += &format!("weight.{}={weight}\n", node + 1);
-        }
+    if may_have_groups && random.chance(GROUPS_PERCENT) {
+        text += &draw_group_lines(random, voters);
     }
     text + "version=0"
+}
+
+/// Returns the lines that divide the voters into one or three groups, and give each voter a weight.
+fn draw_group_lines(random: &mut Random, voters: usize) -> String {
+    let mut text = String::new();
+    let groups = if voters >= 5 { random.pick(&[1, 3]) } else { 1 };
+    for group in 0..groups {
+        let nodes = (group..voters).step_by(groups);
+        let sids: Vec<String> = nodes.map(|node| (node + 1).to_string()).collect();
+        text += &format!("group.{}={}\n", group + 1, sids.join(":"));
+    }
+
+    for node in 0..voters {
+        // The first voter always has a weight, so that there is a quorum.
+        let weight = if node == 0 { 1 } else { random.below(3) };
+        text += &format!("weight.{}={weight}\n", node + 1);
+    }
+    text
 }
 
 impl Trial for EnsembleTrial {

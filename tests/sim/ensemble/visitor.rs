@@ -11,10 +11,11 @@ use super::client::link::{Link, Received};
 use super::client::requests::{Kind, Requests};
 use super::client::workload::OpenedSessions;
 use super::{CLIENT_PORT, Process, Setup};
-use crate::model::Data;
+use crate::choice::pick_weighted;
 use crate::model::request::{ANY_VERSION, Action, Request};
 use crate::model::wire::decode::UNKNOWN_OPCODE;
 use crate::model::wire::encode::{Handshake, encode};
+use crate::model::{Data, Session};
 use crate::network::NodeId;
 use crate::schedule::{MILLI, Micros, SECOND};
 use crate::stream::StreamId;
@@ -28,19 +29,39 @@ const VISITS_MAX: usize = 6;
 const ACTIVE_PERCENT: usize = 30;
 /// The percentage of visits that send no handshake.
 const SILENT_PERCENT: usize = 5;
-/// The percentage of visits that resume the session of an earlier one, and the number of latest ones among which they
-/// choose.
+/// The percentage of visits that resume the session of an earlier one.
 const RESUME_PERCENT: usize = 40;
+/// The number of most recent sessions among which such a visit chooses.
 const RECENT_SESSIONS: usize = 3;
-/// The percentage of faults shortly before which a visit begins, and the longest time before them.
+/// The percentage of faults shortly before which a visit begins.
 const PRE_FAULT_PERCENT: usize = 50;
+/// The longest time between the start of such a visit and its fault.
 const PRE_FAULT_LEAD_MAX: Micros = 3 * MILLI;
+/// The token of the only timer, which begins the next visit.
+const VISIT_TIMER: u64 = 0;
+/// What is added to the id of a session to get one that no server has assigned.
+const UNUSED_SESSION_OFFSET: Session = 1000;
 /// The most visits that leak watches.
 const LEAKS: usize = 3;
 /// The length of each path that it watches to reach the limit on watches.
 const LONG_PATH_LEN: usize = 10_000;
 /// The timeouts that it requests. The first and the last are outside the servers' limits.
 const TIMEOUTS_MS: [i32; 6] = [50, 400, 500, 700, 1200, 9000];
+
+/// The session that a visit asks for, unless it resumes one of its own.
+#[derive(Clone, Copy)]
+enum SessionKind {
+    New,
+    Foreign,
+    Unknown,
+}
+
+/// The kinds of sessions, each with its frequency.
+const SESSION_KINDS: [(SessionKind, u32); 3] = [
+    (SessionKind::New, 7),
+    (SessionKind::Foreign, 2),
+    (SessionKind::Unknown, 1),
+];
 
 /// A simulated client process.
 pub struct Visitor {
@@ -71,11 +92,12 @@ struct KnownSession {
 impl Visitor {
     /// Starts the client process.
     pub fn boot(setup: &Setup, context: &mut Context<'_, Process>) -> Visitor {
-        context.timer(PAUSE_MAX, 0);
+        context.timer(PAUSE_MAX, VISIT_TIMER);
         let pending_leak_sizes = match setup.deployment.service().watch_bytes {
             None => Vec::new(),
-            // The server must keep this connection.
+            // These watches stay below the limit, so the server must keep the connection.
             Some(limit) if context.random().chance(40) => vec![limit * 2 / 3],
+            // These watches exceed the limit.
             Some(limit) => vec![2 * limit; LEAKS],
         };
 
@@ -97,7 +119,7 @@ impl Visitor {
     pub fn on_event(&mut self, event: Event<()>, context: &mut Context<'_, Process>) {
         match event {
             Event::Timer { .. } => self.visit_next(context),
-            // Only the server ends such a visit.
+            // A silent visit sends no handshake. It is forgotten, so that only the server ends it.
             Event::Opened { conn } if context.random().chance(SILENT_PERCENT) => {
                 self.visits.retain(|link| link.conn != conn);
             }
@@ -126,9 +148,14 @@ impl Visitor {
                 server,
                 handshake,
             });
-            if requested.session != 0 && context.random().chance(50) {
-                // The resume is the last contact.
-            } else if !self.pending_leak_sizes.is_empty() && context.random().chance(40) {
+
+            // After some resumes, the handshake is the last contact.
+            let is_resume = requested.session != 0;
+            if is_resume && context.random().chance(50) {
+                continue;
+            }
+
+            if !self.pending_leak_sizes.is_empty() && context.random().chance(40) {
                 let bytes = self.pending_leak_sizes.pop().expect("it is not empty");
                 leak_watches(link, bytes, context);
             } else if context.random().chance(ACTIVE_PERCENT) {
@@ -201,10 +228,10 @@ impl Visitor {
     /// Chooses a handshake for a new session, for another client's, or for one that does not exist. The password is a
     /// guess.
     fn choose_handshake(&self, random: &mut Random) -> Handshake {
-        let session = match random.weighted(&[7, 2, 1]) {
-            0 => 0,
-            1 => self.opened_sessions.choose(random),
-            _ => self.opened_sessions.choose(random) + 1000,
+        let session = match pick_weighted(random, SESSION_KINDS) {
+            SessionKind::New => 0,
+            SessionKind::Foreign => self.opened_sessions.choose(random),
+            SessionKind::Unknown => self.opened_sessions.choose(random) + UNUSED_SESSION_OFFSET,
         };
         let password = [random.pick(&[0, 7]); 16];
         Handshake {
@@ -226,7 +253,7 @@ fn schedule_next_visit(context: &mut Context<'_, Process>) {
     {
         pause = time - context.random().bits() % PRE_FAULT_LEAD_MAX;
     }
-    context.timer(pause, 0);
+    context.timer(pause, VISIT_TIMER);
 }
 
 /// Sends all requests of a visit at once.

@@ -22,7 +22,7 @@ const TAIL_SEGMENTS: usize = 2;
 /// One in this many damaged bytes may be padding.
 const ANY_BYTE_PERIOD: u32 = 5;
 
-/// A kind of damage. The numbers select a file and an offset, among those that exist at the time.
+/// A kind of damage. A `u16` selects one of the files or batches that exist at the time, and a `u32` selects a byte.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Damage {
     /// A byte of a snapshot or segment changes.
@@ -31,7 +31,7 @@ pub enum Damage {
     WrongRecentByte(u16, u32),
     /// A byte changes in the segment before the newest one.
     WrongEarlierByte(u32),
-    /// A byte changes in one slot of the epochs.
+    /// A byte changes in one slot of the epochs: the second if this is true, and otherwise the first.
     WrongSlot(bool),
     /// A byte changes in the newest snapshot, if an older one can replace it.
     WrongNewestSnapshot(u32),
@@ -90,7 +90,7 @@ impl Damage {
         matches!(self, Damage::WrongSlot(_) | Damage::WrongNewestSnapshot(_))
     }
 
-    /// Damages `disk`, in another way if it has no such file. Returns the same as [`apply`](Damage::apply).
+    /// Damages `disk`, in another way if it has no such file. Returns the files that were changed or deleted.
     pub fn apply_or_substitute(self, disk: &MemDisk, random: &mut Random) -> Vec<PathBuf> {
         let changed = self.apply(disk);
         if !changed.is_empty() {
@@ -219,15 +219,17 @@ fn redundant_snapshot(disk: &MemDisk) -> Option<PathBuf> {
 }
 
 /// Selects a byte of a batch in the newest segment that is in use.
-fn recent_byte(disk: &MemDisk, batch: u16, offset: u32) -> Option<(PathBuf, usize)> {
-    let (path, batches) = files_named(disk, "segment").into_iter().rev().find_map(|path| {
+fn recent_byte(disk: &MemDisk, batch_choice: u16, offset: u32) -> Option<(PathBuf, usize)> {
+    let with_batches = |path: PathBuf| {
         let bytes = disk.bytes(&path)?;
         let batches: Vec<_> = Segment::open(&bytes)?.batches().collect();
         Some((path, batches))
-    })?;
+    };
+    let (path, batches) = files_named(disk, "segment").into_iter().rev().find_map(with_batches)?;
+
     let candidates = &batches[..batches.len().saturating_sub(TAIL_BATCHES)];
     // Only recent batches are not covered by a snapshot.
-    let age = usize::from(batch) % candidates.len().clamp(1, RECENT_BATCHES);
+    let age = usize::from(batch_choice) % candidates.len().clamp(1, RECENT_BATCHES);
     let batch = candidates.iter().rev().nth(age)?;
     Some((path, batch.start + offset as usize % batch.len()))
 }

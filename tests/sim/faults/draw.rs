@@ -25,7 +25,7 @@ pub struct PlanLimits {
     pub wipes_max: usize,
 }
 
-/// A category of fault. These are the columns of [`weights`].
+/// A category of fault.
 #[derive(Clone, Copy, Debug)]
 enum Kind {
     Crash,
@@ -46,6 +46,7 @@ enum Kind {
     NewAddress,
 }
 
+/// Every kind, in the order of its declaration.
 const KINDS: [Kind; 16] = [
     Kind::Crash,
     Kind::Pause,
@@ -68,23 +69,114 @@ const KINDS: [Kind; 16] = [
 /// The threads that can stall. An executor is named after its roles.
 const THREADS: [&str; 6] = ["replica", "replica", "link", "log", "serve", "heartbeat"];
 
-/// Returns the relative frequency of each kind in a profile, in the order of [`KINDS`].
-fn weights(profile: Profile) -> [u32; 16] {
+/// The kinds of faults in the `crashes` profile, each with its relative frequency.
+const CRASHES_MIX: &[(Kind, u32)] = &[
+    (Kind::Crash, 10),
+    (Kind::Pause, 1),
+    (Kind::Loss, 1),
+    (Kind::Break, 1),
+    (Kind::SlowDisk, 1),
+    (Kind::Stall, 1),
+    (Kind::Stop, 4),
+    (Kind::NewAddress, 1),
+];
+
+/// The kinds of faults in the `partitions` profile, each with its relative frequency.
+const PARTITIONS_MIX: &[(Kind, u32)] = &[
+    (Kind::Crash, 1),
+    (Kind::OneWay, 5),
+    (Kind::Partition, 6),
+    (Kind::Loss, 2),
+    (Kind::SlowLink, 3),
+    (Kind::Break, 4),
+    (Kind::NoDns, 2),
+    (Kind::NewAddress, 2),
+];
+
+/// The kinds of faults in the `disks` profile, each with its relative frequency.
+const DISKS_MIX: &[(Kind, u32)] = &[
+    (Kind::Crash, 3),
+    (Kind::SlowDisk, 3),
+    (Kind::FailingDisk, 7),
+    (Kind::FullDisk, 2),
+    (Kind::Stop, 1),
+];
+
+/// The kinds of faults in the `clocks` profile, each with its relative frequency.
+const CLOCKS_MIX: &[(Kind, u32)] = &[
+    (Kind::Crash, 1),
+    (Kind::Pause, 6),
+    (Kind::Partition, 1),
+    (Kind::SlowLink, 1),
+    (Kind::WallJump, 4),
+    (Kind::Drift, 5),
+    (Kind::Stall, 6),
+    (Kind::Stop, 1),
+];
+
+/// The kinds of faults in the `members` profile, each with its relative frequency.
+const MEMBERS_MIX: &[(Kind, u32)] = &[
+    (Kind::Crash, 8),
+    (Kind::Pause, 2),
+    (Kind::OneWay, 2),
+    (Kind::Partition, 5),
+    (Kind::Loss, 1),
+    (Kind::SlowLink, 1),
+    (Kind::Break, 2),
+    (Kind::SlowDisk, 1),
+    (Kind::Stall, 1),
+    (Kind::Stop, 2),
+    (Kind::NoDns, 1),
+    (Kind::NewAddress, 1),
+];
+
+/// The kinds of faults in the `chaos` profile, each with its relative frequency.
+const CHAOS_MIX: &[(Kind, u32)] = &[
+    (Kind::Crash, 10),
+    (Kind::Pause, 4),
+    (Kind::OneWay, 4),
+    (Kind::Partition, 5),
+    (Kind::Loss, 2),
+    (Kind::SlowLink, 3),
+    (Kind::Break, 3),
+    (Kind::SlowDisk, 3),
+    (Kind::FailingDisk, 2),
+    (Kind::FullDisk, 1),
+    (Kind::WallJump, 2),
+    (Kind::Drift, 2),
+    (Kind::Stall, 4),
+    (Kind::Stop, 3),
+    (Kind::NoDns, 1),
+    (Kind::NewAddress, 1),
+];
+
+/// Returns the kinds of faults that a profile mixes, each with its relative frequency.
+fn frequencies(profile: Profile) -> &'static [(Kind, u32)] {
     match profile {
+        // These profiles have no faults, or plan them in a module of their own.
         Profile::Calm
         | Profile::Elections
         | Profile::Failovers
         | Profile::Isolation
         | Profile::Wipes
         | Profile::Rolling
-        | Profile::Lasting => [0; 16],
-        Profile::Crashes => [10, 1, 0, 0, 1, 0, 1, 1, 0, 0, 0, 0, 1, 4, 0, 1],
-        Profile::Partitions => [1, 0, 5, 6, 2, 3, 4, 0, 0, 0, 0, 0, 0, 0, 2, 2],
-        Profile::Disks => [3, 0, 0, 0, 0, 0, 0, 3, 7, 2, 0, 0, 0, 1, 0, 0],
-        Profile::Clocks => [1, 6, 0, 1, 0, 1, 0, 0, 0, 0, 4, 5, 6, 1, 0, 0],
-        Profile::Members => [8, 2, 2, 5, 1, 1, 2, 1, 0, 0, 0, 0, 1, 2, 1, 1],
-        Profile::Chaos => [10, 4, 4, 5, 2, 3, 3, 3, 2, 1, 2, 2, 4, 3, 1, 1],
+        | Profile::Lasting => &[],
+        Profile::Crashes => CRASHES_MIX,
+        Profile::Partitions => PARTITIONS_MIX,
+        Profile::Disks => DISKS_MIX,
+        Profile::Clocks => CLOCKS_MIX,
+        Profile::Members => MEMBERS_MIX,
+        Profile::Chaos => CHAOS_MIX,
     }
+}
+
+/// Returns the relative frequency of every kind in a profile, in the order of [`KINDS`].
+fn weights(profile: Profile) -> [u32; KINDS.len()] {
+    let mut weights = [0; KINDS.len()];
+    for &(kind, weight) in frequencies(profile) {
+        weights[kind as usize] = weight;
+    }
+    weights
 }
 
 /// Sets a random subset of `weights` to zero in half of the runs, but never all of them. A uniform mix hides bugs that
@@ -197,6 +289,7 @@ fn draw_related(random: &mut Random, planned: &PlannedFault, limits: &PlanLimits
 
 /// Draws the faults of `profile` that hit whichever member leads when they begin.
 fn aim_at_leader(random: &mut Random, profile: Profile, limits: &PlanLimits) -> Vec<PlannedFault> {
+    // The most leaders that lose their last proposals, and the percentage of runs with each sequence of slow disks.
     let (losses_max, slow_percent) = match profile {
         Profile::Members => (3, 10),
         Profile::Crashes | Profile::Partitions | Profile::Elections => (2, 10),

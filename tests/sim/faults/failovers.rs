@@ -28,21 +28,21 @@ const NO_HANDOVER_SLOWNESS: u64 = 4096;
 pub(super) fn draw(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault> {
     let mut plan = FaultPlan::default();
     // The first election favours the highest id, and each later one the highest of the others.
-    let mut failing = limits.servers - 1;
+    let mut failing_member = limits.servers - 1;
     let mut begin = WARM_UP;
     while begin + ROUND.min <= limits.span {
         let end = (begin + ROUND.draw(random)).min(limits.span);
         let round = Round {
             limits,
-            failing,
-            late: random.below(limits.servers),
+            failing_member,
+            late_member: random.below(limits.servers),
             begin,
             fails_at: begin + (end - begin) / 2,
             end,
         };
         round.draw(random, &mut plan);
 
-        failing = limits.servers - 1 - random.below(limits.servers.min(2));
+        failing_member = limits.servers - 1 - random.below(limits.servers.min(2));
         begin = end;
     }
     plan.faults
@@ -52,9 +52,9 @@ pub(super) fn draw(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault
 struct Round<'a> {
     limits: &'a PlanLimits,
     /// The member that fails.
-    failing: NodeId,
+    failing_member: NodeId,
     /// The member that may hear late from the failing member and from the clients. Its disk stays fast.
-    late: NodeId,
+    late_member: NodeId,
     begin: Micros,
     fails_at: Micros,
     end: Micros,
@@ -62,7 +62,7 @@ struct Round<'a> {
 
 impl Round<'_> {
     fn draw(&self, random: &mut Random, plan: &mut FaultPlan) {
-        let has_slow_link = random.chance(60) && self.late != self.failing;
+        let has_slow_link = random.chance(60) && self.late_member != self.failing_member;
         if has_slow_link {
             self.delay_late_member(random, plan);
         }
@@ -73,7 +73,7 @@ impl Round<'_> {
             self.force_rejoin(random, plan);
         }
 
-        for node in self.servers_except(self.failing) {
+        for node in self.servers_except(self.failing_member) {
             self.disturb_forwarding(random, node, plan);
         }
         if self.limits.servers > 3 && random.chance(40) {
@@ -89,7 +89,10 @@ impl Round<'_> {
     /// Slows down the link between the late and the failing member, and holds up the clients' packets to the late one.
     fn delay_late_member(&self, random: &mut Random, plan: &mut FaultPlan) {
         let extra_us = (50 + random.bits() % 200) * MILLI;
-        for (from, to) in [(self.late, self.failing), (self.failing, self.late)] {
+        for (from, to) in [
+            (self.late_member, self.failing_member),
+            (self.failing_member, self.late_member),
+        ] {
             plan.add(self.begin, self.fails_at, Fault::SlowLink { from, to, extra_us });
         }
 
@@ -97,14 +100,14 @@ impl Round<'_> {
             let begin = self.fails_at - random.bits() % extra_us;
             let cut = Fault::OneWay {
                 from: only(client),
-                to: only(self.late),
+                to: only(self.late_member),
             };
             plan.add(begin, self.end, cut);
         }
     }
 
     fn slow_down_disks(&self, random: &mut Random, plan: &mut FaultPlan) {
-        for node in self.servers_except(self.late) {
+        for node in self.servers_except(self.late_member) {
             let times = 8 << random.below(5);
             plan.add(self.begin, self.end, Fault::SlowDisk { node, times });
         }
@@ -114,7 +117,7 @@ impl Round<'_> {
     fn force_rejoin(&self, random: &mut Random, plan: &mut FaultPlan) {
         let begin = self.begin + random.bits() % (self.fails_at - self.begin);
         let fault = Fault::Break {
-            one: self.failing,
+            one: self.failing_member,
             other: random.below(self.limits.servers),
         };
         plan.add(begin, self.end, fault);
@@ -122,12 +125,12 @@ impl Round<'_> {
 
     /// Disturbs the requests that `node` forwards around the failure.
     fn disturb_forwarding(&self, random: &mut Random, node: NodeId, plan: &mut FaultPlan) {
-        // The requests are lost, and it must repeat them.
+        // The requests are lost, so that the member must repeat them.
         if random.chance(50) {
             let begin = self.fails_at - 1 - random.bits() % LOSS_MAX;
             let cut = Fault::OneWay {
                 from: only(node),
-                to: only(self.failing),
+                to: only(self.failing_member),
             };
             plan.add(begin, self.fails_at + MILLI, cut);
         }
@@ -141,7 +144,7 @@ impl Round<'_> {
 
     /// Makes the next leader hand over before one of its learners has begun the term.
     fn stop_next_leader(&self, plan: &mut FaultPlan) {
-        for fault in [LeaderFault::Stop, LeaderFault::StallOther(self.late)] {
+        for fault in [LeaderFault::Stop, LeaderFault::StallOther(self.late_member)] {
             plan.add(self.fails_at + MILLI, self.end, fault.among(self.limits.servers));
         }
     }
@@ -149,24 +152,27 @@ impl Round<'_> {
     /// Adds the failure itself.
     fn fail(&self, random: &mut Random, plan: &mut FaultPlan) {
         let fault = match random.below(6) {
-            0 if self.late != self.failing => Fault::Break {
-                one: self.failing,
-                other: self.late,
+            0 if self.late_member != self.failing_member => Fault::Break {
+                one: self.failing_member,
+                other: self.late_member,
             },
-            1 => Fault::crash(self.failing, Crash::Power),
+            1 => Fault::crash(self.failing_member, Crash::Power),
             4 => {
                 self.prevent_handover(plan);
-                Fault::Stop { node: self.failing }
+                Fault::Stop {
+                    node: self.failing_member,
+                }
             }
-            _ => Fault::crash(self.failing, Crash::Process),
+            _ => Fault::crash(self.failing_member, Crash::Process),
         };
         plan.add(self.fails_at, self.end, fault);
     }
 
+    /// Slows down the disks of the other members, so that a leader that is stopped cannot hand over in time.
     fn prevent_handover(&self, plan: &mut FaultPlan) {
         let begin = self.fails_at - (self.fails_at - self.begin) / 4;
         let times = NO_HANDOVER_SLOWNESS;
-        for node in self.servers_except(self.failing) {
+        for node in self.servers_except(self.failing_member) {
             plan.add(begin, self.end, Fault::SlowDisk { node, times });
         }
     }

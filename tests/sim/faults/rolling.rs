@@ -10,7 +10,7 @@ use crate::schedule::Micros;
 
 /// Generates the faults of all rounds.
 pub(super) fn draw(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault> {
-    let mut waiting = Vec::new();
+    let mut unplanned = Vec::new();
     for node in 0..limits.servers {
         let how = if random.chance(25) {
             Crash::Power
@@ -22,10 +22,10 @@ pub(super) fn draw(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault
         } else {
             CrashPoint::MidTurn(random.below(4))
         };
-        waiting.extend([Fault::Crash { node, how, when }, Fault::Pause { node }]);
+        unplanned.extend([Fault::Crash { node, how, when }, Fault::Pause { node }]);
     }
 
-    let rounds = waiting.len() as Micros;
+    let rounds = unplanned.len() as Micros;
     let half_round = limits.span / rounds / 2;
     let duration = RandomDuration {
         min: half_round / 8,
@@ -36,7 +36,7 @@ pub(super) fn draw(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault
     for round in 0..rounds {
         let begin = (2 * round + 1) * half_round;
         let end = begin + duration.draw(random);
-        let fault = waiting.swap_remove(random.below(waiting.len()));
+        let fault = unplanned.swap_remove(random.below(unplanned.len()));
         faults.push(PlannedFault::new(begin, end, fault));
     }
     faults

@@ -1,4 +1,4 @@
-//! Tells the checks when some nodes were free of faults. Limits on time apply only then.
+//! Determines when a set of nodes was free of faults. Limits on time apply only then.
 
 use super::leader::LeaderFault;
 use super::{Fault, FaultPlan, PlannedFault};
@@ -11,12 +11,12 @@ use crate::schedule::{MILLI, Micros};
 const AFTERMATH: Micros = 1200 * MILLI;
 
 impl FaultPlan {
-    /// Returns whether these nodes, and the links between them, feel no fault from `from` to `to`.
+    /// Returns whether no fault affects these nodes, or the links between them, from `from` to `to`.
     pub fn is_undisturbed(&self, nodes: NodeSet, from: Micros, to: Micros) -> bool {
         self.disturbed_until(nodes, to) <= from
     }
 
-    /// Returns whether these nodes feel no fault from `from` to `to`, apart from the faults that are `ignored`.
+    /// Returns whether no fault affects these nodes from `from` to `to`, apart from the faults that are `ignored`.
     pub fn is_undisturbed_but(
         &self,
         ignored: impl Fn(&Fault) -> bool,
@@ -24,18 +24,18 @@ impl FaultPlan {
         from: Micros,
         to: Micros,
     ) -> bool {
-        let is_felt = |planned: &PlannedFault| {
-            planned.begin <= to && planned.felt_until() > from && planned.fault.disturbs(nodes)
+        let affects_nodes = |planned: &PlannedFault| {
+            planned.begin <= to && planned.effects_end() > from && planned.fault.disturbs(nodes)
         };
         self.faults
             .iter()
-            .all(|planned| !is_felt(planned) || ignored(&planned.fault))
+            .all(|planned| !affects_nodes(planned) || ignored(&planned.fault))
     }
 
-    /// Returns until when these nodes feel the faults that have begun by `now`.
+    /// Returns until when the faults that have begun by `now` affect these nodes.
     pub fn disturbed_until(&self, nodes: NodeSet, now: Micros) -> Micros {
-        let felt = self.begun_by(now).filter(|planned| planned.fault.disturbs(nodes));
-        felt.map(PlannedFault::felt_until).max().unwrap_or(0)
+        let relevant = self.begun_by(now).filter(|planned| planned.fault.disturbs(nodes));
+        relevant.map(PlannedFault::effects_end).max().unwrap_or(0)
     }
 
     /// Returns the servers whose files have been damaged by `now`, so that they may lose data.
@@ -65,7 +65,7 @@ impl FaultPlan {
 
 impl PlannedFault {
     /// Returns the time at which the last effects of the fault are over.
-    fn felt_until(&self) -> Micros {
+    fn effects_end(&self) -> Micros {
         match self.fault {
             Fault::SlowDisk { .. }
             | Fault::OnLeader {

@@ -22,9 +22,9 @@ use crate::world::{Context, Event, Node};
 
 /// The least time between two proposals of a member.
 const RETRY_DELAY_MIN: Micros = 2 * MILLI;
-/// The range of the random delay that is added to it. It doubles with each attempt.
+/// The range of the random delay that is added to [`RETRY_DELAY_MIN`]. It doubles with each attempt.
 const BACKOFF_BASE: Micros = 20 * MILLI;
-/// The most that this range can become.
+/// The largest range of that random delay.
 const BACKOFF_MAX: Micros = 2 * SECOND;
 /// The token of the only timer.
 const PROPOSE_TIMER: u64 = 0;

@@ -41,7 +41,7 @@ pub fn encode(version: u64, record: &Record, block: &mut [u8]) {
         ballot.round,
         ballot.member,
         value,
-        0,
+        0, // The checksum, which is set below.
     ];
     words[WORDS - 1] = checksum(&words);
 

@@ -39,33 +39,85 @@ fn a_run_is_the_same_every_time() {
 /// search for it.
 const RARE: [Bug; 1] = [Bug::ForgetRound];
 
-/// Each bug, a seed of the `crashes` profile that found it before, and the number of seeds within which it must be
-/// found.
-const FOUND_WITHIN: [(Bug, u64, u64); 10] = [
-    (Bug::AckBeforeDisk, 134, 3_000),
-    (Bug::ForgetPromise, 3_878, 10_000),
-    (Bug::ForgetAccepted, 22, 100),
-    (Bug::MinorityQuorum, 33, 100),
-    (Bug::IgnoreAcceptedValue, 4, 50),
-    (Bug::LowestAccepted, 115, 1_000),
-    (Bug::AcceptBelowPromise, 8, 200),
-    (Bug::PromiseBelow, 62, 500),
-    (Bug::CountAnyBallot, 5_672, 20_000),
-    (Bug::ReuseBallot, 481, 3_000),
+/// How a bug is searched for under the `crashes` profile.
+struct Search {
+    bug: Bug,
+    /// A seed that has found the bug before. It is tried first.
+    known_seed: u64,
+    /// The number of seeds within which the bug must be found.
+    seeds_max: u64,
+}
+
+const SEARCHES: [Search; 10] = [
+    Search {
+        bug: Bug::AckBeforeDisk,
+        known_seed: 134,
+        seeds_max: 3_000,
+    },
+    Search {
+        bug: Bug::ForgetPromise,
+        known_seed: 3_878,
+        seeds_max: 10_000,
+    },
+    Search {
+        bug: Bug::ForgetAccepted,
+        known_seed: 22,
+        seeds_max: 100,
+    },
+    Search {
+        bug: Bug::MinorityQuorum,
+        known_seed: 33,
+        seeds_max: 100,
+    },
+    Search {
+        bug: Bug::IgnoreAcceptedValue,
+        known_seed: 4,
+        seeds_max: 50,
+    },
+    Search {
+        bug: Bug::LowestAccepted,
+        known_seed: 115,
+        seeds_max: 1_000,
+    },
+    Search {
+        bug: Bug::AcceptBelowPromise,
+        known_seed: 8,
+        seeds_max: 200,
+    },
+    Search {
+        bug: Bug::PromiseBelow,
+        known_seed: 62,
+        seeds_max: 500,
+    },
+    Search {
+        bug: Bug::CountAnyBallot,
+        known_seed: 5_672,
+        seeds_max: 20_000,
+    },
+    Search {
+        bug: Bug::ReuseBallot,
+        known_seed: 481,
+        seeds_max: 3_000,
+    },
 ];
 
 #[test]
 fn every_bug_is_found() {
-    let tried: Vec<Bug> = FOUND_WITHIN.iter().map(|(bug, ..)| *bug).chain(RARE).collect();
+    let tried: Vec<Bug> = SEARCHES.iter().map(|search| search.bug).chain(RARE).collect();
     assert_eq!(tried, Bug::ALL);
 
     let mut missed = Vec::new();
-    for (bug, known_seed, seeds) in FOUND_WITHIN {
+    for Search {
+        bug,
+        known_seed,
+        seeds_max,
+    } in SEARCHES
+    {
         let trial = PaxosTrial {
             profile: Profile::Crashes,
             bug,
         };
-        let candidates = std::iter::once(known_seed).chain(1..=seeds);
+        let candidates = std::iter::once(known_seed).chain(1..=seeds_max);
         match first_failure(&trial, candidates) {
             Some((seed, message)) => {
                 // Each bug must break agreement. A liveness failure would mean that it is not the intended bug.

@@ -7,7 +7,7 @@ use support::random::Random;
 use super::member::{Process, Report, Setup};
 use super::quorum::QuorumRule;
 use super::{Bug, Member, Value};
-use crate::faults::{Crash, CrashPoint, Fault, FaultPlan, PlanLimits, PlannedFault, Profile};
+use crate::faults::{Crash, Fault, FaultPlan, PlanLimits, PlannedFault, Profile};
 use crate::network::{NetworkQuality, NodeId};
 use crate::run::{Outcome, Trial};
 use crate::schedule::{MILLI, Micros, SECOND};
@@ -103,11 +103,7 @@ fn repeated_crashes(random: &mut Random, node: NodeId, span: Micros) -> Vec<Plan
             return crashes;
         }
 
-        let fault = Fault::Crash {
-            node,
-            how: Crash::Process,
-            when: CrashPoint::Now,
-        };
+        let fault = Fault::crash(node, Crash::Process);
         crashes.push(PlannedFault { begin, end, fault });
     }
 }
@@ -205,11 +201,11 @@ impl Checker<Process> for Agreement {
                         "validity: n{node} learned {value:#x}, which no member proposed"
                     ));
                 }
-                let (first, by) = *self.decided.get_or_insert((value, node));
+                let (first, first_node) = *self.decided.get_or_insert((value, node));
                 if first != value {
                     let ms = at / MILLI;
                     return Err(format!(
-                        "agreement: n{node} learned {value:#x} at {ms} ms, but n{by} had learned {first:#x}"
+                        "agreement: n{node} learned {value:#x} at {ms} ms, but n{first_node} had learned {first:#x}"
                     ));
                 }
                 self.learned[node] = true;

@@ -21,7 +21,7 @@ fn recipes_keep_their_guarantees_under_faults() {
             let trial = RecipeTrial {
                 recipe: Some(recipe),
                 profile,
-                bug: None,
+                mistake: None,
             };
             println!("{trial:?}");
             assert_passes(&trial, 1..=SEEDS);
@@ -49,9 +49,9 @@ fn injected_bugs_are_detected() {
         (Recipe::Candidate, blind, 3),
     ];
 
-    for (recipe, bug, known_seed) in cases {
+    for (recipe, mistake, known_seed) in cases {
         // A request is repeated only if its reply is lost, which frequent elections make likely.
-        let profile = if bug == blind {
+        let profile = if mistake == blind {
             Profile::Elections
         } else {
             Profile::Partitions
@@ -59,13 +59,13 @@ fn injected_bugs_are_detected() {
         let trial = RecipeTrial {
             recipe: Some(recipe),
             profile,
-            bug: Some(bug),
+            mistake: Some(mistake),
         };
         println!("{trial:?}");
         let found = find_bug(&trial, known_seed, 1..=SEEDS_MAX);
         assert!(
             found.is_some(),
-            "{recipe:?} with {bug:?} was not detected in {SEEDS_MAX} seeds"
+            "{recipe:?} with {mistake:?} was not detected in {SEEDS_MAX} seeds"
         );
     }
 }

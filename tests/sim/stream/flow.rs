@@ -13,6 +13,8 @@ use support::random::Random;
 use super::{BANDWIDTH, WINDOW};
 use crate::schedule::Micros;
 
+/// The lower bound for a pump that may fire as soon as its data arrives.
+const ANY_TIME: Micros = 0;
 /// The percentage of pieces that are only a part of a chunk.
 const SPLIT_PERCENT: usize = 15;
 /// The percentage of pieces that are all chunks that are due.
@@ -38,6 +40,7 @@ pub(super) struct Flow {
     is_pumping: bool,
     /// The number of the current stall, if the flow is stalled.
     stalled: Option<u32>,
+    /// The number of stalls so far.
     stalls: u32,
     /// The number of bytes that have arrived but whose acknowledgement has not.
     unacked: usize,
@@ -77,7 +80,7 @@ impl Flow {
             at: self.last_at,
             bytes,
         });
-        self.schedule(0)
+        self.schedule(ANY_TIME)
     }
 
     /// Queues the end marker, unless that has been done. Returns the time of a pump if one must be scheduled.
@@ -92,7 +95,7 @@ impl Flow {
             at: self.last_at,
             bytes: Vec::new(),
         });
-        self.schedule(0)
+        self.schedule(ANY_TIME)
     }
 
     /// Returns the time for the next pump, not before `now`, if data is waiting and no pump is scheduled.

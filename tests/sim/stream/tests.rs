@@ -4,6 +4,10 @@ use super::*;
 use crate::network::{NetworkQuality, only};
 use crate::schedule::Schedule;
 
+/// The machine that opens the connections.
+const DIALER: NodeId = 0;
+/// The machine that accepts the connections.
+const ACCEPTOR: NodeId = 1;
 /// The port on which both machines listen.
 const PORT: u16 = 2888;
 
@@ -18,7 +22,7 @@ struct Pair {
 impl Pair {
     fn new(seed: u64) -> Self {
         let mut streams = Streams::new(2, Random::new(seed));
-        for node in 0..2 {
+        for node in [DIALER, ACCEPTOR] {
             streams.host_mut(node).process = Some(1);
             streams.host_mut(node).ports.insert(PORT);
         }
@@ -31,18 +35,24 @@ impl Pair {
         }
     }
 
-    /// Returns two machines with an open connection from node 0 to node 1.
+    /// Returns two machines with an open connection from [`DIALER`] to [`ACCEPTOR`].
     fn opened(seed: u64) -> (Self, StreamId) {
         let mut pair = Self::new(seed);
-        let conn = pair.streams.dial(&mut pair.network, 0, 1, PORT, SECOND);
-        pair.run(SECOND / 2);
-        assert_eq!(pair.take_notices(0), [StreamNotice::Opened]);
-        assert_eq!(pair.take_notices(1), [StreamNotice::Accepted { from: 0, port: PORT }]);
+        let conn = pair.streams.dial(&mut pair.network, DIALER, ACCEPTOR, PORT, SECOND);
+        pair.run_until(SECOND / 2);
+        assert_eq!(pair.take_notices(DIALER), [StreamNotice::Opened]);
+        assert_eq!(
+            pair.take_notices(ACCEPTOR),
+            [StreamNotice::Accepted {
+                from: DIALER,
+                port: PORT
+            }]
+        );
         (pair, conn)
     }
 
     /// Handles all events that are due by `until`, and collects the notices.
-    fn run(&mut self, until: Micros) {
+    fn run_until(&mut self, until: Micros) {
         loop {
             let effects = std::mem::take(self.streams.effects());
             for (delay, event) in effects.events {
@@ -86,12 +96,12 @@ fn bytes_arrive_in_order_and_in_any_pieces() {
         let (mut pair, conn) = Pair::opened(seed);
         let sent: Vec<u8> = (0..100).collect();
         for chunk in sent.chunks(10) {
-            pair.send(0, conn, chunk);
+            pair.send(DIALER, conn, chunk);
         }
         let now = pair.schedule.now();
-        pair.streams.close(&mut pair.network, now, 0, conn);
-        pair.run(2 * SECOND);
-        let notices = pair.take_notices(1);
+        pair.streams.close(&mut pair.network, now, DIALER, conn);
+        pair.run_until(2 * SECOND);
+        let notices = pair.take_notices(ACCEPTOR);
         assert_eq!(bytes(&notices), sent);
         assert_eq!(notices.last(), Some(&StreamNotice::Closed(CloseCause::Eof)));
         piece_counts.insert(notices.len());
@@ -103,50 +113,53 @@ fn bytes_arrive_in_order_and_in_any_pieces() {
 fn a_half_closed_connection_still_carries_the_other_direction() {
     let (mut pair, conn) = Pair::opened(1);
     let now = pair.schedule.now();
-    pair.streams.shut_down(&mut pair.network, now, 0, conn);
-    pair.run(SECOND);
-    assert_eq!(pair.take_notices(1), [StreamNotice::Closed(CloseCause::Eof)]);
+    pair.streams.shut_down(&mut pair.network, now, DIALER, conn);
+    pair.run_until(SECOND);
+    assert_eq!(pair.take_notices(ACCEPTOR), [StreamNotice::Closed(CloseCause::Eof)]);
 
-    pair.send(1, conn, b"reply");
-    pair.run(2 * SECOND);
-    assert_eq!(bytes(&pair.take_notices(0)), b"reply");
+    pair.send(ACCEPTOR, conn, b"reply");
+    pair.run_until(2 * SECOND);
+    assert_eq!(bytes(&pair.take_notices(DIALER)), b"reply");
 }
 
 #[test]
 fn a_closed_port_refuses_connections() {
     let mut pair = Pair::new(1);
     let closed_port = 99;
-    pair.streams.dial(&mut pair.network, 0, 1, closed_port, SECOND);
-    pair.run(SECOND);
-    assert_eq!(pair.take_notices(0), [StreamNotice::Closed(CloseCause::Refused)]);
+    pair.streams
+        .dial(&mut pair.network, DIALER, ACCEPTOR, closed_port, SECOND);
+    pair.run_until(SECOND);
+    assert_eq!(pair.take_notices(DIALER), [StreamNotice::Closed(CloseCause::Refused)]);
 }
 
 #[test]
 fn connecting_to_a_powered_off_machine_times_out() {
     let mut pair = Pair::new(1);
-    pair.streams.on_process_end(&mut pair.network, 0, 1, Crash::Power);
-    pair.streams.dial(&mut pair.network, 0, 1, PORT, SECOND);
-    pair.run(SECOND - 1);
-    assert_eq!(pair.take_notices(0), []);
+    let now = pair.schedule.now();
+    pair.streams
+        .on_process_end(&mut pair.network, now, ACCEPTOR, Crash::Power);
+    pair.streams.dial(&mut pair.network, DIALER, ACCEPTOR, PORT, SECOND);
+    pair.run_until(SECOND - 1);
+    assert_eq!(pair.take_notices(DIALER), []);
 
-    pair.run(SECOND);
-    assert_eq!(pair.take_notices(0), [StreamNotice::Closed(CloseCause::TimedOut)]);
+    pair.run_until(SECOND);
+    assert_eq!(pair.take_notices(DIALER), [StreamNotice::Closed(CloseCause::TimedOut)]);
 }
 
 #[test]
 fn a_cut_wire_stalls_one_direction_until_it_is_healed() {
     let (mut pair, conn) = Pair::opened(4);
-    pair.network.cut(only(0), only(1));
-    pair.send(0, conn, b"late");
-    pair.send(1, conn, b"prompt");
-    pair.run(2 * SECOND);
-    assert_eq!(pair.take_notices(1), []);
-    assert_eq!(bytes(&pair.take_notices(0)), b"prompt");
+    pair.network.cut(only(DIALER), only(ACCEPTOR));
+    pair.send(DIALER, conn, b"late");
+    pair.send(ACCEPTOR, conn, b"prompt");
+    pair.run_until(2 * SECOND);
+    assert_eq!(pair.take_notices(ACCEPTOR), []);
+    assert_eq!(bytes(&pair.take_notices(DIALER)), b"prompt");
 
-    pair.network.heal(only(0), only(1));
+    pair.network.heal(only(DIALER), only(ACCEPTOR));
     pair.streams.resume();
-    pair.run(3 * SECOND);
-    assert_eq!(bytes(&pair.take_notices(1)), b"late");
+    pair.run_until(3 * SECOND);
+    assert_eq!(bytes(&pair.take_notices(ACCEPTOR)), b"late");
 }
 
 #[test]
@@ -158,12 +171,12 @@ fn a_broken_connection_ends_in_mid_frame() {
 
     for seed in 0..50 {
         let (mut pair, conn) = Pair::opened(seed);
-        pair.send(0, conn, &[7; FRAME_LEN]);
-        pair.streams.break_between(1, 0);
-        pair.run(pair.schedule.now() + 400 * MILLI);
+        pair.send(DIALER, conn, &[7; FRAME_LEN]);
+        pair.streams.break_between(ACCEPTOR, DIALER);
+        pair.run_until(pair.schedule.now() + 400 * MILLI);
 
-        let sender = pair.take_notices(0);
-        let receiver = pair.take_notices(1);
+        let sender = pair.take_notices(DIALER);
+        let receiver = pair.take_notices(ACCEPTOR);
         if (1..FRAME_LEN).contains(&bytes(&receiver).len()) {
             partial_frames += 1;
         }
@@ -171,8 +184,8 @@ fn a_broken_connection_ends_in_mid_frame() {
             half_open += 1;
         }
 
-        pair.run(60 * SECOND);
-        for (node, early_notices) in [(0, sender), (1, receiver)] {
+        pair.run_until(60 * SECOND);
+        for (node, early_notices) in [(DIALER, sender), (ACCEPTOR, receiver)] {
             let has_no_late_notice = pair.take_notices(node).is_empty();
             assert_eq!(
                 has_no_late_notice,
@@ -190,18 +203,19 @@ fn a_broken_connection_ends_in_mid_frame() {
 fn a_power_failure_is_silent_until_the_machine_is_back() {
     let (mut pair, conn) = Pair::opened(3);
     let now = pair.schedule.now();
-    pair.streams.on_process_end(&mut pair.network, now, 1, Crash::Power);
-    pair.send(0, conn, b"hello?");
-    pair.run(2 * SECOND);
-    assert_eq!(pair.take_notices(0), []);
+    pair.streams
+        .on_process_end(&mut pair.network, now, ACCEPTOR, Crash::Power);
+    pair.send(DIALER, conn, b"hello?");
+    pair.run_until(2 * SECOND);
+    assert_eq!(pair.take_notices(DIALER), []);
 
-    *pair.streams.host_mut(1) = Host {
+    *pair.streams.host_mut(ACCEPTOR) = Host {
         process: Some(2),
         ..Host::default()
     };
     pair.streams.resume();
-    pair.run(4 * SECOND);
-    assert_eq!(pair.take_notices(0), [StreamNotice::Closed(CloseCause::Reset)]);
+    pair.run_until(4 * SECOND);
+    assert_eq!(pair.take_notices(DIALER), [StreamNotice::Closed(CloseCause::Reset)]);
 }
 
 #[test]
@@ -209,9 +223,10 @@ fn a_process_that_ends_closes_its_connections() {
     for seed in 0..20 {
         let (mut pair, _) = Pair::opened(seed);
         let now = pair.schedule.now();
-        pair.streams.on_process_end(&mut pair.network, now, 1, Crash::Process);
-        pair.run(2 * SECOND);
-        let notices = pair.take_notices(0);
+        pair.streams
+            .on_process_end(&mut pair.network, now, ACCEPTOR, Crash::Process);
+        pair.run_until(2 * SECOND);
+        let notices = pair.take_notices(DIALER);
         assert!(
             matches!(notices[..], [StreamNotice::Closed(CloseCause::Eof | CloseCause::Reset)]),
             "{notices:?}"
@@ -222,14 +237,14 @@ fn a_process_that_ends_closes_its_connections() {
 #[test]
 fn a_stopped_reader_blocks_the_sender() {
     let (mut pair, conn) = Pair::opened(1);
-    pair.streams.host_mut(1).held_len = WINDOW;
-    pair.send(0, conn, &[1; WINDOW]);
-    pair.run(SECOND);
-    assert_eq!(pair.streams.unsent_len(0, conn), WINDOW);
+    pair.streams.host_mut(ACCEPTOR).held_len = WINDOW;
+    pair.send(DIALER, conn, &[1; WINDOW]);
+    pair.run_until(SECOND);
+    assert_eq!(pair.streams.unsent_len(DIALER, conn), WINDOW);
 
-    pair.streams.host_mut(1).held_len = 0;
+    pair.streams.host_mut(ACCEPTOR).held_len = 0;
     pair.streams.resume();
-    pair.run(2 * SECOND);
-    assert_eq!(pair.streams.unsent_len(0, conn), 0);
-    assert_eq!(pair.take_notices(0), [StreamNotice::Drained]);
+    pair.run_until(2 * SECOND);
+    assert_eq!(pair.streams.unsent_len(DIALER, conn), 0);
+    assert_eq!(pair.take_notices(DIALER), [StreamNotice::Drained]);
 }

@@ -41,7 +41,34 @@ impl<N: Node> Machine<N> {
 
     /// Makes one `call` of the disk fail, after `skip` successful ones.
     fn fail_call(&self, call: Call, skip: usize) {
-        self.disk.mem().fail(call, skip, 1, io::ErrorKind::Other);
+        let failures = 1;
+        self.disk.mem().fail(call, skip, failures, io::ErrorKind::Other);
+    }
+
+    /// Begins a fault that keeps the disk full.
+    fn begin_full_disk(&mut self) {
+        self.full_disk_faults += 1;
+        self.disk.mem().set_free(Some(0));
+    }
+
+    /// Ends a fault that keeps the disk full. The disk has space again after the last one.
+    fn end_full_disk(&mut self) {
+        self.full_disk_faults -= 1;
+        if self.full_disk_faults == 0 {
+            self.disk.mem().set_free(None);
+        }
+    }
+
+    /// Ends the fault with this index that makes one call fail, whether that call has happened or not.
+    fn end_failing_call(&mut self, index: usize) {
+        self.truncation_fault.take_if(|fault| *fault == index);
+        self.disk.set_failing(None);
+    }
+
+    /// Removes an active fault that the process models.
+    fn remove_fault(&mut self, fault: &Fault) {
+        let position = self.faults.iter().position(|active| active == fault);
+        self.faults.remove(position.expect("the fault has begun"));
     }
 }
 
@@ -81,14 +108,14 @@ impl<N: Node> World<N> {
             | Fault::NoDns { node }
             | Fault::StaleDns { node, .. }
             | Fault::CorruptTree { node } => {
-                self.notify_process(node, &fault, true);
+                self.notify_fault_begins(node, &fault);
                 self.machines[node].faults.push(fault);
             }
-            Fault::Stop { node } => self.notify_process(node, &fault, true),
+            Fault::Stop { node } => self.notify_fault_begins(node, &fault),
             Fault::Damage { node, damage } => {
                 let files = self.machines[node].change_files(|disk| damage.apply_or_substitute(disk, &mut self.random));
                 self.note(node, || format!("damaged {files:?}"));
-                self.notify_process(node, &fault, true);
+                self.notify_fault_begins(node, &fault);
             }
             Fault::Disaster { servers, remedy } => self.disaster_begins(servers, remedy),
             Fault::OneWay { from, to } => self.network.cut(from, to),
@@ -110,10 +137,7 @@ impl<N: Node> World<N> {
             Fault::FailingWrite { node, skip } => self.machines[node].fail_call(Call::Write, skip),
             Fault::FailingCall { node, calls } => self.machines[node].disk.set_failing(Some(calls)),
             Fault::FailingTruncation { node, .. } => self.machines[node].truncation_fault = Some(index),
-            Fault::FullDisk { node } => {
-                self.machines[node].full_disk_faults += 1;
-                self.machines[node].disk.mem().set_free(Some(0));
-            }
+            Fault::FullDisk { node } => self.machines[node].begin_full_disk(),
             Fault::WallJump { node, by_ms } => self.machines[node].clock.jump(by_ms),
             Fault::Drift { node, ppm } => self.machines[node].clock.set_drift(now, ppm),
         }
@@ -125,6 +149,12 @@ impl<N: Node> World<N> {
         let fault = self.plan.faults[index].fault.clone();
         self.trace.mark(now, &(index, &fault));
         self.trace.note(Detail::Notes, now, None, || format!("over  {fault}"));
+        self.revert_fault(index, fault);
+        self.streams.resume();
+    }
+
+    fn revert_fault(&mut self, index: usize, fault: Fault) {
+        let now = self.schedule.now();
         match fault {
             Fault::OnLeader { .. } => unreachable!("it was aimed when it began"),
             Fault::Crash { node, .. } => self.crash_ends(index, node),
@@ -133,10 +163,8 @@ impl<N: Node> World<N> {
             | Fault::NoDns { node }
             | Fault::StaleDns { node, .. }
             | Fault::CorruptTree { node } => {
-                let faults = &mut self.machines[node].faults;
-                let position = faults.iter().position(|active| *active == fault);
-                faults.remove(position.expect("the fault has begun"));
-                self.notify_process(node, &fault, false);
+                self.machines[node].remove_fault(&fault);
+                self.notify_fault_ends(node, &fault);
             }
             Fault::Disaster { servers, remedy } => self.disaster_ends(servers, remedy),
             Fault::OneWay { from, to } => self.network.heal(from, to),
@@ -152,25 +180,25 @@ impl<N: Node> World<N> {
                 self.machines[node].disk.mem().clear_faults();
             }
             Fault::FailingCall { node, .. } | Fault::FailingTruncation { node, .. } => {
-                let machine = &mut self.machines[node];
-                machine.truncation_fault.take_if(|fault| *fault == index);
-                machine.disk.set_failing(None);
+                self.machines[node].end_failing_call(index);
             }
-            Fault::FullDisk { node } => {
-                let machine = &mut self.machines[node];
-                machine.full_disk_faults -= 1;
-                if machine.full_disk_faults == 0 {
-                    machine.disk.mem().set_free(None);
-                }
-            }
+            Fault::FullDisk { node } => self.machines[node].end_full_disk(),
             Fault::WallJump { node, by_ms } => self.machines[node].clock.jump(-by_ms),
             Fault::Drift { node, .. } => self.machines[node].clock.set_drift(now, 0),
         }
-        self.streams.resume();
     }
 
-    /// Notifies the process on `node`, if there is one, that a fault which it models begins or ends.
-    pub(super) fn notify_process(&mut self, node: NodeId, fault: &Fault, begins: bool) {
+    /// Notifies the process on `node`, if there is one, that a fault which it models begins.
+    pub(super) fn notify_fault_begins(&mut self, node: NodeId, fault: &Fault) {
+        self.notify_process(node, fault, true);
+    }
+
+    /// Notifies the process on `node`, if there is one, that a fault which it models ends.
+    fn notify_fault_ends(&mut self, node: NodeId, fault: &Fault) {
+        self.notify_process(node, fault, false);
+    }
+
+    fn notify_process(&mut self, node: NodeId, fault: &Fault, begins: bool) {
         self.run_turn(node, |process, _, context| {
             if let Some(process) = process {
                 process.on_fault(fault, begins, context);

@@ -10,6 +10,11 @@ use crate::tasks::Tasks;
 
 const FILE: &str = "/disk/count";
 const PORT: u16 = 7;
+const WRITE_TIMER: u64 = 0;
+const WRITE_INTERVAL: Micros = 20 * MILLI;
+const MESSAGE_LEN: usize = 40;
+/// A run ends when both counters have passed this value.
+const COUNT_GOAL: u64 = 5;
 
 /// Repeatedly increments a number on its disk, and sends it to its neighbour as a datagram and over a connection.
 struct Counter {
@@ -49,7 +54,7 @@ impl Counter {
                     if self.is_open
                         && let Some(conn) = self.conn
                     {
-                        context.send(conn, vec![self.count; 40]);
+                        context.send(conn, vec![self.count; MESSAGE_LEN]);
                     }
                 }
                 Err(error) => context.exit(error.to_string()),
@@ -68,7 +73,7 @@ impl Node for Counter {
         // A torn write contains two numbers, of which the lower one was durable.
         let count = bytes.iter().copied().min().unwrap_or(0);
         context.listen(PORT);
-        context.timer(MILLI, 0);
+        context.timer(MILLI, WRITE_TIMER);
         Self {
             count,
             tasks: Tasks::default(),
@@ -81,7 +86,7 @@ impl Node for Counter {
     fn on_event(&mut self, event: Event<u8>, context: &mut Context<'_, Self>) {
         match event {
             Event::Timer { .. } => {
-                context.timer(20 * MILLI, 0);
+                context.timer(WRITE_INTERVAL, WRITE_TIMER);
                 if self.conn.is_none() && context.id() == 0 {
                     self.conn = Some(context.dial(1, PORT, SECOND));
                 }
@@ -104,6 +109,7 @@ impl Node for Counter {
 /// Checks that the count increases by one. A reported count was durable, so no crash may undo it.
 #[derive(Default)]
 struct CountChecker {
+    /// The last count that each node has reported.
     last: [u64; 2],
     crashes: usize,
 }
@@ -125,7 +131,7 @@ impl Checker<Counter> for CountChecker {
     }
 
     fn is_done(&self) -> bool {
-        self.last.iter().all(|last| *last > 5)
+        self.last.iter().all(|last| *last > COUNT_GOAL)
     }
 
     fn missing(&self) -> String {
@@ -146,6 +152,8 @@ fn config(seed: u64, plan: FaultPlan, detail: Detail) -> WorldConfig<()> {
 
 #[test]
 fn a_seed_replays_exactly_at_any_trace_detail() {
+    const SEEDS: u64 = 40;
+    const TAIL_LEN: usize = 9;
     let limits = PlanLimits {
         servers: 2,
         nodes: 2,
@@ -155,7 +163,7 @@ fn a_seed_replays_exactly_at_any_trace_detail() {
     };
 
     let mut fingerprints = std::collections::BTreeSet::new();
-    for seed in 0..40 {
+    for seed in 0..SEEDS {
         let run = |detail| {
             let plan = FaultPlan::draw(&mut Random::new(seed), Profile::Chaos, &limits);
             let mut world = World::<Counter>::new(config(seed, plan, detail));
@@ -169,11 +177,11 @@ fn a_seed_replays_exactly_at_any_trace_detail() {
         let detailed = run(Detail::Messages);
 
         assert_eq!(silent.fingerprint(), detailed.fingerprint(), "seed {seed}");
-        assert_eq!(silent.tail(9).count(), 0);
-        assert_eq!(detailed.tail(9).count(), 9);
+        assert_eq!(silent.tail(TAIL_LEN).count(), 0);
+        assert_eq!(detailed.tail(TAIL_LEN).count(), TAIL_LEN);
         fingerprints.insert(silent.fingerprint());
     }
-    assert_eq!(fingerprints.len(), 40);
+    assert_eq!(fingerprints.len() as u64, SEEDS);
 }
 
 /// Runs two counters to their end, with `fault` in between.

@@ -36,7 +36,7 @@ impl<N: Node> World<N> {
         self.note(node, || format!("boots ({boot_count})"));
         self.run_turn(node, |process, setup, context| *process = Some(N::boot(setup, context)));
         for fault in self.machines[node].faults.clone() {
-            self.notify_process(node, &fault, true);
+            self.notify_fault_begins(node, &fault);
         }
     }
 

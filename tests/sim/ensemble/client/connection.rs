@@ -22,6 +22,12 @@ const SYNC_PERCENT: usize = 50;
 const FIRST_BURST_PERCENT: usize = 50;
 /// The percentage of connections that authenticate as another user too, if they begin with an auth packet.
 const SECOND_USER_PERCENT: usize = 35;
+/// The percentage of abandoned connections that are reset together with the next handshake.
+const LATE_RESET_PERCENT: usize = 50;
+/// The percentage of direct connections without an early auth packet that send one after restoring their watches.
+const AUTH_AFTER_WATCHES_PERCENT: usize = 50;
+/// The ranges within which a requested session timeout exceeds the minimum of the workload.
+const TIMEOUT_SPREADS_MS: [usize; 2] = [800, 3000];
 /// The longest time for which a client waits after the end of a connection.
 const BACKOFF_MAX: Micros = 200 * MILLI;
 
@@ -38,10 +44,11 @@ impl Client {
 
         let has_session = self.handshake.session != 0;
         if !has_session || random.chance(self.setup.workload.renegotiation_percent) {
-            let spread_ms = random.pick(&[800, 3000]);
+            let spread_ms = random.pick(&TIMEOUT_SPREADS_MS);
             self.handshake.timeout_ms = self.setup.workload.timeout_min_ms + random.below(spread_ms) as i32;
         }
-        // A read-only member cannot know whether a session is still open.
+        // Only a client that already has a session accepts a read-only member. Such a member cannot know whether that
+        // session is still open.
         self.handshake.accepts_read_only = random.pick(&[None, Some(false), Some(has_session)]);
 
         let conn = context.dial(node, CLIENT_PORT, HANDSHAKE_TIMEOUT);
@@ -56,7 +63,7 @@ impl Client {
     pub(super) fn send_handshake(&mut self, conn: StreamId, context: &mut Context<'_, Process>) {
         context.send(conn, self.handshake.encode());
         if let Some(abandoned) = self.abandoned.take()
-            && context.random().chance(50)
+            && context.random().chance(LATE_RESET_PERCENT)
         {
             context.abort(abandoned);
         }
@@ -156,7 +163,7 @@ impl Client {
         if let Some(request) = self.watches.restore(self.handshake.seen) {
             self.send(request, context);
         }
-        if !self.is_authenticated && !self.is_proxied && context.random().chance(50) {
+        if !self.is_authenticated && !self.is_proxied && context.random().chance(AUTH_AFTER_WATCHES_PERCENT) {
             self.authenticate(self.behaviour.user, context);
         }
 

@@ -28,7 +28,7 @@ pub struct Link {
     pub seen: Zxid,
     /// When it last received a frame.
     pub received_at: Micros,
-    /// When it last sent one.
+    /// When it last sent a frame.
     pub sent_at: Micros,
     received: Vec<u8>,
     outstanding: VecDeque<Request>,
@@ -42,7 +42,7 @@ pub enum Received {
     Expired,
     /// A watch has fired.
     Event(EventKind, Path),
-    /// A request has this first result.
+    /// The reply to a request, with the result of its first operation.
     Reply(Request, Box<OpResult>),
     /// Anything else.
     Other,

@@ -56,6 +56,25 @@ const SLICE_READS: usize = 256;
 /// The most large values in a request. That many just fit.
 const LARGE_VALUES_MAX: usize = 2;
 
+/// The percentage of reads that are an `exists` instead of a `getData`.
+const EXISTS_PERCENT: usize = 30;
+/// The percentage of [`Kind::Close`] that close the session. The others become a sync.
+const CLOSE_PERCENT: usize = 60;
+/// The percentage of the operations in a multi that use the same znode.
+const SHARED_PATH_PERCENT: usize = 40;
+/// The percentage of `setACL` requests that restore the open ACL.
+const OPEN_ACL_PERCENT: usize = 40;
+/// The percentage of deletes that are recursive, with Keeper's extensions.
+const RECURSIVE_DELETE_PERCENT: usize = 40;
+/// The percentage of deletes that try to remove `/zookeeper`.
+const SYSTEM_DELETE_PERCENT: usize = 1;
+/// The percentage of single creates that use `CreateIfNotExists`, with Keeper's extensions.
+const IF_NOT_EXISTS_PERCENT: usize = 30;
+/// With Keeper's extensions, a znode and its ancestors are always created with `CreateIfNotExists`.
+const ANCESTOR_IF_NOT_EXISTS_PERCENT: usize = 100;
+/// The value of a quota that is not set.
+const NO_QUOTA: i32 = -1;
+
 /// A kind of request.
 #[derive(Clone, Copy, Debug)]
 #[allow(missing_docs, reason = "the names say it")]
@@ -118,6 +137,43 @@ const QUOTA_COMMANDS: [(QuotaCommand, u32); 4] = [
     (QuotaCommand::Remove, 1),
     (QuotaCommand::List, 4),
 ];
+
+/// What a request of the kind [`Kind::Inspect`] reads.
+#[derive(Clone, Copy)]
+enum Inspection {
+    Acl,
+    Descendants,
+    Ephemerals,
+    Identities,
+}
+
+/// The inspections, each with its frequency.
+const INSPECTIONS: [(Inspection, u32); 4] = [
+    (Inspection::Acl, 4),
+    (Inspection::Descendants, 2),
+    (Inspection::Ephemerals, 2),
+    (Inspection::Identities, 1),
+];
+
+/// A kind of read in a multiRead.
+#[derive(Clone, Copy)]
+enum ReadOp {
+    GetData,
+    ListNames,
+    Exists,
+    ListInAnyForm,
+}
+
+/// The reads of a multiRead, which are all equally likely.
+const READ_OPS: [ReadOp; 5] = [
+    ReadOp::GetData,
+    ReadOp::GetData,
+    ReadOp::ListNames,
+    ReadOp::Exists,
+    ReadOp::ListInAnyForm,
+];
+/// The number of entries at the start of [`READ_OPS`] that need none of Keeper's extensions.
+const ZOOKEEPER_READ_OPS: usize = 3;
 
 /// How a multiRead is made from a few random reads.
 #[derive(Clone, Copy)]
@@ -230,7 +286,7 @@ impl Requests {
             Kind::Multi => self.multi(&path),
             Kind::Replace => self.replace(&path),
             Kind::Quota => self.quota(),
-            Kind::Read if self.random.chance(30) => Request::one(&path, Action::Exists { watch }),
+            Kind::Read if self.random.chance(EXISTS_PERCENT) => Request::one(&path, Action::Exists { watch }),
             Kind::Read => Request::one(&path, Action::GetData { watch }),
             Kind::List => {
                 let path = self.maybe_root(&path);
@@ -241,7 +297,7 @@ impl Requests {
             Kind::MultiRead => self.multi_read(),
             Kind::ChangeWatches => Request::One(self.change_watches(&path)),
             Kind::Ping => Request::Ping,
-            Kind::Close if self.random.chance(60) => Request::Close,
+            Kind::Close if self.random.chance(CLOSE_PERCENT) => Request::Close,
             Kind::Sync | Kind::Close => Request::one("/", Action::Sync),
         }
     }
@@ -257,7 +313,10 @@ impl Requests {
         let mut ops = Vec::new();
         for path in paths.into_iter().rev() {
             let create = self.new_znode(path);
-            ops.push(Op::new(path, self.create_action(create, 100)));
+            ops.push(Op::new(
+                path,
+                self.create_action(create, ANCESTOR_IF_NOT_EXISTS_PERCENT),
+            ));
         }
         Request::Multi(ops)
     }
@@ -270,7 +329,7 @@ impl Requests {
 
     fn multi_op(&mut self, shared: &Path) -> Op {
         let kind = pick_weighted(&mut self.random, MULTI_OPS);
-        let path = if self.random.chance(40) {
+        let path = if self.random.chance(SHARED_PATH_PERCENT) {
             shared.clone()
         } else if kind == MultiOp::Create {
             self.any_path()
@@ -305,10 +364,10 @@ impl Requests {
 
     /// Does what `setquota`, `delquota` and `listquota` do.
     fn quota(&mut self) -> Request {
-        let bytes = self.random.pick(&[-1, 300, 1000, 6000]);
-        let count = self.random.pick(&[-1, 2, 3, 5]);
+        let bytes = self.random.pick(&[NO_QUOTA, 300, 1000, 6000]);
+        let count = self.random.pick(&[NO_QUOTA, 2, 3, 5]);
         // A soft quota only causes a warning.
-        let soft = self.random.pick(&[-1, 1]);
+        let soft = self.random.pick(&[NO_QUOTA, 1]);
         let limits = format!("count={soft},bytes={soft}=;byteHardLimit={bytes};countHardLimit={count}");
 
         let parent_path = format!("{QUOTA_ROOT}{LIMITED}");
@@ -337,11 +396,11 @@ impl Requests {
     }
 
     fn inspect(&mut self, path: &str) -> Request {
-        match self.random.weighted(&[4, 2, 2, 1]) {
-            0 => Request::one(path, Action::GetAcl),
-            1 => Request::one(self.maybe_root(path), Action::CountDescendants),
-            2 => Request::one(self.maybe_root(path), Action::GetEphemerals),
-            _ => Request::WhoAmI,
+        match pick_weighted(&mut self.random, INSPECTIONS) {
+            Inspection::Acl => Request::one(path, Action::GetAcl),
+            Inspection::Descendants => Request::one(self.maybe_root(path), Action::CountDescendants),
+            Inspection::Ephemerals => Request::one(self.maybe_root(path), Action::GetEphemerals),
+            Inspection::Identities => Request::WhoAmI,
         }
     }
 
@@ -365,6 +424,7 @@ impl Requests {
             ReadShape::Short => ops,
             ReadShape::Repeated => repeated(self.random.pick(&[4, 12])),
             ReadShape::Padded => {
+                // No client creates this znode.
                 let padding = Op::new("/-", Action::GetData { watch: false });
                 std::iter::repeat_n(padding, self.slice_reads).chain(ops).collect()
             }
@@ -373,15 +433,19 @@ impl Requests {
         Request::MultiRead(ops)
     }
 
-    /// Chooses one read of a multiRead. The last two kinds need Keeper's extensions.
+    /// Chooses one read of a multiRead.
     fn read_op(&mut self) -> Op {
-        let kinds = if self.dialect == Dialect::ZooKeeper { 3 } else { 5 };
+        let kinds = if self.dialect == Dialect::ZooKeeper {
+            &READ_OPS[..ZOOKEEPER_READ_OPS]
+        } else {
+            &READ_OPS[..]
+        };
         let list = |form| Action::GetChildren { watch: false, form };
-        let action = match self.random.below(kinds) {
-            0 | 1 => Action::GetData { watch: false },
-            2 => list(ListForm::Names),
-            3 => Action::Exists { watch: false },
-            _ => list(self.list_form()),
+        let action = match self.random.pick(kinds) {
+            ReadOp::GetData => Action::GetData { watch: false },
+            ReadOp::ListNames => list(ListForm::Names),
+            ReadOp::Exists => Action::Exists { watch: false },
+            ReadOp::ListInAnyForm => list(self.list_form()),
         };
 
         let path = self.likely_existing_path();
@@ -398,7 +462,7 @@ impl Requests {
     fn create(&mut self, path: &str) -> Op {
         let create = self.new_znode(path);
         let path = self.maybe_invalid(path);
-        Op::new(&path, self.create_action(create, 30))
+        Op::new(&path, self.create_action(create, IF_NOT_EXISTS_PERCENT))
     }
 
     fn create_sequential(&mut self) -> Op {
@@ -420,7 +484,7 @@ impl Requests {
     }
 
     fn set_acl(&mut self, path: &str) -> Op {
-        let acl = if self.random.chance(40) {
+        let acl = if self.random.chance(OPEN_ACL_PERCENT) {
             Acl::open()
         } else {
             self.acl(self.workload.acl_percent * 2)
@@ -430,7 +494,7 @@ impl Requests {
     }
 
     fn delete(&mut self, path: &str) -> Op {
-        let is_recursive = self.dialect == Dialect::All && self.random.chance(40);
+        let is_recursive = self.dialect == Dialect::All && self.random.chance(RECURSIVE_DELETE_PERCENT);
         let action = if is_recursive {
             Action::RemoveRecursive {
                 limit: self.random.pick(&[0, 1, 2, 3, 6, 1000, u32::MAX, u32::MAX]),
@@ -440,7 +504,11 @@ impl Requests {
                 version: self.version(path),
             }
         };
-        let path = if self.random.chance(1) { "/zookeeper" } else { path };
+        let path = if self.random.chance(SYSTEM_DELETE_PERCENT) {
+            "/zookeeper"
+        } else {
+            path
+        };
         Op::new(path, action)
     }
 

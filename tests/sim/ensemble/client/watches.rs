@@ -8,11 +8,16 @@ use crate::model::request::{Action, Op, OpResult, Request, WatchKind, WatchSelec
 use crate::model::state::EventKind;
 use crate::model::{Path, Zxid};
 
+/// The percentage of audits that ask about the watch which has ended last.
+const AUDIT_ENDED_PERCENT: usize = 25;
+/// The percentage of audits that remove their watch instead of checking it.
+const AUDIT_REMOVES_PERCENT: usize = 15;
+
 /// The watches of one session.
 #[derive(Default)]
 pub struct Watches {
     held: BTreeSet<(WatchKind, Path)>,
-    /// The last one that has fired or was removed.
+    /// The last watch that has fired or was removed.
     ended: Option<(WatchKind, Path)>,
 }
 
@@ -53,7 +58,7 @@ impl Watches {
     /// Chooses a request that shows at once whether the server has lost a watch, or has kept one for too long.
     pub fn choose_audit(&self, random: &mut Random) -> Option<Request> {
         let index = random.below(self.held.len().max(1));
-        let watch = if random.chance(25) {
+        let watch = if random.chance(AUDIT_ENDED_PERCENT) {
             self.ended.as_ref()
         } else {
             self.held.iter().nth(index)
@@ -67,7 +72,7 @@ impl Watches {
             WatchKind::Recursive => WatchSelector::Recursive,
         };
 
-        let action = if random.chance(15) {
+        let action = if random.chance(AUDIT_REMOVES_PERCENT) {
             Action::RemoveWatches(selector)
         } else {
             Action::CheckWatches(selector)

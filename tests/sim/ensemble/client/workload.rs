@@ -16,8 +16,14 @@ use crate::schedule::{MILLI, Micros};
 
 /// The number of most recently opened sessions among which one is chosen.
 const RECENT_SESSIONS: usize = 4;
+/// A session id that no server assigns.
+const UNKNOWN_SESSION: Session = 1;
 /// The lowest weight of the requests on which a run concentrates.
 const FREQUENT_WEIGHT: u32 = 12;
+/// The [`Workload::path_weights`] that favour the znodes which may have a quota.
+const MOSTLY_LIMITED_PATHS: [u32; 3] = [2, 2, 5];
+/// The [`Workload::path_weights`] that favour nested znodes, and avoid quotas.
+const MOSTLY_NESTED_PATHS: [u32; 3] = [3, 5, 0];
 /// Each focus with its relative frequency.
 const FOCUSES: [(Focus, u32); 6] = [
     (Focus::Everything, 2),
@@ -99,6 +105,23 @@ pub enum Focus {
     Scans,
 }
 
+impl Focus {
+    /// Returns the kinds of requests that have at least [`FREQUENT_WEIGHT`].
+    fn frequent_requests(self) -> &'static [Kind] {
+        use Kind::{
+            ChangeWatches, CreateSequential, Delete, List, Multi, MultiRead, Quota, Read, Replace, SetAcl, SetData,
+        };
+
+        match self {
+            Focus::Everything => &[],
+            Focus::Watches | Focus::Access => &[Read, List, MultiRead, ChangeWatches, SetData, Delete],
+            Focus::Sessions => &[Replace, CreateSequential],
+            Focus::Scans => &[MultiRead, List, SetAcl, SetData, Delete, Multi],
+            Focus::Limits => &[Quota, MultiRead, Multi, SetData, Delete],
+        }
+    }
+}
+
 /// The sessions that clients have opened, in order. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub struct OpenedSessions(Rc<RefCell<Vec<Session>>>);
@@ -160,27 +183,31 @@ impl Workload {
         workload.request_weights[create] = defaults.request_weights[create];
         let focus = pick_weighted(random, FOCUSES);
         workload.concentrate(focus, random);
+        workload.adapt_to(profile, random);
+        workload
+    }
 
+    /// Adjusts the pace and the timeouts of the clients to the faults of `profile`.
+    fn adapt_to(&mut self, profile: Profile, random: &mut Random) {
         match profile {
-            Profile::Elections => workload.reconnect_percent = random.pick(&[1, 4, 8, 15]),
+            Profile::Elections => self.reconnect_percent = random.pick(&[1, 4, 8, 15]),
             // Busy clients, with timeouts that outlast an election.
             Profile::Failovers => {
-                workload.think_time_max = 25 * MILLI;
-                workload.timeout_min_ms = 3000;
+                self.think_time_max = 25 * MILLI;
+                self.timeout_min_ms = 3000;
                 // Only short connections have late writes with the same xids as new requests.
-                workload.reconnect_percent = match workload.focus {
+                self.reconnect_percent = match self.focus {
                     Focus::Sessions => random.pick(&[2, 25]),
-                    _ => workload.reconnect_percent.clamp(random.below(2), 4),
+                    _ => self.reconnect_percent.clamp(random.below(2), 4),
                 };
             }
             // The run is long, and a client must be patient enough to notice that it waits.
             Profile::Lasting => {
-                workload.think_time_max = 400 * MILLI;
-                workload.timeout_min_ms = 2000;
+                self.think_time_max = 400 * MILLI;
+                self.timeout_min_ms = 2000;
             }
             _ => {}
         }
-        workload
     }
 
     /// Makes the clients send only writes, many at a time. A write after a read would wait for the earlier writes.
@@ -192,69 +219,56 @@ impl Workload {
         self.eager_percent = 100;
     }
 
-    /// Makes the requests of `focus` frequent.
+    /// Adjusts the workload to `focus`, and makes its requests frequent.
     pub fn concentrate(&mut self, focus: Focus, random: &mut Random) {
         self.focus = focus;
-        let frequent: &[Kind] = match focus {
-            Focus::Everything => &[],
-            Focus::Watches | Focus::Access => {
-                self.watch_percent = 80;
-                self.flat_paths = 3;
-                self.audit_percent = 15;
-                self.locality_percent = 50;
-                self.reconnect_percent = random.pick(&[1, 4, 8]);
-                &[
-                    Kind::Read,
-                    Kind::List,
-                    Kind::MultiRead,
-                    Kind::ChangeWatches,
-                    Kind::SetData,
-                    Kind::Delete,
-                ]
-            }
-            Focus::Sessions => {
-                self.reconnect_percent = random.pick(&[2, 10]);
-                self.silence_permille = random.pick(&[5, 20]);
-                self.renegotiation_percent = random.pick(&[0, 50, 50]);
-                &[Kind::Replace, Kind::CreateSequential]
-            }
-            Focus::Scans => {
-                self.flat_paths = 2;
-                self.path_weights = [3, 5, 0];
-                self.acl_percent = 20;
-                self.watch_percent = 50;
-                self.think_time_max = 30 * MILLI;
-                &[
-                    Kind::MultiRead,
-                    Kind::List,
-                    Kind::SetAcl,
-                    Kind::SetData,
-                    Kind::Delete,
-                    Kind::Multi,
-                ]
-            }
-            Focus::Limits => {
-                self.path_weights = [2, 2, 5];
-                &[Kind::Quota, Kind::MultiRead, Kind::Multi, Kind::SetData, Kind::Delete]
-            }
-        };
-
-        for kind in frequent {
+        for kind in focus.frequent_requests() {
             let weight = &mut self.request_weights[*kind as usize];
             *weight = FREQUENT_WEIGHT.max(*weight);
         }
 
         match focus {
+            Focus::Everything => {}
+            Focus::Watches => self.stress_watches(random),
             Focus::Access => {
-                self.acl_percent = 45;
-                self.early_auth_percent = 40;
-                self.late_auth_percent = random.pick(&[5, 20]);
-                self.request_weights[Kind::SetAcl as usize] = 10;
+                self.stress_watches(random);
+                self.stress_access(random);
             }
-            Focus::Scans => self.request_weights[Kind::MultiRead as usize] = 30,
-            Focus::Sessions => self.request_weights[Kind::Close as usize] = 3,
-            Focus::Everything | Focus::Watches | Focus::Limits => {}
+            Focus::Sessions => self.stress_sessions(random),
+            Focus::Scans => self.stress_scans(),
+            Focus::Limits => self.path_weights = MOSTLY_LIMITED_PATHS,
         }
+    }
+
+    fn stress_watches(&mut self, random: &mut Random) {
+        self.watch_percent = 80;
+        self.flat_paths = 3;
+        self.audit_percent = 15;
+        self.locality_percent = 50;
+        self.reconnect_percent = random.pick(&[1, 4, 8]);
+    }
+
+    fn stress_access(&mut self, random: &mut Random) {
+        self.acl_percent = 45;
+        self.early_auth_percent = 40;
+        self.late_auth_percent = random.pick(&[5, 20]);
+        self.request_weights[Kind::SetAcl as usize] = 10;
+    }
+
+    fn stress_sessions(&mut self, random: &mut Random) {
+        self.reconnect_percent = random.pick(&[2, 10]);
+        self.silence_permille = random.pick(&[5, 20]);
+        self.renegotiation_percent = random.pick(&[0, 50, 50]);
+        self.request_weights[Kind::Close as usize] = 3;
+    }
+
+    fn stress_scans(&mut self) {
+        self.flat_paths = 2;
+        self.path_weights = MOSTLY_NESTED_PATHS;
+        self.acl_percent = 20;
+        self.watch_percent = 50;
+        self.think_time_max = 30 * MILLI;
+        self.request_weights[Kind::MultiRead as usize] = 30;
     }
 
     /// Lets connections use Keeper's extensions, most of which are for nested znodes.
@@ -274,6 +288,7 @@ impl Workload {
             is_dry_run: false,
         };
 
+        // The weights are those of `transfer-leader`, `drain` and `close-session`.
         let request = match random.weighted(&self.control_weights) {
             0 => transfer(member, Vec::new()),
             1 => transfer(NO_MEMBER, vec![member]),
@@ -296,7 +311,7 @@ impl OpenedSessions {
     pub fn choose(&self, random: &mut Random) -> Session {
         let sessions = self.0.borrow();
         if sessions.is_empty() {
-            return 1;
+            return UNKNOWN_SESSION;
         }
         let recent = &sessions[sessions.len().saturating_sub(RECENT_SESSIONS)..];
         random.pick(recent)
@@ -314,12 +329,15 @@ pub fn add_last_server(servers: usize) -> Request {
 /// Chooses a reconfig. The quorums of two lists can be disjoint only if the lists differ in several members.
 pub fn choose_reconfig(servers: usize, random: &mut Random) -> Request {
     let node = random.below(servers);
+    let sid = node + 1;
+    let next_sid = sid + 1;
     let changes_several = random.chance(50);
-    if random.chance(35) {
+    let only_removes = random.chance(35);
+    if only_removes {
         let leaving = if changes_several {
-            format!("{},{}", node + 1, node + 2)
+            format!("{sid},{next_sid}")
         } else {
-            (node + 1).to_string()
+            sid.to_string()
         };
         return Request::Reconfig {
             joining: None,
@@ -336,7 +354,8 @@ pub fn choose_reconfig(servers: usize, random: &mut Random) -> Request {
     }
     joining.push(shifted_line(node, role, shift));
 
-    let leaving = random.chance(15).then(|| (node + 2).to_string());
+    let also_removes = random.chance(15);
+    let leaving = also_removes.then(|| next_sid.to_string());
     Request::Reconfig {
         joining: Some(joining.join(",")),
         leaving,

@@ -74,7 +74,7 @@ struct Socket {
     state: State,
     /// Whether this side has sent the end of its direction.
     has_sent_end: bool,
-    /// Whether it has received the end of the other direction.
+    /// Whether the peer has ended its direction.
     has_received_end: bool,
     received: VecDeque<u8>,
     /// The bytes that were written and have not arrived.
@@ -301,22 +301,28 @@ impl Drop for Listener {
 struct Stream(SocketId);
 
 impl Stream {
-    /// Calls `act` with the socket, its machine, and the size of its send buffer.
-    fn with<T>(&self, act: impl FnOnce(&mut Socket, &Machine, usize) -> T) -> T {
+    /// Calls `act` with the state of this socket.
+    fn with_socket<T>(&self, act: impl FnOnce(&mut Socket) -> T) -> T {
         current(|machine| {
-            let sockets = &mut *machine.sockets.borrow_mut();
-            let socket = sockets
-                .streams
-                .get_mut(&self.0)
-                .expect("it exists as long as its handle");
-            act(socket, machine, sockets.send_buffer_len)
+            let streams = &mut machine.sockets.borrow_mut().streams;
+            act(streams.get_mut(&self.0).expect("it exists as long as its handle"))
         })
     }
 }
 
+/// Concatenates `slices`, up to `len_max` bytes.
+fn gather(slices: &[IoSlice<'_>], len_max: usize) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    for slice in slices {
+        let len = slice.len().min(len_max - bytes.len());
+        bytes.extend_from_slice(&slice[..len]);
+    }
+    bytes
+}
+
 impl SimulatedStream for Stream {
     fn poll_connected(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.with(|socket, _, _| match socket.state {
+        self.with_socket(|socket| match socket.state {
             State::Connecting => {
                 socket.writer = Some(cx.waker().clone());
                 Poll::Pending
@@ -327,7 +333,7 @@ impl SimulatedStream for Stream {
     }
 
     fn poll_read(&self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
-        self.with(|socket, _, _| match socket.state {
+        self.with_socket(|socket| match socket.state {
             _ if !socket.received.is_empty() => Poll::Ready(io::Read::read(&mut socket.received, buffer)),
             _ if socket.has_received_end => Poll::Ready(Ok(0)),
             State::Connecting | State::Open => {
@@ -340,7 +346,8 @@ impl SimulatedStream for Stream {
     }
 
     fn poll_write(&self, waker: Option<&Waker>, slices: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
-        self.with(|socket, machine, send_buffer_len| match socket.state {
+        let send_buffer_len = current(|machine| machine.sockets.borrow().send_buffer_len);
+        self.with_socket(|socket| match socket.state {
             State::Connecting | State::ShutDown => Poll::Ready(Err(io::ErrorKind::BrokenPipe.into())),
             State::Ended(why) => Poll::Ready(Err(error_of(why))),
             State::Open if socket.has_sent_end => Poll::Ready(Err(io::ErrorKind::BrokenPipe.into())),
@@ -351,21 +358,16 @@ impl SimulatedStream for Stream {
                 Poll::Pending
             }
             State::Open => {
-                let mut bytes = Vec::new();
-                let room = send_buffer_len - socket.unsent_len;
-                for slice in slices {
-                    let len = slice.len().min(room - bytes.len());
-                    bytes.extend_from_slice(&slice[..len]);
-                }
+                let bytes = gather(slices, send_buffer_len - socket.unsent_len);
                 let len = bytes.len();
                 socket.unsent_len += len;
-                machine.output(Output::Socket(SocketOp::Send(self.0, bytes)));
+                current(|machine| machine.output(Output::Socket(SocketOp::Send(self.0, bytes))));
                 Poll::Ready(Ok(len))
             }
         })
     }
 
-    fn shutdown(&self, reads_on: bool) {
+    fn shutdown(&self, keeps_reading: bool) {
         with_current(|machine| {
             let sockets = &mut *machine.sockets.borrow_mut();
             let Some(socket) = sockets.streams.get_mut(&self.0) else {
@@ -375,7 +377,7 @@ impl SimulatedStream for Stream {
                 return;
             }
 
-            let (state, operation) = if reads_on {
+            let (state, operation) = if keeps_reading {
                 (State::Open, SocketOp::ShutDown(self.0))
             } else {
                 (State::ShutDown, SocketOp::Close(self.0))
@@ -387,19 +389,19 @@ impl SimulatedStream for Stream {
     }
 
     fn reset_on_drop(&self) {
-        self.with(|socket, _, _| socket.resets_on_drop = true);
+        self.with_socket(|socket| socket.resets_on_drop = true);
     }
 
     fn has_peer_closed(&self) -> bool {
-        self.with(|socket, _, _| socket.has_received_end || matches!(socket.state, State::Ended(_)))
+        self.with_socket(|socket| socket.has_received_end || matches!(socket.state, State::Ended(_)))
     }
 
     fn local_addr(&self) -> SocketAddr {
-        self.with(|socket, _, _| socket.local)
+        self.with_socket(|socket| socket.local)
     }
 
     fn peer_addr(&self) -> SocketAddr {
-        self.with(|socket, _, _| socket.peer)
+        self.with_socket(|socket| socket.peer)
     }
 }
 

@@ -28,9 +28,11 @@ const PREEMPTION_MAX: usize = 3000;
 /// If sliced work is slow: the percentage of its steps after which the executor also waits for a CPU.
 const SLOW_STEP_PERCENT: usize = 20;
 
-/// What the server has started since the threads last looked.
+/// A thread or a call that the server has started, and that [`Threads`] does not run yet.
 pub(super) enum Submitted {
+    /// An executor with its name.
     Executor(String, MainFuture),
+    /// A blocking call with the name of its pool.
     Call(&'static str, Box<dyn FnOnce()>),
 }
 
@@ -70,9 +72,15 @@ impl Thread {
         if stalled.iter().any(|role| self.name.contains(role)) {
             return None;
         }
-        let wanted = if self.executor.is_woken() { 0 } else { self.deadline? };
-        let free = self.clock.saturating_sub(LEAD_MAX);
-        Some(if wanted <= self.clock { free } else { wanted })
+
+        let available_at = self.clock.saturating_sub(LEAD_MAX);
+        if self.executor.is_woken() {
+            return Some(available_at);
+        }
+
+        let deadline = self.deadline?;
+        let is_timer_due = deadline <= self.clock;
+        Some(if is_timer_due { available_at } else { deadline })
     }
 
     fn wait_for_cpu(&mut self, machine: &Machine) {
@@ -93,7 +101,7 @@ impl Threads {
     /// Runs everything that can run at the time `now`. Returns when something can run next. `machine` must be entered.
     pub fn run(&mut self, machine: &Machine, now: Micros) -> Option<Micros> {
         loop {
-            self.adopt(machine, now);
+            self.adopt_submitted(machine, now);
             if let Some(call) = self.take_due_call(now) {
                 machine.begin_step(now);
                 (call.run)();
@@ -149,7 +157,7 @@ impl Threads {
     }
 
     /// Takes over the executors and the calls that the server has just started.
-    fn adopt(&mut self, machine: &Machine, now: Micros) {
+    fn adopt_submitted(&mut self, machine: &Machine, now: Micros) {
         for submitted in machine.submitted.take() {
             match submitted {
                 Submitted::Executor(name, main) => {
@@ -174,7 +182,7 @@ impl Threads {
     /// Collects the executors that can take a step at the time `now`. Returns when the first of the others can.
     fn find_ready(&mut self, now: Micros) -> Option<Micros> {
         self.ready.clear();
-        let mut first: Option<Micros> = None;
+        let mut earliest: Option<Micros> = None;
         for (index, thread) in self.executors.iter().enumerate() {
             match thread.next_step(&self.stalled) {
                 Some(at) if at <= now => self.ready.push(index),
@@ -182,13 +190,13 @@ impl Threads {
                 // events.
                 Some(at) => {
                     let at = at.max(thread.clock);
-                    if first.is_none_or(|first| at < first) {
-                        first = Some(at);
+                    if earliest.is_none_or(|earliest| at < earliest) {
+                        earliest = Some(at);
                     }
                 }
                 None => {}
             }
         }
-        first
+        earliest
     }
 }

@@ -7,12 +7,32 @@ use tree::tree::Tree;
 use tree::txn::Txn;
 use zab::outbox::Epochs;
 
-use super::{Divergence, LogCommand, ServerMonitor, Term, key_of};
+use super::{Divergence, LogCommand, RequestKey, ServerMonitor, Term};
 use crate::check::event::{CheckEvent, Position};
 use crate::ensemble::convert;
 use crate::ensemble::machine::Output;
 use crate::files::{self, Stored};
+use crate::model::Zxid;
 use crate::world::Update;
+
+impl ServerMonitor {
+    /// Reports that a standalone server leads as soon as it has loaded its state, which ends at `last`.
+    fn begin_standalone_term(&self, epoch: u32, last: Zxid) {
+        let state = &mut *self.state.borrow_mut();
+        state.is_serving = true;
+        state.led_term = Some(Term {
+            epoch,
+            last_proposed: last,
+        });
+
+        self.report(CheckEvent::ReusesZxids(last));
+        self.report(CheckEvent::Serving {
+            position: state.position,
+            epoch,
+            leads: true,
+        });
+    }
+}
 
 impl Monitor for ServerMonitor {
     fn on_loaded(&self, tree: &Tree, epochs: Epochs, generation: u64, is_damaged: bool) {
@@ -37,18 +57,7 @@ impl Monitor for ServerMonitor {
 
         self.report(CheckEvent::Recovered(Stored { epochs, last: zxid }));
         if self.is_standalone {
-            let state = &mut *self.state.borrow_mut();
-            state.is_serving = true;
-            state.led_term = Some(Term {
-                epoch: epochs.current,
-                last_proposed: zxid,
-            });
-            self.report(CheckEvent::ReusesZxids(zxid));
-            self.report(CheckEvent::Serving {
-                position: state.position,
-                epoch: epochs.current,
-                leads: true,
-            });
+            self.begin_standalone_term(epochs.current, zxid);
         }
         if zxid > 0 && self.machine.random_below(100) < self.divergence_percent {
             self.state.borrow_mut().divergence = Divergence::Planned;
@@ -63,7 +72,7 @@ impl Monitor for ServerMonitor {
             }
             _ => return,
         };
-        let key = key_of(origin.frontend, origin.conn, request_id);
+        let key = RequestKey::new(origin.frontend, origin.conn, request_id);
         self.state.borrow_mut().unanswered.insert(key);
     }
 
@@ -72,14 +81,14 @@ impl Monitor for ServerMonitor {
         match message {
             ToFrontend::Committed(batch) => {
                 for ReplyTo { origin, request_id } in batch.iter().filter_map(|committed| committed.reply_to) {
-                    unanswered.remove(&key_of(origin.frontend, origin.conn, request_id));
+                    unanswered.remove(&RequestKey::new(origin.frontend, origin.conn, request_id));
                 }
             }
             ToFrontend::Refused(conn, request_id, _)
             | ToFrontend::Dropped(conn, request_id)
             | ToFrontend::Closed(conn, request_id)
             | ToFrontend::Synced(conn, request_id) => {
-                let was_outstanding = unanswered.remove(&key_of(frontend, *conn, *request_id));
+                let was_outstanding = unanswered.remove(&RequestKey::new(frontend, *conn, *request_id));
                 assert!(
                     was_outstanding,
                     "the replica answered request {request_id} of {conn:?}, which is not outstanding"

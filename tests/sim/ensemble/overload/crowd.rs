@@ -129,22 +129,8 @@ impl Crowd {
     /// If a server closes a connection or rejects a request.
     pub fn on_event(&mut self, event: Event<()>, context: &mut Context<'_, Process>) {
         match event {
-            Event::Timer { token: START_TIMER } => {
-                for number in 0..self.burst.sessions() {
-                    let server = self.burst.server(number, self.servers);
-                    let conn = context.dial(server, CLIENT_PORT, SECOND);
-                    self.connections.insert(conn, Connection::default());
-                }
-                context.timer(PING_INTERVAL, PING_TIMER);
-            }
-            Event::Timer { .. } => {
-                for (&conn, connection) in &self.connections {
-                    if connection.has_session {
-                        context.send(conn, encode(PING_XID, &Request::Ping));
-                    }
-                }
-                context.timer(PING_INTERVAL, PING_TIMER);
-            }
+            Event::Timer { token: START_TIMER } => self.open_connections(context),
+            Event::Timer { .. } => self.ping_all(context),
             Event::Opened { conn } => {
                 let handshake = Handshake {
                     timeout_ms: TIMEOUT_MS,
@@ -163,6 +149,25 @@ impl Crowd {
         }
     }
 
+    fn open_connections(&mut self, context: &mut Context<'_, Process>) {
+        for number in 0..self.burst.sessions() {
+            let server = self.burst.server(number, self.servers);
+            let conn = context.dial(server, CLIENT_PORT, SECOND);
+            self.connections.insert(conn, Connection::default());
+        }
+        context.timer(PING_INTERVAL, PING_TIMER);
+    }
+
+    fn ping_all(&self, context: &mut Context<'_, Process>) {
+        for (&conn, connection) in &self.connections {
+            if connection.has_session {
+                context.send(conn, encode(PING_XID, &Request::Ping));
+            }
+        }
+        context.timer(PING_INTERVAL, PING_TIMER);
+    }
+
+    /// Counts the replies on a connection. After the last outstanding one, the crowd begins its next phase.
     fn on_bytes(&mut self, conn: StreamId, bytes: &[u8], context: &mut Context<'_, Process>) {
         let Some(connection) = self.connections.get_mut(&conn) else {
             return;

@@ -41,7 +41,7 @@ pub enum ProxyBug {
 impl ProxyBug {
     /// The bugs that need clients with Keeper's extensions.
     pub const KEEPER: [ProxyBug; 2] = [ProxyBug::ForgetsFlags, ProxyBug::RemovesPartly];
-    /// Every other bug.
+    /// The bugs that do not need Keeper's extensions.
     pub const ALL: [ProxyBug; 8] = [
         ProxyBug::RepeatsWrites,
         ProxyBug::SkipsSync,
@@ -136,17 +136,18 @@ impl Tamperer {
         if header.xid == xid::NOTIFICATION {
             self.notified = header.zxid;
         }
-        let Some(at) = self.unanswered.iter().position(|request| request.xid == header.xid) else {
+        let Some(index) = self.unanswered.iter().position(|request| request.xid == header.xid) else {
             return Some(frame);
         };
 
-        if at > 0 {
-            self.unanswered[at].withheld = Some(frame);
+        // This reply has overtaken an earlier request, so it is kept until the request is sent again.
+        if index > 0 {
+            self.unanswered[index].withheld = Some(frame);
             return None;
         }
 
         // A withheld reply has the xid of the earlier connection.
-        let mut reply = self.unanswered.remove(at).withheld.unwrap_or(frame);
+        let mut reply = self.unanswered.remove(index).withheld.unwrap_or(frame);
         reply[..size_of::<i32>()].copy_from_slice(&header.xid.to_be_bytes());
         Some(reply)
     }
@@ -166,6 +167,7 @@ impl Tamperer {
         request.withheld.is_some()
     }
 
+    /// Returns the frame of a resume request, as `bug` changes it.
     fn alter_resume(&self, bug: ProxyBug, mut resume: ResumeRequest<'_>) -> Vec<u8> {
         let after = &mut resume.watches.relative_zxid;
         match bug {

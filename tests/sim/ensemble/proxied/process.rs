@@ -27,7 +27,7 @@ use crate::world::{Context, Event};
 const STATS_INTERVAL: Duration = Duration::from_millis(500);
 /// The longest time for which a connection delivers nothing before it breaks.
 const SILENCE_MAX: Micros = 300 * MILLI;
-/// The same in a seamless run, in which the move must still have time afterwards.
+/// The longest silence in a seamless run. It is shorter, because the move must still have time afterwards.
 const SEAMLESS_SILENCE_MAX: Micros = 50 * MILLI;
 /// The time by which a proxy has its health connections. Before that, it takes every break for a deliberate close.
 const STARTED_BY: Micros = SECOND;
@@ -120,6 +120,7 @@ impl Proxy {
             if breaks && self.is_seamless {
                 self.spared_until = context.world_time() + SEAMLESS_PAUSE;
             }
+
             // The member still gets requests, so the move must find many results and events.
             if breaks && matches!(kind, FrameKind::Reply | FrameKind::Event) && context.random().chance(50) {
                 self.fall_silent(conn, context);
@@ -157,6 +158,7 @@ impl Proxy {
 
     /// Returns the number of breaks per thousand frames of this kind.
     fn break_permille(&self, kind: FrameKind) -> usize {
+        // `break_percent` is the rate for events, so their factor only converts it to permille.
         let factor = match kind {
             FrameKind::Reply => 3,
             FrameKind::Event => 10,

@@ -20,7 +20,7 @@ use crate::world::World;
 
 const PROXIES: usize = 2;
 const PIPELINE_WRITES: &str = "--pipeline-writes";
-/// A ring that holds a whole run.
+/// The size of a server's ring of results that holds those of a whole run.
 const RING_BYTES_MAX: usize = 4 << 20;
 /// The most faults of proxies in a run, in addition to those of the profile.
 const PROXY_FAULTS_MAX: usize = 3;
@@ -237,6 +237,7 @@ impl ProxyTrial {
         // A plan that is being shrunk may leave a session's member untouched.
         let must_move = profile == Profile::Rolling && plan == self.plan(seed);
         let (mut world, mut checker) = params.start(profile, seed, plan, detail, ());
+
         let mut result = checker.run(&mut world);
         let stats = self.collect_stats(&world, &proxies);
         result = result.and(check_closes(&stats, &proxies));

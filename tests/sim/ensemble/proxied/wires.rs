@@ -51,6 +51,7 @@ struct Link {
     client: Option<StreamId>,
     /// Whether it goes to the PROXY protocol port.
     has_header: bool,
+    /// Whether the proxy has yet to send the PROXY protocol header.
     awaits_header: bool,
     /// The bytes after the last complete frame, in each direction.
     sent: Vec<u8>,
@@ -156,6 +157,27 @@ impl Link {
         }
     }
 
+    /// Reports a move if the session had another member before. Returns what the member receives instead of the
+    /// handshake.
+    fn on_handshake(
+        &mut self,
+        handshake: Vec<u8>,
+        conn: StreamId,
+        client: &mut Client,
+        context: &mut Context<'_, Process>,
+    ) -> Vec<u8> {
+        self.has_handshake = true;
+        self.is_moving = client.has_had_member;
+        if self.is_moving {
+            report(conn, ProxyEvent::Moves(self.member), context);
+        }
+
+        // A session that was opened without a header may have authenticated already.
+        let is_resumed = decode::<ConnectRequest<'_>>(&handshake).is_ok_and(|connect| connect.session_id != 0);
+        client.has_sent_auth |= is_resumed && self.has_header && !client.has_had_member;
+        client.tamperer.on_handshake(handshake)
+    }
+
     /// Returns what the member receives instead of a frame of the session on the client's connection `conn`.
     fn on_request(
         &mut self,
@@ -165,15 +187,7 @@ impl Link {
         context: &mut Context<'_, Process>,
     ) -> Option<Vec<u8>> {
         if !self.has_handshake {
-            self.has_handshake = true;
-            self.is_moving = client.has_had_member;
-            if self.is_moving {
-                report(conn, ProxyEvent::Moves(self.member), context);
-            }
-            // A session that was opened without a header may have authenticated already.
-            let is_resumed = decode::<ConnectRequest<'_>>(&request).is_ok_and(|connect| connect.session_id != 0);
-            client.has_sent_auth |= is_resumed && self.has_header && !client.has_had_member;
-            return Some(client.tamperer.on_handshake(request));
+            return Some(self.on_handshake(request, conn, client, context));
         }
 
         let (header, body): (RequestHeader, _) = split(&request).expect("a request has a header");
@@ -220,6 +234,7 @@ impl Tap for Wires {
             link.awaits_header = false;
             link.client = header.addresses.map(|(client, _)| stream_from(client));
             let header_bytes = link.sent.drain(..len);
+            // Without such a port, the proxy sends the header only for this tap, and the member must not get it.
             if self.has_header_port {
                 forwarded_bytes.extend(header_bytes);
             }

@@ -14,33 +14,35 @@ pub const ZNODES: usize = 3;
 
 /// Tries to write the next generation. Returns the number of a generation that was certainly written, or 0.
 pub async fn advance(client: &Client, may_hide: bool) -> Result<i64, ClientError> {
-    let set = format!("{ROOT}/set");
-    let replaced = format!("{ROOT}/replaced");
-    let current = client.get(&set, false).await?;
-    let old = current.as_ref().map_or(0, generation);
-    let from = format!("{set}/{old}");
-    let to = format!("{set}/{}", old + 1);
-    let new = (old + 1).to_string();
+    let set_path = format!("{ROOT}/set");
+    let replaced_path = format!("{ROOT}/replaced");
+    let current = client.get(&set_path, false).await?;
+    let generation_before = current.as_ref().map_or(0, generation);
+    let moved_from = format!("{set_path}/{generation_before}");
+    let moved_to = format!("{set_path}/{}", generation_before + 1);
+    let text = (generation_before + 1).to_string();
     if may_hide && client.random().is_multiple_of(4) {
-        hide(client, &from).await?;
+        hide(client, &moved_from).await?;
     }
 
     let transaction = client.transaction();
-    let data = new.as_bytes();
+    let data = text.as_bytes();
     let mode = CreateMode::Persistent;
     let transaction = match current {
-        None => transaction.create(ROOT, b"", mode).create(&set, data, mode),
+        None => transaction.create(ROOT, b"", mode).create(&set_path, data, mode),
         Some(_) => transaction
-            .delete(&from, None)
-            .delete(&replaced, None)
-            .set_data(&set, data, None),
+            .delete(&moved_from, None)
+            .delete(&replaced_path, None)
+            .set_data(&set_path, data, None),
     };
-    let transaction = transaction.create(&replaced, data, mode).create(&to, data, mode);
+    let transaction = transaction
+        .create(&replaced_path, data, mode)
+        .create(&moved_to, data, mode);
 
     match transaction.commit().await {
-        Ok(_) => Ok(old + 1),
+        Ok(_) => Ok(generation_before + 1),
         // Another client has written it first.
-        Err(error) if error.is(Code::NoNode) || error.is(Code::NodeExists) => Ok(old),
+        Err(error) if error.is(Code::NoNode) || error.is(Code::NodeExists) => Ok(generation_before),
         Err(error) => Err(error),
     }
 }

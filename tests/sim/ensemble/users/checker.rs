@@ -229,8 +229,8 @@ impl RecipeChecker {
         Ok(())
     }
 
-    /// Runs the final checks. `counter` is the counter's value on the servers, and `queue_len` is the number of items still
-    /// in the queue.
+    /// Runs the final checks. `counter` is the counter's value on the servers, and `queue_len` is the number of
+    /// items still in the queue.
     ///
     /// # Errors
     /// If a guarantee is violated.

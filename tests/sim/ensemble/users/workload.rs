@@ -29,6 +29,15 @@ const ROUNDS_TO_FINISH: usize = 3;
 /// The number of low bits of an id that hold the client's node, so that no two clients use the same id.
 const NODE_BITS: u32 = 8;
 
+/// The result of a put that is not an increment.
+const NO_RESULT: i64 = 0;
+/// How long a client waits at the barrier.
+const BARRIER_TIMEOUT_MS: i64 = 5_000;
+/// How long a worker waits for a queue item.
+const TAKE_TIMEOUT_MS: i64 = 2_000;
+/// How long a reader waits for the next message of the topic.
+const READ_TIMEOUT_MS: i64 = 200;
+
 /// The state shared between a workload and its process.
 #[derive(Clone, Default)]
 pub struct EventSink {
@@ -49,11 +58,11 @@ type Outcome = Result<(), ClientError>;
 
 /// Runs rounds of the recipe until the client has finished.
 pub async fn run_workload(setup: RecipeSetup, node: NodeId, client: Client, sink: EventSink) {
-    let mut done = 0;
+    let mut quiet_rounds = 0;
     // Start from a random id, so that a restarted process does not reuse its predecessor's ids.
     let first_serial = client.random() >> 24;
     let mut id = (first_serial << NODE_BITS) as i64 | node as i64;
-    while done < ROUNDS_TO_FINISH {
+    while quiet_rounds < ROUNDS_TO_FINISH {
         let was_quiet = sink.is_quiet.get();
         // Each round uses a new id.
         id += 1 << NODE_BITS;
@@ -61,7 +70,7 @@ pub async fn run_workload(setup: RecipeSetup, node: NodeId, client: Client, sink
             // The checks of replies know whether a disk may be full.
             Err(ClientError::Refused { code: SYSTEM_ERROR, .. }) => {}
             Err(ClientError::Refused { code, path }) => panic!("the request for {path} failed with {code}"),
-            _ if was_quiet => done += 1,
+            _ if was_quiet => quiet_rounds += 1,
             _ => {}
         }
         sleep_up_to(&client, 100).await;
@@ -77,51 +86,16 @@ async fn sleep_up_to(client: &Client, max_ms: u64) {
 /// Uses the recipe once. With a queue or a topic, clients on even nodes produce, and the others consume.
 async fn round(setup: RecipeSetup, node: NodeId, id: i64, client: &Client, sink: &EventSink) -> Outcome {
     let owner = format!("n{node}");
+    let is_producer = node.is_multiple_of(2);
     match setup.recipe {
-        Recipe::Lock | Recipe::Election => {
-            let mode = if setup.recipe == Recipe::Lock {
-                Mode::Exclusive
-            } else {
-                Mode::Leader
-            };
-            let lock = Lock::new(client, ROOT, mode, &owner);
-            let held = lock.acquire(None).await?.expect("there is no deadline");
-            use_lock(client, &held, sink).await;
-            Ok(())
-        }
-        Recipe::Semaphore => {
-            let leases = setup.recipe.holders_max() as u32;
-            let semaphore = Semaphore::new(client, ROOT, leases, Layout::Curator, &owner);
-            let held = semaphore.acquire(None).await?.expect("there is no deadline");
-            use_lock(client, &held, sink).await;
-            Ok(())
-        }
-        Recipe::Counter => {
-            sink.record(RecipeEvent::PutStarted { id });
-            let result = Counter::new(client, &format!("{ROOT}/c"), Some(Form::Long))
-                .change(|now| Some(now + 1))
-                .await?;
-            sink.record(RecipeEvent::PutDone { id, result });
-            Ok(())
-        }
-        Recipe::Queue if node.is_multiple_of(2) => {
-            sink.record(RecipeEvent::PutStarted { id });
-            Queue::new(client, ROOT, &owner)
-                .push(&[id.to_string().as_bytes()], PRIORITY)
-                .await?;
-            sink.record(RecipeEvent::PutDone { id, result: 0 });
-            Ok(())
-        }
+        Recipe::Lock => hold_lock(Mode::Exclusive, &owner, client, sink).await,
+        Recipe::Election => hold_lock(Mode::Leader, &owner, client, sink).await,
+        Recipe::Semaphore => hold_lease(&owner, client, sink).await,
+        Recipe::Counter => increment(id, client, sink).await,
+        Recipe::Queue if is_producer => push_item(id, &owner, client, sink).await,
         Recipe::Queue => work_on_item(&mut Queue::new(client, ROOT, &owner), client, sink).await,
-        Recipe::Topic if node.is_multiple_of(2) => {
-            sink.record(RecipeEvent::PutStarted { id });
-            Topic::new(client, ROOT, Retention::default())
-                .publish(id.to_string().as_bytes())
-                .await?;
-            sink.record(RecipeEvent::PutDone { id, result: 0 });
-            Ok(())
-        }
-        Recipe::Topic => read(client, sink).await,
+        Recipe::Topic if is_producer => publish(id, client, sink).await,
+        Recipe::Topic => read_topic(client, sink).await,
         Recipe::Cache => follow_cache(setup, client, sink).await,
         Recipe::Candidate => {
             let election = Election::join(client, ROOT, &owner)?;
@@ -134,11 +108,60 @@ async fn round(setup: RecipeSetup, node: NodeId, id: i64, client: &Client, sink:
     }
 }
 
+/// Acquires the lock, uses it and releases it.
+async fn hold_lock(mode: Mode, owner: &str, client: &Client, sink: &EventSink) -> Outcome {
+    let lock = Lock::new(client, ROOT, mode, owner);
+    let held = lock.acquire(None).await?.expect("there is no deadline");
+    use_lock(client, &held, sink).await;
+    Ok(())
+}
+
+/// Acquires a lease of the semaphore, uses it and releases it.
+async fn hold_lease(owner: &str, client: &Client, sink: &EventSink) -> Outcome {
+    let leases = Recipe::Semaphore.holders_max() as u32;
+    let semaphore = Semaphore::new(client, ROOT, leases, Layout::Curator, owner);
+    let held = semaphore.acquire(None).await?.expect("there is no deadline");
+    use_lock(client, &held, sink).await;
+    Ok(())
+}
+
+/// Adds one to the counter, as the operation with this id.
+async fn increment(id: i64, client: &Client, sink: &EventSink) -> Outcome {
+    sink.record(RecipeEvent::PutStarted { id });
+    let result = Counter::new(client, &format!("{ROOT}/c"), Some(Form::Long))
+        .change(|value| Some(value + 1))
+        .await?;
+    sink.record(RecipeEvent::PutDone { id, result });
+    Ok(())
+}
+
+/// Pushes a queue item whose data is `id`.
+async fn push_item(id: i64, owner: &str, client: &Client, sink: &EventSink) -> Outcome {
+    sink.record(RecipeEvent::PutStarted { id });
+    let data = id.to_string();
+    Queue::new(client, ROOT, owner)
+        .push(&[data.as_bytes()], PRIORITY)
+        .await?;
+    sink.record(RecipeEvent::PutDone { id, result: NO_RESULT });
+    Ok(())
+}
+
+/// Publishes a message whose data is `id`.
+async fn publish(id: i64, client: &Client, sink: &EventSink) -> Outcome {
+    sink.record(RecipeEvent::PutStarted { id });
+    let data = id.to_string();
+    Topic::new(client, ROOT, Retention::default())
+        .publish(data.as_bytes())
+        .await?;
+    sink.record(RecipeEvent::PutDone { id, result: NO_RESULT });
+    Ok(())
+}
+
 /// Waits at the barrier, and leaves it again shortly after all clients have arrived.
 async fn pass_barrier(barrier: &DoubleBarrier, client: &Client, sink: &EventSink) -> Outcome {
     sink.record(RecipeEvent::Arrives);
     // Use a deadline, because clients that have finished no longer arrive.
-    let deadline = client.now().plus(5_000);
+    let deadline = client.now().plus(BARRIER_TIMEOUT_MS);
     if let Some(place) = barrier.enter(Some(deadline)).await? {
         sink.record(RecipeEvent::Enters);
         sleep_up_to(client, 50).await;
@@ -158,18 +181,18 @@ fn parse_id(data: &[u8]) -> i64 {
 /// Stays in the critical section while the lock is certainly held, and then sends a write that may arrive late.
 async fn use_lock(client: &Client, held: &Ephemerals, sink: &EventSink) {
     let token = held.token();
-    let acts = async {
+    let work = async {
         for _ in 0..1 + client.random() % 4 {
             sink.record(RecipeEvent::InCriticalSection { token });
             sleep_up_to(client, 60).await;
         }
     };
 
-    let ended = async {
+    let at_risk = async {
         // Whatever the result, the lock is no longer certainly held.
         let _ = held.until_at_risk(0).await;
     };
-    future::or(pin!(ended), pin!(acts)).await;
+    future::or(pin!(at_risk), pin!(work)).await;
 
     let is_same_session = client.session() == Some(held.session());
     let is_certain = is_same_session && client.lives_until().is_some_and(|until| client.now() < until);
@@ -189,21 +212,21 @@ async fn use_lock(client: &Client, held: &Ephemerals, sink: &EventSink) {
 
 /// Takes a queue item, works on it, and either completes it or puts it back.
 async fn work_on_item(queue: &mut Queue, client: &Client, sink: &EventSink) -> Outcome {
-    let Some(item) = queue.take(Some(client.now().plus(2_000))).await? else {
+    let Some(item) = queue.take(Some(client.now().plus(TAKE_TIMEOUT_MS))).await? else {
         return Ok(());
     };
     let item_id = parse_id(&item.data);
     let token = item.taken.token();
-    let works = async {
+    let work = async {
         sink.record(RecipeEvent::Works { item_id, token });
         sleep_up_to(client, 100).await;
         sink.record(RecipeEvent::Works { item_id, token });
     };
 
-    let ended = async {
+    let at_risk = async {
         let _ = item.taken.until_at_risk(0).await;
     };
-    future::or(pin!(ended), pin!(works)).await;
+    future::or(pin!(at_risk), pin!(work)).await;
     if client.random().is_multiple_of(4) {
         item.put_back().await;
     } else {
@@ -218,10 +241,10 @@ async fn work_on_item(queue: &mut Queue, client: &Client, sink: &EventSink) -> O
 }
 
 /// Reads all messages of the topic from the beginning.
-async fn read(client: &Client, sink: &EventSink) -> Outcome {
+async fn read_topic(client: &Client, sink: &EventSink) -> Outcome {
     let topic = Topic::new(client, ROOT, Retention::default());
     let mut offset = 0;
-    while let Some(message) = topic.read(offset, Some(client.now().plus(200))).await? {
+    while let Some(message) = topic.read(offset, Some(client.now().plus(READ_TIMEOUT_MS))).await? {
         sink.record(RecipeEvent::Reads {
             offset: message.offset,
             id: parse_id(&message.data),
@@ -235,29 +258,19 @@ async fn read(client: &Client, sink: &EventSink) -> Outcome {
 async fn follow_cache(setup: RecipeSetup, client: &Client, sink: &EventSink) -> Outcome {
     let cached = Cache::start(client, ROOT, Depth::All).await?;
     let mut copy = cached.snapshot().view().clone();
-    let mut is_last = false;
-    while !is_last {
-        is_last = sink.is_quiet.get();
+    let mut is_last_round = false;
+    while !is_last_round {
+        is_last_round = sink.is_quiet.get();
+
         // A plain read fails at an unreadable znode.
         let may_hide = setup.bug != Some(ClientBug::TornRead);
         let written = match cache::advance(client, may_hide).await {
+            // No generation is known to be written, so there is nothing to wait for.
             Err(ClientError::ConnectionLoss | ClientError::SessionExpired) => 0,
             written => written?,
         };
-        while cache::generations(&copy).into_iter().max().unwrap_or(0) < written {
-            for change in cached.changed().await.expect("a cache recovers from every fault") {
-                match change {
-                    ZnodeChange::Created(path, znode) | ZnodeChange::Updated(path, znode) => copy.0.insert(path, znode),
-                    ZnodeChange::Deleted(path, _) => copy.0.remove(&path),
-                };
-            }
-            let snapshot = cached.snapshot();
-            if snapshot.is_consistent() && snapshot.check_access().is_ok() {
-                sink.record(RecipeEvent::Cached {
-                    generations: cache::generations(&copy),
-                });
-            }
-        }
+        catch_up(&cached, &mut copy, written, sink).await;
+
         if setup.bug == Some(ClientBug::TornRead) {
             let read = View::read(client, ROOT, Depth::All, false).await?;
             sink.record(RecipeEvent::Cached {
@@ -267,6 +280,24 @@ async fn follow_cache(setup: RecipeSetup, client: &Client, sink: &EventSink) -> 
         sleep_up_to(client, 300).await;
     }
     Ok(())
+}
+
+/// Applies the changes of `cached` to `copy` until that has `generation`, and reports each consistent state.
+async fn catch_up(cached: &Cache, copy: &mut View, generation: i64, sink: &EventSink) {
+    while cache::generations(copy).into_iter().max().unwrap_or(0) < generation {
+        for change in cached.changed().await.expect("a cache recovers from every fault") {
+            match change {
+                ZnodeChange::Created(path, znode) | ZnodeChange::Updated(path, znode) => copy.0.insert(path, znode),
+                ZnodeChange::Deleted(path, _) => copy.0.remove(&path),
+            };
+        }
+
+        let snapshot = cached.snapshot();
+        if snapshot.is_consistent() && snapshot.check_access().is_ok() {
+            let generations = cache::generations(copy);
+            sink.record(RecipeEvent::Cached { generations });
+        }
+    }
 }
 
 /// Stays in the election until one term has lasted long enough, and reports each leader.

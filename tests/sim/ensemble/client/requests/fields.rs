@@ -1,6 +1,7 @@
 //! Chooses the fields of random operations: paths, data, versions and ACLs.
 
 use super::{BRANCH, LIMITED, NESTED, Requests};
+use crate::choice::pick_weighted;
 use crate::model::acl::{self, Acl, AclEntry, User};
 use crate::model::request::{ANY_VERSION, Action, Create, Dialect, ListForm, Mode};
 use crate::model::{Data, Path, join, split};
@@ -13,8 +14,76 @@ const DEPTH_WEIGHTS: [u32; 4] = [2, 4, 3, 1];
 const SMALL_PADDING_MAX: usize = 200;
 /// The most padding in a large value.
 const LARGE_PADDING_MAX: usize = 5_000;
+/// The percentage of likely paths that are taken from the znodes which the client has seen.
+const KNOWN_PATH_PERCENT: usize = 70;
+/// The percentage of nested paths that get a suffix, so that the path of a sibling is their prefix.
+const SIBLING_PERCENT: usize = 8;
+/// The percentage of requests about a subtree that use the root.
+const ROOT_PERCENT: usize = 30;
+/// The percentage of writes with an invalid path.
+const INVALID_PATH_PERCENT: usize = 1;
+/// The percentage of creates that ask for the stat.
+const RETURNS_STAT_PERCENT: usize = 40;
+/// The longest time to live of a znode.
+const TTL_MAX_MS: usize = 800;
+/// One value in this many is null, and another one is empty.
+const SPECIAL_DATA_PERIOD: usize = 40;
+/// A guessed version is below this number.
+const GUESSED_VERSIONS: usize = 4;
 /// The number of permission bits in an ACL entry.
 const PERMISSIONS: usize = 5;
+
+/// The mode of a new znode, before its time to live is drawn.
+#[derive(Clone, Copy)]
+enum ModeKind {
+    Persistent,
+    Ephemeral,
+    Container,
+    Ttl,
+}
+
+/// The version that a request expects.
+#[derive(Clone, Copy)]
+enum VersionKind {
+    Any,
+    Known,
+    Guessed,
+}
+
+/// The expected versions, each with its frequency.
+const VERSION_KINDS: [(VersionKind, u32); 3] = [
+    (VersionKind::Any, 6),
+    (VersionKind::Known, 3),
+    (VersionKind::Guessed, 1),
+];
+
+/// A kind of ACL other than the open one.
+#[derive(Clone, Copy)]
+enum AclKind {
+    OneUser,
+    /// Anyone has all permissions but one.
+    OnePermissionMissing,
+    /// Anyone has one permission, and a user has the others.
+    Split,
+    OwnerAndReader,
+    /// The `auth` scheme, which stands for the identities of the client.
+    Creator,
+    DuplicateEntries,
+    InvalidId,
+    Empty,
+}
+
+/// The kinds of ACLs, each with its frequency.
+const ACL_KINDS: [(AclKind, u32); 8] = [
+    (AclKind::OneUser, 8),
+    (AclKind::OnePermissionMissing, 4),
+    (AclKind::Split, 4),
+    (AclKind::OwnerAndReader, 2),
+    (AclKind::Creator, 4),
+    (AclKind::DuplicateEntries, 1),
+    (AclKind::InvalidId, 1),
+    (AclKind::Empty, 1),
+];
 
 impl Requests {
     /// Chooses a znode that probably exists.
@@ -22,7 +91,7 @@ impl Requests {
         let any = self.any_path();
         let next_known = self.stats.range(any.clone()..).next();
         match next_known.or(self.stats.first_key_value()) {
-            Some((known, _)) if self.random.chance(70) => known.clone(),
+            Some((known, _)) if self.random.chance(KNOWN_PATH_PERCENT) => known.clone(),
             _ => any,
         }
     }
@@ -36,7 +105,10 @@ impl Requests {
 
         let depth = last.matches('/').count();
         Some(match self.random.below(4) {
-            0 if depth > 1 => split(&last).0.into(),
+            0 if depth > 1 => {
+                let (parent, _) = split(&last);
+                parent.into()
+            }
             1 if depth < 3 => join(&last, self.random.pick(&NAMES)),
             _ => last,
         })
@@ -44,6 +116,7 @@ impl Requests {
 
     /// Chooses a znode of the workload, whether it exists or not.
     pub(super) fn any_path(&mut self) -> Path {
+        // The weights are those of flat, nested and limited znodes.
         let (root, depth_max) = match self.random.weighted(&self.workload.path_weights) {
             0 => return format!("/p{}", self.random.below(self.workload.flat_paths)).into(),
             1 => (NESTED, 3),
@@ -57,7 +130,7 @@ impl Requests {
         }
 
         // This is a sibling, although its path starts with that of the other znode.
-        if self.random.chance(8) {
+        if self.random.chance(SIBLING_PERCENT) {
             format!("{path}x").into()
         } else {
             path
@@ -66,12 +139,12 @@ impl Requests {
 
     /// Returns `path`, or sometimes the root instead.
     pub(super) fn maybe_root<'p>(&mut self, path: &'p str) -> &'p str {
-        if self.random.chance(30) { "/" } else { path }
+        if self.random.chance(ROOT_PERCENT) { "/" } else { path }
     }
 
     /// Returns `path`, or rarely an invalid form of it.
     pub(super) fn maybe_invalid(&mut self, path: &str) -> String {
-        if self.random.chance(1) {
+        if self.random.chance(INVALID_PATH_PERCENT) {
             format!("{path}/")
         } else {
             path.to_owned()
@@ -83,19 +156,25 @@ impl Requests {
         // Few inner znodes are ephemeral, or their subtrees would stay small.
         let is_inner = [NESTED, BRANCH, LIMITED].contains(&path);
         let ephemeral_weight = if is_inner { 1 } else { 8 };
-        let mode = match self.random.weighted(&[12, ephemeral_weight, 2, 2]) {
-            0 => Mode::Persistent,
-            1 => Mode::Ephemeral,
-            2 => Mode::Container,
-            _ => Mode::Ttl {
-                ms: 1 + self.random.below(800) as i64,
+        let modes = [
+            (ModeKind::Persistent, 12),
+            (ModeKind::Ephemeral, ephemeral_weight),
+            (ModeKind::Container, 2),
+            (ModeKind::Ttl, 2),
+        ];
+        let mode = match pick_weighted(&mut self.random, modes) {
+            ModeKind::Persistent => Mode::Persistent,
+            ModeKind::Ephemeral => Mode::Ephemeral,
+            ModeKind::Container => Mode::Container,
+            ModeKind::Ttl => Mode::Ttl {
+                ms: 1 + self.random.below(TTL_MAX_MS) as i64,
             },
         };
 
         Create {
             mode,
             is_sequential: false,
-            returns_stat: self.random.chance(40),
+            returns_stat: self.random.chance(RETURNS_STAT_PERCENT),
             data: self.data(),
             acl: self.acl(self.workload.acl_percent),
         }
@@ -122,7 +201,7 @@ impl Requests {
         self.large_values_left = self.large_values_left.saturating_sub(1);
 
         let mut bytes = format!("{:016x}", self.random.bits()).into_bytes();
-        match self.random.below(40) {
+        match self.random.below(SPECIAL_DATA_PERIOD) {
             0 => return Data(None),
             1 => bytes.clear(),
             _ => {
@@ -140,10 +219,10 @@ impl Requests {
 
     /// Chooses between any version, the `known` one, and a guess that is probably wrong.
     pub(super) fn choose_version(&mut self, known: Option<i32>) -> i32 {
-        match self.random.weighted(&[6, 3, 1]) {
-            0 => ANY_VERSION,
-            1 => known.unwrap_or(0),
-            _ => self.random.below(4) as i32,
+        match pick_weighted(&mut self.random, VERSION_KINDS) {
+            VersionKind::Any => ANY_VERSION,
+            VersionKind::Known => known.unwrap_or(0),
+            VersionKind::Guessed => self.random.below(GUESSED_VERSIONS) as i32,
         }
     }
 
@@ -156,21 +235,21 @@ impl Requests {
         let permission = 1 << self.random.below(PERMISSIONS);
         let other_permissions = acl::ALL & !permission;
         let user = self.random.pick(&[User::Alice, User::Alice, User::Bob]);
-        let entries = match self.random.weighted(&[8, 4, 4, 2, 4, 1, 1, 1]) {
-            0 => vec![AclEntry::user(acl::ALL, user)],
-            1 => vec![AclEntry::anyone(other_permissions)],
-            2 => vec![AclEntry::anyone(permission), AclEntry::user(other_permissions, user)],
-            3 => vec![
+        let entries = match pick_weighted(&mut self.random, ACL_KINDS) {
+            AclKind::OneUser => vec![AclEntry::user(acl::ALL, user)],
+            AclKind::OnePermissionMissing => vec![AclEntry::anyone(other_permissions)],
+            AclKind::Split => vec![AclEntry::anyone(permission), AclEntry::user(other_permissions, user)],
+            AclKind::OwnerAndReader => vec![
                 AclEntry::user(acl::READ, User::Bob),
                 AclEntry::user(acl::ALL, User::Alice),
             ],
-            4 => vec![AclEntry::new(acl::ALL, "auth", "")],
-            5 => vec![AclEntry::anyone(acl::ALL); 2],
-            6 => {
+            AclKind::Creator => vec![AclEntry::new(acl::ALL, "auth", "")],
+            AclKind::DuplicateEntries => vec![AclEntry::anyone(acl::ALL); 2],
+            AclKind::InvalidId => {
                 let scheme = self.random.pick(&["world", "digest", "none"]);
                 vec![AclEntry::new(acl::ALL, scheme, "absent")]
             }
-            _ => Vec::new(),
+            AclKind::Empty => Vec::new(),
         };
         Acl(entries.into())
     }
