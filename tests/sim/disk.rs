@@ -47,12 +47,13 @@ const ORPHAN_MAX: Micros = SECOND;
 pub struct SimDisk {
     mem: MemDisk,
     queue: Rc<RefCell<Queue>>,
-    /// The calls of which the next one fails.
+    /// The target of a fault: the next call of this kind fails.
     failing: Rc<Cell<Option<Calls>>>,
-    /// Whether that call has failed, and the process has not asked since.
+    /// Whether the targeted call has failed since the last [`SimDisk::take_has_failed`].
     has_failed: Rc<Cell<bool>>,
 }
 
+/// The operations in flight on a disk, and the source of their latencies.
 struct Queue {
     random: Random,
     /// The factor by which the normal latency is multiplied.
@@ -65,12 +66,14 @@ struct Queue {
     steps: u64,
     in_flight: BTreeMap<u64, Operation>,
     /// The ids and latencies of the operations that have just started, until the world collects them.
-    begun: Vec<(u64, Micros)>,
+    unscheduled: Vec<(u64, Micros)>,
     /// The task that waits for the writes of a dead process.
     waiter: Option<Waker>,
 }
 
+/// An operation in flight.
 struct Operation {
+    /// Applies its final effect, and passes the result to the task that waits for it.
     complete: Box<dyn FnOnce()>,
     /// The write to a segment, if it has not taken effect yet.
     segment_write: Option<Box<dyn FnOnce()>>,
@@ -94,7 +97,7 @@ impl SimDisk {
             started: 0,
             steps: 0,
             in_flight: BTreeMap::new(),
-            begun: Vec::new(),
+            unscheduled: Vec::new(),
             waiter: None,
         };
 
@@ -121,7 +124,7 @@ impl SimDisk {
         self.queue.borrow_mut().base_slowness = times;
     }
 
-    /// Makes the next one of these calls fail, or none.
+    /// Makes the next call of this kind fail. `None` cancels such a fault.
     pub fn set_failing(&self, calls: Option<Calls>) {
         self.failing.set(calls);
     }
@@ -181,8 +184,8 @@ impl SimDisk {
     }
 
     /// Returns the ids and latencies of the operations that have started since the last call.
-    pub(crate) fn take_begun(&self) -> Vec<(u64, Micros)> {
-        std::mem::take(&mut self.queue.borrow_mut().begun)
+    pub(crate) fn take_unscheduled(&self) -> Vec<(u64, Micros)> {
+        std::mem::take(&mut self.queue.borrow_mut().unscheduled)
     }
 
     /// Completes the operation with this id, whose latency has elapsed. Returns false if it was cancelled.
@@ -210,7 +213,7 @@ impl SimDisk {
 
     /// Runs a short operation whose `effect` comes at its start or at its end.
     async fn at_any_time<T: 'static>(&self, effect: impl FnOnce(&MemDisk) -> T + 'static) -> T {
-        if self.is_early() {
+        if self.draw_takes_effect_early() {
             let result = effect(&self.mem);
             self.at_end(OTHER_LATENCY, |_| result).await
         } else {
@@ -219,7 +222,7 @@ impl SimDisk {
     }
 
     /// Wraps the `effect` of a call, so that it fails if a fault is aimed at it.
-    fn exposed<T, F: FnOnce(&MemDisk) -> T>(
+    fn with_injected_failure<T, F: FnOnce(&MemDisk) -> T>(
         &self,
         call: Call,
         file: FileKind,
@@ -237,7 +240,7 @@ impl SimDisk {
     }
 
     /// Draws whether an operation takes effect at its start.
-    fn is_early(&self) -> bool {
+    fn draw_takes_effect_early(&self) -> bool {
         self.queue.borrow_mut().random.chance(50)
     }
 
@@ -294,7 +297,7 @@ impl Queue {
         self.started += 1;
         self.steps += 1;
         self.in_flight.insert(self.started, operation);
-        self.begun.push((self.started, latency));
+        self.unscheduled.push((self.started, latency));
     }
 }
 
@@ -324,7 +327,7 @@ impl Disk for SimDisk {
     async fn open(&self, path: &Path, open: OpenMode, strategy: Strategy) -> io::Result<SimFile> {
         let kind = FileKind::of(path);
         let path = path.to_owned();
-        let effect = self.exposed(Call::Open, kind, move |mem| block_on(mem.open(&path, open, strategy)));
+        let effect = self.with_injected_failure(Call::Open, kind, move |mem| block_on(mem.open(&path, open, strategy)));
         let file = self.at_any_time(effect).await?;
         Ok(SimFile {
             disk: self.clone(),
@@ -336,7 +339,7 @@ impl Disk for SimDisk {
     async fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let from = from.to_owned();
         let to = to.to_owned();
-        let effect = self.exposed(Call::Rename, FileKind::Other, move |mem| {
+        let effect = self.with_injected_failure(Call::Rename, FileKind::Other, move |mem| {
             block_on(mem.rename(&from, &to))
         });
         self.at_any_time(effect).await
@@ -344,7 +347,7 @@ impl Disk for SimDisk {
 
     async fn remove(&self, path: &Path) -> io::Result<()> {
         let path = path.to_owned();
-        let effect = self.exposed(Call::Remove, FileKind::Other, move |mem| block_on(mem.remove(&path)));
+        let effect = self.with_injected_failure(Call::Remove, FileKind::Other, move |mem| block_on(mem.remove(&path)));
         self.at_any_time(effect).await
     }
 
@@ -355,7 +358,8 @@ impl Disk for SimDisk {
 
     async fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         let dir = dir.to_owned();
-        let effect = self.exposed(Call::SyncDir, FileKind::Other, move |mem| block_on(mem.sync_dir(&dir)));
+        let effect =
+            self.with_injected_failure(Call::SyncDir, FileKind::Other, move |mem| block_on(mem.sync_dir(&dir)));
         self.at_end(SYNC_LATENCY, effect).await
     }
 
@@ -403,34 +407,50 @@ pub struct SimFile {
 }
 
 impl SimFile {
-    /// Writes at the start or at the end of one operation, which ends with a sync if the write `is_durable`.
-    async fn write_once(&self, buffer: Vec<u8>, len: usize, offset: u64, is_durable: bool) -> io::Result<()> {
-        let written = Rc::new(RefCell::new(Ok(())));
+    /// Writes `buffer` in one operation. The data reaches the file at the start or at the end of that operation.
+    async fn submit_write(&self, buffer: Vec<u8>, len: usize, offset: u64, durability: Durability) -> io::Result<()> {
         let file = Rc::clone(&self.file);
-        let result = Rc::clone(&written);
-        let effect = self.disk.exposed(Call::Write, self.kind, move |_| {
+        let effect = self.disk.with_injected_failure(Call::Write, self.kind, move |_| {
             block_on(file.write(buffer, len, offset))
         });
+        let write_result = Rc::new(Cell::new(Ok(())));
+        let result_slot = Rc::clone(&write_result);
         let mem = self.disk.mem.clone();
-        let write = move || *result.borrow_mut() = effect(&mem);
+        let write = move || result_slot.set(effect(&mem));
 
         // Only a write to a segment can take effect late, and so outlive its process.
         let mut segment_write: Option<Box<dyn FnOnce()>> = None;
-        if self.kind == FileKind::Segment && !self.disk.is_early() {
+        if self.kind == FileKind::Segment && !self.disk.draw_takes_effect_early() {
             segment_write = Some(Box::new(write));
         } else {
             write();
         }
 
         let file = Rc::clone(&self.file);
-        let sync = self.disk.exposed(Call::Sync, self.kind, move |_| block_on(file.sync()));
-        let end = move |mem: &MemDisk| {
-            written.replace(Ok(()))?;
-            if is_durable { sync(mem) } else { Ok(()) }
+        let sync = self
+            .disk
+            .with_injected_failure(Call::Sync, self.kind, move |_| block_on(file.sync()));
+        let complete = move |mem: &MemDisk| {
+            // The write has run by now. If it has failed, the sync is skipped.
+            write_result.replace(Ok(()))?;
+            match durability {
+                Durability::Buffered => Ok(()),
+                Durability::Synced => sync(mem),
+            }
         };
-        let latency = if is_durable { SYNC_LATENCY } else { OTHER_LATENCY };
-        self.disk.submit(latency, segment_write, end).await
+        let latency = match durability {
+            Durability::Buffered => OTHER_LATENCY,
+            Durability::Synced => SYNC_LATENCY,
+        };
+        self.disk.submit(latency, segment_write, complete).await
     }
+}
+
+/// Whether a write ends with a sync.
+#[derive(Clone, Copy)]
+enum Durability {
+    Buffered,
+    Synced,
 }
 
 impl DiskFile for SimFile {
@@ -441,23 +461,25 @@ impl DiskFile for SimFile {
     }
 
     async fn write(&self, buffer: Vec<u8>, len: usize, offset: u64) -> io::Result<()> {
-        self.write_once(buffer, len, offset, false).await
+        self.submit_write(buffer, len, offset, Durability::Buffered).await
     }
 
     async fn write_durable(&self, buffer: Vec<u8>, len: usize, offset: u64, _wait: Wait) -> io::Result<()> {
-        self.write_once(buffer, len, offset, true).await
+        self.submit_write(buffer, len, offset, Durability::Synced).await
     }
 
     async fn allocate(&self, len: u64) -> io::Result<()> {
         let file = Rc::clone(&self.file);
         let allocate = move |_: &MemDisk| block_on(file.allocate(len));
-        let effect = self.disk.exposed(Call::Allocate, self.kind, allocate);
+        let effect = self.disk.with_injected_failure(Call::Allocate, self.kind, allocate);
         self.disk.at_any_time(effect).await
     }
 
     async fn sync(&self) -> io::Result<()> {
         let file = Rc::clone(&self.file);
-        let effect = self.disk.exposed(Call::Sync, self.kind, move |_| block_on(file.sync()));
+        let effect = self
+            .disk
+            .with_injected_failure(Call::Sync, self.kind, move |_| block_on(file.sync()));
         self.disk.at_end(SYNC_LATENCY, effect).await
     }
 
@@ -498,7 +520,7 @@ mod tests {
         assert!(block_on(poll_once(&mut first)).is_none());
         assert!(block_on(poll_once(&mut second)).is_none());
 
-        let (second_id, _) = disk.take_begun()[1];
+        let (second_id, _) = disk.take_unscheduled()[1];
         disk.finish(second_id);
 
         assert!(block_on(poll_once(&mut first)).is_none());
@@ -515,7 +537,7 @@ mod tests {
             disk.on_process_death();
             let is_pending = !is_written();
             assert_eq!(block_on(poll_once(disk.wait_for_orphans())).is_none(), is_pending);
-            for (id, _) in disk.take_begun() {
+            for (id, _) in disk.take_unscheduled() {
                 disk.finish(id);
             }
             assert!(is_written());

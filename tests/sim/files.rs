@@ -44,7 +44,7 @@ pub struct Stored {
 pub struct OnDisk {
     /// The result of a power failure that loses every unsynced write.
     pub durable: Stored,
-    /// The result of one that spares only the writes to the register.
+    /// The result of a power failure that keeps the unsynced writes to the register `epochs`, and loses all others.
     pub registered: Stored,
     /// The durable epochs that remain if the register's newest slot is damaged.
     pub fallback: Epochs,
@@ -56,7 +56,7 @@ pub struct OnDisk {
     pub broken_snapshot: Option<Zxid>,
 }
 
-/// Reads the files of one server again and again.
+/// Reads the files of one server repeatedly, and skips what it has already verified.
 pub struct FileReader {
     base: String,
     register: PathBuf,
@@ -105,7 +105,7 @@ impl FileReader {
         let mut fallback = Epochs::default();
         let mut members_version = 0;
         let mut broken_snapshot = None;
-        disk.visit_durable(|path, bytes| match self.name_of(path) {
+        disk.visit_durable(|path, bytes| match self.relative_path(path) {
             "epochs" => {
                 let mut slots: Vec<Slot> = read_slots(bytes).collect();
                 slots.sort_by_key(|slot| slot.number);
@@ -122,16 +122,7 @@ impl FileReader {
         let DurableHistory { snapshot, last } = self.durable_history(disk, epochs.generation);
         let durable = Stored { epochs, last };
 
-        let register = disk.bytes(&self.register);
-        let written = register.and_then(|bytes| read_epochs(&bytes)).unwrap_or(epochs);
-        let is_same_state = written.generation == epochs.generation;
-        let last = if is_same_state {
-            durable.last
-        } else {
-            self.durable_history(disk, written.generation).last
-        };
-
-        let registered = Stored { epochs: written, last };
+        let registered = self.with_unsynced_register(disk, durable);
         OnDisk {
             durable,
             registered,
@@ -140,6 +131,18 @@ impl FileReader {
             snapshot,
             broken_snapshot,
         }
+    }
+
+    /// Returns what the member would recover if the unsynced writes to its register survived in addition to `durable`.
+    fn with_unsynced_register(&mut self, disk: &MemDisk, durable: Stored) -> Stored {
+        let register = disk.bytes(&self.register);
+        let epochs = register.and_then(|bytes| read_epochs(&bytes)).unwrap_or(durable.epochs);
+        let last = if epochs.generation == durable.epochs.generation {
+            durable.last
+        } else {
+            self.durable_history(disk, epochs.generation).last
+        };
+        Stored { epochs, last }
     }
 
     /// Returns the zxid of the file at `path` within the server's directory, if it is a snapshot that is not intact.
@@ -156,15 +159,15 @@ impl FileReader {
     }
 
     /// Returns the path of a file within the server's directory, or "" for any other file.
-    fn name_of<'p>(&self, path: &'p Path) -> &'p str {
+    fn relative_path<'p>(&self, path: &'p Path) -> &'p str {
         path.to_str()
             .and_then(|path| path.strip_prefix(&self.base))
             .unwrap_or_default()
     }
 
     /// Returns the name of a file, if it is in a directory of this generation.
-    fn name_in<'p>(&self, path: &'p Path, generation: u64) -> Option<&'p str> {
-        let (dir, name) = self.name_of(path).split_once('/')?;
+    fn name_in_generation<'p>(&self, path: &'p Path, generation: u64) -> Option<&'p str> {
+        let (dir, name) = self.relative_path(path).split_once('/')?;
         let is_of_generation = match dir.strip_prefix("history-") {
             Some(number) => number.parse() == Ok(generation),
             None => generation == 0 && matches!(dir, "log" | "snapshots"),
@@ -172,12 +175,13 @@ impl FileReader {
         is_of_generation.then_some(name)
     }
 
+    /// Finds the newest durable snapshot of a generation, and the end of the durable log that continues it.
     fn durable_history(&mut self, disk: &MemDisk, generation: u64) -> DurableHistory {
         let mut snapshot = 0;
         let mut log_begins = Zxid::MAX;
         let mut newest = None;
         disk.visit_durable(|path, bytes| {
-            let Some(name) = self.name_in(path, generation) else {
+            let Some(name) = self.name_in_generation(path, generation) else {
                 return;
             };
             if let Some(zxid) = complete_snapshot(name, bytes) {
@@ -196,7 +200,7 @@ impl FileReader {
         {
             disk.visit_durable(|_, bytes| {
                 if let Some(segment) = Segment::open(bytes).filter(|segment| segment.id() == newest) {
-                    last = last.max(self.last_in(segment));
+                    last = last.max(self.last_zxid_in(segment));
                 }
             });
         }
@@ -204,7 +208,7 @@ impl FileReader {
     }
 
     /// Returns the last zxid in the intact batches of `segment`. It continues where the previous call stopped.
-    fn last_in(&mut self, segment: Segment<'_>) -> Zxid {
+    fn last_zxid_in(&mut self, segment: Segment<'_>) -> Zxid {
         let mut cursor = match self.cursor {
             Some(cursor) if cursor.segment == segment.id() => cursor,
             _ => Cursor {
@@ -215,7 +219,7 @@ impl FileReader {
         };
 
         while let Some(batch) = segment.batch_at(cursor.offset)
-            && let Some(zxid) = last_record(&segment.0[batch.clone()], cursor.last)
+            && let Some(zxid) = last_zxid_of_batch(&segment.bytes[batch.clone()], cursor.last)
         {
             cursor.offset = batch.end;
             cursor.last = zxid;
@@ -227,7 +231,9 @@ impl FileReader {
 
 /// A log segment that is in use.
 #[derive(Clone, Copy)]
-pub struct Segment<'a>(&'a [u8]);
+pub struct Segment<'a> {
+    bytes: &'a [u8],
+}
 
 /// Identifies a segment among those of all logs.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -239,7 +245,7 @@ struct SegmentId {
 impl<'a> Segment<'a> {
     /// Returns `None` unless `bytes` start with a segment's header.
     pub fn open(bytes: &'a [u8]) -> Option<Segment<'a>> {
-        (bytes.len() >= BLOCK && bytes.starts_with(b"ringklog")).then_some(Segment(bytes))
+        (bytes.len() >= BLOCK && bytes.starts_with(b"ringklog")).then_some(Segment { bytes })
     }
 
     /// Returns the position of each batch.
@@ -249,22 +255,22 @@ impl<'a> Segment<'a> {
 
     fn id(self) -> SegmentId {
         SegmentId {
-            salt: u64_at(self.0, segment::SALT),
-            index: u64_at(self.0, segment::INDEX),
+            salt: u64_at(self.bytes, segment::SALT),
+            index: u64_at(self.bytes, segment::INDEX),
         }
     }
 
     fn planned_len(self) -> u64 {
-        u64_at(self.0, segment::FILE_LEN)
+        u64_at(self.bytes, segment::FILE_LEN)
     }
 
     fn previous_zxid(self) -> Zxid {
-        u64_at(self.0, segment::PREVIOUS_ZXID)
+        u64_at(self.bytes, segment::PREVIOUS_ZXID)
     }
 
     /// Returns the position of the batch at `offset`, if one of this segment starts there.
     fn batch_at(self, offset: usize) -> Option<Range<usize>> {
-        let header = self.0.get(offset..offset + batch::HEADER_LEN)?;
+        let header = self.bytes.get(offset..offset + batch::HEADER_LEN)?;
         let owner = SegmentId {
             salt: u64_at(header, batch::SALT),
             index: u64_at(header, batch::SEGMENT_INDEX),
@@ -274,7 +280,7 @@ impl<'a> Segment<'a> {
         }
 
         let end = offset + batch::HEADER_LEN + u32_at(header, batch::RECORDS_LEN) as usize;
-        (end <= self.0.len()).then_some(offset..end)
+        (end <= self.bytes.len()).then_some(offset..end)
     }
 }
 
@@ -336,7 +342,7 @@ fn complete_snapshot(name: &str, bytes: &[u8]) -> Option<Zxid> {
 }
 
 /// Returns the last zxid of a batch, or `before` if it is empty. Returns `None` if it is torn.
-fn last_record(batch: &[u8], before: Zxid) -> Option<Zxid> {
+fn last_zxid_of_batch(batch: &[u8], before: Zxid) -> Option<Zxid> {
     let mut records = &batch[batch::HEADER_LEN..];
     let mut chain = u32_at(batch, batch::PREVIOUS_CRC);
     let mut last = before;

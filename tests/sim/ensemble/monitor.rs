@@ -81,17 +81,17 @@ struct State {
     is_suspended: bool,
     /// The last epoch that the member has asked its log to adopt.
     epoch: u32,
-    /// The one that it had stored after its last turn.
+    /// The current epoch that the member had stored after its last turn.
     stored_epoch: u32,
     /// The last term that this process led.
-    led: Option<Term>,
+    led_term: Option<Term>,
     /// This turn's commands for the log. A new leader can propose before it tells its frontends that it leads.
     commands: Vec<LogCommand>,
     divergence: Divergence,
     /// Whether the tree is corrupt in memory, and the member has not noticed yet.
     is_tree_corrupt: bool,
     /// The turns within which the member must end its term, because it has found its tree to be wrong.
-    turns_to_leave: Option<u32>,
+    turns_until_term_must_end: Option<u32>,
     /// Whether the log was told to end. Its executor may then exit.
     has_log_ended: bool,
     may_trees_differ: bool,
@@ -106,13 +106,27 @@ struct Term {
     last_proposed: Zxid,
 }
 
-/// Identifies a request by its frontend, the slot and generation of its connection, and its number there.
-type RequestKey = (u16, u32, u32, u32);
-
-fn key_of(frontend: u16, conn: ConnId, request_id: u32) -> RequestKey {
-    (frontend, conn.slot, conn.generation, request_id)
+/// Identifies a request among those of all frontends.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct RequestKey {
+    frontend: u16,
+    conn_slot: u32,
+    conn_generation: u32,
+    request_id: u32,
 }
 
+impl RequestKey {
+    fn new(frontend: u16, conn: ConnId, request_id: u32) -> RequestKey {
+        RequestKey {
+            frontend,
+            conn_slot: conn.slot,
+            conn_generation: conn.generation,
+            request_id,
+        }
+    }
+}
+
+/// A command for the log, which is reported to the checks at the end of the replica's turn.
 enum LogCommand {
     Entry(ids::Zxid, Bytes),
     AdoptEpoch { epoch: u32, is_state_new: bool },
@@ -124,9 +138,10 @@ enum LogCommand {
 enum Divergence {
     #[default]
     None,
-    /// It happens once the server serves clients.
+    /// The server will be told that its tree is wrong once it serves clients.
     Planned,
-    Happened,
+    /// The server waits for a leader's state to replace its own.
+    Damaged,
     Healed,
 }
 
@@ -162,7 +177,7 @@ impl ServerMonitor {
 
     /// Returns whether this process waits for a leader's state to replace its own.
     pub fn is_damaged(&self) -> bool {
-        self.state.borrow().divergence == Divergence::Happened
+        self.state.borrow().divergence == Divergence::Damaged
     }
 
     /// Returns whether the server acts as the leader.
@@ -181,7 +196,7 @@ impl ServerMonitor {
     }
 
     fn report_proposal(&self, txn: &Txn, state: &mut State) {
-        let Some(term) = &mut state.led else { return };
+        let Some(term) = &mut state.led_term else { return };
         let prev = std::mem::replace(&mut term.last_proposed, txn.zxid.to_u64());
         let txn = Rc::new(convert::txn(txn, self.is_scripted));
         self.report(CheckEvent::Proposed {
@@ -209,6 +224,7 @@ impl ServerMonitor {
         }
     }
 
+    /// Reports a log entry if this server has proposed it, or if it changes the members.
     fn report_entry(&self, zxid: ids::Zxid, entry: &Bytes, state: &mut State, member: &Member) {
         let is_own = state.has_led(zxid.epoch().to_u32());
         if is_own {
@@ -229,6 +245,7 @@ impl ServerMonitor {
         }
     }
 
+    /// Reports the last zxid with which a member votes, at the start of each election.
     fn report_vote(&self, state: &mut State, member: &Member) {
         let peer = member.peer();
         let was_looking = std::mem::replace(&mut state.is_looking, peer.is_looking());
@@ -260,6 +277,7 @@ impl ServerMonitor {
         }
     }
 
+    /// Reports and checks the replica's state after one of its turns, and injects the faults that are due.
     fn on_replica_turn(&self, replica: &mut Replica) {
         let mut state = self.state.borrow_mut();
         state.check_digest(&replica.tree().borrow());
@@ -280,12 +298,8 @@ impl ServerMonitor {
 
         let Some(member) = replica.member() else { return };
         self.delay_rejoin(&mut state, member);
-        state.check_leaves(member);
-        let takes_part = state.is_serving || state.is_suspended || member.peer().is_looking();
-        assert!(
-            !takes_part || !state.is_tree_discarded,
-            "a member votes or keeps clients without a tree"
-        );
+        state.check_leaves_term(member);
+        state.check_has_tree(member);
         if let Some(operator) = &self.operator {
             operator.borrow_mut().on_turn(self.machine.node, member);
         }
@@ -300,15 +314,15 @@ impl ServerMonitor {
         let mut state = self.state.borrow_mut();
         match state.divergence {
             Divergence::Planned if state.is_serving => {
-                state.divergence = Divergence::Happened;
-                state.turns_to_leave = Some(TURNS_TO_LEAVE);
+                state.divergence = Divergence::Damaged;
+                state.turns_until_term_must_end = Some(TURNS_TO_LEAVE);
                 drop(state);
                 replica.replace_diverged_tree(Now::read());
             }
-            Divergence::Happened if !is_damaged => state.divergence = Divergence::Healed,
+            Divergence::Damaged if !is_damaged => state.divergence = Divergence::Healed,
             _ if state.is_tree_corrupt && self.reaches_corrupt_znode(replica) => {
                 state.is_tree_corrupt = false;
-                state.turns_to_leave = Some(TURNS_TO_LEAVE);
+                state.turns_until_term_must_end = Some(TURNS_TO_LEAVE);
                 drop(state);
                 replica.reload_corrupt_tree(Now::read());
             }
@@ -347,7 +361,7 @@ fn is_copying(replica: &Replica) -> bool {
 impl State {
     /// Returns whether `epoch` is that of the last term that this process led.
     fn has_led(&self, epoch: u32) -> bool {
-        self.led.is_some_and(|term| term.epoch == epoch)
+        self.led_term.is_some_and(|term| term.epoch == epoch)
     }
 
     fn check_log_is_open(&self) {
@@ -358,16 +372,30 @@ impl State {
     }
 
     /// Counts down the turns in which a member with a wrong tree must end its term.
-    fn check_leaves(&mut self, member: &Member) {
+    fn check_leaves_term(&mut self, member: &Member) {
         let is_in_term = member.peer().leader().is_some();
-        let turns = if is_in_term { self.turns_to_leave } else { None };
+        let turns = if is_in_term {
+            self.turns_until_term_must_end
+        } else {
+            None
+        };
         assert!(
             turns != Some(0),
             "identical trees: a member stays in its term with a tree that it knows to be wrong"
         );
-        self.turns_to_leave = turns.map(|turns| turns - 1);
+        self.turns_until_term_must_end = turns.map(|turns| turns - 1);
     }
 
+    /// Checks that a member which has freed its tree neither votes nor has clients.
+    fn check_has_tree(&self, member: &Member) {
+        let takes_part = self.is_serving || self.is_suspended || member.peer().is_looking();
+        assert!(
+            !takes_part || !self.is_tree_discarded,
+            "a member votes or keeps clients without a tree"
+        );
+    }
+
+    /// Checks that a tree has the digest that was announced for its zxid.
     fn check_digest(&self, tree: &Tree) {
         let zxid = tree.last_zxid().to_u64();
         let digest = tree.digest();

@@ -9,12 +9,13 @@ use support::random::Random;
 
 use super::client::link::{Link, Received};
 use super::client::requests::{Kind, Requests};
-use super::client::workload::Roster;
+use super::client::workload::OpenedSessions;
 use super::{CLIENT_PORT, Process, Setup};
-use crate::model::Data;
+use crate::choice::pick_weighted;
 use crate::model::request::{ANY_VERSION, Action, Request};
 use crate::model::wire::decode::UNKNOWN_OPCODE;
 use crate::model::wire::encode::{Handshake, encode};
+use crate::model::{Data, Session};
 use crate::network::NodeId;
 use crate::schedule::{MILLI, Micros, SECOND};
 use crate::stream::StreamId;
@@ -28,13 +29,18 @@ const VISITS_MAX: usize = 6;
 const ACTIVE_PERCENT: usize = 30;
 /// The percentage of visits that send no handshake.
 const SILENT_PERCENT: usize = 5;
-/// The percentage of visits that resume the session of an earlier one, and the number of latest ones among which they
-/// choose.
+/// The percentage of visits that resume the session of an earlier one.
 const RESUME_PERCENT: usize = 40;
+/// The number of most recent sessions among which such a visit chooses.
 const RECENT_SESSIONS: usize = 3;
-/// The percentage of faults shortly before which a visit begins, and the longest time before them.
-const RUSH_PERCENT: usize = 50;
-const RUSH_LEAD_MAX: Micros = 3 * MILLI;
+/// The percentage of faults shortly before which a visit begins.
+const PRE_FAULT_PERCENT: usize = 50;
+/// The longest time between the start of such a visit and its fault.
+const PRE_FAULT_LEAD_MAX: Micros = 3 * MILLI;
+/// The token of the only timer, which begins the next visit.
+const VISIT_TIMER: u64 = 0;
+/// What is added to the id of a session to get one that no server has assigned.
+const UNUSED_SESSION_OFFSET: Session = 1000;
 /// The most visits that leak watches.
 const LEAKS: usize = 3;
 /// The length of each path that it watches to reach the limit on watches.
@@ -42,13 +48,28 @@ const LONG_PATH_LEN: usize = 10_000;
 /// The timeouts that it requests. The first and the last are outside the servers' limits.
 const TIMEOUTS_MS: [i32; 6] = [50, 400, 500, 700, 1200, 9000];
 
+/// The session that a visit asks for, unless it resumes one of its own.
+#[derive(Clone, Copy)]
+enum SessionKind {
+    New,
+    Foreign,
+    Unknown,
+}
+
+/// The kinds of sessions, each with its frequency.
+const SESSION_KINDS: [(SessionKind, u32); 3] = [
+    (SessionKind::New, 7),
+    (SessionKind::Foreign, 2),
+    (SessionKind::Unknown, 1),
+];
+
 /// A simulated client process.
 pub struct Visitor {
     servers: usize,
     request_len_max: usize,
     /// The size of the watches that each further visit sets, if it leaks some.
-    leaks: Vec<usize>,
-    roster: Roster,
+    pending_leak_sizes: Vec<usize>,
+    opened_sessions: OpenedSessions,
     requests: Requests,
     visits: VecDeque<Link>,
     /// The open visits that it keeps in use.
@@ -71,19 +92,20 @@ struct KnownSession {
 impl Visitor {
     /// Starts the client process.
     pub fn boot(setup: &Setup, context: &mut Context<'_, Process>) -> Visitor {
-        context.timer(PAUSE_MAX, 0);
-        let leaks = match setup.deployment.service().watch_bytes {
+        context.timer(PAUSE_MAX, VISIT_TIMER);
+        let pending_leak_sizes = match setup.deployment.service().watch_bytes {
             None => Vec::new(),
-            // The server must keep this connection.
+            // These watches stay below the limit, so the server must keep the connection.
             Some(limit) if context.random().chance(40) => vec![limit * 2 / 3],
+            // These watches exceed the limit.
             Some(limit) => vec![2 * limit; LEAKS],
         };
 
         Visitor {
             servers: setup.servers,
             request_len_max: setup.deployment.request_len_max,
-            leaks,
-            roster: setup.workload.roster.clone(),
+            pending_leak_sizes,
+            opened_sessions: setup.workload.opened_sessions.clone(),
             requests: Requests::new(setup, Random::new(context.random().bits())),
             visits: VecDeque::new(),
             active: BTreeSet::new(),
@@ -97,7 +119,7 @@ impl Visitor {
     pub fn on_event(&mut self, event: Event<()>, context: &mut Context<'_, Process>) {
         match event {
             Event::Timer { .. } => self.visit_next(context),
-            // Only the server ends such a visit.
+            // A silent visit sends no handshake. It is forgotten, so that only the server ends it.
             Event::Opened { conn } if context.random().chance(SILENT_PERCENT) => {
                 self.visits.retain(|link| link.conn != conn);
             }
@@ -126,10 +148,15 @@ impl Visitor {
                 server,
                 handshake,
             });
-            if requested.session != 0 && context.random().chance(50) {
-                // The resume is the last contact.
-            } else if !self.leaks.is_empty() && context.random().chance(40) {
-                let bytes = self.leaks.pop().expect("it is not empty");
+
+            // After some resumes, the handshake is the last contact.
+            let is_resume = requested.session != 0;
+            if is_resume && context.random().chance(50) {
+                continue;
+            }
+
+            if !self.pending_leak_sizes.is_empty() && context.random().chance(40) {
+                let bytes = self.pending_leak_sizes.pop().expect("it is not empty");
                 leak_watches(link, bytes, context);
             } else if context.random().chance(ACTIVE_PERCENT) {
                 self.active.insert(conn);
@@ -175,8 +202,8 @@ impl Visitor {
     }
 
     /// Leaves the connection of a recent session. Returns the handshake that resumes it with the other terms of
-    /// `fresh`.
-    fn return_to_session(&mut self, fresh: Handshake, context: &mut Context<'_, Process>) -> Handshake {
+    /// `terms`.
+    fn return_to_session(&mut self, terms: Handshake, context: &mut Context<'_, Process>) -> Handshake {
         let age = context.random().below(self.sessions.len().min(RECENT_SESSIONS));
         let KnownSession {
             conn,
@@ -194,17 +221,17 @@ impl Visitor {
         Handshake {
             session: handshake.session,
             password: handshake.password,
-            ..fresh
+            ..terms
         }
     }
 
     /// Chooses a handshake for a new session, for another client's, or for one that does not exist. The password is a
     /// guess.
     fn choose_handshake(&self, random: &mut Random) -> Handshake {
-        let session = match random.weighted(&[7, 2, 1]) {
-            0 => 0,
-            1 => self.roster.choose(random),
-            _ => self.roster.choose(random) + 1000,
+        let session = match pick_weighted(random, SESSION_KINDS) {
+            SessionKind::New => 0,
+            SessionKind::Foreign => self.opened_sessions.choose(random),
+            SessionKind::Unknown => self.opened_sessions.choose(random) + UNUSED_SESSION_OFFSET,
         };
         let password = [random.pick(&[0, 7]); 16];
         Handshake {
@@ -221,12 +248,12 @@ impl Visitor {
 fn schedule_next_visit(context: &mut Context<'_, Process>) {
     let mut pause = 1 + context.random().bits() % PAUSE_MAX;
     if let Some(time) = context.time_to_next_fault()
-        && (RUSH_LEAD_MAX..pause).contains(&time)
-        && context.random().chance(RUSH_PERCENT)
+        && (PRE_FAULT_LEAD_MAX..pause).contains(&time)
+        && context.random().chance(PRE_FAULT_PERCENT)
     {
-        pause = time - context.random().bits() % RUSH_LEAD_MAX;
+        pause = time - context.random().bits() % PRE_FAULT_LEAD_MAX;
     }
-    context.timer(pause, 0);
+    context.timer(pause, VISIT_TIMER);
 }
 
 /// Sends all requests of a visit at once.

@@ -22,7 +22,7 @@ const TAIL_SEGMENTS: usize = 2;
 /// One in this many damaged bytes may be padding.
 const ANY_BYTE_PERIOD: u32 = 5;
 
-/// A kind of damage. The numbers select a file and an offset, among those that exist at the time.
+/// A kind of damage. A `u16` selects one of the files or batches that exist at the time, and a `u32` selects a byte.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Damage {
     /// A byte of a snapshot or segment changes.
@@ -31,7 +31,7 @@ pub enum Damage {
     WrongRecentByte(u16, u32),
     /// A byte changes in the segment before the newest one.
     WrongEarlierByte(u32),
-    /// A byte changes in one slot of the epochs.
+    /// A byte changes in one slot of the epochs: the second if this is true, and otherwise the first.
     WrongSlot(bool),
     /// A byte changes in the newest snapshot, if an older one can replace it.
     WrongNewestSnapshot(u32),
@@ -90,7 +90,7 @@ impl Damage {
         matches!(self, Damage::WrongSlot(_) | Damage::WrongNewestSnapshot(_))
     }
 
-    /// Damages `disk`, in another way if it has no such file. Returns the same as [`apply`](Damage::apply).
+    /// Damages `disk`, in another way if it has no such file. Returns the files that were changed or deleted.
     pub fn apply_or_substitute(self, disk: &MemDisk, random: &mut Random) -> Vec<PathBuf> {
         let changed = self.apply(disk);
         if !changed.is_empty() {
@@ -112,12 +112,12 @@ impl Damage {
         }
 
         match self {
-            Damage::DeletedLog => delete(disk, files(disk, "segment")),
+            Damage::DeletedLog => delete(disk, files_named(disk, "segment")),
             Damage::DeletedFile(file) => delete(disk, old_file(disk, file)),
             Damage::DeletedRecentSegment => delete(disk, recent_segment(disk)),
             Damage::ShortenedFile(file) => shorten(disk, old_file(disk, file), |len| len / 2),
             Damage::ShortenedRecentSegment => shorten(disk, recent_segment(disk), |len| len - BLOCK),
-            Damage::WrongSnapshots(offset) => flip_in_each(disk, files(disk, "snapshot"), offset),
+            Damage::WrongSnapshots(offset) => flip_in_each(disk, files_named(disk, "snapshot"), offset),
             Damage::WrongByte(file, offset) => flip_in_each(disk, old_file(disk, file), offset),
             Damage::WrongEarlierByte(offset) => flip_in_each(disk, recent_segment(disk), offset),
             Damage::WrongNewestSnapshot(offset) => flip_in_each(disk, redundant_snapshot(disk), offset),
@@ -130,7 +130,7 @@ impl Damage {
 /// Returns whether the member with this disk has ever joined an ensemble.
 pub fn has_adopted_epoch(disk: &MemDisk) -> bool {
     let read = |path: PathBuf| files::read_epochs(&disk.bytes(&path)?);
-    files(disk, "epochs")
+    files_named(disk, "epochs")
         .into_iter()
         .filter_map(read)
         .any(|epochs| epochs.current > 0)
@@ -187,10 +187,10 @@ fn delete(disk: &MemDisk, paths: impl IntoIterator<Item = PathBuf>) -> Vec<PathB
 
 /// Selects a snapshot, or a segment that cannot hold the end of its log.
 fn old_file(disk: &MemDisk, choice: u16) -> Option<PathBuf> {
-    let segments = files(disk, "segment");
+    let segments = files_named(disk, "segment");
     let logs = segments.chunk_by(|one, other| one.parent() == other.parent());
     let old = logs.flat_map(|log| &log[..log.len().saturating_sub(TAIL_SEGMENTS)]);
-    let candidates: Vec<PathBuf> = old.cloned().chain(files(disk, "snapshot")).collect();
+    let candidates: Vec<PathBuf> = old.cloned().chain(files_named(disk, "snapshot")).collect();
     candidates.get(usize::from(choice) % candidates.len().max(1)).cloned()
 }
 
@@ -200,7 +200,7 @@ fn recent_segment(disk: &MemDisk) -> Option<PathBuf> {
         let batches = Segment::open(&disk.bytes(&path)?)?.batches().count();
         Some((path, batches))
     };
-    let mut in_use = files(disk, "segment").into_iter().rev().filter_map(with_batches);
+    let mut in_use = files_named(disk, "segment").into_iter().rev().filter_map(with_batches);
     let (_, newest_batches) = in_use.next()?;
     if newest_batches <= TAIL_BATCHES {
         return None;
@@ -212,29 +212,31 @@ fn recent_segment(disk: &MemDisk) -> Option<PathBuf> {
 
 /// Selects the newest snapshot, if its directory has an older one. The log is kept from the oldest one on.
 fn redundant_snapshot(disk: &MemDisk) -> Option<PathBuf> {
-    match &files(disk, "snapshot")[..] {
+    match &files_named(disk, "snapshot")[..] {
         [first, .., newest] if first.parent() == newest.parent() => Some(newest.clone()),
         _ => None,
     }
 }
 
 /// Selects a byte of a batch in the newest segment that is in use.
-fn recent_byte(disk: &MemDisk, batch: u16, offset: u32) -> Option<(PathBuf, usize)> {
-    let (path, batches) = files(disk, "segment").into_iter().rev().find_map(|path| {
+fn recent_byte(disk: &MemDisk, batch_choice: u16, offset: u32) -> Option<(PathBuf, usize)> {
+    let with_batches = |path: PathBuf| {
         let bytes = disk.bytes(&path)?;
         let batches: Vec<_> = Segment::open(&bytes)?.batches().collect();
         Some((path, batches))
-    })?;
+    };
+    let (path, batches) = files_named(disk, "segment").into_iter().rev().find_map(with_batches)?;
+
     let candidates = &batches[..batches.len().saturating_sub(TAIL_BATCHES)];
     // Only recent batches are not covered by a snapshot.
-    let age = usize::from(batch) % candidates.len().clamp(1, RECENT_BATCHES);
+    let age = usize::from(batch_choice) % candidates.len().clamp(1, RECENT_BATCHES);
     let batch = candidates.iter().rev().nth(age)?;
     Some((path, batch.start + offset as usize % batch.len()))
 }
 
 /// Selects a byte of the value in one slot of the epochs, if the other slot has the same value.
 fn redundant_slot(disk: &MemDisk, is_second: bool) -> Option<(PathBuf, usize)> {
-    let path = files(disk, "epochs")
+    let path = files_named(disk, "epochs")
         .into_iter()
         .find(|path| path.extension().is_none())?;
     let bytes = disk.bytes(&path)?;
@@ -245,7 +247,7 @@ fn redundant_slot(disk: &MemDisk, is_second: bool) -> Option<(PathBuf, usize)> {
 }
 
 /// Returns the files that are named `<stem>.<number>`, in order, except for those that a member has set aside.
-fn files(disk: &MemDisk, stem: &str) -> Vec<PathBuf> {
+fn files_named(disk: &MemDisk, stem: &str) -> Vec<PathBuf> {
     let is_in_use = |path: &Path| !path.iter().any(|part| part == "damaged" || part == "history-empty");
     let mut paths = disk.paths();
     paths.retain(|path| path.file_stem() == Some(stem.as_ref()) && is_in_use(path));

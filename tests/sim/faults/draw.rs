@@ -25,7 +25,7 @@ pub struct PlanLimits {
     pub wipes_max: usize,
 }
 
-/// A category of fault. These are the columns of [`weights`].
+/// A category of fault.
 #[derive(Clone, Copy, Debug)]
 enum Kind {
     Crash,
@@ -46,6 +46,7 @@ enum Kind {
     NewAddress,
 }
 
+/// Every kind, in the order of its declaration.
 const KINDS: [Kind; 16] = [
     Kind::Crash,
     Kind::Pause,
@@ -68,28 +69,119 @@ const KINDS: [Kind; 16] = [
 /// The threads that can stall. An executor is named after its roles.
 const THREADS: [&str; 6] = ["replica", "replica", "link", "log", "serve", "heartbeat"];
 
-/// Returns the relative frequency of each kind in a profile, in the order of [`KINDS`].
-fn weights(profile: Profile) -> [u32; 16] {
+/// The kinds of faults in the `crashes` profile, each with its relative frequency.
+const CRASHES_MIX: &[(Kind, u32)] = &[
+    (Kind::Crash, 10),
+    (Kind::Pause, 1),
+    (Kind::Loss, 1),
+    (Kind::Break, 1),
+    (Kind::SlowDisk, 1),
+    (Kind::Stall, 1),
+    (Kind::Stop, 4),
+    (Kind::NewAddress, 1),
+];
+
+/// The kinds of faults in the `partitions` profile, each with its relative frequency.
+const PARTITIONS_MIX: &[(Kind, u32)] = &[
+    (Kind::Crash, 1),
+    (Kind::OneWay, 5),
+    (Kind::Partition, 6),
+    (Kind::Loss, 2),
+    (Kind::SlowLink, 3),
+    (Kind::Break, 4),
+    (Kind::NoDns, 2),
+    (Kind::NewAddress, 2),
+];
+
+/// The kinds of faults in the `disks` profile, each with its relative frequency.
+const DISKS_MIX: &[(Kind, u32)] = &[
+    (Kind::Crash, 3),
+    (Kind::SlowDisk, 3),
+    (Kind::FailingDisk, 7),
+    (Kind::FullDisk, 2),
+    (Kind::Stop, 1),
+];
+
+/// The kinds of faults in the `clocks` profile, each with its relative frequency.
+const CLOCKS_MIX: &[(Kind, u32)] = &[
+    (Kind::Crash, 1),
+    (Kind::Pause, 6),
+    (Kind::Partition, 1),
+    (Kind::SlowLink, 1),
+    (Kind::WallJump, 4),
+    (Kind::Drift, 5),
+    (Kind::Stall, 6),
+    (Kind::Stop, 1),
+];
+
+/// The kinds of faults in the `members` profile, each with its relative frequency.
+const MEMBERS_MIX: &[(Kind, u32)] = &[
+    (Kind::Crash, 8),
+    (Kind::Pause, 2),
+    (Kind::OneWay, 2),
+    (Kind::Partition, 5),
+    (Kind::Loss, 1),
+    (Kind::SlowLink, 1),
+    (Kind::Break, 2),
+    (Kind::SlowDisk, 1),
+    (Kind::Stall, 1),
+    (Kind::Stop, 2),
+    (Kind::NoDns, 1),
+    (Kind::NewAddress, 1),
+];
+
+/// The kinds of faults in the `chaos` profile, each with its relative frequency.
+const CHAOS_MIX: &[(Kind, u32)] = &[
+    (Kind::Crash, 10),
+    (Kind::Pause, 4),
+    (Kind::OneWay, 4),
+    (Kind::Partition, 5),
+    (Kind::Loss, 2),
+    (Kind::SlowLink, 3),
+    (Kind::Break, 3),
+    (Kind::SlowDisk, 3),
+    (Kind::FailingDisk, 2),
+    (Kind::FullDisk, 1),
+    (Kind::WallJump, 2),
+    (Kind::Drift, 2),
+    (Kind::Stall, 4),
+    (Kind::Stop, 3),
+    (Kind::NoDns, 1),
+    (Kind::NewAddress, 1),
+];
+
+/// Returns the kinds of faults that a profile mixes, each with its relative frequency.
+fn frequencies(profile: Profile) -> &'static [(Kind, u32)] {
     match profile {
+        // These profiles have no faults, or plan them in a module of their own.
         Profile::Calm
         | Profile::Elections
         | Profile::Failovers
         | Profile::Isolation
         | Profile::Wipes
         | Profile::Rolling
-        | Profile::Lasting => [0; 16],
-        Profile::Crashes => [10, 1, 0, 0, 1, 0, 1, 1, 0, 0, 0, 0, 1, 4, 0, 1],
-        Profile::Partitions => [1, 0, 5, 6, 2, 3, 4, 0, 0, 0, 0, 0, 0, 0, 2, 2],
-        Profile::Disks => [3, 0, 0, 0, 0, 0, 0, 3, 7, 2, 0, 0, 0, 1, 0, 0],
-        Profile::Clocks => [1, 6, 0, 1, 0, 1, 0, 0, 0, 0, 4, 5, 6, 1, 0, 0],
-        Profile::Members => [8, 2, 2, 5, 1, 1, 2, 1, 0, 0, 0, 0, 1, 2, 1, 1],
-        Profile::Chaos => [10, 4, 4, 5, 2, 3, 3, 3, 2, 1, 2, 2, 4, 3, 1, 1],
+        | Profile::Lasting => &[],
+        Profile::Crashes => CRASHES_MIX,
+        Profile::Partitions => PARTITIONS_MIX,
+        Profile::Disks => DISKS_MIX,
+        Profile::Clocks => CLOCKS_MIX,
+        Profile::Members => MEMBERS_MIX,
+        Profile::Chaos => CHAOS_MIX,
     }
+}
+
+/// Returns the relative frequency of every kind in a profile, in the order of [`KINDS`].
+fn weights(profile: Profile) -> [u32; KINDS.len()] {
+    let mut weights = [0; KINDS.len()];
+    for &(kind, weight) in frequencies(profile) {
+        weights[kind as usize] = weight;
+    }
+    weights
 }
 
 /// Sets a random subset of `weights` to zero in half of the runs, but never all of them. A uniform mix hides bugs that
 /// need many events of a few kinds.
-pub fn some_of<const N: usize>(mut weights: [u32; N], random: &mut Random) -> [u32; N] {
+pub fn disable_random_subset<const N: usize>(mut weights: [u32; N], random: &mut Random) -> [u32; N] {
     if random.chance(50) {
         let kept = random.weighted(&weights);
         for (kind, weight) in weights.iter_mut().enumerate() {
@@ -107,7 +199,7 @@ impl FaultPlan {
         let mut plan = FaultPlan::draw(random, profile, limits);
         plan.faults.extend(aim_at_leader(random, profile, limits));
         if matches!(profile, Profile::Partitions | Profile::Failovers | Profile::Chaos) && random.chance(20) {
-            plan.faults.extend(move_far_away(random, limits));
+            plan.faults.extend(delay_one_server(random, limits));
         }
         if profile == Profile::Disks && random.chance(15) {
             plan.faults.extend(fill_disks(random, limits));
@@ -139,7 +231,7 @@ impl FaultPlan {
 
 /// Draws faults at independent times, whose kinds have these relative frequencies.
 fn draw_mix(random: &mut Random, weights: [u32; KINDS.len()], limits: &PlanLimits) -> Vec<PlannedFault> {
-    let weights = some_of(weights, random);
+    let weights = disable_random_subset(weights, random);
     let count = 1 + random.below(limits.faults_max);
     let mut wipes_left = limits.wipes_max;
 
@@ -197,6 +289,7 @@ fn draw_related(random: &mut Random, planned: &PlannedFault, limits: &PlanLimits
 
 /// Draws the faults of `profile` that hit whichever member leads when they begin.
 fn aim_at_leader(random: &mut Random, profile: Profile, limits: &PlanLimits) -> Vec<PlannedFault> {
+    // The most leaders that lose their last proposals, and the percentage of runs with each sequence of slow disks.
     let (losses_max, slow_percent) = match profile {
         Profile::Members => (3, 10),
         Profile::Crashes | Profile::Partitions | Profile::Elections => (2, 10),
@@ -249,29 +342,29 @@ fn draw_fault(random: &mut Random, kind: Kind, limits: &PlanLimits, wipes_left: 
         },
         Kind::Stop => Fault::Stop { node: server },
         Kind::NoDns if random.chance(50) => {
-            let (node, target) = pair(random, limits.servers);
+            let (node, target) = two_nodes(random, limits.servers);
             Fault::StaleDns { node, target }
         }
         Kind::NoDns => Fault::NoDns { node: server },
         Kind::NewAddress => Fault::NewAddress { node: server },
         Kind::OneWay => {
-            let (from, to) = sets(random, limits.nodes);
+            let (from, to) = disjoint_sets(random, limits.nodes);
             Fault::OneWay { from, to }
         }
         Kind::Partition => {
-            let (one, other) = sets(random, limits.nodes);
+            let (one, other) = disjoint_sets(random, limits.nodes);
             Fault::Partition { one, other }
         }
         Kind::Loss => Fault::Loss {
             percent: 5 + random.below(60),
         },
         Kind::SlowLink => {
-            let (from, to) = pair(random, limits.nodes);
+            let (from, to) = two_nodes(random, limits.nodes);
             let extra_us = MILLI << random.below(9);
             Fault::SlowLink { from, to, extra_us }
         }
         Kind::Break => {
-            let (one, other) = pair(random, limits.nodes);
+            let (one, other) = two_nodes(random, limits.nodes);
             Fault::Break { one, other }
         }
         Kind::SlowDisk => Fault::SlowDisk {
@@ -344,7 +437,7 @@ fn outage(random: &mut Random, limits: &PlanLimits, begin: Micros, end: Micros) 
 
 /// Plans that one server's packets to the others are slightly late, so that a client's next connection overtakes its
 /// last writes.
-fn move_far_away(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault> {
+fn delay_one_server(random: &mut Random, limits: &PlanLimits) -> Vec<PlannedFault> {
     let from = random.below(limits.servers);
     let extra_us = (4 * MILLI) << random.below(4);
     let slow_link = |to| PlannedFault::new(0, limits.span, Fault::SlowLink { from, to, extra_us });
@@ -385,7 +478,7 @@ fn crash_loop(random: &mut Random, limits: &PlanLimits, node: NodeId, from: Micr
 }
 
 /// Picks two different nodes, unless there is only one.
-fn pair(random: &mut Random, nodes: usize) -> (NodeId, NodeId) {
+fn two_nodes(random: &mut Random, nodes: usize) -> (NodeId, NodeId) {
     if nodes == 1 {
         return (0, 0);
     }
@@ -395,7 +488,7 @@ fn pair(random: &mut Random, nodes: usize) -> (NodeId, NodeId) {
 }
 
 /// Picks two disjoint sets of nodes: one node against the rest, or a random split. Some nodes may be in neither set.
-fn sets(random: &mut Random, nodes: usize) -> (NodeSet, NodeSet) {
+fn disjoint_sets(random: &mut Random, nodes: usize) -> (NodeSet, NodeSet) {
     let all = first_nodes(nodes);
     let mut one = if random.chance(40) {
         only(random.below(nodes))

@@ -7,7 +7,7 @@ use support::random::Random;
 use super::member::{Process, Report, Setup};
 use super::quorum::QuorumRule;
 use super::{Bug, Member, Value};
-use crate::faults::{Crash, CrashPoint, Fault, FaultPlan, PlanLimits, PlannedFault, Profile};
+use crate::faults::{Crash, Fault, FaultPlan, PlanLimits, PlannedFault, Profile};
 use crate::network::{NetworkQuality, NodeId};
 use crate::run::{Outcome, Trial};
 use crate::schedule::{MILLI, Micros, SECOND};
@@ -44,20 +44,20 @@ impl PaxosTrial {
             _ => groups(random, members),
         };
         let span = SPAN_MIN << random.below(SPAN_DOUBLINGS);
-        let eager = if random.chance(30) { 1 } else { members };
+        let early_proposers = if random.chance(30) { 1 } else { members };
         Setup {
             members,
             rule,
             bug: self.bug,
-            stubborn_for: span,
-            eager,
+            contention_time: span,
+            early_proposers,
         }
     }
 
     /// Draws extra faults that last for the whole fault phase. Only the first decision matters, and these faults make
     /// it take many attempts, whose messages, writes and crashes overlap.
     fn background_faults(&self, random: &mut Random, setup: &Setup) -> Vec<PlannedFault> {
-        let span = setup.stubborn_for;
+        let span = setup.contention_time;
         let throughout = |fault| PlannedFault {
             begin: 0,
             end: span,
@@ -80,7 +80,7 @@ impl PaxosTrial {
                 faults.push(throughout(Fault::SlowDisk { node, times }));
             }
         }
-        if setup.eager == 1 && random.chance(50) {
+        if setup.early_proposers == 1 && random.chance(50) {
             let only_proposer = setup.members - 1;
             faults.extend(repeated_crashes(random, only_proposer, span));
         }
@@ -103,11 +103,7 @@ fn repeated_crashes(random: &mut Random, node: NodeId, span: Micros) -> Vec<Plan
             return crashes;
         }
 
-        let fault = Fault::Crash {
-            node,
-            how: Crash::Process,
-            when: CrashPoint::Now,
-        };
+        let fault = Fault::crash(node, Crash::Process);
         crashes.push(PlannedFault { begin, end, fault });
     }
 }
@@ -143,7 +139,7 @@ impl Trial for PaxosTrial {
         let limits = PlanLimits {
             servers: setup.members,
             nodes: setup.members,
-            span: setup.stubborn_for,
+            span: setup.contention_time,
             faults_max: 16,
             wipes_max: 0,
         };
@@ -205,11 +201,11 @@ impl Checker<Process> for Agreement {
                         "validity: n{node} learned {value:#x}, which no member proposed"
                     ));
                 }
-                let (first, by) = *self.decided.get_or_insert((value, node));
+                let (first, first_node) = *self.decided.get_or_insert((value, node));
                 if first != value {
                     let ms = at / MILLI;
                     return Err(format!(
-                        "agreement: n{node} learned {value:#x} at {ms} ms, but n{by} had learned {first:#x}"
+                        "agreement: n{node} learned {value:#x} at {ms} ms, but n{first_node} had learned {first:#x}"
                     ));
                 }
                 self.learned[node] = true;

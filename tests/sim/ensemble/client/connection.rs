@@ -2,7 +2,7 @@
 
 use super::link::{Link, Received};
 use super::watches::Watches;
-use super::{Client, HANDSHAKE_TIMEOUT, ORDINARY_USERS, USERS, Xids, last_write};
+use super::{Client, FirstXid, HANDSHAKE_TIMEOUT, ORDINARY_USERS, USERS, last_write};
 use crate::ensemble::{CLIENT_PORT, Process, Report};
 use crate::model::request::{Action, Dialect, FLAGS_PATH, OpResult, Request};
 use crate::model::wire::encode::Handshake;
@@ -22,6 +22,12 @@ const SYNC_PERCENT: usize = 50;
 const FIRST_BURST_PERCENT: usize = 50;
 /// The percentage of connections that authenticate as another user too, if they begin with an auth packet.
 const SECOND_USER_PERCENT: usize = 35;
+/// The percentage of abandoned connections that are reset together with the next handshake.
+const LATE_RESET_PERCENT: usize = 50;
+/// The percentage of direct connections without an early auth packet that send one after restoring their watches.
+const AUTH_AFTER_WATCHES_PERCENT: usize = 50;
+/// The ranges within which a requested session timeout exceeds the minimum of the workload.
+const TIMEOUT_SPREADS_MS: [usize; 2] = [800, 3000];
 /// The longest time for which a client waits after the end of a connection.
 const BACKOFF_MAX: Micros = 200 * MILLI;
 
@@ -38,10 +44,11 @@ impl Client {
 
         let has_session = self.handshake.session != 0;
         if !has_session || random.chance(self.setup.workload.renegotiation_percent) {
-            let spread_ms = random.pick(&[800, 3000]);
+            let spread_ms = random.pick(&TIMEOUT_SPREADS_MS);
             self.handshake.timeout_ms = self.setup.workload.timeout_min_ms + random.below(spread_ms) as i32;
         }
-        // A read-only member cannot know whether a session is still open.
+        // Only a client that already has a session accepts a read-only member. Such a member cannot know whether that
+        // session is still open.
         self.handshake.accepts_read_only = random.pick(&[None, Some(false), Some(has_session)]);
 
         let conn = context.dial(node, CLIENT_PORT, HANDSHAKE_TIMEOUT);
@@ -56,40 +63,40 @@ impl Client {
     pub(super) fn send_handshake(&mut self, conn: StreamId, context: &mut Context<'_, Process>) {
         context.send(conn, self.handshake.encode());
         if let Some(abandoned) = self.abandoned.take()
-            && context.random().chance(50)
+            && context.random().chance(LATE_RESET_PERCENT)
         {
             context.abort(abandoned);
         }
     }
 
     /// Resets the connection.
-    pub(super) fn hang_up(&mut self, context: &mut Context<'_, Process>) {
+    pub(super) fn reset_link(&mut self, context: &mut Context<'_, Process>) {
         if let Some(link) = &self.link {
             context.abort(link.conn);
         }
-        self.forget_link(context);
+        self.on_link_ended(context);
     }
 
     /// Leaves a working connection. Its reset may be lost, so that the other side still regards it as open.
-    pub(super) fn abandon(&mut self, context: &mut Context<'_, Process>) {
+    pub(super) fn abandon_link(&mut self, context: &mut Context<'_, Process>) {
         if context.random().chance(UNNOTICED_PERCENT) {
             self.abandoned = self.link.as_ref().map(|link| link.conn);
-            self.forget_link(context);
+            self.on_link_ended(context);
         } else {
-            self.hang_up(context);
+            self.reset_link(context);
         }
     }
 
     /// Drops the state of the connection. The client tries another server shortly afterwards.
-    pub(super) fn forget_link(&mut self, context: &mut Context<'_, Process>) {
+    pub(super) fn on_link_ended(&mut self, context: &mut Context<'_, Process>) {
         let link = self.link.take().expect("the client has a connection");
         context.note(|| format!("c{} is over", link.conn.0));
 
         self.handshake.seen = self.handshake.seen.max(link.seen);
-        self.next_xid = match self.behaviour.xids {
-            Xids::Continue => self.next_xid.max(link.next_xid),
-            Xids::Restart => 1,
-            Xids::Reuse => (link.next_xid - link.outstanding().len() as i32).max(1),
+        self.next_xid = match self.behaviour.first_xid {
+            FirstXid::Continue => self.next_xid.max(link.next_xid),
+            FirstXid::Restart => 1,
+            FirstXid::Reuse => (link.next_xid - link.outstanding().len() as i32).max(1),
         };
 
         let retries_at = context.steady() + context.random().bits() % BACKOFF_MAX;
@@ -104,7 +111,7 @@ impl Client {
                 self.send_first_requests(context);
             }
             Received::Expired => {
-                self.hang_up(context);
+                self.reset_link(context);
                 self.forget_session();
                 // Like the real clients, it forgets its zxid, which a recovery may have lost.
                 self.handshake.seen = 0;
@@ -117,7 +124,7 @@ impl Client {
 
     fn accept_session(&mut self, granted: Handshake) {
         if self.handshake.session == 0 {
-            self.setup.workload.roster.add(granted.session);
+            self.setup.workload.opened_sessions.add(granted.session);
         }
         self.handshake = Handshake {
             seen: self.handshake.seen,
@@ -156,7 +163,7 @@ impl Client {
         if let Some(request) = self.watches.restore(self.handshake.seen) {
             self.send(request, context);
         }
-        if !self.is_authenticated && !self.is_proxied && context.random().chance(50) {
+        if !self.is_authenticated && !self.is_proxied && context.random().chance(AUTH_AFTER_WATCHES_PERCENT) {
             self.authenticate(self.behaviour.user, context);
         }
 
@@ -178,7 +185,7 @@ impl Client {
             (Request::Close, Ok(_)) => {
                 let link = self.link.as_ref().expect("it has received the reply");
                 context.close(link.conn);
-                self.forget_link(context);
+                self.on_link_ended(context);
                 self.forget_session();
             }
             (_, Ok(_)) if *request == last_write() => {

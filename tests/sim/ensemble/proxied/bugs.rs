@@ -41,7 +41,7 @@ pub enum ProxyBug {
 impl ProxyBug {
     /// The bugs that need clients with Keeper's extensions.
     pub const KEEPER: [ProxyBug; 2] = [ProxyBug::ForgetsFlags, ProxyBug::RemovesPartly];
-    /// Every other bug.
+    /// The bugs that do not need Keeper's extensions.
     pub const ALL: [ProxyBug; 8] = [
         ProxyBug::RepeatsWrites,
         ProxyBug::SkipsSync,
@@ -108,7 +108,7 @@ impl Tamperer {
         match bug {
             ProxyBug::SkipsSync if header.op == OpCode::Sync.to_wire() && header.xid < 0 => Some(no_op(header.xid)),
             ProxyBug::RepeatsReads if header.xid > 0 => {
-                let has_reply = self.note_sent(header.xid);
+                let has_reply = self.record_sent(header.xid);
                 Some(if has_reply { no_op(header.xid) } else { frame })
             }
             ProxyBug::ForgetsAuth if header.xid == xid::AUTH && is_moving => None,
@@ -136,23 +136,24 @@ impl Tamperer {
         if header.xid == xid::NOTIFICATION {
             self.notified = header.zxid;
         }
-        let Some(at) = self.unanswered.iter().position(|request| request.xid == header.xid) else {
+        let Some(index) = self.unanswered.iter().position(|request| request.xid == header.xid) else {
             return Some(frame);
         };
 
-        if at > 0 {
-            self.unanswered[at].withheld = Some(frame);
+        // This reply has overtaken an earlier request, so it is kept until the request is sent again.
+        if index > 0 {
+            self.unanswered[index].withheld = Some(frame);
             return None;
         }
 
         // A withheld reply has the xid of the earlier connection.
-        let mut reply = self.unanswered.remove(at).withheld.unwrap_or(frame);
+        let mut reply = self.unanswered.remove(index).withheld.unwrap_or(frame);
         reply[..size_of::<i32>()].copy_from_slice(&header.xid.to_be_bytes());
         Some(reply)
     }
 
     /// Records a request that is sent, or sent again under a new xid. Returns whether its reply is withheld.
-    fn note_sent(&mut self, xid: i32) -> bool {
+    fn record_sent(&mut self, xid: i32) -> bool {
         let Some(request) = self.unanswered.iter_mut().find(|request| !request.is_sent) else {
             self.unanswered.push(Unanswered {
                 xid,
@@ -166,6 +167,7 @@ impl Tamperer {
         request.withheld.is_some()
     }
 
+    /// Returns the frame of a resume request, as `bug` changes it.
     fn alter_resume(&self, bug: ProxyBug, mut resume: ResumeRequest<'_>) -> Vec<u8> {
         let after = &mut resume.watches.relative_zxid;
         match bug {

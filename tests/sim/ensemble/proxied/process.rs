@@ -27,7 +27,7 @@ use crate::world::{Context, Event};
 const STATS_INTERVAL: Duration = Duration::from_millis(500);
 /// The longest time for which a connection delivers nothing before it breaks.
 const SILENCE_MAX: Micros = 300 * MILLI;
-/// The same in a seamless run, in which the move must still have time afterwards.
+/// The longest silence in a seamless run. It is shorter, because the move must still have time afterwards.
 const SEAMLESS_SILENCE_MAX: Micros = 50 * MILLI;
 /// The time by which a proxy has its health connections. Before that, it takes every break for a deliberate close.
 const STARTED_BY: Micros = SECOND;
@@ -89,7 +89,7 @@ impl Proxy {
                 self.deliver_frames(conn, context);
             }
             Event::Closed { conn, .. } if self.bug == Some(ProxyBug::TakesSessionBack) => {
-                self.reset(self.wires.health_links_beside(conn), context);
+                self.reset(self.wires.health_links_to_same_member(conn), context);
                 self.program.deliver(event, context);
             }
             event => self.program.deliver(event, context),
@@ -120,6 +120,7 @@ impl Proxy {
             if breaks && self.is_seamless {
                 self.spared_until = context.world_time() + SEAMLESS_PAUSE;
             }
+
             // The member still gets requests, so the move must find many results and events.
             if breaks && matches!(kind, FrameKind::Reply | FrameKind::Event) && context.random().chance(50) {
                 self.fall_silent(conn, context);
@@ -149,7 +150,7 @@ impl Proxy {
     /// Breaks a session's connection, and the health connections to its member too, so that the session moves.
     fn break_connection(&mut self, conn: StreamId, context: &mut Context<'_, Process>) {
         context.note(|| format!("FAULT the connection c{} breaks", conn.0));
-        let mut broken = self.wires.health_links_beside(conn);
+        let mut broken = self.wires.health_links_to_same_member(conn);
         broken.push(conn);
         self.program.run(&mut self.wires, context);
         self.reset(broken, context);
@@ -157,6 +158,7 @@ impl Proxy {
 
     /// Returns the number of breaks per thousand frames of this kind.
     fn break_permille(&self, kind: FrameKind) -> usize {
+        // `break_percent` is the rate for events, so their factor only converts it to permille.
         let factor = match kind {
             FrameKind::Reply => 3,
             FrameKind::Event => 10,

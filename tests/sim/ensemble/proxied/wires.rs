@@ -51,6 +51,7 @@ struct Link {
     client: Option<StreamId>,
     /// Whether it goes to the PROXY protocol port.
     has_header: bool,
+    /// Whether the proxy has yet to send the PROXY protocol header.
     awaits_header: bool,
     /// The bytes after the last complete frame, in each direction.
     sent: Vec<u8>,
@@ -87,7 +88,7 @@ impl Wires {
     }
 
     /// Returns the health connections to the member of a session's connection.
-    pub fn health_links_beside(&self, conn: StreamId) -> Vec<StreamId> {
+    pub fn health_links_to_same_member(&self, conn: StreamId) -> Vec<StreamId> {
         if !self.carries_session(conn) {
             return Vec::new();
         }
@@ -129,7 +130,7 @@ impl Wires {
         let client = self.clients.get_mut(&client_conn)?;
         client.has_had_member = true;
         let delivered = client.tamperer.on_member_frame(received);
-        Some((with_length(delivered), kind))
+        Some((with_length_prefix(delivered), kind))
     }
 }
 
@@ -156,6 +157,27 @@ impl Link {
         }
     }
 
+    /// Reports a move if the session had another member before. Returns what the member receives instead of the
+    /// handshake.
+    fn on_handshake(
+        &mut self,
+        handshake: Vec<u8>,
+        conn: StreamId,
+        client: &mut Client,
+        context: &mut Context<'_, Process>,
+    ) -> Vec<u8> {
+        self.has_handshake = true;
+        self.is_moving = client.has_had_member;
+        if self.is_moving {
+            report(conn, ProxyEvent::Moves(self.member), context);
+        }
+
+        // A session that was opened without a header may have authenticated already.
+        let is_resumed = decode::<ConnectRequest<'_>>(&handshake).is_ok_and(|connect| connect.session_id != 0);
+        client.has_sent_auth |= is_resumed && self.has_header && !client.has_had_member;
+        client.tamperer.on_handshake(handshake)
+    }
+
     /// Returns what the member receives instead of a frame of the session on the client's connection `conn`.
     fn on_request(
         &mut self,
@@ -165,15 +187,7 @@ impl Link {
         context: &mut Context<'_, Process>,
     ) -> Option<Vec<u8>> {
         if !self.has_handshake {
-            self.has_handshake = true;
-            self.is_moving = client.has_had_member;
-            if self.is_moving {
-                report(conn, ProxyEvent::Moves(self.member), context);
-            }
-            // A session that was opened without a header may have authenticated already.
-            let is_resumed = decode::<ConnectRequest<'_>>(&request).is_ok_and(|connect| connect.session_id != 0);
-            client.has_sent_auth |= is_resumed && self.has_header && !client.has_had_member;
-            return Some(client.tamperer.on_handshake(request));
+            return Some(self.on_handshake(request, conn, client, context));
         }
 
         let (header, body): (RequestHeader, _) = split(&request).expect("a request has a header");
@@ -212,16 +226,17 @@ impl Tap for Wires {
             return bytes;
         };
         link.sent.extend(bytes);
-        let mut passed = Vec::new();
+        let mut forwarded_bytes = Vec::new();
         if link.awaits_header {
             let Some((header, len)) = Header::decode(&link.sent).expect("the header is valid") else {
-                return passed;
+                return forwarded_bytes;
             };
             link.awaits_header = false;
             link.client = header.addresses.map(|(client, _)| stream_from(client));
             let header_bytes = link.sent.drain(..len);
+            // Without such a port, the proxy sends the header only for this tap, and the member must not get it.
             if self.has_header_port {
-                passed.extend(header_bytes);
+                forwarded_bytes.extend(header_bytes);
             }
         }
 
@@ -233,9 +248,9 @@ impl Tap for Wires {
                 }
                 None => Some(request),
             };
-            passed.extend(with_length(forwarded));
+            forwarded_bytes.extend(with_length_prefix(forwarded));
         }
-        passed
+        forwarded_bytes
     }
 
     fn on_close(&mut self, stream: StreamId) {
@@ -244,7 +259,7 @@ impl Tap for Wires {
 }
 
 /// Returns a frame with its length prefix, or nothing.
-fn with_length(body: Option<Vec<u8>>) -> Vec<u8> {
+fn with_length_prefix(body: Option<Vec<u8>>) -> Vec<u8> {
     match body {
         Some(body) => frame(|writer| writer.raw(&body)),
         None => Vec::new(),
