@@ -7,7 +7,7 @@ const FUNCTION_LINES_MAX: usize = 70;
 
 /// Returns whether a line starts a function.
 fn starts_function(line: &str) -> bool {
-    let words = [
+    let qualifiers = [
         "pub ",
         "pub(crate) ",
         "pub(super) ",
@@ -16,11 +16,28 @@ fn starts_function(line: &str) -> bool {
         "unsafe ",
         "extern \"C\" ",
     ];
+
     let mut rest = line.trim_start();
-    while let Some(behind) = words.iter().find_map(|word| rest.strip_prefix(word)) {
-        rest = behind;
+    while let Some(after_qualifier) = qualifiers.iter().find_map(|qualifier| rest.strip_prefix(qualifier)) {
+        rest = after_qualifier;
     }
     rest.starts_with("fn ")
+}
+
+/// Returns the number of lines of the function whose signature is the first of `lines`.
+fn function_len(lines: &[&str]) -> usize {
+    let signature = lines[0];
+    if signature.ends_with(['}', ';']) {
+        return 1;
+    }
+
+    // rustfmt indents the last line like the first. It is a closing brace, or the end of a signature without a body.
+    let indent = &signature[..signature.len() - signature.trim_start().len()];
+    let is_last = |line: &str| {
+        line.strip_prefix(indent)
+            .is_some_and(|rest| rest == "}" || rest.ends_with(");"))
+    };
+    lines.iter().take_while(|line| !is_last(line)).count() + 1
 }
 
 #[test]
@@ -29,19 +46,13 @@ fn functions_stay_short() {
     let mut count = 0;
     for (path, text) in rust_files() {
         let lines: Vec<&str> = text.lines().collect();
-        for (start, line) in lines.iter().enumerate().filter(|(_, line)| starts_function(line)) {
-            let indent = &line[..line.len() - line.trim_start().len()];
-            // rustfmt indents the closing brace like the signature, unless the function is on one line.
-            let is_end = |line: &&str| {
-                line.strip_prefix(indent)
-                    .is_some_and(|rest| rest == "}" || rest.ends_with(");"))
-            };
-            let len = if line.ends_with(['}', ';']) {
-                1
-            } else {
-                lines[start..].iter().take_while(|line| !is_end(line)).count() + 1
-            };
+        for (start, line) in lines.iter().enumerate() {
+            if !starts_function(line) {
+                continue;
+            }
             count += 1;
+
+            let len = function_len(&lines[start..]);
             if len > FUNCTION_LINES_MAX {
                 problems.push(format!(
                     "{path}:{}: {len} lines, {FUNCTION_LINES_MAX} allowed",
@@ -50,6 +61,7 @@ fn functions_stay_short() {
             }
         }
     }
+
     assert!(count > 1000, "only {count} functions were found: the parser is broken");
     assert_no_problems(problems);
 }

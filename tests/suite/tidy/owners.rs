@@ -6,6 +6,7 @@ use regex::Regex;
 
 use super::{assert_no_problems, rust_files, without_tests};
 
+/// The most fields of one struct.
 const FIELDS_MAX: usize = 20;
 /// The most files with methods of one type.
 const FILES_MAX: usize = 3;
