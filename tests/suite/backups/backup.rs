@@ -68,7 +68,6 @@ pub fn paths_below(dir: &Path) -> Vec<PathBuf> {
         return Vec::new();
     };
     let mut paths = Vec::new();
-
     for entry in entries.flatten() {
         let path = entry.path();
         paths.extend(paths_below(&path));
@@ -164,11 +163,12 @@ fn each_state_of_a_backup_can_be_restored() {
 
 /// Returns the zxid that the command reports having reached.
 fn reached_zxid(finished: &Finished) -> String {
-    let last = finished
+    finished
         .stdout
         .lines()
-        .find_map(|line| line.strip_prefix("reached    zxid "));
-    last.expect("the output has the zxid").to_owned()
+        .find_map(|line| line.strip_prefix("reached    zxid "))
+        .expect("the output has the zxid")
+        .to_owned()
 }
 
 /// A `backup --follow` process, which is killed on drop.
@@ -189,10 +189,8 @@ impl Following {
 
 impl Drop for Following {
     fn drop(&mut self) {
-        self.0
-            .kill()
-            .and_then(|()| self.0.wait())
-            .expect("the process is our child");
+        self.0.kill().expect("the process is our child");
+        self.0.wait().expect("the process is our child");
     }
 }
 
@@ -206,17 +204,7 @@ fn an_ensemble_is_restored_member_by_member() {
     let admin = ensemble.admin_address(0);
     let following = Following::start(admin, backups.path());
 
-    // A state from before the first snapshot could not be restored.
-    until("the backup has a snapshot", || {
-        cli_on_backup(backups.path(), "ls /").status.success()
-    });
-
-    // A timeline that ends at zxid 0 is not continued, so the backup needs a transaction before its source is killed.
-    let mut session = long_session(ensemble.address(1));
-    session.create("/first", b"", PERSISTENT).expect("the server serves");
-    until("the backup has a transaction", || {
-        cli_on_backup(backups.path(), "ls /first").status.success()
-    });
+    let mut session = open_session_and_wait_for_backup(&ensemble, backups.path());
     fill(&mut session);
     drop(session);
 
@@ -232,6 +220,7 @@ fn an_ensemble_is_restored_member_by_member() {
     let before = ensemble.check_equal();
     let at = zxid(ensemble.member(0));
     drop(following);
+
     let following = Following::start(admin, backups.path());
     ensemble
         .session(2)
@@ -239,11 +228,7 @@ fn an_ensemble_is_restored_member_by_member() {
         .expect("the server serves");
     ensemble.check_equal();
     until("the backup has everything", || {
-        // The zxid is read each time, because it advances whenever one of the abandoned sessions expires.
-        let last = zxid(ensemble.member(0));
-        let verified = ringkeeper(&["verify"], Some(backups.path()));
-        assert!(verified.stdout.matches("timeline ").count() < 2, "{}", verified.stdout);
-        verified.status.success() && verified.stdout.contains(&format!(" to {last}\n"))
+        has_caught_up(backups.path(), ensemble.member(0))
     });
 
     restore_members(&mut ensemble, backups.path(), &at);
@@ -263,6 +248,31 @@ fn an_ensemble_is_restored_member_by_member() {
         .expect("the restored ensemble accepts writes");
 }
 
+/// Opens a session on the second member, once the following backup can be restored and continued.
+fn open_session_and_wait_for_backup(ensemble: &Ensemble, backups: &Path) -> Session {
+    // A state from before the first snapshot could not be restored.
+    until("the backup has a snapshot", || {
+        cli_on_backup(backups, "ls /").status.success()
+    });
+
+    // A timeline that ends at zxid 0 is not continued, so the backup needs a transaction before its source is killed.
+    let mut session = long_session(ensemble.address(1));
+    session.create("/first", b"", PERSISTENT).expect("the server serves");
+    until("the backup has a transaction", || {
+        cli_on_backup(backups, "ls /first").status.success()
+    });
+    session
+}
+
+/// Returns whether the backup has reached the last zxid of `source`. Fails if it has started a second timeline.
+fn has_caught_up(backups: &Path, source: &Server) -> bool {
+    // The zxid is read each time, because it advances whenever one of the abandoned sessions expires.
+    let last_zxid = zxid(source);
+    let verified = ringkeeper(&["verify"], Some(backups));
+    assert!(verified.stdout.matches("timeline ").count() < 2, "{}", verified.stdout);
+    verified.status.success() && verified.stdout.contains(&format!(" to {last_zxid}\n"))
+}
+
 /// Kills all members, and starts each again with the backup's state at `at` instead of its data.
 fn restore_members(ensemble: &mut Ensemble, backups: &Path, at: &str) {
     for index in 0..ensemble.size() {
@@ -272,7 +282,6 @@ fn restore_members(ensemble: &mut Ensemble, backups: &Path, at: &str) {
     let define = format!("-D{EXTENDED_TYPES}=true");
     let backups = backups.display().to_string();
     let words = ["restore", &define, "--at", at, &backups];
-
     for index in 0..ensemble.size() {
         let member = ensemble.member(index);
         fs::remove_dir_all(member.data_dir().join("version-2")).expect("the test owns the directory");
@@ -288,6 +297,7 @@ fn zookeeper_can_be_backed_up_and_can_start_from_a_backup() {
     let backups = server.directory().join("backups");
     fill(&mut long_session(server.address()));
     backup(admin, &backups).expect_success("a backup");
+
     Session::open(server.address())
         .create("/later", b"", PERSISTENT)
         .expect("the server serves");
@@ -310,6 +320,7 @@ fn zookeeper_can_be_backed_up_and_can_start_from_a_backup() {
     let copied = backup(admin, &java).expect_success("a backup of ZooKeeper's");
     assert_contains(&copied.stdout, "snapshot");
     ringkeeper(&["verify"], Some(&java)).expect_success("verify");
+
     server.kill();
     server.set_kind(&under_test());
     assert_eq!(restore(&mut server, &java, "newest").difference(&before), None);
@@ -364,6 +375,7 @@ fn a_time_that_the_backup_does_not_cover_is_refused() {
     let mut session = long_session(server.address());
     session.create("/a", b"1", PERSISTENT).expect("the server serves");
     backup(admin, &backups).expect_success("a backup");
+
     let idle = now();
     let last = reached_zxid(&backup(admin, &backups).expect_success("a backup"));
     assert_eq!(
@@ -388,6 +400,7 @@ fn a_time_that_the_backup_does_not_cover_is_refused() {
     backup(admin, &backups).expect_success("a backup");
     check_refused("in a gap");
     assert_eq!(cli_on_backup(&backups, &format!("get /a @{idle}")).stdout, "1\n");
+
     let between = restore_elsewhere(&backups, "0xffff", "");
     assert_failed(&between, "in a gap");
 }
@@ -404,10 +417,12 @@ fn an_age_is_refused_for_a_member_and_translated_to_a_zxid() {
     until("the backup covers two seconds ago", || {
         restore_elsewhere(&backups, "2s", "").status.success()
     });
+
     let members: String = (1..=3)
         .map(|id| format!("server.{id}=127.0.0.1:{id}1:{id}2\n"))
         .collect();
     let members = format!("initLimit=5\nsyncLimit=2\n{members}");
+
     until("the zxid is named", || {
         let refused = restore_elsewhere(&backups, "2s", &members);
         assert!(!refused.status.success(), "{}", refused.stdout);
@@ -434,6 +449,7 @@ fn a_backup_is_private_whatever_the_umask() {
     Session::open(server.address())
         .create("/a", b"", PERSISTENT)
         .expect("the server serves");
+
     let parent = server.directory().join("parent");
     let mut command = Command::new("sh");
     command

@@ -75,8 +75,8 @@ struct Fixture {
     server: Server,
     admin: SocketAddr,
     backups: PathBuf,
-    /// The summary of an undamaged restore.
-    full: Vec<String>,
+    /// What `restore` reports for the undamaged backup.
+    full_summary: Vec<String>,
 }
 
 impl Fixture {
@@ -100,15 +100,15 @@ impl Fixture {
             write_and_back_up(&server, prefix, snapshot_every);
         }
 
-        let full = summary(&restore_elsewhere(&backups, "newest", "").expect_success("restore"));
+        let full_summary = summary(&restore_elsewhere(&backups, "newest", "").expect_success("restore"));
         let reached = format!("reached    zxid {}", zxid(&server));
-        assert!(full.contains(&reached), "{full:?}");
+        assert!(full_summary.contains(&reached), "{full_summary:?}");
 
         Fixture {
             server,
             admin,
             backups,
-            full,
+            full_summary,
         }
     }
 
@@ -127,7 +127,7 @@ impl Fixture {
     /// Checks that the newest state in `backups` is the full one.
     fn assert_restores(&self, backups: &Path, case: &str) {
         let restored = restore_elsewhere(backups, "newest", "").expect_success(case);
-        assert_eq!(summary(&restored), self.full, "{case}");
+        assert_eq!(summary(&restored), self.full_summary, "{case}");
     }
 }
 
@@ -142,7 +142,7 @@ fn summary(restored: &Finished) -> Vec<String> {
 }
 
 /// Returns the paths under `dir` whose name starts with `prefix`, oldest first.
-fn named(dir: &Path, prefix: &str) -> Vec<PathBuf> {
+fn paths_named(dir: &Path, prefix: &str) -> Vec<PathBuf> {
     let mut paths = paths_below(dir);
     paths.retain(|path| {
         path.file_name()
@@ -158,12 +158,8 @@ fn named(dir: &Path, prefix: &str) -> Vec<PathBuf> {
 /// Checks the error, and that the restore which it suggests works.
 fn assert_explained(failed: &Finished, path: &Path, case: &str) {
     let text = &failed.stderr;
-    assert_eq!(
-        failed.status.code(),
-        Some(exit_code::FAILURE),
-        "{case}: {}{text}",
-        failed.stdout
-    );
+    let code = failed.status.code();
+    assert_eq!(code, Some(exit_code::FAILURE), "{case}: {}{text}", failed.stdout);
     assert!(text.contains(&format!("{}: ", path.display())), "{case}: {text}");
     assert!(text.contains("Replace it from"), "{case}: {text}");
 
@@ -200,8 +196,8 @@ fn each_file_survives_each_kind_of_damage_or_is_named() {
         .into_iter()
         .filter(|path| path.is_file())
         .collect();
-    assert_eq!(named(&fixture.backups, "snapshot.").len(), 3);
-    assert_eq!(named(&fixture.backups, "log.").len(), 3);
+    assert_eq!(paths_named(&fixture.backups, "snapshot.").len(), 3);
+    assert_eq!(paths_named(&fixture.backups, "log.").len(), 3);
 
     for file in &files {
         let file = file.strip_prefix(&fixture.backups).expect("the file is in the backup");
@@ -229,7 +225,7 @@ fn check_damaged_copy(fixture: &Fixture, file: &Path, damage: Damage) {
 
     let restored = restore_elsewhere(backups, "newest", "");
     if restored.status.success() {
-        assert_eq!(summary(&restored), fixture.full, "{case}");
+        assert_eq!(summary(&restored), fixture.full_summary, "{case}");
     } else {
         assert_explained(&restored, &path, &case);
     }
@@ -267,7 +263,7 @@ fn a_missing_timeline_is_an_error_until_it_is_set_aside() {
         let is_current = index == 1;
         let copy = fixture.copy();
         let backups = copy.path();
-        let timeline = named(backups, TIMELINE_PREFIX).remove(index);
+        let timeline = paths_named(backups, TIMELINE_PREFIX).remove(index);
         fs::remove_dir_all(&timeline).expect("the test owns the directory");
 
         assert_explained(&ringkeeper(&["verify"], Some(backups)), &timeline, "verify");
@@ -279,6 +275,7 @@ fn a_missing_timeline_is_an_error_until_it_is_set_aside() {
         assert_eq!(continued.status.success(), !is_current);
         fixture.assert_restores(backups, "after a backup");
         assert_explained(&ringkeeper(&["verify"], Some(backups)), &timeline, "after a backup");
+
         let name = timeline.file_name().expect("the path has a name").to_string_lossy();
         ringkeeper(&["backup", "--set-aside", &name], Some(backups)).expect_success("setting it aside");
         ringkeeper(&["verify"], Some(backups)).expect_success("verify");
@@ -289,8 +286,11 @@ fn a_missing_timeline_is_an_error_until_it_is_set_aside() {
 fn a_repair_without_a_server_does_not_hide_the_loss() {
     let mut fixture = Fixture::new();
     fixture.server.kill();
-    let log = named(&fixture.backups, "log.").pop().expect("the backup has a log");
+    let log = paths_named(&fixture.backups, "log.")
+        .pop()
+        .expect("the backup has a log");
     let damaged = Damage::ZeroedPage.apply(&log).expect("it exists");
+
     assert!(!backup(fixture.admin, &fixture.backups).status.success());
     assert_kept(&fixture.backups, &damaged, "without a server");
     assert_explained(&restore_elsewhere(&fixture.backups, "newest", ""), &log, "restore");
@@ -301,6 +301,7 @@ fn a_repair_without_a_server_does_not_hide_the_loss() {
     assert!(!backup(fixture.admin, &fixture.backups).status.success());
     assert_explained(&restore_elsewhere(&fixture.backups, "newest", ""), &manifest, "restore");
     assert_explained(&ringkeeper(&["verify"], Some(&fixture.backups)), &manifest, "verify");
+
     fixture.server.restart();
     backup(fixture.admin, &fixture.backups).expect_success("a backup");
     fixture.assert_restores(&fixture.backups, "with the server");
@@ -317,9 +318,12 @@ fn a_log_that_is_removed_under_a_following_backup_is_fetched_again() {
         until("the backup has the node", || {
             cli_on_backup(&fixture.backups, &format!("get {path}")).status.success()
         });
-        let log = named(&fixture.backups, "log.").pop().expect("the backup has a log");
+        let log = paths_named(&fixture.backups, "log.")
+            .pop()
+            .expect("the backup has a log");
         fs::remove_file(log).expect("the test owns the directory");
     }
+
     let second = backup(fixture.admin, &fixture.backups);
     assert_contains(&second.stderr, "another backup");
 }
@@ -332,9 +336,9 @@ fn pruning_keeps_old_files_while_those_that_replace_them_are_damaged() {
     let copy = fixture.copy();
     until("the old files are pruned", || {
         prune(copy.path()).expect_success("a backup");
-        named(copy.path(), "snapshot.").len() == 1
+        paths_named(copy.path(), "snapshot.").len() == 1
     });
-    assert_eq!(named(copy.path(), "log.").len(), 1);
+    assert_eq!(paths_named(copy.path(), "log.").len(), 1);
 
     ringkeeper(&["verify"], Some(copy.path())).expect_success("verify");
     fixture.assert_restores(copy.path(), "pruned");
@@ -342,7 +346,7 @@ fn pruning_keeps_old_files_while_those_that_replace_them_are_damaged() {
     // This simulates a following backup, which checked the files before they were damaged.
     let store = BackupStore::open(&fixture.backups).expect("no backup runs");
     let before = paths_below(&fixture.backups);
-    let snapshot = named(&fixture.backups, "snapshot.")
+    let snapshot = paths_named(&fixture.backups, "snapshot.")
         .pop()
         .expect("the backup has a snapshot");
     Damage::FlippedBit.apply(&snapshot);
@@ -366,7 +370,7 @@ fn damage_within_a_backup_without_a_manifest_is_found() {
     for (name, damage, at) in cases {
         let folder = TempDir::new().expect("a temporary directory can be made");
         let backups = unpack_saved_backup(folder.path());
-        damage.apply(&named(&backups, name)[0]);
+        damage.apply(&paths_named(&backups, name)[0]);
 
         let verified = ringkeeper(&["verify"], Some(&backups));
         let restored = restore_elsewhere(&backups, at, "");
@@ -389,8 +393,9 @@ fn damage_in_an_old_file_leaves_the_later_states_of_its_timeline() {
     for (name, later) in cases {
         let folder = TempDir::new().expect("a temporary directory can be made");
         let backups = unpack_saved_backup(folder.path());
-        let path = named(&backups, name).remove(0);
+        let path = paths_named(&backups, name).remove(0);
         Damage::ZeroedPage.apply(&path);
+
         let verified = ringkeeper(&["verify"], Some(&backups));
         let range = format!("zxid {later} to 0x105\n");
         assert!(!verified.status.success(), "{name}: {}", verified.stdout);
@@ -410,6 +415,7 @@ fn a_server_that_lost_its_data_does_not_replace_the_backup() {
     fixture.server.kill();
     fs::remove_dir_all(fixture.server.data_dir().join("version-2")).expect("the test owns the directory");
     fixture.server.restart();
+
     let refused = backup(fixture.admin, &fixture.backups);
     assert_failed(&refused, "--allow-older");
     fixture.assert_restores(&fixture.backups, "refused");
@@ -420,7 +426,7 @@ fn a_server_that_lost_its_data_does_not_replace_the_backup() {
     assert_contains(&restored.stderr, "an older one reaches");
 
     prune_old_states(&fixture.backups);
-    let real_timeline = &named(&fixture.backups, TIMELINE_PREFIX)[1];
+    let real_timeline = &paths_named(&fixture.backups, TIMELINE_PREFIX)[1];
     fixture.assert_restores(real_timeline, "pruned");
 }
 
@@ -440,7 +446,7 @@ fn a_wiped_server_with_a_higher_zxid_does_not_replace_the_backup() {
         .create("/a", b"real", PERSISTENT)
         .expect("the server serves");
     backup(admin, &backups).expect_success("a backup");
-    let real = named(&backups, TIMELINE_PREFIX).remove(0);
+    let real = paths_named(&backups, TIMELINE_PREFIX).remove(0);
     let at = zxid(&server);
 
     // The server loses its data, and then gets more transactions than it had before.
@@ -500,7 +506,7 @@ fn a_snapshot_that_cannot_be_written_stops_neither_the_log_nor_pruning() {
 
     until("the old files are pruned", || {
         assert!(!back_up_with_small_files(&["--keep", "0s"]).status.success());
-        named(&fixture.backups, "snapshot.").len() == 1
+        paths_named(&fixture.backups, "snapshot.").len() == 1
     });
     ringkeeper(&["verify"], Some(&fixture.backups)).expect_success("verify");
     assert_eq!(cli_on_backup(&fixture.backups, "get /new").stdout, "1\n");
@@ -511,17 +517,16 @@ fn a_snapshot_that_cannot_be_written_stops_neither_the_log_nor_pruning() {
 fn only_a_file_of_this_backup_can_be_set_aside() {
     let folder = TempDir::new().expect("a temporary directory can be made");
     let backups = unpack_saved_backup(folder.path());
-    let timeline = named(&backups, TIMELINE_PREFIX).remove(0);
+    let timeline = paths_named(&backups, TIMELINE_PREFIX).remove(0);
     let name = timeline.file_name().expect("the path has a name").to_string_lossy();
 
     let files = || {
         [
-            named(folder.path(), "log."),
-            named(folder.path(), "snapshot."),
-            named(&timeline, "lock"),
+            paths_named(folder.path(), "log."),
+            paths_named(folder.path(), "snapshot."),
+            paths_named(&timeline, "lock"),
         ]
     };
-
     let before = files();
     let typo = folder.path().join("typo");
     let assert_not_set_aside = |name: &str, dir: &Path| {
@@ -540,7 +545,7 @@ fn only_a_file_of_this_backup_can_be_set_aside() {
     assert_not_set_aside(&name, &timeline);
 
     // `verify` names a log that was lost before there was a manifest.
-    let lost = named(&backups, "log.5b").remove(0);
+    let lost = paths_named(&backups, "log.5b").remove(0);
     Damage::Missing.apply(&lost);
     ringkeeper(&["backup", "--set-aside", &lost.to_string_lossy()], Some(&backups)).expect_success("setting it aside");
     ringkeeper(&["verify"], Some(&backups)).expect_success("verify");
@@ -551,8 +556,8 @@ fn only_a_file_of_this_backup_can_be_set_aside() {
 fn a_snapshot_that_the_newest_state_needs_is_not_set_aside() {
     let folder = TempDir::new().expect("a temporary directory can be made");
     let backups = unpack_saved_backup(folder.path());
-    Damage::ZeroedPage.apply(&named(&backups, "log.5b")[0]);
-    let snapshot = named(&backups, "snapshot.ba").remove(0);
+    Damage::ZeroedPage.apply(&paths_named(&backups, "log.5b")[0]);
+    let snapshot = paths_named(&backups, "snapshot.ba").remove(0);
     let refused = ringkeeper(&["backup", "--set-aside", &snapshot.to_string_lossy()], Some(&backups));
     assert_failed(&refused, "needs that file");
     restore_elsewhere(&backups, "newest", "").expect_success("restore");

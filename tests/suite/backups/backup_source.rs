@@ -46,13 +46,14 @@ fn a_follower_that_is_cut_off_from_a_java_leader_is_skipped() {
         let mut ensemble = Ensemble::start(&[under_test(), under_test(), Kind::ZooKeeper395], settings);
         ensemble.make_leader(2);
         let backups = TempDir::new().expect("a temporary directory can be made");
-        let first = network.hosts()[0].at(ADMIN_PORT);
-        let second = network.hosts()[1].at(ADMIN_PORT);
+        let partitioned = network.hosts()[0].at(ADMIN_PORT);
+        let connected = network.hosts()[1].at(ADMIN_PORT);
+
         ensemble
             .session(0)
             .create("/before", b"", PERSISTENT)
             .expect("the server serves");
-        backup(first, backups.path()).expect_success("a backup");
+        backup(partitioned, backups.path()).expect_success("a backup");
 
         for other in [1, 2] {
             network.cut(0, other);
@@ -62,10 +63,11 @@ fn a_follower_that_is_cut_off_from_a_java_leader_is_skipped() {
             .session(1)
             .create("/during", b"acknowledged", PERSISTENT)
             .expect("two are a quorum");
-        assert_cut_off(&backup(first, backups.path()));
+
+        assert_cut_off(&backup(partitioned, backups.path()));
         assert_eq!(ensemble.wait_for("role", |ensemble| ensemble.mode(0)), Mode::Follower);
 
-        let line = format!("backup --server {first},{second}");
+        let line = format!("backup --server {partitioned},{connected}");
         ringkeeper_line(&line, Some(backups.path())).expect_success("failover");
         assert_eq!(cli_on_backup(backups.path(), "get /during").stdout, "acknowledged\n");
         assert_one_timeline(backups.path());
@@ -94,11 +96,9 @@ fn a_following_backup_fails_over_and_no_member_without_a_quorum_is_accepted() {
     for index in [first, second] {
         ensemble.stop(index);
     }
-
     assert_cut_off(&backup(admin, backups.path()));
     let mode = ensemble.wait_for("role", |ensemble| ensemble.mode(leader));
     assert_eq!(mode, Mode::Leader);
-
     for index in [first, second] {
         ensemble.cont(index);
     }
@@ -126,33 +126,38 @@ fn a_following_backup_fails_over_and_no_member_without_a_quorum_is_accepted() {
     ensemble.kill(second);
     assert_cut_off(&backup(admin, backups.path()));
 
-    // The unused end of an epoch holds no state.
-    ensemble.kill(leader);
+    assert_unused_zxid_is_refused(&mut ensemble, leader, backups.path());
+}
+
+/// Kills `survivor`, the last running member, and starts a new epoch. Checks that a zxid in the unused end of the old
+/// epoch selects no state.
+fn assert_unused_zxid_is_refused(ensemble: &mut Ensemble, survivor: usize, backups: &Path) {
+    ensemble.kill(survivor);
     for index in 0..3 {
         ensemble.spawn(index);
     }
-
     ensemble.wait_until_all_serve();
+
     let stat = ensemble
-        .session(leader)
+        .session(survivor)
         .exists("/after", false)
         .expect("it was acknowledged");
     let unused_zxid = stat.czxid + 0xffff;
-    backup(admin, backups.path()).expect_success("a backup");
-    let refused = cli_on_backup(backups.path(), &format!("ls / @{unused_zxid:#x}"));
+    backup(ensemble.admin_address(survivor), backups).expect_success("a backup");
+    let refused = cli_on_backup(backups, &format!("ls / @{unused_zxid:#x}"));
     assert_failed(&refused, "there was no transaction");
 }
 
 /// A server whose backup is far behind its log.
-struct Lagging {
+struct LaggingBackup {
     server: Server,
     admin: SocketAddr,
     backups: PathBuf,
 }
 
-impl Lagging {
+impl LaggingBackup {
     /// Takes a backup, and writes until the server has purged snapshots and would have purged several segments.
-    fn new(settings: Settings) -> Lagging {
+    fn new(settings: Settings) -> LaggingBackup {
         let admin = free_address();
         let settings = settings
             .admin_port(admin)
@@ -176,7 +181,7 @@ impl Lagging {
             session.set("/a", b"", ANY_VERSION).expect("the server serves");
             snapshots() >= before + 5
         });
-        Lagging { server, admin, backups }
+        LaggingBackup { server, admin, backups }
     }
 
     fn back_up(&self) -> Finished {
@@ -187,9 +192,10 @@ impl Lagging {
 /// The server used to purge log segments that the backup had not fetched, which left a gap.
 #[test]
 fn the_server_keeps_the_log_for_a_backup_until_it_is_fetched() {
-    let lagging = Lagging::new(Settings::new());
+    let lagging = LaggingBackup::new(Settings::new());
     assert_eq!(lagging.back_up().stderr, "");
 
+    // The second backup reports the position that the first one has reached.
     lagging.back_up();
     until("the log is purged", || {
         let mut segments = paths_below(&lagging.server.data_dir());
@@ -200,7 +206,7 @@ fn the_server_keeps_the_log_for_a_backup_until_it_is_fetched() {
 
 #[test]
 fn the_log_that_is_kept_for_a_backup_is_bounded() {
-    let lagging = Lagging::new(Settings::new().line("ringkeeper.backup.retainLogMb", 4));
+    let lagging = LaggingBackup::new(Settings::new().line("ringkeeper.backup.retainLogMb", 4));
 
     assert_contains(&lagging.back_up().stderr, "a new timeline begins");
     assert_eq!(cli_on_backup(&lagging.backups, "get /a").stdout, "\n");
@@ -240,7 +246,6 @@ fn a_backup_of_a_busy_zookeeper_can_be_restored() {
     let settings = Settings::new().admin_port(admin).property("zookeeper.forceSync", "no");
     let server = Server::start(&Kind::ZooKeeper395, settings);
     let mut session = long_session(server.address());
-
     for number in 0..500 {
         session
             .create(&format!("/n{number}"), &[7; 10_000], PERSISTENT)

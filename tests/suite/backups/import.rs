@@ -29,12 +29,12 @@ enum Digests {
 }
 
 /// A stopped ZooKeeper with a `dataLogDir`.
-struct Stopped {
+struct StoppedZooKeeper {
     server: Server,
     log: TempDir,
 }
 
-impl Stopped {
+impl StoppedZooKeeper {
     fn snapshots(&self) -> Vec<PathBuf> {
         files(&self.server.data_dir(), "snapshot")
     }
@@ -45,7 +45,7 @@ impl Stopped {
 }
 
 /// Starts and kills ZooKeeper `starts` times, and creates [`NODES`] znodes each time.
-fn stopped_zookeeper(starts: usize, digests: Digests) -> Stopped {
+fn stopped_zookeeper(starts: usize, digests: Digests) -> StoppedZooKeeper {
     let log = TempDir::new().expect("a temporary directory can be made");
     let settings = Settings::new()
         .line("dataLogDir", log.path().display())
@@ -63,7 +63,7 @@ fn stopped_zookeeper(starts: usize, digests: Digests) -> Stopped {
         }
         server.kill();
     }
-    Stopped { server, log }
+    StoppedZooKeeper { server, log }
 }
 
 /// Lists the files of one kind, oldest first.
@@ -72,7 +72,7 @@ fn files(dir: &Path, kind: &str) -> Vec<PathBuf> {
     files.into_iter().map(|(_, path)| path).collect()
 }
 
-/// Copies these files into one directory, and imports it for a new server.
+/// Copies these groups of files into one directory, and imports it for a new server.
 fn import(files: &[&[PathBuf]], options: &[&str]) -> Finished {
     import_changed(files, |_| {}, options)
 }
@@ -105,7 +105,7 @@ fn import_directory(source: &str, options: &[&str]) -> Finished {
 /// `import` used to look for the log only next to the snapshots. It imported none of the znodes, and exited with 0.
 #[test]
 fn the_log_is_found_in_the_configured_data_log_dir() {
-    let Stopped { mut server, log } = stopped_zookeeper(1, Digests::On);
+    let StoppedZooKeeper { mut server, log } = stopped_zookeeper(1, Digests::On);
     let data_dir = server.data_dir().display().to_string();
     let snapshots = files(&server.data_dir(), "snapshot");
     assert_failed(&import(&[&snapshots], &[]), "there is no transaction log");
@@ -136,7 +136,7 @@ fn an_export_needs_no_log_until_zookeeper_has_used_it() {
         .expect("the server serves");
     ours.terminate();
 
-    let Stopped { mut server, log } = stopped_zookeeper(0, Digests::On);
+    let StoppedZooKeeper { mut server, log } = stopped_zookeeper(0, Digests::On);
     let exported = server.data_dir().display().to_string();
     let zoo_cfg = ours.config_path().display().to_string();
     ringkeeper(&["export", &zoo_cfg, &exported], None).expect_success("export");
@@ -160,12 +160,14 @@ fn an_export_needs_no_log_until_zookeeper_has_used_it() {
 /// Its snapshot is the same as that of a ZooKeeper whose log volume is not mounted.
 #[test]
 fn a_zookeeper_that_was_never_written_to_needs_no_log() {
-    let Stopped { mut server, log } = stopped_zookeeper(0, Digests::On);
+    let StoppedZooKeeper { mut server, log } = stopped_zookeeper(0, Digests::On);
     server.restart();
     server.kill();
     let data_dir = server.data_dir().display().to_string();
     let version_dir = log.path().join("version-2");
     fs::remove_dir(&version_dir).expect("ZooKeeper has left it empty");
+
+    // A refused import must not leave anything that makes the next one succeed.
     for _ in 0..2 {
         let refused = ringkeeper(&["import", &data_dir], Some(&server.config_path()));
         assert_failed(&refused, &format!("or in {}", log.path().display()));
@@ -224,12 +226,12 @@ fn check_last_log(snapshots: &[PathBuf], logs: &[PathBuf]) {
     let inside_the_entry = SECOND_ENTRY + 30;
     let inside_its_length = SECOND_ENTRY + 9;
 
-    let damages: [(u64, &[u8]); 3] = [
+    let overwrites: [(u64, &[u8]); 3] = [
         (SECOND_ENTRY, &[0; 512]),
         (inside_the_entry, &[0; 512]),
         (inside_its_length, &[1]),
     ];
-    for (offset, bytes) in damages {
+    for (offset, bytes) in overwrites {
         let damage = |dir: &Path| {
             open(dir).write_all_at(bytes, offset).expect("the file is writable");
         };
@@ -266,8 +268,10 @@ fn a_young_3_4_directory_has_a_log_and_no_snapshot() {
     let zoo_cfg = server.directory().join("import.cfg");
     let text = format!("dataDir={}\nclientPort=1\n", server.data_dir().display());
     fs::write(&zoo_cfg, text).expect("the test owns the directory");
+
     ringkeeper(&["import", &log.display().to_string()], Some(&zoo_cfg)).expect_success("import");
     server.restart();
+
     let mut session = Session::open(server.address());
     let (data, stat) = session.get("/app", false).expect("it was imported");
     assert_eq!(data.as_deref(), Some(&b"two"[..]));

@@ -79,13 +79,16 @@ fn at_each_step(mut prepare: impl FnMut() -> Vec<String>, mut check: impl FnMut(
             for nth in 1..CALLS_MAX {
                 let words = prepare();
                 let words: Vec<&str> = words.iter().map(String::as_str).collect();
-                let Some(first) = with_fault(&words, call, fault, nth) else {
+                let Some(interrupted) = with_fault(&words, call, fault, nth) else {
                     break;
                 };
 
-                let second = ringkeeper(&words, None);
-                let case = format!("{fault} at {call} {nth}:\n{}\nthen\n{}", first.stderr, second.stderr);
-                assert!(second.status.success() || was_already_done(&second), "{case}");
+                let repeated = ringkeeper(&words, None);
+                let case = format!(
+                    "{fault} at {call} {nth}:\n{}\nthen\n{}",
+                    interrupted.stderr, repeated.stderr
+                );
+                assert!(repeated.status.success() || was_already_done(&repeated), "{case}");
                 check(&case);
                 steps += 1;
             }
@@ -99,10 +102,11 @@ fn at_each_step(mut prepare: impl FnMut() -> Vec<String>, mut check: impl FnMut(
 
 /// Returns whether a command refused to run because an earlier run was interrupted only after it had finished its work.
 fn was_already_done(refused: &Finished) -> bool {
-    refused.stderr.contains("already contains data: nothing was changed")
-        || refused
-            .stderr
-            .contains("already contains ZooKeeper files: nothing was changed")
+    let reasons = [
+        "already contains data: nothing was changed",
+        "already contains ZooKeeper files: nothing was changed",
+    ];
+    reasons.iter().any(|reason| refused.stderr.contains(reason))
 }
 
 /// A server with an admin port, some data, and a backup of that data.
@@ -112,29 +116,28 @@ struct Source {
     backups: PathBuf,
 }
 
-/// Starts a server with this many values of [`VALUE_LEN`] bytes, and backs it up.
-fn source(values: usize) -> Source {
-    let admin = free_address();
-    let server = Server::start(&under_test(), Settings::new().admin_port(admin));
-    let mut session = Session::open(server.address());
+impl Source {
+    /// Starts a server with this many values of [`VALUE_LEN`] bytes, and backs it up.
+    fn start(values: usize) -> Source {
+        let admin = free_address();
+        let server = Server::start(&under_test(), Settings::new().admin_port(admin));
+        let mut session = Session::open(server.address());
+        for number in 0..values {
+            session
+                .create(&format!("/n{number}"), &vec![number as u8; VALUE_LEN], PERSISTENT)
+                .expect("the server serves");
+        }
 
-    for number in 0..values {
-        session
-            .create(&format!("/n{number}"), &vec![number as u8; VALUE_LEN], PERSISTENT)
-            .expect("the server serves");
+        let backups = server.directory().join("backups");
+        let source = Source {
+            server,
+            admin: admin.to_string(),
+            backups,
+        };
+        source.backup(&source.backups);
+        source
     }
 
-    let backups = server.directory().join("backups");
-    let source = Source {
-        server,
-        admin: admin.to_string(),
-        backups,
-    };
-    source.backup(&source.backups);
-    source
-}
-
-impl Source {
     fn backup(&self, dir: &Path) {
         ringkeeper(&["backup", "--server", &self.admin], Some(dir)).expect_success("a backup");
     }
@@ -153,7 +156,7 @@ impl Source {
 }
 
 /// Returns the state that a server would start with, exported as a ZooKeeper snapshot.
-fn contents(zoo_cfg: &str) -> Vec<u8> {
+fn exported_state(zoo_cfg: &str) -> Vec<u8> {
     let target = TempDir::new().expect("a temporary directory can be made");
     let exported = ringkeeper(&["export", zoo_cfg], Some(target.path())).expect_success("export");
     let path = exported
@@ -173,63 +176,65 @@ fn znodes(snapshot: &[u8]) -> &[u8] {
     &rest[..len]
 }
 
-fn text(path: &Path) -> String {
+/// Converts a path into a command-line argument.
+fn argument(path: &Path) -> String {
     path.display().to_string()
 }
 
 #[test]
 fn a_restore_that_is_interrupted_begins_again() {
-    let source = source(3);
+    let source = Source::start(3);
     let folder = TempDir::new().expect("a temporary directory can be made");
     let prepare = || {
         vec![
             "restore".to_owned(),
-            text(&source.backups),
+            argument(&source.backups),
             source.new_config(folder.path()),
         ]
     };
 
-    let zoo_cfg = text(&folder.path().join("zoo.cfg"));
+    let zoo_cfg = argument(&folder.path().join("zoo.cfg"));
     let words = prepare();
     ringkeeper(&[&words[0], &words[1], &words[2]], None).expect_success("restore");
-    let whole = contents(&zoo_cfg);
-    assert!(znodes(&whole).len() > 3 * VALUE_LEN);
+    let expected = exported_state(&zoo_cfg);
+    assert!(znodes(&expected).len() > 3 * VALUE_LEN);
 
     at_each_step(prepare, |case| {
-        let found = contents(&zoo_cfg);
-        assert_eq!(found.len(), whole.len(), "{case}");
+        let found = exported_state(&zoo_cfg);
+        assert_eq!(found.len(), expected.len(), "{case}");
         // `assert_eq!` would print all the bytes.
-        assert!(znodes(&found) == znodes(&whole), "{case}");
+        assert!(znodes(&found) == znodes(&expected), "{case}");
     });
 }
 
 #[test]
 fn an_export_that_is_interrupted_begins_again() {
-    let source = source(3);
+    let source = Source::start(3);
     let folder = TempDir::new().expect("a temporary directory can be made");
     let zoo_cfg = source.new_config(folder.path());
-    ringkeeper(&["restore", &text(&source.backups), &zoo_cfg], None).expect_success("restore");
-    let whole = contents(&zoo_cfg);
+    ringkeeper(&["restore", &argument(&source.backups), &zoo_cfg], None).expect_success("restore");
+    let expected = exported_state(&zoo_cfg);
+
     let target = folder.path().join("exported");
     let prepare = || {
         let _ = fs::remove_dir_all(&target);
-        vec!["export".to_owned(), zoo_cfg.clone(), text(&target)]
+        vec!["export".to_owned(), zoo_cfg.clone(), argument(&target)]
     };
 
     at_each_step(prepare, |case| {
         let entries = fs::read_dir(target.join("version-2")).expect("the export has made the directory");
         let mut snapshots: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
-        snapshots.retain(|path| text(path).contains("/snapshot."));
+        snapshots.retain(|path| argument(path).contains("/snapshot."));
         assert_eq!(snapshots.len(), 1, "{case}");
 
         let exported = fs::read(&snapshots[0]).expect("the file is readable");
-        assert!(exported == whole, "{case}");
+        assert!(exported == expected, "{case}");
     });
 }
 
 #[test]
 fn a_backup_that_is_interrupted_continues() {
-    let source = source(3);
+    let source = Source::start(3);
     let backups = TempDir::new().expect("a temporary directory can be made");
     let mut session = Session::open(source.server.address());
     let mut rounds = 0;
@@ -244,7 +249,7 @@ fn a_backup_that_is_interrupted_continues() {
         session
             .set("/n0", format!("{rounds}").as_bytes(), ANY_VERSION)
             .expect("the server serves");
-        let words = ["backup", "--server", &source.admin, &text(backups.path())];
+        let words = ["backup", "--server", &source.admin, &argument(backups.path())];
         words.map(str::to_owned).to_vec()
     };
 
@@ -273,11 +278,11 @@ fn last_zxid_line(finished: &Finished) -> &str {
 /// The disk grows by 1 MiB per attempt until the restore fits.
 #[test]
 fn a_restore_without_enough_space_leaves_no_usable_partial_state() {
-    let source = source(NODES);
+    let source = Source::start(NODES);
     let folder = TempDir::new().expect("a temporary directory can be made");
     let zoo_cfg = source.new_config(folder.path());
     let data = folder.path().join("data");
-    let mut refused = 0;
+    let mut refusals = 0;
 
     for len_mib in 1.. {
         fs::create_dir_all(&data).expect("the test owns the directory");
@@ -287,11 +292,11 @@ fn a_restore_without_enough_space_leaves_no_usable_partial_state() {
             run(&mut disk.inside(command.args(words)), LIMIT)
         };
 
-        let restored = run_on_disk(&["restore", &text(&source.backups), &zoo_cfg]);
+        let restored = run_on_disk(&["restore", &argument(&source.backups), &zoo_cfg]);
         if restored.status.success() {
             break;
         }
-        refused += 1;
+        refusals += 1;
         let names_the_cause = restored.stderr.contains("no space") || restored.stderr.contains("No space left");
         assert!(names_the_cause, "{}", restored.stderr);
 
@@ -299,5 +304,5 @@ fn a_restore_without_enough_space_leaves_no_usable_partial_state() {
         let is_refused = error.contains("run `ringkeeper ") || error.contains("no space");
         assert!(is_refused, "a server must not start on a partial restore: {error}");
     }
-    assert!(refused > 2, "the data fit into {refused} MiB");
+    assert!(refusals > 2, "the data fit into {refusals} MiB");
 }

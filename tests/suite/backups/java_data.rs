@@ -32,7 +32,7 @@ fn import(server: &Server) -> String {
 
 /// With these settings off, the files look like those of ZooKeeper 3.4: no digests, and no list of deleted znodes in a
 /// closeSession.
-const AS_3_4: [&str; 3] = [
+const SETTINGS_SINCE_3_4: [&str; 3] = [
     "digest.enabled",
     "serializeLastProcessedZxid.enabled",
     "closeSessionTxn.enabled",
@@ -60,15 +60,8 @@ fn round_trip(java: &Kind, compression: &str, disabled: &[&str]) {
     let before = dump(&server);
     server.kill();
 
-    // Ringkeeper starts only after the import.
-    server.set_kind(&under_test());
-    let refused = server.try_restart().expect_err("it must not start with an empty tree");
-    let command = format!("ringkeeper import {} ", server.data_dir().display());
-    assert!(server.log().contains(&command), "{refused}\n{}", server.log());
-
     let digest = if disabled.is_empty() { DIGEST_MATCHES } else { NO_DIGEST };
-    assert_contains(&import(&server), digest);
-    server.restart();
+    switch_to_ringkeeper(&mut server, digest);
     assert_eq!(dump(&server).difference(&before), None, "{java}, {compression}");
 
     Session::open(server.address())
@@ -77,15 +70,7 @@ fn round_trip(java: &Kind, compression: &str, disabled: &[&str]) {
     let before = dump(&server);
     server.kill();
 
-    // ZooKeeper starts from the export.
-    let zoo_cfg = server.config_path().display().to_string();
-    let target = server.directory().join("back");
-    let define = format!("-D{EXTENDED_TYPES}=true");
-    ringkeeper(&["export", &define, &zoo_cfg], Some(&target)).expect_success("export");
-    std::fs::remove_dir_all(server.data_dir().join("version-2")).expect("the test owns the directory");
-    std::fs::rename(target.join("version-2"), server.data_dir().join("version-2")).expect("on one file system");
-    server.set_kind(java);
-    server.restart();
+    switch_to_zookeeper(&mut server, java);
     assert_eq!(dump(&server).difference(&before), None, "{java}, after the export");
 
     Session::open(server.address())
@@ -93,10 +78,35 @@ fn round_trip(java: &Kind, compression: &str, disabled: &[&str]) {
         .expect("the server accepts writes");
 }
 
+/// Starts Ringkeeper on the data of a stopped ZooKeeper, which requires an import. That must report `digest`.
+fn switch_to_ringkeeper(server: &mut Server, digest: &str) {
+    server.set_kind(&under_test());
+    let refused = server.try_restart().expect_err("it must not start with an empty tree");
+    let command = format!("ringkeeper import {} ", server.data_dir().display());
+    assert!(server.log().contains(&command), "{refused}\n{}", server.log());
+
+    assert_contains(&import(server), digest);
+    server.restart();
+}
+
+/// Replaces the data of a stopped Ringkeeper with its export, and starts the ZooKeeper `java` on it.
+fn switch_to_zookeeper(server: &mut Server, java: &Kind) {
+    let zoo_cfg = server.config_path().display().to_string();
+    let target = server.directory().join("back");
+    let define = format!("-D{EXTENDED_TYPES}=true");
+    ringkeeper(&["export", &define, &zoo_cfg], Some(&target)).expect_success("export");
+
+    let version_dir = server.data_dir().join("version-2");
+    std::fs::remove_dir_all(&version_dir).expect("the test owns the directory");
+    std::fs::rename(target.join("version-2"), &version_dir).expect("on one file system");
+    server.set_kind(java);
+    server.restart();
+}
+
 #[test]
 fn zookeeper_data_survives_import_and_export() {
     round_trip(&Kind::ZooKeeper395, "gz", &[]);
-    round_trip(&Kind::ZooKeeper395, "snappy", &AS_3_4);
+    round_trip(&Kind::ZooKeeper395, "snappy", &SETTINGS_SINCE_3_4);
     round_trip(&Kind::ZooKeeper380, "", &[]);
 }
 
@@ -108,6 +118,7 @@ fn each_member_imports_its_own_data() {
     let mut ensemble = Ensemble::start(&[Kind::ZooKeeper395, Kind::ZooKeeper395, Kind::ZooKeeper395], settings);
     fill(&mut long_session(ensemble.address(0)));
     let before = ensemble.check_equal();
+
     for index in 0..ensemble.size() {
         ensemble.kill(index);
     }

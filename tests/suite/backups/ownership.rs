@@ -55,6 +55,31 @@ fn remove(dir: &Path) {
     fs::remove_dir_all(dir).expect("the test owns the directory");
 }
 
+/// Replaces the server's `version-2` with one that belongs to root. Checks that the command `restore` advises a chown,
+/// and that it keeps the owner after that.
+fn restore_into_a_directory_of_root(server: &Server, restore: &str) {
+    let version_dir = server.data_dir().join("version-2");
+    let uid = version_dir.metadata().expect("it exists").uid();
+    remove(&version_dir);
+
+    // `install -d -o USER` gives only the last directory of a path to that user.
+    let mut install = Command::new("install");
+    install
+        .args(["-d", "-o", &uid.to_string()])
+        .arg(version_dir.join("ringkeeper"));
+    run(&mut install, LIMIT).expect_success("install");
+
+    let advice = format!("sudo chown {uid} {}\n", version_dir.display());
+    assert_exit(&sudo(server, restore), exit_code::DATA_DIRECTORY, &advice);
+
+    // Without that directory, only the owner of dataDir reveals the server's user.
+    remove(&version_dir.join("ringkeeper"));
+    assert_exit(&sudo(server, restore), exit_code::DATA_DIRECTORY, &advice);
+
+    chown(&version_dir, Some(uid), None).expect("the tests run as root");
+    assert_keeps_the_owner(server, restore);
+}
+
 #[test]
 fn files_written_by_root_belong_to_the_owner_of_the_data() {
     let admin = free_address();
@@ -63,7 +88,6 @@ fn files_written_by_root_belong_to_the_owner_of_the_data() {
     let private = folder.path().display();
     let version_dir = server.data_dir().join("version-2");
     let mut session = Session::open(server.address());
-
     for number in 0..100 {
         session
             .create(&format!("/{number}"), b"value", PERSISTENT)
@@ -79,29 +103,8 @@ fn files_written_by_root_belong_to_the_owner_of_the_data() {
     remove(&version_dir);
     assert_keeps_the_owner(&server, &format!("import --allow-incomplete {private}/export CFG"));
 
-    // `install -d -o USER` gives only the last directory of a path to that user.
     let restore = format!("restore {private}/backup CFG");
-    let uid = version_dir.metadata().expect("it exists").uid();
-    remove(&version_dir);
-    let mut install = Command::new("install");
-    install
-        .args(["-d", "-o", &uid.to_string()])
-        .arg(version_dir.join("ringkeeper"));
-    run(&mut install, LIMIT).expect_success("install");
-
-    let assert_chown_is_advised = || {
-        let refused = sudo(&server, &restore);
-        let advice = format!("sudo chown {uid} {}\n", version_dir.display());
-        assert_exit(&refused, exit_code::DATA_DIRECTORY, &advice);
-    };
-
-    assert_chown_is_advised();
-    // Only the owner of dataDir reveals the server's user.
-    remove(&version_dir.join("ringkeeper"));
-    assert_chown_is_advised();
-
-    chown(&version_dir, Some(uid), None).expect("the tests run as root");
-    assert_keeps_the_owner(&server, &restore);
+    restore_into_a_directory_of_root(&server, &restore);
     server.restart();
     assert!(Session::open(server.address()).exists("/99", false).is_ok());
 
@@ -109,6 +112,7 @@ fn files_written_by_root_belong_to_the_owner_of_the_data() {
     let zoo_cfg = folder.path().join("zoo.cfg");
     let text = format!("dataDir={private}/new\nclientPort={}\n", free_address().port());
     fs::write(&zoo_cfg, text).unwrap();
+
     let restored = sudo(&server, &format!("restore {private}/backup {private}/zoo.cfg")).expect_success("restore");
     assert_contains(&restored.stderr, &format!("sudo chown -R USER {private}/new\n"));
 }
@@ -143,11 +147,13 @@ fn root_can_work_on_a_copy_that_its_owner_cannot_reach() {
     let mut server = Server::start(&Kind::Ringkeeper(binary()), settings());
     let folder = private_dir();
     server.terminate();
+
     let copy = folder.path().join("copy");
     let zoo_cfg = folder.path().join("zoo.cfg");
     run(Command::new("cp").arg("-a").arg(server.data_dir()).arg(&copy), LIMIT).expect_success("cp");
     let text = format!("dataDir={}\nclientPort={}\n", copy.display(), free_address().port());
     fs::write(&zoo_cfg, text).expect("the test owns the directory");
+
     let detached = sudo(&server, &format!("detach {}", zoo_cfg.display())).expect_success("detach");
     assert_contains(&detached.stderr, "new files will belong to root");
 }

@@ -25,7 +25,7 @@ const MAX_BUFFER: &str = "-Djute.maxbuffer=65536";
 /// The zxid of the 16th transaction of the first epoch.
 const EARLY_ZXID: u64 = 0x1_0000_0010;
 
-fn ours() -> [Kind; 3] {
+fn three_of_ours() -> [Kind; 3] {
     [under_test(), under_test(), under_test()]
 }
 
@@ -83,7 +83,10 @@ fn write_and_stop(ensemble: &mut Ensemble, path: &str) {
         .session(0)
         .create(path, b"", PERSISTENT)
         .expect("the server serves");
-    assert!((0..3).all(|index| has(ensemble, index, path)));
+    for index in 0..3 {
+        assert!(has_znode(ensemble, index, path), "member {index}");
+    }
+
     for index in 0..3 {
         ensemble.terminate(index);
     }
@@ -110,14 +113,14 @@ fn restore_members(ensemble: &Ensemble, members: Range<usize>, backup: &TempDir)
 }
 
 /// Returns whether the member `index` has the znode `path` after a sync.
-fn has(ensemble: &Ensemble, index: usize, path: &str) -> bool {
+fn has_znode(ensemble: &Ensemble, index: usize, path: &str) -> bool {
     let mut session = ensemble.session(index);
     session.sync();
     session.exists(path, false).is_ok()
 }
 
 /// Returns the member list in `/zookeeper/config`.
-fn members(session: &mut Session) -> String {
+fn member_list(session: &mut Session) -> String {
     let (data, _) = session.get("/zookeeper/config", false).expect("every tree has it");
     String::from_utf8(data.unwrap_or_default()).expect("the text is UTF-8")
 }
@@ -137,8 +140,8 @@ fn expect_exit(ensemble: &mut Ensemble, index: usize, message: &str, code: i32) 
 }
 
 /// Returns three members that have a configuration and no data.
-fn configured(settings: Settings) -> Ensemble {
-    let mut ensemble = Ensemble::prepare(&ours(), settings);
+fn empty_ensemble(settings: Settings) -> Ensemble {
+    let mut ensemble = Ensemble::prepare(&three_of_ours(), settings);
     for index in 0..3 {
         ensemble.spawn(index);
         ensemble.kill(index);
@@ -150,13 +153,14 @@ fn configured(settings: Settings) -> Ensemble {
 /// The third member used to win the election with its old data, and the restored members adopted that data.
 #[test]
 fn an_old_member_does_not_undo_a_restore() {
-    let (mut ensemble, backup) = stopped_with_backup(&ours());
+    let (mut ensemble, backup) = stopped_with_backup(&three_of_ours());
     restore_members(&ensemble, 0..2, &backup);
     spawn_in_reverse(&mut ensemble);
+
     expect_stop(&mut ensemble, 2, "the data of this member is not from that restore");
     for index in 0..2 {
-        assert!(has(&ensemble, index, "/before"));
-        assert!(!has(&ensemble, index, "/after"));
+        assert!(has_znode(&ensemble, index, "/before"));
+        assert!(!has_znode(&ensemble, index, "/after"));
     }
 
     // The third member joins once it is restored too, although the others have written since.
@@ -166,20 +170,21 @@ fn an_old_member_does_not_undo_a_restore() {
         .expect("the server serves");
     restore(ensemble.member(2), backup.path());
     ensemble.restart(2);
-    assert!(has(&ensemble, 2, "/restored"));
-    assert!(!has(&ensemble, 2, "/after"));
+    assert!(has_znode(&ensemble, 2, "/restored"));
+    assert!(!has_znode(&ensemble, 2, "/after"));
 }
 
 #[test]
 fn a_second_restore_of_one_state_is_another_ensemble() {
-    let (mut ensemble, backup) = stopped_with_backup(&ours());
+    let (mut ensemble, backup) = stopped_with_backup(&three_of_ours());
     restore_members(&ensemble, 0..3, &backup);
     spawn_all(&mut ensemble);
     write_and_stop(&mut ensemble, "/first-restore");
+
     restore_members(&ensemble, 0..2, &backup);
     spawn_in_reverse(&mut ensemble);
     expect_stop(&mut ensemble, 2, "the data of this member is not from that restore");
-    assert!(!has(&ensemble, 0, "/first-restore"));
+    assert!(!has_znode(&ensemble, 0, "/first-restore"));
 }
 
 #[test]
@@ -189,24 +194,26 @@ fn one_restored_member_stops_next_to_two_old_ones() {
         restore(ensemble.member(0), backup.path());
         spawn_all(&mut ensemble);
         expect_stop(&mut ensemble, 0, "Joining it could undo the restore");
-        assert!(has(&ensemble, 1, "/after"));
+        assert!(has_znode(&ensemble, 1, "/after"));
+
         remove_data(ensemble.member(0));
         ensemble.restart(0);
-        assert!(has(&ensemble, 0, "/after"));
+        assert!(has_znode(&ensemble, 0, "/after"));
     }
 }
 
 #[test]
 fn a_member_restored_to_another_state_stops() {
-    let (mut ensemble, older) = stopped_with_backup(&ours());
+    let (mut ensemble, older) = stopped_with_backup(&three_of_ours());
     spawn_all(&mut ensemble);
     let newer = backup(&ensemble);
     kill_all(&mut ensemble);
+
     restore_members(&ensemble, 0..2, &older);
     restore(ensemble.member(2), newer.path());
     spawn_in_reverse(&mut ensemble);
     expect_stop(&mut ensemble, 2, "restore each to the same zxid");
-    assert!(!has(&ensemble, 0, "/after"));
+    assert!(!has_znode(&ensemble, 0, "/after"));
 }
 
 #[test]
@@ -224,24 +231,24 @@ fn an_old_zookeeper_member_is_not_admitted_until_its_data_is_removed() {
         for index in [2, 0] {
             ensemble.spawn(index);
         }
-
         ensemble.wait_for("ZooKeeper's start", |ensemble| {
             TcpStream::connect(ensemble.election_address(2)).ok().map(drop)
         });
         ensemble.spawn(1);
+
         ensemble.wait_for("an exclusion", |ensemble| {
             assert_eq!(ensemble.mode(2), None, "round {round}\n{}", ensemble.logs());
             (exclusions(ensemble) > before).then_some(())
         });
-        assert!(has(&ensemble, 0, "/before"));
-        assert!(!has(&ensemble, 0, "/after"));
+        assert!(has_znode(&ensemble, 0, "/before"));
+        assert!(!has_znode(&ensemble, 0, "/after"));
         kill_all(&mut ensemble);
     }
 
     ensemble.wipe(2);
     spawn_all(&mut ensemble);
-    assert!(has(&ensemble, 2, "/before"));
-    assert!(!has(&ensemble, 2, "/after"));
+    assert!(has_znode(&ensemble, 2, "/before"));
+    assert!(!has_znode(&ensemble, 2, "/after"));
 }
 
 /// Listens on the ports of a stopped ensemble, to detect whether a copy connects to them.
@@ -264,31 +271,31 @@ impl Tripwire {
         Tripwire(listeners)
     }
 
-    fn check(&self) {
+    /// Checks that nothing has connected to the original's ports.
+    fn assert_untouched(&self) {
         for listener in &self.0 {
             assert!(listener.accept().is_err(), "the copy connected to the original");
         }
     }
 
     /// Starts the copy twice, and checks that it has the data and only its own members.
-    fn check_independent(&self, copy: &mut Ensemble) {
+    fn assert_independent(&self, copy: &mut Ensemble) {
         for _ in 0..2 {
             spawn_all(copy);
             copy.wait_for("three serving members", |copy| {
-                self.check();
+                self.assert_untouched();
                 (0..3).all(|index| copy.mode(index).is_some()).then_some(())
             });
-
             for index in 0..3 {
-                assert!(has(copy, index, "/before"));
-                let listed = members(&mut copy.session(index));
+                assert!(has_znode(copy, index, "/before"));
+                let listed = member_list(&mut copy.session(index));
                 for other in 0..3 {
                     assert_contains(&listed, &copy.quorum_address(other).to_string());
                 }
             }
             kill_all(copy);
         }
-        self.check();
+        self.assert_untouched();
     }
 }
 
@@ -310,39 +317,40 @@ fn reconfigurable(kinds: &[Kind]) -> Ensemble {
 /// The restored members used to adopt the backup's member list and connect to the original ensemble.
 #[test]
 fn a_restored_ensemble_knows_only_its_own_members() {
-    let mut original = reconfigurable(&ours());
+    let mut original = reconfigurable(&three_of_ours());
     let backup = backup(&original);
     let tripwire = Tripwire::replace(&mut original);
-    let mut copy = configured(settings().line("reconfigEnabled", true));
+    let mut copy = empty_ensemble(settings().line("reconfigEnabled", true));
     restore_members(&copy, 0..3, &backup);
-    tripwire.check_independent(&mut copy);
+    tripwire.assert_independent(&mut copy);
 }
 
 /// Clients that follow `/zookeeper/config` used to be directed to the original ensemble.
 #[test]
 fn a_standalone_server_restored_from_an_ensemble_lists_no_members() {
-    let (_ensemble, backup) = stopped_with_backup(&ours());
+    let (_ensemble, backup) = stopped_with_backup(&three_of_ours());
     let mut server = crate::start(support::server::Settings::new());
     server.kill();
     restore(&server, backup.path());
     server.restart();
+
     let mut session = Session::open(server.address());
     assert!(session.exists("/before", false).is_ok());
-    assert_eq!(members(&mut session), "");
+    assert_eq!(member_list(&mut session), "");
 }
 
 /// The server used to skip only one epoch, and refused clients that had seen two more elections. It also warned of lost
 /// transactions.
 #[test]
 fn a_standalone_server_restored_from_an_ensemble_continues_above_later_elections() {
-    let (mut ensemble, backup) = stopped_with_backup(&ours());
+    let (mut ensemble, backup) = stopped_with_backup(&three_of_ours());
     for round in 0..2 {
         spawn_all(&mut ensemble);
         write_and_stop(&mut ensemble, &format!("/round-{round}"));
     }
 
     spawn_all(&mut ensemble);
-    let seen = ensemble
+    let client_zxid = ensemble
         .session(0)
         .set("/before", b"", ANY_VERSION)
         .expect("the server serves")
@@ -357,7 +365,7 @@ fn a_standalone_server_restored_from_an_ensemble_continues_above_later_elections
         .set("/before", b"", ANY_VERSION)
         .expect("the server serves")
         .mzxid;
-    assert!(zxid > seen, "{zxid:#x} after {seen:#x}");
+    assert!(zxid > client_zxid, "{zxid:#x} after {client_zxid:#x}");
 
     let log = server.wait_for_log("unused range");
     let is_notice = |line: &str| line.contains("INFO") && line.contains("unused range");
@@ -366,7 +374,7 @@ fn a_standalone_server_restored_from_an_ensemble_continues_above_later_elections
 
 #[test]
 fn a_second_restore_continues_above_the_first_if_that_was_backed_up() {
-    let (mut ensemble, backup) = stopped_with_backup(&ours());
+    let (mut ensemble, backup) = stopped_with_backup(&three_of_ours());
     restore_members(&ensemble, 0..3, &backup);
     spawn_all(&mut ensemble);
     let verified = ringkeeper(&["verify"], Some(backup.path())).expect_success("verify");
@@ -377,7 +385,7 @@ fn a_second_restore_continues_above_the_first_if_that_was_backed_up() {
         .expect("it names the last zxid");
 
     // The first restored ensemble writes, and is backed up.
-    let seen = ensemble
+    let client_zxid = ensemble
         .session(0)
         .set("/before", b"", ANY_VERSION)
         .expect("the server serves")
@@ -389,7 +397,6 @@ fn a_second_restore_continues_above_the_first_if_that_was_backed_up() {
     kill_all(&mut ensemble);
     let backup_dir = backup.path().display().to_string();
     let words = ["restore", MAX_BUFFER, "--at", at, &backup_dir];
-
     for index in 0..3 {
         let member = ensemble.member(index);
         remove_data(member);
@@ -402,21 +409,25 @@ fn a_second_restore_continues_above_the_first_if_that_was_backed_up() {
         .set("/before", b"", 0)
         .expect("the znode has its first version again");
     let epoch = |zxid: i64| zxid >> 32;
-    assert!(epoch(stat.mzxid) > epoch(seen), "{:#x} after {seen:#x}", stat.mzxid);
+    assert!(
+        epoch(stat.mzxid) > epoch(client_zxid),
+        "{:#x} after {client_zxid:#x}",
+        stat.mzxid
+    );
 }
 
 #[test]
 fn a_zookeeper_directory_imported_at_other_addresses_stays_away_from_its_ensemble() {
     let mut original = reconfigurable(&[Kind::ZooKeeper395, under_test(), under_test()]);
     let tripwire = Tripwire::replace(&mut original);
-    let mut copy = configured(settings().line("reconfigEnabled", true));
+    let mut copy = empty_ensemble(settings().line("reconfigEnabled", true));
 
     let source = original.member(0).data_dir().display().to_string();
     for index in 0..3 {
         let zoo_cfg = copy.member(index).config_path();
         ringkeeper(&["import", MAX_BUFFER, &source], Some(&zoo_cfg)).expect_success("import");
     }
-    tripwire.check_independent(&mut copy);
+    tripwire.assert_independent(&mut copy);
 }
 
 #[test]
@@ -429,5 +440,5 @@ fn an_imported_member_joins_its_running_ensemble() {
     ringkeeper(&["import", MAX_BUFFER, &source], Some(&zoo_cfg)).expect_success("import");
     ensemble.set_kind(0, &under_test());
     ensemble.restart(0);
-    assert!(has(&ensemble, 0, "/before"));
+    assert!(has_znode(&ensemble, 0, "/before"));
 }

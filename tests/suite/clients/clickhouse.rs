@@ -68,8 +68,9 @@ fn a_table_that_is_too_large_for_a_recursive_delete_is_dropped() {
         .property(SETTING, "all")
         .property("jute.maxbuffer", 65_536);
     let server = start(settings);
+
     let mut clickhouse = ClickHouse::start(server.address(), &["s3_queue"]);
-    clickhouse.run_until(Some("S3Queue DROP"));
+    clickhouse.run_until("S3Queue DROP");
 
     // These paths exceed the limit together, but not in ClickHouse's own batches of 100 deletes.
     let mut session = Session::open(server.address());
@@ -97,6 +98,7 @@ fn clickhouse_needs_no_permission_to_create_existing_ancestors() {
         let server = start(Settings::new().property(SETTING, extensions));
         let mut session = Session::open(server.address());
         session.create("/clickhouse", b"", PERSISTENT).unwrap();
+
         let read_only = Writer::new()
             .string("/")
             .int(1) // The number of ACL entries.
@@ -134,6 +136,7 @@ fn kill_the_leader_during(statement: &str, extensions: &str, route: Route) {
         .property("ringkeeper.suspectAfterMs", 60_000);
     let mut ensemble = Ensemble::start(&vec![under_test(); 3], settings.property(SETTING, extensions));
     let leader = ensemble.wait_for_agreement();
+
     let (member, proxy) = match route {
         Route::Follower => ((leader + 1) % 3, None),
         Route::ProxyToLeader => (leader, Some(proxy_that_prefers(&ensemble, leader))),
@@ -144,19 +147,18 @@ fn kill_the_leader_during(statement: &str, extensions: &str, route: Route) {
     };
     let mut clickhouse = ClickHouse::start(address, &["s3_queue", "keeper_map"]);
 
-    clickhouse.run_until(Some(statement));
+    clickhouse.run_until(statement);
+
     // Without a quorum, the statement cannot finish before the kill.
     let others = [(member + 1) % 3, (member + 2) % 3];
     for other in others {
         ensemble.stop(other);
     }
-
     clickhouse.start_statement();
     ensemble.wait_for("waiting request", |ensemble| {
         has_waiting_request(ensemble.address(member)).then_some(())
     });
     ensemble.kill(leader);
-
     for other in others {
         if other != leader {
             ensemble.cont(other);
@@ -164,27 +166,30 @@ fn kill_the_leader_during(statement: &str, extensions: &str, route: Route) {
     }
     clickhouse.finish_statement(statement);
 
-    let requests = clickhouse.finish();
-    let assert_batched = |name: &str, is_batched: bool| {
-        // There are at least 100 rows or files. ClickHouse's background threads add a few requests.
-        assert_eq!(requests[name] < 100, is_batched, "{name}: {requests:?}");
-    };
+    assert_batching(&clickhouse.finish(), extensions);
+}
 
-    for name in [
+/// Checks that the statements for which `extensions` has a batched operation needed few `requests`, and others many.
+fn assert_batching(requests: &BTreeMap<String, u32>, extensions: &str) {
+    // There are at least 100 rows or files. ClickHouse's background threads add a few requests.
+    let is_batched = |statement: &str| requests[statement] < 100;
+
+    for statement in [
         "KeeperMap INSERT",
         "KeeperMap SELECT",
         "KeeperMap BACKUP",
         "S3Queue SELECT again",
     ] {
-        assert_batched(name, extensions != "off");
+        assert_eq!(is_batched(statement), extensions != "off", "{statement}: {requests:?}");
     }
-    assert_batched("S3Queue DROP", extensions == "all");
+    assert_eq!(is_batched("S3Queue DROP"), extensions == "all", "{requests:?}");
 }
 
 /// Starts a proxy that places its first session on `member`.
 fn proxy_that_prefers(ensemble: &Ensemble, member: usize) -> Proxy {
-    let [first, second, third] = [0, 1, 2].map(|offset| ensemble.address((member + offset) % 3));
-    let members = format!("--server={first}=1000,{second},{third}");
+    let address = |offset| ensemble.address((member + offset) % 3);
+    // The first member gets a far greater weight than the others.
+    let members = format!("--server={}=1000,{},{}", address(0), address(1), address(2));
     let options = [[members.as_str(), "--policy=round-robin"], PROXY_OPTIONS].concat();
     let proxy = Proxy::spawn(Command::new(binary()), &options);
     proxy.wait_for("all members are in step", |proxy| {
@@ -242,15 +247,19 @@ impl ClickHouse {
         }
     }
 
-    /// Runs the statements before the one named `end`, or all of them.
-    fn run_until(&mut self, end: Option<&str>) {
+    /// Runs the statements before the one named `end`.
+    fn run_until(&mut self, end: &str) {
         while let Some(name) = self.next_line() {
-            if end == Some(name.as_str()) {
+            if name == end {
                 return;
             }
-            self.start_statement();
-            self.finish_statement(&name);
+            self.run_statement(&name);
         }
+    }
+
+    fn run_statement(&mut self, name: &str) {
+        self.start_statement();
+        self.finish_statement(name);
     }
 
     /// Lets the script run the statement that it has announced, by sending an empty line.
@@ -270,7 +279,10 @@ impl ClickHouse {
 
     /// Runs the remaining statements, and returns the number of requests of each statement.
     fn finish(mut self) -> BTreeMap<String, u32> {
-        self.run_until(None);
+        while let Some(name) = self.next_line() {
+            self.run_statement(&name);
+        }
+
         let status = self.child.wait().expect("the child is ours to wait for");
         assert!(status.success(), "the script ended with {status}");
         mem::take(&mut self.requests)

@@ -29,7 +29,10 @@ fn kazoos_security_tests_pass() {
     let realm = Realm::start();
     realm.keytab("zookeeper/127.0.0.1", "server.keytab");
     realm.keytab("client", "client.keytab");
-    let Kind::Ringkeeper(server) = under_test() else { return };
+
+    let Kind::Ringkeeper(server) = under_test() else {
+        return;
+    };
     let search_path = std::env::var("PATH").expect("PATH is set");
 
     let mut suite = peers::system_python();

@@ -53,11 +53,19 @@ fn recover(ensemble: &mut Ensemble, killed: usize, member: usize, clients: &mut 
     leader
 }
 
+/// Kills `leader`, restarts it after the election, and returns its successor.
+fn replace_leader(ensemble: &mut Ensemble, leader: usize) -> usize {
+    ensemble.kill(leader);
+    ensemble.wait_for_leader();
+    ensemble.restart(leader);
+    ensemble.wait_for_agreement()
+}
+
 /// Kills leaders under the clients of `member`, until `is_done` accepts the list of elections.
 ///
-/// The member wins an election whenever it has the newest zxid. Its clients must stay connected through that election
-/// too. They are then replaced, because their member is the next to be killed. No connection outlives a
-/// ZooKeeper leader, so that is killed without clients too.
+/// The member wins an election whenever it has the newest zxid, and its clients must stay connected through that
+/// election too. The clients are then stopped, and new ones start after the member has been killed in turn. No
+/// connection outlives a ZooKeeper leader, so no clients run while one is killed.
 fn kill_leaders_until(ensemble: &mut Ensemble, member: usize, is_done: impl Fn(&[Election]) -> bool) {
     let programs = Programs::compile();
     let mut elections = Vec::new();
@@ -67,10 +75,7 @@ fn kill_leaders_until(ensemble: &mut Ensemble, member: usize, is_done: impl Fn(&
     while !is_done(&elections) {
         let mut leader = ensemble.wait_for_agreement();
         while ends_connections(ensemble, leader) {
-            ensemble.kill(leader);
-            ensemble.wait_for_leader();
-            ensemble.restart(leader);
-            leader = ensemble.wait_for_agreement();
+            leader = replace_leader(ensemble, leader);
         }
 
         let mut clients = Libraries::start(&programs, ensemble, ensemble.address(member));
@@ -140,10 +145,12 @@ fn clients_stay_connected_when_a_reloaded_priority_moves_leadership() {
     let path = ensemble.member(preferred).config_path();
     let text = fs::read_to_string(&path).unwrap();
     fs::write(&path, format!("{text}\nringkeeper.leaderPriority=2\n")).unwrap();
+
     ensemble.member(preferred).send_signal("HUP");
     ensemble.wait_for("the preferred leader", |ensemble| {
         (ensemble.leader() == Some(preferred)).then_some(())
     });
+
     let marker = clients.write_marker(&ensemble, preferred);
     clients.expect_progress(&ensemble, &marker);
     clients.finish(&ensemble);

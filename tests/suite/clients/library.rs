@@ -52,7 +52,7 @@ fn create(client: &Client, path: &str, mode: CreateMode) -> Result<String, Clien
 
 /// Like `block_on`, but fails instead of hanging.
 #[track_caller]
-fn finishes<T>(future: impl Future<Output = T>) -> T {
+fn wait_on<T>(future: impl Future<Output = T>) -> T {
     let mut future = pin!(future);
     value("the future is ready", || block_on(poll_once(&mut future)))
 }
@@ -62,6 +62,7 @@ fn the_examples_run_and_the_docs_show_them() {
     let server = start(Settings::new());
     block_on(znodes_example::znodes(&server.connect_string())).unwrap();
     block_on(lock_example::bill_customers(&server.connect_string())).unwrap();
+
     let mut session = Session::open(server.address());
     assert_eq!(session.children("/shop/orders", false).unwrap(), ["shipped"]);
     assert_eq!(session.children("/billing", false).unwrap().len(), 2);
@@ -87,23 +88,26 @@ fn tokio_tasks_on_several_threads_share_one_client() {
     let client = connect(&server);
     create(&client, "/all", CreateMode::Persistent).unwrap();
 
-    let many_tasks = || {
+    let create_child =
+        |client: Client| async move { client.create_znode("/all/", b"", CreateMode::EphemeralSequential).await };
+    let run_tasks = || {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-        let write =
-            |client: Client| async move { client.create_znode("/all/", b"", CreateMode::EphemeralSequential).await };
-        let tasks: Vec<_> = (0..TASKS_PER_THREAD)
-            .map(|_| runtime.spawn(write(client.clone())))
-            .collect();
+        let mut tasks = Vec::new();
+        for _ in 0..TASKS_PER_THREAD {
+            tasks.push(runtime.spawn(create_child(client.clone())));
+        }
         for task in tasks {
-            runtime.block_on(task).unwrap().unwrap();
+            let created = runtime.block_on(task).expect("the task does not panic");
+            created.expect("the parent exists");
         }
     };
 
     thread::scope(|scope| {
         for _ in 0..THREADS {
-            scope.spawn(many_tasks);
+            scope.spawn(run_tasks);
         }
     });
+
     let mut session = Session::open(server.address());
     let stat = session.exists("/all", false).unwrap();
     assert_eq!(stat.num_children, THREADS * TASKS_PER_THREAD);
@@ -147,6 +151,7 @@ fn each_client_has_its_own_tls_credentials_and_acl() {
             !error.to_string().contains("--"),
             "the library names no command-line option: {error}"
         );
+
         block_on(client.set_acl(&path, &[Acl::open()], Some(0))).unwrap();
         block_on(other.get(&path, false)).unwrap();
     }
@@ -224,7 +229,7 @@ fn a_watcher_reports_a_gap_and_continues_after_a_restart() {
     let mut watcher = watch();
     // The server has one watch for both, so this must not remove it.
     drop(watch());
-    // Nor must the removal of a watch of another kind.
+    // Removing a watch of another kind must not remove it either.
     drop(block_on(client.watch("/w", WatchScope::Subtree)).unwrap());
 
     // Returns `None` for a gap.
@@ -235,10 +240,10 @@ fn a_watcher_reports_a_gap_and_continues_after_a_restart() {
 
     create(&client, "/w", CreateMode::Persistent).unwrap();
     assert_eq!(next(), Some(Change::Created));
+
     server.kill();
     server.restart();
     assert_eq!(next(), None);
-
     block_on(client.set_data("/w", b"1", None)).unwrap();
     assert_eq!(next(), Some(Change::Data));
 
@@ -269,12 +274,10 @@ fn a_write_above_the_size_limit_fails_with_the_cause() {
     let large = format!("key={}", "x".repeat(5_000));
     let address = server.connect_string();
 
-    for [command, action] in [["queue", "push"], ["topic", "publish"], ["config", "set"]] {
+    for (command, action) in [("queue", "push"), ("topic", "publish"), ("config", "set")] {
         let run = |value: &str| {
-            ringkeeper_line(
-                &format!("{command} {action} /{command} {value} --server {address}"),
-                None,
-            )
+            let line = format!("{command} {action} /{command} {value} --server {address}");
+            ringkeeper_line(&line, None)
         };
         let refused = run(&large);
         assert_refused(&refused, "jute.maxbuffer");

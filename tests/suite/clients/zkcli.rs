@@ -76,19 +76,24 @@ fn without_date(line: &str) -> String {
 }
 
 /// Compares `output` with the golden file `name`, or rewrites that file if `RINGKEEPER_BLESS` is set.
-fn compare(name: &str, output: &str) {
+fn assert_golden(name: &str, output: &str) {
     let path = testdata(name);
-    let got = normalized(output);
+    let actual = normalized(output);
     if env::var_os("RINGKEEPER_BLESS").is_some() {
-        fs::write(&path, &got).expect("testdata is writable");
+        fs::write(&path, &actual).expect("testdata is writable");
         return;
     }
 
     let expected = fs::read_to_string(&path).expect("the golden file is in the repository");
-    for (number, (expected, got)) in expected.lines().zip(got.lines()).enumerate() {
-        assert_eq!(got, expected, "{name}:{} differs; full output:\n{output}", number + 1);
+    for (number, (expected, actual)) in expected.lines().zip(actual.lines()).enumerate() {
+        assert_eq!(
+            actual,
+            expected,
+            "{name}:{} differs; full output:\n{output}",
+            number + 1
+        );
     }
-    assert_eq!(got, expected, "{name} has a different length");
+    assert_eq!(actual, expected, "{name} has a different length");
 }
 
 /// Waits for zkCli to exit. If it hangs, kills it and fails with the contents of its `output` file.
@@ -114,9 +119,11 @@ fn zkcli_prints_the_same_as_against_zookeeper() {
     // zkCli reads commands from its standard input when that is not a terminal.
     let script = server.directory().join("script");
     fs::copy(testdata("zkcli.txt"), &script).expect("our own directory is writable");
+
     let out = server.directory().join("out");
     let err = server.directory().join("err");
     let create = |path: &Path| File::create(path).expect("our own directory is writable");
+
     let mut child = zkcli(&server)
         .stdin(File::open(&script).expect("the script was just copied"))
         .stdout(create(&out))
@@ -126,14 +133,15 @@ fn zkcli_prints_the_same_as_against_zookeeper() {
 
     let status = wait_for_exit(&mut child, &out);
     assert!(status.success(), "zkCli ended with {status}");
-    compare("zkcli.out.txt", &fs::read_to_string(&out).expect("zkCli prints text"));
-    compare("zkcli.err.txt", &fs::read_to_string(&err).expect("zkCli prints text"));
+    assert_golden("zkcli.out.txt", &fs::read_to_string(&out).expect("zkCli prints text"));
+    assert_golden("zkcli.err.txt", &fs::read_to_string(&err).expect("zkCli prints text"));
 }
 
 #[test]
 fn one_command_ends_with_its_exit_code() {
     let server = start(Settings::new());
     let run = |arguments: &[&str]| command::run(zkcli(&server).stdin(Stdio::null()).args(arguments), LIMIT);
+
     assert_eq!(run(&["create", "/x", "1"]).status.code(), Some(0));
     assert!(run(&["get", "/x"]).stdout.ends_with("\n1\n"));
     let missing = run(&["get", "/y"]);

@@ -13,7 +13,9 @@ use support::wait::until;
 use support::wire::ANY_VERSION;
 use support::wire::create_mode::PERSISTENT;
 
-use super::{MAX_BUFFER, Tripwire, configured, expect_exit, has, ours, reconfigurable, remove_data, settings};
+use super::{
+    MAX_BUFFER, Tripwire, empty_ensemble, expect_exit, has_znode, reconfigurable, remove_data, settings, three_of_ours,
+};
 use crate::command_line::assertions::{assert_contains, assert_lacks};
 use crate::command_line::commands::{binary, ringkeeper};
 use crate::command_line::exit_code;
@@ -66,11 +68,8 @@ fn write_until_snapshot(session: &mut Session, data_dir: &Path) {
 fn copy_files(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("the test owns the directory");
     let copied = run(Command::new("cp").arg("-a").arg(from.join(".")).arg(to), LIMIT);
-    assert!(
-        copied.stderr.lines().all(|line| line.contains("No such file")),
-        "{}",
-        copied.stderr
-    );
+    let only_vanished = copied.stderr.lines().all(|line| line.contains("No such file"));
+    assert!(only_vanished, "{}", copied.stderr);
 }
 
 /// Where a server keeps its log.
@@ -108,7 +107,7 @@ impl Standalone {
     fn start(layout: LogDir) -> Standalone {
         let mut original = Standalone::prepare(layout);
         original.server.restart();
-        original.put("/before");
+        original.create("/before");
         original
     }
 
@@ -125,13 +124,13 @@ impl Standalone {
         copy
     }
 
-    fn put(&self, path: &str) {
+    fn create(&self, path: &str) {
         Session::open(self.server.address())
             .create(path, b"", PERSISTENT)
             .expect("the server serves");
     }
 
-    fn has(&self, path: &str) -> bool {
+    fn has_znode(&self, path: &str) -> bool {
         Session::open(self.server.address()).exists(path, false).is_ok()
     }
 
@@ -141,15 +140,15 @@ impl Standalone {
         write_until_snapshot(&mut session, &self.server.data_dir());
     }
 
-    /// Returns the last log line of a start that is refused.
-    fn refusal(&mut self) -> String {
+    /// Starts the server, checks that it refuses to serve, and returns its last log line.
+    fn start_and_fail(&mut self) -> String {
         self.server.try_restart().expect_err("it must not serve");
         self.server.log_tail(1)
     }
 }
 
 /// Runs the command that ends a message, from `start` on.
-fn paste(message: &str, start: &str) {
+fn run_advice(message: &str, start: &str) {
     let position = message.rfind(start).unwrap_or_else(|| panic!("{start} in {message}"));
     let command = &message[position..];
     let script = format!("ringkeeper() {{ \"$0\" \"$@\" {MAX_BUFFER}; }}; {command}");
@@ -162,12 +161,13 @@ fn a_copy_starts_next_to_its_running_original() {
     for layout in [LogDir::Shared, LogDir::Separate] {
         let original = Standalone::start(layout);
         let mut copy = original.copy();
-        original.put("/after");
+        original.create("/after");
+
         copy.server.restart();
-        copy.put("/copy");
-        assert!(copy.has("/before"));
-        assert!(!copy.has("/after"));
-        assert!(!original.has("/copy"));
+        copy.create("/copy");
+        assert!(copy.has_znode("/before"));
+        assert!(!copy.has_znode("/after"));
+        assert!(!original.has_znode("/copy"));
     }
 }
 
@@ -177,17 +177,17 @@ fn an_older_copy_of_a_stopped_server_starts_after_detach() {
     for layout in [LogDir::Shared, LogDir::Separate] {
         let mut original = Standalone::start(layout);
         let mut copy = original.copy();
-        original.put("/after");
+        original.create("/after");
         original.server.kill();
 
-        let message = copy.refusal();
+        let message = copy.start_and_fail();
         assert_lacks(&message, "mv ");
-        paste(&message, "ringkeeper detach");
+        run_advice(&message, "ringkeeper detach");
         copy.server.restart();
         original.server.restart();
-        assert!(copy.has("/before"));
-        assert!(!copy.has("/after"));
-        assert!(original.has("/after"));
+        assert!(copy.has_znode("/before"));
+        assert!(!copy.has_znode("/after"));
+        assert!(original.has_znode("/after"));
     }
 }
 
@@ -195,12 +195,13 @@ fn an_older_copy_of_a_stopped_server_starts_after_detach() {
 fn a_copy_without_its_log_neither_uses_nor_moves_the_log_of_the_original() {
     let mut original = Standalone::start(LogDir::Separate);
     original.server.kill();
+
     let mut copy = Standalone::prepare(LogDir::Separate);
     copy_files(&original.server.data_dir(), &copy.server.data_dir());
     copy.server
         .change_settings(|settings| settings.line("dataLogDir", original.log_dir.display()));
 
-    let message = copy.refusal();
+    let message = copy.start_and_fail();
     assert_contains(&message, "belongs to the server with dataDir=");
     assert_lacks(&message, "mv ");
 
@@ -209,11 +210,11 @@ fn a_copy_without_its_log_neither_uses_nor_moves_the_log_of_the_original() {
 
     copy.server
         .change_settings(|settings| settings.line("dataLogDir", copy.log_dir.display()));
-    paste(&copy.refusal(), "mkdir -p");
+    run_advice(&copy.start_and_fail(), "mkdir -p");
     copy.server.restart();
     original.server.restart();
-    assert!(copy.has("/before"));
-    assert!(original.has("/before"));
+    assert!(copy.has_znode("/before"));
+    assert!(original.has_znode("/before"));
 }
 
 /// Copying takes time: the log is copied first, and the server finishes a snapshot before the snapshots are copied.
@@ -223,18 +224,20 @@ fn a_log_that_ends_before_the_snapshot_is_accepted_in_a_copy_only() {
         let mut original = Standalone::start(layout);
         let mut session = Session::open(original.server.address());
 
-        // More than one segment.
+        // Fill more than one log segment.
         for _ in 0..50 {
             session
                 .set("/before", &[2; 50_000], ANY_VERSION)
                 .expect("the server serves");
         }
 
+        // The log is copied before the last snapshot is written, and the snapshots after that.
         let mut copy = original.copy();
         let old_log = original.server.directory().join("old log");
         let log = original.log_dir.join(BASE).join("log");
         copy_files(&log, &old_log);
-        original.put("/after");
+
+        original.create("/after");
         original.snapshot();
         original.server.kill();
         let snapshots = |server: &Server| server.data_dir().join(BASE).join("snapshots");
@@ -243,17 +246,17 @@ fn a_log_that_ends_before_the_snapshot_is_accepted_in_a_copy_only() {
         // The original has lost the end of its log, which is an error.
         fs::remove_dir_all(&log).expect("the test owns the directory");
         fs::rename(&old_log, &log).expect("the test owns the directory");
-        let message = original.refusal();
+        let message = original.start_and_fail();
         assert_contains(&message, "ends before the newest snapshot");
 
         // The copy has the same files, and starts.
         remove_data(&original.server);
         copy.server.restart();
-        assert!(copy.has("/after"));
-        copy.put("/copy");
+        assert!(copy.has_znode("/after"));
+        copy.create("/copy");
         copy.server.kill();
         copy.server.restart();
-        assert!(copy.has("/copy"));
+        assert!(copy.has_znode("/copy"));
     }
 }
 
@@ -261,22 +264,24 @@ fn a_log_that_ends_before_the_snapshot_is_accepted_in_a_copy_only() {
 fn a_copy_whose_log_is_older_than_the_last_start_is_refused() {
     let mut original = Standalone::start(LogDir::Separate);
     let mut copy = original.copy();
-    original.put("/after");
+    original.create("/after");
     original.server.kill();
+
     original.server.restart();
     original.snapshot();
     original.server.kill();
     copy_files(&original.server.data_dir(), &copy.server.data_dir());
     fs::remove_dir_all(&original.log_dir).expect("the test owns the directory");
-    let message = copy.refusal();
+
+    let message = copy.start_and_fail();
     assert_contains(&message, "ends before the newest snapshot");
 }
 
 #[test]
 fn a_copy_of_a_member_becomes_a_new_ensemble_with_detach() {
-    let mut original = reconfigurable(&ours());
+    let mut original = reconfigurable(&three_of_ours());
     let tripwire = Tripwire::replace(&mut original);
-    let mut copy = configured(settings().line("reconfigEnabled", true));
+    let mut copy = empty_ensemble(settings().line("reconfigEnabled", true));
     for index in 0..3 {
         let source = original.member(0).data_dir().join("version-2");
         copy_files(&source, &copy.member(index).data_dir().join("version-2"));
@@ -284,7 +289,7 @@ fn a_copy_of_a_member_becomes_a_new_ensemble_with_detach() {
 
     copy.spawn(0);
     copy.wait_for("the advice", |copy| {
-        tripwire.check();
+        tripwire.assert_untouched();
         copy.member(0).log().contains("ringkeeper detach").then_some(())
     });
     assert_eq!(copy.wait_for_exit(0), Some(exit_code::DATA_DIRECTORY));
@@ -293,13 +298,13 @@ fn a_copy_of_a_member_becomes_a_new_ensemble_with_detach() {
         let words = ["detach", MAX_BUFFER];
         ringkeeper(&words, Some(&copy.member(index).config_path())).expect_success("detach");
     }
-    tripwire.check_independent(&mut copy);
+    tripwire.assert_independent(&mut copy);
 }
 
 /// The member used to start from its snapshot, win the election, and erase a write that it had acknowledged.
 #[test]
 fn a_copied_member_whose_log_ends_before_its_snapshot_does_not_vote() {
-    let mut ensemble = reconfigurable(&ours());
+    let mut ensemble = reconfigurable(&three_of_ours());
     let data = ensemble.member(0).data_dir();
     let dir = ensemble.member(0).directory().to_owned();
     let log = data.join(BASE).join("log");
@@ -340,44 +345,57 @@ fn a_copied_member_whose_log_ends_before_its_snapshot_does_not_vote() {
     assert_contains(&message, "without data: mv -T");
     assert_contains(&message, "ringkeeper detach");
 
-    // A start as a standalone server does not truncate the log either. `detach` accepts the copy, and keeps its log
-    // unchanged.
-    let mut copy = Standalone::prepare(LogDir::Shared);
-    copy_files(&data, &copy.server.data_dir());
-    paste(&copy.refusal(), "ringkeeper detach");
-    let kept = copy.server.data_dir().join("version-2/ringkeeper.replaced/log");
-    run(Command::new("diff").arg("-r").arg(&log).arg(kept), LIMIT).expect_success("the log is unchanged");
-    copy.server.restart();
-    assert!(copy.has("/before"));
+    let _copy = start_detached_copy(&data);
 
+    // Without its data, the member rejoins, and the write survives.
     remove_data(ensemble.member(0));
     for index in 0..2 {
         ensemble.spawn(index);
     }
-    assert!((0..3).all(|index| has(&ensemble, index, "/acknowledged")));
+    for index in 0..3 {
+        assert!(has_znode(&ensemble, index, "/acknowledged"), "member {index}");
+    }
+}
+
+/// Checks that a copy of the member's directory `data` does not start as a standalone server either, until `detach`
+/// accepts it. Its log must be kept unchanged. Returns the running copy.
+fn start_detached_copy(data: &Path) -> Standalone {
+    let mut copy = Standalone::prepare(LogDir::Shared);
+    copy_files(data, &copy.server.data_dir());
+    run_advice(&copy.start_and_fail(), "ringkeeper detach");
+
+    let log = data.join(BASE).join("log");
+    let kept = copy.server.data_dir().join("version-2/ringkeeper.replaced/log");
+    run(Command::new("diff").arg("-r").arg(log).arg(kept), LIMIT).expect_success("the log is unchanged");
+
+    copy.server.restart();
+    assert!(copy.has_znode("/before"));
+    copy
 }
 
 /// The member used to be refused as a copy of whatever server ran at its old path.
 #[test]
 fn a_moved_member_starts_while_another_server_runs_at_its_old_path() {
-    let mut ensemble = Ensemble::start(&ours(), settings());
+    let mut ensemble = Ensemble::start(&three_of_ours(), settings());
     ensemble
         .session(0)
         .create("/before", b"", PERSISTENT)
         .expect("the server serves");
+
     ensemble.kill(0);
     let old = ensemble.member(0).data_dir();
     let new = ensemble.member(0).directory().join("moved");
     fs::rename(&old, &new).expect("the test owns the directory");
+
     let _other = crate::start(Settings::new().line("dataDir", old.display()));
     ensemble.change_settings(0, |settings| settings.line("dataDir", new.display()));
     ensemble.restart(0);
-    assert!(has(&ensemble, 0, "/before"));
+    assert!(has_znode(&ensemble, 0, "/before"));
 }
 
 #[test]
 fn a_copy_of_a_running_member_is_refused_even_if_that_has_a_new_log() {
-    let mut ensemble = Ensemble::start(&ours(), settings());
+    let mut ensemble = Ensemble::start(&three_of_ours(), settings());
     let data = ensemble.member(0).data_dir();
     let copy = ensemble.member(0).directory().join("copy");
     ensemble
@@ -385,6 +403,7 @@ fn a_copy_of_a_running_member_is_refused_even_if_that_has_a_new_log() {
         .create("/before", b"", PERSISTENT)
         .expect("the server serves");
     copy_files(&data, &copy);
+
     let config = fs::read_to_string(ensemble.member(0).config_path()).expect("the test owns the directory");
     let old_line = format!("dataDir={}", data.display());
     let new_line = format!("dataDir={}", copy.display());
@@ -406,17 +425,19 @@ fn a_copy_of_a_running_member_is_refused_even_if_that_has_a_new_log() {
 fn the_data_moves_out_of_a_shared_directory_while_the_log_stays() {
     let mut original = Standalone::start(LogDir::Shared);
     original.server.kill();
+
     let mut moved = Standalone::prepare(LogDir::Separate);
     copy_files(&original.server.data_dir(), &moved.server.data_dir());
     moved
         .server
         .change_settings(|settings| settings.line("dataLogDir", original.log_dir.display()));
-    paste(&moved.refusal(), "mv -T");
+
+    run_advice(&moved.start_and_fail(), "mv -T");
     moved.server.restart();
-    assert!(moved.has("/before"));
+    assert!(moved.has_znode("/before"));
 
     moved.server.kill();
-    let message = original.refusal();
+    let message = original.start_and_fail();
     assert_contains(&message, "belongs to the server with dataDir=");
 }
 
@@ -440,6 +461,7 @@ fn a_second_detach_keeps_the_copied_files() {
 fn commands_accept_a_detach_that_was_interrupted_between_its_renames() {
     let mut copy = Standalone::start(LogDir::Separate);
     copy.server.kill();
+
     let config = copy.server.config_path();
     ringkeeper(&["detach", MAX_BUFFER], Some(&config)).expect_success("detach");
 

@@ -6,7 +6,7 @@ use support::ensemble::Ensemble;
 use support::server::Kind;
 use support::wire::create_mode::PERSISTENT;
 
-use super::{expect_stop, has, ours, remove_data, restore_members, stopped_with_backup};
+use super::{expect_stop, has_znode, remove_data, restore_members, stopped_with_backup, three_of_ours};
 use crate::under_test;
 
 /// The warning of a member whose restored state is behind the leader's.
@@ -16,12 +16,11 @@ const ELECTIONS_MAX: usize = 5;
 
 /// Restores all members, and writes `/restored` on the first two. The third has not started.
 fn running_without_the_third() -> Ensemble {
-    let (mut ensemble, backup) = stopped_with_backup(&ours());
+    let (mut ensemble, backup) = stopped_with_backup(&three_of_ours());
     restore_members(&ensemble, 0..3, &backup);
     for index in 0..2 {
         ensemble.spawn(index);
     }
-
     ensemble
         .session(0)
         .create("/restored", b"", PERSISTENT)
@@ -34,8 +33,9 @@ fn running_without_the_third() -> Ensemble {
 fn a_late_member_warns_that_its_restored_state_is_advanced() {
     let mut ensemble = running_without_the_third();
     ensemble.restart(2);
-    assert!(has(&ensemble, 2, "/restored"));
+    assert!(has_znode(&ensemble, 2, "/restored"));
     ensemble.member(2).wait_for_log(ADVANCED);
+
     let warns = |index| ensemble.member(index).log().contains(ADVANCED);
     assert!(!warns(0), "{}", ensemble.logs());
     assert!(!warns(1), "{}", ensemble.logs());
@@ -54,11 +54,13 @@ fn a_late_member_does_not_complete_a_quorum_and_the_log_has_the_next_step() {
         let has_advice = |index| ensemble.member(index).log().lines().any(is_advice);
         (has_advice(0) && has_advice(2)).then_some(())
     });
+
+    // Without its restored data, the late member can join.
     ensemble.kill(2);
     remove_data(ensemble.member(2));
     fs::write(ensemble.member(2).data_dir().join("initialize"), "").expect("the test owns the directory");
     ensemble.restart(2);
-    assert!(has(&ensemble, 2, "/restored"));
+    assert!(has_znode(&ensemble, 2, "/restored"));
 }
 
 /// The error used to claim that the leader had different data, and its first advice discarded the writes since the
@@ -71,7 +73,6 @@ fn a_late_member_under_a_zookeeper_leader_gets_the_safe_advice_first() {
     for index in [0, 2] {
         ensemble.spawn(index);
     }
-
     ensemble
         .session(0)
         .create("/restored", b"", PERSISTENT)
@@ -85,8 +86,8 @@ fn a_late_member_under_a_zookeeper_leader_gets_the_safe_advice_first() {
         ensemble.kill(0);
         ensemble.restart(0);
     }
-
     assert_eq!(ensemble.wait_for_leader(), 2);
+
     ensemble.spawn(1);
     expect_stop(&mut ensemble, 1, "undo the restore");
 
@@ -103,5 +104,5 @@ fn a_late_member_under_a_zookeeper_leader_gets_the_safe_advice_first() {
 
     remove_data(ensemble.member(1));
     ensemble.restart(1);
-    assert!(has(&ensemble, 1, "/restored"));
+    assert!(has_znode(&ensemble, 1, "/restored"));
 }

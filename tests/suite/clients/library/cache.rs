@@ -17,7 +17,7 @@ use support::wait::until;
 use support::wire::frame;
 use support::wire::opcode::{ADD_WATCH, GET_CHILDREN};
 
-use super::{config, connect, create, finishes};
+use super::{config, connect, create, wait_on};
 use crate::command_line::frames::{opcode_of, read_frame};
 use crate::start;
 
@@ -29,7 +29,7 @@ fn next_changes(cache: &Cache) -> Vec<String> {
         ZnodeChange::Deleted(path, _) => format!("-{path}"),
     };
 
-    finishes(cache.changed())
+    wait_on(cache.changed())
         .expect("the cache runs")
         .into_iter()
         .map(describe)
@@ -64,6 +64,9 @@ struct Relay {
     lists: AtomicUsize,
 }
 
+/// A mode of `addWatch` that servers reject with MARSHALLINGERROR.
+const UNKNOWN_WATCH_MODE: u8 = 99;
+/// The name of the child by which the relay recognizes a list of children.
 const LISTED_NAME: &str = "listed";
 /// The length of the longest reply that the client accepts.
 const REPLY_LEN_MAX: usize = 64 << 20;
@@ -93,10 +96,10 @@ impl Relay {
         let relay = self.clone();
         let from_client = client.try_clone()?;
         let to_server = server.try_clone()?;
-        thread::spawn(move || pass_frames(from_client, to_server, |request| relay.on_request(request)));
+        thread::spawn(move || copy_frames(from_client, to_server, |request| relay.on_request(request)));
 
         let relay = self.clone();
-        thread::spawn(move || pass_frames(server, client, |reply| relay.on_reply(reply)));
+        thread::spawn(move || copy_frames(server, client, |reply| relay.on_reply(reply)));
         Ok(())
     }
 
@@ -106,8 +109,8 @@ impl Relay {
             self.lists.fetch_add(1, Ordering::SeqCst);
         }
         if opcode == ADD_WATCH && self.rejects_add_watch.load(Ordering::SeqCst) {
-            // The last byte belongs to the mode, and an unknown mode gets MARSHALLINGERROR.
-            request[request.len() - 1] = 99;
+            // The last byte belongs to the mode.
+            request[request.len() - 1] = UNKNOWN_WATCH_MODE;
         }
     }
 
@@ -122,7 +125,7 @@ impl Relay {
 }
 
 /// Copies frames until either stream fails, and lets `change` modify each.
-fn pass_frames(mut from: TcpStream, mut to: TcpStream, change: impl Fn(&mut Vec<u8>)) -> io::Result<()> {
+fn copy_frames(mut from: TcpStream, mut to: TcpStream, change: impl Fn(&mut Vec<u8>)) -> io::Result<()> {
     to.set_nodelay(true)?;
     while let Ok(mut message) = read_frame(&mut from) {
         change(&mut message);
@@ -142,8 +145,8 @@ fn a_transaction_is_reported_as_a_whole_and_within_the_depth() {
         create(&client, path, mode).unwrap();
     }
 
-    let deep = finishes(Cache::start(&client, "/c", Depth::All)).unwrap();
-    let shallow = finishes(Cache::start(&client, "/c", Depth::One)).unwrap();
+    let deep = wait_on(Cache::start(&client, "/c", Depth::All)).unwrap();
+    let shallow = wait_on(Cache::start(&client, "/c", Depth::One)).unwrap();
     assert!(block_on(poll_once(deep.changed())).is_none());
     assert!(shallow.get("set/old").is_none());
 
@@ -168,18 +171,19 @@ fn a_transaction_is_reported_as_a_whole_and_within_the_depth() {
         assert_eq!(shallow.get("set").unwrap().data, [count]);
     }
 
-    finishes(deep.sync()).unwrap();
+    wait_on(deep.sync()).unwrap();
     assert_eq!(next_changes(&deep), ["~set"]);
+
     block_on(client.close());
-    assert_eq!(finishes(deep.changed()), Err(ClientError::SessionExpired));
-    assert!(finishes(Cache::start(&client, "/c", Depth::All)).is_err());
+    assert_eq!(wait_on(deep.changed()), Err(ClientError::SessionExpired));
+    assert!(wait_on(Cache::start(&client, "/c", Depth::All)).is_err());
 }
 
 #[test]
 fn a_dropped_cache_removes_its_watch() {
     let server = start(Settings::new());
     let client = connect(&server);
-    drop(finishes(Cache::start(&client, "/", Depth::All)).unwrap());
+    drop(wait_on(Cache::start(&client, "/", Depth::All)).unwrap());
     let events = client.events();
     until("changes cause no events", || {
         block_on(client.set_data("/", b"", None)).is_ok() && events.take().is_none()
@@ -194,9 +198,10 @@ fn an_unreadable_znode_is_named_and_does_not_stop_the_cache() {
     set_permissions(&client, "/c/secret", perms::WRITE);
     let denied = ClientError::refused(Code::NoAuth.to_i32(), "/c/secret");
 
-    let error = finishes(Cache::start(&client, "/c/secret", Depth::All)).unwrap_err();
+    let error = wait_on(Cache::start(&client, "/c/secret", Depth::All)).unwrap_err();
     assert_eq!(error, denied);
-    let cache = finishes(Cache::start(&client, "/c", Depth::All)).unwrap();
+
+    let cache = wait_on(Cache::start(&client, "/c", Depth::All)).unwrap();
     assert_eq!(recipe::config::from_snapshot(&cache.snapshot()), Err(denied));
 
     create(&client, "/c/open", CreateMode::Persistent).unwrap();
@@ -215,14 +220,16 @@ fn sync_notices_that_an_unreadable_znode_was_deleted() {
     for path in ["/c", "/c/a", "/c/b", "/c/secret", "/c/secret/below"] {
         create(&client, path, CreateMode::Persistent).unwrap();
     }
-
     deny_reading(&client, "/c/secret");
-    let caches = [Depth::All, Depth::One].map(|depth| finishes(Cache::start(&client, "/c", depth)).unwrap());
+
+    let deep = wait_on(Cache::start(&client, "/c", Depth::All)).unwrap();
+    let shallow = wait_on(Cache::start(&client, "/c", Depth::One)).unwrap();
+
     for name in ["a", "b"] {
         deny_reading(&client, &format!("/c/{name}"));
         block_on(client.remove(&format!("/c/{name}"))).unwrap();
-        for cache in &caches {
-            finishes(cache.sync()).unwrap();
+        for cache in [&deep, &shallow] {
+            wait_on(cache.sync()).unwrap();
             assert_eq!(cache.get(name), None);
             assert_eq!(next_changes(cache), [format!("-{name}")]);
         }
@@ -230,7 +237,7 @@ fn sync_notices_that_an_unreadable_znode_was_deleted() {
 
     allow_reading(&client, "/c/secret");
     block_on(client.set_data("/c/secret", b"", None)).unwrap();
-    assert_eq!(next_changes(&caches[0]), ["+secret", "+secret/below"]);
+    assert_eq!(next_changes(&deep), ["+secret", "+secret/below"]);
 }
 
 /// Regression: the cache published the readable half of the transaction as complete, and never found the other.
@@ -242,7 +249,7 @@ fn a_znode_that_is_created_unreadable_is_noticed() {
     let mode = CreateMode::Persistent;
     block_on(client.ensure("/c/leaf", mode)).unwrap();
     writer.set_default_acl(vec![Acl::new(perms::ADMIN, "world", "anyone")]);
-    let cache = finishes(Cache::start(&client, "/c", Depth::All)).unwrap();
+    let cache = wait_on(Cache::start(&client, "/c", Depth::All)).unwrap();
 
     let transaction = writer
         .transaction()
@@ -253,9 +260,10 @@ fn a_znode_that_is_created_unreadable_is_noticed() {
     assert_eq!(cache.snapshot().check_access(), denied("/c/leaf/new"));
 
     allow_reading(&writer, "/c/leaf/new");
-    finishes(cache.sync()).unwrap();
+    wait_on(cache.sync()).unwrap();
     assert_eq!(next_changes(&cache), ["+leaf/new"]);
-    let cache = finishes(Cache::start(&client, "/c", Depth::All)).unwrap();
+
+    let cache = wait_on(Cache::start(&client, "/c", Depth::All)).unwrap();
     create(&writer, "/c/silent", mode).unwrap();
     allow_reading(&writer, "/c/silent");
     until("the cache finds it without any event", || cache.get("silent").is_some());
@@ -267,23 +275,24 @@ fn a_cache_is_empty_while_its_root_is_unreadable_and_then_recovers() {
     let mut server = start(Settings::new());
     let client = connect(&server);
     block_on(client.ensure("/c/a", CreateMode::Persistent)).unwrap();
-    let cache = finishes(Cache::start(&client, "/c", Depth::All)).unwrap();
+    let cache = wait_on(Cache::start(&client, "/c", Depth::All)).unwrap();
+
     deny_reading(&client, "/c");
     server.kill();
     server.restart();
-    assert_eq!(finishes(cache.changed()).map(drop), denied("/c"));
+    assert_eq!(wait_on(cache.changed()).map(drop), denied("/c"));
 
     block_on(client.set_data("/c/a", b"new", None)).unwrap();
     assert!(
         block_on(poll_once(cache.changed())).is_none(),
         "no znode is reported as deleted"
     );
-    assert_eq!(finishes(cache.sync()), denied("/c"));
+    assert_eq!(wait_on(cache.sync()), denied("/c"));
     assert_eq!(cache.get("a"), None);
     assert_eq!(cache.snapshot().check_access(), denied("/c"));
 
     allow_reading(&client, "/c");
-    finishes(cache.sync()).unwrap();
+    wait_on(cache.sync()).unwrap();
     assert_eq!(cache.get("a").unwrap().data, b"new");
     assert_eq!(next_changes(&cache), ["~a"]);
 }
@@ -296,17 +305,18 @@ fn changes_below_an_unreadable_znode_do_not_each_cause_a_full_read() {
     let writer = connect(&server);
     block_on(writer.ensure("/c/secret", CreateMode::Persistent)).unwrap();
     deny_reading(&writer, "/c/secret");
-    let _cache = finishes(Cache::start(&client, "/c", Depth::All)).unwrap();
-    relay.lists.store(0, Ordering::SeqCst);
+    let _cache = wait_on(Cache::start(&client, "/c", Depth::All)).unwrap();
 
+    relay.lists.store(0, Ordering::SeqCst);
     for number in 0..50 {
         create(&writer, &format!("/c/secret/{number}"), CreateMode::Persistent).unwrap();
         // The reply follows the event.
         block_on(client.sync("/")).unwrap();
     }
 
-    // A periodic count can cause a full read.
-    assert!(relay.lists.load(Ordering::SeqCst) < 10);
+    // A periodic count can cause a full read, so a few lists are allowed.
+    let lists = relay.lists.load(Ordering::SeqCst);
+    assert!(lists < 10, "{lists} lists for 50 changes");
 }
 
 /// Regression: each attempt closed the connection, which cost the client its locks.
@@ -318,21 +328,23 @@ fn an_oversized_child_list_does_not_close_the_connection() {
     let client = relay
         .connect(&server)
         .with_retry_policy(RetryPolicy::default().backoff(pause, pause));
+
     block_on(client.ensure(&format!("/c/{LISTED_NAME}"), CreateMode::Persistent)).unwrap();
-    let cache = finishes(Cache::start(&client, "/c", Depth::One)).unwrap();
+    let cache = wait_on(Cache::start(&client, "/c", Depth::One)).unwrap();
+
     relay.has_oversized_lists.store(true, Ordering::SeqCst);
-    let error = finishes(Cache::start(&client, "/c", Depth::One)).unwrap_err();
+    let error = wait_on(Cache::start(&client, "/c", Depth::One)).unwrap_err();
     let cause = "/c: the reply exceeds the client's limit of 64 MiB";
     assert!(error.to_string().starts_with(cause), "{error}");
 
     // An unreadable znode causes a full read.
     client.set_default_acl(vec![Acl::new(perms::WRITE, "world", "anyone")]);
     create(&client, "/c/secret", CreateMode::Persistent).unwrap();
-    assert_eq!(finishes(cache.sync()), Err(error.clone()));
-    assert_eq!(finishes(cache.changed()).map(drop), Err(error));
+    assert_eq!(wait_on(cache.sync()), Err(error.clone()));
+    assert_eq!(wait_on(cache.changed()).map(drop), Err(error));
 
     relay.has_oversized_lists.store(false, Ordering::SeqCst);
-    until("the cache has recovered", || finishes(cache.sync()).is_ok());
+    until("the cache has recovered", || wait_on(cache.sync()).is_ok());
     assert_eq!(cache.snapshot().check_access(), denied("/c/secret"));
     assert_eq!(relay.connections.load(Ordering::SeqCst), 1);
 }
@@ -344,12 +356,14 @@ fn caches_and_queues_work_on_a_server_that_rejects_persistent_watches() {
     let relay = Arc::new(Relay::default());
     let client = relay.connect(&server);
     create(&client, "/c", CreateMode::Persistent).unwrap();
-    let earlier = finishes(Cache::start(&client, "/c", Depth::All)).unwrap();
+    let earlier = wait_on(Cache::start(&client, "/c", Depth::All)).unwrap();
+
     relay.rejects_add_watch.store(true, Ordering::SeqCst);
     server.kill();
     server.restart();
-    finishes(earlier.sync()).unwrap();
-    let later = finishes(Cache::start(&client, "/c", Depth::All)).unwrap();
+    wait_on(earlier.sync()).unwrap();
+
+    let later = wait_on(Cache::start(&client, "/c", Depth::All)).unwrap();
     create(&client, "/c/a", CreateMode::Persistent).unwrap();
     assert_eq!(next_changes(&earlier), ["+a"]);
     assert_eq!(next_changes(&later), ["+a"]);
@@ -358,10 +372,10 @@ fn caches_and_queues_work_on_a_server_that_rejects_persistent_watches() {
     deny_reading(&client, "/c/a");
     block_on(client.set_data("/c/a", b"hidden", None)).unwrap();
     allow_reading(&client, "/c/a");
-    finishes(later.sync()).unwrap();
+    wait_on(later.sync()).unwrap();
     assert_eq!(later.get("a").unwrap().data, b"hidden");
 
     let mut queue = Queue::new(&client, "/queue", "");
     block_on(queue.push(&[b""], 0)).unwrap();
-    assert!(finishes(queue.take(None)).unwrap().is_some());
+    assert!(wait_on(queue.take(None)).unwrap().is_some());
 }

@@ -10,15 +10,33 @@ use futures_lite::future::{block_on, poll_once};
 use support::server::Settings;
 use support::wire::code;
 
-use super::{config, connect, create, finishes};
+use super::{config, connect, create, wait_on};
 use crate::command_line::assertions::{assert_contains, assert_lacks};
 use crate::command_line::commands::{ringkeeper, ringkeeper_line};
 use crate::start;
 
 /// Creates a znode, and its missing parents as persistent znodes.
-fn with_parents(client: &Client, path: &str, mode: CreateMode) -> Result<String, ClientError> {
+fn create_with_parents(client: &Client, path: &str, mode: CreateMode) -> Result<String, ClientError> {
     let options = CreateOptions::from(mode).parents(CreateMode::Persistent);
     block_on(client.create_znode(path, b"", options))
+}
+
+/// Calls each operation of the client with `path`, and returns the error of each.
+fn try_every_operation(client: &Client, path: &str) -> Vec<Option<ClientError>> {
+    vec![
+        block_on(client.get(path, false)).err(),
+        block_on(client.exists(path, true)).err(),
+        block_on(client.children(path, false)).err(),
+        block_on(client.get_acl(path)).err(),
+        block_on(client.sync(path)).err(),
+        block_on(client.remove(path)).err(),
+        block_on(client.delete(path, None)).err(),
+        block_on(client.delete_recursive(path)).err(),
+        block_on(client.set_data(path, b"", None)).err(),
+        block_on(client.set_acl(path, &[Acl::open()], None)).err(),
+        block_on(client.transaction().check("/", None).check(path, None).commit()).err(),
+        create_with_parents(client, path, CreateMode::Persistent).err(),
+    ]
 }
 
 /// Regression: a read of an invalid path reported a missing znode, and the empty path reached the root outside a
@@ -29,25 +47,10 @@ fn every_operation_rejects_an_invalid_path() {
     let root = connect(&server);
     for client in [root.chroot("/").unwrap(), root.chroot("/app").unwrap()] {
         for path in ["", "t", "/t/", "//t", "/t/../u", "/t/\0"] {
-            let errors = [
-                block_on(client.get(path, false)).err(),
-                block_on(client.exists(path, true)).err(),
-                block_on(client.children(path, false)).err(),
-                block_on(client.get_acl(path)).err(),
-                block_on(client.sync(path)).err(),
-                block_on(client.remove(path)).err(),
-                block_on(client.delete(path, None)).err(),
-                block_on(client.delete_recursive(path)).err(),
-                block_on(client.set_data(path, b"", None)).err(),
-                block_on(client.set_acl(path, &[Acl::open()], None)).err(),
-                block_on(client.transaction().check("/", None).check(path, None).commit()).err(),
-                with_parents(&client, path, CreateMode::Persistent).err(),
-            ];
+            let errors = try_every_operation(&client, path);
             let expected = ClientError::refused(Code::BadArguments.to_i32(), path);
-            assert!(
-                errors.iter().all(|error| error.as_ref() == Some(&expected)),
-                "{path:?}: {errors:?}"
-            );
+            let are_all_refused = errors.iter().all(|error| error.as_ref() == Some(&expected));
+            assert!(are_all_refused, "{path:?}: {errors:?}");
 
             let reason = if path.is_empty() {
                 "path is empty"
@@ -67,7 +70,7 @@ fn every_operation_rejects_an_invalid_path() {
 fn missing_parents_are_created_on_request() {
     let server = start(Settings::new());
     let root = connect(&server);
-    let create_in = |chroot, path, mode| with_parents(&root.chroot(chroot).unwrap(), path, mode).unwrap();
+    let create_in = |chroot, path, mode| create_with_parents(&root.chroot(chroot).unwrap(), path, mode).unwrap();
 
     assert_eq!(create_in("/a/app", "/x/y", CreateMode::Ephemeral), "/x/y");
     assert_eq!(create_in("/b/app", "/", CreateMode::Persistent), "/");
@@ -75,7 +78,7 @@ fn missing_parents_are_created_on_request() {
         create_in("/c/app", "/", CreateMode::PersistentSequential),
         "/0000000000"
     );
-    let error = with_parents(&root, "/a/app/x/y", CreateMode::Persistent).unwrap_err();
+    let error = create_with_parents(&root, "/a/app/x/y", CreateMode::Persistent).unwrap_err();
     assert!(error.is(Code::NodeExists));
 
     let options = |parents| CreateOptions::from(CreateMode::Persistent).parents(parents);
@@ -89,12 +92,12 @@ fn missing_parents_are_created_on_request() {
     assert_eq!(block_on(many.commit()).unwrap().len(), 8);
 
     // The transaction itself deletes the parent, so no retry can succeed.
-    let hopeless = root
-        .transaction()
-        .delete("/b/app", None)
-        .create("/b/app/x", b"", options(CreateMode::Persistent));
+    let conflicting =
+        root.transaction()
+            .delete("/b/app", None)
+            .create("/b/app/x", b"", options(CreateMode::Persistent));
     assert_eq!(
-        finishes(hopeless.commit()),
+        wait_on(conflicting.commit()),
         Err(ClientError::refused(code::NO_NODE, "/b/app/x"))
     );
 }
@@ -116,7 +119,7 @@ fn a_recursive_delete_removes_exactly_its_subtree() {
         }
     }
 
-    with_parents(&root, "/apple/kept", CreateMode::Persistent).unwrap();
+    create_with_parents(&root, "/apple/kept", CreateMode::Persistent).unwrap();
     for client in [root.clone(), root.chroot("/zookeeper").unwrap()] {
         let error = block_on(client.delete_recursive("/")).unwrap_err();
         assert!(error.is(Code::BadArguments));
@@ -124,6 +127,7 @@ fn a_recursive_delete_removes_exactly_its_subtree() {
 
     let changes = root.change_count();
     let app = root.chroot("/app").unwrap();
+
     let deleted = block_on(app.delete_recursive("/"));
     assert_eq!(deleted, Ok(503), "/app and two parents with 250 children each");
     assert_eq!(root.change_count(), changes, "the connection stayed open");
@@ -141,7 +145,7 @@ fn a_recursive_delete_handles_concurrent_changes_but_not_forever() {
     let server = start(Settings::new());
     let client = connect(&server);
     let other = connect(&server);
-    let add = || with_parents(&other, "/t/", CreateMode::PersistentSequential).unwrap();
+    let add = || create_with_parents(&other, "/t/", CreateMode::PersistentSequential).unwrap();
     add();
 
     // The second child is replaced after the first batch.
@@ -152,11 +156,13 @@ fn a_recursive_delete_handles_concurrent_changes_but_not_forever() {
             add();
         }
     };
-    assert_eq!(block_on(client.delete_in_batches("/t", 1, replace_once)), Ok(3));
+    let batch_len = 1;
+    let deleted = block_on(client.delete_in_batches("/t", batch_len, replace_once));
+    assert_eq!(deleted, Ok(3), "the parent and two children");
 
     // A child is added after every batch.
     add();
-    let error = block_on(client.delete_in_batches("/t", 1, |_| drop(add()))).unwrap_err();
+    let error = block_on(client.delete_in_batches("/t", batch_len, |_| drop(add()))).unwrap_err();
     assert!(error.is(Code::NotEmpty));
 }
 
@@ -173,27 +179,27 @@ fn a_watcher_outlasts_the_connect_timeout_unless_its_policy_gives_up() {
     let mut states = client.states();
 
     server.kill();
-    assert!(matches!(finishes(limited.next()), Err(ClientError::Unreachable { .. })));
-    let read = finishes(with_default_policy.get("/w", false));
+    assert!(matches!(wait_on(limited.next()), Err(ClientError::Unreachable { .. })));
+    let read = wait_on(with_default_policy.get("/w", false));
     assert!(matches!(read, Err(ClientError::Unreachable { .. })));
 
     {
         let mut next = pin!(unlimited.next());
         assert_eq!(block_on(poll_once(&mut next)), None);
         server.restart();
-        assert_eq!(finishes(next), Ok(WatchEvent::Resync));
+        assert_eq!(wait_on(next), Ok(WatchEvent::Resync));
     }
-    assert_eq!(finishes(limited.next()), Ok(WatchEvent::Resync));
+    assert_eq!(wait_on(limited.next()), Ok(WatchEvent::Resync));
 
     create(&client, "/w", CreateMode::Persistent).unwrap();
-    assert!(matches!(finishes(unlimited.next()), Ok(WatchEvent::Changed(_))));
+    assert!(matches!(wait_on(unlimited.next()), Ok(WatchEvent::Changed(_))));
 
     drop(client);
     drop(with_default_policy);
     drop(limited);
     drop(unlimited);
 
-    let seen: Vec<State> = std::iter::from_fn(|| finishes(states.recv())).collect();
+    let seen: Vec<State> = std::iter::from_fn(|| wait_on(states.recv())).collect();
     assert_eq!(seen[..2], [State::Connected { is_read_only: false }, State::Suspended]);
     assert_eq!(
         seen.last(),

@@ -12,7 +12,7 @@ use support::server::Settings;
 use support::wait::until;
 use support::wire::ANY_VERSION;
 
-use super::{config, connect, finishes};
+use super::{config, connect, wait_on};
 use crate::backups::backup::zxid;
 use crate::start;
 
@@ -62,15 +62,13 @@ fn a_guard_excludes_others_until_it_is_dropped_and_tokens_grow() {
     let first = block_on(lock(&holder).lock()).unwrap();
     assert!(first.is_held());
     assert!(block_on(poll_once(first.lost())).is_none());
-    assert!(
-        block_on(lock(&contender).try_lock_for(Duration::ZERO))
-            .unwrap()
-            .is_none()
-    );
+    let refused = block_on(lock(&contender).try_lock_for(Duration::ZERO)).unwrap();
+    assert!(refused.is_none());
 
     let token = first.token();
     let znode = first.znode().to_owned();
     drop(first);
+
     let second = block_on(lock(&contender).lock()).unwrap();
     assert!(second.token() > token);
 
@@ -88,7 +86,8 @@ fn a_lock_is_lost_with_its_znode_or_its_client() {
     Session::open(server.address())
         .delete(guard.znode(), ANY_VERSION)
         .unwrap();
-    finishes(guard.lost());
+
+    wait_on(guard.lost());
     assert!(!guard.is_held());
     assert_eq!(
         block_on(guard.release()),
@@ -96,6 +95,7 @@ fn a_lock_is_lost_with_its_znode_or_its_client() {
     );
 
     let guard = block_on(lock(&client).lock()).unwrap();
+
     // The server may pass the lock on before its reply arrives, so a frozen server must not keep the guard valid.
     server.send_signal("STOP");
     let mut closing = pin!(client.close());
@@ -104,7 +104,7 @@ fn a_lock_is_lost_with_its_znode_or_its_client() {
 
     server.send_signal("CONT");
     block_on(closing);
-    finishes(guard.lost());
+    wait_on(guard.lost());
     assert!(block_on(guard.release()).is_err());
 }
 
@@ -119,9 +119,10 @@ fn a_lock_is_renewed_without_its_holders_help_until_the_server_is_gone() {
     // Only a renewal is a transaction here, and this thread polls no future.
     let acquired = zxid(&server);
     until("the lock is renewed", || zxid(&server) != acquired);
+
     server.kill();
-    finishes(guard.at_risk(Duration::from_secs(1)));
-    finishes(guard.lost());
+    wait_on(guard.at_risk(Duration::from_secs(1)));
+    wait_on(guard.lost());
     assert!(!guard.is_held());
 }
 
@@ -129,21 +130,24 @@ fn a_lock_is_renewed_without_its_holders_help_until_the_server_is_gone() {
 fn cancel_at_each_step<F: Future>(client: &Client, acquire: impl Fn() -> F, znode_count: impl Fn() -> usize) {
     let before = znode_count();
     for steps in 1..=12 {
-        {
-            let mut acquiring = pin!(acquire());
-            for step in 1..=steps {
-                // The reply to a later request proves that the future's request was answered.
-                if step > 1 {
-                    block_on(client.sync("/")).expect("the server runs");
-                }
-                if block_on(poll_once(&mut acquiring)).is_some() {
-                    break;
-                }
-            }
-        }
+        poll_and_drop(client, acquire(), steps);
         until(&format!("the znodes are gone after {steps} steps"), || {
             znode_count() == before
         });
+    }
+}
+
+/// Polls `future` until it is ready or has been polled `steps` times, and drops it.
+fn poll_and_drop(client: &Client, future: impl Future, steps: usize) {
+    let mut future = pin!(future);
+    for step in 1..=steps {
+        // The reply to a later request proves that the future's request was answered.
+        if step > 1 {
+            block_on(client.sync("/")).expect("the server runs");
+        }
+        if block_on(poll_once(&mut future)).is_some() {
+            break;
+        }
     }
 }
 

@@ -20,7 +20,7 @@ use support::server::Settings;
 use support::wait::{until, value};
 use support::wire::{code, frame};
 
-use super::{config, connect, finishes};
+use super::{config, connect, wait_on};
 use crate::command_line::assertions::assert_contains;
 use crate::command_line::frames::read_frame;
 use crate::start;
@@ -38,28 +38,30 @@ fn a_deposed_leader_rejoins_and_all_candidates_report_the_leader() {
     let client = block_on(Client::connect(config)).unwrap();
     let leader = |election: &Election| election.leader().map(|leader| leader.owner).unwrap_or_default();
     let incumbent = Election::join(&client, "/e", "one").unwrap();
-    let first = finishes(incumbent.elected()).unwrap();
+    let first_term = wait_on(incumbent.elected()).unwrap();
     assert_eq!(leader(&incumbent), "one");
 
     let challenger = Election::join(&client, "/e", "two").unwrap();
-    assert_eq!(finishes(challenger.leader_changed(None)).unwrap().unwrap().owner, "one");
+    let reported = wait_on(challenger.leader_changed(None)).unwrap();
+    assert_eq!(reported.expect("there is a leader").owner, "one");
     assert!(incumbent.is_leader());
     assert!(!challenger.is_leader());
 
-    block_on(client.remove(first.znode())).unwrap();
-    finishes(first.lost());
+    block_on(client.remove(first_term.znode())).unwrap();
+    wait_on(first_term.lost());
     assert_ne!(leader(&incumbent), "one");
 
-    let second = finishes(challenger.elected()).unwrap();
+    let second_term = wait_on(challenger.elected()).unwrap();
     until("the old leader knows the new one", || leader(&incumbent) == "two");
+
     drop(challenger);
-    let third = finishes(incumbent.elected()).unwrap();
-    assert!(!first.is_held());
-    assert!(!second.is_held());
-    assert!(third.token() > second.token());
+    let third_term = wait_on(incumbent.elected()).unwrap();
+    assert!(!first_term.is_held());
+    assert!(!second_term.is_held());
+    assert!(third_term.token() > second_term.token());
 
     block_on(client.close());
-    assert!(finishes(incumbent.elected()).is_err());
+    assert!(wait_on(incumbent.elected()).is_err());
 }
 
 #[test]
@@ -67,8 +69,7 @@ fn a_registration_lasts_until_it_is_dropped_and_spares_its_successor() {
     let server = start(Settings::new());
     let client = connect(&server);
     let other = connect(&server);
-    let register = |client| finishes(Registration::start(client, "/s/one", b"")).unwrap();
-
+    let register = |client| wait_on(Registration::start(client, "/s/one", b"")).unwrap();
     let owner = || {
         block_on(other.exists("/s/one", false))
             .unwrap()
@@ -84,14 +85,14 @@ fn a_registration_lasts_until_it_is_dropped_and_spares_its_successor() {
     let old = register(&client);
     let new = register(&other);
     let before = block_on(other.exists("/s/one", false));
-    finishes(old.deregister());
+    wait_on(old.deregister());
     assert_eq!(block_on(other.exists("/s/one", false)), before);
 
-    let updated = finishes(Registration::start(&other, "/s/one", b"updated")).unwrap();
-    finishes(new.deregister());
+    let updated = wait_on(Registration::start(&other, "/s/one", b"updated")).unwrap();
+    wait_on(new.deregister());
     assert_eq!(block_on(other.get("/s/one", false)).unwrap().unwrap().data, b"updated");
 
-    finishes(updated.deregister());
+    wait_on(updated.deregister());
     assert_eq!(owner(), None);
 }
 
@@ -102,33 +103,37 @@ fn recipes_continue_on_a_server_that_was_set_up_again() {
     let mut server = start(Settings::new());
     let config = config(&server.connect_string()).session_timeout(Duration::from_secs(6));
     let client = block_on(Client::connect(config)).unwrap();
+
+    // Advance the zxid beyond any that the new server will reach.
     for _ in 0..200 {
-        finishes(client.set_data("/", b"", None)).unwrap();
+        wait_on(client.set_data("/", b"", None)).unwrap();
     }
 
-    finishes(client.ensure("/c/old", CreateMode::Persistent)).unwrap();
-    let cache = finishes(Cache::start(&client, "/c", Depth::All)).unwrap();
-    let _registration = finishes(Registration::start(&client, "/c/member", b"")).unwrap();
+    wait_on(client.ensure("/c/old", CreateMode::Persistent)).unwrap();
+    let cache = wait_on(Cache::start(&client, "/c", Depth::All)).unwrap();
+    let _registration = wait_on(Registration::start(&client, "/c/member", b"")).unwrap();
     let election = Election::join(&client, "/e", "old").unwrap();
-    let term = finishes(election.elected()).unwrap();
+    let term = wait_on(election.elected()).unwrap();
+
     let mut topic = Topic::new(&client, "/topic", Retention::default());
-    finishes(topic.publish(b"old")).unwrap();
+    wait_on(topic.publish(b"old")).unwrap();
     let mut message = Box::pin(topic.read(1, None));
 
     // Each round lets the reader complete a request.
     for _ in 0..10 {
         assert!(block_on(poll_once(&mut message)).is_none());
-        finishes(client.sync("/")).unwrap();
+        wait_on(client.sync("/")).unwrap();
     }
 
     server.kill();
     fs::remove_dir_all(server.data_dir()).unwrap();
     fs::create_dir(server.data_dir()).unwrap();
     server.restart();
-    let rival = Election::join(&connect(&server), "/e", "new").unwrap();
-    finishes(term.lost());
 
-    let error = finishes(message).unwrap_err();
+    let rival = Election::join(&connect(&server), "/e", "new").unwrap();
+    wait_on(term.lost());
+
+    let error = wait_on(message).unwrap_err();
     assert_contains(&error.to_string(), "has gone back from offset 1 to 0");
     until("the cache has the new tree", || {
         cache.get("old").is_none() && cache.get("member").is_some()
@@ -146,14 +151,17 @@ fn waits_without_a_deadline_outlast_the_connect_timeout() {
     let client = &value("a connection", || block_on(Client::connect(config())).ok());
     let other = connect(&server);
     let topic = |client: &Client| Topic::new(client, "/topic", Retention::default());
+
     block_on(Queue::new(&other, "/queue", "").push(&[b""], 0)).unwrap();
     block_on(topic(&other).publish(b"")).unwrap();
+
     server.kill();
     until("the connect timeout", || {
         matches!(block_on(client.connected()), Err(ClientError::Unreachable { .. }))
     });
+
     let lock = Lock::new(client, "/lock", Mode::Exclusive, "");
-    assert!(finishes(lock.try_lock_for(Duration::ZERO)).is_err());
+    assert!(wait_on(lock.try_lock_for(Duration::ZERO)).is_err());
 
     let semaphore = || Semaphore::new(client, "/semaphore", 1, Layout::Kazoo, "");
     let mut waits: [Wait<'_>; 8] = [
@@ -166,16 +174,16 @@ fn waits_without_a_deadline_outlast_the_connect_timeout() {
         Box::pin(async { topic(client).subscribe("name", None).await.map(drop) }),
         Box::pin(async { Cache::start(client, "/", Depth::One).await.map(drop) }),
     ];
+
     let mut registered = Box::pin(group::keep_registered(client, "/member", b"", |_| {}));
     assert_eq!(block_on(poll_once(&mut registered)), None);
-
     for (index, wait) in waits.iter_mut().enumerate() {
         assert_eq!(block_on(poll_once(wait)), None, "wait {index}");
     }
 
     server.restart();
     for (index, wait) in waits.into_iter().enumerate() {
-        assert_eq!(finishes(wait), Ok(()), "wait {index}");
+        assert_eq!(wait_on(wait), Ok(()), "wait {index}");
     }
 
     let mut session = Session::open(server.address());
@@ -189,17 +197,17 @@ fn waits_without_a_deadline_outlast_the_connect_timeout() {
 fn background_recipes_end_with_the_cause_when_the_retry_policy_gives_up() {
     let mut server = start(Settings::new());
     let client = connect(&server).with_retry_policy(RetryPolicy::default().give_up_after(Duration::from_millis(100)));
-    let cache = finishes(Cache::start(&client, "/c", Depth::All)).unwrap();
-    let registration = finishes(Registration::start(&client, "/member", b"")).unwrap();
+    let cache = wait_on(Cache::start(&client, "/c", Depth::All)).unwrap();
+    let registration = wait_on(Registration::start(&client, "/member", b"")).unwrap();
     let election = Election::join(&client, "/e", "one").unwrap();
-    let term = finishes(election.elected()).unwrap();
+    let term = wait_on(election.elected()).unwrap();
 
     server.kill();
-    finishes(term.lost());
+    wait_on(term.lost());
     for error in [
-        finishes(cache.changed()).unwrap_err(),
-        finishes(registration.failed()),
-        finishes(election.elected()).unwrap_err(),
+        wait_on(cache.changed()).unwrap_err(),
+        wait_on(registration.failed()),
+        wait_on(election.elected()).unwrap_err(),
     ] {
         assert!(matches!(error, ClientError::Unreachable { .. }), "{error}");
     }
@@ -218,9 +226,9 @@ fn throttling_relay(upstream: SocketAddr) -> String {
 
         loop {
             let mut reply = read_frame(&mut server)?;
-            let error = &mut reply[ERROR_CODE_OFFSET..];
-            if *error == code::NO_AUTH.to_be_bytes() {
-                error.copy_from_slice(&Code::ThrottledOp.to_i32().to_be_bytes());
+            let error_code = &mut reply[ERROR_CODE_OFFSET..];
+            if *error_code == code::NO_AUTH.to_be_bytes() {
+                error_code.copy_from_slice(&Code::ThrottledOp.to_i32().to_be_bytes());
             }
             client.write_all(&frame(&reply))?;
         }
@@ -235,11 +243,14 @@ fn a_release_that_the_server_throttles_is_repeated() {
     let address = throttling_relay(server.address());
     let client = block_on(Client::connect(config(&address))).unwrap();
     let other = connect(&server);
+
     let allow = |perms| block_on(other.set_acl("/lock", &[Acl::new(perms, "world", "anyone")], None)).unwrap();
     let lock = Lock::new(&client, "/lock", Mode::Exclusive, "");
-    let guard = finishes(lock.lock()).unwrap();
+    let guard = wait_on(lock.lock()).unwrap();
+
+    // The relay reports the refused delete as throttled. Once it is allowed, a retry must free the lock.
     allow(perms::ALL & !perms::DELETE);
-    finishes(guard.release()).unwrap();
+    wait_on(guard.release()).unwrap();
     allow(perms::ALL);
-    drop(finishes(lock.lock()).unwrap());
+    drop(wait_on(lock.lock()).unwrap());
 }

@@ -15,7 +15,7 @@ use recipe::view::{Depth, View};
 use recipe::{Cache, Election, Lock, Mode, Registration, Semaphore, config, election, services, stripes};
 use support::server::Settings;
 
-use super::{connect, finishes};
+use super::{connect, wait_on};
 use crate::start;
 
 const RECIPES: [&str; 13] = [
@@ -56,85 +56,85 @@ fn use_recipe(recipe: &str, client: &Client, path: &str) -> Result<(), ClientErr
 
 fn use_lock(client: &Client, path: &str) -> Result<(), ClientError> {
     let lock = Lock::new(client, path, Mode::Exclusive, "me");
-    let guard = finishes(lock.lock())?;
-    assert!(finishes(lock.try_lock_for(Duration::from_millis(50)))?.is_none());
+    let guard = wait_on(lock.lock())?;
+    assert!(wait_on(lock.try_lock_for(Duration::from_millis(50)))?.is_none());
     assert_eq!(block_on(election::candidates(client, path))?, ["me"]);
-    finishes(guard.release())?;
+    wait_on(guard.release())?;
     Ok(())
 }
 
 fn use_election(client: &Client, path: &str) -> Result<(), ClientError> {
     let election = Election::join(client, path, "me")?;
-    drop(finishes(election.elected())?);
+    drop(wait_on(election.elected())?);
     Ok(())
 }
 
 fn use_semaphore(client: &Client, path: &str) -> Result<(), ClientError> {
     let semaphore = Semaphore::new(client, path, 1, Layout::Curator, "me");
-    drop(finishes(semaphore.lock())?);
+    drop(wait_on(semaphore.lock())?);
     Ok(())
 }
 
 fn use_stripes(client: &Client, path: &str) -> Result<(), ClientError> {
-    assert_eq!(finishes(stripes::stripe(client, path, 1, "key"))?, "/0");
+    assert_eq!(wait_on(stripes::stripe(client, path, 1, "key"))?, "/0");
     Ok(())
 }
 
 fn use_barrier(client: &Client, path: &str) -> Result<(), ClientError> {
-    finishes(barrier::close(client, path))?;
-    assert_eq!(finishes(barrier::wait(client, path, Some(client.now())))?, None);
-    finishes(barrier::open(client, path))?;
-    finishes(barrier::wait(client, path, None))?;
+    wait_on(barrier::close(client, path))?;
+    assert_eq!(wait_on(barrier::wait(client, path, Some(client.now())))?, None);
+    wait_on(barrier::open(client, path))?;
+    wait_on(barrier::wait(client, path, None))?;
     Ok(())
 }
 
 fn use_double_barrier(client: &Client, path: &str) -> Result<(), ClientError> {
     let barrier = DoubleBarrier::new(client, path, 1, "me");
-    let entered = finishes(barrier.enter(None))?.expect("there is no deadline");
-    finishes(barrier.leave(&entered))?;
+    let entered = wait_on(barrier.enter(None))?.expect("there is no deadline");
+    wait_on(barrier.leave(&entered))?;
     Ok(())
 }
 
 fn use_counter(client: &Client, path: &str) -> Result<(), ClientError> {
     let mut counter = Counter::new(client, path, None);
-    assert_eq!(finishes(counter.change(|count| Some(count + 1)))?, 1);
+    assert_eq!(wait_on(counter.change(|count| Some(count + 1)))?, 1);
     Ok(())
 }
 
 fn use_queue(client: &Client, path: &str) -> Result<(), ClientError> {
     let mut queue = Queue::new(client, path, "me");
-    finishes(queue.push(&[b"item"], 0))?;
-    let item = finishes(queue.take(None))?.expect("there is no deadline");
-    assert!(finishes(item.done())?);
+    wait_on(queue.push(&[b"item"], 0))?;
+    let item = wait_on(queue.take(None))?.expect("there is no deadline");
+    assert!(wait_on(item.done())?);
     Ok(())
 }
 
 fn use_topic(client: &Client, path: &str) -> Result<(), ClientError> {
     let mut topic = Topic::new(client, path, Retention::default());
-    finishes(topic.publish(b"message"))?;
-    assert!(finishes(topic.read(0, None))?.is_some());
-    let mut subscription = finishes(topic.subscribe("me", None))?.expect("there is no deadline");
-    finishes(subscription.confirm(1))?;
+    wait_on(topic.publish(b"message"))?;
+    assert!(wait_on(topic.read(0, None))?.is_some());
+    let mut subscription = wait_on(topic.subscribe("me", None))?.expect("there is no deadline");
+    wait_on(subscription.confirm(1))?;
     Ok(())
 }
 
 fn use_config(client: &Client, path: &str) -> Result<(), ClientError> {
-    finishes(config::write(client, path, &[("db.url".into(), "x".into())], &[]))?;
+    wait_on(config::write(client, path, &[("db.url".into(), "x".into())], &[]))?;
     assert_eq!(block_on(config::read(client, path, true))?["db.url"], "x");
 
-    finishes(config::write(client, path, &[], &["db.url".into()]))?;
+    wait_on(config::write(client, path, &[], &["db.url".into()]))?;
     assert_eq!(block_on(View::read(client, path, Depth::All, false))?, View::default());
     Ok(())
 }
 
 fn use_cache(client: &Client, path: &str) -> Result<(), ClientError> {
-    let cache = finishes(Cache::start(client, path, Depth::All))?;
+    let cache = wait_on(Cache::start(client, path, Depth::All))?;
     block_on(client.ensure("/a/b", CreateMode::Persistent))?;
     while cache.get("a/b").is_none() {
-        finishes(cache.changed())?;
+        wait_on(cache.changed())?;
     }
 
-    let later = finishes(Cache::start(client, path, Depth::All))?;
+    let later = wait_on(Cache::start(client, path, Depth::All))?;
     assert!(later.get("a/b").is_some());
     Ok(())
 }
@@ -145,7 +145,7 @@ fn use_group(client: &Client, path: &str) -> Result<(), ClientError> {
         data: Vec::new(),
     };
     let (znode, data) = group::member_znode(client, path, &member, group::Layout::Curator);
-    let _registration = finishes(Registration::start(client, &znode, &data))?;
+    let _registration = wait_on(Registration::start(client, &znode, &data))?;
 
     let view = block_on(group::read(client, path, false))?;
     assert_eq!(group::members(&view), [member]);
@@ -153,10 +153,10 @@ fn use_group(client: &Client, path: &str) -> Result<(), ClientError> {
 }
 
 fn use_services(client: &Client, path: &str) -> Result<(), ClientError> {
-    let _registration = finishes(services::register(client, path, &Instance::new("web", "one")))?;
+    let _registration = wait_on(services::register(client, path, &Instance::new("web", "one")))?;
     let service = block_on(services::list(client, path, false))?;
     assert!(service.instances.contains_key("one"));
-    finishes(services::next_turn(client, path))?;
+    wait_on(services::next_turn(client, path))?;
     Ok(())
 }
 
@@ -177,7 +177,7 @@ fn every_recipe_works_at_the_root_of_a_chroot() {
         }
     }
 
-    // The empty path was the only way to use these at the root.
+    // These recipes also accept the empty path for the root.
     for recipe in ["semaphore", "queue", "topic", "config", "group"] {
         let chrooted = client.chroot(&format!("/empty/{recipe}")).unwrap();
         assert_eq!(use_recipe(recipe, &chrooted, ""), Ok(()), "{recipe}");
@@ -198,12 +198,13 @@ fn every_recipe_refuses_an_invalid_path() {
         // `use_recipe` stops at its first error, so it has not reached these operations.
         let mut queue = Queue::new(&client, path, "me");
         let topic = Topic::new(&client, path, Retention::default());
-        assert!(is_refused(finishes(View::read(&client, path, Depth::One, false))));
-        assert!(is_refused(finishes(queue.take(None))));
-        assert!(is_refused(finishes(topic.read(0, None))));
-        assert!(is_refused(finishes(barrier::wait(&client, path, None))));
+        assert!(is_refused(wait_on(View::read(&client, path, Depth::One, false))));
+        assert!(is_refused(wait_on(queue.take(None))));
+        assert!(is_refused(wait_on(topic.read(0, None))));
+        assert!(is_refused(wait_on(barrier::wait(&client, path, None))));
     }
 
+    // The other recipes refuse the empty path.
     for recipe in [
         "lock",
         "election",
@@ -219,9 +220,9 @@ fn every_recipe_refuses_an_invalid_path() {
 
     for id in ["", "a/b"] {
         let instance = Instance::new("web", id);
-        assert!(finishes(services::register(&client, "/", &instance)).is_err(), "{id:?}");
+        assert!(wait_on(services::register(&client, "/", &instance)).is_err(), "{id:?}");
     }
-    assert!(finishes(stripes::stripe(&client, "/", 0, "key")).is_err());
-    assert!(finishes(Semaphore::new(&client, "/", 1, Layout::Kazoo, "me").lock()).is_err());
+    assert!(wait_on(stripes::stripe(&client, "/", 0, "key")).is_err());
+    assert!(wait_on(Semaphore::new(&client, "/", 1, Layout::Kazoo, "me").lock()).is_err());
     assert_eq!(block_on(client.exists("/", false)), Ok(None), "nothing was created");
 }

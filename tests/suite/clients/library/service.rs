@@ -12,7 +12,7 @@ use support::ensemble::{Ensemble, Settings};
 use support::wait::{until, value};
 
 use super::service_example::serve;
-use super::{config, finishes};
+use super::{config, wait_on};
 use crate::command_line::frames::spawn_copy;
 use crate::under_test;
 
@@ -51,10 +51,12 @@ impl Link {
 
     /// Connects `client` to `server`, or closes it while the link is cut.
     fn join(&self, client: TcpStream, server: SocketAddr) -> io::Result<()> {
-        let mut open = self.0.lock().expect("no thread panics");
-        let Some(open) = open.as_mut() else { return Ok(()) };
+        let mut guard = self.0.lock().expect("no thread panics");
+        let Some(connections) = guard.as_mut() else {
+            return Ok(());
+        };
         let server = TcpStream::connect(server)?;
-        open.push(client.try_clone()?);
+        connections.push(client.try_clone()?);
 
         server.set_nodelay(true)?;
         client.set_nodelay(true)?;
@@ -135,7 +137,7 @@ impl Shop {
     /// Changes the price, and returns the instance that publishes it.
     fn set_price(&self, price: &str) -> usize {
         let settings = [("price".into(), price.into())];
-        finishes(recipe::config::write(&self.operator, "/config/shop", &settings, &[])).expect("the ensemble runs");
+        wait_on(recipe::config::write(&self.operator, "/config/shop", &settings, &[])).expect("the ensemble runs");
 
         value(price, || {
             let published = self.database.lock().expect("no thread panics");
@@ -167,12 +169,16 @@ impl Shop {
     }
 }
 
-#[test]
-fn the_example_service_survives_leader_kills_an_expired_session_and_a_long_outage() {
+fn assert_page_has_the_example() {
     let page = include_str!("../../../../docs/applications/rust-services.md");
     let example = include_str!("../../../../docs/examples/service.rs");
-    let (_header, code) = example.split_once("\n\n").unwrap();
+    let (_header, code) = example.split_once("\n\n").expect("the example has a header");
     assert!(page.contains(code), "the page lacks the example");
+}
+
+#[test]
+fn the_example_service_survives_leader_kills_an_expired_session_and_a_long_outage() {
+    assert_page_has_the_example();
 
     let mut ensemble = Ensemble::start(&[under_test(), under_test(), under_test()], Settings::new());
     let shop = Shop::start(&ensemble);
@@ -186,6 +192,7 @@ fn the_example_service_survives_leader_kills_an_expired_session_and_a_long_outag
         shop.wait_until_both_take_part();
     }
 
+    // The session of the leading instance expires.
     let deposed = shop.set_price("before the expiry");
     shop.services[deposed].link.cut();
     until("the ensemble expires the session", || {
@@ -195,6 +202,7 @@ fn the_example_service_survives_leader_kills_an_expired_session_and_a_long_outag
     shop.services[deposed].link.restore();
     shop.wait_until_both_take_part();
 
+    // The whole ensemble is down for a while.
     for member in 0..3 {
         ensemble.kill(member);
     }
@@ -202,12 +210,12 @@ fn the_example_service_survives_leader_kills_an_expired_session_and_a_long_outag
     for member in 0..3 {
         ensemble.spawn(member);
     }
-
     ensemble.wait_until_all_serve();
     let leader = shop.set_price("after the outage");
     shop.wait_until_both_take_part();
     assert!(shop.services.iter().all(|service| !service.thread.is_finished()));
 
+    // The leading instance shuts down.
     block_on(shop.services[leader].client.close());
     assert_ne!(shop.set_price("after the handover"), leader);
     until("closing the client ends the service", || {
