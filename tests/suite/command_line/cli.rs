@@ -56,7 +56,7 @@ fn stdout_of(server: &Server, words: &[&str]) -> String {
 
 /// Removes the lines that are specific to zkCli: its greeting, its connection event, and its list of commands.
 fn without_zkcli_banner(golden: &str) -> String {
-    let is_own = |line: &&str| {
+    let is_banner = |line: &&str| {
         line.starts_with('\t')
             || line.starts_with("ZooKeeper -server ")
             || line.contains("type:None")
@@ -65,7 +65,7 @@ fn without_zkcli_banner(golden: &str) -> String {
 
     golden
         .lines()
-        .filter(|line| !is_own(line))
+        .filter(|line| !is_banner(line))
         .map(|line| format!("{line}\n"))
         .collect()
 }
@@ -75,14 +75,15 @@ fn a_script_for_zkcli_runs_unchanged() {
     let server = start(Settings::new().line("extendedTypesEnabled", true));
     let script = File::open(zkcli::testdata("zkcli.txt")).expect("it is in the repository");
     let finished = run_with_stdin(&mut cli(&server), script, LIMIT).expect_success("the script");
+
     for (name, printed) in [("zkcli.out.txt", &finished.stdout), ("zkcli.err.txt", &finished.stderr)] {
         let golden = fs::read_to_string(zkcli::testdata(name)).expect("it is in the repository");
         let expected = without_zkcli_banner(&golden);
-        let got = zkcli::normalized(printed);
-        for (number, (expected, got)) in expected.lines().zip(got.lines()).enumerate() {
-            assert_eq!(got, expected, "{name}, line {}; all of it:\n{printed}", number + 1);
+        let actual = zkcli::normalized(printed);
+        for (number, (expected, actual)) in expected.lines().zip(actual.lines()).enumerate() {
+            assert_eq!(actual, expected, "{name}, line {}; all of it:\n{printed}", number + 1);
         }
-        assert_eq!(got.lines().count(), expected.lines().count(), "{name}");
+        assert_eq!(actual.lines().count(), expected.lines().count(), "{name}");
     }
 }
 
@@ -135,6 +136,7 @@ fn subtrees_can_be_inspected_copied_and_moved() {
     let no_match = run_cli(&server, &["grep", "absent", "/"]);
     assert_eq!(no_match.status.code(), Some(exit_code::FAILURE));
 
+    // A copy equals its source until it is changed.
     stdout_of(&server, &["cp", "-r", "/a", "/x/copy"]);
     assert_eq!(stdout_of(&server, &["diff", "/a", "/x/copy"]), "");
 
@@ -145,6 +147,7 @@ fn subtrees_can_be_inspected_copied_and_moved() {
     assert_eq!(differs.stdout, "- /b/…\n~ /d  data\n+ /new\n");
     assert_eq!(differs.status.code(), Some(exit_code::FAILURE));
 
+    // Only -f overwrites different data.
     let refused = run_cli(&server, &["cp", "-r", "/a", "/x/copy"]);
     assert_contains(&refused.stderr, "/x/copy/d already exists with different data");
 
@@ -152,8 +155,9 @@ fn subtrees_can_be_inspected_copied_and_moved() {
     stdout_of(&server, &["mv", "/x/copy", "/y"]);
     assert_eq!(stdout_of(&server, &["ls", "/x"]), "[]");
     assert_eq!(stdout_of(&server, &["get", "/y/d"]), "needle\nline");
-    assert_eq!(stdout_of(&server, &["rm", "-r", "-n", "/y"]).lines().count(), 5);
 
+    let dry_run = stdout_of(&server, &["rm", "-r", "-n", "/y"]);
+    assert_eq!(dry_run.lines().count(), 5, "{dry_run}");
     stdout_of(&server, &["rm", "-r", "/y"]);
     assert_eq!(stdout_of(&server, &["ls", "/"]), "[a, x, zookeeper]");
 }
@@ -181,6 +185,7 @@ fn subtrees_can_be_copied_to_other_ensembles_and_files() {
 
     stdout_of(&server, &["export", "-c", "/a", name]);
     assert_eq!(fs::read_to_string(&file).expect("the file was written"), whole);
+
     for _ in 0..2 {
         stdout_of(&other, &["import", name, "/again"]);
     }
@@ -273,14 +278,12 @@ fn the_interactive_shell_prompts_completes_and_exits() {
         Some(exit_code::NOT_FOUND),
         "the exit code must be that of the last command"
     );
-    assert!(
-        !shell.seen.contains("\x1b[2m"),
-        "NO_COLOR is honoured: {:?}",
-        shell.seen
-    );
+    let has_dim_text = shell.seen.contains("\x1b[2m");
+    assert!(!has_dim_text, "NO_COLOR must be honoured: {:?}", shell.seen);
 
-    let kept = fs::read_to_string(server.directory().join(".local/state/ringkeeper/history")).expect("lines are kept");
-    assert_contains(&kept, "get -w /a/b");
+    let history = server.directory().join(".local/state/ringkeeper/history");
+    let history = fs::read_to_string(history).expect("the shell saves its history");
+    assert_contains(&history, "get -w /a/b");
 }
 
 #[test]

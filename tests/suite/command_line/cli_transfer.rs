@@ -26,6 +26,8 @@ use crate::start;
 
 /// How long a command may take. Only a hang comes close to it.
 const LIMIT: Duration = Duration::from_secs(120);
+/// So few nodes that one transaction moves them.
+const SMALL: usize = 3;
 /// More nodes than one transaction moves.
 const LARGE: usize = 520;
 
@@ -46,7 +48,7 @@ fn fill(session: &mut Session, root: &str, children: usize) {
 }
 
 /// Returns the number of children of `root`, or `None` if it does not exist.
-fn count(session: &mut Session, root: &str) -> Option<usize> {
+fn child_count(session: &mut Session, root: &str) -> Option<usize> {
     session.children(root, false).ok().map(|children| children.len())
 }
 
@@ -76,6 +78,7 @@ fn proxy(server: SocketAddr, op: i32, hook: impl FnOnce() -> Reply + Send + 'sta
     address
 }
 
+/// Forwards one connection. The first request with the opcode `op`, on any connection, takes and runs `hook`.
 fn forward(mut client: TcpStream, server: SocketAddr, op: i32, hook: &Mutex<Option<Hook>>) -> io::Result<()> {
     let mut server = TcpStream::connect(server)?;
     server.set_nodelay(true)?;
@@ -138,8 +141,8 @@ fn overlapping_subtrees_are_refused_under_any_name() {
     assert_eq!(dump(&server).difference(&before), None);
 
     cli(&here, &["mv", "/app", &format!("{alias}/apple")]).expect_success("a sibling with a longer name");
-    assert_eq!(count(&mut session, "/app"), None);
-    assert_eq!(count(&mut session, "/apple"), Some(2));
+    assert_eq!(child_count(&mut session, "/app"), None);
+    assert_eq!(child_count(&mut session, "/apple"), Some(2));
 }
 
 /// The original and the copy have the same metadata in every znode.
@@ -148,22 +151,26 @@ fn a_copy_of_an_ensemble_is_another_ensemble() {
     let mut original = start(Settings::new());
     fill(&mut Session::open(original.address()), "/app", 2);
     original.terminate();
+
     let mut copy = Server::prepare(original.kind(), Settings::new());
     let files = original.directory().join("exported").display().to_string();
     ringkeeper(&["export", &original.config_path().display().to_string(), &files], None).expect_success("export");
+
     let zoo_cfg = copy.directory().join("import.cfg");
     let text = format!("dataDir={}\nclientPort=1\n", copy.data_dir().display());
     fs::write(&zoo_cfg, text).expect("the test owns the directory");
     ringkeeper(&["import", &files], Some(&zoo_cfg)).expect_success("import");
+
     original.restart();
     copy.restart();
+
     let mut session = Session::open(original.address());
     session.delete("/app/n001", ANY_VERSION).expect("it exists");
 
     let target = format!("{}/app", original.connect_string());
     cli(&copy.connect_string(), &["mv", "/app", &target]).expect_success("mv");
-    assert_eq!(count(&mut session, "/app"), Some(2));
-    assert_eq!(count(&mut Session::open(copy.address()), "/app"), None);
+    assert_eq!(child_count(&mut session, "/app"), Some(2));
+    assert_eq!(child_count(&mut Session::open(copy.address()), "/app"), None);
 }
 
 /// A write to a znode that the command has already read. Returns the path of the changed or created znode.
@@ -207,8 +214,8 @@ fn a_concurrent_write_survives_a_move_and_fails_it() {
 
     // The first create starts the copy. The first multi starts the deletes, which reach `n000` last.
     let cases: [(usize, i32, Change); 9] = [
-        (3, opcode::MULTI, set),
-        (3, opcode::MULTI, add_child),
+        (SMALL, opcode::MULTI, set),
+        (SMALL, opcode::MULTI, add_child),
         (LARGE, opcode::CREATE, set),
         (LARGE, opcode::CREATE, add_child),
         (LARGE, opcode::CREATE, set_acl),
@@ -221,30 +228,32 @@ fn a_concurrent_write_survives_a_move_and_fails_it() {
         let from = format!("/from{number}");
         let to = format!("/to{number}");
         fill(&mut session, &from, children);
+
         let victim = format!("{from}/n000");
-        let (sender, changed) = std::sync::mpsc::channel();
-        let through = proxy(address, op, move || {
+        let (sender, changed_path) = std::sync::mpsc::channel();
+        let proxy_address = proxy(address, op, move || {
             let path = change(&mut Session::open(address), &victim);
             sender.send(path).expect("the test waits for the command");
             Reply::Deliver
         });
 
-        let refused = cli(&through, &["mv", &from, &to]);
+        let refused = cli(&proxy_address, &["mv", &from, &to]);
         assert_refused(&refused, &format!("another client changed {from}/n000"));
-        let changed = changed.try_recv().expect("the hook has run");
+
+        let changed = changed_path.try_recv().expect("the hook has run");
         let (data, _) = session
             .get(&changed, false)
             .expect("the changed node is still in the source");
-        let fails_before_any_delete = op == opcode::CREATE || children < LARGE;
+        let fails_before_any_delete = op == opcode::CREATE || children == SMALL;
         if fails_before_any_delete {
-            assert_eq!(count(&mut session, &from), Some(children), "case {number}");
+            assert_eq!(child_count(&mut session, &from), Some(children), "case {number}");
         }
 
         cli(&server.connect_string(), &["mv", "-f", &from, &to]).expect_success("the advised command");
         let moved = session.get(&changed.replace(&from, &to), false);
         assert_eq!(moved.map(|(data, _)| data), Ok(data), "case {number}");
-        assert_eq!(count(&mut session, &from), None, "case {number}");
-        assert_eq!(count(&mut session, &to), Some(children), "case {number}");
+        assert_eq!(child_count(&mut session, &from), None, "case {number}");
+        assert_eq!(child_count(&mut session, &to), Some(children), "case {number}");
     }
 }
 
@@ -255,10 +264,10 @@ fn a_move_continues_after_a_lost_reply() {
     fill(&mut session, "/a", LARGE);
 
     for (op, from, to) in [(opcode::MULTI, "/a", "/b"), (opcode::CREATE, "/b", "/c")] {
-        let through = proxy(server.address(), op, || Reply::Lose);
-        cli(&through, &["mv", from, to]).expect_success("mv");
-        assert_eq!(count(&mut session, from), None);
-        assert_eq!(count(&mut session, to), Some(LARGE));
+        let proxy_address = proxy(server.address(), op, || Reply::Lose);
+        cli(&proxy_address, &["mv", from, to]).expect_success("mv");
+        assert_eq!(child_count(&mut session, from), None);
+        assert_eq!(child_count(&mut session, to), Some(LARGE));
     }
 }
 
@@ -274,18 +283,21 @@ fn a_node_that_cannot_be_copied_stops_a_move_before_any_delete() {
 
     let assert_move_refused = |session: &mut Session, reason: &str| {
         assert_refused(&cli(&here, &["mv", "-f", "/app", &there]), reason);
-        assert_eq!(count(session, "/app"), Some(LARGE + 1), "{reason}");
+        assert_eq!(child_count(session, "/app"), Some(LARGE + 1), "{reason}");
         session.delete("/app/z", ANY_VERSION).expect("the znode still exists");
     };
 
     session.create("/app/z", b"", EPHEMERAL).expect("the znode is new");
     assert_move_refused(&mut session, "/app/z is ephemeral");
+
     cli(&here, &["create", "/app/z", "secret", "digest:bob:hash=:cdrwa"]).expect_success("create");
     assert_move_refused(&mut session, "Insufficient permission : /app/z");
+
     session
         .create("/app/z", &vec![0; 200_000], PERSISTENT)
         .expect("the znode is new");
     assert_move_refused(&mut session, "jute.maxbuffer");
+
     session.create("/app/z", b"", PERSISTENT).expect("the znode is new");
     theirs.create("/app/z", b"", EPHEMERAL).expect("the znode is new");
     assert_move_refused(&mut session, "already exists as an ephemeral node");
@@ -297,14 +309,38 @@ fn a_move_ends_when_the_other_ensemble_stops_answering() {
     let other = start(Settings::new());
     let mut session = Session::open(server.address());
     fill(&mut session, "/app", 2);
-    let through = proxy(other.address(), opcode::CREATE, move || {
+
+    let proxy_address = proxy(other.address(), opcode::CREATE, move || {
         drop(other);
         Reply::Lose
     });
-    let finished = cli(&server.connect_string(), &["mv", "/app", &format!("{through}/app")]);
+
+    let finished = cli(
+        &server.connect_string(),
+        &["mv", "/app", &format!("{proxy_address}/app")],
+    );
     assert_eq!(finished.status.code(), Some(exit_code::FAILURE), "{finished:?}");
-    assert_eq!(count(&mut session, "/app"), Some(2), "{finished:?}");
+    assert_eq!(child_count(&mut session, "/app"), Some(2), "{finished:?}");
 }
+
+/// Fields of an exported znode that `import` refuses, each with the start of the reason.
+const BAD_FIELDS: [(&str, &str); 9] = [
+    (r#""ACL":["world:anyone:r"]"#, r#"unknown key "ACL""#),
+    (
+        r#""acl":["world:anyone:r"],"acl":["world:anyone:cdrwa"]"#,
+        r#"duplicate key "acl""#,
+    ),
+    (
+        r#""acl":[{"scheme":"world","id":"anyone","perms":"r"}]"#,
+        r#""acl" must be"#,
+    ),
+    (r#""acl":null"#, r#""acl" must be"#),
+    (r#""acl":[]"#, r#""acl" must be"#),
+    (r#""data":{"text":"x"}"#, r#""data" must be"#),
+    (r#""ttl_ms":"60""#, r#""ttl_ms" must be"#),
+    (r#""kind":true"#, r#""kind" must be"#),
+    (r#""kind":"container","ttl_ms":60"#, r#""kind" and "ttl_ms""#),
+];
 
 /// A misspelled `acl` key used to create a znode with the open ACL.
 #[test]
@@ -317,24 +353,8 @@ fn import_refuses_a_bad_line_before_it_changes_anything() {
         .collect();
     let before = dump(&server);
 
-    let cases = [
-        (r#""ACL":["world:anyone:r"]"#, r#"unknown key "ACL""#),
-        (
-            r#""acl":["world:anyone:r"],"acl":["world:anyone:cdrwa"]"#,
-            r#"duplicate key "acl""#,
-        ),
-        (
-            r#""acl":[{"scheme":"world","id":"anyone","perms":"r"}]"#,
-            r#""acl" must be"#,
-        ),
-        (r#""acl":null"#, r#""acl" must be"#),
-        (r#""acl":[]"#, r#""acl" must be"#),
-        (r#""data":{"text":"x"}"#, r#""data" must be"#),
-        (r#""ttl_ms":"60""#, r#""ttl_ms" must be"#),
-        (r#""kind":true"#, r#""kind" must be"#),
-        (r#""kind":"container","ttl_ms":60"#, r#""kind" and "ttl_ms""#),
-    ];
-    for (fields, reason) in cases {
+    // The bad line follows the top node and the 150 valid lines.
+    for (fields, reason) in BAD_FIELDS {
         let text = format!("{{\"path\":\"\"}}\n{valid}{{\"path\":\"/bad\",{fields}}}\n");
         fs::write(&file, text).expect("the test owns the directory");
         let refused = cli(&here, &["import", &file.display().to_string(), "/x/y"]);
@@ -368,6 +388,7 @@ fn import_reads_a_byte_order_mark_a_comma_in_an_id_and_a_file_without_its_top_no
     let file = server.directory().join("nodes.jsonl");
     let line = r#"{"acl":["world:anyone:ra","x509:CN=bob,OU=Ops:rw"],"data":"x","path":"/a"}"#;
     fs::write(&file, format!("\u{feff}{line}\r\n")).expect("the test owns the directory");
+
     let mut piped = Command::new(binary());
     piped.args(["cli", "--server", &here, "import", "-", "/top"]);
     run_with_stdin(&mut piped, fs::File::open(&file).expect("the file was written"), LIMIT).expect_success("import");
@@ -382,7 +403,7 @@ fn import_waits_for_a_slow_pipe() {
     let mut command = Command::new("sh");
     command.args(["-c", script]).arg(binary()).arg(server.connect_string());
     run(&mut command, LIMIT).expect_success("import");
-    assert_eq!(count(&mut Session::open(server.address()), "/slow"), Some(0));
+    assert_eq!(child_count(&mut Session::open(server.address()), "/slow"), Some(0));
 }
 
 /// An import into `/` used to ignore the line for the root, which left it with the open ACL.
@@ -392,17 +413,17 @@ fn the_root_is_compared_and_overwritten_like_any_other_node() {
     let other = start(Settings::new());
     let here = server.connect_string();
     let there = other.connect_string();
+
     let file = server.directory().join("root.jsonl");
     let line = r#"{"acl":["world:anyone:cdra"],"data":"top","path":""}"#;
     fs::write(&file, format!("{line}\n{{\"path\":\"/a\"}}\n")).expect("the test owns the directory");
     let name = file.display().to_string();
     let refused = cli(&here, &["import", &name, "/"]);
     assert_refused(&refused, "/ already exists with different data");
-
     cli(&here, &["import", "-f", &name, "/"]).expect_success("import");
+
     let refused = cli(&here, &["cp", "-r", "/", &there]);
     assert_refused(&refused, "/ already exists with different data");
-
     cli(&here, &["cp", "-rf", "/", &there]).expect_success("cp");
     let exported = cli(&there, &["export", "/"]).stdout;
     assert!(exported.starts_with(line), "{exported}");
@@ -419,9 +440,9 @@ fn a_refused_move_creates_no_ancestors() {
 
     let refused = cli(&here, &["mv", "/kept/n000", "/deep/er/a"]);
     assert_refused(&refused, "Insufficient permission : /kept/n000");
-    assert_eq!(count(&mut session, "/deep"), None);
+    assert_eq!(child_count(&mut session, "/deep"), None);
 
     fill(&mut session, "/free", 1);
     cli(&here, &["mv", "/free", "/deep/er/a"]).expect_success("mv");
-    assert_eq!(count(&mut session, "/deep/er/a"), Some(1));
+    assert_eq!(child_count(&mut session, "/deep/er/a"), Some(1));
 }

@@ -42,15 +42,15 @@ fn start() -> Server {
     Server::start(&Kind::Ringkeeper(binary()), Settings::new())
 }
 
-/// Runs the binary with `words` as arguments, followed by `zoo_cfg` if given.
-pub fn ringkeeper(words: &[&str], zoo_cfg: Option<&Path>) -> Finished {
-    run(Command::new(binary()).args(words).args(zoo_cfg), LIMIT)
+/// Runs the binary with `words` as arguments, followed by `path` if given. That is usually a zoo.cfg or a backup.
+pub fn ringkeeper(words: &[&str], path: Option<&Path>) -> Finished {
+    run(Command::new(binary()).args(words).args(path), LIMIT)
 }
 
 /// Like [`ringkeeper`], but with arguments that are separated by single spaces.
-pub fn ringkeeper_line(line: &str, zoo_cfg: Option<&Path>) -> Finished {
+pub fn ringkeeper_line(line: &str, path: Option<&Path>) -> Finished {
     let words: Vec<&str> = line.split(' ').collect();
-    ringkeeper(&words, zoo_cfg)
+    ringkeeper(&words, path)
 }
 
 /// Writes `text` to a zoo.cfg in a new temporary directory.
@@ -108,7 +108,7 @@ fn a_damaged_log_is_refused_and_repaired_on_request() {
             .expect("the server serves");
     }
 
-    let seen = session.last_zxid;
+    let last_zxid = session.last_zxid;
     // Kill the server, because a clean shutdown might write a snapshot, and the log before a snapshot is not read.
     server.kill();
     let (path, damaged_at) = damage_log(&server);
@@ -131,7 +131,7 @@ fn a_damaged_log_is_refused_and_repaired_on_request() {
     assert_contains(&again.stdout, "the log is not damaged");
 
     server.restart();
-    assert_only_later_nodes_are_lost(&server, seen);
+    assert_only_later_nodes_are_lost(&server, last_zxid);
 }
 
 /// Returns the number between `prefix` and the next colon in `text`.
@@ -155,8 +155,8 @@ fn assert_damage_is_saved(server: &Server, report: &str) {
 }
 
 /// Checks that a repaired server has the znodes before the damage. The others are created again, and must get zxids
-/// above `seen`.
-fn assert_only_later_nodes_are_lost(server: &Server, seen: i64) {
+/// above `last_zxid`.
+fn assert_only_later_nodes_are_lost(server: &Server, last_zxid: i64) {
     let mut session = Session::open(server.address());
     let kept = (0..NODES)
         .take_while(|number| session.exists(&node(*number), false).is_ok())
@@ -167,22 +167,17 @@ fn assert_only_later_nodes_are_lost(server: &Server, seen: i64) {
     );
 
     for number in kept..NODES {
-        assert!(
-            session.exists(&node(number), false).is_err(),
-            "{} was written after the damaged position",
-            node(number)
-        );
+        let path = node(number);
+        let is_lost = session.exists(&path, false).is_err();
+        assert!(is_lost, "{path} was written after the damaged position");
 
         session
-            .create(&node(number), b"again", PERSISTENT)
+            .create(&path, b"again", PERSISTENT)
             .expect("the repaired server accepts writes");
-        let made = session
-            .exists(&node(number), false)
-            .expect("the znode was just created")
-            .czxid;
+        let czxid = session.exists(&path, false).expect("the znode was just created").czxid;
         assert!(
-            made > seen,
-            "zxid 0x{made:x} is reused: zxids up to 0x{seen:x} were issued before the repair"
+            czxid > last_zxid,
+            "zxid {czxid:#x} is reused: zxids up to {last_zxid:#x} were issued before the repair"
         );
     }
 }
@@ -208,7 +203,9 @@ fn check_config_shows_settings_with_their_origin() {
     let data_dir = folder.path().join("data");
     let text = format!("tickTime=1500\ndataDir={}\nclientPort=2181\n", data_dir.display());
     fs::write(&path, text).expect("the test owns the directory");
+
     let shown = ringkeeper(&["check-config", "-Djute.maxbuffer=4194304"], Some(&path)).expect_success("check-config");
+
     let file = path.display();
     let lines = [
         format!("tickTime=1500  ({file}:1)"),
@@ -219,6 +216,7 @@ fn check_config_shows_settings_with_their_origin() {
     for line in lines {
         assert_has_line(&shown.stdout, &line);
     }
+
     assert!(!data_dir.exists(), "check-config must not create the data directory");
 }
 
@@ -232,10 +230,11 @@ fn check_config_shows_the_members_of_an_ensemble() {
 
     let refused = ringkeeper(&["check-config"], Some(&path));
     assert_exit(&refused, exit_code::USAGE, "myid is missing");
+
     fs::write(folder.path().join("myid"), "3\n").expect("the test owns the directory");
     let shown = ringkeeper(&["check-config"], Some(&path)).expect_success("check-config");
-    let file = path.display();
 
+    let file = path.display();
     for line in [
         format!("myid=3  ({data_dir}/myid:1)"),
         format!("initLimit=10  ({file}:3)"),
@@ -253,11 +252,12 @@ fn invalid_settings_are_reported_and_fail_every_command() {
         let refused = ringkeeper(&[command], Some(&path));
         assert_eq!(refused.status.code(), Some(exit_code::USAGE), "{command}: {refused:?}");
         assert_eq!(refused.stdout, "", "{command}");
+
         let file = path.display();
-        let wrong_value = format!("{file}:3: tickTime: found \"soon\"; allowed: ");
-        assert!(refused.stderr.contains(&wrong_value), "{command}: {refused:?}");
-        let wrong_name = format!("{file}:4: ringkeeper.spinn: there is no such setting; did you mean ringkeeper.spin?");
-        assert!(refused.stderr.contains(&wrong_name), "{command}: {refused:?}");
+        let bad_value = format!("{file}:3: tickTime: found \"soon\"; allowed: ");
+        assert!(refused.stderr.contains(&bad_value), "{command}: {refused:?}");
+        let bad_name = format!("{file}:4: ringkeeper.spinn: there is no such setting; did you mean ringkeeper.spin?");
+        assert!(refused.stderr.contains(&bad_name), "{command}: {refused:?}");
     }
 
     let missing = path.with_file_name("missing.cfg");
@@ -284,7 +284,8 @@ fn version_names_the_commit_of_a_checkout() {
             .output()
     };
 
-    if git(&["rev-parse", "HEAD"]).is_ok_and(|output| output.status.success()) {
+    let is_checkout = git(&["rev-parse", "HEAD"]).is_ok_and(|output| output.status.success());
+    if is_checkout {
         let commit = rest
             .strip_prefix(" (commit ")
             .and_then(|rest| rest.strip_suffix(")\n"))
@@ -299,6 +300,7 @@ fn version_names_the_commit_of_a_checkout() {
 fn version_and_help_go_to_stdout_and_usage_errors_to_stderr() {
     let version = ringkeeper(&["--version"], None).expect_success("--version");
     assert_eq!(version.stdout, format!("ringkeeper {}\n", env!("CARGO_PKG_VERSION")));
+
     let help = ringkeeper(&["--help"], None).expect_success("--help");
     for word in ["server", "check-config", "repair", "Examples:"] {
         assert_contains(&help.stdout, word);
@@ -318,13 +320,13 @@ fn sigterm_and_sigint_stop_the_server_cleanly_without_loss() {
         let mut server = start();
         let mut session = Session::open(server.address());
         session.create("/kept", b"", PERSISTENT).expect("the server serves");
+
         let status = server.signal(signal);
         assert_eq!(status.code(), Some(0), "SIG{signal}\n{}", server.log_tail(20));
+
         server.restart();
-        assert!(
-            Session::open(server.address()).exists("/kept", false).is_ok(),
-            "SIG{signal}"
-        );
+        let kept = Session::open(server.address()).exists("/kept", false);
+        assert!(kept.is_ok(), "SIG{signal}");
     }
 }
 
@@ -348,13 +350,13 @@ fn a_write_during_shutdown_gets_a_closed_connection_instead_of_an_error() {
         }
         answered
     });
-    assert!(server.terminate().success(), "{}", server.log_tail(20));
 
+    assert!(server.terminate().success(), "{}", server.log_tail(20));
     let answered = writer.join().expect("every answer is a success");
     server.restart();
     let (_, stat) = Session::open(server.address())
         .get("/counted", false)
-        .expect("the file exists");
+        .expect("the znode exists");
     assert!(stat.version >= answered, "{} of {answered} writes", stat.version);
 }
 

@@ -48,6 +48,7 @@ impl Dev {
         let temporary = folder.path().join(TMPDIR);
         fs::create_dir(&temporary).expect("the test owns the directory");
         let output = File::create(folder.path().join("output")).expect("the test owns the directory");
+
         let mut command = Command::new(wrapper[0]);
         command.args(&wrapper[1..]).arg(binary());
         command
@@ -76,13 +77,9 @@ impl Dev {
     /// Waits until the output has `text` and ends with a complete line. Fails if `dev` exits.
     fn wait_for(&mut self, text: &str) {
         until(text, || {
-            assert_eq!(
-                self.process.try_wait().expect("the process is our child"),
-                None,
-                "{}",
-                self.output()
-            );
+            let status = self.process.try_wait().expect("the process is our child");
             let output = self.output();
+            assert_eq!(status, None, "{output}");
             output.contains(text) && output.ends_with('\n')
         });
     }
@@ -117,12 +114,9 @@ impl Dev {
 
     /// Returns whether a process was started with a file in our directory. A zombie has no command line.
     fn has_members(&self) -> bool {
-        let name = self
-            .folder
-            .path()
-            .file_name()
-            .expect("the path has a name")
-            .to_string_lossy();
+        let name = self.folder.path().file_name().expect("the path has a name");
+        let name = name.to_string_lossy();
+
         let mut processes = fs::read_dir("/proc").expect("/proc is mounted").flatten();
         processes.any(|process| {
             let command_line = fs::read_to_string(process.path().join("cmdline"));
@@ -132,7 +126,7 @@ impl Dev {
 
     fn assert_nothing_is_left(&self) {
         assert!(!self.has_members());
-        let files = fs::read_dir(self.folder.path().join(TMPDIR)).expect("the file exists");
+        let files = fs::read_dir(self.folder.path().join(TMPDIR)).expect("the directory exists");
         assert_eq!(files.count(), 0);
     }
 }
@@ -173,6 +167,7 @@ fn one_member_serves_next_to_a_taken_port_and_every_signal_cleans_up() {
         let address = dev.rows()[0].clients.parse().expect("the text is an address");
         let metrics = ask(address, "mntr").expect("the server serves");
         assert_contains(&metrics, "zk_server_state\tleader");
+
         dev.signal(name);
         assert!(dev.wait().success(), "{}", dev.output());
         dev.assert_nothing_is_left();
@@ -183,10 +178,12 @@ fn one_member_serves_next_to_a_taken_port_and_every_signal_cleans_up() {
 fn a_property_takes_effect_or_causes_a_warning() {
     let words =
         "--members 1 --port 0 -DtickTime=500 -Dzookeeper.4lw.commands.whitelist=ruok -Dzookeeper.admin.serverPort=1";
-    let dev = Dev::start(&words.split(' ').collect::<Vec<_>>());
+    let words: Vec<&str> = words.split(' ').collect();
+    let dev = Dev::start(&words);
+
     let address = dev.rows()[0].clients.parse().unwrap();
-    assert!(ask(address, "conf").unwrap().contains("tickTime=500\n"));
-    assert!(ask(address, "mntr").unwrap().contains("not in the whitelist"));
+    assert_contains(&ask(address, "conf").unwrap(), "tickTime=500\n");
+    assert_contains(&ask(address, "mntr").unwrap(), "not in the whitelist");
     assert_contains(&dev.output(), "warning: -Dzookeeper.admin.serverPort: has no effect");
 }
 
@@ -195,6 +192,8 @@ fn sighup_is_ignored_under_nohup() {
     let mut dev = Dev::spawn_under(&["nohup"], &["--members", "1", "--port", "0"]);
     dev.wait_for("RINGKEEPER_CONNECT=");
     dev.signal("HUP");
+
+    // `dev` still runs, so it reports the member's exit and restarts it.
     signal("KILL", &dev.rows()[0].pid);
     dev.wait_for("member 1 has exited");
     dev.signal("USR1");
@@ -223,10 +222,10 @@ fn a_failed_start_reports_the_log_and_cleans_up() {
 fn a_port_that_stays_taken_ends_the_attempts() {
     let taken = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     let taken_port = taken.local_addr().expect("the listener is bound").port();
-    let port = format!("-Dringkeeper.proxyProtocolPort={taken_port}");
+    let proxy_port = format!("-Dringkeeper.proxyProtocolPort={taken_port}");
     let senders = "-Dringkeeper.proxyProtocolSenders=127.0.0.1";
 
-    let mut dev = Dev::spawn(&["--members", "1", "--port", "0", &port, senders]);
+    let mut dev = Dev::spawn(&["--members", "1", "--port", "0", &proxy_port, senders]);
     assert_eq!(dev.wait().code(), Some(exit_code::FAILURE));
     assert_contains(&dev.output(), "Address already in use");
     dev.assert_nothing_is_left();

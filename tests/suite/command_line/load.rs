@@ -116,7 +116,7 @@ impl Stub {
 }
 
 /// Returns a load of reads from four sessions.
-fn load(stub: &Stub, pace: Pace, time: Duration) -> Load {
+fn read_load(stub: &Stub, pace: Pace, time: Duration) -> Load {
     Load {
         sessions: 4,
         mixes: vec!["get".parse().expect("a mix")],
@@ -128,9 +128,9 @@ fn load(stub: &Stub, pace: Pace, time: Duration) -> Load {
     }
 }
 
-/// Runs [`load`], and returns its only result.
-fn gets(stub: &Stub, pace: Pace, time: Duration) -> MixResult {
-    load(stub, pace, time)
+/// Runs [`read_load`], and returns its only result.
+fn run_reads(stub: &Stub, pace: Pace, time: Duration) -> MixResult {
+    read_load(stub, pace, time)
         .run(&|_| {})
         .expect("the stub answers everything")
         .remove(0)
@@ -139,15 +139,16 @@ fn gets(stub: &Stub, pace: Pace, time: Duration) -> MixResult {
 #[test]
 fn a_known_delay_is_reported_and_no_answer_is_missing() {
     let stub = Stub::start(|_| Duration::from_millis(5));
-    let outcome = gets(&stub, Pace::Outstanding(1), Duration::from_secs(1));
+    let outcome = run_reads(&stub, Pace::Outstanding(1), Duration::from_secs(1));
     let latencies = &outcome.of(Operation::Get).latencies;
     assert_eq!(latencies.len(), stub.gets.load(Ordering::Relaxed));
 
     // Allow for the histogram's rounding error.
     assert!(latencies.min() >= 4_995_000, "{} ns", latencies.min());
-    let begin = Instant::now();
+
+    let started = Instant::now();
     while stub.open.load(Ordering::Relaxed) > 0 {
-        assert!(begin.elapsed() < LIMIT, "a finished load still holds connections");
+        assert!(started.elapsed() < LIMIT, "a finished load still holds connections");
         thread::sleep(Duration::from_millis(1));
     }
 }
@@ -165,7 +166,7 @@ fn a_stall_counts_for_the_requests_that_it_delayed() {
     };
 
     let stub = Stub::start(stall);
-    let outcome = gets(&stub, Pace::Even(1_000.0), Duration::from_secs(1));
+    let outcome = run_reads(&stub, Pace::Even(1_000.0), Duration::from_secs(1));
     let latencies = &outcome.of(Operation::Get).latencies;
     assert_eq!(latencies.len(), 1_000);
     assert_eq!(stub.gets.load(Ordering::Relaxed), 1_000);
@@ -182,7 +183,7 @@ fn a_stall_counts_for_the_requests_that_it_delayed() {
 #[test]
 fn the_rate_search_does_not_exceed_the_servers_capacity() {
     let stub = Stub::start(|_| Duration::from_millis(2));
-    let mut load = load(&stub, Pace::Even(400.0), Duration::from_millis(500));
+    let mut load = read_load(&stub, Pace::Even(400.0), Duration::from_millis(500));
     load.p99_max = Some(Duration::from_millis(50));
 
     let results = load.run(&|_| {}).expect("the stub answers everything");
@@ -195,9 +196,10 @@ fn the_rate_search_does_not_exceed_the_servers_capacity() {
 #[test]
 fn a_stalled_server_does_not_cause_unbounded_memory_use() {
     let stub = Stub::start(|_| Duration::from_secs(1));
-    let mut load = load(&stub, Pace::Even(1_000.0), Duration::from_secs(30));
+    let mut load = read_load(&stub, Pace::Even(1_000.0), Duration::from_secs(30));
     load.mixes = vec!["get=1,set=9".parse().expect("a mix")];
     load.values = "1000000".parse().expect("a length");
+
     assert!(matches!(load.run(&|_| {}), Err(LoadError::Behind)));
 }
 
@@ -207,8 +209,9 @@ fn a_load_of_every_operation_leaves_the_tree_unchanged() {
     let address = server.address().to_string();
     let mut session = Session::open(server.address());
     let before = session.children("/", false);
-    let all: Vec<&str> = Operation::ALL.iter().map(|operation| operation.name()).collect();
-    let mix = format!("--mix={}", all.join(","));
+
+    let operations: Vec<&str> = Operation::ALL.iter().map(|operation| operation.name()).collect();
+    let mix = format!("--mix={}", operations.join(","));
     let words = [
         "--rate=600",
         "--time=1",
@@ -229,7 +232,7 @@ fn a_load_of_every_operation_leaves_the_tree_unchanged() {
     report.args(["bench", "report"]).arg(&result);
     let report = run(&mut report, LIMIT).expect_success("a report").stdout;
 
-    for operation in all {
+    for operation in operations {
         assert_contains(&report, operation);
         let row = table
             .lines()
@@ -253,6 +256,7 @@ fn a_server_restart_is_reported_as_a_gap() {
         time: Duration::from_secs(3),
         ..Load::of(vec![server.address()])
     };
+
     let parent = load.parent();
     let measurement_start = Arc::new(Barrier::new(2));
     let start_for_load = Arc::clone(&measurement_start);
@@ -274,26 +278,30 @@ fn a_server_restart_is_reported_as_a_gap() {
     server.restart();
     let outcome = loading.join().expect("the load ends");
 
+    assert_outage_is_reported(&outcome, outage);
+
+    let mut session = Session::open(address);
+    let is_deleted = session.exists(&parent, false).is_err();
+    assert!(is_deleted, "the load must delete its znodes");
+    session.close();
+}
+
+/// Checks that every session has survived an `outage` and reports it as a gap, and that no request is unaccounted for.
+fn assert_outage_is_reported(outcome: &MixResult, outage: Duration) {
     for session in &outcome.sessions {
         assert!(session.losses >= 1);
         assert_eq!(session.expiries, 0);
         assert!(session.gap.longest >= outage);
     }
-
     assert!(outcome.count.gap.longest >= outage);
+
+    // The load sends 200 requests per second for 3 seconds.
     let lost: u64 = outcome.count.tallies.iter().map(|tally| tally.lost).sum();
     assert_eq!(
         outcome.answered() + lost,
         600,
         "every request must be answered or counted as lost"
     );
-
-    let mut session = Session::open(address);
-    assert!(
-        session.exists(&parent, false).is_err(),
-        "the load must delete its znodes"
-    );
-    session.close();
 }
 
 /// A closed loop used to send its queued request only with the next ping, so a reconnect seemed to take a third of the
@@ -318,7 +326,8 @@ fn a_closed_loop_sends_its_queued_request_when_it_reconnects() {
         }
     };
     let outcome = load.run(&restart).expect("the queued request is answered").remove(0);
-    assert_eq!(outcome.count.tallies.iter().map(|tally| tally.lost).sum::<u64>(), 1);
+    let lost: u64 = outcome.count.tallies.iter().map(|tally| tally.lost).sum();
+    assert_eq!(lost, 1);
 }
 
 #[test]

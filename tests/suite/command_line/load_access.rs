@@ -38,6 +38,7 @@ fn sessions_authenticate_and_reports_omit_the_credentials() {
         .line("enforce.auth.enabled", true)
         .line("enforce.auth.schemes", "sasl,digest");
     let server = start(settings);
+
     let connect = server.connect_string();
     fs::write(server.directory().join("auth"), format!("sasl:bob:{PASSWORD}\n")).unwrap();
 
@@ -78,11 +79,16 @@ fn the_connect_string_may_have_a_chroot_and_come_from_a_file_or_the_environment(
     session.create("/team", b"", PERSISTENT).unwrap();
     bench(&server, &chrooted, "--keep").expect_success("the environment");
     bench(&server, &nowhere, &format!("--keep --server {chrooted}")).expect_success("the command line");
+
     let file = format!(
         "server = '{},{chrooted}'\nkeep = true\nrate = '100'\nfault = '0s=true'",
         server.address()
     );
     fs::write(server.directory().join("load.toml"), file).unwrap();
     bench(&server, &nowhere, "--file load.toml").expect_success("the file");
-    assert_eq!(session.children("/team", false).unwrap().len(), 3);
+    assert_eq!(
+        session.children("/team", false).unwrap().len(),
+        3,
+        "each run has kept its znodes"
+    );
 }

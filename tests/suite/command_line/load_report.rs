@@ -50,10 +50,12 @@ fn a_browser_shows_tables_and_charts_without_clipping() {
         host: Host::read(None, Duration::ZERO).expect("this is Linux"),
         measurements: outcomes.iter().map(Measurement::from).collect(),
     };
+
     let html = page(&[("one", &report), ("another with a longer name", &report)]);
     let path = server.directory().join("page.html");
     fs::write(&path, html.replace("</body>", &format!("{LAYOUT_CHECK}</body>")))
         .expect("a test's own directory is writable");
+
     let mut browser: Command = peers::browser(&server.directory().join("browser"));
     browser.arg("--dump-dom").arg(format!("file://{}", path.display()));
     let document = run(&mut browser, LIMIT).expect_success("a browser").stdout;
@@ -72,6 +74,7 @@ fn the_latency_axis_has_round_ticks() {
         time: Duration::from_secs(1),
         ..Load::of(vec![server.address()])
     };
+
     let mut report = Report {
         command: String::new(),
         host: Host::read(None, Duration::ZERO).unwrap(),

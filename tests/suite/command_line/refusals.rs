@@ -5,6 +5,7 @@ use std::fs::{self, Metadata};
 use std::path::{Path, PathBuf};
 
 use support::client::Session;
+use support::command::Finished;
 use support::server::{Kind, Server, Settings, free_address};
 use support::wire::create_mode::PERSISTENT;
 use tempfile::TempDir;
@@ -14,14 +15,14 @@ use crate::command_line::commands::ringkeeper;
 use crate::command_line::exit_code;
 
 /// Returns `folder` and every path under it, each with the result of `describe` on its metadata.
-pub fn below<T>(folder: &Path, describe: impl Fn(&Metadata) -> T) -> BTreeMap<PathBuf, T> {
+pub fn describe_tree<T>(folder: &Path, describe: impl Fn(&Metadata) -> T) -> BTreeMap<PathBuf, T> {
     let mut found = BTreeMap::new();
-    let mut unseen = vec![folder.to_owned()];
-    while let Some(path) = unseen.pop() {
+    let mut pending = vec![folder.to_owned()];
+    while let Some(path) = pending.pop() {
         let metadata = fs::symlink_metadata(&path).expect("the file exists");
         if metadata.is_dir() {
             for entry in fs::read_dir(&path).expect("the test owns the directory") {
-                unseen.push(entry.expect("the directory is readable").path());
+                pending.push(entry.expect("the directory is readable").path());
             }
         }
         found.insert(path, describe(&metadata));
@@ -31,21 +32,24 @@ pub fn below<T>(folder: &Path, describe: impl Fn(&Metadata) -> T) -> BTreeMap<Pa
 
 /// Returns every path under `folder`, with the files' lengths.
 fn contents(folder: &Path) -> BTreeMap<PathBuf, u64> {
-    below(folder, |metadata| if metadata.is_dir() { 0 } else { metadata.len() })
+    describe_tree(folder, |metadata| if metadata.is_dir() { 0 } else { metadata.len() })
+}
+
+/// Checks that `command` has refused the data directory with `reason`.
+#[track_caller]
+fn assert_refuses_directory(command: &str, refused: &Finished, reason: &str) {
+    let code = refused.status.code();
+    assert_eq!(code, Some(exit_code::DATA_DIRECTORY), "{command}: {refused:?}");
+    assert!(refused.stderr.contains(reason), "{command}: {reason} in\n{refused:?}");
 }
 
 /// Checks that `check-config`, `tune` and `server` refuse this configuration with the same message, and change nothing
 /// in `folder`.
-fn all_refuse(folder: &Path, zoo_cfg: &Path, reason: &str) {
+fn assert_all_refuse(folder: &Path, zoo_cfg: &Path, reason: &str) {
     let before = contents(folder);
     for command in ["check-config", "tune", "server"] {
         let refused = ringkeeper(&[command], Some(zoo_cfg));
-        assert_eq!(
-            refused.status.code(),
-            Some(exit_code::DATA_DIRECTORY),
-            "{command}: {refused:?}"
-        );
-        assert!(refused.stderr.contains(reason), "{command}: {reason} in\n{refused:?}");
+        assert_refuses_directory(command, &refused, reason);
         assert_eq!(contents(folder), before, "{command}");
     }
 }
@@ -69,7 +73,7 @@ fn zookeeper_data_is_refused_by_all_and_left_unchanged() {
     let zoo_cfg = write_zoo_cfg(folder.path());
 
     let reason = format!("{} was written by ZooKeeper", data.join("log.1").display());
-    all_refuse(folder.path(), &zoo_cfg, &reason);
+    assert_all_refuse(folder.path(), &zoo_cfg, &reason);
 }
 
 #[test]
@@ -79,7 +83,7 @@ fn an_interrupted_import_is_refused_by_all() {
         .expect("the test owns the directory");
     let zoo_cfg = write_zoo_cfg(folder.path());
 
-    all_refuse(folder.path(), &zoo_cfg, "was interrupted");
+    assert_all_refuse(folder.path(), &zoo_cfg, "was interrupted");
 }
 
 #[test]
@@ -105,15 +109,7 @@ fn mismatched_directories_are_refused_by_read_only_commands() {
     for command in ["check-config", "tune"] {
         let before = contents(server.directory());
         let refused = ringkeeper(&[command], Some(&zoo_cfg));
-        assert_eq!(
-            refused.status.code(),
-            Some(exit_code::DATA_DIRECTORY),
-            "{command}: {refused:?}"
-        );
-        assert!(
-            refused.stderr.contains("but this server's data is in"),
-            "{command}: {refused:?}"
-        );
+        assert_refuses_directory(command, &refused, "but this server's data is in");
         assert_eq!(contents(server.directory()), before, "{command}");
     }
 }
@@ -126,6 +122,7 @@ fn a_repair_without_data_creates_no_directory() {
     let data_dir = folder.path().join("data");
     fs::write(&zoo_cfg, format!("dataDir={}\nclientPort=2181\n", data_dir.display()))
         .expect("the test owns the directory");
+
     let refused = ringkeeper(&["repair"], Some(&zoo_cfg));
     assert_refused(&refused, "there is no data");
     assert!(!data_dir.exists());

@@ -118,6 +118,7 @@ fn only_commands_that_connect_show_the_tls_options() {
     ringkeeper(&format!("package-files {}", folder.path().display()), &[]).expect_success("package-files");
     let read = |path: &str| std::fs::read_to_string(folder.path().join("usr/share").join(path)).unwrap();
     let completions = read("fish/vendor_completions.d/ringkeeper.fish");
+
     let clients = [
         "status",
         "cli",
@@ -137,6 +138,7 @@ fn only_commands_that_connect_show_the_tls_options() {
         "version",
         "bench report",
     ];
+
     for command in clients.into_iter().chain(others) {
         let help = ringkeeper(&format!("{command} --help"), &[])
             .expect_success(command)
@@ -163,18 +165,15 @@ fn tls_options_are_accepted_anywhere_and_used_only_by_commands_that_connect() {
         format!("bench --server {nowhere}"),
         format!("counter get /c --server {nowhere}"),
     ] {
-        let before = format!("--tls {MISSING} {command}");
+        let option_first = format!("--tls {MISSING} {command}");
         for finished in [
-            ringkeeper(&before, &[("RINGKEEPER_TLS", "overridden")]),
-            ringkeeper(&format!("{before} --tls-key key.pem"), &[]),
+            ringkeeper(&option_first, &[("RINGKEEPER_TLS", "overridden")]),
+            ringkeeper(&format!("{option_first} --tls-key key.pem"), &[]),
             ringkeeper(&format!("{command} --tls {MISSING}"), &[]),
             ringkeeper(&command, &[("RINGKEEPER_TLS", MISSING)]),
         ] {
-            assert_eq!(
-                finished.status.code(),
-                Some(exit_code::USAGE),
-                "{command}: {finished:?}"
-            );
+            let code = finished.status.code();
+            assert_eq!(code, Some(exit_code::USAGE), "{command}: {finished:?}");
             assert!(finished.stderr.contains(MISSING), "{command}: {finished:?}");
         }
 

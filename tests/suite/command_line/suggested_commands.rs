@@ -19,12 +19,12 @@ use tempfile::TempDir;
 use crate::command_line::assertions::{assert_contains, assert_exit};
 use crate::command_line::commands::ringkeeper;
 use crate::command_line::exit_code;
-use crate::command_line::refusals::below;
+use crate::command_line::refusals::describe_tree;
 
 /// How long a command may take. Only a server that starts by mistake comes close to it.
 const LIMIT: Duration = Duration::from_secs(60);
 /// A file name with every character that is special to a shell or a systemd unit file.
-const NASTY: &str = "-it's $HOME;\"`id`\" 50% &";
+const SPECIAL_NAME: &str = "-it's $HOME;\"`id`\" 50% &";
 
 fn folder() -> TempDir {
     TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made")
@@ -81,7 +81,7 @@ fn paste(line: &str) -> Finished {
 
 /// Returns the owner and permissions of everything under `folder`.
 fn permissions(folder: &Path) -> BTreeMap<PathBuf, (u32, u32)> {
-    below(folder, |metadata| (metadata.uid(), metadata.mode()))
+    describe_tree(folder, |metadata| (metadata.uid(), metadata.mode()))
 }
 
 /// For a missing directory directly under `/`, the suggestion used to be `sudo chown -R $(id -un) /`.
@@ -89,12 +89,13 @@ fn permissions(folder: &Path) -> BTreeMap<PathBuf, (u32, u32)> {
 fn the_printed_command_creates_the_directory_and_changes_nothing_else() {
     needs::root();
     let folder = folder();
-    let closed = folder.path().join("closed");
-    fs::create_dir_all(closed.join("others")).expect("the test owns the directory");
-    fs::set_permissions(&closed, Permissions::from_mode(0o555)).expect("the test owns the directory");
-    let data_dir = closed.join(NASTY);
+    let read_only = folder.path().join("closed");
+    fs::create_dir_all(read_only.join("others")).expect("the test owns the directory");
+    fs::set_permissions(&read_only, Permissions::from_mode(0o555)).expect("the test owns the directory");
+    let data_dir = read_only.join(SPECIAL_NAME);
+
     let zoo_cfg = zoo_cfg(folder.path(), &data_dir);
-    let before = permissions(&closed);
+    let before = permissions(&read_only);
 
     let checked = run_unprivileged(&["check-config"], &zoo_cfg);
     let refused = run_unprivileged(&["server"], &zoo_cfg);
@@ -110,11 +111,12 @@ fn the_printed_command_creates_the_directory_and_changes_nothing_else() {
     assert_exit(&checked, exit_code::DATA_DIRECTORY, command.trim());
 
     paste(command).expect_success("the suggested command (needs root)");
-    let mut after = permissions(&closed);
+    let mut after = permissions(&read_only);
     assert!(after.remove(&data_dir).is_some(), "the data directory must exist now");
     assert_eq!(after, before);
+
     run_unprivileged(&["check-config"], &zoo_cfg).expect_success("check-config");
-    fs::set_permissions(&closed, Permissions::from_mode(0o755)).expect("the test owns the directory");
+    fs::set_permissions(&read_only, Permissions::from_mode(0o755)).expect("the test owns the directory");
 }
 
 /// The files were left by a server that once ran as another user.
@@ -122,19 +124,20 @@ fn the_printed_command_creates_the_directory_and_changes_nothing_else() {
 fn the_printed_command_changes_the_owner_of_server_files_only() {
     needs::root();
     let folder = folder();
-    let data_dir = folder.path().join(NASTY);
-    let own = data_dir.join("version-2/ringkeeper");
-    fs::create_dir_all(&own).expect("the test owns the directory");
-    let lock = own.join("lock");
+    let data_dir = folder.path().join(SPECIAL_NAME);
+    let server_dir = data_dir.join("version-2/ringkeeper");
+    fs::create_dir_all(&server_dir).expect("the test owns the directory");
+    let lock = server_dir.join("lock");
     for file in [&lock, &data_dir.join("myid")] {
         fs::write(file, "1\n").expect("the test owns the directory");
-        let given = Command::new("chown").arg("65534").arg(file).status();
-        assert!(given.is_ok_and(|status| status.success()), "it needs root");
+        let chown = Command::new("chown").arg("65534").arg(file).status();
+        assert!(chown.is_ok_and(|status| status.success()), "it needs root");
     }
     let zoo_cfg = zoo_cfg(folder.path(), &data_dir);
 
     let refused = run_unprivileged(&["server"], &zoo_cfg);
     assert_eq!(refused.status.code(), Some(exit_code::DATA_DIRECTORY), "{refused:?}");
+
     let (_, command) = refused
         .stderr
         .rsplit_once("; to fix it: ")
@@ -166,7 +169,7 @@ fn a_dangling_symlink_is_reported_with_its_target() {
 #[test]
 fn a_profile_quotes_paths_for_shells_and_systemd() {
     let folder = folder();
-    let home = folder.path().join(NASTY);
+    let home = folder.path().join(SPECIAL_NAME);
     fs::create_dir(&home).expect("the test owns the directory");
     let program = home.join("ring keeper");
     install(Path::new(env!("CARGO_BIN_EXE_ringkeeper")), &program);
@@ -187,7 +190,7 @@ fn a_profile_quotes_paths_for_shells_and_systemd() {
         let words = paste(&script).stdout;
         let is_whole = |word: &str| !word.contains(prefix) || Path::new(word).starts_with(&home);
         assert!(words.lines().all(is_whole), "{command}\n{words}");
-        assert!(words.contains(NASTY), "{command}\n{words}");
+        assert!(words.contains(SPECIAL_NAME), "{command}\n{words}");
     }
     assert_contains(&advice, "install -d -o ringkeeper ");
     assert!(!advice.contains("chown -R"), "no files need a new owner yet: {advice}");

@@ -17,7 +17,7 @@ use crate::start;
 
 const LIMIT: Duration = Duration::from_secs(60);
 /// The byte order mark.
-const MARK: &str = "\u{feff}";
+const BOM: &str = "\u{feff}";
 
 /// Runs a command in `folder`. `FILE` in its words stands for `file`.
 fn run_in(folder: &Path, words: &str, file: &str) -> Finished {
@@ -36,28 +36,26 @@ enum Latin1 {
 /// Checks that the command rejects the file `name` in UTF-16, an endless file, and Latin-1 unless that is tolerated.
 fn check_rejections(folder: &Path, words: &str, name: &str, latin1: Latin1) {
     let path = folder.join(name);
-    let text = format!("{MARK}first line\n");
-    let rejects = |cause: &str| {
+    let text = format!("{BOM}first line\n");
+    let assert_rejected_and_remove = |cause: &str| {
         let finished = run_in(folder, words, name);
-        assert_eq!(
-            finished.status.code(),
-            Some(exit_code::USAGE),
-            "{words}: {cause}: {finished:?}"
-        );
+        let code = finished.status.code();
+        assert_eq!(code, Some(exit_code::USAGE), "{words}: {cause}: {finished:?}");
         assert!(finished.stderr.contains(cause), "{words}: {cause}: {finished:?}");
         fs::remove_file(&path).expect("the file exists");
     };
 
     let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
     fs::write(&path, utf16).expect("the directory is writable");
-    rejects("the file is UTF-16");
+    assert_rejected_and_remove("the file is UTF-16");
 
     if latin1 == Latin1::Rejected {
         fs::write(&path, [text.as_bytes(), b"caf\xe9\n"].concat()).expect("the directory is writable");
-        rejects("line 2 is not UTF-8");
+        assert_rejected_and_remove("line 2 is not UTF-8");
     }
+
     std::os::unix::fs::symlink("/dev/zero", &path).expect("the directory is writable");
-    rejects("the file is longer than");
+    assert_rejected_and_remove("the file is longer than");
 }
 
 #[test]
@@ -120,7 +118,7 @@ fn a_byte_order_mark_is_ignored() {
     // Saves a file as an editor on Windows does, and returns its path.
     let save = |name: &str, text: &str| {
         let path = folder.join(name);
-        fs::write(&path, format!("{MARK}{}", text.replace('\n', "\r\n"))).unwrap();
+        fs::write(&path, format!("{BOM}{}", text.replace('\n', "\r\n"))).unwrap();
         path.display().to_string()
     };
     let save_again = |name: &str| save(name, &fs::read_to_string(folder.join(name)).unwrap());

@@ -63,6 +63,9 @@ const TLS_HANDSHAKE: u8 = 0x16;
 const USE_CLIENT_PORT: &str = "use the client port";
 const USE_ADMIN_PORT: &str = "use the admin port";
 
+/// Describes the output of a command that lacks an expected text.
+struct Mismatch(String);
+
 /// A command that runs in a directory of its own.
 struct Running {
     line: String,
@@ -109,17 +112,19 @@ impl Running {
     }
 
     /// Waits until the output has all `texts`. If the command exits without that, or hangs, describes the mismatch.
-    fn mismatch(&mut self, texts: [&str; 2]) -> Option<String> {
+    fn wait_for_texts(&mut self, texts: &[&str]) -> Result<(), Mismatch> {
         let deadline = Instant::now() + ATTEMPT_LIMIT;
         loop {
+            // The output is read last, so that it is complete if the command has exited.
             let has_exited = self.process.try_wait().expect("the process is our child").is_some();
-            let is_over = has_exited || Instant::now() > deadline;
+            let is_last_try = has_exited || Instant::now() > deadline;
             let output = fs::read_to_string(self.folder.path().join("output")).expect("the file exists");
+
             if texts.iter().all(|text| output.contains(text)) {
-                return None;
+                return Ok(());
             }
-            if is_over {
-                return Some(format!("`{}` lacks {texts:?}:\n{output}", self.line));
+            if is_last_try {
+                return Err(Mismatch(format!("`{}` lacks {texts:?}:\n{output}", self.line)));
             }
             thread::sleep(Duration::from_millis(20));
         }
@@ -132,22 +137,23 @@ impl Drop for Running {
     }
 }
 
-/// Checks that each command reports both `texts`, the cause and the next step, when it connects to `address`.
-fn check(commands: &[&str], address: SocketAddr, texts: [&str; 2]) {
-    check_with(commands, address, "", texts);
+/// Checks that each command reports all `texts`, such as a cause and the next step, when it connects to `address`.
+fn assert_reported(commands: &[&str], address: SocketAddr, texts: &[&str]) {
+    assert_reported_with(commands, address, "", texts);
 }
 
-/// Like [`check`], with additional options for each command.
+/// Like [`assert_reported`], with additional options for each command.
 ///
 /// A probe can time out on a slow machine, so a command that reports something else is repeated.
-fn check_with(commands: &[&str], address: SocketAddr, options: &str, texts: [&str; 2]) {
-    let mut all: Vec<Running> = commands
+fn assert_reported_with(commands: &[&str], address: SocketAddr, options: &str, texts: &[&str]) {
+    let mut processes: Vec<Running> = commands
         .iter()
         .map(|command| Running::start(command, address, options))
         .collect();
-    for (command, running) in commands.iter().zip(&mut all) {
+
+    for (command, running) in commands.iter().zip(&mut processes) {
         let deadline = Instant::now() + LIMIT;
-        while let Some(problem) = running.mismatch(texts) {
+        while let Err(Mismatch(problem)) = running.wait_for_texts(texts) {
             assert!(Instant::now() < deadline, "{problem}");
             *running = Running::start(command, address, options);
         }
@@ -214,7 +220,7 @@ fn a_closed_connection_does_not_end_the_retries() {
     // On a slow machine, the command can time out before the balancer has recovered.
     loop {
         let mut running = Running::start("cli ls /", recovering_balancer(server.address()), "");
-        let Some(problem) = running.mismatch(["[", "zookeeper]"]) else {
+        let Err(Mismatch(problem)) = running.wait_for_texts(&["[", "zookeeper]"]) else {
             break;
         };
         assert!(Instant::now() < deadline, "{problem}");
@@ -222,8 +228,8 @@ fn a_closed_connection_does_not_end_the_retries() {
     }
 
     let option = format!("--tls {}", authority.path("ca.pem").display());
-    let texts = ["probably does not use TLS", "omit --tls"];
-    check_with(&["status"], server.address(), &option, texts);
+    let texts = &["probably does not use TLS", "omit --tls"];
+    assert_reported_with(&["status"], server.address(), &option, texts);
 }
 
 #[test]
@@ -236,7 +242,10 @@ fn status_all_gives_only_advice_that_works() {
     let status = ["status", "--all", "--server", &secure];
     let plain = ringkeeper(&status, None);
     let heading = plain.stdout.lines().next();
-    assert!(heading.is_some_and(|heading| heading.len() < 100), "{plain:?}");
+    assert!(
+        heading.is_some_and(|heading| heading.len() < 100),
+        "the table must stay narrow: {plain:?}"
+    );
     assert_eq!(plain.stderr, "");
 
     let trusted = authority.path("ca.pem").display().to_string();
@@ -252,14 +261,16 @@ fn the_tables_have_every_command() {
         .lines()
         .skip_while(|line| !line.ends_with(':'))
         .take_while(|line| *line != "Options:");
+    // A command's line is indented by two spaces, and a continuation line by more.
     let names = lines
         .filter(|line| line.starts_with("  ") && !line.starts_with("   "))
         .filter_map(|line| line.split_whitespace().next());
-    let checked = CLIENT_COMMANDS
-        .iter()
-        .chain(ADMIN_COMMANDS)
-        .filter_map(|command| command.split(' ').next());
-    let known: Vec<&str> = checked.chain(OTHER_COMMANDS.split(' ')).collect();
+
+    let mut known: Vec<&str> = OTHER_COMMANDS.split(' ').collect();
+    for command in CLIENT_COMMANDS.iter().chain(ADMIN_COMMANDS) {
+        known.push(command.split(' ').next().expect("a command has a name"));
+    }
+
     let missing: Vec<&str> = names.filter(|name| !known.contains(name)).collect();
     assert!(missing.is_empty(), "{missing:?}");
 }
@@ -276,40 +287,40 @@ fn another_port_of_the_server_is_named() {
         .line("metricsProvider.httpPort", metrics.port());
     let server = start(settings);
 
-    check(CLIENT_COMMANDS, admin, ["is an HTTP port", USE_CLIENT_PORT]);
-    check(CLIENT_COMMANDS, metrics, ["is an HTTP port", USE_CLIENT_PORT]);
+    assert_reported(CLIENT_COMMANDS, admin, &["is an HTTP port", USE_CLIENT_PORT]);
+    assert_reported(CLIENT_COMMANDS, metrics, &["is an HTTP port", USE_CLIENT_PORT]);
     let commands = ["drain HOST:PORT", "doctor --output - zoo.cfg"];
-    check(&commands, server.address(), ["is a client port", USE_ADMIN_PORT]);
-    check(ADMIN_COMMANDS, metrics, ["the metrics port", USE_ADMIN_PORT]);
+    assert_reported(&commands, server.address(), &["is a client port", USE_ADMIN_PORT]);
+    assert_reported(ADMIN_COMMANDS, metrics, &["the metrics port", USE_ADMIN_PORT]);
 }
 
 #[test]
 fn the_quorum_port_and_the_election_port_are_named() {
     let ensemble = Ensemble::start(&[under_test(), under_test()], ensemble::Settings::new());
     for address in [ensemble.quorum_address(1), ensemble.election_address(1)] {
-        check(CLIENT_COMMANDS, address, ["quorum or election port", USE_CLIENT_PORT]);
-        check(ADMIN_COMMANDS, address, ["quorum or election port", USE_ADMIN_PORT]);
+        assert_reported(CLIENT_COMMANDS, address, &["quorum or election port", USE_CLIENT_PORT]);
+        assert_reported(ADMIN_COMMANDS, address, &["quorum or election port", USE_ADMIN_PORT]);
     }
 }
 
 #[test]
 fn another_service_is_named() {
     let greeter = mock("220 mail.example is ready\r\n");
-    check(CLIENT_COMMANDS, greeter, ["another service", USE_CLIENT_PORT]);
-    check(ADMIN_COMMANDS, greeter, ["another service", USE_ADMIN_PORT]);
+    assert_reported(CLIENT_COMMANDS, greeter, &["another service", USE_CLIENT_PORT]);
+    assert_reported(ADMIN_COMMANDS, greeter, &["another service", USE_ADMIN_PORT]);
 
     let zookeeper = mock("Zookeeper version: 3.9.5\n");
-    check(
+    assert_reported(
         &["drain 2", "backup backup"],
         zookeeper,
-        ["of ZooKeeper", "admin address"],
+        &["of ZooKeeper", "admin address"],
     );
 
     let web = mock("HTTP/1.1 200 OK\r\ncontent-type: text/html\r\nconnection: close\r\ncontent-length: 2\r\n\r\nhi");
-    check(ADMIN_COMMANDS, web, ["another service", USE_ADMIN_PORT]);
+    assert_reported(ADMIN_COMMANDS, web, &["another service", USE_ADMIN_PORT]);
 
     let silent = mock("");
-    check(&["status", "cli ls /"], silent, ["does not respond", USE_CLIENT_PORT]);
+    assert_reported(&["status", "cli ls /"], silent, &["does not respond", USE_CLIENT_PORT]);
 }
 
 #[test]
@@ -324,15 +335,15 @@ fn a_missing_or_needless_tls_option_is_named() {
     }
     let _with_tls = start(settings);
 
-    check(CLIENT_COMMANDS, secure, ["requires TLS", "pass --tls"]);
-    check(ADMIN_COMMANDS, https, ["requires TLS", "pass --tls"]);
+    assert_reported(CLIENT_COMMANDS, secure, &["requires TLS", "pass --tls"]);
+    assert_reported(ADMIN_COMMANDS, https, &["requires TLS", "pass --tls"]);
 
     let plain = start(Settings::new().admin_port(http));
     let option = format!("--tls {}", authority.path("ca.pem").display());
-    let needless = ["does not use TLS", "omit --tls"];
-    check_with(CLIENT_COMMANDS, plain.address(), &option, needless);
-    check_with(ADMIN_COMMANDS, http, &option, needless);
+    let needless = &["does not use TLS", "omit --tls"];
+    assert_reported_with(CLIENT_COMMANDS, plain.address(), &option, needless);
+    assert_reported_with(ADMIN_COMMANDS, http, &option, needless);
 
-    let wrong_port = ["is an HTTP port", USE_CLIENT_PORT];
-    check_with(&["status", "cli ls /"], https, &option, wrong_port);
+    let wrong_port = &["is an HTTP port", USE_CLIENT_PORT];
+    assert_reported_with(&["status", "cli ls /"], https, &option, wrong_port);
 }

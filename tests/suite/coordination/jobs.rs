@@ -66,7 +66,7 @@ impl JobDir {
     }
 
     /// Waits until the named process has started, and returns its id.
-    pub fn pid(&self, name: &str) -> u32 {
+    pub fn wait_for_pid(&self, name: &str) -> u32 {
         wait::value(name, || {
             let text = fs::read_to_string(self.file(&format!("{name}.pid"))).ok()?;
             text.trim().parse().ok()
@@ -84,11 +84,11 @@ pub struct Holder(Child);
 
 impl Holder {
     /// Waits for the process to exit, and returns its exit code, or `None` if a signal has ended it.
-    pub fn code(&mut self) -> Option<i32> {
-        wait::value("the holder's exit", || {
+    pub fn wait(&mut self) -> Option<i32> {
+        let status = wait::value("the holder's exit", || {
             self.0.try_wait().expect("the process is our child")
-        })
-        .code()
+        });
+        status.code()
     }
 }
 
@@ -158,9 +158,10 @@ fn a_signal_reaches_the_whole_job_before_the_lock_is_released() {
         let family = FAMILY.replace("sh work", "env --default-signal sh work");
         let script = format!("ulimit -c 0; {family}");
         let mut holder = dir.spawn(&server.connect_string(), "lock /l --timeout 0", &script);
-        let pids = FAMILY_NAMES.map(|name| dir.pid(name));
+        let pids = FAMILY_NAMES.map(|name| dir.wait_for_pid(name));
+
         signal(holder.0.id(), name);
-        assert_eq!(holder.code(), Some(exit_code::SIGNAL_BASE + number), "{name}");
+        assert_eq!(holder.wait(), Some(exit_code::SIGNAL_BASE + number), "{name}");
         assert_ended(&pids, name);
     }
 }
@@ -187,20 +188,19 @@ fn the_lock_is_held_until_a_child_has_shut_down() {
     let address = server.connect_string();
     let script = "sh -c 'trap \"sh work shutdown; exit\" TERM; sh work child' & exec sh work command";
     let mut holder = dir.spawn(&address, "lock /l", script);
-    let command = dir.pid("command");
-    dir.pid("child");
+    let command = dir.wait_for_pid("command");
+    dir.wait_for_pid("child");
 
     signal(holder.0.id(), "TERM");
-    dir.pid("shutdown");
+    dir.wait_for_pid("shutdown");
     wait::until("the command's end", || state(command).is_none());
-    assert_eq!(
-        dir.spawn(&address, "lock /l --timeout 1", "true").code(),
-        Some(exit_code::TIMED_OUT)
-    );
+    let contender = dir.spawn(&address, "lock /l --timeout 1", "true").wait();
+    assert_eq!(contender, Some(exit_code::TIMED_OUT));
 
     dir.create("stop");
-    assert_eq!(holder.code(), Some(exit_code::TERMINATED));
-    assert_eq!(dir.spawn(&address, "lock /l --timeout 0", "true").code(), Some(0));
+    assert_eq!(holder.wait(), Some(exit_code::TERMINATED));
+    let successor = dir.spawn(&address, "lock /l --timeout 0", "true").wait();
+    assert_eq!(successor, Some(0));
 }
 
 #[test]
@@ -210,22 +210,25 @@ fn the_job_of_a_killed_or_stopped_holder_ends_before_the_next_one_starts() {
     thread::scope(|scope| {
         for name in ["KILL", "STOP"] {
             let address = server.connect_string();
-            scope.spawn(move || {
-                let dir = JobDir::new();
-                let words = format!("lock /{name} --session-timeout 4000");
-                // The change of user cancels the signal that the kernel sends when a parent ends.
-                let script = format!("({FAMILY}) & exec setpriv --reuid=65534 sh work first");
-                let holder = dir.spawn(&address, &words, &script);
-                let mut pids = FAMILY_NAMES.map(|name| dir.pid(name)).to_vec();
-                pids.push(dir.pid("first"));
-
-                signal(holder.0.id(), name);
-                let _next = dir.spawn(&address, &words, "sh work next");
-                dir.pid("next");
-                assert_ended(&pids, name);
-            });
+            scope.spawn(move || assert_job_ends_before_the_next(&address, name));
         }
     });
+}
+
+/// Sends the signal `name` to a holder, and checks that its whole job has ended when the next holder's job starts.
+fn assert_job_ends_before_the_next(address: &str, name: &str) {
+    let dir = JobDir::new();
+    let words = format!("lock /{name} --session-timeout 4000");
+    // The change of user cancels the signal that the kernel sends when a parent ends.
+    let script = format!("({FAMILY}) & exec setpriv --reuid=65534 sh work first");
+    let holder = dir.spawn(address, &words, &script);
+    let mut pids = FAMILY_NAMES.map(|name| dir.wait_for_pid(name)).to_vec();
+    pids.push(dir.wait_for_pid("first"));
+
+    signal(holder.0.id(), name);
+    let _next = dir.spawn(address, &words, "sh work next");
+    dir.wait_for_pid("next");
+    assert_ended(&pids, name);
 }
 
 #[test]
@@ -233,6 +236,7 @@ fn the_holder_ends_the_job_of_a_killed_supervisor_and_nothing_else() {
     needs::root();
     let server = start(Settings::new());
     let dir = JobDir::new();
+
     let script = format!("echo $PPID > parent.pid; {FAMILY}");
     let inner = dir.command(&server.connect_string(), "lock /l", &script);
     let mut outer = Command::new("sh");
@@ -241,10 +245,11 @@ fn the_holder_ends_the_job_of_a_killed_supervisor_and_nothing_else() {
         .args(inner.get_args())
         .current_dir(&dir.0);
     let mut holder = Holder(outer.spawn().expect("there is a shell"));
-    let pids = FAMILY_NAMES.map(|name| dir.pid(name));
-    let unrelated = dir.pid("unrelated");
-    signal(dir.pid("parent"), "KILL");
-    assert_eq!(holder.code(), Some(exit_code::KILLED));
+    let pids = FAMILY_NAMES.map(|name| dir.wait_for_pid(name));
+    let unrelated = dir.wait_for_pid("unrelated");
+
+    signal(dir.wait_for_pid("parent"), "KILL");
+    assert_eq!(holder.wait(), Some(exit_code::KILLED));
     assert_ended(&pids, "supervisor");
     assert!(state(unrelated).is_some());
 }
@@ -255,6 +260,7 @@ fn a_process_that_cannot_be_killed_is_reported_and_waited_for() {
     needs::root();
     let server = start(Settings::new());
     let dir = JobDir::new();
+
     let script = "setpriv --reuid=65534 sh work user";
     let inner = dir.command(&server.connect_string(), "lock /l", script);
     let mut outer = Command::new("setpriv");
@@ -264,7 +270,7 @@ fn a_process_that_cannot_be_killed_is_reported_and_waited_for() {
         .current_dir(&dir.0);
     outer.stderr(fs::File::create(dir.file("errors")).expect("the test owns the directory"));
     let mut holder = Holder(outer.spawn().expect("util-linux is installed"));
-    let report = format!("not permitted to kill process {}", dir.pid("user"));
+    let report = format!("not permitted to kill process {}", dir.wait_for_pid("user"));
 
     delete_children(&server, "/l");
     wait::until(&report, || {
@@ -272,8 +278,9 @@ fn a_process_that_cannot_be_killed_is_reported_and_waited_for() {
         errors.contains(&report)
     });
     assert!(state(holder.0.id()).is_some());
+
     dir.create("stop");
-    assert_ne!(holder.code(), Some(0));
+    assert_ne!(holder.wait(), Some(0));
 }
 
 #[test]
@@ -293,16 +300,18 @@ fn every_command_kills_its_whole_job_and_fails_when_its_nodes_are_deleted() {
     ];
     for (words, parent) in cases {
         let dir = JobDir::new();
-        // The command itself has succeeded by then.
+        // The command itself exits with 0 at once, and leaves its children running.
         let script = format!("trap '' TERM; ({FAMILY}) & exit 0");
         let mut holder = dir.spawn(&server.connect_string(), words, &script);
-        let pids = FAMILY_NAMES.map(|name| dir.pid(name));
+        let pids = FAMILY_NAMES.map(|name| dir.wait_for_pid(name));
+
         delete_children(&server, parent);
-        assert_eq!(holder.code(), Some(exit_code::RECIPE_FAILED), "{words}");
+        assert_eq!(holder.wait(), Some(exit_code::RECIPE_FAILED), "{words}");
         assert_ended(&pids, words);
     }
-    assert_eq!(ringkeeper(&server, "queue pop /q --timeout 0"), "item\n");
 
+    // The item and the message are still available.
+    assert_eq!(ringkeeper(&server, "queue pop /q --timeout 0"), "item\n");
     let output = ringkeeper(&server, "topic subscribe /t --as r --count 1 --timeout 0");
     assert_eq!(output, "message\n");
 }
@@ -313,9 +322,10 @@ fn a_command_that_exits_0_on_sigterm_does_not_hide_a_lost_lock() {
     let dir = JobDir::new();
     let script = "trap 'exit 0' TERM; sh work command";
     let mut holder = dir.spawn(&server.connect_string(), "lock /l --session-timeout 4000", script);
-    dir.pid("command");
+    dir.wait_for_pid("command");
+
     server.kill();
-    assert_eq!(holder.code(), Some(exit_code::RECIPE_FAILED));
+    assert_eq!(holder.wait(), Some(exit_code::RECIPE_FAILED));
 }
 
 /// A consumer that had lost its claim used to delete the znode of the same name, which by then was the next consumer's
@@ -325,18 +335,21 @@ fn a_consumer_that_lost_its_claim_leaves_the_next_claim_alone() {
     let server = start(Settings::new());
     let dir = JobDir::new();
     ringkeeper(&server, "queue push /q item");
+
     let mut first = dir.spawn(&server.connect_string(), "queue take /q", "sh work first");
-    let pid = dir.pid("first");
+    let pid = dir.wait_for_pid("first");
+
     signal(first.0.id(), "STOP");
     delete_children(&server, "/q/taken");
     let mut second = dir.spawn(&server.connect_string(), "queue take /q", "sh work second");
-    dir.pid("second");
+    dir.wait_for_pid("second");
+
     signal(first.0.id(), "CONT");
-    assert_ne!(first.code(), Some(0));
+    assert_ne!(first.wait(), Some(0));
     assert_ended(&[pid], "first");
 
     dir.create("stop");
-    assert_eq!(second.code(), Some(0));
+    assert_eq!(second.wait(), Some(0));
 }
 
 #[test]
@@ -345,8 +358,8 @@ fn a_command_that_holds_nothing_may_leave_a_daemon_running() {
     let dir = JobDir::new();
 
     let mut member = dir.spawn(&server.connect_string(), "group join /g", "sh work daemon &");
-    assert_eq!(member.code(), Some(0));
-    assert!(state(dir.pid("daemon")).is_some());
+    assert_eq!(member.wait(), Some(0));
+    assert!(state(dir.wait_for_pid("daemon")).is_some());
 }
 
 #[test]
@@ -356,12 +369,12 @@ fn an_item_goes_back_when_a_signal_ends_the_work_that_its_command_left_running()
     ringkeeper(&server, "queue push /q item");
     let script = "sh work child & echo $$ > command.pid";
     let mut taker = dir.spawn(&server.connect_string(), "queue take /q", script);
-    let command = dir.pid("command");
-    dir.pid("child");
+    let command = dir.wait_for_pid("command");
+    dir.wait_for_pid("child");
     wait::until("the command's end", || state(command).is_none());
 
     signal(taker.0.id(), "TERM");
-    assert_eq!(taker.code(), Some(exit_code::TERMINATED));
+    assert_eq!(taker.wait(), Some(exit_code::TERMINATED));
     assert_eq!(ringkeeper(&server, "queue pop /q --timeout 0"), "item\n");
 }
 
@@ -375,13 +388,14 @@ fn a_worker_and_a_reloaded_candidate_continue_after_a_loss() {
         let script = "[ -e first.pid ] && exec sh work second
             trap 'echo $$ > reload.pid; exit 0' HUP; (trap '' HUP; sh work first) & wait";
         let holder = dir.spawn(&server.connect_string(), words, script);
-        dir.pid("first");
+        dir.wait_for_pid("first");
+
         signal(holder.0.id(), "HUP");
-        let command = dir.pid("reload");
+        let command = dir.wait_for_pid("reload");
         wait::until("the command's end", || state(command).is_none());
 
         delete_children(&server, parent);
-        dir.pid("second");
+        dir.wait_for_pid("second");
     }
 }
 
@@ -389,6 +403,7 @@ fn a_worker_and_a_reloaded_candidate_continue_after_a_loss() {
 fn commands_run_through_the_loader_and_without_proc_if_they_hold_nothing() {
     needs::namespaces();
     let server = start(Settings::new());
+
     let binary = env!("CARGO_BIN_EXE_ringkeeper");
     let libraries = run(needs::program("ldd").arg(binary), LIMIT).stdout;
     let loader = libraries
@@ -399,10 +414,10 @@ fn commands_run_through_the_loader_and_without_proc_if_they_hold_nothing() {
         (loader.expect("it is linked dynamically"), "lock /l"),
         ("unshare -pf", "group join /g"),
     ];
-    for (before, words) in cases {
+    for (launcher, words) in cases {
         let mut command = Command::new("env");
-        command.args(before.split(' ')).arg(binary).args(words.split(' '));
+        command.args(launcher.split(' ')).arg(binary).args(words.split(' '));
         command.args(["--server", &server.connect_string(), "--", "sh", "-c", "exit 3", ""]);
-        assert_eq!(run(&mut command, LIMIT).status.code(), Some(3), "{before}");
+        assert_eq!(run(&mut command, LIMIT).status.code(), Some(3), "{launcher}");
     }
 }

@@ -1,6 +1,6 @@
 //! `ringkeeper lock` together with Curator and kazoo, and when servers or holders die.
 //!
-//! Every holder writes `in` and `out` to a shared file. No other holder may be in at the same time as ours.
+//! Every holder writes `in` and `out` to a shared file, which shows whether two held the lock at the same time.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -25,7 +25,7 @@ const TURNS: usize = 12;
 const LOCK: &str = "/jobs/nightly";
 
 /// Creates the shared file and returns its path.
-fn log(server: &Server) -> PathBuf {
+fn create_log(server: &Server) -> PathBuf {
     let path = server.directory().join("turns");
     fs::write(&path, "").expect("our own directory is writable");
     path
@@ -59,7 +59,7 @@ fn try_lock(server: &str, options: &[&str], log: &Path) -> Option<i32> {
     run(&mut command, LIMIT).status.code()
 }
 
-fn wait_for(log: &Path, expected: &str) {
+fn wait_for_line(log: &Path, expected: &str) {
     while !lines(log).iter().any(|line| line == expected) {
         thread::sleep(Duration::from_millis(5));
     }
@@ -73,7 +73,7 @@ fn take_turns(server: &str, options: &[&str], log: &Path) {
     }
 }
 
-/// Checks that no other holder was in together with ours, and that our fencing tokens increase.
+/// Checks that no other process held the lock together with ours, and that our fencing tokens increase.
 ///
 /// Curator and kazoo may hold the lock together, because neither recognizes the other's znodes.
 fn assert_exclusion(lines: &[String]) {
@@ -106,7 +106,7 @@ fn assert_exclusion(lines: &[String]) {
 #[test]
 fn the_lock_excludes_curator_and_kazoo() {
     let server = start(Settings::new());
-    let log = log(&server);
+    let log = create_log(&server);
     let address = server.connect_string();
 
     let classes = peers::compile_java("CuratorTurns.java");
@@ -135,7 +135,7 @@ fn the_lock_excludes_curator_and_kazoo() {
 #[test]
 fn the_exit_code_is_the_commands_or_identifies_the_failure() {
     let server = start(Settings::new());
-    let log = log(&server);
+    let log = create_log(&server);
     let address = server.connect_string();
     assert_eq!(try_lock(&address, &[], &log), Some(JOB_CODE));
 
@@ -164,7 +164,7 @@ impl Holder {
     fn start(server: &str, options: &[&str], log: &Path) -> Holder {
         let script = "trap 'echo terminated >> $LOG; exit 7' TERM; echo held >> $LOG; while :; do sleep 0.02; done";
         let holder = lock(server, options, log, script).spawn().expect("the binary runs");
-        wait_for(log, "held");
+        wait_for_line(log, "held");
         Holder(holder)
     }
 }
@@ -180,7 +180,7 @@ impl Drop for Holder {
 #[test]
 fn readers_share_the_lock() {
     let server = start(Settings::new());
-    let log = log(&server);
+    let log = create_log(&server);
     let address = server.connect_string();
     let _reader = Holder::start(&address, &["--shared"], &log);
 
@@ -214,9 +214,11 @@ fn kazoo_waits_for_a_shared_holder_unless_its_readers_are_admitted() {
     ];
     for (options, admitted) in cases {
         let options = [options, &["--session-timeout", "100s"]].concat();
-        let _reader = Holder::start(&address, &options, &log(&server));
+        let _reader = Holder::start(&address, &options, &create_log(&server));
+
         let tries = run(peers::python().args(["-c", KAZOO_TRIES, &address, LOCK]), LIMIT).expect_success("kazoo");
         assert_eq!(tries.stdout, admitted);
+
         ringkeeper(&["cli", "--server", &address, "deleteall", LOCK], None).expect_success("deleteall");
     }
 }
@@ -235,7 +237,7 @@ fn show_lists_the_holders_and_then_the_waiters() {
     let mut contenders = Vec::new();
     for options in [&["--shared"][..], &["--shared"], &[], &["--shared"]] {
         let options = [options, &["--session-timeout", "100s"]].concat();
-        let mut command = lock(&address, &options, &log(&server), "exec sleep 100");
+        let mut command = lock(&address, &options, &create_log(&server), "exec sleep 100");
         contenders.push(Holder(command.spawn().unwrap()));
         until("it has joined the queue", || {
             show(&["--json"]).stdout.lines().count() == contenders.len()
@@ -251,23 +253,23 @@ fn show_lists_the_holders_and_then_the_waiters() {
         let owner = listed["owner"].as_str().unwrap();
         assert!(owner.ends_with(&format!(" {}", contenders[index].0.id())), "{line}");
     }
+
     let table = show(&[]).stdout;
     assert!(table.lines().nth(3).unwrap().starts_with("waits  exclusive"), "{table}");
 
     let striped = |more: &[&str]| ringkeeper(&[&["lock", "/striped", "--server", &address], more].concat(), None);
     striped(&["--stripes", "4", "--key", "a", "--", "true"]).expect_success("a striped lock");
-    assert!(
-        striped(&["--show"]).stderr.contains("--stripes 4"),
-        "it must not look like a free lock"
-    );
+    let shown = striped(&["--show"]).stderr;
+    assert!(shown.contains("--stripes 4"), "it must not look like a free lock");
 }
 
 #[test]
 fn a_command_gets_sigterm_before_its_session_can_expire() {
     let mut server = start(Settings::new());
-    let log = log(&server);
+    let log = create_log(&server);
     let address = server.connect_string();
     let mut holder = Holder::start(&address, &[], &log);
+
     server.kill();
     let status = holder.0.wait().expect("the process is our child");
     assert_eq!(status.code(), Some(7), "the job's trap sets this code");

@@ -23,9 +23,11 @@ const SYNC_LIMIT_TICKS: u32 = 600;
 const RECIPES: [&str; 3] = ["lock /l", "elect /e", "semaphore /s --leases 1"];
 /// The session timeout of the holder that must keep its lock. It has a quarter of this time to move to another member.
 const MOVER_TIMEOUT: Duration = Duration::from_secs(12);
+/// The position of the server id in a session id.
+const SERVER_ID_SHIFT: u32 = 56;
 
 /// Starts two followers of the given kind, and a Java leader.
-fn ensemble(network: &Network, followers: &Kind, followers_sync_limit: u32) -> Ensemble {
+fn start_ensemble(network: &Network, followers: &Kind, followers_sync_limit: u32) -> Ensemble {
     let kinds = [followers.clone(), followers.clone(), Kind::ZooKeeper395];
     let mut ensemble = Ensemble::prepare(&kinds, Settings::new().on(network));
     for index in [LEADER, 0, 1] {
@@ -52,14 +54,16 @@ fn assert_one_holder(ensemble: &Ensemble, network: &Network, member: usize, othe
     let dirs = RECIPES.map(|recipe| (recipe, JobDir::new()));
     let start = |index: usize, script: &str| -> Vec<Holder> {
         let address = ensemble.address(index).to_string();
-        let spawn =
-            |(recipe, dir): &(&str, JobDir)| dir.spawn(&address, &format!("{recipe} --session-timeout 6000"), script);
-        dirs.iter().map(spawn).collect()
+        let mut holders = Vec::new();
+        for (recipe, dir) in &dirs {
+            holders.push(dir.spawn(&address, &format!("{recipe} --session-timeout 6000"), script));
+        }
+        holders
     };
 
     let holders = start(member, "trap '' TERM; sh work first");
     for (_, dir) in &dirs {
-        assert!(state(dir.pid("first")).is_some());
+        assert!(state(dir.wait_for_pid("first")).is_some());
     }
 
     for peer in (0..3).filter(|peer| *peer != member) {
@@ -69,22 +73,26 @@ fn assert_one_holder(ensemble: &Ensemble, network: &Network, member: usize, othe
 
     let cut_at = Instant::now();
     let _successors = start(other, "[ -e /proc/$(cat first.pid) ] && touch overlap; sh work next");
+
     for ((recipe, dir), mut holder) in dirs.iter().zip(holders) {
-        dir.pid("next");
+        dir.wait_for_pid("next");
         assert!(!dir.file("overlap").exists(), "{recipe}: two holders ran at once");
-        assert_eq!(holder.code(), Some(exit_code::KILLED), "{recipe}");
+        assert_eq!(holder.wait(), Some(exit_code::KILLED), "{recipe}");
     }
     cut_at
 }
 
+/// Partitions the follower that a lock holder is connected to. Holders that know only this member must stop, and one
+/// that knows both followers must move.
 fn cut_off_a_follower(kind: &Kind) {
     network::within(3, |network| {
-        let ensemble = ensemble(network, kind, SYNC_LIMIT_TICKS);
+        let ensemble = start_ensemble(network, kind, SYNC_LIMIT_TICKS);
+
         let dir = JobDir::new();
         let both = format!("{},{}", ensemble.address(0), ensemble.address(1));
         let words = format!("lock /m --session-timeout {}", MOVER_TIMEOUT.as_millis());
         let _mover = dir.spawn(&both, &words, "sh work job");
-        let job = dir.pid("job");
+        let job = dir.wait_for_pid("job");
 
         let mut session = ensemble.session(LEADER);
         let name = session.children("/m", false).expect("the lock is held").remove(0);
@@ -93,13 +101,14 @@ fn cut_off_a_follower(kind: &Kind) {
             .exists(&format!("/m/{name}"), false)
             .expect("the lock is held")
             .ephemeral_owner;
-        let member = usize::try_from(owner >> 56).expect("a small id") - 1;
+        let member = usize::try_from(owner >> SERVER_ID_SHIFT).expect("a small id") - 1;
 
         let cut_at = assert_one_holder(&ensemble, network, member, LEADER);
         thread::sleep((MOVER_TIMEOUT * 5 / 4).saturating_sub(cut_at.elapsed()));
         assert!(state(job).is_some(), "a holder that knows another member moves there");
+
         let znodes = ensemble.session(LEADER).children("/m", false).expect("it exists");
-        assert_eq!(znodes.len(), 3);
+        assert_eq!(znodes.len(), 3, "the holder still has its znodes");
     });
 }
 
@@ -118,13 +127,13 @@ fn a_holder_at_our_follower_without_its_java_leader_stops_or_moves() {
 fn a_holder_at_a_deposed_java_leader_stops() {
     network::within(3, |network| {
         let followers_sync_limit = 10;
-        let ensemble = ensemble(network, &under_test(), followers_sync_limit);
+        let ensemble = start_ensemble(network, &under_test(), followers_sync_limit);
         assert_one_holder(&ensemble, network, LEADER, 0);
     });
 }
 
-/// Copies bytes from one stream to another with a constant delay.
-fn delay(mut from: TcpStream, mut to: TcpStream, latency: Duration) {
+/// Starts threads that copy bytes from one stream to another with a constant delay.
+fn spawn_delayed_copy(mut from: TcpStream, mut to: TcpStream, latency: Duration) {
     let (sender, receiver) = mpsc::channel();
     to.set_nodelay(true).expect("it is a socket");
     thread::spawn(move || {
@@ -155,8 +164,8 @@ fn a_holder_on_a_slow_link_keeps_its_lock() {
     let (client, _) = relay.accept().expect("the holder connects");
     let upstream = TcpStream::connect(server.address()).expect("the server serves");
     let latency = Duration::from_millis(250);
-    delay(client.try_clone().unwrap(), upstream.try_clone().unwrap(), latency);
-    delay(upstream, client, latency);
+    spawn_delayed_copy(client.try_clone().unwrap(), upstream.try_clone().unwrap(), latency);
+    spawn_delayed_copy(upstream, client, latency);
 
-    assert_eq!(holder.code(), Some(0));
+    assert_eq!(holder.wait(), Some(0));
 }

@@ -9,7 +9,7 @@ use support::server::{Kind, Server, Settings};
 use support::wire::ANY_VERSION;
 use support::wire::code::NO_AUTH;
 
-use crate::command_line::assertions::assert_exit;
+use crate::command_line::assertions::{assert_contains, assert_exit};
 use crate::command_line::exit_code;
 use crate::coordination::jobs::{JobDir, LIMIT};
 use crate::{start, under_test};
@@ -49,44 +49,47 @@ fn assert_protected(stranger: &mut Session, path: &str) -> usize {
     count
 }
 
+/// The commands that create znodes and exit.
+const WRITING_COMMANDS: [&str; 5] = [
+    "queue push /a/q x",
+    "topic publish /a/t x",
+    "counter add /a/c/n",
+    "barrier close /a/x/b",
+    "config set /a/k b.c=1",
+];
+/// The commands that keep znodes while their job runs.
+const HOLDING_COMMANDS: [&str; 10] = [
+    "lock /a/l",
+    "lock /a/striped --stripes 2 --key k",
+    "elect /a/e",
+    "semaphore /a/s --leases 1",
+    "semaphore /a/kazoo --leases 1 --kazoo",
+    "barrier pass /a/b --members 1",
+    "queue take /a/q",
+    "topic subscribe /a/t --as r --from first",
+    "group join /a/g",
+    "discover register /a/services/web --port 80",
+];
+
 #[test]
 fn every_node_of_every_recipe_gets_the_acl() {
     for kind in [under_test(), Kind::ZooKeeper395] {
         let server = Server::start(&kind, Settings::new());
-        for words in [
-            "queue push /a/q x",
-            "topic publish /a/t x",
-            "counter add /a/c/n",
-            "barrier close /a/x/b",
-            "config set /a/k b.c=1",
-        ] {
+        for words in WRITING_COMMANDS {
             let finished = as_amy(&server, &format!("{words} {ACL}")).expect_success(words);
             assert_eq!(finished.stderr, "");
         }
 
-        let held = [
-            "lock /a/l",
-            "lock /a/striped --stripes 2 --key k",
-            "elect /a/e",
-            "semaphore /a/s --leases 1",
-            "semaphore /a/kazoo --leases 1 --kazoo",
-            "barrier pass /a/b --members 1",
-            "queue take /a/q",
-            "topic subscribe /a/t --as r --from first",
-            "group join /a/g",
-            "discover register /a/services/web --port 80",
-        ];
         let dir = JobDir::new();
         let mut holders = Vec::new();
-
-        for (index, words) in held.iter().enumerate() {
+        for (index, words) in HOLDING_COMMANDS.iter().enumerate() {
             let words = format!("{words} {ACL} --auth {AMY}");
             holders.push(dir.spawn(&server.connect_string(), &words, &format!("sh work {index}")));
-            dir.pid(&index.to_string());
+            dir.wait_for_pid(&index.to_string());
         }
 
         let protected = assert_protected(&mut Session::open(server.address()), "/a");
-        assert!(protected > 40);
+        assert!(protected > 40, "only {protected} znodes were checked");
         let contender = as_stranger(&server, "lock /a/l --timeout 0 -- true");
         assert_eq!(contender.status.code(), Some(exit_code::RECIPE_FAILED));
 
@@ -100,9 +103,16 @@ fn every_node_of_every_recipe_gets_the_acl() {
 fn nodes_that_stay_unprotected_get_a_warning() {
     let server = start(Settings::new());
     let warning = |words: &str| as_amy(&server, words).expect_success(words).stderr;
-    assert!(warning("lock /l -- true").contains("the nodes created in /l are open to all clients"));
-    assert!(warning("queue push /q x").contains("--acl auth::cdrwa"));
-    assert!(warning("lock /l --acl auth::cdrwa -- true").contains("any client can delete the nodes in /l"));
+
+    assert_contains(
+        &warning("lock /l -- true"),
+        "the nodes created in /l are open to all clients",
+    );
+    assert_contains(&warning("queue push /q x"), "--acl auth::cdrwa");
+    assert_contains(
+        &warning("lock /l --acl auth::cdrwa -- true"),
+        "any client can delete the nodes in /l",
+    );
 
     for quiet in [
         "lock /l --acl world:anyone:cdrwa -- true",
@@ -116,10 +126,8 @@ fn nodes_that_stay_unprotected_get_a_warning() {
     let shared = as_stranger(&server, "lock /l -- true").expect_success("lock");
     assert_eq!(shared.stderr, "");
 
-    assert_eq!(
-        as_amy(&server, "lock /l --acl amy -- true").status.code(),
-        Some(exit_code::USAGE)
-    );
+    let malformed = as_amy(&server, "lock /l --acl amy -- true");
+    assert_eq!(malformed.status.code(), Some(exit_code::USAGE));
     let anonymous = as_stranger(&server, "lock /other --acl auth::cdrwa -- true");
     assert_eq!(anonymous.status.code(), Some(exit_code::RECIPE_FAILED), "{anonymous:?}");
 }
@@ -137,10 +145,10 @@ fn credentials_come_from_an_option_a_file_or_the_environment_in_that_order() {
         (format!("cli --auth-file {file} whoami"), AMY, "bob"),
         ("cli --auth digest:eve:x whoami".to_owned(), AMY, "eve"),
     ];
-    for (words, variable, user) in cases {
+    for (words, auth_variable, user) in cases {
         let mut whoami = command(&server, &words);
         whoami
-            .env("RINGKEEPER_AUTH", variable)
+            .env("RINGKEEPER_AUTH", auth_variable)
             .env("RINGKEEPER_AUTH_FILE", file);
         let identities = run(&mut whoami, LIMIT).expect_success(&words).stdout;
         assert!(identities.contains(user), "{words}");
@@ -167,8 +175,9 @@ fn credentials_are_neither_printed_nor_inherited() {
         ("lock /l --auth-file digest:amy:hunter2 -- true", "", exit_code::USAGE),
         (&from_file, "", exit_code::USAGE),
     ];
-    for (words, variable, code) in cases {
-        let Finished { status, stdout, stderr } = run(command(&server, words).env("RINGKEEPER_AUTH", variable), LIMIT);
+    for (words, auth_variable, code) in cases {
+        let Finished { status, stdout, stderr } =
+            run(command(&server, words).env("RINGKEEPER_AUTH", auth_variable), LIMIT);
         assert_eq!(status.code(), Some(code), "{words}: {stderr}");
         assert!(!stdout.contains("hunter2"), "{words}");
         assert!(!stderr.contains("hunter2"), "{words}");

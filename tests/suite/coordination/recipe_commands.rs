@@ -67,7 +67,7 @@ impl Scripts {
     }
 
     /// Runs a script that must exit with `code` and write `text` to stderr. Returns its stdout.
-    fn expect(&self, script: &str, code: i32, text: &str) -> String {
+    fn assert_exit(&self, script: &str, code: i32, text: &str) -> String {
         let finished = self.run(script);
         assert_eq!(finished.status.code(), Some(code), "{script}: {finished:?}");
         assert!(finished.stderr.contains(text), "{script}: {finished:?}");
@@ -75,8 +75,8 @@ impl Scripts {
     }
 
     /// Runs a script that must exit with [`exit_code::FAILURE`] and write `text` to stderr. Returns its stdout.
-    fn fails(&self, script: &str, text: &str) -> String {
-        self.expect(script, exit_code::FAILURE, text)
+    fn assert_fails(&self, script: &str, text: &str) -> String {
+        self.assert_exit(script, exit_code::FAILURE, text)
     }
 
     /// Starts `ringkeeper WORDS` with a pipe as its input. Its output goes to the files `NAME.out` and `NAME.err`.
@@ -119,7 +119,8 @@ impl Background {
         run(kill().arg(self.0.id().to_string()), LIMIT).expect_success("kill");
     }
 
-    fn code(&mut self) -> Option<i32> {
+    /// Waits for the script to exit, and returns its exit code.
+    fn wait(&mut self) -> Option<i32> {
         until("the command's exit", || {
             self.0.try_wait().expect("the process is our child").is_some()
         });
@@ -145,15 +146,19 @@ fn text_is_a_binary_counter_only_if_the_form_is_given() {
     let scripts = Scripts::new();
     scripts.create(&["/true", "/disabled"]);
     for words in ["add /true", "get /true", "set /true 1", "add /disabled"] {
-        scripts.fails(&format!("$RK counter {words}"), "choose its encoding with --form");
+        scripts.assert_fails(&format!("$RK counter {words}"), "choose its encoding with --form");
     }
+
+    // With the form, the same four bytes are an integer.
+    let incremented = i32::from_be_bytes(*b"truf");
     assert_eq!(
         scripts.stdout("$RK counter add /true --form int"),
-        format!("{}\n", i32::from_be_bytes(*b"truf"))
+        format!("{incremented}\n")
     );
 
+    // The first addition gives the text four bytes, so the second one cannot tell its form.
     let script = "$RK cli create /k 999; $RK counter add /k; $RK counter add /k";
-    scripts.fails(script, "--form text");
+    scripts.assert_fails(script, "--form text");
     assert_eq!(scripts.stdout("$RK counter add /k --form text"), "1001\n");
 
     let cases = [
@@ -171,21 +176,21 @@ fn text_is_a_binary_counter_only_if_the_form_is_given() {
 #[test]
 fn listing_a_missing_path_is_reported() {
     let scripts = Scripts::new();
-    scripts.expect("$RK queue list /typo", 0, "warning: there is no queue at /typo");
-    scripts.expect("$RK group list /typo", 0, "warning: /typo does not exist");
-    scripts.expect("$RK discover list /typo", 0, "warning: /typo does not exist");
+    scripts.assert_exit("$RK queue list /typo", 0, "warning: there is no queue at /typo");
+    scripts.assert_exit("$RK group list /typo", 0, "warning: /typo does not exist");
+    scripts.assert_exit("$RK discover list /typo", 0, "warning: /typo does not exist");
 }
 
 /// Regression: a slash in a name created a nested znode, which no client saw as a member or an instance.
 #[test]
 fn names_with_a_slash_are_rejected() {
     let scripts = Scripts::new();
-    scripts.expect(
+    scripts.assert_exit(
         "$RK group join /g --as a/b -- true",
         exit_code::RECIPE_FAILED,
         "without a slash",
     );
-    scripts.expect(
+    scripts.assert_exit(
         "$RK discover register /s --id a/b -- true",
         exit_code::USAGE,
         "without a slash",
@@ -199,13 +204,14 @@ fn stored_escape_sequences_reach_a_pipe_but_no_terminal() {
     let prepare = r#"text=$(printf 'a\033[2Jb'); $RK queue push /q "$text" "$text"; $RK topic publish /t "$text"
         $RK cli create /g; $RK cli create /g/member "$text"; $RK cli create /e; $RK cli create -s /e/x-lock- "$text""#;
     scripts.stdout(prepare);
+
     let mut session = Session::open(scripts.server.address());
     session.create("/s", b"", PERSISTENT).expect("the znode is new");
     session
         .create("/s/i", br#"{"address":"a\u001b[2Jb"}"#, PERSISTENT)
         .expect("the znode is new");
-    let subscribe = "topic subscribe /t --from first --count 1";
 
+    let subscribe = "topic subscribe /t --from first --count 1";
     for words in [
         "queue pop /q",
         subscribe,

@@ -27,7 +27,7 @@ const FAULTS: usize = 6;
 /// The pause between two faults.
 const PAUSE: Duration = Duration::from_millis(1_200);
 /// A short session timeout, so that a session expires soon after its process dies.
-const SESSION: [&str; 2] = ["--session-timeout", "2000"];
+const SHORT_SESSION: [&str; 2] = ["--session-timeout", "2000"];
 
 /// A script that reads or writes the counter, under a file lock that lasts for one access: `read` or `write VALUE`.
 ///
@@ -46,7 +46,7 @@ echo "$operation $RINGKEEPER_FENCE ${new:-$3}" >&9
 const ADD: &str = r#"now=$("$R.sh" read) || exit 9; sleep 0.05; "$R.sh" write $((now + 1))"#;
 
 /// Creates the counter and its script in `directory`, and returns the counter's path.
-fn resource(directory: &Path) -> PathBuf {
+fn create_counter(directory: &Path) -> PathBuf {
     let path = directory.join("number");
     let script = path.with_extension("sh");
     fs::write(&path, "start 0 0\n").expect("the test owns the directory");
@@ -64,12 +64,12 @@ fn lines(path: &Path) -> Vec<String> {
 }
 
 /// Returns a `ringkeeper` command that may connect to any member.
-fn command(ensemble: &str, words: &[&str], script: &str, resource: &Path) -> Command {
+fn command(servers: &str, words: &[&str], script: &str, resource: &Path) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
     command
         .args(words)
-        .args(["--server", ensemble])
-        .args(SESSION)
+        .args(["--server", servers])
+        .args(SHORT_SESSION)
         .args(["--", "sh", "-c", script]);
     command.env("R", resource).stdin(Stdio::null()).stderr(Stdio::null());
     command
@@ -101,11 +101,12 @@ fn connect_string(ensemble: &Ensemble) -> String {
 }
 
 /// Repeatedly kills and stops members and one additional holder.
-fn inject_faults(ensemble: &mut Ensemble, mut holder: impl FnMut() -> Child) {
+fn inject_faults(ensemble: &mut Ensemble, mut spawn_holder: impl FnMut() -> Child) {
     let mut random = Random::new(crate::number("RINGKEEPER_SEED", 1));
     for round in 0..FAULTS {
-        let mut child = holder();
+        let mut child = spawn_holder();
         thread::sleep(PAUSE / 4);
+
         let member = if round.is_multiple_of(2) {
             ensemble.wait_for_leader()
         } else {
@@ -140,17 +141,17 @@ fn inject_faults(ensemble: &mut Ensemble, mut holder: impl FnMut() -> Child) {
 #[test]
 fn fenced_writes_under_a_lock_or_an_election_are_never_lost() {
     let mut ensemble = Ensemble::start(&[under_test(), under_test(), under_test()], Settings::new());
-    let all = connect_string(&ensemble);
+    let servers = connect_string(&ensemble);
     for words in [&["lock", "/l"][..], &["elect", "/e"]] {
         let folder = tempfile::tempdir().expect("the disk has room");
-        let number = resource(folder.path());
-        let is_over = AtomicBool::new(false);
+        let counter = create_counter(folder.path());
+        let is_done = AtomicBool::new(false);
 
         thread::scope(|scope| {
             for _ in 0..3 {
                 scope.spawn(|| {
-                    while !is_over.load(Ordering::Relaxed) {
-                        run(&mut command(&all, words, ADD, &number), LIMIT);
+                    while !is_done.load(Ordering::Relaxed) {
+                        run(&mut command(&servers, words, ADD, &counter), LIMIT);
                     }
                 });
             }
@@ -158,11 +159,13 @@ fn fenced_writes_under_a_lock_or_an_election_are_never_lost() {
             // This holder keeps the lock for a long time, and writes continuously.
             let slow = format!("while :; do {ADD}; done");
             inject_faults(&mut ensemble, || {
-                command(&all, words, &slow, &number).spawn().expect("the process runs")
+                command(&servers, words, &slow, &counter)
+                    .spawn()
+                    .expect("the process runs")
             });
-            is_over.store(true, Ordering::Relaxed);
+            is_done.store(true, Ordering::Relaxed);
         });
-        assert_no_write_is_lost(&lines(&number), words[0]);
+        assert_no_write_is_lost(&lines(&counter), words[0]);
     }
 }
 
@@ -186,8 +189,8 @@ fn assert_no_write_is_lost(history: &[String], recipe: &str) {
     assert_eq!(values, expected, "{recipe}: a write is lost: {history:?}");
 }
 
-/// Pushes the items 0, 1, 2 and so on until `is_over` is set. Returns those that were certainly added.
-fn push_items(servers: &str, is_over: &AtomicBool) -> Vec<usize> {
+/// Pushes the items 0, 1, 2 and so on until `is_done` is set. Returns those that were certainly added.
+fn push_items(servers: &str, is_done: &AtomicBool) -> Vec<usize> {
     let mut pushed = Vec::new();
     for item in 0.. {
         let mut push = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
@@ -196,7 +199,7 @@ fn push_items(servers: &str, is_over: &AtomicBool) -> Vec<usize> {
         if run(&mut push, LIMIT).status.success() {
             pushed.push(item);
         }
-        if is_over.load(Ordering::Relaxed) {
+        if is_done.load(Ordering::Relaxed) {
             break;
         }
     }
@@ -206,15 +209,15 @@ fn push_items(servers: &str, is_over: &AtomicBool) -> Vec<usize> {
 #[test]
 fn every_item_is_processed_and_repeated_only_if_a_consumer_died() {
     let mut ensemble = Ensemble::start(&[under_test(), under_test(), under_test()], Settings::new());
-    let all = connect_string(&ensemble);
+    let servers = connect_string(&ensemble);
     let folder = tempfile::tempdir().expect("the disk has room");
-    let done = folder.path().join("done");
+    let processed_log = folder.path().join("done");
     let work = "item=$(cat); sleep 0.02; echo $item >> $R";
-    let consumer = |words: &[&str]| command(&all, words, work, &done);
+    let consumer = |words: &[&str]| command(&servers, words, work, &processed_log);
 
-    let is_over = AtomicBool::new(false);
+    let is_done = AtomicBool::new(false);
     let consume = || {
-        while !is_over.load(Ordering::Relaxed) {
+        while !is_done.load(Ordering::Relaxed) {
             let mut command = consumer(&["queue", "take", "/q", "--timeout", "1", "--each"]);
             run(&mut command, LIMIT);
         }
@@ -223,29 +226,32 @@ fn every_item_is_processed_and_repeated_only_if_a_consumer_died() {
     let pushed = thread::scope(|scope| {
         scope.spawn(consume);
         scope.spawn(consume);
-        let pusher = scope.spawn(|| push_items(&all, &is_over));
+        let pusher = scope.spawn(|| push_items(&servers, &is_done));
         inject_faults(&mut ensemble, || {
             consumer(&["queue", "take", "/q", "--each"])
                 .spawn()
                 .expect("the process runs")
         });
-        is_over.store(true, Ordering::Relaxed);
+        is_done.store(true, Ordering::Relaxed);
         pusher.join().expect("the thread does not panic")
     });
 
     // Process the items that return to the queue from dead consumers. The last consumer has a long session,
     // because it would leave the remaining items in the queue if it lost a claim.
-    let mut last = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
-    last.args(["queue", "take", "/q", "--timeout", "5", "--each"])
-        .args(["--session-timeout", "100s", "--server", &all])
+    let mut last_consumer = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
+    last_consumer
+        .args(["queue", "take", "/q", "--timeout", "5", "--each"])
+        .args(["--session-timeout", "100s", "--server", &servers])
         .args(["--", "sh", "-c", work])
-        .env("R", &done);
-    run(&mut last, LIMIT);
+        .env("R", &processed_log);
+    run(&mut last_consumer, LIMIT);
 
-    let processed: Vec<usize> = lines(&done)
-        .iter()
-        .map(|item| item.parse().expect("a number"))
-        .collect();
+    assert_each_item_is_processed(&pushed, &lines(&processed_log));
+}
+
+/// Checks that the consumers' `log` has every item of `pushed`, and at most one repetition for each fault.
+fn assert_each_item_is_processed(pushed: &[usize], log: &[String]) {
+    let processed: Vec<usize> = log.iter().map(|item| item.parse().expect("a number")).collect();
     let distinct: BTreeSet<usize> = processed.iter().copied().collect();
     let repeated = processed.len() - distinct.len();
     assert!(

@@ -105,7 +105,7 @@ fn stdout_of(server: &Server, words: &str) -> String {
 }
 
 /// Runs a command and returns its exit code.
-fn attempt(server: &Server, words: &str, script: Option<&str>) -> Option<i32> {
+fn exit_code_of(server: &Server, words: &str, script: Option<&str>) -> Option<i32> {
     run(&mut command(server, words, script), LIMIT).status.code()
 }
 
@@ -150,11 +150,8 @@ fn semaphore_leases_are_shared_with_curator_and_kazoo() {
     for (peer, path, flag) in [(&mut curator, "/s/curator", ""), (&mut kazoo, "/s/kazoo", " --kazoo")] {
         let words = format!("semaphore {path} --leases 1{flag}");
         assert_eq!(peer.ask(&format!("semaphore-take {path} 1")), "true");
-        assert_eq!(
-            attempt(&server, &format!("{words} --timeout 0"), Some("exit 3")),
-            Some(exit_code::TIMED_OUT),
-            "{path}"
-        );
+        let code = exit_code_of(&server, &format!("{words} --timeout 0"), Some("exit 3"));
+        assert_eq!(code, Some(exit_code::TIMED_OUT), "{path}");
 
         peer.ask("semaphore-release");
         let holder = Holder::start(&server, &words);
@@ -172,7 +169,7 @@ fn barriers_are_shared_with_curator_and_kazoo() {
     let mut kazoo = Peer::kazoo(&server);
     for peer in [&mut curator, &mut kazoo] {
         peer.ask("barrier-close /b/one");
-        let code = attempt(&server, "barrier wait /b/one --timeout 0", None);
+        let code = exit_code_of(&server, "barrier wait /b/one --timeout 0", None);
         assert_eq!(code, Some(exit_code::TIMED_OUT));
 
         stdout_of(&server, "barrier open /b/one");
@@ -184,35 +181,41 @@ fn barriers_are_shared_with_curator_and_kazoo() {
         stdout_of(&server, "barrier wait /b/one");
     }
 
-    // All three implementations pass a double barrier together, three times on the same znodes.
-    //
-    // No participant leaves until all have entered, because the peers can hang otherwise, even among themselves. Both
-    // can miss the complete group if others have already left. kazoo can also wait forever for a `ready` that Curator
-    // creates after kazoo has deleted it.
+    // The same znodes are used in every round.
     for round in 0..3 {
-        let mut ours = [(); 2].map(|()| Participant::start(server.address(), "/b/two --members 4"));
-        thread::scope(|scope| {
-            let kazoo = scope.spawn(|| kazoo.ask("double-enter /b/two 4"));
-            assert_eq!(curator.ask("double-enter /b/two 4"), "true", "round {round}");
-            assert_eq!(kazoo.join().expect("the peer answers"), "true", "round {round}");
-        });
-
-        assert!(ours.iter_mut().all(Participant::enters), "round {round}");
-        thread::scope(|scope| {
-            let ours = ours.map(|participant| scope.spawn(|| participant.leave()));
-            let kazoo = scope.spawn(|| kazoo.ask("double-leave"));
-            assert_eq!(curator.ask("double-leave"), "true", "round {round}");
-            assert_eq!(kazoo.join().expect("the peer answers"), "false true", "round {round}");
-
-            for leaving in ours {
-                assert_eq!(
-                    leaving.join().expect("the thread does not panic"),
-                    Some(0),
-                    "round {round}"
-                );
-            }
-        });
+        pass_double_barrier(&server, &mut curator, &mut kazoo, round);
     }
+}
+
+/// Lets Curator, kazoo and two of our participants pass a double barrier together.
+///
+/// No participant leaves until all have entered, because the peers can hang otherwise, even among themselves. Both can
+/// miss the complete group if others have already left. kazoo can also wait forever for a `ready` that Curator creates
+/// after kazoo has deleted it.
+fn pass_double_barrier(server: &Server, curator: &mut Peer, kazoo: &mut Peer, round: usize) {
+    let start_ours = || Participant::start(server.address(), "/b/two --members 4");
+    let mut ours = [start_ours(), start_ours()];
+
+    thread::scope(|scope| {
+        let kazoo = scope.spawn(|| kazoo.ask("double-enter /b/two 4"));
+        assert_eq!(curator.ask("double-enter /b/two 4"), "true", "round {round}");
+        assert_eq!(kazoo.join().expect("the peer answers"), "true", "round {round}");
+    });
+    for participant in &mut ours {
+        assert!(participant.enters(), "round {round}");
+    }
+
+    thread::scope(|scope| {
+        let ours = ours.map(|participant| scope.spawn(|| participant.leave()));
+        let kazoo = scope.spawn(|| kazoo.ask("double-leave"));
+        assert_eq!(curator.ask("double-leave"), "true", "round {round}");
+        assert_eq!(kazoo.join().expect("the peer answers"), "false true", "round {round}");
+
+        for leaving in ours {
+            let code = leaving.join().expect("the thread does not panic");
+            assert_eq!(code, Some(0), "round {round}");
+        }
+    });
 }
 
 /// Regression: a slow participant created `ready` again after kazoo had deleted it. kazoo then waited for `ready` to
@@ -224,6 +227,7 @@ fn a_slow_participant_does_not_leave_a_second_ready_behind() {
     peer.create("/b/0", b"", EPHEMERAL).expect("the peer arrives");
     let relay = Relay::start(&server, |op| op == CREATE2);
     let mut ours = Participant::start(relay.address, "/b --members 2");
+
     relay.while_paused(|| create_and_delete_ready(&mut peer));
     assert!(ours.enters());
     assert_eq!(peer.exists("/b/ready", false).err(), Some(NO_NODE));
@@ -238,17 +242,20 @@ fn a_slow_participant_does_not_leave_a_second_ready_behind() {
 fn a_slow_participant_enters_after_ready_was_deleted() {
     let server = start(Settings::new());
     let mut peer = barrier_peer(&server);
+
     let mut has_arrived = false;
     let relay = Relay::start(&server, move |op| {
         has_arrived |= op == MULTI;
         has_arrived && op == EXISTS
     });
     let mut ours = Participant::start(relay.address, "/b --members 2 --timeout 60");
+
     relay.while_paused(|| {
         peer.create("/b/0", b"", EPHEMERAL).expect("the peer arrives");
         create_and_delete_ready(&mut peer);
         peer.delete("/b/0", ANY_VERSION).expect("the peer leaves");
     });
+
     assert!(ours.enters());
     assert_eq!(ours.leave(), Some(0));
 }
@@ -259,6 +266,7 @@ fn the_ready_of_an_earlier_group_admits_no_participant() {
     let mut peer = barrier_peer(&server);
     let relay = Relay::start(&server, |op| op == MULTI);
     let mut ours = Participant::start(relay.address, "/b --members 2 --timeout 1");
+
     relay.while_paused(|| create_and_delete_ready(&mut peer));
     assert!(!ours.enters());
     assert_eq!(ours.leave(), Some(exit_code::TIMED_OUT));
@@ -271,12 +279,14 @@ fn a_participant_with_a_timeout_waits_for_the_others_to_finish() {
     barrier_peer(&server)
         .create("/b/0", b"", PERSISTENT)
         .expect("the peer arrives");
+
     let mut ours = Participant::start(server.address(), "/b --members 2 --timeout 0");
     assert!(ours.enters());
 
     ours.end_job();
     thread::sleep(Duration::from_secs(7));
     assert!(ours.is_running());
+
     Session::open(server.address())
         .delete("/b/0", ANY_VERSION)
         .expect("the peer leaves");
@@ -291,6 +301,7 @@ fn a_participant_with_a_timeout_exits_during_an_outage() {
         .expect("the peer arrives");
     let mut ours = Participant::start(server.address(), "/b --members 2 --timeout 0");
     assert!(ours.enters());
+
     drop(server);
     assert_eq!(ours.leave(), Some(exit_code::TIMED_OUT));
 }
@@ -313,18 +324,21 @@ fn counters_are_shared_with_curator_and_kazoo() {
     let server = start(Settings::new());
     let mut curator = Peer::curator(&server);
     let mut kazoo = Peer::kazoo(&server);
+
     assert_eq!(stdout_of(&server, "counter add /c/long 40"), "40");
     assert_eq!(curator.ask("counter-add /c/long 2 long"), "42");
     assert_eq!(stdout_of(&server, "counter add /c/long -50"), "-8");
+
     assert_eq!(curator.ask("counter-add /c/int 7 int"), "7");
     assert_eq!(kazoo.ask("counter-add /c/int 1 int"), "8");
     assert_eq!(stdout_of(&server, "counter add /c/int"), "9");
+
     assert_eq!(kazoo.ask("counter-add /c/text 10 text"), "10");
     assert_eq!(stdout_of(&server, "counter add /c/text"), "11");
     assert_eq!(kazoo.ask("counter-add /c/text 1 text"), "12");
 
     // An addition that overflows changes nothing.
-    let code = attempt(&server, "counter add /c/int 3000000000", None);
+    let code = exit_code_of(&server, "counter add /c/int 3000000000", None);
     assert_eq!(code, Some(exit_code::FAILURE));
     assert_eq!(stdout_of(&server, "counter get /c/int"), "9");
 }
@@ -348,13 +362,14 @@ fn no_concurrent_increment_is_lost() {
 fn items_pass_between_us_and_kazoo() {
     let server = start(Settings::new());
     let mut kazoo = Peer::kazoo(&server);
+
     stdout_of(&server, "queue push /q first second");
     kazoo.ask("queue-put /q urgent 5");
     assert_eq!(stdout_of(&server, "queue pop /q"), "urgent");
     assert_eq!(kazoo.ask("queue-get /q"), "first true");
 
     // A failed item returns to the queue, and no other consumer gets a claimed item.
-    assert_eq!(attempt(&server, "queue take /q", Some("exit 3")), Some(3));
+    assert_eq!(exit_code_of(&server, "queue take /q", Some("exit 3")), Some(3));
     let holder = Holder::start(&server, "queue take /q");
     assert_eq!(kazoo.ask("queue-get /q"), "none");
     assert_eq!(stdout_of(&server, "queue list /q"), "100 0000000001 taken");
@@ -365,7 +380,7 @@ fn items_pass_between_us_and_kazoo() {
         "second",
         "the item must return to the queue when its consumer dies"
     );
-    let code = attempt(&server, "queue pop /q --timeout 0", None);
+    let code = exit_code_of(&server, "queue pop /q --timeout 0", None);
     assert_eq!(code, Some(exit_code::TIMED_OUT));
 }
 
@@ -374,6 +389,7 @@ fn an_election_has_one_leader_across_libraries() {
     let server = start(Settings::new());
     let mut curator = Peer::curator(&server);
     let mut kazoo = Peer::kazoo(&server);
+
     let leader = Holder::start(&server, "elect /e --id ours");
     assert_eq!(curator.ask("latch /e"), "false");
     assert_eq!(kazoo.ask("elect /e"), "false");
@@ -381,11 +397,11 @@ fn an_election_has_one_leader_across_libraries() {
 
     leader.end();
     assert_eq!(curator.ask("latch-leads"), "true");
-    let code = attempt(&server, "elect /e --timeout 0", Some("exit 3"));
+    let code = exit_code_of(&server, "elect /e --timeout 0", Some("exit 3"));
     assert_eq!(code, Some(exit_code::TIMED_OUT));
 
     curator.ask("latch-close");
-    assert_eq!(attempt(&server, "elect /e", Some("exit 3")), Some(3));
+    assert_eq!(exit_code_of(&server, "elect /e", Some("exit 3")), Some(3));
 }
 
 #[test]
@@ -397,24 +413,24 @@ fn members_of_a_group_see_each_other() {
     kazoo.ask("group-join /g party python");
     let member = Holder::start(&server, "group join /g --as shell --data x");
 
-    let listed = |server| -> Vec<String> {
-        let members = stdout_of(server, "group list /g");
+    let listed = || -> Vec<String> {
+        let members = stdout_of(&server, "group list /g");
         members.split('\n').map(str::to_owned).collect()
     };
 
     let expected = ["java\there", "python", "shell\tx"];
-    while listed(&server) != expected {
+    while listed() != expected {
         // Curator joins in the background.
         thread::sleep(Duration::from_millis(20));
     }
 
     assert!(
         curator.ask("group-list /g").ends_with("java shell"),
-        "they follow kazoo's member, whose name starts with digits"
+        "kazoo's member sorts first, because its name starts with digits"
     );
 
     member.end();
-    assert_eq!(listed(&server), expected[..2]);
+    assert_eq!(listed(), expected[..2]);
 }
 
 #[test]
@@ -454,12 +470,13 @@ fn an_unhealthy_service_is_not_found() {
     let check = server.directory().join("check");
     fs::write(&check, format!("#!/bin/sh\ntest -e {}\n", health_file.display())).expect("the test owns the directory");
     fs::set_permissions(&check, Permissions::from_mode(0o700)).expect("the test owns the directory");
+
     let words = format!(
         "discover register /s/web --port 1 --every 1 --check {}",
         check.display()
     );
     let _registered = Holder(command(&server, &words, None).spawn().expect("the process runs"));
-    let is_found = || attempt(&server, "discover pick /s/web", None) == Some(0);
+    let is_found = || exit_code_of(&server, "discover pick /s/web", None) == Some(0);
 
     for is_healthy in [false, true, false] {
         if is_healthy {
@@ -478,10 +495,12 @@ fn an_unhealthy_service_is_not_found() {
 fn a_topic_reader_resumes_at_its_offset() {
     let server = start(Settings::new());
     assert_eq!(stdout_of(&server, "topic publish /t a b c"), "0\n1\n2");
+
     let output = stdout_of(&server, "topic subscribe /t --as me --from first --count 2");
     assert_eq!(output, "a\nb");
+
     assert_eq!(
-        attempt(&server, "topic subscribe /t --as me", Some("exit 3")),
+        exit_code_of(&server, "topic subscribe /t --as me", Some("exit 3")),
         Some(3),
         "a message whose command fails must stay unread"
     );
@@ -503,20 +522,21 @@ fn config_changes_are_atomic_and_update_rendered_files() {
     let file = server.directory().join("f");
     fs::write(&template, "{{ db.url }}/{{ db.pool }}\n").expect("the test owns the directory");
     stdout_of(&server, "config set /conf db.url=one db.pool=1");
+
     let render = format!(
         "config render /conf {} --to {} --watch",
         template.display(),
         file.display()
     );
-    let mut watching = command(&server, &render, Some("cat $F"))
+
+    let mut child = command(&server, &render, Some("cat $F"))
         .env("F", &file)
         .stdout(Stdio::piped())
         .spawn()
         .expect("the process runs");
-    let mut lines = BufReader::new(watching.stdout.take().expect("the stream is a pipe"))
-        .lines()
-        .map_while(Result::ok);
-    let watching = Holder(watching);
+    let output = BufReader::new(child.stdout.take().expect("the stream is a pipe"));
+    let mut lines = output.lines().map_while(Result::ok);
+    let watching = Holder(child);
     assert_eq!(lines.next().as_deref(), Some("one/1"));
 
     stdout_of(&server, "config set /conf db.url=two db.pool=2");

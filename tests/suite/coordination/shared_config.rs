@@ -6,7 +6,7 @@ mod templates;
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Write};
-use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
@@ -56,7 +56,7 @@ impl Shell {
     }
 
     /// Runs a command that must fail with `cause`.
-    fn refuses(&self, words: &str, cause: &str) {
+    fn assert_refused(&self, words: &str, cause: &str) {
         assert_error(&run(&mut self.command(words), LIMIT), cause);
     }
 
@@ -96,8 +96,8 @@ impl Running {
             .stderr(writer)
             .spawn()
             .expect("the process starts");
-        let (sender, lines) = channel();
 
+        let (sender, lines) = channel();
         thread::spawn(move || {
             for line in BufReader::new(output).lines().map_while(Result::ok) {
                 if sender.send(line).is_err() {
@@ -105,12 +105,13 @@ impl Running {
                 }
             }
         });
+
         Running { child, lines }
     }
 
     /// Waits for a line that contains `text`, and returns the lines before it.
     #[track_caller]
-    fn until(&self, text: &str) -> Vec<String> {
+    fn wait_for_line(&self, text: &str) -> Vec<String> {
         let mut before = Vec::new();
         loop {
             match self.lines.recv_timeout(LIMIT) {
@@ -158,26 +159,28 @@ fn a_setting_can_be_replaced_by_settings_below_it() {
         "keep=1\n",
         "empty parents must not become settings"
     );
-    shell.refuses("config set /c keep=2 --unset keep", "keep is both set and unset");
+    shell.assert_refused("config set /c keep=2 --unset keep", "keep is both set and unset");
 }
 
 #[test]
 fn dotted_znode_names_are_changed_where_they_are() {
     let shell = Shell::new();
     let mut session = shell.session();
-    let cases = [
+
+    let znodes = [
         ("/c", ""),
         ("/c/db.url", "a"),
         ("/c/db.pool", "1"),
         ("/c/db", ""),
         ("/c/db/pool", "2"),
     ];
-    for (path, data) in cases {
+    for (path, data) in znodes {
         session.create(path, data.as_bytes(), PERSISTENT).unwrap();
     }
 
     shell.output("config set /c db.url=b log.level=info --unset db.pool");
     assert_eq!(shell.output("config get /c"), "db.url=b\nlog.level=info\n");
+
     let mut names = session.children("/c", false).unwrap();
     names.sort();
     assert_eq!(names, ["db.url", "log.level"]);
@@ -188,9 +191,10 @@ fn get_fails_for_what_does_not_exist() {
     let shell = Shell::new();
     shell.output("config set /c a=1");
     for words in ["/none", "/none --json", "/none a", "/none --defaults /neither"] {
-        shell.refuses(&format!("config get {words}"), "/none does not exist");
+        shell.assert_refused(&format!("config get {words}"), "/none does not exist");
     }
-    shell.refuses("config get /c b", "/c has no setting b");
+    shell.assert_refused("config get /c b", "/c has no setting b");
+
     shell.output("config set /c --unset a");
     assert_eq!(shell.output("config get /c --json"), "{}\n");
 }
@@ -202,6 +206,7 @@ fn a_host_without_overrides_gets_the_defaults() {
     shell.write("t", "{{ a }}");
     assert_eq!(shell.output("config get /host --defaults /all"), "a=1\n");
     assert_eq!(shell.output("config render /host t --defaults /all"), "1\n");
+
     let read = run(&mut shell.command("config get /all a --defaults /none"), LIMIT).expect_success("get");
     assert_eq!(read.stdout, "1\n");
     assert_eq!(read.stderr, "warning: /none does not exist\n");
@@ -213,7 +218,6 @@ fn a_value_that_is_not_utf8_fails_where_it_is_used() {
     shell.output("config set /c a=1 db.name=x");
     shell.session().set("/c/db/name", b"caf\xe9", ANY_VERSION).unwrap();
     let cause = "db.name is not UTF-8";
-
     for template in [
         "{{ db.name|default('a') }}",
         "{{ settings['db.name'] }}",
@@ -221,13 +225,14 @@ fn a_value_that_is_not_utf8_fails_where_it_is_used() {
         "{{ db|items }}",
     ] {
         shell.write("t", template);
-        shell.refuses("config render /c t", cause);
+        shell.assert_refused("config render /c t", cause);
     }
 
     for words in ["/c", "/c --json", "/c db.name"] {
-        shell.refuses(&format!("config get {words}"), cause);
+        shell.assert_refused(&format!("config get {words}"), cause);
     }
-    Running::start(&mut shell.command("config watch /c")).until(cause);
+    Running::start(&mut shell.command("config watch /c")).wait_for_line(cause);
+
     shell.write("t", "{{ a }}");
     assert_eq!(shell.output("config render /c t"), "1\n");
     assert_eq!(shell.output("config get /c a"), "1\n");
@@ -237,7 +242,7 @@ fn a_value_that_is_not_utf8_fails_where_it_is_used() {
 fn an_empty_value_above_other_settings_is_not_a_setting() {
     let shell = Shell::new();
     shell.output("config set /c a.b=1 a=");
-    shell.refuses("config get /c a", "has no setting a");
+    shell.assert_refused("config get /c a", "has no setting a");
 }
 
 #[test]
@@ -246,19 +251,22 @@ fn values_come_from_files_and_standard_input() {
     shell.write("marked", "\u{feff}one\ntwo\r\n");
     shell.write("latin1", b"a\nb\xe9\n");
     shell.write("large", "x".repeat(2 << 20));
+
     let input = File::open(shell.folder.join("marked")).unwrap();
     let mut command = shell.command("config set /c c=3 --file a=- --file b=marked");
     run_with_stdin(&mut command, input, LIMIT).expect_success("set");
     let output = shell.output("config get /c --json");
     assert_eq!(output.trim(), r#"{"a":"one\ntwo","b":"one\ntwo","c":"3"}"#);
-    shell.refuses("config set /c --file a=latin1", "latin1: line 2 is not UTF-8");
-    shell.refuses("config set /c --file a=/dev/zero", "longer than 16777216 bytes");
+
+    shell.assert_refused("config set /c --file a=latin1", "latin1: line 2 is not UTF-8");
+    shell.assert_refused("config set /c --file a=/dev/zero", "longer than 16777216 bytes");
 
     let endless = File::open("/dev/zero").unwrap();
     let refused = run_with_stdin(&mut shell.command("config set /c --file a=-"), endless, LIMIT);
     assert_error(&refused, "longer than");
-    shell.refuses("config set /c --file a=- --file b=-", "only one value");
-    shell.refuses("config set /c --file a=large", "/c: ");
+
+    shell.assert_refused("config set /c --file a=- --file b=-", "only one value");
+    shell.assert_refused("config set /c --file a=large", "/c: ");
 }
 
 #[test]
@@ -295,29 +303,34 @@ fn relay(shell: &Shell, mut on_request: impl FnMut(i32, &mut [u8]) + Send + 'sta
     let address = listener.local_addr().expect("the listener is bound");
     let server = shell.server.address();
 
-    let mut relay = move |mut client: TcpStream| -> io::Result<()> {
-        let mut upstream = TcpStream::connect(server)?;
-        let mut replies = upstream.try_clone()?;
-        let mut back = client.try_clone()?;
-        back.set_nodelay(true)?;
-        thread::spawn(move || {
-            io::copy(&mut replies, &mut back)?;
-            back.shutdown(Shutdown::Both)
-        });
-
-        loop {
-            let mut request = read_frame(&mut client)?;
-            on_request(opcode_of(&request), &mut request);
-            upstream.write_all(&frame(&request))?;
-        }
-    };
-
     thread::spawn(move || {
         for client in listener.incoming().map_while(Result::ok) {
-            let _ = relay(client);
+            let _ = relay_connection(client, server, &mut on_request);
         }
     });
     address.to_string()
+}
+
+/// Relays one connection to `server` until the client closes it.
+fn relay_connection(
+    mut client: TcpStream,
+    server: SocketAddr,
+    mut on_request: impl FnMut(i32, &mut [u8]),
+) -> io::Result<()> {
+    let mut upstream = TcpStream::connect(server)?;
+    let mut from_server = upstream.try_clone()?;
+    let mut to_client = client.try_clone()?;
+    to_client.set_nodelay(true)?;
+    thread::spawn(move || {
+        io::copy(&mut from_server, &mut to_client)?;
+        to_client.shutdown(Shutdown::Both)
+    });
+
+    loop {
+        let mut request = read_frame(&mut client)?;
+        on_request(opcode_of(&request), &mut request);
+        upstream.write_all(&frame(&request))?;
+    }
 }
 
 #[test]
@@ -326,8 +339,8 @@ fn reads_and_writes_give_up_if_another_client_always_interferes() {
     shell.output("config set /c a=1");
 
     let address = interfering_relay(&shell, GET_DATA);
-    shell.refuses(&format!("config get /c --server {address}"), "each of 100 reads");
+    shell.assert_refused(&format!("config get /c --server {address}"), "each of 100 reads");
 
     let address = interfering_relay(&shell, MULTI);
-    shell.refuses(&format!("config set /c --unset a --server {address}"), "100 attempts");
+    shell.assert_refused(&format!("config set /c --unset a --server {address}"), "100 attempts");
 }

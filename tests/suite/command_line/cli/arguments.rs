@@ -132,6 +132,7 @@ fn rm_deletes_every_path_and_create_makes_parents() {
 fn values_pass_through_files_and_pipes_unchanged() {
     let server = start(Settings::new());
     let mut session = Session::open(server.address());
+
     let file = server.directory().join("value");
     let bytes = b"\xef\xbb\xbf\0\xff\r\n";
     let name = file.display().to_string();
@@ -140,6 +141,7 @@ fn values_pass_through_files_and_pipes_unchanged() {
 
     let (data, _) = session.get("/a", false).expect("it was created");
     assert_eq!(data.as_deref(), Some(&bytes[..]));
+
     let cases = [
         ("set /a -f -", "one\ntwo", "one\ntwo"),
         ("set -b -f - /a", "eHl6\neHl6\n", "xyzxyz"),
@@ -161,6 +163,7 @@ fn common_options_may_follow_the_command() {
     let server = start(Settings::new());
     let here = server.connect_string();
     let output = |line: String| ringkeeper(&split(&line), None).expect_success(&line).stdout;
+
     output(format!("cli create /--json --server {here} --session-timeout=20000"));
     assert_eq!(
         output(format!("--log-level off cli ls --json / --server={here}")),
@@ -175,6 +178,7 @@ fn common_options_may_follow_the_command() {
         let help = output(format!("cli {line} --server {here}"));
         assert!(help.starts_with("rm [-r]"), "{line}");
     }
+
     let finished = ringkeeper(&split("cli ls / --server"), None);
     assert_exit(&finished, exit_code::USAGE, "a value is required");
 }
@@ -248,6 +252,8 @@ fn no_stored_escape_sequence_reaches_a_terminal() {
         let screen = run(needs::program("script").args(["-qec", &line, "/dev/null"]), LIMIT)
             .expect_success("cli")
             .stdout;
+
+        // The text must still be printed, with its control characters escaped.
         assert!(screen.matches("0;title").count() >= 7, "{screen:?}");
         assert_lacks(&screen, "\x1b]");
         assert!(!screen.contains(['\x07', '\u{9b}']), "{screen:?}");

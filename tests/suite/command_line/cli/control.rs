@@ -39,19 +39,19 @@ fn settings() -> Settings {
 }
 
 /// Starts three members. Their member list has no client ports, so a command can reach only the one that it is given.
-fn three(settings: Settings) -> Ensemble {
+fn start_ensemble(settings: Settings) -> Ensemble {
     Ensemble::start(&[under_test(), under_test(), under_test()], settings)
 }
 
-/// Runs a command line against `server`, without credentials.
-fn anonymous(server: impl ToString, line: &str) -> Finished {
+/// Runs a command line against `server`. It has no credentials unless `line` gives them.
+fn run_against(server: impl ToString, line: &str) -> Finished {
     ringkeeper_line(&format!("{line} --server {}", server.to_string()), None)
 }
 
 /// Runs a command line as the super user, until it has a result that is not [`TRANSIENT`].
-fn operate(ensemble: &Ensemble, server: SocketAddr, line: &str) -> Finished {
+fn run_as_super(ensemble: &Ensemble, server: SocketAddr, line: &str) -> Finished {
     ensemble.wait_for(line, |_| {
-        let finished = anonymous(server, &format!("{line} --auth digest:super:secret"));
+        let finished = run_against(server, &format!("{line} --auth digest:super:secret"));
         let is_transient = TRANSIENT.iter().any(|cause| finished.stderr.contains(cause));
         (!is_transient).then_some(finished)
     })
@@ -61,7 +61,7 @@ fn operate(ensemble: &Ensemble, server: SocketAddr, line: &str) -> Finished {
 fn transfer(ensemble: &Ensemble, via: usize, to: usize) -> Finished {
     ensemble.wait_for_agreement();
     let line = format!("transfer-leader --to {}", to + 1);
-    operate(ensemble, ensemble.address(via), &line).expect_success("a transfer")
+    run_as_super(ensemble, ensemble.address(via), &line).expect_success("a transfer")
 }
 
 /// Returns the command line that closes `session`.
@@ -97,23 +97,25 @@ fn zookeeper_members_are_named_and_their_sessions_can_be_closed() {
             session
                 .create("/ephemeral", b"", EPHEMERAL)
                 .expect("the previous one was deleted");
-            assert_refused(&operate(&ensemble, java, &close_line(&session)), unsupported);
-            operate(&ensemble, ours, &close_line(&session)).expect_success("close-session");
+
+            let line = close_line(&session);
+            assert_refused(&run_as_super(&ensemble, java, &line), unsupported);
+            run_as_super(&ensemble, ours, &line).expect_success("close-session");
             assert_expired(&ensemble, owner, session);
         }
 
-        assert_refused(&operate(&ensemble, java, "transfer-leader"), unsupported);
+        assert_refused(&run_as_super(&ensemble, java, "transfer-leader"), unsupported);
         transfer(&ensemble, 0, leader);
         if leader == java_index {
-            let refused = operate(&ensemble, ours, "transfer-leader --to 1");
+            let refused = run_as_super(&ensemble, ours, "transfer-leader --to 1");
             assert_refused(&refused, "the leader, member 3, runs ZooKeeper");
-            let refused = operate(&ensemble, ours, "cli top");
+            let refused = run_as_super(&ensemble, ours, "cli top");
             assert_refused(&refused, "cannot relay this request; pass member 2 with --server");
         }
 
         let all = format!("{ours},{},{java}", ensemble.address(1));
         let top = ensemble.wait_for("top", |_| {
-            let top = anonymous(&all, "cli top --json");
+            let top = run_against(&all, "cli top --json");
             let lacks_one_member = top.stderr.matches("cannot ask").count() == 1;
             lacks_one_member.then_some(top)
         });
@@ -121,9 +123,9 @@ fn zookeeper_members_are_named_and_their_sessions_can_be_closed() {
         assert_eq!(json(&top)["servers"].as_array().unwrap().len(), 3, "{top:?}");
     }
 
-    let refused = operate(&ensemble, ours, "transfer-leader --to 3");
+    let refused = run_as_super(&ensemble, ours, "transfer-leader --to 3");
     assert_refused(&refused, "member 3 runs ZooKeeper");
-    let moved = operate(&ensemble, ours, "transfer-leader").expect_success("a transfer");
+    let moved = run_as_super(&ensemble, ours, "transfer-leader").expect_success("a transfer");
     assert_contains(&moved.stdout, "to member 2");
     assert_contains(&moved.stderr, "member 3 runs ZooKeeper");
 }

@@ -69,7 +69,6 @@ fn queues_and_topics_work_after_a_copy_an_import_and_a_move() {
     output("queue push /a/queue q0 q1");
     output("queue pop /a/queue");
     output("topic publish /a/topic t0 t1 t2");
-
     for offset in 0..2 {
         session
             .delete(&format!("/a/topic/messages/msg-{offset:010}"), ANY_VERSION)
@@ -96,8 +95,13 @@ fn queues_and_topics_work_after_a_copy_an_import_and_a_move() {
 fn only_counters_in_use_are_restored_and_only_up_to_a_limit() {
     let server = start(Settings::new());
     let mut session = Session::open(server.address());
-    let lines =
-        |next| format!("{{\"path\":\"\",\"acl\":[\"world:anyone:cr\"],\"next_sequence\":{next}}}\n{{\"path\":\"/x\"}}");
+
+    let lines = |next: u32| {
+        let parent = format!(r#"{{"path":"","acl":["world:anyone:cr"],"next_sequence":{next}}}"#);
+        format!("{parent}\n{{\"path\":\"/x\"}}")
+    };
+
+    // A counter is advanced up to a limit, which -f overrides.
     import(&server, &lines(1_500), "/a").expect_success("import");
     assert_eq!(create_next(&mut session, "/a"), "/a/0000001500");
 

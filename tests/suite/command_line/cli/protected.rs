@@ -47,6 +47,7 @@ fn a_failed_overwrite_keeps_the_old_value_under_the_old_acl() {
 
     let refused = import(&server, &["/t", "-f", "--auth", alice], &secrets(BOB_ONLY));
     assert_refused(&refused, "Quota");
+
     let refused = run_cli(&server, &["get", "/t", "--auth", BOB]);
     assert_refused(&refused, "Insufficient permission");
     assert_eq!(stdout_of(&server, &["get", "/t", "--auth", alice]), "old");
@@ -61,6 +62,7 @@ fn a_failed_copy_has_its_final_acls_and_can_be_completed() {
     assert_refused(&refused, "have their final ACLs");
     assert_refused(&run_cli(&server, &["get", "/t"]), "Insufficient permission");
     assert!(has_final_acl(&server, "/t"));
+
     import(&server, &["/t", "--auth", BOB], &format!("{lines}{{\"path\":\"/zz\"}}")).expect_success("import");
 
     // The source fails after the first batch was written.
@@ -69,7 +71,6 @@ fn a_failed_copy_has_its_final_acls_and_can_be_completed() {
         .collect();
     let unreadable = r#"{"path":"/z","acl":["digest:eve:h=:r"]}"#;
     import(&server, &["/s"], &format!("{lines}{children}{unreadable}")).expect_success("import");
-
     let refused = run_cli(&server, &["cp", "-r", "/s", "/u", "--auth", BOB]);
     assert_refused(&refused, "have their final ACLs");
     assert!(has_final_acl(&server, "/u"));
@@ -97,7 +98,7 @@ fn start_slow_import(server: &Server, target: &str) -> Child {
     let mut session = Session::open(server.address());
     until("the top node exists", || {
         let names = session.children("/", false).expect("the root is readable");
-        names.iter().any(|name| *name == target[1..])
+        names.iter().any(|name| format!("/{name}") == target)
     });
     assert_refused(&run_cli(server, &["get", target]), "Insufficient permission");
     child

@@ -25,16 +25,21 @@ fn a_script_is_read_as_utf8_or_refused_with_its_line() {
     assert_refused(&refused, "line 2: byte 14 (0xfc) is not valid UTF-8");
 
     for mark in ["\u{feff}", ""] {
-        for bytes in [u16::to_le_bytes, u16::to_be_bytes] {
-            let text: Vec<u8> = format!("{mark}create /wide\n").encode_utf16().flat_map(bytes).collect();
+        for encode in [u16::to_le_bytes, u16::to_be_bytes] {
+            let text: Vec<u8> = format!("{mark}create /wide\n")
+                .encode_utf16()
+                .flat_map(encode)
+                .collect();
             assert_refused(&script(&text), "line 1: the text is UTF-16");
         }
     }
 
     assert_eq!(stdout_of(&server, &["ls", "/"]), "[one, zookeeper]");
+
     let text = "\u{feff}create /a 5\u{a0}km\u{3000}\r\n# old line ends\rget /a\rget /a";
     let finished = script(text.as_bytes()).expect_success("the script");
     assert_eq!(finished.stdout, "5\u{a0}km\u{3000}\n".repeat(2));
+
     assert_refused(&script(b"set /a -f -\n"), "standard input is the script itself");
 }
 
@@ -91,8 +96,12 @@ fn endless_input_and_extreme_arguments_end_with_an_answer() {
     assert_refused(&refused, "-d: expected a duration");
 
     // The history of a long script is bounded.
-    let long = format!("printwatches{}off\n", " ".repeat(9 << 20)).repeat(2);
-    let finished = run_with_input(&server, &[], format!("{long}version\nredo 2\nredo 0\n").as_bytes());
+    let long_lines = format!("printwatches{}off\n", " ".repeat(9 << 20)).repeat(2);
+    let finished = run_with_input(
+        &server,
+        &[],
+        format!("{long_lines}version\nredo 2\nredo 0\n").as_bytes(),
+    );
     assert_refused(&finished, "redo: expected a command number");
     assert_eq!(finished.stdout.lines().count(), 2);
 }
@@ -153,8 +162,8 @@ fn sigterm_ends_a_script_and_a_blocked_command() {
         until("the script runs", || session.exists(marker, false).is_ok());
         terminate(child);
     }
-
     assert!(session.exists("/after", false).is_err());
+
     // The value is larger than a pipe's buffer, and only its first byte is read.
     session
         .create("/large", &vec![b'x'; 1_000_000], PERSISTENT)
@@ -176,6 +185,7 @@ fn watch_follows_the_root_by_default_and_starts_quietly() {
         .args(["watch", "--session-timeout", "40000"])
         .stdout(File::create(&printed).expect("the test owns the directory"))
         .stderr(Stdio::piped());
+
     let child = command.spawn().expect("the binary runs");
     until("a change is printed", || {
         session.set("/", b"x", ANY_VERSION).expect("the root exists");

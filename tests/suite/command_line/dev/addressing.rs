@@ -14,6 +14,9 @@ use crate::command_line::assertions::{assert_contains, assert_refused};
 use crate::command_line::commands::{binary, ringkeeper};
 use crate::start;
 
+/// A value of `RINGKEEPER_CONNECT` for a command that must take its address from its arguments.
+const INVALID_CONNECT: &str = "not valid";
+
 /// Runs a command in the folder of `dev`, with `connect` as `RINGKEEPER_CONNECT`.
 pub(super) fn command(dev: &Dev, connect: &str, words: &str) -> Finished {
     let mut command = Command::new(binary());
@@ -40,29 +43,31 @@ fn draining(dev: &Dev) -> Vec<usize> {
 fn one_connect_string_and_an_id_select_a_member() {
     let dev = Dev::start(&["--port", "0"]);
     let rows = dev.rows();
-    let connect = &dev.rows()[1].clients;
+    let connect = &rows[1].clients;
     let output = |connect: &str, words: &str| command(&dev, connect, words).expect_success(words).stdout;
+
     let status = output(connect, "status --member 3 --json");
     assert_eq!(status.lines().count(), 1, "{status}");
     assert_contains(&status, &rows[2].clients);
 
     output(connect, "rebalance --all --dry-run");
     output(connect, "backup --member 3 backup");
-    output("not valid", &format!("backup --server {connect} backup"));
+    output(INVALID_CONNECT, &format!("backup --server {connect} backup"));
 
     // One server that responds is enough, and a chroot is ignored.
     let report = output(&format!("{},{connect}/app", free_address()), "drain 1");
     assert!(report.ends_with("member 1 is drained\n"));
     assert_eq!(draining(&dev), [1]);
+
     let undo = format!("drain --undo --member 1 --server {}", rows[0].clients);
-    output("not valid", &undo);
+    output(INVALID_CONNECT, &undo);
     assert!(draining(&dev).is_empty());
 
     // The admin address may be a URL, or a host and a port.
     output(connect, &format!("drain {}", rows[0].page));
     assert_eq!(draining(&dev), [1]);
     let admin = rows[0].page["http:".len()..].trim_matches('/');
-    output("not valid", &format!("drain --undo {admin}"));
+    output(INVALID_CONNECT, &format!("drain --undo {admin}"));
 
     for words in [
         "drain 7",
@@ -96,6 +101,7 @@ fn a_member_of_another_ensemble_is_not_drained() {
     let other = Dev::start(&["--members", "1", "--port", port]);
     let refused = command(&dev, &rows[1].clients, "drain 1 --force");
     assert_refused(&refused, "list its client address in --server");
+
     let both = format!("{},{}", other.rows()[0].clients, rows[1].clients);
     assert_refused(&command(&dev, &both, "drain 1 --force"), "different ensembles");
     assert!(draining(&other).is_empty());
@@ -109,6 +115,7 @@ fn another_server_at_the_admin_address_is_not_used() {
     let owner = start(Settings::new().admin_port(admin));
     let other = start(Settings::new().admin_port(admin));
     let back_up = |server: &str| ringkeeper(&["backup", "--server", server], Some(folder.path()));
+
     assert_refused(&back_up(&other.connect_string()), "another server responds there");
     back_up(&owner.connect_string()).expect_success("backup");
 }
@@ -127,6 +134,6 @@ fn a_member_list_is_a_properties_file() {
     let bytes = [b"# caf\xe9, bar\r", escaped.as_bytes()].concat();
     fs::write(dev.folder.path().join("list"), bytes).unwrap();
     for words in ["reconfig --members list", "cli reconfig -file list"] {
-        assert!(output(words).contains(&line));
+        assert_contains(&output(words), &line);
     }
 }

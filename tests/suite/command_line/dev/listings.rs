@@ -1,6 +1,7 @@
 //! With `--json`, a listing command prints one object per line.
 
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 
 use serde_json::{Value, json};
@@ -51,18 +52,22 @@ fn listings_are_printed_as_json() {
     let tick_time = json!({ "key": "tickTime", "value": "700", "origin": "zoo.cfg:1" });
     assert!(list("check-config zoo.cfg").contains(&tick_time));
 
-    let mut watch = Command::new(binary());
+    let added = json!({ "change": "added", "name": "amy", "data": "\"" });
+    assert_eq!(first_changes_of_group(server, folder), [added]);
+}
+
+/// Runs `group watch` on `/g` until it has printed a line, and returns its output.
+fn first_changes_of_group(server: &str, folder: &Path) -> Vec<Value> {
     let changes = folder.join("changes");
+    let mut watch = Command::new(binary());
     watch
         .args(["group", "watch", "/g", "--json", "--server", server])
-        .stdout(fs::File::create(&changes).unwrap());
-    let mut watch = without_host_env(&mut watch).spawn().unwrap();
-    let printed = || fs::read_to_string(&changes).unwrap();
+        .stdout(fs::File::create(&changes).expect("the test owns the directory"));
+    let mut watch = without_host_env(&mut watch).spawn().expect("the binary runs");
+
+    let printed = || fs::read_to_string(&changes).expect("the file exists");
     until("a line is printed", || printed().ends_with('\n'));
-    watch.kill().unwrap();
-    watch.wait().unwrap();
-    assert_eq!(
-        parse(&printed()),
-        [json!({ "change": "added", "name": "amy", "data": "\"" })]
-    );
+    watch.kill().expect("the process is our child");
+    watch.wait().expect("the process is our child");
+    parse(&printed())
 }

@@ -38,11 +38,20 @@ impl Worker {
         fs::read_to_string(&self.output).expect("the file exists")
     }
 
-    /// Waits for a write that starts after this call.
+    /// Waits for a write that starts after this call. The next one to finish may have started earlier.
     fn wait_for_a_write(&self) {
         let writes = || self.output().matches("wrote ").count();
         let before = writes();
         until("the program writes", || writes() >= before + 2);
+    }
+
+    /// Sends SIGINT, as Ctrl-C does, and checks that the program exits cleanly.
+    fn interrupt(&mut self) {
+        signal("INT", &self.process.id().to_string());
+        until("the program exits", || {
+            self.process.try_wait().expect("the process is our child").is_some()
+        });
+        assert!(self.process.wait().expect("the process is our child").success());
     }
 
     /// Returns the lines that report the state of the session.
@@ -65,9 +74,11 @@ impl Drop for Worker {
 fn transcript(dev: &Dev, rows: &[Row], servers: &str) -> Transcript {
     let mut transcript = Transcript::page(binary(), "getting-started/tutorial.md").server(servers);
     for (index, row) in rows.iter().enumerate() {
-        transcript = transcript.alias(&format!("http://127.0.0.1:808{index}/"), &row.page);
-        transcript = transcript.alias(&format!("127.0.0.1:218{}", index + 1), &row.clients);
-        transcript = transcript.alias(&format!("kill -9 4120{}", index + 1), format!("kill -9 {}", row.pid));
+        let id = index + 1;
+        transcript = transcript
+            .alias(&format!("http://127.0.0.1:808{index}/"), &row.page)
+            .alias(&format!("127.0.0.1:218{id}"), &row.clients)
+            .alias(&format!("kill -9 4120{id}"), format!("kill -9 {}", row.pid));
     }
     transcript = transcript.alias("kill -USR1 41200", format!("kill -USR1 {}", dev.process.id()));
     transcript.varying(r"\d+ +http:").varying(r"are in .*-dev-\w+")
@@ -79,6 +90,7 @@ fn the_tutorial_works() {
     let mut dev = Dev::start(&["--port", "0"]);
     let rows = dev.rows();
     let servers = rows.iter().map(|row| &*row.clients).collect::<Vec<_>>().join(",");
+
     let mut transcript = transcript(&dev, &rows, &servers);
     transcript.check_next("ringkeeper dev", &dev.output());
 
@@ -124,11 +136,7 @@ fn the_tutorial_works() {
     assert!(PAGE.contains(&block), "{}", worker.output());
 
     transcript.run_next();
-    signal("INT", &worker.process.id().to_string());
-    until("the program exits", || {
-        worker.process.try_wait().expect("the process is our child").is_some()
-    });
-    assert!(worker.process.wait().expect("the process is our child").success());
+    worker.interrupt();
 
     transcript.repeat_next();
     dev.signal("INT");

@@ -54,7 +54,7 @@ impl Terminal {
     }
 
     /// Waits until `text` is on the screen.
-    fn expect(&self, text: &str) {
+    fn wait_for(&self, text: &str) {
         wait::until(text, || self.screen().contains(text));
     }
 
@@ -62,7 +62,7 @@ impl Terminal {
     fn start_next_holder(&self) -> Holder {
         let address = self.server.connect_string();
         let holder = self.dir.spawn(&address, "lock /l", "sh work next");
-        self.dir.pid("next");
+        self.dir.wait_for_pid("next");
         holder
     }
 }
@@ -72,9 +72,9 @@ fn a_password_prompt_works_with_piped_input() {
     let mut terminal = Terminal::shell();
     let prompt = "stty -echo </dev/tty; echo $$ > prompt.pid; read p </dev/tty; stty echo </dev/tty; echo ${#p}-$(cat)";
     terminal.press(&format!("echo piped | $RK lock /l -- sh -c '{prompt}'\n"));
-    terminal.dir.pid("prompt");
+    terminal.dir.wait_for_pid("prompt");
     terminal.press("hunter2\n");
-    terminal.expect("7-piped");
+    terminal.wait_for("7-piped");
     assert!(!terminal.screen().contains("hunter2"));
 }
 
@@ -86,15 +86,15 @@ fn ctrl_z_stops_the_job_and_fg_continues_it_with_piped_input() {
     terminal.press(&format!(
         "echo piped | $RK lock /l --session-timeout 60000 -- sh -c '{script}'\n"
     ));
-    let pid = terminal.dir.pid("job");
+    let pid = terminal.dir.wait_for_pid("job");
 
     terminal.press(CTRL_Z);
-    terminal.expect("Stopped");
+    terminal.wait_for("Stopped");
     wait::until("the job to stop", || state(pid) == Some('T'));
 
     terminal.press("fg; echo code=$?\nmore\n");
-    terminal.expect("got-more");
-    terminal.expect("code=0");
+    terminal.wait_for("got-more");
+    terminal.wait_for("code=0");
 }
 
 #[test]
@@ -102,26 +102,27 @@ fn a_job_that_stays_suspended_is_killed_before_the_next_holder_starts() {
     let mut terminal = Terminal::shell();
     let script = "setsid sh work session & echo $$ > job.pid; read x";
     terminal.press(&format!("$RK lock /l --session-timeout 4000 -- sh -c '{script}'\n"));
-    let pids = ["session", "job"].map(|name| terminal.dir.pid(name));
+    let pids = ["session", "job"].map(|name| terminal.dir.wait_for_pid(name));
 
     terminal.press(CTRL_Z);
     let _next = terminal.start_next_holder();
     assert_ended(&pids, "suspended");
+
     terminal.press("fg; echo code=$?\n");
-    terminal.expect("code=137");
-    terminal.expect("sending SIGKILL");
+    terminal.wait_for("code=137");
+    terminal.wait_for("sending SIGKILL");
 }
 
 #[test]
 fn ctrl_c_ends_the_whole_job_and_the_loop_around_it() {
     let mut terminal = Terminal::shell();
     terminal.press("for i in 1 2; do $RK lock /l -- sh -c 'setsid -f sh work session; sh work command'; done\n");
-    let pids = ["session", "command"].map(|name| terminal.dir.pid(name));
+    let pids = ["session", "command"].map(|name| terminal.dir.wait_for_pid(name));
 
     terminal.press(CTRL_C);
-    terminal.expect("^C");
+    terminal.wait_for("^C");
     terminal.press("echo code=$?\n");
-    terminal.expect("code=130");
+    terminal.wait_for("code=130");
     assert_ended(&pids, "Ctrl-C");
 }
 
@@ -129,9 +130,10 @@ fn ctrl_c_ends_the_whole_job_and_the_loop_around_it() {
 fn a_lost_lock_ends_the_children_and_spares_the_pipeline() {
     let mut terminal = Terminal::shell();
     terminal.press("$RK lock /l -- sh -c 'sh work child & sh work command' | (cat; echo spared-$?)\n");
-    let pids = ["child", "command"].map(|name| terminal.dir.pid(name));
+    let pids = ["child", "command"].map(|name| terminal.dir.wait_for_pid(name));
+
     delete_children(&terminal.server, "/l");
-    terminal.expect("spared-0");
+    terminal.wait_for("spared-0");
     assert_ended(&pids, "lost");
 }
 
@@ -140,13 +142,13 @@ fn a_lost_lock_ends_the_children_and_spares_the_pipeline() {
 fn a_holder_that_leads_the_session_ignores_ctrl_z_and_forwards_a_hangup() {
     let mut terminal =
         Terminal::run("exec $RK lock /l -- sh -c 'sh work child & read x; echo got-$x; sh work command'");
-    let child = terminal.dir.pid("child");
+    let child = terminal.dir.wait_for_pid("child");
 
     terminal.press(CTRL_Z);
-    terminal.expect("^Z");
+    terminal.wait_for("^Z");
     terminal.press("more\n");
-    terminal.expect("got-more");
-    let pids = [child, terminal.dir.pid("command")];
+    terminal.wait_for("got-more");
+    let pids = [child, terminal.dir.wait_for_pid("command")];
 
     terminal.script.0.kill().expect("the process runs");
     let _next = terminal.start_next_holder();

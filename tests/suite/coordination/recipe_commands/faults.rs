@@ -46,6 +46,7 @@ fn relay(scripts: &Scripts, edit: impl Fn(i32, &mut [u8]) -> Verdict + Send + Sy
     address
 }
 
+/// Forwards a client's requests until `edit` freezes the connection.
 fn forward_requests(
     mut client: TcpStream,
     mut server: TcpStream,
@@ -115,12 +116,13 @@ fn a_subscriber_reports_a_server_that_is_frozen_or_gone() {
     let mut patient = scripts.spawn("patient", "topic subscribe /t --from first");
     scripts.wait_for_text("patient.out", "a\n");
     scripts.wait_for_text("timed.err", "no server responds");
+
     scripts.server.kill();
-    assert_eq!(timed.code(), Some(exit_code::TIMED_OUT));
+    assert_eq!(timed.wait(), Some(exit_code::TIMED_OUT));
 
     scripts.wait_for_text("patient.err", "still trying");
     patient.terminate();
-    assert_eq!(patient.code(), Some(exit_code::TERMINATED));
+    assert_eq!(patient.wait(), Some(exit_code::TERMINATED));
 }
 
 /// Regression: a command that was blocked in a write to a full pipe ignored SIGTERM.
@@ -128,6 +130,7 @@ fn a_subscriber_reports_a_server_that_is_frozen_or_gone() {
 fn a_signal_ends_a_command_whose_output_is_not_read() {
     let scripts = Scripts::new();
     scripts.stdout("head -c 900000 /dev/zero | $RK topic publish /t");
+
     let mut command = scripts.command(&[env!("CARGO_BIN_EXE_ringkeeper")]);
     command.args(["topic", "subscribe", "/t", "--from", "first"]);
     let mut subscriber = command.stdout(Stdio::piped()).spawn().unwrap();
@@ -148,7 +151,7 @@ fn a_signal_ends_the_wait_for_a_frozen_request() {
     frozen.recv_timeout(LIMIT).unwrap();
 
     command.terminate();
-    assert_eq!(command.code(), Some(exit_code::TERMINATED));
+    assert_eq!(command.wait(), Some(exit_code::TERMINATED));
     let report = "the outcome of the last request is unknown; lines sent before that: 0";
     scripts.wait_for_text("push.err", report);
 }
@@ -158,6 +161,7 @@ fn a_signal_ends_the_wait_for_a_frozen_request() {
 fn a_consumer_without_persistent_watches_finds_the_first_item() {
     let scripts = Scripts::new();
     scripts.create(&["/q", "/q/taken"]);
+
     let (sender, listed) = channel();
     let address = relay(&scripts, move |opcode, request| {
         if opcode == ADD_WATCH {
@@ -169,10 +173,11 @@ fn a_consumer_without_persistent_watches_finds_the_first_item() {
         }
         Verdict::Forward
     });
+
     let mut consumer = scripts.spawn("pop", &format!("queue pop /q --server {address}"));
     listed.recv_timeout(LIMIT).unwrap();
     scripts.stdout("$RK queue push /q a");
-    assert_eq!(consumer.code(), Some(0));
+    assert_eq!(consumer.wait(), Some(0));
     assert_eq!(scripts.read("pop.out"), "a\n");
 }
 

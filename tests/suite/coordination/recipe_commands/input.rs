@@ -25,7 +25,7 @@ fn input_may_take_longer_than_the_wait_for_a_server() {
     for mut command in commands {
         command.write("x\n");
         command.close_input();
-        assert_eq!(command.code(), Some(0), "{}", scripts.read("slow.err"));
+        assert_eq!(command.wait(), Some(0), "{}", scripts.read("slow.err"));
     }
 
     assert_eq!(scripts.stdout("$RK queue pop /q; $RK queue pop /q"), "x\nx\n");
@@ -52,7 +52,7 @@ fn lines_are_sent_as_they_arrive_and_counted_after_a_signal() {
         assert_eq!(scripts.stdout(print_second), "two\n");
 
         command.terminate();
-        assert_eq!(command.code(), Some(exit_code::TERMINATED));
+        assert_eq!(command.wait(), Some(exit_code::TERMINATED));
         assert_contains(&scripts.read("lines.err"), "lines sent before that: 2");
     }
 }
@@ -63,9 +63,10 @@ fn lines_are_counted_when_the_ensemble_goes_away() {
     let mut command = scripts.spawn("lines", "topic publish /t --lines");
     command.write("one\n");
     scripts.wait_for_text("lines.out", "0\n");
+
     scripts.server.kill();
     command.write("two\n");
-    assert_eq!(command.code(), Some(exit_code::FAILURE));
+    assert_eq!(command.wait(), Some(exit_code::FAILURE));
     assert_contains(&scripts.read("lines.err"), "lines sent before that: 1");
 
     let error = scripts.run("echo a | $RK queue push /q --lines").stderr;
@@ -78,18 +79,17 @@ fn endless_input_ends_at_a_limit_a_closed_pipe_or_a_signal() {
     let scripts = Scripts::new();
     scripts.create(&["/s"]);
     scripts.stdout(r#"$RK cli create /s/i '{"address":"host"}'"#);
-
     for words in [
         "queue push /q",
         "topic publish /t",
         "group join /g --data-file -",
         "discover pick /s --each",
     ] {
-        scripts.fails(&format!("$RK {words} < /dev/zero"), "limit of 64 MiB");
+        scripts.assert_fails(&format!("$RK {words} < /dev/zero"), "limit of 64 MiB");
     }
 
     let endless_line = "(echo one; cat /dev/zero) | $RK queue push /q --lines";
-    scripts.fails(endless_line, "limit of 64 MiB; lines sent before that: 1");
+    scripts.assert_fails(endless_line, "limit of 64 MiB; lines sent before that: 1");
     let output = scripts.stdout("yes | $RK discover pick /s --each | head -n 1");
     assert_eq!(output, "host\n");
 
@@ -97,7 +97,7 @@ fn endless_input_ends_at_a_limit_a_closed_pipe_or_a_signal() {
     let mut command = scripts.spawn("endless", "topic publish /t --lines --file endless");
     scripts.wait_for_text("endless.out", "0\n");
     command.terminate();
-    assert_eq!(command.code(), Some(exit_code::TERMINATED));
+    assert_eq!(command.wait(), Some(exit_code::TERMINATED));
 }
 
 #[test]
@@ -107,8 +107,9 @@ fn values_are_read_from_files_as_editors_save_them() {
     let script = "$RK topic publish /t --lines --file lines; $RK topic publish /t --file text
         $RK topic subscribe /t --from first --count 4";
     assert_eq!(scripts.stdout(script), "0\n1\n2\n3\na\n\nb\nc\n");
-    scripts.fails(r"printf '\377\376a\0' | $RK queue push /q --lines", "UTF-16");
-    scripts.fails("$RK queue push /q --file typo", "cannot read typo");
+
+    scripts.assert_fails(r"printf '\377\376a\0' | $RK queue push /q --lines", "UTF-16");
+    scripts.assert_fails("$RK queue push /q --file typo", "cannot read typo");
 
     let _member = scripts.spawn("member", "group join /g --as m --data-file text");
     let _instance = scripts.spawn("instance", "discover register /s --payload-file json");
@@ -117,7 +118,8 @@ fn values_are_read_from_files_as_editors_save_them() {
         let listed = scripts.stdout("$RK discover list /s --json");
         listed.contains(r#""payload":[1]"#)
     });
-    scripts.fails("$RK discover register /s --payload-file text", "line 1");
+
+    scripts.assert_fails("$RK discover register /s --payload-file text", "line 1");
 }
 
 /// Regression: a file was sent in batches like a pipe, so a failure left its first lines in the queue.
@@ -133,7 +135,7 @@ fn the_lines_of_a_file_are_pushed_in_one_transaction() {
         assert_eq!(scripts.stdout(&script), "1\n");
     }
 
-    scripts.fails("$RK queue push /q --lines < many", "at most 30000 lines");
+    scripts.assert_fails("$RK queue push /q --lines < many", "at most 30000 lines");
     assert_eq!(scripts.stdout("$RK queue list /q"), "");
 }
 
@@ -141,11 +143,11 @@ fn the_lines_of_a_file_are_pushed_in_one_transaction() {
 fn a_file_that_exceeds_one_request_is_pushed_only_if_every_line_fits() {
     let scripts = Scripts::new();
     scripts.stdout(r"printf '%600000s\n' header a b > large; printf 'a\n%2000000s\n' b > long");
-    scripts.fails("$RK queue push /q --lines < long", "too large");
+    scripts.assert_fails("$RK queue push /q --lines < long", "too large");
     assert_eq!(scripts.stdout("$RK queue list /q"), "");
 
     let without_header = "(head -n 1 > /dev/null; $RK queue push /q --lines) < large";
-    scripts.expect(without_header, 0, "sent in parts");
+    scripts.assert_exit(without_header, 0, "sent in parts");
     let output = scripts.stdout("$RK queue list /q | wc -l; $RK queue pop /q | tr -d ' '");
     assert_eq!(output, "2\na\n");
 }

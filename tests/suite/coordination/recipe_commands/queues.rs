@@ -11,38 +11,38 @@ use support::server::Settings;
 use super::{Background, Scripts};
 
 /// A worker's command that prints its item, and then waits until the file `ITEM.done` exists or the test has ended.
-const STEP: &str =
+const WORKER_JOB: &str =
     r#"sh -c 'item=$(cat); echo "<$item>"; while [ -e worker.out ] && [ ! -e $item.done ]; do sleep 0.02; done'"#;
 
 /// Forwards connections to a server, and counts the bytes that the clients receive.
-struct Meter {
+struct CountingRelay {
     address: SocketAddr,
     received: Arc<AtomicUsize>,
     connections: Arc<Mutex<Vec<TcpStream>>>,
 }
 
-impl Meter {
-    fn start(target: SocketAddr) -> Meter {
+impl CountingRelay {
+    fn start(target: SocketAddr) -> CountingRelay {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port is free");
         let address = listener.local_addr().expect("the listener is bound");
-        let meter = Meter {
+        let relay = CountingRelay {
             address,
             received: Arc::default(),
             connections: Arc::default(),
         };
-        let received = Arc::clone(&meter.received);
-        let connections = Arc::clone(&meter.connections);
+        let received = Arc::clone(&relay.received);
+        let connections = Arc::clone(&relay.connections);
 
         thread::spawn(move || -> io::Result<()> {
             loop {
-                let client = listener.accept()?.0;
+                let (client, _) = listener.accept()?;
                 let server = TcpStream::connect(target)?;
                 connections.lock().expect("no thread panics").push(client.try_clone()?);
                 forward(client.try_clone()?, server.try_clone()?, Arc::default());
                 forward(server, client, Arc::clone(&received));
             }
         });
-        meter
+        relay
     }
 
     fn received(&self) -> usize {
@@ -65,14 +65,14 @@ fn forward(mut from: TcpStream, mut to: TcpStream, count: Arc<AtomicUsize>) {
 }
 
 /// Starts a worker whose session and lease outlast any pause of a loaded host.
-fn start_worker(scripts: &Scripts, meter: &Meter) -> Background {
-    let address = meter.address;
-    let words = format!("queue take /q --each --session-timeout 120000 --server {address} -- {STEP}");
+fn start_worker(scripts: &Scripts, relay: &CountingRelay) -> Background {
+    let address = relay.address;
+    let words = format!("queue take /q --each --session-timeout 120000 --server {address} -- {WORKER_JOB}");
     scripts.spawn("worker", &words)
 }
 
 /// Starts a server that grants the session timeout of [`start_worker`].
-fn patient_server() -> Scripts {
+fn server_with_long_sessions() -> Scripts {
     Scripts::with(Settings::new().line("maxSessionTimeout", 120_000))
 }
 
@@ -80,17 +80,20 @@ fn patient_server() -> Scripts {
 #[test]
 fn a_worker_lists_a_long_queue_once_and_still_takes_urgent_items_first() {
     const ITEMS: usize = 4_000;
-    let scripts = patient_server();
+
+    let scripts = server_with_long_sessions();
     scripts.stdout(&format!("seq {ITEMS} | $RK queue push /q --lines"));
-    let meter = Meter::start(scripts.server.address());
-    let _worker = start_worker(&scripts, &meter);
+
+    let relay = CountingRelay::start(scripts.server.address());
+    let _worker = start_worker(&scripts, &relay);
     scripts.wait_for_text("worker.out", "<1>");
-    let first_item_len = meter.received();
-    assert!(first_item_len > ITEMS * "entry-100-0000000000".len());
+    let initial_bytes = relay.received();
+    assert!(initial_bytes > ITEMS * "entry-100-0000000000".len());
 
     // Another consumer takes item 2.
     assert_eq!(scripts.stdout("$RK queue pop /q"), "2\n");
 
+    // Each case pushes an item and finishes the current one. The worker must then take `next`.
     let mut current = "1".to_owned();
     let cases = [
         ("late", "3"),
@@ -104,27 +107,26 @@ fn a_worker_lists_a_long_queue_once_and_still_takes_urgent_items_first() {
         current = next.to_owned();
     }
 
-    let later_items_len = meter.received() - first_item_len;
+    let later_bytes = relay.received() - initial_bytes;
     assert!(
-        later_items_len < first_item_len / 2,
-        "{later_items_len} bytes after {first_item_len}"
+        later_bytes < initial_bytes / 2,
+        "{later_bytes} bytes after {initial_bytes}"
     );
 }
 
 #[test]
 fn a_worker_finds_the_items_that_were_pushed_while_it_was_disconnected() {
-    let scripts = patient_server();
-    let meter = Meter::start(scripts.server.address());
-    let _worker = start_worker(&scripts, &meter);
+    let scripts = server_with_long_sessions();
+    let relay = CountingRelay::start(scripts.server.address());
+    let _worker = start_worker(&scripts, &relay);
     scripts.stdout("$RK queue push /q a c");
     scripts.wait_for_text("worker.out", "<a>");
 
-    // The meter forwards no new connection while the list is locked.
-    let connections = meter.connections.lock().unwrap();
+    // The relay forwards no new connection while the list is locked.
+    let connections = relay.connections.lock().unwrap();
     for connection in connections.iter() {
         let _ = connection.shutdown(Shutdown::Both);
     }
-
     scripts.stdout("$RK queue push /q b --priority 1");
     drop(connections);
     scripts.stdout("touch a.done b.done");
@@ -144,5 +146,5 @@ fn a_queue_that_was_copied_znode_by_znode_accepts_items() {
     );
 
     scripts.create(&["/q/entries/entry-100-0000000604", "/q/entries/entry-100-2000000000"]);
-    scripts.fails("$RK queue push /q new", "probably because it is a copy");
+    scripts.assert_fails("$RK queue push /q new", "probably because it is a copy");
 }

@@ -11,7 +11,7 @@ use crate::command_line::exit_code;
 /// A check that hangs, with a child, an orphan, and a process in another session. Each appends its id to `pids`.
 const HANGING: &str = "hang() { $1 sh -c 'echo $$ >> pids; exec sleep 600'; }; hang & (hang &); hang setsid & hang";
 
-fn exists(pid: &str) -> bool {
+fn process_exists(pid: &str) -> bool {
     fs::exists(format!("/proc/{pid}")).expect("/proc is mounted")
 }
 
@@ -20,14 +20,20 @@ fn exists(pid: &str) -> bool {
 fn a_hanging_check_is_killed_with_all_its_processes() {
     let scripts = Scripts::new();
     fs::write(scripts.directory.path().join("check"), HANGING).unwrap();
+
     let register = scripts.spawn("register", "discover register /s --check 'sh check' --every 500ms");
     scripts.wait_for_text("register.err", "did not finish within 500ms");
-    until("two rounds", || scripts.read("pids").lines().count() >= 8);
+
+    let processes_per_round = 4;
+    until("two rounds", || {
+        scripts.read("pids").lines().count() >= 2 * processes_per_round
+    });
     let pids = scripts.read("pids");
-    until("the end of the earlier checks", || !pids.lines().any(exists));
+    until("the end of the earlier checks", || !pids.lines().any(process_exists));
+
     drop(register);
     until("the end of the last check", || {
-        !scripts.read("pids").lines().any(exists)
+        !scripts.read("pids").lines().any(process_exists)
     });
 }
 
@@ -39,7 +45,8 @@ fn a_check_that_never_succeeds_is_reported_with_its_exit_status() {
     scripts.wait_for_text("register.err", "failed with exit status 7");
     scripts.wait_for_text("register.err", "why\n");
     assert_eq!(scripts.read("register.out"), "");
-    scripts.expect(
+
+    scripts.assert_exit(
         "$RK discover register /s --check true --every 0",
         exit_code::USAGE,
         "at least 100ms",
@@ -70,6 +77,6 @@ fn round_robin_continues_across_commands_and_follows_the_weights() {
     assert_eq!(output, "a\na\nb\nb\nb\nc\n");
 
     scripts.stdout("$RK cli setAcl /s world:anyone:r");
-    let picked = scripts.expect(pick, 0, "starts at a random instance");
+    let picked = scripts.assert_exit(pick, 0, "starts at a random instance");
     assert_eq!(picked.len(), "a\n".len());
 }

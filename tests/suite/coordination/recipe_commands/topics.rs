@@ -10,11 +10,11 @@ fn a_subscriber_reports_the_messages_that_it_missed() {
     scripts.stdout("$RK topic publish /t a b c; $RK topic publish /t d --keep 2");
 
     let warning = "warning: skipped deleted messages at offsets 0 to 1";
-    let output = scripts.expect("$RK topic subscribe /t --as r --count 2", 0, warning);
+    let output = scripts.assert_exit("$RK topic subscribe /t --as r --count 2", 0, warning);
     assert_eq!(output, "c\nd\n");
 
     scripts.stdout("$RK cli deleteall /t/messages");
-    scripts.expect(
+    scripts.assert_exit(
         "$RK topic subscribe /t --as r",
         exit_code::RECIPE_FAILED,
         "the saved offset is 4",
@@ -26,7 +26,7 @@ fn a_subscriber_reports_the_messages_that_it_missed() {
 fn a_message_that_was_deleted_by_hand_hides_no_other() {
     let scripts = Scripts::new();
     scripts.stdout("$RK topic publish /t a b c d; $RK cli delete /t/messages/msg-0000000002");
-    let output = scripts.expect("$RK topic subscribe /t --from first --count 3", 0, "at offset 2");
+    let output = scripts.assert_exit("$RK topic subscribe /t --from first --count 3", 0, "at offset 2");
     assert_eq!(output, "a\nb\nd\n");
 }
 
@@ -58,13 +58,13 @@ fn a_copied_topic_with_gaps_accepts_messages() {
         ("/b", [0, 4, 5], "6 7 8 "),
         ("/c", [0, 2, 5], "3 4 6 "),
     ];
-    for (topic, copied, new) in cases {
+    for (topic, copied_offsets, new_offsets) in cases {
         scripts.create(&[topic, &format!("{topic}/messages")]);
-        for offset in copied {
+        for offset in copied_offsets {
             scripts.create(&[&format!("{topic}/messages/msg-{offset:010}")]);
         }
         let offsets = scripts.stdout(&format!("$RK topic publish {topic} x y z"));
-        assert_eq!(offsets.replace('\n', " "), new);
+        assert_eq!(offsets.replace('\n', " "), new_offsets);
     }
 }
 
@@ -74,7 +74,7 @@ fn a_start_beyond_the_end_does_not_replace_the_saved_offset() {
     scripts.stdout("$RK topic publish /t a b c; $RK topic subscribe /t --as r --from first --count 1");
 
     let beyond_the_end = "$RK topic subscribe /t --as r --from 4 --count 0";
-    scripts.expect(beyond_the_end, exit_code::RECIPE_FAILED, "cannot save offset 4");
+    scripts.assert_exit(beyond_the_end, exit_code::RECIPE_FAILED, "cannot save offset 4");
     assert_eq!(scripts.stdout("$RK topic subscribe /t --as r --count 1"), "b\n");
     scripts.stdout("$RK topic subscribe /t --as r --from 3 --count 0");
 }
@@ -85,6 +85,6 @@ fn a_message_is_reported_as_sent_even_if_old_ones_cannot_be_deleted() {
     scripts.stdout("$RK topic publish /t a; $RK cli setAcl /t/messages world:anyone:cr");
 
     let script = "echo b | $RK topic publish /t --lines --keep 1";
-    let offsets = scripts.fails(script, "lines sent before that: 1");
+    let offsets = scripts.assert_fails(script, "lines sent before that: 1");
     assert_eq!(offsets, "1\n");
 }

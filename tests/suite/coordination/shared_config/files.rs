@@ -46,6 +46,7 @@ fn a_file_keeps_its_owner_and_mode_and_a_new_one_gets_those_given() {
     // Only root can give a file away.
     let uid = if own.uid == 0 { 1234 } else { own.uid };
     let gid = if own.uid == 0 { 5678 } else { own.gid };
+
     shell.write("old", "");
     chown(shell.folder.join("old"), Some(uid), Some(gid)).unwrap();
     fs::set_permissions(shell.folder.join("old"), Permissions::from_mode(0o664)).unwrap();
@@ -63,11 +64,12 @@ fn a_file_keeps_its_owner_and_mode_and_a_new_one_gets_those_given() {
 
     shell.output(&format!("config render /c t --to new --mode 0640 --owner {uid}:{gid}"));
     assert_eq!(attributes(&shell, "new"), Attributes { uid, gid, mode: 0o640 });
-    shell.refuses(
+
+    shell.assert_refused(
         "config render /c t --to x --owner root:no-such-group",
         "no group no-such-group",
     );
-    shell.refuses("config render /c t --to x --mode 800", "octal mode");
+    shell.assert_refused("config render /c t --to x --mode 800", "octal mode");
 }
 
 #[test]
@@ -76,21 +78,21 @@ fn a_missing_root_does_not_change_the_file() {
     shell.write("t", "{{ a|default('fallback') }}\n");
     shell.write("out", "good");
     for roots in ["/no/root", "/c --defaults /no/root"] {
-        shell.refuses(&format!("config render {roots} t --to out"), "/no/root does not exist");
+        shell.assert_refused(&format!("config render {roots} t --to out"), "/no/root does not exist");
     }
 
     let chroot = format!("{}/absent", shell.server.connect_string());
-    shell.refuses(
+    shell.assert_refused(
         &format!("config render /c t --to out --server {chroot}"),
         "does not exist",
     );
 
     let running = Running::start(&mut shell.command("config render /no/root t --to out --watch -- cat out"));
-    running.until("/no/root does not exist");
+    running.wait_for_line("/no/root does not exist");
     assert_eq!(shell.read("out"), "good");
 
     shell.output("config set /no/root a=created");
-    let before = running.until("created");
+    let before = running.wait_for_line("created");
     assert!(!before.contains(&"fallback".to_owned()));
 }
 
@@ -98,8 +100,8 @@ fn a_missing_root_does_not_change_the_file() {
 fn the_template_is_not_overwritten() {
     let shell = with_template();
     fs::hard_link(shell.folder.join("t"), shell.folder.join("same")).unwrap();
-    shell.refuses("config render /c t --to t", "t is the template");
-    shell.refuses("config render /c t --to same", "same is the template");
+    shell.assert_refused("config render /c t --to t", "t is the template");
+    shell.assert_refused("config render /c t --to same", "same is the template");
 }
 
 #[test]
@@ -118,9 +120,21 @@ fn a_file_keeps_its_acl_and_does_not_inherit_one() {
     const ACL: &str = "system.posix_acl_access";
     let shell = with_template();
 
-    // Version 2, then user::rw-, user:1234:r--, group::---, mask::r--, other::--- as tag, permissions and id.
-    let words = [2, 0x6_0001, !0, 0x4_0002, 1234, 0x4, !0, 0x4_0010, !0, 0x20, !0];
-    let acl = words.map(u32::to_le_bytes).concat();
+    // The kernel's format starts with a version. Each entry then has a word with its permissions and tag, and an id.
+    let version = 2_u32;
+    let no_id = u32::MAX;
+    let entries = [
+        [0x6_0001, no_id], // user::rw-
+        [0x4_0002, 1234],  // user:1234:r--
+        [0x0_0004, no_id], // group::---
+        [0x4_0010, no_id], // mask::r--
+        [0x0_0020, no_id], // other::---
+    ];
+    let mut acl = version.to_le_bytes().to_vec();
+    for word in entries.as_flattened() {
+        acl.extend(word.to_le_bytes());
+    }
+
     shell.write("with", "");
     shell.write("without", "");
     setxattr(shell.folder.join("with"), ACL, &acl, XattrFlags::empty()).unwrap();
@@ -155,7 +169,6 @@ fn a_file_of_another_user_is_replaced_without_widening_access() {
         ]);
         command.args(["config", "render", "/c", "t", "--to", "out"]);
         command.args(["--server", &shell.server.connect_string()]);
-
         let warning = run(command.current_dir(&shell.folder), LIMIT)
             .expect_success("render")
             .stderr;
@@ -176,8 +189,8 @@ fn only_a_regular_file_is_replaced() {
     let shell = with_template();
     run(Command::new("mkfifo").arg(shell.folder.join("fifo")), LIMIT).expect_success("mkfifo");
     symlink("absent", shell.folder.join("link")).unwrap();
-    shell.refuses("config render /c t --to fifo", "fifo: not a regular file");
-    shell.refuses(
+    shell.assert_refused("config render /c t --to fifo", "fifo: not a regular file");
+    shell.assert_refused(
         "config render /c t --to link",
         "link: a symbolic link to absent, which does not exist",
     );
@@ -215,16 +228,14 @@ fn a_file_is_replaced_only_if_the_check_accepts_it() {
     };
 
     assert_eq!(render().expect_success("render").stdout, "reloaded\n");
+
     shell.output("config set /c a=two");
     let rejected = render();
     assert_error(&rejected, "the check exited with code 1, so out was not changed");
     assert_eq!(rejected.stdout, "");
     assert_eq!(shell.read("out"), "one\n");
-    assert_eq!(
-        fs::read_dir(&shell.folder).unwrap().count(),
-        2,
-        "no temporary file may remain"
-    );
+    let files = fs::read_dir(&shell.folder).unwrap().count();
+    assert_eq!(files, 2, "only the template and the output may remain");
 }
 
 #[test]
@@ -234,6 +245,7 @@ fn the_next_run_repeats_a_failed_command() {
     let failed = run(&mut shell.command(words), LIMIT);
     assert_error(&failed, "\"cat\" exited with code 1; the next run repeats it");
     assert_eq!(failed.status.code(), Some(exit_code::FAILURE));
+
     shell.write("ready", "reloaded");
     assert_eq!(shell.output(words), "reloaded");
     assert_eq!(shell.output(words), "");
@@ -244,9 +256,9 @@ fn a_failed_command_is_repeated_with_a_bounded_backoff() {
     let shell = with_template();
     let mut command = shell.command("config render /c t --to out --watch --retry-delay 1ms -- sh -c");
 
-    // It succeeds the third time that it sees the second value.
+    // The command succeeds the third time that it sees the second value.
     let running = Running::start(command.arg("cat out >> seen; test $(grep -c two seen) = 3 && echo reloaded"));
-    let lines = running.until("giving up after 12 attempts");
+    let lines = running.wait_for_line("giving up after 12 attempts");
     let delays: Vec<_> = lines
         .iter()
         .filter_map(|line| line.split_once("again in "))
@@ -255,7 +267,7 @@ fn a_failed_command_is_repeated_with_a_bounded_backoff() {
     assert_eq!(delays.join(" "), "1ms 2ms 4ms 8ms 16ms 32ms 64ms 64ms 64ms 64ms 64ms");
 
     shell.output("config set /c a=two");
-    running.until("reloaded");
+    running.wait_for_line("reloaded");
     assert_eq!(shell.read("seen"), "one\n".repeat(12) + &"two\n".repeat(3));
 }
 
@@ -278,7 +290,8 @@ fn a_check_or_command_that_hangs_is_killed_with_its_processes() {
     );
     assert_eq!(checked.status.code(), Some(exit_code::TIMED_OUT));
     assert_eq!(shell.read("out"), "good");
-    shell.refuses(
+
+    shell.assert_refused(
         "config render /c t --to out --reload-timeout 300ms -- sh hang",
         "the next run repeats it",
     );
@@ -289,6 +302,7 @@ fn a_check_or_command_that_hangs_is_killed_with_its_processes() {
     });
 
     let words = "config render /c t --to out --watch --retry-delay 10ms --reload-timeout 50ms -- sleep 600";
-    Running::start(&mut shell.command(words)).until("of 50ms; will run it again in 20ms");
-    shell.refuses("config render /c t --to out --reload-timeout 0 -- true", "more than 0");
+    Running::start(&mut shell.command(words)).wait_for_line("of 50ms; will run it again in 20ms");
+
+    shell.assert_refused("config render /c t --to out --reload-timeout 0 -- true", "more than 0");
 }

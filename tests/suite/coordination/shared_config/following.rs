@@ -4,6 +4,7 @@ use std::sync::mpsc::channel;
 
 use client::{Acl, Client, Config, CreateMode, perms};
 use futures_lite::future::block_on;
+use support::client::Session;
 use support::wire::ANY_VERSION;
 use support::wire::create_mode::PERSISTENT;
 use support::wire::opcode::{ADD_WATCH, GET_CHILDREN, GET_DATA};
@@ -21,6 +22,7 @@ fn a_change_costs_a_few_requests_however_many_znodes_there_are() {
         .collect();
     shell.output(&format!("config set /many{instances}"));
     shell.output("config set /few a=1");
+
     shell.write("keys", "{{ k999 }} {{ z|default('- z') }}\n");
     shell.write(
         "service",
@@ -40,23 +42,36 @@ fn a_change_costs_a_few_requests_however_many_znodes_there_are() {
             }
         });
         let running = Running::start(shell.command(words).env("RINGKEEPER_CONNECT", address));
-        running.until("old999");
-        assert!(requests.try_iter().count() < 1_010, "{words}");
-        session
-            .create("/many/z", br#"{"address":"created"}"#, PERSISTENT)
-            .unwrap();
-        running.until("created");
-        session
-            .set("/many/z", br#"{"address":"updated"}"#, ANY_VERSION)
-            .unwrap();
-        running.until("updated");
-        session.delete("/many/z", ANY_VERSION).unwrap();
-        running.until("- z");
+        running.wait_for_line("old999");
+        let initial_requests = requests.try_iter().count();
+        assert!(
+            initial_requests < 1_010,
+            "{words}: one request per znode, and a few more"
+        );
+
+        create_update_and_delete_instance(&mut session, &running);
+
         let (reads, checks): (Vec<_>, Vec<_>) = requests.try_iter().partition(|opcode| *opcode == GET_DATA);
-        assert_eq!(reads.len(), 3, "{words}");
+        assert_eq!(reads.len(), 3, "{words}: one read per change");
         assert!(checks.len() < 50, "{words}: {checks:?}");
         assert!(!checks.contains(&GET_CHILDREN), "{words}: {checks:?}");
     }
+}
+
+/// Changes the instance `/many/z` three times, and waits until `running` has printed each change.
+fn create_update_and_delete_instance(session: &mut Session, running: &Running) {
+    session
+        .create("/many/z", br#"{"address":"created"}"#, PERSISTENT)
+        .expect("the znode is new");
+    running.wait_for_line("created");
+
+    session
+        .set("/many/z", br#"{"address":"updated"}"#, ANY_VERSION)
+        .expect("the znode exists");
+    running.wait_for_line("updated");
+
+    session.delete("/many/z", ANY_VERSION).expect("the znode exists");
+    running.wait_for_line("- z");
 }
 
 /// Regression: the file got the readable half of the change, because servers send no event for the other.
@@ -69,8 +84,9 @@ fn a_change_that_is_partly_unreadable_is_not_rendered() {
         shell.output(&format!("config set {root} a=1 db.other=1{existing}"));
         let words = format!("config render {root} template --to file --watch -- cat file");
         let running = Running::start(&mut shell.command(&words));
-        running.until("a=1");
+        running.wait_for_line("a=1");
         let before = shell.read("file");
+
         if !is_new {
             shell.output(&format!("cli setAcl {root}/db/b world:anyone:w"));
         }
@@ -78,6 +94,7 @@ fn a_change_that_is_partly_unreadable_is_not_rendered() {
         let config = Config::new(&shell.server.connect_string()).unwrap();
         let writer = block_on(Client::connect(config)).unwrap();
         writer.set_default_acl(vec![Acl::new(perms::WRITE, "world", "anyone")]);
+
         let path = format!("{root}/db/b");
         let change = writer.transaction().set_data(&format!("{root}/a"), b"2", None);
         let change = if is_new {
@@ -87,7 +104,7 @@ fn a_change_that_is_partly_unreadable_is_not_rendered() {
         };
         block_on(change.commit()).unwrap();
 
-        let earlier_lines = running.until(&format!("{path}: permission denied"));
+        let earlier_lines = running.wait_for_line(&format!("{path}: permission denied"));
         assert!(earlier_lines.is_empty(), "{earlier_lines:?}");
         assert_eq!(shell.read("file"), before);
     }
@@ -100,7 +117,7 @@ fn a_template_follows_a_service_again_when_it_has_become_readable() {
     shell.output(r#"config set /service one={"address":"old"}"#);
     shell.write("template", "{{ (discover('/service')|last).address }}\n");
     let running = Running::start(&mut shell.command("config render /c template --to file --watch -- cat file"));
-    running.until("old");
+    running.wait_for_line("old");
     shell.output("cli setAcl /service world:anyone:cdwa");
 
     // This event makes the cache count its znodes.
@@ -108,9 +125,9 @@ fn a_template_follows_a_service_again_when_it_has_become_readable() {
         .session()
         .create("/service/two", br#"{"address":"new"}"#, PERSISTENT)
         .unwrap();
-    running.until("permission denied");
+    running.wait_for_line("permission denied");
     shell.output("cli setAcl /service world:anyone:cdrwa");
-    running.until("new");
+    running.wait_for_line("new");
 }
 
 #[test]
@@ -122,8 +139,9 @@ fn settings_are_followed_without_persistent_watches() {
             make_opcode_unknown(request);
         }
     });
+
     let running = Running::start(&mut shell.command(&format!("config watch /c --defaults /all --server {address}")));
-    running.until("+ ready");
+    running.wait_for_line("+ ready");
 
     let cases = [
         ("a=1", "+ a=1"),
@@ -133,7 +151,7 @@ fn settings_are_followed_without_persistent_watches() {
     ];
     for (change, line) in cases {
         shell.output(&format!("config set /c {change}"));
-        running.until(line);
+        running.wait_for_line(line);
     }
 }
 
@@ -150,8 +168,8 @@ fn changes_are_printed_as_json() {
     ];
     for (words, change, value) in cases {
         shell.output(&format!("config set /c {words}"));
-        settings.until(&format!(r#"{{"change":"{change}","key":"a","value":{value}}}"#));
-        service.until(&format!(r#"{{"change":"{change}","instance":{{"#));
+        settings.wait_for_line(&format!(r#"{{"change":"{change}","key":"a","value":{value}}}"#));
+        service.wait_for_line(&format!(r#"{{"change":"{change}","instance":{{"#));
     }
 }
 
@@ -160,11 +178,11 @@ fn a_setting_that_moves_to_the_defaults_is_never_missing() {
     let shell = Shell::new();
     shell.output("config set /both host.a=1 all.b=1");
     let running = Running::start(&mut shell.command("config watch /both/host --defaults /both/all"));
-    running.until("+ b=1");
+    running.wait_for_line("+ b=1");
 
     // The defaults take longer to read than the host's settings.
     let others: String = (0..500).map(|key| format!(" all.k{key}=1")).collect();
     shell.output(&format!("config set /both all.a=2{others} --unset host.a"));
-    let earlier_lines = running.until("a=2");
+    let earlier_lines = running.wait_for_line("a=2");
     assert!(earlier_lines.is_empty(), "{earlier_lines:?}");
 }

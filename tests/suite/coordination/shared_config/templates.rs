@@ -25,8 +25,12 @@ fn render(shell: &Shell, template: impl AsRef<[u8]>) -> Finished {
 
 /// Renders all templates as the lines of one, and compares each with its expected text.
 fn assert_rendered(shell: &Shell, cases: &[(&str, &str)]) {
-    let template: String = cases.iter().flat_map(|(template, _)| [template, "\n"]).collect();
-    let text = render(shell, template).expect_success("render").stdout;
+    let mut combined = String::new();
+    for (template, _) in cases {
+        combined += &format!("{template}\n");
+    }
+    let text = render(shell, combined).expect_success("render").stdout;
+
     let templates = cases.iter().map(|(template, _)| *template);
     let rendered: Vec<(&str, &str)> = templates.zip(text.lines()).collect();
     assert_eq!(rendered, cases);
@@ -63,6 +67,7 @@ fn a_missing_setting_is_named_wherever_it_is_used() {
         let refused = render(&shell, format!("{{{{ [db]|{filters} }}}}"));
         assert_error(&refused, "an item is not set");
     }
+
     assert_error(&render(&shell, "{{ max-age }}"), r#"write settings["max-age"]"#);
 }
 
@@ -156,6 +161,7 @@ fn text_is_not_compared_with_a_number() {
     }
 
     assert_rendered(&shell, &[("{{ [port|int, 1024]|sort(reverse=true)|max }}", "1024")]);
+
     let refused = render(&shell, "{{ tls == false }}");
     assert_error(&refused, "cannot compare text with a boolean");
 
@@ -163,6 +169,7 @@ fn text_is_not_compared_with_a_number() {
         let refused = render(&shell, format!("{{{{ port is {test} }}}}"));
         assert_error(&refused, "cannot compare text");
     }
+
     let converted = "{{ port|int is odd and port|int is divisibleby 3 and false is false }}";
     assert_rendered(&shell, &[(converted, "True")]);
 }
@@ -259,7 +266,8 @@ fn a_template_that_exceeds_a_limit_is_refused() {
     for (template, cause) in cases {
         assert_error(&render(&shell, template), cause);
     }
-    shell.refuses("config render /c /dev/zero", "longer than 1048576 bytes");
+
+    shell.assert_refused("config render /c /dev/zero", "longer than 1048576 bytes");
 }
 
 #[test]
@@ -272,7 +280,10 @@ fn sigterm_ends_a_render_that_is_stuck_in_its_template() {
     // Opening blocks until the command has opened the other end.
     let (sender, opened) = channel();
     thread::spawn(move || sender.send(File::options().write(true).open(fifo)));
-    let _writer = opened.recv_timeout(LIMIT).unwrap().unwrap();
+    let _writer = opened
+        .recv_timeout(LIMIT)
+        .expect("the command opens its template")
+        .unwrap();
     assert_eq!(running.terminate(), Some(exit_code::TERMINATED));
 }
 
@@ -285,8 +296,10 @@ fn discovered_services_are_followed() {
         "t",
         "[{% for i in discover(backend) %}{{ i.id }} {{ i.address }} {{ i.port + 1 }};{% endfor %}]\n",
     );
+
     let running = Running::start(&mut shell.command("config render /c t --to out --watch -- cat out"));
-    running.until("[]");
+    running.wait_for_line("[]");
+
     session.create("/web", b"", PERSISTENT).unwrap();
     session
         .create("/web/off", br#"{"address":"g","port":1,"enabled":false}"#, PERSISTENT)
@@ -294,11 +307,13 @@ fn discovered_services_are_followed() {
     session
         .create("/web/a", br#"{"address":"h","port":80}"#, PERSISTENT)
         .unwrap();
-    running.until("[a h:80 81;]");
+    running.wait_for_line("[a h:80 81;]");
+
     session
         .set("/web/a", br#"{"address":"h","port":90}"#, ANY_VERSION)
         .unwrap();
-    running.until("[a h:90 91;]");
+    running.wait_for_line("[a h:90 91;]");
+
     session.delete("/web/a", ANY_VERSION).unwrap();
-    running.until("[]");
+    running.wait_for_line("[]");
 }

@@ -3,7 +3,7 @@
 use support::ensemble::Ensemble;
 use support::wire::Writer;
 
-use super::{CONTROL_OP, anonymous, assert_expired, close_line, operate, settings, three, transfer};
+use super::{CONTROL_OP, assert_expired, close_line, run_against, run_as_super, settings, start_ensemble, transfer};
 use crate::command_line::assertions::{assert_contains, assert_lacks, assert_refused};
 use crate::under_test;
 
@@ -15,21 +15,22 @@ const CLOSE_SESSION: i32 = 3;
 #[test]
 fn a_follower_that_skips_acls_cannot_grant_a_change() {
     let mut ensemble = Ensemble::prepare(&[under_test(), under_test(), under_test()], settings());
-    ensemble.change_settings(0, |own| own.property("zookeeper.skipACL", "yes"));
+    ensemble.change_settings(0, |settings| settings.property("zookeeper.skipACL", "yes"));
     for index in 0..3 {
         ensemble.spawn(index);
     }
 
     transfer(&ensemble, 1, 2);
     ensemble.wait_for_agreement();
+
     let mut session = ensemble.session(1);
     for line in [&*close_line(&session), "transfer-leader --to 2"] {
-        let refused = anonymous(ensemble.address(0), line);
+        let refused = run_against(ensemble.address(0), line);
         assert_refused(&refused, "no permission to write /zookeeper/config at member 3");
     }
 
     session.sync();
-    operate(&ensemble, ensemble.address(0), &close_line(&session)).expect_success("close-session");
+    run_as_super(&ensemble, ensemble.address(0), &close_line(&session)).expect_success("close-session");
     let target = format!("operation=closeSession\ttarget={:#x}", session.id());
     let entry = format!("user=127.0.0.1,super\tip=127.0.0.1\t{target}\tresult=success");
     ensemble.member(2).wait_for_log(&entry);
@@ -37,14 +38,18 @@ fn a_follower_that_skips_acls_cannot_grant_a_change() {
 
 #[test]
 fn a_change_without_a_reply_is_audited_as_unknown_and_by_the_member_that_executes_it() {
-    let mut ensemble = three(settings().property("zookeeper.skipACL", "yes"));
+    let mut ensemble = start_ensemble(settings().property("zookeeper.skipACL", "yes"));
     let leader = ensemble.wait_for_agreement();
     let via = (leader + 1) % 3;
     let victim = ensemble.session(via);
     let mut operator = ensemble.session(via);
     let target = format!("operation=closeSession\ttarget={:#x}", victim.id());
 
-    let close = Writer::new().int(CLOSE_SESSION).long(victim.id()).byte(0).done();
+    let close = Writer::new()
+        .int(CLOSE_SESSION)
+        .long(victim.id())
+        .byte(0) // This is not a dry run.
+        .done();
     ensemble.stop(leader);
     let reply = operator.call(CONTROL_OP, &close).unwrap();
     ensemble.cont(leader);
@@ -78,11 +83,11 @@ fn a_change_without_a_reply_is_audited_as_unknown_and_by_the_member_that_execute
 
 #[test]
 fn identities_that_do_not_fit_into_a_packet_are_not_relayed() {
-    let ensemble = three(settings().property("jute.maxbuffer", 4096));
+    let ensemble = start_ensemble(settings().property("jute.maxbuffer", 4096));
     let line = format!("cli top --auth digest:{}:s", "x".repeat(4050));
     let server = ensemble.address(ensemble.wait_for_agreement());
     ensemble.wait_for("a refusal", |_| {
-        let finished = anonymous(server, &line);
+        let finished = run_against(server, &line);
         finished.stderr.contains("too large for another").then_some(())
     });
 }

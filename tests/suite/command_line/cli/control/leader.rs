@@ -13,7 +13,7 @@ use support::server;
 use support::transcript::Transcript;
 use support::wire::create_mode::EPHEMERAL_SEQUENTIAL;
 
-use super::{BINARY, anonymous, json, operate, settings, three, transfer};
+use super::{BINARY, json, run_against, run_as_super, settings, start_ensemble, transfer};
 use crate::command_line::assertions::assert_refused;
 use crate::command_line::commands::ringkeeper;
 use crate::{start, under_test};
@@ -53,9 +53,11 @@ fn transfer_repeatedly(ensemble: &Ensemble, rounds: &[AtomicU64]) {
 
 #[test]
 fn leadership_moves_through_any_member_without_a_failed_request() {
-    let ensemble = three(settings());
-    let rounds: [AtomicU64; 6] = Default::default();
-    let sessions: Vec<Session> = (0..rounds.len()).map(|client| ensemble.session(client % 3)).collect();
+    const CLIENTS: usize = 6;
+
+    let ensemble = start_ensemble(settings());
+    let rounds: [AtomicU64; CLIENTS] = Default::default();
+    let sessions: Vec<Session> = (0..CLIENTS).map(|client| ensemble.session(client % 3)).collect();
 
     thread::scope(|scope| {
         let operator = Arc::new(scope.spawn(|| transfer_repeatedly(&ensemble, &rounds)));
@@ -67,7 +69,7 @@ fn leadership_moves_through_any_member_without_a_failed_request() {
 
     let old = ensemble.wait_for_agreement();
     let proxy = Proxy::start(BINARY, &ensemble.addresses(), &[]);
-    operate(&ensemble, proxy.address(), "transfer-leader").expect_success("a transfer through the proxy");
+    run_as_super(&ensemble, proxy.address(), "transfer-leader").expect_success("a transfer through the proxy");
     assert_ne!(ensemble.wait_for_agreement(), old);
 }
 
@@ -77,39 +79,39 @@ fn a_transfer_that_cannot_succeed_is_refused_with_the_reason() {
     let mut ensemble = Ensemble::start(&kinds, settings().observers(1).admin_port());
     transfer(&ensemble, 0, 0);
     ensemble.wait_for_agreement();
-    let observer = ensemble.address(3);
+    let observer_index = 3;
+    let observer = ensemble.address(observer_index);
 
     let assert_impossible = |ensemble: &Ensemble, options: &str, reason: &str| {
         for dry_run in ["", " --dry-run"] {
             let line = format!("transfer-leader{options}{dry_run}");
-            assert_refused(&operate(ensemble, observer, &line), reason);
+            assert_refused(&run_as_super(ensemble, observer, &line), reason);
         }
     };
 
-    let refused = anonymous(observer, "transfer-leader --to 2");
+    let refused = run_against(observer, "transfer-leader --to 2");
     assert_refused(&refused, "no permission to write /zookeeper/config");
-    ensemble
-        .member(3)
-        .wait_for_log("operation=transferLeader\ttarget=2\tresult=failure");
-    assert_impossible(&ensemble, " --to 9", "there is no member 9; the members are 1, 2, 3, 4");
+    let entry = "operation=transferLeader\ttarget=2\tresult=failure";
+    ensemble.member(observer_index).wait_for_log(entry);
 
-    ensemble
-        .member(3)
-        .wait_for_log("operation=transferLeader\ttarget=9\tresult=failure");
+    assert_impossible(&ensemble, " --to 9", "there is no member 9; the members are 1, 2, 3, 4");
+    let entry = "operation=transferLeader\ttarget=9\tresult=failure";
+    ensemble.member(observer_index).wait_for_log(entry);
     assert_impossible(&ensemble, " --to 4", "member 4 is an observer");
 
-    transfer(&ensemble, 3, 1);
-    let line = "user=127.0.0.1,super\tip=127.0.0.1\toperation=transferLeader\ttarget=2\tresult=success";
-    for index in [0, 3] {
-        ensemble.member(index).wait_for_log(line);
+    transfer(&ensemble, observer_index, 1);
+    let entry = "user=127.0.0.1,super\tip=127.0.0.1\toperation=transferLeader\ttarget=2\tresult=success";
+    for index in [0, observer_index] {
+        ensemble.member(index).wait_for_log(entry);
     }
-    transfer(&ensemble, 3, 0);
+    transfer(&ensemble, observer_index, 0);
     ensemble.wait_for_agreement();
 
     ringkeeper(&["drain", "--force", &ensemble.admin_address(1).to_string()], None).expect_success("drain");
     assert_impossible(&ensemble, " --to 2", "member 2 is draining");
+
     ensemble.stop(2);
-    let frozen = anonymous(observer, "transfer-leader --to 3 --auth digest:super:secret");
+    let frozen = run_against(observer, "transfer-leader --to 3 --auth digest:super:secret");
     assert_refused(&frozen, "member 3 is lagging");
 
     ensemble.kill(2);
@@ -118,12 +120,18 @@ fn a_transfer_that_cannot_succeed_is_refused_with_the_reason() {
     assert_eq!(ensemble.wait_for_leader(), 0);
 
     ensemble.kill(1);
+    assert_refused_without_a_leader(&ensemble);
+}
+
+/// Checks that a transfer is refused by the first member once it has lost its quorum, and by a standalone server.
+fn assert_refused_without_a_leader(ensemble: &Ensemble) {
     ensemble.wait_for("the loss of the quorum", |ensemble| {
         ensemble.mode(0).is_none().then_some(())
     });
-    assert_refused(&anonymous(ensemble.address(0), "transfer-leader"), "has no leader");
+    assert_refused(&run_against(ensemble.address(0), "transfer-leader"), "has no leader");
+
     let standalone = start(server::Settings::new());
-    let refused = anonymous(standalone.address(), "transfer-leader");
+    let refused = run_against(standalone.address(), "transfer-leader");
     assert_refused(&refused, "the server is standalone");
 }
 
@@ -132,7 +140,7 @@ fn priorities_are_shown_and_decide_transfers_and_drains() {
     let settings = settings().line("4lw.commands.whitelist", "srvr,mntr").admin_port();
     let mut ensemble = Ensemble::prepare(&[under_test(), under_test(), under_test()], settings);
     for (index, priority) in [10, 0, 20].into_iter().enumerate() {
-        ensemble.change_settings(index, |own| own.line("ringkeeper.leaderPriority", priority));
+        ensemble.change_settings(index, |settings| settings.line("ringkeeper.leaderPriority", priority));
         ensemble.spawn(index);
     }
 
@@ -140,15 +148,15 @@ fn priorities_are_shown_and_decide_transfers_and_drains() {
     ensemble.wait_for_agreement();
     let via = ensemble.address(1);
     let all = [0, 1, 2].map(|index| ensemble.address(index).to_string()).join(",");
-    let table = anonymous(&all, "status --all").expect_success("status").stdout;
+    let table = run_against(&all, "status --all").expect_success("status").stdout;
     let column: Vec<&str> = table
         .lines()
         .filter_map(|line| line.split_whitespace().last())
         .collect();
     assert_eq!(column, ["priority", "10", "0", "20"]);
-    assert_eq!(json(&anonymous(via, "status --json"))["leader_priority"], 0);
+    assert_eq!(json(&run_against(via, "status --json"))["leader_priority"], 0);
 
-    let refused = operate(&ensemble, via, "transfer-leader");
+    let refused = run_as_super(&ensemble, via, "transfer-leader");
     for part in [
         "member 1 would hand over to member 3",
         "`ringkeeper drain`",
@@ -164,13 +172,13 @@ fn priorities_are_shown_and_decide_transfers_and_drains() {
         metrics.contains(report).then_some(())
     });
     ensemble.wait_for_agreement();
-    let refused = operate(&ensemble, via, "transfer-leader --to 2");
+    let refused = run_as_super(&ensemble, via, "transfer-leader --to 2");
     assert_refused(&refused, "member 2 would hand over to member 1");
 }
 
 #[test]
 fn a_transfer_needs_no_connection_to_a_leader_that_serves_no_clients() {
-    let ensemble = three(settings().line("leaderServes", "no"));
+    let ensemble = start_ensemble(settings().line("leaderServes", "no"));
     let follower = (ensemble.wait_for_agreement() + 1) % 3;
     transfer(&ensemble, follower, follower);
     assert_eq!(ensemble.wait_for_agreement(), follower);
@@ -178,7 +186,7 @@ fn a_transfer_needs_no_connection_to_a_leader_that_serves_no_clients() {
 
 #[test]
 fn the_documented_transfer_works() {
-    let ensemble = three(settings());
+    let ensemble = start_ensemble(settings());
     transfer(&ensemble, 0, 2);
     let mut transcript = Transcript::section(BINARY, "operating/ensembles.md", "Moving leadership").on(&ensemble);
     transcript.repeat_next();

@@ -6,7 +6,7 @@ use std::thread;
 use support::ensemble::Ensemble;
 use support::server::{self, free_address};
 
-use super::{anonymous, settings, three};
+use super::{run_against, settings, start_ensemble};
 use crate::command_line::assertions::{assert_lacks, assert_refused};
 use crate::command_line::commands::ringkeeper;
 use crate::{start, under_test};
@@ -14,23 +14,25 @@ use crate::{start, under_test};
 /// Regression: commands reported that no server responds.
 #[test]
 fn a_member_that_is_draining_or_has_no_leader_is_reported_as_such() {
-    let mut alone = Ensemble::prepare(&[under_test(), under_test(), under_test()], settings());
-    alone.spawn(0);
+    let mut leaderless = Ensemble::prepare(&[under_test(), under_test(), under_test()], settings());
+    leaderless.spawn(0);
+
     let admin = free_address();
     let drained = start(server::Settings::new().admin_port(admin));
     ringkeeper(&["drain", &admin.to_string(), "--force"], None).expect_success("drain");
-    alone.wait_for("the client port", |alone| {
-        std::net::TcpStream::connect(alone.address(0)).ok()
+
+    leaderless.wait_for("the client port", |leaderless| {
+        std::net::TcpStream::connect(leaderless.address(0)).ok()
     });
 
     let assert_reported = |address: SocketAddr, line: &str, reason: &str| {
-        let finished = anonymous(address, line);
+        let finished = run_against(address, line);
         assert_refused(&finished, &format!("{address} refuses clients because {reason}"));
         assert_lacks(&finished.stderr, "no server responds");
     };
 
     let cases = [
-        (alone.address(0), "it has no leader"),
+        (leaderless.address(0), "it has no leader"),
         (drained.address(), "it is draining"),
     ];
 
@@ -46,9 +48,9 @@ fn a_member_that_is_draining_or_has_no_leader_is_reported_as_such() {
 /// Regression: the advice was to give credentials. A server accepts any digest password, as another identity.
 #[test]
 fn a_wrong_password_is_named_as_a_cause() {
-    let ensemble = three(settings().line("reconfigEnabled", true));
+    let ensemble = start_ensemble(settings().line("reconfigEnabled", true));
     for line in ["transfer-leader", "cli close-session 0x1", "reconfig --remove 3"] {
-        let finished = anonymous(ensemble.address(0), &format!("{line} --auth digest:super:mistyped"));
+        let finished = run_against(ensemble.address(0), &format!("{line} --auth digest:super:mistyped"));
         assert_refused(&finished, "the credentials are missing, wrong or insufficient");
     }
 }
@@ -58,7 +60,7 @@ fn a_wrong_password_is_named_as_a_cause() {
 fn rejected_credentials_are_reported_by_reads_and_writes() {
     let server = start(server::Settings::new());
     for line in ["cli ls /", "cli create /a", "cli set /a b", "cli delete /a"] {
-        let refused = anonymous(server.address(), &format!("{line} --auth unknown:a:b"));
+        let refused = run_against(server.address(), &format!("{line} --auth unknown:a:b"));
         assert_refused(&refused, "rejected the credentials");
     }
 }

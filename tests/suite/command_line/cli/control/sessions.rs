@@ -14,7 +14,8 @@ use support::wire::create_mode::{EPHEMERAL, PERSISTENT};
 use support::wire::{Writer, code, opcode, record};
 
 use super::{
-    BINARY, CONTROL_OP, SUPER_DIGEST, anonymous, assert_expired, close_line, json, operate, settings, three, transfer,
+    BINARY, CONTROL_OP, SUPER_DIGEST, assert_expired, close_line, json, run_against, run_as_super, settings,
+    start_ensemble, transfer,
 };
 use crate::command_line::assertions::{assert_contains, assert_refused};
 use crate::{start, under_test};
@@ -45,7 +46,7 @@ fn close_new_session(ensemble: &Ensemble, server: SocketAddr, owner: usize, ephe
     }
     let line = close_line(&session);
 
-    let preview = json(&operate(ensemble, server, &format!("{line} --dry-run --json")));
+    let preview = json(&run_as_super(ensemble, server, &format!("{line} --dry-run --json")));
     assert_eq!(preview["member"], json!(owner + 1));
     assert_eq!(preview["ephemerals"], json!(ephemerals));
     let address = preview["address"].as_str().expect("the preview has an address");
@@ -53,7 +54,7 @@ fn close_new_session(ensemble: &Ensemble, server: SocketAddr, owner: usize, ephe
     // The dry run has left the session open.
     session.sync();
 
-    operate(ensemble, server, &line).expect_success("close-session");
+    run_as_super(ensemble, server, &line).expect_success("close-session");
     assert_expired(ensemble, owner, session);
     line
 }
@@ -63,7 +64,7 @@ fn any_member_closes_a_global_or_local_session_of_any_member() {
     let settings = settings()
         .line("localSessionsEnabled", true)
         .line("localSessionsUpgradingEnabled", true);
-    let ensemble = three(settings);
+    let ensemble = start_ensemble(settings);
     let proxy = Proxy::start(BINARY, &ensemble.addresses(), &[]);
     let mut bystander = ensemble.session(0);
     let mut servers = ensemble.addresses();
@@ -76,7 +77,7 @@ fn any_member_closes_a_global_or_local_session_of_any_member() {
                 let line = close_new_session(&ensemble, server, owner, ephemerals);
                 bystander.sync();
                 assert_eq!(bystander.exists("/ephemeral", false).err(), Some(code::NO_NODE));
-                assert_refused(&operate(&ensemble, server, &line), "there is no such session");
+                assert_refused(&run_as_super(&ensemble, server, &line), "there is no such session");
             }
         }
     }
@@ -91,7 +92,8 @@ fn closing_a_session_needs_write_permission_on_the_configuration_and_is_audited(
         .logged()
         .property("zookeeper.DigestAuthenticationProvider.superDigest", SUPER_DIGEST);
     let server = start(settings);
-    let cli = |line: &str| anonymous(server.address(), line);
+    let cli = |line: &str| run_against(server.address(), line);
+
     let mut session = Session::open(server.address());
     for number in 0..10 {
         let long_path = format!("/{number}{}", "x".repeat(1000));
@@ -104,8 +106,8 @@ fn closing_a_session_needs_write_permission_on_the_configuration_and_is_audited(
     for line in [&line, &as_bob, &format!("{line} --dry-run")] {
         assert_refused(&cli(line), "no permission to write /zookeeper/config");
     }
-
     server.wait_for_log(&format!("user=127.0.0.1,bob\tip=127.0.0.1\t{target}\tresult=failure"));
+
     for id in ["12", "0x", "0x0", "0x10000000000000000"] {
         assert_refused(&cli(&format!("cli close-session {id}")), "expected a session id");
     }
@@ -118,7 +120,6 @@ fn closing_a_session_needs_write_permission_on_the_configuration_and_is_audited(
     let closed = cli(&as_bob).expect_success("close-session").stdout;
     assert_contains(&closed, "deleted: 10\n");
     assert!(closed.ends_with("  and 6 more\n"), "{closed}");
-
     server.wait_for_log(&format!("{target}\tresult=success"));
     assert!(session.connection().closes());
 }
@@ -128,14 +129,15 @@ fn top_lists_the_clients_of_all_members_and_names_those_that_it_cannot_ask() {
     let settings = settings()
         .line("enforce.auth.enabled", true)
         .line("enforce.auth.schemes", "digest");
-    let mut ensemble = three(settings);
+    let mut ensemble = start_ensemble(settings);
     let leader = ensemble.wait_for_agreement();
     let via = ensemble.address((leader + 1) % 3);
     let other = (leader + 2) % 3;
+
     let sessions = [0, 1, 2].map(|index| ensemble.session(index));
     let proxy = Proxy::start(BINARY, &ensemble.addresses(), &[]);
     for server in [via, ensemble.address(leader), proxy.address()] {
-        let top = json(&operate(&ensemble, server, "cli top --json").expect_success("top"));
+        let top = json(&run_as_super(&ensemble, server, "cli top --json").expect_success("top"));
         assert_eq!(top["servers"].as_array().unwrap().len(), 3, "{top}");
         for (index, session) in sessions.iter().enumerate() {
             let id = format!("{:#x}", session.id());
@@ -145,23 +147,23 @@ fn top_lists_the_clients_of_all_members_and_names_those_that_it_cannot_ask() {
         }
     }
 
-    let stranger = anonymous(via, "cli top --json");
-    assert_refused(&stranger, "the server requires authentication");
-    assert_eq!(json(&stranger)["clients"], json!([]));
+    let unauthenticated = run_against(via, "cli top --json");
+    assert_refused(&unauthenticated, "the server requires authentication");
+    assert_eq!(json(&unauthenticated)["clients"], json!([]));
 
     ensemble.stop(other);
-    let frozen = anonymous(via, "cli top --auth digest:super:secret");
+    let frozen = run_against(via, "cli top --auth digest:super:secret");
     let cause = format!("cannot ask member {} (127.0.0.1): the member did not reply", other + 1);
     assert_refused(&frozen, &cause);
 
     ensemble.kill(other);
-    let refused = operate(&ensemble, via, "cli top");
+    let refused = run_as_super(&ensemble, via, "cli top");
     assert_refused(&refused, &format!("member {} is down", other + 1));
 }
 
 #[test]
 fn control_requests_keep_their_order_and_are_limited() {
-    let mut ensemble = three(settings());
+    let mut ensemble = start_ensemble(settings());
     let leader = ensemble.wait_for_agreement();
     let other = (leader + 1) % 3;
     let mut session = ensemble.session(leader);
@@ -207,7 +209,7 @@ fn the_documented_search_for_a_noisy_client_works() {
     let lines: Vec<String> = (0..3).map(|index| ensemble.line(index)).collect();
     for index in 0..3 {
         for (key, value) in lines.iter().filter_map(|line| line.split_once('=')) {
-            ensemble.change_settings(index, |own| own.line(key, value));
+            ensemble.change_settings(index, |settings| settings.line(key, value));
         }
         ensemble.spawn(index);
     }
@@ -225,6 +227,7 @@ fn the_documented_search_for_a_noisy_client_works() {
     transcript.repeat_next();
     transcript.repeat_next();
     transcript.finish();
+
     assert_expired(&ensemble, 1, noisy);
 }
 
@@ -248,13 +251,14 @@ fn a_sasl_user_or_a_certificate_can_have_the_permission() {
     let server = start(settings);
 
     let set_acl = "cli setAcl /zookeeper/config sasl:bob:rw,x509:CN=server:rw --auth digest:super:secret";
-    anonymous(server.address(), set_acl).expect_success("setAcl");
+    run_against(server.address(), set_acl).expect_success("setAcl");
+
     let certificate = format!("--tls {} --tls-key {}", path("ca.pem"), path("server.pem"));
     for (address, credentials) in [(server.address(), "--auth sasl:bob:pw"), (secure, &*certificate)] {
         let mut session = Session::open(server.address());
-        let top = anonymous(address, &format!("cli top {credentials}")).expect_success("top");
+        let top = run_against(address, &format!("cli top {credentials}")).expect_success("top");
         assert_contains(&top.stdout, &format!("{:#x}", session.id()));
-        anonymous(address, &format!("{} {credentials}", close_line(&session))).expect_success("close-session");
+        run_against(address, &format!("{} {credentials}", close_line(&session))).expect_success("close-session");
         assert!(session.connection().closes());
     }
 }

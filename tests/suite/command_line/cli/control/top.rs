@@ -8,7 +8,7 @@ use support::ensemble::LIMIT;
 use support::four_letter::ask;
 use support::server::Settings;
 
-use super::{SUPER_DIGEST, anonymous, json, operate, settings, three};
+use super::{SUPER_DIGEST, json, run_against, run_as_super, settings, start_ensemble};
 use crate::command_line::assertions::{assert_contains, assert_refused};
 use crate::start;
 
@@ -27,14 +27,15 @@ fn session_ids_need_write_permission_or_cons() {
         let settings = Settings::new().line("4lw.commands.whitelist", whitelist);
         let server = start(settings.property("zookeeper.DigestAuthenticationProvider.superDigest", SUPER_DIGEST));
         let session = Session::open(server.address());
-        let top = anonymous(server.address(), &format!("cli top{options}"))
+
+        let top = run_against(server.address(), &format!("cli top{options}"))
             .expect_success("top")
             .stdout;
         assert_eq!(top.contains(&format!("{:#x}", session.id())), is_shown, "{top}");
         assert_eq!(top.contains("Session ids are hidden"), !is_shown, "{top}");
 
         let both = format!("{},localhost:{}", server.address(), server.address().port());
-        let top = json(&anonymous(both, &format!("cli top --json{options}")));
+        let top = json(&run_against(both, &format!("cli top --json{options}")));
         assert_eq!(rows(&top, "servers").len(), 1, "{top}");
         for client in rows(&top, "clients") {
             assert_eq!(client["session"].is_null(), !is_shown, "{top}");
@@ -49,15 +50,15 @@ fn a_new_busy_client_is_listed_although_the_list_is_cut() {
         .property("zookeeper.skipACL", "yes");
     let server = start(settings);
 
-    let busy = |count: usize| {
+    let busy_session = |requests: usize| {
         let mut session = Session::open(server.address());
-        for _ in 0..count {
+        for _ in 0..requests {
             assert!(session.exists("/", false).is_ok());
         }
         session
     };
 
-    let mut old: Vec<Session> = (0..20).map(|_| busy(100)).collect();
+    let mut old: Vec<Session> = (0..20).map(|_| busy_session(100)).collect();
     let deadline = Instant::now() + LIMIT;
 
     // The rates of the old clients fall as their connections age.
@@ -65,8 +66,8 @@ fn a_new_busy_client_is_listed_although_the_list_is_cut() {
         for session in &mut old {
             session.sync();
         }
-        let new = busy(90);
-        let top = anonymous(server.address(), "cli top").expect_success("top").stdout;
+        let new = busy_session(90);
+        let top = run_against(server.address(), "cli top").expect_success("top").stdout;
         assert_contains(&top, "busiest connections, and left out");
 
         if top.contains(&format!("{:#x}", new.id())) {
@@ -82,18 +83,18 @@ fn each_server_is_listed_once_with_its_true_mode() {
     let settings = settings()
         .line("reconfigEnabled", true)
         .line("readonlymode.enabled", true);
-    let mut ensemble = three(settings);
+    let mut ensemble = start_ensemble(settings);
     let leader = ensemble.wait_for_agreement();
     let removed = (leader + 1) % 3;
     let kept = (leader + 2) % 3;
     let server = ensemble.address(removed);
 
     let two_names = format!("{server},localhost:{}", server.port());
-    let top = json(&anonymous(two_names, "cli top --json"));
+    let top = json(&run_against(two_names, "cli top --json"));
     assert_eq!(rows(&top, "servers").len(), 3, "{top}");
 
-    operate(&ensemble, server, &format!("reconfig --remove {}", removed + 1)).expect_success("reconfig");
-    let mode = || json(&operate(&ensemble, server, "cli top --json"))["servers"][0]["mode"].clone();
+    run_as_super(&ensemble, server, &format!("reconfig --remove {}", removed + 1)).expect_success("reconfig");
+    let mode = || json(&run_as_super(&ensemble, server, "cli top --json"))["servers"][0]["mode"].clone();
     ensemble.wait_for("non-member", |_| (mode() == "non-member").then_some(()));
 
     ensemble.kill(leader);
@@ -101,5 +102,5 @@ fn each_server_is_listed_once_with_its_true_mode() {
     ensemble.wait_for("read-only mode", |_| {
         ask(server, "srvr").ok().filter(|text| text.contains("Mode: read-only"))
     });
-    assert_refused(&anonymous(server, "cli top"), "it has no leader");
+    assert_refused(&run_against(server, "cli top"), "it has no leader");
 }
