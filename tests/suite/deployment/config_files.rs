@@ -13,7 +13,7 @@ use std::process::{Child, Command, Stdio};
 
 use support::certificates::{Authority, LOOPBACK, PASSWORD};
 use support::four_letter::ask;
-use support::namespace::{Kind as Separate, Namespace};
+use support::namespace::{self, Namespace};
 use support::server::free_address;
 use support::wait::until;
 use tempfile::TempDir;
@@ -71,8 +71,8 @@ fn folder() -> TempDir {
 fn write_configs(name: &str, folder: &Path) -> Vec<Member> {
     let files = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/testdata/config");
     let text = fs::read_to_string(files.join(format!("{name}.cfg"))).expect("each name has its file");
-    let list = fs::read_to_string(files.join(format!("{name}.cfg.dynamic"))).unwrap_or_default();
-    let ids = server_ids(&text, &list);
+    let dynamic = fs::read_to_string(files.join(format!("{name}.cfg.dynamic"))).unwrap_or_default();
+    let ids = server_ids(&text, &dynamic);
     let ports: BTreeMap<&str, Ports> = ids.iter().map(|id| (*id, Ports::free())).collect();
 
     let mut members = Vec::new();
@@ -80,7 +80,7 @@ fn write_configs(name: &str, folder: &Path) -> Vec<Member> {
         let home = folder.join(id);
         let adapt = |text: &str| -> String {
             text.lines()
-                .map(|line| adapted(line, id, &ports, &home) + "\n")
+                .map(|line| adapt_line(line, id, &ports, &home) + "\n")
                 .collect()
         };
 
@@ -93,7 +93,7 @@ fn write_configs(name: &str, folder: &Path) -> Vec<Member> {
         let config = home.join("zoo.cfg");
         fs::create_dir_all(data).expect("our own directory is writable");
         fs::write(Path::new(data).join("myid"), id).expect("our own directory is writable");
-        fs::write(home.join("zoo.cfg.dynamic"), adapt(&list)).expect("our own directory is writable");
+        fs::write(home.join("zoo.cfg.dynamic"), adapt(&dynamic)).expect("our own directory is writable");
         fs::write(&config, &text).expect("our own directory is writable");
 
         let client = SocketAddr::from((Ipv4Addr::LOCALHOST, ports[id].client));
@@ -120,7 +120,7 @@ fn server_ids<'t>(config: &'t str, dynamic: &'t str) -> Vec<&'t str> {
 }
 
 /// Adapts one line of a distribution's file to this test's member `id`.
-fn adapted(line: &str, id: &str, ports: &BTreeMap<&str, Ports>, home: &Path) -> String {
+fn adapt_line(line: &str, id: &str, ports: &BTreeMap<&str, Ports>, home: &Path) -> String {
     if line.starts_with('#') {
         return line.to_owned();
     }
@@ -140,7 +140,7 @@ fn adapted(line: &str, id: &str, ports: &BTreeMap<&str, Ports>, home: &Path) -> 
         _ if key.ends_with("Store.password") => PASSWORD.to_owned(),
         _ if key.ends_with("Port") => free_address().port().to_string(),
         _ => match key.strip_prefix("server.") {
-            Some(listed_id) => listed(value, &ports[listed_id]),
+            Some(listed_id) => server_spec(value, &ports[listed_id]),
             None => value.to_owned(),
         },
     };
@@ -148,7 +148,7 @@ fn adapted(line: &str, id: &str, ports: &BTreeMap<&str, Ports>, home: &Path) -> 
 }
 
 /// Rewrites `host:port:port[:role][;[address:]port]` to use this host and the given ports.
-fn listed(value: &str, ports: &Ports) -> String {
+fn server_spec(value: &str, ports: &Ports) -> String {
     let Ports {
         client,
         quorum,
@@ -158,18 +158,18 @@ fn listed(value: &str, ports: &Ports) -> String {
     let server_part = parts.next().unwrap_or_default();
     let client_part = parts.next();
 
-    let mut listed = format!("127.0.0.1:{quorum}:{election}");
+    let mut spec = format!("127.0.0.1:{quorum}:{election}");
     if let Some(role) = server_part.splitn(4, ':').nth(3) {
-        listed += &format!(":{role}");
+        spec += &format!(":{role}");
     }
 
     if let Some(client_part) = client_part {
-        listed += &match client_part.rsplit_once(':') {
-            Some((address, _)) => format!(";{address}:{client}"),
-            None => format!(";{client}"),
-        };
+        match client_part.rsplit_once(':') {
+            Some((address, _)) => spec += &format!(";{address}:{client}"),
+            None => spec += &format!(";{client}"),
+        }
     }
-    listed
+    spec
 }
 
 /// The login file as the `charm` distribution writes it.
@@ -218,45 +218,55 @@ fn configurations_from_distributions_serve() {
         let folder = folder();
         let members = write_configs(name, folder.path());
 
-        // Only one distribution uses TLS.
-        let cases = [
+        // Only `strimzi` uses TLS.
+        let stores = [
             ("server.p12", "cluster.keystore.p12"),
             ("trust.p12", "cluster.truststore.p12"),
         ];
-        for (store, used) in cases {
-            fs::copy(authority.path(store), folder.path().join(used)).expect("our own directory is writable");
+        for (store, configured_name) in stores {
+            let target = folder.path().join(configured_name);
+            fs::copy(authority.path(store), target).expect("our own directory is writable");
         }
 
-        // Only one distribution uses SASL between members.
+        // Only `charm` uses SASL between members.
         let logins = folder.path().join("jaas.conf");
         fs::write(&logins, LOGINS).expect("our own directory is writable");
         let define = format!("-Djava.security.auth.login.config={}", logins.display());
         let defines: &[&str] = if name == "charm" { &[&define] } else { &[] };
-        for member in &members {
-            ringkeeper(&[&["check-config"], defines].concat(), Some(&member.config)).expect_success(name);
-        }
 
-        let tuned = ringkeeper(&[&["tune"], defines].concat(), Some(&members[0].config));
-        assert!(
-            matches!(tuned.status.code(), Some(0 | exit_code::FAILURE)),
-            "{name}: {}",
-            tuned.stderr
-        );
-
-        let start = |member: &Member| {
-            let mut command = under_test().command(iter::empty(), false);
-            Running::start(command.args(defines).arg(&member.config))
-        };
-
-        let mut running: Vec<Running> = members.iter().map(start).collect();
-        until(&format!("{name} serves"), || {
-            for Running(server) in &mut running {
-                let status = server.try_wait().expect("the process is our child");
-                assert_eq!(status, None, "a server of {name} ended");
-            }
-            members.iter().all(|member| serves(member.client))
-        });
+        assert_accepted(name, &members, defines);
+        assert_all_serve(name, &members, defines);
     }
+}
+
+/// Checks that `check-config` and `tune` accept the configuration of the distribution `name`.
+fn assert_accepted(name: &str, members: &[Member], defines: &[&str]) {
+    let check_config = [&["check-config"], defines].concat();
+    for member in members {
+        ringkeeper(&check_config, Some(&member.config)).expect_success(name);
+    }
+
+    // `tune` may find problems with the host.
+    let tuned = ringkeeper(&[&["tune"], defines].concat(), Some(&members[0].config));
+    let has_checked_host = matches!(tuned.status.code(), Some(0 | exit_code::FAILURE));
+    assert!(has_checked_host, "{name}: {}", tuned.stderr);
+}
+
+/// Starts the members of the distribution `name`, waits until all serve, and kills them.
+fn assert_all_serve(name: &str, members: &[Member], defines: &[&str]) {
+    let mut running = Vec::new();
+    for member in members {
+        let mut command = under_test().command(iter::empty(), false);
+        running.push(Running::start(command.args(defines).arg(&member.config)));
+    }
+
+    until(&format!("{name} serves"), || {
+        for Running(server) in &mut running {
+            let status = server.try_wait().expect("the process is our child");
+            assert_eq!(status, None, "a server of {name} ended");
+        }
+        members.iter().all(|member| serves(member.client))
+    });
 }
 
 #[test]
@@ -303,7 +313,12 @@ fn a_server_listens_on_every_address_of_a_name() {
     let folder = folder();
     let hosts = folder.path().join("hosts");
     fs::write(&hosts, "127.0.0.1 twofold\n::1 twofold\n").expect("our own directory is writable");
-    let namespace = Namespace::hold(Separate::Mount, r#"mount --bind "$1" /etc/hosts"#, &[hosts.as_os_str()]);
+    let namespace = Namespace::hold(
+        namespace::Kind::Mount,
+        r#"mount --bind "$1" /etc/hosts"#,
+        &[hosts.as_os_str()],
+    );
+
     let port = free_address().port();
     let config = folder.path().join("zoo.cfg");
     let data = folder.path().join("data");
@@ -312,6 +327,7 @@ fn a_server_listens_on_every_address_of_a_name() {
         data.display()
     );
     fs::write(&config, text).expect("our own directory is writable");
+
     let mut command = under_test().command(iter::empty(), false);
     let _running = Running::start(&mut namespace.inside(command.arg(&config)));
     until("it serves", || serves((Ipv4Addr::LOCALHOST, port).into()));

@@ -51,6 +51,7 @@ impl Container {
             folder: TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made"),
         };
         run(Command::new("chmod").arg("755").arg(container.folder.path()), LIMIT).expect_success("chmod");
+
         fs::create_dir(container.path("bin")).expect("the test owns the directory");
         let entry_point = container.path("docker-entrypoint.sh");
         install(&package_file("docker-entrypoint.sh"), &entry_point);
@@ -83,13 +84,13 @@ impl Container {
         let mut command = Command::new(program);
         command.args(words).env_clear().env("PATH", search_path);
 
-        let cases = [
+        let directories = [
             ("ZOO_CONF_DIR", "conf"),
             ("ZOO_DATA_DIR", "data"),
             ("ZOO_DATA_LOG_DIR", "datalog"),
         ];
-        for (variable, place) in cases {
-            command.env(variable, self.path(place));
+        for (variable, name) in directories {
+            command.env(variable, self.path(name));
         }
         command.env("ZOO_USER", USER).envs(variables.iter().copied());
         command
@@ -146,6 +147,7 @@ fn every_variable_becomes_a_setting_and_jvm_flags_reach_the_server() {
         ("ZOO_CFG_EXTRA", "snapCount=5 metricsProvider.httpPort=7070"),
         ("JVMFLAGS", "-Xmx1g -server -Dzookeeper.forceSync=no"),
     ];
+
     let started = container.run_with_stub(&variables, &["zkServer.sh", "start-foreground"]);
     let called = format!(
         "server -Xmx1g -Dzookeeper.forceSync=no {}\n",
@@ -204,11 +206,8 @@ fn with_a_tls_port_a_plaintext_port_is_opened_only_on_request() {
         let container = Container::new();
         container.run_with_stub(variables, &SERVER);
         let written = container.text("conf/zoo.cfg");
-        assert_eq!(
-            written.contains(";2181") || written.contains("clientPort=2181"),
-            is_open,
-            "{written}"
-        );
+        let has_plaintext_port = written.contains(";2181") || written.contains("clientPort=2181");
+        assert_eq!(has_plaintext_port, is_open, "{written}");
     }
 }
 
@@ -239,9 +238,9 @@ fn import_gets_both_volumes_and_runs_as_the_user() {
 fn an_existing_zoo_cfg_and_myid_are_kept() {
     let container = Container::new();
     for (name, text) in [("conf/zoo.cfg", "dataDir=/mine\n"), ("data/myid", "3\n")] {
-        fs::create_dir(container.path(name).parent().expect("the path has a parent"))
-            .expect("the test owns the directory");
-        fs::write(container.path(name), text).expect("the test owns the directory");
+        let path = container.path(name);
+        fs::create_dir(path.parent().expect("the path has a parent")).expect("the test owns the directory");
+        fs::write(path, text).expect("the test owns the directory");
     }
 
     container.run_with_stub(&[("ZOO_MY_ID", "1"), ("ZOO_TICK_TIME", "1000")], &SERVER);
@@ -268,28 +267,29 @@ fn the_configuration_file_may_be_named() {
     let zoo_cfg = zoo_cfg.to_str().unwrap();
     let other = other.to_str().unwrap();
 
-    let started = |words: &[&str]| {
+    // Returns the arguments with which the server is started.
+    let arguments = |words: &[&str]| {
         container
             .run_with_stub(&[], words)
             .stdout
             .replace(&format!("{USER}\nserver "), "")
     };
 
-    assert_eq!(started(&["ringkeeper", "server", zoo_cfg]), format!("{zoo_cfg}\n"));
+    assert_eq!(arguments(&["ringkeeper", "server", zoo_cfg]), format!("{zoo_cfg}\n"));
     assert_eq!(
-        started(&["ringkeeper", "server", "--log-level", "warn"]),
+        arguments(&["ringkeeper", "server", "--log-level", "warn"]),
         format!("--log-level warn {zoo_cfg}\n")
     );
 
     let admin = "-Dzookeeper.admin.serverAddress";
     assert_eq!(
-        started(&["zkServer.sh", "start-foreground", "other.cfg"]),
+        arguments(&["zkServer.sh", "start-foreground", "other.cfg"]),
         format!("{admin}=0.0.0.0 -Dringkeeper.admin.loopbackOnly=true {other}\n")
     );
 
     let chosen = format!("{admin}=127.0.0.1");
     assert_eq!(
-        started(&["ringkeeper", "server", &chosen, other]),
+        arguments(&["ringkeeper", "server", &chosen, other]),
         format!("{chosen} {other}\n")
     );
     assert!(!Path::new(other).exists(), "only the default file is generated");
@@ -301,6 +301,7 @@ fn probes_and_zookeepers_scripts_work_with_a_mounted_zoo_cfg() {
     let address = free_address();
     let admin = free_address();
     container.install_binary();
+
     let zoo_cfg = container.path("conf/zoo.cfg");
     let data = container.path("data");
     fs::create_dir(container.path("conf")).unwrap();
@@ -311,6 +312,7 @@ fn probes_and_zookeepers_scripts_work_with_a_mounted_zoo_cfg() {
         admin.port()
     );
     fs::write(&zoo_cfg, text).unwrap();
+
     let mut entry = container.command(&[], &["ringkeeper", "server", zoo_cfg.to_str().unwrap()]);
     let running = Running(entry.stdin(Stdio::null()).spawn().unwrap());
 
@@ -326,16 +328,13 @@ fn probes_and_zookeepers_scripts_work_with_a_mounted_zoo_cfg() {
         "Client port found: {}. Client address: 127.0.0.1. Client SSL: false.\n",
         address.port()
     );
-    assert_eq!(
-        exec("bin/zkServer.sh", &["status"]).expect_success("status").stdout,
-        format!("{found}Mode: standalone\n")
-    );
+
+    let status = exec("bin/zkServer.sh", &["status"]).expect_success("status");
+    assert_eq!(status.stdout, format!("{found}Mode: standalone\n"));
     assert_eq!(list("/").expect_success("ls").stdout, "[zookeeper]\n");
     assert_eq!(list("/missing").status.code(), Some(exit_code::FAILURE));
-    assert_eq!(
-        exec("bin/zkServer.sh", &["restart"]).status.code(),
-        Some(exit_code::USAGE)
-    );
+    let restart = exec("bin/zkServer.sh", &["restart"]);
+    assert_eq!(restart.status.code(), Some(exit_code::USAGE));
 
     drop(running);
     let down = exec("bin/zkServer.sh", &["status"]);
@@ -355,6 +354,7 @@ fn with_a_mounted_zoo_cfg_other_hosts_get_only_health_checks_and_metrics() {
     // The network namespace has only its loopback interface. A caller with the second address counts as another host.
     let setup = "ip link set lo up && ip address add 192.0.2.1/32 dev lo";
     let network = Namespace::hold(Kind::Net, setup, &[]);
+
     let container = Container::new();
     let port = free_address().port();
     container.install_binary();
@@ -364,6 +364,7 @@ fn with_a_mounted_zoo_cfg_other_hosts_get_only_health_checks_and_metrics() {
         container.path("data").display()
     );
     fs::write(container.path("conf/zoo.cfg"), text).unwrap();
+
     let mut entry = network.inside(&container.command(&[], &SERVER));
     let _running = Running(entry.stdin(Stdio::null()).spawn().unwrap());
 
@@ -457,6 +458,7 @@ fn the_images_health_check_passes_before_any_name_resolves() {
     container.install_binary();
     let script = r#"echo hosts: files >"$1" && chmod 644 "$1" && mount --bind "$1" /etc/nsswitch.conf"#;
     let dns = Namespace::hold(Kind::Mount, script, &[container.path("nsswitch.conf").as_os_str()]);
+
     let port = || free_address().port();
     let servers = [1, 2, 3]
         .map(|id| format!("server.{id}=zoo{id}.invalid:{}:{};{}", port(), port(), free_address()))
@@ -523,7 +525,6 @@ fn start_confined(options: &[&str]) {
         .args(["/", "root"]);
     confined.arg(package_file("seccomp.json"));
     confined.arg(entry.get_program()).args(entry.get_args()).env_clear();
-
     for (name, value) in entry.get_envs() {
         if let Some(value) = value {
             confined.env(name, value);
@@ -551,6 +552,7 @@ fn the_health_check_follows_a_tls_only_server() {
         let secure = free_address();
         let admin = free_address();
         container.install_binary();
+
         let mut extra = format!(
             "secureClientPort={} secureClientPortAddress={} admin.enableServer={has_admin_port} admin.serverPort={} \
              admin.serverAddress={}",
@@ -567,6 +569,7 @@ fn the_health_check_follows_a_tls_only_server() {
         let mut entry = container.command(&variables, &SERVER);
         let running = Running(entry.stdin(Stdio::null()).spawn().expect("the script is executable"));
         until("it listens", || TcpStream::connect(secure).is_ok());
+
         let check = || run(&mut container.command(&variables, &["healthcheck"]), LIMIT);
         until("it is healthy", || check().status.success());
         assert_eq!(check().stdout.contains("/ready: 200"), has_admin_port);
@@ -584,10 +587,11 @@ fn the_health_check_follows_a_tls_only_server() {
 /// Sets the memory limit that a server with a private disk finds in its cgroup, in both versions. The kernel does not
 /// enforce it.
 pub(crate) fn limit_memory(server: &support::server::Server, mib: u64) {
-    server.disk().expect("the server has a mount namespace").run(&format!(
+    let bytes = mib << 20;
+    let disk = server.disk().expect("the server has a mount namespace");
+    disk.run(&format!(
         "{{ [ -e /sys/fs/cgroup/private ] || mount -t tmpfs none /sys/fs/cgroup; }} && cd /sys/fs/cgroup && \
          mkdir -p private memory && for file in memory.max memory/memory.limit_in_bytes; do \
-         echo {} >new && mv new $file; done",
-        mib << 20
+         echo {bytes} >new && mv new $file; done"
     ));
 }

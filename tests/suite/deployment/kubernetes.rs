@@ -51,16 +51,16 @@ fn list(value: &Value) -> &[Value] {
 
 #[test]
 fn the_manifest_is_valid_and_its_parts_fit_together() {
-    let [headless, clients, budget, set] = resources();
-    let spec = &set["spec"];
-    let labels = &set["spec"]["template"]["metadata"]["labels"];
-    let apart =
-        &spec["template"]["spec"]["affinity"]["podAntiAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"];
+    let [headless, clients, budget, stateful_set] = resources();
+    let spec = &stateful_set["spec"];
+    let labels = &spec["template"]["metadata"]["labels"];
+    let pod = &spec["template"]["spec"];
+    let anti_affinity = &pod["affinity"]["podAntiAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"];
 
     for selector in [
         &spec["selector"],
         &budget["spec"]["selector"],
-        &apart[0]["labelSelector"],
+        &anti_affinity[0]["labelSelector"],
     ] {
         assert_eq!(&selector["matchLabels"], labels);
     }
@@ -74,7 +74,6 @@ fn the_manifest_is_valid_and_its_parts_fit_together() {
     assert_eq!(headless["spec"]["publishNotReadyAddresses"], true);
 
     // Regression: an update stopped the next pod while DNS still had the previous address of the last one.
-    let pod = &spec["template"]["spec"];
     let hook = &pod["containers"][0]["lifecycle"]["preStop"]["exec"]["command"];
     let delay_s: u64 = text(&hook[1]).parse().unwrap();
     assert_eq!(hook[0], "sleep");
@@ -93,11 +92,11 @@ fn the_validation_rejects_a_broken_manifest() {
         ("replicas: 3", "replicas: three", "three"),
         ("policy/v1", "policy/v1beta1", "v1beta1"),
     ];
-    for (right, wrong, named) in cases {
-        fs::write(&broken, manifest.replace(right, wrong)).unwrap();
+    for (valid, invalid, reported) in cases {
+        fs::write(&broken, manifest.replace(valid, invalid)).unwrap();
         let refused = validate(&broken);
         assert_contains(&refused.stderr, "is invalid");
-        assert_contains(&refused.stderr, named);
+        assert_contains(&refused.stderr, reported);
         assert_eq!(refused.status.code(), Some(exit_code::FAILURE));
     }
 }
@@ -123,7 +122,7 @@ impl Addresses {
 
 /// The pods of the StatefulSet.
 struct Cluster {
-    set: Value,
+    stateful_set: Value,
     folder: TempDir,
     dns: Namespace,
     addresses: [Addresses; 3],
@@ -132,8 +131,8 @@ struct Cluster {
 impl Cluster {
     fn new() -> Cluster {
         needs::root();
-        let [.., set] = resources();
-        assert_eq!(set["spec"]["replicas"], 3);
+        let [.., stateful_set] = resources();
+        assert_eq!(stateful_set["spec"]["replicas"], 3);
         let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
         install(&binary(), &folder.path().join("ringkeeper"));
         install(
@@ -145,10 +144,10 @@ impl Cluster {
             chmod 644 hosts *.conf &&
             mount --bind hosts /etc/hosts && mount --bind nsswitch.conf /etc/nsswitch.conf &&
             for pod in 0 1 2; do mkdir -p $pod/conf $pod/data; done && chown -R "$2" ."#;
-        let user = set["spec"]["template"]["spec"]["securityContext"]["runAsUser"].to_string();
+        let user = stateful_set["spec"]["template"]["spec"]["securityContext"]["runAsUser"].to_string();
         let dns = Namespace::hold(Kind::Mount, script, &[folder.path().as_os_str(), user.as_ref()]);
         Cluster {
-            set,
+            stateful_set,
             folder,
             dns,
             addresses: array::from_fn(|_| Addresses::free()),
@@ -156,15 +155,19 @@ impl Cluster {
     }
 
     fn container(&self) -> &Value {
-        &self.set["spec"]["template"]["spec"]["containers"][0]
+        &self.stateful_set["spec"]["template"]["spec"]["containers"][0]
     }
 
     fn pod_name(&self, pod: usize) -> String {
-        format!("{}-{pod}", text(&self.set["metadata"]["name"]))
+        format!("{}-{pod}", text(&self.stateful_set["metadata"]["name"]))
     }
 
     fn host_name(&self, pod: usize) -> String {
-        format!("{}.{}", self.pod_name(pod), text(&self.set["spec"]["serviceName"]))
+        format!(
+            "{}.{}",
+            self.pod_name(pod),
+            text(&self.stateful_set["spec"]["serviceName"])
+        )
     }
 
     /// Makes the names of all pods resolve.
@@ -209,7 +212,7 @@ impl Cluster {
     /// Returns a command with the pod's user and environment.
     fn exec<'w>(&self, pod: usize, words: impl IntoIterator<Item = &'w str>) -> Command {
         let root = self.folder.path().display();
-        let user = self.set["spec"]["template"]["spec"]["securityContext"]["runAsUser"].to_string();
+        let user = self.stateful_set["spec"]["template"]["spec"]["securityContext"]["runAsUser"].to_string();
         let mut command = Command::new("setpriv");
         command.args(["--reuid", &user, "--regid", &user, "--clear-groups", "env", "-i"]);
         command.arg(format!("PATH={root}:/usr/bin:/bin"));
@@ -263,8 +266,10 @@ fn the_pods_start_before_dns_knows_them_and_survive_a_rolling_update() {
     }
 
     assert_eq!(cluster.status(0).status.code(), Some(exit_code::FAILURE));
+
     cluster.publish_names();
     cluster.wait_until_ready();
+
     let mut command = cluster.exec(0, ["sh", "-c", "ringkeeper check-config $ZOO_CONF_DIR/zoo.cfg"]);
     let settings = run(&mut command, LIMIT).stdout;
     assert_contains(&settings, "\nringkeeper.admin.loopbackOnly=true ");
@@ -277,11 +282,13 @@ fn the_pods_start_before_dns_knows_them_and_survive_a_rolling_update() {
 
     for (pod, running) in pods.iter_mut().enumerate().rev() {
         run(kill().arg(running.0.id().to_string()), LIMIT).expect_success("kill");
+        let status = running.0.wait().unwrap();
         assert_eq!(
-            running.0.wait().unwrap().code(),
+            status.code(),
             Some(0),
             "the server must be the container's main process"
         );
+
         // A new pod has an empty /conf.
         fs::remove_file(cluster.folder.path().join(format!("{pod}/conf/zoo.cfg"))).unwrap();
         *running = cluster.start(pod);

@@ -34,17 +34,20 @@ static PACKAGES: LazyLock<PathBuf> = LazyLock::new(|| {
     needs::programs(&["strip", "objdump"]);
     // The build installs nfpm with Python.
     peers::python();
-    let here = Path::new(env!("CARGO_MANIFEST_DIR"));
+
+    let repository = Path::new(env!("CARGO_MANIFEST_DIR"));
     let program = env!("CARGO_BIN_EXE_ringkeeper");
-    let lock = fs::File::create(Path::new(env!("CARGO_TARGET_TMPDIR")).join("package.lock"))
-        .expect("the test owns the directory");
+
+    // Each test has a process of its own, and only one of them may build.
+    let lock_path = Path::new(env!("CARGO_TARGET_TMPDIR")).join("package.lock");
+    let lock = fs::File::create(lock_path).expect("the test owns the directory");
     lock.lock().expect("the file system supports locks");
 
-    let packages = here.join("target/package");
+    let packages = repository.join("target/package");
     let run_id = env::var("NEXTEST_RUN_ID").ok();
     let is_current = run_id.is_some() && fs::read_to_string(packages.join("run-id")).ok() == run_id;
     if !is_current {
-        let mut command = Command::new(here.join("tuning/package/build"));
+        let mut command = Command::new(repository.join("tuning/package/build"));
         command.args(["--program", program]);
         run(&mut command, LIMIT).expect_success("build");
         fs::write(packages.join("run-id"), run_id.unwrap_or_default()).expect("the test owns the directory");
@@ -54,12 +57,10 @@ static PACKAGES: LazyLock<PathBuf> = LazyLock::new(|| {
 
 /// Returns the path of the package whose extension is `kind`.
 fn package(kind: &str) -> PathBuf {
-    let files = fs::read_dir(&*PACKAGES)
+    fs::read_dir(&*PACKAGES)
         .expect("the path was created")
-        .map(|entry| entry.expect("the directory is readable").path());
-    let mut found = files.filter(|path| path.extension().is_some_and(|extension| extension == kind));
-    found
-        .next()
+        .map(|entry| entry.expect("the directory is readable").path())
+        .find(|path| path.extension().is_some_and(|extension| extension == kind))
         .unwrap_or_else(|| panic!("no {kind} in {}", PACKAGES.display()))
 }
 
@@ -179,12 +180,13 @@ impl Drop for Service {
 }
 
 /// Installs the package, serves, reinstalls it over the changed files, and removes it. The data must survive.
-fn check_package_life_cycle(root: &Root, install: &str, again: &str, remove: &str) {
+fn check_package_life_cycle(root: &Root, install: &str, reinstall: &str, remove: &str) {
     root.run(install);
-    let owned = root
+
+    let owners = root
         .run("chroot $ROOT stat -c '%U:%G:%a' /var/lib/ringkeeper /etc/ringkeeper")
         .stdout;
-    assert_eq!(owned, "ringkeeper:ringkeeper:750\nroot:ringkeeper:775\n");
+    assert_eq!(owners, "ringkeeper:ringkeeper:750\nroot:ringkeeper:775\n");
 
     root.configure();
     let service = root.start();
@@ -200,8 +202,9 @@ fn check_package_life_cycle(root: &Root, install: &str, again: &str, remove: &st
     service.stop();
 
     let configured = root.text(ZOO_CFG);
-    root.run(again);
+    root.run(reinstall);
     assert_eq!(root.text(ZOO_CFG), configured);
+
     let service = root.start();
     root.session().exists("/kept", false).expect("data outlives an upgrade");
     service.stop();
@@ -236,9 +239,10 @@ fn the_service_is_not_enabled_while_another_server_has_the_port() {
     let enabled = root.path("etc/systemd/system/multi-user.target.wants/ringkeeper.service");
 
     // A /proc/net/tcp entry for a ZooKeeper that listens on port 2181.
-    let listens = "   0: 00000000:0885 00000000:0000 0A 00000000:00000000 00:00000000 00000000  1000        0 1 1\n";
+    let listener_entry =
+        "   0: 00000000:0885 00000000:0000 0A 00000000:00000000 00:00000000 00000000  1000        0 1 1\n";
     fs::create_dir_all(root.path("proc/net")).expect("the test owns the directory");
-    fs::write(root.path("proc/net/tcp"), listens).expect("the test owns the directory");
+    fs::write(root.path("proc/net/tcp"), listener_entry).expect("the test owns the directory");
 
     let output = root.run("chroot $ROOT apt-get install -y /ringkeeper.deb").stdout;
     assert_contains(&output, "another server listens on port 2181");
@@ -277,16 +281,16 @@ fn the_unit_is_valid_and_has_a_low_exposure_score() {
 
     // On this host the binary has a different path, and the man page is not installed.
     let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
-    let here = folder.path().join("ringkeeper.service");
+    let copy = folder.path().join("ringkeeper.service");
     let text = text.replace("/usr/bin/ringkeeper", env!("CARGO_BIN_EXE_ringkeeper"));
-    fs::write(&here, text.replace("Documentation=man:ringkeeper(1)\n", "")).expect("the test owns the directory");
+    fs::write(&copy, text.replace("Documentation=man:ringkeeper(1)\n", "")).expect("the test owns the directory");
 
-    let verified = run(needs::program("systemd-analyze").arg("verify").arg(&here), LIMIT).expect_success("verify");
+    let verified = run(needs::program("systemd-analyze").arg("verify").arg(&copy), LIMIT).expect_success("verify");
     assert_eq!(verified.stderr, "");
 
     // The threshold is in tenths. systemd rates 50 as medium exposure.
     let security = ["security", "--offline=true", "--threshold=20"];
-    run(needs::program("systemd-analyze").args(security).arg(&here), LIMIT).expect_success("security");
+    run(needs::program("systemd-analyze").args(security).arg(&copy), LIMIT).expect_success("security");
 }
 
 #[test]
@@ -301,7 +305,7 @@ fn man_pages_are_well_formed() {
 
 #[test]
 fn shell_scripts_pass_shellcheck() {
-    let here = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let repository = Path::new(env!("CARGO_MANIFEST_DIR"));
     let package = [
         "build",
         "docker-entrypoint.sh",
@@ -313,7 +317,7 @@ fn shell_scripts_pass_shellcheck() {
         "rpm/preun",
         "rpm/postun",
     ]
-    .map(|name| here.join("tuning/package").join(name));
+    .map(|name| repository.join("tuning/package").join(name));
     let others = [
         "tests/setup",
         "tests/run",
@@ -327,6 +331,6 @@ fn shell_scripts_pass_shellcheck() {
         ".ci/run",
         "tests/clients/tls_matrix.sh",
     ]
-    .map(|name| here.join(name));
+    .map(|name| repository.join(name));
     run(needs::program("shellcheck").args(package).args(others), LIMIT).expect_success("shellcheck");
 }

@@ -34,7 +34,8 @@ fn ours() -> Kind {
     Kind::Ringkeeper(binary())
 }
 
-fn auto(sandbox: Sandbox) -> Settings {
+/// Returns the settings of a server in `sandbox` that chooses its driver itself.
+fn auto_settings(sandbox: Sandbox) -> Settings {
     Settings::new().property(SETTING, "auto").sandbox(sandbox)
 }
 
@@ -54,8 +55,8 @@ fn ringkeeper(sandbox: Sandbox, server: &Server, words: &str) -> Finished {
 }
 
 /// Returns a server that has not run, with a zoo.cfg that has this value for `ringkeeper.runtime`.
-fn configured(sandbox: Sandbox, runtime: &str) -> Server {
-    let server = Server::prepare(&ours(), auto(sandbox));
+fn prepare_server(sandbox: Sandbox, runtime: &str) -> Server {
+    let server = Server::prepare(&ours(), auto_settings(sandbox));
     let data_dir = server.data_dir();
     let address = server.address();
     let text = format!(
@@ -70,7 +71,7 @@ fn configured(sandbox: Sandbox, runtime: &str) -> Server {
 
 /// Checks that the server runs only on `driver`, and that its log gives this reason.
 #[track_caller]
-fn assert_chosen(server: &Server, driver: Driver, reason: &str) {
+fn assert_driver(server: &Server, driver: Driver, reason: &str) {
     let uses_only_that_driver = server.drivers().iter().all(|found| *found == driver);
     let log = server.log();
     assert!(uses_only_that_driver, "{log}");
@@ -82,6 +83,7 @@ fn assert_chosen(server: &Server, driver: Driver, reason: &str) {
     );
 }
 
+/// Checks that a write survives a kill, and that the server then stops cleanly.
 fn assert_survives_a_kill(server: &mut Server) {
     Session::open(server.address())
         .create("/kept", b"", PERSISTENT)
@@ -94,11 +96,15 @@ fn assert_survives_a_kill(server: &mut Server) {
 
 #[test]
 fn a_server_runs_on_epoll_where_io_uring_is_blocked() {
-    for (io_uring, errno) in BLOCKED.into_iter().zip(["(os error 1)", "(os error 38)"]) {
+    let cases = [
+        (IoUring::NotPermitted, "(os error 1)"),
+        (IoUring::NotImplemented, "(os error 38)"),
+    ];
+    for (io_uring, errno) in cases {
         for layout in ["auto".to_owned(), polling_layout()] {
-            let settings = auto(Sandbox::new(io_uring)).property("ringkeeper.layout", layout);
+            let settings = auto_settings(Sandbox::new(io_uring)).property("ringkeeper.layout", layout);
             let mut server = Server::start(&ours(), settings);
-            assert_chosen(
+            assert_driver(
                 &server,
                 Driver::Epoll,
                 "the uring driver is unavailable: io_uring is blocked",
@@ -129,6 +135,7 @@ fn three_members_run_where_io_uring_is_blocked() {
             .session(leader)
             .create("/first", b"", PERSISTENT)
             .expect("the server serves");
+
         ensemble.kill(leader);
         ensemble
             .session(ensemble.wait_for_leader())
@@ -141,7 +148,7 @@ fn three_members_run_where_io_uring_is_blocked() {
         assert!(nodes.contains_key("/second"));
 
         for index in 0..3 {
-            assert_chosen(ensemble.member(index), Driver::Epoll, "the uring driver is unavailable");
+            assert_driver(ensemble.member(index), Driver::Epoll, "the uring driver is unavailable");
         }
     }
 }
@@ -150,14 +157,21 @@ fn three_members_run_where_io_uring_is_blocked() {
 #[test]
 fn import_needs_no_io_uring() {
     let log = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/testdata/zookeeper-3.4.14/log.1");
-    for (io_uring, runtime) in [(BLOCKED[0], "auto"), (BLOCKED[1], "glommio"), (IoUring::Kills, "uring")] {
+    let cases = [
+        (IoUring::NotPermitted, "auto"),
+        (IoUring::NotImplemented, "glommio"),
+        (IoUring::Kills, "uring"),
+    ];
+    for (io_uring, runtime) in cases {
         let sandbox = Sandbox::new(io_uring);
-        let mut server = configured(sandbox, runtime);
+        let mut server = prepare_server(sandbox, runtime);
         fs::create_dir(server.directory().join("old")).expect("the test owns the directory");
         fs::copy(&log, server.directory().join("old/log.1")).expect("the test owns the directory");
+
         let imported = ringkeeper(sandbox, &server, "import DIR/old CFG").expect_success("import");
         assert_lacks(&imported.stderr, "io_uring");
-        server.change_settings(|_| auto(Sandbox::new(BLOCKED[0])));
+
+        server.change_settings(|_| auto_settings(Sandbox::new(IoUring::NotPermitted)));
         server.restart();
         assert!(Session::open(server.address()).exists("/app", false).is_ok());
     }
@@ -168,9 +182,9 @@ fn backup_restore_and_repair_work_where_io_uring_is_blocked() {
     for io_uring in BLOCKED {
         let sandbox = Sandbox::new(io_uring);
         let admin = free_address();
-        let mut server = Server::start(&ours(), auto(sandbox).admin_port(admin));
-        let mut session = Session::open(server.address());
+        let mut server = Server::start(&ours(), auto_settings(sandbox).admin_port(admin));
 
+        let mut session = Session::open(server.address());
         for number in 0..100 {
             session
                 .create(&format!("/{number}"), b"value", PERSISTENT)
@@ -197,16 +211,15 @@ fn backup_restore_and_repair_work_where_io_uring_is_blocked() {
 fn bench_works_where_io_uring_is_blocked() {
     for io_uring in BLOCKED {
         let sandbox = Sandbox::new(io_uring);
-        let server = Server::start(&ours(), auto(sandbox));
+        let server = Server::start(&ours(), auto_settings(sandbox));
         let words = format!(
             "bench --server {} --mix=set --rate=200 --time=1 --warm-up=0 --nodes=10",
             server.address()
         );
+
         let report = ringkeeper(sandbox, &server, &words).expect_success("bench").stdout;
-        assert!(
-            report.lines().any(|line| line.split_whitespace().next() == Some("set")),
-            "{report}"
-        );
+        let has_set_row = report.lines().any(|line| line.split_whitespace().next() == Some("set"));
+        assert!(has_set_row, "{report}");
     }
 }
 
@@ -214,7 +227,7 @@ fn bench_works_where_io_uring_is_blocked() {
 fn the_host_checks_only_advise_where_io_uring_is_blocked() {
     for io_uring in BLOCKED {
         let sandbox = Sandbox::new(io_uring);
-        let server = configured(sandbox, "auto");
+        let server = prepare_server(sandbox, "auto");
         let checked = ringkeeper(sandbox, &server, "check-config CFG").expect_success("check-config");
         assert_contains(&checked.stderr, ADVICE);
 
@@ -241,23 +254,24 @@ fn the_host_checks_only_advise_where_io_uring_is_blocked() {
 
 #[test]
 fn little_locked_memory_only_keeps_polling_executors_from_glommio() {
-    let start = |sandbox, layout: &str| Server::start(&ours(), auto(sandbox).property("ringkeeper.layout", layout));
+    let start =
+        |sandbox, layout: &str| Server::start(&ours(), auto_settings(sandbox).property("ringkeeper.layout", layout));
+
     let mut server = start(Sandbox::new(IoUring::Allowed), &polling_layout());
-    assert_chosen(
+    assert_driver(
         &server,
         Driver::Uring,
         "the glommio driver is unavailable: locked memory is limited to 64 KiB",
     );
-
     server.wait_for_log("--ulimit memlock");
     assert_survives_a_kill(&mut server);
 
     let server = start(Sandbox::new(IoUring::Allowed), "single");
-    assert_chosen(&server, Driver::Uring, "the executor sleeps when idle");
+    assert_driver(&server, Driver::Uring, "the executor sleeps when idle");
     assert_lacks(&server.log(), "locked memory");
 
     let server = start(Sandbox::new(IoUring::Allowed).memlock_kib(1024), &polling_layout());
-    assert_chosen(&server, Driver::Glommio, "the executor polls");
+    assert_driver(&server, Driver::Glommio, "the executor polls");
     assert_lacks(&server.log(), "locked memory");
 }
 
@@ -275,7 +289,7 @@ fn many_executors_start_with_any_limit_on_locked_memory() {
         for memlock_kib in [0, 64, 512] {
             println!("{layout} with {memlock_kib} KiB");
             let sandbox = Sandbox::new(IoUring::Allowed).memlock_kib(memlock_kib);
-            let mut server = Server::start(&ours(), auto(sandbox).property("ringkeeper.layout", &layout));
+            let mut server = Server::start(&ours(), auto_settings(sandbox).property("ringkeeper.layout", &layout));
             until("every executor logs its driver", || server.drivers().len() == executors);
             assert_survives_a_kill(&mut server);
         }
@@ -292,7 +306,8 @@ fn a_configured_driver_that_cannot_work_is_an_error() {
     ];
     for (io_uring, driver, cause) in cases {
         let sandbox = Sandbox::new(io_uring);
-        let server = configured(sandbox, &driver.to_string());
+        let server = prepare_server(sandbox, &driver.to_string());
+
         for words in ["server CFG", "check-config CFG"] {
             let refused = ringkeeper(sandbox, &server, words);
             assert_eq!(refused.status.code(), Some(exit_code::FAILURE), "{refused:?}");
@@ -307,14 +322,14 @@ fn a_configured_driver_that_cannot_work_is_an_error() {
 #[test]
 fn epoll_makes_no_io_uring_call() {
     let sandbox = Sandbox::new(IoUring::Kills);
-    let killed = ringkeeper(sandbox, &configured(sandbox, "auto"), "check-config CFG");
+    let killed = ringkeeper(sandbox, &prepare_server(sandbox, "auto"), "check-config CFG");
     assert_eq!(
         killed.status.signal(),
         Some(Signal::SYS.as_raw()),
         "the filter must kill a probe: {killed:?}"
     );
 
-    let server = configured(sandbox, "epoll");
+    let server = prepare_server(sandbox, "epoll");
     ringkeeper(sandbox, &server, "check-config CFG").expect_success("check-config");
     ringkeeper(sandbox, &server, "doctor --output - CFG").expect_success("doctor");
     let tuned = ringkeeper(sandbox, &server, "tune CFG");
@@ -327,7 +342,7 @@ fn epoll_makes_no_io_uring_call() {
             .sandbox(sandbox)
             .property("ringkeeper.layout", layout);
         let mut server = Server::start(&ours(), settings);
-        assert_chosen(&server, Driver::Epoll, "as configured");
+        assert_driver(&server, Driver::Epoll, "as configured");
         assert_survives_a_kill(&mut server);
         assert_lacks(&server.log(), "io_uring");
         assert_lacks(&server.log(), "locked memory");

@@ -60,10 +60,11 @@ impl Unit {
     fn restarts_after(&self, error: &str) -> bool {
         let failed = self.run("ExecStart", None);
         assert_failed(&failed, error);
-        let mut final_codes = self
+
+        let mut fatal_codes = self
             .values("RestartPreventExitStatus")
             .flat_map(|codes| codes.split(' '));
-        !final_codes.any(|code| code.parse().ok() == failed.status.code())
+        !fatal_codes.any(|code| code.parse().ok() == failed.status.code())
     }
 }
 
@@ -153,6 +154,14 @@ fn a_reload_fails_if_the_file_is_invalid() {
     server.wait_for_log("keeping the current settings");
 }
 
+/// The stream that `JOURNAL_STREAM` names.
+#[derive(Clone, Copy)]
+enum JournalStream {
+    Stderr,
+    /// Another stream, as when a service redirects its stderr.
+    Other,
+}
+
 #[test]
 fn lines_in_the_journal_have_a_priority_and_no_timestamp() {
     let folder = TempDir::with_prefix("ringkeeper-test-").unwrap();
@@ -160,25 +169,33 @@ fn lines_in_the_journal_have_a_priority_and_no_timestamp() {
     let missing = folder.path().join("missing.cfg");
 
     // A file stands for the connection to the journal. Each command warns about -Xmx, and then fails.
-    // The result has the start of each line. With an offset, `JOURNAL_STREAM` names another stream than stderr.
-    let starts = |words: &[&str], inode_offset: u64| -> Vec<String> {
+    // Returns the start of each line.
+    let starts = |words: &[&str], stream: JournalStream| -> Vec<String> {
         let file = File::create(&journal).unwrap();
         let metadata = file.metadata().unwrap();
-        let stream = format!("{}:{}", metadata.dev(), metadata.ino() + inode_offset);
+        let inode = match stream {
+            JournalStream::Stderr => metadata.ino(),
+            JournalStream::Other => metadata.ino() + 1,
+        };
+
         let mut command = Command::new(binary());
         command.args(words).arg("-Xmx1g").arg(&missing).stderr(file);
-        command.env("JOURNAL_STREAM", stream);
+        command.env("JOURNAL_STREAM", format!("{}:{inode}", metadata.dev()));
         without_host_env(&mut command).status().unwrap();
 
         let text = fs::read_to_string(&journal).unwrap();
         text.lines().map(|line| line[..8].to_owned()).collect()
     };
-    assert_eq!(starts(&["server"], 0), ["<4> WARN", "<3>ERROR"]);
-    assert_eq!(starts(&["server", "--log-format=json"], 0), ["<4>{\"tim", "<3>{\"tim"]);
-    assert_eq!(starts(&["check-config"], 0), ["<4>warni", "<3>error"]);
+
+    let text_log = starts(&["server"], JournalStream::Stderr);
+    assert_eq!(text_log, ["<4> WARN", "<3>ERROR"]);
+    let json_log = starts(&["server", "--log-format=json"], JournalStream::Stderr);
+    assert_eq!(json_log, ["<4>{\"tim", "<3>{\"tim"]);
+    let messages = starts(&["check-config"], JournalStream::Stderr);
+    assert_eq!(messages, ["<4>warni", "<3>error"]);
 
     // These lines start with the year of their timestamp.
-    let redirected = starts(&["server"], 1);
+    let redirected = starts(&["server"], JournalStream::Other);
     assert_eq!(redirected.len(), 2, "{redirected:?}");
     assert!(redirected.iter().all(|start| start.starts_with('2')), "{redirected:?}");
 }
@@ -196,6 +213,7 @@ fn the_server_and_its_tools_work_where_sys_and_proc_are_unreadable() {
         let admin = free_address();
         let zoo_cfg = folder.path().join("zoo.cfg");
         let log = folder.path().join("log");
+
         let text = format!(
             "dataDir={}/data\nclientPort={}\nclientPortAddress=127.0.0.1\nadmin.serverPort={}\n\
              4lw.commands.whitelist=*\nringkeeper.layout={layout}\n",
@@ -220,11 +238,12 @@ fn the_server_and_its_tools_work_where_sys_and_proc_are_unreadable() {
             Session::handshake(address, &Handshake::default()).is_ok() && TcpStream::connect(admin).is_ok()
         });
         until("it logs its driver", || logged().contains(&format!("driver={driver}")));
+
         for word in ["mntr", "envi", "srvr"] {
             assert_ne!(four_letter::ask(address, word).unwrap(), "");
         }
-
         assert_eq!(support::http::get(admin, "/metrics").0, 200);
+
         let bench = format!("bench --server {address} --mix=set --rate=50 --time=1 --warm-up=0 --nodes=10");
         for words in ["check-config CFG", "doctor --output - CFG", &bench] {
             run(&mut command(words, &zoo_cfg), LIMIT).expect_success(words);

@@ -22,7 +22,7 @@ fn start() -> Server {
 }
 
 /// Installs a wrapper script that runs one line of shell and then executes the server.
-fn script(folder: &TempDir, line: &str) -> PathBuf {
+fn install_wrapper(folder: &TempDir, line: &str) -> PathBuf {
     let path = folder.path().join("ringkeeper");
     let lines = format!("{line}\nexec {} \"$@\"", env!("CARGO_BIN_EXE_ringkeeper"));
     install_script(&path, &lines);
@@ -34,7 +34,7 @@ fn script(folder: &TempDir, line: &str) -> PathBuf {
 fn sigquit_reports_each_executors_state_and_the_server_keeps_serving() {
     // The report is printed regardless of the log level.
     let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
-    let quiet = script(&folder, "export RINGKEEPER_LOG=error");
+    let quiet = install_wrapper(&folder, "export RINGKEEPER_LOG=error");
     let server = Server::start(&Kind::Ringkeeper(quiet), Settings::new());
     let mut session = Session::open(server.address());
     session.create("/before", b"", PERSISTENT).expect("the server serves");
@@ -78,11 +78,11 @@ fn unused_signals_do_not_stop_the_server() {
 fn a_server_under_nohup_survives_a_hangup() {
     let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
     // The wrapper makes the server inherit an ignored SIGHUP, as `nohup` does.
-    let wrapper = script(&folder, "trap '' HUP");
+    let wrapper = install_wrapper(&folder, "trap '' HUP");
     let mut server = Server::start(&Kind::Ringkeeper(wrapper), Settings::new());
     server.send_signal("HUP");
 
-    // Signals are not ordered, but the log line for this one shows that the earlier one was handled.
+    // Signals are not ordered, but the log line for SIGUSR1 shows that SIGHUP was handled.
     server.send_signal("USR1");
     until("the later signal is logged", || {
         server.log().contains("ignoring SIGUSR1")
@@ -107,6 +107,7 @@ fn sighup_applies_reloadable_settings_and_logs_the_others() {
     until("the new limit takes effect", || {
         ask(server.address(), "conf").is_ok_and(|conf| conf.contains("maxClientCnxns=7\n"))
     });
+
     reload("maxClientCnxns=many", "keeping the current settings");
     let conf = ask(server.address(), "conf").expect("the server still serves");
     assert_contains(&conf, "maxClientCnxns=7\n");
@@ -115,6 +116,7 @@ fn sighup_applies_reloadable_settings_and_logs_the_others() {
     let logins = server.directory().join("logins");
     std::fs::write(&logins, "Server { a.DigestLoginModule required user_bob=\"pw\"; };")
         .expect("the test owns the directory");
+
     let lines = format!(
         "ringkeeper.loginFile={}\nsessionRequireClientSASLAuth=true",
         logins.display()

@@ -32,7 +32,7 @@ fn ours() -> Kind {
 fn a_start_logs_the_version_the_configuration_and_readiness() {
     let server = Server::start(&ours(), Settings::new());
     let log = server.wait_for_log("serving clients mode=\"standalone\"\n");
-    let first = log
+    let start_line = log
         .lines()
         .find(|line| line.contains(" starts"))
         .expect("the log has a start line");
@@ -43,7 +43,7 @@ fn a_start_logs_the_version_the_configuration_and_readiness() {
         server.address().to_string(),
         server.data_dir().display().to_string(),
     ] {
-        assert_contains(first, &expected);
+        assert_contains(start_line, &expected);
     }
     assert_contains(&log, "layout: ");
 
@@ -62,8 +62,9 @@ fn a_server_leaves_no_core_dump() {
     setrlimit(Resource::Core, raised).expect("a process may raise its limit up to the hard limit");
 
     let server = Server::start(&ours(), Settings::new());
-    let limits = format!("/proc/{}/limits", server.process_id().expect("the process runs"));
-    let limits = fs::read_to_string(limits).expect("/proc is mounted");
+
+    let pid = server.process_id().expect("the process runs");
+    let limits = fs::read_to_string(format!("/proc/{pid}/limits")).expect("/proc is mounted");
     let core = limits
         .lines()
         .find_map(|line| line.strip_prefix("Max core file size"))
@@ -76,12 +77,9 @@ fn members_log_their_serving_mode() {
     let ensemble = Ensemble::start(&[ours(), ours(), ours()], ensemble::Settings::new());
     let leader = ensemble.wait_for_leader();
     for index in 0..ensemble.size() {
-        let expected = if index == leader {
-            "serving clients mode=\"leader\""
-        } else {
-            "serving clients mode=\"follower\""
-        };
-        until(expected, || ensemble.member(index).log().contains(expected));
+        let mode = if index == leader { "leader" } else { "follower" };
+        let expected = format!("serving clients mode=\"{mode}\"");
+        until(&expected, || ensemble.member(index).log().contains(&expected));
     }
 }
 
@@ -100,11 +98,8 @@ fn a_port_in_use_is_reported_with_its_process() {
 
     let refused = ringkeeper(&["server", "-Dringkeeper.log.segmentSizeKb=17408"], Some(&zoo_cfg));
     assert_eq!(refused.status.code(), Some(exit_code::FAILURE), "{refused:?}");
-    let owner = format!(
-        "Process {} (ringkeeper) is using it",
-        server.process_id().expect("the process runs")
-    );
-    assert_contains(&refused.stderr, &owner);
+    let pid = server.process_id().expect("the process runs");
+    assert_contains(&refused.stderr, &format!("Process {pid} (ringkeeper) is using it"));
 }
 
 /// Each such connection used to log a line about frame lengths, so a health check logged one every second.
@@ -132,10 +127,10 @@ fn a_client_with_the_wrong_protocol_is_logged_once() {
         }
     }
 
+    // The log is written in order, so the line for this signal follows those for the connections.
     server.send_signal("USR1");
     until("all earlier log lines are written", || server.log().contains("SIGUSR1"));
     let log = server.log();
-
     for (message, peer) in first_peers {
         let lines: Vec<&str> = log.lines().filter(|line| line.contains(message)).collect();
         assert_eq!(lines.len(), 1, "{message} in\n{log}");

@@ -18,7 +18,7 @@ use crate::command_line::exit_code;
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// Creates a temporary directory with a zoo.cfg. The configured data directory is inside it and does not exist yet.
-fn configured() -> (TempDir, PathBuf) {
+fn folder_with_zoo_cfg() -> (TempDir, PathBuf) {
     let folder = TempDir::with_prefix("ringkeeper-test-").expect("a temporary directory can be made");
     let path = folder.path().join("zoo.cfg");
     let data = folder.path().join("data");
@@ -34,17 +34,18 @@ fn tune(words: &[&str], zoo_cfg: &Path) -> Finished {
 
 /// Returns the contents of every file in `folder`.
 fn contents(folder: &Path) -> BTreeMap<PathBuf, String> {
-    let entries = fs::read_dir(folder)
-        .expect("the folder is there")
-        .map(|entry| entry.expect("the directory is readable").path());
-    entries
-        .map(|path| (path.clone(), fs::read_to_string(path).expect("only files of text")))
-        .collect()
+    let mut files = BTreeMap::new();
+    for entry in fs::read_dir(folder).expect("the folder exists") {
+        let path = entry.expect("the directory is readable").path();
+        let text = fs::read_to_string(&path).expect("the folder has only text files");
+        files.insert(path, text);
+    }
+    files
 }
 
 #[test]
 fn tune_finds_and_times_the_data_file_system_and_leaves_no_files() {
-    let (folder, zoo_cfg) = configured();
+    let (folder, zoo_cfg) = folder_with_zoo_cfg();
     let before = contents(folder.path());
     let tuned = tune(&[], &zoo_cfg);
     assert!(matches!(tuned.status.code(), Some(0 | exit_code::FAILURE)), "{tuned:?}");
@@ -54,6 +55,7 @@ fn tune_finds_and_times_the_data_file_system_and_leaves_no_files() {
     let file_system = stat.output().expect("stat is in coreutils").stdout;
     // stat also reports ext4 as ext2/ext3.
     let kind = String::from_utf8_lossy(&file_system).trim().replace("ext2/ext3", "ext");
+
     let real = fs::canonicalize(folder.path()).expect("it exists");
     assert_contains(&tuned.stdout, &format!("{} is on {kind}", real.display()));
     assert_contains(&tuned.stdout, &format!("and fsync in {}: p50 ", real.display()));
@@ -66,27 +68,28 @@ fn tune_finds_and_times_the_data_file_system_and_leaves_no_files() {
 
 #[test]
 fn tune_writes_its_profile_and_overwrites_only_on_request() {
-    let (folder, zoo_cfg) = configured();
+    let (folder, zoo_cfg) = folder_with_zoo_cfg();
     let target = folder.path().join("profile");
     let target_word = target.to_str().expect("a temporary path is text");
     let tuned = tune(&["-Djute.maxbuffer=4194304", "--write", target_word], &zoo_cfg).expect_success("tune --write");
+
     let written = contents(&target);
     assert_eq!(written.len(), 3, "{written:?}");
-
     for (path, text) in &written {
         assert_contains(&tuned.stdout, path.to_str().expect("a temporary path is text"));
         assert!(!text.contains("@\n"), "a value is missing in\n{text}");
     }
 
-    let unit = &written[&target.join("ringkeeper.service")];
-    let start = format!(" server -Djute.maxbuffer=4194304 {}\n", zoo_cfg.display());
-    assert_contains(unit, &start);
-
     let unit_path = target.join("ringkeeper.service");
+    let start = format!(" server -Djute.maxbuffer=4194304 {}\n", zoo_cfg.display());
+    assert_contains(&written[&unit_path], &start);
+
+    // An edited file is replaced only with --overwrite.
     fs::write(&unit_path, "mine").expect("the test owns the directory");
     let refused = tune(&["--write", target_word], &zoo_cfg);
     assert_refused(&refused, "--overwrite");
     assert_eq!(fs::read_to_string(&unit_path).expect("the file exists"), "mine");
+
     tune(&["--overwrite", "--write", target_word], &zoo_cfg).expect_success("tune --overwrite");
     let unit = fs::read_to_string(&unit_path).expect("the file exists");
     assert_contains(&unit, "ExecStart=");
@@ -94,7 +97,7 @@ fn tune_writes_its_profile_and_overwrites_only_on_request() {
 
 #[test]
 fn the_unit_may_write_the_audit_log() {
-    let (folder, zoo_cfg) = configured();
+    let (folder, zoo_cfg) = folder_with_zoo_cfg();
     let target = folder.path().join("profile");
     let logs = folder.path().join("logs");
     let file = format!("-Dringkeeper.audit.file={}/audit.log", logs.display());
@@ -104,6 +107,7 @@ fn the_unit_may_write_the_audit_log() {
         "--write",
         target.to_str().unwrap(),
     ];
+
     let tuned = tune(&words, &zoo_cfg).expect_success("tune --write").stdout;
     assert_contains(&tuned, &format!("sudo install -d -o ringkeeper {}\n", logs.display()));
 
@@ -112,15 +116,13 @@ fn the_unit_may_write_the_audit_log() {
         .lines()
         .find_map(|line| line.strip_prefix("ReadWritePaths="))
         .unwrap();
-    assert!(
-        writable.split(' ').any(|path| path == format!("-{}", logs.display())),
-        "{writable}"
-    );
+    let optional_logs = format!("-{}", logs.display());
+    assert!(writable.split(' ').any(|path| path == optional_logs), "{writable}");
 }
 
 #[test]
 fn an_invalid_configuration_fails_before_the_host_is_checked() {
-    let (_folder, zoo_cfg) = configured();
+    let (_folder, zoo_cfg) = folder_with_zoo_cfg();
     fs::write(&zoo_cfg, "dataDir=/nowhere\nclientPort=2181\ntickTime=soon\n").expect("the test owns the directory");
     let refused = tune(&[], &zoo_cfg);
     assert_eq!(refused.status.code(), Some(exit_code::USAGE), "{refused:?}");

@@ -59,6 +59,7 @@ fn the_python_lock_example_shares_its_fencing_tokens_with_the_command() {
         );
         last_number(&ringkeeper_line(&line, None).expect_success("lock").stdout)
     };
+
     let tokens = [token_of_program(), token_of_command(), token_of_program()];
     assert!(tokens.is_sorted_by(|earlier, later| earlier < later), "{tokens:?}");
 }

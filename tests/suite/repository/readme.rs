@@ -40,8 +40,8 @@ fn readme_transcript_matches_the_real_output() {
         .parent()
         .expect("the binary is in a directory");
     let search_path = format!("{}:{}", folder.display(), env::var("PATH").expect("PATH is set"));
-    let mut actual = String::new();
 
+    let mut actual = String::new();
     for command in commands {
         // Combine stdout and stderr as a terminal does. Logging stays at its default, as it is for the reader.
         let mut shell = Command::new("sh");
@@ -55,6 +55,7 @@ fn readme_transcript_matches_the_real_output() {
         let finished = run(&mut shell, LIMIT).expect_success(command);
         actual += &format!("$ {command}\n{}", finished.stdout);
     }
+
     assert_eq!(
         actual, expected,
         "the transcript in README.md differs from the real output"

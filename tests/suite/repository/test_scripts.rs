@@ -51,9 +51,9 @@ fn apt_get_waits_for_each_lock_of_another_package_manager() {
         ("var/lib/apt/lists/lock", "update"),
         ("var/lib/dpkg/lock-frontend", "install"),
     ];
-    for (lock, command) in cases {
+    for (lock_path, command) in cases {
         let root = apt_root();
-        let lock = File::create(root.path().join(lock)).expect("the test owns the directory");
+        let lock = File::create(root.path().join(lock_path)).expect("the test owns the directory");
         fcntl_lock(&lock, FlockOperation::LockExclusive).expect("the file system supports locks");
 
         let mut child = apt_get(&root, &["-qq", command])
@@ -61,7 +61,7 @@ fn apt_get_waits_for_each_lock_of_another_package_manager() {
             .spawn()
             .expect("the script starts");
         let mut errors = BufReader::new(child.stderr.take().expect("it is piped")).lines();
-        let first = errors
+        let first_line = errors
             .next()
             .expect("the script reports the lock")
             .expect("the text is UTF-8");
@@ -69,8 +69,8 @@ fn apt_get_waits_for_each_lock_of_another_package_manager() {
 
         let status = child.wait().expect("it is our child");
         assert!(
-            first.starts_with("waiting for another package manager"),
-            "{command}: {first}"
+            first_line.starts_with("waiting for another package manager"),
+            "{command}: {first_line}"
         );
         assert!(status.success(), "{command}: {:?}", errors.collect::<Vec<_>>());
     }

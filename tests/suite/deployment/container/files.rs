@@ -17,8 +17,11 @@ use crate::command_line::commands::binary;
 use crate::command_line::exit_code;
 use crate::command_line::suggested_commands::{install, install_script};
 
+/// An arbitrary user id without an account, such as OpenShift assigns.
+const ARBITRARY_UID: &str = "1000680000";
+
 /// Creates a file that belongs to root in the configuration directory.
-fn provide(container: &Container, name: &str, mode: u32, text: &str) {
+fn write_conf_file(container: &Container, name: &str, mode: u32, text: &str) {
     let path = container.path("conf").join(name);
     fs::create_dir_all(path.parent().expect("the path has a parent")).expect("the test owns the directory");
     fs::write(&path, text).expect("the test owns the directory");
@@ -50,14 +53,16 @@ fn mount_image(container: &Container, access: &str) -> Namespace {
 
 #[test]
 fn the_server_starts_with_a_read_only_root_and_under_any_user_id() {
-    for (uid, access) in [("0", "ro"), ("1000680000", "rw"), ("1000680000", "ro")] {
+    for (uid, access) in [("0", "ro"), (ARBITRARY_UID, "rw"), (ARBITRARY_UID, "ro")] {
         let container = Container::new();
         let address = free_address();
         install(&binary(), &container.path("bin/ringkeeper"));
         let image = mount_image(&container, access);
+
         let servers = format!("server.1=localhost:2888:3888;{address}");
         let variables = [("ZOO_SERVERS", &*servers), ("ZOO_ADMINSERVER_ENABLED", "false")];
         let command = |words: &[&str]| image.inside(&as_user(&container, uid, &variables, words));
+
         let _running = Running(command(&SERVER).stdin(Stdio::null()).spawn().unwrap());
         until("it serves", || {
             Session::handshake(address, &Handshake::default()).is_ok()
@@ -75,6 +80,7 @@ fn a_zoo_cfg_on_the_data_volume_is_generated_at_every_start() {
         r#"for last; do :; done; cat "$last""#,
     );
     let image = mount_image(&container, "ro");
+
     let configuration = |tick: &str, words: &[&str]| {
         let mut command = image.inside(&container.command(&[("ZOO_TICK_TIME", tick)], words));
         run(&mut command, LIMIT).expect_success("the entry point").stdout
@@ -89,21 +95,21 @@ fn a_zoo_cfg_on_the_data_volume_is_generated_at_every_start() {
     configuration("300", &SERVER);
     assert_eq!(inode(), before, "a start on a full volume must need no write");
 
-    provide(&container, "misnamed.cfg", 0o644, "dataDir=/data");
+    write_conf_file(&container, "misnamed.cfg", 0o644, "dataDir=/data");
     let refused = run(&mut image.inside(&container.command(&[], &SERVER)), LIMIT);
     assert_exit(&refused, exit_code::USAGE, "misnamed.cfg");
 
-    provide(&container, "zoo.cfg", 0o644, "mounted");
+    write_conf_file(&container, "zoo.cfg", 0o644, "mounted");
     assert_eq!(configuration("400", &SERVER), "mounted");
 }
 
 #[test]
 fn mounted_files_keep_their_owner_and_the_server_can_read_them() {
     let container = Container::new();
-    provide(&container, "zoo.cfg", 0o644, "public ");
-    provide(&container, "tls/key", 0o600, "secret");
+    write_conf_file(&container, "zoo.cfg", 0o644, "public ");
+    write_conf_file(&container, "tls/key", 0o600, "secret");
     fs::set_permissions(container.path("conf/tls"), Permissions::from_mode(0o744)).unwrap();
-    provide(&container, "shared", 0o640, "");
+    write_conf_file(&container, "shared", 0o640, "");
     chown(container.path("conf/shared"), None, Some(7)).unwrap();
     install_script(
         &container.path("bin/ringkeeper"),
@@ -130,10 +136,10 @@ fn links_in_the_data_do_not_change_the_owner_of_their_targets() {
     for directory in ["data/version-2", "outside", "disk"] {
         fs::create_dir_all(container.path(directory)).unwrap();
     }
-
     for file in ["data/version-2/log", "outside/file", "disk/log"] {
         fs::write(container.path(file), "").unwrap();
     }
+
     symlink("../outside/file", container.path("data/file")).unwrap();
     symlink("../outside", container.path("data/directory")).unwrap();
     symlink("disk", container.path("datalog")).unwrap();
@@ -171,12 +177,14 @@ fn backslashes_reach_zoo_cfg_unchanged() {
 #[test]
 fn bash_runs_each_environment_file_once_as_the_service_user() {
     let container = Container::new();
-    let first = "[[ -z $UNSET ]] && SERVER_JVMFLAGS=-Duser=$(id -un)\nJVMFLAGS+=' -Db'\nZOOCFG=other.cfg\nfalse";
-    provide(&container, "zookeeper-env.sh", 0o644, first);
-    let second = "JVMFLAGS+=' -Dc'\nexport KRB5_CONFIG=krb ZOO_MY_ID=9 PATH=/jdk\nset -- x";
-    provide(&container, "java.env", 0o644, second);
-    provide(&container, "other.cfg", 0o644, "admin.serverAddress=127.0.0.1");
+    let zookeeper_env =
+        "[[ -z $UNSET ]] && SERVER_JVMFLAGS=-Duser=$(id -un)\nJVMFLAGS+=' -Db'\nZOOCFG=other.cfg\nfalse";
+    write_conf_file(&container, "zookeeper-env.sh", 0o644, zookeeper_env);
+    let java_env = "JVMFLAGS+=' -Dc'\nexport KRB5_CONFIG=krb ZOO_MY_ID=9 PATH=/jdk\nset -- x";
+    write_conf_file(&container, "java.env", 0o644, java_env);
+    write_conf_file(&container, "other.cfg", 0o644, "admin.serverAddress=127.0.0.1");
     install_script(&container.path("bin/ringkeeper"), r#"echo "$KRB5_CONFIG $*""#);
+
     let started = run(&mut container.command(&[("JVMFLAGS", "-Da")], &SERVER), LIMIT).expect_success("the stub");
     let other = container.path("conf/other.cfg");
     assert_eq!(
@@ -192,16 +200,18 @@ fn authentication_that_java_env_requires_is_enforced() {
     let container = Container::new();
     let address = free_address();
     install(&binary(), &container.path("bin/ringkeeper"));
+
     let data = container.path("data");
     let zoo_cfg = format!("dataDir={}\nadmin.enableServer=false\n", data.display());
-    provide(&container, "zoo.cfg", 0o644, &zoo_cfg);
+    write_conf_file(&container, "zoo.cfg", 0o644, &zoo_cfg);
     let flags = format!(
         "SERVER_JVMFLAGS='-Dzookeeper.enforce.auth.enabled=true -Dzookeeper.enforce.auth.schemes=digest \
          -DclientPortAddress={} -DclientPort={}'\nid -un",
         address.ip(),
         address.port()
     );
-    provide(&container, "java.env", 0o644, &flags);
+    write_conf_file(&container, "java.env", 0o644, &flags);
+
     let _running = Running(container.command(&[], &SERVER).stdin(Stdio::null()).spawn().unwrap());
     until("it serves", || {
         Session::handshake(address, &Handshake::default()).is_ok()
@@ -209,6 +219,7 @@ fn authentication_that_java_env_requires_is_enforced() {
 
     let health = run(&mut container.command(&[], &["healthcheck"]), LIMIT).expect_success("the health check");
     assert_eq!(health.stderr, format!("{USER}\n"));
+
     let words = ["zkCli.sh", "-server", &address.to_string(), "ls", "/"];
     let mut command = container.command(&[("RINGKEEPER_AUTH", "digest:a:b")], &words);
     run(&mut command, LIMIT).expect_success("ls");
@@ -219,7 +230,7 @@ fn authentication_that_java_env_requires_is_enforced() {
 fn settings_that_cannot_be_read_keep_the_server_from_starting() {
     let container = Container::new();
     let assert_not_started = |cause: &str| {
-        let refused = run(&mut as_user(&container, "1000680000", &[], &SERVER), LIMIT);
+        let refused = run(&mut as_user(&container, ARBITRARY_UID, &[], &SERVER), LIMIT);
         assert_exit(&refused, exit_code::USAGE, cause);
     };
 
@@ -238,9 +249,10 @@ fn settings_that_cannot_be_read_keep_the_server_from_starting() {
         (0o644, "\u{feff}JVMFLAGS=-Da", "byte order mark"),
     ];
     for (mode, text, cause) in cases {
-        provide(&container, "java.env", mode, text);
+        write_conf_file(&container, "java.env", mode, text);
         assert_not_started(cause);
     }
+
     symlink("missing", container.path("conf/zookeeper-env.sh")).unwrap();
     assert_not_started("zookeeper-env.sh; make it readable");
 

@@ -14,13 +14,16 @@ use super::{Container, LIMIT, limit_memory};
 use crate::command_line::assertions::assert_contains;
 use crate::command_line::commands::binary;
 
-/// Scripts that give the group `a` one CPU and 800 MiB. Our own group is `a/b/c`.
+// Each script gives the group `a` one CPU and 800 MiB. Our own group is `a/b/c`.
+
+/// Sets up the files of cgroup version 2.
 const V2: &str = "echo 0::/a/b/c >groups && mkdir -p a/b/c && echo 838860800 >a/memory.max &&
     echo 100000 100000 >a/cpu.max && echo 900000 100000 >a/b/cpu.max && echo max 100000 >a/b/c/cpu.max";
+/// Sets up the files of cgroup version 1.
 const V1: &str = "printf '2:memory:/a/b/c\n1:cpu,cpuacct:/a/b/c\n0::/\n' >groups && mkdir -p cpu/a/b/c memory/a/b/c &&
     echo 838860800 >memory/a/memory.limit_in_bytes && cd cpu/a && echo -1 >b/c/cpu.cfs_quota_us &&
     echo 100000 | tee cpu.cfs_quota_us cpu.cfs_period_us >b/c/cpu.cfs_period_us";
-/// A container, which sees only its own group.
+/// Sets up cgroup version 1 as in a container, which sees only its own group.
 const V1_HIDDEN: &str = "printf '2:memory:/a/b/c\n1:cpu:/a/b/c\n' >groups && mkdir cpu memory &&
     echo hierarchical_memory_limit 838860800 >memory/memory.stat &&
     echo 100000 | tee cpu/cpu.cfs_quota_us >cpu/cpu.cfs_period_us";
@@ -63,12 +66,17 @@ fn the_data_limit_follows_the_memory_of_a_running_container() {
     server.restart();
 
     let limit_mib = |server: &Server| metric(server.address(), "zk_data_memory_limit_bytes") >> 20;
-    assert_eq!(limit_mib(&server), 83);
+    let small_limit_mib = 83;
+    let large_limit_mib = 556;
+    assert_eq!(limit_mib(&server), small_limit_mib);
+
     limit_memory(&server, 1024);
-    until("the limit has grown", || limit_mib(&server) == 556);
+    until("the limit has grown", || limit_mib(&server) == large_limit_mib);
+
+    // `memory.high` applies too. It is set to the initial 256 MiB.
     let disk = server.disk().expect("the server has a disk");
     disk.run("cd /sys/fs/cgroup && echo 268435456 | tee memory.high >memory/memory.high");
-    until("the limit has shrunk", || limit_mib(&server) == 83);
+    until("the limit has shrunk", || limit_mib(&server) == small_limit_mib);
 }
 
 /// Regression: data at 101 % of the limit was refused at once after an upgrade.
@@ -77,9 +85,10 @@ fn only_data_that_was_under_the_automatic_limit_is_refused_above_it() {
     const KEY: &str = "ringkeeper.dataMemoryMb";
     let mut server = Server::prepare(&Kind::Ringkeeper(binary()), Settings::new().disk_mib(512).line(KEY, 0));
 
-    // The limit is then 16 MiB.
+    // With 128 MiB of memory, the automatic limit would be 16 MiB. The data grows to just above that.
     limit_memory(&server, 128);
     server.restart();
+
     let grow = |server: &Server| Session::open(server.address()).create_many("/n", &[7; 100_000], 1);
     let data_bytes = |server: &Server| metric(server.address(), "zk_data_memory_bytes");
     let limit_bytes = 16 << 20;
@@ -102,6 +111,7 @@ fn only_data_that_was_under_the_automatic_limit_is_refused_above_it() {
         let marker = "version-2/ringkeeper/within-data-limit";
         server.data_dir_from_here().join(marker).exists()
     });
+
     server.kill();
     limit_memory(&server, 128);
     server.restart();
