@@ -60,7 +60,7 @@ fn files(extensions: &[&str]) -> BTreeMap<String, String> {
         for entry in fs::read_dir(&folder).expect("the checkout is readable").flatten() {
             let path = entry.path();
             let name = entry.file_name().to_string_lossy().into_owned();
-            let is_selected = extensions.iter().any(|extension| name.ends_with(extension));
+            let is_selected = extensions.iter().any(|extension| relative(&path).ends_with(extension));
 
             if path.is_dir() {
                 if !SKIPPED.contains(&name.as_str()) {
