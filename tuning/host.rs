@@ -56,11 +56,11 @@ pub struct HostRequirements {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Severity {
     /// The server cannot start.
-    Stops,
+    Fatal,
     /// The server starts, but will reach a limit early.
-    Warns,
+    Warning,
     /// The server starts, but not with its preferred driver.
-    Slows,
+    Advice,
 }
 
 /// What a finding is about.
@@ -108,14 +108,14 @@ pub struct Finding {
     /// What the finding is about.
     pub subject: FindingSubject,
     /// The problem, in one line.
-    pub wrong: String,
+    pub problem: String,
     /// The command or steps that fix it.
-    pub mend: String,
+    pub fix: String,
 }
 
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}; to fix it: {}", self.wrong, self.mend)
+        write!(f, "{}; to fix it: {}", self.problem, self.fix)
     }
 }
 
@@ -204,20 +204,20 @@ fn check_descriptors(host: &HostFacts, needs: &HostRequirements) -> Option<Findi
     let reserved = descriptors_reserved(needs);
     let connections = allowed.saturating_sub(reserved);
     let severity = if connections < CONNECTIONS_MIN {
-        Severity::Stops
+        Severity::Fatal
     } else {
-        Severity::Warns
+        Severity::Warning
     };
     let expected = wanted - reserved;
 
     Some(Finding {
         severity,
         subject: FindingSubject::Descriptors,
-        wrong: format!(
+        problem: format!(
             "open files are limited to {allowed}, enough for {connections} connections; {wanted} are needed for \
              {expected} connections"
         ),
-        mend: format!(
+        fix: format!(
             "in a systemd unit, set LimitNOFILE={wanted}; with docker, use run --ulimit nofile={wanted}:{wanted}; for \
              this shell: sudo prlimit --pid $$ --nofile={wanted}:{wanted}"
         ),
@@ -227,10 +227,10 @@ fn check_descriptors(host: &HostFacts, needs: &HostRequirements) -> Option<Findi
 fn check_directory((directory, problem): &(Directory, Option<DirectoryProblem>)) -> Option<Finding> {
     let problem = problem.as_ref()?;
     Some(Finding {
-        severity: Severity::Stops,
+        severity: Severity::Fatal,
         subject: FindingSubject::Directory,
-        wrong: problem.describe(directory),
-        mend: problem.fix(directory),
+        problem: problem.describe(directory),
+        fix: problem.fix(directory),
     })
 }
 

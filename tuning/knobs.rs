@@ -50,7 +50,7 @@ pub struct KnobProblem {
     /// The measurement that the setting makes slower, if there is one.
     pub shows_in: Option<ProbeMetric>,
     /// The command that fixes it, or the alternative to choose.
-    pub mend: String,
+    pub fix: String,
 }
 
 /// What a wrong knob endangers.
@@ -107,7 +107,7 @@ impl KnobProblem {
             risk: Risk::Data,
             why: why.to_owned(),
             shows_in: None,
-            mend: fix.into(),
+            fix: fix.into(),
         }
     }
 
@@ -116,7 +116,7 @@ impl KnobProblem {
             risk: Risk::Latency,
             why: why.to_owned(),
             shows_in: shows_in.into(),
-            mend: fix.into(),
+            fix: fix.into(),
         }
     }
 }

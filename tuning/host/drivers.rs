@@ -70,16 +70,16 @@ pub(super) fn evaluate(host: &HostFacts, needs: &HostRequirements) -> Vec<Findin
 fn finding(subject: FindingSubject, Obstacle { problem, fix }: Obstacle, configured: Option<Driver>) -> Finding {
     match configured {
         Some(driver) => Finding {
-            severity: Severity::Stops,
+            severity: Severity::Fatal,
             subject,
-            wrong: format!("ringkeeper.runtime={driver} cannot be used: {problem}"),
-            mend: format!("set ringkeeper.runtime=auto; or, to keep {driver}: {fix}"),
+            problem: format!("ringkeeper.runtime={driver} cannot be used: {problem}"),
+            fix: format!("set ringkeeper.runtime=auto; or, to keep {driver}: {fix}"),
         },
         None => Finding {
-            severity: Severity::Slows,
+            severity: Severity::Advice,
             subject,
-            wrong: format!("{problem}, so the server falls back to another driver"),
-            mend: fix.to_owned(),
+            problem: format!("{problem}, so the server falls back to another driver"),
+            fix: fix.to_owned(),
         },
     }
 }

@@ -90,17 +90,17 @@ fn an_old_kernel_prevents_the_start_only_of_a_configured_driver() {
         (
             glommio_ring("5.4.0-150-generic"),
             configured(Driver::Glommio),
-            Severity::Stops,
+            Severity::Fatal,
             "5.8",
         ),
-        (glommio_ring("5.4.0-150-generic"), polling(), Severity::Slows, "5.8"),
-        (old("5.15.0"), configured(Driver::Uring), Severity::Stops, "6.1"),
-        (old("5.15.0"), needs(), Severity::Slows, "6.1"),
+        (glommio_ring("5.4.0-150-generic"), polling(), Severity::Advice, "5.8"),
+        (old("5.15.0"), configured(Driver::Uring), Severity::Fatal, "6.1"),
+        (old("5.15.0"), needs(), Severity::Advice, "6.1"),
     ] {
         let found = only_finding(facts, &needs);
         assert_eq!(found.subject, FindingSubject::Kernel);
         assert_eq!(found.severity, severity);
-        assert!(found.wrong.contains(&format!("older than {version}")), "{found}");
+        assert!(found.problem.contains(&format!("older than {version}")), "{found}");
     }
 
     assert_eq!(
@@ -136,7 +136,7 @@ fn epoll_needs_no_recent_kernel_no_io_uring_and_no_locked_memory() {
     let findings = evaluate(&facts, &polling());
     assert_eq!(
         findings.iter().map(|finding| finding.severity).collect::<Vec<_>>(),
-        [Severity::Slows; 3]
+        [Severity::Advice; 3]
     );
 }
 
@@ -149,9 +149,9 @@ fn locked_memory_is_needed_once_and_per_executor_where_rings_are_charged() {
     let found = only_finding(host, &configured(Driver::Glommio));
 
     let expected = "locked memory is limited to 64 KiB, glommio needs 512 KiB";
-    assert!(found.wrong.ends_with(expected), "{found}");
-    assert_eq!(found.severity, Severity::Stops, "{found:?}");
-    assert!(found.mend.contains("prlimit"), "{found:?}");
+    assert!(found.problem.ends_with(expected), "{found}");
+    assert_eq!(found.severity, Severity::Fatal, "{found:?}");
+    assert!(found.fix.contains("prlimit"), "{found:?}");
 
     let many = HostRequirements {
         executors: 64,
@@ -166,7 +166,7 @@ fn locked_memory_is_needed_once_and_per_executor_where_rings_are_charged() {
     let found = only_finding(host, &many);
 
     let expected = "locked memory is limited to 8192 KiB, glommio needs 32768 KiB";
-    assert!(found.wrong.ends_with(expected), "{found}");
+    assert!(found.problem.ends_with(expected), "{found}");
 }
 
 #[test]
@@ -185,7 +185,7 @@ fn little_locked_memory_is_reported_only_if_an_executor_would_use_glommio() {
 
     let found = only_finding(facts, &polling());
     assert_eq!(found.subject, FindingSubject::LockedMemory);
-    assert_eq!(found.severity, Severity::Slows);
+    assert_eq!(found.severity, Severity::Advice);
 }
 
 #[test]
@@ -216,17 +216,17 @@ fn each_reason_for_no_io_uring_has_its_own_command() {
 
     for (facts, command) in cases {
         for (needs, severity) in [
-            (configured(Driver::Glommio), Severity::Stops),
-            (configured(Driver::Uring), Severity::Stops),
-            (needs(), Severity::Slows),
+            (configured(Driver::Glommio), Severity::Fatal),
+            (configured(Driver::Uring), Severity::Fatal),
+            (needs(), Severity::Advice),
         ] {
             let found = only_finding(facts.clone(), &needs);
             assert_eq!(found.subject, FindingSubject::IoUring);
             assert_eq!(found.severity, severity);
-            assert!(found.mend.contains(command), "{facts:?}: {}", found.mend);
+            assert!(found.fix.contains(command), "{facts:?}: {}", found.fix);
             assert_eq!(
-                found.mend.contains("ringkeeper.runtime=auto"),
-                severity == Severity::Stops,
+                found.fix.contains("ringkeeper.runtime=auto"),
+                severity == Severity::Fatal,
                 "{found}"
             );
         }
@@ -241,9 +241,9 @@ fn descriptors_are_compared_with_the_connections_allowed() {
     };
     let found = only_finding(host, &needs());
 
-    assert_eq!(found.severity, Severity::Warns);
+    assert_eq!(found.severity, Severity::Warning);
     assert_eq!(
-        found.wrong,
+        found.problem,
         "open files are limited to 1024, enough for 944 connections; 10080 are needed for 10000 connections"
     );
 
@@ -264,7 +264,7 @@ fn descriptors_are_compared_with_the_connections_allowed() {
     };
     let found = only_finding(host, &few);
 
-    assert_eq!(found.severity, Severity::Stops, "ten connections are below the minimum");
+    assert_eq!(found.severity, Severity::Fatal, "ten connections are below the minimum");
 }
 
 /// Returns a directory laid out like a server's.
@@ -333,9 +333,9 @@ fn every_directory_problem_is_fatal_and_names_the_path() {
         };
         let found = only_finding(host, &needs());
         assert_eq!(found.subject, FindingSubject::Directory);
-        assert_eq!(found.severity, Severity::Stops);
-        assert!(found.wrong.contains("/data"), "{found}");
-        assert!(found.mend.contains("/data"), "{found}");
+        assert_eq!(found.severity, Severity::Fatal);
+        assert!(found.problem.contains("/data"), "{found}");
+        assert!(found.fix.contains("/data"), "{found}");
     }
 }
 
@@ -363,7 +363,7 @@ fn a_fix_changes_only_the_servers_own_directory() {
 #[test]
 fn this_host_can_be_checked() {
     for finding in check(&needs()) {
-        assert!(!finding.wrong.is_empty(), "{finding:?}");
-        assert!(!finding.mend.is_empty(), "{finding:?}");
+        assert!(!finding.problem.is_empty(), "{finding:?}");
+        assert!(!finding.fix.is_empty(), "{finding:?}");
     }
 }

@@ -107,7 +107,7 @@ fn volume_problem(volume: Volume) -> (Knob, KnobProblem) {
 
 #[track_caller]
 fn assert_fix_starts_with(problem: &KnobProblem, command: &str) {
-    assert!(problem.mend.starts_with(command), "{}", problem.mend);
+    assert!(problem.fix.starts_with(command), "{}", problem.fix);
 }
 
 #[test]
@@ -149,9 +149,9 @@ fn polling_cpus_should_be_isolated_if_there_are_enough() {
     assert_eq!(knob.name, "CPU isolation");
     assert_eq!(problem.shows_in, Some(ProbeMetric::SleepLate));
     assert!(
-        problem.mend.contains("isolcpus=managed_irq,domain,2,3 "),
+        problem.fix.contains("isolcpus=managed_irq,domain,2,3 "),
         "{}",
-        problem.mend
+        problem.fix
     );
 
     let two = Setup {
@@ -289,7 +289,7 @@ fn each_unsuitable_file_system_has_its_risk() {
 
     let (_, problem) = volume_problem(mounted("btrfs", &["relatime"]));
     assert!(problem.why.contains("chattr +C"), "{problem:?}");
-    assert!(problem.mend.contains("subvolume of their own"), "{problem:?}");
+    assert!(problem.fix.contains("subvolume of their own"), "{problem:?}");
 
     let setup = Setup {
         volumes: vec![mounted("f2fs", &["relatime"])],
@@ -310,7 +310,7 @@ fn ext4_without_a_journal_endangers_data() {
 
     assert_eq!(knob.name, "file system");
     assert_eq!(problem.risk, Risk::Data);
-    assert!(problem.mend.contains("has_journal /dev/nvme0n1p2"), "{}", problem.mend);
+    assert!(problem.fix.contains("has_journal /dev/nvme0n1p2"), "{}", problem.fix);
 }
 
 #[test]
@@ -331,7 +331,7 @@ fn bfq_delays_the_log() {
     volume.disks[0].scheduler = choice("bfq", &["none", "bfq"]);
     let (knob, problem) = volume_problem(volume);
     assert_eq!(knob.found, "bfq on nvme0n1");
-    assert_eq!(problem.mend, "echo none | sudo tee /sys/block/nvme0n1/queue/scheduler");
+    assert_eq!(problem.fix, "echo none | sudo tee /sys/block/nvme0n1/queue/scheduler");
 }
 
 #[test]
@@ -401,7 +401,7 @@ fn swap_and_a_slow_clock_are_wrong() {
     };
     let (_, distrusted) = only_problem(&setup);
 
-    assert!(distrusted.mend.contains("dmesg"), "{}", distrusted.mend);
+    assert!(distrusted.fix.contains("dmesg"), "{}", distrusted.fix);
 }
 
 #[test]
@@ -413,7 +413,7 @@ fn queues_hold_what_the_listener_asks_for() {
     let (knob, short) = only_problem(&setup);
 
     assert_eq!(knob.found, "128 connections, the server asks for 4096");
-    assert_eq!(short.mend, "sudo sysctl -w net.core.somaxconn=4096");
+    assert_eq!(short.fix, "sudo sysctl -w net.core.somaxconn=4096");
 
     let setup = Setup {
         syn_cookies: Some(0),
@@ -433,7 +433,7 @@ fn idle_virtual_cpus_should_poll_before_halting() {
     let (knob, problem) = only_problem(&setup);
 
     assert_eq!(knob.name, "idle CPUs", "{problem:?}");
-    assert!(problem.mend.contains("guest_halt_poll_ns"), "{problem:?}");
+    assert!(problem.fix.contains("guest_halt_poll_ns"), "{problem:?}");
 
     let physical = Setup {
         halt_poll_ns: Some(0),
@@ -458,7 +458,7 @@ fn high_steal_time_advises_against_polling() {
         knob.found,
         "the hypervisor gave 1.2 % of the CPU time to other machines"
     );
-    assert!(polling.mend.contains("ringkeeper.spin=0"), "{polling:?}");
+    assert!(polling.fix.contains("ringkeeper.spin=0"), "{polling:?}");
 
     let setup = Setup {
         online: vec![0, 1],
@@ -468,7 +468,7 @@ fn high_steal_time_advises_against_polling() {
     let (_, sleeping) = problem_on(&Machine::uniform(2), &setup);
 
     assert_eq!(
-        sleeping.mend, "use a machine with dedicated CPUs",
+        sleeping.fix, "use a machine with dedicated CPUs",
         "one executor does not poll"
     );
 }
