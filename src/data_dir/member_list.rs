@@ -28,7 +28,7 @@ use zab::config::EnsembleConfig;
 
 use crate::host::Host;
 use crate::recovery::data_paths::DataPaths;
-use crate::snapshot::config_in_tree;
+use crate::snapshot::{config_in_tree, erase_config_in_tree};
 
 /// Records the configured list, and removes `committed` and the list in `tree` if an edit has replaced them. Returns
 /// the version of the newest removed list, or 0.
@@ -45,62 +45,79 @@ pub async fn apply_edits(
     let Some(membership) = reconfigurable(config) else {
         return Ok(0);
     };
-    let configured = parse(membership);
-    let last = config_in_tree(tree);
+    let configured = configured_list(membership);
+    let in_tree = config_in_tree(tree);
 
     // A version with counter 0 does not come from a reconfiguration, so such a list is only an earlier configured one.
     // It is dropped, because a build that does not know the stored list records no edit of it.
-    let tree_lacks_list = last.as_ref().is_none_or(|list| list.version() == 0);
+    let tree_lacks_list = in_tree.as_ref().is_none_or(|list| list.version() == 0);
     if tree_lacks_list {
         committed.take_if(|list| Zxid::from_u64(list.version()).counter() == 0);
     }
 
-    // The newer lists in the data matter only if one of them has other members than the configured one.
-    let newer: Vec<_> = committed
+    let conflicting = conflicting_versions(&configured, committed.iter().chain(&in_tree));
+    let replaced_version = conflicting
         .iter()
-        .chain(&last)
-        .filter(|list| list.version() > configured.version())
-        .collect();
-    let differs = newer.iter().any(|list| !list.is_same_membership(&configured));
-    let versions: Vec<u64> = if differs {
-        newer.iter().map(|list| list.version()).collect()
-    } else {
-        Vec::new()
-    };
-    let stored = versions.iter().copied().max();
-    let replaced = versions
-        .into_iter()
+        .copied()
         .filter(|version| replaces(disk, membership, paths, *version))
         .max();
+    record_configured(disk, paths, configured, replaced_version).await?;
 
-    if let Err(error) = record(disk, paths, configured.clone(), replaced.unwrap_or(0)).await {
-        let problem = format!(
-            "cannot record the member list in {}: {error}",
-            file(paths, configured.version()).display()
-        );
-        if replaced.is_some() {
-            let text = format!("{problem}; make room in that directory, so that the edit can apply");
-            return Err(RunError::Fatal(text));
+    let Some(replaced_version) = replaced_version else {
+        if let Some(newest_version) = conflicting.iter().max() {
+            tracing::warn!(
+                "the data has a newer member list than the configuration, and no edit was detected: using the list in \
+                 the data. To use another list, stop all members and set dynamicConfigFile to a file with that list, \
+                 whose name ends in .dynamic.{newest_version:x}"
+            );
         }
-        // A server must also start on a full disk.
-        tracing::warn!("{problem}; later edits to the list may be ignored");
-    }
+        return Ok(0);
+    };
 
-    if let Some(replaced) = replaced {
-        let stored = Zxid::from_u64(replaced);
-        tracing::warn!(%stored, "the configured member list was edited: using it instead of the list in the data");
-        committed.take_if(|list| list.version() <= replaced);
-        if last.is_some_and(|list| list.version() <= replaced) {
-            tree.set_config("", Zxid::ZERO, 0);
-        }
-    } else if let Some(stored) = stored {
-        tracing::warn!(
-            "the data has a newer member list than the configuration, and no edit was detected: using the list in the \
-             data. To use another list, stop all members and set dynamicConfigFile to a file with that list, whose \
-             name ends in .dynamic.{stored:x}"
-        );
+    tracing::warn!(
+        stored = %Zxid::from_u64(replaced_version),
+        "the configured member list was edited: using it instead of the list in the data"
+    );
+    committed.take_if(|list| list.version() <= replaced_version);
+    if in_tree.is_some_and(|list| list.version() <= replaced_version) {
+        erase_config_in_tree(tree);
     }
-    Ok(replaced.unwrap_or(0))
+    Ok(replaced_version)
+}
+
+/// Returns the versions of the lists in the data that are newer than the configured one. They matter only if one of
+/// them has other members, so the result is otherwise empty.
+fn conflicting_versions<'a>(
+    configured: &EnsembleConfig,
+    in_data: impl Iterator<Item = &'a Arc<EnsembleConfig>>,
+) -> Vec<u64> {
+    let newer: Vec<_> = in_data.filter(|list| list.version() > configured.version()).collect();
+    if newer.iter().all(|list| list.is_same_membership(configured)) {
+        return Vec::new();
+    }
+    newer.iter().map(|list| list.version()).collect()
+}
+
+/// Records the configured list at startup. A failure is fatal only if the list is an edit that replaces another.
+async fn record_configured(
+    disk: &impl Disk,
+    paths: &DataPaths,
+    configured: EnsembleConfig,
+    replaced_version: Option<u64>,
+) -> Result<(), RunError> {
+    let path = record_path(paths, configured.version());
+    let Err(error) = record(disk, paths, configured, replaced_version).await else {
+        return Ok(());
+    };
+
+    let problem = format!("cannot record the member list in {}: {error}", path.display());
+    if replaced_version.is_some() {
+        let text = format!("{problem}; make room in that directory, so that the edit can apply");
+        return Err(RunError::Fatal(text));
+    }
+    // A server must also start on a full disk.
+    tracing::warn!("{problem}; later edits to the list may be ignored");
+    Ok(())
 }
 
 /// Returns `list`, which is from the data, if it is newer than the configured one and no edit has replaced it.
@@ -123,7 +140,7 @@ pub fn in_effect(
     membership: &Membership,
     committed: Option<Arc<EnsembleConfig>>,
 ) -> Arc<EnsembleConfig> {
-    unless_replaced(disk, config, committed).unwrap_or_else(|| Arc::new(parse(membership)))
+    unless_replaced(disk, config, committed).unwrap_or_else(|| Arc::new(configured_list(membership)))
 }
 
 /// Returns the minimum number of voters. With standalone mode enabled, a single one would restart as a standalone
@@ -132,7 +149,8 @@ pub fn voters_min(membership: &Membership) -> usize {
     if membership.standalone_enabled { 2 } else { 1 }
 }
 
-/// Records `list`, and saves it in the configuration `file`. Returns the path of the list.
+/// Records `list`, and saves it in the configuration `file`. Returns the path of the list. `lists_client_port`
+/// is whether this member's line in `list` has a client port.
 ///
 /// # Errors
 /// A file cannot be written, or the member could not start with the list, which a ZooKeeper leader may have accepted.
@@ -142,15 +160,15 @@ pub async fn save<H: Host>(
     membership: &Membership,
     file: &Path,
     list: EnsembleConfig,
-    names_client: bool,
+    lists_client_port: bool,
 ) -> io::Result<PathBuf> {
     check_loadable(&list, voters_min(membership)).map_err(io::Error::other)?;
     let text = list.to_text();
-    if let Err(error) = record(&H::disk(), &DataPaths::new(config), list, 0).await {
+    if let Err(error) = record(&H::disk(), &DataPaths::new(config), list, None).await {
         tracing::warn!("cannot record the member list, so edits to it may be ignored: {error}");
     }
 
-    let client = if names_client {
+    let client = if lists_client_port {
         ClientPort::Listed
     } else {
         let address = config.local.client_addresses.first().copied();
@@ -164,35 +182,43 @@ pub async fn save<H: Host>(
         .map_err(io::Error::other)?
 }
 
-/// Returns whether the configured list is an edit that replaces the list with version `stored` in the data.
-pub fn replaces(disk: &impl Disk, membership: &Membership, paths: &DataPaths, stored: u64) -> bool {
-    let Some(record) = Record::of(disk, membership, paths) else {
+/// Returns whether the configured list is an edit that replaces the list with `data_version` in the data.
+pub fn replaces(disk: &impl Disk, membership: &Membership, paths: &DataPaths, data_version: u64) -> bool {
+    let Some(record) = Record::read(disk, membership, paths) else {
         return false;
     };
-    let is_edited = !record.list.is_same_membership(&parse(membership));
-    is_edited || stored <= record.replaced
+    let is_edited = !record.list.is_same_membership(&configured_list(membership));
+    is_edited || data_version <= record.replaced_version
 }
 
 /// Returns the version of the newest list that an edit of the configured one has replaced, at any start, or 0.
 pub fn replaced_version(disk: &impl Disk, membership: &Membership, paths: &DataPaths) -> u64 {
-    Record::of(disk, membership, paths).map_or(0, |record| record.replaced)
+    Record::read(disk, membership, paths).map_or(0, |record| record.replaced_version)
 }
 
-/// Records `list`, which has replaced the list with version `replaced` in the data (0 if none).
+/// Records `list`, and the version of the list in the data that it has replaced, if any.
 ///
 /// # Errors
 /// The record could not be read or written. It is then unchanged.
-async fn record(disk: &impl Disk, paths: &DataPaths, list: EnsembleConfig, replaced: u64) -> io::Result<()> {
-    let read = disk.read_text_async(&file(paths, list.version())).await;
-    let old = Record::parse(read)?.filter(|old| old.list.version() == list.version());
-    let replaced = match old {
-        Some(old) if old.list.is_same_membership(&list) => return Ok(()),
-        // The data may no longer have the list that an earlier edit replaced.
-        Some(old) => replaced.max(old.replaced),
-        None => replaced,
-    };
+async fn record(
+    disk: &impl Disk,
+    paths: &DataPaths,
+    list: EnsembleConfig,
+    replaced_version: Option<u64>,
+) -> io::Result<()> {
+    let read = disk.read_text_async(&record_path(paths, list.version())).await;
+    let previous = Record::from_read(read)?.filter(|previous| previous.list.version() == list.version());
 
-    let record = Record { list, replaced };
+    let mut replaced_version = replaced_version.unwrap_or(0);
+    if let Some(previous) = previous {
+        if previous.list.is_same_membership(&list) {
+            return Ok(());
+        }
+        // The data may no longer have the list that an earlier edit replaced.
+        replaced_version = replaced_version.max(previous.replaced_version);
+    }
+
+    let record = Record { list, replaced_version };
     record.write(disk, paths).await
 }
 
@@ -205,54 +231,55 @@ fn reconfigurable(config: &Config) -> Option<&Membership> {
     }
 }
 
-fn parse(membership: &Membership) -> EnsembleConfig {
+fn configured_list(membership: &Membership) -> EnsembleConfig {
     EnsembleConfig::parse(&membership.text()).expect("the server list was validated")
 }
 
 /// Returns the file that records the lists with a version, or those without one.
-fn file(paths: &DataPaths, version: u64) -> PathBuf {
+fn record_path(paths: &DataPaths, version: u64) -> PathBuf {
     let extension = if version == 0 { "" } else { "saved" };
     paths.member_list().with_extension(extension)
 }
 
-/// A recorded list. The file has `replaced` in hexadecimal on its first line, and then the list.
+/// A recorded list. The file has `replaced_version` in hexadecimal on its first line, and then the list.
 struct Record {
     list: EnsembleConfig,
     /// The version of the list in the data that it replaced, or 0.
-    replaced: u64,
+    replaced_version: u64,
 }
 
 impl Record {
     /// Reads the record that has the configured list's version.
-    fn of(disk: &impl Disk, membership: &Membership, paths: &DataPaths) -> Option<Record> {
-        let read = disk.read_text(&file(paths, membership.version));
-        let record = Record::parse(read).ok().flatten()?;
+    fn read(disk: &impl Disk, membership: &Membership, paths: &DataPaths) -> Option<Record> {
+        let read = disk.read_text(&record_path(paths, membership.version));
+        let record = Record::from_read(read).ok().flatten()?;
         (record.list.version() == membership.version).then_some(record)
     }
 
-    /// Parses what was read from the file. Returns `None` if it is missing or damaged.
-    fn parse(read: io::Result<Vec<u8>>) -> io::Result<Option<Record>> {
-        let parse = |bytes: &[u8]| {
-            let (replaced, list) = str::from_utf8(bytes).ok()?.split_once('\n')?;
-            Some(Record {
-                list: EnsembleConfig::parse(list).ok()?,
-                replaced: u64::from_str_radix(replaced, 16).ok()?,
-            })
-        };
-
+    /// Parses the result of reading the file. Returns `None` if the file is missing or damaged.
+    fn from_read(read: io::Result<Vec<u8>>) -> io::Result<Option<Record>> {
         match read {
-            Ok(bytes) => Ok(parse(&bytes)),
+            Ok(bytes) => Ok(Record::parse(&bytes)),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error),
         }
     }
 
+    fn parse(bytes: &[u8]) -> Option<Record> {
+        let (version, list) = str::from_utf8(bytes).ok()?.split_once('\n')?;
+        Some(Record {
+            list: EnsembleConfig::parse(list).ok()?,
+            replaced_version: u64::from_str_radix(version, 16).ok()?,
+        })
+    }
+
     /// Replaces the file, atomically and durably.
     async fn write(&self, disk: &impl Disk, paths: &DataPaths) -> io::Result<()> {
-        let new = paths.member_list().with_extension("tmp");
-        let text = format!("{:x}\n{}\n", self.replaced, self.list.to_text());
-        disk.write_text(&new, &text).await?;
-        disk.rename(&new, &file(paths, self.list.version())).await?;
+        let temporary = paths.member_list().with_extension("tmp");
+        let text = format!("{:x}\n{}\n", self.replaced_version, self.list.to_text());
+        disk.write_text(&temporary, &text).await?;
+        disk.rename(&temporary, &record_path(paths, self.list.version()))
+            .await?;
         disk.sync_dir(&paths.base).await
     }
 }
@@ -262,18 +289,35 @@ mod tests {
     use std::fs;
 
     use config::Define;
+    use ids::Epoch;
     use runtime::Executor;
     use storage::OsDisk;
 
     use super::*;
 
-    const ONE: &str = "server.1=a:1:2;3";
-    const TWO: &str = "server.1=a:1:2;3\nserver.2=b:1:2;3";
-    const THREE: &str = "server.1=a:1:2;3\nserver.2=b:1:2;3\nserver.3=c:1:2;3";
+    const ONE_MEMBER: &str = "server.1=a:1:2;3";
+    const TWO_MEMBERS: &str = "server.1=a:1:2;3\nserver.2=b:1:2;3";
+    const THREE_MEMBERS: &str = "server.1=a:1:2;3\nserver.2=b:1:2;3\nserver.3=c:1:2;3";
+
+    /// The version of a list that an operator wrote.
+    const UNVERSIONED: u64 = 0;
+    /// The version of a list that the server saved, which is older than both lists in the data.
+    const SAVED_VERSION: u64 = 5;
+    const COMMITTED_VERSION: u64 = 7;
+    const TREE_VERSION: u64 = 9;
+
+    fn empty_tree() -> Tree {
+        let hash_seed = 7;
+        Tree::new(hash_seed, tree::tree::TreeOptions::default())
+    }
+
+    fn versioned(list: &str, version: u64) -> Arc<EnsembleConfig> {
+        Arc::new(EnsembleConfig::parse(list).unwrap().with_version(version))
+    }
 
     /// Returns the configuration of a member with `list` in the file of `version`.
     fn configure(dir: &tempfile::TempDir, list: &str, version: u64) -> (Config, DataPaths) {
-        let name = if version == 0 {
+        let name = if version == UNVERSIONED {
             "members".to_owned()
         } else {
             format!("zoo.cfg.dynamic.{version:x}")
@@ -300,51 +344,56 @@ mod tests {
             .unwrap()
     }
 
-    /// Starts a member with `list` in the file of `version`, and [`THREE`] with version 9 in its data. Returns whether
-    /// the configured list applies.
-    fn is_used(dir: &tempfile::TempDir, list: &str, version: u64) -> bool {
+    /// Starts a member with `list` in the file of `version`, and [`THREE_MEMBERS`] in its data. Returns whether the
+    /// configured list applies.
+    fn starts_with_list(dir: &tempfile::TempDir, list: &str, version: u64) -> bool {
         let (config, paths) = configure(dir, list, version);
-        let mut tree = Tree::new(7, tree::tree::TreeOptions::default());
-        tree.set_config(&format!("{THREE}\nversion=9"), Zxid::from_u64(9), 0);
-        let mut committed = Some(Arc::new(EnsembleConfig::parse(THREE).unwrap().with_version(7)));
-        let is_used = apply(&config, &paths, &mut tree, &mut committed) == 9;
-        assert_eq!(committed.is_none(), is_used, "an edit replaces both lists");
-        is_used
+        let mut tree = empty_tree();
+        let text = format!("{THREE_MEMBERS}\nversion={TREE_VERSION:x}");
+        tree.set_config(&text, Zxid::from_u64(TREE_VERSION), 0);
+        let mut committed = Some(versioned(THREE_MEMBERS, COMMITTED_VERSION));
+
+        let is_replaced = apply(&config, &paths, &mut tree, &mut committed) == TREE_VERSION;
+        assert_eq!(committed.is_none(), is_replaced, "an edit replaces both lists");
+        is_replaced
     }
 
     #[test]
     fn an_edit_applies_at_every_start_and_an_unedited_file_does_not() {
-        for version in [0, 5] {
+        for version in [UNVERSIONED, SAVED_VERSION] {
             let dir = tempfile::tempdir().unwrap();
-            assert!(!is_used(&dir, TWO, version), "the first start");
-            assert!(!is_used(&dir, TWO, version), "an unedited file");
-            assert!(is_used(&dir, ONE, version), "an edit");
-            assert!(is_used(&dir, ONE, version), "the start after an edit");
+            assert!(!starts_with_list(&dir, TWO_MEMBERS, version), "the first start");
+            assert!(!starts_with_list(&dir, TWO_MEMBERS, version), "an unedited file");
+            assert!(starts_with_list(&dir, ONE_MEMBER, version), "an edit");
+            assert!(starts_with_list(&dir, ONE_MEMBER, version), "the start after an edit");
         }
     }
 
     #[test]
     fn the_replaced_version_is_kept_when_the_data_no_longer_has_that_list() {
         let dir = tempfile::tempdir().unwrap();
-        assert!(!is_used(&dir, TWO, 0));
-        assert!(is_used(&dir, ONE, 0));
+        assert!(!starts_with_list(&dir, TWO_MEMBERS, UNVERSIONED));
+        assert!(starts_with_list(&dir, ONE_MEMBER, UNVERSIONED));
 
-        for list in [ONE, TWO] {
-            let (config, paths) = configure(&dir, list, 0);
-            apply(&config, &paths, &mut Tree::new(7, Default::default()), &mut None);
+        for list in [ONE_MEMBER, TWO_MEMBERS] {
+            let (config, paths) = configure(&dir, list, UNVERSIONED);
+            apply(&config, &paths, &mut empty_tree(), &mut None);
             let membership = config.membership.as_ref().unwrap();
-            assert_eq!(replaced_version(&OsDisk::new(), membership, &paths), 9);
+            assert_eq!(replaced_version(&OsDisk::new(), membership, &paths), TREE_VERSION);
         }
     }
 
     /// Regression: the list was edited during a downgrade, and the stored one returned with the next upgrade.
     #[test]
     fn a_stored_list_that_was_only_configured_yields_to_the_configuration() {
-        for (version, is_kept) in [(1 << 32, false), (1 << 32 | 5, true)] {
+        let configured = Zxid::new(Epoch::new(1), 0);
+        let reconfigured = Zxid::new(Epoch::new(1), 5);
+
+        for (version, is_kept) in [(configured, false), (reconfigured, true)] {
             let dir = tempfile::tempdir().unwrap();
-            let (config, paths) = configure(&dir, THREE, 0);
-            let mut committed = Some(Arc::new(EnsembleConfig::parse(TWO).unwrap().with_version(version)));
-            apply(&config, &paths, &mut Tree::new(7, Default::default()), &mut committed);
+            let (config, paths) = configure(&dir, THREE_MEMBERS, UNVERSIONED);
+            let mut committed = Some(versioned(TWO_MEMBERS, version.to_u64()));
+            apply(&config, &paths, &mut empty_tree(), &mut committed);
             assert_eq!(committed.is_some(), is_kept);
         }
     }
@@ -353,8 +402,14 @@ mod tests {
     #[test]
     fn a_list_that_was_never_recorded_is_not_an_edit() {
         let dir = tempfile::tempdir().unwrap();
-        assert!(!is_used(&dir, TWO, 5));
-        assert!(!is_used(&dir, ONE, 0), "it would serve alone, next to its ensemble");
-        assert!(!is_used(&dir, ONE, 4), "an older saved file");
+        assert!(!starts_with_list(&dir, TWO_MEMBERS, SAVED_VERSION));
+        assert!(
+            !starts_with_list(&dir, ONE_MEMBER, UNVERSIONED),
+            "it would serve alone, next to its ensemble"
+        );
+        assert!(
+            !starts_with_list(&dir, ONE_MEMBER, SAVED_VERSION - 1),
+            "an older saved file"
+        );
     }
 }

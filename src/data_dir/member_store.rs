@@ -127,32 +127,19 @@ where
         MemberStore::open_generation(disk, paths, options, None).await
     }
 
-    /// Loads the epochs, and the state of the generation that they name or of `substitute`.
+    /// Loads the epochs, and the state of the generation that the register names. If `generation_override` is set,
+    /// that generation is loaded instead.
     async fn open_generation(
         disk: D,
         paths: DataPaths,
         options: StoreOptions,
-        substitute: Option<u64>,
+        generation_override: Option<u64>,
     ) -> Result<(MemberStore<D>, Tree, RecoveryStats), RunError> {
-        let opened = open_register(&disk, &paths)
-            .await
-            .map_err(|error| RunError::Recovery(error.into()))?;
-        let (register, record) = match opened {
-            Some((register, record)) => (Some(register), record),
-            None => (None, None),
-        };
-
-        if let Some(register) = &register {
-            register
-                .restore_redundancy()
-                .await
-                .map_err(|error| RunError::Recovery(error.into()))?;
-        }
-
+        let (register, record) = open_and_repair_register(&disk, &paths).await?;
         let paths = paths.with_generation(record.map_or(0, |record| record.generation));
         let stale = remove_leftovers(&disk, &paths).await;
 
-        let paths = paths.with_generation(substitute.unwrap_or(paths.generation));
+        let paths = paths.with_generation(generation_override.unwrap_or(paths.generation));
         let (tree, log, stats, logged_members) = generation::read(&disk, &paths, &options).await?;
         let record = record.unwrap_or(EpochRecord::first(tree.last_zxid(), tree.digest()));
 
@@ -203,13 +190,13 @@ where
     /// If `adopt` is set and no state is staged.
     pub async fn save(&self, epochs: Epochs, adopt: bool) -> Result<Option<PathBuf>, MemberStoreError> {
         self.log.sync().await?;
-        let before = self.record.get().generation;
+        let old_generation = self.record.get().generation;
         assert!(
             !adopt || self.is_staged(),
             "a state must be completely staged before it is adopted"
         );
 
-        let generation = if adopt { before + 1 } else { before };
+        let generation = if adopt { old_generation + 1 } else { old_generation };
         let record = EpochRecord { epochs, generation };
         let register = self.register().await?;
         register
@@ -221,20 +208,26 @@ where
         if !adopt {
             return Ok(None);
         }
+        self.replace_generation(old_generation, generation).await;
+        Ok(Some(self.paths.borrow().snapshots()))
+    }
+
+    /// Makes the staged generation the one in use, once the register names it, and marks the old one for removal.
+    async fn replace_generation(&self, old_generation: u64, new_generation: u64) {
         self.staged.take();
         self.parked.take();
-        let used = std::mem::replace(&mut self.paths.borrow_mut().generation, record.generation);
-        tracing::info!(generation = record.generation, "adopted the leader's state");
+        let used_generation = std::mem::replace(&mut self.paths.borrow_mut().generation, new_generation);
+        tracing::info!(generation = new_generation, "adopted the leader's state");
 
-        if self.is_damaged.take() {
-            self.set_aside(before).await;
+        let was_damaged = self.is_damaged.replace(false);
+        if was_damaged {
+            self.set_aside(old_generation).await;
         }
-        self.stale.borrow_mut().push(before);
-        if used != before {
+        self.stale.borrow_mut().push(old_generation);
+        if used_generation != old_generation {
             // A member that started with damaged files has used the empty generation.
-            self.stale.borrow_mut().push(used);
+            self.stale.borrow_mut().push(used_generation);
         }
-        Ok(Some(self.paths.borrow().snapshots()))
     }
 
     /// Returns the register of the epochs, and creates it on first use.
@@ -308,6 +301,25 @@ where
         self.readers.clear();
         self.log.switch(log, sync_guard)
     }
+}
+
+/// Opens the register of the epochs, if it exists, and rewrites a damaged slot. Returns it and its value.
+async fn open_and_repair_register<D: Disk>(
+    disk: &D,
+    paths: &DataPaths,
+) -> Result<(Option<Register<D>>, Option<EpochRecord>), RunError> {
+    let opened = open_register(disk, paths)
+        .await
+        .map_err(|error| RunError::Recovery(error.into()))?;
+    let Some((register, record)) = opened else {
+        return Ok((None, None));
+    };
+
+    register
+        .restore_redundancy()
+        .await
+        .map_err(|error| RunError::Recovery(error.into()))?;
+    Ok((Some(register), record))
 }
 
 /// Removes the generations that a crash may have left next to the current one, and returns those that remain.

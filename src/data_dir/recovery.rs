@@ -26,7 +26,6 @@ pub mod read_ahead;
 pub mod repair;
 pub mod replay;
 
-use std::error;
 use std::path::Path;
 
 use config::{Config, LogStrategy};
@@ -42,7 +41,7 @@ use crate::host::{Host, OsHost};
 use crate::member_store::MemberStore;
 use advice::DirAdvice;
 use data_paths::DataPaths;
-use dir_check::{DirCheck, DirMismatch};
+use dir_check::{DirCheck, DirMismatch, ShortLog};
 pub use foreign::refuse_foreign_data;
 use generation::{RecoveryStats, StoreOptions};
 use identity::{Identity, IdentityFile};
@@ -126,6 +125,20 @@ pub struct Recovery<D: Disk = OsDisk> {
     pub cost: RecoveryStats,
 }
 
+impl<D: Disk> Recovery<D>
+where
+    D::Map: Send,
+{
+    fn new(store: MemberStore<D>, tree: Tree, cost: RecoveryStats) -> Recovery<D> {
+        Recovery {
+            tree,
+            epochs: store.epochs(),
+            store,
+            cost,
+        }
+    }
+}
+
 /// Recovers the state from disk. The log will be written with `strategy`.
 ///
 /// # Errors
@@ -166,10 +179,10 @@ async fn recover_with<H: Host>(
         mismatch,
     } = dir_check::check(&disk, config, paths).await?;
     let advice = DirAdvice { config, paths: &paths };
-    let heals = on_damage == OnDamage::Heal && damage::can_heal(&disk, config, &paths);
+    let may_heal = on_damage == OnDamage::Heal && damage::can_heal(&disk, config, &paths);
 
     if let Some(mismatch) = mismatch {
-        if !heals || !has_lost_segments(&disk, &mismatch, &paths) {
+        if !may_heal || !has_lost_segments(&disk, &mismatch, &paths) {
             return Err(advice.refuse(&mismatch));
         }
         let damage = format!("{} has no log segment", paths.log().display());
@@ -182,14 +195,11 @@ async fn recover_with<H: Host>(
     }
 
     let is_standalone = config.membership.is_none();
-    if !is_standalone && let Some((ends, reached)) = dir_check::shortened_log(&disk, &paths, &identity_file).await {
-        if !heals {
-            return Err(advice.refuse(&DirMismatch::OldLog { ends, reached }));
+    if !is_standalone && let Some(short_log) = dir_check::shortened_log(&disk, &paths, &identity_file).await {
+        if !may_heal {
+            return Err(advice.refuse(&DirMismatch::OldLog(short_log)));
         }
-        let damage = format!(
-            "the log in {} ends at zxid {ends}, but had reached {reached}",
-            paths.log().display()
-        );
+        let damage = damage::describe_short_log(&paths, short_log);
         return start_empty::<H>(advice, identity_file, strategy, &damage).await;
     }
 
@@ -197,29 +207,36 @@ async fn recover_with<H: Host>(
     let (store, mut tree, cost) = match open::<H>(&H::disk(), advice, &mut identity_file, strategy).await {
         Ok(opened) => opened,
         Err(error) => match damage::describe(&error) {
-            Some(damage) if heals => return start_empty::<H>(advice, identity_file, strategy, &damage).await,
+            Some(damage) if may_heal => return start_empty::<H>(advice, identity_file, strategy, &damage).await,
             _ => return Err(with_repair_advice(error, advice)),
         },
     };
 
-    if is_standalone {
+    check_and_record::<H>(&disk, advice, identity_file, &store, &mut tree).await?;
+    Ok(Recovery::new(store, tree, cost))
+}
+
+/// Checks the loaded state against the identity and the configuration, and records what the next start must find.
+async fn check_and_record<H: Host>(
+    disk: &H::Disk,
+    advice: DirAdvice<'_>,
+    mut identity_file: IdentityFile<H::Disk>,
+    store: &MemberStore<H::Disk>,
+    tree: &mut Tree,
+) -> Result<(), RunError> {
+    if advice.config.membership.is_none() {
         let known = identity_file.identity.clone().unwrap_or_default();
-        prepare_standalone(advice, &known, &store, &mut tree).await?;
-    } else if let Some(members) = copy::members_to_dial(&disk, config, &tree) {
+        prepare_standalone(advice, &known, store, tree).await?;
+        return record_identity(disk, advice, &mut identity_file, tree.last_zxid()).await;
+    }
+
+    if let Some(members) = copy::members_to_dial(disk, advice.config, tree) {
         return Err(RunError::DataDirectory(advice.on_other_members(&members).into()));
     }
-
-    record_identity(&disk, advice, &mut identity_file, tree.last_zxid()).await?;
-    if !is_standalone {
-        store.keep_identity(identity_file);
-    }
-
-    Ok(Recovery {
-        tree,
-        epochs: store.epochs(),
-        store,
-        cost,
-    })
+    record_identity(disk, advice, &mut identity_file, tree.last_zxid()).await?;
+    // Only a member updates its identity while it runs.
+    store.keep_identity(identity_file);
+    Ok(())
 }
 
 /// Checks that a standalone server's log has not become shorter, and skips the zxids that it must not reuse.
@@ -231,12 +248,12 @@ async fn prepare_standalone(
 ) -> Result<(), RunError> {
     copy::clear_members(tree);
 
-    let ends = tree.last_zxid();
-    let reached = known.reached_as_standalone();
-    if ends < reached {
-        return Err(advice.refuse(&DirMismatch::OldLog { ends, reached }));
+    let last = tree.last_zxid();
+    let recorded = known.reached_as_standalone();
+    if last < recorded {
+        return Err(advice.refuse(&DirMismatch::OldLog(ShortLog { last, recorded })));
     }
-    if ends < known.skip_to {
+    if last < known.skip_to {
         skip_to(store, tree, known.skip_to).await?;
     }
     Ok(())
@@ -334,13 +351,7 @@ async fn start_empty<H: Host>(
     let options = store_options::<H>(advice.config, strategy);
     let (store, tree, cost) = MemberStore::open_damaged(H::disk(), paths, options).await?;
     store.keep_identity(identity_file);
-
-    Ok(Recovery {
-        tree,
-        epochs: store.epochs(),
-        store,
-        cost,
-    })
+    Ok(Recovery::new(store, tree, cost))
 }
 
 /// Loads the state and opens its log, without any repair.
@@ -377,7 +388,6 @@ pub(crate) fn ends_before_snapshot(error: &RunError) -> bool {
 
 /// Skips the zxids up to `zxid` by logging a no-op transaction with that zxid.
 pub(crate) async fn skip_to(store: &MemberStore<impl Disk>, tree: &mut Tree, zxid: Zxid) -> Result<(), RunError> {
-    let fail = |error: Box<dyn error::Error + Send + Sync>| RunError::Recovery(error);
     let txn = Txn {
         session: SessionId::new(0),
         cxid: Xid::new(0),
@@ -392,9 +402,12 @@ pub(crate) async fn skip_to(store: &MemberStore<impl Disk>, tree: &mut Tree, zxi
     // Bypass `ServerLog`, because this transaction must not be reported to the replica.
     let log = store.log().log();
     if !log.has_room_for(entry.len()) {
-        log.prepare_next().await.map_err(|error| fail(error.into()))?;
+        log.prepare_next()
+            .await
+            .map_err(|error| RunError::Recovery(error.into()))?;
     }
-    log.append(zxid.to_u64(), &entry).map_err(|error| fail(error.into()))?;
+    log.append(zxid.to_u64(), &entry)
+        .map_err(|error| RunError::Recovery(error.into()))?;
     log.sync().await.map_err(|error| RunError::Fatal(error.to_string()))?;
 
     tree.apply(&txn, &mut Effects::without_changes());

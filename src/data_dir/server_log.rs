@@ -24,13 +24,13 @@ pub struct ServerLog<D: Disk = OsDisk> {
     /// Entries for which the log had no space yet, in order. The replica sends no more in the meantime, so this holds
     /// one entry that is longer than a segment, and those that were in flight after it.
     queued: RefCell<VecDeque<(Zxid, Box<[u8]>)>>,
-    taken: Cell<AppendTotals>,
+    appended: Cell<AppendTotals>,
     synced: Cell<Synced>,
     /// Whether the last attempt to create a segment failed.
     is_disk_full: Cell<bool>,
-    /// The highest zxid below which a purge was requested since the last purge.
+    /// The highest zxid below which a purge was requested since the last purge, or 0.
     purge_wanted: Cell<u64>,
-    /// The last purge that stopped early for a backup. It is repeated when the holds change.
+    /// The target of the last purge if it stopped early for a backup, or 0. It is repeated when the holds change.
     purge_deferred: Cell<u64>,
     holds: RefCell<BackupHolds>,
     is_purging: Cell<bool>,
@@ -61,7 +61,7 @@ enum IdleHolds {
 pub struct BackupHolds {
     /// For each backup that is running, the last transaction that it has.
     pub running: Vec<Zxid>,
-    /// The same for backups that may run again. They hold nothing while space is short.
+    /// For each backup that may run again, the last transaction that it has. These are ignored while space is short.
     pub idle: Vec<Zxid>,
     /// How much log may be kept for backups that would otherwise be purged.
     pub bytes_max: u64,
@@ -91,7 +91,7 @@ impl<D: Disk> ServerLog<D> {
         ServerLog {
             log: RefCell::new(Rc::new(log)),
             queued: RefCell::default(),
-            taken: Cell::default(),
+            appended: Cell::default(),
             synced: Cell::default(),
             is_disk_full: Cell::new(false),
             purge_wanted: Cell::new(0),
@@ -113,8 +113,8 @@ impl<D: Disk> ServerLog<D> {
     /// The entry was not appended.
     pub fn append(&self, zxid: Zxid, entry: &[u8]) -> Result<(), AppendError> {
         self.log.borrow().append(zxid.to_u64(), entry)?;
-        let AppendTotals { entries, bytes } = self.taken.get();
-        self.taken.set(AppendTotals {
+        let AppendTotals { entries, bytes } = self.appended.get();
+        self.appended.set(AppendTotals {
             entries: entries + 1,
             bytes: bytes + entry.len() as u64,
         });
@@ -127,13 +127,11 @@ impl<D: Disk> ServerLog<D> {
     pub fn append_or_queue(&self, zxid: Zxid, entry: &[u8]) {
         let mut queued = self.queued.borrow_mut();
         if queued.is_empty() {
-            match self.append(zxid, entry) {
-                Ok(()) => return,
-                Err(error) => assert!(
-                    error != AppendError::TooLong,
-                    "{zxid} was prepared although it exceeds the maximum record length"
-                ),
-            }
+            let Err(error) = self.append(zxid, entry) else { return };
+            assert!(
+                error != AppendError::TooLong,
+                "{zxid} was prepared although it exceeds the maximum record length"
+            );
         }
         queued.push_back((zxid, entry.into()));
     }
@@ -141,16 +139,15 @@ impl<D: Disk> ServerLog<D> {
     /// Appends as many queued entries as the log has space for.
     pub fn append_queued(&self) {
         let mut queued = self.queued.borrow_mut();
-        while let Some((zxid, entry)) = queued.front()
-            && self.append(*zxid, entry).is_ok()
-        {
+        while let Some((zxid, entry)) = queued.front() {
+            let Ok(()) = self.append(*zxid, entry) else { break };
             queued.pop_front();
         }
     }
 
     /// Returns the totals of appended entries.
     pub fn taken(&self) -> AppendTotals {
-        self.taken.get()
+        self.appended.get()
     }
 
     /// Returns how much is durable.
@@ -203,9 +200,9 @@ impl<D: Disk> ServerLog<D> {
 
     async fn sync_log(&self, wait: Wait) -> Result<Synced, SyncError> {
         let log = self.log();
-        let taken = self.taken.get();
+        let appended = self.appended.get();
         let upto = Zxid::from_u64(log.sync_by(wait).await?);
-        self.note_synced(&log, upto, taken);
+        self.note_synced(&log, upto, appended);
         Ok(self.synced.get())
     }
 
@@ -214,7 +211,11 @@ impl<D: Disk> ServerLog<D> {
     /// A sync that crosses into another segment also writes the entries that arrived in the meantime. If nothing is
     /// pending, those must be counted now, because no later sync would report them.
     fn note_synced(&self, log: &Log<D>, upto: Zxid, before: AppendTotals) {
-        let taken = if log.pending() == 0 { self.taken.get() } else { before };
+        let taken = if log.pending() == 0 {
+            self.appended.get()
+        } else {
+            before
+        };
         self.synced.set(Synced { upto, taken });
     }
 
@@ -225,9 +226,9 @@ impl<D: Disk> ServerLog<D> {
     pub async fn mark(&self) -> Result<(), SyncError> {
         let _guard = self.syncing.lock().await;
         let log = self.log();
-        let taken = self.taken.get();
+        let appended = self.appended.get();
         log.mark().await?;
-        self.note_synced(&log, Zxid::from_u64(log.durable_seq()), taken);
+        self.note_synced(&log, Zxid::from_u64(log.durable_seq()), appended);
         Ok(())
     }
 
@@ -302,10 +303,10 @@ impl<D: Disk> ServerLog<D> {
         );
         self.cancel_purges();
         self.is_disk_full.set(false);
-        let before = self.log.replace(log);
+        let previous = self.log.replace(log);
         self.cancel_prepare.notify();
         self.work.notify();
-        before
+        previous
     }
 
     /// Records that a snapshot covers everything up to `oldest`, so that the next [`purge`](ServerLog::purge) may
@@ -392,18 +393,20 @@ impl<D: Disk> ServerLog<D> {
     /// Removes the segments that [`request_purge`](ServerLog::request_purge) has released. If a purge is already
     /// running, this returns immediately, and the running purge handles the request.
     pub async fn purge(&self) {
-        if self.is_purging.replace(true) {
+        if self.is_purging.get() {
             return;
         }
+        self.is_purging.set(true);
+
         loop {
             let _guard = self.purging.lock().await;
-            let oldest = self.purge_wanted.take();
-            if oldest == 0 {
+            let wanted = self.purge_wanted.take();
+            if wanted == 0 {
                 break;
             }
             let log = self.log();
-            let allowed = self.limit_purge(&log, oldest, IdleHolds::Kept);
-            self.purge_deferred.set(if allowed < oldest { oldest } else { 0 });
+            let allowed = self.limit_purge(&log, wanted, IdleHolds::Kept);
+            self.purge_deferred.set(if allowed < wanted { wanted } else { 0 });
             self.purge_before(&log, allowed).await;
         }
         self.is_purging.set(false);
@@ -468,7 +471,7 @@ mod tests {
             synced.expect("the disk works");
 
             assert_eq!(log.log().pending(), 0, "the sync included the concurrent entry");
-            assert_eq!(log.synced().taken, log.taken.get());
+            assert_eq!(log.synced().taken, log.appended.get());
         });
     }
 
@@ -501,11 +504,13 @@ mod tests {
             prepare_segment(&log).await;
             let entries = [vec![1; 100], vec![2; LONG], vec![3; 100]];
             assert_eq!(log.room(), LogRoom::Free);
+
             for (entry, zxid) in entries.iter().zip(1..) {
                 log.append_or_queue(Zxid::from_u64(zxid), entry);
             }
             assert_eq!(log.room(), LogRoom::Soon);
-            assert_eq!(log.log().last_seq(), 1);
+            assert_eq!(log.log().last_seq(), 1, "only the first entry fits");
+
             log.sync().await.expect("the disk works");
             log.append_queued();
             // The long entry has requested a longer segment by now.
@@ -515,6 +520,7 @@ mod tests {
                 log.sync().await.expect("the disk works");
                 log.log().prepare_next().await.expect("the disk has room");
             }
+
             assert_eq!(log.synced().upto, Zxid::from_u64(3));
             assert_eq!(log.synced().taken.entries, 3);
         });

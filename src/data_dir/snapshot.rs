@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use codec::snapshot::Encoder;
+use ids::Zxid;
 use runtime::work;
 use tree::snapshot::{SnapshotHead, SnapshotItem};
 use tree::tree::{CONFIG, Tree};
@@ -14,6 +15,11 @@ pub fn config_in_tree(tree: &Tree) -> Option<Arc<EnsembleConfig>> {
     let node = tree.get(CONFIG)?;
     let data = node.data()?;
     parse_list(data.as_slice())
+}
+
+/// Empties the configuration node, and resets its version and time to those of a new server.
+pub(crate) fn erase_config_in_tree(tree: &mut Tree) {
+    tree.set_config("", Zxid::ZERO, 0);
 }
 
 /// Parses the text of a member list. Returns `None` if it is not valid.
@@ -43,6 +49,7 @@ pub fn encode(item: SnapshotItem<'_>, encoder: &mut Encoder) {
             acl_key,
             stat,
         } => {
+            // ZooKeeper's format stores the root under the empty path.
             let path = if path == tree::path::ROOT { "" } else { path };
             encoder.node(path, data.as_ref().map(|data| data.as_slice()), acl_key, &stat);
         }

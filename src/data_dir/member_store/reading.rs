@@ -23,7 +23,7 @@ use zab::sync::LogLookup;
 use super::{MemberStore, YIELD_PAUSE};
 
 /// The maximum number of log positions that are cached for learners between reads.
-const CURSORS_MAX: usize = 8;
+pub(super) const CURSORS_MAX: usize = 8;
 
 /// A snapshot is sent if the log suffix is larger than the snapshot's size divided by this. It matches ZooKeeper's
 /// `snapshotSizeFactor` of 0.33.
@@ -86,8 +86,8 @@ impl<D: Disk> Readers<D> {
     /// Removes the link's cached reader, and returns it if it stopped at `after`.
     fn take(&self, link: LinkId, after: Zxid) -> Option<Reader<D>> {
         let readers = &mut *self.idle.borrow_mut();
-        let at = readers.iter().position(|reader| reader.link == link)?;
-        readers.remove(at).filter(|reader| reader.after == after)
+        let index = readers.iter().position(|reader| reader.link == link)?;
+        readers.remove(index).filter(|reader| reader.after == after)
     }
 
     /// Caches a reader of the current log, instead of an earlier one of its link.

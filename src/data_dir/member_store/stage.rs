@@ -54,7 +54,7 @@ where
         self.drop_staged(&sync_guard).await;
         drop(sync_guard);
 
-        match self.begin_stage(zxid).await {
+        match self.create_snapshot(zxid).await {
             Ok(writer) => {
                 let writer = Box::new(writer);
                 self.staged.replace(Some(Staged::Writing { zxid, writer }));
@@ -65,7 +65,7 @@ where
     }
 
     /// Creates the directories of the next generation, and the snapshot file in them.
-    async fn begin_stage(&self, zxid: Zxid) -> Result<SnapshotWriter<D>, StageError> {
+    async fn create_snapshot(&self, zxid: Zxid) -> Result<SnapshotWriter<D>, StageError> {
         self.remove_stale().await;
         if !self.stale.borrow().is_empty() {
             return Err(StageError::Stale);
@@ -90,7 +90,7 @@ where
             Err(error) => {
                 tracing::error!("cannot write the leader's state: {}", with_cause(&error));
                 writer.abandon().await;
-                self.remove_next().await;
+                self.remove_staged_files().await;
             }
         }
     }
@@ -104,11 +104,11 @@ where
         let Some(Staged::Writing { zxid, writer }) = self.staged.take() else {
             return Ok(false);
         };
-        let log = match self.end_stage(zxid, *writer, metadata).await {
+        let log = match self.finish_snapshot(zxid, *writer, metadata).await {
             Ok(log) => log,
             Err(error) => {
                 tracing::error!("cannot write the leader's state: {}", with_cause(&error));
-                self.remove_next().await;
+                self.remove_staged_files().await;
                 return Ok(false);
             }
         };
@@ -116,20 +116,35 @@ where
         self.log.sync_locked(&sync_guard).await?;
 
         let _purging = self.log.purging.lock().await;
-        let before = self.switch(Rc::new(log), &sync_guard);
-        self.parked.replace(Some(before));
+        let current_log = self.switch(Rc::new(log), &sync_guard);
+        self.parked.replace(Some(current_log));
         self.staged.replace(Some(Staged::Ready));
         Ok(true)
     }
 
     /// Makes the snapshot durable, and opens an empty log after it.
-    async fn end_stage(&self, zxid: Zxid, writer: SnapshotWriter<D>, metadata: &[u8]) -> Result<Log<D>, StageError> {
+    async fn finish_snapshot(
+        &self,
+        zxid: Zxid,
+        writer: SnapshotWriter<D>,
+        metadata: &[u8],
+    ) -> Result<Log<D>, StageError> {
         writer.finish(metadata).await?;
         let options = LogOptions {
             may_create_after_snapshot: true,
             ..self.options.log_at(&self.next_paths())
         };
-        let opened = Log::open(self.disk.clone(), options, zxid.to_u64(), |_, _| Ok(()), |_, _| ()).await;
+        // The log is new, so there is nothing to replay.
+        let ignore_record = |_, _: &[u8]| Ok(());
+        let ignore_progress = |_, _| ();
+        let opened = Log::open(
+            self.disk.clone(),
+            options,
+            zxid.to_u64(),
+            ignore_record,
+            ignore_progress,
+        )
+        .await;
         let (log, _) = opened.map_err(StageError::Open)?;
         Ok(log)
     }
@@ -148,7 +163,7 @@ where
         if let Some(log) = self.parked.take() {
             drop(self.switch(log, sync_guard));
         }
-        self.remove_next().await;
+        self.remove_staged_files().await;
     }
 
     fn next_paths(&self) -> DataPaths {
@@ -156,7 +171,7 @@ where
     }
 
     /// Removes the staged files. Any that remain are removed when another state is staged, or at the next start.
-    async fn remove_next(&self) {
+    async fn remove_staged_files(&self) {
         if let Err(error) = remove(&self.disk, &self.next_paths()).await {
             tracing::warn!("cannot remove a state that was not adopted: {}", with_cause(&error));
         }

@@ -4,6 +4,7 @@
 
 mod crash;
 mod damage;
+mod read;
 mod truncation;
 
 use std::io;
@@ -16,14 +17,18 @@ use storage::mem::Call;
 use storage::{LogOptions, MemDisk, SnapshotWriter};
 use tree::tree::TreeOptions;
 use tree::txn::{Txn, TxnOp};
-use zab::message::LinkId;
-use zab::sync::LogLookup;
 
 use super::*;
 use crate::recovery::read_ahead::LoadThreads;
 use crate::snapshot;
 
 const SEGMENT_LEN: u64 = 64 << 10;
+const SALT: u64 = 7;
+const HASH_SEED: u64 = 7;
+/// The offset of the first page after the header of a segment or snapshot.
+const FIRST_BODY_PAGE: u64 = 4096;
+
+type OpenResult = Result<(MemberStore<MemDisk>, Tree, RecoveryStats), RunError>;
 
 /// Whether the log shares a disk with the snapshots.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -44,13 +49,13 @@ fn paths(disks: Disks) -> DataPaths {
 fn store_options(segment_len: u64) -> StoreOptions {
     let options = LogOptions {
         record_len_max: 12 << 10,
-        ..LogOptions::new("", 7)
+        ..LogOptions::new("", SALT)
     };
     let log = options.with_segment_len(segment_len);
     StoreOptions {
         log,
         tree: TreeOptions::default(),
-        seed: 7,
+        seed: HASH_SEED,
         threads: LoadThreads::One,
         part_max_bytes: 1 << 20,
         short_log_bytes: 4 << 20,
@@ -69,11 +74,7 @@ fn new_disk() -> MemDisk {
 }
 
 fn open_at(disk: &MemDisk, disks: Disks) -> (MemberStore<MemDisk>, Tree) {
-    let opened = block_on(MemberStore::open(
-        disk.clone(),
-        paths(disks),
-        store_options(SEGMENT_LEN),
-    ));
+    let opened = try_open_with(disk, disks, SEGMENT_LEN);
     let (store, tree, _) = opened.unwrap_or_else(|error| panic!("cannot open the store: {error}"));
     (store, tree)
 }
@@ -82,11 +83,15 @@ fn open(disk: &MemDisk) -> (MemberStore<MemDisk>, Tree) {
     open_at(disk, Disks::Two)
 }
 
-fn try_open(disk: &MemDisk) -> Result<(MemberStore<MemDisk>, Tree, RecoveryStats), RunError> {
+fn try_open(disk: &MemDisk) -> OpenResult {
+    try_open_with(disk, Disks::Two, SEGMENT_LEN)
+}
+
+fn try_open_with(disk: &MemDisk, disks: Disks, segment_len: u64) -> OpenResult {
     block_on(MemberStore::open(
         disk.clone(),
-        paths(Disks::Two),
-        store_options(SEGMENT_LEN),
+        paths(disks),
+        store_options(segment_len),
     ))
 }
 
@@ -158,7 +163,7 @@ fn assert_sessions(tree: &Tree, expected: impl IntoIterator<Item = Zxid>) {
 
 /// Returns the tree that results from these transactions.
 fn tree_of(zxids: impl IntoIterator<Item = Zxid>) -> Tree {
-    let mut tree = Tree::new(7, TreeOptions::default());
+    let mut tree = Tree::new(HASH_SEED, TreeOptions::default());
     for zxid in zxids {
         tree.apply(&txn(zxid), &mut tree::effects::Effects::without_changes());
     }
@@ -200,10 +205,12 @@ fn stage(store: &MemberStore<MemDisk>, tree: &mut Tree) -> bool {
     })
 }
 
+/// Truncates the log after `last`, and returns the remaining tree, or `None` if that is impossible.
 fn truncate(store: &MemberStore<MemDisk>, last: Zxid) -> Option<Tree> {
-    let cut = block_on(store.truncate(last, true)).unwrap()?;
-    assert_eq!(cut.kept, last);
-    Some(*cut.tree.expect("the tree was requested"))
+    let reload = true;
+    let truncation = block_on(store.truncate(last, reload)).unwrap()?;
+    assert_eq!(truncation.kept, last);
+    Some(*truncation.tree.expect("the tree was requested"))
 }
 
 fn snapshot_path(last: Zxid) -> PathBuf {
@@ -252,7 +259,9 @@ fn a_failed_save_of_epochs_is_fatal() {
     let disk = new_disk();
     let (store, _) = open(&disk);
     save_epochs(&store, epochs(1, 1)).unwrap();
-    disk.fail(Call::Sync, 0, 1, io::ErrorKind::Other);
+
+    let skip = 0;
+    disk.fail(Call::Sync, skip, 1, io::ErrorKind::Other);
     let failed = save_epochs(&store, epochs(2, 1));
 
     assert!(matches!(failed, Err(MemberStoreError::Register(_))));
@@ -268,7 +277,8 @@ fn a_record_of_another_format_is_refused() {
     let (store, _) = open(&disk);
     block_on(async {
         let register = store.register().await.unwrap();
-        register.save(&[9; 17]).await.unwrap();
+        let record_of_format_9 = [9; 17];
+        register.save(&record_of_format_9).await.unwrap();
     });
     let refused = try_open(&disk).map(|_| ()).unwrap_err();
 
@@ -341,6 +351,7 @@ fn a_reload_discards_the_staged_state() {
 
 #[test]
 fn a_state_that_cannot_be_written_changes_nothing() {
+    // Each range covers calls of that kind that staging makes. One of them fails in each round.
     for (call, skips) in [
         (Call::Write, 0..3),
         (Call::Rename, 0..2),
@@ -379,150 +390,8 @@ fn purged_store() -> (MemDisk, MemberStore<MemDisk>) {
     (disk, store)
 }
 
-#[test]
-fn locate_finds_the_neighbours_of_a_zxid() {
-    let (_disk, store) = purged_store();
-    let located = |at| block_on(store.locate(at));
-    let oldest = Zxid::from_u64(store.log().log().oldest());
-    let found = |floor, next| LogLookup {
-        floor: Some(floor),
-        next,
-        is_long: false,
-    };
-
-    assert_eq!(located(zxid(1, 25)), found(zxid(1, 25), Some(zxid(1, 26))));
-    assert_eq!(
-        located(oldest),
-        found(oldest, Some(zxid(1, oldest.counter() + 1))),
-        "everything after the oldest zxid is available"
-    );
-    assert_eq!(located(zxid(1, oldest.counter() - 1)).floor, None);
-    assert_eq!(located(zxid(1, 99)), found(zxid(1, 30), None));
-}
-
-/// Returns a store with 6 MiB of log.
-fn long_store() -> (MemDisk, MemberStore<MemDisk>) {
-    let disk = new_disk();
-    let opened = block_on(MemberStore::open(
-        disk.clone(),
-        paths(Disks::Two),
-        store_options(16 << 20),
-    ));
-    let (store, ..) = opened.unwrap_or_else(|error| panic!("cannot open the store: {error}"));
-
-    for counter in 1..=600 {
-        store.log().append(zxid(1, counter), &[7; 10_240]).unwrap();
-    }
-    block_on(store.log().sync()).unwrap();
-    (disk, store)
-}
-
-#[test]
-fn a_log_is_long_when_a_snapshot_is_cheaper_to_send() {
-    let (disk, store) = long_store();
-    let is_long = |counter| block_on(store.locate(zxid(1, counter))).is_long;
-    assert!(!is_long(1), "there is no snapshot to send instead");
-
-    write_snapshot(&disk, &store, &mut tree_of(in_epoch_1(1..=2)));
-    assert!(is_long(1));
-    assert!(!is_long(300), "3 MiB of log are always sent");
-
-    let path = snapshot_path(zxid(1, 2));
-    disk.corrupt(&path, |bytes| bytes.resize(20 << 20, 0));
-    assert!(!is_long(1), "a snapshot of 20 MiB is longer");
-}
-
-#[test]
-fn the_log_is_read_part_by_part() {
-    let (_disk, store) = long_store();
-    let mut after = zxid(1, 10);
-    let mut reads = 0;
-    while after < zxid(1, 590) {
-        let entries = block_on(store.read(LinkId(1), after, zxid(1, 590))).unwrap();
-        let part_len: usize = entries.iter().map(|(_, entry)| entry.len()).sum();
-        assert!(part_len <= crate::host::READ_MAX_BYTES);
-        for (zxid, _) in &entries {
-            assert_eq!(zxid.counter(), after.counter() + 1);
-            after = *zxid;
-        }
-        reads += 1;
-        assert_eq!(
-            store.readers.len(),
-            usize::from(after < zxid(1, 590)),
-            "a reader is cached until it reaches its end"
-        );
-    }
-
-    assert_eq!(after, zxid(1, 590));
-    assert_eq!(reads, 6);
-    assert_eq!(
-        block_on(store.read(LinkId(1), zxid(1, 600), zxid(1, 700))),
-        Some(Vec::new())
-    );
-}
-
-#[test]
-fn cached_readers_are_bounded_and_dropped_with_their_log() {
-    let (_disk, store) = long_store();
-    for link in 0..20 {
-        block_on(store.read(LinkId(link), zxid(1, 1), zxid(1, 600))).unwrap();
-    }
-    assert_eq!(store.readers.len(), 8);
-
-    let entries = block_on(store.read(LinkId(19), zxid(1, 7), zxid(1, 600))).unwrap();
-    assert_eq!(
-        entries[0].0,
-        zxid(1, 8),
-        "a read at another position starts a new cursor"
-    );
-    assert!(stage(&store, &mut tree_of([zxid(2, 1)])));
-    assert_eq!(store.readers.len(), 0);
-    assert_eq!(
-        block_on(store.read(LinkId(19), zxid(1, 7), zxid(1, 600))),
-        None,
-        "the new log does not reach back"
-    );
-}
-
-#[test]
-fn purged_entries_cannot_be_read() {
-    let (_disk, store) = purged_store();
-    assert_eq!(block_on(store.read(LinkId(1), zxid(1, 1), zxid(1, 30))), None);
-
-    let entries = block_on(store.read(LinkId(1), zxid(1, 28), zxid(1, 30))).unwrap();
-    assert_eq!(
-        entries.iter().map(|(zxid, _)| *zxid).collect::<Vec<_>>(),
-        [zxid(1, 29), zxid(1, 30)]
-    );
-}
-
 fn log_path(store: &MemberStore<MemDisk>) -> PathBuf {
     store.paths().log().join(storage::segment::name(1))
-}
-
-/// Regression test: without a snapshot on disk, `locate` does not notice that the log is unreadable, so the learner
-/// reconnected forever.
-#[test]
-fn a_learner_that_reconnects_after_log_damage_is_sent_a_snapshot() {
-    let (disk, store) = long_store();
-    disk.lose_page(&log_path(&store), 3 << 20);
-    let mut after = zxid(1, 10);
-    let last = zxid(1, 600);
-    assert_eq!(block_on(store.locate(after)).floor, Some(after));
-
-    while let Some(entries) = block_on(store.read(LinkId(1), after, last)) {
-        after = entries.last().expect("the damage is before the end").0;
-    }
-    assert!(after > zxid(1, 100), "what is before the damage is sent: {after}");
-
-    for at in [zxid(1, 10), after, zxid(1, 590)] {
-        assert_eq!(block_on(store.locate(at)).floor, None, "{at}");
-    }
-    assert!(
-        truncate(&store, zxid(1, 590)).is_none(),
-        "a member that cannot truncate is also sent a snapshot"
-    );
-    append_synced(&store, [zxid(1, 601)]);
 }
 
 #[test]
@@ -534,14 +403,14 @@ fn startup_works_around_an_unreadable_page_or_reports_it() {
         write_snapshot(&disk, &store, &mut tree_of(in_epoch_1(1..=last)));
     }
 
-    disk.lose_page(&snapshot_path(zxid(1, 3)), 4096);
+    disk.lose_page(&snapshot_path(zxid(1, 3)), FIRST_BODY_PAGE);
     let (_, tree) = open(&disk);
     assert!(
         sessions(&tree).into_iter().eq(in_epoch_1(1..=3)),
         "recovered from the previous snapshot and the log"
     );
 
-    disk.lose_page(&log_path(&store), 4096);
+    disk.lose_page(&log_path(&store), FIRST_BODY_PAGE);
     let error = try_open(&disk).err().expect("no readable state remains");
     let expected = "segment.0000000000000001 at byte 4096: the disk cannot read this page";
 

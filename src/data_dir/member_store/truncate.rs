@@ -106,7 +106,10 @@ where
         if floor != last.to_u64() {
             return Err(CannotTruncate::NoSuchRecord { floor });
         }
-        let snapshots = self.snapshots().await.map_err(|source| self.io("list", source))?;
+        let snapshots = self
+            .snapshots()
+            .await
+            .map_err(|source| self.snapshot_dir_error("list", source))?;
         let tree = self.check_remaining_state(&log, last, &snapshots, reload).await?;
 
         let recording = self.recording.lock().await;
@@ -143,8 +146,8 @@ where
             return Ok(None);
         };
 
-        let rest = async || self.disk.rest(YIELD_PAUSE).await;
-        catch_up(log, &mut tree, last, rest)
+        let yield_now = async || self.disk.rest(YIELD_PAUSE).await;
+        catch_up(log, &mut tree, last, yield_now)
             .await
             .map_err(CannotTruncate::CatchUp)?;
         let at = tree.last_zxid();
@@ -202,15 +205,23 @@ where
         if !reload {
             let path = path.clone();
             let verify = move || read_to_end(SnapshotReader::new(map, &path)?);
-            let verified = self.disk.unblock(verify).await;
-            verified.map_err(|source| failed("read", source))??;
-            return Ok(None);
+            return match self.disk.unblock(verify).await {
+                Ok(Ok(())) => Ok(None),
+                Ok(Err(damage)) => Err(damage),
+                Err(source) => Err(failed("read", source)),
+            };
         }
 
         // The thread that keeps a tree must also allocate it (see `read_ahead`).
         let mut reader = SnapshotReader::new(map, &path)?;
         let options = &self.options;
-        let loaded = load::load(&mut reader, options.seed, options.tree, options.threads, |_, _| ());
+        let loaded = load::load(
+            &mut reader,
+            options.seed,
+            options.tree,
+            options.threads,
+            |_done, _total| (),
+        );
         let tree = loaded.map_err(|error| match error {
             LoadError::Read(error) => error,
             LoadError::Refused(source) => SnapshotError::Refused { path, source },
@@ -226,7 +237,7 @@ where
         for snapshot in snapshots.iter().filter(|snapshot| snapshot.seq > last.to_u64()) {
             let path = dir.join(storage::snapshot::name(snapshot.seq));
             let removed = self.disk.remove(&path).await;
-            removed.map_err(|source| self.io("remove a snapshot in", source))?;
+            removed.map_err(|source| self.snapshot_dir_error("remove a snapshot in", source))?;
             is_changed = true;
         }
 
@@ -234,12 +245,12 @@ where
             self.disk
                 .sync_dir(&dir)
                 .await
-                .map_err(|source| self.io("sync", source))?;
+                .map_err(|source| self.snapshot_dir_error("sync", source))?;
         }
         Ok(())
     }
 
-    fn io(&self, action: &'static str, source: io::Error) -> CannotTruncate {
+    fn snapshot_dir_error(&self, action: &'static str, source: io::Error) -> CannotTruncate {
         CannotTruncate::Io {
             action,
             path: self.paths.borrow().snapshots(),

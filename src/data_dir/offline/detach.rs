@@ -14,11 +14,12 @@ use process::error::RunError;
 use storage::OsDisk;
 use tree::tree::Tree;
 
-use super::{epoch_clock, import, restored};
+use super::import::{self, History, Original};
+use super::{epoch_clock, restored};
 use crate::host::OsHost;
 use crate::recovery::advice::DirAdvice;
 use crate::recovery::data_paths::DataPaths;
-use crate::recovery::dir_check::{self, DirCheck, DirMismatch};
+use crate::recovery::dir_check::{self, DirCheck, DirMismatch, ShortLog};
 use crate::recovery::identity::IdentityFile;
 use crate::recovery::{copy, ends_before_snapshot, epochs, lock, open_unchanged, repair, strategy, with_repair_advice};
 
@@ -38,6 +39,7 @@ pub struct Detached {
 /// # Errors
 /// There is no data, the copy is incomplete or damaged, or a directory cannot be used.
 pub async fn detach(config: &Config) -> Result<Detached, RunError> {
+    // A pending restore is part of the data that is detached.
     restored::finish(config)?;
     let detached = prepare(config).await?;
     restored::finish(config)?;
@@ -57,38 +59,55 @@ async fn prepare(config: &Config) -> Result<Detached, RunError> {
 
     let advice = DirAdvice { config, paths: &paths };
     let known = identity_file.identity.clone().unwrap_or_default();
-    if let Some((ends, reached)) = dir_check::shortened_log(&disk, &paths, &identity_file).await {
-        // In a copy of a running member, the log can be older than the record of its end.
-        if !copy::is_copied(&disk, &paths) {
-            return Err(advice.refuse(&DirMismatch::OldLog { ends, reached }));
-        }
-        tracing::warn!("the copy's log ends at zxid {ends}, but the original had reached {reached}");
-    }
+    check_member_log(&disk, advice, &identity_file).await?;
 
     let mut tree = load(&disk, advice, &identity_file).await?;
     let last = tree.last_zxid();
-    let epochs = match epochs::peek(&disk, &paths) {
-        Some(epochs) => [epochs.accepted, epochs.current],
-        None => [last.epoch(), last.epoch()],
+    let (accepted, current) = match epochs::peek(&disk, &paths) {
+        Some(epochs) => (epochs.accepted, epochs.current),
+        None => (last.epoch(), last.epoch()),
     };
-    if last < known.reached_as_standalone() {
-        let mismatch = DirMismatch::OldLog {
-            ends: last,
-            reached: known.reached,
-        };
-        return Err(advice.refuse(&mismatch));
+    let recorded = known.reached_as_standalone();
+    if last < recorded {
+        return Err(advice.refuse(&DirMismatch::OldLog(ShortLog { last, recorded })));
     }
 
-    let went_on = Some(last.max(known.skip_to));
+    let original = Original {
+        last_zxid: last.max(known.skip_to),
+        seen_at_ms: None,
+    };
+    let history = History {
+        accepted,
+        current,
+        restored_from: Some(original),
+    };
     let unfinished = import::begin(config)?;
-    import::write(&OsDisk::new(), &unfinished, config, &mut tree, epochs, went_on, None).await?;
+    import::write_state(&OsDisk::new(), &unfinished, config, &mut tree, history).await?;
     restored::keep_replaced(&paths)?;
     restored::commit(config)?;
     Ok(Detached {
         last,
         nodes: tree.node_count(),
-        replaced: restored::replaced(&paths.base),
+        replaced: restored::replaced_dir(&paths.base),
     })
+}
+
+/// Fails if a member's log has lost its end, unless copying explains that.
+async fn check_member_log(
+    disk: &OsDisk,
+    advice: DirAdvice<'_>,
+    identity_file: &IdentityFile<OsDisk>,
+) -> Result<(), RunError> {
+    let Some(short_log) = dir_check::shortened_log(disk, advice.paths, identity_file).await else {
+        return Ok(());
+    };
+    // In a copy of a running member, the log can be older than the record of its end.
+    if !copy::is_copied(disk, advice.paths) {
+        return Err(advice.refuse(&DirMismatch::OldLog(short_log)));
+    }
+    let ShortLog { last, recorded } = short_log;
+    tracing::warn!("the copy's log ends at zxid {last}, but the original had reached {recorded}");
+    Ok(())
 }
 
 /// Loads the state of the copy. A log that ends before the newest snapshot is left unchanged, so that a member still
@@ -123,7 +142,7 @@ async fn check(disk: &OsDisk, config: &Config) -> Result<DirCheck, RunError> {
         None | Some(DirMismatch::OlderCopy { .. }) => return Ok(checked),
         Some(mismatch) => {
             let paths = &checked.paths;
-            DirAdvice { config, paths }.on(mismatch)
+            DirAdvice { config, paths }.on_mismatch(mismatch)
         }
     };
     Err(RunError::DataDirectory(problem.into()))

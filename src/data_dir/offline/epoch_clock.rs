@@ -23,7 +23,7 @@ use crate::recovery::identity::Identity;
 /// The time of epoch 0, which is the start of 2023, in seconds since 1970.
 const ORIGIN_S: i64 = 1_672_531_200;
 /// The clock advances by one epoch per second.
-const EPOCH_MS: i64 = 1000;
+const MS_PER_EPOCH: i64 = 1000;
 /// The last epoch of the clock, in 2082. A zxid is signed, so this leaves 2^28 epochs for elections.
 const CLOCK_EPOCH_MAX: u32 = 7 << 28;
 /// A lead is a whole number of days, so that backups which were taken hours apart have the same one.
@@ -33,7 +33,7 @@ const LEAD_MAX: u32 = 30 * LEAD_STEP;
 
 /// An epoch that a history has reached, and when it was still in use.
 #[derive(Clone, Copy, Debug)]
-struct Reached {
+struct EpochInUse {
     epoch: Epoch,
     /// In milliseconds since 1970. An earlier time only increases the lead.
     at_ms: i64,
@@ -57,11 +57,11 @@ pub fn restored_epoch_min(disk: &impl Disk, paths: &DataPaths, epochs: Epochs) -
 /// success.
 pub fn next_epoch(epoch: Epoch, at_ms: Option<i64>) -> Epoch {
     let now_ms = now_ms();
-    let reached = Reached {
+    let in_use = EpochInUse {
         epoch,
         at_ms: at_ms.unwrap_or(now_ms),
     };
-    let next = reached.epoch_at(now_ms.saturating_add(EPOCH_MS));
+    let next = in_use.epoch_at(now_ms.saturating_add(MS_PER_EPOCH));
     if next.is_none_or(|next| next <= epoch) {
         tracing::warn!(
             "this host's clock is wrong, or the data's epoch is far ahead of it, so zxids can repeat if this data was \
@@ -73,11 +73,11 @@ pub fn next_epoch(epoch: Epoch, at_ms: Option<i64>) -> Epoch {
 
 /// Waits up to a second until the clock has advanced, so that [`next_epoch`] does not return the same epoch again.
 pub async fn wait_for_next_epoch() {
-    let wait_ms = EPOCH_MS - now_ms().rem_euclid(EPOCH_MS);
+    let wait_ms = MS_PER_EPOCH - now_ms().rem_euclid(MS_PER_EPOCH);
     runtime::sleep(Duration::from_millis(wait_ms.unsigned_abs())).await;
 }
 
-impl Reached {
+impl EpochInUse {
     /// Returns the clock's epoch at `time_ms`, advanced by this history's lead.
     fn epoch_at(self, time_ms: i64) -> Option<Epoch> {
         Some(Epoch::new(clock_epoch(time_ms)? + self.lead()))
@@ -96,7 +96,7 @@ impl Reached {
 
 /// Returns the clock's epoch at a time, or `None` if the time is outside its range.
 fn clock_epoch(time_ms: i64) -> Option<u32> {
-    u32::try_from(time_ms / EPOCH_MS - ORIGIN_S)
+    u32::try_from(time_ms / MS_PER_EPOCH - ORIGIN_S)
         .ok()
         .filter(|epoch| *epoch <= CLOCK_EPOCH_MAX)
 }
@@ -116,16 +116,17 @@ mod tests {
     #[test]
     fn each_restore_of_a_restored_ensemble_begins_above_the_skip_and_above_earlier_ones() {
         for age_ms in [0, 1000, HOUR_MS, 65_536_000, 200_000_000] {
-            let mut backup = Reached {
+            let mut backup = EpochInUse {
                 epoch: Epoch::new(7),
                 at_ms: START_MS,
             };
             for _ in 0..10 {
-                let at = |later_s: i64| backup.epoch_at(backup.at_ms + 1000 * later_s).unwrap();
-                let epochs = [1, 2, 65_536, 65_537, 86_400, 86_401, 10_000_000].map(at);
-                assert!(epochs.is_sorted_by(|one, other| one < other), "{epochs:?}");
+                let epoch_after = |later_s: i64| backup.epoch_at(backup.at_ms + 1000 * later_s).unwrap();
+                // The pairs of seconds lie at the end of the skipped epochs and of one step of the lead.
+                let epochs = [1, 2, 65_536, 65_537, 86_400, 86_401, 10_000_000].map(epoch_after);
+                assert!(epochs.is_sorted_by(|earlier, later| earlier < later), "{epochs:?}");
                 assert!(epochs[0].to_u32() > backup.epoch.to_u32() + EPOCH_GAP);
-                backup = Reached {
+                backup = EpochInUse {
                     epoch: epochs[0],
                     at_ms: backup.at_ms + 1000 + age_ms,
                 };
@@ -138,9 +139,10 @@ mod tests {
         let restored = Epoch::new(clock_epoch(START_MS).unwrap());
         let lead = |epoch, hours: i64| {
             let at_ms = START_MS + hours * HOUR_MS;
-            Reached { epoch, at_ms }.lead()
+            EpochInUse { epoch, at_ms }.lead()
         };
 
+        // The clock passes the skipped epochs after 18.2 hours.
         assert_eq!(lead(restored, 0), LEAD_STEP);
         assert_eq!(lead(restored, 18), LEAD_STEP);
         assert_eq!(lead(restored, 19), 0);
@@ -158,7 +160,7 @@ mod tests {
 
     #[test]
     fn a_clock_that_is_out_of_range_uses_no_epochs() {
-        let backup = Reached {
+        let backup = EpochInUse {
             epoch: Epoch::new(7),
             at_ms: 0,
         };

@@ -91,16 +91,16 @@ pub fn read_unchanged_export(dir: &Path, options: TreeOptions) -> Option<Importe
     let dir = version_dir(dir);
     let marker = dir.join(MARKER);
     let expected = marker_text(&dir).ok()?;
-    let has_len = marker
+    let has_expected_len = marker
         .metadata()
         .is_ok_and(|file| file.is_file() && file.len() == expected.len() as u64);
-    if !has_len || fs::read(&marker).ok()? != expected.as_bytes() {
+    if !has_expected_len || fs::read(&marker).ok()? != expected.as_bytes() {
         return None;
     }
 
-    java_dir::read(&dir, &dir, options, Zxid::MAX)
-        .ok()
-        .filter(|found| found.is_digest_right != Some(false))
+    let state = java_dir::read(&dir, &dir, options, Zxid::MAX).ok()?;
+    let has_digest_mismatch = state.is_digest_right == Some(false);
+    if has_digest_mismatch { None } else { Some(state) }
 }
 
 fn write_marker(dir: &Path) -> io::Result<()> {
@@ -111,7 +111,7 @@ fn write_marker(dir: &Path) -> io::Result<()> {
         let _ = file.set_modified(UNIX_EPOCH + Duration::from_secs(modified_s));
         file.sync_all()?;
     }
-    save(&dir.join(MARKER), &marker_text(dir)?)
+    write_synced(&dir.join(MARKER), &marker_text(dir)?)
 }
 
 /// Returns a line with the name, length and modification time of each of ZooKeeper's files.
@@ -146,9 +146,9 @@ fn write_member_files(dir: &Path, member: Option<(Sid, Epochs)>) -> io::Result<(
     let version_dir = dir.join(VERSION_DIR);
     fs::create_dir_all(&version_dir)?;
     if let Some((my_id, epochs)) = member {
-        save(&version_dir.join(ACCEPTED_EPOCH), &epochs.accepted.to_u32().to_string())?;
-        save(&version_dir.join(CURRENT_EPOCH), &epochs.current.to_u32().to_string())?;
-        save(&dir.join("myid"), &format!("{}\n", my_id.to_u64()))?;
+        write_synced(&version_dir.join(ACCEPTED_EPOCH), &epochs.accepted.to_u32().to_string())?;
+        write_synced(&version_dir.join(CURRENT_EPOCH), &epochs.current.to_u32().to_string())?;
+        write_synced(&dir.join("myid"), &format!("{}\n", my_id.to_u64()))?;
     }
     File::open(version_dir)?.sync_all()?;
     File::open(dir)?.sync_all()
@@ -174,7 +174,7 @@ fn write_snapshot(tree: &mut Tree, dir: &Path) -> io::Result<PathBuf> {
     Ok(path)
 }
 
-fn save(path: &Path, text: &str) -> io::Result<()> {
+fn write_synced(path: &Path, text: &str) -> io::Result<()> {
     let mut file = File::create(path)?;
     file.write_all(text.as_bytes())?;
     file.sync_all()

@@ -13,7 +13,7 @@ use std::path::Path;
 use std::{fs, io};
 
 use codec::java_dir::{ImportedState, UnreadableData};
-use config::Config;
+use config::{Config, Membership};
 use ids::{Epoch, Zxid};
 use process::error::RunError;
 use storage::{Disk, OsDisk, Register, RegisterError, SnapshotError, SnapshotWriter, Snapshots};
@@ -30,6 +30,26 @@ use crate::recovery::identity::{Identity, IdentityFile};
 use crate::recovery::repair::first_unused_zxid;
 use crate::recovery::{copy, dir_check, lock};
 use crate::snapshot::{SnapshotBody, metadata};
+
+/// What is known about the history of a state that becomes a server's data.
+#[derive(Clone, Copy)]
+pub(super) struct History {
+    /// The accepted epoch of the server that had the state.
+    pub(super) accepted: Epoch,
+    /// That server's current epoch.
+    pub(super) current: Epoch,
+    /// Set for a restore, which starts a new ensemble. `None` for an import, which continues in the old one.
+    pub(super) restored_from: Option<Original>,
+}
+
+/// The server or ensemble that a restored state comes from, which may have continued after that state.
+#[derive(Clone, Copy)]
+pub(super) struct Original {
+    /// The highest zxid that it is known to have used.
+    pub(super) last_zxid: Zxid,
+    /// When it was last known to be in that epoch, in milliseconds since 1970. `None` means now.
+    pub(super) seen_at_ms: Option<i64>,
+}
 
 /// Imports the state that `read` returns as the data of the server with this configuration. Neither ZooKeeper nor
 /// Ringkeeper may be running.
@@ -58,7 +78,8 @@ pub async fn import(
         return Err(RunError::DataDirectory(text.into()));
     }
 
-    if state.went_on.is_some() {
+    let is_restore = state.went_on.is_some();
+    if is_restore {
         epoch_clock::wait_for_next_epoch().await;
     }
     Ok(state)
@@ -114,7 +135,8 @@ fn cannot(action: &str, paths: &DataPaths, error: &io::Error) -> RunError {
     RunError::DataDirectory(format!("cannot {action} {}: {error}", paths.base.display()).into())
 }
 
-/// Writes a server's state to `paths`. `epochs`, `went_on` and `went_on_at_ms` are as in [`ImportedState`].
+/// Writes a server's state to `paths`. For a restore, `original_last_zxid` and `original_seen_at_ms` describe the
+/// original, like `went_on` and `went_on_at_ms` in [`ImportedState`].
 ///
 /// # Errors
 /// If the state cannot be written.
@@ -124,10 +146,30 @@ pub async fn write(
     config: &Config,
     tree: &mut Tree,
     [accepted, current]: [Epoch; 2],
-    went_on: Option<Zxid>,
-    went_on_at_ms: Option<i64>,
+    original_last_zxid: Option<Zxid>,
+    original_seen_at_ms: Option<i64>,
 ) -> Result<(), RunError> {
-    if went_on.is_some() || config.membership.is_none() {
+    let restored_from = original_last_zxid.map(|last_zxid| Original {
+        last_zxid,
+        seen_at_ms: original_seen_at_ms,
+    });
+    let history = History {
+        accepted,
+        current,
+        restored_from,
+    };
+    write_state(disk, paths, config, tree, history).await
+}
+
+/// Writes the snapshot, the epochs of a member, and the identity to `paths`.
+pub(super) async fn write_state(
+    disk: &impl Disk,
+    paths: &DataPaths,
+    config: &Config,
+    tree: &mut Tree,
+    history: History,
+) -> Result<(), RunError> {
+    if history.restored_from.is_some() || config.membership.is_none() {
         copy::clear_members(tree);
     } else if let Some(members) = copy::other_members(config, tree) {
         tracing::warn!(
@@ -138,51 +180,61 @@ pub async fn write(
     }
     write_snapshot(disk, paths, tree).await?;
 
-    // Otherwise clients that have seen later zxids would be rejected until the server reaches those zxids again.
-    let skip_to = went_on.map_or(Zxid::ZERO, first_unused_zxid);
-    let after_earlier_restores = match went_on {
-        Some(went_on) => {
-            let reached = went_on.epoch().max(accepted);
-            Zxid::new(epoch_clock::next_epoch(reached, went_on_at_ms), 1)
-        }
-        None => Zxid::ZERO,
-    };
-
-    let mut identity = Identity {
-        skip_to: after_earlier_restores,
+    let identity = Identity {
+        member: config.membership.as_ref().map(|membership| membership.my_id),
+        skip_to: first_new_zxid(config, tree, history),
         ..Identity::default()
     };
     if let Some(membership) = &config.membership {
-        identity.member = Some(membership.my_id);
-        // The time of the restore must not be part of the epochs: a member that is restored late could not follow its
-        // leader.
-        let epochs = if went_on.is_some() {
-            // The version of a later member list is a zxid, and must be above that of the configured one.
-            let list_epoch = Zxid::from_u64(membership.version).epoch();
-            restored_epochs(tree, accepted.max(skip_to.epoch()).max(list_epoch))
-        } else {
-            // ZooKeeper stores no ensemble id: the next leader provides it.
-            Epochs {
-                accepted,
-                current,
-                origin: DataOrigin::Unknown,
-            }
-        };
-        write_epochs(disk, paths, epochs).await?;
-    } else if went_on.is_some() {
-        let unused = skip_to.max(after_later_elections(tree.last_zxid()));
-        identity.skip_to = identity.skip_to.max(unused);
+        write_epochs(disk, paths, member_epochs(membership, tree, history)).await?;
     }
 
     let mut identity_file = IdentityFile::open(disk, paths.identity()).await?;
     identity_file.save(disk, identity).await
 }
 
+/// Returns the lowest zxid that a restored server may use, or zero for an import.
+///
+/// It skips the zxids of the original and of earlier restores. Otherwise clients that have seen those would be rejected
+/// until the server reaches them again.
+fn first_new_zxid(config: &Config, tree: &Tree, history: History) -> Zxid {
+    let Some(original) = history.restored_from else {
+        return Zxid::ZERO;
+    };
+    let used_epoch = original.last_zxid.epoch().max(history.accepted);
+    let after_earlier_restores = Zxid::new(epoch_clock::next_epoch(used_epoch, original.seen_at_ms), 1);
+    if config.membership.is_some() {
+        // A member's epochs skip the zxids of the original.
+        return after_earlier_restores;
+    }
+
+    let after_original = first_unused_zxid(original.last_zxid).max(after_later_elections(tree.last_zxid()));
+    after_earlier_restores.max(after_original)
+}
+
+/// Returns the epochs with which a member starts. They do not depend on the time of a restore, because a member that is
+/// restored late could then not follow its leader.
+fn member_epochs(membership: &Membership, tree: &Tree, history: History) -> Epochs {
+    let Some(original) = history.restored_from else {
+        // ZooKeeper stores no ensemble id: the next leader provides it.
+        return Epochs {
+            accepted: history.accepted,
+            current: history.current,
+            origin: DataOrigin::Unknown,
+        };
+    };
+
+    let unused_epoch = first_unused_zxid(original.last_zxid).epoch();
+    // The version of a later member list is a zxid, and must be above that of the configured one.
+    let list_epoch = Zxid::from_u64(membership.version).epoch();
+    restored_epochs(tree, history.accepted.max(unused_epoch).max(list_epoch))
+}
+
 async fn write_epochs(disk: &impl Disk, paths: &DataPaths, epochs: Epochs) -> Result<(), RunError> {
-    let refused = |error: RegisterError| RunError::DataDirectory(error.into());
-    let (register, _) = Register::open(disk, &paths.register()).await.map_err(refused)?;
+    let to_run_error = |error: RegisterError| RunError::DataDirectory(error.into());
+    let (register, _) = Register::open(disk, &paths.register()).await.map_err(to_run_error)?;
     let record = EpochRecord { epochs, generation: 0 };
-    register.save(&record.encode()).await.map_err(refused)
+    register.save(&record.encode()).await.map_err(to_run_error)
 }
 
 /// Returns a zxid above those of the elections that followed `last`. A state in epoch 0 is a standalone server's, which
@@ -201,23 +253,23 @@ fn restored_epochs(tree: &Tree, used: Epoch) -> Epochs {
 }
 
 async fn write_snapshot(disk: &impl Disk, paths: &DataPaths, tree: &mut Tree) -> Result<(), RunError> {
-    let refused = |error: SnapshotError| match error {
+    let to_run_error = |error: SnapshotError| match error {
         SnapshotError::NoSpace { .. } => {
             RunError::DataDirectory(format!("{error}, and run the same command again").into())
         }
         error => RunError::DataDirectory(error.into()),
     };
     let dir = paths.snapshots();
-    Snapshots::open(disk.clone(), &dir).await.map_err(refused)?;
+    Snapshots::open(disk.clone(), &dir).await.map_err(to_run_error)?;
     let (head, mut body) = SnapshotBody::begin(tree);
     let mut writer = SnapshotWriter::create(disk.clone(), &dir, head.zxid.to_u64())
         .await
-        .map_err(refused)?;
+        .map_err(to_run_error)?;
 
     while let Some(bytes) = body.next_slice() {
-        writer.write(bytes).await.map_err(refused)?;
+        writer.write(bytes).await.map_err(to_run_error)?;
     }
-    writer.finish(&metadata(&head)).await.map_err(refused)?;
+    writer.finish(&metadata(&head)).await.map_err(to_run_error)?;
     Ok(())
 }
 

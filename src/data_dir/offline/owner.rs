@@ -7,6 +7,7 @@
 //! Nothing is passed to `chown`, because the owner could redirect that call to any file with a symbolic link.
 
 use std::ffi::CString;
+use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -36,10 +37,7 @@ const ROOT: Ids = Ids {
 /// The process may not change its user, as in a container without capabilities.
 pub fn switch(config: &Config) -> Result<(), RunError> {
     let base = DataPaths::new(config).base;
-    let is_new = !base.exists();
-    let is_skipped = |dir: &Path, uid| uid == 0 && is_new && is_inside(dir, &config.local.data_dir);
-    let mut existing = base.ancestors().filter_map(|dir| Some((dir, dir.metadata().ok()?)));
-    let Some((dir, metadata)) = existing.find(|(dir, metadata)| !is_skipped(dir, metadata.uid())) else {
+    let Some((dir, metadata)) = owning_directory(&base, &config.local.data_dir) else {
         return Ok(());
     };
 
@@ -67,6 +65,19 @@ pub fn switch(config: &Config) -> Result<(), RunError> {
     }
     tracing::info!("running as user {uid}, who owns {}", dir.display());
     Ok(())
+}
+
+/// Returns the existing directory at or above `base` whose owner is taken to own the data.
+fn owning_directory<'p>(base: &'p Path, data_dir: &Path) -> Option<(&'p Path, Metadata)> {
+    let is_new = !base.exists();
+    for dir in base.ancestors() {
+        let Ok(metadata) = dir.metadata() else { continue };
+        let is_skipped = is_new && metadata.uid() == 0 && is_inside(dir, data_dir);
+        if !is_skipped {
+            return Some((dir, metadata));
+        }
+    }
+    None
 }
 
 /// Runs `work` as root if [`switch`] has changed the user. This affects all threads, so no operation on the data may be

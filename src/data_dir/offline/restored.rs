@@ -19,11 +19,11 @@ use tree::tree::TreeOptions;
 use super::epoch_clock;
 use super::import::prepare;
 use crate::recovery::advice::unused_sibling;
-use crate::recovery::data_paths::{DataPaths, is_restore_pending, restored};
+use crate::recovery::data_paths::{DataPaths, is_restore_pending};
 use crate::recovery::lock;
 
 /// Returns the directory that keeps the state which a restore has replaced.
-pub(super) fn replaced(base: &Path) -> PathBuf {
+pub(super) fn replaced_dir(base: &Path) -> PathBuf {
     base.with_extension("replaced")
 }
 
@@ -35,22 +35,18 @@ pub async fn restore(
     config: &Config,
     read: impl FnOnce(TreeOptions) -> Result<ImportedState, UnreadableData>,
 ) -> Result<ImportedState, RunError> {
-    let found = prepare(config, read).await?;
+    let state = prepare(config, read).await?;
     epoch_clock::wait_for_next_epoch().await;
     commit(config)?;
-    Ok(found)
+    Ok(state)
 }
 
 /// Commits the prepared state, so that the next start uses it.
 pub(super) fn commit(config: &Config) -> Result<(), RunError> {
     let paths = DataPaths::new(config);
-    let target = restored(&paths);
-    let rename = || {
-        remove(&target)?;
-        fs::rename(paths.import_dir(), &target)?;
-        sync_parent(&target)
-    };
-    rename().map_err(|error| cannot(&format!("rename to {}", target.display()), &error))
+    let target = paths.restored_dir();
+    replace_durably(&paths.import_dir(), &target)
+        .map_err(|error| cannot(&format!("rename to {}", target.display()), &error))
 }
 
 /// Replaces the old state with the restored one, if there is one.
@@ -60,7 +56,7 @@ pub(super) fn commit(config: &Config) -> Result<(), RunError> {
 pub fn activate(config: &Config) -> Result<(), RunError> {
     if is_restore_pending(config) {
         finish(config)?;
-        let old = replaced(&DataPaths::new(config).base);
+        let old = replaced_dir(&DataPaths::new(config).base);
         tracing::info!(
             old = %old.display(),
             "starting with the restored data; the old data is kept until the next restore"
@@ -69,63 +65,72 @@ pub fn activate(config: &Config) -> Result<(), RunError> {
     Ok(())
 }
 
-/// Does the same as [`activate`] without logging, for commands that print their own result.
+/// Replaces the old state with the restored one, if there is one. Unlike [`activate`], it logs nothing, so it suits
+/// commands that print their own result.
 ///
 /// # Errors
 /// As [`activate`].
 pub fn finish(config: &Config) -> Result<(), RunError> {
     let paths = DataPaths::new(config);
-    let new = restored(&paths);
-    if !new.exists() {
+    let restored_dir = paths.restored_dir();
+    if !restored_dir.exists() {
         return Ok(());
     }
     let _locks = lock(&paths, config)?;
-    move_into_place(&new, &paths).map_err(|error| cannot(&format!("move {} into place", new.display()), &error))
+    move_into_place(&restored_dir, &paths).map_err(|error| {
+        let action = format!("move {} into place", restored_dir.display());
+        cannot(&action, &error)
+    })
 }
 
 /// Renames the files that an earlier restore or `detach` has replaced, so that the next one does not remove them.
 pub(super) fn keep_replaced(paths: &DataPaths) -> Result<(), RunError> {
     for base in [&paths.base, &paths.log_base] {
-        let old = replaced(base);
+        let old = replaced_dir(base);
         if old.exists() {
-            let renamed = fs::rename(&old, unused_sibling(&old)).and_then(|()| sync_parent(&old));
-            renamed.map_err(|error| cannot(&format!("rename {}", old.display()), &error))?;
+            rename_durably(&old, &unused_sibling(&old))
+                .map_err(|error| cannot(&format!("rename {}", old.display()), &error))?;
         }
     }
     Ok(())
 }
 
-/// Puts the old log and data aside, in that order, and renames `new` to the data's directory.
-fn move_into_place(new: &Path, paths: &DataPaths) -> io::Result<()> {
+/// Puts the old log and data aside, in that order, and renames `restored_dir` to the data's directory.
+fn move_into_place(restored_dir: &Path, paths: &DataPaths) -> io::Result<()> {
     for base in paths.bases().into_iter().rev() {
         put_aside(base)?;
     }
-    fs::rename(new, &paths.base)?;
-    sync_parent(new)
+    rename_durably(restored_dir, &paths.base)
 }
 
 /// Renames `base` to `<base>.replaced`, or removes it if it contains only a lock. Until the new state has been renamed
 /// to `base`, whatever is there is the old state.
 fn put_aside(base: &Path) -> io::Result<()> {
     let entries = fs::read_dir(base)?.collect::<io::Result<Vec<_>>>()?;
-    if entries.iter().any(|entry| entry.file_name() != LOCK_NAME) {
-        remove(&replaced(base))?;
-        fs::rename(base, replaced(base))?;
-        return sync_parent(base);
+    let has_only_lock = entries.iter().all(|entry| entry.file_name() == LOCK_NAME);
+    if has_only_lock {
+        return fs::remove_dir_all(base);
     }
-    fs::remove_dir_all(base)
+    replace_durably(base, &replaced_dir(base))
 }
 
-fn remove(dir: &Path) -> io::Result<()> {
+/// Renames the directory `from` to its sibling `to`, and removes any directory that had that name.
+fn replace_durably(from: &Path, to: &Path) -> io::Result<()> {
+    remove_dir_if_exists(to)?;
+    rename_durably(from, to)
+}
+
+fn remove_dir_if_exists(dir: &Path) -> io::Result<()> {
     match fs::remove_dir_all(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         removed => removed,
     }
 }
 
-/// Makes a rename durable.
-fn sync_parent(renamed: &Path) -> io::Result<()> {
-    let parent = renamed.parent().expect("it is below the data directory");
+/// Renames `from` to its sibling `to`, and syncs their parent.
+fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
+    fs::rename(from, to)?;
+    let parent = to.parent().expect("it is below the data directory");
     fs::File::open(parent)?.sync_all()
 }
 

@@ -8,6 +8,7 @@ use ids::Zxid;
 use output::cause::with_cause;
 use process::error::RunError;
 use storage::DirLock;
+use tree::tree::Tree;
 use zab::electorate::Electorate;
 use zab::outbox::Epochs;
 
@@ -17,6 +18,7 @@ use crate::member_store::MemberStore;
 use crate::recovery::advice::DirAdvice;
 use crate::recovery::data_paths::DataPaths;
 use crate::recovery::dir_check::{self, DirCheck, DirMismatch};
+use crate::recovery::identity::IdentityFile;
 use crate::recovery::{check_directories, copy, lock, open_unchanged, strategy, with_repair_advice};
 use crate::snapshot::config_in_tree;
 
@@ -54,28 +56,8 @@ impl<H: Host> Survivor<H> {
             paths, identity_file, ..
         } = check_directories(&disk, config, &paths).await?;
         let advice = DirAdvice { config, paths: &paths };
-
-        if let Some((ends, reached)) = dir_check::shortened_log(&disk, &paths, &identity_file).await {
-            return Err(advice.refuse(&DirMismatch::OldLog { ends, reached }));
-        }
-        let opened = open_unchanged::<H>(&disk, advice, &identity_file, strategy(config.local.storage.strategy)).await;
-        let (store, tree, _) = opened.map_err(|error| with_repair_advice(error, advice))?;
-        if tree.last_zxid() == Zxid::ZERO || store.epochs().are_blank() {
-            return Err(no_data(config));
-        }
-
-        if let Some(members) = copy::members_to_dial(&disk, config, &tree) {
-            return Err(RunError::DataDirectory(advice.on_other_members(&members).into()));
-        }
-        let committed = if config.ensemble.reconfig_enabled {
-            store.committed_members().await?
-        } else {
-            None
-        };
-        let last = member_list::unless_replaced(&disk, config, config_in_tree(&tree));
-        let in_effect = member_list::in_effect(&disk, config, membership, committed);
-        let electorate = Electorate::new(in_effect, last);
-
+        let (store, tree) = Self::load(&disk, advice, &identity_file).await?;
+        let electorate = Self::load_electorate(&disk, config, membership, &store, &tree).await?;
         Ok(Survivor {
             last: tree.last_zxid(),
             nodes: tree.node_count(),
@@ -83,6 +65,49 @@ impl<H: Host> Survivor<H> {
             store,
             _locks: locks,
         })
+    }
+
+    /// Loads the state without repairing it, and checks that the member could start with it.
+    async fn load(
+        disk: &H::Disk,
+        advice: DirAdvice<'_>,
+        identity_file: &IdentityFile<H::Disk>,
+    ) -> Result<(MemberStore<H::Disk>, Tree), RunError> {
+        let DirAdvice { config, paths } = advice;
+        if let Some(short_log) = dir_check::shortened_log(disk, paths, identity_file).await {
+            return Err(advice.refuse(&DirMismatch::OldLog(short_log)));
+        }
+
+        let strategy = strategy(config.local.storage.strategy);
+        let (store, tree, _) = open_unchanged::<H>(disk, advice, identity_file, strategy)
+            .await
+            .map_err(|error| with_repair_advice(error, advice))?;
+
+        if tree.last_zxid() == Zxid::ZERO || store.epochs().are_blank() {
+            return Err(no_data(config));
+        }
+        if let Some(members) = copy::members_to_dial(disk, config, &tree) {
+            return Err(RunError::DataDirectory(advice.on_other_members(&members).into()));
+        }
+        Ok((store, tree))
+    }
+
+    /// Returns the member lists with which the member would start.
+    async fn load_electorate(
+        disk: &H::Disk,
+        config: &Config,
+        membership: &Membership,
+        store: &MemberStore<H::Disk>,
+        tree: &Tree,
+    ) -> Result<Electorate, RunError> {
+        let committed = if config.ensemble.reconfig_enabled {
+            store.committed_members().await?
+        } else {
+            None
+        };
+        let proposed = member_list::unless_replaced(disk, config, config_in_tree(tree));
+        let in_effect = member_list::in_effect(disk, config, membership, committed);
+        Ok(Electorate::new(in_effect, proposed))
     }
 
     /// Returns the saved epochs.
@@ -95,8 +120,12 @@ impl<H: Host> Survivor<H> {
     /// # Errors
     /// The register cannot be written.
     pub async fn save(&self, epochs: Epochs) -> Result<(), RunError> {
-        let saved = self.store.save(epochs, false).await.map(drop);
-        saved.map_err(|error| RunError::DataDirectory(format!("{}; run the command again", with_cause(&error)).into()))
+        let adopt_staged = false;
+        if let Err(error) = self.store.save(epochs, adopt_staged).await {
+            let text = format!("{}; run the command again", with_cause(&error));
+            return Err(RunError::DataDirectory(text.into()));
+        }
+        Ok(())
     }
 }
 

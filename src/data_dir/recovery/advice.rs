@@ -5,12 +5,13 @@
 use std::path::{Path, PathBuf};
 
 use config::Config;
+use ids::Sid;
 use process::error::RunError;
 use tuning::shell::quoted;
 
 use super::damage;
 use super::data_paths::{DataPaths, is_same_dir};
-use super::dir_check::DirMismatch;
+use super::dir_check::{DirMismatch, ShortLog};
 
 /// Builds the messages for one server's directories.
 #[derive(Clone, Copy)]
@@ -23,7 +24,7 @@ pub struct DirAdvice<'a> {
 
 impl DirAdvice<'_> {
     /// Returns the complete message for a mismatch.
-    pub fn on(self, mismatch: &DirMismatch) -> String {
+    pub fn on_mismatch(self, mismatch: &DirMismatch) -> String {
         let local = &self.config.local;
         let data = local.data_dir.display();
         let log = local.data_log_dir.display();
@@ -31,62 +32,35 @@ impl DirAdvice<'_> {
         match mismatch {
             DirMismatch::Elsewhere { data_dir, log_dir } => self.on_elsewhere(data_dir, log_dir),
             DirMismatch::SharedLog { original } => self.on_shared_log(original),
-            DirMismatch::OlderCopy { original } => format!(
-                "{data} is a copy of {0}, whose server is running or has later transactions. To use the latest data, \
-                 set dataDir={0} and its dataLogDir. To start an independent server from the copy, leaving the \
-                 original as it is: {1}",
-                original.display(),
-                self.command("detach")
-            ),
+            DirMismatch::OlderCopy { original } => self.on_older_copy(original),
             DirMismatch::CopyWithoutLog { original, log_dir } => self.on_copy_without_log(original, log_dir),
             DirMismatch::DifferentGeneration => format!(
                 "the data in {data} and the log in {log} belong to different generations: one of them is an older \
                  copy. Restore the newer one{}",
-                self.or_fetch()
+                self.resync_suffix()
             ),
             DirMismatch::LogGone => format!(
                 "{data} holds a server's data, but its log is not in {log}: check that the disk is mounted and that \
                  dataLogDir is correct. If the log is lost, this command reports what is missing and, after you \
                  confirm, lets the server start from its newest snapshot: {repair}{}",
-                self.or_fetch()
+                self.resync_suffix()
             ),
-            DirMismatch::DataGone { last } => {
-                let last = last
-                    .as_ref()
-                    .map_or(String::new(), |dir| format!(" (it was in {})", dir.display()));
-                format!(
-                    "{log} holds a server's log, but its data is not in {data}{last}: check that the disk is mounted \
-                     and that dataDir is correct. If the data is lost, this command checks whether the log alone is \
-                     sufficient: {repair}{}",
-                    self.or_fetch()
-                )
-            }
+            DirMismatch::DataGone { previous_dir } => self.on_data_gone(previous_dir.as_deref()),
             DirMismatch::OtherLog => format!(
                 "the log in {log} does not belong to the data in {data}: it is from another server, or from before a \
                  repair. Replace it with the correct log. If that log is lost, move this one aside and repair: {} && \
                  {repair}{}",
                 self.move_log_aside(),
-                self.or_fetch()
+                self.resync_suffix()
             ),
-            DirMismatch::OtherMember { member, me } => {
-                let member = member.to_u64();
-                let me = me.to_u64();
-                let my_id = local.data_dir.join("myid");
-                format!(
-                    "{data} holds the data of member {member}, but {} contains {me}. If the file was changed by \
-                     mistake, write it back: echo {member} > {}{}",
-                    my_id.display(),
-                    quoted(&my_id),
-                    self.or_fetch()
-                )
-            }
+            DirMismatch::OtherMember { member, me } => self.on_other_member(*member, *me),
             DirMismatch::EpochsGone => format!(
                 "{} is missing, so this member does not know what it has promised. Restore the file{}",
                 self.paths.register().display(),
-                self.or_fetch()
+                self.resync_suffix()
             ),
-            DirMismatch::OldLog { ends, reached } => format!(
-                "the log in {log} ends at zxid {ends}, but this server had already reached {reached}: the log is an \
+            DirMismatch::OldLog(ShortLog { last, recorded }) => format!(
+                "the log in {log} ends at zxid {last}, but this server had already reached {recorded}: the log is an \
                  older copy, or its end was overwritten. Restore the newer one. If that is lost, this command reports \
                  what is missing and, after you confirm, lets the server start: {repair}"
             ),
@@ -95,7 +69,7 @@ impl DirAdvice<'_> {
 
     /// Returns the error with which a mismatch stops a server or a command.
     pub fn refuse(self, mismatch: &DirMismatch) -> RunError {
-        RunError::DataDirectory(self.on(mismatch).into())
+        RunError::DataDirectory(self.on_mismatch(mismatch).into())
     }
 
     /// Returns the advice for an unreadable log. A member is advised to resync first, because a repair loses writes
@@ -117,22 +91,60 @@ impl DirAdvice<'_> {
 
     /// Returns the message for a member's file copy whose log ends before its newest snapshot.
     pub fn on_short_member_copy(self) -> String {
-        let rejoin = self
-            .fetch_from_others()
-            .map(|fetch| format!("To rejoin the ensemble: {fetch}; otherwise, to"));
+        let introduction = match self.fetch_from_others() {
+            Some(fetch) => format!("To rejoin the ensemble: {fetch}; otherwise, to"),
+            None => "To".to_owned(),
+        };
         format!(
             "the data in {} is a file copy of a member, and its log ends before the newest snapshot, so it may lack \
-             writes that the member has acknowledged. {} start an independent server or ensemble from that snapshot: \
-             {}",
+             writes that the member has acknowledged. {introduction} start an independent server or ensemble from \
+             that snapshot: {}",
             self.config.local.data_dir.display(),
-            rejoin.as_deref().unwrap_or("To"),
             self.command("detach")
+        )
+    }
+
+    fn on_older_copy(self, original: &Path) -> String {
+        let data = self.config.local.data_dir.display();
+        let original = original.display();
+        format!(
+            "{data} is a copy of {original}, whose server is running or has later transactions. To use the latest \
+             data, set dataDir={original} and its dataLogDir. To start an independent server from the copy, leaving \
+             the original as it is: {}",
+            self.command("detach")
+        )
+    }
+
+    fn on_data_gone(self, previous_dir: Option<&Path>) -> String {
+        let data = self.config.local.data_dir.display();
+        let log = self.config.local.data_log_dir.display();
+        let hint = previous_dir.map_or(String::new(), |dir| format!(" (it was in {})", dir.display()));
+        format!(
+            "{log} holds a server's log, but its data is not in {data}{hint}: check that the disk is mounted and that \
+             dataDir is correct. If the data is lost, this command checks whether the log alone is sufficient: {}{}",
+            self.repair_command(),
+            self.resync_suffix()
+        )
+    }
+
+    fn on_other_member(self, member: Sid, me: Sid) -> String {
+        let member = member.to_u64();
+        let me = me.to_u64();
+        let data_dir = &self.config.local.data_dir;
+        let my_id_file = data_dir.join("myid");
+        format!(
+            "{} holds the data of member {member}, but {} contains {me}. If the file was changed by mistake, write it \
+             back: echo {member} > {}{}",
+            data_dir.display(),
+            my_id_file.display(),
+            quoted(&my_id_file),
+            self.resync_suffix()
         )
     }
 
     fn on_elsewhere(self, data_dir: &Path, log_dir: &Path) -> String {
         let local = &self.config.local;
-        let lines = |data_dir: &Path, log_dir: &Path| {
+        let settings = |data_dir: &Path, log_dir: &Path| {
             if is_same_dir(data_dir, log_dir) {
                 format!("dataDir={} and no dataLogDir", data_dir.display())
             } else {
@@ -143,11 +155,11 @@ impl DirAdvice<'_> {
         let mut text = format!(
             "the configuration has {}, but this server's data is in {} and its log is in {}. Starting with this \
              configuration would ignore them. Either change {} to {}",
-            lines(&local.data_dir, &local.data_log_dir),
+            settings(&local.data_dir, &local.data_log_dir),
             data_dir.display(),
             log_dir.display(),
             file.display(),
-            lines(data_dir, log_dir),
+            settings(data_dir, log_dir),
         );
 
         if is_same_dir(data_dir, &local.data_dir) {
@@ -231,16 +243,16 @@ impl DirAdvice<'_> {
         self.command("repair")
     }
 
-    /// Returns the command line that runs the subcommand `words` with this server's configuration.
-    pub fn command(self, words: &str) -> String {
+    /// Returns the command line that runs `ringkeeper` with `arguments` and this server's configuration.
+    pub fn command(self, arguments: &str) -> String {
         let local = &self.config.local;
         if let Some(file) = &local.file {
-            return format!("ringkeeper {words} {}", quoted(file));
+            return format!("ringkeeper {arguments} {}", quoted(file));
         }
 
         // Name the directories explicitly, so that the command works from any working directory and without the
         // server's options.
-        let mut command = format!("ringkeeper {words} -DdataDir={}", quoted(&local.data_dir));
+        let mut command = format!("ringkeeper {arguments} -DdataDir={}", quoted(&local.data_dir));
         if local.data_log_dir != local.data_dir {
             command.push_str(&format!(" -DdataLogDir={}", quoted(&local.data_log_dir)));
         }
@@ -264,7 +276,7 @@ impl DirAdvice<'_> {
     }
 
     /// Returns the resync advice as a suffix for a command. The semicolon keeps that command intact if both are pasted.
-    fn or_fetch(self) -> String {
+    fn resync_suffix(self) -> String {
         self.fetch_from_others()
             .map_or(String::new(), |text| format!("; or better, {text}"))
     }
@@ -310,7 +322,10 @@ mod tests {
         let data_dir = dir.path().display();
         std::fs::write(dir.path().join("myid"), "1").unwrap();
 
-        for (members, is_sent_to_others) in [("", false), ("server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\n", true)] {
+        let standalone = "";
+        let ensemble = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\n";
+
+        for members in [standalone, ensemble] {
             let zoo_cfg = format!("dataDir={data_dir}\nclientPort=2181\ninitLimit=5\nsyncLimit=2\n{members}");
             std::fs::write(&file, zoo_cfg).unwrap();
             let config = config::load(Some(&file), &[]).unwrap().config;
@@ -325,10 +340,10 @@ mod tests {
             let repair = text
                 .find("ringkeeper repair ")
                 .expect("repair is offered as a last resort");
-            let is_first = text
+            let advises_resync_first = text
                 .find("let this one fetch its state")
                 .is_some_and(|fetch| fetch < repair);
-            assert_eq!(is_first, is_sent_to_others, "{text}");
+            assert_eq!(advises_resync_first, members == ensemble, "{text}");
         }
     }
 }

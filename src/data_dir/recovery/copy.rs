@@ -11,7 +11,6 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use config::{Config, Membership};
-use ids::Zxid;
 use storage::Disk;
 use storage::lock::LOCK_NAME;
 use tree::tree::{CONFIG, Tree};
@@ -21,7 +20,7 @@ use super::data_paths::{DataPaths, is_same_dir};
 use super::identity::Identity;
 use crate::member_list;
 use crate::member_store::peek_members;
-use crate::snapshot::config_in_tree;
+use crate::snapshot::{config_in_tree, erase_config_in_tree};
 
 /// Returns the dataDir, other than `data_dir`, whose server used the log in `log_dir` at its last start.
 pub fn other_owner(disk: &impl Disk, log_dir: &Path, data_dir: &Path) -> Option<PathBuf> {
@@ -111,7 +110,7 @@ pub fn clear_members(tree: &mut Tree) {
         .get(CONFIG)
         .is_some_and(|node| node.data().is_some_and(|data| !data.as_slice().is_empty()));
     if has_members {
-        tree.set_config("", Zxid::ZERO, 0);
+        erase_config_in_tree(tree);
     }
 }
 
@@ -146,11 +145,13 @@ fn text_if_disjoint(membership: &Membership, stored: &EnsembleConfig) -> Option<
     Some(stored.to_text().replace('\n', " "))
 }
 
-/// Returns the same as [`other_members`], if the member would adopt that list and has another address in it.
+/// Returns the member list in the data as one line, if this member would adopt it and connect to its members, although
+/// none of their addresses is configured.
 ///
-/// A list without this member is left alone: a reconfiguration that replaced all members looks like that, and must take
-/// effect. So is a list that the operator has replaced, unless the data is a copy, which may be meant for a new
-/// ensemble.
+/// Two such lists are not reported:
+///
+/// - A list without this member. A reconfiguration that replaced all members looks like that, and must take effect.
+/// - A list that the operator has replaced, unless the data is a copy, which may be meant for a new ensemble.
 ///
 /// The operator may write the result into the configuration, where it is taken as committed. The list in the tree may
 /// only have been proposed, so a stored committed list is compared and returned instead of it.
@@ -166,10 +167,15 @@ pub fn members_to_dial(disk: &impl Disk, config: &Config, tree: &Tree) -> Option
 
     // The tree has no list before the first snapshot or reconfiguration.
     let committed = member_list::unless_replaced(disk, config, committed)?;
-    committed.member(membership.my_id)?;
-    text_if_disjoint(membership, &committed)
+    let is_listed = committed.member(membership.my_id).is_some();
+    if is_listed {
+        text_if_disjoint(membership, &committed)
+    } else {
+        None
+    }
 }
 
+/// Applies the rules of [`members_to_dial`] to the list in `tree`.
 fn members_in_tree_to_dial(disk: &impl Disk, config: &Config, tree: &Tree) -> Option<String> {
     let membership = config.membership.as_ref()?;
     let stored = config_in_tree(tree)?;

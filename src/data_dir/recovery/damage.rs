@@ -6,6 +6,7 @@ use rustix::io::Errno;
 use storage::{Disk, OpenError, SnapshotError};
 
 use super::data_paths::DataPaths;
+use super::dir_check::ShortLog;
 use super::epochs;
 use crate::member_list;
 use crate::member_store::peek_members;
@@ -18,6 +19,15 @@ pub fn describe(error: &RunError) -> Option<String> {
         return describe_log(error);
     }
     describe_snapshots(cause.downcast_ref()?)
+}
+
+/// Describes a log in `paths` that has lost its end.
+pub fn describe_short_log(paths: &DataPaths, ShortLog { last, recorded }: ShortLog) -> String {
+    let dir = paths.log();
+    format!(
+        "the log in {} ends at zxid {last}, but had reached {recorded}",
+        dir.display()
+    )
 }
 
 fn describe_log(error: &OpenError) -> Option<String> {

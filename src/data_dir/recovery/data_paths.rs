@@ -69,6 +69,11 @@ impl DataPaths {
         self.base.with_extension("importing")
     }
 
+    /// Returns the directory in which a restored state waits for the next start.
+    pub(crate) fn restored_dir(&self) -> PathBuf {
+        self.base.with_extension("restored")
+    }
+
     /// Returns the same paths for another generation.
     #[must_use]
     pub fn with_generation(&self, generation: u64) -> DataPaths {
@@ -158,12 +163,7 @@ pub fn is_same_dir(one: &Path, other: &Path) -> bool {
     one == other || inode(one).is_some_and(|found| inode(other) == Some(found))
 }
 
-/// Returns the directory in which a restored state waits.
-pub(crate) fn restored(paths: &DataPaths) -> PathBuf {
-    paths.base.with_extension("restored")
-}
-
 /// Returns whether a restored state is waiting for the next start.
 pub fn is_restore_pending(config: &Config) -> bool {
-    restored(&DataPaths::new(config)).exists()
+    DataPaths::new(config).restored_dir().exists()
 }

@@ -64,8 +64,8 @@ pub enum DirMismatch {
     DifferentGeneration,
     /// The data exists, but its log was not found.
     LogGone,
-    /// The log exists, but its data was not found. `last` is the data's last known location.
-    DataGone { last: Option<PathBuf> },
+    /// The log exists, but its data was not found. `previous_dir` is the data's last known location.
+    DataGone { previous_dir: Option<PathBuf> },
     /// The log belongs to other data.
     OtherLog,
     /// The data belongs to another member.
@@ -73,23 +73,41 @@ pub enum DirMismatch {
     /// The data of a member exists, but not the file with its epochs.
     EpochsGone,
     /// The log ends earlier than it once did.
-    OldLog { ends: Zxid, reached: Zxid },
+    OldLog(ShortLog),
+}
+
+impl DirMismatch {
+    fn elsewhere(data_dir: &Path, log_dir: &Path) -> DirMismatch {
+        DirMismatch::Elsewhere {
+            data_dir: data_dir.to_owned(),
+            log_dir: log_dir.to_owned(),
+        }
+    }
+}
+
+/// A log that has lost transactions at its end.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ShortLog {
+    /// The last transaction that the log has now.
+    pub last: Zxid,
+    /// The later transaction that the identity records as durable in it.
+    pub recorded: Zxid,
 }
 
 /// Checks the directories without changing them.
 ///
 /// # Errors
 /// If they cannot be read.
-pub async fn check<D: Disk>(disk: &D, config: &Config, first_paths: &DataPaths) -> Result<DirCheck<D>, RunError> {
-    let identity_file = IdentityFile::open(disk, first_paths.identity()).await?;
-    let register = epochs::open_register(disk, first_paths)
+pub async fn check<D: Disk>(disk: &D, config: &Config, configured_paths: &DataPaths) -> Result<DirCheck<D>, RunError> {
+    let identity_file = IdentityFile::open(disk, configured_paths.identity()).await?;
+    let register = epochs::open_register(disk, configured_paths)
         .await
         .map_err(|error| RunError::Recovery(error.into()))?;
     let generation = match register {
         Some((_, Some(record))) => record.generation,
         _ => 0,
     };
-    let paths = first_paths.with_generation(generation);
+    let paths = configured_paths.with_generation(generation);
 
     let search = Search {
         disk,
@@ -108,23 +126,20 @@ pub async fn check<D: Disk>(disk: &D, config: &Config, first_paths: &DataPaths) 
     })
 }
 
-/// Returns the end of a member's log and the zxid that it had reached, if the end is earlier. Call this before the log
-/// is opened, which would wipe the remains of a damaged end.
-pub async fn shortened_log<D: Disk>(
-    disk: &D,
-    paths: &DataPaths,
-    identity_file: &IdentityFile<D>,
-) -> Option<(Zxid, Zxid)> {
-    let reached = identity_file.identity.as_ref()?.reached_as_member(paths.generation);
+/// Checks whether a member's log ends before the zxid that its identity records. Call this before the log is opened,
+/// which would wipe the remains of a damaged end.
+pub async fn shortened_log<D: Disk>(disk: &D, paths: &DataPaths, identity_file: &IdentityFile<D>) -> Option<ShortLog> {
+    let recorded = identity_file.identity.as_ref()?.reached_as_member(paths.generation);
     let LogPresence::Log(Some(newest)) = inspect_log(disk, paths).await.ok()? else {
         return None;
     };
-    if newest.prev_seq >= reached.to_u64() {
+    if newest.prev_seq >= recorded.to_u64() {
         return None;
     }
     // An unreadable log is reported when it is opened.
-    let ends = Zxid::from_u64(inspect::last_seq(disk, &paths.log(), newest.prev_seq).await.ok()?);
-    (ends < reached).then_some((ends, reached))
+    let last_seq = inspect::last_seq(disk, &paths.log(), newest.prev_seq).await.ok()?;
+    let last = Zxid::from_u64(last_seq);
+    (last < recorded).then_some(ShortLog { last, recorded })
 }
 
 /// The search for the data and the log, in the configured directories and in those that their files name.
@@ -139,7 +154,7 @@ impl<D: Disk> Search<'_, D> {
     async fn mismatch(&self) -> Result<Option<DirMismatch>, RunError> {
         // Check this first, because the advice for the other mismatches moves the configured log.
         if self.has_data()
-            && let Some(original) = self.original(&self.config.local.data_log_dir)
+            && let Some(original) = self.other_owner(&self.config.local.data_log_dir)
         {
             return Ok(Some(DirMismatch::SharedLog { original }));
         }
@@ -160,6 +175,7 @@ impl<D: Disk> Search<'_, D> {
             return Ok(Some(DirMismatch::EpochsGone));
         }
 
+        // The log was never created, or an operator has accepted its loss.
         if self.identity.is_some_and(|identity| identity.log.is_none()) {
             return Ok(None);
         }
@@ -183,7 +199,7 @@ impl<D: Disk> Search<'_, D> {
     }
 
     /// Returns the other dataDir that uses the log in `log_dir`, if there is one.
-    fn original(&self, log_dir: &Path) -> Option<PathBuf> {
+    fn other_owner(&self, log_dir: &Path) -> Option<PathBuf> {
         copy::other_owner(self.disk, log_dir, &self.config.local.data_dir)
     }
 
@@ -209,12 +225,13 @@ impl<D: Disk> Search<'_, D> {
 
     /// Returns other directories that may hold the log: its previous location and the data directory.
     fn other_log_dirs(&self) -> impl Iterator<Item = &Path> {
-        let last = self
+        let previous_dir = self
             .identity
             .map(|identity| &*identity.other_dir)
             .filter(|dir| !dir.as_os_str().is_empty());
         let local = &self.config.local;
-        last.into_iter()
+        previous_dir
+            .into_iter()
             .chain([&*local.data_dir])
             .filter(|dir| !is_same_dir(dir, &local.data_log_dir))
     }
@@ -224,7 +241,7 @@ impl<D: Disk> Search<'_, D> {
     async fn longer_log(&self, here: Option<LogSummary>) -> Result<Option<DirMismatch>, RunError> {
         let Some(here) = here else { return Ok(None) };
         for log_dir in self.other_log_dirs() {
-            let original = self.original(log_dir);
+            let original = self.other_owner(log_dir);
             let there = self.paths_with_log_in(log_dir);
             // If the original still runs, the data was copied, not moved. A copy of a member has that member's id.
             if let Some(original) = original.clone()
@@ -235,28 +252,32 @@ impl<D: Disk> Search<'_, D> {
                     let is_member = self.config.membership.is_some();
                     return Ok(is_member.then_some(DirMismatch::OlderCopy { original }));
                 }
-                continue;
-            }
-            let LogPresence::Log(Some(summary)) = inspect_log(self.disk, &there).await? else {
-                continue;
-            };
-            if summary.salt != here.salt || is_same_dir(&there.log(), &self.paths.log()) {
-                continue;
-            }
-
-            let there_ends = inspect::last_seq(self.disk, &there.log(), summary.prev_seq).await;
-            let here_ends = inspect::last_seq(self.disk, &self.paths.log(), here.prev_seq).await;
-            // A log that cannot be read to its end is not considered longer.
-            if let (Ok(there_ends), Ok(here_ends)) = (there_ends, here_ends)
-                && there_ends > here_ends
-            {
+            } else if self.is_longer_copy(&there, here).await? {
                 return Ok(Some(match original {
                     Some(original) => DirMismatch::OlderCopy { original },
-                    None => self.elsewhere(&self.config.local.data_dir, log_dir),
+                    None => DirMismatch::elsewhere(&self.config.local.data_dir, log_dir),
                 }));
             }
         }
         Ok(None)
+    }
+
+    /// Returns whether `there` holds a copy of the configured log, which `here` describes, with more transactions.
+    async fn is_longer_copy(&self, there: &DataPaths, here: LogSummary) -> Result<bool, RunError> {
+        let LogPresence::Log(Some(summary)) = inspect_log(self.disk, there).await? else {
+            return Ok(false);
+        };
+        if summary.salt != here.salt || is_same_dir(&there.log(), &self.paths.log()) {
+            return Ok(false);
+        }
+
+        let last_there = inspect::last_seq(self.disk, &there.log(), summary.prev_seq).await;
+        let last_here = inspect::last_seq(self.disk, &self.paths.log(), here.prev_seq).await;
+        match (last_there, last_here) {
+            (Ok(last_there), Ok(last_here)) => Ok(last_there > last_here),
+            // A log that cannot be read to its end is not considered longer.
+            _ => Ok(false),
+        }
     }
 
     /// Returns whether `data_dir` holds the same member of the same ensemble. It has another log after a snapshot from
@@ -277,12 +298,12 @@ impl<D: Disk> Search<'_, D> {
             if let LogPresence::Log(summary) = inspect_log(self.disk, &there).await?
                 && self.is_ours(summary)
             {
-                return Ok(match self.original(log_dir) {
+                return Ok(match self.other_owner(log_dir) {
                     Some(original) => DirMismatch::CopyWithoutLog {
                         original,
                         log_dir: log_dir.to_owned(),
                     },
-                    None => self.elsewhere(&self.config.local.data_dir, log_dir),
+                    None => DirMismatch::elsewhere(&self.config.local.data_dir, log_dir),
                 });
             }
         }
@@ -299,23 +320,22 @@ impl<D: Disk> Search<'_, D> {
     /// Explains why there is no data in the configured directory. Returns `None` for a new server.
     async fn find_data(&self) -> Result<Option<DirMismatch>, RunError> {
         let local = &self.config.local;
+        // The operator may have confused the two settings.
         let swapped = DataPaths::within(&local.data_log_dir, &local.data_dir);
         let has_log = has_any_log(self.disk, self.paths).await?;
         let log_is_with_data =
             !has_log && self.paths.has_separate_log_dir() && has_any_log(self.disk, &swapped).await?;
         if !has_log && !log_is_with_data {
             let is_data_there = self.paths.has_separate_log_dir() && has_data(self.disk, &swapped);
-            return Ok(is_data_there.then(|| self.elsewhere(&local.data_log_dir, &local.data_log_dir)));
+            return Ok(is_data_there.then(|| DirMismatch::elsewhere(&local.data_log_dir, &local.data_log_dir)));
         }
 
         let log_dir = if has_log { &local.data_log_dir } else { &local.data_dir };
-        let owner = IdentityFile::open(self.disk, DataPaths::within(log_dir, log_dir).owner()).await?;
-        let last = owner
-            .identity
-            .map(|owner| owner.other_dir)
-            .filter(|dir| !dir.as_os_str().is_empty() && !is_same_dir(dir, &local.data_dir));
-
-        let mut candidates: Vec<&Path> = last.as_deref().into_iter().collect();
+        let previous_dir = self.previous_data_dir(log_dir).await?;
+        let mut candidates = Vec::new();
+        if let Some(dir) = &previous_dir {
+            candidates.push(dir);
+        }
         if !is_same_dir(&local.data_log_dir, &local.data_dir) {
             candidates.push(&local.data_log_dir);
         }
@@ -324,17 +344,21 @@ impl<D: Disk> Search<'_, D> {
             .into_iter()
             .find(|dir| has_data(self.disk, &DataPaths::within(dir, dir)));
         Ok(Some(match found {
-            Some(data_dir) => self.elsewhere(data_dir, log_dir),
-            None if log_is_with_data => self.elsewhere(log_dir, log_dir),
-            None => DirMismatch::DataGone { last },
+            Some(data_dir) => DirMismatch::elsewhere(data_dir, log_dir),
+            None if log_is_with_data => DirMismatch::elsewhere(log_dir, log_dir),
+            None => DirMismatch::DataGone { previous_dir },
         }))
     }
 
-    fn elsewhere(&self, data_dir: &Path, log_dir: &Path) -> DirMismatch {
-        DirMismatch::Elsewhere {
-            data_dir: data_dir.to_owned(),
-            log_dir: log_dir.to_owned(),
-        }
+    /// Returns the dataDir that the log in `log_dir` was last used with, unless it is unknown or the configured one.
+    async fn previous_data_dir(&self, log_dir: &Path) -> Result<Option<PathBuf>, RunError> {
+        let owner_file = IdentityFile::open(self.disk, DataPaths::within(log_dir, log_dir).owner()).await?;
+        let Some(owner) = owner_file.identity else {
+            return Ok(None);
+        };
+        let dir = owner.other_dir;
+        let is_other_dir = !dir.as_os_str().is_empty() && !is_same_dir(&dir, &self.config.local.data_dir);
+        Ok(is_other_dir.then_some(dir))
     }
 }
 
@@ -363,10 +387,10 @@ fn names_in(disk: &impl Disk, dir: &Path) -> Result<Vec<String>, RunError> {
 /// Returns whether a log of any generation exists.
 async fn has_any_log(disk: &impl Disk, paths: &DataPaths) -> Result<bool, RunError> {
     let entries = names_in(disk, &paths.log_base)?;
-    let numbers = entries
+    let later_generations = entries
         .iter()
         .filter_map(|name| name.strip_prefix("history-")?.parse().ok());
-    for generation in numbers.chain([0]) {
+    for generation in later_generations.chain([0]) {
         let log = inspect_log(disk, &paths.with_generation(generation)).await?;
         if matches!(log, LogPresence::Log(_)) {
             return Ok(true);

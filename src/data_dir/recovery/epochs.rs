@@ -132,7 +132,9 @@ impl EpochRecord {
 
 /// Reads the epochs of a server, which may be running. Returns `None` if there are none that can be read.
 pub(crate) fn peek<D: Disk>(disk: &D, paths: &DataPaths) -> Option<Epochs> {
-    let bytes = storage::register::peek(disk, &paths.register()).ok()??;
+    let Ok(Some(bytes)) = storage::register::peek(disk, &paths.register()) else {
+        return None;
+    };
     EpochRecord::decode(&bytes).ok().map(|record| record.epochs)
 }
 
@@ -244,20 +246,22 @@ mod tests {
     #[test]
     fn an_unknown_format_origin_or_length_is_rejected() {
         let mut bytes = with_origin(DataOrigin::Founder).encode();
-        bytes[17] = 9;
+        let origin_offset = PLAIN_LEN;
+        bytes[origin_offset] = 9;
         assert_eq!(EpochRecord::decode(&bytes), Err(RecordError::Origin(9)));
 
         bytes[0] = 3;
         let error = EpochRecord::decode(&bytes).unwrap_err();
         assert_eq!(error, RecordError::Format(3));
         assert!(error.to_string().contains("format 3"));
+
         assert_eq!(
-            EpochRecord::decode(&RECORD.encode()[..16]),
-            Err(RecordError::Length(16))
+            EpochRecord::decode(&RECORD.encode()[..PLAIN_LEN - 1]),
+            Err(RecordError::Length(PLAIN_LEN - 1))
         );
         assert_eq!(
-            EpochRecord::decode(&with_origin(DataOrigin::Founder).encode()[..17]),
-            Err(RecordError::Length(17))
+            EpochRecord::decode(&with_origin(DataOrigin::Founder).encode()[..PLAIN_LEN]),
+            Err(RecordError::Length(PLAIN_LEN))
         );
         assert_eq!(EpochRecord::decode(&[]), Err(RecordError::Length(0)));
     }

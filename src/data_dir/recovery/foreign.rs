@@ -41,12 +41,12 @@ pub fn refuse_foreign_data(config: &Config, paths: &DataPaths) -> Result<(), Run
     };
 
     let data = quoted(&config.local.data_dir);
-    let mut words = format!("import {data}");
+    let mut arguments = format!("import {data}");
     if !is_same_dir(&config.local.data_dir, &config.local.data_log_dir) {
-        words += &format!(" --log {}", quoted(&config.local.data_log_dir));
+        arguments += &format!(" --log {}", quoted(&config.local.data_log_dir));
     }
 
-    let command = DirAdvice { config, paths }.command(&words);
+    let command = DirAdvice { config, paths }.command(&arguments);
     let text = format!(
         "{} was written by ZooKeeper. Starting here would serve an empty tree. Stop ZooKeeper and import its data, \
          which leaves its files unchanged: {command}",
@@ -57,12 +57,15 @@ pub fn refuse_foreign_data(config: &Config, paths: &DataPaths) -> Result<(), Run
 
 /// Returns a ZooKeeper snapshot or log in `dir` that is not that of an empty server.
 fn foreign_file(dir: &Path) -> Option<PathBuf> {
-    let entries = fs::read_dir(dir.join("version-2")).into_iter().flatten().flatten();
-    let is_foreign = |name: &str| {
-        let zxid = PREFIXES.iter().find_map(|prefix| name.strip_prefix(prefix));
-        zxid.is_some_and(|zxid| u64::from_str_radix(zxid, 16).is_ok_and(|zxid| zxid > 0))
-    };
-    entries
-        .map(|entry| entry.path())
-        .find(|path| path.file_name().is_some_and(|name| is_foreign(&name.to_string_lossy())))
+    let entries = fs::read_dir(dir.join("version-2")).ok()?;
+    let entry = entries
+        .filter_map(Result::ok)
+        .find(|entry| zxid_in_name(&entry.file_name().to_string_lossy()).is_some_and(|zxid| zxid > 0))?;
+    Some(entry.path())
+}
+
+/// Returns the zxid in the name of a ZooKeeper snapshot or log.
+fn zxid_in_name(name: &str) -> Option<u64> {
+    let hex = PREFIXES.iter().find_map(|prefix| name.strip_prefix(prefix))?;
+    u64::from_str_radix(hex, 16).ok()
 }

@@ -20,6 +20,8 @@ use crate::host::{READ_MAX_BYTES, SHORT_LOG_BYTES};
 /// Spreads generation numbers over all bits of a salt. It is 2^64 divided by the golden ratio.
 const SALT_MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
 
+const MIB: u64 = 1 << 20;
+
 /// How long recovery took, and how many transactions it replayed.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RecoveryStats {
@@ -177,7 +179,9 @@ where
 
 fn log_options(config: &Config) -> LogOptions {
     let settings = &config.local.storage;
-    let mut options = LogOptions::new("", random::bits());
+    let salt = random::bits();
+    // The directory stays empty until `StoreOptions::log_at` chooses a generation.
+    let mut options = LogOptions::new("", salt);
     // A record holds a client's request plus what the server adds to it, which is smaller than the request limit.
     options.record_len_max = config.ensemble.jute_max_buffer_bytes as usize * 2;
     options.with_segment_len(u64::from(settings.segment_size_kib) * 1024)
@@ -202,6 +206,7 @@ impl Progress {
         }
     }
 
+    /// Logs that `done` of `total` bytes have been read, at most once per interval.
     fn update(&mut self, done: u64, total: u64) {
         if runtime::since(self.last_logged) < Progress::INTERVAL || done == 0 {
             return;
@@ -212,7 +217,7 @@ impl Progress {
         let rate = done as f64 / seconds;
         let left_s = (total.saturating_sub(done) as f64 / rate).ceil() as u64;
         let percent = done.saturating_mul(100) / total.max(1);
-        let mib_per_s = (rate / f64::from(1 << 20)).round() as u64;
+        let mib_per_s = (rate / MIB as f64).round() as u64;
 
         tracing::info!(
             percent,
@@ -220,13 +225,13 @@ impl Progress {
             left_s,
             "{}: {} of {} MiB",
             self.activity,
-            done >> 20,
-            total >> 20
+            done / MIB,
+            total / MIB
         );
     }
 }
 
-/// Returns the tree's options.
+/// Returns the tree options that follow from the ensemble's settings.
 pub fn tree_options(ensemble: &EnsembleSettings) -> TreeOptions {
     let owners = OwnerRules {
         extended_types: ensemble.extended_types,

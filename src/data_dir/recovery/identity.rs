@@ -50,7 +50,10 @@ pub struct Identity {
 impl Identity {
     /// Reads the identity of another server, which may be running. Returns `None` if there is none that can be read.
     pub fn peek<D: Disk>(disk: &D, path: &Path) -> Option<Identity> {
-        Identity::decode(&storage::register::peek(disk, path).ok()??)
+        let Ok(Some(bytes)) = storage::register::peek(disk, path) else {
+            return None;
+        };
+        Identity::decode(&bytes)
     }
 
     /// Returns the zxid that the log of `generation` must reach if it is that of a member.

@@ -37,6 +37,7 @@ struct BatchNode {
 }
 
 /// Builds the tree stored in a snapshot, and checks it against the digest recorded when the snapshot was started.
+/// `progress` is called with the number of bytes read so far and the total.
 ///
 /// # Errors
 /// If the file is damaged, or its body is not a valid tree.
@@ -55,36 +56,42 @@ pub fn load<M: DiskMap + Send>(
 
     // After an error, the remaining batches are only drained.
     let mut loaded = Ok(());
-    let read = |pass: &mut dyn FnMut(&mut Batch)| decode(reader, hasher, progress, pass);
-    let take = |batch: &mut Batch| {
+    let read = |submit: &mut dyn FnMut(&mut Batch)| decode(reader, hasher, progress, submit);
+    let consume = |batch: &mut Batch| {
         if loaded.is_ok() {
             loaded = batch.load(&mut loader);
         }
     };
-    let decoded = read_ahead(threads, read, take).map_err(|error| LoadError::Refused(error.into()))?;
+    let decoded = read_ahead(threads, read, consume).map_err(|error| LoadError::Refused(error.into()))?;
     decoded?;
     loaded.map_err(|error| LoadError::Refused(error.into()))?;
 
     let tree = loader.finish(zxid);
     // A snapshot that was written with `digest.enabled=false` records no digest.
-    match metadata.and_then(|(digest, _)| RecordedDigest::of(zxid, digest)) {
-        Some(RecordedDigest { digest, .. }) if options.digest && digest != tree.digest() => {
-            let text = format!(
-                "the tree's digest is {:#x}, but the snapshot recorded {digest:#x}",
-                tree.digest()
-            );
-            Err(LoadError::Refused(text.into()))
-        }
-        _ => Ok(tree),
+    if options.digest
+        && let Some((digest, _)) = metadata
+        && let Some(recorded) = RecordedDigest::of(zxid, digest)
+    {
+        check_digest(&tree, recorded.digest)?;
     }
+    Ok(tree)
 }
 
-/// Decodes all items of the body and passes them on in batches.
+fn check_digest(tree: &Tree, recorded: u64) -> Result<(), LoadError> {
+    let actual = tree.digest();
+    if actual == recorded {
+        return Ok(());
+    }
+    let text = format!("the tree's digest is {actual:#x}, but the snapshot recorded {recorded:#x}");
+    Err(LoadError::Refused(text.into()))
+}
+
+/// Decodes all items of the body and calls `submit` with each batch.
 fn decode<M: DiskMap>(
     reader: &mut SnapshotReader<M>,
     hasher: NodeHasher,
     mut progress: impl FnMut(u64, u64),
-    pass: &mut dyn FnMut(&mut Batch),
+    submit: &mut dyn FnMut(&mut Batch),
 ) -> Result<(), LoadError> {
     let total = reader.payload_len();
     let mut decoder = Decoder::new();
@@ -96,14 +103,14 @@ fn decode<M: DiskMap>(
         while let Some(item) = decoder.next_item().map_err(|error| LoadError::Refused(error.into()))? {
             batch.push(item, hasher);
             if batch.is_full() {
-                pass(&mut batch);
+                submit(&mut batch);
                 batch.clear();
             }
         }
         progress(reader.payload_read(), total);
     }
 
-    pass(&mut batch);
+    submit(&mut batch);
     if decoder.is_done() {
         Ok(())
     } else {

@@ -1,12 +1,12 @@
 //! Read-ahead for recovery: a second thread reads, verifies and decodes, while the calling thread builds the tree.
 //!
-//! `read` fills a batch and passes it on, `take` consumes it on the calling thread, and the batch returns to `read` to
+//! `read` fills a batch and submits it, `consume` uses it on the calling thread, and the batch returns to `read` to
 //! be refilled. `BATCHES` batches are in circulation. Each holds up to `BATCH_ITEMS` items, or `BATCH_BYTES` bytes plus
 //! one item.
 //!
 //! Invariants:
 //!
-//! - All batches are consumed, in the order in which they were passed, before `read_ahead` returns.
+//! - All batches are consumed, in the order in which they were submitted, before `read_ahead` returns.
 //! - The thread that fills a batch also clears it. Memory is thus freed by the thread that allocated it, and the tree's
 //!   memory is allocated by the thread that keeps running.
 
@@ -33,18 +33,18 @@ pub enum LoadThreads {
 
 /// Runs `read`, on a second thread if `threads` is `Two`, and returns its result.
 ///
-/// `read` receives a function that hands over a full batch and replaces it with a used one. `take` receives the full
-/// batches on the calling thread.
+/// `read` receives a function that hands over a full batch and replaces it with a used one. `consume` receives the
+/// full batches on the calling thread.
 ///
 /// # Errors
 /// The thread could not be spawned. Nothing was read.
 pub fn read_ahead<B: Default + Send, R: Send>(
     threads: LoadThreads,
     read: impl FnOnce(&mut dyn FnMut(&mut B)) -> R + Send,
-    mut take: impl FnMut(&mut B),
+    mut consume: impl FnMut(&mut B),
 ) -> io::Result<R> {
     if threads == LoadThreads::One {
-        return Ok(read(&mut take));
+        return Ok(read(&mut consume));
     }
     let (full_sender, full_batches) = mpsc::channel();
     let (used_sender, used_batches) = mpsc::channel();
@@ -55,13 +55,14 @@ pub fn read_ahead<B: Default + Send, R: Send>(
     thread::scope(|scope| {
         let fill = move || {
             leave_pinned_cpu();
-            let mut pass = |batch: &mut B| {
-                let used = used_batches.recv().expect("every batch is returned after `take`");
+            let mut submit = |batch: &mut B| {
+                let used = used_batches.recv().expect("every batch is returned after `consume`");
                 let full = mem::replace(batch, used);
                 full_sender.send(full).expect("the consumer runs until the last batch");
             };
-            let result = read(&mut pass);
+            let result = read(&mut submit);
 
+            // End the consumer's loop, then free the batches on this thread.
             drop(full_sender);
             for batch in used_batches {
                 drop(batch);
@@ -73,7 +74,7 @@ pub fn read_ahead<B: Default + Send, R: Send>(
             .spawn_scoped(scope, fill)?;
 
         for mut batch in full_batches {
-            take(&mut batch);
+            consume(&mut batch);
             // Return even the last batches, because the reader must free them.
             used_sender.send(batch).expect("the reader waits for every batch");
         }
@@ -97,21 +98,21 @@ mod tests {
 
     #[test]
     fn all_batches_arrive_in_order() {
-        let mut taken: Vec<u32> = Vec::new();
-        let read = |pass: &mut dyn FnMut(&mut Vec<u32>)| {
+        let mut consumed: Vec<u32> = Vec::new();
+        let read = |submit: &mut dyn FnMut(&mut Vec<u32>)| {
             let mut batch: Vec<u32> = Vec::new();
             for number in 0..100 {
                 batch.clear();
                 batch.push(number);
-                pass(&mut batch);
+                submit(&mut batch);
             }
             "done"
         };
 
         for threads in [LoadThreads::One, LoadThreads::Two] {
-            let take = |batch: &mut Vec<u32>| taken.extend(batch.iter());
-            assert_eq!(read_ahead(threads, read, take).unwrap(), "done");
-            assert!(taken.drain(..).eq(0..100), "{threads:?}");
+            let consume = |batch: &mut Vec<u32>| consumed.extend(batch.iter());
+            assert_eq!(read_ahead(threads, read, consume).unwrap(), "done");
+            assert!(consumed.drain(..).eq(0..100), "{threads:?}");
         }
     }
 }

@@ -26,7 +26,7 @@ use super::identity::{Identity, IdentityFile};
 use super::{load, lock};
 
 /// An upper bound on the transactions that a server commits between two snapshots.
-const LOST_MAX: u64 = 1 << 31;
+const LOST_TXNS_MAX: u64 = 1 << 31;
 
 /// What a repair did.
 #[derive(Debug)]
@@ -73,14 +73,14 @@ impl fmt::Display for DataLoss {
     }
 }
 
-/// Repairs the directories. `agree` is asked before accepting any loss, except for a truncation, which keeps the
+/// Repairs the directories. `confirm` is called before any loss is accepted, except for a truncation, which keeps the
 /// removed bytes. The server must not be running.
 ///
 /// # Errors
 /// If there is no data, no repair is possible, the operator declines, or the directories cannot be used.
-pub async fn repair(config: &Config, agree: impl FnOnce(&DataLoss) -> bool) -> Result<RepairOutcome, RunError> {
+pub async fn repair(config: &Config, confirm: impl FnOnce(&DataLoss) -> bool) -> Result<RepairOutcome, RunError> {
     let disk = OsDisk::new();
-    let first_paths = DataPaths::new(config);
+    let configured_paths = DataPaths::new(config);
     let no_data = || {
         let text = format!(
             "there is no data in {}: nothing was changed",
@@ -90,17 +90,17 @@ pub async fn repair(config: &Config, agree: impl FnOnce(&DataLoss) -> bool) -> R
     };
 
     // Check before locking, because locking would create files.
-    if !first_paths.base.exists() && !first_paths.log_base.exists() {
+    if !configured_paths.base.exists() && !configured_paths.log_base.exists() {
         return Err(no_data());
     }
 
-    let _locks = lock(&first_paths, config)?;
+    let _locks = lock(&configured_paths, config)?;
     let DirCheck {
         paths,
         mut identity_file,
         mismatch,
         is_new,
-    } = dir_check::check(&disk, config, &first_paths).await?;
+    } = dir_check::check(&disk, config, &configured_paths).await?;
     let repair = DirRepair {
         disk: &disk,
         advice: DirAdvice { config, paths: &paths },
@@ -108,26 +108,9 @@ pub async fn repair(config: &Config, agree: impl FnOnce(&DataLoss) -> bool) -> R
 
     match &mismatch {
         None if is_new => Err(no_data()),
-        Some(DirMismatch::LogGone) => {
-            let from = repair.newest_snapshot().await?;
-            let reached = identity_file
-                .identity
-                .as_ref()
-                .map_or(Zxid::ZERO, |identity| identity.reached);
-            let loss = repair.log_gone(from, reached.max(from));
-            repair.accept(&mut identity_file, &loss, Some(from), agree).await
-        }
-        Some(DirMismatch::DataGone { .. }) => {
-            let has_log = dir_check::log_id(&disk, &paths).await?.is_some();
-            let last = match inspect::last_seq(&disk, &paths.log(), 0).await {
-                Ok(last) if has_log => Zxid::from_u64(last),
-                _ => return Err(RunError::DataDirectory(repair.unrecoverable_message().into())),
-            };
-            repair
-                .accept(&mut identity_file, &repair.data_gone(last), None, agree)
-                .await
-        }
-        None | Some(DirMismatch::OlderCopy { .. }) => repair.cut(&mut identity_file, agree).await,
+        Some(DirMismatch::LogGone) => repair.accept_lost_log(&mut identity_file, confirm).await,
+        Some(DirMismatch::DataGone { .. }) => repair.accept_lost_data(&mut identity_file, confirm).await,
+        None | Some(DirMismatch::OlderCopy { .. }) => repair.repair_log(&mut identity_file, confirm).await,
         Some(mismatch) => Err(repair.advice.refuse(mismatch)),
     }
 }
@@ -154,14 +137,14 @@ pub(crate) async fn snapshot_of_copy<D: Disk>(
     };
 
     // An error means that the last segment is full, and the next one was not copied.
-    let ends = inspect::last_seq(disk, &dir, summary.prev_seq)
+    let log_end = inspect::last_seq(disk, &dir, summary.prev_seq)
         .await
         .map_or(tree.last_zxid(), Zxid::from_u64);
-    let reached = identity_file
+    let recorded = identity_file
         .identity
         .as_ref()
         .map_or(Zxid::ZERO, Identity::reached_as_standalone);
-    Ok((ends >= reached).then_some(tree))
+    Ok((log_end >= recorded).then_some(tree))
 }
 
 /// Sets aside a log that ends before the newest snapshot, and begins a new one there. The caller holds the locks.
@@ -174,8 +157,8 @@ pub(super) async fn restart_log<D: Disk>(
     identity_file: &mut IdentityFile<D>,
 ) -> Result<(), RunError> {
     let repair = DirRepair { disk, advice };
-    let never_agree = |_: &DataLoss| false;
-    repair.cut(identity_file, never_agree).await?;
+    let never_confirm = |_: &DataLoss| false;
+    repair.repair_log(identity_file, never_confirm).await?;
     Ok(())
 }
 
@@ -186,39 +169,71 @@ struct DirRepair<'a, D> {
 }
 
 impl<D: Disk> DirRepair<'_, D> {
-    /// Truncates the log at its damage, or asks the operator to accept a log that is intact but too short.
-    async fn cut(
+    /// Asks the operator to accept that the server continues from its newest snapshot.
+    async fn accept_lost_log(
         &self,
         identity_file: &mut IdentityFile<D>,
-        agree: impl FnOnce(&DataLoss) -> bool,
+        confirm: impl FnOnce(&DataLoss) -> bool,
+    ) -> Result<RepairOutcome, RunError> {
+        let snapshot_zxid = self.newest_snapshot().await?;
+        let recorded = identity_file
+            .identity
+            .as_ref()
+            .map_or(Zxid::ZERO, |identity| identity.reached);
+        let loss = self.log_gone(snapshot_zxid, recorded.max(snapshot_zxid));
+        self.accept(identity_file, &loss, Some(snapshot_zxid), confirm).await
+    }
+
+    /// Asks the operator to accept that the server continues from its log alone, which must be complete.
+    async fn accept_lost_data(
+        &self,
+        identity_file: &mut IdentityFile<D>,
+        confirm: impl FnOnce(&DataLoss) -> bool,
     ) -> Result<RepairOutcome, RunError> {
         let paths = self.advice.paths;
-        let from = self.newest_snapshot().await?;
-        let reached = match &identity_file.identity {
+        let has_log = dir_check::log_id(self.disk, paths).await?.is_some();
+        let last = match inspect::last_seq(self.disk, &paths.log(), Zxid::ZERO.to_u64()).await {
+            Ok(last) if has_log => Zxid::from_u64(last),
+            _ => return Err(RunError::DataDirectory(self.unrecoverable_message().into())),
+        };
+        let loss = self.data_gone(last);
+        self.accept(identity_file, &loss, None, confirm).await
+    }
+
+    /// Truncates the log at its damage, or asks the operator to accept a log that is intact but too short.
+    async fn repair_log(
+        &self,
+        identity_file: &mut IdentityFile<D>,
+        confirm: impl FnOnce(&DataLoss) -> bool,
+    ) -> Result<RepairOutcome, RunError> {
+        let paths = self.advice.paths;
+        let snapshot_zxid = self.newest_snapshot().await?;
+        let recorded = match &identity_file.identity {
             Some(identity) if self.is_standalone() => identity.reached_as_standalone(),
             Some(identity) => identity.reached_as_member(paths.generation),
             None => Zxid::ZERO,
         };
 
-        let ends = inspect::last_seq(self.disk, &paths.log(), from.to_u64()).await;
-        match ends.map(Zxid::from_u64) {
-            Ok(ends) if ends < reached => {
-                let loss = self.old_log(ends, reached);
-                return self.accept(identity_file, &loss, Some(reached), agree).await;
+        let log_end = inspect::last_seq(self.disk, &paths.log(), snapshot_zxid.to_u64()).await;
+        match log_end.map(Zxid::from_u64) {
+            Ok(log_end) if log_end < recorded => {
+                let loss = self.old_log(log_end, recorded);
+                return self.accept(identity_file, &loss, Some(recorded), confirm).await;
             }
             // Record the skip before truncating, so that a crash after the truncation cannot lead to reused zxids.
             Err(OpenError::Corrupt { .. } | OpenError::Missing { .. } | OpenError::Gap { .. }) => {
-                self.accept_remaining_data(identity_file, Some(from)).await?;
+                self.accept_remaining_data(identity_file, Some(snapshot_zxid)).await?;
             }
             Err(OpenError::NoLog { .. }) => {
                 let text =
                     "nothing was changed: the loss of the log has already been accepted, and the server can be started";
                 return Err(RunError::Recovery(text.into()));
             }
+            // The truncation below reports an intact log, and any other error.
             Ok(_) | Err(_) => {}
         }
 
-        let Some(repaired) = self.truncate_at_damage(from).await? else {
+        let Some(repaired) = self.truncate_at_damage(snapshot_zxid).await? else {
             return Ok(RepairOutcome::Sound);
         };
         let last = Zxid::from_u64(repaired.last_seq);
@@ -229,8 +244,8 @@ impl<D: Disk> DirRepair<'_, D> {
         Ok(RepairOutcome::Cut { repaired, next })
     }
 
-    /// Truncates the log that follows the snapshot at `from`. Returns `None` if it is not damaged.
-    async fn truncate_at_damage(&self, from: Zxid) -> Result<Option<Repaired>, RunError> {
+    /// Truncates the log that follows the snapshot at `snapshot_zxid`. Returns `None` if it is not damaged.
+    async fn truncate_at_damage(&self, snapshot_zxid: Zxid) -> Result<Option<Repaired>, RunError> {
         let paths = self.advice.paths;
         let mut options = StoreOptions::new(self.advice.config, Strategy::default()).log_at(paths);
         // Keep the salt, so that the log keeps its identity however much is removed.
@@ -243,7 +258,7 @@ impl<D: Disk> DirRepair<'_, D> {
         let mut rounds = 0;
         loop {
             rounds += 1;
-            match storage::repair(self.disk, &options, from.to_u64()).await {
+            match storage::repair(self.disk, &options, snapshot_zxid.to_u64()).await {
                 Ok(repaired) => return Ok(Some(repaired)),
                 Err(RepairError::NotDamaged) => return Ok(None),
                 // The remaining log ends before the snapshot.
@@ -258,26 +273,26 @@ impl<D: Disk> DirRepair<'_, D> {
         &self,
         identity_file: &mut IdentityFile<D>,
         loss: &DataLoss,
-        last: Option<Zxid>,
-        agree: impl FnOnce(&DataLoss) -> bool,
+        lost_after: Option<Zxid>,
+        confirm: impl FnOnce(&DataLoss) -> bool,
     ) -> Result<RepairOutcome, RunError> {
-        if !agree(loss) {
+        if !confirm(loss) {
             return Err(RunError::Recovery("nothing was changed".into()));
         }
-        self.accept_remaining_data(identity_file, last).await?;
+        self.accept_remaining_data(identity_file, lost_after).await?;
         Ok(RepairOutcome::Accepted)
     }
 
     /// Updates the identity so that the next start accepts the remaining data as complete.
     ///
-    /// If `last` is set, the transactions after it are lost, and a standalone server continues with unused zxids.
+    /// If `lost_after` is set, later transactions are lost, and a standalone server continues with unused zxids.
     async fn accept_remaining_data(
         &self,
         identity_file: &mut IdentityFile<D>,
-        last: Option<Zxid>,
+        lost_after: Option<Zxid>,
     ) -> Result<(), RunError> {
         let known = identity_file.identity.clone().unwrap_or_default();
-        let skip_to = match last {
+        let skip_to = match lost_after {
             Some(last) if self.is_standalone() => first_unused_zxid(last.max(known.reached)),
             _ => Zxid::ZERO,
         };
@@ -295,7 +310,7 @@ impl<D: Disk> DirRepair<'_, D> {
         self.advice.config.membership.is_none()
     }
 
-    fn log_gone(&self, from: Zxid, reached: Zxid) -> DataLoss {
+    fn log_gone(&self, snapshot_zxid: Zxid, recorded: Zxid) -> DataLoss {
         let local = &self.advice.config.local;
         DataLoss {
             reason: format!(
@@ -303,13 +318,13 @@ impl<D: Disk> DirRepair<'_, D> {
                 local.data_dir.display(),
                 local.data_log_dir.display()
             ),
-            missing: format!("every transaction after zxid {from}"),
-            kept: match from {
+            missing: format!("every transaction after zxid {snapshot_zxid}"),
+            kept: match snapshot_zxid {
                 Zxid::ZERO => "nothing: there is no snapshot, so the server starts empty".to_owned(),
-                from => format!("the newest snapshot, with everything up to zxid {from}"),
+                snapshot_zxid => format!("the newest snapshot, with everything up to zxid {snapshot_zxid}"),
             },
-            clients: self.clients(reached),
-            better: self.better("check that the log disk is mounted, or restore the log from a backup"),
+            clients: self.effect_on_clients(recorded),
+            better: Some(self.alternative("check that the log disk is mounted, or restore the log from a backup")),
         }
     }
 
@@ -324,25 +339,25 @@ impl<D: Disk> DirRepair<'_, D> {
             missing: "no transactions: the log is complete from its beginning".to_owned(),
             kept: format!("everything up to zxid {last}"),
             clients: None,
-            better: self.better("check that the data disk is mounted"),
+            better: Some(self.alternative("check that the data disk is mounted")),
         }
     }
 
-    fn old_log(&self, ends: Zxid, reached: Zxid) -> DataLoss {
+    fn old_log(&self, log_end: Zxid, recorded: Zxid) -> DataLoss {
         DataLoss {
             reason: format!(
                 "the end of the log in {}: it was overwritten, or this log is an older copy",
                 self.advice.config.local.data_log_dir.display()
             ),
-            missing: format!("every transaction after zxid {ends}; the server had reached at least {reached}"),
-            kept: format!("everything up to zxid {ends}"),
-            clients: self.clients(reached),
-            better: self.better("restore the newer log"),
+            missing: format!("every transaction after zxid {log_end}; the server had reached at least {recorded}"),
+            kept: format!("everything up to zxid {log_end}"),
+            clients: self.effect_on_clients(recorded),
+            better: Some(self.alternative("restore the newer log")),
         }
     }
 
     /// Describes what the clients of a standalone server notice if the transactions after `last` are lost.
-    fn clients(&self, last: Zxid) -> Option<String> {
+    fn effect_on_clients(&self, last: Zxid) -> Option<String> {
         if !self.is_standalone() {
             return None;
         }
@@ -354,12 +369,10 @@ impl<D: Disk> DirRepair<'_, D> {
     }
 
     /// Returns the alternative to a loss: the other members if there are any, or else `for_standalone`.
-    fn better(&self, for_standalone: &str) -> Option<String> {
-        Some(
-            self.advice
-                .fetch_from_others()
-                .unwrap_or_else(|| for_standalone.to_owned()),
-        )
+    fn alternative(&self, for_standalone: &str) -> String {
+        self.advice
+            .fetch_from_others()
+            .unwrap_or_else(|| for_standalone.to_owned())
     }
 
     fn unrecoverable_message(&self) -> String {
@@ -390,7 +403,7 @@ impl<D: Disk> DirRepair<'_, D> {
             .await
             .map_err(fail)?;
         let loaded = snapshots
-            .load(|reader| load::load(reader, options.seed, options.tree, options.threads, |_, _| ()))
+            .load(|reader| load::load(reader, options.seed, options.tree, options.threads, |_done, _total| ()))
             .map_err(fail)?;
         Ok(loaded.map(|loaded| loaded.state))
     }
@@ -398,7 +411,7 @@ impl<D: Disk> DirRepair<'_, D> {
 
 /// Returns the first zxid of an epoch that cannot have been used by the transactions after `last`.
 pub(crate) fn first_unused_zxid(last: Zxid) -> Zxid {
-    let highest_used = last.to_u64().saturating_add(LOST_MAX);
+    let highest_used = last.to_u64().saturating_add(LOST_TXNS_MAX);
     let epoch = (highest_used >> u32::BITS) as u32;
     Zxid::new(Epoch::new(epoch.saturating_add(1)), 1)
 }

@@ -3,6 +3,7 @@
 //!
 //! `replay` reads a log that is being opened at startup, and `catch_up` reads one that is already open.
 
+use std::io;
 use std::sync::Arc;
 
 use ids::{Epoch, Zxid};
@@ -40,7 +41,7 @@ struct Batch {
 impl Batch {
     fn push(&mut self, txn: Txn, hashes: Option<NodeHashes>, entry_len: usize) {
         match self.txns.get_mut(self.count) {
-            Some(used) => *used = (txn, hashes),
+            Some(slot) => *slot = (txn, hashes),
             None => self.txns.push((txn, hashes)),
         }
         self.count += 1;
@@ -51,7 +52,7 @@ impl Batch {
         self.count >= BATCH_ITEMS || self.bytes >= BATCH_BYTES
     }
 
-    fn reuse(&mut self) {
+    fn clear(&mut self) {
         self.count = 0;
         self.bytes = 0;
     }
@@ -63,7 +64,7 @@ struct Applier<'t> {
     effects: Effects,
     replayed: Replayed,
     /// The epoch of the last reconfiguration, unless that is known to be committed.
-    proposed_in: Option<Epoch>,
+    pending_reconfig_epoch: Option<Epoch>,
 }
 
 impl<'t> Applier<'t> {
@@ -72,7 +73,7 @@ impl<'t> Applier<'t> {
             tree,
             effects: Effects::without_changes(),
             replayed: Replayed::default(),
-            proposed_in: None,
+            pending_reconfig_epoch: None,
         }
     }
 
@@ -81,12 +82,7 @@ impl<'t> Applier<'t> {
         self.tree.prefetch_txns(txns.iter().map(|(txn, hashes)| (txn, hashes)));
         for (txn, hashes) in txns {
             txn.op.adopt_large_data();
-            let is_reconfig = matches!(txn.op, TxnOp::Reconfig(_));
-            // Either shows that the list in the tree was committed.
-            if is_reconfig || self.proposed_in.is_some_and(|epoch| epoch < txn.zxid.epoch()) {
-                self.proposed_in = is_reconfig.then(|| txn.zxid.epoch());
-                self.replayed.committed_members = config_in_tree(self.tree);
-            }
+            self.track_member_list(txn);
             self.tree.apply_hashed(txn, *hashes, &mut self.effects);
             if self.effects.digest_mismatch().is_some() {
                 self.replayed.mismatches += 1;
@@ -94,9 +90,22 @@ impl<'t> Applier<'t> {
             self.effects.clear();
         }
     }
+
+    /// Records the list in the tree as committed if `next`, which is not applied yet, shows that it was.
+    fn track_member_list(&mut self, next: &Txn) {
+        let epoch = next.zxid.epoch();
+        let is_reconfig = matches!(next.op, TxnOp::Reconfig(_));
+        let is_in_later_epoch = self.pending_reconfig_epoch.is_some_and(|pending| pending < epoch);
+        // A leader proposes neither before the previous list is committed.
+        if is_reconfig || is_in_later_epoch {
+            self.replayed.committed_members = config_in_tree(self.tree);
+            self.pending_reconfig_epoch = is_reconfig.then_some(epoch);
+        }
+    }
 }
 
-/// Applies the transactions from `reader` to `tree`.
+/// Applies the transactions from `reader` to `tree`. `progress` is called with the number of bytes read so far and the
+/// total.
 ///
 /// # Errors
 /// If the log cannot be read, or contains an entry that is not a valid transaction.
@@ -108,14 +117,18 @@ pub fn replay<M: DiskMap + Send>(
 ) -> Result<(LogScan, Replayed), OpenError> {
     let hasher = tree.hasher();
     let mut applier = Applier::new(tree);
-    let read = |pass: &mut dyn FnMut(&mut Batch)| decode(reader, hasher, progress, pass);
-    let spawned = read_ahead(threads, read, |batch| applier.apply(batch));
-    let scan = spawned.map_err(|source| OpenError::Io {
+    let read = |submit: &mut dyn FnMut(&mut Batch)| decode(reader, hasher, progress, submit);
+    let read_result = read_ahead(threads, read, |batch| applier.apply(batch)).map_err(spawn_error)?;
+    let scan = read_result?;
+    Ok((scan, applier.replayed))
+}
+
+fn spawn_error(source: io::Error) -> OpenError {
+    OpenError::Io {
         doing: "start a thread to read",
         path: "the log".into(),
         source,
-    })??;
-    Ok((scan, applier.replayed))
+    }
 }
 
 /// Why an open log cannot be replayed into a tree.
@@ -130,8 +143,8 @@ pub enum CatchUpError {
     Decode(#[source] DecodeError),
 }
 
-/// Applies the durable transactions after the tree's last zxid, up to `upto`, to `tree`. Calls `rest` between batches
-/// to let other tasks run.
+/// Applies the durable transactions after the tree's last zxid, up to `upto`, to `tree`. Calls `yield_now` between
+/// batches to let other tasks run.
 ///
 /// # Errors
 /// If the log cannot be read or decoded. The tree is then partly updated.
@@ -139,7 +152,7 @@ pub async fn catch_up<D: Disk>(
     log: &Log<D>,
     tree: &mut Tree,
     upto: Zxid,
-    rest: impl AsyncFn(),
+    yield_now: impl AsyncFn(),
 ) -> Result<(), CatchUpError> {
     let hasher = tree.hasher();
     let mut cursor = log.read_after_async(tree.last_zxid().to_u64()).await?;
@@ -156,8 +169,8 @@ pub async fn catch_up<D: Disk>(
             batch.push(txn, hashes, entry.len());
             if batch.is_full() {
                 applier.apply(&mut batch);
-                batch.reuse();
-                rest().await;
+                batch.clear();
+                yield_now().await;
             }
         }
     }
@@ -165,19 +178,20 @@ pub async fn catch_up<D: Disk>(
     Ok(())
 }
 
-/// Decodes all transactions and passes them on in batches.
+/// Decodes all transactions and calls `submit` with each batch.
 fn decode<M: DiskMap>(
     reader: LogReader<M>,
     hasher: NodeHasher,
     progress: impl FnMut(u64, u64),
-    pass: &mut dyn FnMut(&mut Batch),
+    submit: &mut dyn FnMut(&mut Batch),
 ) -> Result<LogScan, OpenError> {
     let mut batch = Batch::default();
     let visit = |_, entry: &[u8]| {
-        // Pass a full batch on only now, because the reader has only just confirmed that its last entry was readable.
+        // The reader confirms that an entry was readable only after visiting it. So a full batch is submitted here, at
+        // the next entry.
         if batch.is_full() {
-            pass(&mut batch);
-            batch.reuse();
+            submit(&mut batch);
+            batch.clear();
         }
         let txn = codec::txn::decode(entry, None)?;
         let hashes = hasher.txn(&txn);
@@ -185,6 +199,6 @@ fn decode<M: DiskMap>(
         Ok(())
     };
     let scan = reader.read(visit, progress)?;
-    pass(&mut batch);
+    submit(&mut batch);
     Ok(scan)
 }

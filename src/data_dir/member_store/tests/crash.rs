@@ -14,7 +14,7 @@ struct RecoveredState {
     generation: u64,
 }
 
-fn start(disk: &MemDisk, disks: Disks) -> RecoveredState {
+fn restart(disk: &MemDisk, disks: Disks) -> RecoveredState {
     let (store, tree) = open_at(disk, disks);
     let found = sessions(&tree);
     assert_eq!(tree.last_zxid(), *found.last().expect("there is a state"));
@@ -28,7 +28,7 @@ fn start(disk: &MemDisk, disks: Disks) -> RecoveredState {
 }
 
 /// Returns a copy of `disk` on which all existing files are durable and all further operations are recorded.
-pub(super) fn recorded(disk: &MemDisk) -> MemDisk {
+pub(super) fn recording_copy(disk: &MemDisk) -> MemDisk {
     let recorded = MemDisk::default();
     block_on(async {
         for path in disk.paths() {
@@ -44,6 +44,28 @@ pub(super) fn recorded(disk: &MemDisk) -> MemDisk {
     recorded.copy()
 }
 
+/// Checks the state after a crash that came before the adoption. `noted` is the last note before the crash.
+fn assert_old_state(found: &RecoveredState, noted: u64, at: &str) {
+    assert!(noted < ADOPTED, "the adopted state was lost: {at}");
+    assert_eq!(found.sessions, Vec::from_iter(in_epoch_1(1..=3)), "{at}");
+    assert_eq!(found.epochs.current, Epoch::new(1), "{at}");
+    if noted >= PROMISED {
+        assert_eq!(found.epochs, epochs(2, 1), "{at}");
+    }
+}
+
+/// Checks the state after a crash that came after the adoption. `noted` is the last note before the crash.
+fn assert_adopted_state(found: &RecoveredState, noted: u64, at: &str) {
+    assert!(noted >= PROMISED, "{at}");
+    let mut expected = vec![zxid(1, 2), zxid(1, 7), zxid(2, 1)];
+    // The last append may be durable before its note is.
+    if noted >= APPENDED || found.sessions.len() > expected.len() {
+        expected.push(zxid(2, 2));
+    }
+    assert_eq!(found.sessions, expected, "{at}");
+    assert_eq!(found.epochs, epochs(2, 2), "{at}");
+}
+
 #[test]
 fn a_crash_leaves_the_old_state_or_the_adopted_one_with_its_epochs() {
     for disks in [Disks::Two, Disks::One] {
@@ -53,7 +75,7 @@ fn a_crash_leaves_the_old_state_or_the_adopted_one_with_its_epochs() {
         write_snapshot(&disk, &store, &mut tree_of(in_epoch_1(1..=2)));
         save_epochs(&store, epochs(1, 1)).unwrap();
 
-        let disk = recorded(&disk);
+        let disk = recording_copy(&disk);
         let (store, _) = open_at(&disk, disks);
         save_epochs(&store, epochs(2, 1)).unwrap();
         disk.note(PROMISED);
@@ -71,33 +93,19 @@ fn a_crash_leaves_the_old_state_or_the_adopted_one_with_its_epochs() {
         let mut adopted = 0;
         disk.images(|image| {
             images += 1;
-            let found = start(&image.disk, disks);
+            let found = restart(&image.disk, disks);
             let at = format!("{} operations, {}", image.ops, image.choice);
             match found.generation {
-                0 => {
-                    assert!(image.noted < ADOPTED, "the adopted state was lost: {at}");
-                    assert_eq!(found.sessions, Vec::from_iter(in_epoch_1(1..=3)), "{at}");
-                    assert_eq!(found.epochs.current, Epoch::new(1), "{at}");
-                    if image.noted >= PROMISED {
-                        assert_eq!(found.epochs, epochs(2, 1), "{at}");
-                    }
-                }
+                0 => assert_old_state(&found, image.noted, &at),
                 1 => {
                     adopted += 1;
-                    assert!(image.noted >= PROMISED, "{at}");
-                    let mut expected = vec![zxid(1, 2), zxid(1, 7), zxid(2, 1)];
-                    // The last append may be durable before its note is.
-                    if image.noted >= APPENDED || found.sessions.len() > expected.len() {
-                        expected.push(zxid(2, 2));
-                    }
-                    assert_eq!(found.sessions, expected, "{at}");
-                    assert_eq!(found.epochs, epochs(2, 2), "{at}");
+                    assert_adopted_state(&found, image.noted, &at);
                 }
                 other => panic!("generation {other}: {at}"),
             }
         });
-        assert!(images > 50, "{images} {adopted}");
-        assert!(adopted > 5, "{images} {adopted}");
+        assert!(images > 50, "{adopted} of {images} images are adopted");
+        assert!(adopted > 5, "{adopted} of {images} images are adopted");
     }
 }
 
@@ -115,7 +123,7 @@ fn a_crash_leaves_the_log_intact_or_truncated_and_no_snapshot_undoes_the_truncat
 
     save_epochs(&store, epochs(1, 1)).unwrap();
 
-    let disk = recorded(&disk);
+    let disk = recording_copy(&disk);
     let (store, _) = open(&disk);
     assert!(truncate(&store, zxid(1, 4)).is_some());
 
@@ -123,24 +131,24 @@ fn a_crash_leaves_the_log_intact_or_truncated_and_no_snapshot_undoes_the_truncat
     append_synced(&store, [zxid(2, 1)]);
     disk.note(CONTINUED);
 
-    let mut whole = 0;
-    let mut cut = 0;
+    let mut intact = 0;
+    let mut truncated = 0;
     disk.images(|image| {
-        let found = start(&image.disk, Disks::Two).sessions;
+        let found = restart(&image.disk, Disks::Two).sessions;
         let at = format!("{} operations, {}: {found:?}", image.ops, image.choice);
         if found.iter().copied().eq(in_epoch_1(1..=8)) {
             assert_eq!(image.noted, 0, "{at}");
-            whole += 1;
+            intact += 1;
         } else {
-            let is_longer = found.iter().copied().eq(in_epoch_1(1..=4).chain([zxid(2, 1)]));
-            assert!(is_longer || found.iter().copied().eq(in_epoch_1(1..=4)), "{at}");
-            assert!(is_longer || image.noted < CONTINUED, "{at}");
-            cut += 1;
+            let has_continued = found.iter().copied().eq(in_epoch_1(1..=4).chain([zxid(2, 1)]));
+            assert!(has_continued || found.iter().copied().eq(in_epoch_1(1..=4)), "{at}");
+            assert!(has_continued || image.noted < CONTINUED, "{at}");
+            truncated += 1;
         }
     });
 
-    assert!(whole > 5, "{whole} {cut}");
-    assert!(cut > 5, "{whole} {cut}");
+    assert!(intact > 5, "{intact} intact, {truncated} truncated");
+    assert!(truncated > 5, "{intact} intact, {truncated} truncated");
 }
 
 /// Covers a crash while startup removes the leftovers of an earlier crash.
@@ -152,16 +160,16 @@ fn a_crash_during_startup_is_recoverable() {
     save_epochs(&store, epochs(1, 1)).unwrap();
     assert!(stage(&store, &mut tree_of([zxid(2, 7)])));
 
-    let staged = recorded(&disk);
+    let staged = recording_copy(&disk);
     adopt_staged(&store, epochs(2, 2)).unwrap();
-    let adopted = recorded(&disk);
+    let adopted = recording_copy(&disk);
     for (disk, expected, epochs) in [
         (staged, in_epoch_1(1..=3).collect(), epochs(1, 1)),
         (adopted, vec![zxid(2, 7)], epochs(2, 2)),
     ] {
         drop(open(&disk));
         disk.images(|image| {
-            let found = start(&image.disk, Disks::Two);
+            let found = restart(&image.disk, Disks::Two);
             assert_eq!(found.sessions, expected, "{}", image.choice);
             assert_eq!(found.epochs, epochs, "{}", image.choice);
         });

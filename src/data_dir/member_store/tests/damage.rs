@@ -67,6 +67,8 @@ fn an_unreadable_block_is_harmless_or_reported_as_damage() {
 
 #[test]
 fn a_crash_while_healing_leaves_the_damage_or_the_whole_new_state() {
+    const ADOPTED: u64 = 1;
+
     let disk = filled_disk();
     let segment = disk
         .paths()
@@ -75,7 +77,7 @@ fn a_crash_while_healing_leaves_the_damage_or_the_whole_new_state() {
         .unwrap();
     disk.corrupt(&segment, |bytes| bytes[BLOCK + 100] ^= 1);
     let damaged = disk.bytes(&segment);
-    let disk = crash::recorded(&disk);
+    let disk = crash::recording_copy(&disk);
 
     let opening = MemberStore::open_damaged(disk.clone(), paths(Disks::Two), store_options(SEGMENT_LEN));
     let (store, tree, _) = block_on(opening).unwrap();
@@ -87,7 +89,7 @@ fn a_crash_while_healing_leaves_the_damage_or_the_whole_new_state() {
     assert!(stage(&store, &mut tree_of([zxid(2, 1)])));
 
     adopt_staged(&store, epochs(2, 2)).unwrap();
-    disk.note(1);
+    disk.note(ADOPTED);
     block_on(store.remove_stale());
 
     let set_aside = Path::new("/log/damaged").join(segment.file_name().unwrap());

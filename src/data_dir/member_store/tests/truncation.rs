@@ -47,8 +47,8 @@ fn truncation_without_reload_returns_no_tree() {
     let disk = new_disk();
     let (store, _) = open(&disk);
     append_synced(&store, in_epoch_1(1..=3));
-    let cut = block_on(store.truncate(zxid(1, 2), false)).unwrap().unwrap();
-    assert!(cut.tree.is_none());
+    let truncation = block_on(store.truncate(zxid(1, 2), false)).unwrap().unwrap();
+    assert!(truncation.tree.is_none());
 
     let (_, tree) = open(&disk);
     assert_sessions(&tree, in_epoch_1(1..=2));
@@ -115,14 +115,14 @@ fn truncation_waits_for_a_sync_in_flight() {
     append(&store, in_epoch_1(4..=4));
     disk.hold_syncs();
     let mut sync = Box::pin(store.log().sync());
-    let mut cut = Box::pin(store.truncate(zxid(1, 2), true));
+    let mut truncation = Box::pin(store.truncate(zxid(1, 2), true));
     block_on(async {
         assert!(poll_once(&mut sync).await.is_none());
-        assert!(poll_once(&mut cut).await.is_none());
+        assert!(poll_once(&mut truncation).await.is_none());
         disk.release_syncs();
-        let (synced, cut) = zip(sync, cut).await;
+        let (synced, truncation) = zip(sync, truncation).await;
         assert_eq!(synced.unwrap().upto, zxid(1, 4));
-        assert_eq!(cut.unwrap().unwrap().kept, zxid(1, 2));
+        assert_eq!(truncation.unwrap().unwrap().kept, zxid(1, 2));
     });
 
     assert_eq!(store.log().log().last_seq(), zxid(1, 2).to_u64());
@@ -137,11 +137,11 @@ fn truncation_waits_for_segment_preparation() {
     let mut prepare = Box::pin(store.log().prepare_next());
     block_on(async {
         assert!(poll_once(&mut prepare).await.is_none());
-        let mut cut = Box::pin(store.truncate(zxid(1, 2), true));
-        assert!(poll_once(&mut cut).await.is_none());
+        let mut truncation = Box::pin(store.truncate(zxid(1, 2), true));
+        assert!(poll_once(&mut truncation).await.is_none());
         disk.release_syncs();
-        let (prepared, cut) = zip(prepare, cut).await;
-        assert!(prepared.is_some_and(|made| made.is_ok()));
-        assert_eq!(cut.unwrap().unwrap().kept, zxid(1, 2));
+        let (prepared, truncation) = zip(prepare, truncation).await;
+        assert!(prepared.is_some_and(|result| result.is_ok()));
+        assert_eq!(truncation.unwrap().unwrap().kept, zxid(1, 2));
     });
 }
